@@ -13,15 +13,16 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// blockage tracks whether an HTTP proxy blocks the requests to a source. A block page may concern
-// only one repository. So it counts for the whole source only if the reference module gets it too.
-// The reference module is the last one that was served or, if none was, the last one requested.
+// blockage tracks whether an outbound HTTP proxy, such as a company's web filter, is blocking a
+// source. The filter may send its block page for just one repository. We therefore consider the
+// whole source blocked only if a reference module is blocked too. The reference is the last module
+// fetched successfully or, if there is none, the last one requested.
 type blockage struct {
 	mu     sync.Mutex    // guards the fields below
 	answer *egress.Error // the HTTP proxy's last answer; nil if the host itself has answered since
-	whole  bool          // answer concerns all modules
+	whole  bool          // whether the block applies to all modules
 	list   request       // asks for the version list of the reference module
-	served bool          // a module has been served
+	served bool          // whether any request has ever succeeded
 	at     time.Time     // when the last result for the reference module arrived
 }
 
@@ -61,17 +62,19 @@ func (b *blockage) last() (answer *egress.Error, whole bool) {
 	return b.answer, b.whole
 }
 
-// nextCheck returns the request that shows whether a block is lifted, if one is due.
+// nextCheck returns a request that tests whether the source is still blocked, and reports whether
+// it is time to send it.
 func (b *blockage) nextCheck() (q request, due bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.list, b.answer != nil && egress.IsRefusal(b.answer) && time.Since(b.at) >= refusalCheckEvery
 }
 
-// checkBlock asks the source of a private entry again while the HTTP proxy refuses it, so that the
-// problem ends without a client's request.
+// checkBlock retries a private source that the HTTP proxy is blocking, so that the node notices the
+// recovery without waiting for a client request.
 func (l *List) checkBlock(ctx context.Context) {
-	if l.explain == nil { // a public list, which checkRefusals covers
+	// Only private sources have an explain function. Public ones are handled by checkRefusals.
+	if l.explain == nil {
 		return
 	}
 
@@ -88,8 +91,8 @@ func (l *List) checkBlock(ctx context.Context) {
 	}
 }
 
-// Blocked returns an error if the HTTP proxy keeps this node from the source of a private entry. Its
-// text has the remedy, and names neither a module nor an address.
+// Blocked returns an error if the HTTP proxy blocks the source of the private entry with the given
+// pattern. The message suggests a fix, and reveals no module paths or addresses.
 func (r *Router) Blocked(match string) error {
 	for p := r.entry(match); p != nil; p = p.old {
 		source := p.entries[0].src
@@ -101,7 +104,7 @@ func (r *Router) Blocked(match string) error {
 	return nil
 }
 
-// withoutAddresses returns e for a text that all clients can read.
+// withoutAddresses returns a version of the error that is safe to show to any client.
 func withoutAddresses(e *egress.Error) error {
 	if e.Status == 0 {
 		return fmt.Errorf("the HTTP proxy cannot be reached; %s", e.Remedy())
@@ -109,7 +112,8 @@ func withoutAddresses(e *egress.Error) error {
 	return &egress.Error{Host: "the host", Status: e.Status}
 }
 
-// Doubt is [egress.Doubt] for the source of a private entry.
+// Doubt returns the [egress.BlockHint] for the source of a private entry, or "" if there is no such
+// entry.
 func (r *Router) Doubt(match string) string {
 	if p := r.entry(match); p != nil {
 		return egress.BlockHint(p.String())
@@ -117,8 +121,9 @@ func (r *Router) Doubt(match string) string {
 	return ""
 }
 
-// CheckProxy returns an error if the HTTP proxy refuses the source. It sends no credential of the
-// source, and no request at all if the source takes no proxy or has a pattern for its host.
+// CheckProxy returns an error if the HTTP proxy blocks the source. The test request carries none of
+// the source's credentials. It is skipped if the source is not proxied or its host name contains a
+// wildcard.
 func (p *Private) CheckProxy(ctx context.Context) error {
 	_, below, _ := strings.Cut(p.match+"/", "/")
 	u, err := url.Parse(strings.Replace(p.String(), "{path}", below+"*", 1))

@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/base/credential"
 )
 
-// OpenCentre returns the only source of an edge: the mirror at rawURL, for public and private
-// modules alike. Each request carries the token that bearer returns.
+// OpenCentre configures an edge to fetch all modules, public and private, from the central mirror
+// at rawURL. Each request carries the token that bearer returns.
 //
 // The answers of a centre differ from those of other upstreams in three ways:
 //   - Its 403 is a decision about the content, so the client gets the whole text.
@@ -48,8 +48,8 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 	return l, r, nil
 }
 
-// taggedHeader asks a mirror for the @latest that its catalog keeps. The edge asks for the newest
-// commit itself, if a client needs it.
+// taggedHeader asks a mirror to answer @latest with the version kept in its catalog, without
+// looking up the newest commit. The edge requests that commit separately if a client needs it.
 const taggedHeader = "Modmirror-Tagged"
 
 // requestIDLine begins the last line of each error that a mirror sends.
@@ -57,7 +57,7 @@ const requestIDLine = "request id: "
 
 var errNotCentre = errors.New("this answer is not from a modmirror; the centre may be down")
 
-// centreError is statusError for a centre.
+// centreError is like statusError, but for a response from the centre; see [OpenCentre].
 func centreError(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error {
 	b, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a truncated reason is still useful
 	e := statusError(source, url, resp, bytes.NewReader(b), login)

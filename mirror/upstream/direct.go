@@ -19,7 +19,7 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// directDir is the directory for the clones of "direct", below that for private modules.
+// directDir is the subdirectory of the clone directory that holds public repositories.
 const directDir = "direct"
 
 // addDirect appends the entry "direct", which fetches public modules from their git repositories.
@@ -55,10 +55,10 @@ func (l *List) addDirect(c Config) error {
 	return nil
 }
 
-// direct is the source of the entry "direct".
+// direct implements the "direct" keyword of GOPROXY by fetching from public git repositories.
 type direct struct {
 	repositories
-	alone bool // the list has no proxy
+	alone bool // whether "direct" is the only entry in the list
 	retry retry.Loop
 
 	mu      sync.Mutex
@@ -69,7 +69,8 @@ type direct struct {
 // as on a node without git.
 var errSkipped = &Error{Source: "direct", URL: "direct", Status: http.StatusNotFound}
 
-// isModule records whether q was served, and reports whether its module path has ever been.
+// isModule reports whether the requested path is known to be a module, because a request for it has
+// succeeded. The served argument gives the outcome of the current request.
 func (d *direct) isModule(q request, served bool) bool {
 	path, _, _ := strings.Cut(q.path, "/@")
 
@@ -84,8 +85,8 @@ func (d *direct) isModule(q request, served bool) bool {
 	return d.modules[path]
 }
 
-// search calls read, and tries again if the search for the repository fails quickly. Such a failure
-// may reach the client as the 404 of the proxy, and no client repeats a request after a 404.
+// search is like read, but retries if locating the repository fails quickly. We have to retry here,
+// because the client may see the failure as the proxy's earlier 404, and clients never retry a 404.
 func (d *direct) search(ctx context.Context, q request) (body io.ReadCloser, size int64, err error) {
 	const quick = 3 * time.Second
 	start := time.Now()
@@ -118,7 +119,7 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 	case err == nil:
 		return &response{url: d.name, size: size, body: body}, nil
 	case errors.As(err, &refused) && refused.Status == http.StatusUnauthorized:
-		// This is GitHub's answer for a missing repository.
+		// GitHub responds with 401 if a repository does not exist.
 		return nil, absent(refused.Repository + " has no public repository")
 	case known: // the module exists, so a failure must not become a 404
 	case !d.alone && isOutOfReach(err):
@@ -141,8 +142,8 @@ func isOutOfReach(err error) bool {
 	return errors.Is(err, errNeverReached) || errors.Is(err, errInnerAddress) || egress.IsRefusal(err)
 }
 
-// publicNetwork is a [git.Network] that reaches public addresses only. An HTTP proxy resolves
-// names itself, so with one only literal addresses are checked.
+// publicNetwork is a [git.Network] that connects only to public addresses. Behind an HTTP proxy
+// only literal IP addresses can be checked, because the proxy resolves host names itself.
 type publicNetwork struct {
 	network *network
 	proxy   func(*http.Request) (*url.URL, error)

@@ -19,10 +19,10 @@ import (
 
 const (
 	connectWait    = 3 * time.Second  // how long a request waits for a connection attempt
-	connectTimeout = 10 * time.Second // how long the attempt continues
-	connectEvery   = 30 * time.Second // how long its result is valid, from its start
-	maxConnecting  = 64               // concurrent attempts
-	maxDirectNames = 10_000           // hosts, or module paths, in memory
+	connectTimeout = 10 * time.Second // the timeout of the attempt itself
+	connectEvery   = 30 * time.Second // the minimum interval between attempts for one host
+	maxConnecting  = 64               // the limit on concurrent attempts
+	maxDirectNames = 10_000           // the limit on remembered hosts, and on remembered module paths
 )
 
 var (
@@ -30,27 +30,27 @@ var (
 	errConnecting   error = git.NoRoute("no connection yet")
 )
 
-// checkedHosts is the [git.Network] of a "direct" that follows a proxy. It fails quickly for hosts
-// that accept no connection. Otherwise a firewall that drops packets would delay each 404 of the
-// proxy by a timeout.
+// checkedHosts is a [git.Network] that fails fast for unreachable hosts. It is used when "direct"
+// comes after a proxy in the upstream list. Every 404 from the proxy then falls through to
+// "direct", and would wait for a timeout if a firewall drops the packets.
 type checkedHosts struct {
 	git.Network
 	wait     time.Duration   // connectWait, except in tests
-	running  context.Context // ends with close
+	running  context.Context // cancelled by the close method
 	end      context.CancelFunc
 	attempts errgroup.Group
 	reached  atomic.Bool // some host has accepted a connection
 	waited   atomic.Bool // some request has given up waiting for an attempt
 
 	mu    sync.Mutex
-	hosts map[string]*hostState // guarded by mu, with their fields
+	hosts map[string]*hostState // guarded by mu, as are the hostState values
 }
 
 // hostState describes the attempts to connect to one host.
 type hostState struct {
 	began   time.Time     // when the last attempt began
 	done    chan struct{} // closed when the last attempt has ended
-	err     error         // the result of the last attempt that has ended
+	err     error         // the result of the last completed attempt
 	reached bool          // some attempt has succeeded
 }
 
@@ -112,7 +112,8 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 	return nil
 }
 
-// state returns the state of a host, and starts an attempt if one is due.
+// state returns the state of a host, and starts a new connection attempt if the last one is too
+// old.
 func (c *checkedHosts) state(host string) hostState {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,7 +18,7 @@ type Endpoint struct {
 	metrics *metrics
 }
 
-// NewEndpoint returns the site at a base URL of scheme https, http or file, with optional credentials.
+// NewEndpoint returns an Endpoint for an https, http or file URL, which may include credentials.
 func NewEndpoint(rawURL string, c Config) (*Endpoint, error) {
 	c = c.withDefaults()
 	src, err := newSource(withScheme(strings.TrimSpace(rawURL)), c, newNetwork(c, nil))
@@ -28,20 +28,20 @@ func NewEndpoint(rawURL string, c Config) (*Endpoint, error) {
 	return &Endpoint{src: src, metrics: newMetrics(c.Metrics)}, nil
 }
 
-// Close closes the idle connections. The site stays usable.
+// Close closes idle connections. The Endpoint remains usable.
 func (s *Endpoint) Close() { s.src.close() }
 
-// String returns the site's URL without credentials.
+// String returns the endpoint's URL without credentials.
 func (s *Endpoint) String() string { return strings.TrimSuffix(s.src.String(), "/") + s.prefix }
 
-// Get returns the body of a path below the site, such as "/latest", of at most limit bytes. The
-// path is not escaped. Any status but 200 is an error.
+// Get fetches a path relative to the endpoint, such as "/latest". The caller must not escape the
+// path. It is an error if the status is not 200 or the body exceeds limit bytes.
 func (s *Endpoint) Get(ctx context.Context, path string, limit int64) (b []byte, err error) {
 	return s.get(ctx, request{kind: "sumdb", path: path, limit: limit})
 }
 
-// Ask is Get with an encoded URL query. It also returns the response header, which is nil for a
-// file.
+// Ask is like [Endpoint.Get], but adds an encoded query string. It also returns the response
+// headers, which are nil for a file URL.
 func (s *Endpoint) Ask(ctx context.Context, path, query string, limit int64) (b []byte, h http.Header, err error) {
 	b, err = s.get(ctx, request{kind: "index", path: path, query: query, limit: limit, header: &h})
 	return b, h, err

@@ -20,7 +20,7 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// errOff is the answer of the entry "off", in the go command's words.
+// errOff is returned for the "off" entry. The message is the same as the go command's.
 var errOff = fmt.Errorf("module lookup disabled by GOPROXY=off: %w", fs.ErrNotExist)
 
 // Error is a failure of an upstream. It matches one of these errors:
@@ -40,12 +40,12 @@ type Error struct {
 	RetryAfter time.Duration // from the Retry-After header; 0 if there is none
 	Err        error         // the cause, if the status does not explain the error
 
-	class     error     // the error that e matches; if nil, Status decides
+	class     error     // the sentinel error to match; if nil, it is derived from Status
 	verbatim  string    // see [Error.Verbatim]
 	malware   bool      // the upstream refuses the module as malware
 	portal    bool      // the response looks like that of a captive portal
 	otherHost bool      // the response is from another host, after a redirect
-	sentAt    time.Time // when the request got its slot; zero if it needed none
+	sentAt    time.Time // when the request left the per-host queue; zero if there is no queue
 }
 
 // Error returns one line without secrets.
@@ -76,7 +76,7 @@ func (e *Error) IsNodeSpecific() bool {
 	return e.portal || classOf(e.Status) == artifact.ErrMalformed
 }
 
-// Unwrap returns the class of e and its cause.
+// Unwrap returns the sentinel error that classifies e, and the underlying cause.
 func (e *Error) Unwrap() []error {
 	var list []error
 	if c := cmp.Or(e.class, classOf(e.Status)); c != nil {
@@ -120,8 +120,8 @@ func malformedError(source, url, format string, args ...any) *Error {
 	return &Error{Source: source, URL: url, Status: http.StatusOK, Err: err, class: artifact.ErrMalformed}
 }
 
-// transportError returns the error for a request that got no complete response. ctx is the
-// caller's.
+// transportError returns the error for a request that got no complete response. The context must be
+// the caller's, so that cancellation can be distinguished from a failure of the upstream.
 func transportError(ctx context.Context, source, url string, err error) *Error {
 	e := &Error{Source: source, URL: url, Err: err, class: artifact.ErrUnavailable}
 	switch {

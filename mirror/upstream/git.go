@@ -21,15 +21,16 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// Repositories describes the git repositories of a private entry, and its credential.
+// Repositories describes the git repositories for a set of private modules, and how to authenticate
+// to them.
 type Repositories struct {
-	Match string           // the pattern of the entry
-	URL   string           // as for [git.ParseRule]
+	Match string           // the module path pattern
+	URL   string           // the URL template; see [git.ParseRule]
 	Login credential.Files // at most one of Login, App and SSH is set
 	App   struct{ ID, Key string }
 	SSH   git.SSH
 
-	Dir       string // as for [git.Rule.In]
+	Dir       string // the subdirectory that contains the modules; see [git.Rule.In]
 	PlainHTTP bool   // allow http to a host that is not a loopback address
 }
 
@@ -72,7 +73,7 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 	return p, nil
 }
 
-// check returns an error if the URL u is unsafe, or if the credential does not fit its scheme.
+// check returns an error if the URL is unsafe, or if the credential cannot be used with its scheme.
 func (r Repositories) check(u *url.URL) error {
 	hasLogin := r.Login.Name() != "" || r.App.Key != ""
 
@@ -152,7 +153,7 @@ func (r *repositories) String() string         { return r.name }
 func (*repositories) close()                   {}
 func (r *repositories) silentSince() time.Time { return r.git.Silent() }
 
-// hostFor implements source. Package git watches its hosts itself.
+// hostFor implements source. It returns nil because package git tracks host health itself.
 func (*repositories) hostFor(request) *retry.Host { return nil }
 
 func (r *repositories) open(ctx context.Context, q request) (*response, error) {
@@ -237,7 +238,9 @@ func (r *repositories) convertError(ctx context.Context, err error) *Error {
 
 	e := transportError(ctx, r.name, r.name, err)
 	if git.Answered(err) && !errors.Is(ctx.Err(), context.Canceled) {
-		e.Status = http.StatusOK // one bad repository does not make the entry silent
+		// The host responded. Set a status, so that one broken repository does not cause the whole
+		// source to be marked as unreachable.
+		e.Status = http.StatusOK
 	}
 	return e
 }

@@ -20,13 +20,14 @@ import (
 type httpSource struct {
 	base    *url.URL                // without userinfo
 	login   func() credential.Login // the credential for the origin of base; nil: none
-	private bool                    // no other module proxy may learn the module paths
+	private bool                    // module paths must not be leaked to other proxies
 	centre  bool                    // see [OpenCentre]
 	c       Config
 	network *network
 	slots   *slots
 
-	// A proxy can fail for its checksum database alone, so the health of the two is tracked apart.
+	// A proxy may serve modules while its checksum database endpoint is down, so their health is
+	// tracked separately.
 	modules, checksums *retry.Host
 }
 
@@ -52,8 +53,8 @@ func (s *httpSource) close() {
 	s.network.close()
 }
 
-// hostFor implements source. Three kinds of request do not count for the host's health: an answer
-// of /index may take long on purpose, and probes and rechecks follow their own schedules.
+// hostFor implements source. Three kinds of request are excluded from health tracking: /index
+// requests may be slow by design, and probes and rechecks have their own schedules.
 func (s *httpSource) hostFor(q request) *retry.Host {
 	switch q.kind {
 	case "index", "probe", "recheck":
@@ -67,13 +68,14 @@ func (s *httpSource) hostFor(q request) *retry.Host {
 // silentSince implements source.
 func (s *httpSource) silentSince() time.Time { return s.modules.Silent() }
 
-// probe asks for the base URL, which costs a server next to nothing. Any status is an answer. It
-// takes no slot, because unanswered requests may hold them all.
+// probe checks that the server responds, with any status, to a cheap request for the base URL. It
+// bypasses the concurrency limit, because hung requests may occupy every slot.
 func (s *httpSource) probe(ctx context.Context) error {
 	header := http.Header{"User-Agent": {s.c.UserAgent}}
 	req := &http.Request{Method: http.MethodGet, URL: s.url(request{path: "/"}), Header: header}
 
-	// A balancer may refuse a request without a credential before it asks its backend.
+	// Send the credential, or a load balancer might reject the probe without contacting its
+	// backend.
 	if login := s.credential(); !login.IsZero() {
 		req.Header.Set("Authorization", login.Authorization())
 	}
@@ -107,8 +109,8 @@ func (s *httpSource) url(q request) *url.URL {
 	return &u
 }
 
-// open sends the request, unless [retry.Host] holds it back to spare a failing host. If the request
-// stalls and is sent a second time, both attempts share one slot.
+// open sends the request, unless [retry.Host] throttles it to protect a failing host. If the
+// request stalls and is sent again, both attempts share one of the host's concurrency slots.
 func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	host := s.hostFor(q)
 	if err := host.Admit(ctx, q.path); err != nil {
@@ -136,21 +138,23 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	return nil, s.spared(q, err)
 }
 
-// spared returns the error for a request that its [retry.Host] has refused or ended.
+// spared wraps the error for a request that [retry.Host] throttled or aborted.
 func (s *httpSource) spared(q request, err error) error {
-	if _, ok := errors.AsType[*Error](err); !ok { // otherwise it is the last error for the same file
+	// retry.Host may repeat the previous error for the same file, which is already an *Error.
+	if _, ok := errors.AsType[*Error](err); !ok {
 		err = &Error{Source: s.String(), URL: s.url(q).String(), Err: err}
 	}
 	return sparedError{err}
 }
 
-// sparedError is the error of a request that [retry.Host] has held back or ended. It is no evidence
+// sparedError marks a request that [retry.Host] throttled or aborted. Such a failure says nothing
 // about the host's health.
 type sparedError struct{ error }
 
 func (e sparedError) Unwrap() error { return e.error }
 
-// send sends the request, and again if a refused credential has changed meanwhile.
+// send sends the request. If the credential is rejected but has been rotated in the meantime, it
+// retries once with the new one.
 func (s *httpSource) send(ctx context.Context, q request) (*response, error) {
 	login := s.credential()
 	a, err := s.try(ctx, q, login)
@@ -163,7 +167,7 @@ func (s *httpSource) send(ctx context.Context, q request) (*response, error) {
 	return a, err
 }
 
-// slotBody is a body that holds a slot of its host until it is closed.
+// slotBody is a response body that releases its per-host concurrency slot when closed.
 type slotBody struct {
 	io.ReadCloser
 	host  *retry.Host
@@ -188,7 +192,8 @@ func (e *Error) refusesLogin() bool {
 	return !e.otherHost && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden)
 }
 
-// acquireSlot waits for a slot of the host. The caller calls leave when the body is closed.
+// acquireSlot waits until the host's concurrency limit allows another request. The caller must call
+// leave after closing the response body.
 func (s *httpSource) acquireSlot(ctx context.Context, q request) (leave func(), err error) {
 	wait, cancel := context.WithTimeout(ctx, s.slotTimeout(ctx, q))
 	defer cancel()
@@ -205,8 +210,9 @@ func (s *httpSource) acquireSlot(ctx context.Context, q request) (leave func(), 
 	return nil, e
 }
 
-// slotTimeout returns how long q may wait for a slot. A zip can queue behind other zips for
-// minutes, which says nothing about the upstream. So it may use its whole share of the deadline.
+// slotTimeout returns how long a request may wait for a concurrency slot. A zip can queue behind
+// other zips for minutes even if the upstream is healthy, so it may use all the time allotted to
+// this source.
 func (s *httpSource) slotTimeout(ctx context.Context, q request) time.Duration {
 	if q.kind == "zip" && q.share > 0 && !q.lastResort {
 		return time.Until(q.until)
@@ -248,7 +254,7 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 		}
 		e := read(s.String(), asked, resp, b, login)
 		e.otherHost = resp.Request != nil && origin(resp.Request.URL) != origin(s.base)
-		if errors.Is(e, errNotCentre) { // a balancer without backends
+		if errors.Is(e, errNotCentre) { // probably a load balancer with no healthy backend, so retry
 			return nil, retry.Mark(e)
 		}
 		return nil, retry.MarkStatus(e, resp.StatusCode, resp.Header)
@@ -268,7 +274,8 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 	}, nil
 }
 
-// requestError classifies the error of a request for the URL asked that got no final response.
+// requestError classifies the error of a request that got no final response. The asked argument is
+// the original URL.
 func (s *httpSource) requestError(ctx context.Context, asked string, err error) error {
 	if r, ok := errors.AsType[*redirectError](err); ok {
 		return &Error{Source: s.String(), URL: asked, Status: r.status, Err: r.err}
@@ -283,8 +290,8 @@ func (s *httpSource) requestError(ctx context.Context, asked string, err error) 
 	return markTransport(transportError(ctx, s.String(), asked, err))
 }
 
-// isFiltered reports whether an HTTP proxy has refused a public file. A company's filter refuses
-// single modules on purpose, which is no outage.
+// isFiltered reports whether an HTTP proxy blocked the request for a public module. Company filters
+// block individual modules deliberately, so this is not an outage.
 func (s *httpSource) isFiltered(err error) bool {
 	answer := egress.Of(err)
 	return !s.private && answer != nil && answer.Page && answer.Status == http.StatusForbidden
@@ -301,7 +308,8 @@ func markTransport(e *Error) error {
 // idleTimeout returns how long to wait for the next byte.
 func (s *httpSource) idleTimeout(q request) time.Duration {
 	idle := s.c.IdleTimeout
-	if host := s.hostFor(q); host != nil && !host.HasFailed(q.path) { // a second attempt waits the full time
+	// Give up sooner on the first attempt, since it can be retried. A retry gets the full timeout.
+	if host := s.hostFor(q); host != nil && !host.HasFailed(q.path) {
 		idle /= 2
 	}
 
@@ -314,7 +322,7 @@ func (s *httpSource) idleTimeout(q request) time.Duration {
 // headerTimeout returns how long to wait for the header.
 func (s *httpSource) headerTimeout(ctx context.Context, q request) time.Duration {
 	if end, ok := ctx.Deadline(); ok && q.lastResort {
-		return time.Until(end) + time.Second // ctx ends first
+		return time.Until(end) + time.Second // let the context expire first
 	}
 	if q.lastResort || q.share <= 0 {
 		return s.c.HeaderTimeout
@@ -335,7 +343,7 @@ func (e *redirectError) Error() string { return e.err.Error() }
 // leads back.
 func (s *httpSource) follow(ctx context.Context, target *url.URL, login credential.Login) (*http.Response, error) {
 	asked := strings.TrimPrefix(target.Path, strings.TrimSuffix(s.base.Path, "/"))
-	ceiling := public // the highest reach that a redirect may have
+	ceiling := public // the most internal class of address that a redirect may lead to
 	away := false     // a redirect has left the upstream's origin
 	status := 0       // the status of the last redirect
 

@@ -26,12 +26,12 @@ import (
 // List is a GOPROXY list. It is safe for concurrent use.
 type List struct {
 	entries []*Entry
-	off     bool // "off" follows the entries
+	off     bool // whether the list ends with "off"
 	log     *slog.Logger
 	metrics *metrics
 	network *network
 	clones  *git.Clones   // the clones of "direct"; nil if the list has no such entry
-	hosts   *checkedHosts // the network of a "direct" that follows a proxy; nil otherwise
+	hosts   *checkedHosts // tracks reachable hosts if "direct" comes after a proxy; otherwise nil
 
 	onMalware func(artifact.Block) // see [List.HeedMalware]; nil: malware is an ordinary refusal
 	explain   func(error) error    // rewrites the errors of a private entry; nil for other lists
@@ -150,7 +150,8 @@ func (l *List) String() string {
 // Entries returns the proxies, in order.
 func (l *List) Entries() []*Entry { return slices.Clone(l.entries) }
 
-// Fetch passes artifact k of m to accept, and tries the entries until accept succeeds.
+// Fetch downloads an artifact and passes it to the accept callback. It tries the entries in order
+// until the callback succeeds.
 //
 // accept reads and checks the body. size is the declared size, or -1. source is the entry's URL
 // without credentials. If accept fails:
@@ -181,7 +182,7 @@ func (l *List) Latest(ctx context.Context, path string) ([]byte, error) {
 	return l.read(ctx, "latest", path, "/@latest", artifact.MaxInfo)
 }
 
-// Query returns the info of the version that a branch, tag, commit or version prefix now means.
+// Query resolves a branch, tag, commit or version prefix and returns the resulting .info file.
 func (l *List) Query(ctx context.Context, path, query string) ([]byte, error) {
 	v, err := module.EscapeVersion(query)
 	if err != nil {
@@ -190,8 +191,8 @@ func (l *List) Query(ctx context.Context, path, query string) ([]byte, error) {
 	return l.read(ctx, "query", path, "/@v/"+v+".info", artifact.MaxInfo)
 }
 
-// escape returns the URL path of a file of a version. A name that cannot be escaped does not
-// exist.
+// escape returns the URL path for one of a version's files. An invalid module path or version is
+// reported as [fs.ErrNotExist].
 func escape(path, version, ext string) (string, error) {
 	p, err := module.EscapePath(path)
 	if err != nil {
@@ -219,19 +220,19 @@ func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (
 	return b, err
 }
 
-// Ranks of errors. A walk returns the error with the highest rank. Among equal ones the last wins,
-// as in the go command. Two exceptions keep the first: wrong bytes, and an
-// [artifact.SearchFailed].
+// Error ranks, from least to most significant. If several entries fail, walk returns the error with
+// the highest rank. In a tie the last error wins, as in the go command. The exceptions are bad
+// content and [artifact.SearchFailed] errors, where the first one wins.
 const (
 	absent  = iota // the entry has no such file
 	failed         // the entry has failed, or has refused the request
 	invalid        // the answer is malformed
-	refused        // the caller has refused the bytes
+	refused        // the content failed the caller's verification
 )
 
-// walk asks the entries in order. verified means that the callback use checks the bytes. Wrong
-// bytes then lead to the next entry even after ",". That is safe, because the next entry's bytes
-// are checked too.
+// walk tries the entries in order and passes the response body to the callback. If verified is
+// true, the callback validates the content, and bad content falls through to the next entry even
+// after ",". That is safe because the next entry's content is validated too.
 func (l *List) walk(ctx context.Context, q request, verified bool,
 	use func(e *Entry, body io.Reader, size int64) error) (err error) {
 	if l.explain != nil {
@@ -250,7 +251,9 @@ func (l *List) walk(ctx context.Context, q request, verified bool,
 	for i, e := range l.entries {
 		left := len(l.entries) - i
 		if !e.direct && l.hosts != nil && !l.hosts.reached.Load() {
-			left-- // a firewall may block "direct", so keep waiting for a slow proxy
+			// "direct" has never reached a host and may be behind a firewall. Do not reserve time
+			// for it at the expense of a slow proxy.
+			left--
 		}
 		q.lastResort = !e.fallback || left == 1
 		if !q.lastResort {
@@ -297,9 +300,9 @@ func (l *List) walk(ctx context.Context, q request, verified bool,
 	return best
 }
 
-// maxHeaderWait limits the wait for a response header while another entry could be asked. Lists
-// are quick, except for paths that are not modules. For an artifact, the upstream may have to
-// fetch first.
+// maxHeaderWait returns how long to wait for response headers when there is another entry to fall
+// back to. Version lists arrive quickly unless the path is not a module. Artifacts can take much
+// longer, because the upstream may have to fetch them first.
 func (q request) maxHeaderWait() time.Duration {
 	if q.kind == "list" || q.kind == "latest" {
 		return 10 * time.Second
@@ -348,7 +351,7 @@ func unwrapUse(err error) error {
 // String returns the entry's URL without credentials.
 func (e *Entry) String() string { return e.src.String() }
 
-// Below returns the site at a path of the proxy, such as "/sumdb/sum.golang.org".
+// Below returns the Endpoint for a path on the proxy, such as "/sumdb/sum.golang.org".
 func (e *Entry) Below(prefix string) *Endpoint {
 	return &Endpoint{src: e.src, prefix: strings.TrimSuffix(prefix, "/"), metrics: e.metrics}
 }

@@ -16,13 +16,13 @@ import (
 type metrics struct {
 	metric.Set
 
-	requests *prometheus.CounterVec   // kind, outcome
-	seconds  *prometheus.HistogramVec // kind
-	bytes    *prometheus.CounterVec   // kind
+	requests *prometheus.CounterVec   // labelled by kind and outcome
+	seconds  *prometheus.HistogramVec // labelled by kind
+	bytes    *prometheus.CounterVec   // labelled by kind
 	inFlight prometheus.Gauge
 }
 
-// newMetrics registers the metrics with r. Several lists and sites of one process share them.
+// newMetrics registers the metrics with r. They are shared by all Lists and Endpoints that use r.
 func newMetrics(r prometheus.Registerer) *metrics {
 	if r == nil {
 		return nil
@@ -40,7 +40,7 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	return metric.Share(r, m)
 }
 
-// start counts the start of a request. The caller calls done at its end.
+// start records the start of a request. The caller must call done when it completes.
 func (m *metrics) start(kind string) (done func(bytes int64, err error)) {
 	if m == nil {
 		return func(int64, error) {}

@@ -23,8 +23,13 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// reach ranks addresses from public to internal. A redirect must not lead to a higher reach than
-// that of its sender, because the operator chose the upstream, but not its redirects.
+// This file protects against server-side request forgery. The operator chooses the upstream, but
+// not where it redirects to. Addresses are therefore classified by how internal they are (their
+// "reach"). The upstream's own class is the limit (the "ceiling") for its redirects. For example,
+// an upstream at 10.0.0.5 may redirect to 10.0.0.6 or to a public address, but not to 127.0.0.1.
+
+// reach classifies an IP address, from public to most internal. A redirect must not lead to an
+// address that is more internal than the upstream's.
 type reach uint8
 
 const (
@@ -56,7 +61,8 @@ func contains(list []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// reachOf returns the reach of a. For NAT64 and 6to4, it is that of the embedded IPv4 address.
+// reachOf classifies an IP address. NAT64 and 6to4 addresses are classified by the IPv4 address
+// that they embed.
 func reachOf(a netip.Addr) reach {
 	a = a.Unmap().WithZone("")
 	if b := a.As16(); a.Is6() {
@@ -79,7 +85,7 @@ func reachOf(a netip.Addr) reach {
 	return public
 }
 
-// hostReach returns the reach of a host as far as its name shows, without DNS.
+// hostReach classifies a host by its name alone, without a DNS lookup.
 func hostReach(host string) reach {
 	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	if a, err := netip.ParseAddr(host); err == nil {
@@ -88,7 +94,7 @@ func hostReach(host string) reach {
 
 	switch {
 	case artifact.IsNumeric(host):
-		return never // a form such as 127.1, which hides an address that resolvers accept
+		return never // a shorthand such as 127.1, which resolvers accept but netip does not
 	case isLoopbackHost(host):
 		return loopback
 	}
@@ -102,12 +108,12 @@ func isLoopbackHost(host string) bool {
 	return err == nil && a.Unmap().IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost")
 }
 
-// network holds the HTTP transports. Redirects have one for each reach, so that they never reuse a
-// connection that they could not have dialed.
+// network holds the HTTP transports. Redirects use a separate transport for each address class, so
+// that they cannot reuse a pooled connection that they would not be allowed to dial.
 type network struct {
 	open   http.RoundTripper        // for configured upstreams, and for requests through an HTTP proxy
-	below  [never]http.RoundTripper // for redirects, by the highest allowed reach
-	custom bool                     // open is Config.Transport
+	below  [never]http.RoundTripper // for redirects, indexed by the most internal class allowed
+	custom bool                     // whether the open field was set from Config.Transport
 
 	mu    sync.Mutex
 	slots map[string]*slots // by origin; guarded by mu
@@ -128,8 +134,8 @@ func newNetwork(c Config, control dialControl) *network {
 	return n
 }
 
-// within returns a dial check that refuses addresses above ceiling. It runs after name resolution,
-// so DNS rebinding cannot bypass it.
+// within returns a dial check that rejects addresses more internal than ceiling. It runs after name
+// resolution, so DNS rebinding cannot bypass it.
 func within(ceiling reach) dialControl {
 	return func(_ context.Context, _, address string, _ syscall.RawConn) error {
 		ap, err := netip.ParseAddrPort(address)
@@ -149,8 +155,8 @@ func refusePublic(_ context.Context, _, address string, _ syscall.RawConn) error
 	return nil
 }
 
-// refusePublicHost is refusePublic for a literal address. With an HTTP proxy, nothing else can be
-// checked.
+// refusePublicHost is like refusePublic, but checks a host that is a literal IP address. Behind an
+// HTTP proxy, this is the only check possible.
 func refusePublicHost(host string) error {
 	if a, err := netip.ParseAddr(host); err == nil && reachOf(a) == public {
 		return errPlainHTTP
@@ -182,7 +188,8 @@ func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control
 	}
 }
 
-// roundTrip sends req to a configured upstream. It also returns the ceiling for its redirects.
+// roundTrip sends req to a configured upstream. It also returns the upstream's address class, which
+// limits where its redirects may lead.
 func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
 	proxied := n.custom
 	if !proxied {
@@ -190,7 +197,7 @@ func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
 		proxied = err != nil || u != nil
 	}
 
-	// Without an HTTP proxy, the address of the connection shows the upstream's true reach.
+	// On a direct connection, classify the upstream by the address that we actually connect to.
 	var mu sync.Mutex // guards ceiling
 	ceiling := min(hostReach(req.URL.Hostname()), loopback)
 	if !proxied {
@@ -210,9 +217,9 @@ func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
 	return resp, ceiling, err
 }
 
-// roundTripBelow sends req if its address is not above ceiling, and otherwise returns
-// errInnerAddress. An HTTP proxy resolves names itself, so with one only a literal address is
-// checked.
+// roundTripBelow sends req, or returns errInnerAddress if its destination is more internal than
+// ceiling. Behind an HTTP proxy only literal IP addresses can be checked, because the proxy
+// resolves host names itself.
 func (n *network) roundTripBelow(req *http.Request, ceiling reach) (*http.Response, error) {
 	if hostReach(req.URL.Hostname()) > ceiling {
 		return nil, errInnerAddress
@@ -236,7 +243,7 @@ func (n *network) close() {
 	}
 }
 
-// slots bounds the requests to one host.
+// slots limits the number of concurrent requests to one host, with a lower limit for zips.
 type slots struct{ all, large *fairshare.Pool }
 
 func (n *network) slotsOf(origin string, most int) *slots {
@@ -251,8 +258,8 @@ func (n *network) slotsOf(origin string, most int) *slots {
 	return s
 }
 
-// acquire waits for a slot. If ctx ends first, the error names the limit that was reached. A large
-// request first takes one of the slots for zips, of which there are fewer.
+// acquire waits for a free request slot. A large request (a zip) must first get a slot from a
+// second, smaller pool. If ctx is done first, the error says which limit was reached.
 func (s *slots) acquire(ctx context.Context, large bool) (leave func(), err error) {
 	freeLarge := func() {}
 	if large {
@@ -280,7 +287,7 @@ func isSelf(u *url.URL, self []string) (string, bool) {
 	return "", false
 }
 
-// sameHost reports whether a connection to host reaches a listener that is bound to listen.
+// sameHost reports whether connecting to host would reach a listener bound to the listen address.
 func sameHost(host, listen string) bool {
 	host, listen = strings.ToLower(host), strings.ToLower(listen)
 	if host == listen {
@@ -303,7 +310,7 @@ func sameHost(host, listen string) bool {
 	return listensEverywhere && (isLoopbackHost(host) || isThisMachine(host, h))
 }
 
-// isThisMachine reports whether host, or its address a, belongs to this machine.
+// isThisMachine reports whether the host name or the IP address belongs to this machine.
 func isThisMachine(host string, a netip.Addr) bool {
 	if name, err := os.Hostname(); err == nil && strings.EqualFold(name, host) {
 		return true

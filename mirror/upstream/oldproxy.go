@@ -17,9 +17,10 @@ import (
 	"modmirror/mirror/base/fairshare"
 )
 
-// A company that moves from another proxy has go.sum files with the hashes of that proxy's
-// content. Git can have other content by now, and the first content that the mirror stores is
-// permanent. So an entry can have an old proxy in front of its repositories:
+// This file supports migrating private modules from another module proxy, the "old proxy". Existing
+// go.sum files contain the hashes of what that proxy served. The git repository may have changed
+// since, and whatever the mirror stores first is permanent. A private entry can therefore consult
+// the old proxy as well as git. Requests are routed as follows:
 //
 //	a version                  the old proxy, and git only after a clear 404 or 410 for the zip
 //	a list                     the versions of both
@@ -47,7 +48,8 @@ func (p *Private) OldProxy() string {
 	return p.old.String()
 }
 
-// Fetch is [List.Fetch]. Under one [artifact.WithPin], all artifacts come from one source.
+// Fetch is like [List.Fetch], but chooses between the old proxy and git. All fetches that share an
+// [artifact.WithPin] context use the same source.
 func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	accept func(body io.Reader, size int64, source string) error) error {
 	if p.old == nil {
@@ -61,13 +63,16 @@ func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	return from.list.Fetch(pinnedContext{ctx, from.pin}, m, k, accept)
 }
 
-// choice is the source of one version.
+// choice records whether a version is fetched from the old proxy or from git.
 type choice struct {
 	list *List
-	pin  context.Context // a second [artifact.WithPin] for git, because the caller's pin holds this choice
+	// A context from [artifact.WithPin] remembers a single value, and the caller's is used for this
+	// choice. Package git needs its own to remember the commit.
+	pin context.Context
 }
 
-// pinnedContext is a context whose [artifact.WithPin] is replaced by that of the context pin.
+// pinnedContext wraps a context, overriding its [artifact.WithPin] value with the one in the pin
+// field.
 type pinnedContext struct {
 	context.Context
 	pin context.Context
@@ -80,8 +85,8 @@ func (c pinnedContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// choose returns the source of a version. The zip decides, because the info must name the
-// repository that the zip was read from, and a proxy can have a go.mod without its zip.
+// choose selects the old proxy if it has the version's zip, and git otherwise. It tests for the zip
+// because a proxy may have only the go.mod, and the .info must describe where the zip came from.
 func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) {
 	pin := artifact.WithPin(context.Background())
 	err := p.old.Fetch(ctx, m, artifact.Zip, func(io.Reader, int64, string) error { return nil })
@@ -114,10 +119,12 @@ func (l *List) goMod(ctx context.Context, m module.Version) (b []byte, err error
 	return b, err
 }
 
-// isClearAbsence reports whether err says that a file does not exist, and hides no failed search.
+// isClearAbsence reports whether err is a definite "not found", as opposed to a failed lookup that
+// the upstream reported as 404.
 func isClearAbsence(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
 
-// oldProxyError explains an error of the old proxy that is no clear absence. err may be nil.
+// oldProxyError adds context to a failure of the old proxy, and ensures that it is not treated as
+// "not found". It returns nil if err is nil.
 func oldProxyError(err error) error {
 	err = artifact.NotAbsent(err)
 	if !errors.Is(err, artifact.ErrUnavailable) {
@@ -147,24 +154,25 @@ func (p *Private) Versions(ctx context.Context, path string) ([]byte, error) {
 	return []byte(strings.Join(append(slices.Compact(lines), ""), "\n")), nil
 }
 
-// isMissingInGit reports whether the old proxy may answer in place of git. If the path leads to
-// another repository, the mirror must learn that, because the client needs a right to it.
+// isMissingInGit reports whether err is a "not found" that allows falling back to the old proxy.
+// There is no fallback if the path leads to another repository: the old proxy's response would hide
+// that fact, and the client's access to that repository would go unchecked.
 func isMissingInGit(err error) bool {
 	return artifact.IsAbsent(err) && !artifact.IsAbsentElsewhere(err)
 }
 
-// Latest is [List.Latest]. The old proxy answers only if git has no such module.
+// Latest is like [List.Latest], but falls back to the old proxy if git has no such module.
 func (p *Private) Latest(ctx context.Context, path string) ([]byte, error) {
 	return p.gitFirst(func(l *List) ([]byte, error) { return l.Latest(ctx, path) })
 }
 
-// Query is [List.Query]. The old proxy answers only if git has no such revision.
+// Query is like [List.Query], but falls back to the old proxy if git has no such revision.
 func (p *Private) Query(ctx context.Context, path, query string) ([]byte, error) {
 	return p.gitFirst(func(l *List) ([]byte, error) { return l.Query(ctx, path, query) })
 }
 
-// gitFirst asks git, and then the old proxy if git has nothing. It serves requests that only
-// resolve a name to a version, because only git knows the newest push.
+// gitFirst queries git, and falls back to the old proxy on "not found". It is used for resolving
+// queries to versions, where only git reflects the latest push.
 func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 	b, err := ask(p.List)
 	if p.old == nil || !isMissingInGit(err) {
@@ -178,7 +186,8 @@ func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 	return b, artifact.NotAbsent(oldErr)
 }
 
-// Silent is [List.Silent]. New versions need the answers of both sources.
+// Silent returns an error if either git or the old proxy is unresponsive, since fetching a new
+// version needs both.
 func (p *Private) Silent() error {
 	if p.old == nil {
 		return p.List.Silent()

@@ -19,18 +19,18 @@ import (
 // Private is the source of the modules of one private entry: a module proxy, or git repositories,
 // which can have an old proxy in front of them (oldproxy.go).
 type Private struct {
-	*List // has this source as its only entry
+	*List // a list with this source as its only entry
 
-	match string // the pattern of the entry
+	match string // the module path pattern
 	entry string // the name of the entry in errors
-	spec  string // the settings as text; equal for sources with the same settings
+	spec  string // the serialized settings, used to detect configuration changes
 	file  string // the file with the credential; "" if there is none
 
 	git    *git.Source // nil for a module proxy
 	clones *git.Clones // shared by all entries; nil for a module proxy
 	old    *Private    // nil: there is no old proxy
 
-	registry prometheus.Registerer // nil: none
+	registry prometheus.Registerer // nil if metrics are disabled
 	gauge    *metric.Set           // registered while a Router uses the source
 }
 
@@ -45,7 +45,8 @@ func (p *Private) Place(ctx context.Context, modulePath string) (string, error) 
 	return p.git.Place(ctx, modulePath)
 }
 
-// Pushed passes a push on to [git.Source.Pushed]. It does nothing for a module proxy.
+// Pushed invalidates cached data after a push; see [git.Source.Pushed]. It does nothing for a
+// module proxy.
 func (p *Private) Pushed(root string) {
 	if p.git != nil {
 		p.git.Pushed(root)
@@ -71,9 +72,10 @@ func (p *Private) Discard() {
 	}
 }
 
-// OpenPrivate returns the source of the entry with the pattern match. rawURL names a module proxy:
-// https, file, or http to a loopback or private address. The credential goes only to that scheme,
-// host and port, and only over https or to a loopback address.
+// OpenPrivate returns a source that fetches private modules matching a pattern from the module
+// proxy at rawURL. The URL may use https or file, or http for a loopback or private address. The
+// credential is sent only to that scheme, host and port, and only over https or to a loopback
+// address.
 func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Private, error) {
 	c = c.withDefaults()
 	c.Log = c.Log.With("private", match)
@@ -123,7 +125,7 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 	return p, nil
 }
 
-// open makes src the source of p.
+// open initializes p to fetch from src.
 func (p *Private) open(src source, c Config, n *network) {
 	m := newMetrics(c.Metrics)
 	entry := &Entry{src: &watched{source: src}, metrics: m}

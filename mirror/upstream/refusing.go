@@ -13,13 +13,14 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// An upstream refuses single modules for legal reasons, and a company's filter refuses others. That
-// is no fault of the mirror. But after a password has expired, or a firewall rule has changed, the
-// upstream refuses everything. To tell the two apart, a node asks again for a file that it got.
+// This file detects when an upstream rejects all requests. Rejections of individual modules are
+// normal, for example for legal reasons or because of a company's web filter. But if a password
+// expires or a firewall rule changes, everything is rejected and the operator must act. To
+// distinguish the two cases, the node repeats a request that succeeded earlier.
 
 const (
-	// refusingAfter is the number of refused modules after which a node that has never got a file
-	// concludes that the source refuses everything.
+	// refusingAfter applies when no request has succeeded yet, so there is none to repeat. After
+	// this many unrelated modules are rejected, the source is assumed to reject everything.
 	refusingAfter = 3
 
 	refusalCheckEvery = 5 * time.Second
@@ -30,9 +31,9 @@ type refusals struct {
 	refusalMu sync.Mutex // guards the fields below
 	served    *request   // the last request that succeeded; nil if there was none
 	refused   request    // the last one that was refused
-	modules   []string   // the paths refused since the last answer; at most refusingAfter
+	modules   []string   // module paths refused since the last success or 404; at most refusingAfter
 	status    int        // the status of the last refusal
-	confirmed bool       // the request in served is refused now
+	confirmed bool       // whether a request that once succeeded is now refused
 	checked   time.Time  // when nextCheck last returned a request
 }
 
@@ -68,7 +69,8 @@ func (r *refusals) noteRefusal(q request, err error) {
 	case status != 0:
 		r.refused, r.status = q, status
 
-		// For one package, the go command asks about all paths above it.
+		// To resolve one package, the go command tries every prefix of its path. Count those as a
+		// single module.
 		isRelated := func(path string) bool {
 			return strings.HasPrefix(path+"/", q.module.Path+"/") || strings.HasPrefix(q.module.Path, path+"/")
 		}
@@ -90,7 +92,8 @@ func (r *refusals) refusing() int {
 	return 0
 }
 
-// nextCheck returns the request that shows whether the refusals concern everything, if one is due.
+// nextCheck returns a request that tests whether the source refuses everything, and reports whether
+// it is time to send it.
 func (r *refusals) nextCheck() (q request, due bool) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
@@ -108,7 +111,7 @@ func (r *refusals) nextCheck() (q request, due bool) {
 	return request{kind: "recheck", path: q.path}, true
 }
 
-// noteCheck records the answer to the request of nextCheck.
+// noteCheck records the result of a request returned by nextCheck.
 func (r *refusals) noteCheck(err error) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
@@ -147,9 +150,9 @@ func (l *List) checkRefusals(ctx context.Context) {
 	}
 }
 
-// Refusing returns an error if a proxy of the list refuses all requests of this node. Its text has
-// the remedy, and names neither a module nor an address. [List.Watch] must be running. A nil list
-// refuses nothing.
+// Refusing returns an error if a proxy in the list rejects all requests from this node. The message
+// suggests a fix, and reveals no module paths or addresses. [List.Watch] must be running. A nil
+// List returns nil.
 func (l *List) Refusing() error {
 	if l == nil {
 		return nil

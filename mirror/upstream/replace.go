@@ -11,10 +11,10 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// sourceSet has the sources of the private entries. It never changes.
+// sourceSet is an immutable set of sources for private modules.
 type sourceSet struct {
 	all      []*Private
-	replaced chan struct{} // closed when a Router has another set
+	replaced chan struct{} // closed when the Router switches to a new set
 }
 
 // sources returns the sources of the private entries. r may be nil.
@@ -46,9 +46,9 @@ func (r *Router) Clones(c git.Config) (*git.Clones, error) {
 	return r.clones, nil
 }
 
-// Replace replaces the private entries of r and their sources. Running requests finish at their old
-// source. An unchanged source stays, with its connections and caches. Git sources must use
-// [Router.Clones]. Calls must not overlap.
+// Replace switches the router to a new private module configuration. Requests in flight finish
+// using their old source. Sources with unchanged settings are kept, along with their connections
+// and caches. Git sources must use [Router.Clones]. Replace must not be called concurrently.
 func (r *Router) Replace(entries *private.List, sources ...*Private) {
 	old, next := r.sources(), slices.Clone(sources)
 	for i, p := range next {
@@ -58,7 +58,9 @@ func (r *Router) Replace(entries *private.List, sources ...*Private) {
 		}
 	}
 
-	r.setSources(slices.Concat(next, old)) // so that both the old and the new entries have a source
+	// Install both sets during the switch, so that concurrent requests find a source whether they
+	// see the old entries or the new ones.
+	r.setSources(slices.Concat(next, old))
 	r.modules.Replace(entries)
 	r.setSources(next)
 
@@ -107,12 +109,13 @@ func (s *sourceSet) watch(ctx context.Context) {
 type Eraser struct {
 	router *Router
 	dir    string
-	clones *git.Clones // the clones that eraser was made for; nil until the router has opened them
+	clones *git.Clones // nil until the router has opened its clones
 	eraser *git.Eraser
 }
 
-// Erasers returns the erasers of the clones below dir, the Dir of [Config.Git]. r may be nil,
-// because an earlier configuration can have left clones there.
+// Erasers returns erasers for the private and public clones in dir, the directory set in
+// [Config.Git]. It works on a nil Router too, since an earlier configuration may have left clones
+// behind.
 func (r *Router) Erasers(dir string) (private *Eraser, direct *git.Eraser) {
 	var ofDirect *git.Clones
 	if r != nil {
@@ -126,7 +129,9 @@ func (r *Router) Erasers(dir string) (private *Eraser, direct *git.Eraser) {
 // Erase calls [git.Eraser.Erase], with the router's clones if they are open by now.
 func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left int, err error) {
 	if r := e.router; r != nil && e.clones == nil {
-		r.mu.Lock() // an eraser without clones deletes all of them, so they must not open meanwhile
+		// While the clones are not open, the eraser deletes their directories without any locking.
+		// Hold the router's lock so that they cannot be opened at the same time.
+		r.mu.Lock()
 		defer r.mu.Unlock()
 		e.clones = r.clones
 		if e.clones != nil {

@@ -15,15 +15,15 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// Router sends each request to the source of its module: that of a private entry, or the public
-// list. It never sends a private path to another source. The same holds for a prefix that only
-// private modules have.
+// Router sends each request to the right source: the one configured for a private module, or else
+// the public upstream list. Private module paths are never sent to any other source, nor are
+// prefixes that only private modules use.
 type Router struct {
 	// CheckPublic can refuse a path before it is sent to the public list. Set it before the first use.
 	CheckPublic func(path string) error
 
 	public  *List
-	centre  bool // public is the source of private modules too; see [OpenCentre]
+	centre  bool // whether private modules also use the public list; see [OpenCentre]
 	modules *private.List
 	private atomic.Pointer[sourceSet]
 
@@ -39,7 +39,8 @@ type moduleSource interface {
 	Query(ctx context.Context, path, query string) ([]byte, error)
 }
 
-// NewRouter returns a Router, whose Close closes public and sources.
+// NewRouter returns a Router. It takes ownership of the public list and the private sources, and
+// closes them in [Router.Close].
 func NewRouter(public *List, modules *private.List, sources ...*Private) *Router {
 	allow := func(string) error { return nil }
 	r := &Router{CheckPublic: allow, public: public, modules: modules}
@@ -78,7 +79,7 @@ func (r *Router) entry(match string) *Private {
 	return nil
 }
 
-// Fetch is [List.Fetch] of the module's source.
+// Fetch calls [List.Fetch] on the module's source.
 func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	accept func(body io.Reader, size int64, source string) error) error {
 	s, err := r.of(m.Path)
@@ -88,7 +89,7 @@ func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	return s.Fetch(ctx, m, k, accept)
 }
 
-// Versions is [List.Versions] of the module's source.
+// Versions calls [List.Versions] on the module's source.
 func (r *Router) Versions(ctx context.Context, path string) ([]byte, error) {
 	s, err := r.of(path)
 	if err != nil {
@@ -97,7 +98,7 @@ func (r *Router) Versions(ctx context.Context, path string) ([]byte, error) {
 	return s.Versions(ctx, path)
 }
 
-// Latest is [List.Latest] of the module's source.
+// Latest calls [List.Latest] on the module's source.
 func (r *Router) Latest(ctx context.Context, path string) ([]byte, error) {
 	s, err := r.of(path)
 	if err != nil {
@@ -106,7 +107,7 @@ func (r *Router) Latest(ctx context.Context, path string) ([]byte, error) {
 	return s.Latest(ctx, path)
 }
 
-// Query is [List.Query] of the module's source.
+// Query calls [List.Query] on the module's source.
 func (r *Router) Query(ctx context.Context, path, query string) ([]byte, error) {
 	s, err := r.of(path)
 	if err != nil {
@@ -115,7 +116,7 @@ func (r *Router) Query(ctx context.Context, path, query string) ([]byte, error) 
 	return s.Query(ctx, path, query)
 }
 
-// Pushed is [Private.Pushed] of the source of a private repository.
+// Pushed calls [Private.Pushed] on the source that serves the given private repository.
 func (r *Router) Pushed(root string) {
 	if e := r.modules.Of(root); e != nil && r.modules.IsHidden(root) {
 		if p := r.entry(e.Match); p != nil {
@@ -124,7 +125,8 @@ func (r *Router) Pushed(root string) {
 	}
 }
 
-// Silent is [List.Silent] of a private entry, or of the public list if match is "".
+// Silent returns an error if the private source with the given pattern is unresponsive. An empty
+// pattern selects the public list. See [List.Silent].
 func (r *Router) Silent(match string) error {
 	if r == nil {
 		return nil
@@ -135,8 +137,8 @@ func (r *Router) Silent(match string) error {
 	return r.public.Silent()
 }
 
-// Private reports whether the source of each private entry is silent, by pattern. It omits entries
-// without a source.
+// Private reports whether each private source is unresponsive, keyed by pattern. Entries without a
+// source are omitted.
 func (r *Router) Private() map[string]bool {
 	if len(r.sources()) == 0 {
 		return nil

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// silentAfter is the number of consecutive unanswered requests that make an entry silent. A
-	// live upstream answers one of three.
+	// silentAfter is the number of consecutive unanswered requests after which an upstream is
+	// considered unresponsive ("silent"). A working upstream should answer at least one in three.
 	silentAfter = 3
 
 	silentMinWait    = 5 * time.Second // a request that timed out sooner does not count
@@ -20,17 +20,17 @@ const (
 	probeEvery       = 5 * time.Second
 )
 
-// errBusy means that a request was not sent, because the host has no free slot.
+// errBusy means that a request was not sent because the host's concurrency limit was reached.
 var errBusy = errors.New("too many requests")
 
-// watched is a source that tracks whether it answers.
+// watched wraps a source and tracks whether it is responding.
 type watched struct {
 	source
 
 	mu         sync.Mutex // guards the fields below
 	unanswered int        // number of consecutive unanswered requests
-	since      time.Time  // when the first of them was sent
-	err        error      // the error of the last of them
+	since      time.Time  // when the first unanswered request was sent
+	err        error      // the error from the latest unanswered request
 
 	refusals
 	blockage blockage
@@ -47,8 +47,8 @@ func (w *watched) open(ctx context.Context, q request) (*response, error) {
 	return a, err
 }
 
-// record records the result of a request. Any status is an answer. A canceled request does not
-// count.
+// record updates the count of unanswered requests. A response with any HTTP status resets it.
+// Cancelled requests are ignored.
 func (w *watched) record(begin time.Time, err error) {
 	e, ok := errors.AsType[*Error](err)
 	answered := !ok || e.Status != 0
@@ -76,7 +76,7 @@ func (w *watched) record(begin time.Time, err error) {
 	w.err = err
 }
 
-// silent returns why the source counts as silent, or nil if it does not.
+// silent returns an error if the source is considered unresponsive.
 func (w *watched) silent() error {
 	if since := w.silentSince(); !since.IsZero() {
 		return fmt.Errorf("no answer since %s: %w", since.UTC().Format(time.RFC3339), artifact.ErrSilent)
@@ -90,15 +90,16 @@ func (w *watched) silent() error {
 	return fmt.Errorf("no answer since %s: %w: %w", w.since.UTC().Format(time.RFC3339), w.err, artifact.ErrUnavailable)
 }
 
-// Silent returns an error if all entries are silent, and nil if one may still answer. Entries
-// behind a silent one and a "," are never asked, so they do not count. A nil list is not silent.
+// Silent returns an error if all usable entries are unresponsive. If an unresponsive entry is
+// followed by ",", requests never get past it, so later entries are ignored. A nil List returns
+// nil.
 func (l *List) Silent() (err error) {
 	if l == nil {
 		return nil
 	}
 
 	for _, e := range l.entries {
-		if e.direct { // "direct" has many hosts, which clients choose
+		if e.direct { // "direct" is not a single host whose health could be tracked
 			break
 		}
 
@@ -117,10 +118,10 @@ func (l *List) Silent() (err error) {
 	return err
 }
 
-// Probe sends a dummy request to each silent entry. Any response ends the silence.
+// Probe sends a dummy request to each unresponsive entry. Any response marks it as working again.
 func (l *List) Probe(ctx context.Context) {
 	for _, e := range l.entries {
-		// If a retry.Host has noticed the silence, it sends the probes itself.
+		// Skip working entries, and those that retry.Host is already probing.
 		if e.src.silent() == nil || !e.src.silentSince().IsZero() {
 			continue
 		}
@@ -130,8 +131,8 @@ func (l *List) Probe(ctx context.Context) {
 	}
 }
 
-// Watch logs when the list becomes silent or recovers, and probes it while it is silent. It also
-// checks refusals; see [List.Refusing]. It returns when ctx ends.
+// Watch monitors the list until ctx is done. It logs when the list stops responding or recovers,
+// and probes it in between. It also runs the checks behind [List.Refusing].
 func (l *List) Watch(ctx context.Context) {
 	tick := time.NewTicker(silentCheckEvery)
 	defer tick.Stop()

@@ -29,15 +29,15 @@ type request struct {
 	path           string       // the path below the source's base, with a leading slash and not percent-encoded
 	query          string       // the encoded query of the URL
 	limit          int64        // the largest allowed body, in bytes
-	text           bool         // an HTML page is an invalid response
+	text           bool         // whether to reject a response that is an HTML page
 	header         *http.Header // if not nil, receives the header of a successful response
 	notFoundBefore bool         // all earlier entries have answered "not found"
-	lastResort     bool         // no other entry would be asked after a timeout, so wait until ctx ends
+	lastResort     bool         // there is no fallback after a timeout, so wait until ctx is done
 
-	module module.Version // has a version only for an artifact
+	module module.Version // Version is set only for .info, go.mod and zip requests
 
-	share time.Duration // unless lastResort, this source's part of the deadline; 0 if there is none
-	until time.Time     // the end of that share
+	share time.Duration // the time allotted to this source, or 0 for no limit; ignored if lastResort
+	until time.Time     // when the allotted time runs out
 }
 
 // response is a successful response whose body is still unread.
@@ -51,18 +51,20 @@ type response struct {
 
 // source is a module proxy, a directory or a set of git repositories.
 type source interface {
-	// open sends q. ctx must last until the caller has closed the body. An error wraps an *Error.
+	// open sends the request. The context must stay valid until the body is closed. Errors wrap an
+	// [*Error].
 	open(ctx context.Context, q request) (*response, error)
-	// hostFor returns the Host that must get the result of q, or nil.
+	// hostFor returns the health tracker to which the request's result must be reported, or nil.
 	hostFor(q request) *retry.Host
-	// silentSince is [retry.Host.Silent] for the modules of the source.
+	// silentSince returns when the source stopped answering module requests, or the zero time.
 	silentSince() time.Time
 	String() string // the URL without secrets
 	close()
 }
 
-// ask sends q to src and passes the body to use, which need not read all of it. If use fails after
-// a failed read, ask returns the source's *Error. Other errors of use are wrapped in a *useError.
+// ask sends a request and passes the body to the callback, which need not read all of it. If the
+// callback fails after a read error, ask returns the source's [*Error]. Other callback errors are
+// wrapped in a *useError.
 func ask(ctx context.Context, src source, m *metrics, q request,
 	use func(body io.Reader, size int64) error) (err error) {
 	done := m.start(q.kind)
@@ -85,7 +87,7 @@ func ask(ctx context.Context, src source, m *metrics, q request,
 	from := io.Reader(a.body)
 	if t, _, _ := mime.ParseMediaType(a.contentType); q.text && t == "text/html" {
 		r := bufio.NewReaderSize(a.body, headLen)
-		if head, _ := r.Peek(headLen); isPage(q.kind, head) { // a later Read repeats the error
+		if head, _ := r.Peek(headLen); isPage(q.kind, head) { // a read error will recur on the next Read
 			return portalError(src.String(), a.url, "the answer is an HTML page")
 		}
 		from = r
@@ -110,18 +112,18 @@ func ask(ctx context.Context, src source, m *metrics, q request,
 	return &useError{err}
 }
 
-// headLen is the number of bytes that isPage gets, as for [http.DetectContentType].
+// headLen is the number of leading bytes that isPage examines, as in [http.DetectContentType].
 const headLen = 512
 
-// isPage reports whether a text/html response that begins with head is a real page, such as that
-// of a captive portal. Some file servers send that type for everything, and the go command ignores
-// it.
+// isPage reports whether a response labelled text/html really is a web page, such as a captive
+// portal's, judging by its first bytes. The label is not enough: some file servers use it for
+// everything, and the go command ignores it.
 func isPage(kind string, head []byte) bool {
 	head = bytes.TrimSpace(head)
 	switch {
 	case len(head) == 0:
 		return false
-	case kind == "sumdb": // also tiles, which may begin with any byte
+	case kind == "sumdb": // tiles are binary and may begin with any byte
 		return strings.HasPrefix(http.DetectContentType(head), "text/html")
 	case kind == "list":
 		return head[0] != 'v'
@@ -204,7 +206,7 @@ func newSource(raw string, c Config, n *network) (source, error) {
 // remounted.
 type dirSource struct {
 	dir, name  string
-	needsFiles bool // the directory must have files; if it is empty, it is not mounted
+	needsFiles bool // treat an empty directory as an unmounted volume
 }
 
 func (f *dirSource) String() string            { return f.name }
@@ -271,8 +273,8 @@ type idleBody struct {
 	ctx   context.Context
 	done  func()
 
-	waited time.Duration // time spent waiting for n bytes, since the last rate check
-	n      int
+	waited time.Duration // time spent blocked in Read since the last rate check
+	n      int           // bytes read since the last rate check
 }
 
 func (b *idleBody) Read(p []byte) (int, error) {
@@ -287,7 +289,8 @@ func (b *idleBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// checkRate records a read and checks the rate. A trickling sender blocks a slot like a silent one.
+// checkRate records a read and fails if the transfer is too slow. A server that trickles data ties
+// up a request slot just like one that sends nothing.
 func (b *idleBody) checkRate(n int, took time.Duration) error {
 	b.n += n
 	b.waited += took

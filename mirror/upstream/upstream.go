@@ -11,9 +11,9 @@
 // and "direct" end the list. With [Config.Direct], "direct" fetches from git repositories at
 // public addresses. If several entries fail, any other error takes precedence over "not found".
 //
-// There are two differences from the go command. If the caller refuses the bytes of an entry, the
-// next one is asked after either separator, and its 404 never hides the refusal. And a refusal as
-// malware is final; see [List.HeedMalware].
+// There are two differences from the go command. First, if the caller rejects an entry's content,
+// the next entry is tried after either separator, and a 404 from it never hides the rejection.
+// Second, a malware refusal is final; see [List.HeedMalware].
 //
 // Promises:
 //   - No data of a client goes out. A request has only the module, the version and [Config.UserAgent].
@@ -47,15 +47,15 @@ import (
 
 // Config configures the requests to upstreams. The zero value is valid.
 type Config struct {
-	UserAgent string                // should name a contact. Default: "modmirror"
-	Log       *slog.Logger          // nil discards
+	UserAgent string                // should include contact details. Default: "modmirror"
+	Log       *slog.Logger          // if nil, nothing is logged
 	Metrics   prometheus.Registerer // nil: no metrics
 
 	// IdleTimeout limits the wait for the next byte of a body. With RetryFor, the first attempt
 	// at a file waits half as long. Default: 30 s.
 	IdleTimeout time.Duration
 
-	// RetryFor is the window of the [retry.Host] of each server. 0: each request is sent once.
+	// RetryFor is how long failed requests are retried; see [retry.Host]. Zero disables retries.
 	RetryFor time.Duration
 
 	// HeaderTimeout limits the wait for a response header if another entry could be asked, or if
@@ -64,9 +64,9 @@ type Config struct {
 	// or checksum database can need minutes for a new version (go.dev/issue/70042). Default: 30 s.
 	HeaderTimeout time.Duration
 
-	// MaxPerHost limits the concurrent requests to one host. Zips get at most half, so that they
-	// never delay small responses. A request waits for a slot as long as for a header, and a zip
-	// for its entry's whole share of the deadline. Default: 64.
+	// MaxPerHost limits the concurrent requests to one host. Zips may use at most half, so that
+	// they never delay small responses. Time spent queuing is limited in the same way as the wait
+	// for headers, except that a zip may queue for all the time allotted to its entry. Default: 64.
 	MaxPerHost int
 
 	// Transport replaces the network, for tests. It must honour contexts. Redirects are then
@@ -81,14 +81,14 @@ type Config struct {
 	// operator's choice.
 	Direct bool
 
-	// Self lists this mirror's listen addresses, as "host:port". An upstream there would be a
-	// loop.
+	// Self lists this mirror's listen addresses as "host:port". An upstream at one of them is
+	// rejected, because it would cause a loop.
 	Self []string
 }
 
 const (
-	maxList      = 2 << 20  // bytes of a /@v/list; the longest known have about 100 KiB
-	maxHeader    = 64 << 10 // bytes of a response header
+	maxList      = 2 << 20  // the size limit for /@v/list; the largest known lists are about 100 KiB
+	maxHeader    = 64 << 10 // the size limit for response headers
 	maxRedirects = 5
 
 	// A body counts as stalled if it delivers less than minRate bytes a second for rateTime.

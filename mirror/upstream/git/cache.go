@@ -5,21 +5,21 @@ import (
 	"time"
 )
 
-// commitCache caches the dates and go.mod files of a clone's commits, so that a repeated request
-// starts no process. It is dropped with the clone. The zero value is empty. cloneDir.mu guards it.
+// commitCache caches commit times and go.mod files, so that repeated requests need not run git. It
+// is guarded by cloneDir.mu and reset when the clone is deleted. The zero value is ready to use.
 type commitCache struct {
-	times map[string]time.Time // by commit; the clone has these commits
-	files map[string]*modFile  // by commit and name; nil: there is no such file
+	times map[string]time.Time // keyed by hash; an entry implies that the commit is in the clone
+	files map[string]*modFile  // keyed by "hash:path"; nil if the file does not exist
 	bytes int                  // size of both maps
 }
 
 const (
 	maxCloneCache = 4 << 20  // the limit of one clone's cache, in bytes
 	maxAllCaches  = 48 << 20 // the limit of the cached commits and refs of all repositories, in bytes
-	entryOverhead = 200      // bytes that an entry takes besides its text
+	entryOverhead = 200      // the memory overhead of a cache entry, in bytes
 )
 
-// reserve counts an entry of n bytes. It empties a full cache.
+// reserve accounts for a new entry of n bytes, clearing the cache first if it would overflow.
 func (m *commitCache) reserve(n int) {
 	m.bytes += n + entryOverhead
 	if m.bytes > maxCloneCache || m.times == nil {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// systemRoots are the usual files with the root certificates of a system.
+// systemRoots lists the common locations of the system's CA bundle.
 var systemRoots = []string{
 	"/etc/ssl/certs/ca-certificates.crt",
 	"/etc/pki/tls/certs/ca-bundle.crt",
@@ -16,9 +16,9 @@ var systemRoots = []string{
 	"/etc/ssl/cert.pem",
 }
 
-// joinRoots replaces a list of certificate directories in env by one file, to which it writes all
-// certificates that a Go program trusts. A git that is built with GnuTLS would read the list as the
-// name of a single directory.
+// joinRoots works around git builds that use GnuTLS, which treat a list of certificate directories
+// as a single name. If env contains such a list, joinRoots writes all the certificates that Go
+// would trust to file, and returns an environment that points git there instead.
 func joinRoots(env []string, file string) ([]string, error) {
 	const dirVariable, fileVariable = "GIT_SSL_CAPATH=", "GIT_SSL_CAINFO="
 
@@ -74,7 +74,8 @@ func readRoots(bundles, dirs []string) []byte {
 	return all
 }
 
-// writeIfChanged writes a file unless it has the content already, so a restart needs no free space.
+// writeIfChanged writes a file only if its content differs, so that a node can restart on a full
+// disk.
 func writeIfChanged(name string, content []byte) error {
 	if b, err := os.ReadFile(name); err == nil && bytes.Equal(b, content) {
 		return nil

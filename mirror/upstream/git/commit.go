@@ -16,15 +16,15 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// commit is a commit that a request has named.
+// commit is a git commit that a request resolved to.
 type commit struct {
 	hash string
 	time time.Time
-	ref  string   // the ref that named it; HEAD for @latest; "" if named by hash
+	ref  string   // the ref it was resolved from; HEAD for @latest; may be empty for a hash
 	tags []string // all its tags, sorted
 }
 
-// short returns the hash as pseudo-versions have it.
+// short returns the abbreviated hash used in pseudo-versions.
 func (c *commit) short() string { return c.hash[:12] }
 
 // view is a repository with a fixed set of branches and tags, for the duration of one request.
@@ -33,10 +33,10 @@ type view struct {
 	refs *refs
 }
 
-// unknownRevision returns the error for a name that is no branch, tag or commit.
+// unknownRevision returns the error for a revision that matches no branch, tag or commit.
 func unknownRevision(rev string) error { return absent("unknown revision %s", rev) }
 
-// minHash is the least number of digits that name a commit.
+// minHash is the minimum length of an abbreviated commit hash.
 const minHash = 7
 
 // find resolves a tag, a branch, HEAD or a hash prefix, and fetches the commit if needed.
@@ -51,7 +51,7 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 		return nil, unknownRevision(rev)
 	}
 
-	// rev is the start of a hash. If a ref points to the commit, no history is needed.
+	// The revision is a hash prefix. Try the tips of the refs first, which avoids fetching history.
 	ref, hash := "", ""
 	for name, h := range v.refs.commits {
 		if !strings.HasPrefix(h, rev) {
@@ -71,7 +71,7 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 	return v.findInHistory(ctx, rev)
 }
 
-// findInHistory returns the only commit whose hash begins with rev and that a branch or tag reaches.
+// findInHistory resolves a hash prefix to a unique commit that is reachable from a branch or tag.
 func (v view) findInHistory(ctx context.Context, rev string) (*commit, error) {
 	if err := v.repo.ensureHistory(ctx, v.refs); err != nil {
 		return nil, err
@@ -126,7 +126,7 @@ func (v view) commitAt(ctx context.Context, ref, hash string) (*commit, error) {
 	return c, err
 }
 
-// commit returns a commit that the clone has.
+// commit returns the details of a commit that is already in the clone.
 func (v view) commit(ctx context.Context, hash string) (*commit, error) {
 	at, err := v.repo.timeOf(ctx, hash)
 	if err != nil {
@@ -143,7 +143,7 @@ func (v view) commit(ctx context.Context, hash string) (*commit, error) {
 	return c, nil
 }
 
-// timeOf returns the committer date of a commit that the clone has.
+// timeOf returns the committer date of a commit that is already in the clone.
 func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 	r.mu.Lock()
 	at, ok := r.times[hash]
@@ -172,15 +172,16 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.generation == generation { // otherwise the clone was removed meanwhile
+	if r.generation == generation { // do not cache if the clone was deleted in the meantime
 		r.addTime(hash, at)
 		r.clones.grown.Add(entryOverhead)
 	}
 	return at, nil
 }
 
-// reaches reports whether a branch or tag leads to a commit. The clone must have the history of
-// v.refs. It may also have commits that the repository has dropped, perhaps to purge a secret.
+// reaches reports whether a commit is reachable from a branch or tag. Being in the clone is not
+// enough: the repository may have dropped the commit since, perhaps to purge a secret. The caller
+// must have fetched the history of v.refs.
 func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	var tips, notTips strings.Builder
 	for _, tip := range slices.Compact(slices.Sorted(maps.Values(v.refs.commits))) {
@@ -197,20 +198,22 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	}
 	v.repo.mu.Unlock()
 
-	// The quick walk prints the commit unless it finds a tip that leads there.
+	// Fast path: list the commit while excluding everything reachable from the refs. Empty output
+	// means that it is reachable.
 	var outside bytes.Buffer
 	err := v.repo.readWithInput(ctx, &outside, notTips.String(), quick...)
 	if err != nil || outside.Len() == 0 {
 		return err == nil, err
 	}
 
-	// The quick walk stops early, and can miss a commit if dates are out of order.
+	// Git cuts that walk short based on commit dates, so it can be wrong if they are out of order.
+	// Confirm by walking the whole history.
 	all := &visitor{commits: map[string]bool{hash: false}}
 	err = v.repo.readWithInput(ctx, all, tips.String(), full...)
 	return all.commits[hash], err
 }
 
-// tags returns the tags that begin with prefix, in order. The caller must not change them.
+// tags returns the sorted tags that begin with prefix. The caller must not modify the slice.
 func (v view) tags(prefix string) []string {
 	all := v.refs.tags
 	begin, _ := slices.BinarySearch(all, prefix)
@@ -256,8 +259,8 @@ func (v view) ancestorTags(ctx context.Context, hash string, tags []string) ([]s
 	return slices.DeleteFunc(slices.Clone(tags), isElsewhere), nil
 }
 
-// visitor marks those of its commits that appear as lines in its input. It streams, because a
-// history can be long.
+// visitor is an io.Writer that scans the output of git rev-list for the keys of the commits map,
+// and sets those that appear to true. It avoids holding a long history in memory.
 type visitor struct {
 	commits map[string]bool
 	line    []byte // the incomplete last line

@@ -11,15 +11,16 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// harmless matches the usual words of git, curl and ssh that have a slash.
+// harmless matches common words in git, curl and ssh messages that contain a slash but are not
+// paths.
 var harmless = regexp.MustCompile(`(?i)^\W*(HTTP/[\d.]+|I/O|Input/output|SSL/TLS|info/refs|and/or)\W*$`)
 
-// element matches what can be an element of a module path.
+// element matches text that could be an element of a module path.
 var element = regexp.MustCompile(`[\w~+-]+(\.[\w~+-]+)*`)
 
-// conceal removes the names of private repositories from the error output of git. The log hides
-// module paths, but not URLs, directories and other repositories. So every word with a path is
-// replaced. The debug log gets the whole text.
+// conceal redacts private repository names from git's error output. The logger already hides module
+// paths, but not URLs, directories or the names of other repositories, so every word that looks
+// like a path is replaced. The original text is logged at debug level.
 func (r *repo) conceal(text string) string {
 	r.mu.Lock()
 	at := r.currentURL
@@ -52,8 +53,9 @@ func (r *repo) conceal(text string) string {
 	return strings.Join(words, " ")
 }
 
-// concealDetour returns err without facts about another repository that the path leads to, such as
-// the module path in its go.mod. The reader may have no right to that repository.
+// concealDetour strips the details from a "not found" error if the module path led to another
+// repository. The client may have no access to that repository, and the error could reveal, for
+// example, the module path in its go.mod.
 func (m *mod) concealDetour(err error) error {
 	if m.readAs == "" || !artifact.IsAbsent(err) {
 		return err

@@ -13,10 +13,10 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// detour records that a private module is read from a repository other than the one its path
-// names. A host redirects the old name of a repository, and a page can name any repository of its
-// host. The mirror's credential can read more than a client may, so each info names the real
-// repository:
+// detour records that a private module was read from a different repository than its path suggests.
+// This happens when the host redirects a renamed repository, or when a go-import page points
+// elsewhere on the host. The mirror may have access to repositories that the client does not, so
+// the .info file records the real one:
 //
 //	"Origin":{"VCS":"git",…,"ReadAs":"git.example.com/hr/payroll/v2"}
 //
@@ -45,9 +45,9 @@ func (m *mod) findDetour() detour {
 	return detour{readAs, redirected}
 }
 
-// isVanity reports whether the path is an intended name of the repository. That is so if a
-// go-import page leads there and the go.mod declares the path, or if the entry names only this
-// repository.
+// isVanity reports whether the module path is a deliberate alias for its repository. That is the
+// case if a go-import page points to the repository and its go.mod declares the path, or if the
+// configuration maps the path to this one repository.
 func (m *mod) isVanity(declared string) bool {
 	if m.readAs == "" {
 		return false
@@ -55,7 +55,8 @@ func (m *mod) isVanity(declared string) bool {
 	return m.repo.source.rule.isSingle() || !m.redirected && names.Canonical(declared) == names.Canonical(m.path)
 }
 
-// checkRefused returns an error if the path leads to a module that an entry refuses.
+// checkRefused returns an error if the path leads to another module that the mirror is configured
+// not to serve.
 func (m *mod) checkRefused() error {
 	if refuses := m.repo.clones.config.Refuses; m.readAs != "" && refuses != nil && refuses(m.readAs) {
 		return fmt.Errorf("%s leads to another repository, which is private: %w", m.path, artifact.ErrWithheld)
@@ -63,8 +64,9 @@ func (m *mod) checkRefused() error {
 	return nil
 }
 
-// realRoot returns the module path of the repository that has sent refs. It is "" if the repository
-// is public, or if the configuration alone has chosen it.
+// realRoot returns the module path of the repository that the refs actually came from, after any
+// redirect or go-import page. It returns "" if neither was involved, or if the repository is
+// public.
 func (r *repo) realRoot(refs *refs) string {
 	if r.source.public != nil || refs.movedTo == "" && !r.source.rule.hasPages() {
 		return ""
@@ -72,8 +74,8 @@ func (r *repo) realRoot(refs *refs) string {
 	return r.rootAt(cmp.Or(refs.movedTo, r.url))
 }
 
-// rootAt returns the module path that names the repository at a URL. The entry with the longest
-// matching `git:` decides. Without such an entry, the path is the host and path of the URL.
+// rootAt maps a repository URL back to a module path, using the longest `git:` URL template in the
+// configuration that matches. If none matches, it returns the URL's host and path.
 func (r *repo) rootAt(rawURL string) string {
 	at := names.OfURL(rawURL)
 	own := r.source.rule
@@ -90,7 +92,8 @@ func (r *repo) rootAt(rawURL string) string {
 		rules = append(rules, s.rule)
 	}
 	r.clones.mu.Unlock()
-	rules[0].match = r.name // the pattern may have a glob for the host
+	// The configured pattern may have a wildcard in its host, so use the concrete path instead.
+	rules[0].match = r.name
 
 	root, longest := at, 0
 	for _, rule := range rules {
@@ -102,7 +105,7 @@ func (r *repo) rootAt(rawURL string) string {
 		switch {
 		case !begins || !ends: // the rule is for other URLs
 		case len(before) <= longest: // an earlier rule matches at least as well
-		case strings.ContainsAny(host, "*?["): // the rule does not tell the module's host
+		case strings.ContainsAny(host, "*?["): // the module's host cannot be derived from a wildcard
 		case hasPath:
 			root, longest = host+"/"+middle, len(before)
 		case middle == "":
@@ -115,7 +118,8 @@ func (r *repo) rootAt(rawURL string) string {
 // plainPath matches a path without characters that some servers read as separators or escapes.
 var plainPath = regexp.MustCompile(`^[\pL\pN_.~+@/ ,=()-]*$`)
 
-// isPlain reports whether the path of u means the same repository to the mirror and to any server.
+// isPlain reports whether a URL is simple enough that the mirror and any server will agree on which
+// repository it refers to.
 func isPlain(u *url.URL) bool {
 	odd := func(elem string) bool { return strings.HasSuffix(elem, ".") || strings.HasSuffix(elem, " ") }
 	return u.RawQuery == "" && !u.ForceQuery && u.Fragment == "" && plainPath.MatchString(u.Path) &&

@@ -16,7 +16,7 @@ import (
 
 // Refused means that a repository denies this mirror access. It matches [artifact.ErrPolicy].
 type Refused struct {
-	Repository string // the module path of its root
+	Repository string // the module path of the repository root
 	Status     int    // the HTTP status: 401 or 403
 }
 
@@ -39,16 +39,18 @@ type unlocatedError struct{ error }
 
 func (e unlocatedError) Unwrap() error { return e.error }
 
-// Unlocated reports whether err leaves it unknown whether the path has a repository.
+// Unlocated reports whether err occurred before it was known whether the repository exists.
 func Unlocated(err error) bool { return errors.As(err, &unlocatedError{}) && !artifact.IsAbsent(err) }
 
 // redirects is the set of HTTP statuses that redirect.
 var redirects = map[int]bool{301: true, 302: true, 303: true, 307: true, 308: true}
 
-// diagnose finds out why ls-remote failed. The messages of git change between versions, so it
-// sends git's first request itself (git-scm.com/docs/http-protocol). If another attempt can
-// succeed, it returns the URL to try. That is the target of a redirect on the same host, as after
-// a rename. It is the same URL if the server accepts a renewed credential, or another form of it.
+// diagnose finds out why git ls-remote failed. Git's messages vary between versions, so it repeats
+// git's first HTTP request (git-scm.com/docs/http-protocol) and inspects the response.
+//
+// If a retry could succeed, diagnose returns the URL to use. After a redirect on the same host, as
+// for a renamed repository, that is the new URL. If the server accepted a renewed credential or
+// another authentication scheme, it is the same URL.
 func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (moved string, err error) {
 	failed := why
 	if !errors.Is(why, artifact.ErrUnavailable) {
@@ -89,7 +91,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	switch status := retry.StatusOf(resp); {
 	case status == http.StatusNotFound || status == http.StatusGone:
 		return "", r.noSuchRepository()
-	case status == http.StatusBadRequest: // some hosts' answer to a path with too many or too few elements
+	case status == http.StatusBadRequest: // some hosts send this if the path has the wrong number of elements
 		return "", r.missingUnlessLost(fmt.Errorf("%s: 400 Bad Request: %w", r.name, artifact.ErrUnavailable))
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return "", &Refused{r.name, status}

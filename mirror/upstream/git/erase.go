@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Eraser deletes the clones that can have the content of a removed version.
+// Eraser deletes clones that may contain a version that an operator has removed.
 //
 // After a removal, and after each start, it deletes the clones of the module's repository, and all
 // others that have the version's commit. If the repository still has the commit, a later fetch can
@@ -25,30 +25,31 @@ import (
 type Eraser struct {
 	dir      string
 	clones   *Clones                   // nil: this process does not use the directory
-	handled  map[artifact.Removal]bool // the removals whose clones have been chosen
+	handled  map[artifact.Removal]bool // removals for which the affected clones are already known
 	toDelete map[string]bool           // the names of the clones to delete
 }
 
-// erasure is the state of a clone that an Eraser needs.
+// erasure is the per-clone state of an [Eraser].
 type erasure struct {
-	erased     time.Time // when it was last erased; refs from before that are outdated
+	erased     time.Time // when the clone was last erased; older cached refs are stale
 	watched    time.Time // when the last check for removed commits began
 	watching   bool      // checkPurge is running
 	hasRemoved bool      // checkPurge found a removed commit that the repository still had
 	purged     bool      // checkPurge found a removed commit that the repository has dropped
 }
 
-// eraseWait is how long an Eraser waits for the readers of a clone. New readers wait meanwhile.
+// eraseWait is how long an Eraser waits for a clone's readers to finish. New readers are blocked
+// during that time.
 const eraseWait = 2 * time.Second
 
-// NewEraser returns the Eraser of a [Config.Dir]. clones is nil if the directory is not open. Then
-// any removal deletes all clones in it.
+// NewEraser returns an Eraser for a [Config.Dir]. Pass nil for clones if the directory has not been
+// opened; any removal then deletes every clone in it.
 func NewEraser(dir string, clones *Clones) *Eraser {
 	return &Eraser{dir: dir, clones: clones, toDelete: map[string]bool{}}
 }
 
-// Erase deletes clones, and returns how many it must delete later. removed lists all removals, not
-// only new ones. The caller repeats the call about once a second, from one goroutine.
+// Erase deletes the affected clones and returns how many are still waiting to be deleted. It must
+// be given all removals, not just new ones. Call it about once a second, from a single goroutine.
 func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left int, err error) {
 	fresh := slices.DeleteFunc(slices.Clone(removed), func(r artifact.Removal) bool { return e.handled[r] })
 	if len(fresh) > 0 {
@@ -75,7 +76,7 @@ func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left in
 	return len(e.toDelete), err
 }
 
-// choose adds the clones that concern new removals to e.toDelete.
+// choose adds the clones affected by new removals to e.toDelete.
 func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
 	entries, err := os.ReadDir(e.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -98,7 +99,7 @@ func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
 	return ctx.Err()
 }
 
-// concerns reports whether a clone can have removed content. If in doubt, it reports true.
+// concerns reports whether a clone may contain removed content. If in doubt, it returns true.
 func (e *Eraser) concerns(ctx context.Context, name string, removed []artifact.Removal, commits []string) bool {
 	dir := filepath.Join(e.clones.config.Dir, name)
 	b, err := os.ReadFile(filepath.Join(dir, labelFile))
@@ -147,8 +148,8 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 	return nil
 }
 
-// useOrDelete returns a repo that uses the clone with this name, and the caller releases it. If no
-// repo uses the clone, useOrDelete deletes it and returns nil.
+// useOrDelete returns a repo that uses the named clone; the caller must release it. If there is
+// none, it deletes the clone and returns nil.
 func (s *Clones) useOrDelete(name string) (*repo, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,8 +167,9 @@ func (s *Clones) useOrDelete(name string) (*repo, error) {
 	return nil, nil
 }
 
-// watch checks each clone with a removed version once per [Config.RefsTTL], and marks the purged
-// ones for deletion. The checks run in the background, because they contact the hosts.
+// watch marks a clone for deletion once the remote repository has dropped a removed commit that the
+// clone still contains. Each clone is checked once per [Config.RefsTTL], in the background because
+// the check needs the network.
 func (e *Eraser) watch(removed []artifact.Removal) {
 	s := e.clones
 	s.mu.Lock()
@@ -193,13 +195,13 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 			r.mu.Lock()
 			r.watching = true
 			r.mu.Unlock()
-			_ = s.start(func(ctx context.Context) { v.checkPurge(ctx, own) }) // it fails only after Close
+			_ = s.start(func(ctx context.Context) { v.checkPurge(ctx, own) }) // fails only during shutdown
 		}
 	}
 }
 
-// checkPurge finds out whether the clone has removed commits, and whether the repository has dropped
-// one of them. removed lists the removals of this repository.
+// checkPurge records whether the clone contains commits of the given removed versions, and whether
+// the remote repository has since dropped any of them.
 func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 	ctx, cancel := context.WithTimeout(ctx, maxFillTime)
 	defer cancel()
@@ -226,11 +228,12 @@ func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 	v.repo.purged = purged
 }
 
-// isPurged reports whether the repository may have dropped one of these commits of the clone.
+// isPurged reports whether any of the commits may no longer be reachable in the remote repository.
 func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 	refs, err := r.cachedRefs(ctx, r.clones.config.RefsTTL)
 	if err != nil {
-		return artifact.IsAbsent(err) || errors.As(err, new(*Refused)), err // the repository may be deleted
+		// Either of these errors may mean that the whole repository was deleted.
+		return artifact.IsAbsent(err) || errors.As(err, new(*Refused)), err
 	}
 
 	tips := slices.Collect(maps.Values(refs.commits))
@@ -252,7 +255,8 @@ func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 	return false, nil
 }
 
-// presentCommits returns the whole hashes of those commits that the clone has.
+// presentCommits returns the full hashes of the given commits, omitting those that are not in the
+// clone.
 func (r *repo) presentCommits(ctx context.Context, commits []string) (held []string, err error) {
 	if len(commits) == 0 {
 		return nil, nil
@@ -268,14 +272,16 @@ func (r *repo) presentCommits(ctx context.Context, commits []string) (held []str
 	return held, err
 }
 
-// labelFile is a file in each clone that lists the canonical roots of its modules. It is needed
-// because a clone's name is a hash, and only the host knows where a path leads.
+// labelFile is a file in each clone that lists the root module paths for which it was used. It lets
+// the Eraser find a module's clones: their directory names are hashes, and mapping a module path to
+// a URL may require asking the host.
 const labelFile = "modmirror-roots"
 
-// maxLabels bounds the lines of that file. A clone that reaches it is erased after any removal.
+// maxLabels limits the number of lines in labelFile. A full list may be incomplete, so such a clone
+// is erased after any removal.
 const maxLabels = 64
 
-// label adds the roots of r to the labelFile. The caller holds r.fetching.
+// label adds the repository's root module paths to labelFile. The caller must hold r.fetching.
 func (r *repo) label(refs *refs) error {
 	name := filepath.Join(r.dir, labelFile)
 	b, err := os.ReadFile(name)

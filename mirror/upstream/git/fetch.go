@@ -14,6 +14,13 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
+// Clones start empty and are filled on demand. To serve a tag such as v1.2.0, ensureCommit fetches
+// just that commit, as a shallow fetch if possible. To compute or check a pseudo-version,
+// ensureHistory fetches the history of all branches and tags.
+//
+// Both go through runFetch, which allows one fetch per clone at a time. The fetch runs in the
+// background, so that a large one can finish even if the request that started it times out.
+
 // errMoved means that a branch or tag has moved since the refs were listed.
 var errMoved = fmt.Errorf("a branch or tag was moved meanwhile: %w", artifact.ErrUnavailable)
 
@@ -41,20 +48,23 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 		return err
 	}
 
-	// The commit has not arrived. Fresh refs show why.
+	// The fetch did not deliver the commit. List the refs again to find out why.
 	now, listErr := r.cachedRefs(ctx, 0)
 	switch {
 	case listErr != nil:
 		return listErr // this error has the cause: an outage or a refusal
 	case err == nil || now.commits[ref] != commit:
 		return fmt.Errorf("%s: %s: %w", r.name, ref, errMoved)
-	case lacksShallow(err) && r.isShallow(): // the server supported shallow fetches before
+		// The clone is shallow, but the server no longer supports that. Report the clone as damaged so
+		// that it is recreated.
+	case lacksShallow(err) && r.isShallow():
 		return fmt.Errorf("%w: %w", err, errDamaged)
 	case !want.shallow:
 		return answeredError{err}
 	}
 
-	// Like the go command, ask for the commit with its history: servers refuse --depth in many ways.
+	// The shallow fetch failed. Servers reject --depth with many different errors, so always retry
+	// with full history, as the go command does.
 	r.mu.Lock()
 	r.noShallow = lacksShallow(err)
 	r.mu.Unlock()
@@ -75,20 +85,20 @@ func lacksShallow(err error) bool {
 	return ok && strings.Contains(e.raw, "does not support shallow")
 }
 
-// wanted is a commit that the clone lacks. Only the goroutine of the fetch may use it until the
-// fetch has ended.
+// wanted describes a commit to fetch, and the outcome. While the fetch is running, only its
+// goroutine may access the fields.
 type wanted struct {
 	ref, commit string
 	lackedAt    int64 // the value of repo.fetchCount before the commit was found missing
-	deep        bool  // fetch it with its history
+	deep        bool  // whether to include the commit's history
 
-	shallow bool // the fetch was without history
-	arrived bool // the clone is known to have it
+	shallow bool // result: a shallow fetch was attempted
+	arrived bool // result: the commit is known to be in the clone
 }
 
 // fetchCommit fetches a commit. The caller holds r.fetching.
 func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
-	if r.fetchCount.Load() != w.lackedAt { // another fetch may have brought it meanwhile
+	if r.fetchCount.Load() != w.lackedAt { // another fetch ran while we waited, and may have got the commit
 		w.arrived, err = r.hasLocked(ctx, w.commit)
 		if w.arrived || err != nil {
 			return err
@@ -127,7 +137,7 @@ func (r *repo) ensureHistory(ctx context.Context, refs *refs) error {
 	return r.runFetch(ctx, refs, func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, historyLane) })
 }
 
-// ensureHistoryLocked is ensureHistory for a caller that holds r.fetching.
+// ensureHistoryLocked is like ensureHistory, but the caller must hold r.fetching.
 func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) error {
 	if r.hasHistory(refs) { // fetched while the caller waited
 		return nil
@@ -144,8 +154,8 @@ func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) erro
 	return nil
 }
 
-// maxNamed limits the tags that a fetch asks for by name. git compares each with all tags of the
-// server.
+// maxNamed limits how many tags are fetched by name. Long lists are slow, because git compares each
+// name with every tag on the server.
 const maxNamed = 1000
 
 // fetchHistory fetches all branches, and then only the tags whose commits are on no branch. git
@@ -160,7 +170,7 @@ func (r *repo) fetchHistory(ctx context.Context, refs *refs, l lane) error {
 		return r.fetch(ctx, l, args, refspecs...)
 	}
 
-	if len(refs.commits) <= len(refs.tags)+1 { // there may be no branch
+	if len(refs.commits) <= len(refs.tags)+1 { // the only refs may be tags and HEAD
 		return fetch(branches, tags)
 	}
 	if err := fetch(branches); err != nil {
@@ -191,7 +201,8 @@ func (r *repo) isShallow() bool {
 	return err == nil
 }
 
-// missingTags returns refspecs for the missing tagged commits. The caller holds the clone.
+// missingTags returns refspecs for the tags whose commits are not in the clone. The caller must
+// hold the r.clone lock.
 func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, err error) {
 	tagOf := map[string]string{}
 	var commits strings.Builder
@@ -220,8 +231,9 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 			limits.size = min(limits.size, maxFillBytes)
 		}
 
-		// Over http, git sees each byte, also those that a server sends while it packs. Over ssh,
-		// only the growth of the clone shows that the server works.
+		// Detect stalled fetches. Over HTTP, git can do that itself, and counts the keepalives that
+		// a server sends while preparing a pack. Over ssh, our only sign of progress is that the
+		// clone grows on disk.
 		silence := r.allowedSilence()
 		c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=1",
 			fmt.Sprintf("GIT_HTTP_LOW_SPEED_TIME=%.0f", max(1, silence.Seconds())))
@@ -251,7 +263,7 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 	})
 }
 
-// firstSilence is how long a server may send nothing before its fetch begins anew.
+// firstSilence is the initial time that a server may send nothing before the fetch is restarted.
 const firstSilence = 20 * time.Second
 
 // allowedSilence returns how long the next fetch waits for the server. A server can be quiet for
@@ -267,10 +279,12 @@ func (r *repo) allowedSilence() time.Duration {
 	return min(first<<(2*min(r.stalls, 4)), config.MaxStall)
 }
 
-// maxFetch bounds a fetch. It exceeds any request's deadline, so that a large history can arrive.
+// maxFetch is the timeout for a fetch. It is longer than any request deadline, so that a large
+// history can finish downloading.
 const maxFetch = time.Hour
 
-// runFetch runs the fetch f and waits for it. If ctx ends first, f continues for later requests.
+// runFetch runs f in the background and waits for it. If ctx is done first, the fetch keeps running
+// so that later requests can use its result.
 func (r *repo) runFetch(ctx context.Context, refs *refs, f func(ctx context.Context) error) error {
 	stillFetching := func() error {
 		return answeredError{fmt.Errorf("%s: its repository is still being fetched: %w: %w",
@@ -305,8 +319,9 @@ func (r *repo) runFetch(ctx context.Context, refs *refs, f func(ctx context.Cont
 	}
 }
 
-// runFetchLocked runs f. If f fails because of the clone, it repairs the clone and runs f again. A
-// failure of the server never discards earlier fetches. The caller holds r.fetching.
+// runFetchLocked runs the fetch f. If the local clone causes it to fail, the clone is repaired and
+// f is retried. A server failure never discards data that was already fetched. The caller must hold
+// r.fetching.
 func (r *repo) runFetchLocked(ctx context.Context, refs *refs, f func(ctx context.Context) error) error {
 	if err := r.clones.makeSpace(r); err != nil {
 		return err
@@ -328,7 +343,8 @@ func (r *repo) runFetchLocked(ctx context.Context, refs *refs, f func(ctx contex
 	}
 
 	err := try()
-	for more := 2; more > 0 && r.repair(ctx, err); more-- { // once for a stale lock, once for damage
+	// Allow two retries: one after removing stale lock files, and one after recreating the clone.
+	for more := 2; more > 0 && r.repair(ctx, err); more-- {
 		err = try()
 	}
 	if err != nil && !errors.Is(err, artifact.ErrUnavailable) && !artifact.IsAbsent(err) {

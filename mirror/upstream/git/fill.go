@@ -7,13 +7,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A fill fetches the history of a private repository in the background. Afterwards, older versions
-// and pseudo-versions need no fetch. A fill yields to any request for a single commit, and gives
-// up on a large history.
+// A "fill" prefetches the history of a private repository in the background, so that older versions
+// and pseudo-versions can be served without another fetch. It is cancelled when a request needs to
+// fetch a commit, or when it exceeds these limits.
 const (
 	maxFillTime  = time.Minute
 	maxFillBytes = 512 << 20
-	maxFills     = 3 // attempts for one repository
+	maxFills     = 3 // the maximum number of attempts per clone
 )
 
 func (r *repo) stopFill() {
@@ -24,7 +24,8 @@ func (r *repo) stopFill() {
 	}
 }
 
-// planFill starts a fill after Config.FillAfter. The caller must be counted in r.users.
+// planFill schedules a prefetch of the history after [Config.FillAfter]. The caller must hold a
+// reference to r (see repo.users).
 func (r *repo) planFill(refs *refs) {
 	s := r.clones
 	if s.config.FillAfter == 0 || r.source.public != nil || !r.isShallow() {
@@ -43,7 +44,7 @@ func (r *repo) planFill(refs *refs) {
 	r.users++
 	s.mu.Unlock()
 
-	_ = s.start(func(context.Context) { // it fails only after Close
+	_ = s.start(func(context.Context) { // fails only during shutdown
 		defer r.release()
 		defer cancel()
 
@@ -66,7 +67,7 @@ func (r *repo) fill(ctx context.Context, refs *refs) {
 	if r.fills >= maxFills || !r.isShallow() {
 		return
 	}
-	// The history may contain the content of removed versions.
+	// Do not prefetch if versions were removed, since that could bring their content back to disk.
 	if removed, err := r.removals(ctx, refs); err != nil || len(removed) > 0 {
 		return
 	}

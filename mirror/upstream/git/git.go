@@ -1,4 +1,4 @@
-// Package git serves modules from git repositories, as the go command would make them.
+// Package git builds module versions from git repositories, exactly as the go command would.
 //
 // A module path maps to a repository and a directory in it; see [Rule]. Each repository has one
 // bare clone. Versions follow the rules of the go command (go.dev/ref/mod#vcs), so they have the
@@ -55,22 +55,24 @@ import (
 // Config configures the clones. Dir is required.
 type Config struct {
 	Dir string       // the directory for clones and temporary files; only this package may use it
-	Log *slog.Logger // nil discards
+	Log *slog.Logger // if nil, nothing is logged
 
-	// Env has the "name=value" variables that git needs: PATH, proxies and root certificates.
+	// Env lists the "name=value" environment variables for git: PATH, proxies and root
+	// certificates.
 	Env []string
 
 	RefsTTL  time.Duration // how long branches and tags are cached. Default: 1 minute
-	PerHost  int           // git processes for one host at a time, in each lane. Default: 8
+	PerHost  int           // concurrent git processes per host and kind of operation. Default: 8
 	MaxBytes int64         // the size limit of all clones; the one in use may exceed it. Default: 20 GiB
 	MaxClone int64         // the size of one clone at which its fetch is stopped. Default: 10 GiB
 	MaxStall time.Duration // how long a fetch may receive nothing. Default: 10 minutes
 
-	// RetryFor is the window of the [retry.Host] of each host. With 0, each request is sent once,
-	// and only MaxStall ends a stalled fetch.
+	// RetryFor is how long failed requests are retried; see [retry.Host]. If it is zero, there are
+	// no retries, and a stalled fetch is aborted only after MaxStall.
 	RetryFor time.Duration
 
-	// FillAfter is the delay before the history is fetched ahead (fill.go). 0: never.
+	// FillAfter is the delay before a private repository's history is prefetched (see fill.go).
+	// Zero disables prefetching.
 	FillAfter time.Duration
 
 	// QuickFetch lets this package fetch single commits without git fetch (quickfetch.go). This
@@ -83,21 +85,21 @@ type Config struct {
 	// CheckSpace, if set, returns an error while the disk is too full for writing.
 	CheckSpace func() error
 
-	// Moved, if set, is called when a version tag points to a new commit. repository is the module
-	// path of the root.
+	// Moved, if set, is called when a version tag has moved to a different commit. The repository
+	// is identified by the module path of its root.
 	Moved func(repository, tag, old, new string)
 
-	// Stored, if set, returns the info of a version that the cluster has stored, or nil. Its
-	// Origin reveals the move of a tag that this node has never seen.
+	// Stored, if set, returns the .info file that the cluster has stored for a version, or nil. The
+	// commit recorded there lets this node detect a moved tag even if it never saw the original.
 	Stored func(ctx context.Context, mv module.Version) []byte
 
-	// Recorded returns the versions of a module path that the cluster has recorded. nil: none.
+	// Recorded, if set, returns the versions of a module that the cluster has recorded.
 	Recorded func(ctx context.Context, modulePath string) ([]string, error)
 
-	// Removals returns the versions that operators have removed. nil: none.
+	// Removals, if set, returns the versions that operators have removed.
 	Removals func(ctx context.Context) ([]artifact.Removal, error)
 
-	// Refuses reports whether an entry refuses a module path. nil: no entry does.
+	// Refuses, if set, reports whether the mirror is configured not to serve a module path.
 	Refuses func(modulePath string) bool
 
 	firstSilence time.Duration // replaces the constant, for tests
@@ -108,10 +110,10 @@ type Clones struct {
 	config  Config
 	program string // the path of git
 
-	running context.Context // ends with Close
+	running context.Context // cancelled by Close
 	end     context.CancelFunc
-	fetches sync.WaitGroup // a fetch starts with mu held, and only before running ends
-	filling task.Semaphore // one fill runs at a time
+	fetches sync.WaitGroup // background fetches; only added to under mu, and never after Close
+	filling task.Semaphore // allows one history prefetch at a time
 
 	inputs inputs
 	grown  atomic.Int64 // bytes added to the caches of refs and commits since the last trim
@@ -120,16 +122,16 @@ type Clones struct {
 	repos       map[string]*repo          // the repositories in memory, by source, URL and root
 	dirs        map[string]*cloneDir      // the clones of those repositories, by name
 	unusedSizes map[string]int64          // the sizes of the other clones on the disk, by name
-	hosts       map[string]task.Semaphore // the slots for git processes, by host and lane
+	hosts       map[string]task.Semaphore // limits concurrent git processes, by host and lane
 	sources     []*Source                 // the sources of all private entries
-	serial      int                       // the number of sources that were made
+	serial      int                       // the number of sources created so far
 }
 
-// ErrNoGit means that the program git is not installed.
+// ErrNoGit means that git is not installed.
 var ErrNoGit = errors.New("the program git is not installed, and modules from git repositories need it: " +
 	"install git 2.31 or newer, or use the container image that has it")
 
-// checkVersion returns an error if git is older than 2.least.
+// checkVersion returns an error if git is older than the given minor release of git 2.
 func checkVersion(program string, least int) error {
 	out, err := exec.Command(program, "version").Output()
 	if err != nil {
@@ -179,7 +181,7 @@ const settings = `[core]
 	directory = *
 `
 
-// Open returns the Clones in a directory. It removes the unfinished files of an earlier process.
+// Open opens the clone directory, and removes temporary files left by an earlier process.
 func Open(c Config) (*Clones, error) {
 	c.RefsTTL = cmp.Or(c.RefsTTL, time.Minute)
 	c.PerHost = cmp.Or(c.PerHost, 8)
@@ -224,7 +226,8 @@ func Open(c Config) (*Clones, error) {
 	}
 	s.running, s.end = context.WithCancel(context.Background())
 
-	// A restart needs no free space: a node with a full disk must still serve its stored modules.
+	// Empty the temporary directory instead of recreating it. Startup must not need free space,
+	// because a node with a full disk must still serve its stored modules.
 	left, _ := os.ReadDir(s.tmp())
 	for _, f := range left {
 		if err := os.RemoveAll(filepath.Join(s.tmp(), f.Name())); err != nil {
@@ -256,7 +259,7 @@ func Open(c Config) (*Clones, error) {
 	return s, writeIfChanged(filepath.Join(s.home(), ".gitconfig"), []byte(settings))
 }
 
-// Close ends all fetches and waits for them. Nothing is fetched afterwards.
+// Close cancels all fetches and waits for them to stop. No new fetches start afterwards.
 func (s *Clones) Close() {
 	s.mu.Lock()
 	s.end()
@@ -264,7 +267,7 @@ func (s *Clones) Close() {
 	s.fetches.Wait()
 }
 
-// start calls fetch in a goroutine, with a context that ends with Close.
+// start calls fetch in a goroutine, with a context that is cancelled by [Clones.Close].
 func (s *Clones) start(fetch func(ctx context.Context)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -291,7 +294,8 @@ const (
 	fillLane    lane = "fetch ahead"
 )
 
-// acquireSlot waits for a slot in a lane of a host. The caller calls leave.
+// acquireSlot waits until another git process of the given kind may contact the host. The caller
+// must call leave when the process is done.
 func (s *Clones) acquireSlot(ctx context.Context, host string, l lane) (leave func(), err error) {
 	key := host + " " + string(l)
 	s.mu.Lock()

@@ -13,16 +13,18 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// hosts has the health of the hosts of one source. An entry with a pattern can have several.
+// hosts tracks the health of each host that a source contacts. There can be several if its pattern
+// contains wildcards.
 type hosts struct {
 	mu    sync.Mutex
 	known map[string]*retry.Host // guarded by mu; by origin
 }
 
-// maxHosts bounds hosts.known. For public modules, clients can name any number.
+// maxHosts limits how many hosts are tracked, since clients can request public modules from
+// arbitrarily many.
 const maxHosts = 1000
 
-// host returns the health of the host at an origin, or nil for a directory.
+// host returns the health tracker for an origin, or nil for a local repository.
 func (s *Source) host(origin string) *retry.Host {
 	if origin == "" {
 		return nil
@@ -55,8 +57,8 @@ func (h *hosts) all() (list []*retry.Host) {
 	return list
 }
 
-// Silent returns [retry.Host.Silent] of one of the hosts that s has asked, if all are silent.
-// Otherwise it returns the zero time.
+// Silent returns the zero time unless every host that the source has contacted is unresponsive. In
+// that case, it returns the time since which one of them has not responded.
 func (s *Source) Silent() (since time.Time) {
 	for _, h := range s.hosts.all() {
 		since = h.Silent()
@@ -67,7 +69,7 @@ func (s *Source) Silent() (since time.Time) {
 	return since
 }
 
-// probe waits for the first bytes of a host: the header of its start page, or the greeting of ssh.
+// probe checks that a host responds, by waiting for its ssh banner or the HTTP headers for "/".
 func (s *Source) probe(ctx context.Context, origin string) error {
 	u, err := url.Parse(origin)
 	if err != nil {
@@ -96,13 +98,13 @@ func (s *Source) probe(ctx context.Context, origin string) error {
 	return err
 }
 
-// NoRoute is an error with which a [Network] refuses a host. The request is not repeated.
+// NoRoute is the error that a [Network] returns to reject a host. The request is not retried.
 type NoRoute string
 
 func (e NoRoute) Error() string { return string(e) }
 
-// markTransport marks err as a temporary fault if cause, the error of a request, is one. An unknown
-// name of a public host is not temporary, because clients ask for hosts that do not exist.
+// markTransport marks err as retryable if its underlying cause is a temporary network failure. "No
+// such host" is permanent for public modules, because clients do ask for nonexistent hosts.
 func (s *Source) markTransport(err, cause error) error {
 	dns, isDNS := errors.AsType[*net.DNSError](cause)
 	noSuchHost := s.public != nil && isDNS && dns.IsNotFound

@@ -8,18 +8,23 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Limits of the input that the host or the author of a repository supplies, in bytes.
+// Some untrusted inputs must be held in memory in full: go-import pages, ref listings and the
+// directories of archives. This file limits the memory that they use. Each input is read through a
+// meter, which counts its bytes. Once an input passes a threshold it must acquire a semaphore, so
+// only a few large inputs are in memory at once. Past a hard limit, reading fails.
+
+// Size limits, in bytes, for data controlled by a repository's host or author.
 const (
-	maxPage        = 1 << 20   // the part of a page that is read; the tags are in its head
+	maxPage        = 1 << 20   // how much of a go-import page is read; the tags are in its <head>
 	maxTag         = 1 << 10   // a go-import tag, or the target of a redirect
 	maxRefLine     = 64 << 10  // a line of ls-remote; the protocol of git has the same limit
 	maxRefsBytes   = 40 << 20  // the branches and tags of a repository, in memory
-	maxRefsProcess = 256 << 20 // the process that lists them, which holds all refs of the server
+	maxRefsProcess = 256 << 20 // memory for git ls-remote, which loads all of the server's refs
 	maxDirectory   = 16 << 20  // the central directory of an archive
-	maxTree        = 128 << 20 // the paths of a commit, in the memory of git
+	maxTree        = 128 << 20 // memory that git needs for all file paths in a commit
 )
 
-// inputs are the kinds of input that must be in memory as a whole.
+// inputs holds the limits for each kind of input that is loaded into memory in full.
 type inputs struct {
 	pages, refs, archives input
 	tree                  int // see maxTree
@@ -36,12 +41,13 @@ func newInputs() inputs {
 
 // input bounds the memory for one kind of input. Small inputs never wait, and large ones queue.
 type input struct {
-	small int            // an input of up to this many bytes needs no slot
+	small int            // inputs up to this size bypass the semaphore
 	most  int            // the size limit of an input, in bytes
-	large task.Semaphore // the slots for inputs that are not small
+	large task.Semaphore // limits how many larger inputs are in memory at once
 }
 
-// meter returns a meter for one input. The caller calls done when the input has left the memory.
+// meter starts measuring one input. The caller must call [meter.done] once the data is no longer
+// needed.
 func (in input) meter(ctx context.Context) *meter { return &meter{input: in, ctx: ctx} }
 
 // meter counts the bytes of one input.
@@ -49,7 +55,7 @@ type meter struct {
 	input
 	ctx  context.Context
 	n    int  // bytes counted so far
-	held bool // the meter holds a slot of input.large
+	held bool // whether the semaphore for large inputs was acquired
 }
 
 // add counts n more bytes. Above the limit, it returns errOutputLimit.
@@ -75,7 +81,7 @@ func (m *meter) done() {
 	}
 }
 
-// meteredReader counts the bytes that are read, and remembers a failure.
+// meteredReader charges the bytes read to a meter, and records any read error.
 type meteredReader struct {
 	*meter
 	r   io.Reader
@@ -93,7 +99,7 @@ func (r *meteredReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// meteredFile counts the bytes that are read while it has a meter.
+// meteredFile charges the bytes read to its meter, unless the meter is nil.
 type meteredFile struct {
 	file  io.ReaderAt
 	meter *meter

@@ -9,8 +9,8 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// places returns the candidate repositories of a module, in order. It rereads go-import pages that
-// were cached before since.
+// places returns the repositories that may contain a module, in the order to try them. Cached
+// go-import pages older than the given time are fetched again.
 func (s *Source) places(ctx context.Context, modulePath string, since time.Time) ([]Place, error) {
 	rule := s.rule
 	if s.public != nil {
@@ -24,8 +24,9 @@ func (s *Source) places(ctx context.Context, modulePath string, since time.Time)
 	return []Place{p}, err
 }
 
-// locate returns the first candidate repository of a module that exists. The caller releases it. A
-// failure ends the search, because the next repository could have other content for the path.
+// locate returns the first of a module's candidate repositories that exists. The caller must
+// release it. Errors other than "not found" stop the search, because the next candidate could have
+// different content for the same module path.
 func (s *Source) locate(ctx context.Context, modulePath string, since time.Time) (*repo, Place, error) {
 	places, err := s.places(ctx, modulePath, since)
 	if err != nil {
@@ -54,7 +55,8 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 	return nil, Place{}, err
 }
 
-// Place returns the URL of the repository of a module. If none answers, it is the first candidate.
+// Place returns the URL of a module's repository. If no candidate can be reached, it returns the
+// first one.
 func (s *Source) Place(ctx context.Context, modulePath string) (string, error) {
 	since := time.Now().Add(-s.clones.config.RefsTTL)
 	places, err := s.places(ctx, modulePath, since)
@@ -71,7 +73,7 @@ func (s *Source) Place(ctx context.Context, modulePath string) (string, error) {
 	return places[0].URL, nil
 }
 
-// Pushed invalidates the cached pages and refs of the repository with the module path root.
+// Pushed invalidates a repository's cached go-import pages and refs, given its root module path.
 func (s *Source) Pushed(root string) {
 	root = names.Canonical(root)
 	s.pages.forgetBelow(root)

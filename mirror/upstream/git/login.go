@@ -14,15 +14,16 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Login returns the credential for repositories on https. A nil Login means none.
+// Login returns the credential for HTTPS repositories. If it is nil, requests are anonymous.
 type Login func(ctx context.Context) (credential.Login, error)
 
-// auth sends the credential of an entry in the form that its host takes. Most hosts take a token
-// only as a password, and Bitbucket Data Center takes some only as a bearer token.
+// auth sends a credential using the authentication scheme that the host expects. Most hosts accept
+// a token only as a basic-auth password, but Bitbucket Data Center accepts some only as bearer
+// tokens.
 type auth struct {
 	read     Login
-	swapped  atomic.Bool                // the host wants tokens in their other form, also after a renewal
-	accepted atomic.Pointer[acceptance] // the last credential that was accepted; nil: none yet
+	swapped  atomic.Bool                // use the alternative scheme, even after the token is renewed
+	accepted atomic.Pointer[acceptance] // the last successful authentication, or nil
 }
 
 // acceptance records that the repository at a URL has accepted a credential.
@@ -44,11 +45,14 @@ func (a *auth) get(ctx context.Context) (credential.Login, error) {
 	return login.Swapped(a.swapped.Load()), nil
 }
 
-// send sends a GET request, and returns the response and the credential that it used. After a 401
-// for a token, it tries the token's other form. It keeps that form only if an anonymous request
-// gets another status: a host that ignores the header must not hide an expired token. With
-// anonymousOK, the 401 gets the body of the anonymous page, because a public page still names a
-// repository.
+// send sends a GET request, and returns the response and the credential that was used.
+//
+// If a token gets a 401, send retries with the other authentication scheme (basic or bearer). That
+// may appear to work only because the host ignores the header, which would hide an expired token.
+// The new scheme is therefore adopted only if an anonymous request gets a different status.
+//
+// Otherwise the result is the 401. If anonymousOK is true, it carries the body of the public page,
+// which may still contain a go-import tag.
 func (a *auth) send(client *http.Client, req *http.Request, login credential.Login,
 	anonymousOK bool) (*http.Response, credential.Login, error) {
 	do := func(l credential.Login) (*http.Response, error) {
@@ -68,7 +72,7 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 	first.Body = http.NoBody
 
 	second, err := do(other)
-	if err != nil { // some servers drop the connection for a form that they do not know
+	if err != nil { // some servers drop the connection on an unknown scheme
 		return first, login, nil
 	}
 
@@ -94,25 +98,25 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 	return first, login, nil
 }
 
-// isOutage reports whether a status says that the host cannot answer now.
+// isOutage reports whether an HTTP status indicates a temporary server failure.
 func isOutage(status int) bool {
 	return status == http.StatusTooManyRequests ||
 		status >= http.StatusInternalServerError && status != http.StatusNotImplemented
 }
 
-// askRefs is the request that git begins with (git-scm.com/docs/http-protocol).
+// askRefs is the path of the first request in git's HTTP protocol (git-scm.com/docs/http-protocol).
 const askRefs = "/info/refs?service=git-upload-pack"
 
-// probe sends the first request of git to a repository, and follows no redirect. The body of the
-// response is closed.
+// probe sends git's initial request to a repository, without following redirects. The response body
+// is already closed on return.
 func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	login credential.Login) (*http.Response, credential.Login, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+askRefs, nil)
 	if err != nil {
 		return nil, login, err
 	}
-	req.Header.Set("User-Agent", "git/modmirror") // some servers send other clients their web pages
-	req.Header.Set("Git-Protocol", "version=2")   // the server need not list the refs
+	req.Header.Set("User-Agent", "git/modmirror") // some servers send web pages to non-git clients
+	req.Header.Set("Git-Protocol", "version=2")   // saves the server from listing all refs
 
 	client := &http.Client{Transport: via, Timeout: 30 * time.Second,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -123,13 +127,14 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	return resp, login, err
 }
 
-// checkAfterNotFound returns an error if a page may be 404 because of the credential. GitLab
-// answers an expired token with 404 for a page, but with 401 for git. A repository that has
-// accepted this credential is the best one to ask, because some hosts answer 401 for a missing
-// repository.
+// checkAfterNotFound returns an error if a 404 for a go-import page may be due to a bad credential.
+// With an expired token, GitLab returns 404 for pages but 401 for git requests, so we send a git
+// request. Some hosts also return 401 for missing repositories, so we prefer one that has accepted
+// this credential before.
 func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, modulePath string,
 	login credential.Login) error {
-	if login.IsZero() || !strings.Contains(modulePath, "/") { // HOST.git would be another host
+	// Skip bare host names: appending ".git" below would send the credential to a different host.
+	if login.IsZero() || !strings.Contains(modulePath, "/") {
 		return nil
 	}
 

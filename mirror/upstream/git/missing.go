@@ -15,21 +15,26 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
+// This file distinguishes a repository that does not exist from one that cannot be read right now.
+// The first must become a 404 and the second must not. Over ssh and for local directories there is
+// no status code, so we rely on error messages and on the state of the file system.
+
 func (r *repo) noSuchRepository() error { return absent("%s: there is no such repository", r.name) }
 
 // Over ssh, only the error text shows that a repository does not exist.
 var (
-	// forgeLacks matches the texts of GitHub, GitLab, Gitea, Bitbucket, Azure DevOps, CodeCommit,
-	// Gerrit and gitolite.
+	// forgeLacks matches the "no such repository" messages of GitHub, GitLab, Gitea, Bitbucket,
+	// Azure DevOps, CodeCommit, Gerrit and gitolite.
 	forgeLacks = regexp.MustCompile(`(?i)(repository|project) not found|project you were looking for could not be found|` +
 		`cannot find repository|repository (\S+ )?does not exist|RepositoryDoesNotExist|TF401019|DENIED by fallthru|` +
 		`not a valid repository name|invalid repo(sitory)? (name|path)`)
 
-	// gitLacks matches the texts of git itself, which also appear if the server's disk is not
-	// mounted. The second is for a path that is a file, such as REPOSITORY/config.
+	// gitLacks matches git's own messages, which are ambiguous: they also appear if the server's
+	// disk is not mounted. The second one occurs when the path is a file, such as
+	// REPOSITORY/config.
 	gitLacks = regexp.MustCompile(`does not appear to be a git repository|invalid gitfile format`)
 
-	// sshRefuses matches the texts of ssh and of forges for faults that only the operator can mend.
+	// sshRefuses matches authentication and configuration errors, which retrying cannot fix.
 	sshRefuses = regexp.MustCompile(`(?i)permission denied|access denied|host key verification|load key|too many authentication|unable to negotiate|ssh: not found`)
 )
 
@@ -49,9 +54,9 @@ func (r *repo) diagnoseSSH(failed error) error {
 	return retry.Mark(failed)
 }
 
-// missingUnlessLost classifies an answer that means either a missing repository or a broken host.
-// If this node has read the repository before, it counts as missing only after another repository
-// of the entry has answered.
+// missingUnlessLost classifies an error that could mean either a missing repository or a broken
+// host. If this node has read the repository before, it assumes an outage until another repository
+// from the same source responds.
 func (r *repo) missingUnlessLost(failed error) error {
 	_, err := os.Stat(r.tagsFile())
 	hasSavedTags := err == nil
@@ -71,8 +76,8 @@ func (r *repo) missingUnlessLost(failed error) error {
 	return answeredError{failed}
 }
 
-// diagnoseFile is diagnose for a directory. If the entry's directory is missing, or one on the way
-// is empty, the disk may not be mounted. That is an outage.
+// diagnoseFile is like diagnose, but for file:// URLs. If the configured directory is missing, or a
+// directory along the path is empty, the disk may not be mounted. That is reported as an outage.
 func (r *repo) diagnoseFile(failed error) error {
 	fixed, _, hasPath := strings.Cut(r.source.rule.template, pathPlaceholder)
 	u, err := url.Parse(r.url)
@@ -82,7 +87,7 @@ func (r *repo) diagnoseFile(failed error) error {
 	}
 
 	repository := filepath.Clean(filepath.FromSlash(u.Path))
-	top := filepath.Dir(filepath.FromSlash(base.Path)) // the directory of the entry
+	top := filepath.Dir(filepath.FromSlash(base.Path)) // the configured base directory
 	if !hasPath {
 		top = repository
 	}
@@ -111,11 +116,13 @@ func (r *repo) diagnoseFile(failed error) error {
 	}
 }
 
-// bareParts are the names in a bare repository that are also valid names of packages.
+// bareParts lists the files and directories in a bare repository that are also valid Go package
+// names.
 var bareParts = []string{"HEAD", "branches", "config", "description", "hooks", "info", "logs", "objects", "refs"}
 
-// isPartOfRepository reports whether a name below top leads into git's own files in a bare
-// repository. Such a path looks like a broken repository, but is that of a package.
+// isPartOfRepository reports whether a path is one of git's internal files in a bare repository
+// under the top directory. For example, a request for package app/config leads to the config file
+// of repository app, which must not be mistaken for a broken repository.
 func isPartOfRepository(name, top string) bool {
 	for dir := filepath.Dir(name); len(dir) > len(top); name, dir = dir, filepath.Dir(dir) {
 		head, err := os.Stat(filepath.Join(dir, "HEAD"))

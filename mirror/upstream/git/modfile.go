@@ -21,7 +21,7 @@ type blob struct {
 	size int64
 }
 
-// findBlob looks for a file in a commit that the clone has.
+// findBlob looks up a file in a commit that is already in the clone.
 func (r *repo) findBlob(ctx context.Context, commit, name string) (b blob, ok bool, err error) {
 	out, err := r.read(ctx, "ls-tree", "-z", "--long", "--full-tree", commit, "--", name)
 	head, _, _ := strings.Cut(string(out), "\t") // 100644 blob 8ab6… 123
@@ -31,7 +31,7 @@ func (r *repo) findBlob(ctx context.Context, commit, name string) (b blob, ok bo
 	}
 
 	size, err := strconv.ParseInt(f[3], 10, 64)
-	if err != nil { // git prints a word if it cannot read the file
+	if err != nil { // git prints a word instead of the size if the object is unreadable
 		return b, false, fmt.Errorf("%s: a file has no size: %w: %w", r.name, errDamaged, artifact.ErrUnavailable)
 	}
 	return blob{f[2], size}, true, nil
@@ -58,7 +58,8 @@ type modFile struct {
 	overLimit error // set if the file exceeds a limit of the parser; goVersion and retract are then unknown
 }
 
-// maxDeclared bounds the module path in a go.mod, in bytes. A longer one counts as missing.
+// maxDeclared limits the length of the module path in a go.mod. A longer path is treated as
+// missing.
 const maxDeclared = 4 << 10
 
 // path returns the declared module path. It is "" if f is nil.
@@ -71,7 +72,7 @@ func (f *modFile) path() string {
 
 func (f *modFile) tooLarge() bool { return f.blob.size > artifact.MaxMod }
 
-// bytes returns about how much memory f takes.
+// bytes estimates the memory used by f.
 func (f *modFile) bytes() int {
 	if f == nil {
 		return 0
@@ -79,7 +80,7 @@ func (f *modFile) bytes() int {
 	return entryOverhead + len(f.data) + len(f.declared) + len(f.goVersion) + int(f.retract.Size())
 }
 
-// modFile returns a go.mod of a commit that the clone has, or nil if there is none.
+// modFile returns the named go.mod file from a commit in the clone, or nil if it does not exist.
 func (r *repo) modFile(ctx context.Context, commit, name string) (*modFile, error) {
 	r.mu.Lock()
 	f, seen := r.files[commit+":"+name]
@@ -119,7 +120,7 @@ func (r *repo) readModFile(ctx context.Context, b blob) (*modFile, error) {
 		f.declared = declared
 	}
 
-	// The go command reads a malformed file like one without directives.
+	// Like the go command, treat a malformed go.mod as having no directives.
 	switch parsed, err := gomod.Parse(data); {
 	case err == nil:
 		f.goVersion, f.retract = parsed.Go, parsed.Retract

@@ -18,7 +18,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// origin is the Origin of an info, as the go command writes it.
+// This file maps between git commits and module versions, following the rules of the go command
+// (go.dev/ref/mod#vcs). To resolve example.com/m/sub@v1.2.0, it finds the commit tagged sub/v1.2.0,
+// checks that sub/go.mod there has a matching major version, and builds the .info file. A commit
+// without a suitable tag gets a pseudo-version based on the highest tag among its ancestors.
+//
+// Throughout the file, a parameter named "asked" is the client's query: a version, tag, branch or
+// hash, or "" for @latest.
+
+// origin is the Origin field of a .info file, in the go command's format.
 type origin struct {
 	VCS       string `json:",omitempty"`
 	URL       string `json:",omitempty"`
@@ -28,10 +36,10 @@ type origin struct {
 	TagSum    string `json:",omitempty"`
 	Ref       string `json:",omitempty"`
 
-	// The go command ignores the other fields. Only private modules have them.
+	// The remaining fields are set only for private modules. The go command ignores them.
 	ReadAs   string `json:",omitempty"` // see detour
 	Vanity   bool   `json:",omitempty"`
-	Spelling string `json:",omitempty"` // the path in the go.mod, if only its capitals differ
+	Spelling string `json:",omitempty"` // the module path in go.mod, if it differs only in case
 }
 
 // info is the content of a .info file.
@@ -46,9 +54,9 @@ type mod struct {
 	view
 	path  string
 	dir   string // its directory, or "" for the root; the module may also be in the subdirectory v2, v3, …
-	major string // the end of the path that names a major version: "/v2", or ".v2" as at gopkg.in
+	major string // the path's major version suffix: "/v2", or ".v2" for gopkg.in
 	root  string // the module path of the repository's root
-	isTop bool   // path equals root
+	isTop bool   // whether the module path is that of the repository root
 	detour
 }
 
@@ -65,7 +73,7 @@ func (v view) module(modulePath string, p Place) (*mod, error) {
 	if !m.isTop {
 		m.dir = strings.Trim(strings.TrimPrefix(prefix, root), "/")
 	}
-	m.dir = path.Join(m.dir, p.Dir) // in this order, as in the go command
+	m.dir = path.Join(m.dir, p.Dir) // the go command also puts p.Dir last
 	m.detour = m.findDetour()
 	return m, nil
 }
@@ -116,7 +124,7 @@ func (m *mod) versions(ctx context.Context) ([]string, error) {
 		}
 	}
 
-	// The last version of each major version decides whether that major version is listed.
+	// List the +incompatible versions of a major version only if its highest version has no go.mod.
 	for len(incompatible) > 0 {
 		major := semver.Major(incompatible[0])
 		n := slices.IndexFunc(incompatible, func(v string) bool { return semver.Major(v) != major })
@@ -169,7 +177,7 @@ func (m *mod) stat(ctx context.Context, asked string) (*info, error) {
 	return m.info(ctx, c, asked)
 }
 
-// latest returns the info of the newest commit of the main branch.
+// latest returns the info for the newest commit on the default branch.
 func (m *mod) latest(ctx context.Context) (*info, error) {
 	c, err := m.find(ctx, "HEAD")
 	if err != nil {
@@ -179,7 +187,7 @@ func (m *mod) latest(ctx context.Context) (*info, error) {
 	return m.info(ctx, c, "")
 }
 
-// info returns the info of a commit. asked is the query that led to it, or "" for @latest.
+// info builds the .info for a commit. The asked argument is the client's query, or "" for @latest.
 func (m *mod) info(ctx context.Context, c *commit, asked string) (*info, error) {
 	version, err := m.version(ctx, c, asked)
 	if err != nil {
@@ -206,7 +214,8 @@ func (m *mod) info(ctx context.Context, c *commit, asked string) (*info, error) 
 	return &info{version, c.time, o}, nil
 }
 
-// permanent returns the info without its changing parts: the branch and the hash of the tags.
+// permanent returns a copy of the info without the fields that can change over time: the summary of
+// the tags, and the ref of a pseudo-version.
 func (i *info) permanent() *info {
 	o := *i.Origin
 	o.TagPrefix, o.TagSum = "", ""
@@ -225,8 +234,8 @@ func (i *info) JSON() []byte {
 	return b
 }
 
-// version returns the version of a commit: the one that was asked for, or else its highest tag, or
-// else a pseudo-version. asked is the query that led to the commit, or "" for @latest.
+// version returns the module version for a commit. It prefers the version that the client asked
+// for, then the commit's highest tag, and otherwise builds a pseudo-version.
 func (m *mod) version(ctx context.Context, c *commit, asked string) (string, error) {
 	if module.IsPseudoVersion(asked) {
 		v, err := m.checkVersion(ctx, c, asked, asked)
@@ -258,7 +267,9 @@ func (m *mod) version(ctx context.Context, c *commit, asked string) (string, err
 			if canonical {
 				return m.checkVersion(ctx, c, v, asked)
 			}
-			base = v // v1.0.0+a and v1.0.0+b can be different commits, so neither is v1.0.0
+			// The tag has build metadata. Since v1.0.0+a and v1.0.0+b can be different commits,
+			// neither may be served as v1.0.0. Use it as the base of a pseudo-version instead.
+			base = v
 		}
 
 		if canonical && semver.Compare(highest, v) < 0 && !retracted(v) {
@@ -285,7 +296,8 @@ func (m *mod) version(ctx context.Context, c *commit, asked string) (string, err
 	return m.checkVersion(ctx, c, pseudo, asked)
 }
 
-// base returns the highest version among a commit's ancestors, or "", for its pseudo-version.
+// base returns the base for a commit's pseudo-version: the highest version tagged on any of its
+// ancestors, or "" if there is none.
 func (m *mod) base(ctx context.Context, c *commit, asked string, retracted func(string) bool) (string, error) {
 	var tags []string
 	for _, tag := range m.tags(m.tagPrefix() + "v") {
@@ -327,7 +339,8 @@ func (m *mod) ofTag(tag string) (v string, canonical bool) {
 	return v, v == name
 }
 
-// canHave reports whether v, perhaps with +incompatible, fits the module path at a commit.
+// canHave reports whether v is a valid version for the module path at this commit, possibly as
+// +incompatible.
 func (m *mod) canHave(ctx context.Context, c *commit, v, asked string) (bool, error) {
 	if module.MatchPathMajor(v, m.major) {
 		return true, nil
@@ -356,8 +369,8 @@ func (m *mod) canBeIncompatible(ctx context.Context, c *commit, v, asked string)
 	return true, nil
 }
 
-// checkVersion checks that a commit can be version v of the module. It returns v, with
-// +incompatible if needed. asked is the client's query.
+// checkVersion checks that a commit is valid as version v of the module, given the client's query.
+// It returns v, adding +incompatible if needed.
 func (m *mod) checkVersion(ctx context.Context, c *commit, v, asked string) (string, error) {
 	if _, _, err := m.locate(ctx, c, v); err != nil {
 		return "", err
@@ -511,7 +524,8 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 	case has:
 		return invalid("%s has post-%s module path %q", name, semver.Major(version), declared)
 	case m.dir == "" && !strings.HasPrefix(m.major, "/"):
-		// The root needs no go.mod, unless the path ends with /v2, even as the repository's name.
+		// A module at the repository root needs no go.mod unless its path ends in /vN. That
+		// exception applies even if "vN" is the name of the repository.
 		return "", nil, nil
 	case inMajor:
 		return invalid("missing %s/go.mod and ...%s/go.mod", here, m.major)
@@ -519,7 +533,8 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 	return invalid("missing %s/go.mod", m.path)
 }
 
-// isMajor reports whether a go.mod with this module path fits a module path that ends with major.
+// isMajor reports whether the module path declared in a go.mod is compatible with the given major
+// version suffix.
 func isMajor(declared, major string) bool {
 	_, theirs, ok := module.SplitPathVersion(declared)
 	if declared == "" || !ok {
@@ -533,8 +548,8 @@ func isMajor(declared, major string) bool {
 	return theirs != "" && theirs[1:] == major[1:]
 }
 
-// retracted returns a function that reports whether a version is retracted. It uses the newest
-// version that can have a go.mod.
+// retracted returns a function that reports whether a version is retracted. Retractions are read
+// from the newest version that is not +incompatible.
 func (m *mod) retracted(ctx context.Context) (func(string) bool, error) {
 	none := func(string) bool { return false }
 	versions, err := m.versions(ctx)
@@ -572,15 +587,15 @@ func newestOf(versions []string, skip func(string) bool) (newest string) {
 	return newest
 }
 
-// revision is the input for the info, go.mod and zip of a version.
+// revision holds everything needed to produce the .info, go.mod and zip of a version.
 type revision struct {
 	info    *info
 	commit  *commit
 	dir     string    // the module's directory in the commit
 	since   time.Time // the branches and tags were read after this time
 	gomod   []byte
-	file    *modFile // gomod, parsed; nil if the repository has no go.mod
-	noFiles error    // set if the version is only an alias, as v2.0.0 can be for v2.0.0+incompatible
+	file    *modFile // the parsed go.mod; nil if the repository has none
+	noFiles error    // the error for go.mod and zip requests if, say, v2.0.0 resolves to v2.0.0+incompatible
 }
 
 // resolve returns the revision of a canonical version.
@@ -603,7 +618,8 @@ func (m *mod) resolve(ctx context.Context, version string) (*revision, error) {
 		return nil, err
 	}
 
-	if m.repo.source.public == nil { // for a public version, the checksum database decides
+	// These checks are for private modules. Public ones are verified against the checksum database.
+	if m.repo.source.public == nil {
 		if err := m.checkRemoved(ctx, c, version); err != nil {
 			return nil, err
 		}

@@ -16,10 +16,11 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// maxDeleted is the approximate limit of remembered deleted tags, for each repository.
+// maxDeleted is roughly how many deleted tags are remembered per repository.
 const maxDeleted = 100_000
 
-// reportMoved reports the version tags that point to a new commit. last is nil after a start.
+// reportMoved raises an alarm for each version tag that now points to a different commit. The last
+// argument is the previous listing, or nil if there is none in memory.
 //
 // The tags, including deleted ones, are saved outside the clone in the format of ls-remote. So a
 // move is noticed after a restart, after the removal of the clone, and when a tag is recreated.
@@ -34,7 +35,8 @@ func (r *repo) reportMoved(last, now *refs) {
 
 	saved := parseRefs(string(b))
 	seen := maps.Clone(saved)
-	if last != nil { // the file is outdated if the disk was full
+	// Prefer the listing in memory, since a full disk may have prevented saving it.
+	if last != nil {
 		maps.Insert(seen, last.versionTags)
 	}
 
@@ -115,7 +117,8 @@ func (r *refs) versionTags(yield func(ref, commit string) bool) {
 	}
 }
 
-// replaceFile writes a file so that a killed process leaves the old content or the new one.
+// replaceFile replaces a file atomically, so that a killed process leaves either the old or the new
+// content.
 func replaceFile(name string, b []byte) error {
 	if err := os.WriteFile(name+".new", b, 0o600); err != nil {
 		return err

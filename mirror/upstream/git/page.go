@@ -20,8 +20,9 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// pages finds repositories on unknown hosts as the go command does: by the HTML page of a module
-// path (go.dev/ref/mod#vcs-find). https://git.example.com/team/app/sub?go-get=1 says
+// pages discovers repositories the way the go command does, by fetching the go-import page for a
+// module path (go.dev/ref/mod#vcs-find). For example, https://git.example.com/team/app/sub?go-get=1
+// contains
 //
 //	<meta name="go-import" content="git.example.com/team/app git https://git.example.com/team/app.git">
 //
@@ -38,12 +39,14 @@ type pages struct {
 	known map[string]page // guarded by mu; by module path
 }
 
-// page is the cached result of reading the page of a module path.
+// page is the cached result of fetching a go-import page.
 type page struct {
 	Place
-	err   error            // set if the page names no repository
-	at    time.Time        // when the request for it began
-	login credential.Login // the credential that read it; without access, GitLab names only the group
+	err error     // set if the page names no repository
+	at  time.Time // when the request started
+	// login is the credential used for the request. The result depends on it: GitLab shows only the
+	// group to a client that has no access to the repository.
+	login credential.Login
 }
 
 const maxPages = 10_000
@@ -62,8 +65,8 @@ func (s *Source) newPages(transport http.RoundTripper) *pages {
 	return &pages{source: s, client: client, input: s.clones.inputs.pages, public: public, known: map[string]page{}}
 }
 
-// place returns the location of a module. It rereads a page that was cached before since. Each path
-// has its own page, because a repository can be below another one.
+// place returns the location of a module, refetching its go-import page if the cached one is older
+// than the given time. Pages are cached per module path, because repositories can be nested.
 func (p *pages) place(ctx context.Context, modulePath string, a *auth, since time.Time) (Place, error) {
 	login, errLogin := a.get(ctx)
 	p.mu.Lock()
@@ -97,8 +100,9 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 	return found, err
 }
 
-// checkLost returns the error of a page, or an outage if the page does not prove that a known
-// module is gone. A bot check, a maintenance notice and a login form have no go-import tag either.
+// checkLost turns "not found" into a temporary error if a known module's page now returns 400 or
+// has no go-import tag. That does not prove that the module is gone: the page could be a bot check,
+// a maintenance notice or a login form. Other errors are returned unchanged.
 func (p *pages) checkLost(ctx context.Context, modulePath string, wasNamed bool, err error) error {
 	now := "has no go-import tag now; a bot check or a login page may stand in its place"
 	switch {
@@ -119,20 +123,20 @@ func (p *pages) checkLost(ctx context.Context, modulePath string, wasNamed bool,
 		modulePath, now, artifact.ErrUnavailable))
 }
 
-// noTagError is the absence of a module whose page has status 200, and no go-import tag at all.
+// noTagError is the "not found" error for a page that has status 200 but no go-import tags.
 type noTagError struct{ error }
 
 func (e noTagError) Unwrap() error { return e.error }
 
-// forget drops the page of a module whose repository refuses the credential. The host has made that
-// page for a client without access.
+// forget drops a module's cached go-import page. It is called when the repository rejects our
+// credential, since the host may then have sent the page meant for clients without access.
 func (p *pages) forget(modulePath string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.known, modulePath)
 }
 
-// forgetBelow drops the pages of a canonical path and of the paths below it.
+// forgetBelow drops the cached go-import pages for a canonical path and all paths below it.
 func (p *pages) forgetBelow(root string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -141,9 +145,10 @@ func (p *pages) forgetBelow(root string) {
 	})
 }
 
-// isAbove reports whether a page that refuses or redirects is only the start page of the host, or
-// that of a group. go get asks for these too, and a credential for one project may not open them.
-// The proof is a repository below the path, whose page has just accepted the credential.
+// isAbove reports whether a page that denied access or redirected is merely the host's home page or
+// a group page. "go get" requests these as prefixes of a package path, and a project's credential
+// may not be valid for them. We assume a group page if the same credential recently worked for a
+// repository below it.
 func (p *pages) isAbove(modulePath string, status int, login credential.Login) bool {
 	const recent = 10 * time.Second
 	p.mu.Lock()
@@ -164,14 +169,16 @@ func (p *pages) isAbove(modulePath string, status int, login credential.Login) b
 	return false
 }
 
-// errBadPath is how some hosts answer for the paths above their repositories. go get asks for
-// those too.
+// errBadPath represents the 400 that some hosts return for the parent paths of a repository, which
+// "go get" also requests.
 var errBadPath = absent("the host answers 400 Bad Request for its page")
 
-// fetch requests the page of a module path, and returns the location that it names.
+// fetch downloads the go-import page for a module path and returns the repository location in it.
 func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login credential.Login) (Place, error) {
 	elems := strings.Split(modulePath, "/")
-	for i := 1; i < len(elems); i++ { // git.example.com/team/app.git/sub names its repository
+	// No page is needed if ".git" marks the repository root, as in
+	// git.example.com/team/app.git/sub.
+	for i := 1; i < len(elems); i++ {
 		root := strings.Join(elems[:i+1], "/")
 		if at, ok := strings.CutSuffix(root, gitSuffix); ok {
 			return Place{URL: "https://" + at, Root: root}, nil
@@ -185,7 +192,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	resp, login, err := a.send(p.client, req, login, true)
 	if err != nil {
 		if e, ok := errors.AsType[*url.Error](err); ok {
-			err = e.Err // without the URL
+			err = e.Err // drop the URL from the message
 		}
 		failed := fmt.Errorf("the page of %s: %w: %w", modulePath, err, artifact.ErrUnavailable)
 		return Place{}, p.source.markTransport(failed, err)
@@ -231,16 +238,16 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	return Place{}, err
 }
 
-// readPage returns the Place that a page names for a module, or zero. tagged reports whether the
-// page has any go-import tag.
+// readPage parses an HTML page and returns the location in the module's go-import tag, or the zero
+// Place. It also reports whether the page has any go-import tags at all.
 func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged bool, err error) {
 	d := xml.NewDecoder(r)
 	d.Strict, d.AutoClose, d.Entity = false, xml.HTMLAutoClose, xml.HTMLEntity
-	d.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil } // the tags have ASCII only
+	d.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil } // the tags are plain ASCII
 
 	for {
 		t, err := d.RawToken()
-		if err != nil { // the end, or malformed HTML; earlier tags count
+		if err != nil { // EOF or malformed HTML; keep what was found so far
 			return found, tagged, nil
 		}
 		if end, ok := t.(xml.EndElement); ok && strings.EqualFold(end.Name.Local, "head") {
@@ -313,13 +320,14 @@ func placeOf(f []string, public bool) (Place, error) {
 	return p, nil
 }
 
-// hasClearHost reports whether git is sure to read the same host from u as the [Network] does.
+// hasClearHost reports whether git and the [Network] are certain to parse the same host from the
+// URL.
 func hasClearHost(u *url.URL) bool {
 	host := u.Hostname()
 	return knownElem.MatchString(host) && !strings.HasSuffix(host, ".") && u.RawQuery+u.Fragment == ""
 }
 
-// isDirectory reports whether dir can name a directory in a repository.
+// isDirectory reports whether dir is a clean relative path that is safe to pass to git.
 func isDirectory(dir string) bool {
 	return dir == path.Clean(dir) && !path.IsAbs(dir) && !strings.HasPrefix(dir, "..") && dir[0] != '-'
 }

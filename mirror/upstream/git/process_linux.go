@@ -6,12 +6,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endWithParent makes the kernel end a process when the mirror is killed. Otherwise the process
-// could write to a clone after a restart.
+// endWithParent makes the kernel terminate the child process if the mirror is killed. An orphaned
+// git could otherwise still be writing to a clone after a restart.
 func endWithParent(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGTERM }
 
-// limitMemory makes a process fail if it allocates more than n bytes. A sandbox may forbid the
-// call.
+// limitMemory limits a process to n bytes of memory. Errors are ignored, because a sandbox may
+// forbid the system call.
 func limitMemory(pid int, n uint64) {
 	_ = unix.Prlimit(pid, unix.RLIMIT_DATA, &unix.Rlimit{Cur: n, Max: n}, nil)
 }

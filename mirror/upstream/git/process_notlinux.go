@@ -4,7 +4,8 @@ package git
 
 import "syscall"
 
-// endWithParent does nothing here. The locks of git protect a clone from an orphaned process.
+// endWithParent does nothing on this platform. Git's own lock files protect a clone from orphaned
+// processes.
 func endWithParent(*syscall.SysProcAttr) {}
 
 // limitMemory has no effect: only Linux can limit another process.

@@ -4,11 +4,11 @@ package git
 
 import "os/exec"
 
-// endWithChildren has no effect here: git's child processes end when git does.
+// endWithChildren does nothing on this platform, where git's child processes exit when git does.
 func endWithChildren(*exec.Cmd) {}
 
 // limitMemory has no effect: only Linux can limit another process.
 func limitMemory(int, uint64) {}
 
-// reapOrphans does nothing here.
+// reapOrphans does nothing on this platform.
 func reapOrphans(int) {}

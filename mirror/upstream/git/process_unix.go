@@ -8,16 +8,17 @@ import (
 	"syscall"
 )
 
-// endWithChildren makes the command's context end its child processes too. SIGTERM lets them remove
-// their temporary files.
+// endWithChildren arranges for cancellation to terminate the command's child processes too. It uses
+// SIGTERM so that they can remove their temporary files.
 func endWithChildren(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	endWithParent(cmd.SysProcAttr)
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 }
 
-// reapOrphans waits for the children that an ended git has left in its process group. The first
-// process of a container inherits them, and each would stay as a zombie. Elsewhere it returns at once.
+// reapOrphans waits for the children that git left in its process group when it exited. If the
+// mirror is PID 1, as in a container, it inherits them and they would remain as zombies. Otherwise
+// there is nothing to do.
 func reapOrphans(group int) {
 	if os.Getpid() != 1 {
 		return

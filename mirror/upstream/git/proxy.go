@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// getenv returns a variable of c.Env, or "". Its last value counts.
+// getenv looks up a variable in c.Env. If it is set more than once, the last value wins.
 func (c *Config) getenv(name string) string {
 	for _, v := range slices.Backward(c.Env) {
 		if value, ok := strings.CutPrefix(v, name+"="); ok {
@@ -18,7 +18,7 @@ func (c *Config) getenv(name string) string {
 	return ""
 }
 
-// chooseProxy sets the proxy of a call to a private repository.
+// chooseProxy selects the HTTP proxy for a git command that contacts a private repository.
 func (s *Clones) chooseProxy(c *call) error {
 	u, err := url.Parse(c.url)
 	if err != nil {
@@ -29,9 +29,9 @@ func (s *Clones) chooseProxy(c *call) error {
 	return err
 }
 
-// proxySettings returns the configuration with which git uses a proxy as this program does. If proxy
-// is nil, git uses none. git must not choose: it knows fewer forms of NO_PROXY, and would send the
-// credential through a proxy that the operator has ruled out.
+// proxySettings returns the git configuration for using the given proxy, or no proxy if it is nil.
+// We cannot leave the choice to git: it understands fewer NO_PROXY forms, and could send the
+// credential through a proxy that the operator has excluded.
 func (s *Clones) proxySettings(proxy *url.URL) map[string]string {
 	if proxy == nil {
 		return map[string]string{"http.proxy": ""}
@@ -43,7 +43,7 @@ func (s *Clones) proxySettings(proxy *url.URL) map[string]string {
 	}
 	if via.User != nil {
 		password, _ := via.User.Password()
-		via.User = url.UserPassword(via.User.Username(), password) // git would prompt for a missing one
+		via.User = url.UserPassword(via.User.Username(), password) // otherwise git prompts if the password is missing
 	}
 
 	settings := map[string]string{"http.proxy": via.String(), "http.proxyAuthMethod": "basic"}

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// Network decides which hosts the source of public modules may reach. Clients choose these hosts
-// through module paths, and the hosts' pages name further ones.
+// Network controls which hosts may be contacted for public modules. These hosts are untrusted,
+// since they come from client-supplied module paths and from go-import pages.
 type Network interface {
 	// RoundTripper sends the requests of this package. It must refuse the same hosts as Route.
 	http.RoundTripper
@@ -33,8 +33,8 @@ func (s *Clones) Public(n Network) (*Source, error) {
 	return source, nil
 }
 
-// route binds a git process to the route that the Network has approved. git does not resolve the
-// name again, so DNS rebinding has no effect.
+// route makes git use only the proxy or IP addresses that the Network has approved. Git does not
+// resolve the host name again, which prevents DNS rebinding.
 func (c *call) route(ctx context.Context, n Network) error {
 	u, err := url.Parse(c.url)
 	if err != nil {
@@ -65,8 +65,8 @@ func (c *call) route(ctx context.Context, n Network) error {
 	return nil
 }
 
-// hostGroups is the number of groups of public hosts. A group shares the process limits of one
-// host, so that clients cannot start more processes by naming more hosts.
+// hostGroups is the number of buckets into which public hosts are hashed. Process limits apply per
+// bucket, so clients cannot start more git processes by requesting more hosts.
 const hostGroups = 8
 
 func hostGroup(origin string) string {

@@ -19,20 +19,25 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// For one commit, git fetch starts four processes, opens a connection and sends three requests. If
-// the tags were just read, the hash is known, and one request on a kept connection is enough
-// (git-scm.com/docs/protocol-v2#_fetch). Each line has its length in front:
+// This file is a fast path for fetching a single commit. "git fetch" would start four processes,
+// open a connection and send three requests. If the refs were just listed, we already know the
+// hash, and one request on a keep-alive connection is enough (git-scm.com/docs/protocol-v2#_fetch).
+//
+// In the request, "want" is the commit to fetch and each "have" is a commit already in the clone.
+// Both directions use length-prefixed lines (pkt-lines):
 //
 //	POST /app/git-upload-pack   command=fetch … want HASH, have HASH, shallow HASH, deepen 1, done
 //	200                         shallow-info … packfile, and the pack in lines that begin with byte 1
 //
-// git index-pack checks and stores the pack. After any failure, git fetch does the work.
+// The pack is verified and stored by "git index-pack". On any failure, the caller falls back to
+// "git fetch".
 
-// maxHaves limits the commits that a request lists as present. The server omits their files.
+// maxHaves limits how many local commits are reported to the server, which leaves their objects out
+// of the pack.
 const maxHaves = 200
 
 // quickFetch tries to fetch a commit with one request, and reports whether it succeeded. If alone
-// is set, it fetches the commit without its history. The caller holds r.fetching and the clone.
+// is true, the fetch is shallow. The caller must hold r.fetching and the r.clone lock.
 func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 	possible := r.clones.config.QuickFetch && r.source.public == nil && strings.HasPrefix(r.scheme, "http")
 
@@ -68,7 +73,9 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 			return err
 		}
 
-		if alone { // written first, so a crash leaves no commit whose parents seem lost
+		// Mark the commit as shallow before storing it. Otherwise a crash could leave a commit
+		// whose parents appear to be missing.
+		if alone {
 			if err := replaceFile(shallowFile, fmt.Appendln(shallow, commit)); err != nil {
 				return err
 			}
@@ -95,8 +102,8 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 	return err == nil
 }
 
-// haves returns commits of the clone to list in a request. cut are the commits whose parents the
-// clone lacks.
+// haves returns the local commits to report to the server. The cut argument lists the shallow
+// commits, whose parents are not in the clone.
 func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []string) {
 	r.mu.Lock()
 	whole := r.historyOf
@@ -117,13 +124,14 @@ func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []s
 		commits = append(commits, whole.commits[name])
 	}
 
-	// A forced push can have replaced one of them before the history was fetched.
+	// Keep only commits that are really in the clone. A force push may have replaced one between
+	// listing the refs and fetching the history.
 	out, _ := r.run(ctx, call{stdin: strings.Join(commits, "\n") + "\n"}, "cat-file", "--batch-check=%(objectname)")
 	return slices.DeleteFunc(commits, func(commit string) bool { return !bytes.Contains(out, []byte(commit+"\n")) })
 }
 
-// fetchRequest returns the body of the request. If alone is set, it asks for no history, and tells
-// the server that the clone lacks the parents of haves.
+// fetchRequest builds the request body. If alone is true, it requests a depth of 1 and declares the
+// local commits as shallow.
 func fetchRequest(want string, haves []string, alone bool) []byte {
 	var b []byte
 	add := func(lines ...string) {
@@ -156,7 +164,8 @@ func fetchRequest(want string, haves []string, alone bool) []byte {
 // errNoPack means that the server does not understand the request.
 var errNoPack = errors.New("the answer has no pack")
 
-// requestPack sends the request, and follows no redirect. The caller closes the answer.
+// requestPack sends the fetch request without following redirects. The caller must close the
+// returned body.
 func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadCloser, error) {
 	url := strings.TrimSuffix(c.url, "/") + "/git-upload-pack"
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
@@ -190,7 +199,7 @@ func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadClo
 	return resp.Body, nil
 }
 
-// packReader reads the pack from the lines of the server's answer.
+// packReader extracts the packfile from the pkt-lines of the server's response.
 type packReader struct {
 	lines *bufio.Reader
 	rest  []byte // the unread part of the last line
@@ -221,7 +230,8 @@ func (p *packReader) next() ([]byte, error) {
 	return line[4:], err
 }
 
-// skipToPack reads the lines before the pack. With a depth of 1 they say nothing new.
+// skipToPack discards the lines before the packfile. They list the shallow commits, which we
+// already know when the depth is 1.
 func (p *packReader) skipToPack() error {
 	for range 4 * maxHaves {
 		line, err := p.next()

@@ -10,11 +10,11 @@ import (
 type refs struct {
 	commits map[string]string // commit hashes by ref: HEAD, refs/heads/… and refs/tags/…
 	tags    []string          // the sorted names of the tags, without refs/tags/
-	movedTo string            // the URL that has answered, if the host redirects; else ""
+	movedTo string            // the redirect target that the refs came from, if any
 	bytes   int64             // the approximate size in memory
 }
 
-// perRef is the number of bytes that a ref takes besides its text.
+// perRef is the memory overhead of a ref, in bytes.
 const perRef = 100
 
 func newRefs(commits map[string]string, movedTo string) *refs {
@@ -38,8 +38,8 @@ func parseRefs(out string) map[string]string {
 	return commits
 }
 
-// addRef adds a line of ls-remote if it is a branch or tag. An annotated tag has two lines, and
-// the one with ^{} names the commit.
+// addRef parses a line of ls-remote output and records it if it is HEAD, a branch or a tag. An
+// annotated tag has two lines; the one ending in ^{} gives the commit.
 func addRef(commits map[string]string, line string) {
 	f := strings.Fields(line)
 	if len(f) != 2 || !isHex(f[0]) {
@@ -59,8 +59,8 @@ func addRef(commits map[string]string, line string) {
 	}
 }
 
-// refsWriter parses the output of ls-remote as it arrives. Only branches and tags count for its
-// meter: a host may have many more refs for pull requests.
+// refsWriter parses ls-remote output as it arrives. Only branches and tags count towards the size
+// limit, since a host may have far more refs for pull requests.
 type refsWriter struct {
 	*meter
 	commits map[string]string

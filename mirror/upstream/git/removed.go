@@ -14,7 +14,18 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// roots returns the canonical paths under which the modules of r are known.
+// When an operator removes a version, for example because it contains a secret, its commit may
+// still be in the git repository. This file prevents the same content from being stored again under
+// another name. If git.example.com/app@v1.2.0 is removed, we must also refuse pseudo-versions of
+// its commit, and git.example.com/old@v1.2.0 if that repository redirects to app.
+//
+// A "root" is the module path that corresponds to the top of a repository. A repository has the
+// root under which it was requested, and a second one if a redirect or go-import page led
+// elsewhere. checkRemoved selects the removals under those roots, finds the commits of each, and
+// compares them with the requested version.
+
+// roots returns the repository's canonical root module paths: the requested one, followed by the
+// real one if it differs.
 func (r *repo) roots(refs *refs) []string {
 	roots := []string{names.Canonical(r.name)}
 	if real := names.Canonical(r.realRoot(refs)); real != "" && real != roots[0] {
@@ -23,7 +34,8 @@ func (r *repo) roots(refs *refs) []string {
 	return roots
 }
 
-// removalsBelow returns the removals whose module is at or below one of the canonical roots.
+// removalsBelow returns the removals whose module path equals or is nested under one of the given
+// canonical paths.
 func removalsBelow(removed []artifact.Removal, roots []string) (own []artifact.Removal) {
 	for _, removal := range removed {
 		p := names.Canonical(removal.Module.Path) + "/"
@@ -42,10 +54,10 @@ func (r *repo) removals(ctx context.Context, refs *refs) ([]artifact.Removal, er
 	return removalsBelow(all, r.roots(refs)), nil
 }
 
-// knownCommit returns the hash or hash prefix of a version's commit, from the version itself or
-// its stored info. It returns "" if neither has one.
+// knownCommit returns a version's commit hash, possibly abbreviated, without consulting git. It
+// uses the stored .info file or the hash in a pseudo-version, and returns "" if there is neither.
 func (s *Clones) knownCommit(ctx context.Context, mv module.Version) string {
-	commit, _ := module.PseudoVersionRev(mv.Version) // other versions have none
+	commit, _ := module.PseudoVersionRev(mv.Version) // empty unless this is a pseudo-version
 	if o := s.storedOrigin(ctx, mv); o != nil && o.Hash != "" {
 		commit = o.Hash
 	}
@@ -56,8 +68,9 @@ func (s *Clones) knownCommit(ctx context.Context, mv module.Version) string {
 	return commit
 }
 
-// commitsOf returns the commits of a removed version, or the starts of their hashes. The version
-// may never have been stored, and its tag may be deleted. Then the saved tags have the commit.
+// commitsOf returns the possibly abbreviated hashes of the commits that a removed version refers
+// to. There can be several if its tag has moved. The tags saved by reportMoved are searched too, in
+// case the version was never stored and its tag has been deleted.
 func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []string) {
 	if commit := v.repo.clones.knownCommit(ctx, mv); commit != "" {
 		commits = append(commits, commit)
@@ -66,16 +79,20 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 	b, _ := os.ReadFile(v.repo.tagsFile()) // public repositories have no such file
 	tags := []map[string]string{v.refs.commits, parseRefs(string(b))}
 
+	// Derive the tag name from the module's directory: ROOT/sub@v1.2.0 is tagged sub/v1.2.0.
 	key := names.Key(mv)
 	prefix, _, _ := module.SplitPathVersion(key.Path)
 	for i, root := range v.repo.roots(v.refs) {
 		dir, ok := strings.CutPrefix(prefix+"/", root+"/")
-		if key.Path == root { // a root can end with a major version
+		// The module is at the root. CutPrefix misses this case if the root itself ends in /vN.
+		if key.Path == root {
 			dir = ""
 		} else if !ok {
 			continue
 		}
-		if i == 0 { // only the first root can stand for a subdirectory; the second names the whole repository
+		// The requested root may be mapped to a subdirectory of the repository. The real root,
+		// which comes second, always refers to the top level.
+		if i == 0 {
 			dir = path.Join(dir, v.repo.subdir)
 		}
 

@@ -29,19 +29,19 @@ import (
 // errDamaged means that the clone lacks objects or files that it should have.
 var errDamaged = errors.New("the clone is damaged")
 
-// repo is a repository under one URL and one root. Its clone starts empty, and is filled on
-// demand. A commit that a ref points to is fetched alone. The first request that needs history
-// fetches all branches and tags.
+// repo is a remote repository, identified by its URL and the module path of its root. Its local
+// clone starts empty. A commit at the tip of a ref is fetched without history. The first request
+// that needs history fetches all branches and tags.
 type repo struct {
 	*cloneDir
 	clones *Clones
 	name   string // the module path of its root; logs hide it if it is private
-	subdir string // the directory in which modules begin; see Place
+	subdir string // the subdirectory that contains the modules; see Place.Dir
 	url    string // the URL for the module's Origin, without secrets
 	scheme string // the scheme of url
 	origin string // scheme, host and port of url; "" for a file
 	source *Source
-	users  int // running requests; guarded by clones.mu
+	users  int // the reference count; guarded by clones.mu
 
 	listing task.Semaphore // lock; held while the refs are listed
 
@@ -52,52 +52,52 @@ type repo struct {
 	used       time.Time // when a request last needed the refs
 
 	pushed    time.Time // when the host last announced a push
-	absence   error     // set if the last answer was that the repository does not exist
-	absentAt  time.Time // when that request began
-	lost      time.Time // since when a repository that was read before seems missing; see missingUnlessLost
+	absence   error     // the cached "no such repository" error, if any
+	absentAt  time.Time // when the request that returned that error started
+	lost      time.Time // when a previously readable repository first seemed missing; see missingUnlessLost
 	noShallow bool      // the server cannot send a commit without its history
 	noQuick   bool      // the server does not understand quickFetch
 }
 
-// cloneDir is a clone on the disk. URLs that differ only in capitals or ".git" share it. On a host
-// that tells such URLs apart, it has the objects of several repositories. That is harmless, because
-// each repo has its own refs, and serves only the commits that they reach.
+// cloneDir is a clone on disk, shared by URLs that differ only in case or a ".git" suffix. If the
+// host treats those as different repositories, the clone mixes their objects. That is harmless,
+// because each repo has its own refs and serves only commits reachable from them.
 type cloneDir struct {
 	dir     string
 	sharers int // number of repos that share this clone; guarded by clones.mu
 
-	// clone is a read-write lock. A user of the clone acquires the weight 1, and a removal acquires
-	// the weight exclusive.
+	// clone is a read-write lock. Using the clone takes a weight of 1, and deleting it takes the
+	// full weight (the exclusive constant).
 	clone *semaphore.Weighted
 
 	fetching   task.Semaphore // lock; held during a fetch, which does not block readers
-	fetchCount atomic.Int64   // fetches that have ended
-	fills      int            // attempts to fetch the history ahead; guarded by fetching
-	stalls     int            // long fetches that have failed since the last quick one; guarded by fetching
+	fetchCount atomic.Int64   // the number of completed fetches, successful or not
+	fills      int            // attempts to prefetch the history; guarded by fetching
+	stalls     int            // stalled fetches since the last fast success; guarded by fetching
 
-	mu         sync.Mutex // guards what follows
-	newest     *refs      // the latest refs of any of its repos
-	generation int        // counts the removals of the clone
+	mu         sync.Mutex // guards the fields below
+	newest     *refs      // the latest refs listed by any repo that shares this clone
+	generation int        // incremented each time the clone is deleted
 	historyOf  *refs      // the refs whose full history the clone has, or nil
 	fetched    time.Time  // when the fetch of that history began
-	size       int64      // bytes on the disk
+	size       int64      // the size on disk, in bytes
 	commitCache
 	erasure
 
-	cancelFill context.CancelFunc // ends the planned or running fill (fill.go); nil if there was none
+	cancelFill context.CancelFunc // cancels the history prefetch (fill.go); may be nil
 }
 
-// exclusive is the whole weight of cloneDir.clone.
+// exclusive is the semaphore weight that locks cloneDir.clone exclusively.
 const exclusive = 1 << 20
 
-// fileName returns the name for files about a URL. It differs between entries, because each has
-// its own credential.
+// fileName returns the name under which data for a repository URL is stored. Each private entry
+// gets a different name for the same URL, because each has its own credential.
 func (s *Source) fileName(url string) string {
 	sum := sha256.Sum256([]byte(s.entry + "\n" + url))
 	return hex.EncodeToString(sum[:16])
 }
 
-// repo returns the repository that p names. The caller calls release.
+// repo returns the repository at the given location. The caller must call [repo.release].
 func (s *Clones) repo(from *Source, p Place) *repo {
 	key := from.entry + "\n" + strconv.Itoa(from.serial) + "\n" + p.URL + "\n" + p.Root
 	s.mu.Lock()
@@ -139,7 +139,8 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 		clone: semaphore.NewWeighted(exclusive), fetching: make(task.Semaphore, 1)}
 	delete(s.unusedSizes, name)
 
-	// Older releases name a clone after the exact URL. Take such a clone over.
+	// Older releases derived the directory name from the exact URL. Reuse such a clone by renaming
+	// it.
 	exact := from.fileName(url)
 	if size, ok := s.unusedSizes[exact]; ok && os.Rename(filepath.Join(s.config.Dir, exact), d.dir) == nil {
 		d.size = size
@@ -157,20 +158,20 @@ func (r *repo) release() {
 	r.clones.trim()
 }
 
-// read is readTo, and returns the output.
+// read is like readTo, but returns the output.
 func (r *repo) read(ctx context.Context, args ...string) ([]byte, error) {
 	var out bytes.Buffer
 	err := r.readTo(ctx, &limitedWriter{w: &out, left: maxOutput}, args...)
 	return out.Bytes(), err
 }
 
-// readTo runs a git command that reads the clone, and writes its output to w. Callers ask only for
-// objects that the clone should have, so a failure of git is an errDamaged.
+// readTo runs a git command that reads the clone, and writes its output to w. Callers only ask for
+// objects that should be present, so if git fails, the error matches errDamaged.
 func (r *repo) readTo(ctx context.Context, w io.Writer, args ...string) error {
 	return r.readWithInput(ctx, w, "", args...)
 }
 
-// readWithInput is readTo with standard input.
+// readWithInput is like readTo, but also supplies standard input.
 func (r *repo) readWithInput(ctx context.Context, w io.Writer, stdin string, args ...string) error {
 	if err := r.hold(ctx, 1); err != nil {
 		return err
@@ -187,7 +188,8 @@ func (r *repo) readWithInput(ctx context.Context, w io.Writer, stdin string, arg
 	return fmt.Errorf("%s: %w: %w", r.name, err, artifact.ErrUnavailable)
 }
 
-// hold acquires the weight n of r.clone. The caller releases it.
+// hold locks the clone: shared if n is 1, or exclusively if n is the exclusive constant. The caller
+// must release the same weight.
 func (r *repo) hold(ctx context.Context, n int64) error {
 	if err := r.clone.Acquire(ctx, n); err != nil {
 		return fmt.Errorf("%s: the clone is busy: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
@@ -201,7 +203,8 @@ func (r *repo) cachedRefs(ctx context.Context, maxAge time.Duration) (*refs, err
 	return refs, err
 }
 
-// refsSince returns branches and tags that were listed after since, and the time of that listing.
+// refsSince returns the branches and tags, and when they were listed. It uses the cached listing if
+// that is newer than the given time.
 func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time, error) {
 	cached := func() (*refs, time.Time, error) { // the time is zero if nothing fresh is cached
 		r.mu.Lock()
@@ -251,7 +254,8 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	}
 	r.mu.Unlock()
 
-	// If another spelling has seen the same tags, they are compared and saved already.
+	// If the refs equal the clone's last listing, possibly made under another spelling of the URL,
+	// reuse that listing. It has already been checked for moved tags and saved.
 	if now == nil || now.movedTo != movedTo || !maps.Equal(now.commits, out.commits) {
 		now = newRefs(out.commits, movedTo)
 		r.clones.grown.Add(now.bytes)
@@ -268,7 +272,8 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	return now, begin, nil
 }
 
-// askForRefs lists the refs at the host. After a success, the caller calls done on the result.
+// askForRefs lists the refs of the remote repository. On success, the caller must call the result's
+// done method.
 func (r *repo) askForRefs(ctx context.Context) (*refsWriter, error) {
 	return retry.Ask(ctx, r.source.host(r.origin), r.url, func(ctx context.Context) (*refsWriter, error) {
 		out := &refsWriter{meter: r.clones.inputs.refs.meter(ctx)}
@@ -284,7 +289,7 @@ func (r *repo) askForRefs(ctx context.Context) (*refsWriter, error) {
 // new URL until that fails.
 func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
 	r.mu.Lock()
-	wasRedirected := r.currentURL != r.url // by an earlier listing
+	wasRedirected := r.currentURL != r.url // an earlier call followed a redirect
 	r.mu.Unlock()
 
 	for range 5 {
@@ -322,7 +327,8 @@ func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
 	return fmt.Errorf("%s: too many redirects: %w", r.name, artifact.ErrUnavailable)
 }
 
-// contactHost waits for a slot of the host, and calls f with the URL, credential and route to use.
+// contactHost waits until the host's process limit allows another request. It then calls f with the
+// URL, credential and network settings to use.
 func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) error {
 	host, public := r.origin, r.source.public
 	if public != nil {
@@ -371,8 +377,8 @@ func (r *repo) has(ctx context.Context, commit string) (bool, error) {
 	return r.hasLocked(ctx, commit)
 }
 
-// hasLocked reports whether the clone has a commit. The caller holds the clone. If the object is not
-// a commit, the error is [fs.ErrNotExist].
+// hasLocked reports whether the clone contains a commit. If the hash refers to another kind of
+// object, the error matches [fs.ErrNotExist]. The caller must hold the r.clone lock.
 func (r *repo) hasLocked(ctx context.Context, commit string) (bool, error) {
 	if _, err := os.Stat(filepath.Join(r.dir, "objects")); err != nil {
 		return false, nil
@@ -401,7 +407,9 @@ func (r *repo) repair(ctx context.Context, err error) bool {
 	locked := clean(r.dir)
 	if errors.Is(err, errTooLarge) && sizeOf(r.dir) > r.clones.config.MaxClone/2 && r.hold(ctx, exclusive) == nil {
 		defer r.clone.Release(exclusive)
-		_ = r.remove() // old fetches fill the clone; the next request starts a new one
+		// Data from earlier fetches takes up much of the size limit. Delete the clone so that the
+		// next request starts afresh.
+		_ = r.remove()
 		return false
 	}
 
@@ -428,7 +436,7 @@ func clean(dir string) (locked bool) {
 	_ = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil || d.IsDir():
-		case strings.HasSuffix(name, ".lock"): // no branch or tag has such a name
+		case strings.HasSuffix(name, ".lock"): // git forbids this suffix in ref names
 			locked = os.Remove(name) == nil || locked
 		case strings.HasPrefix(name, objects) && isLeftover(d.Name()):
 			_ = os.Remove(name)
@@ -438,7 +446,7 @@ func clean(dir string) (locked bool) {
 	return locked
 }
 
-// isLeftover reports whether git needs a file in the directory objects only while it writes a pack.
+// isLeftover reports whether a file under objects/ is one that git needs only while writing a pack.
 func isLeftover(name string) bool {
 	return strings.HasPrefix(name, "tmp_") || strings.HasPrefix(name, ".tmp-") || strings.HasSuffix(name, ".keep")
 }
@@ -454,7 +462,8 @@ const attributes = "* -export-subst -export-ignore\n"
 
 // create makes an empty clone, unless there is one. The caller holds r.fetching.
 func (r *repo) create(ctx context.Context, refs *refs) error {
-	if r.checkAttributes() == nil { // the attributes are written last
+	// The attributes file is written last, so if it is intact, the clone is fully initialized.
+	if r.checkAttributes() == nil {
 		return nil
 	}
 
@@ -462,7 +471,7 @@ func (r *repo) create(ctx context.Context, refs *refs) error {
 		return err
 	}
 	defer r.clone.Release(exclusive)
-	if err := r.remove(); err != nil { // the clone is unfinished
+	if err := r.remove(); err != nil { // discard any partly initialized clone
 		return err
 	}
 
@@ -480,7 +489,7 @@ func (r *repo) create(ctx context.Context, refs *refs) error {
 	return os.WriteFile(filepath.Join(r.dir, "info", "attributes"), []byte(attributes), 0o600)
 }
 
-// remove removes the clone. The caller holds it exclusively.
+// remove deletes the clone. The caller must hold the r.clone lock exclusively.
 func (r *repo) remove() error {
 	r.mu.Lock()
 	r.historyOf = nil
@@ -512,7 +521,8 @@ func (r *repo) retry(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// removeDamaged removes the clone of the given generation, unless another request has done so.
+// removeDamaged deletes a damaged clone. If the generation has changed, another request has already
+// deleted it, and removeDamaged does nothing.
 func (r *repo) removeDamaged(ctx context.Context, generation int, cause error) error {
 	if err := r.hold(ctx, exclusive); err != nil {
 		return err

@@ -14,26 +14,27 @@ import (
 // Place is the location of a module: a repository, and the module path of its root.
 type Place struct {
 	URL  string // the repository's URL, without secrets
-	Root string // the module path of its root directory, or of Dir
-	Dir  string // the directory in which modules begin; "" for the root
+	Root string // the module path that corresponds to Dir
+	Dir  string // the subdirectory that contains the modules; "" for the top level
 }
 
-// Rule finds the repositories of the modules of one entry.
+// Rule maps the module paths that match a pattern to repository URLs.
 type Rule struct {
-	match    string // the pattern
+	match    string // the module path pattern
 	elems    int    // number of path elements in the pattern
 	template string // the URL with {path}; "" if there is none
 	host     string // set if there is no template
-	dir      string // the directory in which modules begin; see [Rule.In]
+	dir      string // the subdirectory that contains the modules; see [Rule.In]
 }
 
-// pathPlaceholder stands in a URL template for the root's path without the host.
+// pathPlaceholder is replaced in URL templates by the repository's module path without the host.
+// For git.example.com/team/app, it becomes team/app.
 const pathPlaceholder = "{path}"
 
-// ParseRule returns the rule for the modules that match a pattern. template is the URL of their
-// repositories, with the scheme https, http, ssh or file. {path} stands for the matched part of
-// the module path, without the host; see places. Without a template, repositories are found as by
-// the go command: on a known host, or through the page of each module path.
+// ParseRule returns the rule for modules that match a pattern. The template is their repository
+// URL, with the scheme https, http, ssh or file. In it, {path} stands for the matched part of the
+// module path, without the host. If the template is empty, repositories are found as the go command
+// finds them: from a list of well-known hosts, or through go-import pages.
 func ParseRule(match, template string) (Rule, error) {
 	elems := strings.Split(match, "/")
 	if template == "" {
@@ -67,7 +68,7 @@ func ParseRule(match, template string) (Rule, error) {
 	return Rule{match: match, elems: len(elems), template: template}, nil
 }
 
-// In returns the rule for modules that begin in a directory of their repository.
+// In returns a copy of the rule for modules that live in a subdirectory of their repository.
 func (r Rule) In(dir string) (Rule, error) {
 	switch clean := strings.Trim(dir, "/"); {
 	case dir == "":
@@ -92,7 +93,8 @@ func hasPassword(u *url.Userinfo) bool {
 	return ok
 }
 
-// knownHosts are the git hosts that the go command knows, with the number of elements in a root.
+// knownHosts maps the hosts built into the go command to the number of path elements in a
+// repository root. For example, github.com/owner/repo has three.
 var knownHosts = map[string]int{
 	"github.com":        3,
 	"bitbucket.org":     3,
@@ -101,18 +103,18 @@ var knownHosts = map[string]int{
 	"hub.jazz.net":      4,
 }
 
-// knownElem matches a valid path element on such a host.
+// knownElem matches a valid path element on one of the knownHosts.
 var knownElem = regexp.MustCompile(`^[\w.\-]+$`)
 
-// hasPages reports whether the host must be asked where repositories are.
+// hasPages reports whether repositories must be discovered through go-import pages.
 func (r Rule) hasPages() bool { return r.template == "" && knownHosts[r.host] == 0 }
 
-// maxDepth is the number of elements that the root of a repository can have beyond the pattern.
+// maxDepth limits how many path elements a repository root may have beyond those in the pattern.
 const maxDepth = 10
 
-// places returns the candidate repositories of a module, for a rule without pages. The first one
-// that exists counts. A path without a candidate is [fs.ErrNotExist]. For host/a/b/c, the roots
-// are:
+// places returns the repositories that may contain a module, for a rule that does not use go-import
+// pages. The caller uses the first one that exists. If there are no candidates, the error matches
+// [fs.ErrNotExist]. For the module host/a/b/c, the candidate roots are:
 //
 //	pattern  protocol      roots
 //	host/*   over https    host/a
@@ -138,7 +140,7 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 		return r.placesAt(elems[:n]), nil
 	}
 
-	// A root cannot go on after an element that ends with ".git".
+	// An element ending in ".git" marks the end of the repository root, so look no deeper.
 	deepest := min(len(elems), n+maxDepth)
 	isEnd := func(elem string) bool { return strings.HasSuffix(elem, gitSuffix) }
 	if i := slices.IndexFunc(elems[n-1:deepest], isEnd); i >= 0 {
@@ -158,7 +160,7 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 	return append(r.placesAt(elems[:n]), deeper...), nil
 }
 
-// rootElems returns the least number of elements in the root of a repository.
+// rootElems returns the minimum number of path elements in a repository root.
 func (r Rule) rootElems() int {
 	switch {
 	case r.template == "":
@@ -169,9 +171,9 @@ func (r Rule) rootElems() int {
 	return max(r.elems, 2)
 }
 
-// placesAt returns the URLs of the repository with a root. In a module path, ".git" only marks the
-// end of the root, and some hosts reject it. Others have it in the name, so it is the second
-// choice.
+// placesAt returns the URLs to try for a repository root. In a module path, ".git" merely marks the
+// end of the root, and some hosts reject it, so the URL without it comes first. The URL with the
+// suffix follows, for hosts where it is part of the name.
 func (r Rule) placesAt(root []string) []Place {
 	at := func(path string) Place {
 		return Place{URL: strings.ReplaceAll(r.template, pathPlaceholder, path), Root: strings.Join(root, "/"), Dir: r.dir}
@@ -184,8 +186,9 @@ func (r Rule) placesAt(root []string) []Place {
 	return []Place{at(path)}
 }
 
-// Repository returns a name that all modules of a repository share, in all spellings. For a rule
-// with pages, all repositories with the same host and first element share it too.
+// Repository returns a key that is the same for all modules in a repository, however they are
+// spelled. If the rule uses go-import pages, the key is just the host and the first path element,
+// so several repositories may share it.
 func (r Rule) Repository(modulePath string) string {
 	modulePath = names.Canonical(modulePath)
 	if r.hasPages() {
@@ -197,7 +200,7 @@ func (r Rule) Repository(modulePath string) string {
 	return strings.Join(elems[:min(r.rootElems(), len(elems))], "/")
 }
 
-// isSingle reports whether all modules come from the one repository that the entry names.
+// isSingle reports whether the rule maps all its modules to one fixed repository.
 func (r Rule) isSingle() bool {
 	return r.template != "" && !strings.Contains(r.template, pathPlaceholder)
 }

@@ -17,18 +17,18 @@ import (
 )
 
 const (
-	maxOutput = 64 << 20 // bytes that a git process may print where no other limit is given
-	maxError  = 4 << 10  // bytes of its error output that are kept
+	maxOutput = 64 << 20 // the default size limit for git's standard output
+	maxError  = 4 << 10  // how much of git's standard error is kept
 	waitDelay = 5 * time.Second
 )
 
 // runError is the failure of a git process.
 type runError struct {
 	command string
-	text    string // its error output in one line, without secrets and private names
-	raw     string // the same with private names; never shown
+	text    string // standard error on one line, with secrets and private names removed
+	raw     string // standard error including private names; must not be shown
 	err     error
-	wrote   error // set if the cause is a failed write of its output
+	wrote   error // the error from writing git's output, if that caused the failure
 }
 
 func (e *runError) Error() string {
@@ -48,7 +48,8 @@ func gitFailed(err error) bool {
 	return ok && e.wrote == nil && errors.As(e.err, &exit) && exit.ExitCode() > 0
 }
 
-// call is the input of a git process besides its arguments. A local command needs at most stdin.
+// call holds the options for running git, other than its arguments. Commands that do not use the
+// network need only the standard input, if anything.
 type call struct {
 	stdin  string
 	input  io.Reader // an alternative to stdin
@@ -60,14 +61,14 @@ type call struct {
 	memory uint64 // bytes that the process may allocate; 0: no limit
 }
 
-// run runs git and returns what it prints. The error is a *runError, or that of ctx.
+// run runs git and returns its output. The error is a *runError, unless ctx is done.
 func (r *repo) run(ctx context.Context, c call, args ...string) ([]byte, error) {
 	var out bytes.Buffer
 	err := r.runTo(ctx, &limitedWriter{w: &out, left: maxOutput}, c, args...)
 	return out.Bytes(), err
 }
 
-// runTo is run, and writes what git prints to w.
+// runTo is like run, but writes the output to w.
 func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) error {
 	cmd := exec.CommandContext(ctx, r.clones.program, args...)
 	cmd.Dir = r.clones.tmp()
@@ -76,7 +77,9 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	if c.stdin != "" {
 		cmd.Stdin = strings.NewReader(c.stdin)
 	}
-	if args[0] == "ls-remote" { // needs only the server, so a damaged clone must not make it fail
+	// ls-remote does not need the clone. Point it elsewhere, so that a damaged clone cannot make it
+	// fail.
+	if args[0] == "ls-remote" {
 		cmd.Env = append(cmd.Env, "GIT_DIR="+r.clones.home())
 	}
 	cmd.WaitDelay = waitDelay
@@ -86,7 +89,9 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	out := &watchedWriter{w: w}
 	cmd.Stdout, cmd.Stderr = out, stderr
 
-	runtime.LockOSThread() // endWithParent treats this thread as the parent
+	// The signal set up by endWithParent is sent when the thread that started git exits. Keep this
+	// thread alive until git is done.
+	runtime.LockOSThread()
 	err := cmd.Start()
 	if err == nil {
 		if c.memory > 0 {
@@ -150,10 +155,10 @@ func (r *repo) env(c call) []string {
 	return append(env, fmt.Sprint("GIT_CONFIG_COUNT=", n))
 }
 
-// errOutputLimit means that a git process printed more than it may.
+// errOutputLimit means that git's output, or another input, exceeded its size limit.
 var errOutputLimit = errors.New("the output is too large")
 
-// limitedWriter fails with errOutputLimit if it gets more than left bytes.
+// limitedWriter fails with errOutputLimit once its size limit is exceeded.
 type limitedWriter struct {
 	w    io.Writer
 	left int64

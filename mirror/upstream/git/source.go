@@ -15,8 +15,9 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// Source serves the modules of one entry. Its errors match [fs.ErrNotExist], [artifact.ErrPolicy]
-// (as a [*Refused]), [artifact.ErrWithheld] or [artifact.ErrUnavailable].
+// Source serves modules from git, either for one private entry in the configuration or for all
+// public modules. Its errors match [fs.ErrNotExist], [artifact.ErrPolicy] (as a [*Refused]),
+// [artifact.ErrWithheld] or [artifact.ErrUnavailable].
 type Source struct {
 	clones *Clones
 	entry  string
@@ -26,13 +27,13 @@ type Source struct {
 	ssh    SSH
 	pages  *pages               // the go-import pages; unused if the rule says where repositories are
 	public Network              // nil: the modules are private
-	failed atomic.Pointer[repo] // the last repository with an outage, or nil
+	failed atomic.Pointer[repo] // the repository that was most recently unavailable, or nil
 
 	hosts    hosts
 	answered atomic.Pointer[time.Time] // when a repository last listed its refs
 }
 
-// Source returns the Source of an entry. Sources with the same value of entry share their clones.
+// Source returns a Source for a private entry. Sources with the same entry name share their clones.
 func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,8 +45,8 @@ func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	return source
 }
 
-// Close forgets the rule and the idle repositories of s. Their clones stay on the disk, and running
-// requests finish.
+// Close unregisters the source and drops its idle repositories from memory. Their clones stay on
+// disk, and requests in flight can finish.
 func (s *Source) Close() {
 	for _, h := range s.hosts.all() {
 		h.Close()
@@ -62,9 +63,8 @@ func (s *Source) Close() {
 	}
 }
 
-// withModule calls f with the module of a path, and refs that are at most maxAge old. If f finds
-// something missing, withModule calls f again with recent refs, because it may have been pushed
-// meanwhile.
+// withModule locates a module and calls f, using refs that are at most maxAge old. If the result is
+// "not found", it retries with fresh refs, in case the revision has just been pushed.
 func (s *Source) withModule(ctx context.Context, modulePath string, maxAge time.Duration, f func(m *mod) error) error {
 	start := time.Now()
 	maxAge = min(maxAge, s.clones.config.RefsTTL)
@@ -76,7 +76,7 @@ func (s *Source) withModule(ctx context.Context, modulePath string, maxAge time.
 	return err
 }
 
-// withModuleSince calls f with the module of a path, and refs that were listed after since.
+// withModuleSince locates a module and calls f, using refs listed after the given time.
 func (s *Source) withModuleSince(ctx context.Context, modulePath string, since time.Time,
 	f func(m *mod) error) (err error) {
 	defer func() {
@@ -117,14 +117,16 @@ func (s *Source) withModuleSince(ctx context.Context, modulePath string, since t
 	return err
 }
 
-// noteFailure remembers a repository for Check, if err is an outage.
+// noteFailure records that a repository is unavailable, so that [Source.Check] can retry it. Other
+// errors are ignored.
 func (s *Source) noteFailure(r *repo, err error) {
 	if errors.Is(err, artifact.ErrUnavailable) {
 		s.failed.Store(r)
 	}
 }
 
-// resolve returns the revision of a version, which stays the same within one [artifact.WithPin].
+// resolve resolves a version to a commit. Calls that share an [artifact.WithPin] context get the
+// same result, even if the tag moves in between.
 func (s *Source) resolve(ctx context.Context, mv module.Version) (*revision, error) {
 	return artifact.Pinned(ctx, func() (rev *revision, err error) {
 		since := time.Now().Add(-s.clones.config.RefsTTL)
@@ -148,7 +150,7 @@ func (s *Source) Info(ctx context.Context, mv module.Version) ([]byte, error) {
 	return rev.info.permanent().JSON(), nil
 }
 
-// Query returns the info of the version that a branch, tag or commit now means.
+// Query resolves a branch, tag or commit and returns the resulting .info file.
 func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte, err error) {
 	if query == "latest" {
 		return s.Latest(ctx, modulePath)
@@ -201,7 +203,9 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 
 		if len(list) == 0 {
 			_, err = m.latest(ctx)
-		} else if m.readAs != "" { // a list cannot name its repository, so the mirror needs @latest for that
+			// The path leads to another repository. A version list cannot record that, so the mirror
+			// learns it from @latest. Make sure that @latest can be resolved.
+		} else if m.readAs != "" {
 			_, err = m.newest(ctx)
 		}
 		b = []byte(strings.Join(append(list, ""), "\n"))
@@ -210,10 +214,12 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 	return b, err
 }
 
-// Latest returns the info for @latest. For a private module, that is the highest tagged version,
-// or else the newest commit. The mirror needs this cheap answer for each list, and asks for HEAD
-// separately. For a public module it is the newest commit, because the go command asks only if no
-// tag fits.
+// Latest returns the .info file for @latest.
+//
+// For a private module, that is the highest tagged version, or the newest commit if there is none.
+// The mirror needs this with every version list, so it must be cheap; HEAD is requested separately.
+// For a public module it is the newest commit, because the go command requests @latest only if no
+// tagged version is suitable.
 func (s *Source) Latest(ctx context.Context, modulePath string) (b []byte, err error) {
 	err = s.withModule(ctx, modulePath, s.clones.config.RefsTTL, func(m *mod) error {
 		var i *info
@@ -231,7 +237,8 @@ func (s *Source) Latest(ctx context.Context, modulePath string) (b []byte, err e
 	return b, err
 }
 
-// Check lists the refs of the last repository with an outage. It returns nil if that answers now.
+// Check retries the repository that was most recently unavailable, and returns nil if its refs can
+// now be listed.
 func (s *Source) Check(ctx context.Context) error {
 	r := s.failed.Load()
 	if r == nil {

@@ -14,7 +14,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// measure updates the size of the clone, and evicts other clones if all together are too large.
+// measure updates the recorded size of the clone, and evicts other clones if the total is too
+// large.
 func (r *repo) measure() {
 	size := sizeOf(r.dir)
 	r.mu.Lock()
@@ -23,11 +24,11 @@ func (r *repo) measure() {
 	r.clones.shrink(r)
 }
 
-// sizeOf returns about how many bytes the files below a directory have.
+// sizeOf returns the approximate total size of the files under a directory.
 func sizeOf(dir string) (size int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // git removes files meanwhile
+			return nil // git may be deleting files concurrently
 		}
 		if info, err := d.Info(); err == nil {
 			size += info.Size()
@@ -46,8 +47,8 @@ func (s *Clones) makeSpace(keep *repo) error {
 	return s.config.CheckSpace()
 }
 
-// shrink evicts idle clones other than keep, until all fit into MaxBytes and the disk has space.
-// Clones that this process has not used go first, and then the least recently used.
+// shrink evicts idle clones, except the given one, until the total is within [Config.MaxBytes] and
+// the disk has free space. Clones with no repo in memory go first, then the least recently used.
 func (s *Clones) shrink(keep *repo) {
 	tooMuch := func(total int64) bool { return total > s.config.MaxBytes || s.config.CheckSpace() != nil }
 	tried := map[*cloneDir]bool{keep.cloneDir: true}
@@ -77,8 +78,8 @@ func (s *Clones) shrink(keep *repo) {
 	}
 }
 
-// usage returns the size of all clones, and a repo of the least recently used clone that is not in
-// skip, or nil. The caller holds s.mu.
+// usage returns the total size of all clones, and the repo whose clone was least recently used, if
+// any. Clones in the skip set are never chosen. The caller must hold s.mu.
 func (s *Clones) usage(skip map[*cloneDir]bool) (total int64, oldest *repo) {
 	for _, size := range s.unusedSizes {
 		total += size
@@ -106,7 +107,7 @@ func (s *Clones) usage(skip map[*cloneDir]bool) (total int64, oldest *repo) {
 	return total, oldest
 }
 
-// maxRepos is how many idle repositories stay in memory. Clients can name any number of them.
+// maxRepos limits the idle repositories kept in memory, since clients can request arbitrarily many.
 const maxRepos = 1000
 
 // forgetOldest drops the oldest idle repository if s.repos is full. Its clone stays on the disk.
@@ -125,13 +126,14 @@ func (s *Clones) forgetOldest() {
 	s.forget(oldest)
 }
 
-// idleSince reports whether r may be forgotten, and when it was last used. The caller holds
-// clones.mu.
+// idleSince reports whether r can be dropped from memory, and when it was last used. The caller
+// must hold clones.mu.
 func (r *repo) idleSince() (idle bool, used time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	neededByEraser := r.hasRemoved && r.sharers <= 1 // the Eraser watches the clone through r
+	// If the clone contains a removed commit, the Eraser needs at least one repo to monitor it.
+	neededByEraser := r.hasRemoved && r.sharers <= 1
 	return r.users == 0 && len(r.fetching) == 0 && !neededByEraser, r.used
 }
 
@@ -144,7 +146,8 @@ func (s *Clones) forget(key string) {
 		r.sharers--
 		delete(s.repos, key)
 	case r.clone.TryAcquire(exclusive):
-		// The lock is never released, so shrink cannot use r to remove the clone of a later repo.
+		// The lock is deliberately never released. A concurrent shrink may still hold a pointer to
+		// r, and must not delete the directory once a new repo is using it.
 		name := filepath.Base(r.dir)
 		delete(s.repos, key)
 		delete(s.dirs, name)
@@ -159,8 +162,8 @@ func (s *Clones) forget(key string) {
 
 func (r *repo) packDir() string { return filepath.Join(r.dir, "objects", "pack") }
 
-// maxPacks is the number of packs at which a clone is repacked. Each fetch adds one, and each git
-// process opens all.
+// maxPacks is the number of packfiles that triggers a repack. Every fetch adds one, and every git
+// process has to open them all.
 const maxPacks = 50
 
 // repack joins the packs of a clone that has too many. It does not block readers. The caller holds
@@ -176,7 +179,7 @@ func (r *repo) repack(ctx context.Context) {
 	args := []string{"repack", "-a", "-d", "-n", "-q", "--keep-unreachable"}
 	total := sizeOf(r.packDir())
 	for _, p := range packs {
-		if info, err := p.Info(); err == nil && info.Size() > total/4 { // a large history is not written again
+		if info, err := p.Info(); err == nil && info.Size() > total/4 { // avoid rewriting large packs
 			args = append(args, "--keep-pack="+p.Name())
 		}
 	}
@@ -205,8 +208,8 @@ type watchLimits struct {
 	stall     time.Duration // the longest time without growth afterwards
 }
 
-// watch returns a context for a git process that writes to the clone. It ends if the disk is full,
-// the clone is too large, or the process stalls. The caller calls stop.
+// watch returns a context for a git process that writes to the clone. The context is cancelled if
+// the disk fills up, the clone grows too large, or the process stalls. The caller must call stop.
 func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	objects := filepath.Join(r.dir, "objects")

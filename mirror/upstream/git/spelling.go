@@ -14,26 +14,30 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// Most hosts ignore capitals and ".git" in the name of a repository. A zip has the module path in
-// its file names, so each spelling would be another permanent version. The go.mod decides:
+// Most hosts ignore case and a ".git" suffix in repository names, so many module paths
+// ("spellings") lead to the same code. The module path is part of every file name in a zip, so each
+// spelling would be stored permanently as a separate module. To limit that, this file checks the
+// requested path against the go.mod:
 //
 //	go.mod says            request            answer
 //	host/acme/app          host/acme/App      404, which names the right spelling
 //	host/acme/app          host/acme/app.git  served, unless the go command refuses it on this host
 //	another path, or none  host/acme/Fork     served in lower case and in two other spellings
 //
-// The suffix stays, because `replace M => M.git` is how people reach subgroups of GitLab.
+// The ".git" suffix is allowed because `replace M => M.git` is the usual way to use GitLab
+// subgroups.
 
 const gitSuffix = ".git"
 
-// noSuffix are the hosts on which the go command refuses ".git".
+// noSuffix lists the hosts for which the go command rejects a ".git" suffix.
 var noSuffix = []string{"github.com", "bitbucket.org", "hub.jazz.net"}
 
-// maxSpellings is the number of spellings with capitals that a repository can have if its go.mod
-// does not decide. It is not 1, so that one typo does not lock out the right spelling.
+// maxSpellings limits the mixed-case spellings of a repository whose go.mod does not declare its
+// path. It is more than 1 so that a single typo cannot lock out the correct spelling.
 const maxSpellings = 2
 
-// declaredRoot returns the root of m as a go.mod spells it. It is "" for the go.mod of a fork.
+// declaredRoot returns the repository root as it is spelled in the module path declared by go.mod.
+// It returns "" if that path is for another repository, as in a fork.
 func (m *mod) declaredRoot(declared string) string {
 	elems := strings.Split(declared, "/")
 	root := strings.Join(elems[:min(len(elems), strings.Count(m.root, "/")+1)], "/")
@@ -43,7 +47,8 @@ func (m *mod) declaredRoot(declared string) string {
 	return root
 }
 
-// respelled returns the path of a private module with the capitals of its go.mod, if they differ.
+// respelled returns a private module's path with the capitalization that its go.mod uses, or "" if
+// there is nothing to correct.
 func (m *mod) respelled(declared string) string {
 	root := m.declaredRoot(declared)
 	same := strings.TrimSuffix(root, gitSuffix) == strings.TrimSuffix(m.root, gitSuffix)
@@ -53,8 +58,8 @@ func (m *mod) respelled(declared string) string {
 	return root + strings.TrimPrefix(m.path, m.root)
 }
 
-// checkSpelling returns an error if a version must not be made under the path of m. declared is the
-// path in its go.mod. A version that is recorded keeps its spelling.
+// checkSpelling returns an error if the requested module path is not an acceptable spelling, given
+// the path declared in go.mod. Versions that the cluster has already recorded are always accepted.
 func (m *mod) checkSpelling(ctx context.Context, declared, version string) error {
 	root := m.declaredRoot(declared)
 	if root == m.root {
@@ -88,14 +93,16 @@ func (m *mod) checkSpelling(ctx context.Context, declared, version string) error
 func (m *mod) hasWrongSuffix() bool {
 	plain, has := strings.CutSuffix(m.root, gitSuffix)
 	host, _, _ := strings.Cut(m.root, "/")
-	if rule := m.repo.source.rule; rule.isSingle() { // each name that matches the pattern leads to the repository
+	// With a fixed URL, the host never sees the requested name and cannot reject it, so compare it
+	// with the configured pattern.
+	if rule := m.repo.source.rule; rule.isSingle() {
 		return !strings.EqualFold(m.root, rule.match) || has && !strings.HasSuffix(rule.match, gitSuffix)
 	}
 	return strings.HasSuffix(strings.ToLower(plain), gitSuffix) || has && slices.Contains(noSuffix, host)
 }
 
-// claimSpelling counts the root of m among the spellings of its repository. They are kept in a file
-// outside the clone.
+// claimSpelling registers the requested spelling of the repository root, and fails if maxSpellings
+// others are already in use. The list is stored outside the clone.
 func (m *mod) claimSpelling(version string) error {
 	root := strings.TrimSuffix(m.root, gitSuffix)
 	if root == strings.ToLower(root) || root == m.repo.source.rule.match {

@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// SSH holds the files for repositories on ssh. It is zero for other schemes.
+// SSH names the key files for ssh:// repositories. It is the zero value for other schemes.
 type SSH struct {
 	Key        string // file with the private key, which has no passphrase
-	KnownHosts string // file with the keys of hosts; "": the default of ssh
+	KnownHosts string // the known_hosts file; if empty, ssh uses its default
 }
 
 // plainName matches a file name that needs no quoting for a shell or ssh.

@@ -25,10 +25,11 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-// maxArchive bounds the bytes of a commit's files. modzip has its own limit for the module's.
+// maxArchive limits the size of the output of git archive. Package modzip separately limits the
+// files that end up in the module.
 const maxArchive = 4 << 30
 
-// zip returns the zip of a version as an open file without a name.
+// zip builds the module zip for a version and returns it as an unlinked temporary file.
 func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	c, dir, version := rev.commit, rev.dir, rev.info.Version
 	ok, err := m.repo.has(ctx, c.hash)
@@ -86,7 +87,7 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if errors.Is(err, gomod.ErrTooLarge) {
 		return nil, m.aboveLimit("%v", err)
 	}
-	if err != nil { // names or sizes that no zip of a module can have
+	if err != nil { // some file name or size is not allowed in a module zip
 		return nil, m.noZip(version, "%v", err)
 	}
 
@@ -105,14 +106,14 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	return out, nil
 }
 
-// noZip is the error of a version whose files cannot be zipped.
+// noZip returns the error for a version whose files cannot form a valid module zip.
 func (m *mod) noZip(version, format string, args ...any) error {
 	return fmt.Errorf("%w; use another version: %s@%s: create zip: %s",
 		artifact.ErrNoZip, m.path, version, fmt.Sprintf(format, args...))
 }
 
-// aboveLimit is the error of a version that exceeds a limit of this mirror. The go command may make
-// a zip of it, so it must not be recorded as a version without one.
+// aboveLimit returns the error for a version that exceeds one of this mirror's own limits. It does
+// not match [artifact.ErrNoZip], because the go command may still be able to zip the version.
 func (m *mod) aboveLimit(format string, args ...any) error {
 	return answeredError{fmt.Errorf("this mirror makes no zip of this version of %s: %s; use another version: %w",
 		m.path, fmt.Sprintf(format, args...), artifact.ErrMalformed)}
@@ -168,9 +169,9 @@ func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) er
 		return err
 	}
 
-	// git loads all paths of the commit before it writes a byte, and nine small nested trees can
-	// expand to a billion paths. A second process counts the paths meanwhile, so that usual commits
-	// do not wait.
+	// Guard against "git bombs". Git loads all paths in the commit before writing any output, and
+	// nine small nested trees can expand to a billion paths. A second process counts the paths and
+	// aborts the archive if needed. It runs concurrently so that normal commits are not delayed.
 	g, ctx := errgroup.WithContext(ctx)
 	tree := &treeCounter{m.repo.clones.inputs.tree}
 	g.Go(func() error { return m.repo.readTo(ctx, tree, "ls-tree", "-r", "-t", "-z", "--name-only", c.hash) })
@@ -194,7 +195,7 @@ type treeCounter struct {
 }
 
 func (c *treeCounter) Write(p []byte) (int, error) {
-	const perEntry = 80 // bytes that git needs for an entry besides its path
+	const perEntry = 80 // git's memory overhead per path, in bytes
 	c.left -= len(p) + perEntry*bytes.Count(p, []byte{0})
 	if c.left < 0 {
 		return 0, errOutputLimit
@@ -202,7 +203,8 @@ func (c *treeCounter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// checkAttributes returns an errDamaged if archives would differ from those of the go command.
+// checkAttributes returns errDamaged if the clone's info/attributes file is missing or modified.
+// Archives could then differ from the go command's.
 func (r *repo) checkAttributes() error {
 	b, err := os.ReadFile(filepath.Join(r.dir, "info", "attributes"))
 	if err != nil || string(b) != attributes {
@@ -211,7 +213,7 @@ func (r *repo) checkAttributes() error {
 	return nil
 }
 
-// temporary returns a file that vanishes when it is closed.
+// temporary returns a temporary file that is deleted when it is closed.
 func (s *Clones) temporary() (*os.File, error) {
 	f, err := os.CreateTemp(s.tmp(), "")
 	if err != nil {
@@ -229,8 +231,9 @@ func (l files) has(name string) bool {
 	return slices.ContainsFunc(l, func(f modzip.File) bool { return f.Path() == name })
 }
 
-// check is [modzip.CheckFiles]. That function parses the go.mod for its go line, which decides
-// about vendor directories. Its parser can need gigabytes, so it gets only that line.
+// check calls [modzip.CheckFiles] with the go.mod reduced to its go directive. CheckFiles needs
+// only that line, to decide how to treat vendor directories, and parsing the whole file could take
+// gigabytes of memory.
 func (l files) check(file *modFile) (modzip.CheckedFiles, error) {
 	l = slices.Clone(l)
 	for i, f := range l {
@@ -245,7 +248,7 @@ func (l files) check(file *modFile) (modzip.CheckedFiles, error) {
 	return modzip.CheckFiles(l)
 }
 
-// goLine is a go.mod of which only the go line can be read.
+// goLine wraps a go.mod file so that reading it yields only the go directive.
 type goLine struct {
 	modzip.File
 	version string // "" if there is no go line; modzip treats the malformed result like a missing line
@@ -255,7 +258,7 @@ func (f goLine) Open() (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader("go " + f.version + "\n")), nil
 }
 
-// filesIn returns the files below a directory in an archive of git.
+// filesIn lists the files under dir in a zip produced by git archive.
 func filesIn(archive *os.File, dir string, directory *meter) (list files, err error) {
 	size, err := archive.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -264,7 +267,7 @@ func filesIn(archive *os.File, dir string, directory *meter) (list files, err er
 
 	metered := &meteredFile{archive, directory}
 	z, err := zip.NewReader(metered, size)
-	metered.meter = nil // the files are not kept in memory
+	metered.meter = nil // only the zip's directory stays in memory, so stop counting
 	if err != nil {
 		return nil, err
 	}
@@ -281,7 +284,7 @@ func filesIn(archive *os.File, dir string, directory *meter) (list files, err er
 	return list, nil
 }
 
-// archived is a file in an archive of git, as a [modzip.File].
+// archived adapts a file from git archive to [modzip.File].
 type archived struct {
 	name string
 	file *zip.File
@@ -291,7 +294,7 @@ func (f archived) Path() string                 { return f.name }
 func (f archived) Lstat() (fs.FileInfo, error)  { return f.file.FileInfo(), nil }
 func (f archived) Open() (io.ReadCloser, error) { return f.file.Open() }
 
-// licence is the LICENSE of the repository, in a module that has none.
+// licence is the repository's top-level LICENSE as a [modzip.File], for modules without their own.
 type licence []byte
 
 func (l licence) Path() string                 { return "LICENSE" }

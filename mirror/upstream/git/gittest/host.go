@@ -45,13 +45,13 @@ type Host struct {
 	stops []func()
 }
 
-// Password is required by the host for paths below /team/, with any user. Other paths are public.
+// Password is the password for paths below /team/, with any user name. Other paths are public.
 const Password = "s3cret"
 
 // NoFsync is the environment variable that makes git skip its fsyncs.
 const NoFsync = "GIT_TEST_FSYNC=0"
 
-// New starts a Host. The end of the test stops it.
+// New starts a Host, which is stopped when the test finishes.
 func New(t testing.TB) *Host {
 	t.Helper()
 	h := &Host{
@@ -87,7 +87,7 @@ func New(t testing.TB) *Host {
 	return h
 }
 
-// Stop ends all servers of the host.
+// Stop shuts down all of the host's servers.
 func (h *Host) Stop() {
 	for _, stop := range h.stops {
 		stop()
@@ -95,7 +95,8 @@ func (h *Host) Stop() {
 	h.stops = nil
 }
 
-// Env returns the variables with which git and Go programs reach the host, and no other one.
+// Env returns environment variables that direct all HTTPS requests from git and Go programs to this
+// host.
 func (h *Host) Env() []string {
 	caDir := filepath.Dir(h.CAFile) // otherwise each git process also parses the system's certificates
 	return []string{"PATH=" + os.Getenv("PATH"), "HTTPS_PROXY=" + h.Proxy, "NO_PROXY=", NoFsync,

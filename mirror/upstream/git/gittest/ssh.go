@@ -18,7 +18,7 @@ import (
 	"golang.org/x/crypto/ssh/knownhosts"
 )
 
-// SSH is how a client reaches a Host over ssh.
+// SSH holds the settings that a client needs to connect to a Host over ssh.
 type SSH struct {
 	URL        string // ssh://git@127.0.0.1:port
 	Key        string // file with the only key that the server accepts
