@@ -53,7 +53,12 @@ func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 // The node does not take their keys from the rules, so that it need not trust the centre about
 // public modules.
 func (o *edgeFeature) missingDatabases() (missing []string) {
-	for _, key := range o.n.adopter.Current().Databases {
+	rules := o.n.adopter.Current()
+	if rules == nil { // other nodes ask for the status while this one waits for its first rules
+		return nil
+	}
+
+	for _, key := range rules.Databases {
 		if !slices.ContainsFunc(o.n.specs, func(s sumdb.Spec) bool { return s.Key == key }) {
 			name, _, _ := strings.Cut(key, "+")
 			missing = append(missing, name)
