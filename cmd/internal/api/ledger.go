@@ -191,7 +191,7 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 		return ledger.Answer{}, badRequest(err)
 	}
 	found := search{ledger: s, selector: selector, reader: reader,
-		paths: map[string]bool{}, origins: map[string]map[string]Origin{}}
+		paths: map[string]bool{}, origins: map[string]map[string]Origin{}, tags: map[module.Version][]module.Version{}}
 	q.Match = ""
 	a, err := s.who(ctx, q, func(m module.Version) bool {
 		return s.shows(ctx, reader, m) && found.selects(ctx, m) && (keep == nil || keep(m, found.namesOf(ctx, m)))

@@ -21,8 +21,9 @@ type search struct {
 	selector names.Selector
 	paths    map[string]bool // canonical; of the versions that the reader may see
 	reader   *auth.Reader
-	origins  map[string]map[string]Origin // by path and version; read when needed
-	failed   bool                         // the catalog could not be read
+	origins  map[string]map[string]Origin        // by path and version; read when needed
+	tags     map[module.Version][]module.Version // the tags in origins, by path@commit
+	failed   bool                                // the catalog could not be read
 }
 
 func (s *search) selects(ctx context.Context, m module.Version) bool {
@@ -48,14 +49,17 @@ func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version
 		var err error
 		origins, err = originsOf(ctx, s.ledger.catalog, m.Path)
 		s.origins[m.Path], s.failed = origins, s.failed || err != nil
+
+		for v, o := range origins {
+			if !module.IsPseudoVersion(v) {
+				commit := module.Version{Path: m.Path, Version: o.Commit}
+				s.tags[commit] = append(s.tags[commit], module.Version{Path: m.Path, Version: v})
+			}
+		}
 	}
 	if pseudo {
 		rev, _ := module.PseudoVersionRev(m.Version) // it is well-formed
-		for v, o := range origins {
-			if o.Commit == rev && !module.IsPseudoVersion(v) {
-				all = append(all, module.Version{Path: m.Path, Version: v})
-			}
-		}
+		all = append(all, s.tags[module.Version{Path: m.Path, Version: rev}]...)
 	}
 	if path := origins[m.Version].ReadAs; path != "" && (s.reader.Admin || s.reader.MayRead(path)) {
 		s.paths[names.Canonical(path)] = true

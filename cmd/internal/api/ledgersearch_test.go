@@ -113,3 +113,33 @@ func TestNoFalseAllClear(t *testing.T) {
 		check(true, map[string]string{"affected": "warning: …missing or out of date", "affected?q=GO-3": "warning: …not loaded"})
 	})
 }
+
+// A module can have thousands of pseudo-versions, so a search must not go through all its versions
+// for each of them.
+func TestTagsOfCommitAreIndexed(t *testing.T) {
+	const pseudo, first, second = "v0.0.0-20260101000000-", "aaaaaaaaaaaa", "bbbbbbbbbbbb"
+	s, _ := open(t)
+	s.catalog = origins{
+		{Path: "a.io/lib", Version: "v1.0.0"}:        `"Hash":"` + first + `"`,
+		{Path: "a.io/lib", Version: "v1.1.0"}:        `"Hash":"` + second + `"`,
+		{Path: "a.io/lib", Version: "v1.1.1"}:        `"Hash":"` + second + `"`,
+		{Path: "a.io/lib", Version: pseudo + second}: "",
+		{Path: "a.io/fork", Version: "v1.2.0"}:       `"Hash":"` + first + `"`,
+	}
+	found := search{ledger: s, origins: map[string]map[string]Origin{}, tags: map[module.Version][]module.Version{}}
+
+	for _, c := range []struct{ path, commit, want string }{
+		{"a.io/lib", first, "[a.io/lib@v1.0.0]"},
+		{"a.io/lib", second, "[a.io/lib@v1.1.0 a.io/lib@v1.1.1]"},
+		{"a.io/fork", first, "[a.io/fork@v1.2.0]"},
+		{"a.io/fork", second, "[]"},
+	} {
+		tags := found.namesOf(t.Context(), module.Version{Path: c.path, Version: pseudo + c.commit})[1:]
+		module.Sort(tags)
+		if got := fmt.Sprint(tags); got != c.want {
+			t.Errorf("tags of %s@%s = %s, want %s", c.path, c.commit, got, c.want)
+		}
+
+		clear(found.origins[c.path]) // a second pass over the versions would find nothing
+	}
+}
