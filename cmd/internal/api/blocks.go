@@ -72,6 +72,7 @@ func (s *Blocks) report(ctx context.Context, checked int) (BlocksReport, error) 
 	report.Warnings = syncWarnings(ctx, s.config.Log)
 	state, err := s.blocks.State(ctx)
 	report.Blocks = []Block{}
+
 	add := func(b artifact.Block, state string) {
 		report.Blocks = append(report.Blocks, Block{b.Module.Path, b.Module.Version, state, b.Time.Truncate(time.Second), b.Stored, b.Source, b.Reason})
 	}
@@ -103,11 +104,13 @@ func (s *Blocks) Change(r Request) (_ any, err error) {
 	if s.blocks == nil {
 		return nil, errBlocksOff
 	}
+
 	ctx := r.Context()
 	var q BlocksRequest
 	if err := r.decode(8<<10, &q); err != nil {
 		return nil, err
 	}
+
 	checked := 0
 	switch {
 	case q.Confirm == (q.Recheck != ""):
@@ -120,6 +123,7 @@ func (s *Blocks) Change(r Request) (_ any, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.blocks.Commit(ctx); err != nil {
 		return nil, fmt.Errorf("only this node refuses the blocked versions until they are committed: %w", err)
 	}
@@ -141,6 +145,7 @@ func (s *Blocks) recheck(ctx context.Context, text string) (int, error) {
 	case s.checker == nil:
 		return 0, fmt.Errorf("this node has no upstream access; ask another node: %w", artifact.ErrPolicy)
 	}
+
 	checked, err := s.checker.CheckNow(ctx, m)
 	if err == nil && checked == 0 {
 		err = fmt.Errorf("%s is neither blocked nor stored as a public version; check its spelling, including capitals: %w", m, artifact.ErrPolicy)
@@ -169,6 +174,7 @@ func (s *Blocks) Problems(ctx context.Context, add func(kind, format string, arg
 	if s.blocks == nil {
 		return
 	}
+
 	state, _ := s.blocks.State(ctx) // a damaged catalog has its own alarm
 	if n := countNew(state.Blocks); n > 0 {
 		add("malware", "stored versions that the upstream has blocked as malware within a day: %d; see modmirror blocks and modmirror affected", n)

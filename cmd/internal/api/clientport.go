@@ -54,6 +54,7 @@ func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.Mirror.SendError(w, r, err)
 		return
 	}
+
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Content-Type", "application/json")
 	enc := json.NewEncoder(w)
@@ -68,6 +69,7 @@ func (p *ClientPort) answer(r *http.Request) (any, error) {
 	if !IsConfidential(r, p.Proxies) {
 		return nil, fmt.Errorf("this route works over https only: %w", artifact.ErrPolicy)
 	}
+
 	reader, err := p.Access.Reader(r)
 	if err != nil {
 		return nil, err
@@ -80,6 +82,7 @@ func (p *ClientPort) answer(r *http.Request) (any, error) {
 		return nil, fmt.Errorf("%s is not an admin of this mirror, and this request needs the admin role%s: %w",
 			reader.Name, hint, artifact.ErrPolicy)
 	}
+
 	methods := p.handlers[r.URL.Path]
 	if h := methods[r.Method]; h != nil {
 		return h(Request{r, reader})

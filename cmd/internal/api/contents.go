@@ -34,6 +34,7 @@ func originsOf(ctx context.Context, c Catalog, path string) (map[string]Origin, 
 	if err != nil {
 		return nil, err
 	}
+
 	origins := make(map[string]Origin, len(versions))
 	for _, v := range versions {
 		if origins[v], err = originOf(ctx, c, module.Version{Path: path, Version: v}); err != nil {
@@ -52,6 +53,7 @@ func originOf(ctx context.Context, c Catalog, mv module.Version) (Origin, error)
 	if err != nil && !artifact.IsAbsent(err) {
 		return Origin{}, err
 	}
+
 	info, _ := artifact.ParseInfo(body)           // without an info, the origin is unknown
 	rev, _ := module.PseudoVersionRev(mv.Version) // "" for a tag
 	return Origin{cmp.Or(rev, info.Commit()), c.ReadAs(mv.Path, info)}, nil
@@ -76,6 +78,7 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 	if rev, err := module.PseudoVersionRev(mv.Version); err == nil {
 		found.commits[rev] = true
 	}
+
 	all := map[module.Version]Origin{}
 	above, err := addSpellings(ctx, c, key.Path, all)
 	if err != nil {
@@ -126,6 +129,7 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 	}
 	module.Sort(found.stored)
 	found.known = len(all) > 0
+
 	for _, path := range above {
 		parent := module.Version{Path: path, Version: mv.Version}
 		if _, err := c.Manifest(ctx, parent); err == nil {
@@ -148,6 +152,7 @@ func addSpellings(ctx context.Context, c Catalog, canonical string, all map[modu
 	if err != nil {
 		return nil, err
 	}
+
 	for _, path := range spellings {
 		origins, err := originsOf(ctx, c, path)
 		if err != nil {

@@ -70,6 +70,7 @@ func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, 
 	if !s.hasBlocks() {
 		return nil, nil
 	}
+
 	all, err := s.blocks.All(ctx)
 	blocked := map[module.Version]bool{}
 	for _, b := range all {
@@ -109,6 +110,7 @@ func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	if !reader.Admin { // a client that does not read its answer keeps up to 30 MB in memory
 		waiting, cancel := context.WithTimeout(r.Context(), 2*nodeTimeout)
 		defer cancel()
@@ -118,10 +120,12 @@ func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 		}
 		defer leave()
 	}
+
 	a, err := s.Query(Request{r, reader})
 	if err != nil {
 		return err
 	}
+
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(a) // the client notices truncated JSON
@@ -147,6 +151,7 @@ func queryOf(r *http.Request) (ledger.Query, error) {
 	if err != nil {
 		return q, badRequest(err)
 	}
+
 	var since config.Period
 	if err := since.Set(cmp.Or(r.FormValue("since"), "0")); err != nil {
 		return q, fmt.Errorf("since: %v: %w", err, artifact.ErrBadRequest)
@@ -163,12 +168,14 @@ func (s *Ledger) Query(r Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if r.URL.Path == WhoPath && q.Kind == ledger.Wanted {
 		return s.stillWanted(r.Context(), r.Caller, q)
 	}
 	if r.URL.Path == WhoPath {
 		return s.whoFor(r.Context(), r.Caller, q, nil)
 	}
+
 	malicious, err := strconv.ParseBool(cmp.Or(r.FormValue("malicious"), "0"))
 	if err != nil {
 		return nil, fmt.Errorf("malicious: want 1 or 0: %w", artifact.ErrBadRequest)
@@ -190,12 +197,14 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 	if err != nil {
 		return ledger.Answer{}, badRequest(err)
 	}
+
 	found := search{ledger: s, selector: selector, reader: reader,
 		paths: map[string]bool{}, origins: map[string]map[string]Origin{}, tags: map[module.Version][]module.Version{}}
 	q.Match = ""
 	a, err := s.who(ctx, q, func(m module.Version) bool {
 		return s.shows(ctx, reader, m) && found.selects(ctx, m) && (keep == nil || keep(m, found.namesOf(ctx, m)))
 	}, s.edges)
+
 	a.Warnings = append(a.Warnings, found.warnings()...)
 	if kept := time.Duration(s.config.Keep); kept > 0 && !q.Since.IsZero() && time.Since(q.Since) > kept+time.Minute {
 		a.Warnings = append(a.Warnings, fmt.Sprintf("rows older than %s are gone (--ledger-keep)", s.config.Keep.String()))
@@ -203,6 +212,7 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 	if reader.Admin {
 		return a, err
 	}
+
 	rows := a.Rows[:0]
 	for _, r := range a.Rows {
 		// The subject of a JWT often has the name of a private repository.
@@ -222,12 +232,14 @@ func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Que
 	if err != nil {
 		return a, err
 	}
+
 	if ledger.IsAdvisoryID(q.Match) {
 		a.Selected, q.Match = q.Match, ""
 	}
 	if blockAdvisory.Has(a.Selected) {
 		feeds = nil // errors of the feeds do not matter to this query
 	}
+
 	found := map[module.Version][]*advisory.Advisory{}
 	used := map[string][]string{} // to find versions that the advisory may miss
 	q.Kind = ledger.Fetched
@@ -249,6 +261,7 @@ func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Que
 	if err == nil {
 		err = s.checkFeedsCover(&a, feeds, malicious)
 	}
+
 	if len(used) > 0 {
 		for _, d := range s.Feeds.Doubts(used) {
 			if d.Advisory.Has(a.Selected) {
@@ -256,6 +269,7 @@ func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Que
 			}
 		}
 	}
+
 	a.Versions, a.Advisories = map[string][]string{}, map[string]*advisory.Advisory{}
 	for _, r := range a.Rows {
 		m := module.Version{Path: r.Module, Version: r.Version}
@@ -264,6 +278,7 @@ func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Que
 		}
 		delete(found, m)
 	}
+
 	for _, f := range feeds {
 		if f.Advisories > 0 && f.Error == "" {
 			continue
@@ -287,16 +302,19 @@ func (s *Ledger) checkFeedsCover(a *Affected, feeds []advisory.Status, malicious
 	case len(feeds) == 0 && len(a.Rows) == 0: // without feeds, "no rows" would mislead
 		return fmt.Errorf("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb: %w", artifact.ErrPolicy)
 	}
+
 	if a.Selected == "" {
 		if malicious && len(a.Rows) == 0 && len(feeds) > 0 && !s.Feeds.MarksMalware() {
 			a.Warnings = append(a.Warnings, "no advisory feed marks any module as malicious; add a feed that does to the policy")
 		}
 		return nil
 	}
+
 	known, partial := s.Feeds.Lookup(a.Selected)
 	if partial {
 		a.Warnings = append(a.Warnings, a.Selected+" has versions that cannot be compared; ask for its module with modmirror who")
 	}
+
 	switch {
 	case len(a.Rows) > 0:
 	case len(known) == 0 && slices.ContainsFunc(feeds, func(f advisory.Status) bool { return f.Advisories == 0 }):

@@ -54,6 +54,7 @@ func (s *Recorder) who(
 	if err := q.Check(); err != nil {
 		return ledger.Answer{}, badRequest(err)
 	}
+
 	select {
 	case s.queries <- struct{}{}:
 		defer func() { <-s.queries }()
@@ -62,9 +63,11 @@ func (s *Recorder) who(
 	case <-time.After(2 * nodeTimeout):
 		return ledger.Answer{}, errBusy
 	}
+
 	if keep != nil {
 		keep = memoize(keep)
 	}
+
 	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Members.Others()...)
 	answers := make([]ledger.Answer, len(nodes))
 	var g sync.WaitGroup
@@ -120,6 +123,7 @@ func (s *Recorder) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeA
 	if q.Now = time.Now(); m.ID == "" {
 		return s.local(ctx, q)
 	}
+
 	b, err := json.Marshal(q)
 	if err != nil {
 		return a, err
@@ -129,6 +133,7 @@ func (s *Recorder) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeA
 		return a, err
 	}
 	defer body.Close()
+
 	err = json.NewDecoder(io.LimitReader(body, maxMessage)).Decode(&a)
 	return a, err
 }
@@ -171,6 +176,7 @@ func (s *Recorder) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err er
 		a.Versions, err = rows.Versions(ctx, q.Query)
 		return a, err
 	}
+
 	only := make(map[module.Version]bool, len(q.Only))
 	for _, m := range q.Only {
 		only[m] = true

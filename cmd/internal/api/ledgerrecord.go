@@ -24,6 +24,7 @@ func (s *Recorder) Fetched(r *http.Request, m module.Version, at time.Time) {
 	if s.ledger == nil {
 		return
 	}
+
 	if client, ok := s.clients.known(r, at); ok {
 		if !isEdge(client) {
 			s.ledger.Record(client, m, "", at)
@@ -50,6 +51,7 @@ func (s *Recorder) Refused(r *http.Request, err error, at time.Time) {
 	} else {
 		return
 	}
+
 	record := func(client string) {
 		if isEdge(client) {
 			return
@@ -59,6 +61,7 @@ func (s *Recorder) Refused(r *http.Request, err error, at time.Time) {
 		}
 		s.Announce(ledger.Refusal{Time: at.UTC(), Client: client, Module: m.Path, Version: m.Version, Rule: rule, Reason: reason})
 	}
+
 	if client, ok := s.clients.known(r, at); ok {
 		record(client)
 		return
@@ -98,6 +101,7 @@ func refusalOfCentre(r *http.Request, err error) (m module.Version, reason strin
 	if !ok || e.Verbatim() == "" {
 		return m, ""
 	}
+
 	req, err := artifact.ParseRequest(strings.TrimPrefix(r.URL.EscapedPath(), "/uncompressed"))
 	if err != nil || req.Op != artifact.OpArtifact {
 		return m, ""
@@ -195,9 +199,11 @@ func (c *clientNames) check(ctx context.Context, header string) string {
 	if name, ok := c.cached(header, time.Now()); ok {
 		return name
 	}
+
 	ctx, cancel := context.WithTimeout(fairshare.For(ctx, "ledger"), checkTimeout)
 	defer cancel()
 	reader, err := c.access.Reader((&http.Request{Header: http.Header{"Authorization": {header}}}).WithContext(ctx))
+
 	id := &identity{hash: maphash.String(c.seed, header), until: time.Now().Add(time.Second)}
 	if err == nil {
 		id.name, id.until = reader.Name, time.Now().Add(time.Minute)

@@ -31,6 +31,7 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 	if s.selector.Contains(m) {
 		return true
 	}
+
 	anyVersion := names.Selector{Patterns: s.selector.Patterns}
 	mayMatch := anyVersion.Contains(m) || s.ledger.config.Private(m.Path)
 	return mayMatch && slices.ContainsFunc(s.namesOf(ctx, m), s.selector.Contains)
@@ -44,6 +45,7 @@ func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version
 	if s.ledger.catalog == nil || !pseudo && !s.ledger.config.Private(m.Path) {
 		return all
 	}
+
 	origins, ok := s.origins[m.Path]
 	if !ok {
 		var err error
@@ -61,6 +63,7 @@ func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version
 		rev, _ := module.PseudoVersionRev(m.Version) // it is well-formed
 		all = append(all, s.tags[module.Version{Path: m.Path, Version: rev}]...)
 	}
+
 	if path := origins[m.Version].ReadAs; path != "" && (s.reader.Admin || s.reader.MayRead(path)) {
 		s.paths[names.Canonical(path)] = true
 		for _, name := range all {
@@ -75,6 +78,7 @@ func (s *search) warnings() (all []string) {
 	if s.failed {
 		all = append(all, "the catalog cannot be read, so other names of the selected versions may be missing")
 	}
+
 	paths := slices.Sorted(maps.Keys(s.paths))
 	for _, p := range s.selector.Patterns {
 		prefix := p.Prefix()
@@ -93,6 +97,7 @@ func suggestModule(p names.Pattern, paths []string) (meant string) {
 	if slices.ContainsFunc(paths, p.Match) {
 		return ""
 	}
+
 	prefix := p.Prefix()
 	for _, path := range paths {
 		if path == prefix || names.IsInside(prefix, path) {

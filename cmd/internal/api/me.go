@@ -29,6 +29,7 @@ func (s Rules) Me(r Request) (any, error) {
 	if c.Token == "" {
 		return me, nil
 	}
+
 	t, err := s.Log.Replica.Catalog.TokenByID(r.Context(), c.Token)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: the token was revoked", artifact.ErrLogin)
@@ -53,6 +54,7 @@ func (s Rules) RevokeOwn(r Request) (any, error) {
 	if q.Person != "" {
 		return nil, artifact.BadRequest("this route revokes one token, not a person")
 	}
+
 	t, err := s.People.Revoke(r.Context(), r.Caller, q.Token)
 	if err != nil {
 		return nil, err

@@ -176,6 +176,7 @@ func NewDatabase(st sumdb.Status) Database {
 			s.Anchors = append(s.Anchors, n)
 		}
 	}
+
 	for _, src := range st.Sources {
 		out := Source{Name: src.Name, Usable: src.Usable}
 		if src.LastError != nil {

@@ -106,9 +106,11 @@ func (s *Policies) Apply(r Request) (any, error) {
 	if err := cmp.Or(unread, err); err != nil {
 		return nil, badRequest(err)
 	}
+
 	if q.Test {
 		return s.test(ctx, rules)
 	}
+
 	if err := s.site.CheckOwnPolicy(); err != nil {
 		return nil, err
 	}
@@ -116,6 +118,7 @@ func (s *Policies) Apply(r Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := s.apply(ctx, rules, r.actor(q.By), q.Replaces)
 	if err == nil { // an urgent rule must not wait for the review
 		v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
@@ -131,11 +134,13 @@ func (s *Policies) Show(r Request) (any, error) {
 	if err != nil || version < 0 {
 		return Policy{}, fmt.Errorf("%.20q is not the number of a version: %w", number, artifact.ErrBadRequest)
 	}
+
 	behind := syncWarnings(ctx, s.log) != nil
 	v, err := s.view(ctx, version)
 	if behind {
 		v.Warnings = append(v.Warnings, "this node cannot reach a leader, so other nodes may have a newer policy")
 	}
+
 	if version == 0 {
 		v.Feeds = s.feeds.Status()
 		if rules, _ := s.Current(ctx); rules != nil && len(rules.Feeds()) > 0 { // feeds change after a policy is applied
@@ -143,6 +148,7 @@ func (s *Policies) Show(r Request) (any, error) {
 			v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
 		}
 	}
+
 	if _, err := policy.Parse([]byte(v.Text)); err != nil && v.Text != "" {
 		v.Warnings = append(v.Warnings, fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v", err))
 	}
@@ -154,6 +160,7 @@ func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
 	if err == nil && p.Version < version {
 		err = fmt.Errorf("there is no policy %d; the cluster keeps the last 100: %w", version, artifact.ErrPolicy)
 	}
+
 	v := Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By, Text: p.Text}
 	if rules, err := policy.ParseStored(p.Text); err == nil {
 		for _, line := range rules.Ended(s.Now()) {
@@ -189,6 +196,7 @@ func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
 	if form == "" {
 		return nil
 	}
+
 	level, err := s.log.Replica.Levels.Level(ctx)
 	if err != nil || level.Now >= needed {
 		return err
@@ -204,6 +212,7 @@ func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, r
 	if err := s.checkLevel(ctx, rules); err != nil {
 		return Policy{}, err
 	}
+
 	last, err := s.view(ctx, 0)
 	if last.Unchanged = last.Text == rules.Text; err != nil || last.Unchanged {
 		return last, err
@@ -212,6 +221,7 @@ func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, r
 		return Policy{}, fmt.Errorf("the policy has changed meanwhile: version %d is in force, not %d: %w",
 			last.Version, *replaces, artifact.ErrPolicy)
 	}
+
 	dropped := s.droppedWaivers(ctx, rules)
 	err = s.log.Replica.Policies.Apply(ctx, catalog.PolicyCommand{Version: last.Version + 1, By: by, Text: rules.Text, Keys: rules.Keys()})
 	if errors.Is(err, artifact.ErrStale) { // a retry would replace the other operator's policy unseen
@@ -223,6 +233,7 @@ func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, r
 	if err != nil {
 		return Policy{}, err
 	}
+
 	v, err := s.view(ctx, last.Version+1)
 	v.Warnings = append(v.Warnings, dropped...)
 	return v, err
@@ -253,6 +264,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (PolicyReport
 			return PolicyReport{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 		}
 	}
+
 	review := s.newReview(rules, feeds)
 	var unread error
 	refusedBy := map[module.Version]string{}
@@ -264,6 +276,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (PolicyReport
 		}
 		return rule != ""
 	}, s.ledger.edges)
+
 	report := PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
 	if rules.HasFixable() && !review.mayAsk() {
 		report.Warnings = append(report.Warnings, "the search for fixes took too long; repeat the command")
@@ -272,6 +285,7 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (PolicyReport
 	if err := s.checkLevel(ctx, rules); err != nil {
 		report.Notes = append(report.Notes, err.Error())
 	}
+
 	for _, row := range answer.Rows {
 		row.Refused = refusedBy[module.Version{Path: row.Module, Version: row.Version}]
 		report.Refused = append(report.Refused, row)

@@ -46,11 +46,13 @@ func (r *review) mayAsk() bool { return time.Now().Before(r.askUntil) }
 func (r *review) notes(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, readFor)
 	defer cancel()
+
 	refused, used, err := r.readStored(ctx)
 	var notes []string
 	if err == nil {
 		notes, err = r.withoutVersion(ctx, refused)
 	}
+
 	notes = append(limitNotes(notes, "stored modules have no allowed version left"), r.advisoryNotes(used)...)
 	if err != nil {
 		notes = append(notes, fmt.Sprintf("not all stored modules were checked: %v", err))
@@ -67,6 +69,7 @@ func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.R
 		if err != nil {
 			return nil, nil, err
 		}
+
 		mv := z.Module
 		if len(r.feeds) > 0 {
 			path := names.Canonical(mv.Path)
@@ -92,6 +95,7 @@ func (r *review) withoutVersion(ctx context.Context, refused map[string]*artifac
 				continue
 			}
 		}
+
 		e := refused[path]
 		note := fmt.Sprintf("%s has no allowed version left that this mirror knows; %s is refused by: %s", path, e.Module.Version, e.Rule)
 		if r.isOnlyVulnerable(e.Module) {

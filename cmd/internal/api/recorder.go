@@ -73,6 +73,7 @@ func OpenRecorder(c RecorderConfig) (*Recorder, error) {
 		}
 		s.notifiers = append(s.notifiers, n)
 	}
+
 	if c.Keep > 0 {
 		s.ledger = ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "ledger"), Keep: time.Duration(c.Keep), Size: int64(c.Size), CheckSpace: c.CheckSpace, Log: c.Log})
 	}
@@ -124,6 +125,7 @@ func (s *Recorder) Collect(to chan<- prometheus.Metric) {
 	for _, n := range s.notifiers {
 		unsent += n.Unsent()
 	}
+
 	for _, f := range s.Feeds.Status() {
 		advisories += int64(f.Advisories)
 		if f.Error != "" {

@@ -73,6 +73,7 @@ const toolchain = "golang.org/toolchain"
 func (s Rules) Remove(r Request) (any, error) {
 	ctx := r.Context()
 	retention := s.Log.Replica.Retention
+
 	var q Removal
 	err := cluster.ReadJSON(r.Request, 8<<10, &q)
 	q = Removal{Module: q.Module, Version: q.Version, Reason: q.Reason, Undo: q.Undo, By: r.actor(q.By), Time: time.Now().UTC().Round(0)}
@@ -80,6 +81,7 @@ func (s Rules) Remove(r Request) (any, error) {
 	if err := cmp.Or(err, invalid); err != nil {
 		return nil, badRequest(err)
 	}
+
 	if err := s.Log.Sync(ctx); err != nil { // another node may have stored or removed the version a moment ago
 		return nil, err
 	}
@@ -91,6 +93,7 @@ func (s Rules) Remove(r Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if q.Undo {
 		err = q.undo(ctx, retention, s.Site, removal, found)
 	} else if err = q.remove(ctx, retention, removal, found); err == nil && s.Bucket != nil {
@@ -99,6 +102,7 @@ func (s Rules) Remove(r Request) (any, error) {
 			q.Warning = strings.TrimPrefix(q.Warning+"; "+incomplete.Error(), "; ")
 		}
 	}
+
 	q.Module, q.Version = removal.Module.Path, removal.Module.Version
 	return &q, err
 }
@@ -113,6 +117,7 @@ func possibleAliases(ctx context.Context, retention replicate.Retention, undo bo
 		}
 		return all, err
 	}
+
 	for z, err := range retention.Stored(ctx) {
 		if err != nil {
 			return nil, err
@@ -132,6 +137,7 @@ func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r a
 		return fmt.Errorf("no such version is stored; write %s/%s@%s, or %s if the module has no go.mod: %w",
 			named.Path, semver.Major(named.Version), names.VersionKey(named.Version), named, artifact.ErrBadRequest)
 	}
+
 	q.Again = errors.Is(retention.CheckRemoved(ctx, named), artifact.ErrPolicy)
 	others := slices.DeleteFunc(slices.Clone(found.stored), func(mv module.Version) bool { return mv == named })
 	for _, r.Module = range append([]module.Version{named}, others...) {
@@ -146,6 +152,7 @@ func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r a
 			q.Also = append(q.Also, r.Module.String())
 		}
 	}
+
 	if !found.known && found.parent.Path != "" {
 		q.Warning = fmt.Sprintf("no module %s is stored; if it is a package, remove %s, which is still served", named.Path, found.parent)
 	}
@@ -168,6 +175,7 @@ func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site 
 	if err != nil {
 		return err
 	}
+
 	named := r.Module
 	if all = slices.DeleteFunc(all, func(old artifact.Removal) bool { return !found.has(old.Module) }); len(all) == 0 {
 		return fmt.Errorf("%s is not removed; see modmirror remove --list: %w", named, artifact.ErrPolicy)
@@ -177,6 +185,7 @@ func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site 
 			return err
 		}
 	}
+
 	for _, old := range all {
 		r.Module = old.Module
 		if err := retention.Undo(ctx, r); err != nil {

@@ -55,6 +55,7 @@ func (s *Blocks) Decide(r Request) (any, error) {
 	if err := cmp.Or(err, r.decode(8<<10, &q)); err != nil {
 		return nil, err
 	}
+
 	q.By = r.actor(q.By)
 	all, err = s.decide(ctx, q, all)
 	return shadowedReport(all, warnings), err
@@ -78,6 +79,7 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 	if err != nil {
 		return nil, badRequest(err)
 	}
+
 	_, versions, _ := strings.Cut(q.Match, "@")
 	chosen := slices.DeleteFunc(all, func(v shadow.Version) bool {
 		reversed := v.Ownership != artifact.Undecided && v.Ownership != ownership
@@ -102,6 +104,7 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 		}
 		c.Versions = nil
 	}
+
 	if err := s.config.Log.Sync(ctx); err != nil {
 		return nil, err
 	}

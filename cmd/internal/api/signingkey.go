@@ -26,6 +26,7 @@ func SigningKeyHandler(centre *sites.Centre) Handler {
 		if err := r.decode(4<<10, &q); err != nil {
 			return nil, err
 		}
+
 		var answer SigningKey
 		if !q.Replace {
 			answer.Key, err = centre.Key(r.Context())

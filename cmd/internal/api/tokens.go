@@ -117,6 +117,7 @@ func (s Rules) Tokens(r Request) (any, error) {
 	if kind = cmp.Or(kind, "ci"); !slices.Contains([]string{"ci", "personal", "session", "all"}, kind) {
 		return nil, artifact.BadRequest("kind %.100q: want ci, personal, session or all", kind)
 	}
+
 	var found []catalog.Token
 	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
 		switch {
@@ -127,6 +128,7 @@ func (s Rules) Tokens(r Request) (any, error) {
 			found = append(found, t)
 		}
 	})
+
 	slices.SortStableFunc(found, func(a, b catalog.Token) int {
 		return cmp.Or(strings.Compare(a.Holder(), b.Holder()), cmp.Compare(a.Kind, b.Kind), a.Created.Compare(b.Created))
 	})
@@ -147,6 +149,7 @@ func (s Rules) AddToken(r Request) (any, error) {
 	if err := r.decode(8<<10, &q); err != nil {
 		return nil, err
 	}
+
 	q.By = r.actor(q.By)
 	t, err := q.Token(time.Now())
 	if err != nil {
@@ -155,6 +158,7 @@ func (s Rules) AddToken(r Request) (any, error) {
 	if err := s.checkMaker(r, t); err != nil {
 		return nil, err
 	}
+
 	made, err := s.withKey(r, t)
 	if err != nil {
 		return nil, err
@@ -181,6 +185,7 @@ func (s Rules) checkMaker(r Request, t catalog.Token) error {
 	if !t.Admin || r.Caller.Token == "" {
 		return nil
 	}
+
 	maker, err := s.Log.Replica.Catalog.TokenByID(r.Context(), r.Caller.Token)
 	if err == nil && maker.Kind == catalog.Session && maker.Parent != "" {
 		maker, err = s.Log.Replica.Catalog.TokenByID(r.Context(), maker.Parent)
@@ -198,6 +203,7 @@ func (s Rules) RotateToken(r Request) (any, error) {
 	if err := r.decode(4<<10, &q); err != nil {
 		return nil, err
 	}
+
 	old, err := s.findToken(r, q.Name)
 	switch {
 	case err != nil:
@@ -207,6 +213,7 @@ func (s Rules) RotateToken(r Request) (any, error) {
 	case q.Overlap < 0 || q.Overlap > int64(MaxTokenLifetime/time.Second):
 		return nil, artifact.BadRequest("the overlap is %d seconds; want 0 to 100 years", q.Overlap)
 	}
+
 	next := TokenRequest{Name: old.Name, Hash: q.Hash, By: r.actor(q.By)}
 	if q.Lifetime != nil {
 		next.Lifetime = *q.Lifetime
@@ -218,6 +225,7 @@ func (s Rules) RotateToken(r Request) (any, error) {
 		return nil, badRequest(err)
 	}
 	t.Read, t.Admin, t.Edge = old.Read, old.Admin, old.Edge
+
 	if err := s.checkMaker(r, t); err != nil {
 		return nil, err
 	}
@@ -235,6 +243,7 @@ func (s Rules) findToken(r Request, nameOrID string) (catalog.Token, error) {
 			return t, err
 		}
 	}
+
 	hint := "see modmirror token list"
 	if strings.Contains(nameOrID, "@") {
 		hint = "for a person, use --person"
@@ -254,6 +263,7 @@ func (s Rules) RevokeToken(r Request) (any, error) {
 	case q.Person != "":
 		return s.revokePerson(r, personOf(q.Person), r.actor(q.By))
 	}
+
 	t, err := s.findToken(r, q.Token)
 	switch {
 	case err != nil:
@@ -275,6 +285,7 @@ func (s Rules) revokePerson(r Request, person, by string) (any, error) {
 			ci = append(ci, t)
 		}
 	})
+
 	switch all := slices.Sorted(maps.Keys(spellings)); {
 	case err != nil:
 		return nil, err
@@ -283,6 +294,7 @@ func (s Rules) revokePerson(r Request, person, by string) (any, error) {
 	case len(all) > 1 && !spellings[person]:
 		return nil, artifact.BadRequest("choose one of %s", strings.Join(all, ", "))
 	}
+
 	revoked, err := s.People.RevokePerson(r.Context(), answer.Person, by)
 	answer.Revoked, answer.Made = s.tokensOf(r, revoked), madeBy(ci, catalog.OwnerOf(person))
 	return answer, err
@@ -316,6 +328,7 @@ func (q TokenRequest) Token(now time.Time) (catalog.Token, error) {
 		}
 		t.Read = append(t.Read, p.String()) // without an ending such as /..., which older nodes misread
 	}
+
 	if q.Lifetime < 0 || q.Lifetime > int64(MaxTokenLifetime/time.Second) {
 		return t, fmt.Errorf("the lifetime is %d seconds; want 0 for no expiry, or up to 100 years", q.Lifetime)
 	}

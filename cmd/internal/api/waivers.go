@@ -87,6 +87,7 @@ func (s Waivers) List(r Request) (any, error) {
 	_ = syncWarnings(r.Context(), s.Policies.log)
 	stored, err := s.Policies.log.Replica.Policies.Waivers(r.Context(), s.Policies.Now())
 	rules, unread := s.Policies.Current(r.Context())
+
 	all := []*Waiver{}
 	for _, w := range stored {
 		if r.Caller.Admin || w.Owner == r.Caller.Name {
@@ -101,6 +102,7 @@ func (s Waivers) List(r Request) (any, error) {
 func (s Waivers) view(w catalog.Waiver, rules *policy.Policy) *Waiver {
 	v := &Waiver{ID: w.ID, State: WaiverApproved, Module: w.Module.Path, Version: w.Module.Version, Rules: w.Rules,
 		Owner: w.Owner, Reason: w.Reason, Asked: w.Asked, By: w.By, Answer: w.Answer, Decided: w.Decided, Until: w.Until}
+
 	switch now := s.Policies.Now(); {
 	case w.IsOpen():
 		v.State = WaiverOpen
@@ -146,6 +148,7 @@ func (s Waivers) Ask(r Request) (any, error) {
 	if err != nil {
 		return nil, badRequest(err)
 	}
+
 	if !r.Caller.Admin {
 		if _, err := s.Mirror.Viewer().Status(r.Request, mv); err != nil {
 			return nil, err
@@ -154,10 +157,12 @@ func (s Waivers) Ask(r Request) (any, error) {
 	if err := s.Policies.site.CheckOwnPolicy(); err != nil {
 		return nil, err
 	}
+
 	var id [4]byte
 	rand.Read(id[:])
 	w := catalog.Waiver{ID: hex.EncodeToString(id[:]), Module: mv, Owner: r.actor(q.By), Reason: oneLine(q.Reason),
 		Asked: s.now()}
+
 	if err := s.Policies.log.Sync(ctx); err != nil {
 		return nil, err
 	}
@@ -170,6 +175,7 @@ func (s Waivers) Ask(r Request) (any, error) {
 	if err := w.Check(); err != nil {
 		return nil, badRequest(err)
 	}
+
 	if err := s.Policies.log.Replica.Policies.Ask(ctx, w); err != nil {
 		return nil, err
 	}
@@ -213,12 +219,14 @@ func (s Waivers) decision(r Request, approve bool) (w catalog.Waiver, err error)
 	if err := r.decode(16<<10, &q); err != nil {
 		return w, err
 	}
+
 	d := catalog.Decision{By: r.actor(q.By), Answer: oneLine(q.Reason), Decided: s.now()}
 	if approve {
 		if d.Until, err = ParseWaiverEnd(q.Until, d.Decided); err != nil {
 			return w, badRequest(err)
 		}
 	}
+
 	if err := s.Policies.log.Sync(r.Context()); err != nil {
 		return w, err
 	}
@@ -274,6 +282,7 @@ func (s Waivers) Approve(r Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := s.approve(ctx, w)
 	for try := 1; errors.Is(err, artifact.ErrStale) && try < approveTries; try++ {
 		if err = s.Policies.log.Sync(ctx); err == nil {
@@ -283,6 +292,7 @@ func (s Waivers) Approve(r Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.notify("waiver approved", w)
 	if left, _ := s.refusing(ctx, w.Module); len(left) > 0 { // an error only loses this hint; the approval stands
 		v.State = WaiverOverruled
@@ -300,12 +310,14 @@ func (s Waivers) approve(ctx context.Context, w catalog.Waiver) (*Waiver, error)
 	if err := cmp.Or(err, unread); err != nil {
 		return nil, err
 	}
+
 	s.Policies.parsing.Lock()
 	rules, err := policy.Approve(last.Text, a, w.Decided)
 	s.Policies.parsing.Unlock()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
+
 	v := s.view(w, rules)
 	v.Policy = last.Version + 1
 	return v, policies.Decide(ctx, catalog.DecideCommand{ID: w.ID, Decision: w.Decision,
@@ -327,10 +339,12 @@ func (s *Policies) droppedWaivers(ctx context.Context, next *policy.Policy) (war
 	if err != nil {
 		return []string{fmt.Sprintf("the approved waivers were not checked: %v", err)}
 	}
+
 	for _, w := range all {
 		if !now.Before(w.Until) || !current.Waives(w.Module, w.Rules, now) {
 			continue
 		}
+
 		if !next.Waives(w.Module, w.Rules, now) {
 			a, _ := s.approvalOf(ctx, w) // the line is useful without the alias
 			for _, line := range a.Lines() {

@@ -54,6 +54,7 @@ func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.
 	if err != nil || !s.config.Offline {
 		return a, err
 	}
+
 	type want struct {
 		module.Version
 		need mirror.Need
@@ -70,6 +71,7 @@ func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.
 			rows = append(rows, r)
 		}
 	}
+
 	a.Rows = rows
 	return a, nil
 }

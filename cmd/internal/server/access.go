@@ -27,6 +27,7 @@ func openCredentials(n *clusterLayer) (*credentials, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := new(credentials)
 	c.issuers.use(v)
 	n.parts.onClose(func() { c.issuers.use(nil) })

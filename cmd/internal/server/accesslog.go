@@ -13,6 +13,7 @@ func withAccessLog(n *Node) (http.Handler, error) {
 	if settings.File == "" {
 		return n.router, nil
 	}
+
 	proxies := n.config.Access.Proxies()
 	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Health: &n.logs.access,
 		IsPrivate:  n.modules.IsHidden,
@@ -22,6 +23,7 @@ func withAccessLog(n *Node) (http.Handler, error) {
 	for _, route := range n.router.table {
 		c.Routes = append(c.Routes, route.Path())
 	}
+
 	log, err := accesslog.Open(c)
 	if err != nil {
 		return nil, config.Errorf("--access-log: %v; name a file that the mirror may write, or - for standard output", err)

@@ -45,8 +45,10 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, signInTimeout)
 	defer cancel()
+
 	others := a.n.members.Others()
 	answers, errs := make([]json.RawMessage, len(others)), make([]error, len(others))
 	var g sync.WaitGroup
@@ -61,6 +63,7 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 		})
 	}
 	g.Wait()
+
 	if i := slices.IndexFunc(answers, func(b json.RawMessage) bool { return b != nil }); i >= 0 {
 		return answers[i], nil
 	}
@@ -90,18 +93,21 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 	if err != nil && a.n.config.Access.RequireLogin {
 		return mirror.SendJSON(w, r, account.Setup{Private: []string{}, SignIn: len(a.n.issuers.providers()) > 0})
 	}
+
 	setup := a.setup(r)
 	var patterns []string // a private module also proves that the token works
 	if err == nil {
 		setup.Served = a.n.modules.WhollyServed(reader.Read)
 		patterns = slices.Concat(reader.Read[:min(len(reader.Read), 8)], setup.Private[:min(len(setup.Private), 8)])
 	}
+
 	for _, pattern := range append(patterns, "") {
 		prefix := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
 		if setup.Check == "" && (prefix != "" || pattern == "") {
 			setup.Check = a.smallModule(r, prefix)
 		}
 	}
+
 	return mirror.SendJSON(w, r, setup)
 }
 
@@ -115,6 +121,7 @@ func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 		if len(held) == 0 {
 			continue
 		}
+
 		mv := module.Version{Path: path, Version: slices.MaxFunc(held, stored.Compare)}
 		if s, err := a.n.stored.Status(r, mv); err == nil && s.Refusal == nil && !s.Zip.IsZero() && s.Zip.Size < smallest {
 			found, smallest = mv.String(), s.Zip.Size

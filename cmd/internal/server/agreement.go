@@ -74,6 +74,7 @@ func (a *agreement) set(c config.Node) {
 		values["own-sumdb-witness"] = slices.Sorted(slices.Values(witnesses))
 		values[ownBucketFlag] = c.Bucket.OwnSumDB
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.digests, a.entries = map[string]string{}, c.Private.Patterns()
@@ -93,6 +94,7 @@ func (a *agreement) record(s *cluster.Status) {
 	if slices.Equal(s.Entries, a.others[s.ID].patterns) {
 		return
 	}
+
 	var entries []private.Entry
 	for _, pattern := range s.Entries {
 		match, public := strings.CutPrefix(pattern, "!")
@@ -128,6 +130,7 @@ func (a *agreement) differences(self string, others []cluster.Status) (all []str
 		if len(names) == 1 {
 			continue
 		}
+
 		var groups []string
 		for _, group := range names {
 			groups = append(groups, strings.Join(slices.Sorted(slices.Values(group)), ", "))

@@ -20,6 +20,7 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 		slices.ContainsFunc(others, func(s cluster.Status) bool { return s.Missing == 0 }) {
 		return
 	}
+
 	address, _ := n.replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
 	if in, _ := n.replica.Bucket.Progress(ctx, address); in.Confirmed(p.Watermark) {
 		return // the bucket has the blob, and is down or not set
@@ -37,10 +38,12 @@ func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 	if n.bucket != nil || p.Missing == 0 || !alone && time.Since(p.Since) < 10*time.Minute {
 		return
 	}
+
 	address, _ := n.replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
 	if address == "" {
 		return
 	}
+
 	l.add("settings", "this node lacks %s and has no --bucket; after a restore, or with --cache-size, "+
 		"zips are only in the bucket: start it with the --bucket that its log names", artifact.Count(p.Missing, "blob"))
 	r.bucketWarning.Do(func() {

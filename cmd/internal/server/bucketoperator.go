@@ -40,6 +40,7 @@ func (o operator) unbind(r api.Request) (any, error) {
 	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
 		return nil, err
 	}
+
 	ctx, n := r.Context(), o.n
 	if err := n.cluster.Raft.Sync(ctx); err != nil {
 		return nil, err

@@ -29,10 +29,12 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 	if !confirmed || o.n.later.mirror.Load().Keeper().Placement().Wants(seq, artifact.Zip) {
 		return false
 	}
+
 	man, err := o.n.replica.Catalog.Manifest(ctx, mv)
 	if err != nil || man.Zip != ref {
 		return false
 	}
+
 	now, err := o.n.replica.Catalog.SeqOf(ctx, mv)
 	return err == nil && now == seq // so man is the confirmed manifest
 }

@@ -129,6 +129,7 @@ func (n *clusterLayer) watchLeader(ctx context.Context) error {
 			n.activity.Add(web.Event{Label: "leader", State: layout.Note, Reason: text})
 		}
 		last = id
+
 		select {
 		case <-ctx.Done():
 			return nil

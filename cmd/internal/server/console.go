@@ -39,6 +39,7 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	if method != http.MethodGet && !api.IsConfidential(r, n.config.Access.Proxies()) {
 		return errPlainHTTP
 	}
+
 	route := n.router.table[i]
 	caller, err := n.access.Reader(r)
 	if err != nil {
@@ -47,6 +48,7 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	if route.right >= adminToken && !caller.Admin {
 		return refusal(caller.Name + " is not an admin of this mirror")
 	}
+
 	data, err := json.Marshal(body)
 	if err != nil {
 		return err
@@ -56,6 +58,7 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 		return err
 	}
 	call.Header["Authorization"], call.RemoteAddr = r.Header["Authorization"], r.RemoteAddr
+
 	result, err := route.handler.api(api.Request{Request: call, Caller: caller})
 	if err == nil {
 		data, err = json.Marshal(result)

@@ -85,6 +85,7 @@ func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) erro
 	case <-ctx.Done():
 		return nil
 	}
+
 	select {
 	case <-replica.RaftEnded():
 	case <-time.After(handOverWait):
@@ -104,6 +105,7 @@ func (d diskWatch) unlessHung(over context.Context, limit time.Duration, what st
 		return err
 	case <-over.Done():
 	}
+
 	for {
 		select {
 		case err := <-done:
@@ -132,6 +134,7 @@ func makeDataDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
+
 	f, err := os.CreateTemp(dir, ".write-test-")
 	if disk.IsFull(err) {
 		return nil

@@ -176,6 +176,7 @@ func checkKindOfDir(c config.Node) error {
 	case marked:
 		return config.Errorf("--data-dir %s belongs to an edge: start it with modmirror edge and --cache-size, or choose another directory", c.DataDir)
 	}
+
 	for _, name := range []string{"node.json", "blobs"} {
 		if _, err := os.Stat(filepath.Join(c.DataDir, name)); !errors.Is(err, fs.ErrNotExist) {
 			return config.Errorf("--data-dir %s has the data of a mirror, whose zips an edge would delete: choose an empty directory, "+

@@ -76,6 +76,7 @@ func (o *edgeFeature) runCache(ctx context.Context) {
 	if o.n.later.mirror.Load().Repacked().Bytes() > 0 {
 		_ = o.room.SetAside(o.repackedLimit()) // it cannot fail before the first download
 	}
+
 	o.n.parts.start(ctx, o.room.Run)
 	o.n.parts.start(ctx, func(ctx context.Context) {
 		for done := uint64(0); artifact.Sleep(ctx, 2*time.Second); {
@@ -93,6 +94,7 @@ func (o *edgeFeature) eraseRepacked(ctx context.Context) bool {
 	if repacked.Bytes() == 0 {
 		return idle
 	}
+
 	var beyond []artifact.Removal
 	for z, err := range o.n.replica.Retention.Stored(ctx) {
 		if err != nil {
@@ -102,6 +104,7 @@ func (o *edgeFeature) eraseRepacked(ctx context.Context) bool {
 			beyond = append(beyond, artifact.Removal{Module: z.Module})
 		}
 	}
+
 	left, err := repacked.Erase(ctx, beyond)
 	return idle && left == 0 && err == nil
 }

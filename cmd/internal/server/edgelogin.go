@@ -37,6 +37,7 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "an admin token must not pass through this node; run modmirror login "+o.centre+" --admin", http.StatusForbidden)
 		return
 	}
+
 	centre, _ := url.Parse(o.centre) // openCentre has checked it
 	proxy := httputil.ReverseProxy{
 		Transport: o.n.env.upstream,
@@ -54,6 +55,7 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, "a login needs the centre at "+o.centre+", which does not answer; try again later", http.StatusServiceUnavailable)
 		},
 	}
+
 	ctx, cancel := context.WithDeadline(r.Context(), deadline)
 	defer cancel()
 	proxy.ServeHTTP(w, r.WithContext(ctx))

@@ -50,6 +50,7 @@ func (s *siteRights) adopt(r *rules.Rules) {
 	if r == nil {
 		return
 	}
+
 	g := &grant{readsAll: slices.Contains(r.Read, private.All), requireLogin: r.RequireLogin}
 	g.entries, _ = private.New(r.Private...) // rules.Decode has checked them
 	for text := range strings.SplitSeq(strings.Join(r.Read, ","), ",") {
@@ -57,6 +58,7 @@ func (s *siteRights) adopt(r *rules.Rules) {
 			g.read = append(g.read, p)
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.replaceEntries(g)
@@ -113,16 +115,19 @@ func (a siteAccess) May(r *http.Request, modulePath string) error {
 	if modulePath == "" {
 		return a.clients.May(r, "")
 	}
+
 	if err := a.rights.link.Revoked(); err != nil {
 		return err
 	}
 	if err := a.clients.May(r, modulePath); err != nil {
 		return err
 	}
+
 	g := a.rights.current.Load()
 	if g.mayRead(modulePath) {
 		return nil
 	}
+
 	err := beyondSite{modulePath, a.rights.centre}
 	path := names.Fold(modulePath)
 	if slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {

@@ -38,6 +38,7 @@ func (o *edgeFeature) isLocal(route Route) bool {
 		return strings.Contains(route.Pattern, "MODULE") || strings.HasPrefix(route.Pattern, "/uncompressed") ||
 			slices.Contains(edgeRoutes, route.Pattern)
 	}
+
 	changesRules := route.Pattern == "POST /v1/blocks" || route.Pattern == "POST /v1/shadowed"
 	return !changesRules && !slices.ContainsFunc(centrePaths, func(p string) bool { return strings.HasPrefix(route.Path(), p) })
 }
@@ -91,6 +92,7 @@ func (o *edgeFeature) serveHome(w http.ResponseWriter, r *http.Request) error {
 	if !o.link.Status().Current {
 		link = "The link to it is down, so this edge serves only the modules that it has."
 	}
+
 	mirror.SendText(w, r, fmt.Sprintf("This is an edge of the Go module mirror at %s.\n%s\n\n"+
 		"To use this edge:\n\n\tgo env -w GOPROXY=%s\n\nFor private modules:\n\n\tmodmirror login %[3]s\n\n"+
 		"Search, documentation, sign-in and tokens are at %[1]s.\n",

@@ -38,11 +38,13 @@ func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 	case st.Error != "":
 		l.add("centre", "the link to the centre fails, so its last known rules are in force: %s", st.Error)
 	}
+
 	o.sumDB.Problems(l.add)
 	if missing := o.missingDatabases(); len(missing) > 0 {
 		l.add("settings", "the centre also verifies with %s; add its key to --sumdb, as modmirror config check at the centre shows it",
 			strings.Join(missing, " and "))
 	}
+
 	if cache := o.room.Status(); cache != nil && cache.Other > cache.Limit/2 {
 		l.add("room", "the catalog and other files take %s of --cache-size; raise it, or stop this edge and delete its data directory",
 			disk.Size(cache.Other))

@@ -28,6 +28,7 @@ func (o *edgeFeature) sumDBNames() (names []relay.Name, err error) {
 	if r == nil {
 		return nil, fmt.Errorf("this node has no rules of its centre yet: %w", artifact.ErrUnavailable)
 	}
+
 	for _, db := range r.OwnDatabases {
 		names = append(names, relay.Name{Key: db.Key, Ended: db.Ended})
 	}

@@ -116,6 +116,7 @@ func (o feedCluster) ShouldFollow() bool {
 	if err != nil || st.Leader == "" || st.Leader == st.ID {
 		return err == nil && st.Leader != ""
 	}
+
 	for _, m := range o.members.Others() {
 		if s, seen, ok := o.members.LastStatus(m.ID); ok && seen.Healthy && s.Follows && !s.Draining && (m.ID == st.Leader || m.ID < st.ID) {
 			return false

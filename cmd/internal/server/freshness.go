@@ -41,12 +41,14 @@ func (t currentTokens) Verify(ctx context.Context, credential string) (auth.Read
 	if !catalog.IsToken(credential) { // a JWT does not depend on the catalog
 		return t.lookUp(ctx, credential)
 	}
+
 	if err := t.freshness.Check(ctx, cluster.RevokedTokens); err != nil {
 		return auth.Reader{}, err
 	}
 	if reader, err := t.lookUp(ctx, credential); err == nil {
 		return reader, nil
 	}
+
 	if err := t.freshness.Check(ctx, cluster.NewTokens); err != nil {
 		return auth.Reader{}, err
 	}

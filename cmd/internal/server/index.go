@@ -68,6 +68,7 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 	if data, err := c.n.replica.Catalog.Inline(ctx, ref.Digest); !errors.Is(err, fs.ErrNotExist) {
 		return inlineFile{bytes.NewReader(data)}, err
 	}
+
 	f, err := c.n.store.OpenContext(ctx, ref)
 	if errors.Is(err, fs.ErrNotExist) && c.n.backup.hasCache() {
 		return nil, index.ErrInBucket

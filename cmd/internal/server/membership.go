@@ -101,9 +101,11 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 	if err != nil {
 		return founding, err
 	}
+
 	if c.Profile == replicate.ProfileAuto {
 		founding.FirstTrip = m.link.LongestTrip(ctx, slices.Concat(f.Servers, f.Ask))
 	}
+
 	if f.Servers != nil && f.Servers[0].ID == id.Node {
 		founding.Found = &replicate.Founding{Cluster: f.Cluster}
 		for _, s := range f.Servers {
@@ -111,6 +113,7 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 		}
 		return founding, nil
 	}
+
 	founding.Join = true
 	m.joinVia = f.Ask
 	return founding, nil
@@ -124,6 +127,7 @@ func (m *membership) findCluster(ctx context.Context, expect int) (peer.Formatio
 	if err != nil {
 		return f, fmt.Errorf("find the other nodes: %w", err)
 	}
+
 	id := *m.later.identity.Load()
 	id.Cluster = f.Cluster
 	m.later.identity.Store(&id)
@@ -138,6 +142,7 @@ func (m *membership) resume(ctx context.Context) error {
 	if known != "" || len(m.config.Cluster.Join) == 0 {
 		return nil
 	}
+
 	m.port.Waiting("it is looking for the cluster that it was about to join when it was stopped")
 	f, err := m.findCluster(ctx, 0) // a node with a log must not found a cluster
 	m.joinVia = f.Ask
@@ -153,6 +158,7 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 		}
 		return cred, nil
 	}
+
 	file := c.TokenFile
 	if file == "" {
 		file = filepath.Join(m.config.DataDir, config.TokenName)
@@ -164,6 +170,7 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--cluster-token-file: %w", err)
 	}
+
 	// No warning about another user's file: in a container, the node may need that permission.
 	if info, err := os.Stat(file); err == nil && info.Mode().Perm()&0o004 != 0 && runfile.IsOwn(info) {
 		m.log.Warn("every user of this machine can read the cluster token; chmod 600 it", "file", file)
@@ -175,6 +182,7 @@ func (m *membership) hello() peer.Hello {
 	c, id := m.config.Cluster, m.later.identity.Load()
 	h := peer.Hello{Cluster: id.Cluster, Node: id.Node, Name: cmp.Or(c.NodeName, cluster.ShortID(id.Node)), Boot: m.boot,
 		Zone: c.Zone, Role: c.Role, Version: m.config.Build.Version, Level: catalog.NewestLevel}
+
 	if self := m.counted.Load(); self != nil { // Raft connects before replicate.Open returns
 		h.Boot, h.Starts, h.Earlier = self.Boot, self.Starts, self.EarlierBoots
 	}
@@ -257,6 +265,7 @@ func (m *membership) completeSeq(id string) (int64, bool) {
 		}
 		return min(mirror.Keeper().Progress().Watermark, m.later.store.Load().provenSeq(context.Background())), true
 	}
+
 	s, entry, ok := m.members.LastStatus(id)
 	return s.Holds(), ok && entry.Healthy
 }
@@ -274,11 +283,13 @@ func (m *membership) priority(id string) (priority int, ok bool) {
 func (m raftNetwork) Forward(ctx context.Context, leader replicate.Member, body []byte) ([]byte, error) {
 	ctx, cancel := m.members.WhileLeader(ctx, leader.ID)
 	defer cancel()
+
 	resp, err := m.link.Do(ctx, peer.Request{Node: leader.ID, Addr: leader.Address, Method: http.MethodPost, Path: "/v1/propose", Body: bytes.NewReader(body)})
 	if err != nil {
 		m.noteRefusal(err)
 		return nil, err
 	}
+
 	b, _, err := cluster.ReadAnswer(resp)
 	return b, err
 }
@@ -288,6 +299,7 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 	if m.joinVia == nil {
 		return nil
 	}
+
 	m.port.Waiting("it has found its cluster and asks to become a member")
 	if err := m.link.Join(ctx, m.later.identity.Load().Cluster, m.joinVia); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
@@ -310,6 +322,7 @@ func (m *membership) confirmMembership(ctx context.Context) {
 		}
 		err = m.link.Join(ctx, m.hello().Cluster, ask)
 	}
+
 	if err != nil && ctx.Err() == nil {
 		m.log.Error("cannot confirm that this node is a member; see modmirror cluster status", "err", err)
 	}
@@ -326,6 +339,7 @@ func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 		if err == nil {
 			return nil
 		}
+
 		if try%10 == 0 {
 			m.log.Info("receiving the catalog", "err", err)
 		}
@@ -343,6 +357,7 @@ func (m *membership) handOver(ctx context.Context) {
 	if _, need := m.members.SpreadTargets(); need == 0 { // this is the only node
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	if err := m.later.replica.Load().Handover.Transfer(ctx, ""); err != nil {
@@ -371,6 +386,7 @@ func (m *membership) checkSeeds(ctx context.Context) {
 	if err != nil {
 		return // Validate has checked them
 	}
+
 	addrs, _ := seeds.Resolve(ctx, net.DefaultResolver)
 	for _, addr := range addrs {
 		probing, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -392,6 +408,7 @@ func (m *membership) Join(ctx context.Context, h peer.Hello) error {
 	if err := m.checkPeer(h); err != nil {
 		return err
 	}
+
 	m.log.Info("a node joins", "node", h.Node, "name", h.Name, "address", h.Address)
 	err := m.later.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
 	if err != nil {
@@ -418,6 +435,7 @@ func (m *membership) announce() {
 	if m.port.addr == nil {
 		return
 	}
+
 	r, err := m.runfileEntry()
 	if err == nil {
 		var withdraw func()
@@ -433,12 +451,14 @@ func (m *membership) runfileEntry() (r runfile.Node, err error) {
 	c := m.config.Cluster
 	r.Server, r.Peer = m.config.Scheme()+"://"+runfile.FromHere(m.port.addr.String()), runfile.FromHere(m.link.Addr().String())
 	r.DataDir, r.TLS, r.Started = m.config.DataDir, c.TLS, m.config.Origin.Started()
+
 	if c.TLS.IsZero() {
 		r.TokenFile = c.TokenFile
 		if r.TokenFile == "" {
 			r.TokenFile = filepath.Join(m.config.DataDir, config.TokenName)
 		}
 	}
+
 	for _, path := range []*string{&r.DataDir, &r.TokenFile, &r.TLS.CA, &r.TLS.Cert, &r.TLS.Key} {
 		if *path == "" {
 			continue

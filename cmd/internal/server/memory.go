@@ -40,6 +40,7 @@ func tuneGC(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
+
 	var b burst
 	for now, limit := 0, int64(0); ; {
 		live := liveBytes()
@@ -48,6 +49,7 @@ func tuneGC(ctx context.Context) {
 			debug.SetMemoryLimit(l)
 			limit = l
 		}
+
 		if b.ended(heapBytes("/gc/heap/allocs:bytes"), live) {
 			debug.FreeOSMemory()
 		}
@@ -55,6 +57,7 @@ func tuneGC(ctx context.Context) {
 			debug.SetGCPercent(p)
 			now = p
 		}
+
 		if !artifact.Sleep(ctx, gcInterval) {
 			return
 		}
@@ -82,6 +85,7 @@ const (
 func (b *burst) ended(allocated, live uint64) bool {
 	added, size := allocated-b.last, b.size
 	b.last = allocated
+
 	if added >= quietBytes {
 		b.size, b.wait = size+added, burstPause
 		return false
@@ -90,6 +94,7 @@ func (b *burst) ended(allocated, live uint64) bool {
 		b.wait--
 		return false
 	}
+
 	b.size, b.started = 0, true
 	return size >= max(burstBytes, live)
 }

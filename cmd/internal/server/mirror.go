@@ -167,6 +167,7 @@ func repackSettings(n *storeLayer) repack.Settings {
 		low, _ := n.config.LowDisk.Of(disk.Usage{Total: s.Total})
 		return int64(s.Free) - int64(low+low/4) - repackMargin // the state "low" ends a quarter above its level
 	}
+
 	return repack.Settings{Dir: filepath.Join(n.config.DataDir, repackedDir), Limit: int64(n.config.UncompressedSize),
 		Spare: spare, Writable: n.checkWritable}
 }
@@ -193,6 +194,7 @@ func (n *baseLayer) onEvent(e gate.Event) {
 	if e.Kind != 0 {
 		h.Kind = e.Kind.String()
 	}
+
 	switch e.What {
 	case gate.Healed:
 		h.Label = "repaired"

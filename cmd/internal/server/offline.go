@@ -24,11 +24,13 @@ func StartOffline(ctx context.Context, build config.Build, dir string, sumdbs []
 	c.DataDir, c.SumDB, c.Offline = dir, sumdbs, true
 	c.Cluster.PeerListen = "127.0.0.1:0" // another mirror may have the default port
 	c.Private = config.Private{{Entry: private.Entry{Match: "*", Public: true}}}
+
 	n := newNode(c, slog.New(slog.DiscardHandler))
 	n.env.mirror = withoutRules
 	if err := n.open(ctx); err != nil {
 		return "", nil, errors.Join(err, n.Close())
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, errors.Join(err, n.Close())
@@ -36,9 +38,11 @@ func StartOffline(ctx context.Context, build config.Build, dir string, sumdbs []
 	secret := "/" + rand.Text()
 	server := &http.Server{Handler: http.StripPrefix(secret, &n.port), ReadHeaderTimeout: 10 * time.Second}
 	go func() { _ = server.Serve(ln) }() // ends with stop
+
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	ended := make(chan error, 1)
 	go func() { ended <- n.parts.run(work) }()
+
 	return "http://" + ln.Addr().String() + secret, func() error {
 		err := server.Close()
 		cancel()

@@ -84,6 +84,7 @@ func (o operator) catalogHandler() http.Handler {
 		seq, _ := o.n.replica.Catalog.Root()
 		o.n.eraser.BackupStarts(seq)
 		defer o.n.eraser.BackupReads()
+
 		out := &countingWriter{ResponseWriter: w}
 		err := o.n.replica.Catalog.Send(r.Context(), out)
 		switch {
@@ -165,6 +166,7 @@ func (o operator) retire(r api.Request) (any, error) {
 	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
 		return nil, err
 	}
+
 	ctx := r.Context()
 	if err := o.n.cluster.Raft.Sync(ctx); err != nil { // the other name may just have been retired
 		return nil, err
@@ -176,6 +178,7 @@ func (o operator) retire(r api.Request) (any, error) {
 	if st == nil {
 		return nil, errors.New("this mirror has no own checksum database")
 	}
+
 	var plan api.Retirement
 	for _, name := range st.Names {
 		if name.Name == q.Name && name.State != own.Unused {
@@ -184,6 +187,7 @@ func (o operator) retire(r api.Request) (any, error) {
 			plan.Next = name.Key
 		}
 	}
+
 	switch {
 	case plan.Name.Name == "":
 		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names", q.Name)
@@ -192,6 +196,7 @@ func (o operator) retire(r api.Request) (any, error) {
 	case q.DryRun:
 		return plan, nil
 	}
+
 	o.n.log.Info("an operator retires a name of the own checksum database", "name", q.Name, "from", r.RemoteAddr)
 	return plan, o.n.replica.Own.Retire(ctx, q.Name, q.By)
 }
@@ -206,10 +211,12 @@ func (o operator) changeMembers(r api.Request) (any, error) {
 	if err := json.Unmarshal(b, &c); err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 	}
+
 	ctx, replica := r.Context(), o.n.replica
 	if answer, done, err := o.forward(r.Request, b); done {
 		return answer, err
 	}
+
 	o.n.log.Info("an operator changes the members", "change", c.Verb, "node", c.ID, "from", r.RemoteAddr)
 	switch c.Verb {
 	case "promote":

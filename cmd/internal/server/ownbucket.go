@@ -28,6 +28,7 @@ func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) er
 	if !c.OwnSumDB || store == nil || c.ReadOnly {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	if errors.Is(bucket.CheckConditional(ctx, store), bucket.ErrUnconditional) {
@@ -55,6 +56,7 @@ func connectOwnBucket(n *clusterLayer, c *own.Config) {
 		}
 		return continuous.OwnBucket{Store: store}, err
 	}
+
 	c.OwnsBucket = func(ctx context.Context) (bool, error) {
 		err := continuous.Owner(ctx, n.bucket, n.continuous())
 		if errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed) {
@@ -62,6 +64,7 @@ func connectOwnBucket(n *clusterLayer, c *own.Config) {
 		}
 		return err == nil, err
 	}
+
 	c.OthersUseBucket = func() bool { // asked only on a node without the option
 		digests, _ := n.agreement.own()
 		return slices.ContainsFunc(n.members.Others(), func(m peer.Member) bool {

@@ -123,6 +123,7 @@ func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
 	if len(warnings) == 0 && name.State == own.Active && !name.HasKey && !slices.ContainsFunc(others, mayHaveKey) {
 		kind, warnings = "own-sumdb-key", []string{"no node that answers has its key, so new versions cannot be verified; start one with --own-sumdb-key-file"}
 	}
+
 	for _, warning := range warnings {
 		l.add(kind, "checksum database %s: %s", name.Name, warning)
 	}
@@ -153,6 +154,7 @@ func readSigningKeys(c *config.Node) (k signingKeys, err error) {
 	if c.Bucket.ReadOnly { // a trial must not sign under the names of production
 		k.db.Keys = nil
 	}
+
 	for _, key := range k.db.Keys {
 		if key.File, err = filepath.Abs(key.File); err != nil { // a relative name could match a word of a message
 			return k, err
@@ -172,12 +174,14 @@ type signers struct {
 func (s *signers) open(n *baseLayer, k signingKeys) {
 	s.witnesses = witness.New(witness.Config{Witnesses: k.witnesses, Transport: n.env.upstream,
 		UserAgent: n.config.Build.UserAgent(), Log: n.log, Metrics: n.metrics})
+
 	if s.files == nil {
 		s.files = map[string]bool{}
 	}
 	for _, key := range k.db.Keys {
 		s.files[key.File] = true
 	}
+
 	var pairs []string
 	for _, file := range slices.Backward(slices.Sorted(maps.Keys(s.files))) { // a name before its prefixes
 		pairs = append(pairs, file, "(key file)")

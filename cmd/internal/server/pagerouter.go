@@ -38,6 +38,7 @@ func (g pageGuard) handler(route Route, isForm bool) http.Handler {
 		route.handler.page.ServeHTTP(w, r)
 		return nil
 	})
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = g.withSession(r)
 		if api.IsConfidential(r, g.proxies) {
@@ -53,6 +54,7 @@ func (g pageGuard) withSession(r *http.Request) *http.Request {
 	if secret == "" {
 		return r
 	}
+
 	signedIn := auth.WithSession(r, secret)
 	if _, err := g.access.Reader(signedIn); errors.Is(err, artifact.ErrLogin) {
 		return r
@@ -64,10 +66,12 @@ func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
 	if isForm && crossOrigin.Check(r) != nil {
 		return refusal("this form was sent from another site")
 	}
+
 	sensitive := needs == adminToken || isForm && needs != anyClient // forms open to any client need no HTTPS
 	if sensitive && !api.IsConfidential(r, g.proxies) {
 		return errPlainHTTP
 	}
+
 	if needs < loggedIn {
 		return nil
 	}

@@ -41,6 +41,7 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 			addOwnName(&c, name)
 		}
 	}
+
 	now, complete := time.Now(), make(map[string]time.Time)
 	for _, z := range v.Zones {
 		complete[z.Zone] = z.Complete
@@ -49,6 +50,7 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 		if m.ID == v.From {
 			c.NotReady, c.WriteError = cmp.Or(c.NotReady, listener.PublicText(m.Ready)), listener.PublicText(m.Writes)
 		}
+
 		i := slices.IndexFunc(c.Zones, func(z web.Zone) bool { return z.Name == m.Zone })
 		if i < 0 {
 			i = len(c.Zones)
@@ -58,6 +60,7 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 		}
 		c.Zones[i].Nodes = append(c.Zones[i].Nodes, nodeCard(v, m))
 	}
+
 	slices.SortFunc(c.Zones, func(a, b web.Zone) int { return cmp.Compare(a.Name, b.Name) })
 	for _, z := range c.Zones {
 		slices.SortFunc(z.Nodes, func(a, b web.Node) int {
@@ -75,6 +78,7 @@ func addOwnName(c *web.Cluster, n own.NameStatus) {
 	if len(n.Warnings()) > 0 {
 		row.State = layout.Warn
 	}
+
 	for _, key := range n.Witnesses {
 		name, _, _ := strings.Cut(key, "+")
 		row.Witnesses = append(row.Witnesses, name)
@@ -90,6 +94,7 @@ func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
 	if len(v.Nodes) == 1 {
 		c.Role = "single node"
 	}
+
 	c.Complete, c.Current = completeness(time.Now(), m.Complete)
 	c.State, c.Label, c.Detail = healthOf(m)
 	if c.Unreachable {
@@ -98,6 +103,7 @@ func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
 	} else {
 		c.RTT = m.RTT.Round(max(m.RTT/4, time.Millisecond))
 	}
+
 	if m.Lag != nil {
 		c.Lag = *m.Lag
 	}
@@ -107,6 +113,7 @@ func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
 	if m.MissingBytes != nil {
 		c.MissingBytes = *m.MissingBytes
 	}
+
 	for _, h := range m.Heads {
 		c.Heads = append(c.Heads, web.Head{Database: h.Database, Size: h.Size, Checked: h.Checked.Truncate(time.Second)})
 	}
@@ -187,6 +194,7 @@ func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.C
 	if err != nil {
 		return nil, err
 	}
+
 	all := make([]pages.Copies, len(mvs))
 	for i, mv := range mvs {
 		for _, h := range holders[i] {
@@ -196,6 +204,7 @@ func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.C
 			holds := s.n.backup.isConfirmed(ctx, mv)
 			all[i].Holders = append(all[i].Holders, pages.Holder{Node: "bucket", Holds: holds, Known: true})
 		}
+
 		position, err := s.n.replica.Catalog.SeqOf(ctx, mv)
 		if err != nil {
 			return nil, err

@@ -35,18 +35,21 @@ func (n *baseLayer) checkPublic(path string) error {
 	if n.modules.IsHidden(path) {
 		return nil
 	}
+
 	for _, id := range n.agreement.hiddenBy(path) {
 		if _, member := n.members.Seen(id); member {
 			return fmt.Errorf("%s is private on another node, and not on this one; the operator must give all nodes the same private entries: %w",
 				path, artifact.ErrUnavailable)
 		}
 	}
+
 	// The catalog is asked only if the entries of a node are unknown. Its answer reveals more,
 	// because it differs between stored and other modules.
 	unknown := func(m peer.Member) bool { s, _, _ := n.members.LastStatus(m.ID); return s.Settings == nil }
 	if n.modules.Of(path) != nil || !slices.ContainsFunc(n.members.Others(), unknown) {
 		return nil
 	}
+
 	for prefix := path; ; { // the go command also asks for each package below a module
 		if n.isPrivate(prefix) {
 			return fmt.Errorf("%s: not found: %w", path, fs.ErrNotExist)

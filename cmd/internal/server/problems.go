@@ -199,8 +199,10 @@ func (d *delays) refresh(find func() []delay) {
 	if time.Since(d.refreshed) < delaysEvery {
 		return
 	}
+
 	d.refreshed = time.Now()
 	late, since := find(), map[delay]time.Time{}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, l := range late {
@@ -230,6 +232,7 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 			all = append(all, delay{cluster.Problem{Kind: kind, Text: text}, allowed})
 		}
 	}
+
 	if leader, ok := r.n.members.LeaderStatus(); ok {
 		st, err := r.n.replica.Status(ctx)
 		add(err == nil && leader.Seq-st.Seq > maxLag, 10*time.Minute, "behind",
@@ -237,6 +240,7 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 	}
 	add(max(r.n.slowestWrite(), r.n.replica.Slow()) > 0, 5*time.Minute, "slow-disk",
 		"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place; check the disk")
+
 	others := r.n.members.Reachable()
 	for _, db := range r.n.databases {
 		st, err := db.Status(ctx)
@@ -245,12 +249,14 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 		}
 		add(st.Follow.Behind > 0, 30*time.Minute, "behind",
 			"tiles of "+st.Name+" have been missing for 30 minutes, so lookups can fail in an outage; see the node's log")
+
 		isRecent := func(h cluster.Head) bool { return h.Database == st.Name && time.Since(h.Checked) < maxHeadAge }
 		checked := time.Since(r.n.started) < maxHeadAge || time.Since(st.Checked) < maxHeadAge ||
 			slices.ContainsFunc(others, func(s cluster.Status) bool { return slices.ContainsFunc(s.Heads, isRecent) })
 		add(!st.Offline && !checked, 5*time.Minute, "sumdb",
 			"no source has confirmed the tree head of "+st.Name+" for 2 hours; modmirror status has the last errors")
 	}
+
 	_, err := r.n.mirror.Garbage().Err()
 	add(err != nil, 6*time.Hour, "room", "garbage collection has failed for 6 hours; modmirror status on this node has the reason")
 	add(r.n.evictor.IsOver(), 6*time.Hour, "room", "the zips have exceeded --max-size for 6 hours; see the node's log")

@@ -32,6 +32,7 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	case st.Refused != "":
 		return errors.New(st.Refused)
 	}
+
 	if err := n.members.Refused(); err != nil {
 		return err
 	}
@@ -43,6 +44,7 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 			return fmt.Errorf("this node can serve only the zips in its cache: %w", err)
 		}
 	}
+
 	if !writes {
 		return nil
 	}
@@ -62,6 +64,7 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	if err := n.disk.Err(0); err != nil {
 		return fmt.Errorf("%w; stored modules are served", err)
 	}
+
 	if err := writable(st); err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ func (m *membership) onRefused(err error) {
 	if errors.Is(err, catalog.ErrClone) {
 		m.link.Retire()
 	}
+
 	m.mu.Lock()
 	m.refused = err
 	m.mu.Unlock()
@@ -29,6 +30,7 @@ func (m *membership) stopIfDiverged() {
 	m.mu.Lock()
 	err := m.refused
 	m.mu.Unlock()
+
 	if mirror := m.later.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
 		mirror.StopServing(err)
 	}
@@ -40,6 +42,7 @@ func (m *membership) noteRefusal(err error) {
 	if !errors.As(err, &r) || r.By == "" || r.Class != peer.Clone && r.Class != peer.Twice {
 		return
 	}
+
 	if replica := m.later.replica.Load(); replica != nil {
 		replica.Registration.RefuseCopy(r)
 	}
@@ -50,6 +53,7 @@ func (m raftNetwork) Running(ctx context.Context, p catalog.Peer) bool {
 	if p.Address == "" {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	there, err := m.link.Probe(ctx, p.Address)
@@ -60,15 +64,18 @@ func (m raftNetwork) Running(ctx context.Context, p catalog.Peer) bool {
 func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+
 	for logged := false; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		for _, s := range table.All() {
 			m.noteRefusal(s.Err)
 		}
+
 		switch err := m.members.Refused(); {
 		case err != nil && !logged:
 			m.log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)

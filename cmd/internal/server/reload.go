@@ -74,11 +74,13 @@ func (r *reloader) serve(req api.Request) (any, error) {
 func (r *reloader) differences(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, compareTime)
 	defer cancel()
+
 	n, began := r.n, time.Now()
 	isOld := func(s cluster.Status) bool {
 		_, seen, _ := n.members.LastStatus(s.ID)
 		return seen.Sent.Before(began)
 	}
+
 	for {
 		current := !slices.ContainsFunc(n.members.Reachable(), isOld)
 		found := n.agreement.differences(n.replica.Registration.Self().Name, n.members.Reachable())
@@ -92,6 +94,7 @@ func (r *reloader) differences(ctx context.Context) []string {
 func (r *reloader) reload() api.Reloaded {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	result, err := r.apply()
 	r.failed.Store(err != nil)
 	log, status := r.n.log, "serving on "+r.n.config.Listen
@@ -101,6 +104,7 @@ func (r *reloader) reload() api.Reloaded {
 		runfile.NotifyStarted(status + "; the reload failed: " + r.n.modules.Hide(result.Error))
 		return result
 	}
+
 	log.Info("reloaded the settings", "changed", strings.Join(result.Changed, ","))
 	for _, doubt := range result.Warnings {
 		log.Warn("a setting may not do what it is meant to", "err", doubt)
@@ -120,11 +124,13 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	if r.closed || old.Origin == nil {
 		return result, errors.New("this node is stopping, or was not started by modmirror serve")
 	}
+
 	read, err := old.Origin.Read(*old)
 	if err != nil {
 		return result, err
 	}
 	next := &read.Node
+
 	keys, err := readSigningKeys(next)
 	if err != nil {
 		return result, read.Locate(err)
@@ -132,6 +138,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	if err := r.checkKeys(keys); err != nil {
 		return result, read.Locate(err)
 	}
+
 	verifier, err := openIssuers(n.baseLayer, next.Access.OIDC)
 	if err != nil {
 		return result, read.Locate(err)
@@ -147,6 +154,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		}
 		return differs
 	}
+
 	r.n.running.Store(next)
 	if changed("private", !old.Private.Equal(next.Private)) {
 		n.usePrivate(next.Private, sources)
@@ -155,17 +163,21 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 			s.Discard()
 		}
 	}
+
 	if changed("oidc", !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC)) {
 		replaceIssuers(n.ruleLayer, verifier)
 	}
+
 	newKeys := changed("own-sumdb-key-file", !n.own.db.HasKeys(keys.db.Keys))
 	newWitnesses := changed("own-sumdb-witness", !slices.Equal(old.OwnSumDB.Witnesses, next.OwnSumDB.Witnesses))
 	if newKeys || newWitnesses {
 		n.own.replaceKeys(keys)
 	}
+
 	if changed("log-level", read.Level != old.Origin.Level.Level()) {
 		old.Origin.Level.Set(read.Level)
 	}
+
 	n.agreement.set(*next)
 	result.Restart, result.Warnings = append(result.Restart, read.Restart...), read.Warnings()
 	return result, nil

@@ -77,6 +77,7 @@ func (x garbageCatalog) Settle(ctx context.Context) error {
 	case st.Fault != "":
 		return fmt.Errorf("%s: %w", st.Fault, artifact.ErrUnavailable)
 	}
+
 	if err := errors.Join(x.n.members.Refused(), x.n.cluster.CheckCaughtUp()); err != nil {
 		return fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
 	}

@@ -89,6 +89,7 @@ func (n *clusterLayer) aboutRules(h api.Handler, timeout time.Duration) handler 
 		if err := n.cluster.Freshness.Err(); err != nil {
 			return nil, err
 		}
+
 		ctx, cancel := context.WithTimeout(r.Context(), timeout)
 		defer cancel()
 		answer, err := h(api.Request{Request: r.WithContext(ctx), Caller: r.Caller})
@@ -181,9 +182,11 @@ func (rt *router) add(route Route, m *mirror.Mirror, adminPort *api.ClientPort, 
 		o.NoLogin, o.OwnLogin = route.right == anyone, route.right == loggedIn
 		h = m.Wrap(o, route.handler.get)
 	}
+
 	if !route.admitsEdges() {
 		h = auth.RefuseEdges(h)
 	}
+
 	switch {
 	case hasMethod:
 		rt.byPath[path] = h
@@ -199,6 +202,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r)
 		return
 	}
+
 	r = mirror.SingleSlashes(r)
 	path := r.URL.EscapedPath()
 	if r.Method == http.MethodPost {
@@ -207,6 +211,7 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+
 	if h := findRoute(rt.pages, path); h != nil {
 		h.ServeHTTP(w, r)
 		return

@@ -38,6 +38,7 @@ func (n *Node) routes() []Route {
 	searchPages := n.openSearch()
 	console, waivers := n.console(), n.waivers()
 	refused := page(mirror.Options{NamesModule: true}, console.Refused())
+
 	return []Route{
 		// The GOPROXY protocol.
 		{"MODULE/@v/list", ClientPort, anyClient, modules},

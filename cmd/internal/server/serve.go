@@ -64,6 +64,7 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 		}
 		return errors.Join(err, errs)
 	}
+
 	if c.ScrubEvery == 0 {
 		log.Warn("the background scrub is off (--scrub-every 0): damage is found only by a client's request or by modmirror scrub")
 	}
@@ -151,10 +152,12 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	n.mirror.Drain()
 	log.Info("draining", "cause", context.Cause(ctx))
 	n.pages.Close() // ends the event streams; browsers reconnect to another node
+
 	var sig SignalError
 	if errors.As(context.Cause(ctx), &sig) && sig.Signal == syscall.SIGTERM {
 		time.Sleep(c.DrainDelay)
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.DrainTime)
 	defer cancel()
 	toAnswer := max(c.DrainTime/10, min(c.DrainTime/2, 2*time.Second)) // a busy machine needs more than milliseconds

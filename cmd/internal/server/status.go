@@ -58,12 +58,14 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	if r.n.mirror.Draining() {
 		s.Ready = "draining: this mirror is about to stop"
 	}
+
 	if r.n.upstream != nil {
 		for _, e := range r.n.upstream.Entries() {
 			s.Upstream = append(s.Upstream, e.String())
 		}
 	}
 	s.Private = r.n.sources.Private()
+
 	var err error
 	if s.Node, err = r.n.replica.Status(ctx); err != nil {
 		s.Ready = okOr(err)
@@ -71,6 +73,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	if s.Node.Damage != "" {
 		s.Node.Damage = damagedCatalog
 	}
+
 	s.Disk, s.Garbage, s.Scrub = r.n.disk.Status(), r.garbageStatus(), r.n.mirror.Keeper().Report()
 	s.Edges = r.n.edges.List(ctx)
 	for i := range s.Scrub.Health.List {
@@ -78,6 +81,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 			u.Module, u.Version, u.Error = "", "", ""
 		}
 	}
+
 	v := r.n.cluster.Observer.View(ctx)
 	s.Zones, s.Problems = v.Zones, publicProblems(v)
 	if self, err := client.FindMember(v, r.n.replica.ID()); err == nil {
@@ -90,6 +94,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 			s.Ready = okOr(err)
 			continue
 		}
+
 		out := api.NewDatabase(st)
 		if f, err := r.n.replica.Catalog.Fork(ctx, st.Name); err == nil {
 			out.Fork = f.String()
@@ -122,10 +127,12 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	if s.Follows = r.n.follower != nil; s.Follows {
 		s.Feed = marshalClaim(r.n.follower.Claim())
 	}
+
 	s.Ready, s.Writes = okOr(r.n.ready(ctx, false)), okOr(r.n.ready(ctx, true))
 	if err := r.n.checkWritable(); err != nil {
 		s.NoBlobs = err.Error()
 	}
+
 	s.Fetches, s.Private = r.n.upstream != nil && s.NoBlobs == "", r.n.sources.Private()
 	if err := r.n.upstream.Silent(); err != nil && s.Fetches {
 		s.Fetches, s.Silent = false, artifact.Truncate(err.Error(), artifact.MaxPlainText)
@@ -137,6 +144,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	if s.Draining {
 		s.Ready = "about to stop"
 	}
+
 	st, err := r.n.replica.Status(ctx)
 	if err != nil {
 		s.Ready = err.Error()
@@ -148,12 +156,14 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	if covered, _ := r.n.replica.Progress.Covered(ctx); covered > s.Applied { // an error leaves 0
 		s.Covered = covered
 	}
+
 	s.Unreached = r.n.members.Unreached()
 	s.Proves = r.n.provenSeq(ctx)
 	r.describeStorage(&s.MemberView)
 	s.Problems, s.Signs, s.LostHeads = r.problems(ctx), r.n.own.signingNames(ctx), r.n.own.db.LostHeads()
 	_, changes, _ := r.n.replica.Leader()
 	s.LeaderChanges = &changes
+
 	for _, db := range r.n.databases {
 		if st, err := db.Status(ctx); err == nil {
 			s.Heads = append(s.Heads, cluster.Head{Database: st.Name, Size: st.Size, Checked: st.Checked})
@@ -174,6 +184,7 @@ func (r *reporter) describeStorage(m *cluster.MemberView) {
 	m.Scrubbed, m.Unhealed = scrub.Oldest, &scrub.Health.Unhealed
 	disk := r.n.disk.Status()
 	m.Free, m.Total, m.Disk = disk.Free, disk.Total, cmp.Or(disk.State, "ok")
+
 	for _, t := range r.n.membership.link.WAN() {
 		m.WAN = append(m.WAN, cluster.Traffic{From: t.From, To: m.Zone, Raft: t.Raft, Control: t.Control, Blobs: t.Blobs})
 	}
@@ -183,12 +194,14 @@ func (r *reporter) describeStorage(m *cluster.MemberView) {
 func (r *reporter) poll(ctx context.Context) {
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		r.n.cluster.Poll(ctx)
 		r.delays.refresh(func() []delay { return r.lateWork(ctx) })
 	}

@@ -25,6 +25,7 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	if err := n.trustDatabase(ctx, spec.Key); err != nil {
 		return err
 	}
+
 	tiles, err := sumdb.OpenTiles(sumdb.TilesDir(n.config.DataDir, spec.Name))
 	if err != nil {
 		return err
@@ -46,6 +47,7 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		Retry:        n.retry,
 		LookupBudget: n.config.Limits.Lookup,
 	}
+
 	c.Peers = func() (out []sumdb.Source) {
 		for _, t := range n.cluster.Tiles(spec.Name) {
 			out = append(out, t)
@@ -66,6 +68,7 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 			return err
 		}
 	}
+
 	db, err := sumdb.Open(c)
 	if err != nil {
 		return err
@@ -87,6 +90,7 @@ func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 		c.Direct = n.obeyed.below("/sumdb/" + spec.Name)
 		return nil
 	}
+
 	url := spec.URL
 	if url == "" {
 		for _, e := range n.upstream.Entries() {
@@ -119,6 +123,7 @@ func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 		if !errors.Is(err, artifact.ErrUnavailable) {
 			return err
 		}
+
 		n.port.Waiting("it waits for a leader of the cluster: %v", err)
 		if try == 0 {
 			n.log.Info("waiting for a leader of the cluster", "err", err)
@@ -132,12 +137,14 @@ func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 func (n *storeLayer) retryTrust(ctx context.Context, key string) {
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		if err := n.replica.SumDBs.TrustDatabase(ctx, key); err == nil {
 			n.unusedDatabases.Add(-1)
 			n.log.Info("the cluster accepts the checksum database now", "key", key)
@@ -167,6 +174,7 @@ func (e *forkEvidence) keep(f artifact.Fork) {
 		e.log.Error("a checksum database has signed two histories; the evidence is in a file, for the operator and the users of that database", "database", f.Database, "file", path)
 		e.activity.Alarm("%s has signed two histories", f.Database)
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.files[f.Database] = append(e.files[f.Database], path)

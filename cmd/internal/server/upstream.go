@@ -69,6 +69,7 @@ func (n *sourceLayer) openUpstream(ctx context.Context) error {
 	if centre, _ := n.config.Centre(); centre != "" {
 		return n.openCentre()
 	}
+
 	list, saidBy, err := n.config.Build.Upstream(ctx, cmp.Or(n.config.Upstream, n.config.Follow.URL))
 	if err != nil {
 		return err
@@ -76,6 +77,7 @@ func (n *sourceLayer) openUpstream(ctx context.Context) error {
 	if n.config.Upstream == "" && n.config.Follow.URL != "" {
 		saidBy = "--follow"
 	}
+
 	if len(n.modules.Served()) > 0 || strings.Contains(n.config.Upstream, "direct") { // git clones need the directory
 		if err := makeDataDir(n.config.DataDir); err != nil {
 			return err
@@ -88,6 +90,7 @@ func (n *sourceLayer) openUpstream(ctx context.Context) error {
 	n.sources = upstream.NewRouter(n.upstream, n.modules)
 	n.sources.CheckPublic = n.checkPublic
 	n.parts.onClose(n.sources.Close)
+
 	sources, err := n.openPrivateSources(n.config.Private)
 	if err == nil {
 		n.usePrivate(n.config.Private, sources)
@@ -133,6 +136,7 @@ func (n *baseLayer) gitConfig() git.Config {
 	c.Log, c.RefsTTL, c.FillAfter = n.log, n.config.ListTTL, 2*time.Second
 	c.RetryFor = n.config.Limits.RetryFor
 	c.CheckSpace = func() error { return n.disk.Err(0) }
+
 	c.Stored = func(ctx context.Context, mv module.Version) []byte {
 		man, err := n.later.replica.Load().Catalog.Manifest(ctx, mv)
 		if err != nil {
@@ -148,6 +152,7 @@ func (n *baseLayer) gitConfig() git.Config {
 		all, err := n.later.replica.Load().Retention.Removals(ctx)
 		return guard.WithTwins(n.modules, all), err
 	}
+
 	c.Refuses = func(modulePath string) bool {
 		e := n.modules.Of(modulePath)
 		return e != nil && !e.Public && !e.Served

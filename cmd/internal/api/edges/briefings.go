@@ -42,6 +42,7 @@ func (s *Server) briefings(r request) (any, error) {
 	if len(q.Have) > edge.MaxModules {
 		return nil, artifact.BadRequest("want at most %d modules", edge.MaxModules)
 	}
+
 	if _, _, err := s.awaitMark(r.Context(), q.Mark); err != nil {
 		return nil, err
 	}

@@ -138,6 +138,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	deadlines := http.NewResponseController(w)
 	_ = deadlines.SetReadDeadline(time.Now().Add(readTime)) // not every writer has deadlines
+
 	if err := s.serve(w, r); err != nil && r.Context().Err() == nil {
 		if mirror.StatusOf(err) == http.StatusInternalServerError {
 			s.config.Log.Warn("cannot answer an edge", "path", r.URL.Path, "err", err)
@@ -158,6 +159,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	case r.Method != http.MethodPost:
 		return artifact.BadRequest("%.20s %s: use POST", r.Method, r.URL.Path)
 	}
+
 	q, limit, answer := request{Request: r, edge: reader}, int64(maxSmall), s.poll
 	switch r.URL.Path {
 	case edge.SumsPath:
@@ -176,11 +178,13 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		defer leave()
 		limit, answer = maxBatch, s.receive
 	}
+
 	if q.question, err = io.ReadAll(http.MaxBytesReader(w, r.Body, limit)); err != nil {
 		return artifact.BadRequest("the question of the edge is cut short, or longer than %d bytes", limit)
 	}
 	deadlines := http.NewResponseController(w)
 	_ = deadlines.SetReadDeadline(time.Time{}) // or it would cancel the request's context
+
 	if r.URL.Path == edge.FeedPath {
 		return s.sendFeed(w, q)
 	}
@@ -200,6 +204,7 @@ func (s *Server) sendSigned(w http.ResponseWriter, q request, v any) error {
 	if err != nil {
 		return artifact.NotAbsent(err)
 	}
+
 	w.Header().Set(edge.StatementHeader, base64.StdEncoding.EncodeToString(signed))
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
@@ -216,11 +221,13 @@ func (s *Server) sendFeed(w http.ResponseWriter, r request) error {
 	if len(q.Digest) != 2*sha256.Size {
 		return artifact.BadRequest("want the SHA-256 of a feed")
 	}
+
 	feed, size, err := s.config.Centre.OpenFeed(q.Digest)
 	if err != nil {
 		return artifact.NotAbsent(err) // another node may have it
 	}
 	defer feed.Close()
+
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTime))

@@ -33,6 +33,7 @@ type change struct {
 func (j *Journal) Note(modulePath string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	switch {
 	case j.since.IsZero():
 		return
@@ -93,6 +94,7 @@ func (j *Journal) covers(t time.Time) bool { return !j.since.IsZero() && t.After
 func (j *Journal) isQuiet(modulePath string, since time.Time) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	for p := modulePath; len(p) > 1; p = path.Dir(p) {
 		if !j.at[p].Before(since) {
 			return false

@@ -49,6 +49,7 @@ func (s *Server) Run(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+
 	defer m.wakeAll()
 	for seen := (rulesState{}); artifact.Sleep(ctx, watchEvery); {
 		s.noteChanges(ctx)
@@ -83,6 +84,7 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 	m := &s.marks
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if changes := s.config.Replica.Catalog.TokenChanges(); changes != m.changes || time.Since(m.read) >= maxAge {
 		audit, err := s.config.Replica.Catalog.Audits(ctx)
 		if err != nil {
@@ -120,9 +122,11 @@ func (s *Server) poll(r request) (any, error) {
 	if !ledger.IsInstance(q.Report.Instance) {
 		return nil, artifact.BadRequest("%.40q is not the id of an edge", q.Report.Instance)
 	}
+
 	since := time.Now().Add(-time.Duration(q.Changes) * time.Millisecond)
 	s.marks.onPolled()
 	s.roster.note(r.name(), q.Report, time.Now())
+
 	var have [sha256.Size]byte
 	if len(q.Rules) == 2*len(have) {
 		_, _ = hex.Decode(have[:], []byte(q.Rules)) // a malformed digest gets the rules
@@ -143,6 +147,7 @@ func (s *Server) poll(r request) (any, error) {
 	if err != nil {
 		return nil, artifact.NotAbsent(err)
 	}
+
 	news := edge.News{Name: r.name(), Read: r.edge.Read, Mark: mark, Protocol: rules.Protocol}
 	if q.Report.Protocol >= 2 {
 		news.Stamp = fmt.Sprintf("%.4x", s.rulesNow(ctx).rules)
@@ -174,6 +179,7 @@ func (s *Server) awaitNews(r request, q edge.Poll, have [sha256.Size]byte) error
 			}
 		}
 	}
+
 	if s.config.Mirror.Draining() && !q.Report.Stopped {
 		return errDraining
 	}

@@ -26,11 +26,13 @@ func (s *Server) readers(r request) (any, error) {
 	if len(q.List) > edge.MaxCredentials {
 		return nil, artifact.BadRequest("want at most %d credentials", edge.MaxCredentials)
 	}
+
 	ctx := r.Context()
 	mark, _, err := s.awaitMark(ctx, q.Mark) // first, so that no answer is older than its mark
 	if err != nil {
 		return nil, err
 	}
+
 	a := edge.Readers{Mark: mark, List: make([]edge.Reader, len(q.List))}
 	for i, c := range q.List {
 		if c.JWT == "" {
@@ -73,6 +75,7 @@ func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bo
 			t, err = s.findToken(ctx, c)
 		}
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return edge.Reader{}, nil
@@ -106,6 +109,7 @@ func (s *Server) findToken(ctx context.Context, c edge.Credential) (catalog.Toke
 		return want, artifact.BadRequest("want the SHA-256 of a token")
 	}
 	copy(want.Hash[:], hash)
+
 	_, id, _ := strings.Cut(strings.TrimSuffix(c.Prefix, "_"), "_")
 	for _, id := range []string{id, catalog.HashID(want.Hash)} {
 		t, err := s.config.Replica.Catalog.TokenByID(ctx, id)

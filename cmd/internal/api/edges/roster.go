@@ -54,6 +54,7 @@ func (r *roster) note(name string, report edge.Report, at time.Time) {
 	for _, n := range []*int64{&report.Behind, &report.Backlog} {
 		*n = min(max(*n, 0), 1<<30)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	instances := r.byName[name]
@@ -65,6 +66,7 @@ func (r *roster) note(name string, report edge.Report, at time.Time) {
 		return
 	}
 	instances[report.Instance] = sighting{Report: report, Name: name, at: at}
+
 	if len(instances) > maxInstances {
 		oldest := instances[report.Instance]
 		for _, s := range instances {
@@ -80,12 +82,14 @@ func (r *roster) note(name string, report edge.Report, at time.Time) {
 func (r *roster) of(name string) (all []sighting) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	var newest time.Time
 	for _, s := range r.byName[name] {
 		if s.at.After(newest) {
 			newest = s.at
 		}
 	}
+
 	for id, s := range r.byName[name] {
 		if s.Age = time.Since(s.at); s.Age > forgetAfter && s.at.Before(newest) {
 			delete(r.byName[name], id)
@@ -118,6 +122,7 @@ func (s *Server) gather(ctx context.Context) {
 	if time.Since(r.gathered) < gatherEvery {
 		return
 	}
+
 	asked := time.Now() // ages count from here, so a sighting never looks newer than it is
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gatherTime)
 	defer cancel()

@@ -59,6 +59,7 @@ func (e Edge) String() string {
 	if e.State == Unused {
 		return text
 	}
+
 	if e.Running > 0 {
 		text += fmt.Sprintf(", %d running", e.Running)
 	}
@@ -68,6 +69,7 @@ func (e Edge) String() string {
 	if e.Outdated > 0 {
 		text += fmt.Sprintf(", %d too old to give all answers of the centre (upgrade the edge)", e.Outdated)
 	}
+
 	if e.State != Stopped {
 		text += ", lag " + e.LagText()
 	}
@@ -111,6 +113,7 @@ func summarize(t catalog.Token, instances []sighting, uptime time.Duration) Edge
 		}
 		return e
 	}
+
 	newest := slices.MaxFunc(instances, func(a, b sighting) int { return a.at.Compare(b.at) })
 	e.Seen = newest.at.UTC().Truncate(time.Second)
 	for _, i := range instances {
@@ -127,9 +130,11 @@ func summarize(t catalog.Token, instances []sighting, uptime time.Duration) Edge
 			}
 		}
 	}
+
 	slices.Sort(e.Versions)
 	e.Versions = slices.Compact(e.Versions)
 	e.Versions = e.Versions[:min(len(e.Versions), maxVersions)]
+
 	switch age := int64(newest.Age / time.Second); {
 	case e.Running == 0 && newest.Stopped:
 		e.State = Stopped

@@ -21,12 +21,14 @@ func (s *Server) sums(r request) (any, error) {
 	if !artifact.IsCanonical(mv) {
 		return nil, artifact.BadRequest("%.200q is not a module version", mv)
 	}
+
 	ctx := r.Context()
 	mod, err := s.config.Mirror.Open(ctx, r.Request, mv, artifact.Mod)
 	if err != nil {
 		return nil, err
 	}
 	mod.Close()
+
 	man := mod.Manifest
 	if mod.Uncommitted || man.Record.IsZero() {
 		return nil, fmt.Errorf("%s is not committed: %w", mv, artifact.ErrNoQuorum)
@@ -37,6 +39,7 @@ func (s *Server) sums(r request) (any, error) {
 			man.Info = info.Manifest.Info
 		}
 	}
+
 	a := edge.Sums{Module: mv, Zip: man.ZipSum, Mod: man.ModSum}
 	if !man.Info.IsZero() {
 		a.Info, err = s.config.Replica.Catalog.Inline(ctx, man.Info.Digest)
@@ -60,6 +63,7 @@ func (s *Server) receive(r request) (any, error) {
 	if len(q.Rows) > edge.MaxRows || len(q.Refusals) > edge.MaxRefusals {
 		return nil, artifact.BadRequest("want at most %d rows and %d refusals", edge.MaxRows, edge.MaxRefusals)
 	}
+
 	now := time.Now()
 	skew := now.Sub(q.Now)
 	if skew.Abs() < maxSkew {
@@ -83,6 +87,7 @@ func (s *Server) receive(r request) (any, error) {
 		} else if err != nil {
 			continue
 		}
+
 		row.Last = earlier(row.Last.Add(skew), now) // a row from the future would never expire
 		row.First = earlier(row.First.Add(skew), row.Last)
 		rows = append(rows, row)

@@ -73,6 +73,7 @@ func New(c Config) *Pages {
 		Ask: func(ctx context.Context, m deviceMessage) (json.RawMessage, error) {
 			return c.Ask(ctx, PeerMessage{Device: &m})
 		}})
+
 	p.routes = map[string]func(http.ResponseWriter, *http.Request) error{
 		"GET /signin":          p.showSignIn,
 		"POST /signin":         p.signInWithToken,
@@ -98,6 +99,7 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 	if method == http.MethodHead && r.URL.Path != "/signin/callback" { // a link checker must not use up the code
 		method = http.MethodGet
 	}
+
 	serve := p.routes[method+" "+r.URL.Path]
 	switch {
 	case serve == nil:

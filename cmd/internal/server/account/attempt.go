@@ -64,6 +64,7 @@ func (a attempt) save(w http.ResponseWriter, r *http.Request) {
 	for _, name := range older[:max(len(older)-maxAttempts+1, 0)] {
 		setCookie(w, r, name, "", 0)
 	}
+
 	b, _ := json.Marshal(a) // these fields cannot fail
 	setCookie(w, r, attemptCookie+a.State, base64.RawURLEncoding.EncodeToString(b), attemptTime)
 }
@@ -75,6 +76,7 @@ func takeAttempt(w http.ResponseWriter, r *http.Request) (a attempt, ok bool) {
 	if err != nil || json.Unmarshal(b, &a) != nil {
 		return attempt{}, false
 	}
+
 	setCookie(w, r, name, "", 0)
 	age := time.Since(a.Began)
 	return a, -time.Minute < age && age < attemptTime // the clocks of nodes differ
@@ -95,6 +97,7 @@ func (f *finishedStates) add(state string) bool {
 		f.at = map[string]time.Time{}
 	}
 	maps.DeleteFunc(f.at, func(_ string, at time.Time) bool { return time.Since(at) > 2*attemptTime })
+
 	_, known := f.at[state]
 	f.at[state] = time.Now()
 	return !known

@@ -49,9 +49,11 @@ func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
 	if s.Lifetime < 0 {
 		return layout.BadRequest("the lifetime is negative")
 	}
+
 	standard, longest, _ := p.config.People.Lifetimes()
 	s.Lifetime = min(cmp.Or(s.Lifetime, int64(standard/time.Second)), int64(longest/time.Second))
 	s.Label = catalog.Label(s.Label)
+
 	started, err := p.logins.Start(s, p.config.Address(r), p.clientOf(r), layout.AddressOf(r).String()+"/device")
 	if err != nil {
 		return deviceError(err)
@@ -78,6 +80,7 @@ func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s Dev
 	if err != nil {
 		return nil, err
 	}
+
 	return &DeviceToken{Secret: secret, ID: t.ID(), Name: t.Holder(), Person: t.Person(),
 		Read: append([]string{}, t.Read...), Admin: t.Admin, Expires: t.Expires}, nil
 }
@@ -126,20 +129,25 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 	if err != nil {
 		return err
 	}
+
 	page := devicePage{Frame: p.config.Site.Frame(r, "Log in a computer"), Reader: reader, Key: key,
 		Browser: p.config.Address(r), Approved: decision == "approve"}
 	if key == (deviceKey{}) {
 		return templates.Render(w, r, http.StatusOK, "code", page)
 	}
+
 	q, err := p.logins.Look(r.Context(), reader, key)
 	page.Request, page.Remote = q, q.IsRemote(key, page.Browser)
 	page.Until = page.Now.Add(time.Duration(q.Lifetime) * time.Second)
+
 	page.Reader = new(*reader) // other requests share reader
 	page.Reader.Admin = reader.Admin && q.Admin && !page.Remote
 	page.WithheldRole = reader.Admin && q.Admin && page.Remote
+
 	// Behind NAT or a balancer, a stranger can have the browser's address. Only a link proves the machine.
 	page.MustConfirm = page.Remote || page.Reader.Admin && key.Link == ""
 	confirmed := strings.EqualFold(strings.Join(strings.Fields(typed), " "), page.Confirmation())
+
 	name, status := "approve", http.StatusOK
 	switch {
 	case err != nil, decision == "":

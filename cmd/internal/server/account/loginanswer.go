@@ -49,6 +49,7 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 	if m.Poll == nil {
 		return l.table.decide(m)
 	}
+
 	e, state := l.table.poll(*m.Poll)
 	switch {
 	case e == nil:
@@ -56,6 +57,7 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 	case state != Approved:
 		return &deviceAnswer{Polled: DevicePolled{State: state}}
 	}
+
 	token, err := l.config.Issue(ctx, e.approver, e.DeviceStart)
 	if err == nil {
 		l.table.endDelivery(e, Expired)

@@ -140,6 +140,7 @@ func (l *deviceLogins) Start(s DeviceStart, from netip.Addr, client, page string
 	if !l.table.add(e) {
 		return DeviceStarted{}, errTooMany
 	}
+
 	started := DeviceStarted{DeviceCode: e.deviceCode, UserCode: e.userCode[:4] + "-" + e.userCode[4:], URL: page,
 		Interval: 2, ExpiresIn: int(loginLifetime / time.Second)}
 	if s.Port != 0 {
@@ -166,6 +167,7 @@ func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessa
 	if _, ok := l.wrongCodes.Take(r.Name, time.Now()); !ok {
 		return deviceRequest{}, errTooMany
 	}
+
 	a := l.Answer(ctx, m)
 	if a == nil {
 		var err error
@@ -176,6 +178,7 @@ func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessa
 	if a == nil || a.Request == nil {
 		return deviceRequest{}, errUnknownCode
 	}
+
 	l.wrongCodes.Refund(r.Name)
 	return *a.Request, nil
 }
@@ -188,6 +191,7 @@ func (l *deviceLogins) Poll(ctx context.Context, p DevicePoll, client string) (D
 		if _, ok := l.wrongPolls.Take(client, time.Now()); !ok {
 			return DevicePolled{}, errTooMany
 		}
+
 		var err error
 		if a, err = l.askOthers(ctx, m); err != nil {
 			return DevicePolled{}, fmt.Errorf("a node that may have this login does not answer; if that lasts, log in again: %w",
@@ -197,6 +201,7 @@ func (l *deviceLogins) Poll(ctx context.Context, p DevicePoll, client string) (D
 		}
 		l.wrongPolls.Refund(client)
 	}
+
 	return a.Polled, a.err()
 }
 

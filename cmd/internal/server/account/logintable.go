@@ -54,6 +54,7 @@ func (t *loginTable) add(e *pendingLogin) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.dropExpired()
+
 	undecided := 0
 	for _, other := range t.entries {
 		if other.client == e.client && other.state == Pending {
@@ -63,6 +64,7 @@ func (t *loginTable) add(e *pendingLogin) bool {
 	if undecided >= maxPerClient {
 		return false
 	}
+
 	if len(t.entries) >= maxLogins {
 		counts, most := map[string]int{}, ""
 		for _, other := range t.entries {
@@ -73,6 +75,7 @@ func (t *loginTable) add(e *pendingLogin) bool {
 		i := slices.IndexFunc(t.entries, func(other *pendingLogin) bool { return other.client == most })
 		t.entries = slices.Delete(t.entries, i, i+1)
 	}
+
 	t.entries = append(t.entries, e)
 	return true
 }
@@ -110,6 +113,7 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 	case e.state != Pending:
 		return &deviceAnswer{}
 	}
+
 	q := e.deviceRequest
 	switch {
 	case m.Deny:
@@ -128,6 +132,7 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 func (t *loginTable) poll(p DevicePoll) (*pendingLogin, DeviceState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	e := t.find(func(e *pendingLogin) bool { return equal(e.deviceCode, p.DeviceCode) })
 	switch {
 	case e == nil:
@@ -137,6 +142,7 @@ func (t *loginTable) poll(p DevicePoll) (*pendingLogin, DeviceState) {
 	case e.delivering, e.proof != "" && !equal(e.proof, p.Proof):
 		return e, Pending
 	}
+
 	e.proof, e.delivering = "", true
 	return e, Approved
 }

@@ -31,6 +31,7 @@ func (w *redirector) WriteHeader(status int) {
 		if r.Method != http.MethodPost {
 			to += "?next=" + url.QueryEscape(r.URL.RequestURI())
 		}
+
 		for _, name := range []string{"WWW-Authenticate", "Content-Length", "Content-Type", "Content-Encoding"} {
 			h.Del(name)
 		}

@@ -43,6 +43,7 @@ func (p *Pages) sendSignIn(w http.ResponseWriter, r *http.Request, page signInPa
 		u, _ := url.Parse(provider.URL()) // the configuration is valid
 		page.Providers = append(page.Providers, providerLink{provider.URL(), u.Host})
 	}
+
 	status := http.StatusOK
 	if err != nil {
 		status, page.Problem = explain(err)
@@ -84,6 +85,7 @@ func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
 		}
 		return p.sendSignIn(w, r, page, nil)
 	}
+
 	callback := layout.AddressOf(r).String() + "/signin/callback"
 	a := attempt{Attempt: oidc.NewAttempt(callback), Issuer: provider.URL(), Next: page.Next, Began: time.Now()}
 	a.MAC = p.macOf(a.seal())
@@ -91,6 +93,7 @@ func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
+
 	a.save(w, r)
 	w.Header().Set("Location", to)
 	w.WriteHeader(http.StatusSeeOther)
@@ -155,6 +158,7 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	if pasted == "" {
 		return p.sendSignIn(w, r, page, layout.BadRequest("paste a token"))
 	}
+
 	reader, err := p.config.Access.Verify(r.Context(), pasted)
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
@@ -163,6 +167,7 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
+
 	setCookie(w, r, sessionCookie, secret, time.Until(token.Expires))
 	layout.Redirect(w, r, page.Next)
 	return nil
@@ -177,10 +182,12 @@ func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
 	} else if errors.Is(err, artifact.ErrPolicy) { // no login, or the token of an edge
 		err = nil
 	}
+
 	if err != nil && !errors.Is(err, artifact.ErrLogin) {
 		return layout.Errorf(http.StatusServiceUnavailable, "This browser is signed out, but the mirror cannot revoke "+
 			"the session now. It ends when it expires, or when you revoke it on your account page.")
 	}
+
 	layout.Redirect(w, r, "/signin?out")
 	return nil
 }

@@ -49,6 +49,7 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 	if err != nil {
 		return err
 	}
+
 	standard, longest, _ := p.config.People.Lifetimes()
 	page := accountPage{Frame: p.config.Site.Frame(r, "Your account"), Reader: reader, URL: layout.AddressOf(r).String(),
 		Days: days(standard), MaxDays: days(longest), Revoked: r.URL.Query().Has("revoked")}
@@ -65,6 +66,7 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 			page.Sessions = append(page.Sessions, t)
 		}
 	}
+
 	status := http.StatusOK
 	if problem != nil {
 		status, page.Problem = explain(problem)
@@ -85,6 +87,7 @@ func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	if id := form.Get("revoke"); id != "" {
 		if _, err := p.config.People.Revoke(r.Context(), reader, id); err != nil {
 			return p.sendAccount(w, r, err)
@@ -92,11 +95,13 @@ func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 		layout.Redirect(w, r, "/account?revoked")
 		return nil
 	}
+
 	_, longest, _ := p.config.People.Lifetimes()
 	n, err := strconv.Atoi(form.Get("days"))
 	if err != nil || n < 1 || n > days(longest) {
 		return p.sendAccount(w, r, layout.BadRequest("a token lasts from 1 to %d days", days(longest)))
 	}
+
 	setup := p.config.Setup(r)
 	secret, hash := catalog.NewPersonalSecret()
 	q := tokens.Request{Hash: hash, Label: form.Get("label"), Lifetime: time.Duration(n) * day}
@@ -104,6 +109,7 @@ func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return p.sendAccount(w, r, err)
 	}
+
 	a := layout.AddressOf(r)
 	return templates.Render(w, r, http.StatusOK, "token", tokenPage{Frame: p.config.Site.Frame(r, "Your new token"),
 		Token: token, Secret: secret, Sh: setup.sh(a, secret), PowerShell: setup.powerShell(a, secret),

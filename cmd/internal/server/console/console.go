@@ -120,6 +120,7 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 		if t.Name != cmp.Or(name, "waivers") || submit == nil && (action != "" || r.Method == http.MethodPost) {
 			continue
 		}
+
 		v, err := c.newVisit(w, r, t.Title+": modmirror admin")
 		if err != nil {
 			return err
@@ -131,6 +132,7 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 			v.template = t.Name
 			v.fail(t.show(v))
 		}
+
 		v.Open = len(v.waivers(func(w api.Waiver) bool { return w.State == api.WaiverOpen }))
 		return v.render(w)
 	}
@@ -180,6 +182,7 @@ func (v *visit) done(c api.Confirmation, format string, args ...any) {
 func (v *visit) report(s layout.State, c api.Confirmation, format string, args ...any) {
 	v.Form = nil
 	v.say(s, format, args...)
+
 	for _, n := range c.Unconfirmed {
 		why := "It does not answer. If it runs, it keeps its old rules until it reaches the cluster again."
 		if n.Answers {

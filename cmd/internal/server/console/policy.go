@@ -64,6 +64,7 @@ func showPolicy(v *visit) error {
 		v.Data = d // the draft survives an outage
 		d.Version, _ = v.number("replaces", 0)
 	}
+
 	version, err := v.number("version", 0)
 	if err != nil {
 		return err
@@ -72,6 +73,7 @@ func showPolicy(v *visit) error {
 	if err != nil {
 		return err
 	}
+
 	d.Policy, v.Data = p, d
 	if !v.Form.Has("text") {
 		d.Draft = cmp.Or(p.Text, "rules: []\n")
@@ -79,9 +81,11 @@ func showPolicy(v *visit) error {
 	if d.Editing {
 		v.warn(p.Warnings)
 	}
+
 	if err := v.call("GET /v1/policy/history", nil, &d.History); err != nil {
 		return err
 	}
+
 	if d.Editing {
 		d.From, err = v.number("replaces", p.Version)
 	} else {
@@ -110,6 +114,7 @@ func testPolicy(v *visit) (err error) {
 	if v.field("replaces") != fmt.Sprint(d.Version) {
 		return layout.Errorf(http.StatusConflict, "the policy has changed meanwhile: version %d is in force", d.Version)
 	}
+
 	if err := v.call("POST /v1/policy", api.PolicyRequest{Text: d.Draft, Test: true}, &d.Report); err != nil {
 		return err
 	}
@@ -117,6 +122,7 @@ func testPolicy(v *visit) (err error) {
 	if err != nil {
 		return err
 	}
+
 	v.warn(rules.Doubts)
 	v.warn(d.Report.Warnings)
 	v.warn(d.Report.Notes)
@@ -130,6 +136,7 @@ func applyPolicy(v *visit) error {
 	if err != nil {
 		return err
 	}
+
 	var p api.Policy
 	q := api.PolicyRequest{Text: unixLines(v.Form.Get("text")), Replaces: &replaces}
 	if err := v.call("POST /v1/policy", q, &p); err != nil {

@@ -21,6 +21,7 @@ func showRows(v *visit, path, command string) error {
 	if err := v.call("GET "+path, nil, &a); err != nil {
 		return err
 	}
+
 	v.warn(a.Warnings)
 	a.Rows = firstRows(v, a.Rows, command)
 	v.Data = a
@@ -32,6 +33,7 @@ func showAudit(v *visit) error {
 	if err := v.call("GET /v1/audit", nil, &all); err != nil {
 		return err
 	}
+
 	all = slices.DeleteFunc(all, func(a catalog.Audit) bool { return !v.matches(a.Actor, a.Action, a.Reason) })
 	slices.Reverse(all)
 	v.Data = struct{ Rows []catalog.Audit }{firstRows(v, all, "cluster audit")}

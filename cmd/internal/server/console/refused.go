@@ -53,10 +53,12 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	v, err := c.newVisit(w, r, mv.String()+": modmirror")
 	if err != nil {
 		return err
 	}
+
 	check := r.Method == http.MethodPost && v.Form.Has("check")
 	if r.Method == http.MethodPost && !check {
 		q := api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: v.field("reason")}
@@ -66,6 +68,7 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 		}
 		v.fail(err)
 	}
+
 	d := &refusal{Module: mv}
 	if err := d.fill(v, check); err != nil {
 		return err
@@ -84,6 +87,7 @@ func (d *refusal) fill(v *visit, lookUp bool) (err error) {
 	case err != nil:
 		return err
 	}
+
 	if v.Visitor.Name != "" {
 		d.Requests = v.waivers(func(w api.Waiver) bool {
 			return w.Module == d.Module.Path && w.Version == d.Module.Version
@@ -93,6 +97,7 @@ func (d *refusal) fill(v *visit, lookUp bool) (err error) {
 			return w.State == api.WaiverOpen && w.Owner == owner
 		})
 	}
+
 	if len(d.Rules) == 0 && d.Final == "" {
 		return nil
 	}
@@ -107,9 +112,11 @@ func (d *refusal) findAllowed(v *visit) error {
 	if err := errors.Join(err, unread); err != nil {
 		return err
 	}
+
 	all := slices.Concat(held, listed)
 	stored.Sort(all)
 	all = slices.Compact(all)
+
 	for _, version := range all[:min(len(all), maxChecked)] {
 		if len(d.Allowed) == maxAllowed {
 			break
@@ -123,6 +130,7 @@ func (d *refusal) findAllowed(v *visit) error {
 			d.Unknown = append(d.Unknown, version)
 		}
 	}
+
 	if len(d.Allowed) > 0 {
 		d.Newest = resolve.Newest(path, d.Allowed).Version
 	}

@@ -22,17 +22,20 @@ func changeRemoval(v *visit) error {
 	target := v.field("target")
 	q := api.Removal{Reason: v.field("reason"), Undo: v.Form.Has("undo")}
 	q.Module, q.Version, _ = strings.Cut(target, "@")
+
 	ask, result := question{"Remove " + target + "?",
 		"All nodes refuse this version and delete its zip. Builds that need it fail.", "Remove"}, "removed"
 	if q.Undo {
 		ask, result = question{"Undo the removal of " + target + "?",
 			"Clients get this version again, if its source still has it.", "Undo the removal"}, "no longer removed"
 	}
+
 	valid := q
 	valid.By, valid.Time = v.actor(), v.Now
 	if err := valid.Check(); err != nil { // before the question
 		return layout.BadRequest("%v", err)
 	}
+
 	if !v.confirmed(ask) {
 		return nil
 	}

@@ -74,6 +74,7 @@ func addToken(v *visit) (err error) {
 	if q.Lifetime, err = v.seconds("lifetime", "never"); err != nil {
 		return err
 	}
+
 	secret, hash := newSecret(q.Name)
 	q.Hash = hash
 	return v.showSecret("POST /v1/tokens", q, secret)
@@ -87,6 +88,7 @@ func rotate(v *visit) (err error) {
 	if q.Overlap, err = v.seconds("overlap", "0"); err != nil {
 		return err
 	}
+
 	secret, hash := newSecret(q.Name)
 	q.Hash = hash
 	return v.showSecret("POST /v1/tokens/rotate", q, secret)
@@ -98,6 +100,7 @@ func (v *visit) showSecret(route string, body any, secret string) error {
 	if err := v.call(route, body, &t); err != nil {
 		return err
 	}
+
 	v.done(t.Confirmation, "The token %s has the secret below. Copy it now: it is shown only once.", t.Name)
 	v.warn(t.Warnings)
 	v.Secret = t.WithKey(secret)

@@ -19,6 +19,7 @@ func showWaivers(v *visit) error {
 	if err := v.call("GET /v1/waivers", nil, &all); err != nil {
 		return err
 	}
+
 	var open, decided []api.Waiver
 	for _, w := range all {
 		if w.State == api.WaiverOpen {
@@ -28,6 +29,7 @@ func showWaivers(v *visit) error {
 		}
 	}
 	slices.Reverse(open) // the longest wait first
+
 	v.Data = struct {
 		Open, Decided []api.Waiver
 		Until         time.Time

@@ -32,11 +32,13 @@ type Archive struct {
 func Collect(ctx context.Context, seconds int, get func(ctx context.Context, path string) ([]byte, error)) *Archive {
 	a := &Archive{Time: time.Now().UTC().Truncate(time.Second), Seconds: seconds,
 		Failed: map[string]string{}, files: map[string][]byte{}}
+
 	var mu sync.Mutex
 	ask := func(part, query string, wait time.Duration) {
 		ctx, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
 		b, err := get(ctx, "/v1/debug/"+part+query)
+
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -48,6 +50,7 @@ func Collect(ctx context.Context, seconds int, get func(ctx context.Context, pat
 			a.Failed[part] = concealer{}.text(err.Error())
 		}
 	}
+
 	ask(goroutines, "", partWait) // first, so that it does not show the work for the other parts
 	var g sync.WaitGroup
 	for _, part := range []string{heap, status, members, metrics, settings} {
@@ -58,6 +61,7 @@ func Collect(ctx context.Context, seconds int, get func(ctx context.Context, pat
 		ask(mutex, "", partWait)
 	}
 	g.Wait()
+
 	a.Parts = slices.Sorted(maps.Keys(a.files))
 	return a
 }
@@ -70,6 +74,7 @@ func (a *Archive) Write(w io.Writer, dir string) error {
 	}
 	files := maps.Clone(a.files)
 	files["contents.json"] = append(contents, '\n')
+
 	packed := gzip.NewWriter(w)
 	archive := tar.NewWriter(packed)
 	for _, name := range slices.Sorted(maps.Keys(files)) {

@@ -37,6 +37,7 @@ func (c concealer) text(s string) string {
 			s = strings.ReplaceAll(s, e.Match, c.placeholder(e.Match))
 		}
 	}
+
 	return word.ReplaceAllStringFunc(s, func(w string) string {
 		for rest, more := w, true; more; _, rest, more = strings.Cut(rest, "/") {
 			path, _, _ := strings.Cut(escapes.Replace(rest), "@")
@@ -82,6 +83,7 @@ func settingsOf(running config.Node) (all []setting) {
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	c.Flags(fs)
 	c = running // the flags point into c
+
 	fs.VisitAll(func(f *pflag.Flag) {
 		value := f.Value.String()
 		all = append(all, setting{f.Name, config.Redact(f.Name, value), value != f.DefValue})

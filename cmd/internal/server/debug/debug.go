@@ -67,6 +67,7 @@ func (n Node) Answer(r api.Request) (any, error) {
 	if n.Starting && (part == status || part == members || part == metrics) {
 		return nil, fmt.Errorf("the node is still starting: %w", artifact.ErrUnavailable)
 	}
+
 	switch part {
 	case goroutines:
 		return stacks(), nil
@@ -114,6 +115,7 @@ func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 	if err := pprof.StartCPUProfile(&b); err != nil {
 		return nil, fmt.Errorf("another modmirror debug is running; try again when it has ended: %w", artifact.ErrUnavailable)
 	}
+
 	before := runtime.SetMutexProfileFraction(10)
 	artifact.Sleep(ctx, d)
 	runtime.SetMutexProfileFraction(before)

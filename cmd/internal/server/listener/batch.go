@@ -55,6 +55,7 @@ func batchIfHTTP2(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 func (c *batchConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	direct := !c.on.Load() || len(p) > batchSize
 	if direct || len(c.batch)+len(p) > batchSize {
 		c.send()
@@ -62,6 +63,7 @@ func (c *batchConn) Write(p []byte) (int, error) {
 	if c.sendErr != nil {
 		return 0, c.sendErr
 	}
+
 	if direct || c.batch == nil && !c.begin() {
 		return c.writeNow(p)
 	}
@@ -83,6 +85,7 @@ func (c *batchConn) begin() bool {
 		batchesInUse.Add(-1)
 		return false
 	}
+
 	buffer := batchPool.Get().(*[batchSize]byte)
 	c.batch = buffer[:0]
 	c.pending.Store(true)
@@ -94,12 +97,14 @@ func (c *batchConn) begin() bool {
 func (c *batchConn) sendSoon(buffer *[batchSize]byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for seen := -1; len(c.batch) > seen; {
 		seen = len(c.batch)
 		c.mu.Unlock()
 		runtime.Gosched()
 		c.mu.Lock()
 	}
+
 	c.send()
 	c.batch = nil
 	c.pending.Store(false)
@@ -126,6 +131,7 @@ func (c *batchConn) SetWriteDeadline(t time.Time) error {
 	if t.IsZero() {
 		return c.Conn.SetWriteDeadline(t)
 	}
+
 	c.on.Store(false)
 	err := c.Conn.SetWriteDeadline(t)
 	if c.pending.Load() {
@@ -142,6 +148,7 @@ func (c *batchConn) Close() error {
 	if !c.pending.Load() {
 		return c.Conn.Close()
 	}
+
 	go func() {
 		_ = c.SetWriteDeadline(time.Now().Add(closeTime)) // nobody waits for these errors
 		_ = c.Conn.Close()

@@ -110,6 +110,7 @@ func (p *Certificate) reload() {
 		p.stuck.Store(false)
 		return
 	}
+
 	text := err.Error()
 	if text == p.failed && text != p.reported {
 		p.reported = text
@@ -129,10 +130,12 @@ func (p *Certificate) load() error {
 	if p.current.Load() != nil && bytes.Equal(cert, p.cert) && bytes.Equal(key, p.key) {
 		return nil
 	}
+
 	pair, err := credential.KeyPair(cert, key)
 	if err != nil {
 		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", p.config.Cert, p.config.Key, err)
 	}
+
 	if p.current.Swap(&pair) != nil {
 		p.config.Log.Info("the certificate of the client port was read again", "until", pair.Leaf.NotAfter)
 	}

@@ -37,10 +37,12 @@ func (c *conn) Read(b []byte) (int, error) {
 	if c.begun || n == 0 {
 		return n, err
 	}
+
 	c.begun = true
 	if b[0] < 'A' || b[0] > 'Z' {
 		return n, err
 	}
+
 	_ = c.SetDeadline(time.Now().Add(plainWait)) // a client that has gone needs no answer
 	if _, err := io.WriteString(c.Conn, plainAnswer); err == nil {
 		// Closing with unread bytes resets the connection, which may lose the answer.

@@ -98,6 +98,7 @@ func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, "ok")
 		return
 	}
+
 	w.Header().Set("Retry-After", "2")
 	w.WriteHeader(http.StatusServiceUnavailable)
 	fmt.Fprintf(w, "this mirror is starting: %s\n", PublicText(p.state()))
@@ -122,6 +123,7 @@ func MaxConnections(wanted int, log *slog.Logger) int {
 	if !ok || uint64(wanted) <= files/4*3 {
 		return wanted
 	}
+
 	most := int(files / 4 * 3)
 	log.Warn("fewer connections than --max-connections: the limit of open files (ulimit -n) is too low", "wanted", wanted, "connections", most, "files", files)
 	return most

@@ -13,6 +13,7 @@ func StripPrefixes(prefixes config.Prefixes, next http.Handler) http.Handler {
 	if len(prefixes) == 0 {
 		return next
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := r.URL.EscapedPath()
 		for _, p := range prefixes {
