@@ -21,7 +21,6 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net/http"
 
@@ -78,6 +77,5 @@ type Rules struct {
 	Private *private.List
 	Bucket  *tend.Maintainer // nil: no --bucket
 	Site    *sites.Site      // may forbid an undo
-
-	Key func(context.Context) (string, error) // returns the verifier key of the cluster, for edges
+	Centre  *sites.Centre    // has the verifier key that the token of an edge includes
 }

@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/malware"
@@ -132,7 +133,8 @@ func (s *Blocks) Change(r Request) (_ any, err error) {
 
 func (s *Blocks) confirm(ctx context.Context) error {
 	if state, err := s.blocks.State(ctx); err == nil && len(state.Suspects) == 0 {
-		return fmt.Errorf("this node has no suspects; modmirror cluster status names the node that has: %w", artifact.ErrPolicy)
+		return fmt.Errorf("this node has no suspects; modmirror cluster status names the node that has: %w",
+			artifact.ErrPolicy)
 	}
 	return s.blocks.Confirm(ctx)
 }
@@ -148,7 +150,8 @@ func (s *Blocks) recheck(ctx context.Context, text string) (int, error) {
 
 	checked, err := s.checker.CheckNow(ctx, m)
 	if err == nil && checked == 0 {
-		err = fmt.Errorf("%s is neither blocked nor stored as a public version; check its spelling, including capitals: %w", m, artifact.ErrPolicy)
+		err = fmt.Errorf("%s is neither blocked nor stored as a public version; check its spelling, including capitals: %w",
+			m, artifact.ErrPolicy)
 	}
 	return checked, err
 }
@@ -183,7 +186,9 @@ func (s *Blocks) Problems(ctx context.Context, add func(kind, format string, arg
 		add("malware-suspects", "the upstream calls over %d stored modules malicious at once, and versions are still served: %d; see modmirror blocks",
 			malware.MaxModules, n)
 	}
-	if slices.ContainsFunc(state.Pending, func(b artifact.Block) bool { return b.Stored && time.Since(b.Time) > 10*time.Second }) {
+
+	isStuck := func(b artifact.Block) bool { return b.Stored && time.Since(b.Time) > 10*time.Second }
+	if slices.ContainsFunc(state.Pending, isStuck) {
 		add("malware-pending", "other nodes may still serve malware: blocks need a quorum and feature level 8; see modmirror blocks")
 	}
 	if s.checker != nil && s.checker.Failing() {
@@ -222,7 +227,7 @@ type Blocks struct {
 	checker *malware.Checker // nil: switched off, or no upstream access
 }
 
-// NewBlocks must be called before the upstream is used. The caller runs [Blocks.Run].
+// NewBlocks returns the Blocks of a node. Call it before the upstream is used, and then run [Blocks.Run].
 func NewBlocks(c BlocksConfig) *Blocks {
 	s := &Blocks{config: c, Shadowed: shadow.NewFinder(c.Log.Replica.Catalog, c.Private)}
 	if !c.Off {
@@ -237,18 +242,27 @@ func NewBlocks(c BlocksConfig) *Blocks {
 		})
 		c.Upstream.HeedMalware(s.checker.Report)
 	}
+
+	s.metrics().MustRegister(c.Metrics)
+	return s
+}
+
+func (s *Blocks) metrics() *metric.Set {
+	set := new(metric.Set)
 	gauge := func(name, help string, count func([]artifact.Block) int) {
-		c.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
+		set.GaugeFunc(name, help, func() float64 {
 			all, err := s.All(context.Background())
 			if err != nil {
 				return math.NaN()
 			}
 			return float64(count(all))
-		}))
+		})
 	}
-	gauge("modmirror_malware_blocks", "Versions that are blocked as malware.", func(all []artifact.Block) int { return len(all) })
+
+	gauge("modmirror_malware_blocks", "Versions that are blocked as malware.",
+		func(all []artifact.Block) int { return len(all) })
 	gauge("modmirror_malware_new_blocks", "Stored versions that were blocked as malware within the last day.", countNew)
-	return s
+	return set
 }
 
 // Run does the background work until ctx ends.

@@ -63,7 +63,7 @@ func originOf(ctx context.Context, c Catalog, mv module.Version) (Origin, error)
 type content struct {
 	keys    map[module.Version]bool // names.Key of the version, and of the others with its commit
 	commits map[string]bool
-	stored  []module.Version // with one of the keys
+	stored  []module.Version // the stored versions that have one of the keys
 	paths   map[string]bool  // canonical paths of the module, and of its source repositories
 	known   bool             // any version of the module is stored
 	parent  module.Version   // the same version of a module above the path; zero: none is stored
@@ -74,7 +74,8 @@ type content struct {
 // read from the repository of mv.
 func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []module.Version) (content, error) {
 	key := names.Key(mv)
-	found := content{keys: map[module.Version]bool{key: true}, commits: map[string]bool{}, paths: map[string]bool{key.Path: true}}
+	found := content{keys: map[module.Version]bool{key: true}, commits: map[string]bool{},
+		paths: map[string]bool{key.Path: true}}
 	if rev, err := module.PseudoVersionRev(mv.Version); err == nil {
 		found.commits[rev] = true
 	}
@@ -84,6 +85,8 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 	if err != nil {
 		return found, err
 	}
+
+	// Find the other paths of the module: its real repository, and those of the private entries.
 	for other, o := range all {
 		if o.ReadAs != "" && (found.commits[o.Commit] || names.VersionKey(other.Version) == key.Version) {
 			found.paths[names.Canonical(o.ReadAs)] = true
@@ -95,6 +98,8 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 			found.keys[module.Version{Path: twin, Version: key.Version}] = true
 		}
 	}
+
+	// Add the versions under these paths, and the versions that were read from them.
 	for path := range found.paths {
 		if path == key.Path {
 			continue
@@ -112,6 +117,8 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 			all[other] = o
 		}
 	}
+
+	// Select the versions that have the number of mv, or one of its commits.
 	for other, o := range all {
 		if o.Commit != "" && names.VersionKey(other.Version) == key.Version {
 			found.commits[o.Commit] = true
@@ -147,7 +154,8 @@ func (c content) has(mv module.Version) bool {
 
 // addSpellings adds the stored versions of each spelling of a canonical path to the map all. It
 // returns the stored modules above that path.
-func addSpellings(ctx context.Context, c Catalog, canonical string, all map[module.Version]Origin) (above []string, err error) {
+func addSpellings(ctx context.Context, c Catalog, canonical string,
+	all map[module.Version]Origin) (above []string, err error) {
 	spellings, above, err := pathsOf(ctx, c, canonical)
 	if err != nil {
 		return nil, err
@@ -172,12 +180,14 @@ func pathsOf(ctx context.Context, c Catalog, canonical string) (spellings, above
 		if err != nil || len(page) == 0 {
 			return spellings, above, err
 		}
-		for _, after = range page {
-			if p := names.Canonical(after); p == canonical {
-				spellings = append(spellings, after)
+
+		for _, path := range page {
+			if p := names.Canonical(path); p == canonical {
+				spellings = append(spellings, path)
 			} else if names.IsInside(canonical, p) {
-				above = append(above, after)
+				above = append(above, path)
 			}
 		}
+		after = page[len(page)-1]
 	}
 }

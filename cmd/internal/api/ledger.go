@@ -21,7 +21,7 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
-	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
@@ -50,20 +50,21 @@ type Ledger struct {
 	entries *private.List
 	blocks  *Blocks
 	edges   *edges.Server
-	answers fairshare.Semaphore // for non-admins; held until the answer is sent
+	answers task.Semaphore // limits the answers to non-admins; held until the answer is sent
 }
 
 // NewLedger returns a Ledger.
 func NewLedger(c LedgerConfig) *Ledger {
 	return &Ledger{Recorder: c.Recorder, mirror: c.Mirror, catalog: c.Catalog, entries: c.Private,
-		blocks: c.Blocks, edges: c.Edges, answers: make(fairshare.Semaphore, 2)}
+		blocks: c.Blocks, edges: c.Edges, answers: make(task.Semaphore, 2)}
 }
 
 // hasBlocks reports whether malware blocks are switched on.
 func (s *Ledger) hasBlocks() bool { return s.blocks != nil && !s.blocks.config.Off }
 
 // blockAdvisory stands for the upstream's malware blocks in the answers of affected.
-var blockAdvisory = &advisory.Advisory{ID: policy.BlockRule, Summary: "the upstream has blocked this version as malware", Malicious: true}
+var blockAdvisory = &advisory.Advisory{ID: policy.BlockRule,
+	Summary: "the upstream has blocked this version as malware", Malicious: true}
 
 // blockedVersions returns the blocked versions, as [names.Key] spells them.
 func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, error) {
@@ -147,7 +148,8 @@ func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) {
 
 func queryOf(r *http.Request) (ledger.Query, error) {
 	client, err := ledger.ParseClient(r.FormValue("client"))
-	q := ledger.Query{Match: strings.TrimSpace(r.FormValue("q")), Client: client, Kind: ledger.Kind(r.FormValue("kind"))}
+	q := ledger.Query{Match: strings.TrimSpace(r.FormValue("q")), Client: client,
+		Kind: ledger.Kind(r.FormValue("kind"))}
 	if err != nil {
 		return q, badRequest(err)
 	}
@@ -190,9 +192,10 @@ func (s *Ledger) shows(ctx context.Context, reader *auth.Reader, m module.Versio
 	return reader.MayRead(m.Path) && (s.mirror == nil || s.mirror.Guard().Shows(ctx, m, reader.MayRead))
 }
 
-// whoFor is who within the rights of a reader. An admin sees everything, because it could grant
-// itself any right. keep gets a version and all its names, and may be nil.
-func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query, keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
+// whoFor returns the rows that match q and that a reader may see. An admin sees all rows, because it
+// could grant itself any right. The filter keep gets a version and all its names, and may be nil.
+func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query,
+	keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
 	selector, err := q.Selector()
 	if err != nil {
 		return ledger.Answer{}, badRequest(err)
@@ -207,7 +210,8 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 
 	a.Warnings = append(a.Warnings, found.warnings()...)
 	if kept := time.Duration(s.config.Keep); kept > 0 && !q.Since.IsZero() && time.Since(q.Since) > kept+time.Minute {
-		a.Warnings = append(a.Warnings, fmt.Sprintf("rows older than %s are gone (--ledger-keep)", s.config.Keep.String()))
+		a.Warnings = append(a.Warnings, fmt.Sprintf("rows older than %s are gone (--ledger-keep)",
+			s.config.Keep.String()))
 	}
 	if reader.Admin {
 		return a, err
@@ -216,17 +220,21 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 	rows := a.Rows[:0]
 	for _, r := range a.Rows {
 		// The subject of a JWT often has the name of a private repository.
-		if _, err := netip.ParseAddr(r.Client); err != nil && r.Client != reader.Name && !catalog.IsHolder(r.Client) {
-			if r.Client = "(OIDC)"; q.Client != "" {
+		_, err := netip.ParseAddr(r.Client)
+		isOtherSubject := err != nil && r.Client != reader.Name && !catalog.IsHolder(r.Client)
+		if isOtherSubject {
+			if q.Client != "" { // a match would confirm the subject
 				continue
 			}
+			r.Client = "(OIDC)"
 		}
 		rows = append(rows, r)
 	}
 	return ledger.Merge(ledger.Answer{Rows: rows, Warnings: a.Warnings}), err
 }
 
-func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Query, malicious bool) (a Affected, err error) {
+func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Query,
+	malicious bool) (a Affected, err error) {
 	feeds := s.Feeds.Status()
 	blocked, err := s.blockedVersions(ctx)
 	if err != nil {
@@ -250,8 +258,10 @@ func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Que
 		}
 		for _, name := range spellings {
 			for _, adv := range s.advisoriesOf(name, blocked) {
-				isNew := !slices.ContainsFunc(found[m], func(other *advisory.Advisory) bool { return other.ID == adv.ID })
-				if isNew && (adv.Malicious || !malicious) && (a.Selected == "" || adv.Has(a.Selected)) {
+				isNew := !slices.ContainsFunc(found[m], func(o *advisory.Advisory) bool { return o.ID == adv.ID })
+				isSelected := a.Selected == "" || adv.Has(a.Selected)
+				isWantedKind := adv.Malicious || !malicious
+				if isNew && isSelected && isWantedKind {
 					found[m] = append(found[m], adv)
 				}
 			}
@@ -274,7 +284,8 @@ func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Que
 	for _, r := range a.Rows {
 		m := module.Version{Path: r.Module, Version: r.Version}
 		for _, adv := range found[m] {
-			a.Versions[m.String()], a.Advisories[adv.ID] = append(a.Versions[m.String()], adv.ID), adv
+			a.Versions[m.String()] = append(a.Versions[m.String()], adv.ID)
+			a.Advisories[adv.ID] = adv
 		}
 		delete(found, m)
 	}
@@ -300,11 +311,13 @@ func (s *Ledger) checkFeedsCover(a *Affected, feeds []advisory.Status, malicious
 	case onlyBlocks:
 		return nil
 	case len(feeds) == 0 && len(a.Rows) == 0: // without feeds, "no rows" would mislead
-		return fmt.Errorf("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb: %w", artifact.ErrPolicy)
+		return fmt.Errorf("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb: %w",
+			artifact.ErrPolicy)
 	}
 
 	if a.Selected == "" {
-		if malicious && len(a.Rows) == 0 && len(feeds) > 0 && !s.Feeds.MarksMalware() {
+		foundNoMalware := malicious && len(a.Rows) == 0
+		if foundNoMalware && len(feeds) > 0 && !s.Feeds.MarksMalware() {
 			a.Warnings = append(a.Warnings, "no advisory feed marks any module as malicious; add a feed that does to the policy")
 		}
 		return nil
@@ -318,7 +331,8 @@ func (s *Ledger) checkFeedsCover(a *Affected, feeds []advisory.Status, malicious
 	switch {
 	case len(a.Rows) > 0:
 	case len(known) == 0 && slices.ContainsFunc(feeds, func(f advisory.Status) bool { return f.Advisories == 0 }):
-		return fmt.Errorf("an advisory feed is not loaded, and no other has %.80s; see modmirror policy show: %w", a.Selected, artifact.ErrUnavailable)
+		return fmt.Errorf("an advisory feed is not loaded, and no other has %.80s; see modmirror policy show: %w",
+			a.Selected, artifact.ErrUnavailable)
 	case len(known) == 0:
 		return fmt.Errorf("no feed of this mirror has the advisory %.80s, or it is withdrawn; ask for its module with modmirror who: %w",
 			a.Selected, artifact.ErrBadRequest)

@@ -107,7 +107,8 @@ func memoize(keep func(module.Version) bool) func(module.Version) bool {
 
 // rowsOf returns one node's rows. If keep is set, it first asks for the versions, which are far
 // fewer than the rows.
-func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
+func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query,
+	keep func(module.Version) bool) (ledger.Answer, error) {
 	a, err := s.ask(ctx, m, nodeQuery{Query: q, Versions: keep != nil})
 	if err == nil && keep != nil {
 		only := slices.DeleteFunc(a.Versions, func(v module.Version) bool { return ctx.Err() != nil || !keep(v) })
@@ -120,7 +121,9 @@ func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query, ke
 func (s *Recorder) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	if q.Now = time.Now(); m.ID == "" {
+
+	q.Now = time.Now()
+	if m.ID == "" {
 		return s.local(ctx, q)
 	}
 
@@ -147,7 +150,9 @@ func (s *Recorder) send(ctx context.Context, m peer.Member, req peer.Request) (i
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
 	}
-	if _, _, err = cluster.ReadAnswer(resp); resp.StatusCode == http.StatusNotFound {
+
+	_, _, err = cluster.ReadAnswer(resp)
+	if resp.StatusCode == http.StatusNotFound {
 		err = errors.New("it is starting, or runs an older release")
 	}
 	return nil, err
@@ -164,10 +169,12 @@ func (s *Recorder) AnswerPeer(r Request) (any, error) {
 
 func (s *Recorder) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err error) {
 	rows, query, why := s.ledgerFor(q.Query)
-	if q.Query = query; rows == nil {
+	if rows == nil {
 		a.Warnings = []string{why}
 		return a, nil
 	}
+	q.Query = query
+
 	skew := time.Since(q.Now)
 	if skew.Abs() > maxSkew && !q.Since.IsZero() {
 		q.Since = q.Since.Add(skew)
@@ -183,7 +190,8 @@ func (s *Recorder) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err er
 	}
 	a.Answer, err = rows.Rows(ctx, q.Query, func(m module.Version) bool { return q.Only == nil || only[m] })
 	if skew.Abs() > maxSkew {
-		a.Warnings = append(a.Warnings, fmt.Sprintf("its clock differs by %v, and so do the times of its rows", skew.Round(time.Minute)))
+		a.Warnings = append(a.Warnings, fmt.Sprintf("its clock differs by %v, and so do the times of its rows",
+			skew.Round(time.Minute)))
 	}
 	return a, err
 }

@@ -46,10 +46,12 @@ func (s *Recorder) Refused(r *http.Request, err error, at time.Time) {
 		m, rule, reason = e.Module, cmp.Or(e.Rule, "policy"), e.Reason
 	} else if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
 		m, rule, reason = e.Module, "removed", e.Reason
-	} else if m, reason = refusalOfCentre(r, err); reason != "" {
-		rule = "centre"
 	} else {
-		return
+		m, reason = refusalOfCentre(r, err)
+		if reason == "" {
+			return
+		}
+		rule = "centre"
 	}
 
 	record := func(client string) {
@@ -59,7 +61,8 @@ func (s *Recorder) Refused(r *http.Request, err error, at time.Time) {
 		if s.ledger != nil {
 			s.ledger.Record(client, m, rule, at)
 		}
-		s.Announce(ledger.Refusal{Time: at.UTC(), Client: client, Module: m.Path, Version: m.Version, Rule: rule, Reason: reason})
+		s.Announce(ledger.Refusal{Time: at.UTC(), Client: client, Module: m.Path, Version: m.Version,
+			Rule: rule, Reason: reason})
 	}
 
 	if client, ok := s.clients.known(r, at); ok {
@@ -109,7 +112,8 @@ func refusalOfCentre(r *http.Request, err error) (m module.Version, reason strin
 	return req.Module, e.Reason
 }
 
-// edgeMark begins the name of an edge. Its requests make no rows, because it reports its clients.
+// edgeMark is the prefix of an edge's name. The requests of an edge make no rows, because the edge
+// reports those of its own clients.
 const edgeMark = "\x00"
 
 func isEdge(client string) bool { return strings.HasPrefix(client, edgeMark) }
@@ -143,13 +147,14 @@ const (
 )
 
 func newClients(access *auth.Access, proxies fairshare.Proxies) *clientNames {
-	return &clientNames{access: access, proxies: proxies, seed: maphash.MakeSeed(), queue: make(chan pendingRecord, 1024)}
+	return &clientNames{access: access, proxies: proxies, seed: maphash.MakeSeed(),
+		queue: make(chan pendingRecord, 1024)}
 }
 
 // known returns the client of r. ok is false if its credential must be checked first.
 func (c *clientNames) known(r *http.Request, now time.Time) (client string, ok bool) {
 	if h := r.Header["Authorization"]; len(h) == 1 && len(h[0]) <= maxHeader {
-		if client, ok = c.cached(h[0], now); !ok || client != "" {
+		if client, ok := c.cached(h[0], now); !ok || client != "" {
 			return client, ok
 		}
 	}
@@ -165,7 +170,8 @@ func (c *clientNames) cached(header string, now time.Time) (name string, ok bool
 }
 
 func (c *clientNames) address(r *http.Request) string {
-	if a := fairshare.Client(r.Context()); a != "" && !strings.Contains(a, ":") { // an IPv6 client is a network, not an address
+	// For IPv6, fairshare has only the client's network.
+	if a := fairshare.Client(r.Context()); a != "" && !strings.Contains(a, ":") {
 		return a
 	}
 	return c.proxies.Addr(r).String()

@@ -19,7 +19,7 @@ import (
 type search struct {
 	ledger   *Ledger
 	selector names.Selector
-	paths    map[string]bool // canonical; of the versions that the reader may see
+	paths    map[string]bool // the canonical paths of the versions that the reader may see
 	reader   *auth.Reader
 	origins  map[string]map[string]Origin        // by path and version; read when needed
 	tags     map[module.Version][]module.Version // the tags in origins, by path@commit
@@ -83,7 +83,8 @@ func (s *search) warnings() (all []string) {
 	for _, p := range s.selector.Patterns {
 		prefix := p.Prefix()
 		if !s.reader.Admin && s.ledger.entries.IsPrivate(prefix) && !s.reader.MayRead(prefix) {
-			all = append(all, fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token", p))
+			all = append(all, fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token",
+				p))
 		} else if meant := suggestModule(p, paths); meant != "" {
 			all = append(all, fmt.Sprintf("%s matches no module in the ledger; try %s", p, meant))
 		}

@@ -170,7 +170,8 @@ type Source struct {
 
 // NewDatabase converts st. It leaves out the evidence of forks.
 func NewDatabase(st sumdb.Status) Database {
-	s := Database{Name: st.Name, Key: st.Key, Size: st.Size, Root: st.Root, Checked: st.Checked, Forked: st.Forked, Anchors: []int64{}, Sources: []Source{}}
+	s := Database{Name: st.Name, Key: st.Key, Size: st.Size, Root: st.Root, Checked: st.Checked,
+		Forked: st.Forked, Anchors: []int64{}, Sources: []Source{}}
 	for _, n := range []int64{st.Deep, st.Anchor} {
 		if n > 0 && !slices.Contains(s.Anchors, n) {
 			s.Anchors = append(s.Anchors, n)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
@@ -68,10 +69,10 @@ func NewEnforcer(
 		FeedChanges: feeds.Changes,
 	}
 
-	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "modmirror_policy_version",
-		Help: "Version of the policy in force on this node; 0: none.",
-	}, func() float64 { return float64(e.Version()) }))
+	var set metric.Set
+	set.GaugeFunc("modmirror_policy_version", "Version of the policy in force on this node; 0: none.",
+		func() float64 { return float64(e.Version()) })
+	set.MustRegister(metrics)
 	return e
 }
 
@@ -120,7 +121,7 @@ func (s *Policies) Apply(r Request) (any, error) {
 	}
 
 	v, err := s.apply(ctx, rules, r.actor(q.By), q.Replaces)
-	if err == nil { // an urgent rule must not wait for the review
+	if err == nil { // the review comes last, because an urgent rule must not wait for it
 		v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
 	}
 	return &v, err
@@ -150,7 +151,8 @@ func (s *Policies) Show(r Request) (any, error) {
 	}
 
 	if _, err := policy.Parse([]byte(v.Text)); err != nil && v.Text != "" {
-		v.Warnings = append(v.Warnings, fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v", err))
+		v.Warnings = append(v.Warnings, fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v",
+			err))
 	}
 	return v, err
 }
@@ -173,7 +175,8 @@ func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
 // feedsOf returns this node's copies of a policy's feeds. Unless skipCheck is set, it loads new
 // feeds, because a mistyped source would refuse nothing. A known feed that is down must not delay
 // an urgent rule, so its copy may be nil.
-func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy, skipCheck bool) (map[string]*advisory.Index, error) {
+func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
+	skipCheck bool) (map[string]*advisory.Index, error) {
 	current, _ := s.Current(ctx) // without it, all feeds are new
 	feeds := map[string]*advisory.Index{}
 	for _, source := range rules.Feeds() {
@@ -183,7 +186,8 @@ func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy, skipCheck 
 		}
 		var err error
 		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
-			return nil, fmt.Errorf("the policy is not applied; correct the feed, or use --skip-feed-check: %v: %w", err, artifact.ErrPolicy)
+			return nil, fmt.Errorf("the policy is not applied; correct the feed, or use --skip-feed-check: %v: %w",
+				err, artifact.ErrPolicy)
 		}
 	}
 	return feeds, nil
@@ -214,7 +218,8 @@ func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, r
 	}
 
 	last, err := s.view(ctx, 0)
-	if last.Unchanged = last.Text == rules.Text; err != nil || last.Unchanged {
+	last.Unchanged = last.Text == rules.Text
+	if err != nil || last.Unchanged {
 		return last, err
 	}
 	if replaces != nil && *replaces != last.Version {
@@ -225,7 +230,8 @@ func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, r
 	dropped := s.droppedWaivers(ctx, rules)
 	err = s.log.Replica.Policies.Apply(ctx, catalog.PolicyCommand{Version: last.Version + 1, By: by, Text: rules.Text, Keys: rules.Keys()})
 	if errors.Is(err, artifact.ErrStale) { // a retry would replace the other operator's policy unseen
-		return Policy{}, fmt.Errorf("another policy was applied at the same time; see modmirror policy show: %w", artifact.ErrPolicy)
+		return Policy{}, fmt.Errorf("another policy was applied at the same time; see modmirror policy show: %w",
+			artifact.ErrPolicy)
 	}
 	if err == nil {
 		err = s.log.Sync(ctx)
@@ -248,7 +254,9 @@ func (s *Policies) History(r Request) (any, error) {
 			return all, err
 		}
 		all = append(all, Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By})
-		if version = p.Version - 1; version == 0 {
+
+		version = p.Version - 1
+		if version == 0 {
 			return all, nil
 		}
 	}
@@ -271,7 +279,8 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (PolicyReport
 	recent := ledger.Query{Since: s.Now().Add(-testPeriod), Kind: ledger.Fetched}
 	answer, err := s.ledger.who(ctx, recent, func(mv module.Version) bool {
 		rule, err := review.trial.Rule(ctx, mv, review.mayAsk())
-		if unread = cmp.Or(unread, err); rule != "" {
+		unread = cmp.Or(unread, err)
+		if rule != "" {
 			refusedBy[mv] = rule
 		}
 		return rule != ""

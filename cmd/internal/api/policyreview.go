@@ -21,7 +21,7 @@ import (
 const (
 	askFor   = 10 * time.Second // after this time, a review asks only the catalog
 	readFor  = 15 * time.Second // timeout for all notes
-	maxNotes = 50               // of each kind
+	maxNotes = 50               // the most notes of each kind
 )
 
 // review finds the effects of a policy on the stored modules. It is not safe for concurrent use.
@@ -62,9 +62,10 @@ func (r *review) notes(ctx context.Context) []string {
 
 // readStored returns a refusal for each module whose stored zips are all refused. If the policy has
 // feeds, it also returns the stored versions by canonical path.
-func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.RefusedError, used map[string][]string, err error) {
+func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.RefusedError,
+	used map[string][]string, err error) {
 	refused, used = map[string]*artifact.RefusedError{}, map[string][]string{}
-	usable := "" // the versions of a module are adjacent
+	usable := "" // the last module with an allowed version; the versions of a module are adjacent
 	for z, err := range r.retention.Stored(ctx) {
 		if err != nil {
 			return nil, nil, err
@@ -78,7 +79,10 @@ func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.R
 		if mv.Path == usable {
 			continue
 		}
-		if refused[mv.Path] = r.rules.Decide(mv, r.facts).Refusal; refused[mv.Path] == nil {
+
+		if refusal := r.rules.Decide(mv, r.facts).Refusal; refusal != nil {
+			refused[mv.Path] = refusal
+		} else {
 			delete(refused, mv.Path)
 			usable = mv.Path
 		}
@@ -86,18 +90,22 @@ func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.R
 	return refused, used, nil
 }
 
-func (r *review) withoutVersion(ctx context.Context, refused map[string]*artifact.RefusedError) (notes []string, err error) {
+func (r *review) withoutVersion(ctx context.Context,
+	refused map[string]*artifact.RefusedError) (notes []string, err error) {
 	for _, path := range slices.Sorted(maps.Keys(refused)) {
 		if r.rules.Selective(path, r.facts) { // otherwise, all versions share the refusal
-			if left, err := r.trial.HasVersionLeft(ctx, path, r.mayAsk()); err != nil {
+			left, err := r.trial.HasVersionLeft(ctx, path, r.mayAsk())
+			if err != nil {
 				return notes, err
-			} else if left {
+			}
+			if left {
 				continue
 			}
 		}
 
 		e := refused[path]
-		note := fmt.Sprintf("%s has no allowed version left that this mirror knows; %s is refused by: %s", path, e.Module.Version, e.Rule)
+		note := fmt.Sprintf("%s has no allowed version left that this mirror knows; %s is refused by: %s",
+			path, e.Module.Version, e.Rule)
 		if r.isOnlyVulnerable(e.Module) {
 			note += `; "refuse: fixable" would keep it usable`
 		}

@@ -8,11 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/replicate/peer"
@@ -75,11 +74,13 @@ func OpenRecorder(c RecorderConfig) (*Recorder, error) {
 	}
 
 	if c.Keep > 0 {
-		s.ledger = ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "ledger"), Keep: time.Duration(c.Keep), Size: int64(c.Size), CheckSpace: c.CheckSpace, Log: c.Log})
+		s.ledger = ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "ledger"),
+			Keep: time.Duration(c.Keep), Size: int64(c.Size), CheckSpace: c.CheckSpace, Log: c.Log})
 	}
 	s.wanted = openWanted(c)
-	s.Feeds = advisory.Open(advisory.Config{Dir: filepath.Join(c.DataDir, "advisories"), VulnDB: c.VulnDB, NoUpstream: c.NoUpstream,
-		Transport: c.Transport, CheckSpace: c.CheckSpace, Alarm: c.Alarm, Log: c.Log, Peers: s.feedCopies})
+	s.Feeds = advisory.Open(advisory.Config{Dir: filepath.Join(c.DataDir, "advisories"), VulnDB: c.VulnDB,
+		NoUpstream: c.NoUpstream,
+		Transport:  c.Transport, CheckSpace: c.CheckSpace, Alarm: c.Alarm, Log: c.Log, Peers: s.feedCopies})
 
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
@@ -109,37 +110,48 @@ func (s *Recorder) Failing() bool { return s.ledger != nil && s.ledger.Stats().F
 // Own returns the ledger of this node, or nil if it is switched off.
 func (s *Recorder) Own() *ledger.Ledger { return s.ledger }
 
-// Describe implements [prometheus.Collector].
-func (s *Recorder) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(s, to) }
+// recorderStats has the numbers behind the metrics of a Recorder.
+type recorderStats struct {
+	ledger.Stats
+	unsent, advisories, failingFeeds int64
+}
 
-// Collect implements [prometheus.Collector]. /metrics is public, so no label names a feed.
-func (s *Recorder) Collect(to chan<- prometheus.Metric) {
-	var st ledger.Stats
-	var unsaved, unsent, advisories, failing int64
+func (s *Recorder) stats() (st recorderStats) {
 	if s.ledger != nil {
-		st = s.ledger.Stats()
-	}
-	if st.Failing {
-		unsaved = 1
+		st.Stats = s.ledger.Stats()
 	}
 	for _, n := range s.notifiers {
-		unsent += n.Unsent()
+		st.unsent += n.Unsent()
 	}
 
 	for _, f := range s.Feeds.Status() {
-		advisories += int64(f.Advisories)
+		st.advisories += int64(f.Advisories)
 		if f.Error != "" {
-			failing++
+			st.failingFeeds++
 		}
 	}
-	send := func(kind prometheus.ValueType, name, help string, value int64) {
-		to <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), kind, float64(value))
-	}
-	send(prometheus.GaugeValue, "modmirror_ledger_rows", "Rows in the ledger of this node.", st.Rows)
-	send(prometheus.GaugeValue, "modmirror_ledger_bytes", "Estimated memory of the ledger, at most --ledger-size.", st.Bytes)
-	send(prometheus.GaugeValue, "modmirror_ledger_failing", "1 while the ledger file cannot be read or written.", unsaved)
-	send(prometheus.CounterValue, "modmirror_ledger_dropped_total", "Rows dropped because the ledger was full.", st.Dropped)
-	send(prometheus.CounterValue, "modmirror_ledger_unsent_total", "Refusals that did not reach a receiver of --refusals-to.", unsent)
-	send(prometheus.GaugeValue, "modmirror_advisory_entries", "Advisories in the feeds that are in force.", advisories)
-	send(prometheus.GaugeValue, "modmirror_advisory_failing_feeds", "Advisory feeds whose last refresh failed.", failing)
+	return st
+}
+
+// Metrics returns the metrics of the ledger and the feeds. /metrics is public, so no label names a feed.
+func (s *Recorder) Metrics() *metric.Set {
+	set := new(metric.Set)
+	stats := metric.OnScrape(set, func() (recorderStats, bool) { return s.stats(), true })
+
+	stats.Gauge("modmirror_ledger_rows", "Rows in the ledger of this node.",
+		func(st recorderStats) float64 { return float64(st.Rows) })
+	stats.Gauge("modmirror_ledger_bytes", "Estimated memory of the ledger, at most --ledger-size.",
+		func(st recorderStats) float64 { return float64(st.Bytes) })
+	stats.Flag("modmirror_ledger_failing", "1 while the ledger file cannot be read or written.",
+		func(st recorderStats) bool { return st.Failing })
+	stats.Counter("modmirror_ledger_dropped_total", "Rows dropped because the ledger was full.",
+		func(st recorderStats) float64 { return float64(st.Dropped) })
+	stats.Counter("modmirror_ledger_unsent_total", "Refusals that did not reach a receiver of --refusals-to.",
+		func(st recorderStats) float64 { return float64(st.unsent) })
+
+	stats.Gauge("modmirror_advisory_entries", "Advisories in the feeds that are in force.",
+		func(st recorderStats) float64 { return float64(st.advisories) })
+	stats.Gauge("modmirror_advisory_failing_feeds", "Advisory feeds whose last refresh failed.",
+		func(st recorderStats) float64 { return float64(st.failingFeeds) })
+	return set
 }

@@ -41,7 +41,8 @@ type Removal struct {
 }
 
 func (q Removal) removal() artifact.Removal {
-	return artifact.Removal{Module: module.Version{Path: q.Module, Version: q.Version}, Time: q.Time, By: q.By, Reason: q.Reason}
+	return artifact.Removal{Module: module.Version{Path: q.Module, Version: q.Version}, Time: q.Time, By: q.By,
+		Reason: q.Reason}
 }
 
 // Check returns an error if no node would accept q.
@@ -54,13 +55,17 @@ func (q Removal) Check() error {
 func (q Removal) parse() (artifact.Removal, error) {
 	r := q.removal()
 	mv, err := names.ParseVersion(q.Module + "@" + q.Version)
+	isGoRelease := err == nil && mv.Path == toolchain && names.Release(mv) == mv.Version
+
 	switch {
-	case err == nil && !q.Undo && mv.Path == toolchain && names.Release(mv) == mv.Version:
-		return r, fmt.Errorf("%s has a version for each platform; name one such as v0.0.1-go1.26.3.linux-amd64, or use a deny rule", toolchain)
+	case isGoRelease && !q.Undo:
+		return r, fmt.Errorf("%s has a version for each platform; name one such as v0.0.1-go1.26.3.linux-amd64, or use a deny rule",
+			toolchain)
 	case err == nil:
 		r.Module = mv
 	case strings.ContainsAny(q.Version, "<>=|, *") || strings.Count(q.Version, ".") < 2:
-		return r, fmt.Errorf("%.100q is not an exact version, such as v1.2.3; to refuse several, use a deny rule", q.Version)
+		return r, fmt.Errorf("%.100q is not an exact version, such as v1.2.3; to refuse several, use a deny rule",
+			q.Version)
 	default:
 		return r, err
 	}
@@ -76,7 +81,8 @@ func (s Rules) Remove(r Request) (any, error) {
 
 	var q Removal
 	err := cluster.ReadJSON(r.Request, 8<<10, &q)
-	q = Removal{Module: q.Module, Version: q.Version, Reason: q.Reason, Undo: q.Undo, By: r.actor(q.By), Time: time.Now().UTC().Round(0)}
+	q = Removal{Module: q.Module, Version: q.Version, Reason: q.Reason, Undo: q.Undo, By: r.actor(q.By),
+		Time: time.Now().UTC().Round(0)}
 	removal, invalid := q.parse()
 	if err := cmp.Or(err, invalid); err != nil {
 		return nil, badRequest(err)
@@ -96,9 +102,14 @@ func (s Rules) Remove(r Request) (any, error) {
 
 	if q.Undo {
 		err = q.undo(ctx, retention, s.Site, removal, found)
-	} else if err = q.remove(ctx, retention, removal, found); err == nil && s.Bucket != nil {
-		var incomplete error
-		if q.Bucket, incomplete = s.Bucket.AwaitErasure(ctx, append(found.stored, removal.Module)); incomplete != nil {
+	} else {
+		err = q.remove(ctx, retention, removal, found)
+	}
+
+	if err == nil && !q.Undo && s.Bucket != nil {
+		erasure, incomplete := s.Bucket.AwaitErasure(ctx, append(found.stored, removal.Module))
+		q.Bucket = erasure
+		if incomplete != nil {
 			q.Warning = strings.TrimPrefix(q.Warning+"; "+incomplete.Error(), "; ")
 		}
 	}
@@ -140,21 +151,26 @@ func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r a
 
 	q.Again = errors.Is(retention.CheckRemoved(ctx, named), artifact.ErrPolicy)
 	others := slices.DeleteFunc(slices.Clone(found.stored), func(mv module.Version) bool { return mv == named })
-	for _, r.Module = range append([]module.Version{named}, others...) {
+	for _, mv := range append([]module.Version{named}, others...) {
+		r.Module = mv
 		zip, err := retention.Remove(ctx, r)
 		if err != nil && r.Module != named {
-			return fmt.Errorf("%s is refused, but its copy %s is not deleted; repeat the command: %w", named, r.Module, err)
+			return fmt.Errorf("%s is refused, but its copy %s is not deleted; repeat the command: %w",
+				named, r.Module, err)
 		}
 		if err != nil {
 			return err
 		}
-		if q.Bytes += zip.Size; r.Module != named {
+
+		q.Bytes += zip.Size
+		if r.Module != named {
 			q.Also = append(q.Also, r.Module.String())
 		}
 	}
 
 	if !found.known && found.parent.Path != "" {
-		q.Warning = fmt.Sprintf("no module %s is stored; if it is a package, remove %s, which is still served", named.Path, found.parent)
+		q.Warning = fmt.Sprintf("no module %s is stored; if it is a package, remove %s, which is still served",
+			named.Path, found.parent)
 	}
 	return nil
 }
@@ -170,14 +186,16 @@ func (s Rules) Removals(r Request) (any, error) {
 }
 
 // undo lifts all removals of the content, because each of them refuses it under every name.
-func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site *sites.Site, r artifact.Removal, found content) error {
+func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site *sites.Site, r artifact.Removal,
+	found content) error {
 	all, err := retention.Removals(ctx)
 	if err != nil {
 		return err
 	}
 
 	named := r.Module
-	if all = slices.DeleteFunc(all, func(old artifact.Removal) bool { return !found.has(old.Module) }); len(all) == 0 {
+	all = slices.DeleteFunc(all, func(old artifact.Removal) bool { return !found.has(old.Module) })
+	if len(all) == 0 {
 		return fmt.Errorf("%s is not removed; see modmirror remove --list: %w", named, artifact.ErrPolicy)
 	}
 	for _, old := range all {

@@ -92,6 +92,8 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 	if err := s.checkHarmless(ctx, chosen); err != nil && ownership == artifact.Adopted {
 		return nil, err
 	}
+
+	// One command takes versions of one module, up to a limit.
 	c := catalog.OwnershipCommand{Ownership: ownership, Time: time.Now().UTC().Round(0), By: q.By}
 	for i, v := range chosen {
 		chosen[i].Ownership = ownership
@@ -117,7 +119,8 @@ func (s *Blocks) checkHarmless(ctx context.Context, versions []shadow.Version) e
 	blocks, err := s.All(ctx)
 	for _, b := range blocks {
 		if slices.ContainsFunc(versions, func(v shadow.Version) bool { return v.Module == b.Module }) {
-			return fmt.Errorf("nothing is adopted: the upstream has blocked %s as malware; disown it first: %w", b.Module, artifact.ErrPolicy)
+			return fmt.Errorf("nothing is adopted: the upstream has blocked %s as malware; disown it first: %w",
+				b.Module, artifact.ErrPolicy)
 		}
 	}
 	return err

@@ -114,14 +114,16 @@ func (s Rules) Tokens(r Request) (any, error) {
 	if person != "" {
 		kind, person = cmp.Or(kind, "all"), personOf(person)
 	}
-	if kind = cmp.Or(kind, "ci"); !slices.Contains([]string{"ci", "personal", "session", "all"}, kind) {
+	kind = cmp.Or(kind, "ci")
+	if !slices.Contains([]string{"ci", "personal", "session", "all"}, kind) {
 		return nil, artifact.BadRequest("kind %.100q: want ci, personal, session or all", kind)
 	}
 
 	var found []catalog.Token
 	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
+		isOfKind := kind == t.Kind.String() || kind == "ci" && t.Kind == catalog.Rotated
 		switch {
-		case kind != "all" && kind != t.Kind.String() && (kind != "ci" || t.Kind != catalog.Rotated):
+		case kind != "all" && !isOfKind:
 		case person != "" && !strings.EqualFold(person, t.Person()):
 		case expiring && !s.Expiry.Warns(t, now):
 		default:
@@ -130,14 +132,16 @@ func (s Rules) Tokens(r Request) (any, error) {
 	})
 
 	slices.SortStableFunc(found, func(a, b catalog.Token) int {
-		return cmp.Or(strings.Compare(a.Holder(), b.Holder()), cmp.Compare(a.Kind, b.Kind), a.Created.Compare(b.Created))
+		return cmp.Or(strings.Compare(a.Holder(), b.Holder()), cmp.Compare(a.Kind, b.Kind),
+			a.Created.Compare(b.Created))
 	})
 	return s.tokensOf(r, found), err
 }
 
 // personOf accepts the name of a person as lists show it, or as the provider writes it.
 func personOf(text string) string {
-	if text = strings.TrimPrefix(text, catalog.OwnerOf("")); catalog.IsPersonName(text) {
+	text = strings.TrimPrefix(text, catalog.OwnerOf(""))
+	if catalog.IsPersonName(text) {
 		return text
 	}
 	return catalog.PersonName(text)
@@ -171,10 +175,11 @@ func (s Rules) AddToken(r Request) (any, error) {
 	return made, s.Log.Replica.Tokens.AddToken(r.Context(), t)
 }
 
-// withKey returns a token that is about to get a new secret.
+// withKey returns the answer for a token that gets a new secret. For an edge, it adds the cluster's key.
 func (s Rules) withKey(r Request, t catalog.Token) (made *Token, err error) {
-	if made = r.tokenOf(t); t.Edge {
-		made.Key, err = s.Key(r.Context())
+	made = r.tokenOf(t)
+	if t.Edge {
+		made.Key, err = s.Centre.Key(r.Context())
 	}
 	return made, err
 }
@@ -318,9 +323,12 @@ func madeBy(all []catalog.Token, actor string) []string {
 // Token returns the token that the request describes.
 func (q TokenRequest) Token(now time.Time) (catalog.Token, error) {
 	t := catalog.Token{Name: q.Name, Admin: q.Admin, Edge: q.Edge, Created: now.UTC().Round(0), By: q.By}
-	if n, err := hex.Decode(t.Hash[:], []byte(q.Hash)[:min(len(q.Hash), 2*len(t.Hash))]); err != nil || n != len(t.Hash) || len(q.Hash) != 2*n {
+	hash, err := hex.DecodeString(q.Hash)
+	if err != nil || len(hash) != len(t.Hash) {
 		return t, errors.New("the hash of the token must be a SHA-256, as 64 hexadecimal digits")
 	}
+	copy(t.Hash[:], hash)
+
 	for _, text := range q.Read {
 		p, err := names.ParsePattern(text)
 		if err != nil {

@@ -83,7 +83,7 @@ type Waivers struct {
 
 // List returns the requests, newest first. Only admins see those of other owners.
 func (s Waivers) List(r Request) (any, error) {
-	// Behind a balancer, another node has just taken the request. Without a leader, the list may be old.
+	// Behind a balancer, another node may just have taken a request. Without a leader, the list may be old.
 	_ = syncWarnings(r.Context(), s.Policies.log)
 	stored, err := s.Policies.log.Replica.Policies.Waivers(r.Context(), s.Policies.Now())
 	rules, unread := s.Policies.Current(r.Context())
@@ -236,8 +236,10 @@ func (s Waivers) decision(r Request, approve bool) (w catalog.Waiver, err error)
 	if !w.IsOpen() {
 		return w, fmt.Errorf("%s has already decided on request %s: %w", w.By, w.ID, artifact.ErrPolicy)
 	}
-	if w.Decision = d; w.Check() != nil {
-		return w, badRequest(w.Check())
+
+	w.Decision = d
+	if err := w.Check(); err != nil {
+		return w, badRequest(err)
 	}
 	return w, nil
 }
@@ -248,7 +250,9 @@ func ParseWaiverEnd(text string, now time.Time) (time.Time, error) {
 	if d, notDuration := units.ParseDuration(text); err != nil && notDuration == nil {
 		end, err = now.Add(d), nil
 	}
-	if end = end.UTC().Truncate(time.Second); err != nil || !end.After(now) || end.Sub(now) > maxWaiverTime+24*time.Hour {
+
+	end = end.UTC().Truncate(time.Second)
+	if err != nil || !end.After(now) || end.Sub(now) > maxWaiverTime+24*time.Hour {
 		return end, fmt.Errorf("the end %.40q is not a date within the next year, such as %s, or a duration such as 14d",
 			text, now.AddDate(0, 0, 14).Format(time.DateOnly))
 	}
@@ -285,7 +289,8 @@ func (s Waivers) Approve(r Request) (any, error) {
 
 	v, err := s.approve(ctx, w)
 	for try := 1; errors.Is(err, artifact.ErrStale) && try < approveTries; try++ {
-		if err = s.Policies.log.Sync(ctx); err == nil {
+		err = s.Policies.log.Sync(ctx)
+		if err == nil {
 			v, err = s.approve(ctx, w)
 		}
 	}

@@ -25,7 +25,8 @@ func openWanted(c RecorderConfig) *ledger.Ledger {
 	if !c.Offline || c.Keep == 0 {
 		return nil
 	}
-	return ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "wanted"), Keep: min(wantedKeep, time.Duration(c.Keep)),
+	return ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "wanted"),
+		Keep: min(wantedKeep, time.Duration(c.Keep)),
 		Size: wantedSize, CheckSpace: c.CheckSpace, Log: c.Log})
 }
 

@@ -68,7 +68,7 @@ func (v centreVerifier) Verify(ctx context.Context, credential string) (auth.Rea
 
 func (v centreVerifier) changes() uint64 { return v.link.Load().Changes() }
 
-// usesEvery is how often new uses of tokens are committed. Each token counts once a day.
+// usesEvery is how often the node commits which tokens were used. It commits each token once a day.
 const usesEvery = 5 * time.Minute
 
 // recordTokenUses commits which tokens clients have used, until ctx ends.

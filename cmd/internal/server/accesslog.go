@@ -26,7 +26,8 @@ func withAccessLog(n *Node) (http.Handler, error) {
 
 	log, err := accesslog.Open(c)
 	if err != nil {
-		return nil, config.Errorf("--access-log: %v; name a file that the mirror may write, or - for standard output", err)
+		return nil, config.Errorf("--access-log: %v; name a file that the mirror may write, or - for standard output",
+			err)
 	}
 	n.parts.onClose(log.Close)
 	return log.Handler(n.router), nil

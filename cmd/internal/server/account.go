@@ -28,7 +28,8 @@ type accounts struct {
 
 func (n *Node) openAccounts() *accounts {
 	a, proxies := &accounts{n: n}, n.config.Access.Proxies()
-	a.Pages = account.New(account.Config{Site: n.site, Access: n.access, People: n.people, Providers: n.issuers.providers,
+	a.Pages = account.New(account.Config{Site: n.site, Access: n.access, People: n.people,
+		Providers:    n.issuers.providers,
 		Confidential: func(r *http.Request) bool { return api.IsConfidential(r, proxies) }, Address: proxies.Addr,
 		Setup: a.setup, Ask: a.askPeers, Programs: account.Programs{Dir: n.config.ProgramDir}})
 	return a
@@ -56,7 +57,8 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 		g.Go(func() {
 			q := peer.Request{Node: other.ID, Addr: other.Address, Method: http.MethodPost, Path: "/v1/signin"}
 			b, err := a.n.membership.link.Call(ctx, q, body, maxSignInPacket)
-			if errs[i] = err; err == nil && strings.TrimSpace(string(b)) != "null" {
+			errs[i] = err
+			if err == nil && strings.TrimSpace(string(b)) != "null" {
 				answers[i] = b
 				cancel() // do not wait for a node that is down
 			}
@@ -86,8 +88,9 @@ func (a *accounts) setup(r *http.Request) account.Setup {
 
 // serveSetup answers GET /v1/setup.
 func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
+	// With a wrong token, modmirror login would mistake partial settings for the real ones.
 	reader, err := a.n.access.Reader(r)
-	if err != nil && r.Header.Get("Authorization") != "" { // modmirror login would mistake partial settings for the real ones
+	if err != nil && r.Header.Get("Authorization") != "" {
 		return err
 	}
 	if err != nil && a.n.config.Access.RequireLogin {
@@ -95,7 +98,9 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	setup := a.setup(r)
-	var patterns []string // a private module also proves that the token works
+
+	// Prefer a private module for the download check, because it also proves that the token works.
+	var patterns []string
 	if err == nil {
 		setup.Served = a.n.modules.WhollyServed(reader.Read)
 		patterns = slices.Concat(reader.Read[:min(len(reader.Read), 8)], setup.Private[:min(len(setup.Private), 8)])
@@ -115,7 +120,9 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 // It looks at a few modules only.
 func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 	smallest := int64(16 << 20)
-	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, "", 20) // on error, the client skips the download check
+
+	// After an error, the client skips the download check.
+	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, "", 20)
 	for _, path := range paths {
 		held, _ := a.n.stored.Versions(r, path, true) // empty if the client may not read the module
 		if len(held) == 0 {
@@ -123,7 +130,9 @@ func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 		}
 
 		mv := module.Version{Path: path, Version: slices.MaxFunc(held, stored.Compare)}
-		if s, err := a.n.stored.Status(r, mv); err == nil && s.Refusal == nil && !s.Zip.IsZero() && s.Zip.Size < smallest {
+		s, err := a.n.stored.Status(r, mv)
+		servesZip := err == nil && s.Refusal == nil && !s.Zip.IsZero()
+		if servesZip && s.Zip.Size < smallest {
 			found, smallest = mv.String(), s.Zip.Size
 		}
 	}

@@ -19,9 +19,9 @@ import (
 // agreement compares the settings that must be equal on all nodes of a cluster.
 type agreement struct {
 	mu      sync.Mutex              // guards the fields below
-	digests map[string]string       // of this node, by flag; replaced, never changed
-	entries []string                // of this node, see [cluster.Status.Entries]
-	others  map[string]otherEntries // by id
+	digests map[string]string       // this node's digest of each setting, by flag; replaced, never changed
+	entries []string                // this node's private entries; see [cluster.Status.Entries]
+	others  map[string]otherEntries // the entries of the other nodes, by node id
 }
 
 // otherEntries are the private entries of another node.
@@ -46,8 +46,8 @@ func (a *agreement) own() (digests map[string]string, entries []string) {
 	return a.digests, a.entries
 }
 
-// set makes a valid configuration that of this node. Settings that name files, or that may differ
-// between zones, are left out.
+// set records the settings of this node. c must be valid. Settings that name files, or that may
+// differ between zones, are left out.
 func (a *agreement) set(c config.Node) {
 	specs, _ := config.ParseDatabases(c.SumDB)
 	values := map[string]any{
@@ -63,8 +63,9 @@ func (a *agreement) set(c config.Node) {
 		"bucket-keep":         c.Bucket.Keep,
 		"vulndb":              c.Ledger.VulnDB != "",
 		"webhook-secret-file": c.Access.WebhookSecret != "",
+		"obey":                c.KeepsAll(),
 	}
-	values["obey"] = c.KeepsAll()
+
 	if len(c.OwnSumDB.KeyFiles) > 0 { // only signers use these
 		var witnesses []string
 		specs, _ := witness.ParseSpecs(c.OwnSumDB.Witnesses)

@@ -25,8 +25,8 @@ import (
 
 // baseLayer has the parts of a node that need neither the data directory nor another host.
 type baseLayer struct {
-	config  config.Node                 // as at the start
-	running atomic.Pointer[config.Node] // as after the last reload
+	config  config.Node                 // the settings at the start
+	running atomic.Pointer[config.Node] // the settings after the last reload
 	modules *private.List               // the private entries
 	env     environment
 	started time.Time

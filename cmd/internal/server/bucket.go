@@ -36,7 +36,7 @@ func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
 	faulty := func(module.Version) {}
 	if !n.config.Bucket.ReadOnly {
 		b.writer, b.tender = newBackupWriter(n), newTender(n)
-		if err := n.metrics.Register(b.writer); err != nil {
+		if err := b.writer.Metrics().Register(n.metrics); err != nil {
 			return nil, err
 		}
 		faulty = b.tender.Report
@@ -99,7 +99,7 @@ func (b *bucketFeature) writes() bool { return b != nil && b.writer != nil }
 func (b *bucketFeature) hasCache() bool { return b != nil && b.cache != nil }
 
 // configureMirror makes the bucket a source of published blobs. With --cache-size, it also tells the
-// keeper which zips it may skip.
+// mirror which zips it need not store.
 func (b *bucketFeature) configureMirror(c *mirror.Config) {
 	c.Bucket = b.source
 	if b.hasCache() {
@@ -107,8 +107,8 @@ func (b *bucketFeature) configureMirror(c *mirror.Config) {
 	}
 }
 
-// catchUp takes the revocations and other restrictions that the bucket has and this node lacks. A
-// trial needs them too, and its writer is used for nothing else.
+// catchUp applies the revocations and other restrictions that the bucket has and this node lacks.
+// A trial needs them too, so it makes a writer only to read them.
 func (b *bucketFeature) catchUp(ctx context.Context) {
 	if b.writes() {
 		b.writer.CatchUp(ctx)

@@ -28,7 +28,8 @@ func refuseCopy(ctx context.Context, n *clusterLayer) error {
 
 	file, here := filepath.Join(n.config.DataDir, placeFile), placeOf(n.config.DataDir)
 	before, err := os.ReadFile(file)
-	if err == nil && string(before) != here && len(n.members.Others()) == 0 && originalRuns(ctx, n) {
+	moved := err == nil && string(before) != here
+	if moved && n.isAlone() && originalRuns(ctx, n) {
 		return config.Errorf("%s is a copy of the data directory of a node that still runs and writes to %s; "+
 			"for a trial, set --bucket-read-only; to replace that node, stop it first", n.config.DataDir, n.bucket)
 	}
@@ -36,7 +37,7 @@ func refuseCopy(ctx context.Context, n *clusterLayer) error {
 	if err := disk.Replace(file, []byte(here)); err != nil { // a full disk must not prevent the start
 		n.log.Warn("a copy of this data directory would not be recognized", "err", err)
 	}
-	n.parts.onClose(func() { _ = os.Remove(file) }) // a file that stays costs the next start some seconds at most
+	n.parts.onClose(func() { _ = os.Remove(file) }) // a leftover file only delays the next start
 	return nil
 }
 
@@ -57,7 +58,7 @@ func originalRuns(ctx context.Context, n *clusterLayer) bool {
 	return inUse
 }
 
-// placeOf returns a text that differs for two running nodes.
+// placeOf identifies the host, its boot and the directory. No two running nodes have the same place.
 func placeOf(dir string) string {
 	host, _ := os.Hostname()
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it

@@ -16,8 +16,12 @@ const lostAfter = 20 * time.Second
 func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 	n, others := r.n, r.n.members.Reachable()
 	p := n.mirror.Keeper().Progress()
-	if !p.Failing || time.Since(p.Since) < lostAfter || len(others)+1 < len(n.replica.Table.Members()) ||
-		slices.ContainsFunc(others, func(s cluster.Status) bool { return s.Missing == 0 }) {
+	if !p.Failing || time.Since(p.Since) < lostAfter {
+		return
+	}
+
+	allAnswer := len(others)+1 >= len(n.replica.Table.Members())
+	if !allAnswer || slices.ContainsFunc(others, func(s cluster.Status) bool { return s.Missing == 0 }) {
 		return
 	}
 
@@ -35,7 +39,8 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 	n, alone := r.n, len(r.n.members.Reachable()) == 0
 	p := n.mirror.Keeper().Progress()
-	if n.bucket != nil || p.Missing == 0 || !alone && time.Since(p.Since) < 10*time.Minute {
+	mayStillCopy := !alone && time.Since(p.Since) < 10*time.Minute
+	if n.bucket != nil || p.Missing == 0 || mayStillCopy {
 		return
 	}
 
@@ -47,6 +52,7 @@ func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 	l.add("settings", "this node lacks %s and has no --bucket; after a restore, or with --cache-size, "+
 		"zips are only in the bucket: start it with the --bucket that its log names", artifact.Count(p.Missing, "blob"))
 	r.bucketWarning.Do(func() {
-		n.log.Warn("zips are missing because this node has no --bucket: start it with the bucket of its data", "bucket", address)
+		n.log.Warn("zips are missing because this node has no --bucket: start it with the bucket of its data",
+			"bucket", address)
 	})
 }

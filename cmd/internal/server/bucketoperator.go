@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// takeOver gives this cluster the prefix of its bucket.
+// takeOver makes this cluster the owner of its prefix in the bucket.
 func (o operator) takeOver(r api.Request) (any, error) {
 	var q api.TakeOverRequest
 	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
@@ -29,7 +29,7 @@ func (o operator) takeOver(r api.Request) (any, error) {
 	}
 	if err == nil && !q.DryRun {
 		o.n.log.Warn("an operator has taken the bucket over", "owner", left.Owner, "by", q.By, "from", r.RemoteAddr)
-		o.n.tender.AskScrub(true) // the other cluster may have erased zips
+		o.n.backup.tender.AskScrub(true) // the other cluster may have erased zips
 	}
 	return api.TakeOver{Difference: left}, err
 }
@@ -62,7 +62,8 @@ func (o operator) unbind(r api.Request) (any, error) {
 	}
 
 	for _, u := range unbound {
-		row := catalog.Audit{Time: time.Now(), Actor: q.By, Action: "sumdb unbind", Reason: u.Name + " from " + u.Bucket}
+		row := catalog.Audit{Time: time.Now(), Actor: q.By, Action: "sumdb unbind",
+			Reason: u.Name + " from " + u.Bucket}
 		if err := n.replica.Proposer.Audit(ctx, row); err != nil {
 			return nil, err
 		}
@@ -73,7 +74,7 @@ func (o operator) unbind(r api.Request) (any, error) {
 	return unbound, nil
 }
 
-// checkUnbind refuses if clients may have heads that this cluster lacks, and the node can know it.
+// checkUnbind returns an error if there are signs that clients have tree heads that this cluster lacks.
 func (o operator) checkUnbind(r api.Request, name artifact.OwnName) error {
 	n := o.n
 	if name.Retired {

@@ -23,7 +23,8 @@ func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
 	return upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}, err
 }
 
-// Has also asks the keeper, which pulls a zip again only if it has seen the zip's confirmation.
+// Has reports whether the bucket has a zip, so that the cache may drop it. The syncer must have seen
+// the confirmation too. Otherwise it would not pull the zip again if the bucket loses it.
 func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool {
 	seq, confirmed := o.confirmedAt(ctx, mv)
 	if !confirmed || o.n.later.mirror.Load().Keeper().Placement().Wants(seq, artifact.Zip) {
@@ -40,7 +41,7 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 }
 
 // Ready fails if another cluster has taken the prefix over, because that one may delete objects.
-// A trial has no zip that must last.
+// A trial is always ready, because it may lose its zips.
 func (o bucketOrigin) Ready(ctx context.Context) error {
 	if o.n.config.Bucket.ReadOnly {
 		return nil

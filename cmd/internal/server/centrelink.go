@@ -6,7 +6,6 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/api/edges"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
@@ -47,19 +46,15 @@ func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
 	})
 
 	n.parts.onRun(s.Run)
-	return s, n.metrics.Register(s)
+	return s, s.Metrics().Register(n.metrics)
 }
 
-// edgeHost shows the edges of a node to other nodes and to the pages.
-type edgeHost struct{ n *Node }
-
-func (h edgeHost) answerPeer(r api.Request) (any, error) { return h.n.edges.Sightings(r.Context()) }
-
-// rows returns the edges for the health page.
-func (h edgeHost) rows(ctx context.Context) (all []web.Edge) {
+// edgeRows returns the edges for the health page.
+func edgeRows(list []edges.Edge) (all []web.Edge) {
 	states := map[string]layout.State{edges.Behind: layout.Warn, edges.Silent: layout.Warn,
 		edges.Stopped: layout.Note, edges.Unused: layout.Note}
-	for _, e := range h.n.edges.List(ctx) {
+
+	for _, e := range list {
 		row := web.Edge{Name: e.Name, State: states[e.State], Label: e.State, Running: e.Running,
 			Lag: e.LagText(), HitRate: e.HitRate(), Versions: strings.Join(e.Versions, ", ")}
 		if e.Outdated > 0 {
@@ -70,8 +65,8 @@ func (h edgeHost) rows(ctx context.Context) (all []web.Edge) {
 	return all
 }
 
-// admitsEdges reports whether the token of an edge counts on a route of the client port. A new
-// route refuses it, because an edge stands in a place that the centre does not control.
+// admitsEdges reports whether a route of the client port accepts the token of an edge. Routes refuse
+// it by default, because an edge runs in a place that the centre does not control.
 func (r Route) admitsEdges() bool {
 	path := r.Path()
 	for _, prefix := range []string{"MODULE/", "/sumdb/", "/cached-only/sumdb/", "/vulndb", "/v1/edge/"} {

@@ -75,7 +75,7 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 		Draining:     func() bool { return n.later.mirror.Load().Draining() },
 		Writable:     writable,
 		SlowestWrite: func() time.Duration { return n.later.store.Load().slowestWrite() },
-		Fetches:      func() bool { return n.upstream != nil && writable() == nil }, // even if it is down
+		Fetches:      func() bool { return n.upstream != nil && writable() == nil }, // even if the upstream is down
 		Silent:       n.sources.Silent,
 		IsPrivate:    n.modules.IsPrivate,
 		Entry:        n.entryOf,
@@ -112,7 +112,7 @@ func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*rep
 // relisted is called when the catalog's listing of a path has changed.
 func (n *clusterLayer) relisted(path string) {
 	if m := n.later.mirror.Load(); m != nil {
-		m.Relisted(path)
+		m.Resolver().Relisted(path)
 	}
 	n.changed.Note(path)
 }
@@ -124,7 +124,8 @@ func (n *clusterLayer) watchLeader(ctx context.Context) error {
 		if id != last {
 			text := "no leader is known: nothing new can be committed"
 			if id != "" {
-				text = cmp.Or(n.members.Find(func(p catalog.Peer) bool { return p.ID == id }).Name, cluster.ShortID(id)) + " leads"
+				leader := n.members.Find(func(p catalog.Peer) bool { return p.ID == id })
+				text = cmp.Or(leader.Name, cluster.ShortID(id)) + " leads"
 			}
 			n.activity.Add(web.Event{Label: "leader", State: layout.Note, Reason: text})
 		}

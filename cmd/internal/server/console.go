@@ -21,11 +21,6 @@ func (n *Node) console() *console.Console {
 		Guard: n.mirror.Guard(), Access: n.access, Replica: n.replica, Freshness: n.cluster.Freshness})
 }
 
-// waivers returns the handlers for requests for waivers.
-func (n *Node) waivers() api.Waivers {
-	return api.Waivers{Policies: n.policy, Mirror: n.mirror}
-}
-
 // callAPI implements [console.Config.Call] with the handlers of the route table.
 func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	pattern, _, _ := strings.Cut(target, "?")

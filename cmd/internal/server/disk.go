@@ -35,7 +35,8 @@ type diskWatch struct {
 // onFault is called once, after the first failed write. All parts stop writing, because they share
 // one disk. The node still serves stored modules.
 func (d diskWatch) onFault(err error) {
-	d.log.Error("the disk failed: nothing new is stored until the node restarts on a healthy disk; stored modules are still served", "err", err)
+	d.log.Error("the disk failed: nothing new is stored until the node restarts on a healthy disk; stored modules are still served",
+		"err", err)
 	d.activity.Alarm("the disk failed, nothing new is stored: %v", err)
 }
 
@@ -45,7 +46,8 @@ func (d diskWatch) watchHangs(ctx context.Context) {
 		err := d.health.Hanging()
 		switch {
 		case err != nil && !hung:
-			d.log.Error("nothing new is stored while the disk hangs; stored modules are served, and writes resume automatically", "err", err)
+			d.log.Error("nothing new is stored while the disk hangs; stored modules are served, and writes resume automatically",
+				"err", err)
 			d.activity.Alarm("nothing new is stored for now: %v", err)
 		case err == nil && hung && d.health.Err() == nil:
 			d.log.Info("the disk responds, and new artifacts are stored again")
@@ -68,7 +70,7 @@ func (d diskWatch) watchDataFiles(ctx context.Context) {
 			}
 		}
 
-		if missing != "" && missing == missed { // not a file that is being replaced
+		if missing != "" && missing == missed { // a file that is being replaced is missing only once
 			_ = d.health.Fail(fmt.Errorf("%s was deleted from the data directory; if this is the only node, keep it running, "+
 				"run modmirror backup DIRECTORY, and restore that; otherwise replace the node: %w", missing, artifact.ErrUnavailable))
 			return
@@ -94,16 +96,16 @@ func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) erro
 	return fmt.Errorf("the disk failed, and --exit-on-disk-fault is set: %w", d.health.Err())
 }
 
-// unlessHung returns the result of wait. If the disk has failed or hangs, it waits at most limit
-// after the context over has ended. A system call may never return, and the process must still
-// exit.
-func (d diskWatch) unlessHung(over context.Context, limit time.Duration, what string, wait func() error) error {
+// unlessHung returns the result of wait. Once stopping has ended, it checks the disk at intervals of
+// limit, and gives up if the disk has failed or hangs. A system call may never return, and the
+// process must still exit.
+func (d diskWatch) unlessHung(stopping context.Context, limit time.Duration, what string, wait func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- wait() }()
 	select {
 	case err := <-done:
 		return err
-	case <-over.Done():
+	case <-stopping.Done():
 	}
 
 	for {

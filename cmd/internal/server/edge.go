@@ -40,7 +40,7 @@ type edgeFeature struct {
 	room   *upkeep.EdgeCache // nil with --keep-all
 }
 
-// obeyedCentre is the centre as a source of its edge.
+// obeyedCentre is the centre from which an edge fetches its modules.
 type obeyedCentre struct {
 	upstream *upstream.List // has one entry
 	token    *credential.File
@@ -140,15 +140,17 @@ func (o *edgeFeature) start(ctx context.Context) error {
 	n.parts.start(ctx, o.link.Run)
 	n.parts.start(ctx, o.rights.watchRevocation)
 
-	said := ""
+	reported := ""
 	for began := time.Now(); ; {
 		st := o.link.Status()
-		if o.rights.known() && (st.Current || st.Error != "" || time.Since(began) > firstAnswerWait) {
+		doneWaiting := st.Current || st.Error != "" || time.Since(began) > firstAnswerWait
+		if o.rights.known() && doneWaiting {
 			break
 		}
-		if !o.rights.known() && st.Error != said {
-			said = st.Error
-			n.port.Waiting("it serves nothing before it has the rules of its centre: %s", said)
+
+		if !o.rights.known() && st.Error != reported {
+			reported = st.Error
+			n.port.Waiting("it serves nothing before it has the rules of its centre: %s", reported)
 		}
 		if !artifact.Sleep(ctx, 10*time.Millisecond) {
 			return ctx.Err()
@@ -174,7 +176,8 @@ func checkKindOfDir(c config.Node) error {
 	case marked == c.IsCache():
 		return nil
 	case marked:
-		return config.Errorf("--data-dir %s belongs to an edge: start it with modmirror edge and --cache-size, or choose another directory", c.DataDir)
+		return config.Errorf("--data-dir %s belongs to an edge: start it with modmirror edge and --cache-size, or choose another directory",
+			c.DataDir)
 	}
 
 	for _, name := range []string{"node.json", "blobs"} {
@@ -183,7 +186,9 @@ func checkKindOfDir(c config.Node) error {
 				"or replace --cache-size by --keep-all", c.DataDir)
 		}
 	}
-	if err := disk.Replace(marker, []byte("This is the cache of a modmirror edge. While the edge is stopped, it can be deleted as a whole.\n")); err != nil {
+
+	const text = "This is the cache of a modmirror edge. While the edge is stopped, it can be deleted as a whole.\n"
+	if err := disk.Replace(marker, []byte(text)); err != nil {
 		return dataDirError(c.DataDir, err)
 	}
 	return nil

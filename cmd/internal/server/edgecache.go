@@ -13,11 +13,11 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// The limits of an edge's files that are no zips.
+// The limits of an edge's files other than the original zips.
 const (
-	edgeOtherBytes      = 1e9  // all together, before they count towards --cache-size
-	edgeQuarantineBytes = 64e6 // files that failed a check
-	edgeRepackedPart    = 4    // repacked zips get this fraction of --cache-size
+	edgeOtherBytes      = 1e9  // bytes of such files that do not count towards --cache-size
+	edgeQuarantineBytes = 64e6 // bytes of files that failed a check
+	edgeRepackedPart    = 4    // repacked zips get a quarter of --cache-size
 )
 
 // openCache limits the zips of an edge to --cache-size.
@@ -38,7 +38,7 @@ func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 	})
 }
 
-// configureCache connects the cache to the mirror. The centre has all zips, so the keeper pulls none,
+// configureCache connects the cache to the mirror. The centre has all zips, so the syncer pulls none,
 // and a dropped zip keeps its manifest.
 func (o *edgeFeature) configureCache(c *mirror.Config) {
 	n := o.n

@@ -12,10 +12,12 @@ import (
 	"time"
 )
 
-// loginRoutes are the routes of modmirror login, logout and whoami. A node that obeys passes them on
-// to its centre, so that a login at the node's URL sets up the go command for that URL. The browser
-// talks to the centre itself.
-var loginRoutes = []string{"POST /v1/device", "POST /v1/device/poll", "GET /v1/me", "GET /v1/me/tokens", "POST /v1/me/tokens/revoke"}
+// loginRoutes are the routes of modmirror login, logout and whoami. An edge forwards them to its
+// centre, so that a login at the edge's URL sets up the go command for that URL. The browser talks
+// to the centre itself.
+var loginRoutes = []string{
+	"POST /v1/device", "POST /v1/device/poll", "GET /v1/me", "GET /v1/me/tokens", "POST /v1/me/tokens/revoke",
+}
 
 // Bounds of a request that is passed on.
 const (
@@ -26,14 +28,18 @@ const (
 // forwardLogin passes a request on with the client's own credential, never with that of this node.
 func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 	deadline, conn := time.Now().Add(loginTimeout), http.NewResponseController(w)
-	_, _ = conn.SetReadDeadline(deadline), conn.SetWriteDeadline(deadline.Add(time.Second)) // not every writer has deadlines
+	_ = conn.SetReadDeadline(deadline) // not every writer has deadlines
+	_ = conn.SetWriteDeadline(deadline.Add(time.Second))
+
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLoginBody))
 	if err != nil {
 		http.Error(w, "the body of the request is too large or incomplete", http.StatusBadRequest)
 		return
 	}
-	var wants struct{ Admin bool }
-	if _ = json.Unmarshal(body, &wants); wants.Admin { // the centre refuses a malformed body
+
+	var login struct{ Admin bool }
+	_ = json.Unmarshal(body, &login) // the centre refuses a malformed body
+	if login.Admin {
 		http.Error(w, "an admin token must not pass through this node; run modmirror login "+o.centre+" --admin", http.StatusForbidden)
 		return
 	}
@@ -48,11 +54,13 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 			if len(body) == 0 {
 				p.Out.Body = nil
 			}
-			p.Out.Header = http.Header{"Authorization": r.Header["Authorization"], "Content-Type": r.Header["Content-Type"]}
+			p.Out.Header = http.Header{"Authorization": r.Header["Authorization"],
+				"Content-Type": r.Header["Content-Type"]}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			o.n.log.Debug("a login cannot be passed on to the centre", "err", err)
-			http.Error(w, "a login needs the centre at "+o.centre+", which does not answer; try again later", http.StatusServiceUnavailable)
+			http.Error(w, "a login needs the centre at "+o.centre+", which does not answer; try again later",
+				http.StatusServiceUnavailable)
 		},
 	}
 

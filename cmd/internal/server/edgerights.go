@@ -145,7 +145,7 @@ func (e beyondSite) Error() string {
 
 func (beyondSite) Unwrap() error { return artifact.ErrPolicy }
 
-// Verbatim returns the text for the client. The mirror would hide the URL in that of Error.
+// Verbatim returns the text for the client. In the text of Error, the mirror would hide the URL.
 func (e beyondSite) Verbatim() string {
 	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this right"
 }

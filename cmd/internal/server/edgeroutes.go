@@ -15,7 +15,7 @@ import (
 )
 
 // edgeRoutes are the routes that an edge answers itself, besides those of the GOPROXY protocol. Any
-// other would show only the edge's part of the truth, or change rules that the centre overwrites.
+// other would show incomplete data, or change rules that the centre overwrites.
 var edgeRoutes = []string{
 	"/sumdb/", "/cached-only/sumdb/", "POST /warm", "/healthz", "/readyz", "/metrics", "/status", "/robots.txt",
 	"/vulndb", "/vulndb/", "/v1/setup", "GET /v1/policy", "GET /v1/removals", "GET /v1/blocks",
@@ -24,8 +24,8 @@ var edgeRoutes = []string{
 	"GET /v1/debug/{part}", "/v1/program/",
 }
 
-// centrePaths begin the paths that an edge with --keep-all leaves to its centre: people, tokens,
-// waivers and the ledger.
+// centrePaths are the prefixes of the paths that an edge with --keep-all leaves to its centre:
+// people, tokens, waivers and the ledger.
 var centrePaths = []string{
 	"/signin", "/signout", "/account", "/device", "/admin", "/refused/", "/who", "/webhook",
 	"/v1/tokens", "/v1/waivers", "/v1/who", "/v1/affected", "/v1/edge",
@@ -40,10 +40,11 @@ func (o *edgeFeature) isLocal(route Route) bool {
 	}
 
 	changesRules := route.Pattern == "POST /v1/blocks" || route.Pattern == "POST /v1/shadowed"
-	return !changesRules && !slices.ContainsFunc(centrePaths, func(p string) bool { return strings.HasPrefix(route.Path(), p) })
+	isForCentre := slices.ContainsFunc(centrePaths, func(p string) bool { return strings.HasPrefix(route.Path(), p) })
+	return !changesRules && !isForCentre
 }
 
-// narrow makes the routes that only the centre can answer point to it.
+// narrow returns the route table of an edge. Routes that only the centre can answer refer to the centre.
 func (o *edgeFeature) narrow(table []Route) []Route {
 	var narrowed []Route
 	for _, route := range table {
@@ -78,7 +79,8 @@ func (o *edgeFeature) askCentre() string {
 func (o *edgeFeature) pointToCentre(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
-	if isRead && r.Header.Get("Authorization") == "" && !strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/index" {
+	isPage := !strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/index"
+	if isRead && isPage && r.Header.Get("Authorization") == "" {
 		http.Redirect(w, r, o.centre+r.URL.RequestURI(), http.StatusFound)
 		return
 	}

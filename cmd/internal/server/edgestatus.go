@@ -8,10 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/remote/edge"
 	"modmirror/sumdb"
 )
@@ -69,32 +68,27 @@ func (o *edgeFeature) missingDatabases() (missing []string) {
 	return missing
 }
 
-// linkMetrics reports the state of the link to the centre. Other nodes have no such series.
-type linkMetrics struct{ o *edgeFeature }
+// linkMetrics reports the state of the link to the centre. If o is nil, the series are absent.
+func linkMetrics(o *edgeFeature) *metric.Set {
+	set := new(metric.Set)
+	link := metric.OnScrape(set, func() (edge.Status, bool) {
+		if o == nil {
+			return edge.Status{}, false
+		}
+		return o.link.Status(), true
+	})
 
-var (
-	descLinkCurrent = prometheus.NewDesc("modmirror_centre_current", "1 while the link to the centre works and its newest rules are in force.", nil, nil)
-	descLinkSilent  = prometheus.NewDesc("modmirror_centre_silent_seconds", "Time since the last signed answer of the centre.", nil, nil)
-	descLinkRevoked = prometheus.NewDesc("modmirror_centre_revoked", "1 while the centre refuses the token of this node.", nil, nil)
-	descLinkUnsent  = prometheus.NewDesc("modmirror_centre_unsent_rows", "Ledger rows that the centre does not have yet.", nil, nil)
-)
-
-func (linkMetrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descLinkCurrent, descLinkSilent, descLinkRevoked, descLinkUnsent} {
-		to <- d
-	}
-}
-
-func (m linkMetrics) Collect(to chan<- prometheus.Metric) {
-	if m.o == nil {
-		return
-	}
-	st, is := m.o.link.Status(), map[bool]float64{true: 1}
-	gauge := func(d *prometheus.Desc, v float64) { to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v) }
-	gauge(descLinkCurrent, is[st.Current])
-	gauge(descLinkRevoked, is[st.Revoked])
-	gauge(descLinkUnsent, float64(st.Unsent))
-	if !st.Contact.IsZero() {
-		gauge(descLinkSilent, time.Since(st.Contact).Seconds())
-	}
+	link.Flag("modmirror_centre_current", "1 while the link to the centre works and its newest rules are in force.",
+		func(st edge.Status) bool { return st.Current })
+	link.Flag("modmirror_centre_revoked", "1 while the centre refuses the token of this node.",
+		func(st edge.Status) bool { return st.Revoked })
+	link.Gauge("modmirror_centre_unsent_rows", "Ledger rows that the centre does not have yet.",
+		func(st edge.Status) float64 { return float64(st.Unsent) })
+	link.Gauges("modmirror_centre_silent_seconds", "Time since the last signed answer of the centre.", nil,
+		func(st edge.Status, emit metric.Emit) {
+			if !st.Contact.IsZero() {
+				emit(time.Since(st.Contact).Seconds())
+			}
+		})
+	return set
 }

@@ -22,7 +22,7 @@ func (o *edgeFeature) openSumDB() *relay.DB {
 	return db
 }
 
-// sumDBNames returns the names of that database from the signed rules.
+// sumDBNames returns the names of the centre's own checksum database, from the signed rules.
 func (o *edgeFeature) sumDBNames() (names []relay.Name, err error) {
 	r := o.n.adopter.Current()
 	if r == nil {

@@ -87,14 +87,15 @@ func (f *followFeature) problems(_ context.Context, l *problemList) {
 		l.add("follow", "the feed of --follow cannot be followed; modmirror status on this node has the reason")
 	}
 	if st.Refused+st.Failed > 0 {
-		l.add("follow", "the copy of --follow lacks %s; modmirror status on this node lists them", artifact.Count(st.Refused+st.Failed, "version"))
+		l.add("follow", "the copy of --follow lacks %s; modmirror status on this node lists them",
+			artifact.Count(st.Refused+st.Failed, "version"))
 	}
 }
 
 // feedCatalog is the catalog behind /index.
 type feedCatalog struct {
 	replicate.Reader
-	n *Node
+	n *ruleLayer
 }
 
 func (c feedCatalog) Cluster() string { return c.n.replica.Cluster() }
@@ -118,7 +119,10 @@ func (o feedCluster) ShouldFollow() bool {
 	}
 
 	for _, m := range o.members.Others() {
-		if s, seen, ok := o.members.LastStatus(m.ID); ok && seen.Healthy && s.Follows && !s.Draining && (m.ID == st.Leader || m.ID < st.ID) {
+		s, seen, ok := o.members.LastStatus(m.ID)
+		reachable := ok && seen.Healthy
+		canFollow := reachable && s.Follows && !s.Draining
+		if canFollow && (m.ID == st.Leader || m.ID < st.ID) {
 			return false
 		}
 	}
@@ -171,11 +175,11 @@ func (a acquirer) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	}
 
 	err := a.n.mirror.Fetcher().Acquire(ctx, mv, k)
-	said := (*upstream.Error)(nil)
+	_, fromSource := errors.AsType[*upstream.Error](err)
 	switch {
 	case errors.Is(err, artifact.ErrBadRequest):
 		return fmt.Errorf("%w: %w", err, artifact.ErrPolicy)
-	case errors.Is(err, artifact.ErrPolicy) && errors.As(err, &said):
+	case errors.Is(err, artifact.ErrPolicy) && fromSource:
 		return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
 	}
 	return err

@@ -28,7 +28,8 @@ func (n *Node) openSearch() http.Handler {
 	file := filepath.Join(n.config.DataDir, "search.gz")
 	x := index.New(indexCatalog{n.replica.Retention, n.mirrorLayer}, file, n.mirror.Answered)
 	n.parts.onClose(x.Close)
-	return pages.NewSearch(pages.SearchConfig{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait, Who: n.ledger.Page})
+	return pages.NewSearch(pages.SearchConfig{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait,
+		Who: n.ledger.Page})
 }
 
 // indexCatalog implements [index.Catalog].

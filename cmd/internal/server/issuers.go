@@ -24,7 +24,8 @@ type issuers struct {
 // openIssuers returns the verifier of a list of issuers. It contacts none of them.
 func openIssuers(n *baseLayer, list config.Issuers) (*oidc.Verifier, error) {
 	dir := filepath.Join(n.config.DataDir, "oidc")
-	v, err := oidc.New(oidc.Config{Issuers: list, Dir: dir, Transport: n.env.upstream, RetryFor: n.config.Limits.RetryFor, Log: n.log})
+	v, err := oidc.New(oidc.Config{Issuers: list, Dir: dir, Transport: n.env.upstream,
+		RetryFor: n.config.Limits.RetryFor, Log: n.log})
 	if err != nil {
 		return nil, config.Errorf("--oidc: %v", err)
 	}
@@ -90,6 +91,7 @@ func replaceIssuers(n *ruleLayer, v *oidc.Verifier) {
 	row := catalog.Audit{Time: time.Now().UTC().Round(0), Actor: "node " + n.replica.Registration.Self().Name,
 		Action: "sign-in rules", Reason: "a reload has changed the setting oidc"}
 	if err := n.replica.Proposer.Audit(ctx, row); err != nil {
-		n.log.Warn("the new sign-in rules are in force but not in the audit, and edges follow within 5 minutes", "err", err)
+		n.log.Warn("the new sign-in rules are in force but not in the audit, and edges follow within 5 minutes",
+			"err", err)
 	}
 }

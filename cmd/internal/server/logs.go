@@ -7,11 +7,12 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/report/logqueue"
+	"modmirror/mirror/base/report/metric"
 )
 
 // logHealth watches the logs of a node.
 type logHealth struct {
-	own    *logqueue.Health // of standard error
+	own    *logqueue.Health // the node's log on standard error
 	access logqueue.Health
 }
 
@@ -21,13 +22,14 @@ func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 		h.own = &c.Origin.Log.Health
 	}
 
-	count := func(name, help string, of *logqueue.Health) {
-		metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help},
-			func() float64 { return float64(of.Dropped()) }))
-	}
-	count("modmirror_log_dropped_total", "Lines that the log lacks, because its reader or its disk did not take them.", h.own)
-	count("modmirror_access_log_dropped_total",
-		"Lines that the access log lacks, because its file was too slow or could not be written.", &h.access)
+	var set metric.Set
+	set.CounterFunc("modmirror_log_dropped_total",
+		"Lines that the log lacks, because its reader or its disk did not take them.",
+		func() float64 { return float64(h.own.Dropped()) })
+	set.CounterFunc("modmirror_access_log_dropped_total",
+		"Lines that the access log lacks, because its file was too slow or could not be written.",
+		func() float64 { return float64(h.access.Dropped()) })
+	set.MustRegister(metrics)
 	return h
 }
 

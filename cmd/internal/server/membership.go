@@ -71,7 +71,8 @@ func openMembership(ctx context.Context, base *baseLayer) (*membership, error) {
 		Network: m.env.network, Log: m.log, Metrics: m.metrics, Starting: m.port.Starting,
 	}
 	m.link, err = peer.Listen(at)
-	if errors.Is(err, syscall.EADDRINUSE) && !c.Clustered() { // another mirror has the port; announce publishes the new one
+	if errors.Is(err, syscall.EADDRINUSE) && !c.Clustered() {
+		// Another mirror has the port. Commands find the new one in the run files.
 		at.Listen, at.Advertise = "localhost:0", ""
 		m.link, err = peer.Listen(at)
 	}
@@ -109,7 +110,8 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 	if f.Servers != nil && f.Servers[0].ID == id.Node {
 		founding.Found = &replicate.Founding{Cluster: f.Cluster}
 		for _, s := range f.Servers {
-			founding.Found.Servers = append(founding.Found.Servers, replicate.Member{ID: s.ID, Address: s.Address, Voter: true})
+			founding.Found.Servers = append(founding.Found.Servers,
+				replicate.Member{ID: s.ID, Address: s.Address, Voter: true})
 		}
 		return founding, nil
 	}
@@ -180,7 +182,8 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 
 func (m *membership) hello() peer.Hello {
 	c, id := m.config.Cluster, m.later.identity.Load()
-	h := peer.Hello{Cluster: id.Cluster, Node: id.Node, Name: cmp.Or(c.NodeName, cluster.ShortID(id.Node)), Boot: m.boot,
+	h := peer.Hello{Cluster: id.Cluster, Node: id.Node, Name: cmp.Or(c.NodeName, cluster.ShortID(id.Node)),
+		Boot: m.boot,
 		Zone: c.Zone, Role: c.Role, Version: m.config.Build.Version, Level: catalog.NewestLevel}
 
 	if self := m.counted.Load(); self != nil { // Raft connects before replicate.Open returns
@@ -188,7 +191,8 @@ func (m *membership) hello() peer.Hello {
 	}
 	if r := m.later.replica.Load(); r != nil {
 		self := r.Registration.Self()
-		h.Boot, h.Starts, h.Earlier = self.Boot, announcedStarts(self.Starts, r.Registration.Counted()), self.EarlierBoots
+		h.Boot, h.Earlier = self.Boot, self.EarlierBoots
+		h.Starts = announcedStarts(self.Starts, r.Registration.Counted())
 		h.Cluster = cmp.Or(r.Cluster(), id.Cluster)
 	}
 	return h
@@ -210,7 +214,9 @@ func (m *membership) checkPeer(h peer.Hello) error {
 	if r == nil || h.Role == "" { // the catalog is not open yet, or h is a command
 		return nil
 	}
-	p := catalog.Peer{ID: h.Node, Name: h.Name, Address: h.Address, Zone: h.Zone, Role: h.Role, Version: h.Version, Boot: h.Boot, Starts: max(h.Starts, 1), EarlierBoots: h.Earlier, Level: h.Level}
+
+	p := catalog.Peer{ID: h.Node, Name: h.Name, Address: h.Address, Zone: h.Zone, Role: h.Role,
+		Version: h.Version, Boot: h.Boot, Starts: max(h.Starts, 1), EarlierBoots: h.Earlier, Level: h.Level}
 	err := r.Catalog.Check(p)
 	switch {
 	case errors.Is(err, catalog.ErrRemoved):
@@ -234,13 +240,14 @@ func (m *membership) recoveredFrom(cluster string) (at time.Time, ok bool) {
 	return at, false
 }
 
+// raftNetwork connects the Raft node to the other nodes through the internal port.
 type raftNetwork struct {
 	net.Listener
 	*membership
 }
 
-func (s raftNetwork) Dial(ctx context.Context, id, addr string) (net.Conn, error) {
-	return s.link.DialRaft(ctx, id, addr)
+func (m raftNetwork) Dial(ctx context.Context, id, addr string) (net.Conn, error) {
+	return m.link.DialRaft(ctx, id, addr)
 }
 
 // configureCatalog connects the catalog to the other nodes.
@@ -251,7 +258,8 @@ func (m *membership) configureCatalog(c *replicate.Config) {
 	c.OnRefused = m.onRefused
 	c.OnCounted = func(self catalog.Peer) { m.counted.Store(&self) }
 	c.Network, c.Monitor = raftNetwork{m.link.Raft(), m}, &m.members
-	c.Self = catalog.Peer{Name: cl.NodeName, Address: m.link.Self().Address, Zone: cl.Zone, Role: cl.Role, Version: m.config.Build.Version}
+	c.Self = catalog.Peer{Name: cl.NodeName, Address: m.link.Self().Address, Zone: cl.Zone, Role: cl.Role,
+		Version: m.config.Build.Version}
 }
 
 // completeSeq returns the seq up to which a node stores all blobs and tiles. The leader checks it
@@ -396,7 +404,8 @@ func (m *membership) checkSeeds(ctx context.Context) {
 		case "", peer.Busy, peer.Fresh:
 			continue
 		}
-		m.log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away", "address", addr, "err", err)
+		m.log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away",
+			"address", addr, "err", err)
 	}
 }
 
@@ -449,7 +458,8 @@ func (m *membership) announce() {
 
 func (m *membership) runfileEntry() (r runfile.Node, err error) {
 	c := m.config.Cluster
-	r.Server, r.Peer = m.config.Scheme()+"://"+runfile.FromHere(m.port.addr.String()), runfile.FromHere(m.link.Addr().String())
+	r.Server = m.config.Scheme() + "://" + runfile.FromHere(m.port.addr.String())
+	r.Peer = runfile.FromHere(m.link.Addr().String())
 	r.DataDir, r.TLS, r.Started = m.config.DataDir, c.TLS, m.config.Origin.Started()
 
 	if c.TLS.IsZero() {

@@ -16,7 +16,7 @@ import (
 // requests. So a small heap may have more garbage. A large heap keeps the default.
 const (
 	minGarbage   = 16 << 20 // bytes
-	maxGCPercent = 400      // of the live heap
+	maxGCPercent = 400      // the most garbage, in percent of the live heap
 	gcInterval   = time.Second
 )
 
@@ -42,7 +42,9 @@ func tuneGC(ctx context.Context) {
 	}
 
 	var b burst
-	for now, limit := 0, int64(0); ; {
+	var percent int
+	var limit int64
+	for {
 		live := liveBytes()
 		l := memoryLimit(live + heapBytes("/memory/classes/heap/stacks:bytes"))
 		if math.Abs(float64(l-limit)) > float64(limit)/20 && os.Getenv("GOMEMLIMIT") == "" {
@@ -53,9 +55,11 @@ func tuneGC(ctx context.Context) {
 		if b.ended(heapBytes("/gc/heap/allocs:bytes"), live) {
 			debug.FreeOSMemory()
 		}
-		if p := gcPercent(live); math.Abs(float64(p-now)) > float64(now)/10 { // each change stops the world
+
+		// Each change stops all goroutines, so small ones are skipped.
+		if p := gcPercent(live); math.Abs(float64(p-percent)) > float64(percent)/10 {
 			debug.SetGCPercent(p)
-			now = p
+			percent = p
 		}
 
 		if !artifact.Sleep(ctx, gcInterval) {

@@ -9,15 +9,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/store/upkeep"
 )
 
 // newRegistry returns a registry with the metrics of the process.
 func newRegistry(build config.Build) *prometheus.Registry {
-	info := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name:        "modmirror_build_info",
-		Help:        "Always 1. The labels are the versions of modmirror and Go.",
-		ConstLabels: prometheus.Labels{"version": build.Version, "goversion": runtime.Version()},
-	}, func() float64 { return 1 })
+	info := &metric.Set{Labels: prometheus.Labels{"version": build.Version, "goversion": runtime.Version()}}
+	info.Gauge("modmirror_build_info", "Always 1. The labels are the versions of modmirror and Go.").Set(1)
 
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), info)
@@ -25,47 +24,46 @@ func newRegistry(build config.Build) *prometheus.Registry {
 }
 
 // nodeMetrics reports the missing blobs and the problems of a node.
-type nodeMetrics struct{ n *Node }
+func nodeMetrics(n *Node) *metric.Set {
+	set := new(metric.Set)
 
-var (
-	descMissing  = prometheus.NewDesc("modmirror_blobs_missing", "Committed blobs that are missing on this node.", nil, nil)
-	descBytes    = prometheus.NewDesc("modmirror_blobs_missing_bytes", "Bytes of the blobs that are missing on this node.", nil, nil)
-	descOldest   = prometheus.NewDesc("modmirror_blobs_missing_seconds", "Age of the oldest missing blob; 0 if none is missing.", nil, nil)
-	descUnprov   = prometheus.NewDesc("modmirror_blobs_unproven", "Always 0: a blob is checked before it is stored.", nil, nil)
-	descUnprovB  = prometheus.NewDesc("modmirror_blobs_unproven_bytes", "Always 0: a blob is checked before it is stored.", nil, nil)
-	descHeld     = prometheus.NewDesc("modmirror_blobs_held_leaves", "Number of catalog changes up to which this node stores all blobs.", nil, nil)
-	descProblems = prometheus.NewDesc("modmirror_problems", "Lasting faults that this node knows of. modmirror status describes them.", []string{"kind"}, nil)
-)
+	blobs := metric.OnScrape(set, func() (upkeep.Progress, bool) { return n.mirror.Keeper().Progress(), true })
+	blobs.Gauge("modmirror_blobs_missing", "Committed blobs that are missing on this node.",
+		func(p upkeep.Progress) float64 { return float64(p.Missing) })
+	blobs.Gauge("modmirror_blobs_missing_bytes", "Bytes of the blobs that are missing on this node.",
+		func(p upkeep.Progress) float64 { return float64(p.Bytes) })
+	blobs.Gauge("modmirror_blobs_missing_seconds", "Age of the oldest missing blob; 0 if none is missing.",
+		func(p upkeep.Progress) float64 { return missingFor(p).Seconds() })
+	blobs.Gauge("modmirror_blobs_held_leaves", "Number of catalog changes up to which this node stores all blobs.",
+		func(p upkeep.Progress) float64 { return float64(p.Watermark) })
 
-func (nodeMetrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descMissing, descBytes, descOldest, descUnprov, descUnprovB, descHeld, descProblems} {
-		to <- d
-	}
+	set.Gauge("modmirror_blobs_unproven", "Always 0: a blob is checked before it is stored.")
+	set.Gauge("modmirror_blobs_unproven_bytes", "Always 0: a blob is checked before it is stored.")
+
+	problems := metric.OnScrape(set, func() (map[string]float64, bool) { return countProblems(n), true })
+	problems.Gauges("modmirror_problems", "Lasting faults that this node knows of. modmirror status describes them.",
+		[]string{"kind"}, func(counts map[string]float64, emit metric.Emit) {
+			for kind, count := range counts {
+				emit(count, kind)
+			}
+		})
+	return set
 }
 
-func (c nodeMetrics) Collect(to chan<- prometheus.Metric) {
-	p, oldest := c.n.mirror.Keeper().Progress(), 0.0
+// missingFor returns the age of the oldest missing blob, or 0 if none is missing.
+func missingFor(p upkeep.Progress) time.Duration {
 	if p.Missing > 0 {
-		oldest = time.Since(p.Since).Seconds()
+		return time.Since(p.Since)
 	}
-	for d, v := range map[*prometheus.Desc]float64{
-		descMissing: float64(p.Missing),
-		descBytes:   float64(p.Bytes),
-		descOldest:  oldest,
-		descUnprov:  0,
-		descUnprovB: 0,
-		descHeld:    float64(p.Watermark),
-	} {
-		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v)
-	}
-	counts := map[string]float64{"outdated": 0}
-	if c.n.cluster.Freshness.Err() != nil { // not in the list: the status reports it as "not ready"
-		counts["outdated"]++
-	}
-	for _, p := range c.n.reporter.problems(context.Background()) {
+	return 0
+}
+
+// countProblems returns the number of problems of each kind.
+func countProblems(n *Node) map[string]float64 {
+	// Outdated rules are not in the list of problems, because the status reports them as "not ready".
+	counts := map[string]float64{"outdated": metric.Bool(n.cluster.Freshness.Err() != nil)}
+	for _, p := range n.reporter.problems(context.Background()) {
 		counts[p.Kind]++
 	}
-	for kind, count := range counts {
-		to <- prometheus.MustNewConstMetric(descProblems, prometheus.GaugeValue, count, kind)
-	}
+	return counts
 }

@@ -157,11 +157,11 @@ const repackedDir = "uncompressed"
 // repackMargin is the free space that repacked zips leave above the level of --low-disk.
 const repackMargin = 200 << 20
 
-// repackSettings keeps the repacked zips from being the reason for a low disk.
+// repackSettings limits the repacked zips, so that they never cause a low disk.
 func repackSettings(n *storeLayer) repack.Settings {
 	spare := func() int64 {
 		s := n.disk.Status()
-		if s.Total == 0 { // the system does not tell
+		if s.Total == 0 { // the size of the disk is unknown
 			return math.MaxInt64
 		}
 		low, _ := n.config.LowDisk.Of(disk.Usage{Total: s.Total})
@@ -190,7 +190,8 @@ func (n *mirrorLayer) gosumdb(ctx context.Context) string {
 
 // onEvent adds an event of the mirror to the activity. Events never name private modules.
 func (n *baseLayer) onEvent(e gate.Event) {
-	h := web.Event{Label: string(e.What), Module: e.Module.Path, Version: e.Module.Version, Bytes: e.Bytes, From: e.Source, Reason: e.Reason}
+	h := web.Event{Label: string(e.What), Module: e.Module.Path, Version: e.Module.Version, Bytes: e.Bytes,
+		From: e.Source, Reason: e.Reason}
 	if e.Kind != 0 {
 		h.Kind = e.Kind.String()
 	}

@@ -12,7 +12,7 @@
 //	mirror.go    the GOPROXY protocol, and the upkeep of the blobs
 //	node.go      the pages, the operator API and the reports
 //
-// Each part adds its background work and its end to one list (parts.go). The optional features
+// Each part adds its run and close functions to one list (parts.go). The optional features
 // also report their state and their problems: bucket.go, ownsumdb.go, edge.go and follow.go.
 //
 // Other places to start:
@@ -43,9 +43,6 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/api/edges"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/fetch"
-	"modmirror/mirror/warm/webhook"
-	"modmirror/replicate/backup/tend"
 	"modmirror/replicate/sites"
 )
 
@@ -60,14 +57,10 @@ type Node struct {
 	edges    *edges.Server
 	ledger   *api.Ledger
 	policy   *api.Policies
-	tender   *tend.Maintainer // nil: the node writes to no bucket
-	follower *followFeature   // nil: no other mirror is followed
+	follower *followFeature // nil: no other mirror is followed
 
 	reloader *reloader
 	reporter *reporter
-
-	importer *fetch.Importer
-	webhook  *webhook.Handler
 	router   *router
 }
 
@@ -96,7 +89,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 
 	// Other nodes get answers from here on, and clients once the routes are open.
 	n.cluster.Serve(n.peers, n.mirror, n.sumDBs, n.eraser.BackupReads)
-	n.metrics.MustRegister(n.cluster.Observer, nodeMetrics{n}, linkMetrics{n.edge}, n.peers)
+	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.peers.Metrics(), nodeMetrics(n), linkMetrics(n.edge))
 
 	if n.edge != nil {
 		if err := n.edge.start(ctx); err != nil {
@@ -141,9 +134,6 @@ func (n *Node) openServices() (err error) {
 	n.ledger = api.NewLedger(api.LedgerConfig{Recorder: n.recorder, Mirror: n.mirror, Private: n.modules,
 		Catalog: storedOrigins{n.replica.Catalog, n.modules}, Blocks: n.blocks, Edges: n.edges})
 	n.policy = api.NewPolicies(n.cluster.Raft, n.enforcer, n.mirror.Guard(), n.adopter, n.ledger)
-	if n.backup != nil {
-		n.tender = n.backup.tender
-	}
 
 	if n.website, err = openWebsite(n.mirrorLayer, n.ledger, pageSource{n}); err != nil {
 		return err

@@ -18,7 +18,8 @@ import (
 
 // StartOffline starts an offline mirror on dir, in this process; see [backup.Start]. It serves
 // private modules on loopback without a login. A secret in the URL keeps other local users out.
-func StartOffline(ctx context.Context, build config.Build, dir string, sumdbs []string) (url string, stop func() error, err error) {
+func StartOffline(ctx context.Context, build config.Build, dir string,
+	sumdbs []string) (url string, stop func() error, err error) {
 	c := config.Node{Build: build}
 	c.Flags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	c.DataDir, c.SumDB, c.Offline = dir, sumdbs, true

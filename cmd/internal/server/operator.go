@@ -17,6 +17,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
@@ -56,6 +57,9 @@ func (o operator) cluster(r api.Request) (any, error) {
 	return o.n.cluster.Observer.View(r.Context()), nil
 }
 
+// sightings tells another node which edges have polled this one.
+func (o operator) sightings(r api.Request) (any, error) { return o.n.edges.Sightings(r.Context()) }
+
 // awaitCurrent succeeds once the catalog has all changes that were committed before the request.
 func (o operator) awaitCurrent(r api.Request) (any, error) {
 	return []byte{}, o.n.cluster.Raft.Sync(r.Context())
@@ -63,8 +67,8 @@ func (o operator) awaitCurrent(r api.Request) (any, error) {
 
 func (o operator) scrubReport(r api.Request) (any, error) {
 	report := api.ScrubReport{ScrubReport: o.n.mirror.Keeper().Report()}
-	if o.n.tender != nil {
-		report.Bucket = o.n.tender.Status(r.Context())
+	if o.n.backup.writes() {
+		report.Bucket = o.n.backup.tender.Status(r.Context())
 	}
 	return report, nil
 }
@@ -72,15 +76,15 @@ func (o operator) scrubReport(r api.Request) (any, error) {
 // catalogHandler sends the catalog to one backup at a time, because bbolt cannot reuse freed pages
 // during a transfer. An interrupted transfer lacks its seal, so the receiver notices it.
 func (o operator) catalogHandler() http.Handler {
-	sending := make(chan struct{}, 1)
+	sending := make(task.Semaphore, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case sending <- struct{}{}:
-			defer func() { <-sending }()
-		default:
-			cluster.SendError(w, fmt.Errorf("another backup receives the catalog of this node: ask again later, or another node: %w", artifact.ErrUnavailable))
+		if !sending.TryAcquire() {
+			cluster.SendError(w, fmt.Errorf("another backup receives the catalog of this node: ask again later, or another node: %w",
+				artifact.ErrUnavailable))
 			return
 		}
+		defer sending.Release()
+
 		seq, _ := o.n.replica.Catalog.Root()
 		o.n.eraser.BackupStarts(seq)
 		defer o.n.eraser.BackupReads()
@@ -130,9 +134,11 @@ func (o operator) scrub(r api.Request) (any, error) {
 	if q.Speed < 0 {
 		return nil, fmt.Errorf("the speed of a scrub cannot be negative (%d): %w", q.Speed, artifact.ErrBadRequest)
 	}
-	o.n.log.Info("an operator asks for a scrub", "speed", q.Speed, "stop", q.Stop, "from", r.RemoteAddr, "by", r.Caller.Name)
-	if o.n.tender != nil {
-		o.n.tender.AskScrub(!q.Stop)
+
+	o.n.log.Info("an operator asks for a scrub",
+		"speed", q.Speed, "stop", q.Stop, "from", r.RemoteAddr, "by", r.Caller.Name)
+	if o.n.backup.writes() {
+		o.n.backup.tender.AskScrub(!q.Stop)
 	}
 	if q.Stop {
 		o.n.mirror.Keeper().Scrubber().Stop()
@@ -161,6 +167,7 @@ func (o operator) ackFork(r api.Request) (any, error) {
 	return evidence, err
 }
 
+// retire ends a name of the own checksum database.
 func (o operator) retire(r api.Request) (any, error) {
 	var q api.RetireRequest
 	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
@@ -190,9 +197,11 @@ func (o operator) retire(r api.Request) (any, error) {
 
 	switch {
 	case plan.Name.Name == "":
-		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names", q.Name)
+		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names",
+			q.Name)
 	case plan.Name.State == own.Active && plan.Next == "" && !q.Force:
-		return nil, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force", q.Name)
+		return nil, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force",
+			q.Name)
 	case q.DryRun:
 		return plan, nil
 	}
@@ -224,7 +233,8 @@ func (o operator) changeMembers(r api.Request) (any, error) {
 	case "demote":
 		err = replica.Membership.Demote(ctx, c.ID)
 	case "remove":
-		if err = replica.Membership.Remove(ctx, c.ID); err == nil {
+		err = replica.Membership.Remove(ctx, c.ID)
+		if err == nil {
 			o.n.membership.link.Drop(c.ID)
 		}
 	case "transfer":
@@ -248,14 +258,14 @@ func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, 
 		if why == nil {
 			return nil, false, nil
 		}
-		var not *peer.NotLeader
-		errors.As(why, &not)
-		switch passed := r.Header.Get(forwardedHeader) != ""; {
-		case not.Leader.Address == "" || passed:
+
+		notLeader, _ := errors.AsType[*peer.NotLeader](why)
+		if notLeader.Leader.Address == "" || r.Header.Get(forwardedHeader) != "" {
 			err = fmt.Errorf("%w: %w", why, artifact.ErrNoQuorum)
-		default:
+		} else {
 			var answered bool
-			if answer, answered, err = o.forwardTo(ctx, not.Leader, body); answered {
+			answer, answered, err = o.forwardTo(ctx, notLeader.Leader, body)
+			if answered {
 				return answer, true, err
 			}
 		}

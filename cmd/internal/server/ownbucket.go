@@ -18,8 +18,8 @@ import (
 const (
 	ownBucketFlag = "own-sumdb-bucket"
 
-	// probeTime is how long a silent bucket delays the start. The signer repeats the test before it
-	// writes.
+	// probeTime is how long a bucket that does not answer delays the start. The signer tests the
+	// bucket again before it writes.
 	probeTime = 3 * time.Second
 )
 
@@ -37,8 +37,8 @@ func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) er
 	return nil
 }
 
-// connectOwnBucket gives the own checksum database the bucket, also without --own-sumdb-bucket. A
-// name needs it until all nodes run without that option.
+// connectOwnBucket gives the own checksum database the bucket, also without --own-sumdb-bucket.
+// The database needs the bucket until all nodes run without that option.
 func connectOwnBucket(n *clusterLayer, c *own.Config) {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return

@@ -49,7 +49,7 @@ func openOwnFeature(n *storeLayer) (*ownFeature, error) {
 	o.db = own.New(c)
 	o.monitor.Read = o.publicStatus
 	n.cluster.Raft.HandleOwn(o.db.Relayed)
-	return o, n.metrics.Register(&o.monitor)
+	return o, o.monitor.Metrics().Register(n.metrics)
 }
 
 // lostHeads implements [own.Config.LostHeads] with the statuses of the other nodes.
@@ -118,10 +118,15 @@ func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
 	if name.Lost > 0 {
 		kind = "own-sumdb-fork"
 	}
+
+	// Older releases do not report their keys.
+	mayHaveKey := func(s cluster.Status) bool { return s.Rules == nil || slices.Contains(s.Signs, name.Name) }
+	hasSigner := name.HasKey || slices.ContainsFunc(others, mayHaveKey)
+
 	warnings := name.Warnings()
-	mayHaveKey := func(s cluster.Status) bool { return s.Rules == nil || slices.Contains(s.Signs, name.Name) } // older releases do not report their keys
-	if len(warnings) == 0 && name.State == own.Active && !name.HasKey && !slices.ContainsFunc(others, mayHaveKey) {
-		kind, warnings = "own-sumdb-key", []string{"no node that answers has its key, so new versions cannot be verified; start one with --own-sumdb-key-file"}
+	if len(warnings) == 0 && name.State == own.Active && !hasSigner {
+		kind = "own-sumdb-key"
+		warnings = []string{"no node that answers has its key, so new versions cannot be verified; start one with --own-sumdb-key-file"}
 	}
 
 	for _, warning := range warnings {
@@ -183,7 +188,7 @@ func (s *signers) open(n *baseLayer, k signingKeys) {
 	}
 
 	var pairs []string
-	for _, file := range slices.Backward(slices.Sorted(maps.Keys(s.files))) { // a name before its prefixes
+	for _, file := range slices.Backward(slices.Sorted(maps.Keys(s.files))) { // "key2" must match before "key"
 		pairs = append(pairs, file, "(key file)")
 	}
 	s.hider.Store(strings.NewReplacer(pairs...))

@@ -9,7 +9,6 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
-	"modmirror/mirror/web/pages"
 	"modmirror/mirror/web/stored"
 )
 
@@ -36,11 +35,6 @@ func openWebsite(n *mirrorLayer, ledger *api.Ledger, source web.Source) (*websit
 	n.parts.onClose(pages.Close)
 
 	return &website{site, modules, pages}, nil
-}
-
-// modulePages returns the handler of /modules/.
-func (n *Node) modulePages() http.Handler {
-	return pages.NewOverview(pages.OverviewConfig{Site: n.site, Modules: n.stored, Copies: pageSource{n}.copies})
 }
 
 // visitor returns the owner of the credential of r, for the menu.

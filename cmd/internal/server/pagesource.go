@@ -26,7 +26,8 @@ type pageSource struct{ n *Node }
 func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	v := s.n.cluster.Observer.View(ctx)
 	q := v.Quorum()
-	c := web.Cluster{ID: v.Cluster, Self: v.NameOf(v.From), Voters: q.Voters, Alive: q.Alive, Offline: s.n.config.Offline}
+	c := web.Cluster{ID: v.Cluster, Self: v.NameOf(v.From), Voters: q.Voters, Alive: q.Alive,
+		Offline: s.n.config.Offline}
 	if v.Leader != "" {
 		c.Leader = v.NameOf(v.Leader)
 	}
@@ -35,7 +36,8 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	} else {
 		c.NotReady = listener.PublicText(err.Error())
 	}
-	c.Problems, c.Edges = publicProblems(v), edgeHost(s).rows(ctx)
+
+	c.Problems, c.Edges = publicProblems(v), edgeRows(s.n.edges.List(ctx))
 	if st, _ := s.n.own.monitor.Status(ctx); st != nil { // the catalog reports its own damage
 		for _, name := range st.Names {
 			addOwnName(&c, name)
@@ -48,7 +50,8 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	}
 	for _, m := range v.Nodes {
 		if m.ID == v.From {
-			c.NotReady, c.WriteError = cmp.Or(c.NotReady, listener.PublicText(m.Ready)), listener.PublicText(m.Writes)
+			c.NotReady = cmp.Or(c.NotReady, listener.PublicText(m.Ready))
+			c.WriteError = listener.PublicText(m.Writes)
 		}
 
 		i := slices.IndexFunc(c.Zones, func(z web.Zone) bool { return z.Name == m.Zone })
@@ -89,8 +92,11 @@ func addOwnName(c *web.Cluster, n own.NameStatus) {
 // nodeCard returns a member for the cluster map. It rounds numbers as the page does, so that an
 // invisible change causes no update.
 func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
-	c := web.Node{ID: m.ID, Name: m.Name, Version: m.Version, Role: m.Suffrage(), Self: m.ID == v.From, Unreachable: !m.Alive,
-		Lag: -1, Missing: -1, Free: coarse(m.Free), Total: coarse(m.Total), Low: m.Disk == "low" || m.Disk == "full", Scrubbed: m.Scrubbed}
+	c := web.Node{
+		ID: m.ID, Name: m.Name, Version: m.Version, Role: m.Suffrage(), Self: m.ID == v.From,
+		Unreachable: !m.Alive, Lag: -1, Missing: -1, Scrubbed: m.Scrubbed,
+		Free: coarse(m.Free), Total: coarse(m.Total), Low: m.Disk == "low" || m.Disk == "full",
+	}
 	if len(v.Nodes) == 1 {
 		c.Role = "single node"
 	}
@@ -120,7 +126,7 @@ func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
 	return c
 }
 
-// recent is the age up to which a time counts as now. A node's status arrives in less time.
+// recent is the age up to which data counts as current. A node's status arrives in less time.
 const recent = 15 * time.Second
 
 // completeness reports whether data that is complete through t is current. If not, it returns t.
@@ -198,7 +204,8 @@ func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.C
 	all := make([]pages.Copies, len(mvs))
 	for i, mv := range mvs {
 		for _, h := range holders[i] {
-			all[i].Holders = append(all[i].Holders, pages.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
+			all[i].Holders = append(all[i].Holders,
+				pages.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
 		}
 		if s.n.bucket != nil {
 			holds := s.n.backup.isConfirmed(ctx, mv)

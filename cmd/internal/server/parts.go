@@ -11,7 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 )
 
-// part has the background work and the end of one part of a node. Either may be nil.
+// part has the functions that run and close one part of a node. Either may be nil.
 type part struct {
 	run   func(context.Context) error // returns when its context ends; an error stops the node
 	close func() error

@@ -94,7 +94,7 @@ func (r *reporter) checkSources(_ context.Context, l *problemList) {
 			l.add("private-source", "the source of the private modules %s does not answer", match)
 		}
 	}
-	for _, match := range r.n.mirror.RefusingSources() {
+	for _, match := range r.n.mirror.Sources().Refusing() {
 		l.add("private-source", "the source of the private modules %s refuses the mirror's credentials; renew them%s",
 			match, r.n.sources.Doubt(match))
 	}
@@ -116,7 +116,9 @@ func (r *reporter) checkCertificates(_ context.Context, l *problemList) {
 			l.add("certificate", "%v", err)
 		}
 	}
-	if cert, err := r.n.membership.identityProof.Certificate(); err == nil { // other errors show up as failed connections
+
+	// A certificate that cannot be read shows up as failed connections.
+	if cert, err := r.n.membership.identityProof.Certificate(); err == nil {
 		if err := listener.Expiry(cert.Leaf, "internal port", time.Now()); err != nil {
 			l.add("certificate", "%v", err)
 		}
@@ -136,7 +138,8 @@ func (r *reporter) checkDisk(_ context.Context, l *problemList) {
 
 	scrub := r.n.mirror.Keeper().Report()
 	if scrub.Health.Unhealed > 0 {
-		l.add("damage", "%s damaged and not repaired yet; see modmirror status on this node", artifact.Count(scrub.Health.Unhealed, "blob"))
+		l.add("damage", "%s damaged and not repaired yet; see modmirror status on this node",
+			artifact.Count(scrub.Health.Unhealed, "blob"))
 	}
 	if !scrub.Stuck.IsZero() {
 		l.add("scrub", "the disk does not answer the scrub")
@@ -145,8 +148,8 @@ func (r *reporter) checkDisk(_ context.Context, l *problemList) {
 	}
 }
 
-// checkTimers reports the backups and drills of modmirror init whose last run has failed. No operator
-// watches them run.
+// checkTimers reports the systemd timers for backups and drills whose last run has failed. They run
+// unattended, so the operator would not notice otherwise.
 func (r *reporter) checkTimers(_ context.Context, l *problemList) {
 	if r.n.config.DataDir != config.SystemUnit.DataDir {
 		return
@@ -189,7 +192,7 @@ type delays struct {
 }
 
 const (
-	delaysEvery = 10 * time.Second // between two refreshes
+	delaysEvery = 10 * time.Second // the time between two refreshes
 	maxLag      = 1000             // changes that a node may be behind the leader
 	maxHeadAge  = 2 * time.Hour    // nodes check a tree head every hour
 )
@@ -206,7 +209,8 @@ func (d *delays) refresh(find func() []delay) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, l := range late {
-		if since[l] = d.since[l]; since[l].IsZero() {
+		since[l] = d.since[l]
+		if since[l].IsZero() {
 			since[l] = d.refreshed
 		}
 	}
@@ -264,6 +268,7 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 		add(r.n.backup.cache.Status().Over != "", 5*time.Minute, "room",
 			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket; see modmirror status on this node")
 	}
-	add(r.n.eraser.Left() > 0, 12*time.Hour, "room", "removed or dropped zips have not been deleted for 12 hours; see the node's log")
+	add(r.n.eraser.Left() > 0, 12*time.Hour, "room",
+		"removed or dropped zips have not been deleted for 12 hours; see the node's log")
 	return all
 }

@@ -23,10 +23,10 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	if err != nil {
 		return err
 	}
-	if st.Damage != "" {
-		return errors.New(damagedCatalog)
-	}
+
 	switch {
+	case st.Damage != "":
+		return errors.New(damagedCatalog)
 	case st.Diverged != "":
 		return fmt.Errorf("this node has a different catalog than the majority of its cluster: %s", st.Diverged)
 	case st.Refused != "":
@@ -36,7 +36,8 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	if err := n.members.Refused(); err != nil {
 		return err
 	}
-	if err := cmp.Or(n.cluster.CheckCaughtUp(), n.cluster.Freshness.Err(), leftBehind(st, n.members.Reachable)); err != nil {
+	err = cmp.Or(n.cluster.CheckCaughtUp(), n.cluster.Freshness.Err(), leftBehind(st, n.members.Reachable))
+	if err != nil {
 		return err
 	}
 	if n.backup.hasCache() { // it must store a dropped zip again to serve it
@@ -48,6 +49,11 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	if !writes {
 		return nil
 	}
+	return n.readyToWrite(ctx, st)
+}
+
+// readyToWrite returns why a node that is ready cannot store new artifacts.
+func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) error {
 	if err := n.store.Err(); err != nil {
 		return err
 	}

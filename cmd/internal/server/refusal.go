@@ -39,7 +39,10 @@ func (m *membership) stopIfDiverged() {
 // noteRefusal makes this node leave the cluster if err says that it is a copy of another member.
 func (m *membership) noteRefusal(err error) {
 	var r *peer.Refusal
-	if !errors.As(err, &r) || r.By == "" || r.Class != peer.Clone && r.Class != peer.Twice {
+	if !errors.As(err, &r) || r.By == "" {
+		return
+	}
+	if r.Class != peer.Clone && r.Class != peer.Twice {
 		return
 	}
 
@@ -48,7 +51,7 @@ func (m *membership) noteRefusal(err error) {
 	}
 }
 
-// Running reports whether the boot p of a node still answers at its address.
+// Running reports whether the process that registered as p still answers at its address.
 func (m raftNetwork) Running(ctx context.Context, p catalog.Peer) bool {
 	if p.Address == "" {
 		return false

@@ -109,7 +109,9 @@ func (r *reloader) reload() api.Reloaded {
 	for _, doubt := range result.Warnings {
 		log.Warn("a setting may not do what it is meant to", "err", doubt)
 	}
-	if r.restart.Store(&result.Restart); len(result.Restart) > 0 {
+
+	r.restart.Store(&result.Restart)
+	if len(result.Restart) > 0 {
 		log.Warn("changed settings need a restart", "settings", strings.Join(result.Restart, ","))
 		status += "; restart to apply " + strings.Join(result.Restart, ", ")
 	}
@@ -117,7 +119,7 @@ func (r *reloader) reload() api.Reloaded {
 	return result
 }
 
-// apply is the two steps of a reload. The caller holds r.mu.
+// apply does both steps of a reload. The caller holds r.mu.
 func (r *reloader) apply() (result api.Reloaded, err error) {
 	n, old := r.n, r.n.running.Load()
 	result = api.Reloaded{Changed: []string{}, Restart: []string{}}
@@ -148,6 +150,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		return result, err
 	}
 
+	// Nothing can fail from here on.
 	changed := func(name string, differs bool) bool {
 		if differs {
 			result.Changed = append(result.Changed, name)

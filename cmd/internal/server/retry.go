@@ -6,30 +6,30 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate/cluster"
 )
 
-// clientRetries decides which errors a client of this node waits for. Sources mark their own
-// passing faults. This type adds those of the cluster, which only the node as a whole can judge.
+// clientRetries decides after which errors a client's request is repeated. Sources mark their own
+// temporary faults. This type adds those of the cluster, which only the node as a whole can judge.
 type clientRetries struct {
 	n        *storeLayer
 	repeated prometheus.Counter
 
 	mu          sync.Mutex // guards the fields below
-	seq         int64      // of the catalog, when the cluster began to fail
+	seq         int64      // the catalog's seq when the cluster began to fail
 	since, last time.Time  // the first and the last failure at that seq
 }
 
 // newRetryLoop returns the loop around the requests of clients.
 func newRetryLoop(n *storeLayer) retry.Loop {
-	r := &clientRetries{n: n, repeated: promauto.With(n.metrics).NewCounter(prometheus.CounterOpts{
-		Name: "modmirror_retried_requests_total",
-		Help: "Requests of clients that met a passing fault of another host, and were repeated.",
-	})}
+	var set metric.Set
+	r := &clientRetries{n: n, repeated: set.Counter("modmirror_retried_requests_total",
+		"Requests of clients that met a passing fault of another host, and were repeated.")}
+	set.MustRegister(n.metrics)
 
 	limits := n.config.Limits
 	return retry.Loop{Window: limits.RetryFor, Limit: limits.ClientWait, Judge: r.judge, Waits: r.count}
@@ -62,9 +62,9 @@ func (r *clientRetries) judge(err error) *retry.Fault {
 	return &retry.Fault{Err: err, Since: r.failingSince()}
 }
 
-// failingSince is for a cluster that fails although this node has a leader: it has not noticed the
-// loss yet, the other disks are full, or no node can fetch. Any commit shows that such a fault is
-// over.
+// failingSince returns since when the cluster has failed although this node has a leader. The node
+// may not have noticed the leader's loss yet, the other disks may be full, or no node can fetch.
+// Any commit shows that such a fault is over.
 func (r *clientRetries) failingSince() time.Time {
 	const forgetAfter = 10 * time.Minute
 	seq, _ := r.n.replica.Catalog.Root()

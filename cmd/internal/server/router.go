@@ -8,11 +8,13 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/debug"
 	"modmirror/mirror"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm/webhook"
 	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
 )
 
 // Route is a row of the route table.
@@ -118,14 +120,15 @@ type pageRoute struct {
 func (n *Node) Routes() []Route { return n.router.table }
 
 // openRoutes starts to serve the route table on both ports. All other parts must be open.
-func (n *Node) openRoutes() (err error) {
-	n.importer = fetch.NewImporter(n.mirror.Fetcher())
-	if n.webhook, err = webhook.Open(n.importer, n.config.Access.WebhookSecret, n.log); err != nil {
+func (n *Node) openRoutes() error {
+	importer := fetch.NewImporter(n.mirror.Fetcher())
+	hook, err := webhook.Open(importer, n.config.Access.WebhookSecret, n.log)
+	if err != nil {
 		return config.Errorf("--webhook-secret-file: %v", err)
 	}
-	n.parts.onClose(n.webhook.Close)
+	n.parts.onClose(hook.Close)
 
-	table := n.routes()
+	table := n.routes(importer, hook)
 	if n.edge != nil {
 		table = n.edge.narrow(table)
 	}
@@ -223,9 +226,17 @@ func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func findRoute(routes []pageRoute, path string) http.Handler {
 	for _, route := range routes {
 		p := route.pattern
-		if path == p || len(p) > 1 && strings.HasSuffix(p, "/") && strings.HasPrefix(path, p) {
+		isSubtree := len(p) > 1 && strings.HasSuffix(p, "/")
+		if path == p || isSubtree && strings.HasPrefix(path, p) {
 			return route.handler
 		}
 	}
 	return nil
+}
+
+// offerDebugEarly lets modmirror debug show where a node hangs while it opens. The row of the route
+// table has a method, so it takes precedence later.
+func offerDebugEarly(n *baseLayer, link *peer.Link) {
+	d := debug.Node{Starting: true, Settings: &n.running, Private: n.modules}
+	link.Handle("/v1/debug/{part}", Route{handler: operatorAPI(d.Answer)}.internalHandler())
 }

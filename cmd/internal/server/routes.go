@@ -7,8 +7,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/bundle/export"
+	"modmirror/cmd/internal/bundle/receive"
 	"modmirror/cmd/internal/importer"
+	"modmirror/cmd/internal/server/debug"
 	"modmirror/mirror"
+	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/manual"
@@ -20,23 +24,37 @@ import (
 //
 // A new route of the client port also needs rows in cmd/e2e/guard_test.go. A new route of the
 // internal port needs a line in replicate/FORMATS.md. Tests check both.
-func (n *Node) routes() []Route {
+func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	m := n.mirror
 	modules, sumDB := complete(web.LeadToDocs(m)), complete(m.SumDB(n.sumDBs))
 	uncompressed := complete(m.Uncompressed(sumDB.complete))
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
-	exports, bundles := bundleServers(n)
-	imports := importer.NewServer(n.importer, bundles.Prove)
 	warmer := &warm.Handler{Get: m.Get, May: n.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
-	modulePages := page(mirror.Options{AfterStop: true, NamesModule: true}, n.modulePages())
+
+	sync, audit := n.cluster.Raft.Sync, n.replica.Proposer.Audit
+	exports := &export.Server{Mirror: m, SumDBs: n.sumDBs, Catalog: n.replica.Catalog, Centre: n.centre,
+		IsPrivate: n.modules.IsPrivate, Sync: sync, Audit: audit}
+	bundles := &receive.Server{Databases: n.databases, Importer: versions, Site: n.adopter,
+		Sync: sync, Audits: n.replica.Catalog.Audits, Audit: audit}
+	imports := importer.NewServer(versions, bundles.Prove)
+
 	operator := operator{n}
-	accounts := n.openAccounts()
+	waivers := api.Waivers{Policies: n.policy, Mirror: m}
 	rules := api.Rules{Log: n.cluster.Raft, Catalog: storedOrigins{n.replica.Catalog, n.modules},
-		People: n.people, Expiry: n.expiry, Private: n.modules, Bucket: n.tender, Site: n.adopter, Key: n.centre.Key}
+		People: n.people, Expiry: n.expiry, Private: n.modules, Site: n.adopter, Centre: n.centre}
+	if n.backup.writes() {
+		rules.Bucket = n.backup.tender
+	}
+	debugParts := debug.Node{Status: n.reporter.status, Cluster: n.cluster.Observer, Metrics: n.metrics,
+		Settings: &n.running, Private: n.modules}
+
 	diagnosis := mirror.Options{AfterStop: true} // also answered by a node that serves no modules
+	modulePages := page(mirror.Options{AfterStop: true, NamesModule: true},
+		pages.NewOverview(pages.OverviewConfig{Site: n.site, Modules: n.stored, Copies: pageSource{n}.copies}))
+	accounts := n.openAccounts()
 	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.site, n.stored))
 	searchPages := n.openSearch()
-	console, waivers := n.console(), n.waivers()
+	console := n.console()
 	refused := page(mirror.Options{NamesModule: true}, console.Refused())
 
 	return []Route{
@@ -53,14 +71,14 @@ func (n *Node) routes() []Route {
 		{"/uncompressed/", ClientPort, anyClient, uncompressed},
 
 		// Other routes for programs.
-		{"/index", ClientPort, anyClient, complete(m.Feed(feedCatalog{n.replica.Catalog, n}))},
+		{"/index", ClientPort, anyClient, complete(m.Feed(feedCatalog{n.replica.Catalog, n.ruleLayer}))},
 		{"/prove/", ClientPort, anyClient, complete(m.Proofs(n.prove))},
 		{"/vulndb", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
 		{"/vulndb/", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
 		{"/v1/who", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
 		{"/v1/affected", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
 		{"POST /warm", ClientPort, loggedIn, complete(warmer)},
-		{"POST /webhook", ClientPort, anyone, complete(n.webhook)}, // the event must be signed
+		{"POST /webhook", ClientPort, anyone, complete(hook)}, // the event must be signed
 
 		// The link of edges. The handler accepts only their tokens.
 		{"POST /v1/edge/poll", ClientPort, loggedIn, complete(n.edges)},
@@ -69,7 +87,7 @@ func (n *Node) routes() []Route {
 		{"POST /v1/edge/modules", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/feed", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/ledger", ClientPort, loggedIn, complete(n.edges)},
-		{"GET /v1/edges", InternalPort, clusterToken, operatorAPI(edgeHost{n}.answerPeer)},
+		{"GET /v1/edges", InternalPort, clusterToken, operatorAPI(operator.sightings)},
 
 		// Monitoring.
 		{"/healthz", ClientPort, anyone, get(diagnosis, serveHealth)},
@@ -160,7 +178,7 @@ func (n *Node) routes() []Route {
 		{"GET /v1/node/prove/{version...}", InternalPort, clusterToken, operatorAPI(operator.prove)},
 		{"POST /v1/node/reload", InternalPort, clusterToken, operatorAPI(n.reloader.serve)},
 		{"GET /v1/current", InternalPort, clusterToken, operatorAPI(operator.awaitCurrent)},
-		{"GET /v1/debug/{part}", InternalPort, clusterToken, operatorAPI(debugParts(n))},
+		{"GET /v1/debug/{part}", InternalPort, clusterToken, operatorAPI(debugParts.Answer)},
 		{"GET /v1/catalog", InternalPort, clusterToken, complete(operator.catalogHandler())},
 		{"GET /v1/import", InternalPort, clusterToken, operatorAPI(imports.State)},
 		{"POST /v1/import/prepare", InternalPort, clusterToken, operatorAPI(imports.Prepare)},

@@ -69,7 +69,7 @@ func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
 		return nil, err
 	}
 	n.parts.onClose(recorder.Close)
-	return recorder, n.metrics.Register(recorder)
+	return recorder, recorder.Metrics().Register(n.metrics)
 }
 
 func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {

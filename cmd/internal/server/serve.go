@@ -35,7 +35,7 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 
 	n := newNode(c, log)
 	defer func() { err = errors.Join(err, n.diskWatch.close(n.Close)) }()
-	n.parts.start(ctx, tuneGC) // early, so that opening needs no collection
+	n.parts.start(ctx, tuneGC) // early, so that opening needs no garbage collection
 
 	cert, err := openCertificate(n.baseLayer)
 	if err != nil {
@@ -71,7 +71,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	if !c.IsCache() {
 		log.Info("other nodes can join", "peers", n.membership.link.Self().Address)
 	}
-	log.Info("serving", "url", c.Scheme()+"://"+socket.Addr().String(), "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
+	log.Info("serving",
+		"url", c.Scheme()+"://"+socket.Addr().String(), "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
 	runfile.NotifyStarted("serving on " + c.Listen)
 	socket.Keep(n.isAlone()) // now, so that the port also outlasts a crash
 
@@ -92,7 +93,9 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 		}
 		return drain(ctx, c, n, srv, handOver, log)
 	})
-	if err := n.diskWatch.unlessHung(work, c.DrainDelay+c.DrainTime+HungWait, "the work of this mirror", g.Wait); err != nil {
+
+	stopTime := c.DrainDelay + c.DrainTime + HungWait
+	if err := n.diskWatch.unlessHung(work, stopTime, "the work of this mirror", g.Wait); err != nil {
 		return err
 	}
 	if err := n.health.Err(); err != nil { // the operator must check the disk before a restart
@@ -115,7 +118,8 @@ func newServer(n *baseLayer, socket *listener.Socket, cert *listener.Certificate
 	bounded.Proxies = c.Access.Proxies()
 
 	prefixes, _ := config.ParsePrefixes(c.PathPrefix) // Validate has checked them
-	handler := fairshare.LimitFields(bounded.Proxies.Handler(fairshare.LimitStreams(listener.StripPrefixes(prefixes, &n.port))))
+	handler := fairshare.LimitStreams(listener.StripPrefixes(prefixes, &n.port))
+	handler = fairshare.LimitFields(bounded.Proxies.Handler(handler))
 
 	return &listener.Server{Socket: socket, Listener: bounded, New: func() *http.Server {
 		srv := &http.Server{
@@ -148,7 +152,8 @@ const lastFetchWait = time.Second
 // cut off is no error: the client sees a short body, never a wrong one.
 //
 // handOver is [listener.Server.HandOver] if the next process gets the port, and otherwise nil.
-func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOver func(context.Context) error, log *slog.Logger) error {
+func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOver func(context.Context) error,
+	log *slog.Logger) error {
 	n.mirror.Drain()
 	log.Info("draining", "cause", context.Cause(ctx))
 	n.pages.Close() // ends the event streams; browsers reconnect to another node
@@ -160,7 +165,9 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.DrainTime)
 	defer cancel()
-	toAnswer := max(c.DrainTime/10, min(c.DrainTime/2, 2*time.Second)) // a busy machine needs more than milliseconds
+
+	// Fetches end earlier, so that even a busy machine has time to answer their clients.
+	toAnswer := max(c.DrainTime/10, min(c.DrainTime/2, 2*time.Second))
 	fetches, cancelFetches := context.WithTimeout(ctx, c.DrainTime-toAnswer)
 	defer cancelFetches()
 
@@ -197,7 +204,9 @@ func openCertificate(n *baseLayer) (*listener.Certificate, error) {
 	if n.config.ListenCert == "" {
 		return nil, nil
 	}
-	cert, err := listener.OpenCertificate(listener.CertificateConfig{Cert: n.config.ListenCert, Key: n.config.ListenKey, Log: n.log, Metrics: n.metrics, Alarm: n.activity.Alarm})
+
+	cert, err := listener.OpenCertificate(listener.CertificateConfig{Cert: n.config.ListenCert,
+		Key: n.config.ListenKey, Log: n.log, Metrics: n.metrics, Alarm: n.activity.Alarm})
 	if err != nil {
 		return nil, fmt.Errorf("--listen-cert: %w", err)
 	}

@@ -16,7 +16,7 @@ import (
 type reporter struct {
 	n        *Node
 	features []feature
-	checks   []func(context.Context, *problemList) // the one for the worst problems first
+	checks   []func(context.Context, *problemList) // in the order of their problems, the worst first
 	delays   delays
 
 	bucketWarning sync.Once
@@ -53,8 +53,15 @@ func newReporter(n *Node) *reporter {
 
 // status returns the answer to /status. Clients can read it, so it names no private module.
 func (r *reporter) status(ctx context.Context) api.Status {
-	s := api.Status{Version: r.n.config.Build.Version, Started: r.n.started.UTC().Truncate(time.Second), Ready: okOr(r.n.ready(ctx, false)),
-		Writes: okOr(r.n.ready(ctx, true)), Offline: r.n.config.Offline, Upstream: []string{}, Databases: []api.Database{}}
+	s := api.Status{
+		Version:   r.n.config.Build.Version,
+		Started:   r.n.started.UTC().Truncate(time.Second),
+		Ready:     okOr(r.n.ready(ctx, false)),
+		Writes:    okOr(r.n.ready(ctx, true)),
+		Offline:   r.n.config.Offline,
+		Upstream:  []string{},
+		Databases: []api.Database{},
+	}
 	if r.n.mirror.Draining() {
 		s.Ready = "draining: this mirror is about to stop"
 	}
@@ -116,6 +123,7 @@ func okOr(err error) string {
 	return err.Error()
 }
 
+// selfStatus returns the status that this node sends to the other nodes.
 func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	me := r.n.replica.Registration.Self()
 	s := cluster.Status{Starts: me.Starts}
@@ -124,7 +132,8 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Priority, s.KeepLeader = r.n.config.Cluster.Priority, r.n.members.PinnedFor(s.Seen)
 	s.Settings, s.Entries = r.n.agreement.own()
 	s.Draining = r.n.mirror.Draining()
-	if s.Follows = r.n.follower != nil; s.Follows {
+	if r.n.follower != nil {
+		s.Follows = true
 		s.Feed = marshalClaim(r.n.follower.Claim())
 	}
 
@@ -175,11 +184,9 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 func (r *reporter) describeStorage(m *cluster.MemberView) {
 	p := r.n.mirror.Keeper().Progress()
 	m.Blobs, m.Missing, m.Looked, m.MissingBytes = p.Watermark, p.Missing, &p.Looked, &p.Bytes
-	since := time.Duration(0)
-	if p.Missing > 0 {
-		since = time.Since(p.Since)
-	}
-	m.MissingFor, m.CacheSize = &since, int64(r.n.config.Bucket.CacheSize)
+	m.MissingFor = new(missingFor(p))
+	m.CacheSize = int64(r.n.config.Bucket.CacheSize)
+
 	scrub := r.n.mirror.Keeper().Report()
 	m.Scrubbed, m.Unhealed = scrub.Oldest, &scrub.Health.Unhealed
 	disk := r.n.disk.Status()

@@ -23,7 +23,7 @@ type storeLayer struct {
 
 	store *store.Store
 	peers cluster.Peers
-	retry retry.Loop // around the requests of clients
+	retry retry.Loop // repeats a client's request after a temporary fault
 
 	databases       []*sumdb.DB
 	tiles           []*sumdb.TileStore
@@ -72,7 +72,7 @@ func openStore(n *baseLayer) (*store.Store, error) {
 	n.parts.add(part{close: s.Close})
 
 	n.disk.Refused = s.Full
-	n.metrics.MustRegister(n.disk)
+	n.disk.Metrics().MustRegister(n.metrics)
 	s.Share(n.health)
 	return s, nil
 }
@@ -90,6 +90,7 @@ func (n *storeLayer) slowestWrite() time.Duration {
 	return took
 }
 
+// provenSeq returns the seq of the catalog up to which all checksum databases have fetched their tiles.
 func (n *storeLayer) provenSeq(ctx context.Context) int64 {
 	least := int64(math.MaxInt64)
 	for _, db := range n.databases {

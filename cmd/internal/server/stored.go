@@ -16,7 +16,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-const libraryBytes = 64 << 20 // of the cache for what pages compute from zips
+// libraryBytes is the size of the cache for the data that pages compute from zips.
+const libraryBytes = 64 << 20
 
 // storedModules returns the stored modules as the pages may see them.
 func storedModules(n *mirrorLayer) *stored.Modules {
@@ -59,7 +60,8 @@ func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
 		}
 	}
 
-	if err == nil && ctx.Err() == nil { // otherwise a count is wrong once; the catalog reports its own damage
+	// An incomplete set is not cached, so it spoils only one page. The catalog reports its own damage.
+	if err == nil && ctx.Err() == nil {
 		s.removed.Store(&removedVersions{epoch, set})
 	}
 	return set

@@ -114,7 +114,8 @@ func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 	for try := 0; ; try++ {
 		err := n.replica.SumDBs.TrustDatabase(ctx, key)
 		if errors.Is(err, artifact.ErrRefused) && errors.Is(err, artifact.ErrUnavailable) {
-			n.log.Warn("a checksum database of --sumdb is not in use yet: name it in --sumdb of every node, and restart them one after the other", "err", err)
+			n.log.Warn("a checksum database of --sumdb is not in use yet: name it in --sumdb of every node, and restart them one after the other",
+				"err", err)
 			n.activity.Alarm("a checksum database of --sumdb is not in use yet: %v", err)
 			n.unusedDatabases.Add(1)
 			n.parts.start(ctx, func(ctx context.Context) { n.retryTrust(ctx, key) })
@@ -167,11 +168,13 @@ type forkEvidence struct {
 func (e *forkEvidence) keep(f artifact.Fork) {
 	path, isNew, err := sumdb.WriteEvidence(e.dataDir, f)
 	if err != nil {
-		e.log.Error("the evidence of a fork is in the catalog, but not in a file", "database", f.Database, "err", err, "evidence", f.String())
+		e.log.Error("the evidence of a fork is in the catalog, but not in a file",
+			"database", f.Database, "err", err, "evidence", f.String())
 		return
 	}
 	if isNew {
-		e.log.Error("a checksum database has signed two histories; the evidence is in a file, for the operator and the users of that database", "database", f.Database, "file", path)
+		e.log.Error("a checksum database has signed two histories; the evidence is in a file, for the operator and the users of that database",
+			"database", f.Database, "file", path)
 		e.activity.Alarm("%s has signed two histories", f.Database)
 	}
 
@@ -189,7 +192,8 @@ func (e *forkEvidence) filesOf(database string) []string {
 // prove returns the proof of a stored version for a client that may read it.
 func (n *clusterLayer) prove(ctx context.Context, m module.Version) (any, error) {
 	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.modules, man) {
-		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist) // the same text as for a version that is not stored
+		// The text is the same as for a version that is not stored.
+		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
 	}
 	return sumdb.FullProofOf(ctx, n.replica.Catalog, n.replica.Own, m)
 }

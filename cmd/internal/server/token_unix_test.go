@@ -5,6 +5,7 @@ package server
 import (
 	"bytes"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -36,7 +37,7 @@ func TestSecretThatOthersCanRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		var b bytes.Buffer
-		log, err := config.NewLogger(&b, "text", "info")
+		log, err := config.LoggerAt(&b, "text", slog.LevelInfo)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error 
 	guard := n.mirror.Guard()
 	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
 
-	// A client that sends a token must not take the public part for the whole.
+	// If its token fails, a client must not mistake the public advisories for the complete list.
 	noLogin := guard.LoggedIn(r, "")
 	sentBadToken := noLogin != nil && r.Header["Authorization"] != nil
 	if sentBadToken && (needsLogin || errors.Is(noLogin, artifact.ErrUnavailable)) {

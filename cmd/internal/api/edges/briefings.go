@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	maxSurveys = 16              // at a time, for all edges
-	lookUpTime = 3 * time.Second // for which the surveys of one question ask other hosts
+	maxSurveys = 16              // briefings that are prepared at a time, for all edges together
+	lookUpTime = 3 * time.Second // how long the briefings of one request may ask other hosts
 
-	// After a change of the rules, all edges ask about the same modules.
+	// Briefings are cached, because all edges ask about the same modules after a change of the rules.
 	briefingsBytes = 32 << 20
 	briefingTTL    = 25 * time.Second
 )
@@ -29,7 +29,7 @@ const (
 // cachedBriefing is a briefing about a public module.
 type cachedBriefing struct {
 	edge.Briefing
-	epoch uint64 // of the guard
+	epoch uint64 // the guard's epoch when the briefing began
 	began time.Time
 }
 
@@ -68,7 +68,8 @@ func (s *Server) briefings(r request) (any, error) {
 	}
 
 	if err := g.Wait(); err != nil && r.Context().Err() == nil {
-		s.config.Log.Info("cannot describe some modules to an edge", "edge", r.name(), "count", len(a.Failed), "err", err)
+		s.config.Log.Info("cannot describe some modules to an edge",
+			"edge", r.name(), "count", len(a.Failed), "err", err)
 	}
 	return a, nil
 }

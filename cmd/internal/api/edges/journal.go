@@ -12,9 +12,9 @@ const (
 	maxChanged = 2000   // paths in the answer to a poll
 )
 
-// Journal remembers which modules have changed recently on this node. Edges ask by age, so they may
-// change between nodes, and no clocks must agree. The zero Journal records nothing until the first
-// edge polls.
+// Journal remembers which modules have changed recently on this node. An edge asks for the changes
+// of the last N milliseconds, so it can ask any node, and the clocks need not agree. The zero Journal
+// records nothing until the first edge polls.
 type Journal struct {
 	mu      sync.Mutex // guards all fields
 	since   time.Time  // all later changes are known
@@ -29,7 +29,7 @@ type change struct {
 	at   time.Time
 }
 
-// Note records a change of a module's files or listing, or with "", of any module's.
+// Note records a change of a module's files or listing. With "", any module may have changed.
 func (j *Journal) Note(modulePath string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -52,7 +52,7 @@ func (j *Journal) start() {
 	j.keep(time.Now(), nil)
 }
 
-// keep forgets all but some changes. The caller holds mu.
+// keep replaces the contents of the journal with the given changes. The caller holds mu.
 func (j *Journal) keep(since time.Time, changes []change) {
 	j.since, j.changes, j.at, j.below = since, nil, map[string]time.Time{}, map[string]time.Time{}
 	for _, c := range changes {

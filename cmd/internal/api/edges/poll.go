@@ -17,9 +17,9 @@ import (
 
 const (
 	maxWait    = 25 * time.Second       // balancers often cut a request after 30 seconds
-	watchEvery = 200 * time.Millisecond // for changes of tokens and rules, and the beginning of a drain
-	markAge    = time.Second
-	markWait   = time.Second // for a change that an edge has already seen at another node
+	watchEvery = 200 * time.Millisecond // how often Run looks for new tokens, new rules and a drain
+	markAge    = time.Second            // how long a mark is cached
+	markWait   = time.Second            // how long to wait for a change that an edge has seen at another node
 )
 
 // marks caches the [edge.Mark] of this node, and wakes the open polls.
@@ -30,7 +30,7 @@ type marks struct {
 	mu      sync.Mutex
 	last    edge.Mark     // guarded by mu
 	read    time.Time     // guarded by mu; when last was read
-	changes uint64        // guarded by mu; of the tokens, before last was read
+	changes uint64        // guarded by mu; the number of token changes before last was read
 	news    chan struct{} // guarded by mu; closed when the open polls must look again
 }
 
@@ -169,8 +169,9 @@ func (s *Server) poll(r request) (any, error) {
 // awaitNews returns when the rules or the tokens have changed, or the edge's wait is over.
 func (s *Server) awaitNews(r request, q edge.Poll, have [sha256.Size]byte) error {
 	mark, woken, err := s.awaitMark(r.Context(), q.Mark)
-	if err == nil && mark == q.Mark && q.Wait > 0 && !s.config.Mirror.Draining() {
-		// The caller meets an error again.
+	hasMark := err == nil && mark == q.Mark
+	if hasMark && q.Wait > 0 && !s.config.Mirror.Draining() {
+		// The caller reads the rules again, and reports an error.
 		if current, err := s.config.Centre.Rules(r.Context(), r.edge.Read); err == nil && current.Digest == have {
 			select {
 			case <-woken:

@@ -71,7 +71,8 @@ func (s *Server) jwtReader(ctx context.Context, jwt string) (edge.Reader, error)
 func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bool) (edge.Reader, error) {
 	t, err := s.findToken(ctx, c)
 	if errors.Is(err, fs.ErrNotExist) && mayBeNew {
-		if err = s.catchUp(ctx, c.Prefix); err == nil {
+		err = s.catchUp(ctx, c.Prefix)
+		if err == nil {
 			t, err = s.findToken(ctx, c)
 		}
 	}
@@ -87,7 +88,8 @@ func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bo
 		return edge.Reader{Invalid: "this token is for an edge, which needs the centre itself"}, nil
 	}
 
-	switch t, err = s.config.People.Current(t); {
+	t, err = s.config.People.Current(t)
+	switch {
 	case errors.Is(err, artifact.ErrUnavailable):
 		return edge.Reader{}, err
 	case err != nil:
@@ -113,7 +115,10 @@ func (s *Server) findToken(ctx context.Context, c edge.Credential) (catalog.Toke
 	_, id, _ := strings.Cut(strings.TrimSuffix(c.Prefix, "_"), "_")
 	for _, id := range []string{id, catalog.HashID(want.Hash)} {
 		t, err := s.config.Replica.Catalog.TokenByID(ctx, id)
-		if err == nil && subtle.ConstantTimeCompare(hash, t.Hash[:]) == 1 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil || subtle.ConstantTimeCompare(hash, t.Hash[:]) == 1 {
 			return t, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate/peer"
@@ -15,8 +16,8 @@ import (
 
 const (
 	silentAfter  = time.Minute // an edge polls at least every 30 seconds
-	forgetAfter  = time.Hour   // for an instance whose token has a newer one
-	maxInstances = 1000        // of one token
+	forgetAfter  = time.Hour   // a silent instance is then forgotten, if its token has a newer one
+	maxInstances = 1000        // the most instances of one token
 
 	gatherEvery = time.Second
 	gatherTime  = time.Second
@@ -26,7 +27,7 @@ const (
 type sighting struct {
 	edge.Report
 	Name string        `json:"name"`
-	Age  time.Duration `json:"age"` // between nodes, whose clocks may differ
+	Age  time.Duration `json:"age"` // nodes exchange the age, because their clocks may differ
 	at   time.Time
 }
 
@@ -34,7 +35,7 @@ type sighting struct {
 // because a running edge is back within seconds.
 type roster struct {
 	started   time.Time
-	gathering chan struct{} // a lock with a timeout; guards gathered
+	gathering task.Semaphore // lock; guards gathered
 	gathered  time.Time
 
 	mu     sync.Mutex
@@ -42,7 +43,9 @@ type roster struct {
 }
 
 func (r *roster) init() {
-	r.started, r.gathering, r.byName = time.Now(), make(chan struct{}, 1), map[string]map[string]sighting{}
+	r.started = time.Now()
+	r.gathering = make(task.Semaphore, 1)
+	r.byName = map[string]map[string]sighting{}
 }
 
 // note records a report, unless a newer one is known.
@@ -91,7 +94,8 @@ func (r *roster) of(name string) (all []sighting) {
 	}
 
 	for id, s := range r.byName[name] {
-		if s.Age = time.Since(s.at); s.Age > forgetAfter && s.at.Before(newest) {
+		s.Age = time.Since(s.at)
+		if s.Age > forgetAfter && s.at.Before(newest) {
 			delete(r.byName[name], id)
 		} else {
 			all = append(all, s)
@@ -113,12 +117,11 @@ func (s *Server) Sightings(ctx context.Context) (any, error) {
 // gather adds the sightings of the other nodes, at most once in gatherEvery.
 func (s *Server) gather(ctx context.Context) {
 	r := &s.roster
-	select {
-	case r.gathering <- struct{}{}:
-		defer func() { <-r.gathering }()
-	case <-ctx.Done():
+	if !r.gathering.Acquire(ctx) {
 		return
 	}
+	defer r.gathering.Release()
+
 	if time.Since(r.gathered) < gatherEvery {
 		return
 	}
@@ -140,8 +143,8 @@ func (s *Server) gather(ctx context.Context) {
 
 const maxSightings = 16 << 20 // bytes
 
-// askPeers returns the answers of the other nodes to [Server.Sightings], as far as they come.
-// It skips the nodes that are known to be down.
+// askPeers returns the answers of the other nodes to [Server.Sightings]. The answer of a node that
+// fails, or is known to be down, is empty.
 func (s *Server) askPeers(ctx context.Context) [][]byte {
 	others := s.config.Members.Others()
 	answers := make([][]byte, len(others))

@@ -7,8 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
 )
@@ -31,9 +30,9 @@ type Edge struct {
 	Seen     time.Time `json:"seen,omitzero"` // the last poll; zero: none since the nodes started
 	Lag      int64     `json:"lag"`           // seconds for which it may have lacked newer rules
 	Backlog  int64     `json:"backlog"`       // seconds for which its ledger has not arrived
-	Hits     int64     `json:"hits"`          // of the listed instances, since their start
+	Hits     int64     `json:"hits"`          // requests that the instances have answered themselves since their start
 	Misses   int64     `json:"misses"`
-	Versions []string  `json:"versions"`          // of the program, in the running instances
+	Versions []string  `json:"versions"`          // the releases of the running instances
 	Outdated int       `json:"outdated,omitzero"` // running instances with an older protocol, which may decide otherwise
 }
 
@@ -101,14 +100,15 @@ func (s *Server) List(ctx context.Context) (all []Edge) {
 
 const (
 	maxVersions = 4
-	grace       = 10 // seconds in which rules and rows are on their way
+	grace       = 10 // seconds that rules and rows may take before an edge counts as behind
 )
 
 // summarize returns the state of the edges with a token. uptime is that of this node.
 func summarize(t catalog.Token, instances []sighting, uptime time.Duration) Edge {
 	e := Edge{Name: t.Name, State: Current, Versions: []string{}}
 	if len(instances) == 0 {
-		if e.State = Unused; !t.Used.IsZero() {
+		e.State = Unused
+		if !t.Used.IsZero() {
 			e.State, e.Lag, e.Backlog = Silent, int64(uptime/time.Second), int64(uptime/time.Second)
 		}
 		return e
@@ -162,33 +162,29 @@ func warningsOf(edges []Edge) (all []string) {
 	return all
 }
 
-func describe(name, help string) *prometheus.Desc {
-	return prometheus.NewDesc(name, help, []string{"edge"}, nil)
-}
-
-var (
-	descRunning = describe("modmirror_edges_running", "Edges with this token that have polled within a minute.")
-	descLag     = describe("modmirror_edges_lag_seconds", "Time for which an edge may have lacked newer rules, or its ledger has not arrived.")
-	descHitRate = describe("modmirror_edges_hit_ratio", "Share of requests that the edges with this token have answered themselves.")
-)
-
-// Describe implements [prometheus.Collector].
-func (s *Server) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descRunning, descLag, descHitRate} {
-		to <- d
+// Metrics returns the metrics of the edges of the whole cluster, by the name of their token.
+func (s *Server) Metrics() *metric.Set {
+	set := new(metric.Set)
+	edges := metric.OnScrape(set, func() ([]Edge, bool) { return s.List(context.Background()), true })
+	gauge := func(name, help string, value func(Edge) (v float64, known bool)) {
+		edges.Gauges(name, help, []string{"edge"}, func(all []Edge, emit metric.Emit) {
+			for _, e := range all {
+				if v, known := value(e); known {
+					emit(v, e.Name)
+				}
+			}
+		})
 	}
-}
 
-// Collect implements [prometheus.Collector].
-func (s *Server) Collect(to chan<- prometheus.Metric) {
-	for _, e := range s.List(context.Background()) {
-		send := func(d *prometheus.Desc, v float64) {
-			to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, e.Name)
-		}
-		send(descRunning, float64(e.Running))
-		send(descLag, float64(max(e.Lag, e.Backlog)))
-		if all := e.Hits + e.Misses; all > 0 {
-			send(descHitRate, float64(e.Hits)/float64(all))
-		}
-	}
+	gauge("modmirror_edges_running", "Edges with this token that have polled within a minute.",
+		func(e Edge) (float64, bool) { return float64(e.Running), true })
+	gauge("modmirror_edges_lag_seconds",
+		"Time for which an edge may have lacked newer rules, or its ledger has not arrived.",
+		func(e Edge) (float64, bool) { return float64(max(e.Lag, e.Backlog)), true })
+	gauge("modmirror_edges_hit_ratio", "Share of requests that the edges with this token have answered themselves.",
+		func(e Edge) (float64, bool) {
+			requests := e.Hits + e.Misses
+			return float64(e.Hits) / float64(requests), requests > 0
+		})
+	return set
 }

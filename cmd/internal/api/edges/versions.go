@@ -81,10 +81,12 @@ func (s *Server) receive(r request) (any, error) {
 		if module.CheckPath(mv.Path) != nil || row.Refused == "" && !artifact.IsCanonical(mv) {
 			continue
 		}
-		if _, err := s.config.Mirror.Guard().MayRead(r.Request, mv.Path); errors.Is(err, artifact.ErrLogin) ||
-			errors.Is(err, artifact.ErrUnavailable) {
+
+		_, err := s.config.Mirror.Guard().MayRead(r.Request, mv.Path)
+		if errors.Is(err, artifact.ErrLogin) || errors.Is(err, artifact.ErrUnavailable) {
 			return nil, err // the edge must keep the rows
-		} else if err != nil {
+		}
+		if err != nil {
 			continue
 		}
 

@@ -41,11 +41,11 @@ type Config struct {
 	Access    *auth.Access
 	People    *tokens.Tokens
 	Programs  Programs
-	Providers func() []*oidc.Provider // the current ones
+	Providers func() []*oidc.Provider // returns the current providers; a reload can change them
 
-	Confidential func(*http.Request) bool       // whether the connection cannot be eavesdropped on
-	Address      func(*http.Request) netip.Addr // of the client, behind the balancers
-	Setup        func(*http.Request) Setup      // for the sender of the request
+	Confidential func(*http.Request) bool       // reports whether the connection is safe from eavesdropping
+	Address      func(*http.Request) netip.Addr // returns the client's address, also behind a balancer
+	Setup        func(*http.Request) Setup      // returns the settings for the sender of the request
 
 	// Ask sends a message to [Pages.AnswerPeer] of all other nodes, and returns the first answer
 	// that is not null.
@@ -59,8 +59,8 @@ type Pages struct {
 	finished  finishedStates
 	failures  *lru.Cache[string, failure]
 	sealKey   []byte        // random for each boot
-	callbacks *layout.Slots // any client can make the node call the provider
-	downloads *layout.Slots // of programs, which need no login
+	callbacks *layout.Slots // limits the calls to the provider, which any client can cause
+	downloads *layout.Slots // limits the downloads of programs, which need no login
 	routes    map[string]func(http.ResponseWriter, *http.Request) error
 }
 
@@ -116,7 +116,7 @@ type PeerMessage struct {
 	Device *deviceMessage `json:"device,omitempty"`
 	State  string         `json:"state,omitempty"`  // asks whether the node has finished this sign-in
 	Seal   *Seal          `json:"seal,omitempty"`   // asks whether the node has made this seal
-	Failed string         `json:"failed,omitempty"` // asks for the outage that a callback met at the node
+	Failed string         `json:"failed,omitempty"` // asks why this callback failed at the node
 }
 
 // AnswerPeer answers another node. The answer is nil if this node knows nothing of the subject.
@@ -127,7 +127,10 @@ func (p *Pages) AnswerPeer(ctx context.Context, m PeerMessage) any {
 	if first, ok := p.failures.Get(m.Failed); ok {
 		return first
 	}
-	if m.Seal != nil && p.hasSealed(*m.Seal) || m.State != "" && p.finished.has(m.State) {
+	if m.Seal != nil && p.hasSealed(*m.Seal) {
+		return true
+	}
+	if m.State != "" && p.finished.has(m.State) {
 		return true
 	}
 	return nil

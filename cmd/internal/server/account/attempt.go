@@ -23,7 +23,7 @@ type attempt struct {
 	Issuer string
 	Next   string // the page after the sign-in
 	Began  time.Time
-	MAC    []byte // of its seal
+	MAC    []byte // the MAC of the attempt's [Seal]
 }
 
 // Seal proves when a sign-in began. Only the node that began it has the key.
@@ -53,10 +53,10 @@ func (p *Pages) beginningOf(ctx context.Context, a attempt) time.Time {
 }
 
 const (
-	attemptCookie = "modmirror-signin-" // and the state, so that several tabs can sign in at a time
+	attemptCookie = "modmirror-signin-" // the state is appended, so that several tabs can sign in at a time
 	attemptTime   = 15 * time.Minute
-	maxAttempts   = 4       // cookies of a browser, because balancers limit the size of headers
-	maxNext       = 1 << 10 // bytes
+	maxAttempts   = 4       // the most cookies in one browser, because balancers limit the size of headers
+	maxNext       = 1 << 10 // bytes of attempt.Next
 )
 
 func (a attempt) save(w http.ResponseWriter, r *http.Request) {

@@ -88,7 +88,7 @@ func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s Dev
 // devicePage is the data of the templates "code", "approve" and "decided".
 type devicePage struct {
 	layout.Frame
-	Reader  *auth.Reader // with the rights that the token gets
+	Reader  *auth.Reader // the person, with the rights that the token gets
 	Key     deviceKey
 	Request deviceRequest
 	Browser netip.Addr
@@ -161,7 +161,9 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 		name = "code"
 		status, page.Problem = explain(deviceError(err))
 	}
-	if q := page.Request; q.Proof != "" { // form-action forbids a redirect, but not a refresh
+
+	// The Content Security Policy forbids a redirect to the port, but not a refresh.
+	if q := page.Request; q.Proof != "" {
 		page.Deliver = fmt.Sprintf("http://127.0.0.1:%d/?proof=%s", q.Port, q.Proof)
 		w.Header().Set("Refresh", "0; url="+page.Deliver)
 	}

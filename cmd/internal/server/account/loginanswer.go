@@ -63,7 +63,9 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 		l.table.endDelivery(e, Expired)
 		return &deviceAnswer{Polled: DevicePolled{Approved, token}}
 	}
-	a := &deviceAnswer{Problem: artifact.PublicText(err, artifact.MaxReason), Temporary: !errors.Is(err, artifact.ErrPolicy)}
+
+	a := &deviceAnswer{Problem: artifact.PublicText(err, artifact.MaxReason),
+		Temporary: !errors.Is(err, artifact.ErrPolicy)}
 	if a.Temporary {
 		l.table.endDelivery(e, Approved)
 	} else {

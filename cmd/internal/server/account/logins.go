@@ -19,8 +19,8 @@ const loginLifetime = 10 * time.Minute
 // DeviceStart is the body of POST /v1/device.
 type DeviceStart struct {
 	Label    string `json:"label"`           // the host name, as the caller claims it
-	Lifetime int64  `json:"lifetime"`        // of the token, in seconds; 0: the default
-	Port     uint16 `json:"port,omitempty"`  // on 127.0.0.1, for the proof; 0: there is no link
+	Lifetime int64  `json:"lifetime"`        // the token's lifetime in seconds; 0: the default
+	Port     uint16 `json:"port,omitempty"`  // the port on 127.0.0.1 that takes the proof; 0: there is no link
 	Admin    bool   `json:"admin,omitempty"` // asks for the approver's admin role
 }
 
@@ -82,7 +82,7 @@ func (q deviceRequest) IsRemote(key deviceKey, browser netip.Addr) bool {
 	return key.Link == "" && q.From != browser
 }
 
-// deviceKey names a login to a person. One of its fields is set.
+// deviceKey identifies the login that a person decides on. One of its fields is set.
 type deviceKey struct {
 	UserCode string `json:"userCode,omitempty"` // as typed
 	Link     string `json:"link,omitempty"`
@@ -196,7 +196,8 @@ func (l *deviceLogins) Poll(ctx context.Context, p DevicePoll, client string) (D
 		if a, err = l.askOthers(ctx, m); err != nil {
 			return DevicePolled{}, fmt.Errorf("a node that may have this login does not answer; if that lasts, log in again: %w",
 				artifact.ErrUnavailable)
-		} else if a == nil {
+		}
+		if a == nil {
 			return DevicePolled{State: Expired}, nil
 		}
 		l.wrongPolls.Refund(client)

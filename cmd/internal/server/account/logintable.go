@@ -19,7 +19,7 @@ const (
 // codeLetters have no vowels, so a code is no word (RFC 8628, section 6.1). A code has 34 bits.
 const codeLetters = "BCDFGHJKLMNPQRSTVWXZ"
 
-// pendingLogin is a login.
+// pendingLogin is a login that this node has started, and that has not reached its time limit.
 type pendingLogin struct {
 	deviceRequest
 	client                     string
@@ -28,7 +28,7 @@ type pendingLogin struct {
 	// The fields below are guarded by loginTable.mu. They do not change during a delivery.
 	state      DeviceState
 	approver   *auth.Reader
-	proof      string // that the poll must bring; "": none
+	proof      string // the secret that the poll must send; "": none
 	delivering bool   // a poll is making the token
 }
 
@@ -68,7 +68,8 @@ func (t *loginTable) add(e *pendingLogin) bool {
 	if len(t.entries) >= maxLogins {
 		counts, most := map[string]int{}, ""
 		for _, other := range t.entries {
-			if counts[other.client]++; counts[other.client] > counts[most] {
+			counts[other.client]++
+			if counts[other.client] > counts[most] {
 				most = other.client
 			}
 		}
@@ -98,9 +99,11 @@ func equal(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []by
 
 var withoutSeparators = strings.NewReplacer("-", "", " ", "")
 
-// decide carries out a message with a key.
+// decide shows, approves or denies the login that m.Key names.
 func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
-	code, byLink := withoutSeparators.Replace(strings.ToUpper(strings.TrimSpace(m.Key.UserCode))), m.Key.Link != ""
+	code := withoutSeparators.Replace(strings.ToUpper(strings.TrimSpace(m.Key.UserCode)))
+	byLink := m.Key.Link != ""
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.find(func(e *pendingLogin) bool {

@@ -40,7 +40,7 @@ var (
 	unameArchs  = strings.NewReplacer("x86_64", "amd64", "aarch64", "arm64")
 )
 
-// platforms returns all that a client can ask for. No other file of the directory is ever opened.
+// platforms returns the platforms that a client can ask for. No other file of the directory is opened.
 func platforms() []platform {
 	all := []platform{ownPlatform}
 	for _, system := range []string{"linux", "darwin", "windows"} {
@@ -111,9 +111,11 @@ func (p Programs) open(name string) (*os.File, error) {
 
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("this mirror has no %s; its operator can put it into --program-dir: %w", name, fs.ErrNotExist)
+		return nil, fmt.Errorf("this mirror has no %s; its operator can put it into --program-dir: %w",
+			name, fs.ErrNotExist)
 	case err != nil:
-		return nil, fmt.Errorf("read %s: %v; the operator must check --program-dir: %w", name, err, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("read %s: %v; the operator must check --program-dir: %w",
+			name, err, artifact.ErrUnavailable)
 	}
 	return f, nil
 }
@@ -151,9 +153,9 @@ func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// Both lines replace the program only after a complete download, because the go command runs it for
-// each token. A redirect, as to a gateway's login page, fails.
-// The address of a mirror needs no quoting. Windows has its directory in the PATH.
+// These commands install the program. They replace it only after a complete download, because the
+// go command runs it for each token. They fail at a redirect, such as to a gateway's login page.
+// The address of a mirror needs no quoting. On Windows, the directory is already in the PATH.
 const (
 	installSh = `(f="$HOME/.local/bin/modmirror"; curl -fsSL --max-redirs 0 --create-dirs -o "$f.new" ` +
 		`"%smodmirror_$(uname -s)_$(uname -m)" && chmod +x "$f.new" && mv "$f.new" "$f") && PATH="$HOME/.local/bin:$PATH"`
@@ -164,7 +166,7 @@ const (
 
 // installation is the data of the template "install".
 type installation struct {
-	Systems        string // for which there is a program
+	Systems        string // the systems for which there is a program
 	Sh, PowerShell string // the lines that install it; "": there is no program for that shell
 }
 

@@ -11,8 +11,11 @@ import (
 // credential, the writer turns a 401 into a redirect to the sign-in page. Where a session cannot
 // work, the 401 stays, and the browser asks for a token.
 func LeadToSignIn(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
-	if !layout.WantsHTML(r) || layout.WantsJSON(r) || r.Header["Authorization"] != nil ||
-		!keepsCookies(r) || r.URL.Path == "/signin" {
+	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
+	if !isBrowser || r.Header["Authorization"] != nil {
+		return w
+	}
+	if !keepsCookies(r) || r.URL.Path == "/signin" {
 		return w
 	}
 	return &redirector{ResponseWriter: w, request: r}

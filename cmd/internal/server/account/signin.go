@@ -69,8 +69,8 @@ func (p *Pages) provider(issuer string) *oidc.Provider {
 	return nil
 }
 
-// showSignIn shows the ways to sign in, or leads to a provider. A link leads there and not a form,
-// because the form-action of the Content Security Policy would cover each redirect of the provider.
+// showSignIn shows the ways to sign in, or redirects to a provider. The page uses a link for that.
+// After a form, the Content Security Policy would restrict each redirect of the provider.
 func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	page := signInPage{Next: nextOf(q.Get("next")), SignedOut: q.Has("out")}
@@ -129,7 +129,8 @@ func (p *Pages) finishSignIn(w http.ResponseWriter, r *http.Request) error {
 }
 
 // redeem turns the code of a callback into a session.
-func (p *Pages) redeem(r *http.Request, provider *oidc.Provider, a attempt) (secret string, expires time.Time, _ error) {
+func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
+	a attempt) (secret string, expires time.Time, _ error) {
 	ctx := r.Context()
 	person, err := provider.Finish(ctx, a.Attempt, r.URL.Query())
 	if person.Person != "" && p.isReplay(ctx, a) {

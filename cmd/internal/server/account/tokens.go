@@ -18,10 +18,10 @@ const day = 24 * time.Hour
 type accountPage struct {
 	layout.Frame
 	Reader           *auth.Reader
-	URL              string // of the mirror
-	Issuer           string // of the provider; "": there is none
+	URL              string // the mirror's URL
+	Issuer           string // the provider's URL; "": there is none
 	Tokens, Sessions []catalog.Token
-	Days, MaxDays    int // of a new token
+	Days, MaxDays    int // the default and the longest lifetime of a new token
 	Problem          string
 	Revoked          bool
 	Install          installation
@@ -51,7 +51,8 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 	}
 
 	standard, longest, _ := p.config.People.Lifetimes()
-	page := accountPage{Frame: p.config.Site.Frame(r, "Your account"), Reader: reader, URL: layout.AddressOf(r).String(),
+	page := accountPage{Frame: p.config.Site.Frame(r, "Your account"), Reader: reader,
+		URL:  layout.AddressOf(r).String(),
 		Days: days(standard), MaxDays: days(longest), Revoked: r.URL.Query().Has("revoked")}
 	page.Install = p.config.Programs.installation(page.URL)
 	if providers := p.config.Providers(); len(providers) > 0 {

@@ -58,18 +58,18 @@ func New(c Config) *Console { return &Console{c} }
 
 const (
 	maxForm = 4 * artifact.MaxPolicyText // bytes; a browser sends up to three for each byte of a policy
-	maxRows = 500                        // of a table
+	maxRows = 500                        // the most rows in a table
 )
 
 // visit is one request, and the data of the template that answers it.
 type visit struct {
 	layout.Frame
-	Tab     string     // the current one
+	Tab     string     // the name of the current tab
 	Open    int        // requests for waivers that wait for a decision
-	Notices []notice   // at the top of the page
+	Notices []notice   // the messages at the top of the page
 	Form    url.Values // the query, or the fields of a form that must be corrected
-	Secret  string     // of a new token
-	Data    any        // of the template; nil: it could not be read
+	Secret  string     // the secret of a new token
+	Data    any        // the page's own data; nil: it could not be read
 
 	config   Config
 	r        *http.Request
@@ -117,7 +117,8 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 	name, action, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/admin"), "/"), "/")
 	for _, t := range tabs {
 		submit := t.forms[action]
-		if t.Name != cmp.Or(name, "waivers") || submit == nil && (action != "" || r.Method == http.MethodPost) {
+		needsForm := action != "" || r.Method == http.MethodPost
+		if t.Name != cmp.Or(name, "waivers") || needsForm && submit == nil {
 			continue
 		}
 
@@ -125,7 +126,9 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		if v.Tab = t.Name; r.Method == http.MethodPost {
+		v.Tab = t.Name
+
+		if r.Method == http.MethodPost {
 			v.fail(submit(v))
 		}
 		if v.template == "" { // otherwise the form has a next step
@@ -141,7 +144,8 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 
 func (v *visit) render(w http.ResponseWriter) error {
 	if err := cmp.Or(v.config.Freshness.Err(), v.config.Replica.Leaderless()); err != nil {
-		v.say(layout.Warn, "This node may show outdated data, and cannot make changes now: %s", layout.ErrorOf(err).Text)
+		v.say(layout.Warn, "This node may show outdated data, and cannot make changes now: %s",
+			layout.ErrorOf(err).Text)
 	}
 	return templates.Render(w, v.r, v.status, v.template, v)
 }
@@ -178,7 +182,7 @@ func (v *visit) done(c api.Confirmation, format string, args ...any) {
 	v.report(layout.OK, c, format, args...)
 }
 
-// report is done for an act that may have changed nothing, or less than the visitor wanted.
+// report is like done, for a form that may have changed nothing, or less than the visitor wanted.
 func (v *visit) report(s layout.State, c api.Confirmation, format string, args ...any) {
 	v.Form = nil
 	v.say(s, format, args...)
@@ -195,7 +199,7 @@ func (v *visit) report(s layout.State, c api.Confirmation, format string, args .
 // question is the data of the template "confirm".
 type question struct{ Title, Effect, Button string }
 
-// confirmed reports whether the visitor has confirmed the form. If not, the answer is q.
+// confirmed reports whether the visitor has confirmed the form. If not, it makes the page ask q.
 func (v *visit) confirmed(q question) bool {
 	if v.Form.Has("confirmed") {
 		return true

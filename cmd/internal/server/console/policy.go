@@ -16,12 +16,12 @@ import (
 
 // policyPage is the data of the templates "policy" and "policyTest".
 type policyPage struct {
-	api.Policy              // in force, or the version that the query names
+	api.Policy              // the policy in force, or the version that the query names
 	Editing    bool         // Policy is in force
 	Draft      string       // the text in the editor
 	From       int64        // the older version of Diff
-	Diff       []diffLine   // to Policy; after a test, from Policy to Draft
-	History    []api.Policy // without texts
+	Diff       []diffLine   // the changes that led to Policy; after a test, those from Policy to Draft
+	History    []api.Policy // all kept versions, without their texts
 	Report     api.PolicyReport
 }
 
@@ -38,7 +38,7 @@ func diff(from, to string) (lines []diffLine) {
 	return lines
 }
 
-// unixLines undoes what browsers do to the text of a form.
+// unixLines replaces the CRLF line ends that browsers send in a form.
 func unixLines(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
 
 // policy returns a version of the policy, or with 0 the one in force.
@@ -47,7 +47,7 @@ func (v *visit) policy(version int64) (p api.Policy, err error) {
 	return p, err
 }
 
-// number returns a field that is the number of a version, or otherwise if it is empty.
+// number parses a field as the number of a version. If the field is empty, it returns otherwise.
 func (v *visit) number(name string, otherwise int64) (int64, error) {
 	n, err := strconv.ParseInt(cmp.Or(v.field(name), fmt.Sprint(otherwise)), 10, 64)
 	if err != nil {
@@ -59,8 +59,8 @@ func (v *visit) number(name string, otherwise int64) (int64, error) {
 // showPolicy shows the editor, or with ?version=N[&from=M] a version and its changes. After a form
 // has failed, the editor keeps the draft, and shows what others have changed since it was opened.
 func showPolicy(v *visit) error {
-	d := &policyPage{Draft: unixLines(v.Form.Get("text"))}
-	if d.Editing = v.field("version") == ""; v.Form.Has("text") {
+	d := &policyPage{Draft: unixLines(v.Form.Get("text")), Editing: v.field("version") == ""}
+	if v.Form.Has("text") {
 		v.Data = d // the draft survives an outage
 		d.Version, _ = v.number("replaces", 0)
 	}
@@ -91,10 +91,11 @@ func showPolicy(v *visit) error {
 	} else {
 		d.From, err = v.number("from", p.Version-1)
 	}
-	var from api.Policy
 	if err != nil || d.From == p.Version {
 		return err
 	}
+
+	var from api.Policy
 	if d.From != 0 { // 0 is the time before the first policy
 		if from, err = v.policy(d.From); err != nil {
 			v.warn([]string{layout.ErrorOf(err).Text})

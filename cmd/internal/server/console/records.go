@@ -15,7 +15,7 @@ func showAffected(v *visit) error {
 	return showRows(v, api.AffectedPath+v.query("q", "client", "since", "malicious"), "affected")
 }
 
-// showRows shows an answer of the ledger. That of who is that of affected without advisories.
+// showRows shows the answer of who or affected. Both have the same form, but who has no advisories.
 func showRows(v *visit, path, command string) error {
 	var a api.Affected
 	if err := v.call("GET "+path, nil, &a); err != nil {

@@ -31,7 +31,7 @@ type refusal struct {
 
 	Allowed []string // newest first
 	Unknown []string // versions that only a hold may refuse
-	Newest  string   // of Allowed, as @latest would choose it
+	Newest  string   // the version in Allowed that @latest would choose
 
 	Requests []api.Waiver
 	Waiting  bool // the visitor has an open request
@@ -62,7 +62,8 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 	check := r.Method == http.MethodPost && v.Form.Has("check")
 	if r.Method == http.MethodPost && !check {
 		q := api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: v.field("reason")}
-		if err = v.call("POST /v1/waivers", q, new(api.Waiver)); err == nil {
+		err := v.call("POST /v1/waivers", q, new(api.Waiver))
+		if err == nil {
 			layout.Redirect(w, r, layout.RefusedURL(mv.Path, mv.Version))
 			return nil
 		}

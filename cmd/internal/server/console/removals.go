@@ -32,7 +32,7 @@ func changeRemoval(v *visit) error {
 
 	valid := q
 	valid.By, valid.Time = v.actor(), v.Now
-	if err := valid.Check(); err != nil { // before the question
+	if err := valid.Check(); err != nil { // do not ask the visitor to confirm an invalid request
 		return layout.BadRequest("%v", err)
 	}
 

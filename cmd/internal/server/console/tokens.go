@@ -17,7 +17,7 @@ import (
 // tokensPage is the data of the template "tokens".
 type tokensPage struct {
 	Tokens []api.Token
-	People []string // all who have a token or a session, whatever the filter
+	People []string // all people with a token or a session, regardless of the filter
 }
 
 func showTokens(v *visit) error {
@@ -46,7 +46,7 @@ func showTokens(v *visit) error {
 	return nil
 }
 
-// seconds returns a field that is a duration. The word zero stands for 0.
+// seconds parses a field as a duration. zero is the text that means 0, such as "never".
 func (v *visit) seconds(name, zero string) (int64, error) {
 	if v.field(name) == zero {
 		return 0, nil
@@ -116,7 +116,8 @@ func revoke(v *visit) error {
 	if !v.confirmed(question{"Revoke " + what + "?", "This cannot be undone.", "Revoke"}) {
 		return nil
 	}
-	var answer api.PersonRevoked // that for a token has only its Confirmation
+
+	var answer api.PersonRevoked // for a single token, only its Confirmation is set
 	if err := v.call("POST /v1/tokens/revoke", q, &answer); err != nil {
 		return err
 	}

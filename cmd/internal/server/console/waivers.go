@@ -10,7 +10,7 @@ import (
 
 // waivers returns the visitor's view of the requests that match. After an error, there are none.
 func (v *visit) waivers(match func(api.Waiver) bool) (all []api.Waiver) {
-	_ = v.call("GET /v1/waivers", nil, &all) // for an addition to a page that stands without it
+	_ = v.call("GET /v1/waivers", nil, &all) // the page is useful without the requests
 	return slices.DeleteFunc(all, func(w api.Waiver) bool { return !match(w) })
 }
 

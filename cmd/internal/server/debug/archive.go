@@ -20,7 +20,7 @@ const partWait = 20 * time.Second
 // Archive is the diagnostic data of a node. Its JSON is the file contents.json.
 type Archive struct {
 	Time    time.Time         `json:"time"`
-	Seconds int               `json:"seconds"` // of the processor's profile
+	Seconds int               `json:"seconds"` // the length of the CPU profile
 	Parts   []string          `json:"parts"`
 	Failed  map[string]string `json:"failed"` // the reason, by part
 

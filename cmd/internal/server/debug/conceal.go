@@ -30,7 +30,9 @@ func (c concealer) text(s string) string {
 	if c.entries.IsEmpty() {
 		return s
 	}
-	// A pattern with brackets, or without a dot, is no word. One with only wildcards names nothing.
+
+	// The expression word misses a pattern with brackets or without a dot, so replace those first.
+	// A pattern of only wildcards reveals no name.
 	for _, e := range c.entries.Entries() {
 		isGlob := strings.ContainsAny(e.Match, "[*?") && strings.Trim(e.Match, "*?/") != ""
 		if isGlob && word.FindString(e.Match) != e.Match {

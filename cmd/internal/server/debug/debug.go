@@ -64,7 +64,8 @@ type Node struct {
 func (n Node) Answer(r api.Request) (any, error) {
 	hide := concealer{n.Private}
 	part := r.PathValue("part")
-	if n.Starting && (part == status || part == members || part == metrics) {
+	needsOpenNode := part == status || part == members || part == metrics
+	if n.Starting && needsOpenNode {
 		return nil, fmt.Errorf("the node is still starting: %w", artifact.ErrUnavailable)
 	}
 
@@ -109,11 +110,12 @@ func stacks() []byte {
 	return arguments.ReplaceAll(b.Bytes(), []byte("(...)"))
 }
 
-// profileCPU also samples contended locks meanwhile, for the part that is asked for next.
+// profileCPU returns a CPU profile. Meanwhile it samples contended locks, for the part mutex.pprof.
 func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 	var b bytes.Buffer
 	if err := pprof.StartCPUProfile(&b); err != nil {
-		return nil, fmt.Errorf("another modmirror debug is running; try again when it has ended: %w", artifact.ErrUnavailable)
+		return nil, fmt.Errorf("another modmirror debug is running; try again when it has ended: %w",
+			artifact.ErrUnavailable)
 	}
 
 	before := runtime.SetMutexProfileFraction(10)
@@ -123,7 +125,7 @@ func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 	return b.Bytes(), ctx.Err()
 }
 
-// metricsText returns /metrics. If a collector fails, it has the others.
+// metricsText returns the text of /metrics. It leaves out a collector that fails.
 func metricsText(ctx context.Context, g prometheus.Gatherer) string {
 	var w page
 	r := (&http.Request{Method: http.MethodGet, URL: &url.URL{}}).WithContext(ctx)

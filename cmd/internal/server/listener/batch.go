@@ -16,7 +16,7 @@ import (
 // one. Each write is a system call that also wakes the client, and costs more than the encryption.
 const (
 	batchSize  = 8*(16<<10) + 4<<10 // eight TLS records with their framing
-	maxBatches = 256                // of all connections; further connections write directly
+	maxBatches = 256                // the limit for all connections together; further ones write directly
 )
 
 const (
@@ -150,7 +150,7 @@ func (c *batchConn) Close() error {
 	}
 
 	go func() {
-		_ = c.SetWriteDeadline(time.Now().Add(closeTime)) // nobody waits for these errors
+		_ = c.SetWriteDeadline(time.Now().Add(closeTime)) // Close has returned, so no caller gets an error
 		_ = c.Conn.Close()
 	}()
 	return nil

@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/report/metric"
 )
 
 const reloadEvery = 10 * time.Second
@@ -50,9 +51,13 @@ func OpenCertificate(c CertificateConfig) (*Certificate, error) {
 	if err := p.load(); err != nil {
 		return nil, err
 	}
-	c.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "modmirror_listen_certificate_expires_timestamp_seconds", Help: "When the certificate of the client port expires.",
-	}, func() float64 { return float64(p.current.Load().Leaf.NotAfter.Unix()) }))
+
+	var set metric.Set
+	set.GaugeFunc("modmirror_listen_certificate_expires_timestamp_seconds",
+		"When the certificate of the client port expires.",
+		func() float64 { return float64(p.current.Load().Leaf.NotAfter.Unix()) })
+	set.MustRegister(c.Metrics)
+
 	if until := p.current.Load().Leaf.NotAfter; time.Now().After(until) {
 		c.Alarm("the certificate in %s expired at %s: clients refuse it", c.Cert, until.Format(time.RFC3339))
 	}
@@ -115,7 +120,8 @@ func (p *Certificate) reload() {
 	if text == p.failed && text != p.reported {
 		p.reported = text
 		p.stuck.Store(true)
-		p.config.Log.Error("the new certificate of the client port cannot be used, the old one stays in use", "until", p.current.Load().Leaf.NotAfter, "err", err)
+		p.config.Log.Error("the new certificate of the client port cannot be used, the old one stays in use",
+			"until", p.current.Load().Leaf.NotAfter, "err", err)
 		p.config.Alarm("the new certificate of the client port cannot be used, the old one stays in use: %v", err)
 	}
 	p.failed = text

@@ -125,6 +125,7 @@ func MaxConnections(wanted int, log *slog.Logger) int {
 	}
 
 	most := int(files / 4 * 3)
-	log.Warn("fewer connections than --max-connections: the limit of open files (ulimit -n) is too low", "wanted", wanted, "connections", most, "files", files)
+	log.Warn("fewer connections than --max-connections: the limit of open files (ulimit -n) is too low",
+		"wanted", wanted, "connections", most, "files", files)
 	return most
 }

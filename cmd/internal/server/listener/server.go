@@ -27,7 +27,7 @@ type Server struct {
 	Socket   *Socket
 	Listener net.Listener        // wraps Socket
 	New      func() *http.Server // its ConnState must be set; with a TLSConfig, it serves TLS
-	Failed   func(error)         // called if Accept fails for good
+	Failed   func(error)         // called if Accept fails permanently
 
 	all []*generation // the last one accepts, unless it is paused
 }

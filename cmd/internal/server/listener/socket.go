@@ -46,7 +46,8 @@ func Listen(ctx context.Context, addr string) (*Socket, error) {
 		case !errors.Is(err, syscall.EADDRINUSE):
 			return nil, fmt.Errorf("--listen %s: %w", addr, err)
 		case time.Now().After(retryUntil) || !artifact.Sleep(ctx, 10*time.Millisecond):
-			return nil, fmt.Errorf("--listen %s: another process uses this address; stop it or choose another one", addr)
+			return nil, fmt.Errorf("--listen %s: another process uses this address; stop it or choose another one",
+				addr)
 		}
 	}
 }
