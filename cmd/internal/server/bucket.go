@@ -19,11 +19,11 @@ import (
 // bucketFeature keeps a continuous backup in the bucket, and reads blobs from there. A trial
 // (--bucket-read-only) only reads.
 type bucketFeature struct {
-	n      *storeLayer
-	writer *continuous.Writer // nil in a trial
-	tender *tend.Maintainer   // scrubs and erases; nil in a trial
-	source *transfer.Bucket   // reads published blobs
-	cache  *upkeep.ZipCache   // nil: no --cache-size
+	n          *storeLayer
+	writer     *continuous.Writer // nil in a trial
+	maintainer *tend.Maintainer   // scrubs and erases; nil in a trial
+	source     *transfer.Bucket   // reads published blobs
+	cache      *upkeep.ZipCache   // nil: no --cache-size
 }
 
 // openBucketFeature returns nil if the node has no bucket.
@@ -35,11 +35,11 @@ func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
 
 	faulty := func(module.Version) {}
 	if !n.config.Bucket.ReadOnly {
-		b.writer, b.tender = newBackupWriter(n), newTender(n)
+		b.writer, b.maintainer = newBackupWriter(n), newMaintainer(n)
 		if err := b.writer.Metrics().Register(n.metrics); err != nil {
 			return nil, err
 		}
-		faulty = b.tender.Report
+		faulty = b.maintainer.Report
 	}
 
 	b.source = transfer.NewBucket(transfer.BucketConfig{
@@ -74,7 +74,7 @@ func newBackupWriter(n *storeLayer) *continuous.Writer {
 	})
 }
 
-func newTender(n *storeLayer) *tend.Maintainer {
+func newMaintainer(n *storeLayer) *tend.Maintainer {
 	return tend.New(tend.Config{
 		Cluster:    n.continuous(),
 		Settle:     garbageCatalog{n.replica.Catalog, n.clusterLayer}.Settle,
@@ -121,7 +121,7 @@ func (b *bucketFeature) run(ctx context.Context) error {
 	var g sync.WaitGroup
 	if b.writes() {
 		g.Go(func() { b.writer.Run(ctx) })
-		g.Go(func() { b.tender.Run(ctx) })
+		g.Go(func() { b.maintainer.Run(ctx) })
 	} else {
 		g.Go(func() { newBackupWriter(b.n).RunReadOnly(ctx) })
 	}
@@ -143,7 +143,7 @@ func (b *bucketFeature) flush(ctx context.Context) {
 func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
 	s.Cache = b.cache.Status()
 	if b.writes() {
-		s.Bucket, s.BucketScrub = new(b.writer.Status(ctx)), b.tender.Status(ctx)
+		s.Bucket, s.BucketScrub = new(b.writer.Status(ctx)), b.maintainer.Status(ctx)
 	}
 }
 
@@ -151,7 +151,7 @@ func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
 func (b *bucketFeature) problems(ctx context.Context, l *problemList) {
 	if b.writes() {
 		b.writer.Problems(ctx, l.add)
-		b.tender.Problems(l.add)
+		b.maintainer.Problems(l.add)
 	} else {
 		l.add("settings", "this node is a trial: with --bucket-read-only, it writes no backup and signs nothing")
 	}

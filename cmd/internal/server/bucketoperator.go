@@ -29,7 +29,7 @@ func (o operator) takeOver(r api.Request) (any, error) {
 	}
 	if err == nil && !q.DryRun {
 		o.n.log.Warn("an operator has taken the bucket over", "owner", left.Owner, "by", q.By, "from", r.RemoteAddr)
-		o.n.backup.tender.AskScrub(true) // the other cluster may have erased zips
+		o.n.backup.maintainer.AskScrub(true) // the other cluster may have erased zips
 	}
 	return api.TakeOver{Difference: left}, err
 }

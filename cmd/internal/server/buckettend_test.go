@@ -37,7 +37,7 @@ func TestBucketIsRepairedWithoutALocalCopy(t *testing.T) {
 		awaitRepair(refs[0])
 
 		c.bucket.Set(bucket.BlobName(refs[1].Digest), nil)
-		n.serving().n.backup.tender.AskScrub(true)
+		n.serving().n.backup.maintainer.AskScrub(true)
 		awaitRepair(refs[1])
 		c.wantHealthy()
 	})
@@ -64,7 +64,7 @@ func TestNextLeaderErasesInTheBucket(t *testing.T) {
 		c.lead().node.stop()
 		c.bucket.SetFault(nil)
 		time.Sleep(time.Minute)
-		if e, err := n.backup.tender.AwaitErasure(t.Context(), mods); err != nil || len(e.Trash) != 1 || c.bucket.Bytes(bucket.BlobName(refs[1].Digest)) == nil {
+		if e, err := n.backup.maintainer.AwaitErasure(t.Context(), mods); err != nil || len(e.Trash) != 1 || c.bucket.Bytes(bucket.BlobName(refs[1].Digest)) == nil {
 			t.Errorf("AwaitErasure = %+v, %v; the bucket has %q", e, err, c.bucket.Names(bucket.Blobs))
 		}
 	})

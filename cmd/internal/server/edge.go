@@ -35,9 +35,9 @@ type edgeFeature struct {
 	n      *ruleLayer
 	centre string // its URL, without a final slash
 	link   *edge.Client
-	rights *siteRights
+	rights *edgeRights
 	sumDB  *relay.DB
-	room   *upkeep.EdgeCache // nil with --keep-all
+	cache  *upkeep.EdgeCache // nil with --keep-all
 }
 
 // obeyedCentre is the centre from which an edge fetches its modules.
@@ -89,10 +89,10 @@ func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
 	}
 	n.later.centreLink.Store(o.link)
 
-	o.rights = &siteRights{modules: n.modules, link: o.link, centre: o.centre}
+	o.rights = &edgeRights{modules: n.modules, link: o.link, centre: o.centre}
 	o.sumDB = o.openSumDB()
 	if n.config.IsCache() {
-		o.room, err = o.openCache()
+		o.cache, err = o.openCache()
 	}
 	return o, err
 }
@@ -118,10 +118,10 @@ func openCentreLink(n *ruleLayer, url string) (*edge.Client, error) {
 // configureMirror connects the link and the cache to the mirror.
 func (o *edgeFeature) configureMirror(c *mirror.Config) {
 	c.OwnSumDB, c.Sums = o.sumDB, o.link.Sums
-	c.Access, c.CentreRequiresLogin = siteAccess{o.n.access, o.rights}, o.rights.requireLogin
+	c.Access, c.CentreRequiresLogin = edgeAccess{o.n.access, o.rights}, o.rights.requireLogin
 	c.RefusalLink, c.Centre = o.refusalLink, centreFindings{o.link, o.n.adopter}
 
-	if o.room != nil {
+	if o.cache != nil {
 		o.configureCache(c)
 	}
 }

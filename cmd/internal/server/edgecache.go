@@ -42,16 +42,16 @@ func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 // and a dropped zip keeps its manifest.
 func (o *edgeFeature) configureCache(c *mirror.Config) {
 	n := o.n
-	c.Room, c.Requested, c.Origin = o.room, o.room.Requested, o.centre
+	c.Room, c.Requested, c.Origin = o.cache, o.cache.Requested, o.centre
 	c.ForgetZip = n.adopter.ForgetZip
 	c.Placement = func(context.Context) (upkeep.Placement, error) {
 		return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
 	}
 
-	c.CheckSpace = func(need int64) error { return cmp.Or(o.room.Err(), n.disk.Err(need)) }
+	c.CheckSpace = func(need int64) error { return cmp.Or(o.cache.Err(), n.disk.Err(need)) }
 	c.Garbage.TrashKeep = 0
 	c.Uncompressed.Limit = o.repackedLimit()
-	c.Uncompressed.Writable = func() error { return cmp.Or(n.checkWritable(), o.room.SetAside(o.repackedLimit())) }
+	c.Uncompressed.Writable = func() error { return cmp.Or(n.checkWritable(), o.cache.SetAside(o.repackedLimit())) }
 }
 
 func (o *edgeFeature) repackedLimit() int64 {
@@ -70,14 +70,14 @@ func (o *edgeFeature) mayHold(mv module.Version) bool {
 
 // runCache runs the cache until the node is closed. The node must have rules.
 func (o *edgeFeature) runCache(ctx context.Context) {
-	if o.room == nil {
+	if o.cache == nil {
 		return
 	}
 	if o.n.later.mirror.Load().Repacked().Bytes() > 0 {
-		_ = o.room.SetAside(o.repackedLimit()) // it cannot fail before the first download
+		_ = o.cache.SetAside(o.repackedLimit()) // it cannot fail before the first download
 	}
 
-	o.n.parts.start(ctx, o.room.Run)
+	o.n.parts.start(ctx, o.cache.Run)
 	o.n.parts.start(ctx, func(ctx context.Context) {
 		for done := uint64(0); artifact.Sleep(ctx, 2*time.Second); {
 			if epoch := o.rights.epoch.Load(); epoch != done && o.eraseRepacked(ctx) {

@@ -18,9 +18,9 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// siteRights has the private entries of the centre, and the right of this node's own token. A client
+// edgeRights has the private entries of the centre, and the right of this node's own token. A client
 // gets a private module only if its token and the node's both may read it.
-type siteRights struct {
+type edgeRights struct {
 	modules *private.List // the node's entries, which follow the rules
 	link    *edge.Client  // knows whether the centre refuses the node's token
 	centre  string
@@ -38,15 +38,15 @@ type grant struct {
 	requireLogin bool
 }
 
-func (s *siteRights) known() bool { return s.current.Load() != nil }
+func (s *edgeRights) known() bool { return s.current.Load() != nil }
 
-func (s *siteRights) requireLogin() bool {
+func (s *edgeRights) requireLogin() bool {
 	g := s.current.Load()
 	return g == nil || g.requireLogin
 }
 
 // adopt puts the rights of r into force. r may be nil.
-func (s *siteRights) adopt(r *rules.Rules) {
+func (s *edgeRights) adopt(r *rules.Rules) {
 	if r == nil {
 		return
 	}
@@ -67,8 +67,8 @@ func (s *siteRights) adopt(r *rules.Rules) {
 }
 
 // replaceEntries gives the node the entries of g. While the node's token is revoked, no entry is
-// open to anyone, so that siteAccess can refuse all private modules. The caller holds mu.
-func (s *siteRights) replaceEntries(g *grant) {
+// open to anyone, so that edgeAccess can refuse all private modules. The caller holds mu.
+func (s *edgeRights) replaceEntries(g *grant) {
 	entries := g.entries.Entries()
 	if s.link.Revoked() != nil {
 		for i := range entries {
@@ -80,7 +80,7 @@ func (s *siteRights) replaceEntries(g *grant) {
 }
 
 // watchRevocation keeps the entries in step with the state of the node's token, until ctx ends.
-func (s *siteRights) watchRevocation(ctx context.Context) {
+func (s *edgeRights) watchRevocation(ctx context.Context) {
 	for artifact.Sleep(ctx, time.Second) {
 		s.mu.Lock()
 		if g := s.current.Load(); g != nil {
@@ -91,7 +91,7 @@ func (s *siteRights) watchRevocation(ctx context.Context) {
 }
 
 // mayHold reports whether the node may store a private module.
-func (s *siteRights) mayHold(modulePath string) bool {
+func (s *edgeRights) mayHold(modulePath string) bool {
 	g := s.current.Load()
 	return g.entries.IsServed(modulePath) && (g.entries.Of(modulePath).Anyone || g.mayRead(modulePath))
 }
@@ -104,14 +104,14 @@ func (g *grant) mayRead(modulePath string) bool {
 	return slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.Matches(path) })
 }
 
-// siteAccess is the access check of a node that obeys a centre.
-type siteAccess struct {
+// edgeAccess is the access check of a node that obeys a centre.
+type edgeAccess struct {
 	clients *auth.Access
-	rights  *siteRights
+	rights  *edgeRights
 }
 
 // May implements [guard.Access].
-func (a siteAccess) May(r *http.Request, modulePath string) error {
+func (a edgeAccess) May(r *http.Request, modulePath string) error {
 	if modulePath == "" {
 		return a.clients.May(r, "")
 	}
@@ -128,29 +128,29 @@ func (a siteAccess) May(r *http.Request, modulePath string) error {
 		return nil
 	}
 
-	err := beyondSite{modulePath, a.rights.centre}
+	err := beyondEdge{modulePath, a.rights.centre}
 	path := names.Fold(modulePath)
 	if slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
-		return aboveSite{err}
+		return aboveEdge{err}
 	}
 	return err
 }
 
-// beyondSite refuses a module that the client may read, and this node may not.
-type beyondSite struct{ modulePath, centre string }
+// beyondEdge refuses a module that the client may read, and this node may not.
+type beyondEdge struct{ modulePath, centre string }
 
-func (e beyondSite) Error() string {
+func (e beyondEdge) Error() string {
 	return fmt.Sprintf("%s: the token of this edge has no right to read it", artifact.Truncate(e.modulePath, 200))
 }
 
-func (beyondSite) Unwrap() error { return artifact.ErrPolicy }
+func (beyondEdge) Unwrap() error { return artifact.ErrPolicy }
 
 // Verbatim returns the text for the client. In the text of Error, the mirror would hide the URL.
-func (e beyondSite) Verbatim() string {
+func (e beyondEdge) Verbatim() string {
 	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this right"
 }
 
-// aboveSite is beyondSite for a path above modules that this node may read; see guard.AsAbsent.
-type aboveSite struct{ beyondSite }
+// aboveEdge is beyondEdge for a path above modules that this node may read; see guard.AsAbsent.
+type aboveEdge struct{ beyondEdge }
 
-func (aboveSite) AboveRight() {}
+func (aboveEdge) AboveRight() {}

@@ -44,8 +44,8 @@ func (o *edgeFeature) isLocal(route Route) bool {
 	return !changesRules && !isForCentre
 }
 
-// narrow returns the route table of an edge. Routes that only the centre can answer refer to the centre.
-func (o *edgeFeature) narrow(table []Route) []Route {
+// routes returns the route table of an edge. Routes that only the centre can answer refer to the centre.
+func (o *edgeFeature) routes(table []Route) []Route {
 	var narrowed []Route
 	for _, route := range table {
 		switch {
@@ -61,7 +61,7 @@ func (o *edgeFeature) narrow(table []Route) []Route {
 			}
 			if route.Ports&InternalPort != 0 {
 				refuse := cluster.Answering(func(*http.Request) (any, error) {
-					return nil, fmt.Errorf("%s: %w", o.askCentre(), artifact.ErrPolicy)
+					return nil, fmt.Errorf("%s: %w", o.referralText(), artifact.ErrPolicy)
 				})
 				narrowed = append(narrowed, Route{route.Pattern, InternalPort, clusterToken, complete(refuse)})
 			}
@@ -70,7 +70,7 @@ func (o *edgeFeature) narrow(table []Route) []Route {
 	return narrowed
 }
 
-func (o *edgeFeature) askCentre() string {
+func (o *edgeFeature) referralText() string {
 	return "this node obeys the mirror at " + o.centre + ", and leaves this to it; run the command there, or with --server " + o.centre
 }
 
@@ -84,7 +84,7 @@ func (o *edgeFeature) pointToCentre(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, o.centre+r.URL.RequestURI(), http.StatusFound)
 		return
 	}
-	http.Error(w, o.askCentre(), http.StatusForbidden)
+	http.Error(w, o.referralText(), http.StatusForbidden)
 }
 
 // serveHome answers "/" on an edge. It works without the centre, and tells GOAUTH whether a token is

@@ -18,7 +18,7 @@ import (
 // describe adds the link and the cache to the status of the node.
 func (o *edgeFeature) describe(_ context.Context, s *api.Status) {
 	s.Centre = new(o.link.Status())
-	s.Cache = cmp.Or(o.room.Status(), s.Cache)
+	s.Cache = cmp.Or(o.cache.Status(), s.Cache)
 }
 
 // writable returns why the node cannot get new artifacts now.
@@ -26,7 +26,7 @@ func (o *edgeFeature) writable() error {
 	if st := o.link.Status(); st.Error != "" {
 		return fmt.Errorf("the link to the centre fails; stored modules are served: %s", st.Error)
 	}
-	return o.room.Err()
+	return o.cache.Err()
 }
 
 // problems adds the problems of the link and of the cache.
@@ -44,7 +44,7 @@ func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 			strings.Join(missing, " and "))
 	}
 
-	if cache := o.room.Status(); cache != nil && cache.Other > cache.Limit/2 {
+	if cache := o.cache.Status(); cache != nil && cache.Other > cache.Limit/2 {
 		l.add("room", "the catalog and other files take %s of --cache-size; raise it, or stop this edge and delete its data directory",
 			disk.Size(cache.Other))
 	}

@@ -68,7 +68,7 @@ func (o operator) awaitCurrent(r api.Request) (any, error) {
 func (o operator) scrubReport(r api.Request) (any, error) {
 	report := api.ScrubReport{ScrubReport: o.n.mirror.Keeper().Report()}
 	if o.n.backup.writes() {
-		report.Bucket = o.n.backup.tender.Status(r.Context())
+		report.Bucket = o.n.backup.maintainer.Status(r.Context())
 	}
 	return report, nil
 }
@@ -138,7 +138,7 @@ func (o operator) scrub(r api.Request) (any, error) {
 	o.n.log.Info("an operator asks for a scrub",
 		"speed", q.Speed, "stop", q.Stop, "from", r.RemoteAddr, "by", r.Caller.Name)
 	if o.n.backup.writes() {
-		o.n.backup.tender.AskScrub(!q.Stop)
+		o.n.backup.maintainer.AskScrub(!q.Stop)
 	}
 	if q.Stop {
 		o.n.mirror.Keeper().Scrubber().Stop()

@@ -130,7 +130,7 @@ func (n *Node) openRoutes() error {
 
 	table := n.routes(importer, hook)
 	if n.edge != nil {
-		table = n.edge.narrow(table)
+		table = n.edge.routes(table)
 	}
 
 	n.router = &router{table: table, byPath: map[string]http.Handler{}}

@@ -43,7 +43,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	rules := api.Rules{Log: n.cluster.Raft, Catalog: storedOrigins{n.replica.Catalog, n.modules},
 		People: n.people, Expiry: n.expiry, Private: n.modules, Site: n.adopter, Centre: n.centre}
 	if n.backup.writes() {
-		rules.Bucket = n.backup.tender
+		rules.Bucket = n.backup.maintainer
 	}
 	debugParts := debug.Node{Status: n.reporter.status, Cluster: n.cluster.Observer, Metrics: n.metrics,
 		Settings: &n.running, Private: n.modules}
