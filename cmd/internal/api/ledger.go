@@ -210,8 +210,8 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 
 	a.Warnings = append(a.Warnings, found.warnings()...)
 	if kept := time.Duration(s.config.Keep); kept > 0 && !q.Since.IsZero() && time.Since(q.Since) > kept+time.Minute {
-		a.Warnings = append(a.Warnings, fmt.Sprintf("rows older than %s are gone (--ledger-keep)",
-			s.config.Keep.String()))
+		a.Warnings = append(a.Warnings,
+			fmt.Sprintf("rows older than %s are gone (--ledger-keep)", s.config.Keep.String()))
 	}
 	if reader.Admin {
 		return a, err

@@ -190,8 +190,8 @@ func (s *Recorder) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err er
 	}
 	a.Answer, err = rows.Rows(ctx, q.Query, func(m module.Version) bool { return q.Only == nil || only[m] })
 	if skew.Abs() > maxSkew {
-		a.Warnings = append(a.Warnings, fmt.Sprintf("its clock differs by %v, and so do the times of its rows",
-			skew.Round(time.Minute)))
+		a.Warnings = append(a.Warnings,
+			fmt.Sprintf("its clock differs by %v, and so do the times of its rows", skew.Round(time.Minute)))
 	}
 	return a, err
 }

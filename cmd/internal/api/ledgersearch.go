@@ -83,8 +83,8 @@ func (s *search) warnings() (all []string) {
 	for _, p := range s.selector.Patterns {
 		prefix := p.Prefix()
 		if !s.reader.Admin && s.ledger.entries.IsPrivate(prefix) && !s.reader.MayRead(prefix) {
-			all = append(all, fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token",
-				p))
+			all = append(all,
+				fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token", p))
 		} else if meant := suggestModule(p, paths); meant != "" {
 			all = append(all, fmt.Sprintf("%s matches no module in the ledger; try %s", p, meant))
 		}

@@ -151,8 +151,8 @@ func (s *Policies) Show(r Request) (any, error) {
 	}
 
 	if _, err := policy.Parse([]byte(v.Text)); err != nil && v.Text != "" {
-		v.Warnings = append(v.Warnings, fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v",
-			err))
+		v.Warnings = append(v.Warnings,
+			fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v", err))
 	}
 	return v, err
 }

@@ -26,8 +26,7 @@ func openWanted(c RecorderConfig) *ledger.Ledger {
 		return nil
 	}
 	return ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "wanted"),
-		Keep: min(wantedKeep, time.Duration(c.Keep)),
-		Size: wantedSize, CheckSpace: c.CheckSpace, Log: c.Log})
+		Keep: min(wantedKeep, time.Duration(c.Keep)), Size: wantedSize, CheckSpace: c.CheckSpace, Log: c.Log})
 }
 
 // Missed records a request that an offline mirror could not answer. It does not block.

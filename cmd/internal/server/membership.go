@@ -183,8 +183,7 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 func (m *membership) hello() peer.Hello {
 	c, id := m.config.Cluster, m.later.identity.Load()
 	h := peer.Hello{Cluster: id.Cluster, Node: id.Node, Name: cmp.Or(c.NodeName, cluster.ShortID(id.Node)),
-		Boot: m.boot,
-		Zone: c.Zone, Role: c.Role, Version: m.config.Build.Version, Level: catalog.NewestLevel}
+		Boot: m.boot, Zone: c.Zone, Role: c.Role, Version: m.config.Build.Version, Level: catalog.NewestLevel}
 
 	if self := m.counted.Load(); self != nil { // Raft connects before replicate.Open returns
 		h.Boot, h.Starts, h.Earlier = self.Boot, self.Starts, self.EarlierBoots

@@ -79,8 +79,9 @@ func (o operator) catalogHandler() http.Handler {
 	sending := make(task.Semaphore, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !sending.TryAcquire() {
-			cluster.SendError(w, fmt.Errorf("another backup receives the catalog of this node: ask again later, or another node: %w",
-				artifact.ErrUnavailable))
+			cluster.SendError(w,
+				fmt.Errorf("another backup receives the catalog of this node: ask again later, or another node: %w",
+					artifact.ErrUnavailable))
 			return
 		}
 		defer sending.Release()
