@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
@@ -13,7 +14,9 @@ import (
 
 // harmless matches common words in git, curl and ssh messages that contain a slash but are not
 // paths.
-var harmless = regexp.MustCompile(`(?i)^\W*(HTTP/[\d.]+|I/O|Input/output|SSL/TLS|info/refs|and/or)\W*$`)
+var harmless = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)^\W*(HTTP/[\d.]+|I/O|Input/output|SSL/TLS|info/refs|and/or)\W*$`)
+})
 
 // element matches text that could be an element of a module path.
 var element = regexp.MustCompile(`[\w~+-]+(\.[\w~+-]+)*`)
@@ -44,7 +47,7 @@ func (r *repo) conceal(text string) string {
 	for i, word := range words {
 		file := strings.Trim(word, `'":,.`)
 		switch ssh := r.source.ssh; {
-		case file == ssh.Key, file == ssh.KnownHosts, harmless.MatchString(word): // keep it
+		case file == ssh.Key, file == ssh.KnownHosts, harmless().MatchString(word): // keep it
 		case strings.Contains(word, "/"), strings.Contains(strings.ToLower(word), "%2f"),
 			slices.ContainsFunc(element.FindAllString(word, -1), isName):
 			words[i] = "(name)"

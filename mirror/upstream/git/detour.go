@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
@@ -116,12 +117,14 @@ func (r *repo) rootAt(rawURL string) string {
 }
 
 // plainPath matches a path without characters that some servers read as separators or escapes.
-var plainPath = regexp.MustCompile(`^[\pL\pN_.~+@/ ,=()-]*$`)
+var plainPath = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[\pL\pN_.~+@/ ,=()-]*$`)
+})
 
 // isPlain reports whether a URL is simple enough that the mirror and any server will agree on which
 // repository it refers to.
 func isPlain(u *url.URL) bool {
 	odd := func(elem string) bool { return strings.HasSuffix(elem, ".") || strings.HasSuffix(elem, " ") }
-	return u.RawQuery == "" && !u.ForceQuery && u.Fragment == "" && plainPath.MatchString(u.Path) &&
+	return u.RawQuery == "" && !u.ForceQuery && u.Fragment == "" && plainPath().MatchString(u.Path) &&
 		!slices.ContainsFunc(strings.Split(u.Path, "/"), odd)
 }

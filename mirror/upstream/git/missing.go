@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"modmirror/mirror/base/retry"
@@ -25,17 +26,23 @@ func (r *repo) noSuchRepository() error { return absent("%s: there is no such re
 var (
 	// forgeLacks matches the "no such repository" messages of GitHub, GitLab, Gitea, Bitbucket,
 	// Azure DevOps, CodeCommit, Gerrit and gitolite.
-	forgeLacks = regexp.MustCompile(`(?i)(repository|project) not found|project you were looking for could not be found|` +
-		`cannot find repository|repository (\S+ )?does not exist|RepositoryDoesNotExist|TF401019|DENIED by fallthru|` +
-		`not a valid repository name|invalid repo(sitory)? (name|path)`)
+	forgeLacks = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)(repository|project) not found|project you were looking for could not be found|` +
+			`cannot find repository|repository (\S+ )?does not exist|RepositoryDoesNotExist|TF401019|DENIED by fallthru|` +
+			`not a valid repository name|invalid repo(sitory)? (name|path)`)
+	})
 
 	// gitLacks matches git's own messages, which are ambiguous: they also appear if the server's
 	// disk is not mounted. The second one occurs when the path is a file, such as
 	// REPOSITORY/config.
-	gitLacks = regexp.MustCompile(`does not appear to be a git repository|invalid gitfile format`)
+	gitLacks = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`does not appear to be a git repository|invalid gitfile format`)
+	})
 
 	// sshRefuses matches authentication and configuration errors, which retrying cannot fix.
-	sshRefuses = regexp.MustCompile(`(?i)permission denied|access denied|host key verification|load key|too many authentication|unable to negotiate|ssh: not found`)
+	sshRefuses = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)permission denied|access denied|host key verification|load key|too many authentication|unable to negotiate|ssh: not found`)
+	})
 )
 
 // diagnoseSSH classifies a failure of ls-remote over ssh by its text.
@@ -44,11 +51,11 @@ func (r *repo) diagnoseSSH(failed error) error {
 	switch {
 	case !ok:
 		return failed
-	case forgeLacks.MatchString(e.raw):
+	case forgeLacks().MatchString(e.raw):
 		return r.noSuchRepository()
-	case gitLacks.MatchString(e.raw):
+	case gitLacks().MatchString(e.raw):
 		return r.missingUnlessLost(failed)
-	case sshRefuses.MatchString(e.raw):
+	case sshRefuses().MatchString(e.raw):
 		return failed
 	}
 	return retry.Mark(failed)

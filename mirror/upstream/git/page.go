@@ -312,7 +312,7 @@ func placeOf(f []string, public bool) (Place, error) {
 	p := Place{URL: u.String(), Root: root}
 	if hasDir {
 		p.Dir = f[3]
-		if !isDirectory(p.Dir) || !public && !plainPath.MatchString(p.Dir) {
+		if !isDirectory(p.Dir) || !public && !plainPath().MatchString(p.Dir) {
 			return Place{}, fmt.Errorf("the page of %s names the directory %.100q, which is not a valid path: %w",
 				root, p.Dir, artifact.ErrUnavailable)
 		}

@@ -72,7 +72,7 @@ func ParseRule(match, template string) (Rule, error) {
 func (r Rule) In(dir string) (Rule, error) {
 	switch clean := strings.Trim(dir, "/"); {
 	case dir == "":
-	case clean == "." || !isDirectory(clean) || !plainPath.MatchString(clean):
+	case clean == "." || !isDirectory(clean) || !plainPath().MatchString(clean):
 		return r, fmt.Errorf("directory: %q is not a directory in a repository: write it as lang/go", dir)
 	default:
 		r.dir = clean

@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // standardLibrary lists the top-level directories of the standard library.
@@ -19,14 +20,16 @@ func IsStandard(importPath string) bool {
 
 // outsidePath matches paths that are safe to put in a link to an external site. It allows dots only
 // in the version. Module paths always contain a dot, so no private module name can leak.
-var outsidePath = regexp.MustCompile(`^[\w/-]{1,100}(@[\w.]{1,20}[\w/]{0,100})?$`)
+var outsidePath = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[\w/-]{1,100}(@[\w.]{1,20}[\w/]{0,100})?$`)
+})
 
 // OutsideURL returns the pkg.go.dev URL for a path that belongs to no module, such as "net/http".
 // For other paths it returns "".
 func OutsideURL(path string) string {
 	top, _, _ := strings.Cut(strings.Replace(path, "@", "/", 1), "/")
 	isKnown := IsStandard(top) || slices.Contains([]string{"std", "cmd", "vuln"}, top)
-	if !isKnown || !outsidePath.MatchString(path) {
+	if !isKnown || !outsidePath().MatchString(path) {
 		return ""
 	}
 	return "https://pkg.go.dev/" + path
