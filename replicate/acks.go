@@ -13,8 +13,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// ErrTooFewAcks is an [artifact.ErrUnavailable]: a publication lacks the acks of a quorum of the
-// voters. Collect more acks, and publish again.
+// ErrTooFewAcks means that fewer than a quorum of the voters have acknowledged storing a blob. The
+// caller should collect more acks and publish again. It wraps [artifact.ErrUnavailable].
 var ErrTooFewAcks = fmt.Errorf("too few voters have stored the blob: %w", artifact.ErrUnavailable)
 
 // maxAckAge is the age limit of an ack. Nodes keep an acked blob for much longer than that.
@@ -37,8 +37,8 @@ type ackChecker struct {
 	boot    *boot
 }
 
-// withOwn returns the acks of p and those of this node. The caller of Publish has stored the
-// blobs.
+// withOwn returns the publication's acks plus an ack from this node for each blob. Those are valid
+// because the caller of Publish must already have stored the blobs locally.
 func (c ackChecker) withOwn(p artifact.Publication) []artifact.Ack {
 	acks := slices.Clone(p.Acks)
 	for _, ref := range blobs(p.Manifest) {
@@ -71,8 +71,8 @@ func (c ackChecker) check(ctx context.Context, p artifact.Publication, acks []ar
 	return nil
 }
 
-// voterStarts returns the registered start number of each voter in the latest configuration. For
-// this node it returns the actual one.
+// voterStarts maps each voter in the latest configuration to its start number in the node table.
+// For this node it uses the number of the running boot, even if that is not registered yet.
 func (c ackChecker) voterStarts() (map[string]uint64, error) {
 	starts := map[string]uint64{}
 	err := c.catalog.View(func(s catalog.Tx) error {
@@ -92,8 +92,8 @@ func (c ackChecker) voterStarts() (map[string]uint64, error) {
 	return starts, err
 }
 
-// checkBlob requires valid acks of ref from a quorum of the voters. starts has the current start
-// number of each voter.
+// checkBlob returns an error unless a quorum of the voters has sent valid acks for ref. The starts
+// map contains the current start number of each voter.
 func checkBlob(ref artifact.Ref, acks []artifact.Ack, starts map[string]uint64) error {
 	holders := map[string]bool{}
 	var why []string
@@ -116,8 +116,9 @@ func checkBlob(ref artifact.Ref, acks []artifact.Ack, starts map[string]uint64) 
 	return nil
 }
 
-// newestAck returns when the acks were sent. The sender dates all of them with its own clock and
-// adds its own ack last, so clock skew between nodes does not affect their age.
+// newestAck returns the latest timestamp among the acks, which is when the publisher sent them. The
+// publisher timestamps all acks with its own clock and adds its own last. Ages measured against
+// this time are therefore not affected by clock skew between nodes.
 func newestAck(acks []artifact.Ack) (newest time.Time) {
 	for _, a := range acks {
 		if a.At.After(newest) {
@@ -127,7 +128,7 @@ func newestAck(acks []artifact.Ack) (newest time.Time) {
 	return newest
 }
 
-// checkAck returns the reason why a does not count, or "".
+// checkAck returns the reason why an ack does not count towards the quorum, or "" if it is valid.
 func checkAck(a artifact.Ack, voters map[string]uint64, sent time.Time) string {
 	starts, ok := voters[a.Node]
 	switch age := sent.Sub(a.At); {

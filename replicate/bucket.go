@@ -12,8 +12,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Bucket is the part of the catalog and the log that serves a continuous backup. The error of a
-// write matches [artifact.ErrUnavailable] without a quorum or below feature level 10.
+// Bucket gives the continuous backup access to the catalog and the log. Writes fail with
+// [artifact.ErrUnavailable] if there is no quorum or the feature level is below 10.
 type Bucket struct {
 	catalog  Reader
 	proposer *Proposer
@@ -32,8 +32,9 @@ func (b Bucket) Commit(ctx context.Context, c catalog.BucketCommand) error {
 	return b.proposer.proposeAsLeader(ctx, c)
 }
 
-// Lost records that the bucket lacks blobs. seqs are the catalog changes that added them. The blobs
-// count as unconfirmed until the leader has uploaded and verified them again. Any node may call it.
+// Lost records that blobs are missing from the bucket. Each blob is identified by the seq of the
+// catalog change that added it. The blobs count as unconfirmed until the leader has uploaded and
+// verified them again. Any node may call Lost.
 func (b Bucket) Lost(ctx context.Context, address string, seqs ...int64) error {
 	for some := range slices.Chunk(seqs, catalog.MaxBucketMissing) {
 		if err := b.proposer.commit(ctx, catalog.BucketCommand{Address: address, Missing: some}); err != nil {
@@ -50,7 +51,8 @@ func (b Bucket) Entry(index uint64) (catalog.Entry, error) {
 	var l raft.Log
 	err := store.GetLog(index, &l)
 
-	// Below a snapshot from the leader, the log may have entries that were never committed.
+	// If a snapshot from the leader was installed, the log may still contain uncommitted entries up
+	// to the snapshot's index. Treat that whole range as missing.
 	if installed, _ := store.GetUint64(keyInstalled); index <= installed || errors.Is(err, raft.ErrLogNotFound) {
 		err = fs.ErrNotExist
 	}

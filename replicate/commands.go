@@ -11,8 +11,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Tokens reads and commits the tokens of clients. The error of a write matches
-// [artifact.ErrUnavailable] if the log cannot accept it now.
+// Tokens reads and commits client tokens. Writes fail with [artifact.ErrUnavailable] if the log
+// cannot accept entries at the moment.
 type Tokens struct {
 	Reader
 	proposer *Proposer
@@ -34,10 +34,11 @@ func (ts Tokens) RevokeToken(ctx context.Context, id, by string) error {
 	return ts.proposer.commit(ctx, catalog.RevokeCommand{ID: id, At: time.Now().UTC().Round(0), By: by})
 }
 
-// Issue commits a personal token or a session. The error of a refusal matches [artifact.ErrPolicy].
+// Issue commits a personal token or a session. If the catalog refuses it, the error matches
+// [artifact.ErrPolicy].
 func (ts Tokens) Issue(ctx context.Context, c catalog.IssueCommand) error {
-	// Below the feature level for claims, the token is issued without them, so that people can sign
-	// in during an upgrade.
+	// During an upgrade, the cluster's feature level may not support claims yet. Issue the token
+	// without them, so that people can still sign in.
 	if ts.proposer.levels.allowed(c) != nil {
 		c.Token.Claims = ""
 	}
@@ -72,9 +73,9 @@ func (ts Tokens) TokensUsed(ctx context.Context, at time.Time, ids []string) err
 	return ts.proposer.commit(ctx, catalog.NewUsed(at, ids))
 }
 
-// Retention removes versions and drops zips, for the whole cluster. See [catalog.Retention] for
-// the rules. The error of a write matches [artifact.ErrUnavailable] if the log cannot accept it
-// now.
+// Retention removes versions and evicts zips across the whole cluster. See [catalog.Retention] for
+// details. Writes fail with [artifact.ErrUnavailable] if the log cannot accept entries at the
+// moment.
 type Retention struct {
 	catalog.Retention
 	proposer *Proposer
@@ -87,7 +88,8 @@ func (r Retention) Remove(ctx context.Context, removal artifact.Removal) (artifa
 	return res.Manifest.Zip, err
 }
 
-// Undo ends the removal of a version. The time, operator and reason of undo are for the audit.
+// Undo reverses the removal of a version. The time, operator and reason in the argument are
+// recorded for auditing.
 func (r Retention) Undo(ctx context.Context, undo artifact.Removal) error {
 	return r.proposer.commit(ctx, catalog.RemovalCommand{Removal: undo, Undo: true})
 }
@@ -98,7 +100,7 @@ func (r Retention) Drop(ctx context.Context, z artifact.StoredZip) error {
 	return r.proposer.commit(ctx, catalog.DropCommand{Module: z.Module, Used: z.Used.UnixMicro()})
 }
 
-// Requested records that clients have just requested the zips of modules.
+// Requested records that clients have just requested the zips of the given versions.
 func (r Retention) Requested(ctx context.Context, modules []module.Version) error {
 	for some := range slices.Chunk(modules, catalog.MaxRequested) {
 		if err := r.proposer.commit(ctx, catalog.RequestedCommand{Modules: some}); err != nil {
@@ -108,8 +110,9 @@ func (r Retention) Requested(ctx context.Context, modules []module.Version) erro
 	return nil
 }
 
-// Reclaim stops the erasure of the zip of m, if it is dropped. It returns the value of
-// [artifact.Ack.Drop] for later acks. The error matches [artifact.ErrPolicy] if m is removed.
+// Reclaim cancels the pending erasure of a version's zip, if the zip has been dropped. It returns
+// the value that later acks must carry in [artifact.Ack.Drop]. If the version has been removed, the
+// error matches [artifact.ErrPolicy].
 func (r Retention) Reclaim(ctx context.Context, m module.Version) (drop int64, err error) {
 	if err := r.CheckRemoved(ctx, m); err != nil {
 		return 0, err
@@ -140,14 +143,15 @@ func (p Policies) Ask(ctx context.Context, w catalog.Waiver) error {
 	return p.proposer.commit(ctx, catalog.AskCommand{Waiver: w})
 }
 
-// Decide commits the decision on a request. For an approval, the error matches [artifact.ErrStale]
-// if another policy was committed first.
+// Decide commits the decision on a waiver request. An approval fails with [artifact.ErrStale] if
+// another policy version was committed first.
 func (p Policies) Decide(ctx context.Context, c catalog.DecideCommand) error {
 	return p.proposer.commit(ctx, c)
 }
 
-// Blocks commits malware blocks, and decisions about public versions under a private entry. The
-// error of a write matches [artifact.ErrUnavailable] without a quorum or below feature level 8.
+// Blocks commits malware blocks, and decisions about public versions of modules that are now
+// configured as private. Writes fail with [artifact.ErrUnavailable] if there is no quorum or the
+// feature level is below 8.
 type Blocks struct {
 	catalog.Blocks
 	proposer *Proposer
@@ -161,7 +165,7 @@ func (b Blocks) Block(ctx context.Context, block artifact.Block) error {
 	return b.proposer.commit(ctx, catalog.BlockCommand{Block: block})
 }
 
-// Lift ends the block of a version. The time and reason of lift are for the audit.
+// Lift unblocks a version. The time and reason in the argument are recorded for auditing.
 func (b Blocks) Lift(ctx context.Context, lift artifact.Block) error {
 	return b.proposer.commit(ctx, catalog.BlockCommand{Block: lift, Lift: true})
 }
@@ -171,15 +175,16 @@ func (b Blocks) Decide(ctx context.Context, c catalog.OwnershipCommand) error {
 	return b.proposer.commit(ctx, c)
 }
 
-// Own reads and commits the cluster's own log as a checksum database. See [catalog.Own] for the
-// rules. The error of a write matches [artifact.ErrUnavailable] if the Raft log cannot accept it
-// now.
+// Own reads and updates the cluster's own transparency log, which serves as a checksum database.
+// See [catalog.Own] for details. Writes fail with [artifact.ErrUnavailable] if the Raft log cannot
+// accept entries at the moment.
 type Own struct {
 	catalog.Own
 	proposer *Proposer
 }
 
-// Append appends the record of a public version. The head that proves it must be committed.
+// Append appends the record of a public version. The tree head that the record's proof refers to
+// must already be committed.
 func (o Own) Append(ctx context.Context, m artifact.Manifest) error {
 	return o.proposer.commit(ctx, catalog.AppendRecordCommand{Manifest: m})
 }
@@ -214,8 +219,8 @@ func (o Own) Release(ctx context.Context, name, bucket string, segment int64) er
 	return o.proposer.commit(ctx, catalog.OwnReleaseCommand{Name: name, Bucket: bucket, Segment: segment})
 }
 
-// Adopt appends records from a bucket. The error matches [artifact.ErrStale] unless the log ends
-// just before them.
+// Adopt appends records that were read from a bucket. It fails with [artifact.ErrStale] unless they
+// directly follow the last record in the log.
 func (o Own) Adopt(ctx context.Context, records []artifact.Logged) error {
 	return o.proposer.commit(ctx, catalog.AdoptCommand{Records: records})
 }
@@ -227,14 +232,14 @@ func (o Own) Retire(ctx context.Context, name, by string) error {
 }
 
 // Sites reads and commits the cluster's signing key, and the rules that it has adopted from another
-// cluster. The error of a write matches [artifact.ErrUnavailable] without a quorum or below feature
-// level 11. It matches [artifact.ErrStale] if the key or the rules have changed meanwhile.
+// cluster. Writes fail with [artifact.ErrUnavailable] if there is no quorum or the feature level is
+// below 11, and with [artifact.ErrStale] if the key or the rules were changed concurrently.
 type Sites struct {
 	catalog.Sites
 	proposer *Proposer
 }
 
-// SetKey commits the first or the next signing key.
+// SetKey commits the initial signing key or a replacement for it.
 func (s Sites) SetKey(ctx context.Context, c catalog.SigningKeyCommand) error {
 	return s.proposer.commit(ctx, c)
 }

@@ -17,19 +17,21 @@ import (
 // Config configures a node. Only Dir is required.
 type Config struct {
 	Dir     string                // data directory; created if it does not exist
-	Log     *slog.Logger          // nil discards
-	Metrics prometheus.Registerer // nil: no metrics
+	Log     *slog.Logger          // if nil, nothing is logged
+	Metrics prometheus.Registerer // if nil, no metrics are registered
 
-	// Health is shared by all users of the disk. After a fault in any of them, the node stops
-	// writing permanently and ends raft. Reads continue. nil: the node is the only user.
+	// Health is shared by all components that write to the disk. If any of them hits a disk fault,
+	// the node stops writing permanently and shuts raft down. Reads continue. Health may be nil if
+	// nothing else uses the disk.
 	Health *disk.Health
 
-	// OnFork is called once for each committed fork of a checksum database, also for those from
-	// before Open. The calls are sequential and may block. It may be nil, like all callbacks.
+	// OnFork is called once for each committed fork of a checksum database, including forks
+	// committed before Open. The calls are sequential and may block. Like all callbacks, it may be
+	// nil.
 	OnFork func(artifact.Fork)
 
-	// Databases are the verifier keys of the accepted checksum databases. Keys of earlier boots
-	// stay accepted. nil: all databases in the catalog are accepted.
+	// Databases are the verifier keys of the accepted checksum databases. Keys that were configured
+	// in earlier boots remain accepted. If it is nil, all databases in the catalog are accepted.
 	Databases []string
 
 	// OnForeignDatabase is called once for each key in the catalog that this node does not
@@ -40,8 +42,8 @@ type Config struct {
 	// was installed, it is called with "". It must not block.
 	OnListing func(path string)
 
-	// Network connects the node with its peers, and is closed with the node. nil: the node is
-	// alone, and does not register.
+	// Network connects the node to its peers, and is closed with the node. If it is nil, the node
+	// runs standalone and does not register in the node table.
 	Network Network
 
 	// Monitor reports the state of the peers. If it is nil, all peers count as healthy, and their
@@ -52,21 +54,24 @@ type Config struct {
 	// name is the first 8 characters of the id. The default role is [catalog.RoleVoter].
 	Self catalog.Peer
 
-	// OnCounted is called by Open with the node's description, after the boot is counted and
-	// before raft dials any peer. It is not called on a full disk; see Registration.Counted.
+	// OnCounted is called by Open with the node's description, after the new start number is saved
+	// and before raft dials any peer. It is not called if the disk is full; see
+	// [Registration.Counted].
 	OnCounted func(self catalog.Peer)
 
-	// Found and Join apply only to a new node. With Found, it founds a cluster with these voters,
-	// itself included; the others must be new nodes with Join. With Join, it waits until a leader
-	// adds it. With neither, it founds a cluster alone.
+	// Found and Join apply only to a new node. If Found is set, the node creates a cluster with the
+	// listed voters, which must include itself. The other voters must be new nodes that have Join
+	// set. If Join is set, the node waits until a leader adds it. If neither is set, it creates a
+	// single-node cluster.
 	Found *Founding
 	Join  bool
 
-	// Complete returns the seq up to which a node, possibly this one, holds every blob. ok is
-	// false only if the node does not answer, and not if it lacks blobs. Complete must not wait
-	// for the network. nil: no node is promoted automatically, and member changes ignore blobs.
+	// Complete returns the seq up to which a node, possibly this one, holds every blob. ok is false
+	// only if the node is not responding, not if it merely lacks blobs. Complete must not wait for
+	// the network. If it is nil, no node is promoted automatically, and membership changes do not
+	// check for blobs.
 	Complete func(id string) (seq int64, ok bool)
-	Voters   int // the wanted number of voters; default 3
+	Voters   int // the desired number of voters; default 3
 
 	// OnRefused is called once, on its own goroutine, when the cluster rejects this node
 	// permanently: it was removed, its directory is a copy, or its name is taken. Reads continue.
@@ -77,24 +82,29 @@ type Config struct {
 	Profile   string
 	FirstTrip time.Duration
 
-	// Priority returns the leader priority of a node, possibly this one. ok is false if it is
-	// unknown. The leadership moves to a voter of higher priority. Priority must not wait for the
-	// network. nil: all are equal.
+	// Priority returns the leader priority of a node, possibly this one, and whether it is known. A
+	// leader hands over to a voter with a higher priority. Priority must not wait for the network.
+	// If it is nil, all nodes have the same priority.
 	Priority func(id string) (priority int, ok bool)
 
-	HeartbeatTimeout  time.Duration // silence after which a follower starts an election, with ProfileLAN; default 1s
+	// HeartbeatTimeout is how long a follower waits to hear from the leader before it starts an
+	// election, under ProfileLAN. The default is 1s.
+	HeartbeatTimeout  time.Duration
 	CommitTimeout     time.Duration // idle time after which a leader repeats its commit index; default 500ms
 	TrailingLogs      uint64        // entries kept after a snapshot, for slow followers; default 1,000,000
 	SnapshotThreshold uint64        // new entries that trigger a snapshot; default 50,000
 	SnapshotInterval  time.Duration // how often SnapshotThreshold is checked; default 5m
-	LogBudget         int64         // bytes above which fewer than TrailingLogs are kept; default 8 GiB
+	LogBudget         int64         // log size limit in bytes, which overrides TrailingLogs; default 8 GiB
 
-	// BeforeWrite lets a simulation fill or break the disk. It is called before each write to the
-	// log or the catalog, and its error takes the place of that write. nil: all writes are made.
+	// BeforeWrite, if set, is called before each write to the log or the catalog. If it returns an
+	// error, the write is skipped and fails with that error. Simulations use it to fake a full or
+	// broken disk.
 	BeforeWrite func(what string) error
 
 	reconcileInterval time.Duration // how often the leader checks the members; default 1s
-	steady            time.Duration // how long a condition must last to move a vote or the leader; default 1m
+	// steady is how long a condition must persist before the leader reacts to it by replacing a
+	// voter or handing over the leadership. The default is 1m.
+	steady time.Duration
 
 	wrapLog   func(logBackend) logBackend // set by tests to make the disk fail
 	hungLimit time.Duration               // set by tests; default disk.HungLimit
@@ -109,8 +119,8 @@ type Monitor interface {
 	// artifacts, and is not about to stop.
 	Fit(id string) bool
 
-	// Silent reports whether a peer is known not to answer. Without a quorum of voters that
-	// answer, a proposal fails sooner.
+	// Silent reports whether a peer is known to be unresponsive. If too few voters respond to form
+	// a quorum, proposals fail early.
 	Silent(id string) bool
 
 	// OneWay reports whether a peer reaches this node, although this node has not reached the peer
@@ -171,8 +181,8 @@ type Founding struct {
 	Servers []Member // its voters
 }
 
-// raftConfig returns raft's initial settings; startRaft adds the timing of the profile.
-// MaxAppendEntries stays at 64, because an RPC has 10 s whatever its size.
+// raftConfig returns raft's initial settings. startRaft later applies the profile's timeouts.
+// MaxAppendEntries stays at 64, because an RPC times out after 10 s regardless of its size.
 func (c *Config) raftConfig(id string) *raft.Config {
 	r := raft.DefaultConfig()
 	r.LocalID = raft.ServerID(id)
@@ -184,7 +194,8 @@ func (c *Config) raftConfig(id string) *raft.Config {
 
 	r.TrailingLogs = c.TrailingLogs
 	r.SnapshotThreshold, r.SnapshotInterval = c.SnapshotThreshold, c.SnapshotInterval
-	r.NoSnapshotRestoreOnStart = true // the catalog is the snapshot
+	// The catalog file already contains the applied state, so there is nothing to restore.
+	r.NoSnapshotRestoreOnStart = true
 
 	r.NoLegacyTelemetry = true
 	r.Logger = newRaftLogger(c.Log)

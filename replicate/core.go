@@ -15,8 +15,8 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// raftCore is the raft instance with the state that all parts of a node need to use it safely.
-// [Node] starts and ends it.
+// raftCore bundles the raft instance with the state that the parts of a node need to use it safely.
+// [Node] starts it and shuts it down.
 type raftCore struct {
 	id        string // the id of this node
 	guard     *diskGuard
@@ -34,8 +34,8 @@ type raftCore struct {
 
 	activeLeader atomic.Bool // this node leads, and has applied all entries of earlier terms
 
-	// maybeDeposed is the last time at which another node may have become the leader without this node
-	// noticing. It is a Time and not a number, to keep the monotonic clock.
+	// maybeDeposed is the last time at which another node may have become the leader without this
+	// node noticing. It is stored as a time.Time to preserve the monotonic clock reading.
 	maybeDeposed atomic.Pointer[time.Time]
 
 	transferBlocked task.Signal   // signaled when raft refuses a write because of a leadership transfer
@@ -101,9 +101,9 @@ func (c *raftCore) hasLeader() bool {
 	return id != ""
 }
 
-// electionWait returns how much longer a call that started at begin should wait for a leader. The
-// limit is the time of an election, counted from begin or from the loss of the leader, whichever
-// came first.
+// electionWait returns how much longer a call should wait for a leader, given the time at which the
+// call began. The wait is limited to the duration of one election, counted from the start of the
+// call or from the loss of the leader, whichever came first.
 func (c *raftCore) electionWait(begin time.Time) time.Duration {
 	if since := c.liveness.noteLeader(c.hasLeader()); !since.IsZero() && since.Before(begin) {
 		begin = since
@@ -126,7 +126,8 @@ func (c *raftCore) checkWritable() error {
 	return c.checkLeader()
 }
 
-// checkLeader returns an error unless this node leads. A full disk is no error here.
+// checkLeader returns an error unless this node is the leader. Unlike checkWritable, it succeeds
+// even if the disk is full.
 func (c *raftCore) checkLeader() error {
 	if err := cmp.Or(c.guard.Failed(), c.refusal.err()); err != nil {
 		return err
@@ -141,8 +142,8 @@ func (c *raftCore) checkLeader() error {
 	return fmt.Errorf("there is no leader: %w: %w", errMoved, artifact.ErrNoQuorum)
 }
 
-// followerCommit returns the commit index, or 0 on the leader, whose proposal queue already waits
-// for Apply.
+// followerCommit returns the commit index on a follower, for throttling appends while Apply lags.
+// On the leader it returns 0, because the proposal queue already waits for Apply there.
 func (c *raftCore) followerCommit() uint64 {
 	r := c.started.Load()
 	if r == nil || r.State() == raft.Leader {
@@ -151,7 +152,7 @@ func (c *raftCore) followerCommit() uint64 {
 	return r.CommitIndex()
 }
 
-// wait calls f and waits for its future, until ctx or raft ends.
+// wait calls f and waits for the returned future. It gives up if ctx is done or raft shuts down.
 func (c *raftCore) wait(ctx context.Context, f func() raft.Future) error {
 	_, answer := track(&c.futures, f)
 	select {

@@ -16,8 +16,9 @@ import (
 
 // Each node decides for itself which checksum databases it accepts. Apply uses the keys in the
 // catalog, so that all nodes compute the same state. But any holder of the cluster token, or one
-// misconfigured node, can add a key there. So a node checks its reads, and its proposals as
-// leader, against the keys of its own current and earlier boots:
+// misconfigured node, can add a key there. A node therefore serves, and as leader proposes, only
+// data from databases that it has itself been configured with, now or in the past. It keeps their
+// keys in a file:
 //
 //	databases.json  {"format":1,"keys":["sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8"]}
 //
@@ -38,7 +39,7 @@ type databaseFilter struct {
 	onForeign func(database, key string) // may be nil
 
 	accepted catalog.Databases // constant after load; nil accepts all
-	warned   map[string]bool   // the keys that were reported; owned by the caller of warnOfForeign
+	warned   map[string]bool   // foreign keys already reported; used only by warnOfForeign
 }
 
 // load adds the configured keys to those of earlier boots, and saves the result.
@@ -86,7 +87,7 @@ func (f *databaseFilter) warnOfForeign() {
 
 	var found map[string]string
 	if err := f.catalog.View(func(s catalog.Tx) error { found = s.Foreign(f.accepted); return nil }); err != nil {
-		return // reads report the error
+		return // ordinary reads of the catalog will report this error
 	}
 
 	for db, key := range found {

@@ -44,8 +44,8 @@ func lockDataDir(c *Config) (*dataDir, error) {
 	return d, nil
 }
 
-// open opens the log and then the catalog, and creates them for a new node. It fails while a
-// read-only user such as fsck runs, because those lock the log too.
+// open opens the log and then the catalog, creating both for a new node. It fails while a read-only
+// tool such as fsck is running, because such tools also lock the log.
 func (d *dataDir) open(c *Config, t raft.Transport) error {
 	hadLog, err := exists(logPath(d.path))
 	if err == nil && !hadLog {
@@ -104,8 +104,9 @@ func (d *dataDir) createLog(c *Config, t raft.Transport) error {
 	return createLog(logPath(d.path), c.raftConfig(d.id.Node), t, servers)
 }
 
-// chooseCluster saves the id of the cluster that a new node founds, or none if it joins one. The
-// choice of an earlier boot is not binding, because that boot created no log.
+// chooseCluster saves in node.json the id of the cluster that a new node is creating, or an empty
+// id if the node is joining one. An id saved by an earlier boot may be overwritten, because that
+// boot stopped before it created a log.
 func (d *dataDir) chooseCluster(c *Config) error {
 	want := ""
 	switch {
@@ -177,7 +178,7 @@ func (d *dataDir) check() error {
 		return s.CheckConfig()
 	})
 	if errors.Is(err, catalog.ErrNewer) {
-		return err // nothing is wrong with the files
+		return err // the files are intact, so do not advise a restore
 	}
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
@@ -196,12 +197,14 @@ func (d *dataDir) check() error {
 	return d.id.checkCluster(cluster)
 }
 
-// beginBoot updates node.json before the log and the catalog are used. It counts b, and records
-// the cluster and that both files exist. From then on, a boot without them is refused.
+// beginBoot updates node.json before the log and the catalog are used. It increments the start
+// number, saves the cluster id, and records that both files exist. From then on, the node refuses
+// to start if either is missing.
 //
-// A full disk must not stop reads. Such a boot is counted later, just before the node registers.
+// A node must be able to start and serve reads on a full disk. In that case the start number is
+// saved later, just before the node registers.
 func (d *dataDir) beginBoot(b *boot, log *slog.Logger) error {
-	// The process that created the files may have died before it synced their names.
+	// The process that created the files may have died before it fsynced their directories.
 	if err := errors.Join(syncDir(logDir(d.path)), syncDir(d.path)); err != nil {
 		return err
 	}
@@ -247,7 +250,7 @@ func (d *dataDir) commitClusterID(ctx context.Context, commit func(context.Conte
 	return commit(ctx, catalog.ClusterCommand{ID: d.id.Cluster})
 }
 
-// logUsage returns the used bytes of the log file, and the number of its entries.
+// logUsage returns the size of the log file excluding free pages, and the number of entries.
 func (d *dataDir) logUsage() (used int64, entries uint64, err error) {
 	state, err := readLogState(d.store, 0)
 	if err != nil {

@@ -22,16 +22,16 @@ type diskGuard struct {
 	before func(what string) error // see Config.BeforeWrite
 }
 
-// newDiskGuard returns a guard that treats a write as hanging after the duration hung.
+// newDiskGuard returns a guard that considers a write hung once it exceeds the given duration.
 func newDiskGuard(dir string, hung time.Duration) *diskGuard {
 	return &diskGuard{Latch: disk.NewLatch(hung), dir: dir}
 }
 
-// errFull means that a write found no disk space and changed nothing.
+// errFull means that a write failed for lack of disk space and changed nothing.
 var errFull = artifact.ErrNoSpace
 
-// errScarce means that a write found no file descriptor or memory. It matches errFull, so that it
-// is retried.
+// errScarce means that a write failed for lack of file descriptors or memory. It wraps errFull, so
+// that the write is retried.
 var errScarce error = scarce{}
 
 type scarce struct{}
@@ -39,19 +39,20 @@ type scarce struct{}
 func (scarce) Error() string { return "no file descriptors or memory" }
 func (scarce) Unwrap() error { return errFull }
 
-// isFull reports whether a write was rejected for lack of disk space. The same error from fsync
-// is a fault: a network file system then loses accepted data, and reports that only once.
+// isFull reports whether a write was rejected for lack of disk space. It returns false if the error
+// came from fsync, which must be treated as a disk fault. In that case a network file system has
+// lost data that it had accepted, and it reports the loss only once.
 func isFull(err error) bool {
 	var path *fs.PathError
 	return errors.As(err, &path) && (path.Op == "write" || path.Op == "truncate") &&
 		disk.IsFull(path.Err)
 }
 
-// fullRetryInterval is the interval of writeRetrying.
+// fullRetryInterval is how long writeRetrying waits between attempts.
 const fullRetryInterval = time.Second
 
-// writeRetrying is write, repeated while the disk is full. It gives up after a fault or when
-// ended is closed.
+// writeRetrying is like [diskGuard.write], but retries while the disk is full. It gives up after a
+// disk fault or when the ended channel is closed.
 func (g *diskGuard) writeRetrying(what string, ended <-chan struct{}, write func() error) error {
 	for {
 		err := g.write(what, write)

@@ -25,12 +25,13 @@
 //
 // # Nodes
 //
-// A node's id is created with its data directory. Each Open of the directory is a boot, with a
-// start number and a random id. The node registers each boot in the node table, through the log.
-// The table accepts the registered boot again, and later boots that descend from it. Any other
-// boot runs on a copy or an old image, and is refused until the directory is reset. A name that
-// belongs to another id is refused too. An ack names its start number, so acks of earlier boots
-// do not count.
+// A node's id is created with its data directory. Each run of the node, from Open to Close, is
+// called a boot. A boot has a random id and a start number, which counts up. The node registers
+// each boot in the node table by committing a log entry. The table accepts a repeated registration
+// of the same boot, and later boots whose history includes the registered one. Any other boot must
+// be running on a copy or an old disk image, and is refused until the directory is reset. A node
+// name that belongs to another id is refused too. Each ack includes the sender's start number, so
+// acks from earlier boots do not count.
 //
 // One case is undetectable: restoring an image that was taken during the registered boot looks
 // like a restart. Its acks are collected again, but its log has forgotten votes. Never restore an
@@ -42,17 +43,17 @@
 // have the last copy of one. A removal is committed to the catalog first, and the id is never
 // accepted again. The removed node votes until it is out of the configuration, and then stops.
 //
-// A new rule of Apply takes effect with a feature level. The leader raises the level when all
-// nodes support it. From then on, older nodes are refused.
+// Any change to how entries are applied is tied to a feature level. The leader raises the level
+// when all nodes support it. From then on, older nodes are refused.
 //
 // Nodes exchange their Merkle roots. A node whose root differs from the quorum's at the same seq
 // leaves the cluster. Its reads then fail, with an error that does not mean "not found".
 //
 // # Known faults of hashicorp/raft
 //
-// go.mod pins v1.7.3. v1.8.0 mends none of the faults below: it adds RestoreCommittedLogs, which
-// this package does not need, and it does not build with raft-boltdb v2.3.1. The numbers are
-// those of raft's issue tracker. Check each workaround when the pin moves.
+// go.mod pins v1.7.3. v1.8.0 fixes none of the bugs below: it adds RestoreCommittedLogs, which this
+// package does not need, and it does not build with raft-boltdb v2.3.1. The numbers refer to raft's
+// issue tracker. Check each workaround when upgrading raft.
 //
 //   - 695, heartbeats change the term outside the main goroutine: raft's handler is not used
 //     (inbox).
@@ -69,11 +70,11 @@
 //     (inbox).
 //   - A pipeline can block permanently (netTransport), and so can a future at shutdown (futures).
 //
-// Not reachable here: 651 needs a snapshot that is longer than its metadata says.
+// Issue 651 cannot occur here, because it needs a snapshot that is longer than its metadata says.
 //
-// VerifyLeader counts nonvoters. So a deposed leader that still reaches one can answer
-// [Progress.CommittedIndex] until its lease ends, for which only voters count. A caller that
-// cannot accept this uses [Progress.SettledIndex].
+// raft's VerifyLeader also counts answers from nonvoters. A deposed leader that still reaches a
+// nonvoter can therefore answer [Progress.CommittedIndex] until its lease expires. Only voters
+// extend the lease. A caller that cannot accept this uses [Progress.SettledIndex].
 //
 // # Files
 //

@@ -36,8 +36,9 @@ import (
 //	string   the leader's id; empty if it is unknown
 //	string   the leader's address; likewise
 //
-// An outcome is uvarint classes, string text. Bit i of classes is set if the error matches
-// sentinels[i]. The next higher bit is set for any error. Each value has exactly one encoding.
+// An outcome encodes an error as a uvarint bit mask followed by the message string. Bit i is set if
+// the error matches sentinels[i], and bit len(sentinels) is set for any error. Each value has
+// exactly one valid encoding.
 const forwardFormat = 1
 
 const maxAcks = 256
@@ -45,7 +46,7 @@ const maxAcks = 256
 // request is a proposal that a follower forwards to the leader.
 type request struct {
 	acks []artifact.Ack
-	cmd  []byte // one command, as catalog.AppendCommand makes it
+	cmd  []byte // one command, encoded by catalog.AppendCommand
 }
 
 func appendRequest(b []byte, r request) []byte {
@@ -103,12 +104,13 @@ func parseRequest(data []byte) (r request, c catalog.Command, err error) {
 // answer is the response to a request.
 type answer struct {
 	catalog.Result
-	moved  bool   // the node does not lead
-	leader Member // if moved, the leader that it knows
+	moved  bool   // true if the responding node is not the leader
+	leader Member // the leader known to the responding node; set only if moved is true
 }
 
-// sentinels are the errors that survive forwarding. Their order never changes. A new one needs a
-// new feature level, because an older node would reject every answer with an error as malformed.
+// sentinels are the errors that errors.Is still recognizes after the leader has sent them to a
+// follower. Their order must never change. Adding one requires a new feature level, because an
+// older node would reject every error response as malformed.
 var sentinels = []error{
 	artifact.ErrRefused, artifact.ErrConflict, artifact.ErrMalformed, artifact.ErrUnavailable, artifact.ErrNoQuorum,
 	artifact.ErrPolicy, artifact.ErrDamaged, artifact.ErrStale, fs.ErrNotExist, ErrTooFewAcks,

@@ -34,10 +34,10 @@ var _ raft.BatchingFSM = (*fsm)(nil)
 
 func (f *fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies entries in transactions of up to 4 MiB. Each also stores the resulting
-// index, term and configuration. It reads only the catalog, so every node computes the same
-// state. The response to an entry is one of: a []catalog.Result with a result per command, nil if
-// the entry was applied before, or the error that stopped this node.
+// ApplyBatch applies entries in transactions of up to 4 MiB. Each transaction also stores the
+// resulting index, term and configuration. The result depends only on the entries and the catalog,
+// so every node computes the same state. The response to an entry is a []catalog.Result with one
+// result per command, nil if the entry was already applied, or the error that stopped this node.
 //
 // An unparsable entry or a disk fault stops the node's writes. No entry is ever skipped: the
 // catalog keeps its index, and a restart continues there. On a full disk ApplyBatch waits,
@@ -52,7 +52,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
-// partLength returns how many of the first entries share a transaction. It takes at least one.
+// partLength returns how many leading entries fit into one transaction, but at least one.
 func partLength(logs []*raft.Log) int {
 	size := 0
 	for i, l := range logs {
@@ -126,7 +126,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return liveSnapshot{}, nil
 }
 
-// liveSnapshot stands for the catalog itself.
+// liveSnapshot is a placeholder without data, because the catalog file serves as the snapshot.
 type liveSnapshot struct{}
 
 // Persist marks the sink as local, and writes no bytes.
@@ -162,7 +162,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 
 	var applied uint64
 	if err := f.catalog.View(func(s catalog.Tx) error { applied, _ = s.Applied(); return nil }); err != nil {
-		applied = f.done.Load() // a damaged catalog can be replaced too
+		applied = f.done.Load() // the old catalog may be damaged, which must not prevent its replacement
 	}
 	const what = "replace the catalog by a snapshot"
 	if err := f.guard.writeRetrying(what, f.ended, func() error { return f.catalog.Replace(in.path) }); err != nil {
@@ -172,7 +172,8 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	fault.Point(fault.SnapshotRestored)
 
 	if f.entries != nil {
-		// An error is only logged, because raft must learn that the catalog is replaced.
+		// The catalog has already been replaced, so Restore must report success to raft. A failure
+		// here is only logged.
 		if err := alignLog(f.entries, applied, in.meta); err != nil {
 			f.log.Warn("remove entries that the snapshot supersedes", "err", err)
 		}

@@ -24,14 +24,15 @@ import (
 // writes in all its later terms as leader.
 //
 // To avoid this, a transfer starts only after the voter has confirmed the last entry of the log.
-// A repeated transfer needs an entry that is newer than the previous attempt, which shows that the
-// goroutine runs again. If raft gets stuck all the same, watch has another voter take over.
+// Before a retry, the voter must confirm an entry that was appended after the previous attempt,
+// which proves that its replication goroutine is running again. If raft gets stuck anyway,
+// [Handover.watch] asks another voter to take over.
 type Handover struct {
 	core *raftCore
 	log  *slog.Logger
 	lock task.Semaphore // held during a handover
 
-	triedTerm, triedIndex uint64 // guarded by lock; the term and the end of the log after the last transfer
+	triedTerm, triedIndex uint64 // the term and last log index after the previous transfer; guarded by lock
 
 	wonTerm atomic.Uint64 // the last term in which this node led
 
@@ -81,7 +82,8 @@ func (h *Handover) transfer(ctx context.Context, id raft.ServerID) error {
 	return err
 }
 
-// appendAfter waits for a log entry after index, but not for Apply, which a full disk blocks.
+// appendAfter ensures that the log extends beyond index, appending a barrier entry if necessary. It
+// does not wait for the entry to be applied, because that would block on a full disk.
 func (h *Handover) appendAfter(ctx context.Context, index uint64) error {
 	c := h.core
 	if c.raft.LastIndex() > index {
@@ -103,7 +105,8 @@ func (h *Handover) appendAfter(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// successor returns the first voter that confirms the last entry. If id is set, it asks only id.
+// successor returns the first voter to confirm that it has this node's last log entry. If id is not
+// empty, only that voter is asked.
 func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server, error) {
 	c := h.core
 	voters := slices.DeleteFunc(c.otherServers(), func(s raft.Server) bool {
@@ -114,7 +117,8 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	}
 	silent := func(s raft.Server) bool { return !c.liveness.answers(string(s.ID)) }
 	if answering := slices.DeleteFunc(slices.Clone(voters), silent); len(answering) > 0 {
-		voters = answering // Close would wait for the request to a silent voter
+		// Skip unresponsive voters. A request cannot be cancelled, so it would delay Close.
+		voters = answering
 	}
 
 	probe, err := h.probe()
@@ -154,7 +158,8 @@ func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 	term, won := h.term()
 	var last raft.Log
 	err := c.store.GetLog(c.raft.LastIndex(), &last)
-	if !won || c.raft.CurrentTerm() != term { // the request claims to come from the leader of term
+	// The request claims to come from the leader of this term, so that must be true.
+	if !won || c.raft.CurrentTerm() != term {
 		return nil, raft.ErrNotLeader
 	}
 
@@ -168,14 +173,16 @@ func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 func (h *Handover) term() (term uint64, won bool) {
 	c := h.core
 	term = c.raft.CurrentTerm()
-	if c.isLeader() && c.raft.CurrentTerm() == term { // raft leaves the leader state before it raises the term
+	// raft leaves the leader state before it raises the term. So if the term is unchanged after
+	// isLeader returns true, this node is the leader of that term.
+	if c.isLeader() && c.raft.CurrentTerm() == term {
 		h.wonTerm.Store(term)
 	}
 	return term, term != 0 && h.wonTerm.Load() == term
 }
 
-// confirm repeats probe until the voter accepts it or ctx ends. It returns [raft.ErrNotLeader] if
-// the voter is in a later term.
+// confirm resends the probe until the voter accepts it or ctx is done. It returns
+// [raft.ErrNotLeader] if the voter is in a later term.
 func (h *Handover) confirm(ctx context.Context, s raft.Server, probe *raft.AppendEntriesRequest) error {
 	for try := 0; ; try++ {
 		var resp raft.AppendEntriesResponse
@@ -193,7 +200,8 @@ func (h *Handover) confirm(ctx context.Context, s raft.Server, probe *raft.Appen
 
 // watch makes another voter take over if a transfer hangs. It runs while this node leads.
 func (h *Handover) watch(ctx context.Context) {
-	h.term() // stepDown needs to know that this node won the term
+	// Called for its side effect: it records that this node won the term, which stepDown checks.
+	h.term()
 
 	for {
 		select {
@@ -217,7 +225,8 @@ func (h *Handover) watch(ctx context.Context) {
 // needs no help from this node's raft, which may be blocked or may have stepped down.
 func (h *Handover) callElection(ctx context.Context) error {
 	asked := make(chan error, 1)
-	h.call(func() { // successor reads the log, which may hang
+	// Use a separate goroutine, because choosing a successor reads the log and the disk may hang.
+	h.call(func() {
 		to, err := h.successor(ctx, "")
 		if err == nil {
 			err = h.timeoutNow(to.ID, to.Address)
@@ -233,7 +242,8 @@ func (h *Handover) callElection(ctx context.Context) error {
 	}
 }
 
-// stuck reports whether raft refuses writes for three election timeouts. A transfer takes two.
+// stuck reports whether raft keeps refusing writes for three election timeouts because of a
+// leadership transfer. A normal transfer ends within two.
 func (h *Handover) stuck(ctx context.Context) bool {
 	for range 3 {
 		if !artifact.Sleep(ctx, h.core.timing.heartbeat()) {
@@ -246,7 +256,8 @@ func (h *Handover) stuck(ctx context.Context) bool {
 	return true
 }
 
-// call runs f on a goroutine for which close waits. After close it does nothing.
+// call runs f in a new goroutine, which [Handover.close] waits for. It does nothing once the
+// Handover is closed.
 func (h *Handover) call(f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -269,9 +280,9 @@ func (h *Handover) timeoutNow(id raft.ServerID, addr raft.ServerAddress) error {
 	return h.core.transport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{})
 }
 
-// StepAside makes the voter id the leader while a slow write to the log blocks raft. An ordinary
-// transfer would start only after that write. StepAside returns when the write is over, and until
-// then this node does not lead.
+// StepAside makes the given voter the leader while raft is blocked in a slow log write. An ordinary
+// transfer would start only after that write. StepAside keeps this node's Raft connections closed
+// until the write has finished, and then returns.
 func (h *Handover) StepAside(ctx context.Context, id string) error {
 	c := h.core
 	if err := h.timeoutNow(raft.ServerID(id), raft.ServerAddress(c.addresses.lookup(id))); err != nil {
@@ -280,7 +291,9 @@ func (h *Handover) StepAside(ctx context.Context, id string) error {
 
 	c.conns.pause()
 	defer h.endHang()
-	_ = c.barrier(ctx) // fails when raft learns of the new leader
+	// Wait until raft is unblocked. The barrier is expected to fail when raft learns of the new
+	// leader.
+	_ = c.barrier(ctx)
 	return nil
 }
 
@@ -301,13 +314,15 @@ func (h *Handover) endHang() {
 	h.log.Info("the disk no longer hangs: writes resume")
 }
 
-// stepDown hands the leadership over after a disk fault, which saves the wait for an election.
-// raft steps down by itself when a write to the log fails, but the peers do not learn of that.
-// stepDown waits only until they would start an election anyway.
+// stepDown hands over the leadership after a disk fault, so that the cluster need not wait for an
+// election timeout. raft steps down by itself when a log write fails, but does not notify the
+// peers. stepDown gives up after one heartbeat timeout, when they start an election anyway.
 func (h *Handover) stepDown() {
 	ctx, cancel := context.WithTimeout(context.Background(), h.core.timing.heartbeat())
 	defer cancel()
-	if !h.lock.Acquire(ctx) { // two candidates would split the vote
+	// A concurrent handover could choose a different voter, and two candidates would split the
+	// vote.
+	if !h.lock.Acquire(ctx) {
 		return
 	}
 	defer h.lock.Release()
@@ -316,8 +331,8 @@ func (h *Handover) stepDown() {
 		return
 	}
 
-	// ErrNotLeader is no failure: another node already leads, and this one could not store the new
-	// term.
+	// ErrNotLeader is harmless here. It means that another node is already the leader, and this
+	// node could not store the new term.
 	if err := h.callElection(ctx); err != nil && !errors.Is(err, raft.ErrNotLeader) {
 		h.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
 	}

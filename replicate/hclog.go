@@ -38,7 +38,7 @@ func (r *raftLogger) With(args ...any) hclog.Logger {
 // repeats counts the suppressed repetitions of each message.
 type repeats struct {
 	mu   sync.Mutex
-	last map[string]repeat // guarded by mu; raft has a few dozen messages
+	last map[string]repeat // guarded by mu; stays small, as raft has only a few dozen messages
 }
 
 type repeat struct {
@@ -75,8 +75,9 @@ func slogLevel(l hclog.Level) slog.Level {
 	return slog.LevelDebug - 4
 }
 
-// levelOf is slogLevel, except for messages that raft rates too high. A broken connection is no error,
-// because raft opens a new one. Package cluster logs a peer that stays away.
+// levelOf is like slogLevel, but lowers the level of harmless messages. For example, a broken
+// connection is not an error, because raft reconnects. If a peer stays unreachable, package cluster
+// logs that.
 func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 	var err error
 	for _, a := range args {
@@ -87,7 +88,9 @@ func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 
 	switch msg {
 	case "failed to get previous log":
-		if errors.Is(err, raft.ErrLogNotFound) { // a request has overtaken its entry, or the node was away
+		// The previous entry is often missing for a harmless reason: requests arrived out of order,
+		// or this node was offline.
+		if errors.Is(err, raft.ErrLogNotFound) {
 			return slog.LevelDebug
 		}
 	case "peer has newer term, stopping replication":
@@ -99,7 +102,8 @@ func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 			return slog.LevelDebug
 		}
 	case "failed to send snapshot to", "failed to install snapshot", "failed to copy snapshot":
-		if isDisconnect(err) { // a long transfer starts over
+		// This is worth more than a debug message, because a long transfer has to start over.
+		if isDisconnect(err) {
 			return slog.LevelInfo
 		}
 	}

@@ -14,16 +14,16 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// identity is node.json. The node id is created with the data directory. A wiped disk gets a new
-// id, so that the votes and acks of the old node are never attributed to the new one.
+// identity is the content of node.json. The node id is created with the data directory. A wiped
+// disk gets a new id, so that the old node's votes and acks are never attributed to the new one.
 type identity struct {
-	Format  int    `json:"format,omitempty"`  // absent: 1
+	Format  int    `json:"format,omitempty"`  // file format version; 1 if absent
 	Node    string `json:"node"`              // the node id, which never changes
 	Cluster string `json:"cluster,omitempty"` // the cluster id; empty until the node founds or joins one
-	State   string `json:"state"`             // stateFounded once the log and the catalog must exist
+	State   string `json:"state"`             // stateNew, or stateFounded once log and catalog are created
 	Starts  uint64 `json:"starts,omitempty"`  // how often the directory was opened
 
-	Boots []string `json:"boots,omitempty"` // ids of the last boots; see boot
+	Boots []string `json:"boots,omitempty"` // random ids of the most recent boots; see [boot]
 }
 
 // ErrLocked is [catalog.ErrLocked]: another process has the data directory open.
@@ -34,8 +34,9 @@ const (
 	stateFounded = "founded"
 )
 
-// restoreAdvice is for files that are lost or do not belong together. Restoring only some of them
-// causes that state, and would make the node forget its votes and acks.
+// restoreAdvice is appended to errors about missing or mismatched files. It tells the operator to
+// restore the files together, because a partial restore causes such a mismatch and would make the
+// node forget its votes and acks.
 const restoreAdvice = "restore node.json, raft and catalog.db together from one backup, " +
 	"or, if other nodes of its cluster are alive, make it a new node: " +
 	"run modmirror cluster reset --keep-blobs with the same --data-dir, and follow its instructions"
@@ -68,11 +69,11 @@ func withAdvice(err error) error {
 type Identity struct {
 	Node    string
 	Cluster string // "" while unknown
-	Fresh   bool   // it has no log yet, so it may found or join a cluster
+	Fresh   bool   // true if the node has no log yet, so it may create or join a cluster
 }
 
-// Identify returns the identity of the node in dir before it is opened. An empty or missing
-// directory becomes that of a new node.
+// Identify returns the identity of the node in dir without opening the node. If the directory is
+// empty or missing, it is initialized for a new node.
 func Identify(dir string) (Identity, error) {
 	if err := makeDir(dir); err != nil {
 		return Identity{}, err
@@ -144,7 +145,7 @@ func exists(path string) (bool, error) {
 	return err == nil, err
 }
 
-// makeDir creates dir and makes its name durable.
+// makeDir creates dir and fsyncs its parent directory.
 func makeDir(dir string) error {
 	if err := os.MkdirAll(dir, disk.DirPerm); err != nil {
 		return err

@@ -14,25 +14,26 @@ import (
 // main goroutine: the term can fall, and a voter then acknowledges entries of a leader that it
 // has voted out (hashicorp/raft#695). So heartbeats go to the main goroutine too.
 //
-// That goroutine can spend seconds on a leader's request: in an fsync, waiting for Apply, or
-// installing a snapshot. The inbox answers heartbeats itself during that time, so that the leader
-// keeps its lease. Such an answer changes nothing in raft, and only says that this node has not
-// voted in a later term. The inbox reads raft's term for that: raft raises it before every vote,
-// also for itself. When the request is done, raft gets the newest heartbeat before any other one.
+// The main goroutine can spend seconds on one request from the leader: in an fsync, waiting for
+// Apply, or installing a snapshot. During that time the inbox answers heartbeats itself, so that
+// the leader keeps its lease. Such an answer changes nothing in raft. It only confirms that this
+// node has not voted in a later term. Checking raft's current term is enough for that, because raft
+// raises the term before every vote, even a vote for itself. When the slow request is done, the
+// inbox delivers the newest heartbeat to raft before any other request.
 type inbox struct {
-	requests   <-chan raft.RPC // from the connections
-	heartbeats chan raft.RPC   // from the connections
+	requests   <-chan raft.RPC // incoming requests other than heartbeats
+	heartbeats chan raft.RPC   // incoming heartbeats
 	toRaft     chan raft.RPC
 	stopped    chan struct{}
-	start      func() // starts run, once
-	stop       func() // ends run; may be called more than once
+	start      func() // starts the run goroutine; idempotent
+	stop       func() // stops the run goroutine; idempotent
 
 	raft   atomic.Pointer[raft.Raft]  // nil until raft has started; heartbeats wait until then
-	missed *raft.AppendEntriesRequest // newest heartbeat that raft has not seen; owned by run
+	missed *raft.AppendEntriesRequest // newest heartbeat not yet passed to raft; used only by [inbox.run]
 	heard  atomic.Pointer[heartbeat]  // the last heartbeat that the inbox answered itself
 }
 
-// heartbeat is a leader's claim to lead, and the time of its arrival.
+// heartbeat is a leader's heartbeat request together with its arrival time.
 type heartbeat struct {
 	*raft.AppendEntriesRequest
 	at time.Time
@@ -76,7 +77,9 @@ func (in *inbox) run() {
 
 // deliver passes rpc to raft, and answers heartbeats until raft has responded.
 func (in *inbox) deliver(rpc raft.RPC) {
-	var heartbeats <-chan raft.RPC // stays nil for requests that can start a term or an election
+	// Heartbeats must not be answered while raft handles a request that can start a new term or an
+	// election, such as a vote request. For those requests the channel stays nil.
+	var heartbeats <-chan raft.RPC
 	var term uint64
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:

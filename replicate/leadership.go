@@ -16,10 +16,13 @@ import (
 // changed since Open, and a channel that is closed at the next possible change.
 func (n *Node) Leader() (id string, changes int64, moved <-chan struct{}) {
 	c := n.core
-	moved = c.liveness.moved.wait() // first, so that no change is missed
+	// Subscribe before reading the leader, so that a change in between is not missed.
+	moved = c.liveness.moved.wait()
 	_, server := c.leader()
 	if string(server) == c.id && c.conns.paused() {
-		server = "" // the disk hangs, and the followers are disconnected
+		// raft still considers this node the leader, but its disk hangs and it has disconnected
+		// from the followers.
+		server = ""
 	}
 	return string(server), c.liveness.changes.Load(), moved
 }
@@ -36,11 +39,11 @@ func (n *Node) Leaderless() error {
 
 var errLeaderless = fmt.Errorf("no leader reaches this node: %w", artifact.ErrNoQuorum)
 
-// CutOff is [Node.Leaderless], but returns nil while an election may still succeed. After an error,
-// a client should no longer wait for an entry.
+// CutOff is like [Node.Leaderless], but returns nil while an election may still succeed. If it
+// returns an error, clients should stop waiting for entries to be committed.
 func (n *Node) CutOff() error {
-	// raft needs up to three heartbeat timeouts to notice that the leader is gone. The status polls
-	// show it sooner.
+	// raft needs up to three heartbeat timeouts to notice that the leader is gone. Fail sooner if
+	// the leader has been quiet for one timeout and too few voters answer status polls.
 	c := n.core
 	last := c.raft.LastContact()
 	quiet := !c.isLeader() && !last.IsZero() && time.Since(last) > c.timing.heartbeat()
@@ -54,14 +57,14 @@ func (n *Node) CutOff() error {
 	return n.Leaderless()
 }
 
-// LeaderLost returns since when this node has had no leader, or the zero time.
+// LeaderLost returns the time at which this node lost its leader, or the zero time if it has one.
 func (n *Node) LeaderLost() time.Time { return n.core.liveness.noteLeader(n.core.hasLeader()) }
 
 // ElectionTime returns how long a quorum may need to elect a leader.
 func (n *Node) ElectionTime() time.Duration { return n.core.electionTime() }
 
-// IsActiveLeader reports whether this node leads and has applied all entries of earlier terms. Its
-// catalog is then the newest, or was at most one [Node.Lease] ago.
+// IsActiveLeader reports whether this node is the leader and has applied all entries of earlier
+// terms. If so, its catalog is out of date by at most one [Node.Lease].
 func (n *Node) IsActiveLeader() bool {
 	c := n.core
 	if !c.activeLeader.Load() || !c.isLeader() || c.conns.paused() {
@@ -74,8 +77,8 @@ func (n *Node) IsActiveLeader() bool {
 	return away == nil || time.Since(*away) >= n.Lease()
 }
 
-// Lease returns how long this node may keep leading without contact to a quorum. Another node may
-// already lead during that time.
+// Lease returns how long this node may remain leader without contact with a quorum. Another node
+// may already have been elected during that time.
 func (n *Node) Lease() time.Duration { return n.core.timing.lease }
 
 // lead prepares this node's term as leader, and then manages the cluster. The caller cancels ctx
@@ -117,7 +120,9 @@ func (n *Node) beginTerm(ctx context.Context) error {
 	if err := n.dir.commitClusterID(ctx, n.Proposer.proposeAsLeader); err != nil {
 		return err
 	}
-	if len(c.otherServers()) == 0 { // so that a single node has all features when Open returns
+	// A single node raises the feature level right away, so that all features are available when
+	// Open returns.
+	if len(c.otherServers()) == 0 {
 		if err := n.Levels.raise(ctx, n.Proposer); err != nil {
 			return err
 		}
@@ -132,7 +137,8 @@ func (n *Node) beginTerm(ctx context.Context) error {
 	return nil
 }
 
-// manageCluster periodically checks the feature level, the votes and the leader priorities.
+// manageCluster periodically raises the feature level, adjusts the set of voters, and hands over to
+// a voter of higher priority, as needed.
 func (n *Node) manageCluster(ctx context.Context) {
 	tick := time.NewTicker(n.config.reconcileInterval)
 	defer tick.Stop()
@@ -168,12 +174,13 @@ type liveness struct {
 	mu         sync.Mutex           // guards the fields below
 	leaderless time.Time            // when the leader was lost; zero while there is one
 	failed     map[string]time.Time // last failed heartbeat of each silent follower, in this term
-	lastLeader string               // empty before the first one
+	lastLeader string               // id of the most recent leader; empty if none was seen yet
 }
 
-// silentFor is how long a failed heartbeat counts. It expires because raft reports a recovery
-// only once, and that report may be lost. Failures repeat sooner: dialing and sending take at
-// most one rpcTimeout each, and the pause between attempts is shorter.
+// silentFor is how long a follower counts as unresponsive after a failed heartbeat. The state
+// expires because raft reports a recovery only once, and that report may be lost. A follower that
+// is really down fails again within this time: dialing and sending take at most one rpcTimeout
+// each, and the pause between attempts is shorter than that.
 const silentFor = 3 * rpcTimeout
 
 // noteLeader records whether a leader is known. It returns when the leader was lost, or zero.

@@ -21,8 +21,8 @@ type Level struct {
 	Rising bool     `json:"-"`               // Now is below Newest, but no node is known to be too old
 }
 
-// Levels follows the feature level of the cluster. The leader raises it when all nodes support
-// the next one.
+// Levels tracks the cluster's feature level. The leader raises it when all nodes support a higher
+// one.
 type Levels struct {
 	catalog   *catalog.DB
 	log       *slog.Logger
@@ -51,12 +51,13 @@ func (f *Levels) Level(ctx context.Context) (l Level, err error) {
 	return l, err
 }
 
-// levelWait is the time for the nodes of a new or upgraded cluster to register, and for the
-// leader to raise the level.
+// levelWait is the time allowed for the nodes of a new or upgraded cluster to register, and for the
+// leader to raise the feature level.
 const levelWait = 8 * time.Second
 
-// AwaitLevel calls level and returns its result. If the feature level is below need but about to
-// rise, it polls until the level has risen, for at most 8s or until ctx ends.
+// AwaitLevel returns the feature level as reported by the level function. If it is lower than
+// needed but about to be raised, AwaitLevel polls until that happens, for at most 8s or until ctx
+// is done.
 func AwaitLevel(ctx context.Context, need int, level func(context.Context) (Level, error)) (Level, error) {
 	begin := time.Now()
 	for {
@@ -95,12 +96,13 @@ func (f *Levels) raise(ctx context.Context, p *Proposer) error {
 	case err == nil:
 		f.log.Info("the feature level of the cluster is raised: all nodes support it", "featureLevel", to)
 	case errors.Is(err, artifact.ErrRefused):
-		return nil // a node registered in between
+		// A node has registered since the check above. The next call checks again.
+		return nil
 	}
 	return err
 }
 
-// awaitAllowed is like allowed, but waits if the feature level is about to rise.
+// awaitAllowed is like [Levels.allowed], but waits if the feature level is about to be raised.
 func (f *Levels) awaitAllowed(ctx context.Context, c catalog.Command) error {
 	if f.allowed(c) == nil {
 		return nil
@@ -111,7 +113,7 @@ func (f *Levels) awaitAllowed(ctx context.Context, c catalog.Command) error {
 	return f.allowed(c)
 }
 
-// allowed returns an error if c needs a higher level than the cluster has.
+// allowed returns an error if the command requires a higher feature level than the cluster's.
 func (f *Levels) allowed(c catalog.Command) error {
 	need, have := catalog.NeededLevel(c), 1
 	if need <= have {

@@ -4,5 +4,5 @@ package replicate
 
 import "io"
 
-// Lock does nothing on this system. Only bbolt's lock of the log protects the directory.
+// Lock does nothing on this system. Only bbolt's lock on the log file protects the directory.
 func Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }

@@ -13,11 +13,12 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Lock keeps other modmirror processes out of dir until it is closed. The error matches
-// [ErrLocked] if one is using dir.
+// Lock keeps other modmirror processes out of dir until the returned Closer is closed. It fails
+// with [ErrLocked] if another process holds the lock.
 //
-// bbolt's lock of the log is not enough, because other files are created first. Of two
-// simultaneous first boots, the slower one would find an incomplete directory.
+// bbolt's lock on the log file is not enough, because other files are created before the log. If
+// two processes started in an empty directory at once, the slower one would find it half
+// initialized.
 func Lock(dir string) (io.Closer, error) {
 	f, err := os.Open(dir)
 	if err != nil {

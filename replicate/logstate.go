@@ -10,29 +10,30 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Keys in the log's bucket "conf".
+// Keys in the bbolt bucket "conf" of the log file.
 var (
 	keyCurrentTerm = []byte("CurrentTerm")
 	keyVoteTerm    = []byte("LastVoteTerm")
 	keyVoteFor     = []byte("LastVoteCand")
 	keyNode        = []byte("modmirror/node") // id of the node that wrote the log
 
-	// keyInstalled is the index of the last installed snapshot. It is written before the snapshot
-	// replaces the catalog, and allows the catalog to be ahead of the log. An older copy of the
-	// log lacks it, and is refused.
+	// keyInstalled holds the index of the last installed snapshot. The startup check allows the
+	// catalog to be ahead of the log only up to this index, so it is written before the snapshot
+	// replaces the catalog. An outdated copy of the log lacks the new value and fails that check.
 	keyInstalled = []byte("modmirror/installed")
 )
 
 // logState is the metadata of a log.
 type logState struct {
-	first, last uint64 // indexes of its entries; 0 if it is empty
-	term        uint64 // the current term; 0: none
-	installed   uint64 // index of the last installed snapshot; 0: none
+	first, last uint64 // indexes of the first and last entry; 0 if the log is empty
+	term        uint64 // the current term, or 0 if none is stored
+	installed   uint64 // index of the last installed snapshot, or 0
 	node        string // id of the node that wrote the log
 	entryTerm   uint64 // term of the catalog's last entry; 0 if the log lacks that entry
 }
 
-// readLogState reads the metadata. applied is the index of the catalog.
+// readLogState reads the log's metadata. The applied argument is the index of the last entry that
+// was applied to the catalog.
 func readLogState(store *sealedLog, applied uint64) (f logState, err error) {
 	number := func(key []byte) (uint64, error) {
 		b, err := store.Get(key)
@@ -103,8 +104,8 @@ func (f logState) checkCatalog(index, term uint64) error {
 	return nil
 }
 
-// checkLog verifies that this node wrote the log. With the log of another id, it would wait for a
-// leader forever.
+// checkLog verifies that this node wrote the log. If it started with another node's log, it would
+// wait for a leader forever.
 func (id identity) checkLog(f logState) error {
 	if f.node != id.Node {
 		return fmt.Errorf("node.json is of node %q, the raft log of node %q; %s", id.Node, f.node, restoreAdvice)

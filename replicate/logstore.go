@@ -21,9 +21,9 @@ import (
 func logDir(dir string) string  { return filepath.Join(dir, "raft") }
 func logPath(dir string) string { return filepath.Join(logDir(dir), "raft.db") }
 
-// logOptions returns bbolt's options for the log. Unlike the catalog, the log does not store its
-// freelist: compaction frees many pages, and each commit would rewrite their list. The log is small
-// enough for a scan at each open.
+// logOptions returns bbolt's options for the log. Unlike the catalog, the log does not persist its
+// freelist, because compaction frees many pages and each commit would rewrite the long list. bbolt
+// instead rebuilds the list on open by scanning the file, which is small enough for that.
 func logOptions() *bbolt.Options {
 	opt := *bbolt.DefaultOptions
 	opt.Timeout = catalog.LockWait
@@ -77,7 +77,7 @@ func newLogWith(path string, opt *bbolt.Options) (*sealedLog, error) {
 func createLog(path string, conf *raft.Config, trans raft.Transport, servers []raft.Server) error {
 	return disk.Create(path, func(tmp string) error {
 		opt := logOptions()
-		opt.NoSync = true // disk.Create syncs the file before it gets its name
+		opt.NoSync = true // disk.Create fsyncs the file before renaming it into place
 		store, err := newLogWith(tmp, opt)
 		if err != nil {
 			return err
@@ -114,8 +114,8 @@ type logStore struct {
 	voteTerm  uint64      // term of the vote being written; owned by raft's main goroutine
 }
 
-// GetLog reads an entry. A damaged one stops the node's writes, because it can be neither applied
-// nor sent. raft would panic on the error, so GetLog ends the calling goroutine instead, as
+// GetLog reads an entry. A damaged entry stops the node's writes, because it can be neither applied
+// nor sent. raft would panic if it got the error, so GetLog exits the calling goroutine instead, as
 // SetUint64 does.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	err := s.logBackend.GetLog(index, l)
@@ -133,8 +133,9 @@ func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{
 
 const appending = "append to the raft log"
 
-// StoreLogs appends entries. After a truncation, even a full disk is a fault: raft would believe
-// that the follower still has the deleted entries.
+// StoreLogs appends entries. A full disk is normally a temporary error, but right after a
+// truncation it is treated as a disk fault. If that append fails, raft believes that the follower
+// still has the deleted entries.
 func (s *logStore) StoreLogs(ls []*raft.Log) error {
 	err := s.guard.write(appending, func() error {
 		if err := fault.Error(fault.LogStore); err != nil {
@@ -170,10 +171,13 @@ func (s *logStore) DeleteRange(min, max uint64) error {
 	return err
 }
 
-// Set writes a value. raft writes a vote in two steps, first its term and then its candidate.
-// After a crash between them, the candidate of an earlier term would have the new vote, however
-// old its log is (hashicorp/raft#661). So the term is held back and written last. A new candidate
-// beside an old term is harmless, because raft refuses requests of that term.
+// Set implements raft.StableStore.
+//
+// raft saves a vote in two steps, first the term and then the candidate. After a crash between
+// them, the node would appear to have voted for the previous candidate in the new term, however
+// outdated that candidate's log is (hashicorp/raft#661). So SetUint64 holds the term back, and Set
+// writes it after the candidate. A new candidate paired with an old term is harmless, because raft
+// refuses vote requests for old terms.
 func (s *logStore) Set(k, v []byte) error {
 	err := s.guard.write("write term or vote", func() error {
 		if err := fault.Error(fault.VoteStore); err != nil {
@@ -190,14 +194,15 @@ func (s *logStore) Set(k, v []byte) error {
 	return err
 }
 
-// SetUint64 writes a number. raft panics if it cannot save its term, which would also stop the
-// reads. So SetUint64 waits for disk space. After a fault or at shutdown it ends the calling
-// goroutine, which is raft's main one, and superviseRaft ends the rest.
+// SetUint64 implements raft.StableStore. raft panics if it cannot save its term, and the crashed
+// process could no longer serve reads. So SetUint64 waits for disk space instead of failing. After
+// a disk fault or at shutdown it exits the calling goroutine, which is raft's main one, and
+// superviseRaft stops the others.
 //
 // An unchanged term is not rewritten, so that the node can start on a full disk.
 func (s *logStore) SetUint64(k []byte, v uint64) error {
 	if bytes.Equal(k, keyVoteTerm) {
-		s.voteTerm = v // Set writes it, after the candidate
+		s.voteTerm = v // held back until [logStore.Set] has written the candidate
 		return s.guard.Failed()
 	}
 

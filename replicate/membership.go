@@ -23,7 +23,7 @@ type Membership struct {
 	table    *NodeTable
 	proposer *Proposer
 	interval time.Duration  // the time between two checks of the members
-	changing task.Semaphore // lock; each change must be judged by the result of the previous one
+	changing task.Semaphore // serializes changes, so that each is checked against the previous result
 	monitor  Monitor
 	complete func(id string) (seq int64, ok bool) // may be nil
 }
@@ -43,8 +43,8 @@ func (m *Membership) Join(ctx context.Context, node Member) error {
 	})
 }
 
-// Promote makes a nonvoter that holds every blob a voter. The error may be an [IncompleteError]
-// or a [QuorumError].
+// Promote turns a nonvoter into a voter. The node must hold every blob. The error may be an
+// [IncompleteError] or a [QuorumError].
 func (m *Membership) Promote(ctx context.Context, id string) error {
 	what := "promote node " + id
 	if err := m.lock(ctx); err != nil {
@@ -127,7 +127,8 @@ func (m *Membership) Remove(ctx context.Context, id string) error {
 	}
 	err = m.drop(ctx, id, at)
 	if err != nil && !m.core.isMember(id) {
-		err = m.flushLog(ctx) // the reconciler was faster; wait until its change is applied
+		// The reconciler has removed the member concurrently. Wait until its change is applied.
+		err = m.flushLog(ctx)
 	}
 	return wrap(what, err)
 }
@@ -143,18 +144,19 @@ func (m *Membership) tryLock() bool { return m.changing.TryAcquire() }
 
 func (m *Membership) unlock() { m.changing.Release() }
 
-// flushLog returns when all earlier entries are applied. It proposes a command without effect,
-// because raft's barrier never reaches the catalog: a caller that waits for that index would wait
-// until the next command.
+// flushLog waits until all earlier entries are applied. It commits a command that has no effect
+// instead of using raft's barrier. A barrier does not advance the catalog's applied index, so code
+// that waited for the barrier's index would block until the next command.
 func (m *Membership) flushLog(ctx context.Context) error {
 	return m.proposer.commit(ctx, catalog.HoldCommand{ID: "nobody"})
 }
 
-// anyConfig is the index that makes a change of the configuration unconditional.
+// anyConfig is passed to raft as the expected configuration index to make a change unconditional.
 const anyConfig = 0
 
-// configIndex returns the index of the current configuration, for a conditional change. It works
-// only on the leader. raft's GetConfiguration always reports index 0.
+// configIndex returns the log index of the current configuration, for use in a conditional change.
+// It reads the index from the catalog, because raft's GetConfiguration always reports 0. It works
+// only on the leader.
 func (m *Membership) configIndex(ctx context.Context) (index uint64, err error) {
 	if err := m.core.checkWritable(); err != nil {
 		return 0, err
@@ -167,8 +169,8 @@ func (m *Membership) configIndex(ctx context.Context) (index uint64, err error) 
 	return index, err
 }
 
-// find returns the state of one node and of all nodes. The states are at least as new as the
-// configuration at index at.
+// find returns the current configuration's index, the state of the given node, and the states of
+// all nodes. The index is read first, so the states are at least as recent as that configuration.
 func (m *Membership) find(ctx context.Context, id string) (at uint64, p nodeState, all nodeStates, err error) {
 	if at, err = m.configIndex(ctx); err != nil {
 		return 0, nodeState{}, nil, err
@@ -202,8 +204,8 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 			}
 		}
 
-		// Both the status polls and the heartbeats must show that the node answers, because a new
-		// leader has seen few heartbeats.
+		// A node counts as responsive only if both the status polls and raft's heartbeats say so.
+		// Heartbeats alone are not enough, because a new leader has sent only a few.
 		s.answers = p.ID == m.core.id || known && m.core.liveness.answers(p.ID)
 		all[i] = s
 	}
@@ -222,9 +224,9 @@ func (m *Membership) isGone(id string) (gone bool, err error) {
 	return gone, err
 }
 
-// canLeave checks that the voter id may lose its vote. A quorum of the other voters must answer,
-// and those that answer must hold every blob. Silent voters are ignored: otherwise two lost
-// voters would block each other's removal.
+// canLeave checks that the given voter can safely be demoted or removed. A quorum of the other
+// voters must be responding, and all of those must hold every blob. Unresponsive voters need not,
+// since two dead voters would otherwise block each other's removal.
 func (m *Membership) canLeave(ctx context.Context, what, id string, all nodeStates) error {
 	if err := all.quorum(id, false).check(what); err != nil {
 		return err
@@ -250,7 +252,8 @@ func (m *Membership) canLeave(ctx context.Context, what, id string, all nodeStat
 	return m.awaitComplete(ctx, what, rest)
 }
 
-// awaitComplete waits briefly until the nodes hold every committed blob. They always lag a little.
+// awaitComplete checks that the given nodes hold every committed blob. It retries a few times,
+// because even healthy nodes lag slightly.
 func (m *Membership) awaitComplete(ctx context.Context, what string, ids []string) error {
 	if m.complete == nil {
 		return nil
@@ -277,7 +280,8 @@ func (m *Membership) awaitComplete(ctx context.Context, what string, ids []strin
 	}
 }
 
-// setVoter promotes or demotes a member, if the configuration still has index at.
+// setVoter promotes or demotes a member. It fails if the configuration has changed since the given
+// index.
 func (m *Membership) setVoter(ctx context.Context, id string, voter bool, at uint64) error {
 	return m.change(ctx, "change the vote of "+id, func() raft.Future {
 		if voter {
@@ -287,7 +291,8 @@ func (m *Membership) setVoter(ctx context.Context, id string, voter bool, at uin
 	})
 }
 
-// drop deletes a member from the configuration, if that still has index at.
+// drop deletes a member from raft's configuration. It fails if the configuration has changed since
+// the given index, unless that index is anyConfig.
 func (m *Membership) drop(ctx context.Context, id string, at uint64) error {
 	return m.change(ctx, "remove member "+id, func() raft.Future {
 		return m.core.raft.RemoveServer(raft.ServerID(id), at, 0)

@@ -16,8 +16,9 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Node is one member of a cluster. It opens and closes the data directory and runs raft. Its
-// parts do the rest. All methods of the node and its parts are safe for concurrent use.
+// Node is one member of a cluster. It manages the data directory and runs raft. All other
+// operations are provided by the components in its exported fields. The node and its components are
+// safe for concurrent use.
 type Node struct {
 	Catalog Reader
 
@@ -63,8 +64,8 @@ type Node struct {
 // full disk prevents that. For any other node it returns at once: reads work, and writes work as
 // soon as there is a leader.
 //
-// ctx bounds only Open. Its deadline excludes the time to open the files, because the scan of a
-// large log cannot be interrupted.
+// ctx applies only to Open, not to the running node. Time spent opening the files does not count
+// against its deadline, because the scan of a large log cannot be interrupted.
 func Open(ctx context.Context, c Config) (*Node, error) {
 	c.setDefaults()
 	restart := pauseDeadline(ctx)
@@ -92,7 +93,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	return n, nil
 }
 
-// newNode builds the parts of a node, each from earlier ones.
+// newNode constructs a node's components in dependency order.
 func newNode(c *Config, dir *dataDir) *Node {
 	db, log, id := dir.catalog, c.Log, dir.id.Node
 	guard := newDiskGuard(c.Dir, c.hungLimit)
@@ -150,8 +151,9 @@ func newNode(c *Config, dir *dataDir) *Node {
 	return n
 }
 
-// pauseDeadline returns a function that creates a context with as much time as ctx has left now.
-// That context is also canceled with ctx.
+// pauseDeadline records how much time ctx has left. The returned function creates a new context
+// with that timeout, so time spent in between does not count. Cancelling ctx also cancels the new
+// context.
 func pauseDeadline(ctx context.Context) func() (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	left := time.Until(deadline)
@@ -223,7 +225,8 @@ func (n *Node) start() error {
 	return nil
 }
 
-// startRaft starts raft, which reports each gain and loss of the leadership on leading.
+// startRaft starts raft. The leading channel receives true when this node becomes the leader, and
+// false when it steps down.
 func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
 	c := n.core
 	c.store = n.dir.store
@@ -348,8 +351,8 @@ func (n *Node) Cluster() string { return n.dir.clusterID() }
 // Wake is [Reader.Wake]. Tasks that run only on the leader use it together with [Node.IsActiveLeader].
 func (n *Node) Wake() <-chan struct{} { return n.Catalog.Wake() }
 
-// RaftEnded returns a channel that is closed when raft has ended, for example after a disk fault. By
-// then the node has tried to hand over its leadership.
+// RaftEnded returns a channel that is closed when raft shuts down, for example after a disk fault.
+// By then the node has tried to hand over its leadership.
 func (n *Node) RaftEnded() <-chan struct{} { return n.core.ended }
 
 // closeWait bounds how long Close waits for a hanging disk.
@@ -379,6 +382,7 @@ func (n *Node) awaitAndClose() error {
 		n.Proposer.queue.wait()
 		n.Handover.close()
 	}
-	// raft closes the transport only if it started, and did not shut down by itself.
+	// Close the transport here too. raft does not close it if raft never started, or if it shut
+	// down by itself.
 	return errors.Join(n.dir.close(), n.core.transport.(raft.WithClose).Close())
 }

@@ -63,9 +63,10 @@ func (t *NodeTable) Peers(ctx context.Context) ([]catalog.Peer, error) {
 	return all, nil
 }
 
-// rows caches the registered nodes, because each request of a client needs them.
+// rows returns the registered nodes. They are cached, because every client request needs them.
 func (t *NodeTable) rows(ctx context.Context) ([]catalog.Peer, error) {
-	generation := t.generation.Load() // first, so that the rows are at least this new
+	// Load the generation before the rows, so that stale rows are never cached as current.
+	generation := t.generation.Load()
 	c := t.cache.Load()
 	current := c != nil && c.generation == generation
 	if current && ctx.Err() == nil && t.catalog.Diverged() == nil {
@@ -81,8 +82,8 @@ func (t *NodeTable) rows(ctx context.Context) ([]catalog.Peer, error) {
 	return c.rows, nil
 }
 
-// Found records that the node id answers at addr. This holds until that node registers a new
-// address.
+// Found records that discovery has found the given node at addr. This overrides the node's
+// registered address until it registers a new one.
 func (t *NodeTable) Found(id, addr string) {
 	book := &t.core.addresses
 	book.found.Store(id, foundAddress{book.registered(id), addr})
@@ -97,7 +98,7 @@ func (t *NodeTable) Found(id, addr string) {
 type addressBook struct {
 	raft  *atomic.Pointer[raft.Raft]        // holds nil until raft has started
 	table atomic.Pointer[map[string]string] // copied from the node table
-	found sync.Map                          // from id to foundAddress
+	found sync.Map                          // maps a node id to its foundAddress
 }
 
 // foundAddress overrides one registered address.

@@ -23,9 +23,9 @@ type Catalog struct {
 	catalog *catalog.DB
 	dir     string // the data directory; "" after OpenCatalogFile
 	id      identity
-	idErr   error     // why there is no id
-	log     *bbolt.DB // its lock keeps a node from starting; nil if the log is unreadable
-	logErr  error     // why there is no log
+	idErr   error     // the error from reading node.json, if any
+	log     *bbolt.DB // kept open so that its lock stops a node from starting; nil if unreadable
+	logErr  error     // the error from opening the log, if any
 }
 
 // OpenCatalog opens the catalog in the data directory of a stopped node. The error matches
@@ -116,7 +116,8 @@ func (c *Catalog) HasOtherVoters(ctx context.Context) (others bool, err error) {
 		others = slices.ContainsFunc(conf.Servers, func(m raft.Server) bool {
 			return m.Suffrage == raft.Voter && string(m.ID) != c.id.Node
 		})
-		if c.idErr != nil { // without node.json, a single member counts as this node
+		// Without node.json this node's id is unknown. Assume that a sole member is this node.
+		if c.idErr != nil {
 			others = len(conf.Servers) > 1
 		}
 		return nil
@@ -146,10 +147,10 @@ type fileChecker struct {
 	tx      catalog.Tx
 	ctx     context.Context
 	yield   func(format string, args ...any) error
-	stopped error // from yield, when the caller wants no more problems
+	stopped error // set once yield returns an error to stop the check
 }
 
-// report reports a problem. Its error means that the check should end.
+// report passes a problem to the caller of Check. If it returns an error, the check should stop.
 func (k *fileChecker) report(format string, args ...any) error {
 	if k.stopped == nil {
 		k.stopped = k.yield(format, args...)
@@ -184,7 +185,7 @@ func (k *fileChecker) checkFiles(c *Catalog) error {
 func (k *fileChecker) checkLog(c *Catalog) error {
 	db := c.log
 	if err := catalog.CheckPages(db.Path()); err != nil {
-		return k.report("raft log: %w", err) // not safe to read
+		return k.report("raft log: %w", err) // a file with damaged pages is not safe to read further
 	}
 	store, err := newLog(db.Path(), true)
 	if err != nil {
@@ -234,7 +235,7 @@ func (k *fileChecker) checkLogContent(c *Catalog, tx *bbolt.Tx, store *sealedLog
 	return logs.ForEach(e.check)
 }
 
-// entryChecker checks the entries of a log, in their order.
+// entryChecker checks the entries of a log in index order.
 type entryChecker struct {
 	*fileChecker
 	store *sealedLog

@@ -8,30 +8,31 @@ import (
 	"time"
 )
 
-// Bounds of the wait between two handovers. The wait doubles if the next one is needed soon.
+// Bounds of the backoff between two handover attempts. It doubles when attempts follow closely.
 const (
 	minPreferWait = 5 * time.Minute
 	maxPreferWait = time.Hour
 )
 
-// preference hands the leadership to a voter of higher priority. That voter must answer, hold
-// every blob and be fit, for some time without interruption. Each attempt lengthens the wait
-// before the next one, so that a flapping zone does not take the leadership each time it returns.
+// preference hands the leadership to a voter of higher priority. That voter must have been
+// responsive, healthy and in possession of every blob for some time without interruption. Attempts
+// back off exponentially, so that a flapping zone does not take the leadership each time it
+// returns.
 //
-// Only the leader's goroutine uses it. The wait survives a loss of the leadership.
+// Only the leader's goroutine uses it. The backoff is kept even if this node loses the leadership.
 type preference struct {
 	members  *Membership
 	handover *Handover
 	timing   *timing
 	log      *slog.Logger
-	priority func(id string) (int, bool) // nil: all are equal
+	priority func(id string) (int, bool) // if nil, all nodes have the same priority
 	monitor  Monitor
 	stable   time.Duration // how long a voter must have been eligible
 
 	lastSeq int64                // the catalog's seq at the last check; -1 before the first
 	since   map[string]time.Time // when each voter became eligible, in this term
-	tried   time.Time            // time of the last attempt; zero: never
-	wait    time.Duration        // minimum time from tried to the next attempt
+	tried   time.Time            // time of the last handover attempt, or zero
+	wait    time.Duration        // minimum time between the last attempt and the next
 }
 
 // beginTerm forgets the observations of earlier terms.
@@ -43,7 +44,9 @@ func (p *preference) check(ctx context.Context) error {
 		return nil
 	}
 
-	goal := p.lastSeq // blobs that were committed later may still be in transit
+	// Require only the blobs that were committed before the previous check. Newer ones may still be
+	// in transit.
+	goal := p.lastSeq
 	p.lastSeq, _ = p.members.catalog.Root()
 	if goal < 0 {
 		return nil
@@ -59,7 +62,7 @@ func (p *preference) check(ctx context.Context) error {
 	}
 
 	if !p.members.tryLock() {
-		return nil // an operator's change has priority
+		return nil // do not interrupt a membership change by an operator
 	}
 	defer p.members.unlock()
 	if !p.allowAttempt(time.Now()) {
@@ -72,8 +75,8 @@ func (p *preference) check(ctx context.Context) error {
 	return p.handover.Transfer(ctx, ids[0])
 }
 
-// eligible returns the voters that outrank the node self and could take over now, the highest
-// first.
+// eligible returns the voters that have a higher priority than this node and could take over now,
+// sorted by descending priority.
 func (p *preference) eligible(all nodeStates, self string, goal int64) (ids []string) {
 	own, _ := p.priority(self)
 	rank := map[string]int{}
@@ -111,7 +114,7 @@ func (p *preference) steady(now time.Time, eligible []string, atLeast time.Durat
 	return out
 }
 
-// allowAttempt reports whether a handover is allowed now. If so, it counts as attempted.
+// allowAttempt reports whether the backoff allows a handover now. If so, it records the attempt.
 func (p *preference) allowAttempt(now time.Time) bool {
 	since := now.Sub(p.tried)
 	switch {

@@ -13,9 +13,9 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// Profiles of Raft's timeouts.
+// A profile is a set of Raft timeouts that suits a type of network.
 const (
-	ProfileAuto = "auto" // lan or wan, chosen by the round trips to the other voters
+	ProfileAuto = "auto" // selects lan or wan from the round-trip times to the other voters
 	ProfileLAN  = "lan"  // a lost leader is noticed in 1 to 2 s
 	ProfileWAN  = "wan"  // timeouts are wanFactor times as long, for distant voters
 )
@@ -28,8 +28,8 @@ const wanFactor = 5
 // change. It changes to wan quickly, because short timeouts cause needless elections. It changes
 // back slowly, because long timeouts only delay a failover.
 const (
-	farFrom   = 30 * time.Millisecond // one slower voter is enough for wan
-	nearUpTo  = 15 * time.Millisecond // lan needs all voters to be this fast
+	farFrom   = 30 * time.Millisecond // switch to wan if any voter's round trip exceeds this
+	nearUpTo  = 15 * time.Millisecond // switch to lan if no voter's round trip exceeds this
 	farAfter  = 5 * time.Second
 	nearAfter = time.Minute
 )
@@ -41,14 +41,15 @@ func profileOf(far bool) string {
 	return ProfileLAN
 }
 
-// profileChooser applies these thresholds.
+// profileChooser decides between the lan and wan profiles for [ProfileAuto].
 type profileChooser struct {
 	far   bool
-	since time.Time // since when the round trips call for the other profile; zero if they do not
+	since time.Time // when the round trips began to favor the other profile; zero if they do not
 }
 
-// update takes the round trips to all other voters, and reports whether the choice changed. 0
-// means unknown, so a node that is cut off keeps its profile.
+// update takes the round-trip times to all other voters, and reports whether the chosen profile
+// changed. A time of 0 means unknown and favors neither profile, so a node that is cut off keeps
+// the current one.
 func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed bool) {
 	anyFar, allNear := false, len(trips) > 0
 	for _, t := range trips {
@@ -77,8 +78,9 @@ func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed b
 	return true
 }
 
-// profileFile stores the last choice of ProfileAuto, with which the next boot begins:
-// {"format":1,"profile":"wan"}. It only saves time, so a damaged or newer file counts as absent.
+// profileFile stores the profile that ProfileAuto chose last, so that the next boot can start with
+// it: {"format":1,"profile":"wan"}. The file is only an optimization, so it is ignored if it is
+// damaged or has a newer format.
 const profileFile = "profile.json"
 
 type profileRecord struct {
@@ -104,8 +106,8 @@ func writeProfile(dir, profile string) error {
 	return disk.ReplaceJSON(filepath.Join(dir, profileFile), profileRecord{1, profile})
 }
 
-// initialProfile returns the configured profile. For auto it returns the saved choice, or else
-// chooses by FirstTrip.
+// initialProfile returns the profile to start with. For ProfileAuto it returns the saved choice, or
+// else decides based on [Config.FirstTrip].
 func (c *Config) initialProfile() string {
 	if c.Profile != ProfileAuto {
 		return profileOf(c.Profile == ProfileWAN)
@@ -128,12 +130,13 @@ func (c *Config) heartbeatOf(profile string) time.Duration {
 	return c.HeartbeatTimeout
 }
 
-// leaseOf returns the leader's lease for a boot that begins with profile. Normally it is half the
-// heartbeat timeout, and heartbeats are sent every tenth to fifth of that timeout.
+// leaseOf returns the leader lease for a node that starts with the given profile. Normally it is
+// half the heartbeat timeout. raft sends heartbeats at intervals of 10% to 20% of that timeout.
 //
-// If the boot may change from lan to wan, the lease is the whole timeout, which is raft's
-// maximum. A leader then survives round trips of half a second (see timing). If it is cut off, it
-// still steps down by the time the others elect a new one.
+// The lease cannot change while raft runs (see [timing]). So if the node may later switch from lan
+// to wan, the lease is the whole heartbeat timeout, the most that raft allows. A leader then
+// tolerates round trips of half a second. If it is cut off, it still steps down by the time the
+// others elect a new leader.
 func (c *Config) leaseOf(profile string) time.Duration {
 	lease := c.heartbeatOf(profile)
 	if c.Profile == ProfileAuto && profile != ProfileWAN {
@@ -146,9 +149,9 @@ func (c *Config) leaseOf(profile string) time.Duration {
 // and the lease must not exceed the heartbeat timeout. So a change of profile is only partial
 // until the next boot:
 //
-//   - From lan to wan: a follower uses the longer timeout at once, which avoids needless
-//     elections. A leader keeps the heartbeat rate of lan. With that of wan, 0.5 to 1 s apart, it
-//     would lose its short lease.
+//   - From lan to wan: a follower uses the longer timeout at once, which avoids needless elections.
+//     A leader keeps sending heartbeats at the lan rate. At the wan rate, one every 0.5 to 1 s, its
+//     short lease would expire.
 //   - From wan to lan: the heartbeat timeout falls only to the lease, which is half its old value.
 //
 // Nodes may have different profiles, because raft is safe with any timing. A follower with a
@@ -183,7 +186,7 @@ type tuner struct {
 	config *Config
 
 	mu    sync.Mutex // held while raft's settings are read, changed and written back
-	leads bool       // guarded by mu
+	leads bool       // whether this node is the leader; guarded by mu
 }
 
 func (t *tuner) tune(change func(rc *raft.ReloadableConfig)) error {
@@ -202,10 +205,10 @@ func (t *tuner) tuneLocked(change func(rc *raft.ReloadableConfig)) error {
 	return t.core.raft.ReloadConfig(rc)
 }
 
-// electNow makes the only voter elect itself at once, not after one or two heartbeat timeouts.
-// When its timeout is shortened, raft checks its timer, finds that it never heard a leader, and
-// becomes a candidate. Starting with short timeouts would need a short lease, which could not be
-// raised when a second node joins.
+// electNow makes the only voter elect itself at once, instead of after one or two heartbeat
+// timeouts. It does so by shortening the timeouts slightly. That makes raft check its timer, find
+// that it has never heard from a leader, and become a candidate. Simply starting with very short
+// timeouts would require a short lease, which could not be raised when a second node joins.
 func (t *tuner) electNow() error {
 	return t.tune(func(rc *raft.ReloadableConfig) {
 		rc.HeartbeatTimeout, rc.ElectionTimeout = t.core.timing.heartbeat(), t.core.timing.heartbeat()
@@ -232,7 +235,8 @@ func (t *tuner) setProfile(profile string) {
 // updateTimeouts passes the current timing to raft. The caller holds mu.
 func (t *tuner) updateTimeouts() {
 	if t.config.Profile != ProfileAuto {
-		return // a fixed profile keeps its timeouts, and the effect of electNow
+		// The timeouts of a fixed profile never change, and setting them again would undo electNow.
+		return
 	}
 
 	election := t.core.timing.heartbeat()
@@ -249,7 +253,8 @@ func (t *tuner) updateTimeouts() {
 	}
 }
 
-// adapt chooses the profile once a second, by the round trips to the other voters, until ctx ends.
+// adapt reconsiders the profile once a second, based on the round-trip times to the other voters.
+// It returns when ctx is done.
 func (t *tuner) adapt(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -285,8 +290,8 @@ func (t *tuner) adapt(ctx context.Context) {
 	}
 }
 
-// trips returns the round trips to the other voters, with 0 for a silent one. Its last answers
-// may have been slow only because it was failing.
+// trips returns the round-trip times to the other voters. It returns 0 for an unresponsive voter,
+// whose last responses may have been slow only because it was failing.
 func (t *tuner) trips() (all []time.Duration) {
 	for _, id := range t.core.voters() {
 		if id != t.core.id {

@@ -36,9 +36,10 @@ type Progress struct {
 
 // AwaitApplied waits until this node's catalog has the effects of all entries up to index.
 //
-// The index may be that of a barrier: a snapshot raises a node's applied index to the last entry
-// of any kind. Another node's catalog reaches that index only with the next command, which may
-// never come.
+// The index may belong to a barrier entry, which is never applied to the catalog. This happens if
+// it comes from a node that has just taken a snapshot, which advances that node's applied index to
+// the last entry of any type. This node's applied index would get there only with the next command,
+// which may never come. So AwaitApplied also returns if only barriers remain.
 func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 	waiting := fmt.Sprintf("entry %d is committed, but not applied on this node yet", index)
 	begin := time.Now()
@@ -49,7 +50,8 @@ func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 			return true, nil
 		}
 
-		// Most waits end within a heartbeat timeout, so the log is read only after that.
+		// The checks below read the log. Skip them at first, because most waits end within one
+		// heartbeat timeout.
 		if time.Since(begin) < p.core.timing.heartbeat() {
 			return false, nil
 		}
@@ -64,9 +66,9 @@ func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 	})
 }
 
-// Covered returns an index up to which this node's catalog has the effects of all entries. It is
-// the commit index if only barriers follow the applied entry. Compare it with the applied index of
-// another node, see [Progress.AwaitApplied].
+// Covered returns an index up to which this node's catalog reflects all entries. That is the
+// applied index, or the commit index if only barriers lie between the two. Use it when comparing
+// with another node's applied index; [Progress.AwaitApplied] explains why.
 func (p *Progress) Covered(ctx context.Context) (uint64, error) {
 	have, err := p.catalog.Applied(ctx)
 	if commit := p.core.raft.CommitIndex(); err == nil && commit > have && p.onlyBarriers(have, commit) {
@@ -75,14 +77,16 @@ func (p *Progress) Covered(ctx context.Context) (uint64, error) {
 	return have, err
 }
 
-// onlyBarriers reports whether all entries after applied and up to commit are barriers or no-ops,
-// which the catalog never sees. It is false if a snapshot has just replaced one of them.
+// onlyBarriers reports whether all entries in the range (applied, commit] are barriers or no-ops,
+// which are never applied to the catalog. It returns false if a snapshot has just removed one of
+// them from the log.
 func (p *Progress) onlyBarriers(applied, commit uint64) bool {
 	last, err := p.lastForCatalog(applied, commit)
 	return err == nil && last == applied
 }
 
-// awaitCatalog waits until ok returns true. waiting is the text of the error if the wait fails.
+// awaitCatalog waits until the catalog satisfies the predicate ok. If the wait fails, the waiting
+// argument is used as the error message.
 func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s catalog.Tx) (bool, error)) error {
 	for {
 		next := p.catalog.Wake()
@@ -96,7 +100,7 @@ func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s c
 
 		select {
 		case <-next:
-		case <-time.After(p.core.timing.heartbeat()): // a committed barrier wakes no reader
+		case <-time.After(p.core.timing.heartbeat()): // also poll, because a barrier does not trigger Wake
 		case <-p.core.closing:
 			return errClosed
 		case <-p.core.refusal.done:
@@ -112,15 +116,16 @@ func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s c
 	}
 }
 
-// CommittedIndex returns the index of the last committed entry that reaches the catalog. It first
-// has a quorum confirm that this node leads. On a follower the error matches
+// CommittedIndex returns the index of the last committed entry, ignoring barriers and no-ops. It
+// first confirms with a quorum that this node is still the leader. On a follower the error matches
 // [artifact.ErrUnavailable].
 func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	if err := p.core.checkWritable(); err != nil {
 		return 0, err
 	}
 
-	// raft 1.7.3 may never answer if a voter is removed at the same moment.
+	// Use a timeout, because in raft 1.7.3 VerifyLeader may never return if a voter is removed at
+	// the same moment.
 	ctx, cancel := context.WithTimeout(ctx, 3*p.core.timing.heartbeat())
 	defer cancel()
 	if !p.core.activeLeader.Load() { // a new leader does not know the commit index yet
@@ -156,8 +161,8 @@ func (p *Progress) SettledIndex(ctx context.Context) (uint64, error) {
 	return p.catalog.Applied(ctx)
 }
 
-// lastForCatalog returns the last index up to commit whose entry reaches the catalog, and at least
-// applied. Barriers and no-ops do not reach it.
+// lastForCatalog returns the index of the last entry in the range (applied, commit] that affects
+// the catalog, which barriers and no-ops do not. If there is none, it returns the applied index.
 func (p *Progress) lastForCatalog(applied, commit uint64) (uint64, error) {
 	for i := commit; i > applied; i-- {
 		var entry raft.Log

@@ -18,11 +18,11 @@ import (
 // committed, but every command is safe to repeat.
 var errMoved = fmt.Errorf("the leadership moved: %w", artifact.ErrUnavailable)
 
-// maxHops bounds the redirects of one attempt to forward a proposal.
+// maxHops is the maximum number of redirects in one attempt to forward a proposal.
 const maxHops = 3
 
-// Proposer takes commands to the leader's log. On a follower it forwards them. On the leader it
-// checks and queues them.
+// Proposer submits commands to the Raft log. On a follower it forwards them to the leader. On the
+// leader it checks and queues them.
 type Proposer struct {
 	core      *raftCore
 	catalog   *catalog.DB
@@ -36,14 +36,14 @@ type Proposer struct {
 	monitor   Monitor
 }
 
-// commit is propose for a command without acks or a result.
+// commit is like [Proposer.propose], for commands that need no acks and have no result.
 func (p *Proposer) commit(ctx context.Context, c catalog.Command) error {
 	_, err := p.propose(ctx, c)
 	return err
 }
 
-// propose commits c and waits until this node has applied it. While the leader is unknown or
-// changes, it retries for the time of an election.
+// propose commits a command and waits until this node has applied it. While the leader is unknown
+// or changing, it retries for as long as an election may take.
 func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artifact.Ack) (catalog.Result, error) {
 	cmd, err := catalog.AppendCommand(nil, c)
 	if err != nil {
@@ -54,7 +54,8 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 			len(cmd), maxCommand, artifact.ErrRefused)
 	}
 
-	// An older leader would only report an unknown command, so the level is checked here too.
+	// The leader checks the feature level too. But a leader that runs an older release could only
+	// report an unknown command, so check here for a clearer error.
 	if err := p.levels.awaitAllowed(ctx, c); err != nil {
 		return catalog.Result{}, err
 	}
@@ -68,7 +69,9 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 		}
 
 		hopeless := p.hopeless(begin) || p.monitor.OneWay(p.leader().ID)
-		if hopeless && ctx.Err() == nil { // the caller must learn that its context has ended
+		// If ctx is done, continue to the select below, so that the caller gets the context's
+		// error.
+		if hopeless && ctx.Err() == nil {
 			if !errors.Is(err, artifact.ErrNoQuorum) {
 				err = fmt.Errorf("%w: %w", err, artifact.ErrNoQuorum)
 			}
@@ -86,14 +89,14 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 	}
 }
 
-// hopeless reports whether a call that started at begin should stop waiting for a leader.
+// hopeless reports whether a call that began at the given time should stop waiting for a leader.
 func (p *Proposer) hopeless(begin time.Time) bool {
 	left := p.core.electionWait(begin)
 	return left <= 0 || left <= 3*p.core.timing.heartbeat() && p.inMinority()
 }
 
-// inMinority reports whether there is no leader, and too many voters are silent to elect one. A
-// voter that is just starting is silent too, so hopeless still allows for one round of election.
+// inMinority reports whether there is no leader, and too few voters respond to elect one. Some of
+// them may just be starting, so even then [Proposer.hopeless] waits for one round of voting.
 func (p *Proposer) inMinority() bool { return !p.core.hasLeader() && p.majoritySilent() }
 
 func (p *Proposer) majoritySilent() bool {
@@ -176,8 +179,8 @@ func (p *Proposer) forwardTo(ctx context.Context, to Member, c catalog.Command, 
 	return catalog.Result{}, fmt.Errorf("redirected %d times: %w", maxHops, errMoved)
 }
 
-// confirm waits until this node has applied the leader's result. It takes a published manifest
-// from the local catalog, and does not trust the one in the answer.
+// confirm waits until this node has applied the entry that the leader reported. For a publication,
+// it reads the resulting manifest from the local catalog instead of trusting the leader's response.
 func (p *Proposer) confirm(ctx context.Context, c catalog.Command, r catalog.Result) (catalog.Result, error) {
 	if err := p.progress.AwaitApplied(ctx, r.Index); err != nil {
 		return catalog.Result{}, err
@@ -227,8 +230,9 @@ func (p *Proposer) proposeAsLeader(ctx context.Context, c catalog.Command) error
 	return err
 }
 
-// submit runs the leader's checks on c, which req encodes, and waits until it is applied. After
-// an error of ctx or [artifact.ErrUnavailable], c may still be committed.
+// submit runs the leader's checks on a command, queues its encoded form from req, and waits until
+// it is applied. After a context error or [artifact.ErrUnavailable], the command may still be
+// committed later.
 func (p *Proposer) submit(ctx context.Context, c catalog.Command, req request) (catalog.Result, error) {
 	if err := p.core.checkWritable(); err != nil {
 		return catalog.Result{}, err
@@ -255,8 +259,9 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req request) (
 	return p.queue.submit(queued)
 }
 
-// checkNotRunning refuses a new boot of a node whose registered boot still answers. The new one
-// then runs on a copy of the data directory, whatever its start number is.
+// checkNotRunning refuses to register a node if the previously registered process with the same
+// node id is still running. The new process must then be using a copy of the data directory,
+// regardless of its start number.
 func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error {
 	if p.network == nil || node.ID == p.core.id {
 		return nil
@@ -274,9 +279,9 @@ func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error
 		node.Name, node.ID, node.Starts, catalog.ErrClone, old.Starts, old.Address)
 }
 
-// Audit commits a row of the cluster's audit. The error matches [artifact.ErrRefused] if a field
-// is empty, too long or unprintable, and [artifact.ErrUnavailable] if the log cannot accept it
-// now.
+// Audit commits a row to the cluster's audit log. The error matches [artifact.ErrRefused] if a
+// field is empty, too long or unprintable, and [artifact.ErrUnavailable] if the Raft log cannot
+// accept entries at the moment.
 func (p *Proposer) Audit(ctx context.Context, a catalog.Audit) error {
 	a.Number = 0
 	a.Time = a.Time.UTC().Round(0)

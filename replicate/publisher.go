@@ -21,9 +21,9 @@ type Publisher struct {
 	log          *slog.Logger
 }
 
-// Publish adds the parts of p to the manifest of its version, and returns the committed manifest.
-// The first publication of a part wins, so the caller must serve the returned parts. The blobs
-// must already be durable.
+// Publish adds the publication's artifacts to the manifest of its version, and returns the
+// committed manifest. The first publication of an artifact wins, so the caller must serve the
+// artifacts that the returned manifest lists. The blobs must already be durable.
 //
 // The error matches:
 //
@@ -53,9 +53,10 @@ func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifac
 	return r.Manifest, err
 }
 
-// command returns the command that publishes p, and its valid acks. An ack from before a drop is
-// invalid, because its node may have erased the zip since. This node still has the zip, because a
-// publisher keeps its blobs reserved.
+// command builds the command for a publication, and returns it with the acks that are still valid.
+// If the zip was dropped earlier, acks from before the drop are discarded, because those nodes may
+// have erased the zip since. This node's own ack is always valid, because blobs stay reserved while
+// they are being published.
 func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog.Command, []artifact.Ack, error) {
 	var drop int64
 	if !p.Manifest.Zip.IsZero() {
@@ -73,9 +74,9 @@ func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog
 	return catalog.RepublishCommand{Publication: p, Drop: drop}, m.proposer.acks.withOwn(p), nil
 }
 
-// PublishListing updates the version list of a module, its @latest, or both: each is replaced if l
-// has a time for it. Nothing is written if only a time would change. The error matches
-// [artifact.ErrMalformed] or [artifact.ErrUnavailable].
+// PublishListing updates a module's version list, its @latest, or both. Each is replaced only if
+// its timestamp is set in the listing. Nothing is written if only a timestamp would change. The
+// error matches [artifact.ErrMalformed] or [artifact.ErrUnavailable].
 func (m Publisher) PublishListing(ctx context.Context, l artifact.Listing) error {
 	if known, err := m.db.KnowsListing(ctx, l); err != nil || known {
 		return err
@@ -83,8 +84,8 @@ func (m Publisher) PublishListing(ctx context.Context, l artifact.Listing) error
 	return m.proposer.commit(ctx, catalog.ListingCommand{Listing: l})
 }
 
-// heal repairs lost inline bytes of a committed manifest with those of p. This needs no log
-// entry, because a digest has the same bytes on all nodes.
+// heal uses a publication to repair a .info or go.mod whose inline copy in the catalog is missing
+// or damaged. This needs no log entry, because the committed digest already determines the content.
 func (m Publisher) heal(ctx context.Context, have artifact.Manifest, p artifact.Publication) error {
 	if err := m.healPart(ctx, have, artifact.Info, p.Info); err != nil {
 		return err
@@ -92,7 +93,8 @@ func (m Publisher) heal(ctx context.Context, have artifact.Manifest, p artifact.
 	return m.healPart(ctx, have, artifact.Mod, p.Mod)
 }
 
-// healPart stores data if it is the committed content of one part, and the catalog has lost it.
+// healPart stores data if it matches the artifact's committed digest, and the catalog's copy is
+// missing or damaged.
 func (m Publisher) healPart(ctx context.Context, have artifact.Manifest, kind artifact.Kind, data []byte) error {
 	ref := have.Ref(kind)
 	if data == nil || artifact.RefOf(data) != ref || ref.Size > artifact.MaxInline {

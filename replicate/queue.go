@@ -16,21 +16,21 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// maxQueue bounds the queued proposals. Further callers block until their context ends.
+// maxQueue is the capacity of the proposal queue. Callers block while it is full.
 const maxQueue = 1024
 
-// Sizes that bound an entry. raft advises at most 512 KiB (SuggestedMaxDataSize) and sends up to
-// 64 in one RPC.
+// Size limits for a log entry. raft recommends at most 512 KiB (SuggestedMaxDataSize), and sends up
+// to 64 entries in one RPC.
 const (
-	maxBatch   = 256 << 10 // commands share an entry up to this size
-	maxCommand = 512 << 10 // a command above maxBatch gets its own entry
+	maxBatch   = 256 << 10 // commands are batched into one entry up to this size
+	maxCommand = 512 << 10 // limit for a single command; one above maxBatch is not batched
 )
 
 // proposal is a command that waits in the leader's queue.
 type proposal struct {
 	ctx    context.Context
 	cmd    []byte              // the command, encoded by catalog.AppendCommand
-	result chan catalog.Result // buffered, so that done never blocks
+	result chan catalog.Result // buffered, so that sending the result never blocks
 
 	members []raft.Server // the configuration under which the acks were counted
 	recount func() error  // recounts the acks under the current members; nil if none are needed
@@ -69,7 +69,7 @@ func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, now func() tim
 	}
 }
 
-// wait returns when run and its announcements have ended.
+// wait blocks until [proposalQueue.run] has returned and all commit announcements have finished.
 func (q *proposalQueue) wait() {
 	<-q.done
 	q.announcer.wg.Wait()
@@ -100,7 +100,9 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 			if context.Cause(writing) != guard.Failed() {
 				return p.resultOr(fmt.Errorf("%w, the outcome is not known", context.Cause(writing)))
 			}
-			paused = nil // after a fault raft answers the open proposals, or ends
+			// This is a disk fault, not a pause. Keep waiting, because raft will either answer the
+			// pending proposals or shut down.
+			paused = nil
 		case <-p.ctx.Done():
 			return catalog.Result{}, fmt.Errorf("wait for the log: %w", p.ctx.Err())
 		}
@@ -130,7 +132,8 @@ func (q *proposalQueue) run() {
 	}
 }
 
-// gather takes as many proposals as fit into one entry. rest is the first one that did not fit.
+// gather dequeues as many proposals as fit into one entry. It also returns the first proposal that
+// did not fit, if any.
 func (q *proposalQueue) gather(first *proposal) (batch []*proposal, rest *proposal) {
 	size := 0
 	for p := first; ; {
@@ -151,8 +154,8 @@ func (q *proposalQueue) gather(first *proposal) (batch []*proposal, rest *propos
 	}
 }
 
-// recheck rejects a queued proposal if its context has ended, or if its acks are too few after a
-// change of the voters.
+// recheck rejects a queued proposal if its context is done, or if the voters have changed and its
+// acks no longer form a quorum.
 func (q *proposalQueue) recheck(p *proposal) error {
 	if err := p.ctx.Err(); err != nil || p.recount == nil || slices.Equal(q.core.servers(), p.members) {
 		return err
@@ -186,7 +189,9 @@ func (q *proposalQueue) flush(batch []*proposal) {
 		err = fmt.Errorf("%d results for %d commands: %w", len(results), len(batch), artifact.ErrUnavailable)
 	}
 
-	if err == nil && len(q.waiting) == 0 { // otherwise the next entry carries the commit index
+	// Tell the followers about the commit. That is unnecessary if more proposals are waiting,
+	// because the next entry carries the commit index.
+	if err == nil && len(q.waiting) == 0 {
 		q.announcer.announce(index)
 	}
 	for i, p := range batch {
@@ -221,8 +226,8 @@ func (q *proposalQueue) commit(entry []byte) ([]catalog.Result, uint64, error) {
 	return nil, 0, fmt.Errorf("entry was not applied: %w", artifact.ErrUnavailable)
 }
 
-// unavailable turns an error of raft into one for the caller of a proposal. It matches errMoved if
-// the caller should try the next leader.
+// unavailable converts a raft error into the error that a proposal returns. The result matches
+// errMoved if the caller should retry with the next leader.
 func (q *proposalQueue) unavailable(err error) error {
 	if fault := q.core.guard.Failed(); fault != nil {
 		return fault
@@ -242,8 +247,9 @@ func (q *proposalQueue) unavailable(err error) error {
 	return fmt.Errorf("commit: %w: %w", err, artifact.ErrUnavailable)
 }
 
-// clockCommand returns the clock command that must begin the entry. It is empty if no command of the
-// batch needs a time, or if the feature level is too low for clock commands.
+// clockCommand returns the encoded command that records the leader's current time, which must come
+// first in the entry. It is empty if no command in the batch needs a timestamp, or if the feature
+// level is too low for clock commands.
 func (q *proposalQueue) clockCommand(batch []*proposal) (cmd []byte, err error) {
 	now := q.now()
 	err = q.catalog.View(func(s catalog.Tx) (err error) {
@@ -258,19 +264,20 @@ func (q *proposalQueue) clockCommand(batch []*proposal) (cmd []byte, err error) 
 // announcer tells the followers of a commit at once. raft does so only with the next entry or
 // after CommitTimeout, which would delay a follower that waits to apply its own proposal.
 //
-// It sends the same request that raft would send, so a late or lost one is harmless. So is one that
-// arrives before its entry: the follower refuses it.
+// It sends the same request that raft would send, so a late or lost announcement is harmless. If an
+// announcement overtakes the entry that it refers to, the follower simply rejects it.
 type announcer struct {
 	core *raftCore
 
 	mu      sync.Mutex
-	latest  *raft.AppendEntriesRequest // guarded by mu
-	sending map[raft.ServerID]bool     // guarded by mu; followers with a running send
-	wg      sync.WaitGroup             // counts the sends; only the proposal queue adds to it
+	latest  *raft.AppendEntriesRequest // the newest announcement; guarded by mu
+	sending map[raft.ServerID]bool     // followers for which a send goroutine is running; guarded by mu
+	wg      sync.WaitGroup             // tracks the send goroutines; only the proposal queue starts them
 }
 
-// announce starts to send the commit index. This node must have proposed and committed the entry
-// at index. The request's claim to lead in that entry's term is then permanently true.
+// announce sends the commit index to all followers in the background. This node must have proposed
+// and committed the entry at that index. The request claims to come from the leader of the entry's
+// term, which then remains true even if this node is deposed.
 func (a *announcer) announce(index uint64) {
 	others := a.core.otherServers()
 	if len(others) == 0 {
@@ -279,7 +286,7 @@ func (a *announcer) announce(index uint64) {
 
 	var entry raft.Log
 	if err := a.core.store.GetLog(index, &entry); err != nil {
-		return // raft's own message comes later
+		return // the followers will learn of the commit from raft, only later
 	}
 	req := &raft.AppendEntriesRequest{
 		RPCHeader: a.core.rpcHeader(),
@@ -303,7 +310,9 @@ func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
 	const maxTries = 5
 
 	for try := 0; ; try++ {
-		var resp raft.AppendEntriesResponse // raft itself handles a shorter log or a later term
+		// The response only decides whether to retry. If the follower is far behind or in a later
+		// term, raft's own replication deals with that.
+		var resp raft.AppendEntriesResponse
 		err := a.core.transport.AppendEntries(to.ID, to.Address, req, &resp)
 		lacksEntry := err == nil && !resp.Success && resp.Term <= req.Term
 		if lacksEntry && try < maxTries {

@@ -7,30 +7,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Entries in memory are bounded in bytes, because their size ranges from 200 bytes to 512 KiB.
-// raft only bounds their number: up to 8192 wait for Apply, which can take 1.9 GB on a follower
-// that replays an import.
+// The memory used by log entries is limited by total size, because an entry ranges from 200 bytes
+// to 512 KiB. raft limits only their number: up to 8192 can be waiting for Apply, which can take
+// 1.9 GB on a follower that replays an import.
 
 const (
-	maxBacklog       = 16 << 20 // bytes of unapplied committed entries, above which a follower waits
+	maxBacklog       = 16 << 20 // a follower stops appending while more bytes than this wait for Apply
 	maxRecentBytes   = 16 << 20 // size of the cache of the newest entries, for Apply and followers
 	maxRecentEntries = 512
-	maxApplying      = 4 << 20 // bytes of entries that are applied in one transaction
+	maxApplying      = 4 << 20 // maximum total size of the entries applied in one transaction
 )
 
 // recentLog caches the newest entries of a log, and blocks a follower's appends while Apply is
 // behind.
 type recentLog struct {
 	raft.LogStore
-	limit     int             // maxBacklog
+	limit     int             // backlog size in bytes above which appends block; normally maxBacklog
 	committed func() uint64   // the commit index; 0 on the leader
 	done      func() uint64   // index of the last applied entry
 	applied   *broadcast      // woken when entries were applied
 	ended     <-chan struct{} // closed when raft was told to shut down
 
 	mu      sync.Mutex
-	recent  []*raft.Log // guarded by mu; without a gap, the newest last
-	bytes   int         // guarded by mu; total size of recent
+	recent  []*raft.Log // the cached entries, contiguous and oldest first; guarded by mu
+	bytes   int         // total size of the cached entries; guarded by mu
 	waiting []entrySize // guarded by mu; entries that may not be applied yet, the oldest first
 }
 
@@ -41,8 +41,8 @@ type entrySize struct {
 
 func (s *recentLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore. raft's main goroutine calls it. The inbox answers
-// heartbeats meanwhile.
+// StoreLogs implements raft.LogStore. It blocks raft's main goroutine while the backlog is too
+// large. The [inbox] keeps answering heartbeats during that time.
 func (s *recentLog) StoreLogs(ls []*raft.Log) error {
 	for applied := s.applied.wait(); s.backlog() > s.limit; applied = s.applied.wait() {
 		select {
@@ -63,7 +63,9 @@ func (s *recentLog) StoreLogs(ls []*raft.Log) error {
 		s.recent, s.bytes = nil, 0
 	}
 	for _, l := range ls {
-		entry := *l // on the leader, l would keep its future in memory, with all results
+		// Cache a copy. On the leader, l points into raft's future, so keeping the pointer would
+		// keep the future and all its results in memory.
+		entry := *l
 		s.recent = append(s.recent, &entry)
 		s.bytes += len(l.Data)
 		s.waiting = append(s.waiting, entrySize{l.Index, len(l.Data)})
@@ -77,7 +79,7 @@ func (s *recentLog) StoreLogs(ls []*raft.Log) error {
 	return nil
 }
 
-// backlog returns how many bytes of entries are committed and not applied.
+// backlog returns the total size of the entries that are committed but not yet applied.
 func (s *recentLog) backlog() (bytes int) {
 	committed, done := s.committed(), s.done()
 	s.mu.Lock()
@@ -97,7 +99,7 @@ func (s *recentLog) backlog() (bytes int) {
 	return bytes
 }
 
-// cut drops the entries from index on. The caller holds mu.
+// cut forgets all entries at or after index. The caller must hold mu.
 func (s *recentLog) cut(index uint64) {
 	for n := len(s.recent); n > 0 && s.recent[n-1].Index >= index; n-- {
 		s.bytes -= len(s.recent[n-1].Data)

@@ -12,17 +12,18 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// reconciler makes the changes that [nextChange] chooses, one at a time. A leader has one per
-// term.
+// reconciler adjusts raft's membership on the leader. At each step it asks [nextChange] which node
+// to promote, demote or remove, and makes at most that one change. A leader creates a new
+// reconciler for each term.
 type reconciler struct {
 	members *Membership
 	log     *slog.Logger
-	voters  int           // the wanted number
-	steady  time.Duration // how long a non-urgent change must be wanted before it is made
+	voters  int           // the desired number of voters
+	steady  time.Duration // how long nextChange must keep choosing a non-urgent change before it is made
 
 	lastSeq   int64         // the catalog's seq at the last step; -1 before the first
 	servers   []raft.Server // the configuration at the last step
-	changeSeq int64         // a seq that covers all blobs that the voters had acked before the last change
+	changeSeq int64         // the catalog's seq just after the last configuration change; see measureChange
 	measuring bool          // the configuration changed, and changeSeq is not updated yet
 	next      stability
 }
@@ -52,8 +53,9 @@ func (r *reconciler) step(ctx context.Context) error {
 		return err
 	}
 
-	// A candidate need not hold the blobs that were committed since the last step. The voters have
-	// acked those blobs without the candidate.
+	// To be promoted, a nonvoter must hold all blobs that were committed before the previous step.
+	// Newer blobs are not required: they were committed on the voters' acks alone, so the nonvoter
+	// may not have received them yet.
 	goal := int64(-1)
 	if m.complete != nil {
 		goal = r.lastSeq
@@ -78,7 +80,8 @@ func (r *reconciler) step(ctx context.Context) error {
 	}
 	defer m.unlock()
 
-	// Choose again under the lock. configIndex is called only now, because it costs a log entry.
+	// Repeat the decision now that the lock is held. configIndex was not called earlier because it
+	// appends a log entry.
 	at, err := m.configIndex(ctx)
 	if err != nil {
 		return err
@@ -90,8 +93,9 @@ func (r *reconciler) step(ctx context.Context) error {
 	return r.apply(ctx, change, v.nodes, at)
 }
 
-// measureChange updates changeSeq after any change of the configuration. Entries that were in
-// flight then were acked by the old voters, and perhaps by none of the new ones.
+// measureChange updates changeSeq after any configuration change. It first waits for the entries in
+// flight, so that changeSeq covers them. Their blobs were acked by the old voters, and perhaps by
+// none of the new ones.
 func (r *reconciler) measureChange(ctx context.Context) error {
 	now := r.members.core.servers()
 	if r.servers != nil && !slices.Equal(r.servers, now) {
@@ -123,7 +127,8 @@ func (r *reconciler) view(ctx context.Context, goal int64) (v clusterView, err e
 	return v, err
 }
 
-// apply makes a change that was chosen under the configuration at index at.
+// apply carries out a change. The last argument is the index of the configuration on which the
+// decision was based.
 func (r *reconciler) apply(ctx context.Context, change voteChange, nodes nodeStates, at uint64) error {
 	m := r.members
 	p := nodes.find(change.node)
@@ -144,8 +149,8 @@ func (r *reconciler) apply(ctx context.Context, change voteChange, nodes nodeSta
 			return err
 		}
 
-		// End the move at once, so that an operator's next promotion does not cost another node its
-		// vote.
+		// Mark the rebalancing as finished right away. Otherwise, if an operator promoted a node
+		// next, the reconciler would see an extra voter and demote yet another node.
 		return r.setMoving(ctx, "")
 	}
 
@@ -155,7 +160,8 @@ func (r *reconciler) apply(ctx context.Context, change voteChange, nodes nodeSta
 	return r.setMoving(ctx, change.node)
 }
 
-// setMoving commits the node to which a vote is moving. An empty id ends the move.
+// setMoving records in the catalog which node is being promoted to rebalance the zones. An empty id
+// marks the rebalancing as finished.
 func (r *reconciler) setMoving(ctx context.Context, to string) error {
 	return r.members.proposer.commit(ctx, catalog.RebalanceCommand{To: to})
 }

@@ -28,8 +28,8 @@ import (
 // raft.RecoverCluster does. This is safe: a leader proposed each of them, and Apply checks each
 // one again. An entry that no client saw acknowledged is harmless.
 //
-// The nodes that acked blobs are gone, so the survivor may lack published zips. The operator is
-// told which.
+// The other nodes that stored blobs are gone, so some published zips may be missing on the
+// survivor. They are reported to the operator.
 //
 // # A new cluster id
 //
@@ -40,9 +40,9 @@ import (
 //
 // # Crashes
 //
-// One catalog transaction applies the entries and writes the members, the new id and the audit.
-// Its index is one after the end of the log. The remaining steps follow from the catalog, so the
-// next process that opens the directory can complete them:
+// A single catalog transaction applies the entries and writes the members, the new id and the audit
+// row. It sets the catalog's index to one past the end of the log. The remaining steps can be
+// derived from the catalog, so after a crash the next process to open the directory completes them:
 //
 //   - The log records that the catalog is ahead of it.
 //   - The log's entries are deleted. They belong to the old cluster, so joining nodes must get
@@ -114,13 +114,14 @@ type Remains struct {
 	Cluster string         `json:"cluster"`
 	Term    uint64         `json:"term"`    // term of the last entry
 	Index   uint64         `json:"index"`   // index of the last entry
-	Applied uint64         `json:"applied"` // index at which the catalog ends
-	Seq     int64          `json:"seq"`     // leaves of the catalog's Merkle tree
+	Applied uint64         `json:"applied"` // index of the last entry applied to the catalog
+	Seq     int64          `json:"seq"`     // number of leaves in the catalog's Merkle tree
 	Root    tlog.Hash      `json:"root"`    // root hash of that tree
 	Members []catalog.Peer `json:"members"` // the newest configuration, including this node
 	Known   []catalog.Peer `json:"known"`   // other nodes that the catalog knows
 
-	// Tail has the unapplied publications. It is unknown whether they were committed.
+	// Tail lists the publications that are in the log but not yet applied. It is unknown whether
+	// they were committed.
 	Tail []artifact.Manifest `json:"tail"`
 
 	Recovered time.Time `json:"recovered,omitzero"` // time of the last recovery, if nothing has changed since
@@ -224,13 +225,13 @@ func (r *Remains) setNodes(s catalog.Tx, self string, conf raft.Configuration) e
 	return nil
 }
 
-// Others returns the members without the survivor.
+// Others returns all members except the survivor.
 func (r Remains) Others() []catalog.Peer {
 	return slices.DeleteFunc(slices.Clone(r.Members), func(p catalog.Peer) bool { return p.ID == r.Node.ID })
 }
 
-// Recover makes the survivor the only voter of a new cluster, and returns that cluster's id. It also
-// commits the audit row a.
+// Recover makes the survivor the only voter of a new cluster, and returns that cluster's id. It
+// also adds the given row to the audit log.
 func (v *Survivor) Recover(a catalog.Audit) (cluster string, err error) {
 	r, err := v.Remains()
 	if err != nil {
@@ -295,9 +296,9 @@ func (v *Survivor) applyRest(s catalog.Tx, index uint64) error {
 	})
 }
 
-// completeRecovery updates the log and node.json after a recovery in the catalog. It does nothing
-// if the log has grown since. An outdated node.json was then copied from elsewhere, and must not
-// cause the loss of entries.
+// completeRecovery updates the log and node.json if the catalog ends with a recovery that node.json
+// does not reflect. It does nothing if the log has grown since the recovery. In that case node.json
+// is merely an outdated copy, and clearing the log would lose entries.
 func (d *dataDir) completeRecovery(beforeStep func(string) error) error {
 	var begun bool
 	var cluster string
@@ -356,8 +357,8 @@ func (id identity) recoveryPending(s catalog.Tx) (bool, error) {
 	return begun && s.Cluster() != id.Cluster, err
 }
 
-// All calls f for each manifest that the catalog has after a recovery. It stops at the first
-// error.
+// All calls f for each manifest that the catalog would contain after a recovery. It stops at the
+// first error.
 func (v *Survivor) All(ctx context.Context, f func(artifact.Manifest) error) error {
 	r, err := v.Remains()
 	if err != nil {

@@ -16,10 +16,10 @@ import (
 // refusal records that the cluster has rejected this node. The node then ends raft, but still
 // serves reads.
 //
-// A data directory that was refused as a copy stays refused. Its log lacks the votes and acks of
-// the other copy. After a restart its start number is higher, so nodes that were down meanwhile
-// would accept it. Together they could elect a leader that lacks committed entries. The refusal
-// is therefore saved until [Reset]:
+// A data directory that was refused as a copy must stay refused, because it lacks the votes and
+// acks of the other copy. After a restart its start number is higher, so nodes that were down in
+// the meantime would accept it. Together they could elect a leader that lacks committed entries.
+// The refusal is therefore saved in a file until [Reset]:
 //
 //	refused.json  {"node":"…","cluster":"…","reason":"…"}
 //
@@ -43,10 +43,11 @@ type refusedNote struct {
 	Reason  string `json:"reason"`
 }
 
-// refuse ends this node's part in the cluster. Only the first reason counts.
+// refuse takes this node out of the cluster. Only the first reason is kept.
 func (r *refusal) refuse(reason error) {
 	if r.reason.Load() == nil && errors.Is(reason, catalog.ErrClone) {
-		r.save(reason) // first, because notify may stop the process
+		// Save the refusal before announcing it, because the notify callback may exit the process.
+		r.save(reason)
 	}
 	r.set(reason)
 }
@@ -71,8 +72,8 @@ func (r *refusal) err() error {
 	return nil
 }
 
-// save writes refused.json, with one attempt. If that fails, peers still refuse the boots that
-// they recognize as copies.
+// save writes refused.json, without retrying. If the write fails, peers still refuse this node
+// whenever they recognize it as a copy.
 func (r *refusal) save(reason error) {
 	note := refusedNote{r.dir.id.Node, cmp.Or(r.dir.clusterID(), r.dir.id.Cluster), reason.Error()}
 	err := r.guard.write("save the refusal of this node", func() error {

@@ -31,12 +31,12 @@ type boot struct {
 	self catalog.Peer // the constant part of the node's description
 
 	starts    atomic.Uint64
-	uncounted atomic.Bool            // the disk was full, so starts still has the previous boot's number
+	uncounted atomic.Bool            // true if a full disk has kept the start number from being incremented
 	earlier   atomic.Pointer[string] // ids of the previous boots, joined by commas
 }
 
-// maxBoots bounds the list of boots. A node that restarts more often without registering is
-// judged by its start number alone.
+// maxBoots is how many boot ids node.json keeps. If a node restarts more often than this without
+// registering, only its start number is checked.
 const maxBoots = 16
 
 func newBoot(c *Config, id identity) *boot {
@@ -61,16 +61,16 @@ func (b *boot) Self() catalog.Peer {
 	return p
 }
 
-// Counted reports whether this boot is saved in node.json. On a full disk it is not, and Self has
-// the start number of the previous boot.
+// Counted reports whether this boot has been saved in node.json. If a full disk has prevented that,
+// Self still reports the previous boot's start number.
 func (b *boot) Counted() bool { return !b.uncounted.Load() }
 
-// count saves this boot in node.json. From then on, earlier images of the directory are
-// recognized as outdated.
+// count increments the start number and saves it in node.json, together with this boot's id. From
+// then on, earlier copies of the directory can be recognized as outdated.
 func (b *boot) count(d *dataDir) error {
 	id := d.id
 	id.Starts++
-	// Releases that saved no boot ids have left empty strings.
+	// Drop the empty entries left behind by older releases, which did not save boot ids.
 	id.Boots = append(slices.DeleteFunc(slices.Clone(id.Boots), func(s string) bool { return s == "" }), b.id)
 	id.Boots = id.Boots[max(len(id.Boots)-maxBoots, 0):]
 	if err := disk.ReplaceJSON(identityPath(d.path), id); err != nil {
@@ -83,8 +83,8 @@ func (b *boot) count(d *dataDir) error {
 	return nil
 }
 
-// Registration enters this boot into the node table, and notices when the table rejects it. Of
-// two copies of a data directory, the table accepts only one.
+// Registration records this boot in the node table, and detects when the table rejects it. If two
+// processes run on copies of the same data directory, the table accepts only one of them.
 type Registration struct {
 	*boot
 	dir      *dataDir
@@ -152,7 +152,9 @@ func (r *Registration) register(ctx context.Context) error {
 
 	c := catalog.RegisterCommand{Peer: self}
 	err := r.proposer.commit(ctx, c)
-	if errors.Is(err, errMoved) { // a leader cannot reach a node whose new address is not registered
+	// If this node's address has changed, the leader cannot contact it until it has registered. It
+	// then never learns who the leader is, so ask each member in turn.
+	if errors.Is(err, errMoved) {
 		return r.proposer.proposeViaMembers(ctx, c)
 	}
 	return err
@@ -167,20 +169,22 @@ func (r *Registration) Await(ctx context.Context) error {
 	const waiting = "this start of the node is not registered yet"
 	return r.progress.awaitCatalog(ctx, waiting, func(s catalog.Tx) (bool, error) {
 		p, _, err := s.Peer(r.core.id)
-		return p.Starts == r.starts.Load(), err // an uncounted boot acks with the previous number
+		// Compare start numbers, not boot ids. If a full disk has kept this boot from being saved,
+		// its acks carry the previous start number, which may already be registered.
+		return p.Starts == r.starts.Load(), err
 	})
 }
 
-// awaitBriefly is Await for at most the time of an election. If that is too short, the leader
-// refuses the acks and gives the reason.
+// awaitBriefly is like Await, but waits only as long as an election may take. It ignores errors: if
+// this boot is still unregistered, the leader rejects its acks and explains why.
 func (r *Registration) awaitBriefly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, r.core.electionWait(time.Now()))
 	defer cancel()
 	_ = r.Await(ctx)
 }
 
-// Unconfirmed reports whether this node has a catalog, but has applied neither its own membership
-// nor its removal.
+// Unconfirmed reports whether the catalog contains a Raft configuration, but lists this node
+// neither as a member nor as removed.
 func (r *Registration) Unconfirmed() (unconfirmed bool, err error) {
 	err = r.dir.catalog.View(func(s catalog.Tx) error {
 		conf, _ := s.Members()
@@ -205,14 +209,17 @@ func (r *Registration) RefuseCopy(reason error) {
 	}
 }
 
-// check refuses this node if a copy of it has registered. If the node was removed, check returns
-// the reason for [Registration.leave].
+// check compares this boot with the node table, and marks this node as refused if a copy of it has
+// registered. If the node was removed, check instead returns an error for the caller to pass to
+// [Registration.leave].
 func (r *Registration) check() (removed error) {
 	if !r.enabled {
 		return nil
 	}
 
-	counted := r.Counted() // before Self, because count sets the number first
+	// The order of these calls matters. [boot.count] updates the start number before the flag, so
+	// if Counted returns true, Self is sure to return the new number.
+	counted := r.Counted()
 	self := r.Self()
 	var verdict error
 	err := r.dir.catalog.View(func(s catalog.Tx) error {
@@ -237,9 +244,9 @@ func (r *Registration) check() (removed error) {
 	return nil
 }
 
-// leave refuses a removed node once it is out of the configuration, or has had no leader for the
-// time of an election. Until then its vote may be needed: one of two voters cannot commit the
-// removal alone.
+// leave marks this node as refused after its removal. It first waits until the node is out of
+// raft's configuration, or has been without a leader for as long as an election may take. Until
+// then its vote may be needed: with two voters, the other one cannot commit the removal alone.
 func (r *Registration) leave(reason error) {
 	c := r.core
 	tick := time.NewTicker(c.timing.heartbeat() / 4)

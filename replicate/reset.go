@@ -16,13 +16,13 @@ var ErrAlone = errors.New("this node is the only member of its cluster, so no ot
 // ErrNothingToReset means that there is neither log nor catalog.
 var ErrNothingToReset = errors.New("there is no node in this directory")
 
-// Reset turns the data directory of a stopped node into that of a new node. Blobs and tiles stay,
-// because they are verified before use. It moves node.json, the log, the catalog and the files in
-// others to a new subdirectory, whose path it returns. The files need not be readable, and none
-// is deleted.
+// Reset prepares a stopped node's data directory for use by a new node. Blobs and tiles stay,
+// because they are verified before use. It moves node.json, the log, the catalog and any other
+// named files to a new subdirectory, whose path it returns. The files need not be readable, and
+// none is deleted.
 //
-// node.json moves first, so that the old identity never exists without its votes. After a crash,
-// Open refuses the remaining files, and another Reset completes the work.
+// node.json is moved first, so that the old node id can never be used without the log that records
+// its votes. After a crash, Open refuses the remaining files, and another Reset completes the work.
 //
 // The error matches [ErrLocked] if a node runs in dir, and [ErrNothingToReset] if dir has none.
 // Unless force is set, it matches [ErrAlone] if the catalog is readable and has one member.
@@ -76,7 +76,7 @@ func checkReset(dir string, force bool) error {
 		return err
 	}
 	if err != nil {
-		return nil // an unreadable catalog is a reason to reset
+		return nil // allow the reset, which is the remedy for an unreadable catalog
 	}
 	defer c.Close()
 
@@ -101,7 +101,7 @@ func existing(dir string, names ...string) (there []string, err error) {
 	return there, nil
 }
 
-// moveAside durably moves name from dir to the same path below aside.
+// moveAside moves dir/name to aside/name, and fsyncs both parent directories.
 func moveAside(dir, aside, name string) error {
 	from, to := filepath.Join(dir, name), filepath.Join(aside, name)
 	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {

@@ -13,9 +13,9 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// A restore founds a new cluster from a copy of a catalog. All committed data stays, with the
-// same leaves and root. Nodes and votes do not. The cluster gets a new id, so that it accepts no
-// old node. It begins with one voter, and others join as empty nodes.
+// A restore creates a new cluster from a copy of a catalog. All committed data is kept, and the
+// Merkle tree is unchanged. The old members and their votes are discarded. The cluster gets a new
+// id, so that it accepts no old node. It begins with one voter, and others join as empty nodes.
 //
 // [NoteRestore] first writes a marker file, which blocks every other use of the directory.
 // [Refound] removes it last, when the log, the catalog and node.json are durable. So a node never
@@ -36,7 +36,8 @@ func checkRestored(dir string) error {
 	return nil
 }
 
-// RestoreNote returns the note of an incomplete restore into dir, or nil if there is none.
+// RestoreNote returns the JSON that [NoteRestore] saved in dir, or nil if no restore is in
+// progress.
 func RestoreNote(dir string) (json.RawMessage, error) {
 	b, err := os.ReadFile(filepath.Join(dir, RestoringName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -45,15 +46,17 @@ func RestoreNote(dir string) (json.RawMessage, error) {
 	return b, err
 }
 
-// NoteRestore begins a restore into dir, or replaces the note of one in progress. No node can use
-// dir until [Refound] succeeds. note is saved as JSON for [RestoreNote].
+// NoteRestore marks dir as being restored, so that no node can use it until [Refound] succeeds. It
+// saves the note as JSON in the marker file, replacing any earlier one. [RestoreNote] reads it
+// back.
 func NoteRestore(dir string, note any) error {
 	return disk.ReplaceJSON(filepath.Join(dir, RestoringName), note)
 }
 
 // Refound completes a restore that [NoteRestore] began, and makes dir the first node of a new
-// cluster. It moves the catalog at path into dir and adds the audit rows. That file must be
-// checked, and on the same file system. Files of an interrupted Refound are deleted.
+// cluster. It moves the catalog at path into dir and adds the audit rows. The caller must have
+// verified that catalog, which must be on the same file system. Files left by an interrupted
+// Refound are deleted.
 func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 	if have, err := exists(filepath.Join(dir, RestoringName)); err != nil || !have {
 		return Identity{}, errors.Join(err, fmt.Errorf("%s: no restore was begun", dir))

@@ -13,8 +13,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// maxReports is how many reports are kept per peer. Peers report at different times, and only
-// roots at the same seq can be compared.
+// maxReports is how many reported roots are kept per peer. A history is needed because peers report
+// at different times, and only roots at the same seq can be compared.
 const maxReports = 64
 
 // Roots compares the Merkle root of this node's catalog with those of its peers.
@@ -25,7 +25,7 @@ type Roots struct {
 	own     catalog.Roots
 
 	mu      sync.Mutex
-	reports map[string][]report // guarded by mu; by node, oldest first
+	reports map[string][]report // recent roots by node id, oldest first; guarded by mu
 }
 
 type report struct {
@@ -33,9 +33,9 @@ type report struct {
 	root tlog.Hash
 }
 
-// Compare records the root that a peer reports for seq. If a quorum of the voters has a root that
-// differs from this node's, this catalog is not the committed one. The node then leaves the
-// cluster, and all reads of the catalog fail.
+// Compare records the root that a peer reports for seq. If a quorum of the voters agrees on a root
+// that differs from this node's, the local catalog has diverged. The node then leaves the cluster,
+// and all reads of the catalog fail.
 func (r *Roots) Compare(id string, seq int64, root tlog.Hash) {
 	if id == r.core.id {
 		return
@@ -111,7 +111,7 @@ func (r *Roots) diverge(err error) {
 	r.core.refusal.refuse(err)
 }
 
-// update computes this node's roots for the new leaves.
+// update computes this node's Merkle root for each leaf that was added since the last call.
 func (r *Roots) update() {
 	if err := r.own.Follow(r.catalog); err != nil && !errors.Is(err, artifact.ErrUnavailable) {
 		r.log.Error("compute the roots of the catalog", "err", err)

@@ -17,14 +17,15 @@ import (
 // a flipped bit may still parse. The node would then apply different data than its peers, or send
 // it to them.
 //
-// The seal is a prefix of the entry's Extensions, which raft does not use. GetLog removes it:
+// The checksum, called the seal, is prepended to the entry's Extensions field, which raft does not
+// use. GetLog removes it again. Its format is:
 //
 //	byte    1
 //	uint32  CRC-32C of: index (uint64), term (uint64), type (byte), length of the original
 //	        extensions (uint64), original extensions, data
 //
-// Numbers are big endian. A missing or wrong seal is damage. bbolt panics on a damaged page, and
-// each method turns that panic into an error.
+// Numbers are big endian. An entry with a missing or wrong seal is reported as damaged. bbolt
+// panics on a damaged page, and each method turns that panic into an error.
 type sealedLog struct {
 	*raftboltdb.BoltStore
 }
@@ -106,7 +107,8 @@ func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// checkReadable checks the entries that raft reads at its start: the last one, and all after applied.
+// checkReadable verifies the entries that raft reads at startup: the last entry, and all entries
+// that have not been applied yet.
 func (s *sealedLog) checkReadable(f logState, applied uint64) error {
 	var l raft.Log
 	for index := max(f.first, min(applied+1, f.last)); index > 0 && index <= f.last; index++ {
@@ -140,7 +142,7 @@ func (s *sealedLog) GetUint64(k []byte) (uint64, error) {
 func (s *sealedLog) FirstIndex() (uint64, error) { return safely(s.BoltStore.FirstIndex) }
 func (s *sealedLog) LastIndex() (uint64, error)  { return safely(s.BoltStore.LastIndex) }
 
-// safely is [catalog.Safely] for a function with a result.
+// safely is like [catalog.Safely], for a function that returns a value.
 func safely[T any](f func() (T, error)) (v T, err error) {
 	err = catalog.Safely(true, func() (err error) { v, err = f(); return err })
 	return v, err

@@ -30,11 +30,11 @@ type snapshots struct {
 	fsync func(*os.File) error // set by tests
 
 	mu      sync.Mutex
-	pending *installed // guarded by mu; received and checked, to be restored next
+	pending *installed // the verified snapshot that is waiting for Restore; guarded by mu
 }
 
-// maxSends bounds the concurrent sends. Each keeps a read transaction open, which keeps bbolt
-// from reusing freed pages.
+// maxSends limits how many snapshots are sent concurrently. Each holds a read transaction open,
+// which prevents bbolt from reusing freed pages.
 const maxSends = 2
 
 const (
@@ -83,7 +83,7 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, r, nil
 }
 
-// Create begins a local snapshot, or the installation of the leader's.
+// Create returns a sink, either for taking a local snapshot or for receiving one from the leader.
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64,
 	conf raft.Configuration, confIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
@@ -102,11 +102,11 @@ type sink struct {
 	store *snapshots
 	meta  raft.SnapshotMeta
 	local bool             // set by liveSnapshot.Persist
-	file  *os.File         // file of a received snapshot; created at its first byte
-	in    catalog.Unsealer // writes to file
+	file  *os.File         // temporary file for a received snapshot; created on the first Write
+	in    catalog.Unsealer // strips the stream's checksum and writes the data to the file
 	done  bool
 
-	synced int64 // bytes of file that are durable
+	synced int64 // size of the file at the last fsync
 }
 
 func (k *sink) ID() string {
@@ -217,9 +217,9 @@ func (k *sink) sync() error {
 	})
 }
 
-// recordLocal advances the catalog's index to meta.Index. That can be higher than the last
-// applied entry, because raft also counts entries that never reach the catalog. After the log is
-// compacted, a restart must not ask for them.
+// recordLocal advances the catalog's index to that of a local snapshot. The snapshot's index can be
+// higher, because raft also counts barriers and no-ops, which are never applied to the catalog.
+// Without this, a restart would try to replay those entries after compaction has deleted them.
 func (s *snapshots) recordLocal(meta raft.SnapshotMeta) error {
 	return s.guard.write("note a snapshot in the catalog", func() error {
 		return s.catalog.Update(func(st catalog.Tx) error { return st.AdvanceTo(meta) })
@@ -236,7 +236,7 @@ type installed struct {
 // Read is never called, because Restore renames the file.
 func (*installed) Read([]byte) (int, error) { return 0, io.EOF }
 
-// Close removes the file if Restore did not take it.
+// Close removes the file, unless Restore has already renamed it.
 func (in *installed) Close() error {
 	if err := os.Remove(in.path); !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -244,14 +244,14 @@ func (in *installed) Close() error {
 	return nil
 }
 
-// alignLog makes the log agree with an installed snapshot, which raft does not do
-// (hashicorp/raft#697). applied is the index of the catalog that the snapshot replaced.
+// alignLog makes the log consistent with an installed snapshot, which raft fails to do
+// (hashicorp/raft#697). The applied argument is the index of the catalog that was replaced.
 //
-// Unless the log has the snapshot's last entry, its entries after applied may come from a deposed
-// leader. This node would send them to others as committed when it leads, so they are deleted.
-// An empty entry takes the place of the snapshot's last one, because raft refuses a leader's
-// entries if it cannot look up the term before them. The empty entry is never sent: the entry
-// before it is missing.
+// Unless the log contains the snapshot's last entry, the unapplied entries before it may come from
+// a deposed leader. If this node became leader, it would send them to others as committed, so they
+// are deleted. A no-op is then stored at the snapshot's index, because raft rejects new entries if
+// it cannot look up the term of the preceding one. For the same reason the no-op is never sent to a
+// follower: its own predecessor is missing.
 func alignLog(log raft.LogStore, applied uint64, snapshot raft.SnapshotMeta) error {
 	if applied+1 >= snapshot.Index {
 		return nil

@@ -20,17 +20,17 @@ type Status struct {
 	Leader        string    `json:"leader"`  // the leader's id; "" while there is none
 	Term          uint64    `json:"term"`    // the current Raft term
 	Applied       uint64    `json:"applied"` // index of the last entry that is in the catalog
-	Seq           int64     `json:"seq"`     // leaves of the Merkle tree
+	Seq           int64     `json:"seq"`     // number of leaves in the catalog's Merkle tree
 	Root          tlog.Hash `json:"root"`    // root hash of that tree
 	Manifests     int64     `json:"manifests"`
 	Conflicts     int64     `json:"conflicts"`
-	Clock         time.Time `json:"clock"` // every change up to then is in the catalog
+	Clock         time.Time `json:"clock"` // the catalog contains all changes up to this time
 	CatalogBytes  int64     `json:"catalogBytes"`
 	LogBytes      int64     `json:"logBytes"`
 	Databases     []string  `json:"databases"` // trusted checksum databases
 	Frozen        []string  `json:"frozen"`    // databases with an unacknowledged fork
 	Fault         string    `json:"fault"`     // why this node cannot write; "" if it can
-	Full          bool      `json:"full"`      // Fault is only a full disk
+	Full          bool      `json:"full"`      // true if Fault is only due to a full disk
 	Damage        string    `json:"damage"`    // known damage, which may hide rows of the catalog
 	LeaderAddress string    `json:"leaderAddress"`
 	Name          string    `json:"name"`
@@ -38,7 +38,7 @@ type Status struct {
 	NodeRole      string    `json:"nodeRole"` // RoleVoter or RoleReplica
 	Version       string    `json:"version"`
 	Boot          string    `json:"boot"`        // random id of this boot
-	Starts        uint64    `json:"starts"`      // how often its directory was opened
+	Starts        uint64    `json:"starts"`      // how many times the data directory has been opened
 	LastIndex     uint64    `json:"lastIndex"`   // index of the last entry in the log
 	CommitIndex   uint64    `json:"commitIndex"` // highest index that this node knows to be committed
 	Refused       string    `json:"refused"`     // why the cluster has refused this node
@@ -46,14 +46,15 @@ type Status struct {
 	Profile       string    `json:"profile"`     // lan or wan; "" for a Catalog
 	Diverged      string    `json:"diverged"`    // evidence that the catalog differs from the quorum's
 
-	OwnLog *catalog.OwnLog `json:"ownLog,omitempty"` // records of private modules; nil: there are none
+	OwnLog *catalog.OwnLog `json:"ownLog,omitempty"` // the log of private versions; nil if there are none
 }
 
 // Status returns the state of this node. It contacts no peer.
 func (n *Node) Status(ctx context.Context) (Status, error) {
 	c := n.core
 	st := Status{ID: c.id, Role: "shutdown", Profile: c.timing.profile()}
-	if !isClosed(c.ended) { // after that, raft may report itself as a follower
+	// After a shutdown raft may report itself as a follower, so ask it only while it is running.
+	if !isClosed(c.ended) {
 		addr, leader := c.leader()
 		st.Role, st.Leader, st.LeaderAddress = roles[c.raft.State()], string(leader), string(addr)
 		if st.Role == roles[raft.Leader] && c.conns.paused() {
@@ -69,7 +70,8 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	} else if err := c.guard.Paused(); err != nil {
 		st.Fault, st.Full = err.Error(), errors.Is(err, errFull)
 	}
-	if err := c.guard.Hanging(); err != nil && st.Fault == "" { // a write by another user of the disk hangs
+	// Also report a hanging write by another component that shares the disk.
+	if err := c.guard.Hanging(); err != nil && st.Fault == "" {
 		st.Fault = err.Error()
 	}
 	if err := c.refusal.err(); err != nil {

@@ -44,10 +44,10 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 	return d.proposer.commit(ctx, catalog.TrustCommand{Key: key})
 }
 
-// CommitTreeHead commits msg, a signed tree head of db. For the first head, base is 0 and there
-// is no proof. Otherwise base is the size of the newest committed head, and proof is the
-// consistency proof between the two trees. A larger tree becomes the newest head, and a smaller
-// one is kept as an anchor. A known head is no error.
+// CommitTreeHead commits msg, a signed tree head of db. For the first head, base is 0 and there is
+// no proof. Otherwise base is the size of the newest committed head, and proof is the consistency
+// proof between the two trees. A larger tree becomes the newest head. A smaller one is also kept,
+// so that records can be proved against it. Committing a known head again succeeds.
 //
 // The error matches:
 //
@@ -87,9 +87,9 @@ func (d SumDBs) AckFork(ctx context.Context, db string) error {
 	return d.proposer.commit(ctx, catalog.AckForkCommand{Database: db})
 }
 
-// notifyForks calls c.OnFork once for each committed fork, also for acknowledged ones. Apply must
-// not wait for that callback, so it only signals changed, and notifyForks reads the forks from the
-// catalog.
+// notifyForks calls c.OnFork once for each committed fork, even if it has been acknowledged. Apply
+// must not block on that callback, so it only signals the changed channel. notifyForks then reads
+// the forks from the catalog.
 func notifyForks(ctx context.Context, db *catalog.DB, changed <-chan struct{}, c *Config) {
 	notified := map[string]bool{}
 	for {

@@ -49,8 +49,8 @@ func (n *Node) superviseRaft(leading <-chan bool) {
 	}
 }
 
-// endRaft shuts raft down. The wait is bounded, because one of its goroutines may hang in the
-// disk.
+// endRaft shuts raft down. It waits only for a limited time, because one of raft's goroutines may
+// be stuck in disk I/O.
 func (n *Node) endRaft() {
 	c := n.core
 	if !c.futures.drain(c.timing.heartbeat()) {
@@ -62,7 +62,7 @@ func (n *Node) endRaft() {
 	if c.guard.Failed() != nil {
 		c.conns.end()
 	}
-	n.dir.catalog.EndStreams() // raft would wait for them
+	n.dir.catalog.EndStreams() // abort outgoing snapshots, which would block raft's shutdown
 	if t, ok := c.transport.(*netTransport); ok {
 		t.end()
 	}
@@ -119,7 +119,7 @@ func (n *Node) observe(o raft.Observation) {
 		if d == raft.Leader {
 			c.liveness.forgetHeartbeats()
 		}
-		if d == raft.Shutdown && !c.stopping() { // raft ends by itself when the leader is removed
+		if d == raft.Shutdown && !c.stopping() { // raft shuts down if removed while leader
 			c.refusal.refuse(catalog.ErrRemoved)
 		}
 	}
@@ -132,8 +132,9 @@ func (n *Node) observe(o raft.Observation) {
 // needs no snapshot.
 const minTrailing = 1024
 
-// trimLog keeps the log within Config.LogBudget. TrailingLogs counts entries, which have between
-// 200 bytes and 256 KiB. During an import, a million of them would fill the disk.
+// trimLog keeps the log within Config.LogBudget. TrailingLogs alone is not enough, because it
+// counts entries, whose size ranges from 200 bytes to 256 KiB. During an import, a million of them
+// would fill the disk.
 func (n *Node) trimLog() {
 	used, entries, err := n.dir.logUsage()
 	if err != nil {

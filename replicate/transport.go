@@ -19,11 +19,13 @@ import (
 
 // Network connects a node with its peers. It must authenticate both ends of each connection.
 type Network interface {
-	// Accept returns the Raft connections of peers. Addr is the default of Config.Self.Address.
+	// The listener accepts Raft connections from peers. Its address is the default for
+	// Config.Self.Address.
 	net.Listener
 
-	// Dial opens a Raft connection to the node id at addr. It must fail if another node answers.
-	// An error whose method Starting returns true is not logged as an error.
+	// Dial opens a Raft connection to the given node at addr. It must fail if a different node
+	// answers. If the error has a Starting method that returns true, the failure is expected and is
+	// not logged as an error.
 	Dial(ctx context.Context, id, addr string) (net.Conn, error)
 
 	// Forward passes body to [Proposer.Accept] of the leader, and returns its answer.
@@ -43,8 +45,8 @@ type address string
 func (address) Network() string  { return "tcp" }
 func (a address) String() string { return string(a) }
 
-// newTransport returns the transport of the node id, whose own address is addr. Without a network
-// it reaches no other node.
+// newTransport returns the Raft transport for this node, given its id and address. If the network
+// is nil, it returns an in-memory transport that is connected to nothing.
 func newTransport(s Network, id, addr string, book *addressBook, conns *openConns, log *slog.Logger) raft.Transport {
 	if s == nil {
 		_, t := raft.NewInmemTransport(raft.ServerAddress(id))
@@ -58,8 +60,8 @@ func newTransport(s Network, id, addr string, book *addressBook, conns *openConn
 	}))
 }
 
-// streamLayer adapts a Network to raft. raft dials only addresses, so ours have the form
-// "id@address", and the Network can verify the id.
+// streamLayer adapts a Network to raft. raft passes only an address to Dial, but the Network also
+// needs the node id to verify it. So addresses have the form "id@address".
 type streamLayer struct {
 	Network
 	id    string
@@ -112,8 +114,8 @@ func (l streamLayer) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return raft.ServerAddress(string(id) + "@" + addr), nil
 }
 
-// netTransport is raft's transport with two changes: incoming requests pass an [inbox], and
-// pipelines cannot block permanently.
+// netTransport wraps raft's transport with two changes: incoming requests go through an [inbox],
+// and pipelines cannot block permanently.
 //
 // A pipeline of raft 1.7.3 has no spare buffer. If a follower refuses a request or has a newer
 // term, raft stops reading responses. The sending goroutine may then block permanently, which
@@ -129,7 +131,8 @@ type netTransport struct {
 	ended bool               // guarded by mu
 }
 
-// pipelineStall exceeds the longest time that the response to the previous request can take.
+// pipelineStall is how long a send may block before its pipeline is closed. A send normally waits
+// only for the previous response, so this is longer than any response can take.
 const pipelineStall = 2 * rpcTimeout
 
 func newNetTransport(t *raft.NetworkTransport) *netTransport {
@@ -187,7 +190,7 @@ func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serve
 	return p, nil
 }
 
-// end stops the inbox and closes all pipelines, also those that are opened later.
+// end stops the inbox and closes all pipelines, including any that are opened later.
 func (t *netTransport) end() {
 	t.inbox.stop()
 	t.mu.Lock()
@@ -221,13 +224,13 @@ func (p *pipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// openConns tracks raft's connections, so that the node can close them without raft. If a
-// leader's main goroutine hangs in the disk, its heartbeats continue until the connections close.
+// openConns tracks raft's connections, so that the node can close them without raft's help. This is
+// the only way to stop a leader's heartbeats while its main goroutine is stuck in disk I/O.
 type openConns struct {
 	mu    sync.Mutex
 	conns map[*openConn]bool // guarded by mu
 	ended bool               // guarded by mu; new connections are refused permanently
-	hangs int                // guarded by mu; hanging writes, during which new connections are refused
+	hangs int                // number of pause calls not yet matched by resume; guarded by mu
 }
 
 var errPaused = fmt.Errorf("the disk of this node hangs: %w", net.ErrClosed)
@@ -241,7 +244,7 @@ func (o *openConns) add(c net.Conn) (net.Conn, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.ended || o.hangs > 0 {
-		_ = c.Close() // nothing was sent yet
+		_ = c.Close() // nothing was sent yet, so the error does not matter
 		if o.ended {
 			return nil, net.ErrClosed
 		}

@@ -10,33 +10,36 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// [nextChange] decides which node gets or loses a vote. The first rule that applies wins:
+// This file decides which nodes should be voters. The leader calls [nextChange] periodically, and
+// the first of these rules that applies wins:
 //
 //   - A node that was removed leaves the configuration.
 //   - If there are too few voters, a nonvoter that holds every blob is promoted, from the zone
 //     with the fewest voters.
-//   - If a zone has at least two voters more than another, one vote moves. The promotion comes
-//     before the demotion, so the cluster temporarily has one voter more, and never one fewer.
+//   - If one zone has at least two more voters than another, the leader promotes a node in the
+//     smaller zone and then demotes one in the larger. This is called a move, and the promoted node
+//     is its target. For example, zones with 3 and 0 voters go to 3 and 1, and then to 2 and 1. The
+//     cluster temporarily has one voter too many, but never too few.
 //
-// A move starts only if all voters answer, and the candidate has been eligible for Config.steady.
-// So a flapping zone moves no votes. If a voter becomes silent between the two steps, it is
-// demoted after Config.steady, because the extra voter lowers the fault tolerance. A leader never
-// demotes itself.
+// A move starts only if all voters respond and the target has been eligible for Config.steady, so a
+// flapping zone causes no moves. If a voter stops responding between the two steps, that voter is
+// the one to be demoted, after Config.steady. Keeping it as an extra voter would lower the fault
+// tolerance. A leader never demotes itself.
 //
-// The catalog row "rebalance" names the target of a move. It is written before the first step and
-// removed after the second. With it, a new leader can tell the extra voter from one that an
-// operator promoted:
+// The catalog row "rebalance" holds the target's id. It is written before the promotion and removed
+// after the demotion. This lets a new leader distinguish an unfinished move from a promotion by an
+// operator:
 //
 //	if the leader dies after   the next leader
 //	writing the row            promotes the node, or removes the row if the node cannot vote now
 //	the promotion              demotes a voter of the largest zone, as soon as that is safe
 //	the demotion               removes the row
 
-// voteChange is one step towards the wanted voters.
+// voteChange is one step towards the desired set of voters.
 type voteChange struct {
 	act    act
 	node   string
-	steady bool // the change is not urgent, and waits until it has been wanted for Config.steady
+	steady bool // if true, act only once the same change has been chosen for Config.steady
 }
 
 type act int
@@ -44,9 +47,9 @@ type act int
 const (
 	stay    act = iota // do nothing
 	drop               // take a removed node out of the configuration
-	promote            // give a node a vote
-	demote             // take a node's vote, to balance the zones
-	move               // record the target of a move; an empty node ends the move
+	promote            // make a nonvoter a voter
+	demote             // make a voter a nonvoter, to balance the zones
+	move               // start rebalancing towards a node, or finish if the node id is empty
 )
 
 // clusterView is the input of nextChange.
@@ -54,19 +57,19 @@ type clusterView struct {
 	nodes      nodeStates
 	self       string
 	wanted     int    // how many voters there should be
-	goal       int64  // seq up to which a candidate must hold every blob; -1: unknown, so no vote changes
-	changeSeq  int64  // seq that the voters had acked before the last change
-	rebalance  bool   // votes may move between zones
-	moveTarget string // target of the current move; "": none
+	goal       int64  // a candidate must hold every blob up to this seq; -1 prevents voter changes
+	changeSeq  int64  // the catalog's seq just after the last configuration change
+	rebalance  bool   // whether the feature level allows rebalancing voters between zones
+	moveTarget string // id of the node being promoted to rebalance the zones, or ""
 }
 
 // nodeState is a node as the leader sees it.
 type nodeState struct {
 	catalog.Peer
-	gone    bool  // it was removed
-	answers bool  // always true for the leader itself
+	gone    bool  // the node has been removed from the cluster
+	answers bool  // the node is responding; always true for the leader itself
 	unfit   bool  // not known to be able to vote and lead; see Monitor
-	holds   int64 // seq up to which it holds every blob; -1: unknown
+	holds   int64 // the node holds every blob up to this seq; -1 if unknown
 }
 
 type nodeStates []nodeState
@@ -112,7 +115,7 @@ func isUnderrepresented(zone string, zones map[string]int) bool {
 	return largestZone(zones)-zones[zone] >= 2
 }
 
-// continueMove returns the next step of the current move.
+// continueMove returns the next step of the zone rebalancing that is in progress.
 func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 	if !v.caughtUp() {
 		return voteChange{}
@@ -134,7 +137,7 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 		return endMove
 	}
 
-	// The target has its vote, so another voter must lose one.
+	// The target has been promoted, so another voter must be demoted.
 	from, ok := v.surplus(zones)
 	var silent []string // the other voters that do not answer
 	for _, p := range v.nodes {
@@ -154,15 +157,15 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 	return voteChange{}
 }
 
-// caughtUp reports whether the last change is complete: all voters that answer hold the blobs
-// that the earlier voters had acked.
+// caughtUp reports whether all responding voters hold every blob that was committed before the last
+// configuration change.
 func (v clusterView) caughtUp() bool {
 	lags := func(p nodeState) bool { return p.Voter && p.holds >= 0 && p.holds < v.changeSeq }
 	return !slices.ContainsFunc(v.nodes, lags)
 }
 
-// nextVoter returns the best candidate among those that hold every blob. It prefers the zone with
-// the fewest voters, then fit nodes, then the lowest id.
+// nextVoter returns the best nonvoter to promote, among those that hold every blob. It prefers the
+// zone with the fewest voters, then healthy nodes, then the lowest id.
 func (v clusterView) nextVoter(nodes nodeStates, zones map[string]int) (nodeState, bool) {
 	var able nodeStates
 	for _, p := range nodes {
@@ -182,8 +185,8 @@ func (v clusterView) nextVoter(nodes nodeStates, zones map[string]int) (nodeStat
 	}), true
 }
 
-// surplus returns the voter to demote, from the most crowded zone. It prefers silent and unfit
-// voters, and never picks the leader or the target of the move.
+// surplus returns the voter to demote, from the zone with the most voters. It prefers unresponsive
+// and unhealthy voters, and never picks the leader or the node that was just promoted.
 func (v clusterView) surplus(zones map[string]int) (nodeState, bool) {
 	var able nodeStates
 	for _, p := range v.nodes {
@@ -209,7 +212,7 @@ func toInt(b bool) int {
 	return 0
 }
 
-// find returns the zero value for an unknown id.
+// find returns the state of the given node, or the zero value if the id is unknown.
 func (s nodeStates) find(id string) (p nodeState) {
 	if i := slices.IndexFunc(s, func(p nodeState) bool { return p.ID == id }); i >= 0 {
 		p = s[i]
@@ -232,8 +235,8 @@ func largestZone(zones map[string]int) int {
 	return slices.Max(append(slices.Collect(maps.Values(zones)), 0))
 }
 
-// quorum returns the quorum after the node id gets or loses its vote. With an empty id it returns
-// the current one.
+// quorum counts the voters as they would be after promoting (voter is true) or demoting the given
+// node. With an empty id it counts the current voters.
 func (s nodeStates) quorum(id string, voter bool) (q Quorum) {
 	for _, p := range s {
 		votes := p.Voter
@@ -257,9 +260,10 @@ func (s nodeStates) quorum(id string, voter bool) (q Quorum) {
 // Quorum counts the voters, those needed for a commit, and those that answer.
 type Quorum struct{ Voters, Needed, Alive int }
 
-// QuorumError is an [artifact.ErrUnavailable]: after a member change, too few voters would answer.
+// QuorumError reports that a membership change would leave too few responding voters for a quorum.
+// It wraps [artifact.ErrUnavailable].
 type QuorumError struct {
-	What  string // the change
+	What  string // description of the refused change
 	After Quorum
 }
 
@@ -280,14 +284,14 @@ func (q Quorum) check(what string) error {
 	return nil
 }
 
-// IncompleteError is an [artifact.ErrUnavailable]: a member change must wait until a node holds
-// every blob. Otherwise the last copy of a blob could leave the cluster.
+// IncompleteError reports that a membership change must wait until a node holds every blob.
+// Otherwise the last copy of a blob could leave the cluster. It wraps [artifact.ErrUnavailable].
 type IncompleteError struct {
-	What  string // the change
+	What  string // description of the refused change
 	Node  string // the node that lacks blobs
 	Known bool   // false if the node does not answer
-	Holds int64  // seq up to which it holds every blob
-	Wants int64  // seq of the catalog
+	Holds int64  // the node holds every blob up to this seq
+	Wants int64  // the catalog's seq, which the node must reach
 }
 
 func (e *IncompleteError) Error() string {

@@ -9,19 +9,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// futures counts raft's unanswered futures.
+// futures tracks the raft futures that have not completed yet.
 //
-// When raft 1.7.3 shuts down, it never answers the futures of entries that are not applied yet. So
-// the node waits for the answers before it shuts raft down. Even a leader that cannot commit
-// answers, when its lease ends. If that takes too long, the open futures fail with
-// raft.ErrRaftShutdown.
+// When raft 1.7.3 shuts down, it never completes the futures of unapplied entries. The node
+// therefore waits for all futures before it shuts raft down. Even a leader that cannot commit
+// completes them, when its lease expires. If the wait takes too long, the remaining futures fail
+// with raft.ErrRaftShutdown.
 type futures struct {
 	mu    sync.Mutex
 	open  int           // guarded by mu
 	ended bool          // guarded by mu; new futures are refused
-	idle  chan struct{} // guarded by mu; made by drain, closed when open reaches 0
+	idle  chan struct{} // guarded by mu; created by drain, closed when no futures are left
 
-	abandoned chan struct{} // made by the first begin; closed when drain gives up
+	abandoned chan struct{} // created with the first future; closed if drain times out
 }
 
 // track calls f and returns its future, with a channel that receives the future's error. After
@@ -42,8 +42,9 @@ func track[F raft.Future](fs *futures, f func() F) (future F, answer <-chan erro
 	return future, answered
 }
 
-// endWith makes the Error method of a future return when ended is closed. raft's futures have the
-// exported field ShutdownCh for that, but their types are not exported, and raft leaves it nil.
+// endWith makes a future's Error method return once the given channel is closed. raft's futures
+// have an exported ShutdownCh field for this, but raft leaves it nil. Their types are unexported,
+// so the field is set using reflection.
 func endWith(future raft.Future, ended chan struct{}) {
 	if v := reflect.Indirect(reflect.ValueOf(future)); v.Kind() == reflect.Struct {
 		if field := v.FieldByName("ShutdownCh"); field.CanSet() && field.IsNil() {
@@ -133,7 +134,7 @@ func isClosed(ch <-chan struct{}) bool {
 	}
 }
 
-// backoff returns a random delay that grows with the number of tries.
+// backoff returns a jittered delay that grows exponentially with the number of attempts.
 func backoff(try int) time.Duration {
 	most := min(50*time.Millisecond<<min(try, 10), 2*time.Second)
 	return most/2 + rand.N(most/2)

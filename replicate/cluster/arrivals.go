@@ -6,9 +6,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// arrivals are the blobs that this node is pulling from another zone, or that are being spread to
-// it. Local callers and nodes of the zone wait for an arrival, so that the blob enters the zone
-// only once. An arrival waits only for a sender that has the bytes, so there is no deadlock.
+// arrivals tracks incoming blob transfers: pulls from another zone, and uploads from a peer that is
+// about to publish the blob. Local callers and other nodes in the zone wait for such a transfer
+// instead of starting their own, so that the blob enters the zone only once. This cannot deadlock,
+// because a transfer itself waits only for a sender that already has the blob.
 type arrivals struct {
 	mu  sync.Mutex
 	all map[artifact.Digest]*arrival // guarded by mu
@@ -22,8 +23,8 @@ type arrival struct {
 	done       chan struct{}        // closed after success or failure
 }
 
-// begin registers an arrival, which the caller must end. If the blob is arriving already, begin
-// returns the existing arrival, and mine is false.
+// begin registers a new transfer and returns it with true. The caller must then call [arrival.end].
+// If the blob is already being transferred, begin returns the existing transfer and false.
 func (s *arrivals) begin(d artifact.Digest, b *artifact.Background) (a *arrival, mine bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

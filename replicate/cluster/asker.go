@@ -22,7 +22,8 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Asker sends requests for an upstream or a checksum database to their owner, see [Owners].
+// Asker delegates requests for an upstream or a checksum database to their owner, the node that
+// makes them on behalf of the whole cluster. See [Owners].
 type Asker struct {
 	owners     *Owners
 	link       *peer.Link
@@ -31,7 +32,7 @@ type Asker struct {
 	noUpstream bool
 	missed     func(id string, err error) // reports that a peer did not answer
 	client     func(context.Context) string
-	isPrivate  func(modulePath string) bool // nil: no module is private
+	isPrivate  func(modulePath string) bool // if nil, all modules are public
 	log        *slog.Logger
 
 	badAnswers atomic.Int64 // counts answers that were malformed, or did not match the request
@@ -41,8 +42,8 @@ type Asker struct {
 var ErrNoFetcher = fmt.Errorf("this node has no upstream access (--no-upstream), and no other node can fetch for it now: %w",
 	artifact.ErrUnavailable)
 
-// NoUpstream is the upstream of a node without upstream access. Its errors lead to 503, whereas a
-// node with --offline answers as if only the stored modules existed.
+// NoUpstream is a stub upstream for a node without upstream access. Its errors result in a 503.
+// This differs from --offline, where a node answers as if only the stored modules existed.
 type NoUpstream struct{}
 
 // Fetch returns [ErrNoFetcher].
@@ -67,16 +68,17 @@ type request struct {
 	Op       uint8  `json:"op,omitempty"`   // an artifact.Op
 	Query    string `json:"query,omitempty"`
 	Database string `json:"database,omitempty"` // a checksum database; Query is then a path in it
-	Private  bool   `json:"private,omitempty"`  // the module is private at the node that asks
+	Private  bool   `json:"private,omitempty"`  // whether the requesting node considers the module private
 }
 
-// queryAnswer is artifact.Answer in JSON.
+// queryAnswer is the JSON form of [artifact.Answer].
 type queryAnswer struct {
 	Body []byte        `json:"body"`
 	Age  time.Duration `json:"age"`
 }
 
-// question is a request to the owner of key. parse must reject a malformed or mismatched answer.
+// question is a request for the node that owns the given key. Its parse function decodes the
+// response, and must reject one that is malformed or does not match the request.
 type question[T any] struct {
 	key   string
 	path  string
@@ -143,11 +145,12 @@ func parseQueryAnswer(from peer.Member, b []byte) (artifact.Answer, error) {
 	return artifact.Answer{Body: answer.Body, Age: answer.Age, From: "node " + from.Name}, nil
 }
 
-// askOwners asks the nodes that rank before this one.
+// askOwners sends the question to each node that ranks ahead of this one, until one answers it.
 func askOwners[T any](ctx context.Context, a *Asker, q question[T], t Ranking) reply[T] {
 	q.body.Private = a.isPrivate != nil && a.isPrivate(q.body.Module)
 	if q.body.Private {
-		// Check even if this node is the owner, because it would spread a copy to its peers.
+		// The check is needed even if this node fetches the module itself, because it then sends
+		// copies to its peers.
 		if err := a.checkPrivateLevel(ctx); err != nil {
 			return reply[T]{ok: true, err: err}
 		}
@@ -165,9 +168,9 @@ func askOwners[T any](ctx context.Context, a *Asker, q question[T], t Ranking) r
 	return reply[T]{ok: true, err: ErrNoFetcher}
 }
 
-// maxNodeSpecific is how many nodes are tried after errors that may be specific to one node, such
-// as a 403. Then the error is final, or a large cluster would repeat a forbidden request many
-// times.
+// maxNodeSpecific is how many nodes may fail with an error that could be specific to one node, such
+// as a 403, before the error is treated as final. Without a limit, a large cluster would repeat a
+// forbidden request many times.
 const maxNodeSpecific = 2
 
 // joinNodeSpecific combines the errors of several nodes into a final one.
@@ -179,7 +182,8 @@ func joinNodeSpecific(errs []error) error {
 	return fmt.Errorf("%v: %w", strings.ReplaceAll(errors.Join(errs...).Error(), "\n", "; "), class)
 }
 
-// askEach asks the nodes in order. last is the last error that a node sent.
+// askEach asks the nodes in order until one gives a definitive reply. If none does, the second
+// result is the last error that a node returned.
 func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Member) (r reply[T], last error) {
 	b, err := json.Marshal(q.body)
 	if err != nil {
@@ -232,8 +236,10 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 	return reply[T]{}, last
 }
 
-// mayDiffer reports whether another node may succeed after err. One node alone may have lost its
-// connection to the upstream or the leader. If this node has no leader either, there is no quorum.
+// mayDiffer reports whether it is worth asking another node after one has returned err. The failing
+// node may be the only one that has lost its connection to the upstream or the leader. But if it
+// reports no quorum and this node has no leader either, the whole cluster is assumed to be
+// affected.
 func (a *Asker) mayDiffer(err error) bool {
 	if errors.Is(err, artifact.ErrNoQuorum) {
 		id, _, _ := a.replica.Leader()
@@ -242,7 +248,8 @@ func (a *Asker) mayDiffer(err error) bool {
 	return errors.Is(err, artifact.ErrUnavailable)
 }
 
-// askOne sends a request to one candidate for key. answered is as in [ReadAnswer].
+// askOne sends a request to one candidate owner of key. See [ReadAnswer] for the meaning of the
+// results.
 func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string,
 	body []byte) (answer []byte, answered bool, err error) {
 	ctx, cancel := a.owners.whileOwner(ctx, m, key)

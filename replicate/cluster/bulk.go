@@ -20,10 +20,10 @@ const (
 	bulkRounds = 3 // the maximum number of nodes that are asked for one blob
 )
 
-// FetchBulk pulls refs, and divides them among the nodes of the zone. If these lack a blob and
-// this node is its relay, it asks the nearest node of another zone. It calls take with each
-// response and the indexes in refs that were requested. Without any peer, the error matches
-// [errors.ErrUnsupported].
+// FetchBulk pulls many blobs, dividing them among the nodes in this zone. If those lack a blob and
+// this node is its relay (see [Route]), it asks the nearest node in another zone. The take callback
+// receives each response, along with the indexes into refs that were requested. If there is no peer
+// to ask, the error matches [errors.ErrUnsupported].
 func (f *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
 	take func([]int, io.Reader, string) artifact.BulkResult) error {
 	b := &bulkFetch{Puller: f, refs: refs, take: take, sources: f.bulkSources(refs)}
@@ -49,7 +49,9 @@ func (f *Puller) bulkSources(refs []artifact.Ref) [][]peer.Member {
 	out := make([][]peer.Member, len(refs))
 	for i, ref := range refs {
 		route := neighbours.Route(ref.Digest)
-		if f.FromBucket != nil { // a single pull asks the bucket before other zones
+		// If there is a bucket, skip the other zones. Blobs that remain missing are pulled
+		// individually, and an individual pull tries the bucket before other zones.
+		if f.FromBucket != nil {
 			route.Far = nil
 		}
 		out[i] = bulkOrder(ref.Digest, route, lead.ID)
@@ -57,8 +59,9 @@ func (f *Puller) bulkSources(refs []artifact.Ref) [][]peer.Member {
 	return out
 }
 
-// bulkOrder returns the sources of a blob: first the nodes of the zone, shuffled by digest, with
-// the leader last. Far nodes follow unless another node of the zone is the blob's relay.
+// bulkOrder returns the nodes to ask for a blob. Nodes in this zone come first, shuffled by digest
+// and with the leader last. Nodes in other zones follow, unless another node is responsible for
+// pulling this blob into the zone.
 func bulkOrder(d artifact.Digest, r Route, leader string) (order []peer.Member) {
 	var last []peer.Member
 	near := slices.Concat(r.Siblings, r.Relays[:min(1, len(r.Relays))])
@@ -77,20 +80,20 @@ func bulkOrder(d artifact.Digest, r Route, leader string) (order []peer.Member) 
 	return order
 }
 
-// bulkFetch is one call of FetchBulk.
+// bulkFetch holds the state of one FetchBulk call.
 type bulkFetch struct {
 	*Puller
 	refs    []artifact.Ref
 	take    func([]int, io.Reader, string) artifact.BulkResult
 	sources [][]peer.Member
-	asked   bool // there was a node to ask
+	asked   bool // whether there was at least one node to ask
 
 	mu   sync.Mutex
 	left []int // guarded by mu; indexes to retry in the next round
 }
 
-// round asks each node for its share of the indexes, and returns the indexes that are still
-// missing.
+// round requests each of the given blobs from its next source, with one request per node. Blobs are
+// identified by their index in b.refs. It returns those that should be retried.
 func (b *bulkFetch) round(ctx context.Context, indexes []int, round int) []int {
 	parts := map[string][]int{}
 	members := map[string]peer.Member{}
@@ -112,7 +115,7 @@ func (b *bulkFetch) round(ctx context.Context, indexes []int, round int) []int {
 	return b.left
 }
 
-// pullFrom pulls the blobs with the indexes in part from m, in one request.
+// pullFrom pulls the blobs with the given indexes from one member, in a single request.
 func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, part []int) {
 	far := m.Zone != b.raft.Members.Zone
 	background := artifact.NewBackground()
@@ -162,7 +165,7 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, part []int) {
 	}
 }
 
-// retryLater queues part for the next round.
+// retryLater queues the blobs with the given indexes for a retry from their next source.
 func (b *bulkFetch) retryLater(part []int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

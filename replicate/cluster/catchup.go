@@ -8,7 +8,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// catchUpWait is how long a booting node waits for a leader. Then it serves its stored modules.
+// catchUpWait is how long a starting node waits for a leader before it gives up and serves the
+// modules that it has stored.
 const catchUpWait = 10 * time.Second
 
 var errBehind = errors.New("this node has just started, and has not caught up with its cluster yet")

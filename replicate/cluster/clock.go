@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Now returns the median of the members' clocks. So one wrong clock of three cannot end a policy's
-// hold early or extend a waiver.
+// Now returns the current time as the median of the members' clocks. With three nodes, one wrong
+// clock therefore cannot shorten a policy's waiting period or extend a waiver.
 func (m *Members) Now() time.Time {
 	var offsets []time.Duration
 	for _, seen := range m.all() {
@@ -17,8 +17,9 @@ func (m *Members) Now() time.Time {
 	return time.Now().Add(correction(offsets))
 }
 
-// correction returns the median of 0 (this node) and the peers' clock offsets; the lower one if
-// there are two. It ignores a small median, because statuses are a few seconds old.
+// correction returns the median of the clock offsets, including 0 for this node. For an even count
+// it takes the lower middle value. A small median is rounded to 0, because the offsets come from
+// statuses that are a few seconds old.
 func correction(offsets []time.Duration) time.Duration {
 	offsets = append(offsets, 0)
 	slices.Sort(offsets)

@@ -12,26 +12,28 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Config describes this node to [New]. All fields are required, and New calls none of them.
+// Config describes this node to [New]. All fields are required. The callbacks are not called until
+// New has returned.
 type Config struct {
-	Members *Members // made by the caller, because Raft needs it before the catalog is open
+	Members *Members // created by the caller, because Raft needs it before the catalog is open
 	Link    *peer.Link
 	Replica *replicate.Node
 	Log     *slog.Logger
 
 	Voters     int                       // target number of voters (--voters)
 	NoUpstream bool                      // this node has no upstream access (--no-upstream)
-	WANLimit   func(now time.Time) int64 // bytes per second; 0: no limit
+	WANLimit   func(now time.Time) int64 // rate limit between zones in bytes per second; 0 means none
 
 	Status       func(context.Context) Status // the status of this node
 	OnStatus     func(*Status)                // receives each status of a peer
 	Draining     func() bool                  // whether this node is shutting down
 	Writable     func() error                 // why this node accepts no new artifacts, or nil
-	SlowestWrite func() time.Duration         // duration of the slowest recent disk write; 0: none was slow
+	SlowestWrite func() time.Duration         // duration of the slowest recent disk write, or 0 if none was slow
 
 	// Fetches reports whether this node has upstream access and accepts new artifacts.
 	Fetches func() bool
-	// Silent returns why the upstream of a private entry ("": public) does not answer, or nil.
+	// Silent returns an error if the upstream of the given private entry is not responding. An
+	// empty entry stands for the public upstream.
 	Silent func(entry string) error
 
 	IsPrivate func(modulePath string) bool
@@ -40,13 +42,15 @@ type Config struct {
 	// Repository returns the repository of a private module, or "" if it has none.
 	Repository func(entry, modulePath string) string
 
-	// Client names the client of a request. On the owner, WithClient restores it from that name.
+	// Client returns the name of the client that made a request, to be sent along when the request
+	// is delegated to another node. On that node, WithClient puts the client back into the context.
 	Client     func(context.Context) string
 	WithClient func(ctx context.Context, client string) context.Context
 }
 
-// Cluster is this node's part in the cluster. A node opens it in four steps, because its other
-// parts need the earlier ones: [New], [Cluster.NewPeers], [Cluster.Serve] and [Cluster.Run].
+// Cluster coordinates this node with its peers. It is set up in four steps: [New],
+// [Cluster.NewPeers], [Cluster.Serve] and [Cluster.Run]. The steps are separate because the node
+// builds other components in between, which depend on the earlier steps.
 type Cluster struct {
 	Raft      *RaftLog
 	Table     *peer.Table // requests the statuses of the peers
@@ -61,7 +65,8 @@ type Cluster struct {
 	caughtUp atomic.Bool
 }
 
-// New builds the parts that need only the catalog. It begins to serve the routes of the log.
+// New builds the components that need only the catalog, and registers the HTTP handlers of
+// [RaftLog].
 func New(cfg Config) *Cluster {
 	m, replica := cfg.Members, cfg.Replica
 	m.Open(replica.Table)
@@ -162,7 +167,8 @@ func (c *Cluster) Serve(p Peers, m Mirror, dbs SumDBs, onBackupRead func()) {
 	s.handle(c.config.Link)
 }
 
-// Run exchanges statuses, catches up, and yields the leadership when needed, until ctx ends.
+// Run exchanges statuses with the peers, catches up with the leader, and hands over the leadership
+// if this node becomes unhealthy. It returns when ctx is done.
 func (c *Cluster) Run(ctx context.Context) error {
 	var g sync.WaitGroup
 	defer g.Wait()
@@ -185,7 +191,7 @@ func (c *Cluster) Problems(ctx context.Context, add func(kind, format string, ar
 		add("link", "%s", text)
 	}
 
-	st, _ := c.config.Replica.Status(ctx) // the catalog reports its own damage
+	st, _ := c.config.Replica.Status(ctx) // catalog errors are reported elsewhere
 	if text := clockProblem(st.Clock, time.Now()); text != "" {
 		add("clock", "%s", text)
 	}

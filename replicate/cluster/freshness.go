@@ -13,7 +13,15 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Rule is a kind of rule that operators change.
+// This file keeps a lagging node from serving requests under outdated access rules. A rule here is
+// anything that decides whether a request is allowed: a token, the policy, or a removal.
+//
+// Every rule change adds a numbered row to the audit log, and each node's status includes the
+// number of its latest change. For example, an operator revokes a token, which becomes row 42. A
+// node with a full disk is stuck at row 41, but sees 42 in a peer's status. Its token checks then
+// wait briefly for the change to be applied, and otherwise fail as unavailable.
+
+// Rule is a category of access rules that operators can change.
 type Rule int
 
 // The kinds of rules.
@@ -25,14 +33,15 @@ const (
 
 var ruleNames = [...]string{"a new token", "the revocation of a token", "a change of the policy or the removals"}
 
-// Rules has the number of the last audit row for each [Rule]. Each change of a rule is a row of
-// the audit, and all nodes number these rows alike.
+// Rules holds, for each [Rule], the number of the audit row that last changed it. Row numbers are
+// the same on all nodes, so they can be compared between nodes.
 type Rules [len(ruleNames)]int64
 
-// rulesOf returns the Rules of an audit, oldest row first.
+// rulesOf computes the Rules from audit rows, which must be sorted oldest first.
 func rulesOf(audit []catalog.Audit) (r Rules) {
 	for i, a := range audit {
-		if i == 0 { // older rows were pruned, and can be of any kind
+		// Rows before the first one have been pruned. Assume that they changed every kind of rule.
+		if i == 0 {
 			r = Rules{a.Number - 1, a.Number - 1, a.Number - 1}
 		}
 		switch {
@@ -48,27 +57,29 @@ func rulesOf(audit []catalog.Audit) (r Rules) {
 	return r
 }
 
-// last returns the number of the last row of the audit that changed a rule.
+// last returns the number of the latest audit row that changed any rule.
 func (r Rules) last() int64 { return slices.Max(r[:]) }
 
 const (
-	// ruleWait is how long a request waits for a rule that is on its way to this node.
+	// ruleWait is how long requests wait for this node to apply a rule change that a peer has
+	// reported.
 	ruleWait = time.Second
-	// ruleGrace is how long a node may lack a rule and stay ready.
+	// ruleGrace is how long a node may be missing a rule change and still report itself as ready.
 	ruleGrace = 3 * time.Second
-	// ruleMemory is how long a peer's report counts. It outlasts three rounds of status requests.
+	// ruleMemory is how long a peer's report of newer rules stays valid. It spans at least three
+	// status polls.
 	ruleMemory = 10 * time.Second
-	// firstRound is how long client requests wait after a start, until each peer was asked for its
-	// status once.
+	// firstRound is the longest that client requests wait after startup for every peer to be polled
+	// once.
 	firstRound = 2 * time.Second
 )
 
 // Freshness finds out whether another node has newer rules than this one.
 //
-// A node does not apply its log while its disk is full, hangs or has failed, while it receives a
-// snapshot, and while it works through a backlog. All these states look alike here, because the
-// statuses that nodes exchange need neither Raft nor a disk. A node that hears no other node keeps
-// its last rules, so that builds go on at a site that is cut off.
+// A node can fall behind because its disk is full, hung or broken, because it is receiving a
+// snapshot, or because it has a backlog. Freshness detects all these cases in the same way, since
+// exchanging statuses needs neither Raft nor a disk. A node that hears from no peer keeps using its
+// last rules, so that builds continue at a site that is cut off.
 type Freshness struct {
 	members *Members
 	catalog Audited
@@ -77,15 +88,15 @@ type Freshness struct {
 	settled atomic.Bool // all peers were asked for their status, and none has newer rules
 
 	mu      sync.Mutex
-	applied uint64                // guarded by mu; the log index at which own was read
-	own     Rules                 // guarded by mu
-	rows    int64                 // guarded by mu; the number of the last audit row at applied
-	ahead   map[string]newerRules // guarded by mu; by the id of the node
+	applied uint64                // guarded by mu; the log index at which the next two fields were cached
+	own     Rules                 // guarded by mu; this node's rules
+	rows    int64                 // guarded by mu; the number of this node's last audit row
+	ahead   map[string]newerRules // guarded by mu; peers with newer rules, by node id
 	began   time.Time             // guarded by mu; time of the first request
-	asked   bool                  // guarded by mu; the first round is over
+	asked   bool                  // guarded by mu; whether the wait for the initial status polls is over
 }
 
-// Audited is the catalog of this node. A replicate.Reader implements it.
+// Audited gives access to the audit log in this node's catalog. A replicate.Reader implements it.
 type Audited interface {
 	Applied(ctx context.Context) (uint64, error)
 	Audits(ctx context.Context) ([]catalog.Audit, error)
@@ -100,15 +111,16 @@ type newerRules struct {
 	since time.Time // when this node fell behind
 }
 
-// Rules returns how new the rules of this node are. If the catalog cannot be read, it returns the
-// last result: the catalog reports its own damage.
+// Rules returns the latest rule changes that this node has applied. If the catalog cannot be read,
+// it returns the previous result. Catalog errors are reported elsewhere.
 func (f *Freshness) Rules() Rules {
 	own, _ := f.read()
 	return own
 }
 
-// read returns the rules of this node, and the number of its last audit row. The reports of peers
-// are compared with that number, because another release may count more kinds of rows as rules.
+// read returns this node's rules and the number of its last audit row of any kind. Peers' reports
+// are compared with that number and not with the rules, because a peer on another release may count
+// more kinds of rows as rule changes.
 func (f *Freshness) read() (Rules, int64) {
 	ctx := context.Background()
 	applied, err := f.catalog.Applied(ctx)
@@ -142,7 +154,9 @@ func (f *Freshness) observe(s *Status) {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asked = f.asked || s.ActiveLeader // no node knows more than the leader
+	// The leader has the newest rules, so once it has reported there is no need to wait for the
+	// other peers.
+	f.asked = f.asked || s.ActiveLeader
 	if s.Rules == nil || s.Rules.last() <= own {
 		return
 	}
@@ -165,12 +179,12 @@ func (f *Freshness) observe(s *Status) {
 	f.epoch.Add(1)
 }
 
-// Epoch returns a number that rises whenever a peer reports newer rules. The caller must then drop
-// its cached decisions.
+// Epoch returns a counter that is incremented whenever a peer reports newer rules. When it changes,
+// the caller must drop any cached access decisions.
 func (f *Freshness) Epoch() uint64 { return f.epoch.Load() }
 
-// Check returns an error that matches [artifact.ErrUnavailable] if this node lacks a change of a
-// kind of rule. It waits briefly for a change that it has just heard of.
+// Check fails with [artifact.ErrUnavailable] if a peer has applied a rule change of the given kind
+// and this node has not. If the change was only just reported, Check first waits briefly for it.
 func (f *Freshness) Check(ctx context.Context, kind Rule) error {
 	if f.settled.Load() {
 		return nil
@@ -199,7 +213,8 @@ func (f *Freshness) Check(ctx context.Context, kind Rule) error {
 	}
 }
 
-// Err returns an error if this node has lacked any rule for some seconds. It does not wait.
+// Err returns an error if this node has been missing a rule change for at least ruleGrace. It does
+// not block.
 func (f *Freshness) Err() error {
 	if f.settled.Load() {
 		return nil
@@ -225,7 +240,8 @@ func (e outdatedError) Unwrap() error { return e.error }
 // token.
 func (outdatedError) Outdated() {}
 
-// lacks reports whether another node has a newer rule of a kind, and since when that node is ahead.
+// lacks reports whether a peer has applied a rule change of the given kind that this node has not,
+// and when this node fell behind.
 func (f *Freshness) lacks(kind Rule) (since time.Time, lacks bool) {
 	_, own := f.read()
 
@@ -243,7 +259,8 @@ func (f *Freshness) lacks(kind Rule) (since time.Time, lacks bool) {
 	return since, lacks
 }
 
-// awaitFirstRound keeps a node that has just started from answering by the rules of its last run.
+// awaitFirstRound waits for the initial status polls after startup. Without it, the node could
+// serve requests under rules that changed while it was down.
 func (f *Freshness) awaitFirstRound(ctx context.Context) error {
 	for !f.firstRoundIsOver() {
 		if !artifact.Sleep(ctx, 10*time.Millisecond) {

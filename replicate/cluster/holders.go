@@ -20,47 +20,49 @@ import (
 
 // Holders finds the members that store all published blobs of a module version, for display.
 //
-// The statuses nearly always give the answer. A member holds a version if its [MemberView.Blobs] is
-// past the version's last change. It does not if its catalog ends before that change. Only a
-// member that lacks an older blob, or keeps only some zips, needs a request.
+// The members' statuses are nearly always enough to decide. A member holds a version if its
+// [MemberView.Blobs] is past the seq of the version's last change. It does not if its catalog has
+// not reached that change. A member has to be asked directly only if it is missing an older blob,
+// or caches only some zips.
 type Holders struct {
 	self    string // id of this node
 	catalog Published
 	has     func(artifact.Ref) bool // whether this node holds a blob
 
-	// askPeer returns which of at most maxHolds blobs a member stores. nil: peers are not asked.
+	// askPeer asks a member which of the given blobs it stores, at most maxHolds per call. If it is
+	// nil, peers are not asked.
 	askPeer func(ctx context.Context, m MemberView, blobs []artifact.Ref) ([]bool, error)
 }
 
 // Published is this node's catalog of module versions. A replicate.Reader implements it.
 type Published interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
-	SeqOf(ctx context.Context, m module.Version) (int64, error) // seq of its last change
+	SeqOf(ctx context.Context, m module.Version) (int64, error) // seq of the version's last change
 }
 
 // Holder says whether a member holds a module version.
 type Holder struct {
 	ID, Name, Zone string
 	Holds          bool
-	Known          bool // false: the member is unreachable or too old to ask, and Holds is meaningless
-	Cache          bool // it keeps only some zips
+	Known          bool // if false, Holds is meaningless: the member is unreachable or runs an old release
+	Cache          bool // the member caches only some zips (--cache-size)
 }
 
-// maxHolds bounds the blobs in one request to a member.
+// maxHolds is the maximum number of blobs in one request to a member.
 const maxHolds = 256
 
-// holdsWait bounds the wait for all answers together.
+// holdsWait is the overall timeout for asking the members which blobs they hold.
 const holdsWait = 2 * time.Second
 
 // holderSearch is the state of the search for one version.
 type holderSearch struct {
 	seq     int64 // seq of the version's last change
 	blobs   []artifact.Ref
-	holders []Holder // in the order of the view's members; nil: version not published
+	holders []Holder // one per member of the view, in order; nil if the version is unpublished
 }
 
-// Of returns one Holder per member of v for each of mods, or nil for an unpublished version. It
-// waits at most holdsWait, and asks each member about at most maxHolds blobs.
+// Of returns, for each module version, one Holder per member of the view, or nil if the version is
+// unpublished. It waits at most holdsWait, and asks each member about at most maxHolds blobs.
 func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Holder, error) {
 	all := make([]holderSearch, len(mods))
 	for i, mod := range mods {
@@ -148,7 +150,8 @@ func unknownFor(all []holderSearch, i int) (open []*holderSearch) {
 	return open
 }
 
-// ask asks member i about the versions in open. After an error, their state stays unknown.
+// ask asks the member with index i whether it holds the given versions, and records the results. If
+// the request fails, they stay unknown.
 func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holderSearch) {
 	var blobs []artifact.Ref
 	for _, v := range open {
@@ -178,10 +181,11 @@ type blobName struct {
 }
 
 type holdsAnswer struct {
-	Holds []bool `json:"holds"` // in the order of the blobs
+	Holds []bool `json:"holds"` // one result per requested blob, in request order
 }
 
-// answerHolds reports which blobs this node stores. It checks only names and sizes.
+// answerHolds reports which of the requested blobs this node stores. It checks file names and
+// sizes, but does not verify the contents.
 func answerHolds(r *http.Request, here Store) (any, error) {
 	var q holdsQuestion
 	if err := ReadJSON(r, maxQuestion, &q); err != nil {
@@ -203,7 +207,7 @@ func answerHolds(r *http.Request, here Store) (any, error) {
 	return a, nil
 }
 
-// Holders returns the Holders of this cluster, with the blobs of this node in store.
+// Holders returns a [Holders] for this cluster, which looks up local blobs in the given store.
 func (c *Cluster) Holders(store Store) *Holders {
 	return &Holders{
 		self:    c.config.Replica.ID(),

@@ -2,19 +2,27 @@ package cluster
 
 import "time"
 
-// Mark states that the first Seq leaves contain everything committed until At. Zero means unknown.
+// This file computes how far each member lags behind the leader, both as a number of catalog
+// changes and as a time. Each change is a leaf of the catalog's Merkle tree, numbered by its seq. A
+// member is "complete through" a time if it has every artifact that was committed up to then.
 //
-// Each status of the leader gives a Mark. At is one lease in the past, because a leader that is
-// cut off may not know of its successor for that long. A node with Seq leaves is complete through
-// At, whatever its own clock says, and even if it is unreachable now. A node with fewer leaves is
-// complete until just before the commit of its first missing change.
+// For example, the leader has 100 changes at 12:00. A member that has all 100 and their blobs is
+// complete through about 12:00. A member with 90 is complete until just before the 91st was
+// committed.
+
+// Mark states that the catalog's first Seq changes include everything that was committed up to the
+// time At. The zero value means unknown.
+//
+// A Mark is derived from each status of the leader. At is set back by one leader lease, because a
+// leader that is cut off may not know for that long that it was replaced. A node that has Seq
+// changes is complete through At, regardless of its own clock, and even if it is unreachable now.
 type Mark struct {
 	Seq int64
 	At  time.Time
 }
 
-// mark returns the Mark of a status, or zero if its node does not lead. asked is the time at which
-// the status was requested.
+// mark derives a Mark from the status, given the time at which the status was requested. It returns
+// the zero Mark if the status is not from an active leader.
 func (s Status) mark(asked time.Time) Mark {
 	if !s.ActiveLeader || s.Lease <= 0 {
 		return Mark{}
@@ -22,14 +30,16 @@ func (s Status) mark(asked time.Time) Mark {
 	return Mark{s.Seq, asked.Add(-s.Lease)}
 }
 
-// Measure sorts the members, computes their lag, sums them up by zone, and adds the problems.
-// timeAt returns the commit time of a leaf, or zero if this node's catalog does not know it.
+// Measure sorts the members, computes their lag, aggregates them by zone, and adds the problems.
+// The timeAt function must return the commit time of a change, or zero if the local catalog does
+// not know it.
 func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 	v.sort()
 
 	committed := max(v.Seq, m.Seq)
 	for _, o := range v.Nodes {
-		if m.At.IsZero() && o.Alive { // no leader has answered yet
+		// If no leader has reported yet, measure against the most advanced reachable member.
+		if m.At.IsZero() && o.Alive {
 			committed = max(committed, o.Seq)
 		}
 	}
@@ -54,17 +64,21 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 // done returns the seq below which a member has all manifests and their blobs.
 func (m MemberView) done() int64 { return min(m.Seq, m.Blobs) }
 
-// completeAt returns the time through which a node is complete, or zero if it is unknown. The node
-// has all leaves below done. own is the number of leaves that timeAt knows.
+// completeAt returns the time up to which a node has all committed artifacts, or zero if that is
+// unknown. The done argument is the number of changes that the node has, and own is the number in
+// the local catalog, which timeAt reads.
 func (m Mark) completeAt(done, own int64, timeAt func(seq int64) time.Time) time.Time {
 	if !m.At.IsZero() && done >= m.Seq {
 		return m.At
 	}
-	if done >= own { // this catalog does not have the first missing change
+	// The node's first missing change is not in the local catalog either, so its time is unknown.
+	// Use the time of the last local change.
+	if done >= own {
 		return timeAt(own - 1)
 	}
 	if next := timeAt(done); !next.IsZero() {
-		return next.Add(-time.Microsecond) // no two changes have the same time
+		// Commit times are unique, so the node has everything up to just before this one.
+		return next.Add(-time.Microsecond)
 	}
 	return time.Time{}
 }

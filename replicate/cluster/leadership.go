@@ -10,11 +10,12 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// pinDuration is how long a leader that an operator chose overrides --leader-priority.
+// pinDuration is how long an operator's choice of leader overrides --leader-priority.
 const pinDuration = 30 * time.Minute
 
-// PinLeader records that an operator has transferred the leadership away from this node. The pin
-// is kept in memory, and reported in this node's status.
+// PinLeader records that an operator has transferred the leadership away from this node, which
+// suspends leader priorities for pinDuration. The pin is kept in memory and reported in this node's
+// status.
 func (m *Members) PinLeader() {
 	until := time.Now().Add(pinDuration)
 	m.pinnedUntil.Store(&until)
@@ -49,9 +50,9 @@ func (s Status) pinsLeader(entry peer.Seen, now time.Time) bool {
 
 const yieldInterval = 2 * time.Second
 
-// yieldWhenUnfit transfers the leadership whenever this node accepts no new artifacts, or writes
-// its log slowly. Without a better voter, this node remains the leader. It runs until ctx ends or
-// the disk fails.
+// yieldWhenUnfit hands over the leadership whenever this node cannot accept new artifacts or its
+// log writes are slow. If no other voter is healthier, this node remains the leader. It runs until
+// ctx is done or the disk fails.
 func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 	members := c.config.Members
 	tick := time.NewTicker(yieldInterval)
@@ -64,7 +65,8 @@ func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 			return
 		}
 		if c.config.Replica.Failed() != nil {
-			return // the replica hands the leadership over by itself, and never leads again
+			// After a disk fault, the replica steps down by itself and never leads again.
+			return
 		}
 
 		why := c.checkFitToLead()
@@ -81,11 +83,12 @@ func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 func (c *Cluster) checkFitToLead() error {
 	replica := c.config.Replica
 
-	// A full catalog stops all commits, even if a blob still fits on the disk.
+	// Check both the blob store and the catalog. If the catalog has no room to grow, nothing can be
+	// committed, even if a blob still fits on the disk.
 	if err := cmp.Or(c.config.Writable(), replica.WritesPaused()); err != nil {
 		return err
 	}
-	if d := replica.Slow(); d > 0 { // new artifacts wait for the leader's log
+	if d := replica.Slow(); d > 0 { // a slow log on the leader delays every new artifact
 		return fmt.Errorf("writes to its log took %v", d.Round(time.Second))
 	}
 	if c.links.unreachedByMost(time.Now()) {

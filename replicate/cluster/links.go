@@ -11,21 +11,22 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// linkPatience is how long a link must be broken before it is reported. When a peer stops or
-// returns, the nodes notice it a few seconds apart. Replacing a reset connection takes less than
-// that.
+// linkPatience is how long a peer must be unreachable before that is reported. It avoids false
+// alarms: nodes notice a peer's stop or restart a few seconds apart, and reconnecting after a reset
+// also takes a moment.
 const linkPatience = 10 * time.Second
 
-// links finds the members that run, and that this node cannot reach. To all other nodes, both ends
-// of such a link look healthy. It also logs which members do not answer.
+// links detects partial network failures, in which this node cannot reach a member that other nodes
+// can. No third node can detect this, because both ends look healthy to it. links also logs when
+// members stop and resume responding.
 type links struct {
 	members *Members
 	log     *slog.Logger
 
 	mu        sync.Mutex
-	disputed  map[string]time.Time // guarded by mu; by member, since when only other nodes can reach it
-	unreached time.Time            // guarded by mu; since when most others have not reached this node
-	logged    map[string]bool      // guarded by mu; members whose silence is in the log
+	disputed  map[string]time.Time // guarded by mu; when each member became reachable only for other nodes
+	unreached time.Time            // guarded by mu; when this node became unreachable for most others
+	logged    map[string]bool      // guarded by mu; members already logged as unresponsive
 }
 
 // Unreached returns the IDs of the members that do not answer, for [Status.Unreached].
@@ -68,7 +69,7 @@ func (l *links) poll(now time.Time) {
 	l.logChanges(all, now)
 }
 
-// sinceOrNow returns since, or now if since is zero.
+// sinceOrNow returns the first time if it is set, and otherwise the second.
 func sinceOrNow(since, now time.Time) time.Time {
 	if since.IsZero() {
 		return now
@@ -76,12 +77,12 @@ func sinceOrNow(since, now time.Time) time.Time {
 	return since
 }
 
-// hasLasted reports whether a state that began at since is older than linkPatience. Zero means
-// that the state does not hold.
+// hasLasted reports whether a condition has held for at least linkPatience, given its start time. A
+// zero start time means that the condition does not hold.
 func hasLasted(since, now time.Time) bool { return !since.IsZero() && now.Sub(since) >= linkPatience }
 
-// logChanges logs once when a member has fallen silent, and once when it is back. The caller holds
-// mu.
+// logChanges logs once when a member stops responding, and once when it is back. The caller must
+// hold mu.
 func (l *links) logChanges(all []peer.Seen, now time.Time) {
 	logged := map[string]bool{}
 	for _, s := range all {
@@ -98,7 +99,8 @@ func (l *links) logChanges(all []peer.Seen, now time.Time) {
 	l.logged = logged
 }
 
-// problem returns a message about the broken links from this node, or "". It has no addresses.
+// problem returns a message that lists the running members that this node cannot reach, or "" if
+// there are none. The message omits addresses, because any client may read it.
 func (l *links) problem(now time.Time) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

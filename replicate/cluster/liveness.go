@@ -13,8 +13,9 @@ import (
 
 const watchInterval = 250 * time.Millisecond
 
-// cancelWhen polls reason, and cancels the returned context with the first error as its cause.
-// This ends the wait for a frozen peer whose connections stay open.
+// cancelWhen returns a context that is cancelled as soon as the polled function returns an error,
+// with that error as the cause. It is used to stop waiting for a frozen peer whose connections stay
+// open.
 func cancelWhen(ctx context.Context, reason func() error) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
@@ -28,7 +29,7 @@ func cancelWhen(ctx context.Context, reason func() error) (context.Context, cont
 	return ctx, func() { cancel(nil) }
 }
 
-// WhileAlive returns a context that ends when the member stops answering status requests.
+// WhileAlive returns a context that is cancelled when the member stops answering status requests.
 func (m *Members) WhileAlive(ctx context.Context, o peer.Member) (context.Context, context.CancelFunc) {
 	return cancelWhen(ctx, func() error {
 		if s, ok := m.Seen(o.ID); ok && !s.Healthy && !s.At.IsZero() {
@@ -38,7 +39,7 @@ func (m *Members) WhileAlive(ctx context.Context, o peer.Member) (context.Contex
 	})
 }
 
-// WhileLeader returns a context that ends when a node other than id becomes the leader.
+// WhileLeader returns a context that is cancelled when a node other than id becomes the leader.
 func (m *Members) WhileLeader(ctx context.Context, id string) (context.Context, context.CancelFunc) {
 	return cancelWhen(ctx, func() error {
 		if lead, ok := m.Leader(); ok && lead.ID != id {
@@ -48,11 +49,13 @@ func (m *Members) WhileLeader(ctx context.Context, id string) (context.Context, 
 	})
 }
 
-// searchAfter is the time without a leader before each search. It is longer than an election.
+// searchAfter is how long FindMoved waits for a leader before each search. It is longer than a
+// normal election.
 const searchAfter = 5 * time.Second
 
-// FindMoved searches the seeds for members with new addresses whenever there is no leader, until
-// ctx ends. If all nodes moved at once, their registered addresses are useless.
+// FindMoved probes the seed addresses whenever there is no leader, looking for members whose
+// address has changed. This is needed if all nodes move at once, since none of the registered
+// addresses works then. It runs until ctx is done.
 func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Logger) {
 	for {
 		leader, _, moved := l.Replica.Leader()
@@ -80,7 +83,8 @@ func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Lo
 	}
 }
 
-// probe tells the replica if the node at addr is a member whose address has changed.
+// probe contacts addr. If it finds a member whose address has changed, it passes the new address to
+// the node table.
 func (l *RaftLog) probe(ctx context.Context, addr string, log *slog.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

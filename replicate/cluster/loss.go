@@ -7,16 +7,16 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// QuorumLoss describes why a node can commit nothing. The zero value means that it knows of no
-// obstacle. A commit can still fail then, because a node needs a few seconds to notice a loss.
+// QuorumLoss describes why a node cannot commit. The zero value means that no problem is known. A
+// commit can still fail, because a node needs a few seconds to notice that the quorum is lost.
 type QuorumLoss struct {
-	// Since is when the node noticed that it hears no leader, or cannot reach the leader or a
+	// Since is when the node noticed that it has no leader, or that it cannot reach the leader or a
 	// majority of the voters.
 	Since time.Time
 
-	// Own is true if the fault seems to be this node's own, and the rest of the cluster works. The
-	// evidence is a peer that can commit, or that no peer's machine is reachable at all. A peer that
-	// has stopped or hangs is no evidence.
+	// Own is true if the fault appears to be local to this node, while the rest of the cluster
+	// works. That is assumed if a peer reports that it can commit, or if no peer's host is
+	// reachable at all. It is not assumed merely because peer processes have stopped or hang.
 	Own bool
 }
 
@@ -26,11 +26,13 @@ func (c *Cluster) QuorumLoss() QuorumLoss {
 	return c.config.Members.quorumLoss(replica.LeaderLost(), replica.ElectionTime())
 }
 
-// quorumLoss combines Raft's knowledge with the statuses. leaderLost is zero if there is a leader.
+// quorumLoss derives the QuorumLoss from Raft's state and the peers' statuses. leaderLost is the
+// zero time if there is a leader.
 func (m *Members) quorumLoss(leaderLost time.Time, election time.Duration) QuorumLoss {
 	since := leaderLost
 	if since.IsZero() {
-		// A dead leader is silent too, before Raft notices. So only a one-way link counts.
+		// Raft knows a leader, but this node may be unable to reach it. A leader that does not
+		// respond could simply have died, so blame this node only if the leader can still reach it.
 		lead, _ := m.Leader()
 		if s, _ := m.Seen(lead.ID); s.OneWay {
 			return QuorumLoss{Since: s.Since, Own: true}
@@ -52,7 +54,8 @@ func (m *Members) isAlone() bool {
 	return len(others) > 1 && !slices.ContainsFunc(others, func(s peer.Seen) bool { return !s.NoRoute })
 }
 
-// majorityLost returns since when too many voters have been silent to store a blob, or zero.
+// majorityLost returns the time at which the responding voters stopped being a majority, or zero if
+// they still are one.
 func (m *Members) majorityLost() time.Time {
 	var voters int
 	var silent []time.Time
@@ -75,8 +78,9 @@ func (m *Members) majorityLost() time.Time {
 }
 
 // othersCommit reports whether a reachable peer can commit, although this node has been unable to
-// since the given time. The peer must say so for longer than an election: its status may predate
-// the loss, and after a partition it may answer before the leader has connected again.
+// since the given time. A peer's status counts only if more than one election time has passed since
+// both the loss and the peer's reconnection. An earlier status may predate the loss, or may have
+// arrived after a partition healed but before the leader reconnected.
 func (m *Members) othersCommit(since time.Time, election time.Duration) bool {
 	for _, entry := range m.all() {
 		s, seen, ok := m.LastStatus(entry.ID)

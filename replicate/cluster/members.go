@@ -13,8 +13,8 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Members knows the members of the cluster: their zones, distances and last statuses, and the
-// leader.
+// Members tracks the cluster's members: their zones, round-trip times and latest statuses, and
+// which of them is the leader.
 //
 // Raft calls it while the node is still opening. Until [Members.Open], it reports no members.
 type Members struct {
@@ -22,18 +22,18 @@ type Members struct {
 
 	nodes       atomic.Pointer[Nodes]
 	table       atomic.Pointer[Table]
-	pinnedUntil atomic.Pointer[time.Time] // see PinLeader; nil: never pinned here
+	pinnedUntil atomic.Pointer[time.Time] // expiry of the last PinLeader call; nil if there was none
 }
 
-// Nodes is the node table of the catalog, with votes and leader from Raft. See
+// Nodes lists the registered nodes, and says which are voters and which is the leader. See
 // [replicate.NodeTable].
 type Nodes interface {
 	ID() string // returns the ID of this node
 	Peers(ctx context.Context) ([]catalog.Peer, error)
 }
 
-// Table has the last answer of each other member. Its Parse is [ParseStatus]. A *[peer.Table]
-// implements it.
+// Table holds the latest status of each other member. A *[peer.Table] implements it, and must be
+// configured to decode statuses with [ParseStatus].
 type Table interface {
 	Get(id string) (peer.Seen, bool)
 	All() []peer.Seen
@@ -52,7 +52,8 @@ func (m *Members) self() peer.Member {
 	return peer.Member{Zone: m.Zone}
 }
 
-// peers returns the node table; nil before Open, and if the catalog cannot be read.
+// peers returns the rows of the node table. It returns nil before Open, or if the catalog cannot be
+// read.
 func (m *Members) peers() []catalog.Peer {
 	n := m.nodes.Load()
 	if n == nil {
@@ -87,8 +88,8 @@ func (m *Members) Leader() (leader peer.Member, ok bool) {
 	return peer.Member{}, false
 }
 
-// Find returns the first row of the node table that matches, for messages. It also finds former
-// members.
+// Find returns the first matching node in the node table, for use in messages. It may return a node
+// that is no longer a member.
 func (m *Members) Find(match func(catalog.Peer) bool) peer.Hello {
 	for _, p := range m.peers() {
 		if match(p) {
@@ -105,11 +106,12 @@ func memberOf(p catalog.Peer) peer.Member {
 // NameOf returns the name of a member, or its short ID if it has not registered yet.
 func NameOf(p catalog.Peer) string { return cmp.Or(p.Name, ShortID(p.ID)) }
 
-// ShortID returns the name of a node that runs without --node-id.
+// ShortID returns the first 8 characters of an id. This is a node's name if --node-id is not set.
 func ShortID(id string) string { return id[:min(8, len(id))] }
 
-// Nearest returns the other members in the order for pulls: reachable nodes first, then those of
-// this zone, then by round trip. The leader is the busiest node, so it is the last of its zone.
+// Nearest returns the other members in the order in which to pull from them: reachable nodes first,
+// then those in this zone, then by round-trip time. The leader is the busiest node, so it comes
+// last within its group.
 func (m *Members) Nearest() []peer.Member {
 	others := m.Others()
 	lead, _ := m.Leader()
@@ -126,7 +128,7 @@ func (m *Members) Nearest() []peer.Member {
 		if o.ID == lead.ID {
 			r[2] = 1
 		}
-		r[3] = int64(s.RTT / (5 * time.Millisecond)) // smaller differences are noise
+		r[3] = int64(s.RTT / (5 * time.Millisecond)) // round down, as differences below 5 ms are noise
 		return r
 	}
 
@@ -210,7 +212,7 @@ func (m *Members) Silent(id string) bool {
 	return ok && s.Asked && !s.Healthy
 }
 
-// OneWay reports whether another member reaches this node, and this node does not reach it.
+// OneWay reports whether a member can reach this node, but not the other way around.
 func (m *Members) OneWay(id string) bool {
 	s, _ := m.Seen(id)
 	return s.OneWay

@@ -32,7 +32,7 @@ func (p Peers) Describe(to chan<- *prometheus.Desc) { p.Metrics().Describe(to) }
 // Collect implements [prometheus.Collector].
 func (p Peers) Collect(to chan<- prometheus.Metric) { p.Metrics().Collect(to) }
 
-// Metrics returns the metrics of the cluster. Each scrape takes a new view.
+// Metrics returns the cluster metrics. Each scrape computes a fresh [View].
 func (o *Observer) Metrics() *metric.Set {
 	set := new(metric.Set)
 	view := metric.OnScrape(set, func() (View, bool) { return o.View(context.Background()), true })

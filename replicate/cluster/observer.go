@@ -26,7 +26,7 @@ type Observer struct {
 	newest Mark // guarded by mu
 }
 
-// Replica is this node's Raft. A *[replicate.Node] implements it.
+// Replica is the local Raft node. A *[replicate.Node] implements it.
 type Replica interface {
 	ID() string
 	Status(ctx context.Context) (replicate.Status, error)
@@ -35,8 +35,8 @@ type Replica interface {
 	Lease() time.Duration
 }
 
-// poll returns the newest [Mark] from any leader. Call it every few seconds, because the last mark
-// of a leader is unavailable once that leader is gone.
+// poll records the current leader's [Mark], and returns the newest one seen so far. Call it every
+// few seconds, so that a recent Mark is still available if the leader goes away.
 func (o *Observer) poll(ctx context.Context) Mark {
 	now := o.markNow(ctx)
 
@@ -71,11 +71,12 @@ func (o *Observer) markNow(ctx context.Context) Mark {
 	}
 }
 
-// firstDated is earlier than all real change times. Changes of feature level 1 have a time near
-// 1970.
+// firstDated is the cutoff below which a commit time is treated as unknown. Changes that were
+// committed at feature level 1 have a placeholder time near 1970.
 var firstDated = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// timeAt returns the commit time of a leaf by the leader's clock, or zero if it is unknown.
+// timeAt returns the commit time of a catalog change according to the leader's clock, or zero if it
+// is unknown.
 func (o *Observer) timeAt(ctx context.Context, seq int64) time.Time {
 	t, err := o.leafTime(ctx, seq)
 	if err != nil || t.Before(firstDated) {
@@ -96,7 +97,8 @@ func (o *Observer) View(ctx context.Context) View {
 		WAN:      []Traffic{},
 	}
 
-	// Take the mark before reading the statuses, so that a member that has reached it is complete.
+	// Read the leader's position before the members' statuses. In the other order, a commit in
+	// between would make up-to-date members appear to lag.
 	mark := o.poll(ctx)
 	st, err := o.replica.Status(ctx)
 	if err != nil {
@@ -134,7 +136,8 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 	} else if ok {
 		m = s.MemberView
 		m.Alive, m.Seen, m.RTT = entry.Healthy, entry.At, entry.RTT
-		m.Lag, m.Complete, m.Roots = nil, time.Time{}, "" // only the observing node may set these
+		// These fields are computed locally, so ignore any values that the peer sent.
+		m.Lag, m.Complete, m.Roots = nil, time.Time{}, ""
 		if same, known := o.agrees(p.ID); known {
 			m.Roots = RootsDiffer
 			if same {
@@ -148,7 +151,7 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 
 	m.ID, m.Name, m.Address, m.Zone = p.ID, NameOf(p), p.Address, p.Zone
 	m.Role, m.Voter, m.Held, m.Leader = p.Role, p.Voter, p.Held, p.Leader
-	m.WAN = slices.Clone(m.WAN) // concurrent views share the status
+	m.WAN = slices.Clone(m.WAN) // copy before modifying: concurrent views share the slice
 	for i := range m.WAN {
 		m.WAN[i].To = m.Zone
 	}

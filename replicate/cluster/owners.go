@@ -8,7 +8,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Ranking is this node's position among the candidates for the ownership of one key.
+// Ranking describes where this node stands among the candidate owners of one key. See [Owners].
 type Ranking struct {
 	Ahead    []peer.Member // the nodes to ask before this one, in order; the first is the owner
 	Eligible bool          // this node is a candidate too
@@ -16,29 +16,30 @@ type Ranking struct {
 
 type candidate struct {
 	peer.Member
-	fetches    bool // its upstream answers, and it accepts new artifacts
-	lastResort bool // it is slow, or its upstream is silent
+	fetches    bool // the node's upstream responds, and it accepts new artifacts
+	lastResort bool // the node is slow, or its upstream is not responding
 }
 
 // Owners chooses the owner of a key, such as a module version. Only the owner asks the upstream or
 // the checksum database, so that the cluster sends each request once.
 //
 // The candidates are the reachable nodes that have upstream access and disk space, and are not
-// shutting down. Rendezvous hashing of the key orders them. Nodes that are slow or whose upstream
-// is silent count only if there are no others. If the owner fails, the next candidate is asked, up
-// to this node itself. So a zone that is cut off fetches on its own. An owner never forwards a
-// request, so there are no loops.
+// shutting down. They are ordered by rendezvous hashing of the key. Nodes that are slow or whose
+// upstream is not responding are used only if there are no others. If the owner fails, the next
+// candidate is asked, until this node itself is next. A zone that is cut off therefore fetches on
+// its own. An owner never forwards a request, so there are no loops.
 //
-// For a private module, only nodes with an upstream for its entry are candidates. While an
-// operator changes the entries, a node without the entry would treat the module as public.
+// For a private module, only nodes that have an upstream configured for it are candidates. While a
+// configuration change is being rolled out, the others would treat the module as public.
 //
-// An owner in another zone costs one small request between zones per node and key. With one owner
-// per zone, every zone would fetch everything, and nodes would disagree on lists for a while.
+// Owners are chosen across all zones. This costs one small cross-zone request per node and key.
+// With one owner per zone, every zone would fetch everything, and nodes would temporarily disagree
+// on version lists.
 type Owners struct {
 	members *Members
 	slow    func() error
 
-	// See [Config]. entry and repository may be nil.
+	// These are the [Config] callbacks of the same names. The last two may be nil.
 	fetches    func() bool
 	silent     func(entry string) error
 	entry      func(modulePath string) string
@@ -52,7 +53,9 @@ func (t *Owners) Of(key string) Ranking {
 		modulePath, _, _ := strings.Cut(key, "@")
 		private = t.entry(modulePath)
 		if private != "" && t.repository != nil {
-			key = cmp.Or(t.repository(private, modulePath), key) // one node keeps the clone for all its modules
+			// Give all modules of a repository the same owner, so that only one node has to clone
+			// it.
+			key = cmp.Or(t.repository(private, modulePath), key)
 		}
 	}
 
@@ -70,7 +73,7 @@ func (t *Owners) Of(key string) Ranking {
 	return rank(key, self, others)
 }
 
-// rank implements [Owners.Of]. others must be reachable.
+// rank orders the candidates for [Owners.Of]. The caller must pass only reachable nodes.
 func rank(key string, self candidate, others []candidate) Ranking {
 	var fetchers, lastResorts []peer.Member
 	for _, c := range append([]candidate{self}, others...) {
@@ -81,7 +84,7 @@ func rank(key string, self candidate, others []candidate) Ranking {
 			lastResorts = append(lastResorts, c.Member)
 		}
 	}
-	if len(fetchers) == 0 { // there is no better node
+	if len(fetchers) == 0 { // no healthy candidate, so fall back to the degraded ones
 		fetchers = lastResorts
 	}
 

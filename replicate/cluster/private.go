@@ -10,9 +10,10 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// A node that does not know a module as private would leak its name to a public upstream. So a
-// request says whether its module is private, and a node that disagrees refuses. Older releases
-// ignore that field, so private modules need a feature level that excludes them.
+// A node that is not configured to treat a module as private would leak the module's name to a
+// public upstream. Each request between nodes therefore states whether the module is private, and a
+// node that disagrees refuses it. Older releases ignore that field, so private modules require a
+// feature level that excludes those releases.
 
 // checkPrivateLevel returns an error if the cluster's feature level is too low for private
 // modules.
@@ -29,8 +30,8 @@ func (a *Asker) checkPrivateLevel(ctx context.Context) error {
 	return nil
 }
 
-// readRequest decodes a request, and refuses it if the two nodes disagree on whether it is
-// private.
+// readRequest decodes a peer's request. It refuses the request if the two nodes disagree on whether
+// the module is private.
 func (s *server) readRequest(r *http.Request) (q request, err error) {
 	if err := ReadJSON(r, maxQuestion, &q); err != nil {
 		return q, err

@@ -11,10 +11,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Problem is a lasting fault that a node knows of. Every client may read it.
+// Problem is a persistent fault that a node has detected. It is visible to all clients.
 type Problem struct {
-	Kind string `json:"kind"` // a word, for the label of a metric
-	Text string `json:"text"` // the fault, and the remedy
+	Kind string `json:"kind"` // short identifier, used as a metric label
+	Text string `json:"text"` // what is wrong and how to fix it
 }
 
 // reportedProblems returns the problems of reachable members. Equal problems are listed once.
@@ -26,7 +26,7 @@ func reportedProblems(v View) (out []string) {
 		}
 		for _, p := range m.Problems {
 			if names[p.Text] == nil && p.Kind == "bucket-owner" {
-				// List it first: its remedy also ends the problems that follow from it.
+				// List this problem first, because fixing it also resolves others that it causes.
 				out = slices.Insert(out, 0, p.Text)
 			} else if names[p.Text] == nil {
 				out = append(out, p.Text)
@@ -41,8 +41,8 @@ func reportedProblems(v View) (out []string) {
 	return out
 }
 
-// zoneRisks names the zones whose loss would stop commits. There are none in a cluster with one
-// zone, or with --voters 1.
+// zoneRisks returns a warning for each zone whose loss would cost the cluster its quorum. It
+// returns none for a single-zone cluster, or with --voters 1.
 func zoneRisks(v View) (out []string) {
 	members, voters := map[string]bool{}, map[string]int{}
 	for _, m := range v.Nodes {
@@ -123,7 +123,8 @@ func problems(v View) (out []string) {
 	return out
 }
 
-// longBehind is how long a blob may be missing. Large zips take minutes on a slow link.
+// longBehind is how long a blob may be missing before that is reported as a problem. It is generous
+// because large zips take minutes on a slow link.
 const longBehind = 30 * time.Minute
 
 // Roughly returns d in its largest unit, such as 45m or 3d.

@@ -17,27 +17,30 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Publisher is the catalog into which the mirror publishes. It first copies the tiles that prove a
-// record to a quorum. So clients can verify the version even if this node is lost right
-// afterwards.
+// Publisher wraps [replicate.Publisher]. Before it publishes a version, it copies the checksum
+// database tiles that prove the version's record to a quorum. Clients can then verify the version
+// even if this node is lost right afterwards.
 type Publisher struct {
 	replicate.Publisher
 	Spreader *Spreader
 
 	// Commit commits the record's tree head.
 	Commit func(ctx context.Context, record artifact.Record) (artifact.Record, error)
-	// Tiles returns the tiles for [SumDBs.Hold].
+	// Tiles returns the encoded tiles to send along with a record. Peers pass them to
+	// [SumDBs.Hold].
 	Tiles func(record artifact.Record) []byte
 }
 
-// Publish spreads the tiles, and publishes. Records of the own log need no tiles: the catalog
-// proves them.
+// Publish copies the tiles to a quorum and then publishes the version. Records in the cluster's own
+// log need no tiles, because their proofs come from the catalog.
 func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
 	if pub.Manifest.Record.IsOwn() {
 		return p.Publisher.Publish(ctx, pub)
 	}
 
-	r, err := p.Commit(ctx, pub.Manifest.Record) // the record may have been verified while commits were impossible
+	// Make sure that the record's tree head is committed. It may not be, if the record was verified
+	// while the cluster could not commit.
+	r, err := p.Commit(ctx, pub.Manifest.Record)
 	if err != nil {
 		return artifact.Manifest{}, fmt.Errorf("record of %s: %w", pub.Manifest.Module, err)
 	}
@@ -50,7 +53,7 @@ func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artif
 	return p.Publisher.Publish(ctx, pub)
 }
 
-// spreadTiles blocks until a quorum stores the tiles that prove the record of man.
+// spreadTiles blocks until a quorum has stored the tiles that prove the manifest's record.
 func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest, tiles func(artifact.Record) []byte) error {
 	s.mu.Lock()
 	known := s.proven[man.Module]
@@ -86,7 +89,9 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	outcomes := make(chan error, len(targets))
-	for _, m := range targets { // a request has at most two tiles, so ask all voters and count the fastest
+	// A request is small, with at most two tiles. So send it to all voters at once, and wait only
+	// for the fastest.
+	for _, m := range targets {
 		go func() { outcomes <- s.askToHold(ctx, m, enc, sent) }()
 	}
 
@@ -110,8 +115,9 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	return nil
 }
 
-// askToHold blocks until voter m stores the tiles that prove the record of an encoded manifest. The
-// tiles in the request save m a round trip each. Older releases lack that route, and fetch them.
+// askToHold asks a voter to store the tiles that prove an encoded manifest's record, and waits
+// until it has. Each tile included in the request saves the voter a round trip. Older releases lack
+// the route that accepts tiles, so they get only the manifest and fetch the tiles themselves.
 func (s *Spreader) askToHold(ctx context.Context, m peer.Member, manifest, tiles []byte) error {
 	post := func(path string, body []byte) error {
 		_, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body)})

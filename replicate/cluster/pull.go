@@ -13,30 +13,42 @@ import (
 	"modmirror/replicate/peer"
 )
 
+// This file downloads published blobs from other nodes when they are missing here. Traffic between
+// zones is expensive, so each blob should enter a zone only once. A pull tries, in order:
+//   - Siblings, the other nodes in this zone, which may already have the blob.
+//   - The relay, the node in this zone that is responsible for fetching this blob from other zones.
+//     The pull asks it to do so, and then downloads the blob from it.
+//   - Far nodes, those in other zones. A pull gets here if this node is itself the relay, or if the
+//     relays have failed.
+//
+// A transfer into the zone that is in progress is called an arrival, and other pulls of the same
+// blob wait for it. Background pulls from other zones are rate limited. A pull becomes urgent, and
+// exempt from the limit, when a client starts waiting for the blob.
+
 // Puller pulls published blobs from peers along a [Route].
 type Puller struct {
 	raft     *RaftLog
 	store    Store
-	writable func() error // why this node accepts no blobs; nil: it does
+	writable func() error // returns an error if this node cannot accept blobs
 	WAN      *WANLimit
 	log      *slog.Logger
 
-	// FromBucket opens a blob in this node's bucket. nil: there is no bucket. Set it before the
-	// first pull.
+	// FromBucket opens a blob in this node's bucket. It is nil if there is no bucket, and must be
+	// set before the first pull.
 	FromBucket func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error)
 
 	arrivals arrivals
 	pulled   atomic.Int64 // blobs pulled from other zones
-	spread   atomic.Int64 // blobs spread to this node from other zones
+	spread   atomic.Int64 // blobs that peers in other zones sent here before publishing them
 }
 
-// Store is the blobs on this node's disk. A *store.Store implements it.
+// Store gives access to the blobs on this node's disk. A *store.Store implements it.
 type Store interface {
-	// Has reports whether there is a blob of that name and size.
+	// Has reports whether a blob with the given digest and size exists.
 	Has(ref artifact.Ref) bool
 	// Durable returns nil if a blob would survive a crash.
 	Durable(ref artifact.Ref) error
-	// DurableIntact is Durable, and also checks the digest.
+	// DurableIntact is like Durable, but also verifies the blob's digest.
 	DurableIntact(ctx context.Context, ref artifact.Ref) error
 }
 
@@ -50,16 +62,16 @@ func (f *Puller) FromOtherZones() (pulled, spread int64) { return f.pulled.Load(
 // Arriving returns the number of running transfers from other zones or from a [Spreader].
 func (f *Puller) Arriving() int { return f.arrivals.count() }
 
-// Fetch pulls a blob from a peer, and passes its bytes to accept. If the peer fails or accept
-// refuses the bytes, it tries the next peer. If the blob arrives in another way meanwhile, Fetch
-// succeeds without calling accept.
+// Fetch pulls a blob from a peer and passes the body to the accept callback. If the peer or the
+// callback fails, it tries the next peer. If a concurrent transfer stores the blob in the meantime,
+// Fetch succeeds without calling the callback.
 func (f *Puller) Fetch(ctx context.Context, w artifact.Want,
 	accept func(body io.Reader, size int64, source string) error) error {
 	g := &pull{Puller: f, want: w, accept: accept, lacking: true}
 	return g.run(ctx, f.raft.Members.Neighbours(f.writable() == nil).Route(w.Ref.Digest))
 }
 
-// pull is one call of Fetch.
+// pull holds the state of one Fetch call.
 type pull struct {
 	*Puller
 	want    artifact.Want
@@ -72,7 +84,9 @@ func (f *pull) run(ctx context.Context, r Route) error {
 	steps := []func(context.Context, Route) (bool, error){f.fromSiblings, f.fromRelays, f.fromFar}
 	switch f.want.Reach {
 	case artifact.ZonePeers:
-		if len(r.Relays) > 0 && !f.want.Relayed { // the first relay may have the blob already
+		// The relay step is skipped, and Siblings excludes the first relay. Add it, since it may
+		// already have the blob.
+		if len(r.Relays) > 0 && !f.want.Relayed {
 			r.Siblings = append(r.Siblings, r.Relays[0])
 		}
 		steps = steps[:1]
@@ -100,7 +114,9 @@ func (f *pull) failed() error {
 		return fmt.Errorf("no other node has %v: %w", f.want.Ref, fs.ErrNotExist)
 	}
 	err := errors.Join(f.errs...)
-	if errors.Is(err, fs.ErrNotExist) { // drop that class: a peer that failed may have the blob
+	// Some peers lack the blob, but one that failed for another reason may have it. Format with %v,
+	// so that the result does not match fs.ErrNotExist.
+	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("fetch %v from other nodes: %v: %w", f.want.Ref, err, artifact.ErrUnavailable)
 	}
 	return fmt.Errorf("fetch %v from other nodes: %w", f.want.Ref, err)
@@ -112,11 +128,14 @@ func (f *pull) recordError(err error) {
 	f.errs = append(f.errs, err)
 }
 
-// fromSiblings asks the nodes of the zone. If one is receiving the blob, it waits for that node.
+// fromSiblings tries the other nodes in this zone. If one of them is still receiving the blob, it
+// waits for that transfer to finish.
 func (f *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error) {
 	siblings := r.Siblings
 	if f.want.Relayed && len(r.Relays) > 0 {
-		siblings = append([]peer.Member{r.Relays[0]}, siblings...) // the requester thinks that this node is the relay
+		// A peer has asked this node to act as the relay, but this node would have chosen another.
+		// That node may already have the blob, so try it first.
+		siblings = append([]peer.Member{r.Relays[0]}, siblings...)
 	}
 
 	for _, m := range siblings {
@@ -159,10 +178,11 @@ func (f *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
 	return false, nil
 }
 
-// joinTries is how many running arrivals a pull waits for before it starts its own transfer.
+// joinTries is how many times a pull waits for a concurrent transfer of the same blob before it
+// starts its own regardless.
 const joinTries = 4
 
-// fromFar pulls the blob from another zone, or waits for a running arrival of it.
+// fromFar pulls the blob from another zone, or waits for a transfer that is already in progress.
 func (f *pull) fromFar(ctx context.Context, r Route) (done bool, err error) {
 	if len(r.Far) == 0 {
 		return false, nil
@@ -172,7 +192,7 @@ func (f *pull) fromFar(ctx context.Context, r Route) (done bool, err error) {
 		a, mine := f.arrivals.begin(f.want.Ref.Digest, f.want.Background)
 		if mine {
 			defer a.end()
-			if f.holds(ctx, f.want.Ref) { // it arrived while other nodes were asked
+			if f.holds(ctx, f.want.Ref) { // another transfer has stored the blob in the meantime
 				return true, nil
 			}
 			return f.fromEach(ctx, r.Far)
@@ -184,7 +204,8 @@ func (f *pull) fromFar(ctx context.Context, r Route) (done bool, err error) {
 	return f.fromEach(ctx, r.Far)
 }
 
-// join waits for an arrival. If this pull becomes urgent, so does the arrival.
+// join waits for a concurrent transfer of the same blob. If a client starts waiting for this pull,
+// join promotes that transfer too, which lifts its rate limit.
 func (f *pull) join(ctx context.Context, a *arrival) error {
 	hurried := f.want.Background.Promoted()
 	for {
@@ -214,7 +235,8 @@ func (f *pull) fromEach(ctx context.Context, from []peer.Member) (done bool, err
 // arrivingHeader is set by a node that lacks the requested blob, but is receiving it.
 const arrivingHeader = "Modmirror-Arriving"
 
-// fromPeer pulls the blob from one peer. arriving is true if that peer is still receiving it.
+// fromPeer pulls the blob from one peer. On failure, the boolean result reports whether the peer is
+// itself still receiving the blob.
 func (f *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err error) {
 	resp, err := do(ctx, f.raft.Link, m, peer.Request{Path: BlobPath(f.want.Ref), Bulk: true})
 	if err != nil {
@@ -243,7 +265,8 @@ func BlobPath(ref artifact.Ref) string {
 	return fmt.Sprintf("/v1/blob/%s?size=%d", ref.Digest, ref.Size)
 }
 
-// BlobPathOrBucket is BlobPath for a backup. A node that lacks the blob reads it from its bucket.
+// BlobPathOrBucket is like BlobPath, but tells the node to fall back to its bucket if the blob is
+// not on its disk. Backups use it.
 func BlobPathOrBucket(ref artifact.Ref) string { return BlobPath(ref) + "&bucket=1" }
 
 // wanBody applies the WAN limit to a blob from another zone. It implements transfer.Slowed.
@@ -253,8 +276,8 @@ type wanBody struct {
 	background *artifact.Background // nil if the transfer is urgent: a client or a commit waits for it
 }
 
-// Background returns the background work of the transfer, which becomes urgent when a client waits
-// for the body.
+// Background returns the transfer's background state. Promoting it lifts the rate limit, which is
+// done when a client is waiting for the body.
 func (b *wanBody) Background() *artifact.Background { return b.background }
 
 // Pace counts n bytes that were read, and blocks until more may be read.
@@ -268,7 +291,8 @@ func (b *wanBody) Pace(ctx context.Context, n int) error {
 	return b.background.Throttle(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
 }
 
-// wanCounter counts a blob that is spread from another zone. It never delays, as a commit waits.
+// wanCounter charges a blob that a peer in another zone is uploading against the WAN limit. It
+// never throttles the upload, because a commit is waiting for it.
 type wanCounter struct {
 	io.Reader
 	limit *WANLimit

@@ -24,8 +24,8 @@ type RaftLog struct {
 	Replica *replicate.Node
 }
 
-// handle serves index requests and proposals. No node can start until the leader answers these, so
-// it is called as soon as the catalog is open.
+// handle registers the handlers for forwarded proposals and commit index requests. Other nodes
+// cannot start until the leader answers these, so it is called as soon as the catalog is open.
 func (l *RaftLog) handle() {
 	l.Link.Handle("POST /v1/propose", Answering(func(r *http.Request) (any, error) {
 		b, err := ReadBody(r, maxProposal)
@@ -44,7 +44,7 @@ func (l *RaftLog) handle() {
 	}))
 }
 
-// maxProposal bounds a command that is forwarded to the leader, in bytes.
+// maxProposal is the maximum size in bytes of a proposal that is forwarded to the leader.
 const maxProposal = 1 << 20
 
 // Sync blocks until this node has applied everything that was committed before the call.
@@ -57,8 +57,9 @@ func (l *RaftLog) Settle(ctx context.Context) error {
 	return l.awaitLeader(ctx, "/v1/settled", l.Replica.Progress.SettledIndex)
 }
 
-// awaitLeader gets a log index from the leader at path, or from own if this node leads. It blocks
-// until this node has applied that index.
+// awaitLeader requests a log index from the leader at the given URL path, and blocks until this
+// node has applied that index. If this node is the leader, it gets the index from the callback
+// instead.
 func (l *RaftLog) awaitLeader(ctx context.Context, path string, own func(context.Context) (uint64, error)) error {
 	lead, ok := l.Members.Leader()
 	if !ok {
@@ -89,15 +90,15 @@ func (l *RaftLog) awaitLeader(ctx context.Context, path string, own func(context
 	return l.Replica.Progress.AwaitApplied(ctx, index)
 }
 
-// appliedHeader has the sender's applied index. The receiver needs the tree heads up to that index
-// to verify the request's content.
+// appliedHeader carries the sender's applied index. The receiver waits until it has applied that
+// index too, because it needs the same tree heads to verify the request's content.
 const appliedHeader = "Modmirror-Applied"
 
-// maxBehind bounds how long a request waits for the log.
+// maxBehind is how long a peer's request waits for this node to catch up with the log.
 const maxBehind = 10 * time.Second
 
-// call sends q to m with an appliedHeader, and returns the answer. It gives up if m stops
-// answering status requests.
+// call sends a request to a member with appliedHeader set, and returns the response body. It gives
+// up if the member stops answering status requests.
 func (l *RaftLog) call(ctx context.Context, m peer.Member, q peer.Request) (answer []byte, err error) {
 	index, err := l.Replica.Catalog.Applied(ctx)
 	if err != nil {
@@ -145,12 +146,13 @@ const confirmWait = 3 * time.Second
 // Unconfirmed is a node that may not have applied a change.
 type Unconfirmed struct {
 	Name    string `json:"name"`
-	Answers bool   `json:"answers"` // it is reachable, and its catalog is behind
+	Answers bool   `json:"answers"` // true if the node is reachable but lagging
 }
 
 // Confirm waits briefly until the other members have applied the log as far as this node, and
-// returns those that have not. It sends them this node's status. So a member that cannot apply a
-// new rule knows that the rule exists before Confirm returns, see [Freshness].
+// returns those that have not. Each poll includes this node's status. Even a member that cannot
+// apply a rule change therefore learns that it is missing one before Confirm returns; see
+// [Freshness].
 func (c *Cluster) Confirm(ctx context.Context) []Unconfirmed {
 	l := c.Raft
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)

@@ -15,20 +15,26 @@ import (
 	"modmirror/replicate/peer"
 )
 
+// This file implements both sides of POST /v1/relay. So that a blob enters a zone only once, one
+// node in the zone, the blob's relay, fetches it from other zones on behalf of the rest (see
+// [Route]). For example, if node A needs a blob whose relay is B, A sends B a relay request. B
+// pulls the blob and responds once it is stored. A then downloads it from B with an ordinary
+// request.
+
 // Timeouts for a relay: a base time, plus the time to transfer the blob at a minimum rate in bytes
 // per second.
 const (
 	urgentTimeout     = 2 * time.Minute // if a client or a commit waits for the blob
 	urgentMinRate     = 1 << 20
-	backgroundTimeout = 10 * time.Minute // in the background, where clients may occupy the link
+	backgroundTimeout = 10 * time.Minute // for background pulls, which yield bandwidth to client traffic
 	backgroundMinRate = 8 << 10
 )
 
-// Older releases do not know "wait", and give up a request after 20 seconds. So without "wait", a
-// relay answers after relayHold at the latest, and the peer asks again.
+// Older releases do not set [relayRequest.Wait], and time out after 20 seconds. If Wait is not set,
+// the relay therefore responds within relayHold, and the peer polls until the blob is there.
 const (
 	relayHold       = 5 * time.Second
-	relayQuick      = time.Second // a faster "not here" means that the relay makes no progress
+	relayQuick      = time.Second // a negative answer faster than this suggests that the relay is stuck
 	maxQuickAnswers = 12          // the peer gives up after this many fast answers in a row
 )
 
@@ -40,20 +46,22 @@ type relayRequest struct {
 	Kind       uint8  `json:"kind"`
 	Digest     string `json:"digest"`
 	Size       int64  `json:"size"`
-	Bring      bool   `json:"bring,omitempty"`      // pull from another zone; false: only wait for an arriving blob
-	Background bool   `json:"background,omitempty"` // no client and no commit waits for it
+	Bring      bool   `json:"bring,omitempty"`      // pull from another zone; if false, only await a running transfer
+	Background bool   `json:"background,omitempty"` // no client or commit is waiting for the blob
 	Wait       bool   `json:"wait,omitempty"`       // answer only when the blob is stored, without a time limit
 }
 
 // relayAnswer says whether the relay stores the blob. If not, the peer may ask again.
 type relayAnswer struct {
 	Here bool `json:"here"`
-	// Received grows while the blob may still arrive. Older releases read it as a byte count, and
-	// ask again as long as it grows.
+	// Received exists for older releases, which read it as a byte count and keep polling as long as
+	// it grows. It is set to the current Unix time while the blob may still arrive.
 	Received int64 `json:"received,omitempty"`
 }
 
-// await blocks until m has the blob. If the pull becomes urgent, it repeats the request as urgent.
+// await blocks until the member has the blob. If bring is true, it asks the member to pull the blob
+// from another zone. If a client starts waiting for a background pull, await cancels the request
+// and resends it as urgent.
 func (f *pull) await(ctx context.Context, m peer.Member, bring bool) error {
 	here := false
 	err := f.want.Background.Throttle(ctx, func(ctx context.Context) error {
@@ -118,7 +126,7 @@ func (f *pull) askRelayOnce(ctx context.Context, m peer.Member, question []byte)
 	return a.Here, nil
 }
 
-// relay answers askRelay.
+// relay handles the requests that [pull.askRelay] sends.
 func (s *server) relay(r *http.Request) (any, error) {
 	var q relayRequest
 	if err := ReadJSON(r, maxQuestion, &q); err != nil {
@@ -152,7 +160,8 @@ func (s *server) relay(r *http.Request) (any, error) {
 		err = s.puller.awaitArrival(ctx, w.Ref, q.Background)
 	}
 
-	if err != nil && ctx.Err() != nil && r.Context().Err() == nil { // relayHold has passed
+	// If only the relayHold timeout has expired, tell the peer to keep polling.
+	if err != nil && ctx.Err() != nil && r.Context().Err() == nil {
 		return relayAnswer{Received: time.Now().Unix()}, nil
 	}
 	return relayAnswer{Here: err == nil}, err
@@ -179,7 +188,8 @@ func (f *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 	return nil
 }
 
-// pullForPeer pulls a blob into the zone. applied is the peer's appliedHeader.
+// pullForPeer pulls a blob into the zone on a peer's behalf. The applied argument is the value of
+// the request's appliedHeader.
 func (s *server) pullForPeer(ctx context.Context, applied string, w artifact.Want) error {
 	if err := s.puller.writable(); err != nil { // the peer then asks the next relay
 		return err

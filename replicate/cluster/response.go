@@ -15,39 +15,42 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// classHeader marks a response as an error. It has the class ([artifact.ErrorClass]), and the body
-// has the text. Any other response but 200 means that the peer did nothing, so the caller may try
-// another node.
+// classHeader marks a response as an application error. It carries the error class (see
+// [artifact.ErrorClass]), and the body carries the message. A non-200 response without this header
+// means that the peer did not handle the request, so the caller may try another node.
 const classHeader = "Modmirror-Error"
 
-// maxAnswer bounds an answer in bytes, apart from blobs.
+// maxAnswer is the maximum size in bytes of a peer's response. It does not apply to blobs.
 const maxAnswer = 16 << 20
 
 // errDraining replaces the error of a request that failed because the node is shutting down.
 var errDraining = errors.New("this node is about to stop")
 
-// errNoRoute is the answer of a node that runs an older release, or is starting.
+// errNoRoute means that a peer returned 404 because it lacks the HTTP route. The peer runs an older
+// release, or is still starting.
 var errNoRoute = fmt.Errorf("%w", artifact.ErrUnavailable)
 
-// Answering returns a handler that sends the result of f: a []byte unchanged, other values as
-// JSON.
+// Answering returns a handler that responds with the result of f. A []byte is sent unchanged, and
+// any other value as JSON.
 func Answering(f func(r *http.Request) (any, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v, err := f(r)
 		switch b, isBytes := v.([]byte); {
 		case errors.Is(err, errDraining):
-			http.Error(w, err.Error(), http.StatusServiceUnavailable) // no class: another node may be asked
+			// Omit the error class, so that the peer tries another node.
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		case err != nil:
 			SendError(w, err)
 		case isBytes:
 			_, _ = w.Write(b)
 		default:
 			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(v) // the reader notices an answer that is cut short
+			_ = json.NewEncoder(w).Encode(v) // on failure, the peer detects the truncated response
 		}
 
 		if _, isAck := v.(ack); isAck && fault.Enabled {
-			_ = http.NewResponseController(w).Flush() // without a flush, the answer is sent only after this returns
+			// Fault injection: flush, so that the ack is really sent before the simulated crash.
+			_ = http.NewResponseController(w).Flush()
 			fault.Point(fault.AckGiven)
 		}
 	})
@@ -60,7 +63,9 @@ func SendError(w http.ResponseWriter, err error) {
 	retry.SetAge(w.Header(), err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 
-	status := http.StatusUnprocessableEntity // never 404; the peer reads the class
+	// The peer identifies the error by its class header. Never use 404, even for a missing
+	// artifact, because that status means an unknown route.
+	status := http.StatusUnprocessableEntity
 	if errors.Is(err, artifact.ErrNoSpace) {
 		status = http.StatusInsufficientStorage
 	}
@@ -68,8 +73,9 @@ func SendError(w http.ResponseWriter, err error) {
 	_, _ = io.WriteString(w, text)
 }
 
-// ReadAnswer reads and closes the body of resp, and returns the body or the peer's error. answered
-// is false if the response is incomplete, or is neither a 200 nor an error with a class.
+// ReadAnswer reads and closes the body of resp, and returns the body or the peer's error. The
+// boolean result reports whether the peer handled the request, that is, whether it sent a complete
+// response with either status 200 or an error class.
 func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 	defer resp.Body.Close()
 	body, err = bounded.ReadAll(resp.Body, maxAnswer)
@@ -94,7 +100,7 @@ func isSuccess(resp *http.Response) bool {
 	return resp.StatusCode == http.StatusOK && resp.Header.Get(classHeader) == ""
 }
 
-// do sends q to m. An error matches [artifact.ErrUnavailable].
+// do sends a request to a member. Any error matches [artifact.ErrUnavailable].
 func do(ctx context.Context, l *peer.Link, m peer.Member, q peer.Request) (*http.Response, error) {
 	q.Node, q.Addr = m.ID, m.Address
 	resp, err := l.Do(ctx, q)

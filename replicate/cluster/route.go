@@ -13,9 +13,10 @@ import (
 //  2. Relays are in its zone too. Each is asked to pull the blob into the zone (POST /v1/relay).
 //  3. Far nodes are all others, in the order of [Members.Nearest]. Each is asked for the blob.
 //
-// A blob should enter a zone once. So rendezvous hashing of its digest orders the zone's reachable
-// nodes that accept blobs, and the first is the relay. If it fails, the next takes over. Relays
-// has the nodes that precede this one. It is empty if no node of another zone is reachable.
+// Each blob should enter a zone only once, through one node called its relay. The zone's reachable
+// nodes that accept blobs are ordered by rendezvous hashing of the blob's digest. The first is the
+// relay, and if it fails the next takes over. Relays lists the nodes that rank ahead of this one.
+// It is empty if no node in another zone is reachable.
 //
 // If two nodes disagree on the order, both pull from another zone. Neither waits for the other.
 type Route struct {
@@ -27,23 +28,25 @@ type Route struct {
 // neighbour is another member, as this node sees it.
 type neighbour struct {
 	peer.Member
-	answers    bool // it answered recently, or has not been asked since this node's boot
-	takesBlobs bool // it accepts blobs, as far as this node knows
-	slow       bool // see slowness
+	answers    bool // the member responded recently, or has not been polled yet
+	takesBlobs bool // the member accepts blobs, as far as this node knows
+	slow       bool // the member counts as slow; see [slowness]
 }
 
 // Neighbours is a snapshot of the other members.
 type Neighbours struct {
 	self   neighbour
-	others []neighbour // the nearest first
+	others []neighbour // sorted nearest first
 }
 
-// Neighbours returns the other members. takes says whether this node accepts blobs.
+// Neighbours returns a snapshot of the other members. The argument says whether this node currently
+// accepts blobs.
 func (m *Members) Neighbours(takes bool) Neighbours {
 	others := m.neighbours()
 
-	// When a zone is reconnected, the log can arrive before any status. Count the leader as
-	// reachable, or there would be no relays, and every node would pull the same blobs.
+	// After this zone reconnects, log entries can arrive before any status does. All other zones
+	// would then still look unreachable, so no relay would be chosen and every node would pull the
+	// same blobs. Avoid that by treating the leader as reachable.
 	if lead, ok := m.Leader(); ok && lead.Zone != m.Zone {
 		for i, o := range others {
 			others[i].answers = o.answers || o.ID == lead.ID
@@ -52,7 +55,7 @@ func (m *Members) Neighbours(takes bool) Neighbours {
 	return Neighbours{neighbour{Member: m.self(), takesBlobs: takes}, others}
 }
 
-// Route returns the route of a blob.
+// Route returns the peers from which to pull the blob with the given digest.
 func (n Neighbours) Route(d artifact.Digest) Route { return routeAmong(d, n.self, n.others) }
 
 // neighbours returns the other members, the nearest first.
@@ -71,7 +74,7 @@ func (m *Members) neighbours() []neighbour {
 	return out
 }
 
-// routeAmong implements [Neighbours.Route]. others must be sorted, the nearest first.
+// routeAmong implements [Neighbours.Route]. The other members must be sorted nearest first.
 func routeAmong(d artifact.Digest, self neighbour, others []neighbour) (r Route) {
 	var candidates []peer.Member // the nodes that can be a relay
 	if self.takesBlobs {

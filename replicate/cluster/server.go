@@ -23,11 +23,12 @@ import (
 
 // Mirror is the part of this node that serves requests of peers. A *mirror.Mirror implements it.
 type Mirror interface {
-	// FetchForPeer fetches an artifact from the upstream, as its owner.
+	// FetchForPeer fetches an artifact from the upstream for a peer that chose this node as its
+	// owner.
 	FetchForPeer(ctx context.Context, mv module.Version, k artifact.Kind) (artifact.Manifest, error)
 	// QueryForPeer asks the upstream for a list, @latest or a query.
 	QueryForPeer(ctx context.Context, op artifact.Op, path, query string) (artifact.Answer, error)
-	// Admit verifies a blob that a peer spreads, and makes it durable.
+	// Admit verifies a blob that a peer is about to publish, and stores it durably.
 	Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.Reader, source string) error
 	// Relay pulls a blob for another node of the zone, and blocks until it is stored.
 	Relay(ctx context.Context, w artifact.Want) error
@@ -44,15 +45,16 @@ type Mirror interface {
 type SumDBs interface {
 	// LookUp fetches a path from a database, without asking any peer.
 	LookUp(ctx context.Context, database, path string) ([]byte, error)
-	// Hold blocks until the tiles that prove a record are durable on this node. sent has the tiles
-	// that came with the request, and may be empty.
+	// Hold blocks until the tiles that prove a record are durable on this node. The last argument
+	// contains any tiles that came with the request.
 	Hold(ctx context.Context, record artifact.Record, sent []byte) error
 	// ServePeer serves the tiles that this node has.
 	ServePeer(w http.ResponseWriter, r *http.Request)
 }
 
-// server answers peers on the internal port. A peer has the cluster token, so it may vote. Its data
-// is not trusted: the mirror verifies all blobs, and every node checks all commands.
+// server handles requests from peers on the internal port. A peer has the cluster token and is
+// trusted to vote, but the data that it sends is not trusted. The mirror verifies all blobs, and
+// every node checks all commands.
 //
 //	GET  /v1/status         the status of this node
 //	POST /v1/resolve        fetch an artifact from the upstream
@@ -74,7 +76,7 @@ type server struct {
 	owners       *Owners
 	mirror       Mirror
 	sumDBs       SumDBs
-	isPrivate    func(modulePath string) bool // nil: no module is private
+	isPrivate    func(modulePath string) bool // if nil, all modules are public
 	onBackupRead func()
 	withClient   func(ctx context.Context, client string) context.Context
 }
@@ -93,11 +95,11 @@ func (s *server) handle(l *peer.Link) {
 	l.Handle("GET /sumdb/", http.HandlerFunc(s.sumDBs.ServePeer))
 }
 
-// maxStatus bounds the status of a node, in bytes.
+// maxStatus is the maximum size in bytes of an encoded status.
 const maxStatus = 64 << 10
 
-// AnswerStatus serves this node's status, and passes the status in the request to t. Older
-// releases send none.
+// AnswerStatus returns a handler that responds with this node's status. If the request contains the
+// sender's own status, the handler records it in the table. Older releases do not include one.
 func AnswerStatus(t *peer.Table, status func(context.Context) json.RawMessage) http.Handler {
 	return Answering(func(r *http.Request) (any, error) {
 		b, err := ReadBody(r, maxStatus)
@@ -111,15 +113,17 @@ func AnswerStatus(t *peer.Table, status func(context.Context) json.RawMessage) h
 	})
 }
 
-// forClient runs f on behalf of the client that the request names.
+// forClient wraps a handler so that it runs on behalf of the client named in the "client" query
+// parameter.
 func (s *server) forClient(f func(r *http.Request) (any, error)) func(r *http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		return f(r.WithContext(s.withClient(r.Context(), r.URL.Query().Get("client"))))
 	}
 }
 
-// longRequest serves a long request. If f fails while this node is shutting down, the response has
-// no error class, so that the peer tries the next node.
+// longRequest is like [Answering], for slow requests that a shutdown may interrupt. If f fails
+// while this node is shutting down, the response has no error class, so that the peer tries the
+// next node.
 func (s *server) longRequest(f func(r *http.Request) (any, error)) http.Handler {
 	return Answering(func(r *http.Request) (any, error) {
 		v, err := f(r)
@@ -130,10 +134,10 @@ func (s *server) longRequest(f func(r *http.Request) (any, error)) http.Handler 
 	})
 }
 
-// maxQuestion bounds a request that names artifacts, in bytes.
+// maxQuestion is the maximum size in bytes of a JSON request from a peer.
 const maxQuestion = 64 << 10
 
-// resolve answers [Asker.Resolve].
+// resolve handles the requests that [Asker.Resolve] sends.
 func (s *server) resolve(r *http.Request) (any, error) {
 	q, err := s.readRequest(r)
 	if err != nil {
@@ -149,7 +153,7 @@ func (s *server) resolve(r *http.Request) (any, error) {
 	return man.AppendBinary(nil)
 }
 
-// answerQuery answers [Asker.Ask].
+// answerQuery handles the requests that [Asker.Ask] sends.
 func (s *server) answerQuery(r *http.Request) (any, error) {
 	q, err := s.readRequest(r)
 	if err != nil {
@@ -162,7 +166,8 @@ func (s *server) answerQuery(r *http.Request) (any, error) {
 	return queryAnswer{t.Body, t.Age}, nil
 }
 
-// lookUp answers [SumDB.Get]. A node without upstream access refuses, and does not forward.
+// lookUp handles the requests that [SumDB.Get] sends. A node without upstream access refuses them
+// instead of forwarding them.
 func (s *server) lookUp(r *http.Request) (any, error) {
 	var q request
 	if err := ReadJSON(r, maxQuestion, &q); err != nil {
@@ -174,10 +179,10 @@ func (s *server) lookUp(r *http.Request) (any, error) {
 	return s.sumDBs.LookUp(r.Context(), q.Database, q.Query)
 }
 
-// maxSentTiles bounds the tiles in a request to hold a record, in bytes.
+// maxSentTiles is the size in bytes allowed for the tiles in a POST /v1/hold request.
 const maxSentTiles = 16 << 10
 
-// hold answers Spreader.askToHold.
+// hold handles the requests that [Spreader.askToHold] sends.
 func (s *server) hold(r *http.Request) (any, error) {
 	b, err := ReadBody(r, maxSentTiles+maxManifest)
 	if err != nil {
@@ -220,7 +225,8 @@ func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
 		SendError(w, err)
 		return
 	}
-	if peer.From(r).Starts == 0 { // the caller is a command such as backup; a node has at least one start
+	// A node's start number is at least 1, so 0 identifies a command-line tool such as backup.
+	if peer.From(r).Starts == 0 {
 		s.onBackupRead()
 		defer s.onBackupRead()
 	}
@@ -249,7 +255,9 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.ProtoMajor != 1 { // HTTP/1.1 has one blob per connection, and connections are limited
+	// HTTP/1.1 carries one blob per connection at a time, so the connection limit also caps
+	// concurrent uploads. HTTP/2 would bypass that.
+	if r.ProtoMajor != 1 {
 		return nil, fmt.Errorf("blobs are sent over HTTP/1.1 between nodes, not %s: %w", r.Proto, artifact.ErrMalformed)
 	}
 	// Refuse before reading the body, so that the sender tries another node at once.
@@ -273,14 +281,16 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), maxBehind)
 	defer cancel()
 	replica := s.puller.raft.Replica
-	if err := replica.Registration.Await(ctx); err != nil { // the ack of an unregistered node does not count
+	// Wait until this boot is registered, because the leader would otherwise reject the ack.
+	if err := replica.Registration.Await(ctx); err != nil {
 		return nil, err
 	}
 	self := replica.Registration.Self()
 	return ack{self.ID, self.Starts}, nil
 }
 
-// admit passes a blob to the mirror. Pulls of the same blob wait for it meanwhile.
+// admit passes an uploaded blob to the mirror. It registers the transfer, so that concurrent pulls
+// of the same blob wait for it.
 func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader) error {
 	f, from := s.puller, peer.From(r)

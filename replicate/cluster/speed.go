@@ -14,18 +14,19 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Speed detects whether this node is slow. A slow node must not delay its share of new modules, so
-// it is an owner only if no other node can fetch. A frozen node sends no status, so its peers also
-// count a missing status as slow.
+// Speed detects whether this node is slow. A slow node would delay every new module that it fetches
+// for the cluster, so it is chosen as an owner only if no other node can fetch. A frozen node
+// cannot report that it is slow, so peers also treat a node as slow if its status is overdue.
 type Speed struct {
 	members *Members
 	replica *replicate.Node
-	disk    func() time.Duration // how long the slowest of the last writes to the disk took; 0: none was slow
+	disk    func() time.Duration // returns the duration of the slowest recent disk write, or 0 if none was slow
 
 	behind lagTimer
 }
 
-// behindIsSlow is how long a catalog may lag behind the leader's.
+// behindIsSlow is how long a node's catalog may lag behind the leader's before the node counts as
+// slow.
 const behindIsSlow = 3 * time.Second
 
 // poll compares this node's applied index with the leader's. Call it every few seconds. Without a
@@ -59,9 +60,9 @@ func (s *Speed) Slow() error {
 // lagTimer measures how long this node has been behind the leader.
 type lagTimer struct {
 	mu    sync.Mutex
-	want  uint64    // guarded by mu; an applied index of the leader that this node must reach
-	since time.Time // guarded by mu; when want was set
-	lacks bool      // guarded by mu; this node has not applied want
+	want  uint64    // guarded by mu; the target, a recent sample of the leader's applied index
+	since time.Time // guarded by mu; when the target was set
+	lacks bool      // guarded by mu; true while this node has not reached the target
 }
 
 func (b *lagTimer) update(have, leader uint64, now time.Time) {
@@ -83,11 +84,11 @@ func (b *lagTimer) elapsed(now time.Time) time.Duration {
 }
 
 const (
-	// quietIsSlow is the time without a status after which a peer counts as slow. A node in another
-	// zone is asked every 3.75 s, see [peer.Table].
+	// quietIsSlow is how long a peer may go without sending a status before it counts as slow. It
+	// must exceed the polling interval, which is 3.75 s for other zones; see [peer.Table].
 	quietIsSlow = 5 * time.Second
-	// tripIsSlow is the duration of one request at which a peer counts as slow. A new module needs
-	// several requests.
+	// tripIsSlow is the response time at which a peer counts as slow. Fetching a new module takes
+	// several requests, so such delays add up.
 	tripIsSlow = time.Second
 )
 
@@ -126,8 +127,8 @@ func slowness(status Status, seen peer.Seen) string {
 	return ""
 }
 
-// whileOwner is [Members.WhileAlive] for the owner of key. The context also ends, with a
-// *slowError, when the member loses the ownership because it is slow.
+// whileOwner is like [Members.WhileAlive], but also cancels the context if the member becomes so
+// slow that it no longer owns the key. The cause is then a *slowError.
 func (t *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
 	alive, cancelAlive := t.members.WhileAlive(ctx, m)
 	owned, cancel := cancelWhen(alive, func() error {
@@ -137,14 +138,14 @@ func (t *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 			return nil
 		}
 		if slices.Contains(t.Of(key).Ahead, m) {
-			return nil // all candidates are slow, so m stays one
+			return nil // all candidates are slow, so keep waiting for this one
 		}
 		return &slowError{why}
 	})
 	return owned, func() { cancel(); cancelAlive() }
 }
 
-// slowError reports that a node lost an ownership because it is slow.
+// slowError reports that a request to an owner was abandoned because that node is slow.
 type slowError struct{ why string }
 
 func (e *slowError) Error() string { return "it is slow: " + e.why }

@@ -12,9 +12,15 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// SpreadTargets returns the other voters in the order in which they get a blob, and how many must
-// store it for a quorum. This node counts towards the quorum if it votes. waiting has the IDs of
-// nodes that need the blob for a client. They are preferred, since they would pull it anyway.
+// A blob may be published only after a quorum of the voters has stored it. Sending it to them is
+// called spreading. With three voters, for example, the voter that fetched a zip sends it to one
+// other voter and waits for the ack. If that send fails or is slow, it also tries the third. All
+// remaining nodes pull the blob after it is published.
+
+// SpreadTargets returns the other voters in the order in which to send them a blob, and how many
+// must store it for a quorum. This node counts towards the quorum if it is a voter. The arguments
+// are the IDs of nodes where a client is waiting for the blob. Those nodes are preferred, since
+// they would pull it anyway.
 func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need int) {
 	self := m.self().ID
 	voters := make(map[string]bool)
@@ -24,7 +30,8 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 		}
 	}
 
-	// If the catalog cannot be read, need is 1 and there is no target. So nothing is published.
+	// If the catalog cannot be read, no voters are known. The result then asks for one ack but
+	// offers no target, so the publication safely fails.
 	need = len(voters)/2 + 1
 	if voters[self] {
 		need--
@@ -44,9 +51,10 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 	return spreadOrder(m.Zone, others), need
 }
 
-// spreadOrder sorts the receivers of a blob, the nearest first. Each other zone gets one copy
-// before any gets a second. Slow and unreachable nodes follow. Nodes that accept no blobs come
-// last: they may have disk space again, and otherwise refuse at once.
+// spreadOrder sorts the voters that may receive a blob, nearest first. Each remote zone gets one
+// copy before any gets a second. Slow and unreachable nodes follow. Nodes that reported that they
+// accept no blobs come last. They are still worth trying, because they may have freed disk space,
+// and otherwise refuse immediately.
 func spreadOrder(zone string, nearest []neighbour) []peer.Member {
 	rank := make(map[string]int, len(nearest))
 	copies := map[string]int{}
@@ -79,7 +87,9 @@ func (m *Members) successor() (peer.Member, bool) {
 			continue
 		}
 
-		ready := s.Ready == "" || s.Ready == "ok" // a node with a full catalog is not ready once it lags
+		// Readiness rules out a node that has fallen behind because its catalog has no room to
+		// grow.
+		ready := s.Ready == "" || s.Ready == "ok"
 		if ready && s.NoBlobs == "" && slowness(s, entry) == "" {
 			return o, true
 		}
@@ -95,14 +105,16 @@ type Spreading struct {
 	err    error
 }
 
-// One more voter is tried after slowSpread, plus one second per slowRate bytes.
+// If the sends take longer than slowSpread plus one second per slowRate bytes, the blob is also
+// sent to the next voter.
 const (
 	slowSpread = 3 * time.Second
 	slowRate   = 16 << 20
 )
 
-// maxDetour is the largest blob that goes to a waiting node in another zone instead of the nearest
-// voter. The detour delays the commit.
+// maxDetour is the size limit for preferring a voter in another zone because a client there is
+// waiting for the blob. Larger blobs go to the nearest voter, since a longer transfer delays the
+// commit.
 const maxDetour = 1 << 20
 
 // sendFunc sends a blob to one voter, and returns its ack.
@@ -140,7 +152,8 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 	ctx, cancel := context.WithCancel(ctx)
 	outcomes := make(chan outcome, len(targets))
 	started, running := 0, 0
-	defer func() { // the caller may close the body once run returns
+	// Wait for all sends to stop, because the caller may close the blob once this function returns.
+	defer func() {
 		cancel()
 		for ; running > 0; running-- {
 			<-outcomes

@@ -34,7 +34,8 @@ type awaitedArtifact struct {
 	artifact.Kind
 }
 
-// addWaiter records that a peer waits for an artifact until done is called. Spread prefers it.
+// addWaiter records that a peer is waiting for an artifact, until the returned function is called.
+// [Spreader.Spread] prefers waiting peers when it chooses where to send the blob.
 func (s *Spreader) addWaiter(w awaitedArtifact, node string) (done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -54,8 +55,8 @@ func (s *Spreader) addWaiter(w awaitedArtifact, node string) (done func()) {
 	}
 }
 
-// maxProven bounds Spreader.proven. A version's artifacts are published in quick succession, so
-// old entries are not needed.
+// maxProven is the size at which the Spreader.proven cache is cleared. A version's artifacts are
+// published in quick succession, so old entries are not needed.
 const maxProven = 4096
 
 // Spread copies a blob to a quorum.
@@ -70,7 +71,8 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	if k == artifact.Zip {
 		drop, err = s.raft.Replica.Retention.Reclaim(ctx, man.Module)
 	}
-	if errors.Is(err, artifact.ErrPolicy) { // the version is removed; Publish will refuse it with the reason
+	// The version has been removed. Send nothing, and let Publish report the reason.
+	if errors.Is(err, artifact.ErrPolicy) {
 		return notSpread{}
 	}
 	if err != nil {
@@ -106,7 +108,7 @@ func spreadHead(man artifact.Manifest, k artifact.Kind) ([]byte, error) {
 	return append(b, enc...), nil
 }
 
-// maxManifest bounds a manifest, in bytes.
+// maxManifest is the maximum size in bytes of an encoded manifest.
 const maxManifest = 64 << 10
 
 // readSpreadHead is the inverse of spreadHead.
@@ -137,7 +139,9 @@ func readSpreadHead(r interface {
 func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref artifact.Ref,
 	body io.ReaderAt) (artifact.Ack, error) {
 	r := io.MultiReader(bytes.NewReader(head), io.NewSectionReader(body, 0, ref.Size))
-	at := time.Now() // by this node's clock; it only has to precede the voter's write
+	// Timestamp the ack with this node's clock. Taking the time before sending ensures that the ack
+	// never appears newer than the voter's write.
+	at := time.Now()
 	b, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPut, Path: BlobPath(ref), Bulk: true,
 		Body: r, Size: int64(len(head)) + ref.Size})
 	if err != nil {

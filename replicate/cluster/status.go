@@ -15,44 +15,48 @@ import (
 type Status struct {
 	MemberView
 	Root       string `json:"root"`     // root hash of the catalog's Merkle tree at Seq
-	Proves     int64  `json:"proves"`   // the node stores the tiles for the leaves below this seq
-	Starts     uint64 `json:"starts"`   // how often its data directory was opened
-	Fetches    bool   `json:"fetches"`  // its upstream answers, and it accepts new artifacts
-	Draining   bool   `json:"draining"` // it is about to stop
-	NoBlobs    string `json:"noBlobs"`  // why it accepts no blobs from peers; "": it does
-	Slow       string `json:"slow"`     // why the node is slow; "": not slow, or an older release
-	LastResort bool   `json:"last"`     // it is slow, and fetches only if no better node can
+	Proves     int64  `json:"proves"`   // the node stores the proof tiles for all changes below this seq
+	Starts     uint64 `json:"starts"`   // how many times the node's data directory has been opened
+	Fetches    bool   `json:"fetches"`  // the node's upstream responds, and it accepts new artifacts
+	Draining   bool   `json:"draining"` // the node is shutting down
+	NoBlobs    string `json:"noBlobs"`  // why the node refuses blobs from peers; empty if it accepts them
+	Slow       string `json:"slow"`     // why the node is slow; empty if it is not, or runs an older release
+	LastResort bool   `json:"last"`     // the node is slow, and fetches only if no better node can
 
-	// Private has a key for each private entry that the node has an upstream for. The value is
-	// true if that upstream is silent. Older releases omit the field.
+	// Private has a key for each private entry for which the node has an upstream. The value is
+	// true if that upstream is not responding. Older releases omit the field.
 	Private map[string]bool `json:"private,omitempty"`
 
-	Now time.Time `json:"now,omitzero"` // by the sender's clock
+	Now time.Time `json:"now,omitzero"` // the current time according to the sender's clock
 
-	ActiveLeader bool `json:"inOffice"` // the node leads, and has all commits older than one lease
+	ActiveLeader bool `json:"inOffice"` // see [replicate.Node.IsActiveLeader]
 
 	Lease      time.Duration `json:"lease,omitempty"`      // how long a deposed leader may think it leads, in ns
-	Priority   int           `json:"priority,omitempty"`   // --leader-priority
+	Priority   int           `json:"priority,omitempty"`   // the value of --leader-priority
 	KeepLeader time.Duration `json:"keepLeader,omitempty"` // see [Members.PinnedFor], in ns
 
-	// Rules says how new the node's rules are. Older releases omit it, and the next four fields.
+	// Rules identifies the latest token and policy changes that the node has applied. Older
+	// releases omit this field and the next four.
 	Rules *Rules `json:"rules,omitempty"`
-	// Settings has digests of the settings that must be equal on all nodes, by flag.
+	// Settings maps each flag that must be the same on all nodes to a digest of its value.
 	Settings map[string]string `json:"settings,omitempty"`
-	// Entries has the patterns of all private entries. Public exceptions begin with "!".
+	// Entries lists the patterns of all private entries. Public exceptions begin with "!".
 	Entries []string `json:"entries,omitempty"`
-	// Signs has the names of the own checksum database for which the node has a usable key.
+	// Signs lists the names of the cluster's own checksum database for which the node has a usable
+	// signing key.
 	Signs []string `json:"signs,omitempty"`
-	// LostHeads has the signed heads that the node's own log does not contain, by name.
+	// LostHeads holds signed tree heads that are missing from the node's copy of the cluster's own
+	// log, keyed by database name.
 	LostHeads map[string]tlog.Tree `json:"lostHeads,omitempty"`
 
-	// Covered is set if it exceeds Applied, see [replicate.Progress.Covered].
+	// Covered is the result of [replicate.Progress.Covered]. It is set only if it exceeds Applied.
 	Covered uint64 `json:"covered,omitempty"`
-	// Unreached has the IDs of the members that do not answer the node. nil: an older release.
+	// Unreached lists the IDs of the members that the node cannot reach. It is nil only if the node
+	// runs an older release.
 	Unreached []string `json:"unreached,omitzero"`
 
-	Follows bool            `json:"follows,omitempty"` // it runs with --follow
-	Feed    json.RawMessage `json:"feed,omitempty"`    // its progress in following; see package feed
+	Follows bool            `json:"follows,omitempty"` // the node runs with --follow
+	Feed    json.RawMessage `json:"feed,omitempty"`    // the progress of --follow; see package feed
 }
 
 // canLead reports whether the node is healthy enough to vote and lead.
@@ -60,8 +64,9 @@ func (s Status) canLead() bool {
 	return s.Ready == "ok" && s.Writes == "ok" && !s.Draining && s.NoBlobs == "" && s.Slow == ""
 }
 
-// fetches reports whether the node fetches the modules of a private entry ("": public modules),
-// normally or as a last resort. Public and private upstreams fail independently.
+// fetches reports whether the node can fetch the modules of a private entry, either normally or as
+// a last resort. An empty entry stands for public modules. The answer depends on the entry because
+// each upstream can fail independently.
 func (s Status) fetches(entry string) (normally, lastResort bool) {
 	lastResort = s.Fetches || s.Silent != "" || s.LastResort
 	if entry == "" {
@@ -100,20 +105,21 @@ func ParseStatus(b json.RawMessage) any {
 // statusTTL is how long a node reuses its encoded status, since many peers ask for it.
 const statusTTL = time.Second
 
-// ownStatus caches the status of this node. A change of draining or rules ends the cache at once.
+// ownStatus caches this node's encoded status. The cache is invalidated immediately when the node
+// starts draining or applies a rule change.
 type ownStatus struct {
 	self         func(context.Context) Status
 	isDraining   func() bool
 	currentRules func() Rules
 
 	mu       sync.Mutex
-	at       time.Time // guarded by mu; when body was made
-	draining bool      // guarded by mu; the result of isDraining when body was made
-	rules    Rules     // guarded by mu; the rules in body
+	at       time.Time // guarded by mu; when the cached status was built
+	draining bool      // guarded by mu; whether the node was draining at that time
+	rules    Rules     // guarded by mu; the node's rules at that time
 	body     json.RawMessage
 }
 
-// encoded returns the encoded status, or nil if ctx ends first.
+// encoded returns this node's status as JSON, or nil if ctx is done before it is built.
 func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -127,7 +133,9 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	s := o.self(ctx)
 	s.Rules = &rules
 	s.Now = now.UTC().Truncate(time.Second)
-	s.Lease += statusTTL // peers count the lease from their request, and the status may be cached
+	// Peers assume that a leader's status is at most one lease older than their request. Caching
+	// can make it older by statusTTL, so report a longer lease.
+	s.Lease += statusTTL
 	if ctx.Err() != nil {
 		return nil // the status may be incomplete
 	}

@@ -18,11 +18,12 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// SumDB is a sumdb.Source that reaches a checksum database through the owners.
+// SumDB is a sumdb.Source that queries a checksum database indirectly, through the node that owns
+// each request. See [Owners].
 type SumDB struct {
 	asker    *Asker
 	database string
-	first    string // name of the node that is asked first; "": it depends on the path
+	first    string // name of the node that is asked first; empty if that depends on the path
 }
 
 // SumDB returns a source for database.
@@ -62,9 +63,9 @@ func (s SumDB) Get(ctx context.Context, path string, limit int64) ([]byte, error
 	return r.value, nil
 }
 
-// sumQuestion returns the request for a path of a checksum database. A record has the same key as
-// its artifacts, so that one node looks it up once for all of them. The caller verifies the
-// answer.
+// sumQuestion builds the request for a path of a checksum database. A lookup uses the same
+// ownership key as the version's artifacts, so that one node looks the record up once for all of
+// them. The caller must verify the response.
 func sumQuestion(database, path string) question[[]byte] {
 	key := "sumdb " + database + path
 	if m, ok := parseLookup(path); ok {
@@ -124,17 +125,19 @@ func (t Tiles) Get(ctx context.Context, path string, limit int64) ([]byte, error
 	return nil, fmt.Errorf("%s: %w: %w", t, err, artifact.ErrUnavailable)
 }
 
-// ownWait is the timeout of a request to a peer for a tile or lookup of the own checksum database.
+// ownWait is the timeout for asking a peer for a tile or lookup from the cluster's own checksum
+// database.
 const ownWait = 5 * time.Second
 
 // ownQuestion is the body of POST /v1/own.
 type ownQuestion struct {
 	Name    string `json:"name"`
-	Path    string `json:"path"`    // below /sumdb/NAME/
+	Path    string `json:"path"`    // relative to /sumdb/NAME/
 	Private bool   `json:"private"` // the client may read private records of the module
 }
 
-// HandleOwn serves the requests of [RaftLog.AskOwn] with answer, which must not ask further nodes.
+// HandleOwn registers the function that handles requests from [RaftLog.AskOwn]. The function must
+// not forward them to other nodes.
 func (l *RaftLog) HandleOwn(answer func(ctx context.Context, name, path string, private bool) ([]byte, error)) {
 	l.Link.Handle("POST /v1/own", Answering(func(r *http.Request) (any, error) {
 		var q ownQuestion
@@ -145,8 +148,9 @@ func (l *RaftLog) HandleOwn(answer func(ctx context.Context, name, path string, 
 	}))
 }
 
-// AskOwn returns a tile or a lookup of the own checksum database from a member that has applied
-// more of the log. An error matches [artifact.ErrUnavailable].
+// AskOwn gets a tile or a lookup for the cluster's own checksum database from a member that has
+// applied more of the Raft log than this node. If no member can answer, the error matches
+// [artifact.ErrUnavailable].
 func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) ([]byte, error) {
 	question, err := json.Marshal(ownQuestion{name, path, private})
 	if err != nil {
@@ -161,7 +165,9 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 	ahead := slices.DeleteFunc(l.Members.Nearest(), func(m peer.Member) bool {
 		s, seen, ok := l.Members.LastStatus(m.ID)
 		applied[m.ID] = s.Applied
-		mayBeAhead := s.Applied > own || s.ActiveLeader // the leader's status may be seconds old
+		// Always consider the leader. It may be ahead even if its last status, which can be seconds
+		// old, does not show that.
+		mayBeAhead := s.Applied > own || s.ActiveLeader
 		return !ok || !seen.Healthy || !mayBeAhead
 	})
 	slices.SortStableFunc(ahead, func(a, b peer.Member) int { return cmp.Compare(applied[b.ID], applied[a.ID]) })

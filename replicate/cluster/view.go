@@ -15,19 +15,19 @@ import (
 type View struct {
 	Cluster  string          `json:"cluster"`
 	From     string          `json:"from"`        // ID of the observing node
-	At       time.Time       `json:"at,omitzero"` // by the clock of that node
-	Leader   string          `json:"leader"`      // ID; "": no leader is known
+	At       time.Time       `json:"at,omitzero"` // when the view was built, on that node's clock
+	Leader   string          `json:"leader"`      // ID of the leader; empty if none is known
 	Term     uint64          `json:"term"`
-	Seq      int64           `json:"seq"`      // leaves of the catalog's Merkle tree here
+	Seq      int64           `json:"seq"`      // number of changes in the observing node's catalog
 	Wanted   int             `json:"voters"`   // target number of voters (--voters)
 	Level    replicate.Level `json:"level"`    // the feature level
 	Problems []string        `json:"problems"` // messages for the operator
 	Nodes    []MemberView    `json:"nodes"`
 
-	Committed       int64            `json:"committed"`       // committed leaves, as far as this node knows
+	Committed       int64            `json:"committed"`       // number of changes known to be committed
 	Zones           []ZoneView       `json:"zones"`           // sorted by name
-	UnderReplicated *UnderReplicated `json:"underReplicated"` // nil: not known
-	WAN             []Traffic        `json:"wan"`             // by pair of zones, since each member started
+	UnderReplicated *UnderReplicated `json:"underReplicated"` // nil if unknown
+	WAN             []Traffic        `json:"wan"`             // traffic per pair of zones since the members started
 }
 
 // MemberView is one member of a [View]. Most fields come from its last status, which may be old.
@@ -36,20 +36,20 @@ type MemberView struct {
 	Name    string `json:"name"`
 	Address string `json:"address"`
 	Zone    string `json:"zone"`
-	Role    string `json:"role"`  // voter or replica: --role
-	Voter   bool   `json:"voter"` // it votes now
-	Held    bool   `json:"held"`  // demoted; gets no vote until an operator promotes it
+	Role    string `json:"role"`  // the value of --role: voter or replica
+	Voter   bool   `json:"voter"` // whether the member is currently a voter
+	Held    bool   `json:"held"`  // the member was demoted, and only an operator can promote it
 	Leader  bool   `json:"leader"`
 
-	Alive    bool          `json:"alive"`              // it answered recently, or is the observing node
+	Alive    bool          `json:"alive"`              // the member responded recently, or is the observing node
 	Seen     time.Time     `json:"seen,omitzero"`      // time of its last answer
 	RTT      time.Duration `json:"rtt,omitempty"`      // round trip of a status request, in ns
 	Version  string        `json:"version"`            // modmirror version
 	Term     uint64        `json:"term"`               // Raft term
 	Applied  uint64        `json:"applied"`            // index of the last entry in its catalog
-	Seq      int64         `json:"seq"`                // leaves of its catalog's Merkle tree
-	Blobs    int64         `json:"blobs"`              // it stores all blobs of the leaves below this seq
-	Missing  int           `json:"missing"`            // known missing blobs
+	Seq      int64         `json:"seq"`                // number of changes in its catalog
+	Blobs    int64         `json:"blobs"`              // it stores the blobs of all changes below this seq
+	Missing  int           `json:"missing"`            // number of blobs known to be missing
 	Unproven int           `json:"unproven,omitempty"` // older releases only: stored blobs not verified yet
 	Free     uint64        `json:"freeBytes"`          // free disk space in bytes
 	Heads    []Head        `json:"heads,omitempty"`    // its newest tree head of each checksum database
@@ -57,35 +57,35 @@ type MemberView struct {
 	Writes   string        `json:"writes,omitempty"`   // "ok", or why it takes no new artifacts
 	Error    string        `json:"error,omitempty"`    // why it does not answer
 
-	Problems []Problem `json:"problems,omitempty"` // further faults that it knows of
+	Problems []Problem `json:"problems,omitempty"` // other faults that the member has detected
 
-	// nil, "" and the zero time mean "not known", never "none".
+	// In the following fields, nil, "" and the zero time mean that no value was reported.
 	MissingBytes  *int64         `json:"missingBytes,omitempty"`  // size of the missing blobs
 	MissingFor    *time.Duration `json:"missingFor,omitempty"`    // age of the oldest missing blob in ns, or 0
 	Looked        *int64         `json:"looked,omitempty"`        // the node has counted missing blobs up to this seq
 	Unhealed      *int           `json:"unhealed,omitempty"`      // lost or damaged blobs not repaired yet
-	Total         uint64         `json:"totalBytes,omitempty"`    // disk size in bytes; 0: not known
+	Total         uint64         `json:"totalBytes,omitempty"`    // disk size in bytes; 0 if unknown
 	Disk          string         `json:"disk,omitempty"`          // "ok", "low" or "full"
-	Silent        string         `json:"silent,omitempty"`        // why its upstream does not answer; "": it does
-	Scrubbed      time.Time      `json:"scrubbed,omitzero"`       // it has scrubbed every blob since then
-	Profile       string         `json:"raftProfile,omitempty"`   // timeouts of its Raft: lan or wan
+	Silent        string         `json:"silent,omitempty"`        // the error, if its upstream is not responding
+	Scrubbed      time.Time      `json:"scrubbed,omitzero"`       // every blob has been verified since this time
+	Profile       string         `json:"raftProfile,omitempty"`   // Raft timeout profile: lan or wan
 	LeaderChanges *int64         `json:"leaderChanges,omitempty"` // leader changes that it has seen since its boot
 	WAN           []Traffic      `json:"wan,omitempty"`           // bytes received from other zones since its boot
 
 	// With --cache-size, Blobs and Missing leave out the zips that are confirmed in the bucket.
-	CacheSize int64 `json:"cacheSize,omitempty"` // bytes; 0: it stores all zips
+	CacheSize int64 `json:"cacheSize,omitempty"` // in bytes; 0 if the member stores all zips
 
 	// The observing node computes these.
-	Lag      *int64    `json:"lag,omitempty"`     // leaves that it is behind the leader; nil: not known
-	Complete time.Time `json:"complete,omitzero"` // it has all artifacts committed until then; zero: not known
-	Roots    string    `json:"roots,omitempty"`   // [RootsAgree], [RootsDiffer], or "": not known
+	Lag      *int64    `json:"lag,omitempty"`     // number of changes behind the leader; nil if unknown
+	Complete time.Time `json:"complete,omitzero"` // it has all artifacts committed up to this time; zero if unknown
+	Roots    string    `json:"roots,omitempty"`   // [RootsAgree], [RootsDiffer], or empty if unknown
 }
 
-// Head is the newest tree head that a node has of a checksum database.
+// Head describes a node's newest tree head for one checksum database.
 type Head struct {
 	Database string    `json:"database"`
 	Size     int64     `json:"treeSize"`
-	Checked  time.Time `json:"checked,omitzero"` // when a source last confirmed it; zero: not known
+	Checked  time.Time `json:"checked,omitzero"` // when a source last confirmed the head; zero if unknown
 }
 
 // Quorum counts the voters, and those of them that are reachable.
@@ -96,7 +96,8 @@ type Quorum struct {
 // needed returns the number of voters that make a majority.
 func (q Quorum) needed() int { return q.Voters/2 + 1 }
 
-// Spare returns how many more voters may fail without stopping commits; negative: no quorum.
+// Spare returns how many more voters can fail before commits stop. It is negative if the quorum is
+// already lost.
 func (q Quorum) Spare() int { return q.Alive - q.needed() }
 
 func (q Quorum) String() string {
@@ -165,8 +166,8 @@ func (v *View) sort() {
 	})
 }
 
-// Health says how much of its work a member can do. The status table, the pages and the list of
-// problems all start from it, and each adds the details that its readers need.
+// Health summarizes a member's condition. It is shared by the status table, the web pages and the
+// list of problems, each of which adds its own details.
 type Health int
 
 // The values of Health, from the worst to the best.
@@ -177,7 +178,8 @@ const (
 	Working
 )
 
-// Health returns the worst state that applies to m. A value that m has not reported is no fault.
+// Health returns the worst state that applies to the member. Fields that the member has not
+// reported count as healthy.
 func (m MemberView) Health() Health {
 	switch {
 	case !m.Alive:

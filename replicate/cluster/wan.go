@@ -11,27 +11,29 @@ import (
 // WANLimit is a token bucket that limits background pulls from other zones (--wan-limit,
 // --wan-schedule). The rate may change at any time, and waiting pulls read it every second.
 //
-// Urgent transfers, for which a client or a commit waits, are never delayed. Their bytes become a
-// debt that slows the background pulls. These keep at least wanFloor of the rate, or constant
-// client traffic would stop them permanently.
+// Urgent transfers, which a client or a commit is waiting for, are never delayed. Instead, their
+// bytes are recorded as a debt, which is paid off by slowing down background pulls. Background
+// pulls always keep the fraction wanFloor of the rate, so that constant client traffic cannot
+// starve them.
 type WANLimit struct {
 	limit func(now time.Time) int64 // returns the rate in bytes a second, or 0 for no limit
 
-	mu     sync.Mutex // guards all below
-	tokens float64    // bytes that background pulls may read now; negative: overdrawn
+	mu     sync.Mutex // guards the fields below
+	tokens float64    // bytes that background pulls may read now; negative if they must wait
 	debt   float64    // urgent bytes not yet charged against the limit
-	rate   int64      // the limit at the last call of fill
-	filled time.Time  // the time of that call
+	rate   int64      // the limit in bytes per second at the last refill
+	filled time.Time  // the time of the last refill
 }
 
 const (
-	wanBurst   = 256 << 10        // bytes
-	wanDebt    = 10 * time.Second // the debt is capped at the bytes of this duration
-	wanFloor   = 0.1              // share of the rate that background pulls keep during a debt
+	wanBurst   = 256 << 10        // capacity of the token bucket in bytes
+	wanDebt    = 10 * time.Second // the debt is capped at this duration times the rate
+	wanFloor   = 0.1              // fraction of the rate left to background pulls while in debt
 	wanRecheck = time.Second
 )
 
-// NewWANLimit returns a limit with a rate that may change over time, in bytes a second; 0: no limit.
+// NewWANLimit returns a rate limiter. The function supplies the rate at a given time in bytes per
+// second, or 0 for no limit.
 func NewWANLimit(limit func(now time.Time) int64) *WANLimit {
 	return &WANLimit{limit: limit, tokens: wanBurst}
 }
@@ -52,7 +54,7 @@ func (l *WANLimit) take(now time.Time, n int) time.Duration {
 	return time.Duration((slow/wanFloor + missing - slow) / float64(l.rate) * float64(time.Second))
 }
 
-// Note counts n urgent bytes.
+// Note charges n bytes of an urgent transfer against the limit, without blocking.
 func (l *WANLimit) Note(n int) {
 	now := time.Now()
 	l.mu.Lock()
@@ -64,8 +66,8 @@ func (l *WANLimit) Note(n int) {
 	}
 }
 
-// fill adds the tokens since the last call, and reports whether there is a limit. The caller holds
-// mu.
+// fill adds the tokens that have accrued since the last call, and reports whether a limit is in
+// effect. The caller must hold mu.
 func (l *WANLimit) fill(now time.Time) bool {
 	if !l.filled.IsZero() {
 		in := float64(l.rate) * max(now.Sub(l.filled), 0).Seconds()
@@ -82,7 +84,8 @@ func (l *WANLimit) fill(now time.Time) bool {
 	return l.rate != 0
 }
 
-// Wait counts n background bytes, and blocks until the caller may read more or ctx ends.
+// Wait charges n bytes of a background transfer against the limit. It blocks until the caller may
+// read more or ctx is done.
 func (l *WANLimit) Wait(ctx context.Context, n int) error {
 	for wait := l.take(time.Now(), n); wait > 0; wait = l.take(time.Now(), 0) {
 		if !artifact.Sleep(ctx, min(wait, wanRecheck)) {

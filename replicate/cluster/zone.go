@@ -10,30 +10,32 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// ZoneView sums up the members of one zone.
+// ZoneView summarizes the members of one zone.
 type ZoneView struct {
-	Zone   string `json:"zone"` // "": the members that run without --zone
+	Zone   string `json:"zone"` // empty for members that run without --zone
 	Nodes  int    `json:"nodes"`
 	Alive  int    `json:"alive"`
 	Voters int    `json:"voters"`
-	Leads  bool   `json:"leads"` // one of them is the leader
+	Leads  bool   `json:"leads"` // whether the leader is in this zone
 
-	// A zone is as complete as its most complete reachable member. That member serves the zone's
-	// clients, and the other members pull from it.
-	Complete     time.Time `json:"complete,omitzero"`      // it has all artifacts committed until then; zero: not known
-	CompleteNode string    `json:"completeNode"`           // name of that member; "": not known
-	Lag          *int64    `json:"lag,omitempty"`          // smallest lag of a reachable member; nil: not known
-	Least        time.Time `json:"leastComplete,omitzero"` // Complete of the worst member, reachable or not
+	// Complete is the time up to which the zone has all committed artifacts. It is taken from the
+	// most up-to-date reachable member, because that member can serve the zone's clients and the
+	// other members pull from it.
+	Complete     time.Time `json:"complete,omitzero"`      // zero if unknown
+	CompleteNode string    `json:"completeNode"`           // name of that member; empty if unknown
+	Lag          *int64    `json:"lag,omitempty"`          // smallest lag of a reachable member; nil if unknown
+	Least        time.Time `json:"leastComplete,omitzero"` // earliest Complete time of any member, reachable or not
 	LeastNode    string    `json:"leastNode"`
 
 	Lacks Bound     `json:"lacks"`         // blobs that no member of the zone holds
 	WAN   []Traffic `json:"wan,omitempty"` // bytes that its members received from other zones since their boots
 }
 
-// Bound is a range for a number of blobs. Nodes report how many blobs they lack, but not which.
+// Bound gives a lower and an upper bound for a number of missing blobs. The exact number is not
+// known, because nodes report how many blobs they lack, but not which ones.
 type Bound struct {
 	Least int64  `json:"least"`
-	Most  *int64 `json:"most,omitempty"` // nil: not known
+	Most  *int64 `json:"most,omitempty"` // nil if unknown
 }
 
 // String returns the range in words.
@@ -51,15 +53,15 @@ func (b Bound) String() string {
 	return fmt.Sprintf("%d to %s", b.Least, artifact.Count(int(*b.Most), "blob"))
 }
 
-// UnderReplicated counts blobs with too few copies. Unreachable members count with their last
-// status.
+// UnderReplicated counts blobs with too few copies. For unreachable members, the last known status
+// is used.
 type UnderReplicated struct {
 	Members Bound `json:"members"` // missing on at least one member
 	Zones   Bound `json:"zones"`   // missing on all members of at least one zone
 }
 
-// Traffic counts the bytes that one zone received from another, including TLS overhead. Only the
-// receiver counts, so the sum over all members has each byte once.
+// Traffic counts the bytes that one zone received from another, including TLS overhead. Bytes are
+// counted only at the receiver, so summing over all members counts each byte once.
 type Traffic struct {
 	From    string `json:"from"`
 	To      string `json:"to"`
@@ -68,8 +70,8 @@ type Traffic struct {
 	Blobs   int64  `json:"blobs"`   // bulk transfers
 }
 
-// Values of [MemberView.Roots]: whether a member and the observing node have equal roots at one
-// seq.
+// Values of [MemberView.Roots], which says whether a member and the observing node have the same
+// Merkle root at the same seq.
 const (
 	RootsAgree  = "yes"
 	RootsDiffer = "no"
@@ -135,21 +137,22 @@ func sumWAN(all []Traffic) (out []Traffic) {
 	return out
 }
 
-// blobsOfLeaf is how many blobs one leaf names at most: a zip, and a go.mod too large for the
-// catalog.
+// blobsOfLeaf is the most blobs that one catalog change can add: a zip, and a go.mod that is too
+// large to be stored inline.
 const blobsOfLeaf = 2
 
-// unscanned returns the most blobs that m can lack in the leaves that it has not scanned yet.
+// unscanned returns an upper bound on the blobs that a member may be missing from catalog changes
+// that it has not checked yet.
 func (v *View) unscanned(m MemberView) int64 {
-	looked := m.Blobs // older releases have scanned at least this far
+	looked := m.Blobs // a lower bound, for older releases that do not report Looked
 	if m.Looked != nil {
 		looked = *m.Looked
 	}
 	return blobsOfLeaf * max(v.Committed-looked, 0)
 }
 
-// missingOnAny bounds the number of blobs that at least one member lacks. The bound is exact if
-// only one member lacks blobs, and all members have scanned all leaves.
+// missingOnAny returns bounds on the number of blobs that at least one member lacks. They are exact
+// if only one member lacks blobs, and all members have checked the whole catalog.
 func (v *View) missingOnAny(members []MemberView) (b Bound) {
 	var most, unscanned int64
 	for _, m := range members {
@@ -166,8 +169,9 @@ func (v *View) missingOnAny(members []MemberView) (b Bound) {
 	return b
 }
 
-// missingOnAll bounds the number of blobs that all members lack. The bound is exact for a single
-// member that has scanned all leaves, or if one member lacks none.
+// missingOnAll returns bounds on the number of blobs that all of the members lack. They are exact
+// if there is a single member and it has checked the whole catalog, or if some member lacks
+// nothing.
 func (v *View) missingOnAll(members []MemberView) (b Bound) {
 	for _, m := range members {
 		if m.Seen.IsZero() {
@@ -183,7 +187,8 @@ func (v *View) missingOnAll(members []MemberView) (b Bound) {
 	return b
 }
 
-// add adds the range of another zone. A blob that both zones lack may count twice in Most.
+// add merges in the bounds of another zone. A blob that both zones lack may be counted twice in
+// Most.
 func (b *Bound) add(o Bound) {
 	b.Least = max(b.Least, o.Least)
 	if b.Most == nil || o.Most == nil {

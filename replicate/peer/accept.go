@@ -14,16 +14,16 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// The protocols of the port, by ALPN (RFC 7301).
+// The ALPN protocol names (RFC 7301) that the internal port supports.
 const (
 	protoRaft = "modmirror-raft/1"
 	protoH2   = "h2"
 	protoHTTP = "http/1.1"
 )
 
-// acceptAll accepts connections until the port is closed. Handshakes run concurrently. If there
-// are too many, the oldest is closed: an honest one takes milliseconds, so that one is probably an
-// attack.
+// acceptAll accepts connections until the listener is closed. Handshakes run concurrently. If too
+// many are in progress, the oldest is aborted. A legitimate handshake takes milliseconds, so the
+// oldest is the most likely to be part of an attack.
 func (l *Link) acceptAll() {
 	const firstWait = 5 * time.Millisecond
 
@@ -47,7 +47,9 @@ func (l *Link) acceptAll() {
 
 		c := &conn{Conn: nc, link: l}
 		if !l.conns.add(c, true) {
-			if l.ctx.Err() == nil { // a link that is closing takes no connection either
+			// Adding also fails during shutdown, which should not be logged as too many
+			// connections.
+			if l.ctx.Err() == nil {
 				l.logRefusal(nc.RemoteAddr().String(), Refuse(Busy, "there are %d connections already, the most that this node holds",
 					maxConns))
 			}
@@ -64,7 +66,8 @@ func (l *Link) acceptAll() {
 	}
 }
 
-// handshake runs TLS on an accepted connection, and passes it to the server of its protocol.
+// handshake performs the TLS handshake on an accepted connection, and passes the connection to the
+// Raft or HTTP server according to the negotiated protocol.
 func (l *Link) handshake(c *conn) {
 	ctx, cancel := context.WithTimeout(l.ctx, l.config.handshake)
 	defer cancel()
@@ -97,8 +100,8 @@ func (l *Link) handshake(c *conn) {
 	}
 }
 
-// linger closes c so that the other end can still read the refusal. Closing with unread input
-// would reset the connection and discard it.
+// linger drains and then closes a connection, so that the other end can still read the refusal.
+// Closing with unread input would send a TCP reset, which can discard the refusal.
 func (l *Link) linger(ctx context.Context, c *conn) {
 	defer c.Close()
 	if t, ok := c.Conn.(*net.TCPConn); ok {
@@ -132,7 +135,7 @@ func offerOf(h *tls.ClientHelloInfo) clientOffer {
 	return offer
 }
 
-// handoff is a net.Listener of connections that have passed the handshake.
+// handoff is a net.Listener that yields connections whose handshake has already completed.
 type handoff struct {
 	ch   chan net.Conn
 	done chan struct{}
@@ -144,7 +147,8 @@ func newHandoff(addr net.Addr) *handoff {
 	return &handoff{ch: make(chan net.Conn), done: make(chan struct{}), addr: addr}
 }
 
-// give passes c to a caller of Accept. It returns false if the listener or ctx ends first.
+// give passes a connection to a caller of Accept. It returns false if the listener is closed or ctx
+// is done first.
 func (h *handoff) give(ctx context.Context, c net.Conn) bool {
 	select {
 	case h.ch <- c:

@@ -7,20 +7,21 @@ import (
 	"time"
 )
 
-// access is the level of checks that a stream or request needs.
+// access selects which checks a stream or request must pass.
 type access uint8
 
 const (
-	asMember access = iota // both nodes are in the same cluster
+	asMember access = iota // both nodes must be in the same cluster
 	asFresh                // one or both may have no cluster yet
-	asProbe                // like asFresh, but without the check for a second process
+	asProbe                // like asFresh, but skips checkDuplicate
 )
 
-// admit returns why the caller h is refused, or nil. The argument to is the id of the node that the
-// caller expects here. If it is empty, the caller accepts any node.
+// admit checks a caller's hello, and returns a refusal or nil. The "to" argument is the id of the
+// node that the caller meant to reach, or empty if any node will do.
 func (l *Link) admit(ctx context.Context, h Hello, to string, level access) *Refusal {
 	self := l.Self()
-	if r := l.retiredRefusal(); r != nil && h.Role != "" { // a CLI command has no role
+	// A retired node refuses other nodes but still serves CLI commands, whose hello has no role.
+	if r := l.retiredRefusal(); r != nil && h.Role != "" {
 		return r
 	}
 	if to != "" && to != self.Node {
@@ -47,8 +48,8 @@ func (l *Link) admit(ctx context.Context, h Hello, to string, level access) *Ref
 	return nil
 }
 
-// checkHellos refuses h if it is a second process with this node's id, or belongs to another
-// cluster. With asMember, both nodes must also have a cluster.
+// checkHellos refuses the other end if it is a second process with this node's id, or belongs to
+// another cluster. At level asMember, both nodes must also have joined a cluster.
 func (l *Link) checkHellos(h, self Hello, level access) *Refusal {
 	switch {
 	case h.Node == self.Node && h.Boot != self.Boot:
@@ -70,8 +71,8 @@ func (l *Link) checkHellos(h, self Hello, level access) *Refusal {
 	return refuseFresh(self, h)
 }
 
-// checkResponder returns why the node h, which has answered at addr, is refused, or nil. The
-// argument to is the id of the expected node, if there is one.
+// checkResponder checks the hello of the node that answered at addr, and returns a refusal or nil.
+// The "to" argument is the id of the expected node, or empty if any node will do.
 func (l *Link) checkResponder(h Hello, to, addr string, level access) *Refusal {
 	if to != "" && h.Node != to {
 		return refuseOther(to, h, addr)
@@ -79,9 +80,9 @@ func (l *Link) checkResponder(h Hello, to, addr string, level access) *Refusal {
 	return l.checkHellos(h, l.Self(), level)
 }
 
-// checkDuplicate refuses h if an admitted process with the same node id still runs. That detects a
-// copied data directory while the original runs. Once the original has stopped, only a lower count
-// of starts reveals the copy.
+// checkDuplicate refuses a caller if a previously admitted process with the same node id is still
+// running. That detects a copied data directory while the original runs. Once the original has
+// stopped, this check detects the copy only if its start number is lower.
 func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 	l.mu.Lock()
 	old, ok := l.known[h.Node]
@@ -114,7 +115,9 @@ func (l *Link) remember(h Hello) {
 	defer l.mu.Unlock()
 
 	if _, ok := l.known[h.Node]; !ok && len(l.known) >= maxKnown {
-		clear(l.known) // only holders of the token get here; entries come back with the next hello
+		// Simply clearing the map is fine. Only authenticated callers can fill it, and each node is
+		// added again on its next request.
+		clear(l.known)
 	}
 	l.known[h.Node] = h
 }

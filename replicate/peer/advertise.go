@@ -11,9 +11,9 @@ import (
 
 // AddressOf returns the host:port to advertise for a node with the given listen address and --join
 // entries. It is the first of:
-//   - listen, if it has a host ("" if the system chooses the port)
-//   - the entry of join that names this machine, because a name outlasts an IP address
-//   - this machine's source address towards another node
+//   - the listen address, if it includes a host (but "" if its port is 0)
+//   - the --join entry that refers to this machine, since a name is more stable than an IP address
+//   - the local address that this machine would use to reach another node
 //   - this machine's only address
 func AddressOf(ctx context.Context, listen string, join []string) (string, error) {
 	host, port, err := net.SplitHostPort(listen)
@@ -46,7 +46,8 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 		}
 
 		for _, a := range addrs {
-			// Debian has 127.0.1.1 for a machine's own name in /etc/hosts. No interface has that address.
+			// Treat all loopback addresses as local. Debian maps the machine's own name to
+			// 127.0.1.1 in /etc/hosts, although no interface has that address.
 			here := own[a.Unmap()] || a.Unmap().IsLoopback()
 			if here && seed.port == port && seed.kind == "host" {
 				return net.JoinHostPort(seed.name, port), nil
@@ -81,7 +82,8 @@ func ownAddresses() (map[netip.Addr]bool, error) {
 	return own, nil
 }
 
-// sourceAddress returns this machine's source address towards to. It sends no packet.
+// sourceAddress returns the local address that this machine would use to reach the given address.
+// It sends no packets.
 func sourceAddress(to netip.Addr) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
 	if err != nil {

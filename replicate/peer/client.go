@@ -18,16 +18,16 @@ import (
 
 // Request is an HTTP request to another node.
 type Request struct {
-	Node   string // the expected node; empty: any node at Addr
+	Node   string // id of the expected node; if empty, any node at Addr is accepted
 	Addr   string // host:port
-	Method string // empty: GET
-	Path   string // with its query
+	Method string // defaults to GET
+	Path   string // URL path, including the query string
 	Header http.Header
-	Body   io.Reader // nil: none
-	Size   int64     // the length of Body; 0: unknown, or taken from a *bytes.Reader
+	Body   io.Reader // may be nil
+	Size   int64     // the length of Body; may be 0 if unknown or if Body is a *bytes.Reader
 	Bulk   bool      // for large bodies: use http/1.1 and a separate pool
 
-	poll bool // sent by a Table, which finds out whether the node is reachable
+	poll bool // a status poll by a Table; sent even if the node is considered unreachable
 }
 
 func (l *Link) newTransports() (control, bulk *http.Transport) {
@@ -38,13 +38,14 @@ func (l *Link) newTransports() (control, bulk *http.Transport) {
 		return func(ctx context.Context, _, addr string) (net.Conn, error) {
 			tc, err := l.dialTLS(ctx, addr, proto, stall)
 			if err != nil {
-				return nil, err // not a nil *tls.Conn in an interface
+				return nil, err // avoid returning a nil *tls.Conn as a non-nil net.Conn
 			}
 			return tc, nil
 		}
 	}
 
-	// After a partition, TCP's backoff can keep a connection silent for many seconds. A new one
+	// Use short ping timeouts to replace stalled connections quickly. After a network partition,
+	// TCP's retransmission backoff can stall an old connection for many seconds, while a new one
 	// works at once.
 	pings := http2Config()
 	pings.SendPingTimeout, pings.PingTimeout = 5*time.Second, 5*time.Second
@@ -62,10 +63,12 @@ func (l *Link) newTransports() (control, bulk *http.Transport) {
 	return control, bulk
 }
 
-// Do sends a request. If either node refuses the other, the error wraps a *Refusal. The caller
-// checks any other status, and closes the body. A control request without a deadline has 30
-// seconds, body included. A bulk transfer fails after 30 seconds without progress. The wait for the
-// header also ends with [ErrUnreachable], see [Table].
+// Do sends a request. If either node refuses the other, the error wraps a *Refusal. Otherwise the
+// caller must check the status code and close the body.
+//
+// Unless ctx has a deadline, a control request times out after 30 seconds, including reading the
+// body. A bulk transfer fails after 30 seconds without progress. If the node stops answering status
+// polls before it sends the response header, Do fails with [ErrUnreachable]; see [Table].
 func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	cancel := context.CancelFunc(func() {})
 	if _, ok := ctx.Deadline(); !ok && !q.Bulk {
@@ -111,7 +114,7 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 		return nil, r
 	}
 
-	var c *conn // the connection of the answer
+	var c *conn // the connection that the request was sent on
 	var k kind
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(g httptrace.GotConnInfo) { c, k = connOf(g.Conn) },
@@ -152,8 +155,9 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// diagnose finds out why a request failed. net/http can lose an alert that arrives after the
-// client's part of the handshake, so diagnose repeats the handshake without net/http.
+// diagnose finds out why a request failed. net/http can lose a TLS alert that arrives after the
+// client has finished its part of the handshake, so diagnose repeats the handshake without
+// net/http.
 func (l *Link) diagnose(ctx context.Context, err error, addr string) error {
 	op, isOp := errors.AsType[*net.OpError](err)
 	dialFailed := isOp && op.Op == "dial"
@@ -216,7 +220,7 @@ func isOpenPath(p string) bool {
 // StatusError is a response with a status other than 2xx.
 type StatusError struct {
 	Code int
-	Text string // the body
+	Text string // the response body
 }
 
 // Error implements error.
@@ -224,7 +228,8 @@ func (e *StatusError) Error() string {
 	return fmt.Sprintf("%d %s: %s", e.Code, http.StatusText(e.Code), strings.TrimSpace(e.Text))
 }
 
-// Call is Do for an answer of at most limit bytes. A status other than 2xx is a *StatusError.
+// Call is like [Link.Do], but reads and returns the response body, which must not exceed limit
+// bytes. A status other than 2xx is returned as a *StatusError.
 func (l *Link) Call(ctx context.Context, q Request, body []byte, limit int64) ([]byte, error) {
 	if body != nil {
 		q.Body = bytes.NewReader(body)
@@ -248,7 +253,7 @@ func (l *Link) Call(ctx context.Context, q Request, body []byte, limit int64) ([
 	return b, nil
 }
 
-// callBody releases the request's timer when it is closed.
+// callBody is a response body that cancels the request's context when it is closed.
 type callBody struct {
 	io.ReadCloser
 	cancel context.CancelFunc

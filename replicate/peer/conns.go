@@ -13,11 +13,11 @@ import (
 type conn struct {
 	net.Conn
 	link  *Link
-	stall time.Duration // how long a bulk transfer may make no progress; 0: no limit
+	stall time.Duration // how long a bulk transfer may make no progress; 0 means no limit
 	once  sync.Once
 
-	uncounted atomic.Int64                 // received bytes that are in no counter yet
-	counter   atomic.Pointer[atomic.Int64] // nil: the sender's zone is not known yet
+	uncounted atomic.Int64                 // bytes received but not yet attributed to a zone
+	counter   atomic.Pointer[atomic.Int64] // traffic counter of the sender's zone; nil until that is known
 
 	peer string      // guarded by connTable.mu; key in perPeer
 	node string      // guarded by connTable.mu
@@ -29,8 +29,8 @@ func (c *conn) Close() error {
 	return c.Conn.Close()
 }
 
-// Read, like Write, extends the deadline of a bulk transfer in both directions: an upload may take
-// longer than the wait for its answer.
+// Read extends both the read and the write deadline of a bulk transfer, and so does Write.
+// Otherwise the read that waits for the response would time out during a long upload.
 func (c *conn) Read(b []byte) (int, error) {
 	if c.stall > 0 {
 		c.SetDeadline(time.Now().Add(c.stall))
@@ -47,7 +47,8 @@ func (c *conn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// connTable has all open connections of a link, accepted and dialed, and enforces their limits.
+// connTable tracks all open connections of a Link, incoming and outgoing, and enforces the
+// connection limits.
 type connTable struct {
 	mu      sync.Mutex // guards all fields
 	stopped bool
@@ -56,7 +57,8 @@ type connTable struct {
 	perPeer map[string]int // the number of connections, by certificate name and host
 }
 
-// add adds c, unless the table is stopped, or c is accepted and the table is full.
+// add registers a connection. It returns false if the table is stopped, or if the connection is
+// incoming and the table is full.
 func (t *connTable) add(c *conn, accepted bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,7 +96,8 @@ func (t *connTable) established(c *conn, node string) {
 	c.node = node
 }
 
-// excess returns the oldest handshake if there are too many, and otherwise nil.
+// excess returns the connection with the oldest unfinished handshake if too many are in progress,
+// and otherwise nil.
 func (t *connTable) excess() *conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,7 +107,8 @@ func (t *connTable) excess() *conn {
 	return t.pending[0]
 }
 
-// countPeer counts c for its host and certificate name, and reports whether that exceeds the limit.
+// countPeer counts a connection towards the limit for its remote host and certificate name, and
+// reports whether that limit is now exceeded.
 func (t *connTable) countPeer(c *conn, name string) (busy bool) {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
 	t.mu.Lock()
@@ -125,7 +129,7 @@ func (t *connTable) len() int {
 	return len(t.all)
 }
 
-// stop makes add fail from now on. It returns false if the table was already stopped.
+// stop makes the table reject new connections. It returns false if the table was already stopped.
 func (t *connTable) stop() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

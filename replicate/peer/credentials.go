@@ -17,27 +17,29 @@ import (
 	"time"
 )
 
-// Credentials are a node's certificate and trusted roots. Each handshake reads them, concurrently,
-// so they can change while the node runs.
+// Credentials provide a node's certificate and trusted roots. They are queried for every handshake,
+// so they can change while the node runs. They must be safe for concurrent use.
 type Credentials interface {
-	// Certificate returns this node's current leaf, for use as server and as client.
+	// Certificate returns this node's current leaf certificate, for use as both server and client.
 	Certificate() (*tls.Certificate, error)
-	// Roots returns the authorities of the other nodes. They must sign only this cluster's nodes,
-	// because no names are compared.
+	// Roots returns the CAs for verifying other nodes. They must sign certificates only for this
+	// cluster's nodes, because the names in a certificate are not checked.
 	Roots() *x509.CertPool
-	// Name identifies the credentials in public, as one DNS label. It is equal on all nodes.
+	// Name returns a non-secret identifier for the credentials, as a single DNS label. It is the
+	// same on all nodes.
 	Name() string
 }
 
-// A leaf is valid for a clock that is up to leafPast behind, or leafLife-leafFresh ahead.
+// Lifetimes of a leaf certificate. They tolerate a peer whose clock is up to leafPast behind, or up
+// to leafLife-leafFresh ahead.
 const (
-	leafPast  = 6 * time.Hour  // validity before its creation
-	leafLife  = 24 * time.Hour // validity after its creation
+	leafPast  = 6 * time.Hour  // how far NotBefore is backdated
+	leafLife  = 24 * time.Hour // time from creation until expiry
 	leafFresh = 8 * time.Hour  // age at which it is replaced
 )
 
 const (
-	tokenLabel    = "token-" // begins the Credentials.Name of a cluster token
+	tokenLabel    = "token-" // prefix of Credentials.Name for token-based credentials
 	filesLabel    = "files"
 	authorityName = "modmirror cluster token "
 )
@@ -52,7 +54,7 @@ type authority struct {
 func newAuthority(t Token) *authority {
 	seed, err := hkdf.Key(sha256.New, t.secret[:], nil, "modmirror cluster authority 1", ed25519.SeedSize)
 	if err != nil {
-		panic(err) // the lengths are constants
+		panic(err) // cannot happen: the lengths are constant
 	}
 	a := &authority{key: ed25519.NewKeyFromSeed(seed)}
 	sum := sha256.Sum256(a.key.Public().(ed25519.PublicKey))
@@ -61,7 +63,8 @@ func newAuthority(t Token) *authority {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
 		Subject:      pkix.Name{CommonName: authorityName + a.fingerprint},
-		// A clock that is far off must not look like another token.
+		// Make the CA valid practically forever, so that a wrong clock is not misreported as a
+		// token mismatch.
 		NotBefore: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC),
 		NotAfter:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
 		KeyUsage:  x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
@@ -72,7 +75,7 @@ func newAuthority(t Token) *authority {
 		a.cert, err = x509.ParseCertificate(der)
 	}
 	if err != nil {
-		panic(err) // all input is constants and the key
+		panic(err) // cannot happen: the template is fixed and the key is valid
 	}
 	return a
 }
@@ -105,7 +108,7 @@ func (a *authority) leaf(node string, now time.Time) (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: parsed}, err
 }
 
-// tokenCredentials issues its own leaves.
+// tokenCredentials are derived from the cluster token, and issue their own leaf certificates.
 type tokenCredentials struct {
 	*authority
 	node  string
@@ -117,7 +120,7 @@ type tokenCredentials struct {
 	made    time.Time        // guarded by mu
 }
 
-// FromToken returns the credentials of node in the cluster with token t.
+// FromToken derives the credentials for the given node id from the cluster token.
 func FromToken(t Token, node string) Credentials { return fromToken(t, node, time.Now) }
 
 func fromToken(t Token, node string, now func() time.Time) *tokenCredentials {
@@ -129,8 +132,8 @@ func fromToken(t Token, node string, now func() time.Time) *tokenCredentials {
 func (c *tokenCredentials) Roots() *x509.CertPool { return c.roots }
 func (c *tokenCredentials) Name() string          { return tokenLabel + c.fingerprint }
 
-// Certificate returns the current leaf. It issues a new one if the leaf is old, or if the clock
-// went back.
+// Certificate returns the current leaf certificate. It issues a new one if that is due for renewal,
+// or if the clock has jumped backwards.
 func (c *tokenCredentials) Certificate() (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,7 +151,8 @@ func (c *tokenCredentials) Certificate() (*tls.Certificate, error) {
 	return leaf, nil
 }
 
-// nameOf returns the Credentials.Name of cert's issuer, as cert claims it.
+// nameOf derives a Credentials.Name from the certificate's issuer field, without verifying the
+// certificate.
 func nameOf(cert *x509.Certificate) string {
 	if f, ok := strings.CutPrefix(cert.Issuer.CommonName, authorityName); ok && len(f) == 8 {
 		return tokenLabel + f

@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// serverSuffix follows the client's Credentials.Name in the server name (SNI). So the server can
-// report a wrong token even if the client hangs up.
+// serverSuffix is appended to the client's Credentials.Name to form the TLS server name (SNI). This
+// lets the server report a token mismatch even if the client aborts the handshake.
 const serverSuffix = ".modmirror.internal"
 
-// dialTLS connects to addr and runs TLS for one protocol.
+// dialTLS connects to addr and performs a TLS handshake for the given ALPN protocol.
 func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Duration) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.config.handshake)
 	defer cancel()
@@ -41,11 +41,13 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 	return tc, nil
 }
 
-// noRouteAfter is how long a machine may take to accept or refuse a connection.
+// noRouteAfter is how long a host may take to accept or refuse a connection before it is considered
+// unreachable.
 const noRouteAfter = 2 * time.Second
 
-// dial connects to addr, and records in noRoute whether the machine there has reacted. A reachable
-// machine accepts or refuses the connection even if its node has stopped or hangs.
+// dial connects to addr, and records in l.noRoute whether the host responded at all. This
+// distinguishes network failures from process failures: a reachable host accepts or refuses the
+// connection even if its node has stopped or hangs.
 func (l *Link) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ignored := time.AfterFunc(noRouteAfter, func() { l.noRoute.Store(addr, true) })
 	nc, err := l.config.Network.Dial(ctx, addr)
@@ -70,7 +72,8 @@ func (l *Link) clientTLS(proto string) *tls.Config {
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return creds.Certificate()
 		},
-		// There is no host name to compare, so VerifyConnection checks chain, dates and usage.
+		// The default verification would require a matching host name, which node certificates need
+		// not have. VerifyConnection checks the chain, validity period and key usage instead.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if r := verifyChain(s.PeerCertificates, creds, l.config.now(), x509.ExtKeyUsageServerAuth); r != nil {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Resolver looks names up; *net.Resolver is one.
+// Resolver performs DNS lookups. A *net.Resolver implements it.
 type Resolver interface {
 	LookupHost(ctx context.Context, host string) ([]string, error)
 	LookupSRV(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
@@ -27,7 +27,7 @@ type seed struct {
 	port string // empty for the kind "srv"
 }
 
-const maxSeeds = 256 // addresses in total
+const maxSeeds = 256 // limit on both the entries and the resolved addresses
 
 // ParseSeeds parses entries of the forms host[:port], dns:name[:port] for all addresses of a name,
 // and srv:_service._tcp.name for SRV records. A missing port is DefaultPort.

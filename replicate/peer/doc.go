@@ -13,14 +13,16 @@
 //
 //	modmirror-cluster-1.AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8.cce781a3
 //
-// The middle is the secret in base64url. The end is the first four bytes of the SHA-256 of the text
-// before the last dot. HKDF-SHA256 (RFC 5869, no salt, info "modmirror cluster authority 1") turns
-// the secret into the ed25519 seed of a certificate authority, the same on all nodes. Each node
-// signs a new leaf for itself every eight hours. A leaf is valid from six hours before until a day
-// after, so clocks may be hours apart. Instead, the operator may supply files: see [FromFiles].
+// The middle part is the secret in base64url. The last part is a checksum: the first four bytes of
+// the SHA-256 of the text before the last dot. HKDF-SHA256 (RFC 5869, no salt, info "modmirror
+// cluster authority 1") turns the secret into the ed25519 seed of a certificate authority, the same
+// on all nodes. Each node issues itself a new leaf certificate every eight hours. A leaf is valid
+// from six hours before its creation until a day after, so clocks may be hours apart.
+// Alternatively, the operator may supply certificate files: see [FromFiles].
 //
-// A dialer's server name (SNI) is token-<fingerprint>.modmirror.internal, or with files
-// files.modmirror.internal. So both ends can report different tokens, although one hangs up.
+// The client sends the server name (SNI) token-<fingerprint>.modmirror.internal, or
+// files.modmirror.internal if it uses certificate files. This lets the server report a token
+// mismatch too, even though the client aborts the handshake before sending its certificate.
 //
 // # The handshake
 //
@@ -31,8 +33,9 @@
 //	00 00 00 34 {"hello":{"cluster":"C","node":"NODE2","boot":"B2"}}
 //	.. .. .. .. {"hello":{...},"refused":{"class":"removed","text":"node NODE1 was removed from cluster C: ..."}}
 //
-// HTTP uses headers. Every message has the first. A request for a particular node has the second.
-// A refusal has the third, and the reason as its body.
+// HTTP uses the three headers below. Every message carries the sender's hello. A request for a
+// particular node also names that node. A refusal carries its class in a header and the reason in
+// the body.
 //
 //	Modmirror-Hello: eyJjbHVzdGVyIjoiQyIsIm5vZGUiOiJOT0RFMSIsImJvb3QiOiJCMSJ9
 //	Modmirror-To: NODE2
@@ -54,10 +57,11 @@
 //
 // # Founding a cluster
 //
-// Nodes without a cluster poll each other's state in rounds (GET /v1/form). If any node is in a
-// cluster, they join it. Otherwise a node that expects N founders looks for N-1 free nodes that see
-// it and also expect N. If it has the lowest id of all these, it proposes the first N, sorted by id,
-// with a random cluster id (POST /v1/form/propose). A node accepts by fsyncing a file:
+// Nodes without a cluster repeatedly poll each other's state (GET /v1/form). If any node is in a
+// cluster, they join it. Otherwise a node that expects N founders looks for N-1 other nodes that
+// can reach it, also expect N, and have not accepted a proposal. If its own id is the lowest, it
+// proposes a cluster of the N nodes with the lowest ids, under a random cluster id (POST
+// /v1/form/propose). A node accepts by writing and fsyncing a file:
 //
 //	{"format": 1, "node": "NODE2", "state": "accepted", "proposal": {"cluster": "C", "expect": 3, "servers": [...]}}
 //
@@ -66,15 +70,16 @@
 // that share a node cannot both succeed. They always share one if N is more than half of all nodes,
 // so [Form] founds no cluster if --join has more addresses than that allows.
 //
-// A proposer writes its own acceptance before it sends the proposal, and removes it before it
-// withdraws. So a node is also released when the proposer's state lacks the proposal. Only a state
-// that was requested after the node accepted counts: an older one may predate the proposal.
+// A proposer saves its own acceptance before it sends the proposal, and deletes it before it
+// announces a withdrawal. A node can therefore also treat the proposal as withdrawn if polling
+// shows that the proposer no longer has it. The poll must have started after the node accepted,
+// because an earlier response may predate the proposal.
 //
 // # Crashes
 //
 // A crash before a durable step has no effect, because the step is announced only afterwards.
 //
-//   - After its own acceptance, a proposer sends the same proposal again, also if all had accepted.
+//   - After its own acceptance, a proposer sends the same proposal again, even if all had accepted.
 //   - After its acceptance, any other node accepts the same proposal again, and no other.
 //   - After "formed", Form returns that cluster on each start. The others learn of it by polling.
 //   - After a withdrawal, the proposal is void. The others learn that by polling too.

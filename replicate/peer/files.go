@@ -15,15 +15,16 @@ import (
 	"modmirror/mirror/base/credential"
 )
 
-// fileCredentials come from the operator's files, which are read again at most once a second.
-// If the files do not match each other, as during an update, the previous ones stay in use.
+// fileCredentials are loaded from files that the operator provides, and reloaded at most once a
+// second. If the files do not match each other, as can happen during an update, the previous
+// credentials stay in use.
 type fileCredentials struct {
 	ca, cert, key string
 	now           func() time.Time
 	log           *slog.Logger
 
 	mu      sync.Mutex
-	last    time.Time // guarded by mu, like all below; when the files were read
+	last    time.Time // when the files were last read; mu guards this and the fields below
 	loaded  [3][]byte
 	leaf    *tls.Certificate
 	roots   *x509.CertPool
@@ -83,7 +84,7 @@ func (c *fileCredentials) refresh() {
 	}
 }
 
-// load uses the files if they have changed and are valid.
+// load reads the files, and replaces the credentials if the contents have changed and are valid.
 func (c *fileCredentials) load() error {
 	var read [3][]byte
 	for i, name := range []string{c.ca, c.cert, c.key} {
@@ -143,8 +144,9 @@ func intermediates(chain [][]byte) *x509.CertPool {
 	return pool
 }
 
-// maxCredential bounds a file with a token, a key or certificates, in bytes. A command that runs as
-// root gets the file names from a less privileged node, so it cannot trust them.
+// maxCredential is the maximum size in bytes of a token, key or certificate file. The limit is
+// needed because a command running as root gets these file names from a less privileged node, and
+// cannot trust them.
 const maxCredential = 4 << 20
 
 func readCredential(name string) ([]byte, error) {

@@ -21,32 +21,46 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// FormConfig says how a node without a cluster founds or finds one.
+// This file drives the bootstrap protocol, in which new nodes agree to create ("found") exactly one
+// cluster, or discover an existing one. forming.go contains the persistent state and the HTTP
+// handlers. The package documentation explains why the protocol is safe.
+//
+// A node works in rounds. In each, it polls all nodes in --join and then acts on their states. For
+// example, with three new nodes and --bootstrap-expect 3:
+//   - Once the nodes can reach each other, the one with the lowest id becomes the proposer. It
+//     saves a proposal that lists all three as founders, and sends it to the other two.
+//   - Each of them accepts by saving the proposal to disk, and from then on rejects any other.
+//   - If both accept, the proposer marks the proposal as formed, which the others see in their next
+//     round. If one rejects it or stays unreachable, the proposer withdraws it and all start over.
+
+// FormConfig configures how a new node creates a cluster or discovers an existing one.
 type FormConfig struct {
-	Expect   int      // odd number of founders; 0: only join an existing cluster
+	Expect   int      // number of founding nodes, which must be odd; 0 to only join an existing cluster
 	Join     []string // see ParseSeeds
 	File     string   // stores the accepted proposal; its directory must exist
 	Link     *Link
-	Resolver Resolver     // nil: the system's
-	Log      *slog.Logger // nil: discard
+	Resolver Resolver     // defaults to net.DefaultResolver
+	Log      *slog.Logger // if nil, nothing is logged
 }
 
-// Formation is the cluster that a node has found or founded.
+// Formation describes the cluster that a node has created or discovered.
 type Formation struct {
 	Cluster string
-	// Servers are the founders, sorted by id. The first bootstraps Raft with exactly these, and
-	// the others wait for it. nil: the cluster already existed.
+	// Servers are the founding nodes, sorted by id. The first bootstraps Raft with exactly this
+	// list, and the others wait for it. Servers is nil if the cluster already existed.
 	Servers []Member
-	// Ask are members to pass to Link.Join. nil: this node is a founder.
+	// Ask lists members of an existing cluster, to pass to [Link.Join]. It is nil if this node is a
+	// founder.
 	Ask []Member
 }
 
-// abortAfter is how many rounds a proposer waits for a silent node: about 10 s at first.
+// abortAfter is how many times a proposal is sent to an unresponsive node before it is withdrawn.
+// Right after startup, when retries are fastest, that takes about 10 s.
 const abortAfter = 18
 
-// Form blocks until this node has founded a cluster with others or has found one, or ctx ends. The
-// link must stay open afterwards, because it answers the other founders. After a restart, a node
-// that still has no cluster calls Form again.
+// Form blocks until this node has created a cluster together with others or has discovered an
+// existing one, or until ctx is done. The Link must stay open afterwards, because the other
+// founders still poll it. After a restart, a node that still has no cluster calls Form again.
 func Form(ctx context.Context, c FormConfig) (Formation, error) {
 	n, err := newFormer(c)
 	if err != nil {
@@ -67,22 +81,23 @@ func Form(ctx context.Context, c FormConfig) (Formation, error) {
 	}
 }
 
-// retryAfter returns a random pause after failed attempt number try, counted from 0. Its mean
-// grows from longest/20 to longest: nodes usually start together, and need a few rounds to agree.
+// retryAfter returns a jittered delay to wait after the given failed attempt, counted from 0. The
+// mean grows from longest/20 to longest. It starts short because nodes usually start together and
+// need only a few attempts to agree.
 func retryAfter(try int, longest time.Duration) time.Duration {
 	const steps = 20
 	mean := longest * time.Duration(min(try+1, steps)) / steps
 	return mean/2 + mrand.N(mean)
 }
 
-// former runs the rounds of Form.
+// former holds the state of one call to [Form].
 type former struct {
 	*forming
 	config       FormConfig
 	seeds        *Seeds
 	maxAddresses int            // the most addresses that the seeds ever resolved to
-	addressCount map[string]int // by node: how many addresses led to it in the last round
-	missed       int            // rounds in which a node did not answer this node's proposal
+	addressCount map[string]int // for each node id, how many addresses reached that node in the last poll
+	missed       int            // how often this node's proposal went unanswered by some founder
 	logged       logLimiter
 }
 
@@ -120,10 +135,11 @@ func newFormer(c FormConfig) (*former, error) {
 	return &former{forming: f, config: c, seeds: seeds}, nil
 }
 
-// round asks all nodes once, and acts on their answers.
+// round polls all nodes once and acts on their states. It returns a nil Formation if there is no
+// cluster yet.
 func (n *former) round(ctx context.Context) (*Formation, error) {
-	// Read the accepted proposal before asking. An answer from before the proposal would look like
-	// a withdrawal.
+	// Read the accepted proposal before polling, because one may be accepted during the poll. The
+	// proposer's response could then predate that proposal, and would be mistaken for a withdrawal.
 	before := n.current()
 	if before != nil && before.State == stateFormed {
 		return founded(before.Proposal), nil
@@ -150,7 +166,8 @@ func (n *former) round(ctx context.Context) (*Formation, error) {
 
 func founded(p Proposal) *Formation { return &Formation{Cluster: p.Cluster, Servers: p.Servers} }
 
-// addresses returns the addresses of the seeds and of the accepted proposal.
+// addresses returns the addresses to poll: those from --join, and those of the nodes in the
+// accepted proposal.
 func (n *former) addresses(ctx context.Context, have *record) []string {
 	addrs, err := n.seeds.Resolve(ctx, n.config.Resolver)
 	if err != nil {
@@ -167,7 +184,7 @@ func (n *former) addresses(ctx context.Context, have *record) []string {
 	return slices.Compact(addrs)
 }
 
-// ask returns the states of the other nodes, by id.
+// ask polls the given addresses, and returns the states of the other nodes that responded, by id.
 func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 	self := n.link.Self()
 	seen := map[string]formState{}
@@ -224,7 +241,7 @@ func (n *former) possibleNodes() int {
 		count -= a - 1 // a node with several addresses counts once
 	}
 	if n.addressCount[n.link.Self().Node] == 0 {
-		count++ // this node is not in its own list
+		count++ // add this node, which is not listed in its own --join
 	}
 	return count
 }
@@ -269,7 +286,9 @@ func (n *former) existing(seen map[string]formState) (cluster string, ask []Memb
 	return cluster, ask
 }
 
-// suggest returns a proposal if enough free nodes see this one, and it has the lowest id of them.
+// suggest returns a new proposal if this node should make one. That requires enough nodes that can
+// reach this one and have not accepted a proposal, and this node's id must be the lowest among
+// them.
 func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 	self := n.link.Self()
 	if n.expect == 0 {
@@ -302,7 +321,9 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 	return Proposal{Cluster: rand.Text(), Expect: n.expect, Servers: free[:n.expect:n.expect]}, true
 }
 
-// follow continues with the accepted proposal: it finishes, withdraws, releases or waits.
+// follow takes the next step for a proposal that this node has already accepted. If the cluster has
+// been formed, it finishes. Otherwise the proposer resends or withdraws the proposal, and any other
+// node checks whether it was withdrawn.
 func (n *former) follow(ctx context.Context, have record, seen map[string]formState) (*Formation, error) {
 	p := have.Proposal
 	for _, st := range seen {
@@ -367,7 +388,7 @@ func isRejection(err error) bool {
 
 // broadcast posts p to the other founders, and returns their errors in the order of p.Servers.
 func (n *former) broadcast(ctx context.Context, p Proposal, path string) []error {
-	body, _ := json.Marshal(p) // only strings and numbers
+	body, _ := json.Marshal(p) // cannot fail: p contains only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 
@@ -383,8 +404,9 @@ func (n *former) broadcast(ctx context.Context, p Proposal, path string) []error
 	return errs
 }
 
-// abort withdraws this node's proposal: first here, so that it can never be formed, then at the
-// others. A node that misses the message finds out in its next round.
+// abort withdraws this node's proposal. It first deletes the local copy, so that the cluster can
+// never be formed, and then notifies the other founders. A node that misses the message finds out
+// on its next poll.
 func (n *former) abort(ctx context.Context, p Proposal, why string) error {
 	n.config.Log.Info("withdrawing the proposal to found a cluster", "cluster", p.Cluster, "err", why)
 	if err := n.release(p.Cluster, p.Servers[0].ID, "aborted"); err != nil {

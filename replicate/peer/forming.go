@@ -10,22 +10,24 @@ import (
 	"modmirror/mirror/base/bounded"
 )
 
-// forming is a node's state in the founding of a cluster.
+// forming is a node's state in the bootstrap protocol; see form.go for an overview. It is shared by
+// [Form] and the HTTP handlers in this file. Its main job is to remember, across restarts, the one
+// proposal for a new cluster that this node has accepted.
 type forming struct {
 	link   *Link
 	file   string
 	expect int
 
-	mu     sync.Mutex // held across the fsync, so that only one proposal is accepted
-	have   *record    // guarded by mu, like all below; copy of the file; nil: none accepted
-	joined string     // the existing cluster that this node joins instead
-	sees   []string   // ids of the nodes that answered in the last round
+	mu     sync.Mutex // guards the fields below; held across the fsync, so only one proposal is accepted
+	have   *record    // the accepted proposal, as saved in the file; nil if there is none
+	joined string     // id of the existing cluster that this node has decided to join, if any
+	sees   []string   // ids of the nodes that answered the last poll
 }
 
 // formState is the answer to GET /v1/form.
 type formState struct {
 	Hello    Hello     `json:"hello"`
-	Ready    bool      `json:"ready"` // the node has read its file, so Proposal is reliable
+	Ready    bool      `json:"ready"` // the node has loaded its saved state, so Proposal is reliable
 	Expect   int       `json:"expect,omitempty"`
 	Sees     []string  `json:"sees,omitempty"`
 	Proposal *Proposal `json:"proposal,omitempty"` // the proposal that the node has accepted
@@ -110,8 +112,9 @@ func (l *Link) servePropose(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// accept durably accepts p, and no other proposal until its proposer withdraws p. A Refusal is a
-// rejection. After any other error, the outcome is unknown.
+// accept accepts a proposal and saves it durably. The node then rejects all others until the
+// proposer withdraws this one. A *Refusal means that the proposal was rejected. After any other
+// error, it may or may not have been saved.
 func (f *forming) accept(p Proposal, from string) error {
 	if err := p.check(); err != nil {
 		return Refuse(Refused, "the proposal is invalid: %v", err)
@@ -125,7 +128,7 @@ func (f *forming) accept(p Proposal, from string) error {
 		return Refuse(Refused, "only the lowest of the nodes proposes, that is %s and not %s",
 			short(p.Servers[0].ID), short(from))
 	case f.have != nil && f.have.Proposal.equal(p):
-		return nil // also if it is already formed
+		return nil // accepting the same proposal again succeeds, even once the cluster is formed
 	case self.Cluster != "":
 		return Refuse(Refused, "%v is in cluster %s already: join that", self, short(self.Cluster))
 	case f.joined != "":
@@ -152,7 +155,7 @@ func (f *forming) save(r record, step string) error {
 	return f.after(step)
 }
 
-// after reports a durable step to a test, which may simulate a crash at this point.
+// after calls the test hook once a step is on disk, so that a test can simulate a crash there.
 func (f *forming) after(step string) error {
 	if f.link.config.step == nil {
 		return nil
@@ -173,8 +176,8 @@ func (l *Link) serveAbort(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// release drops the accepted proposal, if it is for the given cluster and from the given proposer.
-// Nothing else frees a node from a proposal.
+// release discards the accepted proposal, if its cluster id and proposer match. This is the only
+// way for a node to become free to accept another proposal.
 func (f *forming) release(cluster, proposer, step string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -218,7 +221,8 @@ func (f *forming) form(p Proposal) (bool, error) {
 	return true, f.save(record{1, f.have.Node, stateFormed, p}, "formed")
 }
 
-// join chooses an existing cluster. It returns false if the node has accepted a proposal.
+// join records the decision to join an existing cluster. It returns false if the node has already
+// accepted a proposal for a new one.
 func (f *forming) join(cluster string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -232,7 +236,7 @@ func (f *forming) join(cluster string) bool {
 func (f *forming) current() *record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.have // records are never changed
+	return f.have // safe to share, because records are immutable
 }
 
 func readJSON(r *http.Request, v any) error {

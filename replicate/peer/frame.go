@@ -7,11 +7,12 @@ import (
 	"io"
 )
 
-// frame is the first message of each end of a Raft stream: a length in four bytes, then JSON.
+// frame is the handshake message that each end sends first on a Raft stream. It is encoded as a
+// four-byte length followed by JSON.
 type frame struct {
 	To      string   `json:"to,omitempty"` // the node that the dialer expects
 	Hello   Hello    `json:"hello"`
-	Refused *Refusal `json:"refused,omitempty"` // only in an answer
+	Refused *Refusal `json:"refused,omitempty"` // set only in a response
 }
 
 const maxFrame = 8 << 10

@@ -14,17 +14,17 @@ import (
 // Hello identifies a node in every handshake. The certificate proves only that the sender belongs
 // to the cluster. Every holder of the token is trusted to identify itself truthfully.
 type Hello struct {
-	Cluster string `json:"cluster,omitempty"` // random id of its cluster; empty: it has none yet
-	Node    string `json:"node"`              // random id of its data directory
+	Cluster string `json:"cluster,omitempty"` // random id of the node's cluster; empty if it has none yet
+	Node    string `json:"node"`              // random node id, created with the data directory
 	Name    string `json:"name,omitempty"`    // the name that operators see
 	Boot    string `json:"boot"`              // random id of this run of the process
-	Starts  uint64 `json:"starts,omitempty"`  // how often the data directory was opened
-	Earlier string `json:"earlier,omitempty"` // ids of the previous boots, joined by commas; empty: unknown
+	Starts  uint64 `json:"starts,omitempty"`  // how many times the data directory has been opened
+	Earlier string `json:"earlier,omitempty"` // comma-separated ids of the previous boots; empty if unknown
 	Address string `json:"address,omitempty"` // its advertised host:port
 	Zone    string `json:"zone,omitempty"`
 	Role    string `json:"role,omitempty"` // "voter" or "replica"
 	Version string `json:"version,omitempty"`
-	Level   int    `json:"level,omitempty"` // its highest feature level; 0 means 1
+	Level   int    `json:"level,omitempty"` // highest feature level that the node supports; 0 means 1
 }
 
 // String names the node in messages.
@@ -101,7 +101,7 @@ func isID(s string) bool {
 	return 0 < len(s) && len(s) <= 64
 }
 
-// isIDList reports whether s consists of ids that are joined by commas, and has at most 4 KiB.
+// isIDList reports whether s is a comma-separated list of ids, at most 4 KiB long.
 func isIDList(s string) bool {
 	return len(s) <= 4<<10 && !slices.ContainsFunc(strings.Split(s, ","), func(id string) bool { return !isID(id) })
 }
@@ -126,16 +126,16 @@ func isText(s string) bool {
 	return len(s) <= 128
 }
 
-// header returns h as the value of a header.
+// header encodes the hello as an HTTP header value.
 func (h Hello) header() string {
 	b, err := json.Marshal(h)
 	if err != nil {
-		panic(err) // only strings and numbers
+		panic(err) // cannot happen: a Hello contains only strings and numbers
 	}
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-// parseHeader is the inverse of header. It ignores unknown fields.
+// parseHeader is the inverse of [Hello.header]. It ignores unknown fields.
 func parseHeader(s string) (Hello, error) {
 	var h Hello
 	if len(s) > maxFrame {

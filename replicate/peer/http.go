@@ -14,9 +14,9 @@ import (
 
 // The handshake headers of HTTP requests and responses.
 const (
-	helloHeader   = "Modmirror-Hello"   // base64url of the JSON of a Hello
-	toHeader      = "Modmirror-To"      // the expected node; absent: any
-	refusedHeader = "Modmirror-Refused" // in a response: the class; the body is the reason
+	helloHeader   = "Modmirror-Hello"   // the sender's Hello, as base64url-encoded JSON
+	toHeader      = "Modmirror-To"      // id of the expected node; omitted if any node will do
+	refusedHeader = "Modmirror-Refused" // the Class of a refusal; the response body contains the reason
 )
 
 type ctxKey uint8
@@ -26,10 +26,10 @@ const (
 	connKey
 )
 
-// CommandPrefix begins the id in the hello of a CLI command. The id of a node does not have it.
+// CommandPrefix is the prefix of [Hello.Node] when the sender is a CLI command rather than a node.
 const CommandPrefix = "cli-"
 
-// From returns the node that sent r, in a handler of a Link.
+// From returns the hello of the node that sent a request. It works only in a Link's handlers.
 func From(r *http.Request) Hello {
 	h, _ := r.Context().Value(helloKey).(Hello)
 	return h
@@ -39,7 +39,7 @@ func From(r *http.Request) Hello {
 // The handler must limit the body that it reads.
 func (l *Link) Handle(pattern string, h http.Handler) { l.mux.Handle(pattern, h) }
 
-// handleOpen is Handle for routes that nodes without a cluster may use.
+// handleOpen is like [Link.Handle], but also admits nodes that have not joined a cluster yet.
 func (l *Link) handleOpen(pattern string, h http.Handler) {
 	l.mu.Lock()
 	l.open[pattern] = true
@@ -100,9 +100,9 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 	l.mux.ServeHTTP(&pacedWriter{ResponseWriter: w, rc: rc}, r)
 }
 
-// startingState returns the state of this node if it is still starting, and a CLI command asks for a
-// route that it does not serve yet. Otherwise it returns "". Other nodes get a 404 instead, by which
-// all releases recognize a node that is starting.
+// startingState returns a description of this node's startup progress if a CLI command has
+// requested a route that is not registered yet. Otherwise it returns "". Other nodes must get a
+// plain 404 instead, because that is how all releases recognize a node that is starting.
 func (l *Link) startingState(r *http.Request) string {
 	if l.config.Starting == nil || !strings.HasPrefix(From(r).Node, CommandPrefix) {
 		return ""
@@ -179,9 +179,12 @@ func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal
 	io.WriteString(w, r.Text)
 }
 
-func (l *Link) serveHello(w http.ResponseWriter, r *http.Request) {} // the hello header is the answer
+// serveHello sends an empty body. The caller only needs the hello header, which is set on every
+// response.
+func (l *Link) serveHello(w http.ResponseWriter, r *http.Request) {}
 
-// parseHello is parseHeader with a cache: the same few hellos come with every request.
+// parseHello is like parseHeader, but caches the results, because all requests carry one of the
+// same few hellos.
 func (l *Link) parseHello(s string) (Hello, error) {
 	l.mu.Lock()
 	h, ok := l.parsed[s]

@@ -14,14 +14,14 @@ import (
 
 // Joiner adds nodes to the cluster.
 type Joiner interface {
-	// Join adds h as a nonvoter, and returns when that is committed or h is already a member. On a
-	// follower it returns a *NotLeader. A permanent *Refusal ends the attempt. After any other
-	// error, the node asks again.
+	// Join adds the node as a nonvoter, and returns once that is committed or if the node is
+	// already a member. On a follower it returns a *NotLeader. The joining node gives up after a
+	// permanent *Refusal, and retries after any other error.
 	Join(ctx context.Context, h Hello) error
 }
 
-// NotLeader is the error of a follower. It names the leader.
-type NotLeader struct{ Leader Member } // zero: there is no leader now
+// NotLeader is the error that a follower returns to redirect a joining node to the leader.
+type NotLeader struct{ Leader Member } // Leader is the zero value if there is none
 
 // Error implements error.
 func (e *NotLeader) Error() string {
@@ -60,8 +60,8 @@ func (l *Link) HandleJoin(j Joiner) {
 	}))
 }
 
-// Join asks the cluster's leader for membership. It finds the leader through the members in ask. It
-// retries until this node is a member or is refused permanently, or until ctx ends.
+// Join asks the cluster's leader to add this node. It finds the leader through the given members.
+// It retries until this node is a member or is refused permanently, or until ctx is done.
 func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 	if len(ask) == 0 {
 		return errors.New("join a cluster: no member of it is known")
@@ -79,7 +79,9 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 			if r.Permanent() {
 				return fmt.Errorf("join cluster %s: %w", short(cluster), err)
 			}
-			key += " " + r.Text // a later refusal may have the remedy, so each one is logged
+			// Rate limit each distinct refusal separately, because a later one may tell the
+			// operator how to fix the problem.
+			key += " " + r.Text
 		}
 
 		l.reportRefusal(err)

@@ -22,45 +22,46 @@ const DefaultPort = "3001"
 // Config configures a Link.
 type Config struct {
 	Listen      string      // host:port
-	Advertise   string      // host:port for other nodes; empty: Listen, which must then name a host
+	Advertise   string      // host:port for other nodes; defaults to Listen, which must then include a host
 	Credentials Credentials // required
 	// Self returns this node's current identity, for each handshake. Node and Boot are required,
 	// and Cluster as soon as the node has one. An empty Address is filled in. Required.
 	Self func() Hello
-	// Check returns why the catalog refuses a node, preferably as a *Refusal. It is called for
-	// each stream and request, so it must be fast. nil: no check.
+	// Check, if set, returns an error if a node must be refused according to the catalog,
+	// preferably a *Refusal. It is called for each stream and request, so it must be fast.
 	Check func(Hello) error
-	// RecoveredFrom reports whether and when this node's cluster was recovered from the given one. The
-	// refusal of that cluster's nodes then says so. nil: never.
+	// RecoveredFrom, if set, reports whether and when this node's cluster was recovered from the
+	// given one. It is used to explain to nodes of the old cluster why they are refused.
 	RecoveredFrom func(cluster string) (at time.Time, ok bool)
-	// Leader returns the leader, if it is known, for nodes that want to join. nil: unknown.
+	// Leader, if set, returns the current leader and whether one is known. Nodes that want to join
+	// are directed there.
 	Leader func() (Member, bool)
 	// Refused is called for each refusal while this node forms or joins a cluster. It may be nil.
 	Refused func(*Refusal)
 	// Starting returns the reason why this node does not serve all of its routes yet, or "" once it
 	// does. It may be nil.
 	Starting func() string
-	// Network connects this node with the others. nil: TCP.
+	// Network connects this node to the others. The default is TCP.
 	Network Network
-	Log     *slog.Logger          // nil: discard
-	Metrics prometheus.Registerer // nil: none
+	Log     *slog.Logger          // if nil, nothing is logged
+	Metrics prometheus.Registerer // if nil, no metrics are registered
 
 	now       func() time.Time
 	handshake time.Duration
-	pause     time.Duration      // longest mean pause between attempts to form or join
-	step      func(string) error // for tests; called after each durable step of forming
+	pause     time.Duration      // cap on the average delay between attempts to form or join a cluster
+	step      func(string) error // test hook, called after each step of Form is saved to disk
 }
 
 // Limits of a link. A node needs only a few connections to each peer.
 const (
-	maxHandshakes = 64   // concurrent handshakes; one more closes the oldest
-	maxPerPeer    = 64   // connections of one certificate from one host
+	maxHandshakes = 64   // concurrent handshakes; beyond this, the oldest is aborted
+	maxPerPeer    = 64   // connections per certificate name and remote host
 	maxConns      = 1024 // connections in total
 	maxKnown      = 4096 // nodes whose last hello is kept
 	maxParsed     = 256  // cached hello headers
 	handshakeTime = 5 * time.Second
 	maxRequests   = 4096             // concurrent requests from all nodes
-	minRate       = 1 << 10          // the slowest accepted transfer, in bytes a second
+	minRate       = 1 << 10          // minimum transfer rate in bytes per second
 	stallTime     = 30 * time.Second // a bulk transfer fails after this long without a byte
 	callTime      = 30 * time.Second // timeout of a request whose context has no deadline
 	idleTime      = 2 * time.Minute
@@ -84,22 +85,22 @@ type Link struct {
 	logged  logLimiter
 	wan     wan
 
-	refusals logLimiter // a separate limiter, because callers without the token can fill it
+	refusals logLimiter // separate, so that unauthenticated callers cannot crowd out other log messages
 
-	inFlight atomic.Int64            // requests of other nodes
+	inFlight atomic.Int64            // number of incoming requests being served
 	retired  atomic.Bool             // see Retire
-	forming  atomic.Pointer[forming] // nil until Form has read its file
+	forming  atomic.Pointer[forming] // nil until Form has loaded its saved state
 	table    atomic.Pointer[Table]   // nil until NewTable
-	noRoute  sync.Map                // the addresses whose machines ignore connections; see dial
+	noRoute  sync.Map                // set of addresses whose hosts are unreachable; see [Link.dial]
 
-	ctx    context.Context // ends with Close
+	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	mu     sync.Mutex       // guards the fields below
 	known  map[string]Hello // the last admitted hello, by node
 	parsed map[string]Hello // parsed hellos, by header value
-	open   map[string]bool  // patterns that a node without a cluster may use
+	open   map[string]bool  // route patterns that a node without a cluster may use
 }
 
 // Listen opens the port and serves it until Close.
@@ -185,7 +186,7 @@ func (l *Link) Self() Hello {
 	return h
 }
 
-// reportRefusal passes err to Config.Refused and returns true, if err is a refusal.
+// reportRefusal reports whether err is a refusal, and if so passes it to Config.Refused.
 func (l *Link) reportRefusal(err error) bool {
 	r, ok := errors.AsType[*Refusal](err)
 	if ok && l.config.Refused != nil {
@@ -194,9 +195,9 @@ func (l *Link) reportRefusal(err error) bool {
 	return ok
 }
 
-// Retire stops all requests to and from other nodes. CLI commands are still answered. It is for a
-// node on a copied data directory: peers would mistake the copy for the original while the original
-// restarts.
+// Retire stops all requests to and from other nodes. CLI commands are still answered. Call it if
+// this node runs on a copied data directory. Otherwise peers could mistake it for the original
+// while the original is restarting.
 func (l *Link) Retire() { l.retired.Store(true) }
 
 // retiredRefusal returns nil unless the link is retired.
@@ -243,17 +244,18 @@ func (l *Link) Drop(node string) {
 	l.conns.closeIf(func(c *conn) bool { return c.node == node })
 }
 
-// serverTLS returns new settings for each handshake, because the credentials can change. The
-// handshake fills in offer, which helps to explain a failure.
+// serverTLS returns the TLS configuration for one handshake. It is not reused, because the
+// credentials can change. The handshake records the client's capabilities in *offer, which helps to
+// explain a failure.
 func (l *Link) serverTLS(offer *clientOffer) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{protoRaft, protoH2, protoHTTP},
 		Time:                   l.config.now,
 		ClientCAs:              l.config.Credentials.Roots(),
-		SessionTicketsDisabled: true, // each connection is checked in full
-		// crypto/tls verifies a certificate and tells the client what is wrong with it.
-		// VerifyConnection refuses a client without one.
+		SessionTicketsDisabled: true, // no resumption, so every connection's certificate is verified
+		// If the client sends a certificate, crypto/tls verifies it and reports any problem to the
+		// client. A client without a certificate is rejected by VerifyConnection below.
 		ClientAuth: tls.VerifyClientCertIfGiven,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.VerifiedChains) == 0 {

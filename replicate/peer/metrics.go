@@ -76,7 +76,9 @@ func (l *Link) logRefusal(from string, r *Refusal) {
 
 	now := time.Now()
 	switch {
-	case r.Class == Fresh: // a restarted member learns its cluster from the catalog, a moment later
+	// This is normal after a restart, since a member does not know its cluster id until it has
+	// opened its catalog.
+	case r.Class == Fresh:
 		l.log.Debug("a node was refused for now", "from", from, "class", string(r.Class), "err", r.Text)
 	case l.refusals.allow(host+" "+r.Text, now):
 		l.log.Warn("a node or program was refused", "from", from, "class", string(r.Class), "err", r.Text)
@@ -90,14 +92,14 @@ const maxRefusals = 30
 
 // logLimiter keeps repeated events from filling the log.
 type logLimiter struct {
-	limit int // different lines a minute; 0: 256
+	limit int // maximum number of distinct messages per minute; default 256
 
 	mu   sync.Mutex
 	last map[string]time.Time // guarded by mu
 }
 
-// allow reports whether to log a message at time t. Each message is allowed once a minute, up to
-// the limit of different lines.
+// allow reports whether to log a message at time t. Each message is allowed once a minute, as long
+// as the limit on distinct messages is not reached.
 func (s *logLimiter) allow(what string, t time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

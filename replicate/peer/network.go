@@ -5,8 +5,8 @@ import (
 	"net"
 )
 
-// Network makes the raw connections of a Link. All addresses are host:port, also those that the
-// connections report.
+// Network provides the raw connections for a Link. All addresses must have the form host:port,
+// including those that the connections report.
 type Network interface {
 	// Listen returns a listener whose Accept fails with [net.ErrClosed] once it is closed.
 	Listen(addr string) (net.Listener, error)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// pacedBody and pacedWriter end a transfer that stalls or is slower than minRate. Only the handler
-// limits its total time.
+// pacedBody is a request body that fails if the transfer stalls or is slower than minRate.
+// pacedWriter does the same for the response. Any limit on the total time is up to the handler.
 type pacedBody struct {
 	io.ReadCloser
 	rc *http.ResponseController
@@ -16,7 +16,7 @@ type pacedBody struct {
 
 	mu      sync.Mutex
 	ended   bool          // guarded by mu; the handler has returned
-	reading chan struct{} // guarded by mu; closed when the current Read returns; nil: none
+	reading chan struct{} // guarded by mu; closed when the current Read returns; nil between reads
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
@@ -32,7 +32,8 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// begin registers a Read and sets its deadline. The caller calls done when the Read returns.
+// begin registers a Read and sets its deadline. The caller must call the returned function when the
+// Read is over.
 func (b *pacedBody) begin(at time.Time) (done func(), err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -51,8 +52,9 @@ func (b *pacedBody) begin(at time.Time) (done func(), err error) {
 	}, nil
 }
 
-// end cancels a Read that the handler abandoned because the sender was too slow. net/http reads
-// the body before it sends the response, and would wait for that Read.
+// end is called when the handler returns. It interrupts any Read that the handler abandoned because
+// the sender was too slow. net/http drains the body before it sends the response, and would
+// otherwise block behind that Read.
 func (b *pacedBody) end() {
 	b.mu.Lock()
 	b.ended = true
@@ -66,7 +68,8 @@ func (b *pacedBody) end() {
 		return
 	}
 	<-reading
-	b.ReadCloser.Close() // so that net/http does not drain it, but closes the connection
+	// Closing the body makes net/http close the connection instead of draining the rest.
+	b.ReadCloser.Close()
 }
 
 type pacedWriter struct {
@@ -83,10 +86,11 @@ func (w *pacedWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// pace measures a transfer, without the time that the handler spent on other work.
+// pace measures the speed of a transfer. It counts only the time spent in Read or Write, not the
+// handler's other work.
 type pace struct {
 	spent time.Duration
-	n     int64 // bytes
+	n     int64 // bytes transferred so far
 }
 
 func (p *pace) moved(n int, in time.Duration) {
@@ -94,11 +98,12 @@ func (p *pace) moved(n int, in time.Duration) {
 	p.n += int64(n)
 }
 
-// timeout returns how long the next bytes may take. Without a minimum rate, a byte every few
-// seconds would hold a handler and its memory for days.
+// timeout returns how long the next Read or Write may take. It shrinks when the average rate is
+// below minRate. Otherwise a peer that sent one byte every few seconds could tie up a handler and
+// its memory for days.
 func (p *pace) timeout() time.Duration {
 	return min(stallTime, stallTime+time.Duration(p.n/minRate)*time.Second-p.spent)
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap lets http.ResponseController reach the underlying writer.
 func (w *pacedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -14,9 +14,9 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// Proposal is a cluster that does not exist yet.
+// Proposal describes a new cluster that one node asks the other founders to agree on.
 type Proposal struct {
-	Cluster string   `json:"cluster"` // random id of the cluster and of the proposal
+	Cluster string   `json:"cluster"` // random cluster id, which also identifies the proposal
 	Expect  int      `json:"expect"`  // number of founders
 	Servers []Member `json:"servers"` // sorted by id; the first is the proposer
 }
@@ -50,28 +50,29 @@ func (p Proposal) equal(q Proposal) bool {
 	return p.Cluster == q.Cluster && p.Expect == q.Expect && slices.Equal(p.Servers, q.Servers)
 }
 
-// record is the file of a node that has accepted a proposal.
+// record is the content of the file in which a node saves the proposal that it has accepted.
 type record struct {
-	Format   int      `json:"format"` // 1
-	Node     string   `json:"node"`   // the file's owner
+	Format   int      `json:"format"` // file format version, always 1
+	Node     string   `json:"node"`   // id of the node that wrote the file
 	State    string   `json:"state"`
 	Proposal Proposal `json:"proposal"`
 }
 
 const (
 	stateAccepted = "accepted" // no other proposal is accepted until this one is withdrawn
-	stateFormed   = "formed"   // all founders have accepted it; final
+	stateFormed   = "formed"   // all founders have accepted the proposal; this state is final
 )
 
 func (r record) encode() []byte {
 	b, err := json.MarshalIndent(r, "", "\t")
 	if err != nil {
-		panic(err) // only strings and numbers
+		panic(err) // cannot happen: a record contains only strings and numbers
 	}
 	return append(b, '\n')
 }
 
-// parseRecord accepts only the output of encode.
+// parseRecord decodes and validates a record. The input must match the output of [record.encode]
+// byte for byte.
 func parseRecord(b []byte) (record, error) {
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil {
@@ -98,7 +99,7 @@ func parseRecord(b []byte) (record, error) {
 	return r, nil
 }
 
-// readRecord returns nil if there is no file.
+// readRecord reads the given node's saved proposal. It returns nil if the file does not exist.
 func readRecord(path, node string) (*record, error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

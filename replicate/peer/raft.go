@@ -10,11 +10,12 @@ import (
 	"time"
 )
 
-// Raft returns the listener of Raft streams. Each has passed the handshake as a node of this
-// cluster.
+// Raft returns the listener for incoming Raft streams. It yields only connections that have been
+// authenticated as coming from a node of this cluster.
 func (l *Link) Raft() net.Listener { return l.raft }
 
-// acceptRaft exchanges the frames that follow the TLS handshake.
+// acceptRaft exchanges hellos on an incoming Raft stream after the TLS handshake. If the caller is
+// admitted, it passes the stream to the Raft listener.
 func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool) {
 	deadline, _ := ctx.Deadline()
 	tc.SetDeadline(deadline)
@@ -85,7 +86,8 @@ func (l *Link) DialRaft(ctx context.Context, node, addr string) (net.Conn, error
 
 func (l *Link) exchangeFrames(tc *tls.Conn, node, addr string) error {
 	werr := writeFrame(tc, frame{To: node, Hello: l.Self()})
-	f, err := readFrame(tc) // even after a failed write: the other end may have sent a refusal
+	// Read even if the write failed, because the other end may have sent a refusal before closing.
+	f, err := readFrame(tc)
 	switch {
 	case err != nil && werr != nil && isAlert(werr, alertBadCertificate, alertExpired, alertUnknown, alertUnknownCA):
 		return l.refusedDial(werr, addr)

@@ -9,43 +9,44 @@ import (
 	"unicode/utf8"
 )
 
-// Class is the kind of a refusal, for metrics and programs.
+// Class is the machine-readable category of a refusal. It is also used as a metric label.
 type Class string
 
 // The classes of refusals.
 const (
-	WrongToken         Class = "wrong-token"         // the other end has another cluster token
+	WrongToken         Class = "wrong-token"         // the other end has a different cluster token
 	ForeignCertificate Class = "foreign-certificate" // not signed by a trusted authority
-	ExpiredCertificate Class = "expired-certificate" // or not valid yet, by the refusing node's clock
-	NoCertificate      Class = "no-certificate"      // the dialer showed none
+	ExpiredCertificate Class = "expired-certificate" // expired or not yet valid on the refusing node's clock
+	NoCertificate      Class = "no-certificate"      // the client presented no certificate
 	OldTLS             Class = "old-tls"             // older than TLS 1.3, or no TLS at all
 	WrongProtocol      Class = "wrong-protocol"      // an unknown protocol, or a malformed handshake
-	ForeignCluster     Class = "foreign-cluster"     // belongs to another cluster
-	Fresh              Class = "no-cluster-yet"      // one of the two has no cluster yet
-	Clone              Class = "clone"               // runs on a copy or an old image of a data directory
-	Twice              Class = "same-id-twice"       // another process with that id is running
+	ForeignCluster     Class = "foreign-cluster"     // the node belongs to another cluster
+	Fresh              Class = "no-cluster-yet"      // one of the two nodes has not joined a cluster yet
+	Clone              Class = "clone"               // the node's data directory is a copy or an old image
+	Twice              Class = "same-id-twice"       // another process with the same node id is running
 	NameTaken          Class = "name-taken"          // the name belongs to another data directory
-	Removed            Class = "removed"             // was removed from the cluster
-	TooOld             Class = "too-old"             // does not support the feature level of the cluster
+	Removed            Class = "removed"             // the node was removed from the cluster
+	TooOld             Class = "too-old"             // the node does not support the cluster's feature level
 	OtherNode          Class = "other-node"          // not the node that the dialer expects
-	Starting           Class = "starting"            // has not recorded its start yet; its disk may be full
+	Starting           Class = "starting"            // the node has not saved its start number; its disk may be full
 	Busy               Class = "busy"                // too many connections
-	Refused            Class = "refused"             // another reason
+	Refused            Class = "refused"             // any other reason
 )
 
 var classes = []Class{WrongToken, ForeignCertificate, ExpiredCertificate, NoCertificate, OldTLS, WrongProtocol,
 	ForeignCluster, Fresh, Clone, Twice, NameTaken, Removed, TooOld, OtherNode, Starting, Busy, Refused}
 
-// Refusal says why one node refuses another, and what to do. Both ends get it.
+// Refusal explains why one node refuses another, and what to do about it. It is reported on both
+// ends of the connection.
 type Refusal struct {
 	Class Class  `json:"class"`
 	Text  string `json:"text"`
-	By    string `json:"-"` // address of the refusing node; empty: this node
+	By    string `json:"-"` // address of the refusing node; empty if this node refused
 }
 
 const maxText = 2 << 10
 
-// Refuse returns a refusal with a formatted text, cut to 2 KiB.
+// Refuse returns a refusal with a formatted message, truncated to 2 KiB.
 func Refuse(c Class, format string, args ...any) *Refusal {
 	text := strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")
 	for len(text) > maxText {
@@ -75,17 +76,19 @@ func ClassOf(err error) Class {
 func (r *Refusal) Permanent() bool {
 	switch r.Class {
 	case Starting, Busy, Fresh, OtherNode, Twice, ExpiredCertificate:
-		return false // these are temporary: a node starts, stops, or corrects its clock
+		return false // these can clear up when a node starts, stops, or corrects its clock
 	}
 	return true
 }
 
-// Starting reports whether a node may be refused only because it is still opening its catalog.
+// Starting reports whether the refusal may only be due to a node that is still starting up.
 func (r *Refusal) Starting() bool { return r.Class == Starting || r.Class == Fresh }
 
 func (r *Refusal) check() error {
 	if !slices.Contains(classes, r.Class) {
-		r.Class = Refused // a later version may have more classes, and the text explains the refusal
+		// A newer release may send an unknown class. Fall back to the generic one, since the text
+		// still explains the refusal.
+		r.Class = Refused
 	}
 	if r.Text == "" || len(r.Text) > maxText || !utf8.ValidString(r.Text) {
 		return errors.New("a refusal without a reason")
@@ -101,32 +104,33 @@ func asRefusal(err error) *Refusal {
 	return Refuse(Refused, "%v", err)
 }
 
-// RefuseRemoved says that h was removed from the cluster.
+// RefuseRemoved returns the refusal for a node that was removed from the cluster.
 func RefuseRemoved(h Hello) *Refusal {
 	return Refuse(Removed, "%v was removed from cluster %s: to use that machine again, stop it, run modmirror cluster reset --keep-blobs, and start it with --join",
 		h, short(h.Cluster))
 }
 
-// RefuseClone says that h runs on a copy or an old image of a data directory. known is the last
-// hello from the original.
+// RefuseClone returns the refusal for a node that runs on a copy or an old image of a data
+// directory. The second argument is the last hello from the original.
 func RefuseClone(h, known Hello) *Refusal {
 	return Refuse(Clone, "%v runs on a copy or an old image of a data directory that was started later (start %d, known is start %d, last at %s): its votes and log are out of date. Stop it, run modmirror cluster reset --keep-blobs, and start it with --join",
 		h, h.Starts, known.Starts, known.Address)
 }
 
-// RefuseStarting says that h has not recorded its start yet, so it cannot be checked for a clone.
+// RefuseStarting returns the refusal for a node that has not saved its start number yet. Without
+// that number, it cannot be distinguished from a copy.
 func RefuseStarting(h Hello) *Refusal {
 	return Refuse(Starting, "%v has not recorded its start in its data directory yet; if this persists, check for a full disk", h)
 }
 
-// RefuseName says that the name of h is taken.
+// RefuseName returns the refusal for a node whose name is already taken by another.
 func RefuseName(h, owner Hello) *Refusal {
 	return Refuse(NameTaken, "the name %s belongs to another data directory (node %s, last at %s): give this node another --node-id; if that disk is lost: modmirror cluster remove %s",
 		h.Name, owner.Node, owner.Address, h.Name)
 }
 
-// RefuseAddress says that a member has the address of the new node h. The refusal is not
-// permanent, because the member can be removed.
+// RefuseAddress returns the refusal for a new node whose address belongs to an existing member. The
+// refusal is not permanent, because that member can be removed.
 func RefuseAddress(h Hello, owner Member) *Refusal {
 	return Refuse(OtherNode, "the address %s belongs to the member %s: if the disk of that one is lost, run modmirror cluster remove %[2]s on another node, and this one joins by itself; else give this one another address (--advertise)",
 		h.Address, owner.Name)
@@ -142,7 +146,8 @@ func refuseForeign(h, self Hello) *Refusal {
 		h, short(h.Cluster), self, short(self.Cluster))
 }
 
-// refuseLeftBehind says that h's cluster was recovered without h, under a new id.
+// refuseLeftBehind returns the refusal for a node whose cluster was recovered without it and now
+// has a new id.
 func refuseLeftBehind(h, self Hello, at time.Time) *Refusal {
 	return Refuse(ForeignCluster, "%v belongs to cluster %s, which had lost its majority and was recovered without it on %s, as cluster %s, to which %v belongs: its commits since then are not part of that cluster. Stop it, make it a new node with modmirror cluster reset --keep-blobs, and start it with --join (docs/backup-and-recovery.md)",
 		h, short(h.Cluster), at.UTC().Format(time.DateOnly), short(self.Cluster), self)

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Owner returns the candidates in the order in which they are asked for key. Nodes with the same
-// candidates get the same order. When a candidate joins or leaves, only its own keys move
-// (rendezvous hashing, Thaler and Ravishankar 1998).
+// Owner ranks the candidates for a key using rendezvous hashing (Thaler and Ravishankar 1998). The
+// first one is the key's owner. All nodes compute the same order from the same candidates. When a
+// candidate joins or leaves, only the keys for which it ranks first change their owner.
 func Owner(key string, candidates []Member) []Member {
 	type scored struct {
 		score uint64
@@ -19,7 +19,7 @@ func Owner(key string, candidates []Member) []Member {
 
 	all := make([]scored, len(candidates))
 	for i, m := range candidates {
-		sum := sha256.Sum256([]byte(m.ID + "\x00" + key)) // no id contains a zero byte
+		sum := sha256.Sum256([]byte(m.ID + "\x00" + key)) // unambiguous, since ids contain no zero byte
 		all[i] = scored{binary.BigEndian.Uint64(sum[:]), m}
 	}
 	slices.SortFunc(all, func(a, b scored) int {

@@ -8,11 +8,11 @@ import (
 
 const (
 	tripCalls   = 4
-	tripTimeout = 5 * time.Second // timeout of all calls
+	tripTimeout = 5 * time.Second // overall timeout for the measurement
 )
 
-// LongestTrip measures the round-trip time to each member, and returns the longest; 0 if none
-// answers.
+// LongestTrip measures the round-trip time to each member and returns the longest, or 0 if no
+// member responds.
 func (l *Link) LongestTrip(ctx context.Context, members []Member) (longest time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, tripTimeout)
 	defer cancel()
@@ -35,8 +35,8 @@ func (l *Link) LongestTrip(ctx context.Context, members []Member) (longest time.
 	return longest
 }
 
-// trip returns the shortest duration of a few calls to m, or 0 if it could measure none. A call
-// that had to open a connection does not count.
+// trip measures the round-trip time to a member as the fastest of a few requests, or returns 0 if
+// that fails. Requests that may have had to open a connection are ignored.
 func (l *Link) trip(ctx context.Context, m Member) (trip time.Duration) {
 	connected := false
 	for range tripCalls {

@@ -12,11 +12,22 @@ import (
 	"modmirror/mirror/base/task"
 )
 
+// This file is the failure detector. It polls each member with GET /v1/status every second or two,
+// and classifies the member by the results:
+//   - Healthy: the member answered recently. It becomes unhealthy after two failed polls in a row,
+//     and callers then prefer other members.
+//   - Unreachable: three polls in a row have failed, the last one slowly. Other requests to the
+//     member then fail immediately.
+//   - One-way: the member's polls keep arriving here while ours fail, for example because of a
+//     firewall.
+//
+// One successful poll makes the member healthy again.
+
 // TableConfig configures a Table.
 type TableConfig struct {
 	Link     *Link
-	Members  func() []Member // may include this node; called in each round
-	Interval time.Duration   // time between polls of a member, doubled for a distant one; 0: 1.5 s
+	Members  func() []Member // returns the members to poll; may include this node
+	Interval time.Duration   // time between polls, doubled for distant members; default 1.5 s
 
 	// OwnStatus returns this node's status, which is sent with each poll; see [Table.Heard]. It may be
 	// nil.
@@ -29,40 +40,40 @@ type TableConfig struct {
 // Seen is the last known state of a member.
 type Seen struct {
 	Member
-	Status  json.RawMessage // its last answer to GET /v1/status; nil: none yet
+	Status  json.RawMessage // the member's last status; nil if there is none yet
 	Parsed  any             // the result of Parse; must not be changed
-	At      time.Time       // when Status arrived
-	Sent    time.Time       // Status is not older than this
+	At      time.Time       // when the status arrived
+	Sent    time.Time       // the earliest time at which the status can have been sent
 	RTT     time.Duration   // smoothed duration of a poll
 	Last    time.Duration   // duration of the last poll
-	Trip    time.Duration   // shortest recent poll: the round trip without load; 0: unknown
-	Healthy bool            // it answered recently
-	Asked   bool            // a poll has ended, with or without an answer
-	Err     error           // why it is not healthy
+	Trip    time.Duration   // fastest recent poll, an estimate of network latency; 0 if unknown
+	Healthy bool            // the member answered recently
+	Asked   bool            // at least one poll has finished, successfully or not
+	Err     error           // why the member is not healthy
 	Since   time.Time       // when Healthy last changed, or the first poll ended
-	OneWay  bool            // its polls keep arriving, while those of this node keep failing
-	NoRoute bool            // polls to it fail, and its machine neither accepts nor refuses connections
+	OneWay  bool            // the member's polls reach this node, but this node's polls fail
+	NoRoute bool            // polls fail, and the member's host neither accepts nor refuses connections
 }
 
 // Table polls the status of each other member. The caller must call Run.
 //
-// A poll carries the sender's own status, so one poll a round serves both nodes. They alternate,
-// because each must know whether it can reach the other. A member whose polls have no status is
-// polled in every round.
+// A poll carries the sender's own status, so a single poll updates both nodes. The two take turns
+// polling, because each must know whether it can reach the other. A member that does not include
+// its status in its polls is polled at every interval.
 //
 // While polls to a member keep timing out, all other requests to it fail at once with
-// [ErrUnreachable]. So no client waits for a timeout that this node can foresee.
+// [ErrUnreachable]. This spares clients from waiting for a predictable timeout.
 type Table struct {
 	config TableConfig
 	slots  task.Semaphore
-	kick   task.Signal // makes Run compute the next round again
+	kick   task.Signal // makes Run recompute when the next poll is due
 
 	mu    sync.Mutex
 	rows  map[string]*row // guarded by mu
 	stale bool            // guarded by mu; an unknown node has polled, so reload the members now
 }
 
-// row is a Table's state of one member.
+// row is the state that a Table keeps for one member.
 type row struct {
 	Seen
 	polling bool                       // a poll to the member is in progress
@@ -70,11 +81,11 @@ type row struct {
 	misses  int                        // consecutive failed polls to the member
 	calls   int                        // polls from the member that have arrived while it was not healthy
 	due     time.Time                  // when to poll the member next
-	times   [tripSamples]time.Duration // durations of the last polls, in a ring
-	next    int                        // next index to write in times
+	times   [tripSamples]time.Duration // ring buffer of recent poll durations
+	next    int                        // next position to write in the ring buffer
 
 	reachable context.Context         // is canceled while polls to the member time out
-	giveUp    context.CancelCauseFunc // ends reachable
+	giveUp    context.CancelCauseFunc // cancels the context above
 }
 
 const (
@@ -82,14 +93,15 @@ const (
 	pollTimeout         = 2 * time.Second // timeout of a poll
 	farPollTimeout      = 5 * time.Second // timeout for a distant node, where a retransmission takes longer
 	farTrip             = 30 * time.Millisecond
-	tripSamples         = 8 // polls that Seen.Trip is the minimum of
+	tripSamples         = 8 // Seen.Trip is the minimum over this many polls
 	maxPolls            = 16
 	maxStatus           = 64 << 10
 	maxMisses           = 2 // one lost answer does not make a member unhealthy
 	giveUpMisses        = 3 // failed polls after which other requests no longer wait for the member
 
-	// oneWayCalls is the number of polls from an unhealthy member that show a one-way link. A member
-	// that is only starting sends fewer.
+	// oneWayCalls is how many polls must arrive from an unhealthy member before connectivity is
+	// considered one-way. A member that is merely starting up sends fewer before it becomes
+	// healthy.
 	oneWayCalls = 3
 )
 
@@ -103,10 +115,11 @@ func NewTable(c TableConfig) *Table {
 	return t
 }
 
-// ErrUnreachable is the error of a request to a member whose polls time out.
+// ErrUnreachable is returned for requests to a member while status polls to it keep timing out.
 var ErrUnreachable = errors.New("the node has answered no status request for several seconds")
 
-// reachable returns a context that ends when requests like q should no longer wait. t may be nil.
+// reachable returns a context that is cancelled when the request's destination is found to be
+// unreachable. It may be called on a nil Table.
 func (t *Table) reachable(q Request) context.Context {
 	if t == nil || q.poll {
 		return context.Background()
@@ -120,7 +133,8 @@ func (t *Table) reachable(q Request) context.Context {
 	return context.Background()
 }
 
-// setReachable lets requests pass, or makes them fail. The caller holds mu.
+// setReachable marks the member as reachable or not. While it is not, pending and new requests to
+// it fail with ErrUnreachable. The caller must hold Table.mu.
 func (r *row) setReachable(ok bool) {
 	if !ok {
 		r.giveUp(ErrUnreachable)
@@ -129,8 +143,8 @@ func (r *row) setReachable(ok bool) {
 	}
 }
 
-// Run polls until ctx ends. It polls all members at once, because wake-ups are most of the cost of
-// an idle node.
+// Run polls the members until ctx is done. It sends polls in batches, because wake-ups account for
+// most of an idle node's cost.
 func (t *Table) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -149,7 +163,7 @@ func (t *Table) Run(ctx context.Context) error {
 
 		for _, m := range t.due(time.Now()) {
 			if !t.slots.TryAcquire() {
-				t.postpone(m) // all slots are taken by polls of members that hang
+				t.postpone(m) // maxPolls polls are already waiting for a response
 				continue
 			}
 			wg.Go(func() {
@@ -161,7 +175,7 @@ func (t *Table) Run(ctx context.Context) error {
 	}
 }
 
-// untilNext returns the time until the next round.
+// untilNext returns the time until the next poll is due.
 func (t *Table) untilNext(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -169,7 +183,8 @@ func (t *Table) untilNext(now time.Time) time.Duration {
 		return 0
 	}
 
-	rest := t.config.Interval // an empty table has rounds too, because a member may join
+	// Wake up at least once per interval, even if the table is empty, to notice new members.
+	rest := t.config.Interval
 	for _, r := range t.rows {
 		if !r.polling {
 			rest = min(rest, r.due.Sub(now))
@@ -181,7 +196,9 @@ func (t *Table) untilNext(now time.Time) time.Duration {
 // due reloads the members and returns those to poll now.
 func (t *Table) due(now time.Time) (out []Member) {
 	t.mu.Lock()
-	t.stale = false // before the list is read, so that a later poll causes another round
+	// Clear the flag before reading the members. If an unknown node polls in between, the flag is
+	// set again and triggers another reload.
+	t.stale = false
 	t.mu.Unlock()
 
 	members := t.config.Members()
@@ -207,12 +224,12 @@ func (t *Table) due(now time.Time) (out []Member) {
 			t.rows[m.ID] = r
 		}
 		if r.Address != m.Address {
-			r.due = now // the member has a new address
+			r.due = now // the address has changed, so poll right away
 			r.setReachable(true)
 		}
 		r.Member = m
 
-		// A member that is due soon is polled with the others.
+		// Include members that are almost due, to save a separate wake-up.
 		if !r.polling && !now.Add(t.config.Interval/8).Before(r.due) {
 			r.polling, r.due = true, now.Add(t.interval(r))
 			out = append(out, m)
@@ -266,13 +283,13 @@ func (t *Table) poll(ctx context.Context, m Member) {
 	defer t.mu.Unlock()
 	r := t.rows[m.ID]
 	if r == nil {
-		return // it was removed in the meantime
+		return // the member was removed during the poll
 	}
 	r.polling, r.Asked = false, true
 
 	if err != nil {
 		if r.Healthy {
-			r.due = begin.Add(t.config.Interval / 2) // to find out soon whether it is down
+			r.due = begin.Add(t.config.Interval / 2) // retry early, to confirm whether the member is down
 		}
 		t.kick.Notify()
 
@@ -301,7 +318,8 @@ func (t *Table) poll(ctx context.Context, m Member) {
 	r.Sent, r.At = begin, now
 	r.addDuration(now.Sub(begin))
 
-	// Let the member send the next poll. If both polled at once, the node with the larger id waits.
+	// If the member polls this node too, delay our next poll so that the two take turns. If both
+	// have just polled simultaneously, only the node with the larger id delays.
 	every := t.interval(r)
 	memberPolls := begin.Sub(r.heard) < 4*every
 	if memberPolls && (r.heard.Before(begin) || t.config.Link.Self().Node > m.ID) {
@@ -318,7 +336,8 @@ func (t *Table) callsOf(id string) int {
 	return 0
 }
 
-// setHealth records why the member is not healthy, or nil. The caller holds mu.
+// setHealth marks the member as healthy if err is nil, and as unhealthy otherwise. The caller must
+// hold Table.mu.
 func (r *row) setHealth(err error, now time.Time) {
 	if r.Healthy != (err == nil) || r.Since.IsZero() {
 		r.Since = now
@@ -362,7 +381,8 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 		return
 	}
 	r.Status, r.Parsed, r.At = status, parsed, now
-	r.Sent = now.Add(-farPollTimeout) // an older poll would have timed out
+	// The time of sending is unknown, but a poll that was any older than this would have timed out.
+	r.Sent = now.Add(-farPollTimeout)
 	r.due = now.Add(t.interval(r))
 }
 
@@ -377,7 +397,7 @@ func (t *Table) timeout(id string) time.Duration {
 
 // addDuration records the duration of a poll. The caller holds mu.
 func (r *row) addDuration(d time.Duration) {
-	d = max(d, 1) // 0 means unknown
+	d = max(d, 1) // never store 0, which means unknown
 	r.Last = d
 	if r.RTT == 0 {
 		r.RTT = d

@@ -32,7 +32,7 @@ func isAlert(err error, codes ...uint8) bool {
 	return slices.ContainsFunc(codes, func(c uint8) bool { return op.Err.Error() == tls.AlertError(c).Error() })
 }
 
-// describeCredentials puts a Credentials.Name into words.
+// describeCredentials returns a human-readable description of a Credentials.Name.
 func describeCredentials(name string) string {
 	if f, ok := strings.CutPrefix(name, tokenLabel); ok {
 		return "the cluster token " + f
@@ -42,7 +42,7 @@ func describeCredentials(name string) string {
 
 const sameToken = "give all nodes the same token (--cluster-token-file), or certificates of the same CA"
 
-// verifyChain returns what is wrong with the other end's certificates, or nil.
+// verifyChain verifies the other end's certificate chain, and returns a refusal if it is invalid.
 func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x509.ExtKeyUsage) *Refusal {
 	if len(chain) == 0 {
 		return Refuse(NoCertificate, "no certificate was shown: only nodes of the cluster can connect here, with its token or a certificate; other programs use the public port")
@@ -64,7 +64,8 @@ func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x5
 func refuseCertificate(err error, leaf *x509.Certificate, ours string, now time.Time) *Refusal {
 	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok && e.Reason == x509.Expired {
 		return Refuse(ExpiredCertificate, "the certificate of %s is valid from %s to %s, but the verifying node's clock shows %s: set the clocks of both machines; if they are right, renew the file that --peer-cert names",
-			// The time is cut to the minute, so that repeated refusals are logged once.
+			// The current time is truncated to the minute, so that repeated refusals have the same
+			// text and are logged only once.
 			leaf.Subject.CommonName,
 			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
 			now.UTC().Format("2006-01-02T15:04Z"))
@@ -88,7 +89,8 @@ type clientOffer struct {
 	wrongProtocol bool   // offers none of our protocols
 }
 
-// refusedAccept explains the failure of an accepted handshake, or returns nil if it was cut off.
+// refusedAccept converts the error from an incoming TLS handshake into a refusal. It returns nil if
+// the connection was simply interrupted.
 func refusedAccept(err error, offer clientOffer, ours string, now time.Time) *Refusal {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r
@@ -113,7 +115,8 @@ func refusedAccept(err error, offer clientOffer, ours string, now time.Time) *Re
 	return nil
 }
 
-// refusedDial explains why the node at addr ended a handshake. Without an alert, it returns err.
+// refusedDial converts the error from an outgoing TLS handshake into a refusal by the node at addr.
+// Unrecognized errors are returned unchanged.
 func refusedDial(err error, addr string, leaf *x509.Certificate, now time.Time) error {
 	if _, ok := errors.AsType[*Refusal](err); ok {
 		return err

@@ -37,13 +37,15 @@ func (t Token) LogValue() slog.Value { return slog.StringValue("token " + t.Fing
 // Fingerprint returns eight characters that distinguish tokens without revealing them.
 func (t Token) Fingerprint() string { return newAuthority(t).fingerprint }
 
-// tokenSum detects a mistyped or truncated token, which would look like that of another cluster.
+// tokenSum returns a token's checksum. Without one, a mistyped or truncated token would look like
+// the token of another cluster.
 func tokenSum(body string) string {
 	sum := sha256.Sum256([]byte(body))
 	return hex.EncodeToString(sum[:4])
 }
 
-// ParseToken accepts only the output of String. Its errors do not repeat s.
+// ParseToken parses a token in exactly the form that [Token.String] returns. Errors never include
+// the input, which is secret.
 func ParseToken(s string) (Token, error) {
 	var t Token
 	mark, rest, ok1 := strings.Cut(s, ".")
@@ -61,15 +63,15 @@ func ParseToken(s string) (Token, error) {
 		return t, errors.New("malformed cluster token: its secret is not 32 bytes in base64url: copy it again")
 	}
 	copy(t.secret[:], b)
-	if t.String() != s { // base64 skips line ends
+	if t.String() != s { // the base64 decoder ignores newlines, so check the round trip
 		return Token{}, errors.New("malformed cluster token: there are line ends in it: copy it again")
 	}
 	return t, nil
 }
 
-// ReadToken reads a token from a file, and ignores white space around it. Windows shells write
-// UTF-16 with a byte-order mark. A token is ASCII, so dropping the mark and zero bytes decodes
-// that.
+// ReadToken reads a token from a file, ignoring surrounding white space. It also accepts UTF-16,
+// which Windows shells write. Since a token is ASCII, removing the byte-order mark and all zero
+// bytes is enough to decode it.
 func ReadToken(path string) (Token, error) {
 	b, err := readCredential(path)
 	if err != nil {

@@ -8,23 +8,24 @@ import (
 	"sync/atomic"
 )
 
-// Only the receiver counts traffic between zones, so the sum over all nodes has each byte once.
-// The count includes TLS and HTTP overhead, but not TCP/IP headers or retransmissions. Once a node
-// is admitted, its whole connection counts for its zone. Commands and refused callers are not
-// counted.
+// This file counts the traffic between zones. Only the receiver counts, so summing over all nodes
+// counts each byte once. The count includes TLS and HTTP overhead, but not TCP/IP headers or
+// retransmissions. Once a node is admitted, all bytes on its connection, including the handshake,
+// are attributed to its zone. CLI commands and refused callers are not counted.
 
-// Traffic is the bytes that a node has received from another zone since it started.
+// Traffic counts the bytes that a node has received from another zone since it started.
 type Traffic struct {
-	From    string // the zone; "": nodes without a zone, and zones beyond maxZones
+	From    string // the sending zone; empty for nodes without a zone, and for zones beyond maxZones
 	Raft    int64  // Raft streams
 	Control int64  // small requests and responses
 	Blobs   int64  // bulk transfers
 }
 
-// maxZones limits the zones that are counted separately, because a node may name any.
+// maxZones limits how many zones get their own counters, because peers can send arbitrary zone
+// names.
 const maxZones = 64
 
-// kind is the purpose of a connection, by its ALPN protocol.
+// kind is the purpose of a connection, as indicated by its ALPN protocol.
 type kind uint8
 
 const (
@@ -50,7 +51,7 @@ func kindOf(proto string) kind {
 type wan struct {
 	mu    sync.Mutex
 	zones map[string]*[numKinds]atomic.Int64 // guarded by mu, except for the values
-	same  atomic.Int64                       // takes the bytes from this node's own zone; never read
+	same  atomic.Int64                       // dummy counter for traffic within this node's zone; never read
 }
 
 // counter returns the counter for bytes that come from the given zone.
@@ -87,7 +88,8 @@ func (w *wan) all() []Traffic {
 // WAN returns the traffic from each other zone.
 func (l *Link) WAN() []Traffic { return l.wan.all() }
 
-// countReceived counts the bytes of one read, or keeps them until the sender's zone is known.
+// countReceived adds n bytes to the counter of the sender's zone. Until that zone is known, it
+// accumulates them on the connection.
 func (c *conn) countReceived(n int) {
 	if n <= 0 {
 		return
@@ -109,7 +111,8 @@ func (c *conn) setSender(h Hello, k kind) {
 	}
 }
 
-// connOf returns the conn below a TLS connection of the link's HTTP clients.
+// connOf returns the *conn underlying a TLS connection that one of the Link's HTTP clients has
+// opened, and its kind.
 func connOf(tc any) (*conn, kind) {
 	if tc, ok := tc.(*tls.Conn); ok {
 		if c, ok := tc.NetConn().(*conn); ok {

@@ -1,8 +1,8 @@
-// Package replicatetest makes input that a catalog accepts: an in-memory checksum database that
-// signs trees and proves records, and publications of invented modules. It does not import the
+// Package replicatetest generates valid test input for a catalog: an in-memory checksum database
+// that signs trees and proves records, and publications of fake modules. It does not import the
 // catalog.
 //
-// Below it, package faultproxy puts a bad network between processes, and package wannet simulates
+// Its subpackage faultproxy injects network faults between processes, and wannet simulates
 // datacenters.
 package replicatetest
 
@@ -47,7 +47,7 @@ func NewDatabase(tb testing.TB, name string) *Database {
 	return &Database{Name: name, Key: vkey, tb: tb, signer: signer}
 }
 
-// Fork returns a copy with the same key and records, which can then grow differently.
+// Fork returns an independent copy with the same key and records, for building a diverging history.
 func (d *Database) Fork() *Database {
 	out := *d
 	out.hashes, out.texts = slices.Clone(d.hashes), slices.Clone(d.texts)
@@ -99,7 +99,7 @@ func (d *Database) Head(n int64) []byte {
 	return d.Sign(d.Tree(n))
 }
 
-// Sign returns the signed head of any tree.
+// Sign returns a signed head for the given tree, which need not match the database.
 func (d *Database) Sign(t tlog.Tree) []byte {
 	d.tb.Helper()
 	msg, err := note.Sign(&note.Note{Text: string(tlog.FormatTree(t))}, d.signer)
@@ -109,7 +109,8 @@ func (d *Database) Sign(t tlog.Tree) []byte {
 	return msg
 }
 
-// Prove returns the consistency proof from older to newer records, or nil if older is 0.
+// Prove returns the consistency proof between the trees of the two given sizes, or nil if the older
+// size is 0.
 func (d *Database) Prove(newer, older int64) tlog.TreeProof {
 	d.tb.Helper()
 	if older == 0 {
@@ -122,7 +123,7 @@ func (d *Database) Prove(newer, older int64) tlog.TreeProof {
 	return p
 }
 
-// Record returns record id with its proof in the tree of size records.
+// Record returns the record with the given id, with its inclusion proof for the given tree size.
 func (d *Database) Record(id, size int64) artifact.Record {
 	d.tb.Helper()
 	p, err := tlog.ProveRecord(size, id, d)
@@ -135,7 +136,7 @@ func (d *Database) Record(id, size int64) artifact.Record {
 	return artifact.Record{Database: d.Name, ID: id, Text: d.texts[id], TreeSize: size, Proof: p}
 }
 
-// Module is a made-up module version and its bytes.
+// Module is a fake module version with its contents.
 type Module struct {
 	module.Version
 	Info, Mod []byte
@@ -144,7 +145,7 @@ type Module struct {
 	ID        int64 // the number of its record in the database
 }
 
-// AddModule makes up a module version whose go.mod file has the given text, and appends its record.
+// AddModule creates a fake module version with the given go.mod, and appends its record.
 func (d *Database) AddModule(path, version, gomod string) Module {
 	d.tb.Helper()
 	m := d.module(path, version, gomod)
@@ -163,8 +164,8 @@ func (d *Database) module(path, version, gomod string) Module {
 	}
 }
 
-// Private makes up a module version, and returns the publication of all its parts with a record for
-// the cluster's own log.
+// Private creates a fake private module version. It returns a publication of all its artifacts,
+// with a record for the cluster's own log.
 func Private(tb testing.TB, path, version, gomod string) artifact.Publication {
 	tb.Helper()
 	d := Database{tb: tb}

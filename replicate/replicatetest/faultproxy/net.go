@@ -1,6 +1,6 @@
-// Package faultproxy puts a bad network between processes on one machine. Each node advertises the
-// address of a proxy in front of it. A [Net] sets how bytes travel between each pair of nodes, and
-// can be changed at any time:
+// Package faultproxy injects network faults between processes on one machine. Each node advertises
+// the address of a proxy in front of it. A [Net] controls the network conditions between each pair
+// of nodes, which can be changed at any time:
 //
 //	n := faultproxy.New(who)
 //	defer n.Close()
@@ -22,25 +22,25 @@ import (
 	"time"
 )
 
-// Link is how bytes travel from one node to another. The zero Link is a perfect one.
+// Link describes the network conditions from one node to another. The zero value has no faults.
 type Link struct {
-	Cut     bool          // old and new connections are reset, as by a firewall or a host that is down
-	Stall   bool          // all packets are lost silently; connections stay, and their bytes arrive afterwards
-	Latency time.Duration // how long bytes travel
+	Cut     bool          // reset existing and new connections, like a firewall or a host that is down
+	Stall   bool          // hold back all data; connections stay open and resume when the stall ends
+	Latency time.Duration // one-way delay
 	Loss    float64       // probability that a chunk is lost and sent again
-	Rate    int64         // bytes a second; 0: no limit
+	Rate    int64         // bytes per second; 0 means no limit
 }
 
 const (
 	resend = 200 * time.Millisecond // delay of a retransmission
-	chunk  = 16 << 10               // bytes that travel together
+	chunk  = 16 << 10               // maximum number of bytes forwarded as one unit
 	window = 64                     // limit of chunks in flight on a connection
 )
 
 // Net is a network of named nodes.
 type Net struct {
 	who  func(net.Conn) string
-	ctx  context.Context // ended by Close
+	ctx  context.Context // cancelled by Close
 	end  context.CancelFunc
 	done sync.WaitGroup
 
@@ -49,8 +49,8 @@ type Net struct {
 	changed chan struct{}      // guarded by mu; closed when links changes
 }
 
-// New returns an empty network. The function who names the node that opened a connection. If it
-// returns "", the connection has perfect links.
+// New returns an empty network. The callback must return the name of the node that opened a
+// connection. If it returns "", no faults apply to that connection.
 func New(who func(net.Conn) string) *Net {
 	n := &Net{who: who, links: make(map[[2]string]Link), changed: make(chan struct{})}
 	n.ctx, n.end = context.WithCancel(context.Background())
@@ -63,7 +63,8 @@ func (n *Net) Close() {
 	n.done.Wait()
 }
 
-// Listen returns the proxy address of the named node, which itself listens at target.
+// Listen starts a proxy for the named node, which listens at target, and returns the proxy's
+// address.
 func (n *Net) Listen(name, target string) (addr string, err error) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -105,7 +106,7 @@ func (n *Net) Split(groups ...[]string) {
 	})
 }
 
-// Heal makes all links perfect.
+// Heal removes all faults.
 func (n *Net) Heal() {
 	n.change(func() { clear(n.links) })
 }
@@ -128,9 +129,9 @@ func (n *Net) link(from, to string) (Link, <-chan struct{}) {
 // pipe is one connection through the network.
 type pipe struct {
 	n              *Net
-	ctx            context.Context // ends with the connection
+	ctx            context.Context // cancelled when the connection ends
 	end            context.CancelFunc
-	client, server string // the dialing and the dialed node
+	client, server string // names of the nodes at the two ends
 	in, out        *net.TCPConn
 }
 
@@ -180,7 +181,7 @@ func (p *pipe) watch() {
 		select {
 		case <-changed:
 		case <-p.ctx.Done():
-			_ = p.in.Close() // ends the pumps
+			_ = p.in.Close() // unblocks the goroutines that copy the data
 			_ = p.out.Close()
 			return
 		}
@@ -212,7 +213,7 @@ type parcel struct {
 	due time.Time
 }
 
-// pump copies src to dst under the rules of the link.
+// pump copies src to dst, applying the link's faults.
 func (p *pipe) pump(dst, src *net.TCPConn, from, to string) {
 	parcels := make(chan parcel, window)
 	p.n.done.Go(func() {
@@ -227,7 +228,7 @@ func (p *pipe) pump(dst, src *net.TCPConn, from, to string) {
 					return
 				}
 			}
-			if err != nil { // the receiver sees only the end of the stream
+			if err != nil { // any read error reaches the receiver as a plain EOF
 				return
 			}
 		}
@@ -249,7 +250,7 @@ func (p *pipe) pump(dst, src *net.TCPConn, from, to string) {
 	}
 }
 
-// due returns when bytes that are sent now arrive.
+// due returns the arrival time for data that is sent now.
 func (p *pipe) due(from, to string) time.Time {
 	l, _ := p.n.link(from, to)
 	at := time.Now().Add(l.Latency)

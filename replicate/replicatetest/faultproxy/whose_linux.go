@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// Whose returns which of pids opened the local IPv4 connection c, or 0. The processes must be this
-// user's. /proc gives the socket number of each connection, and the sockets of each process.
+// Whose returns the pid, among those given, of the process that opened the local IPv4 connection c,
+// or 0. It finds the socket's inode in /proc and looks for it among each process's open files, so
+// the processes must belong to the current user.
 func Whose(c net.Conn, pids []int) (int, error) {
 	socket, err := socketOf(c.RemoteAddr().(*net.TCPAddr), c.LocalAddr().(*net.TCPAddr))
 	if err != nil || socket == "" {
@@ -32,7 +33,7 @@ func Whose(c net.Conn, pids []int) (int, error) {
 	return 0, nil
 }
 
-// socketOf returns the name, such as "socket:[123]", of the socket at local.
+// socketOf returns the name, such as "socket:[123]", of the socket with the given addresses.
 func socketOf(local, remote *net.TCPAddr) (string, error) {
 	b, err := os.ReadFile("/proc/net/tcp")
 	if err != nil {

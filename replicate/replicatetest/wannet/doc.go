@@ -22,8 +22,9 @@
 //
 // # Packets
 //
-// Between zones the MTU is 1500 bytes, so a lost packet costs as much as on the Internet. Within a
-// zone it is 65,000 and packets are forwarded at once, which makes a gigabit a second cheap.
+// Between zones the MTU is 1500 bytes, so packet loss has the same effect as on the Internet.
+// Within a zone the MTU is 65,000 and packets are forwarded immediately, so gigabit speeds need
+// little CPU.
 //
 // # Requirements
 //

@@ -8,7 +8,8 @@ type flow struct {
 	link     atomic.Pointer[link]
 	deliver  func([]byte) error // writes to the other host's device
 
-	// counts is indexed by fate. The slot of underway counts all packets that were sent.
+	// counts is indexed by [fate]. As a special case, counts[underway] is the total of all packets
+	// sent.
 	counts [5]struct{ packets, bytes, payload atomic.Int64 }
 }
 

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Host is a machine of the network, with its own address and loopback.
+// Host is a simulated machine, with its own IP address and loopback interface.
 type Host struct {
 	name, zone string
 	addr       netip.Addr
-	ns         *os.File // its namespace; nil before it is made
-	tun        *os.File // the other end of its device
+	ns         *os.File // the host's network namespace; nil until it is created
+	tun        *os.File // the user-space end of the host's TUN device
 
 	to map[netip.Addr]*flow // guarded by the Net's mu
 }
@@ -39,7 +39,7 @@ func (h *Host) Addr() netip.Addr { return h.addr }
 
 func (h *Host) namespace() string { return fmt.Sprintf("%s%d-%s", prefix, os.Getpid(), h.name) }
 
-// open makes the namespace and its device.
+// open creates the host's network namespace and TUN device.
 func (h *Host) open() (err error) {
 	name := h.namespace()
 	if err := ip("netns", "add", name); err != nil {
@@ -79,10 +79,10 @@ func (h *Host) open() (err error) {
 // close kills the host's processes and removes it.
 func (h *Host) close() error {
 	if h.tun != nil {
-		_ = h.tun.Close() // removes the device, and ends its route goroutine
+		_ = h.tun.Close() // removes the device, which makes [Net.route] return
 	}
 	if h.ns != nil {
-		_ = h.ns.Close() // it was only read
+		_ = h.ns.Close() // opened read-only, so the error does not matter
 	}
 	return removeNamespace(h.namespace())
 }
@@ -133,8 +133,8 @@ func (h *Host) Client() *http.Client {
 	return &http.Client{Transport: &http.Transport{DialContext: h.Dial, MaxIdleConnsPerHost: 16}}
 }
 
-// Command returns a command that runs on the host. The ip tool execs the command, so the pid is the
-// command's.
+// Command returns a command that runs on the host. It is started through "ip netns exec", which
+// replaces itself with the command, so the pid refers to the command itself.
 func (h *Host) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", h.namespace(), name}, args...)...)
 }

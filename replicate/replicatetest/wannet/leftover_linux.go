@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// The ip tool keeps named namespaces in netnsDir. The names of this package's namespaces begin with
-// prefix.
+// netnsDir is where the ip tool keeps named namespaces. The prefix identifies those that this
+// package has created.
 const (
 	netnsDir = "/run/netns"
 	prefix   = "mmwan-"
@@ -29,7 +29,8 @@ func removeLeftovers() error {
 	}
 	defer dir.Close()
 
-	// Two test processes must not remove the same namespace. The ip tool locks netnsDir itself.
+	// Take a lock, so that two test processes do not remove the same namespace. It needs a separate
+	// file, because the ip tool already locks netnsDir.
 	lock, err := os.OpenFile("/run/"+prefix+"lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
@@ -76,14 +77,14 @@ func removeNamespace(name string) error {
 		}
 
 		for _, pid := range pids {
-			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended by itself
+			_ = syscall.Kill(pid, syscall.SIGKILL) // the process may already have exited
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-// processesIn returns the other processes in a namespace. The current process only enters it
-// briefly.
+// processesIn returns the pids of the processes in a namespace. It excludes the current process,
+// whose threads enter the namespace only briefly.
 func processesIn(name string) (pids []int, err error) {
 	if _, err := os.Stat(netnsDir + "/" + name); err != nil {
 		return nil, err

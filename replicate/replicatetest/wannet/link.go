@@ -11,14 +11,14 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// link carries the packets of one direction between two zones or hosts. They share its policy,
-// rate and queue.
+// link carries packets in one direction between two zones or hosts. All of those packets share one
+// policy, rate limit and queue.
 type link struct {
-	wake task.Signal // tells run that the next due time has changed
+	wake task.Signal // tells [link.run] that the earliest delivery time has changed
 
 	mu       sync.Mutex
-	policy   Policy     // guarded by mu, like all below
-	random   *rand.Rand // is used exactly twice for every packet, so that runs are repeatable
+	policy   Policy     // mu guards this and the fields below
+	random   *rand.Rand // drawn from exactly twice per packet, so that runs are repeatable
 	emptyAt  time.Time  // when the queue will be empty
 	held     int64      // bytes in flight
 	seq      uint64
@@ -36,7 +36,7 @@ const (
 	blocked
 )
 
-// packet is a copy of a packet in flight. Only a link without delay forwards without a copy.
+// packet is a copy of a delayed packet. Packets that are delivered immediately are not copied.
 type packet struct {
 	bytes []byte
 	flow  *flow
@@ -44,7 +44,7 @@ type packet struct {
 	seq   uint64
 }
 
-// newLink returns a link between two names. The caller must start its run method.
+// newLink returns a link between two zones or hosts. The caller must start [link.run].
 func newLink(seed uint64, from, to string) *link {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(from + "\x00" + to)) // never fails
@@ -66,8 +66,8 @@ func (l *link) get() Policy {
 	return l.policy
 }
 
-// send decides a packet's fate. If the fate is arrived, the caller delivers the packet. If it is
-// underway, run does.
+// send applies the link's policy to a packet. If it returns [arrived], the caller must deliver the
+// packet. If it returns [underway], the packet is queued and [link.run] delivers it later.
 func (l *link) send(f *flow, b []byte) fate {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,7 +89,8 @@ func (l *link) send(f *flow, b []byte) fate {
 		l.emptyAt = l.emptyAt.Add(time.Duration(float64(size*8) / float64(p.Rate) * float64(time.Second)))
 		due = l.emptyAt
 	}
-	if loss < p.Loss { // after the queue: a lost packet uses bandwidth too
+	// Apply loss after the rate limit, because a lost packet still uses bandwidth.
+	if loss < p.Loss {
 		return lost
 	}
 
@@ -154,7 +155,7 @@ func (l *link) take(ready []packet) ([]packet, time.Duration) {
 	return ready, time.Hour
 }
 
-// packets is a heap, by time and then by order of sending.
+// packets is a min-heap, ordered by delivery time and then by send order.
 type packets []packet
 
 func (p packets) Len() int { return len(p) }

@@ -15,18 +15,19 @@ type Config struct {
 // Net is a network of hosts in zones. The caller must close it.
 type Net struct {
 	seed uint64
-	ctx  context.Context // ended by Close
+	ctx  context.Context // cancelled by Close
 	end  context.CancelFunc
 	done sync.WaitGroup
 
 	mu    sync.RWMutex
-	hosts map[string]*Host    // guarded by mu, like all below
+	hosts map[string]*Host    // mu guards this and the fields below
 	zones map[string]int      // the third byte of the addresses in each zone
 	sizes map[string]int      // number of hosts in each zone
 	links map[[2]string]*link // by sender and receiver: two zones, or two hosts with their own policy
 }
 
-// New returns a network without hosts. It removes the leftovers of killed runs.
+// New returns a network without hosts. It first removes namespaces left behind by killed test
+// processes.
 func New(c Config) (*Net, error) {
 	if err := Check(); err != nil {
 		return nil, err
@@ -92,8 +93,8 @@ func (n *Net) connect(h *Host) {
 	}
 }
 
-// linkOf returns the link between two names. If there is none, it creates one with the zero policy.
-// The caller holds n.mu.
+// linkOf returns the link for a pair of zones or hosts, creating one with the zero policy if
+// necessary. The caller must hold n.mu.
 func (n *Net) linkOf(pair [2]string) *link {
 	if l := n.links[pair]; l != nil {
 		return l
@@ -104,7 +105,7 @@ func (n *Net) linkOf(pair [2]string) *link {
 	return l
 }
 
-// route forwards the packets of h until its device is closed.
+// route forwards the packets that a host sends, until its device is closed.
 func (n *Net) route(h *Host) {
 	b := make([]byte, 1<<16)
 	for {
@@ -117,7 +118,7 @@ func (n *Net) route(h *Host) {
 			continue // ignore IPv6 router solicitations
 		}
 
-		to := netip.AddrFrom4([4]byte(p[16:20])) // RFC 791, section 3.1
+		to := netip.AddrFrom4([4]byte(p[16:20])) // the destination address; see RFC 791, section 3.1
 		n.mu.RLock()
 		f := h.to[to]
 		n.mu.RUnlock()
@@ -127,8 +128,9 @@ func (n *Net) route(h *Host) {
 	}
 }
 
-// Set sets the policy from one zone to another or itself, or from one host to another. A policy of
-// hosts overrides that of their zones. It panics on an unknown name.
+// Set sets the policy for packets from one zone to another, within a zone, or from one host to
+// another. A policy between hosts overrides the one between their zones. Set panics on an unknown
+// name.
 func (n *Net) Set(from, to string, p Policy) {
 	if err := p.check(); err != nil {
 		panic("wannet: " + err.Error())
@@ -138,13 +140,14 @@ func (n *Net) Set(from, to string, p Policy) {
 	n.linkByNames(from, to).set(p)
 }
 
-// Both is Set in both directions.
+// Both calls Set for both directions.
 func (n *Net) Both(a, b string, p Policy) {
 	n.Set(a, b, p)
 	n.Set(b, a, p)
 }
 
-// Unset returns two hosts to the policy of their zones, in one direction.
+// Unset removes the policy from one host to another, so that the policy between their zones applies
+// again.
 func (n *Net) Unset(from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -153,7 +156,7 @@ func (n *Net) Unset(from, to string) {
 	a.to[b.addr].link.Store(n.linkOf([2]string{a.zone, b.zone}))
 }
 
-// Policy returns how packets travel from one zone or host to another.
+// Policy returns the policy in effect from one zone or host to another.
 func (n *Net) Policy(from, to string) Policy {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -163,8 +166,8 @@ func (n *Net) Policy(from, to string) Policy {
 	return n.linkByNames(from, to).get()
 }
 
-// linkByNames returns the link between two zones or two hosts. Two hosts get their own link. The caller
-// holds n.mu.
+// linkByNames returns the link between two zones or two hosts. For hosts, it also moves their
+// traffic from their zones' link to a dedicated one. The caller must hold n.mu.
 func (n *Net) linkByNames(from, to string) *link {
 	a, b := n.hosts[from], n.hosts[to]
 	switch {

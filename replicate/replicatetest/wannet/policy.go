@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// Policy is how packets travel in one direction. The zero Policy carries all of them at once.
+// Policy describes the network conditions in one direction. The zero Policy delivers every packet
+// immediately.
 type Policy struct {
 	Block  bool          // drop all packets silently
-	Delay  time.Duration // how long each packet travels
-	Jitter time.Duration // largest extra delay, uniform per packet, so packets can be reordered
-	Loss   float64       // probability, from 0 to 1
-	Rate   int64         // bits a second; 0: no limit
-	Queue  int64         // bytes that may wait for Rate; more are dropped; 0: 100 ms at Rate
+	Delay  time.Duration // one-way delay of each packet
+	Jitter time.Duration // maximum extra delay, uniformly random per packet; can reorder packets
+	Loss   float64       // probability of dropping a packet, from 0 to 1
+	Rate   int64         // bits per second; 0 means no limit
+	Queue  int64         // queue size in bytes, beyond which packets are dropped; default 100 ms at Rate
 }
 
 // maxHeld limits the bytes in flight on a link.
@@ -39,7 +40,8 @@ func (p Policy) check() error {
 // Count is a number of IP packets, with their total bytes and their TCP or UDP payload.
 type Count struct{ Packets, Bytes, Payload int64 }
 
-// Traffic counts the packets from one host or zone to another. Those in flight are only in Sent.
+// Traffic counts the packets from one host or zone to another. Packets still in flight are counted
+// only in Sent.
 type Traffic struct {
 	Sent      Count
 	Delivered Count
@@ -58,7 +60,7 @@ func (c Count) minus(o Count) Count {
 	return Count{c.Packets - o.Packets, c.Bytes - o.Bytes, c.Payload - o.Payload}
 }
 
-// Minus returns the traffic since earlier.
+// Minus returns the traffic since an earlier reading.
 func (t Traffic) Minus(earlier Traffic) Traffic {
 	return Traffic{t.Sent.minus(earlier.Sent), t.Delivered.minus(earlier.Delivered), t.Lost.minus(earlier.Lost),
 		t.Full.minus(earlier.Full), t.Blocked.minus(earlier.Blocked)}

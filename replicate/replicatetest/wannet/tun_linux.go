@@ -12,8 +12,8 @@ import (
 // device is the name of each host's TUN device.
 const device = "wan0"
 
-// openTUN makes a TUN device in the namespace of this thread. It returns the device's other end,
-// which the runtime can poll.
+// openTUN creates a TUN device in this thread's network namespace. It returns the user-space end as
+// a non-blocking file, so that the Go runtime can poll it.
 func openTUN(name string) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -31,7 +31,8 @@ func openTUN(name string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "/dev/net/tun"), nil
 }
 
-// Check returns what this machine lacks for a Net, and how to get it.
+// Check returns an error if this machine cannot run a Net. The error says what is missing and how
+// to get it.
 func Check() error {
 	var missing []error
 	if os.Geteuid() != 0 {
