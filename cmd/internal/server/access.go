@@ -14,7 +14,7 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-// credentials has the verifiers of client credentials: the cluster's tokens and the OIDC issuers.
+// credentials holds the verifiers of client credentials: the cluster's tokens and the OIDC issuers.
 type credentials struct {
 	access  *auth.Access // checks a credential of either kind
 	people  *tokens.Tokens
@@ -58,8 +58,8 @@ func newAccess(n *clusterLayer, people *tokens.Tokens, issuers *issuers) *auth.A
 	})
 }
 
-// centreVerifier makes the centre decide about all credentials. The link opens later, because it
-// sends the ledger, which names clients by their credentials.
+// centreVerifier asks the centre to verify every credential. The link to the centre is filled in
+// later: it depends on the ledger, which in turn needs this verifier to identify clients.
 type centreVerifier struct{ link *atomic.Pointer[edge.Client] }
 
 func (v centreVerifier) Verify(ctx context.Context, credential string) (auth.Reader, error) {
@@ -68,10 +68,11 @@ func (v centreVerifier) Verify(ctx context.Context, credential string) (auth.Rea
 
 func (v centreVerifier) changes() uint64 { return v.link.Load().Changes() }
 
-// usesEvery is how often the node commits which tokens were used. It commits each token once a day.
+// usesEvery is how often the node records token usage in the catalog. The use of any one token is
+// recorded at most once a day.
 const usesEvery = 5 * time.Minute
 
-// recordTokenUses commits which tokens clients have used, until ctx ends.
+// recordTokenUses commits which tokens clients have used until ctx is done.
 func recordTokenUses(ctx context.Context, a *auth.Access, tokens replicate.Tokens, log *slog.Logger) {
 	commit := func(ids []string) error { return tokens.TokensUsed(ctx, time.Now(), ids) }
 	for artifact.Sleep(ctx, usesEvery) {

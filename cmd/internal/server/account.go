@@ -80,7 +80,8 @@ func (a *accounts) answerPeer(r api.Request) (any, error) {
 	return a.AnswerPeer(r.Context(), m), nil
 }
 
-// setup returns the settings for the sender of r, without the module for the download check.
+// setup returns the client settings that modmirror login applies. It leaves Check, the module for a
+// test download, empty.
 func (a *accounts) setup(r *http.Request) account.Setup {
 	return account.Setup{GOSUMDB: a.n.gosumdb(r.Context()), Private: append([]string{}, a.n.modules.Served()...),
 		SignIn: len(a.n.issuers.providers()) > 0}
@@ -88,7 +89,8 @@ func (a *accounts) setup(r *http.Request) account.Setup {
 
 // serveSetup answers GET /v1/setup.
 func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
-	// With a wrong token, modmirror login would mistake partial settings for the real ones.
+	// Reject an invalid token. Otherwise modmirror login would take the reduced settings for
+	// anonymous clients to be the complete ones.
 	reader, err := a.n.access.Reader(r)
 	if err != nil && r.Header.Get("Authorization") != "" {
 		return err
@@ -121,7 +123,7 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 	smallest := int64(16 << 20)
 
-	// After an error, the client skips the download check.
+	// The error can be ignored: if no module is found, the client skips its test download.
 	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, "", 20)
 	for _, path := range paths {
 		held, _ := a.n.stored.Versions(r, path, true) // empty if the client may not read the module

@@ -30,7 +30,8 @@ type otherEntries struct {
 	list     *private.List
 }
 
-// maxEntriesText bounds the bytes of patterns in a status. Above it, only the digest is sent.
+// maxEntriesText limits the total size of the private patterns in a node's status. If they are
+// larger, the node sends only their digest.
 const maxEntriesText = 16 << 10
 
 func newAgreement(c config.Node) *agreement {
@@ -66,7 +67,8 @@ func (a *agreement) set(c config.Node) {
 		"obey":                c.KeepsAll(),
 	}
 
-	if len(c.OwnSumDB.KeyFiles) > 0 { // only signers use these
+	// The next two settings matter only on nodes that have a signing key.
+	if len(c.OwnSumDB.KeyFiles) > 0 {
 		var witnesses []string
 		specs, _ := witness.ParseSpecs(c.OwnSumDB.Witnesses)
 		for _, spec := range specs {
@@ -105,7 +107,8 @@ func (a *agreement) record(s *cluster.Status) {
 	a.others[s.ID] = otherEntries{s.Entries, list}
 }
 
-// hiddenBy returns the ids of the nodes whose entries differ from ours, and hide a module path.
+// hiddenBy returns the ids of the nodes that keep path secret and whose private entries differ from
+// this node's.
 func (a *agreement) hiddenBy(path string) (ids []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

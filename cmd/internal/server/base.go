@@ -23,11 +23,11 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// baseLayer has the parts of a node that need neither the data directory nor another host.
+// baseLayer holds the parts of a node that need neither the data directory nor another host.
 type baseLayer struct {
-	config  config.Node                 // the settings at the start
+	config  config.Node                 // the settings at startup
 	running atomic.Pointer[config.Node] // the settings after the last reload
-	modules *private.List               // the private entries
+	modules *private.List               // decides which modules are private
 	env     environment
 	started time.Time
 
@@ -48,8 +48,9 @@ type baseLayer struct {
 	diskWatch diskWatch
 }
 
-// later has the parts that an earlier part calls, because each needs the other. A field is nil until
-// its part is open. Only the internal port and Raft work before that, so only they must expect nil.
+// later breaks dependency cycles: it lets a part call another part that is opened after it. Each
+// field is nil until its part is open. Only the internal port and Raft are active that early, so
+// only their callbacks need to check for nil.
 type later struct {
 	identity   atomic.Pointer[replicate.Identity] // set before the internal port opens
 	replica    atomic.Pointer[replicate.Node]
@@ -64,7 +65,7 @@ type clientPort struct {
 	listener.Port
 
 	// Serve sets these before the node opens.
-	addr        net.Addr              // nil: the node has no listener
+	addr        net.Addr              // nil if the node has no listener
 	certificate *listener.Certificate // nil: plain HTTP
 }
 

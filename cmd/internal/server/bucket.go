@@ -16,14 +16,14 @@ import (
 	"modmirror/replicate/backup/tend"
 )
 
-// bucketFeature keeps a continuous backup in the bucket, and reads blobs from there. A trial
-// (--bucket-read-only) only reads.
+// bucketFeature keeps a continuous backup in the bucket, and reads blobs from there. A trial node,
+// one started with --bucket-read-only, only reads.
 type bucketFeature struct {
 	n          *storeLayer
-	writer     *continuous.Writer // nil in a trial
-	maintainer *tend.Maintainer   // scrubs and erases; nil in a trial
+	writer     *continuous.Writer // nil with --bucket-read-only
+	maintainer *tend.Maintainer   // scrubs and erases objects; nil with --bucket-read-only
 	source     *transfer.Bucket   // reads published blobs
-	cache      *upkeep.ZipCache   // nil: no --cache-size
+	cache      *upkeep.ZipCache   // nil without --cache-size
 }
 
 // openBucketFeature returns nil if the node has no bucket.
@@ -107,8 +107,8 @@ func (b *bucketFeature) configureMirror(c *mirror.Config) {
 	}
 }
 
-// catchUp applies the revocations and other restrictions that the bucket has and this node lacks.
-// A trial needs them too, so it makes a writer only to read them.
+// catchUp applies the revocations and other restrictions that are recorded in the bucket but
+// missing on this node. A read-only node needs them too, and uses a temporary writer to read them.
 func (b *bucketFeature) catchUp(ctx context.Context) {
 	if b.writes() {
 		b.writer.CatchUp(ctx)
@@ -133,7 +133,7 @@ func (b *bucketFeature) run(ctx context.Context) error {
 	return nil
 }
 
-// flush writes the last changes to the bucket, while the node still leads.
+// flush writes pending changes to the bucket. Call it before the node gives up its leadership.
 func (b *bucketFeature) flush(ctx context.Context) {
 	if err := b.writer.Flush(ctx); err != nil {
 		b.n.log.Warn("the bucket may lack the last changes until a leader writes them", "err", err)
@@ -147,7 +147,7 @@ func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
 	}
 }
 
-// problems adds the faults of the backup, and those of this node's reads.
+// problems reports failures to write the backup or to read from the bucket.
 func (b *bucketFeature) problems(ctx context.Context, l *problemList) {
 	if b.writes() {
 		b.writer.Problems(ctx, l.add)
@@ -167,7 +167,8 @@ func (b *bucketFeature) isConfirmed(ctx context.Context, mv module.Version) bool
 	return confirmed
 }
 
-// confirmedAt is isConfirmed, and also returns the seq of the version's last change.
+// confirmedAt is like isConfirmed, but also returns the sequence number of the version's last
+// change in the catalog.
 func (b *bucketFeature) confirmedAt(ctx context.Context, mv module.Version) (seq int64, confirmed bool) {
 	p, err := b.n.replica.Bucket.Progress(ctx, b.n.bucket.String())
 	if err == nil {

@@ -11,16 +11,18 @@ import (
 	"modmirror/replicate/backup/continuous"
 )
 
-// A copy of a single node's data directory, such as that of a cloned machine, has the cluster id of
-// its original. The bucket cannot tell the two apart, so the copy would end the original's backup.
-// The copy of a member of a larger cluster gets no quorum, and writes nothing.
+// This file detects a copied data directory, for example on a cloned machine. The copy of a
+// single-node cluster has the same cluster id as the original. The bucket cannot distinguish them,
+// so the copy would break the original's backup. Larger clusters are not at risk: a copied member
+// cannot reach a quorum, and so writes nothing.
 
-// placeFile says where the data directory was while a node with a bucket last ran in it. A node
-// removes the file when it stops.
+// placeFile records the host, boot and path on which a node with a bucket is running. The node
+// removes the file on a clean shutdown.
 const placeFile = "running.txt"
 
-// refuseCopy returns an error if this directory was copied from a single node that still writes to
-// the same bucket. It asks the bucket only if the last node in it ran elsewhere, and did not stop.
+// refuseCopy returns an error if the data directory was copied from a single node that still writes
+// to the same bucket. It contacts the bucket only if it finds a placeFile from another host, boot
+// or path.
 func refuseCopy(ctx context.Context, n *clusterLayer) error {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
@@ -41,12 +43,13 @@ func refuseCopy(ctx context.Context, n *clusterLayer) error {
 	return nil
 }
 
-// originalRuns reports whether another process writes this cluster's backup. If the bucket fails,
-// it reports false, because a node must start without it.
+// originalRuns reports whether another process is writing this cluster's backup. It reports false
+// if the bucket is unreachable, because a node must be able to start during such an outage.
 func originalRuns(ctx context.Context, n *clusterLayer) bool {
 	looking, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	if !continuous.WrittenBy(looking, n.bucket, n.continuous()) { // the writer will not write either
+	// If the backup belongs to another cluster, this node will not write to it anyway.
+	if !continuous.WrittenBy(looking, n.bucket, n.continuous()) {
 		return false
 	}
 
@@ -58,7 +61,8 @@ func originalRuns(ctx context.Context, n *clusterLayer) bool {
 	return inUse
 }
 
-// placeOf identifies the host, its boot and the directory. No two running nodes have the same place.
+// placeOf returns a string that identifies the host, its current boot and the directory. The string
+// differs between any two running nodes.
 func placeOf(dir string) string {
 	host, _ := os.Hostname()
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it

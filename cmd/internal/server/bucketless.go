@@ -9,10 +9,11 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// lostAfter is how long all nodes may lack blobs before these count as lost.
+// lostAfter is how long blobs must be missing on all nodes before they are reported as lost.
 const lostAfter = 20 * time.Second
 
-// checkLostBlobs explains why a node gets no vote, if it waits for blobs that the voters lack too.
+// checkLostBlobs reports a problem if this node cannot get some blobs and every other node is
+// missing blobs too. That explains to the operator why a new node is not promoted to voter.
 func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 	n, others := r.n, r.n.members.Reachable()
 	p := n.mirror.Keeper().Progress()
@@ -25,17 +26,18 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 		return
 	}
 
-	address, _ := n.replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
+	address, _ := n.replica.Catalog.BucketAddress(ctx) // catalog damage is reported elsewhere
 	if in, _ := n.replica.Bucket.Progress(ctx, address); in.Confirmed(p.Watermark) {
-		return // the bucket has the blob, and is down or not set
+		return // the blob is in the bucket, which is unreachable or not configured
 	}
 
 	l.add("damage", "no node, bucket or upstream delivers some published blobs, and until then new nodes get no vote; "+
 		"the node's log names the versions: run modmirror import with a backup that has them, or else modmirror remove")
 }
 
-// checkForgottenBucket explains the missing zips of a node without --bucket whose data comes from a
-// cluster with one. A node with peers gets time to copy the zips from them.
+// checkForgottenBucket reports a problem if zips are missing because the node was started without
+// --bucket although its cluster has used one. A node with peers first gets time to copy the zips
+// from them.
 func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 	n, alone := r.n, len(r.n.members.Reachable()) == 0
 	p := n.mirror.Keeper().Progress()
@@ -44,7 +46,7 @@ func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 		return
 	}
 
-	address, _ := n.replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
+	address, _ := n.replica.Catalog.BucketAddress(ctx) // catalog damage is reported elsewhere
 	if address == "" {
 		return
 	}

@@ -34,7 +34,8 @@ func (o operator) takeOver(r api.Request) (any, error) {
 	return api.TakeOver{Difference: left}, err
 }
 
-// unbind lets a name of the own checksum database go on without the records in its bucket.
+// unbind detaches the own checksum database from its bucket, so that signing can continue without
+// the records stored there.
 func (o operator) unbind(r api.Request) (any, error) {
 	var q api.UnbindRequest
 	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {

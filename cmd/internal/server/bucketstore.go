@@ -46,7 +46,7 @@ func (b *buckets) openCurrent() (bucket.Store, error) {
 	return store, nil
 }
 
-// openOther returns the objects below an address that the cluster used before.
+// openOther opens a bucket that the cluster used earlier. Opened buckets are cached by address.
 func (b *buckets) openOther(address string) (bucket.Store, error) {
 	if store, ok := b.others.Load(address); ok {
 		return store.(bucket.Store), nil

@@ -10,11 +10,13 @@ import (
 	"modmirror/replicate/backup/continuous"
 )
 
-// bucketOrigin is the bucket as the [upkeep.Origin] of --cache-size.
+// bucketOrigin implements [upkeep.Origin] for a node with --cache-size, which relies on the bucket
+// for the zips that it evicts.
 type bucketOrigin struct{ *bucketFeature }
 
-// placement fails until the node has caught up. Otherwise a new node would pull each zip that it
-// reads about before it reads the confirmation.
+// placement reports which zips are in the bucket and need not be stored locally. It fails until the
+// catalog has caught up. Otherwise a new node would download each zip before it learns that the
+// bucket has it.
 func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
 	if err := o.n.cluster.CheckCaughtUp(); err != nil {
 		return upkeep.Placement{}, err
@@ -40,8 +42,9 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 	return err == nil && now == seq // so man is the confirmed manifest
 }
 
-// Ready fails if another cluster has taken the prefix over, because that one may delete objects.
-// A trial is always ready, because it may lose its zips.
+// Ready returns an error if evicting zips is unsafe because another cluster has taken over the
+// bucket prefix and may delete objects. A read-only trial node can afford to lose zips, so it is
+// always ready.
 func (o bucketOrigin) Ready(ctx context.Context) error {
 	if o.n.config.Bucket.ReadOnly {
 		return nil
@@ -52,8 +55,8 @@ func (o bucketOrigin) Ready(ctx context.Context) error {
 	return continuous.Owner(ctx, o.n.bucket, o.n.continuous())
 }
 
-// Verify reads the whole object. Its size would not reveal wrong bytes, and this node may have the
-// last good copy.
+// Verify checks the bucket's copy of a zip by reading all of it. Comparing sizes would not detect
+// corruption, and this node may be about to evict the last good copy.
 func (o bucketOrigin) Verify(ctx context.Context, mv module.Version, ref artifact.Ref) error {
 	return o.source.Verify(ctx, mv, artifact.Zip, ref)
 }

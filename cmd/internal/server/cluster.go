@@ -14,7 +14,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// clusterLayer has the catalog, and this node's part in its cluster.
+// clusterLayer holds the replicated catalog and the connections to the other nodes.
 type clusterLayer struct {
 	*sourceLayer
 
@@ -22,7 +22,7 @@ type clusterLayer struct {
 	replica    *replicate.Node
 	cluster    *cluster.Cluster
 	evidence   *forkEvidence
-	changed    edges.Journal // the modules that edges must ask about again
+	changed    edges.Journal // recently changed modules, which edges must refresh
 }
 
 // openClusterLayer opens the internal port and the catalog, and waits until this node is a member.
@@ -117,7 +117,7 @@ func (n *clusterLayer) relisted(path string) {
 	n.changed.Note(path)
 }
 
-// watchLeader adds each change of the leader to the activity, until ctx ends.
+// watchLeader records each leader change in the activity feed until ctx is cancelled.
 func (n *clusterLayer) watchLeader(ctx context.Context) error {
 	for last := ""; ; {
 		id, _, moved := n.replica.Leader()

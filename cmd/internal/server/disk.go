@@ -40,7 +40,7 @@ func (d diskWatch) onFault(err error) {
 	d.activity.Alarm("the disk failed, nothing new is stored: %v", err)
 }
 
-// watchHangs logs when the disk begins to hang and when it recovers, until ctx ends.
+// watchHangs logs when the disk begins to hang and when it recovers until ctx is done.
 func (d diskWatch) watchHangs(ctx context.Context) {
 	for hung := false; artifact.Sleep(ctx, 2*time.Second); {
 		err := d.health.Hanging()
@@ -70,7 +70,8 @@ func (d diskWatch) watchDataFiles(ctx context.Context) {
 			}
 		}
 
-		if missing != "" && missing == missed { // a file that is being replaced is missing only once
+		// A file can be absent briefly while it is replaced, so it must be missing twice in a row.
+		if missing != "" && missing == missed {
 			_ = d.health.Fail(fmt.Errorf("%s was deleted from the data directory; if this is the only node, keep it running, "+
 				"run modmirror backup DIRECTORY, and restore that; otherwise replace the node: %w", missing, artifact.ErrUnavailable))
 			return
@@ -96,9 +97,9 @@ func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) erro
 	return fmt.Errorf("the disk failed, and --exit-on-disk-fault is set: %w", d.health.Err())
 }
 
-// unlessHung returns the result of wait. Once stopping has ended, it checks the disk at intervals of
-// limit, and gives up if the disk has failed or hangs. A system call may never return, and the
-// process must still exit.
+// unlessHung calls wait and returns its result. Once the context is cancelled, it checks the disk
+// each time limit elapses, and stops waiting if the disk has failed or hangs. The process must be
+// able to exit even if a system call never returns.
 func (d diskWatch) unlessHung(stopping context.Context, limit time.Duration, what string, wait func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- wait() }()
@@ -123,7 +124,7 @@ func (d diskWatch) unlessHung(stopping context.Context, limit time.Duration, wha
 	}
 }
 
-// close calls closeParts, but does not wait for parts that hang in the disk.
+// close calls closeParts, but stops waiting for it if the disk has failed or hangs.
 func (d diskWatch) close(closeParts func() error) error {
 	now, cancel := context.WithCancel(context.Background())
 	cancel()

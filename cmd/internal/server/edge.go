@@ -33,7 +33,7 @@ import (
 //	edgesumdb.go     the copy of the centre's own checksum database
 type edgeFeature struct {
 	n      *ruleLayer
-	centre string // its URL, without a final slash
+	centre string // the centre's URL, without a trailing slash
 	link   *edge.Client
 	rights *edgeRights
 	sumDB  *relay.DB
@@ -42,11 +42,11 @@ type edgeFeature struct {
 
 // obeyedCentre is the centre from which an edge fetches its modules.
 type obeyedCentre struct {
-	upstream *upstream.List // has one entry
+	upstream *upstream.List // the centre is its only entry
 	token    *credential.File
 }
 
-// below returns a path of the centre as a source whose requests carry the token.
+// below returns an endpoint for a path on the centre. Its requests carry the edge's token.
 func (c *obeyedCentre) below(path string) *upstream.Endpoint {
 	return c.upstream.Entries()[0].Below(path)
 }
@@ -71,7 +71,8 @@ func (n *sourceLayer) openCentre() error {
 	}
 	n.parts.onClose(n.sources.Close)
 
-	// The centre would serve public modules to any client, also to a revoked edge.
+	// The centre serves public modules even to an edge whose token is revoked, so the edge has to
+	// stop fetching by itself.
 	n.sources.CheckPublic = func(string) error { return n.later.centreLink.Load().Revoked() }
 	n.obeyed = &obeyedCentre{n.upstream, token}
 	return nil
@@ -165,8 +166,9 @@ func (o *edgeFeature) start(ctx context.Context) error {
 // edgeMarker is the file that marks the data directory of an edge.
 const edgeMarker = "edge.txt"
 
-// checkKindOfDir keeps the data directory of a mirror from becoming that of an edge, which would
-// delete its zips. It also refuses the reverse, because an edge's catalog names zips that it lacks.
+// checkKindOfDir refuses to run a caching edge on a full mirror's data directory, because the edge
+// would evict its zips. It also refuses the reverse, because an edge's catalog lists zips that are
+// no longer on disk.
 func checkKindOfDir(c config.Node) error {
 	marker := filepath.Join(c.DataDir, edgeMarker)
 	_, err := os.Stat(marker)

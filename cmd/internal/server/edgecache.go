@@ -13,10 +13,10 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// The limits of an edge's files other than the original zips.
+// These constants limit the disk space that an edge uses for files other than module zips.
 const (
-	edgeOtherBytes      = 1e9  // bytes of such files that do not count towards --cache-size
-	edgeQuarantineBytes = 64e6 // bytes of files that failed a check
+	edgeOtherBytes      = 1e9  // this much is not counted towards --cache-size
+	edgeQuarantineBytes = 64e6 // total size of files that failed verification
 	edgeRepackedPart    = 4    // repacked zips get a quarter of --cache-size
 )
 
@@ -58,7 +58,8 @@ func (o *edgeFeature) repackedLimit() int64 {
 	return int64(min(o.n.config.UncompressedSize, o.n.config.Bucket.CacheSize/edgeRepackedPart))
 }
 
-// mayHold reports whether the edge's token may read a stored version, and its real repository.
+// mayHold reports whether the edge may keep a stored version. For a private module, the edge's
+// token must be allowed to read both the module path and the repository that it came from.
 func (o *edgeFeature) mayHold(mv module.Version) bool {
 	if !o.n.isPrivate(mv.Path) {
 		return true
@@ -90,7 +91,8 @@ func (o *edgeFeature) runCache(ctx context.Context) {
 // eraseRepacked deletes the repacked zips that the edge may not hold, and reports whether all are gone.
 func (o *edgeFeature) eraseRepacked(ctx context.Context) bool {
 	repacked := o.n.later.mirror.Load().Repacked()
-	idle := repacked.IsIdle() // a running repacking may add its file after this pass
+	// A repack that is still running may add a file after this pass, so the caller must try again.
+	idle := repacked.IsIdle()
 	if repacked.Bytes() == 0 {
 		return idle
 	}

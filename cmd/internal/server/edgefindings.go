@@ -22,10 +22,11 @@ func (c centreFindings) Findings(path string) (*guard.Findings, error) {
 	return c.link.Findings(path), c.adopter.CheckProtocol()
 }
 
-// briefedSite implements [edge.Site]. The mirror opens after it is made, and before it is used.
+// briefedSite implements [edge.Site]. It is created before the mirror is opened, but its methods
+// are called only afterwards.
 type briefedSite struct {
 	n    *ruleLayer
-	next int64 // the seq of the first change that Grown has not returned
+	next int64 // sequence number at which the next call to Grown starts
 }
 
 func newBriefedSite(n *ruleLayer) *briefedSite {

@@ -19,7 +19,7 @@ var loginRoutes = []string{
 	"POST /v1/device", "POST /v1/device/poll", "GET /v1/me", "GET /v1/me/tokens", "POST /v1/me/tokens/revoke",
 }
 
-// Bounds of a request that is passed on.
+// These limits apply to login requests that are forwarded to the centre.
 const (
 	maxLoginBody = 4 << 10
 	loginTimeout = 45 * time.Second

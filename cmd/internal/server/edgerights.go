@@ -18,15 +18,15 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// edgeRights has the private entries of the centre, and the right of this node's own token. A client
-// gets a private module only if its token and the node's both may read it.
+// edgeRights tracks which modules the centre declares private, and which of them the edge's own
+// token may read. A client gets a private module only if both its token and the edge's allow it.
 type edgeRights struct {
-	modules *private.List // the node's entries, which follow the rules
+	modules *private.List // the node's private entries, updated from the centre's rules
 	link    *edge.Client  // knows whether the centre refuses the node's token
 	centre  string
 
-	current atomic.Pointer[grant] // nil: the node has no rules yet
-	epoch   atomic.Uint64         // rises with each grant
+	current atomic.Pointer[grant] // nil if the node has no rules yet
+	epoch   atomic.Uint64         // incremented whenever current is replaced
 	mu      sync.Mutex            // held while modules is replaced
 }
 
@@ -45,7 +45,7 @@ func (s *edgeRights) requireLogin() bool {
 	return g == nil || g.requireLogin
 }
 
-// adopt puts the rights of r into force. r may be nil.
+// adopt applies the access rights in the centre's rules. It does nothing if r is nil.
 func (s *edgeRights) adopt(r *rules.Rules) {
 	if r == nil {
 		return
@@ -66,8 +66,9 @@ func (s *edgeRights) adopt(r *rules.Rules) {
 	s.epoch.Add(1)
 }
 
-// replaceEntries gives the node the entries of g. While the node's token is revoked, no entry is
-// open to anyone, so that edgeAccess can refuse all private modules. The caller holds mu.
+// replaceEntries installs the grant's private entries on this node. While the node's token is
+// revoked, it clears their Anyone flags, so that every private module goes through edgeAccess and
+// is refused. The caller must hold mu.
 func (s *edgeRights) replaceEntries(g *grant) {
 	entries := g.entries.Entries()
 	if s.link.Revoked() != nil {
@@ -79,7 +80,7 @@ func (s *edgeRights) replaceEntries(g *grant) {
 	s.modules.Replace(list)
 }
 
-// watchRevocation keeps the entries in step with the state of the node's token, until ctx ends.
+// watchRevocation keeps the entries in step with the state of the node's token until ctx is done.
 func (s *edgeRights) watchRevocation(ctx context.Context) {
 	for artifact.Sleep(ctx, time.Second) {
 		s.mu.Lock()
@@ -136,7 +137,7 @@ func (a edgeAccess) May(r *http.Request, modulePath string) error {
 	return err
 }
 
-// beyondEdge refuses a module that the client may read, and this node may not.
+// beyondEdge is the error for a module that the client's token may read but the edge's may not.
 type beyondEdge struct{ modulePath, centre string }
 
 func (e beyondEdge) Error() string {
@@ -145,12 +146,14 @@ func (e beyondEdge) Error() string {
 
 func (beyondEdge) Unwrap() error { return artifact.ErrPolicy }
 
-// Verbatim returns the text for the client. In the text of Error, the mirror would hide the URL.
+// Verbatim returns the message for the client, including the centre's URL. The URL cannot be part
+// of Error, because the mirror redacts URLs in error messages.
 func (e beyondEdge) Verbatim() string {
 	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this right"
 }
 
-// aboveEdge is beyondEdge for a path above modules that this node may read; see guard.AsAbsent.
+// aboveEdge is like beyondEdge, but for a parent path of modules that the edge may read. See
+// guard.AsAbsent.
 type aboveEdge struct{ beyondEdge }
 
 func (aboveEdge) AboveRight() {}

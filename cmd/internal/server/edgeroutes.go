@@ -74,8 +74,8 @@ func (o *edgeFeature) referralText() string {
 	return "this node obeys the mirror at " + o.centre + ", and leaves this to it; run the command there, or with --server " + o.centre
 }
 
-// pointToCentre redirects a browser. A program gets a refusal, because it would drop its token at a
-// redirect, and report a failed login.
+// pointToCentre redirects browsers to the centre. Other clients get an explanatory 403, because
+// they would drop their token when following the redirect and then report a failed login.
 func (o *edgeFeature) pointToCentre(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead

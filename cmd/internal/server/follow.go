@@ -49,7 +49,7 @@ func openFollower(n *mirrorLayer) (*followFeature, error) {
 	return &followFeature{follower, c}, nil
 }
 
-// openFollowed returns the mirror whose modules this node copies ahead, or nil.
+// openFollowed returns the endpoint of the mirror that this node follows, or nil if there is none.
 func openFollowed(n *sourceLayer) (*upstream.Endpoint, error) {
 	switch {
 	case n.config.KeepsAll():
@@ -69,7 +69,7 @@ func openFollowed(n *sourceLayer) (*upstream.Endpoint, error) {
 	return site, nil
 }
 
-// run follows until ctx ends or, with --once, until all modules are copied.
+// run follows until ctx is done or, with --once, until all modules are copied.
 func (f *followFeature) run(ctx context.Context) error {
 	err := f.Run(ctx)
 	if f.settings.Once != nil && ctx.Err() == nil {
@@ -160,12 +160,12 @@ func parseClaim(b json.RawMessage) (c *feed.Claim) {
 	return c
 }
 
-// acquirer is the mirror as the follower's target.
+// acquirer lets the follower store versions in this node's mirror.
 type acquirer struct{ n *mirrorLayer }
 
-// Acquire adjusts the error for the follower, which skips a version after ErrPolicy. A version that
-// no client could request is skipped. If the source or the checksum database refuses this mirror,
-// the version is still wanted, so it counts as unavailable.
+// Acquire fetches an artifact and translates the error for the follower, which skips a version on
+// ErrPolicy. An invalid version becomes ErrPolicy, since no client could request it. A refusal by
+// the source or the checksum database becomes ErrUnavailable, so that the follower retries.
 func (a acquirer) Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error {
 	// With --max-size, a dropped zip must not be fetched again.
 	if k == artifact.Zip && a.n.config.Retention.MaxSize > 0 {

@@ -27,8 +27,8 @@ func (r currentRemovals) Removals(ctx context.Context) ([]artifact.Removal, erro
 	return r.Retention.Removals(ctx)
 }
 
-// currentTokens verifies the tokens of the cluster, unless this node lacks a change that could
-// alter the result.
+// currentTokens verifies the cluster's tokens. It returns an error if this node has yet to apply a
+// revocation or a new token that could change the result.
 type currentTokens struct {
 	catalog   replicate.Reader
 	freshness *cluster.Freshness

@@ -15,10 +15,10 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// issuers has the OIDC issuers of a node, which a reload can replace. The zero value has none.
+// issuers holds the OIDC issuers of a node, which a reload can replace. The zero value has none.
 type issuers struct {
 	current atomic.Pointer[oidc.Verifier]
-	epoch   atomic.Uint64 // rises after current has changed
+	epoch   atomic.Uint64 // incremented after current is replaced
 }
 
 // openIssuers returns the verifier of a list of issuers. It contacts none of them.
@@ -32,7 +32,7 @@ func openIssuers(n *baseLayer, list config.Issuers) (*oidc.Verifier, error) {
 	return v, nil
 }
 
-// use makes v the verifier, and closes the one before. v may be nil.
+// use installs a new verifier, which may be nil, and closes the previous one.
 func (i *issuers) use(v *oidc.Verifier) {
 	old := i.current.Swap(v)
 	i.epoch.Add(1)
@@ -65,7 +65,7 @@ func (i *issuers) Delegations() []oidc.Delegation {
 	return nil
 }
 
-// limit is [oidc.Verifier.Limit] with the current rules.
+// limit calls [oidc.Verifier.Limit] on the current verifier.
 func (i *issuers) limit(r auth.Reader) (auth.Reader, error) {
 	if v := i.current.Load(); v != nil {
 		return v.Limit(r)
@@ -73,11 +73,12 @@ func (i *issuers) limit(r auth.Reader) (auth.Reader, error) {
 	return auth.Reader{}, fmt.Errorf("this node is stopping: %w", artifact.ErrUnavailable)
 }
 
-// auditTime bounds the wait of a reload for its row in the audit.
+// auditTime is how long a reload waits for its audit record to be committed.
 const auditTime = 5 * time.Second
 
-// replaceIssuers puts reloaded issuers into force. If that can change the rights of people, it adds
-// a row to the audit. Such a row also makes edges ask again about the tokens that they know.
+// replaceIssuers installs the OIDC issuers after a reload. If people sign in through the old or new
+// issuers, their rights may change, so it writes an audit record. That record also makes edges
+// revalidate their cached tokens.
 func replaceIssuers(n *ruleLayer, v *oidc.Verifier) {
 	hasPeople := len(n.issuers.providers())+len(v.Providers()) > 0
 	n.issuers.use(v)

@@ -26,15 +26,22 @@ import (
 	"modmirror/replicate/peer"
 )
 
+// A node enters its cluster in four steps. First, openMembership opens the internal port. Second,
+// on a fresh data directory, formCluster contacts the nodes of --join and decides whether to found
+// a cluster or join one. Third, the caller opens the catalog. Finally, enter asks the leader for
+// membership if necessary, and waits for the catalog to catch up. When two nodes connect, they
+// exchange a [peer.Hello]. It includes a random id for the current process (a "boot") and the
+// number of starts so far, which lets the cluster detect a copied data directory.
+
 // membership founds or joins the cluster of this node, and notices if the cluster refuses it.
 type membership struct {
 	*baseLayer
 
-	boot          string // random id of this boot
+	boot          string // random id of this process
 	link          *peer.Link
 	identityProof peer.Credentials             // for the internal port
 	joinVia       []peer.Member                // nodes to ask for membership; nil: already a member
-	counted       atomic.Pointer[catalog.Peer] // this node's row, once its boot is counted
+	counted       atomic.Pointer[catalog.Peer] // this node's registration, once this start is counted
 
 	mu      sync.Mutex
 	refused error // guarded by mu; why the cluster refuses this node
@@ -72,7 +79,8 @@ func openMembership(ctx context.Context, base *baseLayer) (*membership, error) {
 	}
 	m.link, err = peer.Listen(at)
 	if errors.Is(err, syscall.EADDRINUSE) && !c.Clustered() {
-		// Another mirror has the port. Commands find the new one in the run files.
+		// Another mirror is using the port, so pick a free one. CLI commands discover it through
+		// the run files.
 		at.Listen, at.Advertise = "localhost:0", ""
 		m.link, err = peer.Listen(at)
 	}
@@ -121,8 +129,8 @@ func (m *membership) formCluster(ctx context.Context) (founding replicate.Config
 	return founding, nil
 }
 
-// findCluster agrees with other nodes on a new cluster, or finds an existing one. It records the
-// cluster's id for all later hellos.
+// findCluster agrees with other nodes on a new cluster, or finds an existing one. It remembers the
+// cluster id, which the node presents in later handshakes.
 func (m *membership) findCluster(ctx context.Context, expect int) (peer.Formation, error) {
 	c := m.config
 	f, err := peer.Form(ctx, peer.FormConfig{Expect: expect, Join: c.Cluster.Join, File: filepath.Join(c.DataDir, "formed.json"), Link: m.link, Log: m.log})
@@ -173,7 +181,8 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 		return nil, fmt.Errorf("--cluster-token-file: %w", err)
 	}
 
-	// No warning about another user's file: in a container, the node may need that permission.
+	// Warn only if this user owns the file. A file that is mounted into a container may have to be
+	// world-readable for the node to read it.
 	if info, err := os.Stat(file); err == nil && info.Mode().Perm()&0o004 != 0 && runfile.IsOwn(info) {
 		m.log.Warn("every user of this machine can read the cluster token; chmod 600 it", "file", file)
 	}
@@ -197,9 +206,9 @@ func (m *membership) hello() peer.Hello {
 	return h
 }
 
-// announcedStarts returns the number of boots to tell other nodes. It is 0 if a full disk has kept
-// this boot from being counted. With the old number, the cluster would mistake the node for a copy
-// of its previous boot, and tell the operator to discard its data.
+// announcedStarts returns the start count to report to other nodes, or 0 if a full disk prevented
+// this start from being counted. Given the stale count, the cluster would mistake the node for a
+// copy of itself, and tell the operator to discard its data.
 func announcedStarts(starts uint64, counted bool) uint64 {
 	if !counted {
 		return 0
@@ -210,7 +219,9 @@ func announcedStarts(starts uint64, counted bool) uint64 {
 // checkPeer returns an error if the catalog refuses a node that connects to this one.
 func (m *membership) checkPeer(h peer.Hello) error {
 	r := m.later.replica.Load()
-	if r == nil || h.Role == "" { // the catalog is not open yet, or h is a command
+	// There is nothing to check before the catalog is open, or if the caller is a CLI command,
+	// which has no role.
+	if r == nil || h.Role == "" {
 		return nil
 	}
 
@@ -261,9 +272,10 @@ func (m *membership) configureCatalog(c *replicate.Config) {
 		Version: m.config.Build.Version}
 }
 
-// completeSeq returns the seq up to which a node stores all blobs and tiles. The leader checks it
-// before it promotes or removes a member. A node that is still pulling has a lower seq, but counts
-// as alive. Tiles that no source could deliver are skipped, or they would block all member changes.
+// completeSeq returns the catalog sequence number up to which a node stores all blobs and tiles,
+// and whether the node is alive. The leader checks this before it promotes or removes a member. A
+// node that is still copying has a lower number but counts as alive. Tiles that no source could
+// deliver are ignored, or they would block all membership changes.
 func (m *membership) completeSeq(id string) (int64, bool) {
 	if id == m.later.identity.Load().Node {
 		mirror := m.later.mirror.Load()

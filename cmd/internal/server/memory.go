@@ -25,7 +25,8 @@ func gcPercent(live uint64) int {
 	return int(min(max(minGarbage*100/max(live, 1), 100), maxGCPercent))
 }
 
-// usualMemory is the usual soft memory limit. The rest of 512 MiB is for the code and for git.
+// usualMemory is the default soft memory limit. It leaves enough of a 512 MiB budget for the
+// executable and for git processes.
 const usualMemory = 384 << 20
 
 // memoryLimit returns the value for debug.SetMemoryLimit. It grows with a large live heap, so that
@@ -34,7 +35,7 @@ func memoryLimit(live uint64) int64 {
 	return max(usualMemory, int64(min(live, math.MaxInt64/2))/3*4)
 }
 
-// tuneGC adjusts the collector, and returns memory to the system after a burst, until ctx ends. If
+// tuneGC adjusts the collector, and returns memory to the system after a burst until ctx is done. If
 // GOGC is set, it does nothing. If GOMEMLIMIT is set, it leaves the memory limit alone.
 func tuneGC(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
@@ -56,7 +57,7 @@ func tuneGC(ctx context.Context) {
 			debug.FreeOSMemory()
 		}
 
-		// Each change stops all goroutines, so small ones are skipped.
+		// SetGCPercent stops the world, so skip small adjustments.
 		if p := gcPercent(live); math.Abs(float64(p-percent)) > float64(percent)/10 {
 			debug.SetGCPercent(p)
 			percent = p
@@ -71,21 +72,23 @@ func tuneGC(ctx context.Context) {
 // burst detects the end of a busy period. An idle process collects only every two minutes, and even
 // then keeps the memory of its garbage.
 type burst struct {
-	last    uint64 // bytes allocated until the previous call
+	last    uint64 // total bytes allocated as of the previous call
 	size    uint64 // bytes allocated in the busy intervals of this burst
 	wait    int    // quiet intervals left until the burst has ended
-	started bool   // there has been a quiet interval
+	started bool   // whether the initial burst at startup is over
 }
 
 const (
 	quietBytes = 1 << 20 // an interval with fewer allocated bytes is quiet
 	burstBytes = 4 << 20 // a smaller burst is not worth a collection
-	burstPause = 5       // quiet intervals within a burst; regaining memory costs 4% of a second's requests
+	// burstPause is how many quiet intervals may occur within one burst. Releasing memory too early
+	// is costly: getting it back takes 4% of one second's throughput.
+	burstPause = 5
 )
 
-// ended is called once per gcInterval with all bytes allocated so far. A burst counts only if it is
-// larger than the live heap, so its collection costs no more than the runtime's default setting
-// would.
+// ended reports whether a burst has just ended. It is called once per gcInterval with the total
+// bytes allocated so far. Bursts smaller than the live heap are ignored, so the extra collection
+// costs no more than the runtime's default pacing would.
 func (b *burst) ended(allocated, live uint64) bool {
 	added, size := allocated-b.last, b.size
 	b.last = allocated

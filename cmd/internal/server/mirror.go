@@ -22,13 +22,13 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// mirrorLayer has the mirror, the features that it uses, and the parts that delete its zips.
+// mirrorLayer holds the mirror, the features that it uses, and the parts that delete its zips.
 type mirrorLayer struct {
 	*ruleLayer
 
-	backup *bucketFeature // nil: no --bucket
+	backup *bucketFeature // nil without --bucket
 	own    *ownFeature
-	edge   *edgeFeature // nil: the node obeys no centre
+	edge   *edgeFeature // nil if the node obeys no centre
 
 	mirror  *mirror.Mirror
 	evictor *upkeep.Evictor
@@ -157,7 +157,7 @@ const repackedDir = "uncompressed"
 // repackMargin is the free space that repacked zips leave above the level of --low-disk.
 const repackMargin = 200 << 20
 
-// repackSettings limits the repacked zips, so that they never cause a low disk.
+// repackSettings limits the repacked zips so that they never push free space below --low-disk.
 func repackSettings(n *storeLayer) repack.Settings {
 	spare := func() int64 {
 		s := n.disk.Status()
@@ -165,7 +165,8 @@ func repackSettings(n *storeLayer) repack.Settings {
 			return math.MaxInt64
 		}
 		low, _ := n.config.LowDisk.Of(disk.Usage{Total: s.Total})
-		return int64(s.Free) - int64(low+low/4) - repackMargin // the state "low" ends a quarter above its level
+		// A disk stays in the "low" state until free space is 25% above the threshold.
+		return int64(s.Free) - int64(low+low/4) - repackMargin
 	}
 
 	return repack.Settings{Dir: filepath.Join(n.config.DataDir, repackedDir), Limit: int64(n.config.UncompressedSize),

@@ -46,14 +46,14 @@ import (
 	"modmirror/replicate/sites"
 )
 
-// Node is one running mirror. It has only its baseLayer until it is open, which is enough to tell
-// clients what it waits for.
+// Node is one running mirror. While it is opening, only baseLayer is set, which is enough to tell
+// clients what the node is waiting for.
 type Node struct {
 	*baseLayer
 	*mirrorLayer
 	*website
 
-	centre   *sites.Centre // signs for other sites
+	centre   *sites.Centre // signs this cluster's rules for other sites
 	edges    *edges.Server
 	ledger   *api.Ledger
 	policy   *api.Policies
@@ -75,7 +75,7 @@ func Open(ctx context.Context, c config.Node, log *slog.Logger) (*Node, error) {
 	return n, nil
 }
 
-// open opens every part in order. The caller closes the node, also after an error.
+// open opens every part in order. The caller must close the node even if open fails.
 func (n *Node) open(ctx context.Context) (err error) {
 	if n.mirrorLayer, err = openLayers(ctx, n.baseLayer); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		n.backup.catchUp(ctx)
 	}
 
-	// Other nodes get answers from here on, and clients once the routes are open.
+	// Start answering other nodes. Clients are served only after openRoutes.
 	n.cluster.Serve(n.peers, n.mirror, n.sumDBs, n.eraser.BackupReads)
 	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.peers.Metrics(), nodeMetrics(n), linkMetrics(n.edge))
 

@@ -24,7 +24,7 @@ import (
 	"modmirror/sumdb/own"
 )
 
-// operator has the handlers of the operator routes that need several parts of a node.
+// operator holds the handlers of the operator routes that need several parts of a node.
 type operator struct{ n *Node }
 
 func serveHealth(w http.ResponseWriter, r *http.Request) error {
@@ -36,13 +36,14 @@ func (o operator) serveStatus(w http.ResponseWriter, r *http.Request) error {
 	return mirror.SendJSON(w, r, o.n.reporter.status(r.Context()))
 }
 
-// status is /status for commands on this machine, which have no login for the client port.
+// status serves the same data as /status on the internal port, for local commands that have no
+// login for the client port.
 func (o operator) status(r api.Request) (any, error) {
 	b, err := json.MarshalIndent(o.n.reporter.status(r.Context()), "", "\t")
 	return append(b, '\n'), err
 }
 
-// prove is /prove for commands on this machine.
+// prove serves the same data as /prove on the internal port, for local commands.
 func (o operator) prove(r api.Request) (any, error) {
 	escapedPath, escapedVersion, _ := strings.Cut(r.PathValue("version"), "@")
 	path, pathErr := module.UnescapePath(escapedPath)
@@ -73,8 +74,8 @@ func (o operator) scrubReport(r api.Request) (any, error) {
 	return report, nil
 }
 
-// catalogHandler sends the catalog to one backup at a time, because bbolt cannot reuse freed pages
-// during a transfer. An interrupted transfer lacks its seal, so the receiver notices it.
+// catalogHandler streams the catalog to one backup at a time, because bbolt cannot reuse freed
+// pages during a transfer. The receiver detects an interrupted transfer by its missing trailer.
 func (o operator) catalogHandler() http.Handler {
 	sending := make(task.Semaphore, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -168,7 +169,7 @@ func (o operator) ackFork(r api.Request) (any, error) {
 	return evidence, err
 }
 
-// retire ends a name of the own checksum database.
+// retire stops the own checksum database from signing under one of its names.
 func (o operator) retire(r api.Request) (any, error) {
 	var q api.RetireRequest
 	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
@@ -176,7 +177,8 @@ func (o operator) retire(r api.Request) (any, error) {
 	}
 
 	ctx := r.Context()
-	if err := o.n.cluster.Raft.Sync(ctx); err != nil { // the other name may just have been retired
+	// Catch up first: if another name was just retired, this may be the last active one.
+	if err := o.n.cluster.Raft.Sync(ctx); err != nil {
 		return nil, err
 	}
 	st, err := o.n.own.db.Status(ctx)

@@ -18,8 +18,8 @@ import (
 const (
 	ownBucketFlag = "own-sumdb-bucket"
 
-	// probeTime is how long a bucket that does not answer delays the start. The signer tests the
-	// bucket again before it writes.
+	// probeTime limits how long an unresponsive bucket can delay startup. Giving up is safe,
+	// because the signer tests the bucket again before it writes.
 	probeTime = 3 * time.Second
 )
 
@@ -37,8 +37,8 @@ func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) er
 	return nil
 }
 
-// connectOwnBucket gives the own checksum database the bucket, also without --own-sumdb-bucket.
-// The database needs the bucket until all nodes run without that option.
+// connectOwnBucket gives the own checksum database access to the bucket. It does so even without
+// --own-sumdb-bucket, because the bucket is needed as long as any node still has that flag.
 func connectOwnBucket(n *clusterLayer, c *own.Config) {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return
@@ -65,7 +65,9 @@ func connectOwnBucket(n *clusterLayer, c *own.Config) {
 		return err == nil, err
 	}
 
-	c.OthersUseBucket = func() bool { // asked only on a node without the option
+	// This is called only on a node without --own-sumdb-bucket, so a different setting means that
+	// the other node has the flag.
+	c.OthersUseBucket = func() bool {
 		digests, _ := n.agreement.own()
 		return slices.ContainsFunc(n.members.Others(), func(m peer.Member) bool {
 			s, _, heard := n.members.LastStatus(m.ID)
@@ -75,8 +77,8 @@ func connectOwnBucket(n *clusterLayer, c *own.Config) {
 	}
 }
 
-// resumingPublisher holds back new private versions while the own log may still take over records
-// from the bucket.
+// resumingPublisher delays the publication of new private versions until the own checksum database
+// has finished recovering its records from the bucket.
 type resumingPublisher struct {
 	cluster.Publisher
 	log *own.DB

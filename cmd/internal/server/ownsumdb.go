@@ -102,7 +102,7 @@ func (o *ownFeature) describe(ctx context.Context, s *api.Status) {
 }
 
 func (o *ownFeature) problems(ctx context.Context, l *problemList) {
-	st, _ := o.monitor.Status(ctx) // the catalog reports its own damage
+	st, _ := o.monitor.Status(ctx) // catalog damage is reported elsewhere
 	if st == nil || o.n.config.Bucket.ReadOnly {
 		return
 	}
@@ -156,26 +156,30 @@ func readSigningKeys(c *config.Node) (k signingKeys, err error) {
 	if k.db, k.witnesses, err = c.OwnSumDB.Read(c.SumDB); err != nil {
 		return k, err
 	}
-	if c.Bucket.ReadOnly { // a trial must not sign under the names of production
+	// A read-only trial node must not sign with the production keys.
+	if c.Bucket.ReadOnly {
 		k.db.Keys = nil
 	}
 
 	for _, key := range k.db.Keys {
-		if key.File, err = filepath.Abs(key.File); err != nil { // a relative name could match a word of a message
+		// hideFiles redacts these paths in messages. Make them absolute, because a relative name
+		// such as "key" could match an ordinary word.
+		if key.File, err = filepath.Abs(key.File); err != nil {
 			return k, err
 		}
 	}
 	return k, nil
 }
 
-// signers has the parts of the own checksum database that a reload replaces.
+// signers holds the parts of the own checksum database that a reload replaces.
 type signers struct {
 	witnesses *witness.Group
-	files     map[string]bool // the key files since the start: an old signer may still report a fault
+	files     map[string]bool // every key file used so far; errors may still mention a replaced one
 	hider     atomic.Pointer[strings.Replacer]
 }
 
-// open makes the witnesses of k. It contacts none of them.
+// open creates the witness clients, without contacting them, and records the key files that
+// hideFiles must redact.
 func (s *signers) open(n *baseLayer, k signingKeys) {
 	s.witnesses = witness.New(witness.Config{Witnesses: k.witnesses, Transport: n.env.upstream,
 		UserAgent: n.config.Build.UserAgent(), Log: n.log, Metrics: n.metrics})

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// pageGuard does the checks in front of the routes for browsers. Only these accept a session cookie.
+// pageGuard checks access to the browser routes, the only routes that accept a session cookie.
 type pageGuard struct {
 	mirror  *mirror.Mirror
 	access  *auth.Access
@@ -48,7 +48,8 @@ func (g pageGuard) handler(route Route, isForm bool) http.Handler {
 	})
 }
 
-// withSession returns r with its session as the credential. An ended session counts as none.
+// withSession returns r with its session cookie as the credential. If the session is no longer
+// valid, the request is returned unchanged.
 func (g pageGuard) withSession(r *http.Request) *http.Request {
 	secret := account.SessionSecret(r)
 	if secret == "" {

@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// website has the parts that all pages share, and the pages of package web.
+// website holds the parts that all pages share, and the pages of package web.
 type website struct {
 	site   *layout.Site // the frame of all pages
 	stored *stored.Modules

@@ -38,7 +38,7 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 	}
 
 	c.Problems, c.Edges = publicProblems(v), edgeRows(s.n.edges.List(ctx))
-	if st, _ := s.n.own.monitor.Status(ctx); st != nil { // the catalog reports its own damage
+	if st, _ := s.n.own.monitor.Status(ctx); st != nil { // catalog damage is reported elsewhere
 		for _, name := range st.Names {
 			addOwnName(&c, name)
 		}
@@ -89,8 +89,8 @@ func addOwnName(c *web.Cluster, n own.NameStatus) {
 	c.OwnNames = append(c.OwnNames, row)
 }
 
-// nodeCard returns a member for the cluster map. It rounds numbers as the page does, so that an
-// invisible change causes no update.
+// nodeCard describes a member for the cluster map. It rounds numbers to the displayed precision, so
+// that changes too small to see do not trigger a page update.
 func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
 	c := web.Node{
 		ID: m.ID, Name: m.Name, Version: m.Version, Role: m.Suffrage(), Self: m.ID == v.From,
@@ -126,7 +126,8 @@ func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
 	return c
 }
 
-// recent is the age up to which data counts as current. A node's status arrives in less time.
+// recent is the maximum age at which a node's data is shown as current. It is longer than a status
+// normally takes to arrive.
 const recent = 15 * time.Second
 
 // completeness reports whether data that is complete through t is current. If not, it returns t.
@@ -163,7 +164,8 @@ func healthOf(m cluster.MemberView) (layout.State, string, string) {
 	return layout.OK, "healthy", ""
 }
 
-// firstCommitTime is a lower bound for real commit times. Old changes without a time are below it.
+// firstCommitTime is earlier than any real commit time. A timestamp before it belongs to an old
+// change whose time was not recorded.
 var firstCommitTime = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // lastCause returns the part of an error's text after the last colon, which omits the addresses.
@@ -174,7 +176,7 @@ func lastCause(s string) string {
 	return s
 }
 
-// coarse rounds a number to three digits.
+// coarse truncates n to three significant digits.
 func coarse(n uint64) uint64 {
 	unit := uint64(1)
 	for n/unit >= 1000 {

@@ -11,7 +11,7 @@ import (
 	"modmirror/cmd/internal/api"
 )
 
-// part has the functions that run and close one part of a node. Either may be nil.
+// part holds the functions that run and close one part of a node. Either may be nil.
 type part struct {
 	run   func(context.Context) error // returns when its context ends; an error stops the node
 	close func() error
@@ -20,7 +20,7 @@ type part struct {
 // feature is a part that the operator switches on: a bucket, an own checksum database, a centre to
 // obey, or a mirror to follow.
 type feature interface {
-	// run does the background work until ctx ends. An error stops the node.
+	// run does the background work until ctx is done. An error stops the node.
 	run(ctx context.Context) error
 	// describe adds the feature's state to s. Clients can read it, so it must name no private module.
 	describe(ctx context.Context, s *api.Status)
@@ -55,7 +55,7 @@ func (p *parts) start(ctx context.Context, f func(context.Context)) {
 	p.onClose(func() { stop(); g.Wait() })
 }
 
-// run does the background work of all parts, until ctx ends or one of them fails.
+// run does the background work of all parts until ctx is done or one of them fails.
 func (p *parts) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, part := range *p {

@@ -24,7 +24,7 @@ func (n *baseLayer) entryOf(modulePath string) string {
 	return ""
 }
 
-// repository is [config.Private.Repository] of the running entries.
+// repository calls [config.Private.Repository] with the most recently loaded settings.
 func (n *baseLayer) repository(match, modulePath string) string {
 	return n.running.Load().Private.Repository(match, modulePath)
 }
@@ -43,8 +43,8 @@ func (n *baseLayer) checkPublic(path string) error {
 		}
 	}
 
-	// The catalog is asked only if the entries of a node are unknown. Its answer reveals more,
-	// because it differs between stored and other modules.
+	// Fall back to the catalog only while some node's private entries are unknown. This check is a
+	// last resort, because its result reveals whether a private module is stored.
 	unknown := func(m peer.Member) bool { s, _, _ := n.members.LastStatus(m.ID); return s.Settings == nil }
 	if n.modules.Of(path) != nil || !slices.ContainsFunc(n.members.Others(), unknown) {
 		return nil

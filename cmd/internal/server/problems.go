@@ -175,8 +175,8 @@ func publicProblems(v cluster.View) []string {
 	return all
 }
 
-// delay is unfinished background work. It becomes a problem after the same time as in the alert
-// rules.
+// delay describes background work that is behind. It is reported as a problem once it has lasted
+// for the allowed time, which matches the corresponding alert rule.
 type delay struct {
 	cluster.Problem
 	allowed time.Duration
@@ -229,7 +229,8 @@ func (d *delays) overdue() (all []cluster.Problem) {
 	return all
 }
 
-// lateWork returns the delays of this node. A text must not change while its delay lasts.
+// lateWork returns the background work that is currently behind. A delay's text is part of its map
+// key, so the text must stay the same while the delay lasts.
 func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 	add := func(late bool, allowed time.Duration, kind, text string) {
 		if late {
@@ -248,7 +249,7 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 	others := r.n.members.Reachable()
 	for _, db := range r.n.databases {
 		st, err := db.Status(ctx)
-		if err != nil { // the catalog reports its own damage
+		if err != nil { // catalog damage is reported elsewhere
 			continue
 		}
 		add(st.Follow.Behind > 0, 30*time.Minute, "behind",

@@ -12,7 +12,8 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// damagedCatalog is public text. It omits the damaged row, whose module may be private.
+// damagedCatalog is the message that clients see. It omits the damaged row, which may name a
+// private module.
 const damagedCatalog = "the catalog is damaged: see this node's log, check the disk, then run modmirror fsck"
 
 // ready returns why this node should get no requests. If writes is true, it also returns why the
@@ -40,7 +41,8 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	if err != nil {
 		return err
 	}
-	if n.backup.hasCache() { // it must store a dropped zip again to serve it
+	// A caching node can serve an evicted zip only by storing it again, so it needs a working disk.
+	if n.backup.hasCache() {
 		if err := n.store.Err(); err != nil && slices.ContainsFunc(n.members.Reachable(), isHealthy) {
 			return fmt.Errorf("this node can serve only the zips in its cache: %w", err)
 		}

@@ -24,8 +24,8 @@ import (
 // fail. The second switches to the new parts, and cannot fail.
 type reloader struct {
 	n       *mirrorLayer
-	restart atomic.Pointer[[]string] // the settings that wait for a restart
-	failed  atomic.Bool              // the last reload changed nothing
+	restart atomic.Pointer[[]string] // changed settings that take effect only after a restart
+	failed  atomic.Bool              // whether the last reload failed
 
 	mu     sync.Mutex // held during a reload
 	closed bool       // guarded by mu
@@ -45,7 +45,7 @@ func (r *reloader) close() {
 	r.closed = true
 }
 
-// run reloads after each SIGHUP, until ctx ends.
+// run reloads after each SIGHUP until ctx is done.
 func (r *reloader) run(ctx context.Context) {
 	for origin := r.n.config.Origin; origin != nil; {
 		select {

@@ -30,8 +30,8 @@ func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
 		KeepRecent: n.config.Retention.KeepRecent,
 		Catalog:    n.replica.Retention,
 		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
-		// If all disks are full, no node is an owner, and every node with upstream access drops
-		// zips.
+		// Normally only the first-ranked node evicts zips. If all disks are full, no node is
+		// ranked, and every node with upstream access evicts.
 		IsOwner:  func() bool { return n.upstream != nil && len(n.cluster.Owners.Of("max-size").Ahead) == 0 },
 		Upstream: n.upstream,
 		Budget:   n.config.Limits.Zip,
@@ -41,7 +41,8 @@ func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
 	})
 }
 
-// storedOrigins gives remove, who and affected the same aliases that the guard finds.
+// storedOrigins resolves module aliases in the same way as the guard, for the commands "remove",
+// "who" and "affected".
 type storedOrigins struct {
 	replicate.Reader
 	entries *private.List

@@ -13,8 +13,9 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// clientRetries decides after which errors a client's request is repeated. Sources mark their own
-// temporary faults. This type adds those of the cluster, which only the node as a whole can judge.
+// clientRetries decides which errors cause a client's request to be retried. Sources mark their own
+// errors as temporary. This type also recognizes temporary cluster failures, which requires a view
+// of the whole node.
 type clientRetries struct {
 	n        *storeLayer
 	repeated prometheus.Counter
@@ -24,7 +25,7 @@ type clientRetries struct {
 	since, last time.Time  // the first and the last failure at that seq
 }
 
-// newRetryLoop returns the loop around the requests of clients.
+// newRetryLoop returns the loop that retries client requests after temporary failures.
 func newRetryLoop(n *storeLayer) retry.Loop {
 	var set metric.Set
 	r := &clientRetries{n: n, repeated: set.Counter("modmirror_retried_requests_total",
@@ -41,7 +42,7 @@ func (r *clientRetries) count(_ error, attempts int) {
 	}
 }
 
-// judge is [retry.Loop.Judge].
+// judge implements [retry.Loop.Judge]. It returns nil if the request should not be retried.
 func (r *clientRetries) judge(err error) *retry.Fault {
 	fault := retry.Of(err)
 	if fault == nil && !errors.Is(err, artifact.ErrNoQuorum) && !errors.Is(err, cluster.ErrNoFetcher) {
@@ -50,7 +51,7 @@ func (r *clientRetries) judge(err error) *retry.Fault {
 
 	loss := r.n.cluster.QuorumLoss()
 	switch {
-	case loss.Own && !retry.IsSingle(err): // a balancer must ask another node at once
+	case loss.Own && !retry.IsSingle(err): // fail fast, so that a load balancer tries another node
 		return nil
 	case fault != nil:
 		return fault
@@ -62,9 +63,9 @@ func (r *clientRetries) judge(err error) *retry.Fault {
 	return &retry.Fault{Err: err, Since: r.failingSince()}
 }
 
-// failingSince returns since when the cluster has failed although this node has a leader. The node
-// may not have noticed the leader's loss yet, the other disks may be full, or no node can fetch.
-// Any commit shows that such a fault is over.
+// failingSince returns when the current run of cluster failures began, for cases in which this node
+// still sees a leader. The leader may be gone unnoticed, the other disks may be full, or no node
+// may be able to fetch. Any new commit ends the run.
 func (r *clientRetries) failingSince() time.Time {
 	const forgetAfter = 10 * time.Minute
 	seq, _ := r.n.replica.Catalog.Root()

@@ -69,23 +69,24 @@ type handler struct {
 	options  mirror.Options // for get and page
 }
 
-// complete is for a handler that checks the method and the right of its route itself.
+// complete wraps a handler that checks the HTTP method and the caller's rights by itself.
 func complete(h http.Handler) handler { return handler{complete: h} }
 
-// operatorAPI is for an operator route. The router sends the result as JSON.
+// operatorAPI wraps a handler of the operator API. The router sends its result as JSON.
 func operatorAPI(h api.Handler) handler { return handler{api: h} }
 
-// get is for GET and HEAD on the client port; see [mirror.Mirror.Wrap].
+// get wraps a handler for GET and HEAD requests on the client port; see [mirror.Mirror.Wrap].
 func get(o mirror.Options, serve func(http.ResponseWriter, *http.Request) error) handler {
 	return handler{get: serve, options: o}
 }
 
-// page is for browsers, and accepts the session cookie as a credential; see [pageGuard]. The handler
-// sends its own error answers.
+// page wraps a handler for browsers, which may authenticate with a session cookie; see [pageGuard].
+// The handler sends its own error responses.
 func page(o mirror.Options, h http.Handler) handler { return handler{page: h, options: o} }
 
-// aboutRules is operatorAPI for the rules of the cluster. A node with outdated rules refuses, because even
-// a list would be wrong. The answer to a change names the nodes that do not have it yet.
+// aboutRules is like operatorAPI, for routes that read or change the cluster's rules. A node with
+// outdated rules refuses even reads, since the result would be wrong. The response to a change
+// lists the nodes that have not applied it yet.
 func (n *clusterLayer) aboutRules(h api.Handler, timeout time.Duration) handler {
 	return operatorAPI(func(r api.Request) (any, error) {
 		if err := n.cluster.Freshness.Err(); err != nil {
@@ -162,7 +163,8 @@ func (r Route) internalHandler() http.Handler {
 	})
 }
 
-// add puts the check of a route's right in front of its handler. It panics if it cannot.
+// add registers a route on the client port, behind a check for the required credential. It panics
+// if that kind of handler does not support the check.
 func (rt *router) add(route Route, m *mirror.Mirror, adminPort *api.ClientPort, pages pageGuard) {
 	h := route.handler.complete
 	method, path, hasMethod := strings.Cut(route.Pattern, " ")
@@ -234,8 +236,9 @@ func findRoute(routes []pageRoute, path string) http.Handler {
 	return nil
 }
 
-// offerDebugEarly lets modmirror debug show where a node hangs while it opens. The row of the route
-// table has a method, so it takes precedence later.
+// offerDebugEarly registers the debug route early, so that modmirror debug can show where a node
+// hangs during startup. The regular route replaces it later, because a pattern with a method takes
+// precedence.
 func offerDebugEarly(n *baseLayer, link *peer.Link) {
 	d := debug.Node{Starting: true, Settings: &n.running, Private: n.modules}
 	link.Handle("/v1/debug/{part}", Route{handler: operatorAPI(d.Answer)}.internalHandler())

@@ -80,7 +80,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"POST /warm", ClientPort, loggedIn, complete(warmer)},
 		{"POST /webhook", ClientPort, anyone, complete(hook)}, // the event must be signed
 
-		// The link of edges. The handler accepts only their tokens.
+		// Routes that edges call. The handler accepts only edge tokens.
 		{"POST /v1/edge/poll", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/readers", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/sums", ClientPort, loggedIn, complete(n.edges)},
@@ -114,7 +114,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/events", ClientPort, anyClient, page(mirror.Options{AfterStop: true, Stream: true}, n.pages)},
 		{"/who", ClientPort, loggedIn, page(diagnosis, n.pages)},
 
-		// Sign-in, and the login of a laptop.
+		// Browser sign-in and modmirror login.
 		{"/signin", ClientPort, anyone, page(diagnosis, accounts)},
 		{"POST /signin", ClientPort, anyone, page(diagnosis, accounts)},
 		{"/signin/callback", ClientPort, anyone, page(diagnosis, accounts)},

@@ -12,14 +12,14 @@ import (
 	"modmirror/replicate/sites"
 )
 
-// ruleLayer has the rules that decide which client may have a version, and records the outcome.
+// ruleLayer holds the rules that decide which client may have a version, and records the outcome.
 type ruleLayer struct {
 	*storeLayer
 	*credentials
 
 	recorder *api.Recorder // also has the advisory feeds
 	blocks   *api.Blocks
-	adopter  *sites.Site // takes the rules of a centre
+	adopter  *sites.Site // applies the rules received from a centre
 	enforcer *policy.Enforcer
 }
 
@@ -74,7 +74,9 @@ func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
 
 func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {
 	reportsMalware := n.upstream
-	if n.obeyed != nil { // its blocks come with the centre's rules
+	// An edge gets its malware blocks with the centre's rules, and does not look for malware
+	// itself.
+	if n.obeyed != nil {
 		reportsMalware = nil
 	}
 

@@ -25,7 +25,7 @@ import (
 // the search for other nodes can take a long time.
 const startupWait = 2 * time.Second
 
-// Serve opens a node, serves until ctx ends, drains, and closes the node.
+// Serve opens a node, serves until ctx is done, drains, and closes the node.
 func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	socket, err := listener.Listen(ctx, c.Listen) // first, so that a wrong address creates no files
 	if err != nil {
@@ -51,7 +51,9 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 
 	start := sync.OnceFunc(srv.Start) // until then, clients wait in the listen queue
 	if socket.Inherited {
-		n.port.Hold(c.Limits.ClientWait) // these clients have no other node, and their TLS handshakes cannot wait
+		// Clients on an inherited socket have no other node to try, and their TLS handshakes would
+		// time out in the listen queue. So accept them now, and hold their requests.
+		n.port.Hold(c.Limits.ClientWait)
 		start()
 	}
 	defer time.AfterFunc(startupWait, start).Stop()
@@ -74,7 +76,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	log.Info("serving",
 		"url", c.Scheme()+"://"+socket.Addr().String(), "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
 	runfile.NotifyStarted("serving on " + c.Listen)
-	socket.Keep(n.isAlone()) // now, so that the port also outlasts a crash
+	// Do this now rather than only at shutdown, so that the port stays open after a crash too.
+	socket.Keep(n.isAlone())
 
 	g.Go(func() error { return n.parts.run(work) })
 	if c.ExitOnFault {
@@ -104,8 +107,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	return nil
 }
 
-// isAlone reports whether the cluster has no other node. Only then should clients wait for a
-// restart. A closed port sends them, or their balancer, to another node.
+// isAlone reports whether this is the only node of its cluster. Only then should the port stay open
+// during a restart. In a larger cluster, closing it makes clients fail over to another node.
 func (n *baseLayer) isAlone() bool { return len(n.members.Others()) == 0 }
 
 // newServer returns the server of the client port. cert is nil for plain HTTP.
@@ -144,7 +147,8 @@ type clientServer interface {
 	Close() error
 }
 
-// lastFetchWait is how long fetches without a client may delay the next process.
+// lastFetchWait is how long background fetches may continue after the port has been handed over to
+// the next process.
 const lastFetchWait = time.Second
 
 // drain stops the server within --drain-delay and --drain-timeout. It cancels unfinished fetches
@@ -166,7 +170,8 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.DrainTime)
 	defer cancel()
 
-	// Fetches end earlier, so that even a busy machine has time to answer their clients.
+	// Cancel fetches before the drain deadline, so that even a busy machine has time to answer the
+	// clients that were waiting for them.
 	toAnswer := max(c.DrainTime/10, min(c.DrainTime/2, 2*time.Second))
 	fetches, cancelFetches := context.WithTimeout(ctx, c.DrainTime-toAnswer)
 	defer cancelFetches()

@@ -16,7 +16,7 @@ import (
 type reporter struct {
 	n        *Node
 	features []feature
-	checks   []func(context.Context, *problemList) // in the order of their problems, the worst first
+	checks   []func(context.Context, *problemList) // ordered by severity, worst first
 	delays   delays
 
 	bucketWarning sync.Once
@@ -30,7 +30,9 @@ func newReporter(n *Node) *reporter {
 	}
 
 	if n.backup != nil {
-		add(n.backup) // first, because its advice can save the own checksum database
+		// List the bucket's problems first: following their advice can prevent the loss of the own
+		// checksum database.
+		add(n.backup)
 	}
 	add(n.own)
 	r.checks = append(r.checks, r.checkCluster)
@@ -146,7 +148,8 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	if err := r.n.upstream.Silent(); err != nil && s.Fetches {
 		s.Fetches, s.Silent = false, artifact.Truncate(err.Error(), artifact.MaxPlainText)
 	}
-	if err := r.n.cluster.Speed.Slow(); err != nil { // older releases ignore Slow, so Fetches must say it too
+	// Older releases ignore the Slow field, so a slow node also clears Fetches.
+	if err := r.n.cluster.Speed.Slow(); err != nil {
 		s.LastResort = s.Fetches || s.Silent != ""
 		s.Fetches, s.Slow = false, err.Error()
 	}
@@ -197,7 +200,7 @@ func (r *reporter) describeStorage(m *cluster.MemberView) {
 	}
 }
 
-// poll refreshes the view of the other nodes and the delays of this one, until ctx ends.
+// poll refreshes the view of the other nodes and the delays of this one until ctx is done.
 func (r *reporter) poll(ctx context.Context) {
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()

@@ -16,7 +16,7 @@ import (
 	"modmirror/sumdb"
 )
 
-// storeLayer has the blobs on this disk and on the other nodes, and the public checksum databases
+// storeLayer holds the blobs on this disk and on the other nodes, and the public checksum databases
 // that verify them.
 type storeLayer struct {
 	*clusterLayer

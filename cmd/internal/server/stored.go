@@ -32,7 +32,7 @@ type storedNode struct {
 	removed atomic.Pointer[removedVersions]
 }
 
-// removedVersions are the removed versions in one epoch of the rules.
+// removedVersions caches the set of removed versions. It is valid until the epoch changes.
 type removedVersions struct {
 	epoch uint64
 	set   map[module.Version]bool
@@ -60,7 +60,8 @@ func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
 		}
 	}
 
-	// An incomplete set is not cached, so it spoils only one page. The catalog reports its own damage.
+	// After an error the set may be incomplete. Do not cache it, so that only this page is
+	// affected. Catalog damage is reported elsewhere.
 	if err == nil && ctx.Err() == nil {
 		s.removed.Store(&removedVersions{epoch, set})
 	}

@@ -164,7 +164,8 @@ type forkEvidence struct {
 	files map[string][]string // guarded by mu; by database
 }
 
-// keep is called for every committed fork.
+// keep writes the evidence of a fork to a file and, the first time, raises an alarm. It is called
+// for every fork that is committed to the catalog.
 func (e *forkEvidence) keep(f artifact.Fork) {
 	path, isNew, err := sumdb.WriteEvidence(e.dataDir, f)
 	if err != nil {
@@ -192,7 +193,7 @@ func (e *forkEvidence) filesOf(database string) []string {
 // prove returns the proof of a stored version for a client that may read it.
 func (n *clusterLayer) prove(ctx context.Context, m module.Version) (any, error) {
 	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.modules, man) {
-		// The text is the same as for a version that is not stored.
+		// Use the same message as for a missing version, so as not to reveal that this one exists.
 		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
 	}
 	return sumdb.FullProofOf(ctx, n.replica.Catalog, n.replica.Own, m)

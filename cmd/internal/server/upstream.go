@@ -18,19 +18,20 @@ import (
 	"modmirror/sumdb"
 )
 
-// sourceLayer has the hosts outside the cluster from which a node gets modules.
+// sourceLayer holds the hosts outside the cluster from which a node gets modules.
 type sourceLayer struct {
 	*baseLayer
 
 	specs    []sumdb.Spec     // the public checksum databases
-	upstream *upstream.List   // for public modules; nil: no upstream access
-	sources  *upstream.Router // for all modules; nil: no upstream access
-	obeyed   *obeyedCentre    // nil: the node obeys no centre
-	bucket   bucket.Store     // nil: no --bucket
+	upstream *upstream.List   // for public modules; nil without upstream access
+	sources  *upstream.Router // for all modules; nil without upstream access
+	obeyed   *obeyedCentre    // nil if the node obeys no centre
+	bucket   bucket.Store     // nil without --bucket
 	buckets  *buckets
 }
 
-// openSourceLayer comes before the cluster, so that wrong settings fail without a wait for other nodes.
+// openSourceLayer opens the upstreams and the bucket. It runs before the node joins its cluster, so
+// that invalid settings are reported without waiting for other nodes.
 func openSourceLayer(ctx context.Context, base *baseLayer) (_ *sourceLayer, err error) {
 	n := &sourceLayer{baseLayer: base, buckets: &buckets{n: base}}
 
@@ -107,7 +108,8 @@ func (n *sourceLayer) openPrivateSources(entries config.Private) ([]*upstream.Pr
 	return entries.OpenWith(c, func() (*git.Clones, error) { return n.sources.Clones(c.Git) })
 }
 
-// usePrivate makes entries the private entries of n, with the result of openPrivateSources.
+// usePrivate installs new private entries, together with the sources that openPrivateSources opened
+// for them.
 func (n *sourceLayer) usePrivate(entries config.Private, sources []*upstream.Private) {
 	if n.sources == nil {
 		n.modules.Replace(entries.Modules())

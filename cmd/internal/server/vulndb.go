@@ -16,7 +16,8 @@ func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error 
 	guard := n.mirror.Guard()
 	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
 
-	// If its token fails, a client must not mistake the public advisories for the complete list.
+	// Reject an invalid token. Otherwise the client would mistake the public advisories for the
+	// complete list.
 	noLogin := guard.LoggedIn(r, "")
 	sentBadToken := noLogin != nil && r.Header["Authorization"] != nil
 	if sentBadToken && (needsLogin || errors.Is(noLogin, artifact.ErrUnavailable)) {
@@ -25,7 +26,8 @@ func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error 
 
 	hides := func(modulePath string) bool {
 		entry := n.modules.Of(modulePath)
-		isOpen := !n.isPrivate(modulePath) // also without an entry, a stored private module stays private
+		// A stored private module stays private even if no entry matches it any more.
+		isOpen := !n.isPrivate(modulePath)
 		if entry != nil {
 			isOpen = entry.Public || entry.Anyone && (noLogin == nil || !needsLogin)
 		}
