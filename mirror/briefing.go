@@ -31,8 +31,9 @@ func (m *Mirror) Survey(r *http.Request, path string, deadline time.Time) (s gua
 	return s, err
 }
 
-// retracted returns the allowed versions with a zip that the list of a module leaves out. A site
-// would add them to its list, because it never sees the refused version that retracts them.
+// retracted returns the versions that are stored and allowed, yet missing from the module's list
+// because a refused version retracts them. A site never sees the refused version, so without this
+// information it would list them.
 func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 	rules, err := m.guard.Module(r.Context(), path)
 	if err != nil || rules.AllowsAll() && !m.config.Private.IsPrivate(path) {
@@ -44,7 +45,8 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 		return nil, err
 	}
 
-	m.resolver.UpdateLists(r.Context(), path) // a version may have become held a moment ago
+	// Update the cached list first, because a version may have been stored a moment ago.
+	m.resolver.UpdateLists(r.Context(), path)
 	list, err := m.lastAnswer(r, artifact.OpList, path)
 	if err != nil {
 		return nil, onlyFault(err)
@@ -62,7 +64,7 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 	return retracted, nil
 }
 
-// lastAnswer returns the last list or @latest of the source as the client of r gets it.
+// lastAnswer returns the cached list or @latest of a module, filtered for the client that sent r.
 func (m *Mirror) lastAnswer(r *http.Request, op artifact.Op, path string) ([]byte, error) {
 	rd := &reader{request: r, stopper: stopFunc(func() {})}
 	defer rd.watch.End()
@@ -78,8 +80,9 @@ func (m *Mirror) lastAnswer(r *http.Request, op artifact.Op, path string) ([]byt
 	return append([]byte{}, c.answer.Body...), nil
 }
 
-// Brief returns the briefing about a module for the edge that sent r. For a public module, all edges
-// get the same briefing. below has the paths below the module that have a listing.
+// Brief returns the briefing about a module for the edge that sent r. For a public module, all
+// edges get the same briefing. The below argument lists the module's subpaths that have a listing
+// in the catalog.
 func (m *Mirror) Brief(r *http.Request, path string, below []string, deadline time.Time) (b edge.Briefing, err error) {
 	ctx := r.Context()
 	audience, err := m.guard.MayRead(r, path)
@@ -113,7 +116,8 @@ func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) er
 	return errors.Join(onlyFault(errList), onlyFault(b.Refuse(guard.Latest, errLatest)))
 }
 
-// onlyFault returns nil if err is an answer: a refusal, "not found", or an unknown age.
+// onlyFault returns err if it is a real failure. It returns nil for the expected outcomes: a
+// refusal, "not found", or a version of unknown age.
 func onlyFault(err error) error {
 	status := StatusOf(err)
 	if status == http.StatusForbidden || status == http.StatusNotFound || errors.Is(err, guard.ErrUndated) {

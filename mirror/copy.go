@@ -19,7 +19,8 @@ var (
 	copiesInUse atomic.Int32
 )
 
-// copyBody is [io.Copy] for an answer that cannot go by sendfile.
+// copyBody is like [io.Copy], but uses a large buffer if one is available. It is for responses that
+// cannot use sendfile.
 func copyBody(w io.Writer, body io.Reader) (int64, error) {
 	defer copiesInUse.Add(-1)
 	if copiesInUse.Add(1) > maxCopies {

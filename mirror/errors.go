@@ -58,7 +58,8 @@ func Reason(err error) string {
 		return refusal.Explain()
 	}
 	if removed, ok := errors.AsType[*artifact.RemovedError](err); ok {
-		return removed.Error() // an operator wrote it for clients, with its URLs
+		// An operator wrote this text for clients, so it is sent unchanged, including any URLs.
+		return removed.Error()
 	}
 	if text := verbatim(err); text != "" {
 		return text
@@ -69,7 +70,7 @@ func Reason(err error) string {
 	return artifact.PublicText(err, artifact.MaxReason)
 }
 
-// verbatim returns the text with which the centre of this site has refused a content, or "".
+// verbatim returns the centre's own message if err is a refusal by this site's centre, or "".
 func verbatim(err error) string {
 	var e interface{ Verbatim() string }
 	if !errors.As(err, &e) {
@@ -93,9 +94,9 @@ func hasOwnAdvice(err error) bool {
 		errors.As(err, new(*artifact.RefusedError)) || verbatim(err) != ""
 }
 
-// absentCacheControl returns the Cache-Control of a 404 that this mirror caches for ttl. Other
-// caches get the rest of MaxNegativeTTL, and 30s at most. So a new version is visible within a
-// minute.
+// absentCacheControl returns the Cache-Control header for a 404 that this mirror caches for ttl.
+// Downstream caches may keep it for the remainder of MaxNegativeTTL, up to 30s, so that a new
+// version becomes visible within a minute.
 func absentCacheControl(ttl time.Duration) []string {
 	if left := min(resolve.MaxNegativeTTL-ttl, 30*time.Second) / time.Second; left > 0 {
 		return []string{fmt.Sprintf("public, max-age=%d", left)}
@@ -106,7 +107,8 @@ func absentCacheControl(ttl time.Duration) []string {
 // SendError answers with an error as the mirror does, for handlers that [Mirror.Wrap] does not
 // wrap.
 func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
-	if errors.Is(err, artifact.ErrPolicy) { // it has its own advice
+	// A policy error already says what to do. Wrapping it suppresses the generic advice.
+	if errors.Is(err, artifact.ErrPolicy) {
 		err = &guard.AccessError{Err: err}
 	}
 	m.writeError(w, r, m.ids.of(r), err)
@@ -115,7 +117,8 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 // reasonWithLink is [Reason] with the URL of the page about a refused or removed version, if the go
 // command can still print all of it.
 func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
-	const removalRoom = 540 // bytes; the advice and the request id follow
+	// This size limit, in bytes, leaves space for the advice and the request id that follow.
+	const removalRoom = 540
 	text, link := Reason(err), m.config.RefusalLink
 	if link == nil {
 		return text

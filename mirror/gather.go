@@ -36,22 +36,24 @@ func WithConn(ctx context.Context, conn net.Conn) context.Context {
 	return ctx
 }
 
-// gatherConn keeps the methods of its TCP connection, so that files still go by sendfile. Its
-// fields belong to the goroutine that answers the request.
+// gatherConn combines two consecutive writes into one system call. It embeds the TCP connection so
+// that sendfile keeps working. Only the goroutine that handles the request may access its fields.
 type gatherConn struct {
 	*net.TCPConn
-	buffer *[httpBuffer]byte // the memory of held; nil outside of writeGathered
-	held   []byte            // accepted by Write, and not sent yet
+	buffer *[httpBuffer]byte // backing array of the held field; nil outside writeGathered
+	held   []byte            // data that Write has accepted but not yet sent
 }
 
 // gatherBuffers are shared, so that idle connections have no buffer.
 var gatherBuffers = sync.Pool{New: func() any { return new([httpBuffer]byte) }}
 
-// writeGathered writes p to w, the answer to r. When it returns, the connection holds back no
-// bytes.
+// writeGathered writes p as the response to r, combining the resulting writes to the connection. It
+// leaves no data buffered in the gatherConn.
 func writeGathered(r *http.Request, w io.Writer, p []byte) (int, error) {
 	c, ok := r.Context().Value(connKey{}).(*gatherConn)
-	if !ok || r.RequestURI == "" { // a handler's own request does not own the connection
+	// A request without a RequestURI was created by a handler. It inherits the context, but must
+	// not touch the connection.
+	if !ok || r.RequestURI == "" {
 		return w.Write(p)
 	}
 
@@ -60,7 +62,9 @@ func writeGathered(r *http.Request, w io.Writer, p []byte) (int, error) {
 	if c.held != nil {
 		if _, failed := c.Write(nil); failed != nil {
 			n, err = 0, failed
-			_ = c.Close() // net/http counts these bytes as sent, and must send nothing after the gap
+			// net/http believes that the buffered data was sent. Close the connection, so that it
+			// cannot continue after the gap.
+			_ = c.Close()
 		}
 	}
 

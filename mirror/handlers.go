@@ -19,23 +19,25 @@ import (
 // Options say how [Mirror.Wrap] treats the requests of one route.
 type Options struct {
 	NoLogin     bool // exempt from Config.RequireLogin: load balancers and Prometheus have no login
-	AfterStop   bool // answered after StopServing, too
-	Stream      bool // the answer lasts until the client leaves or its credential ends
-	OwnLogin    bool // the handler checks a login itself; the answer ends if that is revoked
+	AfterStop   bool // the route is served even after StopServing
+	Stream      bool // the response lasts until the client disconnects or its credential expires
+	OwnLogin    bool // the handler authenticates by itself; revocation aborts the response
 	NamesModule bool // the path may name a private module, so it is not logged
-	Repeat      bool // the handler is called again after a passing fault; see [Config.Retry]
+	Repeat      bool // the handler is retried after a transient failure; see [Config.Retry]
 	Form        bool // the route takes POST with a body, in place of GET and HEAD
 }
 
-// Wrap returns a handler for a route beside the GOPROXY protocol. It accepts GET and HEAD without
-// a body, and adds the mirror's request id, deadlines, login check, log and metrics. If serve
-// returns an error, it must have sent nothing: the client then gets the error's status and reason.
+// Wrap returns a handler for a route outside the GOPROXY protocol. It accepts GET and HEAD without
+// a body, and adds the mirror's request id, deadlines, login check, logging and metrics. If serve
+// returns an error, it must not have written anything, because Wrap sends the error response.
 func (m *Mirror) Wrap(o Options, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
 	return m.handler(o, classPage, func(w *response, r *http.Request) error {
 		w.hidden = o.NamesModule && !m.config.Private.IsEmpty()
 		if o.Stream {
 			w.class = classEvents
-			m.metrics.serving.Add(-1) // background work pauses during requests, but not during a stream
+			// Background work yields to active requests, so do not count a long-lived stream as
+			// one.
+			m.metrics.serving.Add(-1)
 			defer m.metrics.serving.Add(1)
 
 			ctx, cancel := w.untilStopped(r.Context())
@@ -63,8 +65,9 @@ func (m *Mirror) handler(o Options, c class, handle func(*response, *http.Reques
 	})
 }
 
-// Readiness returns the handler of /readyz. check returns why this node should get no requests. If
-// writes is set, check returns why the node should get no requests for new artifacts.
+// Readiness returns the handler for /readyz. The check function returns an error if this node
+// should not receive requests. If its writes argument is true, it also checks that the node can
+// store new artifacts.
 func (m *Mirror) Readiness(check func(ctx context.Context, writes bool) error) http.Handler {
 	return m.Wrap(Options{NoLogin: true, AfterStop: true}, func(w http.ResponseWriter, r *http.Request) error {
 		if m.Draining() {
@@ -118,7 +121,9 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	if err := w.watch.Check(); err != nil {
 		return err
 	}
-	if errors.Is(err, artifact.ErrDamaged) { // err may name a private module; the log and the status have it
+	// Replace the error, which may name a private module. Operators can find the details in the log
+	// and the status.
+	if errors.Is(err, artifact.ErrDamaged) {
 		err = fmt.Errorf("the feed stops at an unreadable row of this node's catalog; "+
 			"ask another node of its cluster: %w", artifact.ErrDamaged)
 	}
@@ -135,7 +140,8 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 // The error of prove must match [io/fs.ErrNotExist] if the version is not stored.
 func (m *Mirror) Proofs(prove func(context.Context, module.Version) (any, error)) http.Handler {
 	return m.handler(Options{}, classPage, func(w *response, r *http.Request) error {
-		w.hidden = !m.config.Private.IsEmpty() // until the reader has passed the checks
+		// Keep the path out of the log until the access checks have passed.
+		w.hidden = !m.config.Private.IsEmpty()
 		mv, err := parseProofPath(r.URL.EscapedPath())
 		if err != nil {
 			return err

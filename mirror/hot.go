@@ -9,11 +9,11 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// maxHot bounds an artifact in the hot cache. Half of all zips are smaller. Opening, seeking and
-// closing a file costs three times as much as an answer from the cache.
+// maxHot is the size limit for artifacts in the hot cache. Half of all zips are smaller. Opening,
+// seeking and closing a file costs three times as much as serving from the cache.
 const maxHot = 64 << 10
 
-// hotCache has committed artifacts that are ready to be sent, by hotKey.
+// hotCache holds ready-made responses for small committed artifacts, indexed by hotKey.
 type hotCache struct {
 	*lru.Cache[string, *hotAnswer]
 	guard     *guard.Guard
@@ -23,12 +23,12 @@ type hotCache struct {
 type hotAnswer struct {
 	answer
 	class class
-	epoch uint64          // the answer is valid only in this epoch of the guard
-	zip   *module.Version // nil for an info or go.mod
+	epoch uint64          // the entry is stale once the guard's epoch differs from this
+	zip   *module.Version // the version, if the artifact is a zip
 }
 
-// hotKey returns the cache key of an escaped path. Keys of modules that need a right have a prefix
-// that no request path has. So a client reaches such an entry only after the guard's check.
+// hotKey returns the cache key for an escaped URL path. The keys of restricted modules have a
+// prefix that no request path can have, so the lookup before the access check cannot find them.
 func hotKey(audience guard.Audience, path string) string {
 	if audience == guard.Readers {
 		return "private " + path
@@ -48,13 +48,15 @@ func (c hotCache) get(key string) (*hotAnswer, bool) {
 	return a, true
 }
 
-// put adds an artifact of mv whose checks began in epoch.
+// put caches the response for an artifact of mv. The epoch must have been read from the guard
+// before the request was checked.
 func (c hotCache) put(key string, a *answer, of class, mv module.Version, epoch uint64) {
-	const overhead = 256 // approximate bytes of a hotAnswer with its length and ETag
+	const overhead = 256 // approximate size of a hotAnswer, including its headers
 
 	hot := &hotAnswer{answer: *a, class: of, epoch: epoch}
 	cost := int64(cap(a.body)) + overhead
-	if of == classZip { // mv may be a part of a long request line
+	// Clone the strings, which could otherwise keep a long request line in memory.
+	if of == classZip {
 		hot.zip = &module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}
 		cost += 2 * int64(len(key)) // about the size of hot.zip
 	}

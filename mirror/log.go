@@ -34,7 +34,8 @@ func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
 	case w.status == http.StatusNotFound && m.resolver.IsOffline():
 		m.recordMiss(r, at)
 	case w.status == http.StatusPartialContent && r.Header.Get("Range") == "bytes=0-0":
-		// "modmirror warm" requests only the first byte, which is the same in every zip.
+		// This is not a download. "modmirror warm" requests only the first byte, which is the same
+		// in every zip.
 	case w.zip != nil && succeeded && r.Method == http.MethodGet:
 		m.config.Ledger.Fetched(r, *w.zip, at)
 	}
@@ -54,7 +55,7 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 	if w.err != nil {
 		reason = artifact.Truncate(w.err.Error(), 2<<10)
 	}
-	if w.hidden || w.class == classBad && !m.config.Private.IsEmpty() { // a bad path may name any module
+	if w.hidden || w.class == classBad && !m.config.Private.IsEmpty() { // a malformed path could be private too
 		path, reason = "(private)", ""
 	}
 
@@ -64,7 +65,7 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 		slog.Int64("bytes", w.sent), slog.Duration("took", took), slog.String("err", reason))
 }
 
-// requestIDs makes the ids of requests from a random prefix of the process and a number.
+// requestIDs generates request ids from a random per-process prefix and a counter.
 type requestIDs struct {
 	prefix string
 	next   atomic.Uint64
@@ -72,7 +73,7 @@ type requestIDs struct {
 
 func newRequestIDs() *requestIDs { return &requestIDs{prefix: rand.Text()[:10] + "-"} }
 
-// of returns the id that the client chose, if it is safe to log, or a new one.
+// of returns the request's X-Request-Id header if it is safe to log, and otherwise a new id.
 func (s *requestIDs) of(r *http.Request) string {
 	if v := r.Header["X-Request-Id"]; len(v) == 1 && isValidID(v[0]) {
 		return v[0]

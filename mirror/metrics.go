@@ -54,7 +54,7 @@ func classOf(req artifact.Request) class {
 	return classZip
 }
 
-// outcomeOf returns the outcome of an answer of which only the status is known.
+// outcomeOf derives the outcome of a request from its HTTP status alone.
 func outcomeOf(status int) artifact.Outcome {
 	switch {
 	case status >= http.StatusInternalServerError:
@@ -67,7 +67,7 @@ func outcomeOf(status int) artifact.Outcome {
 	return artifact.OutcomeHit
 }
 
-// codes are the statuses that have a series of their own.
+// codes lists the HTTP statuses that get their own metric label. The rest are counted as "other".
 var codes = [...]int{200, 206, 304, 400, 401, 403, 404, 405, 416, 429, 500, 502, 503, 504}
 
 // metrics counts requests, and implements [fetch.Load]. Each series is looked up only once, so
@@ -81,15 +81,16 @@ type metrics struct {
 	uncommitted prometheus.Counter
 	failures    *prometheus.CounterVec
 
-	serving      atomic.Int64  // requests being answered, without streams
-	answered     atomic.Uint64 // requests of go commands; probes and pages do not count
-	hits, misses atomic.Int64  // artifacts that were sent without and after a fetch
+	serving      atomic.Int64  // number of requests in progress, excluding streams
+	answered     atomic.Uint64 // number of completed requests, excluding probes and pages
+	hits, misses atomic.Int64  // artifacts served from storage (hits) or after a fetch (misses)
 }
 
 func (m *metrics) Busy() bool       { return m.serving.Load() > 0 }
 func (m *metrics) Answered() uint64 { return m.answered.Load() }
 
-// newMetrics registers the metrics with reg, which may be nil. It fails if reg has another mirror.
+// newMetrics registers the metrics with reg, which may be nil. It fails if another Mirror has
+// already registered there.
 func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	var set metric.Set
 	m := &metrics{
@@ -148,7 +149,7 @@ func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, t
 	m.bytes[c].Add(float64(sent))
 	m.seconds[c][o].Observe(took.Seconds())
 
-	i := slices.Index(codes[:], status) // -1 for any other
+	i := slices.Index(codes[:], status) // -1 if not listed, which selects counter 0
 	p := &m.counters[c][o][i+1]
 	counter := p.Load()
 	if counter == nil {
@@ -165,5 +166,5 @@ func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, t
 // Answered returns the number of requests of go commands so far. Probes and pages do not count.
 func (m *Mirror) Answered() uint64 { return m.metrics.Answered() }
 
-// Hits returns how many infos, go.mod files and zips were sent without a fetch, and after one.
+// Hits returns how many artifacts were served from storage, and how many had to be fetched first.
 func (m *Mirror) Hits() (hits, misses int64) { return m.metrics.hits.Load(), m.metrics.misses.Load() }

@@ -15,7 +15,7 @@
 // other routes; handlers.go makes their handlers.
 //
 //	auth       who is the reader?
-//	guard      may this reader have this content?
+//	guard      may this client read this content?
 //	fetch      which versions exist, and where do their bytes come from?
 //	upstream   the sources: module proxies and git
 //	store      this disk and the bucket, and the gate in front of them
@@ -30,12 +30,12 @@
 //
 //   - An artifact is served only after this node's gate has verified it against a proven record.
 //   - A published artifact is served permanently, with the same bytes, a strong ETag and ranges,
-//     also while the upstream and the checksum database are down. The exceptions are removed and
+//     even while the upstream and the checksum database are down. The exceptions are removed and
 //     refused versions (package guard) and evicted zips ([upkeep.Evictor]).
 //   - 404 means "known not to exist", because the go command then asks its next proxy. A failed
 //     check of a go.mod or zip is 403. A malformed info or list, which has no checksum, is 502. An
 //     outage is 503, and a timeout 504. See [StatusOf].
-//   - A request that meets a passing fault of another host is repeated, because the go command
+//   - A request that hits a transient failure of another host is repeated, because the go command
 //     never does that; see [Config.Retry]. A stored answer never waits.
 //   - Clients may cache a list or @latest for one minute beyond its age in package resolve.
 //   - Every request ends within ClientWait and the time to send the answer: a minute, and a second
@@ -80,7 +80,7 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// Peers are the other nodes of the cluster. They are trusted as little as an upstream.
+// Peers are the other nodes of the cluster. Their responses are verified like those of an upstream.
 type Peers interface {
 	fetch.Peers
 	resolve.Peers
@@ -97,9 +97,9 @@ type Config struct {
 	Store     *store.Store
 	Upstream  fetch.Upstream // nil: the mirror is offline, and unpublished artifacts are 404
 	Checksums gate.Checksums // required with Upstream
-	Peers     Peers          // nil: there are none
+	Peers     Peers          // nil if the node has no peers
 	Proofs    gate.Prover    // required with Peers
-	OwnSumDB  OwnSumDB       // nil: there is none
+	OwnSumDB  OwnSumDB       // nil if the cluster runs no checksum database
 
 	// The rules of the guard; see [guard.Config]. The caller may replace the entries of Private.
 	Private  *private.List
@@ -110,7 +110,7 @@ type Config struct {
 	Shadowed *shadow.Finder
 	Centre   guard.Centre
 
-	// Retry repeats the requests of clients. Its Limit is ClientWait.
+	// Retry configures how client requests are retried. New sets its Limit to ClientWait.
 	Retry retry.Loop
 
 	RequireLogin bool // all requests need a login, except those of routes with Options.NoLogin
@@ -123,13 +123,15 @@ type Config struct {
 	NoLookAhead  bool   // fetch an artifact only when a client asks for it
 	HotBytes     int64  // memory for infos, go.mod files and small zips; default 64 MiB
 
-	Uncompressed repack.Settings // the cache of /uncompressed
+	Uncompressed repack.Settings // configures the cache behind /uncompressed
 
-	// CheckSpace returns an [artifact.ErrNoSpace] if the disk cannot take need more bytes. A need of 0
-	// asks whether the disk is full. It must not wait for the disk. nil: there is always space.
+	// CheckSpace returns [artifact.ErrNoSpace] if the disk has no space for the given number of
+	// bytes. An argument of 0 asks whether the disk is full. It must not block on disk I/O. If it
+	// is nil, space is not checked.
 	CheckSpace func(need int64) error
-	// Starved returns an error if the peers' commits cannot arrive here now: the disk is too full
-	// even for them, or no leader reaches this node ([artifact.ErrNoQuorum]). It may be nil.
+	// Starved returns an error while this node cannot receive commits, because its disk is too full
+	// even for those, or because it has no contact with a leader ([artifact.ErrNoQuorum]). It may
+	// be nil.
 	Starved func() error
 
 	// All of these may be nil. The functions must not block.
@@ -139,7 +141,7 @@ type Config struct {
 	// RefusalLink returns the URL of the page about a refused version, for the client of r.
 	RefusalLink func(r *http.Request, mv module.Version) string
 
-	OnEvent func(gate.Event)  // gets events in any order
+	OnEvent func(gate.Event)  // called for each event, not necessarily in order
 	Step    func(step string) // called after each step of an ingest or a read, for tests
 	Log     *slog.Logger
 	Metrics prometheus.Registerer
@@ -180,7 +182,7 @@ func (c *Config) complete() error {
 
 // Mirror is the [http.Handler] of the GOPROXY protocol. It also answers the requests of peers.
 type Mirror struct {
-	*transfer.Server // the peers' requests for blobs
+	*transfer.Server // handles blob requests from peers
 
 	config     Config
 	metrics    *metrics
@@ -197,7 +199,7 @@ type Mirror struct {
 	repacked   *repack.Cache
 
 	stopped  atomic.Pointer[error] // see StopServing
-	draining context.Context       // ends with Drain
+	draining context.Context       // cancelled by Drain
 	drain    context.CancelFunc
 }
 
@@ -222,7 +224,9 @@ func New(c Config) (*Mirror, error) {
 		c.Upstream = sources
 	}
 
-	var fetcher *fetch.Fetcher // the only upward reference: the resolver reads the directories of zips
+	// The fetcher depends on the resolver, but the resolver also needs the fetcher to open zips. A
+	// closure over this variable breaks the cycle.
+	var fetcher *fetch.Fetcher
 	resolver := resolve.New(resolve.Config{Settings: c.Settings, Index: c.Index, Upstream: c.Upstream, Peers: c.Peers,
 		Private: c.Private, Shadowed: c.Shadowed, Flights: flights, Retry: c.Retry,
 		Events: events, Log: c.Log, Metrics: c.Metrics,
@@ -290,33 +294,33 @@ func newGuard(c *Config, r *resolve.Resolver) *guard.Guard {
 // Guard returns the guard, for pages and commands.
 func (m *Mirror) Guard() *guard.Guard { return m.guard }
 
-// Fetcher returns the fetcher, for background work. It checks no reading rights.
+// Fetcher returns the fetcher, for background work. The fetcher does not check read permissions.
 func (m *Mirror) Fetcher() *fetch.Fetcher { return m.fetcher }
 
-// Resolver returns the part that knows which versions exist. It checks no reading rights.
+// Resolver returns the version resolver, which does not check read permissions.
 func (m *Mirror) Resolver() *resolve.Resolver { return m.resolver }
 
 // Sources returns the upstream and the private sources, with their health.
 func (m *Mirror) Sources() *fetch.Sources { return m.sources }
 
-// Keeper returns the part that stores and repairs all published blobs. The caller runs it.
+// Keeper returns the syncer, which stores and repairs all published blobs. The caller runs it.
 func (m *Mirror) Keeper() *upkeep.Syncer { return m.fetcher.Keeper }
 
-// Garbage returns the collector of blobs that no manifest names. The caller runs it.
+// Garbage returns the collector of unreferenced blobs. The caller runs it.
 func (m *Mirror) Garbage() *upkeep.Collector { return m.fetcher.Garbage }
 
-// RefusingSources is [fetch.Sources.Refusing].
+// RefusingSources calls [fetch.Sources.Refusing].
 func (m *Mirror) RefusingSources() []string { return m.sources.Refusing() }
 
-// Relisted is [resolve.Resolver.Relisted].
+// Relisted calls [resolve.Resolver.Relisted].
 func (m *Mirror) Relisted(path string) { m.resolver.Relisted(path) }
 
-// FetchForPeer is [fetch.Fetcher.FetchForPeer].
+// FetchForPeer calls [fetch.Fetcher.FetchForPeer].
 func (m *Mirror) FetchForPeer(ctx context.Context, mv module.Version, k artifact.Kind) (artifact.Manifest, error) {
 	return m.fetcher.FetchForPeer(ctx, mv, k)
 }
 
-// QueryForPeer is [resolve.Resolver.QueryForPeer].
+// QueryForPeer calls [resolve.Resolver.QueryForPeer], refusing modules that are not served here.
 func (m *Mirror) QueryForPeer(ctx context.Context, op artifact.Op, path, query string) (artifact.Answer, error) {
 	return m.resolver.QueryForPeer(ctx, op, module.Version{Path: path, Version: query}, func(path string) error {
 		_, err := m.guard.AudienceOf(path)
@@ -324,18 +328,18 @@ func (m *Mirror) QueryForPeer(ctx context.Context, op artifact.Op, path, query s
 	})
 }
 
-// StopServing permanently answers with err, except on routes with Options.AfterStop. It is for a
-// node whose data cannot be relied on. Only the first call has an effect.
+// StopServing makes all further requests fail with err, except on routes with Options.AfterStop. It
+// is for a node whose data can no longer be trusted. Only the first call has an effect.
 func (m *Mirror) StopServing(err error) { m.stopped.CompareAndSwap(nil, &err) }
 
-// Drain makes /readyz answer 503, so that load balancers stop sending requests. They are still
-// answered.
+// Drain makes /readyz return 503, so that load balancers stop sending requests. Requests that still
+// arrive are served normally.
 func (m *Mirror) Drain() { m.drain() }
 
 // Draining reports whether Drain was called.
 func (m *Mirror) Draining() bool { return m.draining.Err() != nil }
 
-// Close drains the mirror, refuses new fetches, and waits for the running ones. When ctx ends,
+// Close drains the mirror, refuses new fetches, and waits for the running ones. When ctx is done,
 // Close cancels them and returns an error. Their clients get 503 at once, so ctx should end just
 // before the HTTP server is closed. The fetcher's background work must have ended. Stored
 // artifacts are still served after Close.
@@ -345,7 +349,8 @@ func (m *Mirror) Close(ctx context.Context) error {
 	defer m.prefetcher.Wait()
 	defer m.repacked.Close()
 
-	linger := 30 * time.Second // cancelled work that hangs in the disk may never end
+	// Limit the wait for cancelled work, which may never finish if it is stuck in disk I/O.
+	linger := 30 * time.Second
 	if m.config.Store.Err() != nil {
 		linger = 2 * time.Second
 	}

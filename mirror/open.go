@@ -17,16 +17,16 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// Content is an artifact, a list or an info that a reader may have. The caller must close it.
+// Content is an artifact, list or info that has passed the access checks. The caller must close it.
 type Content struct {
 	File
 	Size        int64
-	Manifest    artifact.Manifest // the version's manifest; it has no parts if the version is unpublished
+	Manifest    artifact.Manifest // lists no artifacts if the version is unpublished
 	Uncommitted bool              // verified, but there is no quorum; see [Config.OnQuorumLoss]
 	Outage      bool              // a list or @latest lacks newer versions that cannot be delivered now
 }
 
-// File is the bytes of a [Content].
+// File gives access to the data of a [Content].
 type File interface {
 	io.ReadSeekCloser
 	io.ReaderAt
@@ -52,7 +52,8 @@ func (m *Mirror) get(ctx context.Context, rd *reader, req artifact.Request) (c *
 	defer rd.watch.End()
 
 	loop := m.config.Retry
-	if rd.looking { // a person sees the reason at once, and can load the page again
+	// Do not retry for a web page. The user sees the error immediately and can reload.
+	if rd.looking {
 		loop.Window = 0
 	}
 	err = loop.Do(ctx, func(ctx context.Context) (err error) {
@@ -92,7 +93,7 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 	return out.with(c.Artifact), nil
 }
 
-// with sets the bytes of c, and returns c.
+// with makes c read from the given artifact, and returns c.
 func (c *Content) with(a fetch.Artifact) *Content {
 	c.File, c.Size = memoryFile{bytes.NewReader(a.Bytes)}, int64(len(a.Bytes))
 	if a.File != nil {
@@ -119,8 +120,9 @@ type content struct {
 	etag           string          // the ETag of a repacked zip; "": use the digest in Ref
 }
 
-// open applies the guard and returns the content that req asks for, for Get and for HTTP. The
-// reader must have passed mayRead. The caller must close the content, also after an error.
+// open applies the rules and returns the requested content. It is shared by [Mirror.Get] and the
+// HTTP handler. The caller must have called mayRead, and must close the content even after an
+// error.
 func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (content, error) {
 	for {
 		c, err := m.openOnce(ctx, rd, req)
@@ -146,7 +148,8 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 		c, err = m.openVersions(ctx, rd, req)
 	}
 
-	if err == nil && c.Outcome != artifact.OutcomeHit { // the fetch may have taken minutes
+	// A fetch can take minutes, so check that the credential is still valid.
+	if err == nil && c.Outcome != artifact.OutcomeHit {
 		err = rd.watch.Check()
 	}
 	if err == nil && req.Kind == artifact.Zip && !rd.looking {
@@ -207,7 +210,9 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	}
 
 	alias, err := m.storedAlias(ctx, rd, req.Module)
-	if err == nil && alias.Path != "" { // the rules also apply to the name of the real repository
+	// If the module is hosted in a repository with a different path (its alias), the rules for that
+	// path apply as well.
+	if err == nil && alias.Path != "" {
 		c.lasting = false
 		if req.Kind == artifact.Info {
 			_, err = m.filter.CheckInfo(ctx, req, alias, c.Bytes)
@@ -236,8 +241,8 @@ func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request,
 	return err
 }
 
-// read gets an artifact, and loads it if it fits into the hot cache. If the disk does not return
-// the bytes, the second attempt finds the damage and repairs it.
+// read gets an artifact, and loads it into memory if it is small enough for the hot cache. If
+// reading fails, it marks the blob as suspect, so that a second attempt verifies and repairs it.
 func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a fetch.Artifact, err error) {
 	for range 2 {
 		a, err = m.getAndPrefetch(ctx, req, id)

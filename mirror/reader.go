@@ -14,17 +14,17 @@ import (
 
 // reader is the client of one request, with the results of the guard's checks so far.
 type reader struct {
-	request  *http.Request  // has the credential
+	request  *http.Request  // carries the credential
 	id       string         // the request id, for logs
 	audience guard.Audience // the clients that may read the requested module
-	entries  uint64         // the epoch of the private entries that gave the audience
+	entries  uint64         // the epoch of the private configuration when audience was set
 	personal bool           // the answer depends on the login, so no shared cache may keep it
 	hidden   bool           // the path must not be logged
-	looking  bool           // the reader only views a page, which does not delay a zip's eviction
-	watch    guard.Watch    // checks the credential again while the answer lasts
-	stopper  guard.Stopper  // ends the answer when the credential becomes invalid
+	looking  bool           // the request is a page view, which does not postpone eviction
+	watch    guard.Watch    // rechecks the credential while the response is in progress
+	stopper  guard.Stopper  // aborts the response when the credential becomes invalid
 
-	uncompressed bool // the request is below /uncompressed
+	uncompressed bool // the request path starts with /uncompressed
 }
 
 // checkLogin returns an error if all requests need a login and this one has none. "HEAD /" with a
@@ -50,11 +50,12 @@ func (m *Mirror) mayRead(rd *reader, modulePath string) (err error) {
 	return err
 }
 
-// entriesChanged reports whether the private entries were replaced after mayRead. The request may
-// then have reached a source that the reader has no right to, so it must begin again.
+// entriesChanged reports whether the private configuration has changed since mayRead was called. If
+// so, the request may have reached a source that the client may not read, and must be restarted.
 func (m *Mirror) entriesChanged(rd *reader) bool { return rd.entries != m.config.Private.Epoch() }
 
-// logIn returns nil if the reader has a right ([guard.Access.May]), and watches its credential.
+// logIn checks that the client is authenticated and has the given right (see [guard.Access.May]).
+// It then watches the credential for revocation.
 func (m *Mirror) logIn(rd *reader, right string) error {
 	rd.personal = true
 	err := m.guard.LoggedIn(rd.request, right)
@@ -64,15 +65,16 @@ func (m *Mirror) logIn(rd *reader, right string) error {
 	return err
 }
 
-// watch ends the answer when the credential that it needed stops being valid. Call it before any
-// step that can take long.
+// watch arranges for the response to be aborted if it depends on a credential that becomes invalid.
+// Call it before any slow step.
 func (m *Mirror) watch(rd *reader) {
 	if rd.personal {
 		m.guard.Watch(&rd.watch, rd.request, rd.stopper)
 	}
 }
 
-// mayReadAs returns nil if the reader may read the repository that a private module leads to.
+// mayReadAs checks that the client may read a private module's alias, which is the path of the
+// repository that actually hosts the module.
 func (m *Mirror) mayReadAs(rd *reader, modulePath string, alias guard.Alias) error {
 	if alias.Path == "" {
 		return nil
@@ -101,8 +103,9 @@ func (m *Mirror) storedAlias(ctx context.Context, rd *reader, mv module.Version)
 	return alias, m.mayReadAs(rd, mv.Path, alias)
 }
 
-// answerAlias returns the alias of a list, @latest or query, if the reader may read it. A list
-// does not name its repository, so it has the alias of @latest.
+// answerAlias returns the alias (see mayReadAs) for a list, @latest or query, after checking that
+// the client may read it. A list does not identify its repository, so the alias is taken from
+// @latest.
 func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Request,
 	a *resolve.Answer) (alias guard.Alias, err error) {
 	if rd.audience == guard.Public || m.isListFromProxy(req) {
@@ -123,13 +126,14 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 	return alias, m.mayReadAs(rd, req.Module.Path, alias)
 }
 
-// isListFromProxy reports whether req asks for a list whose source is no git repository.
+// isListFromProxy reports whether req asks for a list that comes from a proxy rather than from git.
 func (m *Mirror) isListFromProxy(req artifact.Request) bool {
 	return req.Op == artifact.OpList && !m.config.Private.IsFromGit(req.Module.Path)
 }
 
-// checkAbsence returns err, unless err reveals a missing version of another repository that the
-// reader may not read. Then it returns the same refusal as for a version that exists.
+// checkAbsence keeps a "not found" from revealing which versions exist in a repository that the
+// client may not read. In that case it returns the same refusal as for an existing version.
+// Otherwise it returns err.
 func (m *Mirror) checkAbsence(ctx context.Context, rd *reader, req artifact.Request, err error) error {
 	if err == nil || rd.audience == guard.Public || !artifact.IsAbsentElsewhere(err) {
 		return err

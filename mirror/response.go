@@ -45,7 +45,7 @@ type response struct {
 	err     error
 	zip     *module.Version // the version whose zip is sent
 
-	fromGit    bool // a push can change the answer, unless it is an artifact
+	fromGit    bool // the module comes from git, so a push can change any list, query or 404
 	clientLost bool // a write to the client has failed
 	inContent  bool // http.ServeContent is running
 	unmet      bool // ServeContent has found an unmet precondition
@@ -73,17 +73,17 @@ func setHeaders(w http.ResponseWriter, contentType, cacheFor []string) http.Head
 	return h
 }
 
-// write sends the answer a with a status. It ignores ranges and conditions.
+// write sends the response with the given status. It ignores range and conditional headers.
 func (a *answer) write(w http.ResponseWriter, r *http.Request, status int) {
 	setHeaders(w, a.contentType, a.cacheFor)["Content-Length"] = a.length
 	w.WriteHeader(status)
 	if r.Method != http.MethodHead {
-		_, _ = w.Write(a.body) // the client notices a short body by its length
+		_, _ = w.Write(a.body) // the client detects truncation from Content-Length
 	}
 }
 
-// send sends the answer a. Only an answer with an ETag supports ranges. If send returns an error,
-// it has sent nothing.
+// send writes an in-memory response. Range requests are supported only if it has an ETag. If send
+// returns an error, nothing was written.
 func (w *response) send(a *answer) error {
 	if len(a.body) > 64<<10 { // the default deadline is enough for a smaller body
 		sendWithin(w, sendTime(int64(len(a.body))))
@@ -107,17 +107,17 @@ func hasRangeOrCondition(h http.Header) bool {
 
 // sendTime returns how long a client may take to read an answer.
 func sendTime(size int64) time.Duration {
-	const slowest = 32 << 10 // bytes a second
+	const slowest = 32 << 10 // bytes per second
 	return time.Minute + time.Duration(size/slowest)*time.Second
 }
 
-// sendWithin ends the answer after d, so that a client that does not read cannot keep it in
-// memory. The HTTP server removes the deadline before the next request.
+// sendWithin sets a write deadline, so that a stalled client cannot keep the response in memory.
+// The HTTP server clears the deadline before the next request.
 func sendWithin(w http.ResponseWriter, d time.Duration) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(d)) // not every writer has deadlines
 }
 
-// serveContent is [http.ServeContent], but if a precondition is not met, it sends nothing and
+// serveContent is like [http.ServeContent], but if a precondition fails, it writes nothing and
 // returns an error.
 func (w *response) serveContent(content io.ReadSeeker) error {
 	w.inContent = true
@@ -125,7 +125,7 @@ func (w *response) serveContent(content io.ReadSeeker) error {
 	w.inContent = false
 
 	if w.unmet {
-		w.Header().Del("Etag") // or caches take the error for the artifact
+		w.Header().Del("Etag") // otherwise caches could mistake the error for the artifact
 		return errUnmet
 	}
 	return nil
@@ -144,7 +144,8 @@ func (w *response) isShort() bool {
 	return err == nil && w.sent < n
 }
 
-// Stop implements [guard.Stopper]. An answer that has not begun keeps its connection, for the 401.
+// Stop implements [guard.Stopper]. If the response has not started yet, the connection stays
+// usable, so that a 401 can be sent.
 func (w *response) Stop() {
 	if cancel := w.cancel.Load(); cancel != nil {
 		(*cancel)()
@@ -154,7 +155,7 @@ func (w *response) Stop() {
 	}
 }
 
-// untilStopped returns a context that ends when the credential of the request does.
+// untilStopped returns a context that is cancelled when the request's credential becomes invalid.
 func (w *response) untilStopped(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	w.cancel.Store(&cancel)
@@ -173,7 +174,8 @@ func (w *response) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-// begin is called before the header is sent. It keeps personal answers out of shared caches.
+// begin is called before the header is sent. It keeps responses that depend on a login out of
+// shared caches.
 func (w *response) begin(status int) {
 	w.status = status
 	w.sending.Store(status < http.StatusMultipleChoices)
@@ -201,7 +203,7 @@ func (w *response) begin(status int) {
 	}
 }
 
-// beforeWrite breaks a successful answer off if its credential is no longer valid.
+// beforeWrite aborts a successful response if the request's credential is no longer valid.
 func (w *response) beforeWrite() error {
 	if w.status == 0 {
 		w.begin(http.StatusOK)
@@ -233,7 +235,7 @@ func (w *response) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// ReadFrom lets io.Copy reach the connection's ReadFrom, and so sendfile.
+// ReadFrom forwards to the underlying writer's ReadFrom, so that io.Copy can use sendfile.
 func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
 	defer func() { w.clientLost = err != nil && !isReadError(err) }()
 	if err := w.beforeWrite(); err != nil {
@@ -249,8 +251,8 @@ func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
 	return n, err
 }
 
-// isReadError reports whether the file has caused the failure of a copy. With sendfile, only the
-// error number tells the two sides apart.
+// isReadError reports whether a copy failed while reading the file rather than while writing to the
+// client. With sendfile, only the errno distinguishes the two.
 func isReadError(err error) bool {
 	if number, ok := errors.AsType[syscall.Errno](err); ok {
 		return number != syscall.EPIPE && number != syscall.ECONNRESET && number != syscall.ETIMEDOUT

@@ -18,7 +18,8 @@ func (v Viewer) mayReview(r *http.Request, mv module.Version) (artifact.Manifest
 		return man, err
 	}
 
-	// A new zip may have the commit of a removed version, which only its source knows.
+	// A version that is not stored yet may point to the same commit as a removed one. Only the
+	// source knows its commit, so allow a lookup in that case.
 	err = v.m.guard.CheckRemoved(r.Context(), mv, man.Zip.IsZero())
 	if err == nil && alias.Path != "" {
 		err = v.m.guard.CheckRemoved(r.Context(), module.Version{Path: alias.Path, Version: mv.Version}, false)
@@ -26,7 +27,7 @@ func (v Viewer) mayReview(r *http.Request, mv module.Version) (artifact.Manifest
 	return man, err
 }
 
-// fetchRecord stores the record of mv by fetching its go.mod, as any of its readers may.
+// fetchRecord stores the record of mv by fetching its go.mod, which needs only read access.
 func (v Viewer) fetchRecord(r *http.Request, mv module.Version) (artifact.Manifest, error) {
 	c, err := v.m.Open(r.Context(), r, mv, artifact.Mod)
 	if err != nil {
@@ -43,7 +44,8 @@ func (v Viewer) readRefused(ctx context.Context, man artifact.Manifest, id strin
 		return v.m.read(ctx, req, id)
 	}
 
-	// A shadowed public version has no source: the private one lacks it, and no other may learn its name.
+	// A public version whose path is now private cannot be downloaded. The private source does not
+	// have it, and asking the public upstream would leak the path.
 	if err := v.m.guard.CheckShadowed(ctx, man.Module); err != nil {
 		return a, err
 	}

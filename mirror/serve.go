@@ -27,11 +27,11 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.serve(w, r, Options{Repeat: true}, m.serveModule)
 }
 
-// bodyWait bounds the wait for an announced body. After the answer, the HTTP server reads the rest
-// of the body, and one that never comes would keep the connection open.
+// bodyWait is the read timeout for an unexpected request body. The HTTP server drains the body
+// after the response, so a body that never arrives would keep the connection open.
 const bodyWait = time.Second
 
-// Bounds of the body of a route with [Options.Form].
+// The size limit and read timeout for request bodies on routes with [Options.Form].
 const (
 	maxForm  = 4 << 20
 	formWait = 30 * time.Second
@@ -88,8 +88,8 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	m.writeError(w, r, w.id, w.err)
 }
 
-// repeat admits and handles a request, and does so again after a passing fault if o allows it. The
-// credential is part of each attempt, because its check can need another host too.
+// repeat authenticates and handles a request. If o.Repeat is set, it retries after transient
+// failures. Each attempt includes the authentication, which can also depend on another host.
 func (m *Mirror) repeat(w *response, r *http.Request, o Options, handle func(*response, *http.Request) error) error {
 	var loop retry.Loop
 	if o.Repeat {
@@ -138,7 +138,8 @@ func (m *Mirror) admit(rd *reader, o Options) error {
 func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	path := r.URL.EscapedPath()
 
-	// Without the prefix of hotKey, the cache returns only modules that need no reading right.
+	// This lookup is safe before the access check. Restricted modules are cached under a prefixed
+	// key (see hotKey), so it cannot find them.
 	if a, ok := m.hot.get(w.hotPath(path)); ok {
 		w.class, w.zip = a.class, a.zip
 		return w.send(&a.answer)
@@ -153,7 +154,8 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	w.class = classOf(req)
 
 	if err := m.mayRead(&w.reader, req.Module.Path); err != nil {
-		// The go command does not use a go.mod or a zip to search for a module.
+		// While the go command searches for a package's module, it may need a 404 instead of a
+		// refusal. That search never requests a go.mod or zip, so those keep the real error.
 		if req.Kind == artifact.Mod || req.Kind == artifact.Zip {
 			return err
 		}
@@ -183,7 +185,9 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		return m.sendArtifact(w, req, path, &c)
 	}
 
-	if c.reduced { // so that "modmirror warm" does not take it for the newest version
+	// Flag an answer that an outage has shortened, so that "modmirror warm" does not assume that it
+	// contains the newest version.
+	if c.reduced {
 		w.Header().Set("Modmirror-Outage", "true")
 	}
 	a := answer{body: c.answer.Body, length: c.answer.Length, contentType: typeOf(req), cacheFor: shortCached}
@@ -229,8 +233,8 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 		a := newAnswer(c.Bytes, typeOf(req), cacheFor)
 		a.etag = etag
 
-		// Cache the artifact only under the two spellings that clients use, or one artifact could
-		// fill the memory.
+		// A path can be percent-encoded in many ways. Cache only the two forms that clients use, so
+		// that copies of one artifact cannot fill the cache.
 		if p := req.Path(); c.lasting && (path == p || path == strings.ReplaceAll(p, "!", "%21")) {
 			m.hot.put(hotKey(w.audience, w.hotPath(path)), a, w.class, req.Module, c.epoch)
 		}
@@ -240,7 +244,9 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 	setHeaders(w, typeOf(req), cacheFor)["Etag"] = etag
 	sendWithin(w, sendTime(c.Ref.Size))
 	err := w.serveContent(c.File)
-	if err == nil && w.isShort() && c.etag == "" { // the cache of repacked zips checks its own files
+	// A short read suggests a damaged blob. Skip repacked zips (c.etag is set), because their cache
+	// checks its own files.
+	if err == nil && w.isShort() && c.etag == "" {
 		m.fetcher.ReportShortRead(c.Ref.Digest)
 	}
 	return err
@@ -254,8 +260,8 @@ func (m *Mirror) sendUncommitted(w *response, contentType []string, a fetch.Arti
 	w.sendOnce(contentType, a)
 }
 
-// sendOnce sends an artifact whose URL may have other bytes later. So the answer has no ETag and no
-// ranges, and no cache may keep it.
+// sendOnce sends an artifact whose bytes may differ on a later request. The response therefore has
+// no ETag, does not support ranges, and must not be cached.
 func (w *response) sendOnce(contentType []string, a fetch.Artifact) {
 	body := io.Reader(bytes.NewReader(a.Bytes))
 	if a.File != nil {
@@ -267,19 +273,20 @@ func (w *response) sendOnce(contentType []string, a fetch.Artifact) {
 	sendWithin(w, sendTime(a.Ref.Size))
 	w.WriteHeader(http.StatusOK)
 	if w.request.Method != http.MethodHead {
-		_, _ = io.Copy(w, body) // the client notices a short body by its length
+		_, _ = io.Copy(w, body) // the client detects truncation from Content-Length
 	}
 }
 
-// SingleSlashes returns r with one slash in place of several in a row. A proxy that removes a
-// prefix often leaves two: nginx does with "location /go" and "proxy_pass http://mirror/;".
+// SingleSlashes returns r with repeated slashes in its path collapsed. A reverse proxy that strips
+// a prefix often leaves a double slash, as nginx does with "location /go" and "proxy_pass
+// http://mirror/;".
 func SingleSlashes(r *http.Request) *http.Request {
 	if !strings.Contains(r.URL.Path, "//") {
 		return r
 	}
 
 	r2, u := *r, *r.URL
-	u.RawPath = slashes.ReplaceAllString(u.EscapedPath(), "/") // an encoded slash stays, and is refused
+	u.RawPath = slashes.ReplaceAllString(u.EscapedPath(), "/") // %2F is kept, and rejected later
 	u.Path, _ = url.PathUnescape(u.RawPath)                    // EscapedPath is always valid
 	r2.URL = &u
 	return &r2

@@ -15,18 +15,19 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// OwnSumDB is the cluster's own checksum database. It checks no reading rights; the mirror does.
+// OwnSumDB is the cluster's own checksum database. It leaves permission checks to the mirror.
 type OwnSumDB interface {
 	offer.Signer
-	// Has reports whether the database has this name.
+	// Has reports whether the database is served under this name.
 	Has(ctx context.Context, name string) bool
-	// Head returns the newest head.
+	// Head returns the newest tree head.
 	Head(ctx context.Context, name string) (*artifact.OwnName, error)
-	// Lookup returns a record with a head. It calls prove for a version that it lacks. Unless
-	// private is set, it must hide private versions.
+	// Lookup returns a version's record together with a signed tree head. If the version is not in
+	// the database yet, it obtains the record by calling prove. It must hide private versions
+	// unless the private argument is true.
 	Lookup(ctx context.Context, name string, m module.Version, private bool,
 		prove func(context.Context) (artifact.Record, error)) ([]byte, error)
-	// Tile returns a tile, and whether it can never change.
+	// Tile returns a tile, and reports whether it is immutable.
 	Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error)
 }
 
@@ -37,9 +38,9 @@ func (c *Config) gosumdb(ctx context.Context) string {
 	return c.OwnSumDB.GOSUMDB(ctx)
 }
 
-// SumDB returns the handler of /sumdb/ and /cached-only/sumdb/. It answers for [Config.OwnSumDB],
-// and passes other requests to the handler public. That handler gets no credentials, and no lookups
-// of private modules.
+// SumDB returns the handler for /sumdb/ and /cached-only/sumdb/. It serves [Config.OwnSumDB]
+// itself, and passes all other requests to the given handler, which never sees credentials or
+// lookups of private modules.
 func (m *Mirror) SumDB(public http.Handler) http.Handler {
 	return m.handler(Options{Repeat: true}, classSumDB, func(w *response, r *http.Request) error {
 		escaped := r.URL.EscapedPath()
@@ -63,8 +64,8 @@ func (m *Mirror) SumDB(public http.Handler) http.Handler {
 	})
 }
 
-// cutSumDBPath splits /sumdb/NAME/REST. A name can have slashes, but no later element "lookup" or
-// "tile".
+// cutSumDBPath splits /sumdb/NAME/REST. NAME may contain slashes, but no element after the first
+// may be "lookup" or "tile".
 func cutSumDBPath(path string) (name, rest string) {
 	_, path, _ = strings.Cut(path, "/sumdb/")
 	end := strings.LastIndexByte(path, '/')
@@ -76,7 +77,8 @@ func cutSumDBPath(path string) (name, rest string) {
 	return path[:max(end, 0)], path[end+1:]
 }
 
-// checkPublicLookup returns an error if path would tell a private name to a public database.
+// checkPublicLookup returns an error if the request would reveal a private module path to a public
+// checksum database.
 func (m *Mirror) checkPublicLookup(w *response, path string) error {
 	_, lookup, ok := strings.Cut(path, "/lookup/")
 	if !ok || m.config.Private.IsEmpty() {
@@ -126,7 +128,7 @@ func forPublicSumDB(r *http.Request, cachedOnly bool) *http.Request {
 	return r
 }
 
-// serveOwnSumDB answers /sumdb/NAME/PATH for a name of the own checksum database.
+// serveOwnSumDB serves /sumdb/NAME/PATH from the cluster's own checksum database.
 func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) (err error) {
 	var a *answer
 	switch ctx := w.request.Context(); {
@@ -140,7 +142,8 @@ func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) 
 		err = artifact.NotExist("this checksum database has /supported, /latest, /checkpoint, /lookup and /tile")
 	}
 
-	if err == nil && w.outcome != artifact.OutcomeHit { // the fetch may have taken minutes
+	// A fetch can take minutes, so check that the credential is still valid.
+	if err == nil && w.outcome != artifact.OutcomeHit {
 		err = w.watch.Check()
 	}
 	if err != nil {
@@ -162,7 +165,8 @@ func (m *Mirror) ownHead(ctx context.Context, name, path string) (*answer, error
 		body = head.Note
 	case "checkpoint":
 		body = head.Checkpoint
-		if len(body) == 0 { // an edge fetches it after the head
+		// An edge fetches the checkpoint after the tree head, so it may not have one yet.
+		if len(body) == 0 {
 			return nil, fmt.Errorf("this node has no checkpoint of %s yet: %w", name, artifact.ErrUnavailable)
 		}
 	}
@@ -184,14 +188,17 @@ func (m *Mirror) ownLookup(ctx context.Context, w *response, name, path string, 
 	}
 	m.watch(&w.reader)
 
-	listed := m.config.Private.Of(mv.Path) != nil // see resolve.IsUnlisted
+	// Without a configuration entry for the module, this node cannot know who may read its private
+	// versions, so they must stay hidden. See resolve.IsUnlisted.
+	listed := m.config.Private.Of(mv.Path) != nil
 	body, err := m.config.OwnSumDB.Lookup(ctx, name, mv, listed, func(ctx context.Context) (artifact.Record, error) {
 		w.outcome = artifact.OutcomeMiss
 		return m.fetcher.Record(ctx, mv, cachedOnly, w.id)
 	})
 	if err == nil && m.config.Private.IsServed(mv.Path) {
-		// A lookup may have logged a stranger's record before the entry existed. It counts only if
-		// the private source has the same content.
+		// Before this path was configured as private, a lookup may have logged the record of an
+		// outsider's public module. Serve the record only if the private source has the same
+		// content.
 		_, err = m.fetcher.Record(ctx, mv, cachedOnly, w.id)
 	}
 	if err == nil {
@@ -222,7 +229,9 @@ func parseLookup(path string) (m module.Version, err error) {
 
 func (m *Mirror) ownTile(ctx context.Context, w *response, name, path string) (*answer, error) {
 	contentType, cacheFor := typeBinary, noStore
-	if strings.Contains(path, "/data/") { // its records name private modules
+	// Data tiles contain records, which reveal private module paths, so they require access to all
+	// of them.
+	if strings.Contains(path, "/data/") {
 		contentType = typeText
 		if err := m.logIn(&w.reader, private.All); err != nil {
 			return nil, err

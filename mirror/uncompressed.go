@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/store/repack"
 )
 
-// UncompressedPrefix begins the paths of the GOPROXY protocol whose zips have no compression.
+// UncompressedPrefix is the URL prefix under which the GOPROXY protocol serves uncompressed zips.
 const UncompressedPrefix = "/uncompressed"
 
 func newRepacked(c *Config, r *resolve.Resolver, f *fetch.Fetcher) *repack.Cache {
@@ -24,9 +24,9 @@ func newRepacked(c *Config, r *resolve.Resolver, f *fetch.Fetcher) *repack.Cache
 // Repacked returns the cache of zips without compression. The caller runs it.
 func (m *Mirror) Repacked() *repack.Cache { return m.repacked }
 
-// Uncompressed returns the handler of /uncompressed/. It serves the GOPROXY protocol, and passes
-// checksum databases to sumDB, a handler of [Mirror.SumDB]. No other route is offered there,
-// because a balancer may block some by their path.
+// Uncompressed returns the handler for /uncompressed/. It serves the GOPROXY protocol, and passes
+// checksum database requests to sumDB, which comes from [Mirror.SumDB]. It offers no other routes,
+// because that could bypass a load balancer that blocks them by path.
 func (m *Mirror) Uncompressed(sumDB http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		below, u := *r, *r.URL
@@ -52,8 +52,9 @@ func (m *Mirror) serveUncompressed(w *response, r *http.Request) error {
 	w.uncompressed = true
 	err := m.serveModule(w, r)
 	if err == nil && w.class == classInfo {
-		// "go mod download" asks for the infos of all versions that it has selected, and then for
-		// their zips. It also asks for the go.mod files of many other versions.
+		// Start repacking now, because "go mod download" requests the infos of the selected
+		// versions and then their zips. A go.mod request is no such hint: it is made for many other
+		// versions too.
 		if req, err := artifact.ParseRequest(r.URL.EscapedPath()); err == nil {
 			m.repacked.Expect(req.Module)
 		}
@@ -61,8 +62,8 @@ func (m *Mirror) serveUncompressed(w *response, r *http.Request) error {
 	return err
 }
 
-// hotPath returns the name of the answer to path in the hot cache. No request has the name of a
-// repacked zip as its path.
+// hotPath returns the hot cache key for a request path. Repacked zips get a prefix that no request
+// path can have, so that they do not collide with the originals.
 func (w *response) hotPath(path string) string {
 	if w.uncompressed && strings.HasSuffix(path, ".zip") {
 		return "uncompressed " + path
@@ -80,7 +81,7 @@ func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, or
 
 	suspect := errors.Is(err, artifact.ErrDamaged)
 	if suspect {
-		m.config.Store.Doubt(original.Ref.Digest) // so that opening it verifies and repairs it
+		m.config.Store.Doubt(original.Ref.Digest) // make m.open below verify and repair the original
 	}
 	if suspect || original.epoch != m.guard.Epoch() { // the rules may have changed during the repacking
 		again, err := m.open(ctx, &w.reader, req)
@@ -105,7 +106,8 @@ func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, or
 		return m.sendArtifact(w, req, path, original)
 	}
 
-	// Other nodes and later requests have other bytes at this URL.
+	// Repacking failed, so send the original. It must not be cached, because other nodes and later
+	// requests will serve the repacked zip at this URL.
 	w.zip = new(req.Module)
 	w.sendOnce(typeZip, original.Artifact)
 	return nil

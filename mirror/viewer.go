@@ -16,15 +16,16 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// Viewer shows the stored modules to the sender of a request, for pages. It applies the checks of a
-// download. Only Fetch and OpenRefused ask the upstream. Looking at a zip does not count as a use.
+// Viewer gives web pages access to the stored modules, with the same permission checks as a
+// download. Only Fetch and OpenRefused contact the upstream. Viewing a zip does not postpone its
+// eviction.
 type Viewer struct{ m *Mirror }
 
 // Viewer returns the Viewer of m.
 func (m *Mirror) Viewer() Viewer { return Viewer{m} }
 
-// MayRead returns nil if the reader has the right to a module path. The answer does not depend on
-// whether the module exists.
+// MayRead returns nil if the client may read a module path. The result does not depend on whether
+// the module exists.
 func (v Viewer) MayRead(r *http.Request, path string) error {
 	_, err := v.m.guard.MayRead(r, path)
 	return err
@@ -37,7 +38,8 @@ func (v Viewer) Shows(r *http.Request, mv module.Version) bool {
 	return err == nil && !man.Record.IsZero() && v.m.guard.CheckShadowed(r.Context(), mv) == nil
 }
 
-// manifest returns the manifest and the alias of mv, if the reader has the right to both.
+// manifest returns the manifest and the alias of mv, if the client may read both the module's path
+// and its alias.
 func (v Viewer) manifest(r *http.Request, mv module.Version) (man artifact.Manifest, alias guard.Alias, err error) {
 	audience, err := v.m.guard.MayRead(r, mv.Path)
 	if err == nil && audience != guard.Public {
@@ -53,8 +55,8 @@ func (v Viewer) manifest(r *http.Request, mv module.Version) (man artifact.Manif
 	return man, alias, err
 }
 
-// Versions returns the versions of path that the reader may see, in any order. With held, it returns
-// only those with a go.mod and a zip. The caller owns the slice.
+// Versions returns the versions of path that the client may see, in any order. If held is true, it
+// returns only those whose go.mod and zip are stored. The caller owns the slice.
 func (v Viewer) Versions(r *http.Request, path string, held bool) (versions []string, err error) {
 	audience, err := v.m.guard.MayRead(r, path)
 	switch {
@@ -88,7 +90,9 @@ func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 		return nil, nil
 	}
 
-	if audience != guard.Public && v.m.config.Private.IsFromGit(path) { // the list has the alias of @latest
+	// The client also needs access to the repository that hosts the module. A list does not
+	// identify the repository, so take it from @latest.
+	if audience != guard.Public && v.m.config.Private.IsFromGit(path) {
 		if _, refused := v.m.guard.MayReadAs(r, path, guard.AliasIn(l.Latest)); refused != nil || l.Latest == nil {
 			return nil, err
 		}
@@ -98,7 +102,7 @@ func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 
 // Status holds the mirror's information about a version.
 type Status struct {
-	artifact.Manifest           // has no record if nothing is stored
+	artifact.Manifest           // its Record is zero if nothing is stored
 	Released          time.Time // from the info or the pseudo-version; zero: unknown
 	Refusal           error     // why clients get no zip, or nil; see [guard.IsRefusal]
 }
@@ -140,7 +144,7 @@ func (v Viewer) check(ctx context.Context, mv module.Version, alias guard.Alias)
 	return err
 }
 
-// Open is [Mirror.Open] for a stored artifact.
+// Open is like [Mirror.Open], but never fetches from the upstream.
 func (v Viewer) Open(r *http.Request, mv module.Version, k artifact.Kind) (*Content, error) {
 	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true}
 	return v.m.get(r.Context(), &reader{request: r, looking: true}, req)
@@ -159,7 +163,8 @@ func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error
 	}
 
 	a, err := v.readRefused(r.Context(), man, v.m.ids.of(r))
-	if err == nil { // the fetch may have taken minutes
+	// A fetch can take minutes, so check the permissions again.
+	if err == nil {
 		_, err = v.mayReview(r, mv)
 	}
 	if err != nil {
@@ -171,8 +176,8 @@ func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error
 	return (&Content{Manifest: man}).with(a), nil
 }
 
-// Fetch stores a version as a download of the reader would, and returns its canonical version. The
-// version may be a query, such as a branch, or "" for the latest.
+// Fetch stores a version as if the client had downloaded it, and returns the canonical version. The
+// version in mv may be a query, such as a branch name, or "" for the latest.
 func (v Viewer) Fetch(r *http.Request, mv module.Version) (string, error) {
 	req := artifact.Request{Op: artifact.OpQuery, Module: mv}
 	if mv.Version == "" {

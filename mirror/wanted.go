@@ -11,13 +11,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Need is the part of a version that a client of an offline mirror wanted.
+// Need says what a client requested from an offline mirror that did not have it.
 type Need string
 
-// The needs of clients.
+// The values of [Need].
 const (
 	NeedZip Need = "zip"
-	NeedMod Need = "go.mod" // also for a lookup, because the record is stored with the go.mod
+	NeedMod Need = "go.mod" // includes checksum lookups, as the record is stored with the go.mod
 	// NeedAnswer is for lists, @latest, queries and infos. The go command asks for these with every
 	// prefix of a package path, so the path need not be a module. Lists have the version "latest".
 	NeedAnswer Need = "answer"
@@ -31,12 +31,14 @@ func (m *Mirror) recordMiss(r *http.Request, at time.Time) {
 	if !ok {
 		return
 	}
-	if _, err := m.guard.MayRead(r, mv.Path); err == nil { // a refusal can look like an absence
+	// Some access denials are also sent as 404. Do not record those as missing modules.
+	if _, err := m.guard.MayRead(r, mv.Path); err == nil {
 		m.config.Ledger.Missed(r, mv, need, at)
 	}
 }
 
-// needOf returns the need of r. ok is false if r only asks whether something is stored.
+// needOf returns the version and the [Need] of a request. It returns false for a malformed request,
+// and for a cached-only one, which merely tests whether something is stored.
 func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 	escaped := r.URL.EscapedPath()
 	if strings.HasPrefix(escaped, artifact.CachedOnlyPrefix+"/") || fetchDisabled(r) {
@@ -44,7 +46,7 @@ func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 	}
 
 	if strings.HasPrefix(escaped, "/sumdb/") {
-		path, _ := artifact.DecodePath(escaped) // a malformed path is no lookup
+		path, _ := artifact.DecodePath(escaped) // if the path is malformed, parseLookup fails below
 		_, rest := cutSumDBPath(path)
 		mv, err := parseLookup(rest)
 		return mv, NeedMod, err == nil && strings.HasPrefix(rest, "lookup/")
@@ -63,7 +65,7 @@ func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 	return mv, NeedAnswer, err == nil
 }
 
-// Lacks reports whether a need is still unmet. It asks no other host.
+// Lacks reports whether the mirror still cannot satisfy a [Need]. It does not use the network.
 func (m *Mirror) Lacks(ctx context.Context, mv module.Version, need Need) (bool, error) {
 	if need == NeedAnswer {
 		if mv.Version == latest {

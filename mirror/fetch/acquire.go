@@ -13,12 +13,12 @@ import (
 	"modmirror/mirror/fetch/transfer"
 )
 
-// MinAcquireLimit is the least [Upkeep.AcquireLimit]. Sources cut off slower clients.
+// MinAcquireLimit is the minimum [Upkeep.AcquireLimit]. Upstreams disconnect slower clients.
 const MinAcquireLimit = 64 << 10
 
-// Acquire fetches an artifact from the upstream for a follower of another mirror, and returns nil
-// once it is published. It asks no peer. Its rate limit ends as soon as a client or a peer waits
-// for the artifact. Its errors are those of Get.
+// Acquire fetches an artifact from the upstream when this mirror follows another one. It returns
+// nil once the artifact is published, and contacts no peer. The rate limit is lifted as soon as a
+// client or a peer waits for the artifact. It returns the same errors as [Fetcher.Get].
 func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error {
 	if err := f.checkRequest(mv, k); err != nil {
 		return err
@@ -66,8 +66,8 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	return nil
 }
 
-// AcquireZips returns how many zips, up to most, can be acquired at once with MinAcquireLimit
-// each.
+// AcquireZips returns how many zips can be acquired concurrently so that each gets a bandwidth of
+// at least MinAcquireLimit. The argument caps the result.
 func (f *Fetcher) AcquireZips(most int) int {
 	if limit := f.config.AcquireLimit; limit > 0 {
 		return min(max(int(limit/MinAcquireLimit), 1), most)
@@ -75,9 +75,9 @@ func (f *Fetcher) AcquireZips(most int) int {
 	return most
 }
 
-// priorities ends the rate limit of a flight as soon as a client or a peer waits for it.
+// priorities lifts the rate limit of a background fetch as soon as a client or a peer waits for it.
 type priorities struct {
-	mu      sync.Mutex                      // guards both maps, which have the keys of flights
+	mu      sync.Mutex                      // guards both maps, which are indexed by flight key
 	waiting map[string]int                  // number of waiting requests
 	paced   map[string]*artifact.Background // running flights with a rate limit
 }
@@ -104,7 +104,7 @@ func (p *priorities) wait(key string) (done func()) {
 	}
 }
 
-// begin notes that a flight has a rate limit, until end is called.
+// begin registers a rate-limited fetch. The caller must call end when the fetch has finished.
 func (p *priorities) begin(key string) (b *artifact.Background, end func()) {
 	b = artifact.NewBackground()
 

@@ -15,8 +15,8 @@ import (
 type Ahead struct {
 	Module module.Version
 	Kind   artifact.Kind
-	Slots  fairshare.Taker // the flight takes one of these, and none of the clients' slots
-	Stop   context.Context // when it ends, the fetch is cancelled, unless Wanted reports true
+	Slots  fairshare.Taker // limits concurrency, separately from the fetches for clients
+	Stop   context.Context // cancelling Stop aborts the fetch, unless Wanted reports true
 	Wanted func() bool
 }
 

@@ -4,10 +4,13 @@
 //	Get → openStored | fetchFromPeer                                 a published artifact
 //	    → fetchMissing → askOwner | fetchUpstream → ingest → gate    a new or a lost one
 //
-// The owner of a version fetches it from the upstream for the whole cluster. A flight with the key
-// "ask …" asks the owner, and may then join the flight that asks the upstream. Requests of peers
-// join only the latter. So if two nodes each take the other for the owner, both fetch and neither
-// waits.
+// Concurrent requests for an artifact share one operation, called a flight. Each version also has
+// an owner, the node that fetches it from the upstream for the whole cluster.
+//
+// A client's request joins the flight with the key "ask …", which asks the owner. That flight may
+// in turn join a second one, which downloads from the upstream. Requests from peers join only the
+// second. If two nodes each believe that the other is the owner, they therefore both download, and
+// do not deadlock.
 //
 //   - Every byte has passed this node's gate, whatever its source.
 //   - A quorum of the voters has a blob before its manifest is committed. The syncer then pulls it
@@ -17,7 +20,7 @@
 //   - A node without disk space stores no more blobs. Its peers fetch for its clients, and it
 //     passes the verified bytes on.
 //
-// The package checks no reading rights. Use [modmirror/mirror.Mirror.Open] for that.
+// The package does not check read permissions. Use [modmirror/mirror.Mirror.Open] for that.
 //
 // The packages below it:
 //
@@ -48,33 +51,34 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// Peers are the other nodes of the cluster. All methods must end soon after their context.
+// Peers are the other nodes of the cluster. All methods must return promptly when their context is
+// cancelled.
 type Peers interface {
 	gate.Spreader
 	transfer.Peers
-	// Resolve calls [Fetcher.FetchForPeer] on the owner of mv, or on the next node that answers.
-	// With ok, an error is that node's answer and keeps its class ([artifact.ErrorClass]). If ok
-	// is false, this node must fetch the artifact itself, and err may say why the peers failed.
+	// Resolve calls [Fetcher.FetchForPeer] on the owner of mv, or on the next node that responds.
+	// If ok is true, any error comes from that node and keeps its [artifact.ErrorClass]. If ok is
+	// false, this node must fetch the artifact itself, and err may say why the peers failed.
 	Resolve(ctx context.Context, mv module.Version, k artifact.Kind) (man artifact.Manifest, ok bool, err error)
 }
 
 // Upkeep configures the background work on the store. All fields are optional.
 type Upkeep struct {
-	Changes      upkeep.Catalog         // read by the Keeper
-	Node         string                 // id of this node; a seq of Changes is valid only here
+	Changes      upkeep.Catalog         // the catalog changes that the syncer follows
+	Node         string                 // this node's id; sequence numbers in Changes are local to it
 	Databases    string                 // this node's checksum databases; Changes omits all others
 	Scrub        upkeep.ScrubberConfig  // the caller sets only Every, Limit and Checks
 	Garbage      upkeep.CollectorConfig // New sets Store, Waits, Log and Metrics
 	Bucket       *transfer.Bucket       // one more source of published blobs
-	PullLimit    int64                  // bytes a second of background pulls; 0: no limit
-	AcquireLimit int64                  // the same for Acquire; at least MinAcquireLimit
+	PullLimit    int64                  // rate limit of background pulls in bytes/s; 0 means none
+	AcquireLimit int64                  // rate limit of Acquire; if set, at least MinAcquireLimit
 
-	// For a node that keeps only some zips; see [upkeep.KeeperConfig].
+	// Placement and Origin are set if the node keeps only some zips; see [upkeep.SyncerConfig].
 	Placement func(context.Context) (upkeep.Placement, error)
 	Origin    string
 }
 
-// Load tells background work about the requests of clients.
+// Load reports client activity, so that background work can yield to it.
 type Load interface {
 	// Busy reports whether a request is being answered.
 	Busy() bool
@@ -82,16 +86,16 @@ type Load interface {
 	Answered() uint64
 }
 
-// Config configures a Fetcher. A field is required unless its comment explains nil.
+// Config configures a Fetcher. A field is required unless its comment says that it may be nil.
 type Config struct {
 	Upkeep
 	Site
 	Index     resolve.Index
 	Store     *store.Store
 	Upstream  gate.Upstream  // nil: the mirror is offline
-	Checksums gate.Checksums // may be nil if Upstream is
-	Peers     Peers          // nil: there are none
-	Proofs    gate.Prover    // may be nil if Peers is
+	Checksums gate.Checksums // may be nil if Upstream is nil
+	Peers     Peers          // nil if the node has no peers
+	Proofs    gate.Prover    // may be nil if Peers is nil
 	Private   *private.List  // nil: all modules are public
 	Resolver  *resolve.Resolver
 	Guard     *guard.Guard
@@ -101,11 +105,11 @@ type Config struct {
 	RetryFor    time.Duration          // see [transfer.Config]
 	PassThrough bool                   // without a quorum, serve verified public artifacts uncommitted
 	CheckSpace  func(need int64) error // see [gate.Config]
-	Starved     func() error           // why the peers' commits cannot arrive here now, or nil
+	Starved     func() error           // returns an error while this node cannot receive commits
 
 	Events  *gate.Reporter
 	Log     *slog.Logger
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // may be nil
 	Step    func(step string)     // called after each step, for tests
 }
 
@@ -123,11 +127,11 @@ type Fetcher struct {
 	pending      *pending
 	reviews      reviews
 	priorities   *priorities
-	acquireLimit *rate.Limiter  // nil: none
+	acquireLimit *rate.Limiter  // may be nil
 	inspections  task.Semaphore // limits the checks of blobs that seem damaged
 }
 
-// New returns a Fetcher with its gate, syncer and garbage collector. It starts nothing.
+// New returns a Fetcher with its gate, syncer and garbage collector. It starts no goroutines.
 func New(c Config) (_ *Fetcher, err error) {
 	f := &Fetcher{
 		config:       c,
@@ -198,7 +202,8 @@ func (f *Fetcher) gateConfig() gate.Config {
 		Admissions: c.Flights.MaxZipFetches,
 		Checks:     c.Flights.Checks,
 		Lagging:    c.Flights.Lagging,
-		RecordWait: c.Flights.FetchBudget * 4 / 5, // a peer that waits must still get the reason
+		// Time out before the fetch does, so that a waiting peer still learns the reason.
+		RecordWait: c.Flights.FetchBudget * 4 / 5,
 		Reporter:   c.Events,
 		Log:        c.Log,
 		Metrics:    c.Metrics,

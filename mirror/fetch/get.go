@@ -17,11 +17,27 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
+// This file handles a client's request for one artifact, such as the zip of example.com/m@v1.0.0.
+// Lookup reads the version's manifest from the catalog, and Get then distinguishes three cases.
+//
+// If the manifest lists the zip, the zip is "published". openPublished opens the local copy, or
+// first copies it from a peer or the bucket.
+//
+// If the manifest does not list it, the zip is "new". fetchOnce asks the owner, the node that
+// downloads this version for the whole cluster. There, ingest passes the download to the gate,
+// which verifies, stores and publishes it.
+//
+// If the zip is published but no intact copy is available, it is "lost". This node then downloads
+// it again itself.
+//
+// Concurrent requests for an artifact share a single fetch, called a flight. Variables named "have"
+// hold the manifest as it was before the fetch.
+
 // Artifact is a verified artifact, in memory or in a file. The receiver must call Close.
 type Artifact struct {
 	Ref         artifact.Ref
-	Bytes       []byte   // if File is nil
-	File        *os.File // for a blob
+	Bytes       []byte   // the contents, if File is nil
+	File        *os.File // the open file, if the artifact is stored as a blob
 	Outcome     artifact.Outcome
 	Uncommitted bool // see [Config.PassThrough]
 }
@@ -29,11 +45,11 @@ type Artifact struct {
 // Close closes the file, if there is one.
 func (a Artifact) Close() {
 	if a.File != nil {
-		_ = a.File.Close() // it was only read
+		_ = a.File.Close() // closing a read-only file cannot lose data
 	}
 }
 
-// Load moves the bytes of an artifact into memory, unless it has more than limit.
+// Load reads a.File into a.Bytes and closes it. It does nothing if the size exceeds limit.
 func (a *Artifact) Load(limit int64) error {
 	if a.File == nil || a.Ref.Size > limit {
 		return nil
@@ -66,12 +82,13 @@ func (f *Fetcher) Lookup(ctx context.Context, req artifact.Request) (artifact.Ma
 	return man, err
 }
 
-// Get returns the artifact that req asks for, and fetches it if needed. man is the result of
-// Lookup. id names the request in the log.
+// Get returns the requested artifact, fetching it if necessary. The manifest must come from
+// [Fetcher.Lookup]. The id identifies the request in the log.
 func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Manifest, id string) (Artifact, error) {
 	mv, k := req.Module, req.Kind
 	if k == artifact.Zip {
-		defer f.config.Room.Pin(mv)() // an edge must not drop the zip before it is open
+		// Keep an edge's cache from evicting the zip before we have opened it.
+		defer f.config.Room.Pin(mv)()
 	}
 
 	a, missing := f.openPublished(ctx, man, k)
@@ -94,11 +111,13 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 
 	a, err := f.fetchMissing(ctx, man, k, id)
 	if isLost && (artifact.IsAbsent(err) || artifact.IsRefusal(err)) {
-		// The artifact exists, so a "not found" is an outage. So are different bytes with the same
-		// sum.
+		// The artifact was published, so it exists. If the upstream now answers "not found", or
+		// sends different bytes with the same sum, report an outage by not wrapping that error.
 		err = fmt.Errorf("%w; the upstream: %v", missing, err)
 	}
-	if isLost { // the bucket or a peer may return before the upstream
+	// A retry can succeed as soon as either the upstream or a source of copies (a peer or the
+	// bucket) recovers, so the retry advice takes both errors into account.
+	if isLost {
 		err = retry.Either(err, missing)
 	}
 	return a, err
@@ -115,8 +134,9 @@ func (f *Fetcher) Ensure(ctx context.Context, req artifact.Request, id string) e
 	return err
 }
 
-// Record returns the verified record of a version. A public one needs no artifact. A private
-// version is fetched whole and committed.
+// Record returns the verified checksum record of a version. For a public version, it asks the
+// checksum database. A private version has no record until it is stored, so Record fetches and
+// commits it first.
 func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool, id string) (artifact.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.config.Flights.ClientWait)
 	defer cancel()
@@ -137,8 +157,9 @@ func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool
 	return man.Record, artifact.NotAbsent(err)
 }
 
-// kindToFetch returns the kind whose fetch stores the artifact of kind k. The first fetch of a
-// private version stores all three artifacts, and uses the key, budget and slot of a zip fetch.
+// kindToFetch returns which kind of artifact to fetch in order to obtain kind k. This is normally
+// k. However, the first fetch of a private version stores all three artifacts at once, and is
+// treated as a zip fetch for deduplication, timeouts and concurrency limits.
 func (f *Fetcher) kindToFetch(have artifact.Manifest, k artifact.Kind) artifact.Kind {
 	if have.Record.IsZero() && f.config.Sums == nil && f.config.Private.IsServed(have.Module.Path) {
 		return artifact.Zip
@@ -155,12 +176,14 @@ func (f *Fetcher) knownAbsent(have artifact.Manifest, k artifact.Kind) error {
 	return fmt.Errorf("%s %s: %w", have.Module, k, err)
 }
 
-// fetchMissing fetches an artifact for a client and opens it. have is the current manifest.
+// fetchMissing fetches and opens an artifact for a client, given the version's current manifest.
 func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k artifact.Kind,
 	id string) (Artifact, error) {
 	with := f.kindToFetch(have, k)
 	got, outcome, err := f.fetchOnce(ctx, have, with, id)
-	if with != k && artifact.IsNoZip(err) { // the other artifacts were committed
+	// If the version has no valid zip, its other artifacts were still committed. Ask for the one
+	// that the client wants.
+	if with != k && artifact.IsNoZip(err) {
 		with = k
 		got, outcome, err = f.fetchOnce(ctx, have, k, id)
 	}
@@ -171,7 +194,7 @@ func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k ar
 	switch {
 	case err != nil:
 		return Artifact{}, err
-	case with != k && got.man.Ref(k).IsZero(): // the version came without its info
+	case with != k && got.man.Ref(k).IsZero(): // the zip fetch did not store the info
 		return f.fetchMissing(ctx, got.man, k, id)
 	case with == k && got.bytes != nil:
 		return Artifact{Ref: got.man.Ref(k), Bytes: got.bytes, Outcome: outcome}, nil
@@ -182,8 +205,9 @@ func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k ar
 	return a, artifact.NotAbsent(err)
 }
 
-// fetchOnce runs or joins the flight for an artifact. If have names the artifact, no node has its
-// bytes, and this node asks the upstream itself.
+// fetchOnce starts a fetch of an artifact, or joins one in progress. A new artifact is requested
+// from its owner. If the manifest already lists the artifact, no peer could supply a copy, so this
+// node goes directly to the upstream.
 func (f *Fetcher) fetchOnce(ctx context.Context, have artifact.Manifest, k artifact.Kind,
 	id string) (got fetched, outcome artifact.Outcome, err error) {
 	mv := have.Module
@@ -192,7 +216,7 @@ func (f *Fetcher) fetchOnce(ctx context.Context, have artifact.Manifest, k artif
 
 	err = f.config.Store.Err()
 	switch {
-	case err != nil: // the bytes could not be stored
+	case err != nil: // the store cannot write, so a fetch would be pointless
 	case f.config.Peers != nil && have.Ref(k).IsZero():
 		job := f.askJob(mv, k, f.config.Flights.Asks)
 		got, outcome, err = flight.Do(ctx, job, func(ctx context.Context) (fetched, error) {
@@ -212,22 +236,24 @@ func (f *Fetcher) fetchOnce(ctx context.Context, have artifact.Manifest, k artif
 	return got, outcome, err
 }
 
-// fetchUpstream runs or joins the flight that asks the upstream. It ends that flight's rate limit.
+// fetchUpstream starts a download from the upstream, or joins one in progress. If it joins a
+// background download, it lifts the rate limit.
 func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifact.Kind,
 	id string) (fetched, artifact.Outcome, error) {
 	key, flights := flight.Key(k, mv), f.config.Flights
 	defer f.priorities.wait(key)()
 	job := flights.Job(key, flights.Budget(k), flights.Slots(k))
 	return flight.Do(ctx, job, func(ctx context.Context) (fetched, error) {
-		if err := f.pending.errorOf(k, mv); err != nil { // fetched for a peer meanwhile
+		// A fetch for a peer may have finished in the meantime and be waiting for a quorum.
+		if err := f.pending.errorOf(k, mv); err != nil {
 			return fetched{}, err
 		}
 		return f.ingest(ctx, mv, k, id, nil)
 	})
 }
 
-// ingest takes an artifact from the upstream through the gate, unless it was stored meanwhile. It
-// caches a "not found". A nil pace means no rate limit.
+// ingest downloads, verifies and publishes an artifact, unless it was stored in the meantime. It
+// caches a "not found" error. A nil pace means no rate limit.
 func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind, id string,
 	pace gate.Pacer) (_ fetched, err error) {
 	defer func() { err = f.config.Resolver.NoteAbsent(flight.Key(k, mv), mv.Path, err) }()
@@ -240,11 +266,15 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 		return fetched{}, err
 	}
 
-	if a, err := f.openStored(ctx, have, k); err == nil || gate.IsForged(err) { // no fetch repairs a forgery
+	// Stop if the artifact is stored by now. Also stop if it is forged (the published bytes do not
+	// match the checksum record), because fetching again cannot repair that.
+	if a, err := f.openStored(ctx, have, k); err == nil || gate.IsForged(err) {
 		a.Close()
 		return fetched{have, a.Bytes}, err
 	}
-	if resolve.IsUnlisted(f.config.Private, have) { // the public upstream would learn its name
+	// This node has no source configured for this private module. Falling back to the public
+	// upstream would leak the module path.
+	if resolve.IsUnlisted(f.config.Private, have) {
 		return fetched{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
 			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
 	}
@@ -266,5 +296,5 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 // published is called after an artifact of mv has reached this node's catalog.
 func (f *Fetcher) published(ctx context.Context, mv module.Version) {
 	f.config.Resolver.Published(ctx, mv)
-	f.pending.wake.Notify() // the commit shows that there is a quorum
+	f.pending.wake.Notify() // there is a quorum, so retry any pending commits
 }

@@ -22,12 +22,13 @@ import (
 // MaxImports is how many versions a node imports at a time.
 const MaxImports = 64
 
-// An import takes a processor for some milliseconds, and so delays the requests of a busy node.
+// Importing a version uses several milliseconds of CPU time, which delays client requests on a busy
+// node. Imports therefore pause while clients are active.
 const (
-	importPause     = 20 * time.Millisecond // between two versions while clients send requests
-	importQuiet     = 2 * time.Second       // after this time without a request, imports run at full speed
+	importPause     = 20 * time.Millisecond // length of one pause
+	importQuiet     = 2 * time.Second       // idle time after which imports run at full speed
 	busyRequests    = 20                    // this many requests during a pause cause another pause
-	maxImportPauses = 12                    // for one version, so that an import ends under any load
+	maxImportPauses = 12                    // per version, so that imports finish under any load
 )
 
 // Importer stores versions that no client has asked for: those of another store, and new tags.
@@ -67,7 +68,8 @@ func (im *Importer) unlessRemoved(ctx context.Context, mv module.Version) (man a
 	return im.f.catalog.Manifest(ctx, mv)
 }
 
-// Lacks reports whether a blob of man is published, and missing on this node. An import restores it.
+// Lacks reports whether an artifact is a published blob that this node should have but does not.
+// Importing the version restores such a blob.
 func (im *Importer) Lacks(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
 	ref := man.Ref(k)
 	if ref.IsZero() || !k.IsBlob(ref.Size) || im.f.config.Store.Has(ref) {
@@ -89,7 +91,7 @@ func (im *Importer) restore(ctx context.Context, have artifact.Manifest, o gate.
 	return nil
 }
 
-// checkName returns an error if the mirror stores no version with this name.
+// checkName returns an error if the mirror does not accept this module path and version.
 func (im *Importer) checkName(mv module.Version) error {
 	c := &im.f.config
 	if _, err := c.Guard.AudienceOf(mv.Path); err != nil || c.Resolver.IsUnlisted(mv.Path) {
@@ -106,9 +108,11 @@ func (im *Importer) checkName(mv module.Version) error {
 	return nil
 }
 
-// privateSuffix returns the private module path at the end of a path that matches no entry, or "".
-// A directory above the root of a store, such as athens.old, looks like a host. A lookup would
-// reveal the names below it.
+// privateSuffix returns the private module path that is a suffix of a seemingly public path, or "".
+//
+// Such paths arise when an operator imports the parent directory of a store. In
+// athens.old/corp.example/secret, the directory athens.old looks like a host name. Looking that
+// path up in the public checksum database would leak the private name.
 func (im *Importer) privateSuffix(path string) string {
 	entries := im.f.config.Private
 	if entries.Of(path) != nil {
@@ -161,7 +165,8 @@ func (im *Importer) ImportOne(ctx context.Context, u Upload) error {
 	})
 }
 
-// begin does the work before the gate, and returns the manifest to which the gate adds u.
+// begin checks that the upload is allowed, and restores any of its blobs that are missing locally.
+// It returns the manifest to which the uploaded files will be added.
 func (im *Importer) begin(ctx context.Context, u Upload) (artifact.Manifest, error) {
 	have, err := im.admit(ctx, u)
 	if err != nil {
@@ -201,7 +206,8 @@ func (im *Importer) admit(ctx context.Context, u Upload) (artifact.Manifest, err
 	return have, c.Guard.MayStore(ctx, have, artifact.Zip)
 }
 
-// inFlight calls work with one of the slots, until the caller leaves or the disk fails.
+// inFlight waits for a free import slot and calls work. It cancels the work if the caller's context
+// is cancelled or the disk fails.
 func (im *Importer) inFlight(caller context.Context, work func(context.Context) error) error {
 	flights := im.f.config.Flights
 	err := flights.Run("import", flights.ZipBudget, im.slots, func(ctx context.Context) error {
@@ -213,7 +219,8 @@ func (im *Importer) inFlight(caller context.Context, work func(context.Context) 
 	return importFailure(err)
 }
 
-// importFailure gives err the class that the command acts on.
+// importFailure converts err for the import command. A full disk becomes [artifact.ErrNoSpace], and
+// the result never matches "not found".
 func importFailure(err error) error {
 	if disk.IsFull(err) {
 		return fmt.Errorf("%v: %w", err, artifact.ErrNoSpace)
@@ -248,11 +255,12 @@ func (im *Importer) yield(ctx context.Context) {
 	}
 }
 
-// Pushed is [resolve.Resolver.Pushed].
+// Pushed calls [resolve.Resolver.Pushed].
 func (im *Importer) Pushed(ctx context.Context, root string) { im.f.config.Resolver.Pushed(ctx, root) }
 
-// FetchTag fetches a private version from its source, despite a cached "not found". A push event
-// has the capitals of the repository's name. If the go.mod has others, FetchTag uses those.
+// FetchTag fetches a private version from its source, ignoring any cached "not found". A push event
+// spells the path like the repository name. If the go.mod capitalizes it differently, FetchTag
+// retries with that spelling.
 func (im *Importer) FetchTag(ctx context.Context, mv module.Version) error {
 	ctx = fairshare.For(ctx, "webhook")
 	err := im.fetchTag(ctx, mv)
@@ -264,7 +272,7 @@ func (im *Importer) FetchTag(ctx context.Context, mv module.Version) error {
 	if failed != nil {
 		return err
 	}
-	info, _ := artifact.ParseInfo(latest.Body) // the mirror keeps canonical infos only
+	info, _ := artifact.ParseInfo(latest.Body) // the resolver has already validated the info
 	if path := info.Spelling(); path != "" && names.Canonical(path) == names.Canonical(mv.Path) {
 		return im.fetchTag(ctx, module.Version{Path: path, Version: mv.Version})
 	}

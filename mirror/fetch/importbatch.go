@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// batchTime is the time after which a batch begins no further version. Slow lookups, or the pauses
-// for clients, would otherwise keep its first versions uncommitted for minutes.
+// batchTime limits how long a batch keeps starting work on more versions. Without it, slow lookups
+// or pauses for clients could leave the first versions uncommitted for minutes.
 const batchTime = 5 * time.Second
 
 var (
@@ -30,8 +30,9 @@ type batched struct {
 	err     error
 }
 
-// ImportBatch is [Importer.ImportOne] for versions that share their commits. jobs is the number of
-// concurrent checks. It returns an error for each version, which is nil once that is committed.
+// ImportBatch is like [Importer.ImportOne], but commits several versions together. The jobs
+// argument limits the number of concurrent checks. The result has one error per upload, which is
+// nil if the version was committed.
 func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int) []error {
 	open, cancel := context.WithTimeout(ctx, batchTime)
 	defer cancel()
@@ -91,7 +92,9 @@ func (im *Importer) publishBatch(ctx context.Context, batch []batched) {
 		if b.err == nil {
 			b.err = importFailure(b.staged.Err)
 		}
-		if errors.Is(b.err, context.Canceled) { // a caller that is still there sends it again
+		// Report cancellation as a temporary error, so that a caller that is still connected sends
+		// the version again.
+		if errors.Is(b.err, context.Canceled) {
 			b.err = flight.ErrClosing
 		}
 		if b.err == nil {

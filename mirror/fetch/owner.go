@@ -17,12 +17,13 @@ import (
 )
 
 const (
-	catalogWait = 30 * time.Second      // for a peer's commit to arrive here
+	catalogWait = 30 * time.Second      // how long to wait for a peer's commit to reach this node
 	catalogPoll = 50 * time.Millisecond // how often awaitCommit reads the catalog without a wake-up
 )
 
-// FetchForPeer answers [Peers.Resolve]. It fetches an artifact from the upstream, or joins that
-// fetch, and returns the committed manifest. It asks no peer. Its errors are those of Get.
+// FetchForPeer is the server side of [Peers.Resolve]. It fetches an artifact from the upstream, or
+// joins a fetch in progress, and returns the committed manifest. It never forwards the request to
+// another peer. It returns the same errors as [Fetcher.Get].
 func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifact.Kind) (artifact.Manifest, error) {
 	if err := f.checkRequest(mv, k); err != nil {
 		return artifact.Manifest{}, err
@@ -48,7 +49,9 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 
 	with := f.kindToFetch(have, k)
 	got, _, err := f.fetchUpstream(writing, mv, with, "peer")
-	if with != k && artifact.IsNoZip(err) { // the other artifacts were committed
+	// If the version has no valid zip, its other artifacts were still committed. Ask for the one
+	// that the peer wants.
+	if with != k && artifact.IsNoZip(err) {
 		with = k
 		got, _, err = f.fetchUpstream(writing, mv, k, "peer")
 	}
@@ -56,7 +59,7 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 		return have, fmt.Errorf("%s %s: %w", mv, k, err)
 	}
 
-	if with != k && got.man.Ref(k).IsZero() { // the version came without its info
+	if with != k && got.man.Ref(k).IsZero() { // the zip fetch did not store the info
 		return f.FetchForPeer(ctx, mv, k)
 	}
 	return got.man, nil
@@ -68,7 +71,8 @@ func (f *Fetcher) checkRequest(mv module.Version, k artifact.Kind) error {
 	return cmp.Or(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k}.Validate(), refused)
 }
 
-// askJob is the job of askOwnerOrUpstream. Its budget covers both attempts.
+// askJob returns the job under which askOwnerOrUpstream runs. Its timeout is long enough to try the
+// owner first and then the upstream.
 func (f *Fetcher) askJob(mv module.Version, k artifact.Kind, slots fairshare.Taker) flight.Job {
 	return f.config.Flights.Job("ask "+flight.Key(k, mv), 2*f.config.Flights.Budget(k)+catalogWait, slots)
 }
@@ -121,8 +125,8 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 	return got, true, err
 }
 
-// reportRefusal reports an event if an artifact failed a peer's verification. The event of a
-// private module would be empty.
+// reportRefusal reports an event if an artifact failed verification on a peer. It skips private
+// modules, because their events would contain no details.
 func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 	peer, ok := errors.AsType[*artifact.PeerError](err)
 	if ok && artifact.IsRefusal(err) && !f.config.Private.IsPrivate(mv.Path) {
@@ -131,8 +135,8 @@ func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 	}
 }
 
-// awaitCommit waits until this node's catalog has an artifact that a peer has committed. Clients
-// get only the artifact that this catalog names, whatever the peer said.
+// awaitCommit waits until an artifact that a peer has committed appears in the local catalog. The
+// local catalog, not the peer's response, determines which bytes clients receive.
 func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact.Kind) (fetched, error) {
 	budget := f.config.Flights.Budget(k) + catalogWait
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: catalogWait})
@@ -151,7 +155,9 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 		}
 		if !have.Ref(k).IsZero() {
 			f.published(ctx, mv)
-			if k == artifact.Zip { // the clients of a private version may want only its info
+			// Do not copy the zip to this node yet. A private version is always fetched as a zip,
+			// even if the waiting clients want only its info.
+			if k == artifact.Zip {
 				return fetched{man: have}, nil
 			}
 			a, err := f.openPublished(ctx, have, k)

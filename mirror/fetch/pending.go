@@ -21,15 +21,16 @@ import (
 )
 
 const (
-	maxPending      = 1024 // further artifacts are served and forgotten
+	maxPending      = 1024 // beyond this, artifacts are served but not queued for a commit
 	maxPendingBytes = 64 << 20
 
 	firstCommitRetry, lastCommitRetry = time.Second, 30 * time.Second
 )
 
-// pending has the verified artifacts that wait for a quorum. The list is in memory, because a file
-// would have to pass the gate again. After a restart, the next request fetches the artifact again.
-// Until then its blob has no manifest, and may be collected.
+// pending holds the verified artifacts that are waiting for a quorum. The list is kept only in
+// memory, because anything read back from disk would have to be verified again. After a restart,
+// the next request refetches the artifact. Until then no manifest refers to its blob, which may be
+// garbage collected.
 type pending struct {
 	log  *slog.Logger
 	wake task.Signal // makes CommitPending try again now
@@ -50,7 +51,7 @@ func removePendingFiles(s *store.Store, log *slog.Logger) {
 	}
 }
 
-// cost returns the approximate memory of v, in bytes.
+// cost returns the approximate memory use of v, in bytes.
 func cost(v *gate.Verified) int64 { return int64(len(v.Small)+len(v.Manifest.Record.Text)) + 1<<10 }
 
 func (p *pending) add(v *gate.Verified) {
@@ -78,7 +79,7 @@ func (p *pending) logOf(v *gate.Verified) *slog.Logger {
 	return p.log.With("module", v.Manifest.Module.Path, "version", v.Manifest.Module.Version, "kind", v.Kind)
 }
 
-// find is get for a caller that holds mu.
+// find is like get, but the caller must hold p.mu.
 func (p *pending) find(k artifact.Kind, mv module.Version) *gate.Verified {
 	for _, v := range p.items {
 		if v.Kind == k && v.Manifest.Module == mv {
@@ -123,8 +124,8 @@ func (f *Fetcher) ServesUncommitted(modulePath string) bool {
 	return f.config.PassThrough && !f.config.Private.IsServed(modulePath)
 }
 
-// keepUncommitted adds the verified artifact in the error of an ingest to the pending list. If the
-// artifact may not be served, the returned error no longer contains it.
+// keepUncommitted queues the artifact for a later commit if err is a [gate.UncommittedError]. If
+// PassThrough is off, it returns only the underlying error, so that the artifact is not served.
 func (f *Fetcher) keepUncommitted(err error) error {
 	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
 		if !f.config.PassThrough {
@@ -157,7 +158,7 @@ func (f *Fetcher) Pending() []*gate.Verified {
 	return slices.Clone(f.pending.items)
 }
 
-// CommitPending commits the pending artifacts whenever there is a quorum, until ctx ends. An
+// CommitPending commits the pending artifacts whenever there is a quorum, until ctx is done. An
 // artifact that conflicts with a peer's commit raises an alarm and is dropped.
 func (f *Fetcher) CommitPending(ctx context.Context) {
 	for wait := firstCommitRetry; ctx.Err() == nil; {
@@ -177,8 +178,8 @@ func (f *Fetcher) CommitPending(ctx context.Context) {
 	}
 }
 
-// CommitOnce tries each pending artifact until one finds no quorum. It reports whether none is
-// left.
+// CommitOnce tries to commit each pending artifact, and stops early if there is no quorum. It
+// reports whether all of them were dealt with.
 func (f *Fetcher) CommitOnce(ctx context.Context) bool {
 	left := false
 	for _, v := range f.Pending() {

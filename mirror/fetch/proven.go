@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// admitProven is admit for a public version that comes with its record. The go.mod of a refused
-// version can be imported, because builds of other versions need it.
+// admitProven is the part of [Importer.admit] for a public version that is uploaded with its
+// record. It accepts the go.mod of a refused version, because builds of other versions need it.
 func (im *Importer) admitProven(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
 	if im.IsPrivate(o.Module.Path) {
 		return man, fmt.Errorf("it is private in this mirror, and public in the source: %w", artifact.ErrPolicy)
@@ -27,8 +27,9 @@ func (im *Importer) admitProven(ctx context.Context, o gate.Offer) (man artifact
 	return im.f.catalog.Manifest(ctx, o.Module)
 }
 
-// admitGoMod is admit for the go.mod and the info of a private version, which may be refused or
-// removed. Its record gets the hash in o.ZipSum, so the zip can follow later.
+// admitGoMod is the part of [Importer.admit] for a private version that is uploaded without its
+// zip. The version may be refused or removed. The record takes the zip's hash from o.ZipSum, so
+// that the zip can be imported later.
 func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
 	mv := o.Module
 	if o.Mod == nil || o.Zip != nil {
@@ -50,8 +51,9 @@ func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.
 	return have.Merge(man)
 }
 
-// checkAllowed returns an error if the rules refuse the zip of mv. A version of unknown age passes:
-// an offline mirror could not fetch it when a hold ends. Holds do not apply to a stored zip.
+// checkAllowed returns an error if the rules refuse the zip of mv. It accepts a version of unknown
+// age, because an offline mirror could not fetch it later, once it is old enough. The minimum age
+// no longer applies when the zip is stored.
 func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	m, err := im.f.config.Guard.Module(ctx, mv.Path)
 	if err == nil {
@@ -63,7 +65,7 @@ func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	return err
 }
 
-// ImportListing is [resolve.Resolver.ImportListing].
+// ImportListing calls [resolve.Resolver.ImportListing].
 func (im *Importer) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
 	return im.f.config.Resolver.ImportListing(ctx, path, list, latest, at)
 }

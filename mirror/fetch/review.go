@@ -14,18 +14,20 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// Limits of the review copies on one node.
+// Limits on the temporary zips that a node keeps for [Fetcher.Review].
 const (
 	maxReviews     = 8
-	maxReviewBytes = 1 << 30 // two zips of the largest size fit
+	maxReviewBytes = 1 << 30 // enough for two zips of the maximum size
 	reviewTime     = 30 * time.Minute
 )
 
-// Review returns a verified zip that the rules do not let into the store. The version must have a
-// published record. The caller must check the reader's rights and the removals.
+// Review downloads and verifies a zip that the policy refuses, so that a person can inspect it. The
+// version must have a published record. The caller must check that the reader has access and that
+// the version has not been removed.
 //
-// The zip is a temporary file on this node, which no manifest names. So clients, peers, edges,
-// bundles and backups cannot reach it. Storing it would also end a hold, which spares stored zips.
+// The zip is a local temporary file to which no manifest refers, so clients, peers, edges, bundles
+// and backups cannot reach it. Storing it normally would also bypass the policy's minimum age,
+// which does not apply to stored zips.
 func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Artifact, error) {
 	man, err := f.Lookup(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip})
 	switch {
@@ -60,7 +62,7 @@ func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Art
 	return Artifact{}, fmt.Errorf("other reviews have displaced its copy: %w", artifact.ErrUnavailable)
 }
 
-// reviews keeps the review copies, so that the pages of one review share a download.
+// reviews caches the zips under review, so that viewing several pages needs only one download.
 type reviews struct {
 	mu     sync.Mutex
 	copies []*reviewCopy // guarded by mu; oldest first
@@ -85,7 +87,7 @@ func (r *reviews) open(key string) (Artifact, bool) {
 	return Artifact{}, false
 }
 
-// add keeps zip until reviewTime has passed, ctx ends, or newer copies need its room.
+// add caches a zip until reviewTime has passed, ctx is cancelled, or newer zips evict it.
 func (r *reviews) add(ctx context.Context, key string, zip gate.Temporary) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// Site configures a node whose only upstream is a centre that it obeys. The zero value is for all
-// other nodes.
+// Site configures a node at a remote site, which fetches only from a central mirror and applies
+// that mirror's rules. All other nodes use the zero value.
 type Site struct {
 	Sums gate.Sums         // the centre's sums of private versions
 	Room *upkeep.EdgeCache // nil: the node keeps all zips
@@ -22,8 +22,8 @@ type Site struct {
 	ForgetZip func(context.Context, module.Version) error
 }
 
-// ingestOrReplace is [gate.Gate.Ingest]. If the centre has other bytes for a zip that this edge has
-// dropped, as after a restore, the edge takes them. Their sum is the same.
+// ingestOrReplace is like [gate.Gate.Ingest], but lets an edge replace a zip that it has evicted.
+// The centre may by now have different bytes with the same sum, for example after a restore.
 func (f *Fetcher) ingestOrReplace(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string,
 	pace gate.Pacer) (artifact.Manifest, []byte, error) {
 	man, b, err := f.gate.Ingest(ctx, have, k, id, pace)
@@ -62,8 +62,8 @@ func (u withinRoom) Fetch(ctx context.Context, m module.Version, k artifact.Kind
 	})
 }
 
-// Cached returns those of the held versions of a module that need no upstream. An edge keeps the
-// manifests of the zips that it drops.
+// Cached returns the subset of the given versions that can be served without the upstream. On an
+// edge, a manifest is not enough, because it remains after the zip is evicted.
 func (f *Fetcher) Cached(ctx context.Context, path string, held []string) (cached []string) {
 	if f.config.Room == nil {
 		return held

@@ -31,8 +31,8 @@ type Upstream interface {
 // concerns the mirror's credentials, not the client's. So the client gets a 502, which is not
 // cached, and the operator gets an alarm.
 type Sources struct {
-	// Repeated says that failed requests are repeated. A single failure then raises no alarm.
-	// Set it before the first use.
+	// Repeated indicates that the caller retries failed requests, in which case an isolated failure
+	// raises no alarm. Set it before the first use.
 	Repeated bool
 
 	upstream Upstream
@@ -41,9 +41,9 @@ type Sources struct {
 	failures *prometheus.CounterVec
 
 	mu       sync.Mutex           // guards the fields below; the keys are the patterns of entries
-	alarmed  map[string]time.Time // the last alarm
+	alarmed  map[string]time.Time // time of the last alarm
 	refused  map[string]refusal   // the last refusal
-	followed uint64               // 1 + the epoch of the entries that followEntries saw last
+	followed uint64               // last epoch seen by followEntries, plus 1; 0 means none
 }
 
 type refusal struct {
@@ -52,13 +52,15 @@ type refusal struct {
 }
 
 const (
-	// refusalTTL is how long a refusal counts, unless the source answers for the same path. An
-	// answer for another path proves nothing: a credential can lack the right to one repository.
+	// refusalTTL is how long a refusal is remembered, unless the source later answers for the same
+	// path. Success for another path proves nothing, because a credential can lack access to a
+	// single repository.
 	refusalTTL    = 30 * time.Minute
-	alarmInterval = time.Minute // least time between two alarms about one entry
+	alarmInterval = time.Minute // minimum time between alarms about the same entry
 )
 
-// NewSources wraps up. If up is nil, only Refusing may be called. metrics may be nil.
+// NewSources wraps an upstream. If the upstream is nil, only [Sources.Refusing] may be called. The
+// metrics argument may be nil.
 func NewSources(up Upstream, l *private.List, events *gate.Reporter, metrics prometheus.Registerer) *Sources {
 	var set metric.Set
 	failures := set.CounterVec("modmirror_mirror_private_source_failures_total",
@@ -72,8 +74,9 @@ func NewSources(up Upstream, l *private.List, events *gate.Reporter, metrics pro
 	return s
 }
 
-// followEntries forgets the refusals of entries that are gone, and makes the counters of new
-// ones, so that their first failure is an increase. The caller holds s.mu, if s is shared.
+// followEntries catches up with changes to the private configuration. It forgets the refusals of
+// removed entries. It creates zero counters for new ones, so that Prometheus sees their first
+// failure as an increase. The caller must hold s.mu, except during construction.
 func (s *Sources) followEntries() {
 	epoch := s.private.Epoch() + 1
 	if epoch == s.followed || s.upstream == nil {
@@ -176,7 +179,7 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	return err
 }
 
-// alarm counts a failure and tells the operator. It hides the module name, which err may have.
+// alarm counts a failure and notifies the operator. It redacts private module paths from err.
 func (s *Sources) alarm(match, reason, problem string, err error) {
 	s.failures.WithLabelValues(reason, match).Inc()
 
@@ -195,8 +198,9 @@ func (s *Sources) alarm(match, reason, problem string, err error) {
 	}
 }
 
-// credentialsError tells a client that a source refuses this node. A peer may have other
-// credentials. Only the log names the file of the credential.
+// credentialsError tells a client that a source rejects this node's credentials. It is specific to
+// the node, because a peer may have different ones. It omits the name of the credential file, which
+// appears only in the log.
 type credentialsError struct{ match string }
 
 func (e *credentialsError) Error() string {

@@ -33,8 +33,9 @@ func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k ar
 	return f.fetchFromPeer(ctx, man, k, err)
 }
 
-// openStored opens an artifact in the catalog or on this disk. The error matches fs.ErrNotExist if
-// man does not name it, and artifact.ErrDamaged if the store should have it and does not.
+// openStored opens an artifact from the catalog or the local disk. The error matches fs.ErrNotExist
+// if the manifest does not list the artifact. It matches artifact.ErrDamaged if the artifact is
+// listed, but is missing or corrupt.
 func (f *Fetcher) openStored(ctx context.Context, man artifact.Manifest, k artifact.Kind) (a Artifact, err error) {
 	a.Ref = man.Ref(k)
 	if a.Ref.IsZero() {
@@ -57,19 +58,19 @@ func (f *Fetcher) openStored(ctx context.Context, man artifact.Manifest, k artif
 	return a, nil
 }
 
-// notCached is the error for a missing zip on a node that keeps only some. The zip is then fetched
-// like a lost one.
+// notCached is the error for a missing zip on a node that keeps only some zips. It wraps
+// [upkeep.ErrMissing], so that the zip is fetched in the same way as a lost one.
 type notCached struct{}
 
 func (notCached) Error() string { return "published, but not in this node's cache" }
 func (notCached) Unwrap() error { return upkeep.ErrMissing }
 
-// fetchFromPeer pulls and opens a blob. If no peer has it, the error wraps lost, which is the error
-// of openStored.
+// fetchFromPeer copies a blob from a peer or the bucket, and opens it. If none has the blob, it
+// wraps the given error, which says why the local copy could not be opened.
 func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 	lost error) (Artifact, error) {
 	if f.config.Placement != nil {
-		defer f.config.Store.Reserve(man.Ref(k).Digest)() // the cache must not drop it before it is open
+		defer f.config.Store.Reserve(man.Ref(k).Digest)() // prevent eviction until the blob is open
 	}
 
 	unstored, err := f.puller.Pull(ctx, man, k)
@@ -93,9 +94,9 @@ func (f *Fetcher) OpenZip(ctx context.Context, man artifact.Manifest) (*os.File,
 	return a.File, err
 }
 
-// refill gets a blob for the syncer. It asks the upstream only if every peer says that it lacks
-// the blob, or if this node has lost it. So nodes that are merely behind do not all ask the
-// upstream.
+// refill fetches a blob for the syncer. It falls back on the upstream only if every peer reports
+// that it lacks the blob, or if this node has lost its copy. This keeps nodes that are merely
+// catching up from all downloading from the upstream.
 func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
 	ctx, cancel := f.puller.RefillContext(ctx, man.Ref(k).Size)
 	defer cancel()
@@ -119,8 +120,8 @@ func (f *Fetcher) damageJob(d artifact.Digest) flight.Job {
 	return f.config.Flights.Job("damaged "+d.String(), f.config.Flights.ZipBudget, f.inspections)
 }
 
-// setAside asks the syncer to check an unreadable blob and move it away, and waits for that. If the
-// blob cannot be moved, the right bytes replace it in place.
+// setAside has the syncer check an unreadable blob and quarantine it, and waits for the result.
+// Errors are ignored: if the blob cannot be moved, the repair overwrites it.
 func (f *Fetcher) setAside(ctx context.Context, man artifact.Manifest, k artifact.Kind, why error) {
 	_, _, _ = flight.Do(ctx, f.damageJob(man.Ref(k).Digest), func(ctx context.Context) (any, error) {
 		return nil, f.Keeper.Unreadable(ctx, man, k, why)
@@ -138,8 +139,8 @@ func (f *Fetcher) ReportShortRead(d artifact.Digest) {
 	f.reportDamage(d, upkeep.ByRead, fmt.Errorf("an answer was cut short: %w", artifact.ErrDamaged))
 }
 
-// reportForged tells the syncer about a forged blob, so that this node does not count its change as
-// stored. It does not wait.
+// reportForged tells the syncer that a published blob does not match its checksum record, so that
+// this node does not count it as stored. It does not wait.
 func (f *Fetcher) reportForged(man artifact.Manifest, k artifact.Kind) {
 	job := f.config.Flights.Job("forged "+flight.Key(k, man.Module), f.config.Flights.FetchBudget, f.inspections)
 	flight.Start(job, func(ctx context.Context) (any, error) { return nil, f.Keeper.Forged(ctx, man, k) })

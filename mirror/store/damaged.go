@@ -15,8 +15,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Limits of the damaged files that were replaced, or that no manifest names. The oldest are deleted
-// first.
+// Limits on how many damaged files are kept after they have been replaced or are no longer needed.
+// The oldest are deleted first.
 const (
 	DamagedFiles = 16
 	DamagedBytes = 256 << 20
@@ -31,29 +31,30 @@ type Damage string
 const (
 	Intact     Damage = ""
 	Missing    Damage = "missing"    // no file exists
-	WrongBytes Damage = "bytes"      // the bytes do not have their digest
+	WrongBytes Damage = "bytes"      // the contents do not match the digest
 	Unreadable Damage = "unreadable" // the disk returns an error
 )
 
-// Damaged describes a condemned blob. It is stored in quarantine/damaged/<digest>.json.
+// Damaged describes a blob that [Store.Condemn] has set aside. It is stored in
+// quarantine/damaged/<digest>.json.
 type Damaged struct {
 	Time    time.Time `json:"time"`
 	Damage  Damage    `json:"damage"`
 	Reason  string    `json:"reason"`
-	Digest  string    `json:"digest"`            // the digest of the original bytes; also the name of the damaged file
+	Digest  string    `json:"digest"`            // the expected digest, which is also the file name
 	Size    int64     `json:"size"`              // the size of the damaged file; -1 if unknown
-	Unnamed bool      `json:"unnamed,omitempty"` // the blob needs no repair; see [Store.Unnamed]
+	Unnamed bool      `json:"unnamed,omitempty"` // the blob needs no repair; see [Store.MarkUnneeded]
 
-	Replaced bool `json:"-"` // the store has the right bytes again
+	Replaced bool `json:"-"` // the store has an intact copy again
 }
 
 // Condemn reads the blob d again and, if it is still damaged, moves it to quarantine/damaged. It
 // returns Intact if the caller's failed read was transient, or if the blob was replaced meanwhile.
 // Open files stay readable. Afterwards the blob is missing, so this node does not acknowledge it.
 //
-// A damaged file needs no additional space, so it is kept until the blob is replaced: it may be
-// the last copy, and the disk may read it later. Then DamagedFiles and DamagedBytes apply. They
-// are separate from the limits of the quarantine, so that neither kind of evidence evicts the
+// The damaged file is kept at least until the blob is replaced. It takes no extra space, may be the
+// last copy, and may become readable again. After that, DamagedFiles and DamagedBytes apply. These
+// limits are separate from those for rejected downloads, so that neither kind of file evicts the
 // other.
 //
 // The description is written before the rename, so no file lacks one. After a crash before the
@@ -76,7 +77,8 @@ func (s *Store) Condemn(ctx context.Context, d artifact.Digest, reason string) (
 	return damage, s.damaged.trim()
 }
 
-// inspect reads the blob d, and returns its damage and its file. After an error, both are unknown.
+// inspect reads a blob, and returns the kind of damage and the identity of the file that it read.
+// Both are meaningless if there is an error.
 func (q *damagedShelf) inspect(ctx context.Context, d artifact.Digest) (Damage, fileID, error) {
 	s := q.s
 	fi, err := s.root.Lstat(blobName(d))
@@ -121,8 +123,8 @@ func (s *Store) Damaged() ([]Damaged, error) {
 	return s.damaged.list()
 }
 
-// MarkUnneeded records that no manifest names a condemned blob, or that this node need not store it. No
-// repair will replace it, so the limits apply to it from now on.
+// MarkUnneeded records that a damaged blob will not be repaired, because no manifest refers to it
+// or this node need not store it. From then on it counts towards DamagedFiles and DamagedBytes.
 func (s *Store) MarkUnneeded(d artifact.Digest) error {
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
@@ -141,7 +143,8 @@ func (s *Store) MarkUnneeded(d artifact.Digest) error {
 // damagedShelf is the directory quarantine/damaged. It is created on first use.
 type damagedShelf struct{ shelf }
 
-// add moves the blob d here if its file is still id, and returns the blob's current damage.
+// add moves a blob to quarantine/damaged, provided that it is still the file identified by id. It
+// returns the blob's current state.
 func (q *damagedShelf) add(d artifact.Digest, id fileID, about Damaged) (Damage, error) {
 	if err := q.s.Err(); err != nil {
 		return about.Damage, err
@@ -193,7 +196,7 @@ func (q *damagedShelf) list() ([]Damaged, error) {
 	return held, nil
 }
 
-// trim applies the limits to the files that were replaced, or that no manifest names.
+// trim deletes the oldest replaced or unneeded files until the rest are within the limits.
 func (q *damagedShelf) trim() error {
 	held, err := q.list()
 	if err != nil {

@@ -36,12 +36,13 @@ type directory struct {
 // Dir returns the data directory.
 func (d *directory) Dir() string { return d.dir }
 
-// Share tells the store that f describes its disk; see [disk.Latch.Share]. It must be called
-// before the store is used.
+// Share connects the store to the shared health state of its disk; see [disk.Latch.Share]. It must
+// be called before the store is used.
 func (d *directory) Share(f *disk.Health) { d.latched.Share(f) }
 
-// Fault stops all writes because of err, and returns the store's first fault. A lack of file
-// descriptors or memory stops nothing. Owners of other files in the data directory call it too.
+// Fault disables all further writes because of err, and returns the store's first fault. Running
+// out of file descriptors or memory is transient, and does not disable writes. Other packages that
+// write to the data directory call Fault too.
 func (d *directory) Fault(what string, err error) error {
 	if disk.IsTransient(err) {
 		return fmt.Errorf("%s: %v: %w", what, err, artifact.ErrUnavailable)
@@ -50,8 +51,9 @@ func (d *directory) Fault(what string, err error) error {
 	return d.latched.Fail(fault)
 }
 
-// Writing returns a context that ends when the store stops writing, even temporarily. Its cause is
-// the result of Err. A caller uses it to stop waiting for bytes that could not be stored.
+// Writing returns a context that is cancelled when the store stops accepting writes, even
+// temporarily. Its cause is the result of Err. Callers use it to stop waiting for downloads that
+// could not be stored anyway.
 func (d *directory) Writing() context.Context { return d.latched.Writing() }
 
 // Full returns when a write last failed for lack of space, or zero. An exhausted quota shows only
@@ -68,7 +70,7 @@ func (d *directory) Watch(what string, write func() error) error {
 	return d.latched.Watch(what, write)
 }
 
-// Slow is [disk.Latch.Slow].
+// Slow calls [disk.Latch.Slow].
 func (d *directory) Slow() time.Duration { return d.latched.Slow() }
 
 // Err returns nil while the store accepts writes. Otherwise it names the fault or the hanging
@@ -107,8 +109,8 @@ func (d *directory) makeDirs(names ...string) error {
 	return nil
 }
 
-// syncMove makes a rename durable. The target comes first: a crash may duplicate the file, but
-// must not lose it.
+// syncMove makes a rename durable. It fsyncs the target directory first, so that a crash can
+// duplicate the file but cannot lose it.
 func (d *directory) syncMove(toDir, fromDir string) error {
 	for _, dir := range []string{toDir, fromDir} {
 		if err := d.disk.SyncDir(dir); err != nil {
@@ -118,7 +120,7 @@ func (d *directory) syncMove(toDir, fromDir string) error {
 	return nil
 }
 
-// unlink removes those of the files that exist, without an fsync.
+// unlink removes files, ignoring any that do not exist. It does not fsync.
 func (d *directory) unlink(names ...string) error {
 	for _, name := range names {
 		if err := d.disk.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -64,7 +64,8 @@ func (d *Draft) Write(p []byte) (int, error) {
 			return 0, d.err
 		}
 	}
-	d.err = d.awaitFlush() // that fsync does not cover p
+	// Finish any background fsync. It does not cover p, so Commit must not rely on it.
+	d.err = d.awaitFlush()
 	if d.err != nil {
 		return 0, d.err
 	}
@@ -82,7 +83,7 @@ func (d *Draft) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// ReadFrom appends all of r. It joins small reads, such as TLS records, to save system calls.
+// ReadFrom appends all of r. It coalesces small reads, such as TLS records, to save system calls.
 func (d *Draft) ReadFrom(r io.Reader) (int64, error) {
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
@@ -141,9 +142,12 @@ func (d *Draft) spill() error {
 	return nil
 }
 
-// Flush starts an fsync in the background, so that the caller can check the bytes meanwhile. The
-// bytes are durable only after Commit. Flush does nothing while maxSyncs others run, because each
-// occupies a thread. It skips a draft in memory: its later file would wrongly count as fsynced.
+// Flush starts an fsync in the background, so that the caller can verify the data in the meantime.
+// The data is durable only after Commit.
+//
+// Flush does nothing if maxSyncs flushes are already running, because each occupies a thread. It
+// also skips an in-memory draft, whose file is created later and would wrongly be considered
+// synced.
 func (d *Draft) Flush() {
 	if d.f == nil || d.err != nil || d.flush != nil {
 		return
@@ -160,7 +164,8 @@ func (d *Draft) Flush() {
 	go func() {
 		defer d.s.flushes.Release()
 		err := d.s.fsync(f)
-		if err != nil { // report it now, so that other drafts stop trusting this disk
+		// Record the failure immediately, so that other drafts stop writing to this disk.
+		if err != nil {
 			err = d.s.writeError(fmt.Sprintf("fsync %d bytes", size), err)
 		}
 		flush <- err
@@ -235,8 +240,8 @@ func (d *Draft) Commit() (artifact.Ref, error) {
 // system covers concurrent fsyncs with one journal commit.
 const maxSyncs = 32
 
-// CommitAll is Commit for many drafts, which share the fsyncs of their directories. It returns one
-// error for each draft.
+// CommitAll is like [Draft.Commit] for many drafts, but fsyncs each directory only once. It returns
+// one error per draft.
 func (s *Store) CommitAll(drafts []*Draft) []error {
 	errs := make([]error, len(drafts))
 	for _, d := range drafts {
@@ -316,7 +321,7 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 
 	d.s.renaming.Lock()
 	defer d.s.renaming.Unlock()
-	if d.s.intact(ref, false) { // another commit was faster
+	if d.s.intact(ref, false) { // a concurrent commit has already stored the blob
 		return nil
 	}
 
@@ -332,7 +337,7 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 
 	d.name = ""
 	if fi, err := d.s.stat(ref.Digest); err == nil {
-		d.s.verified.add(ref.Digest, fileIDOf(fi)) // it was read back
+		d.s.verified.add(ref.Digest, fileIDOf(fi)) // readBack has verified the digest
 	}
 	return nil
 }
@@ -356,8 +361,8 @@ func (d *Draft) Discard() {
 		return
 	}
 
-	_ = d.awaitFlush() // the store has recorded a failure already
-	_ = d.f.Close()    // a committed file was fsynced before
+	_ = d.awaitFlush() // Flush has already reported any failure
+	_ = d.f.Close()    // safe to ignore: the data is either fsynced or unwanted
 	d.f = nil
 	if d.name != "" {
 		_ = d.s.disk.Remove(d.name) // on failure, the next Open removes it

@@ -18,8 +18,9 @@ func (s *Store) Durable(r artifact.Ref) error {
 	}
 	defer s.Reserve(r.Digest)()
 
-	// A new node asks this for every blob. The trash comes first, because a reserved blob can leave
-	// it, but cannot enter it.
+	// Fast path for a missing blob, since a new node calls this for every blob. Check the trash
+	// first: a reserved blob can move from the trash to the store but not back, so this order
+	// cannot miss it.
 	if s.isAbsent(trashName(r.Digest)) && s.isAbsent(blobName(r.Digest)) {
 		return fmt.Errorf("open %v: %w", r, fs.ErrNotExist)
 	}
@@ -36,7 +37,7 @@ func (s *Store) Durable(r artifact.Ref) error {
 	return s.shard(r.Digest).sync()
 }
 
-// DurableIntact is Durable, and also requires that this process has verified the digest.
+// DurableIntact is like [Store.Durable], but also verifies the digest, once per process.
 func (s *Store) DurableIntact(ctx context.Context, r artifact.Ref) error {
 	defer s.Reserve(r.Digest)()
 	f, err := s.OpenContext(ctx, r)

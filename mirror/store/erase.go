@@ -16,8 +16,9 @@ import (
 // whose zip it claims to be, or zero.
 type EraseFilter func(d artifact.Digest, mv module.Version) bool
 
-// EraseStrays deletes the selected files in the quarantine, the trash and unproven/, and returns how
-// many remain. A blob can be restored from the trash, so EraseStrays passes confirm to [Trash.Drop].
+// EraseStrays deletes the files that mustErase selects from the quarantine, the trash and
+// unproven/. It returns how many of them could not be deleted. Blobs in the trash can still be
+// restored, so their deletion is subject to the confirm callback; see [Trash.Drop].
 func (s *Store) EraseStrays(ctx context.Context, mustErase EraseFilter, confirm func() bool) (left int, err error) {
 	count := func(gone bool, failed error) {
 		if !gone || failed != nil {
@@ -59,7 +60,7 @@ func (s *Store) EraseStrays(ctx context.Context, mustErase EraseFilter, confirm 
 		for ref, offset := range f.Blobs {
 			switch {
 			case !mustErase(ref.Digest, s.versionAt(f.name, offset)):
-			case len(f.Blobs) > 1: // it may hold another blob's last copy; the check of unproven/ removes it
+			case len(f.Blobs) > 1: // may hold another blob's last copy; deleted when unproven/ is checked
 				left++
 			default:
 				count(true, f.Remove())
@@ -83,7 +84,7 @@ func (q *shelf) erase(digest string) error {
 	return nil
 }
 
-// VersionOf returns the version whose zip the blob d claims to be, or zero.
+// VersionOf returns the module version named inside a stored zip, or the zero value.
 func (s *Store) VersionOf(d artifact.Digest) module.Version { return s.versionAt(blobName(d), 0) }
 
 // versionAt returns the version of the zip that begins at offset in a file, or zero for other
@@ -96,7 +97,7 @@ func (s *Store) versionAt(file string, offset int64) module.Version {
 	}
 	defer f.Close()
 
-	b, _ := io.ReadAll(io.NewSectionReader(f, offset, headerSize+maxName)) // a part may be enough
+	b, _ := io.ReadAll(io.NewSectionReader(f, offset, headerSize+maxName)) // a partial read may be enough
 	if len(b) < headerSize || !strings.HasPrefix(string(b), magic) {
 		return module.Version{}
 	}
@@ -106,8 +107,8 @@ func (s *Store) versionAt(file string, offset int64) module.Version {
 	return module.Version{Path: path, Version: version}
 }
 
-// versionOf returns the version that quarantined bytes were sent for. The gate's reasons begin with
-// that version.
+// versionOf returns the module version to which a quarantined download belongs. It parses the
+// recorded reason, which package gate always starts with "path@version".
 func (q *quarantineShelf) versionOf(digest string) module.Version {
 	about, _ := readDescription[Quarantined](&q.shelf, digest)
 	first, _, _ := strings.Cut(about.Reason, " ")

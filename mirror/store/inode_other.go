@@ -4,5 +4,5 @@ package store
 
 import "io/fs"
 
-// inode returns 0, because this system has no cheap file number.
+// inode returns 0, because inode numbers are not cheaply available on this platform.
 func inode(fs.FileInfo) uint64 { return 0 }

@@ -36,7 +36,7 @@ func (s *Store) All() iter.Seq2[artifact.Ref, error] {
 	}
 }
 
-// Shard is All for the blobs whose digest begins with b.
+// Shard is like [Store.All], but yields only the blobs whose digest begins with the byte b.
 func (s *Store) Shard(b byte) iter.Seq2[artifact.Ref, error] {
 	return func(yield func(artifact.Ref, error) bool) { s.allIn(hex.EncodeToString([]byte{b}), yield) }
 }
@@ -87,11 +87,11 @@ func stray(name, why string) error {
 	return fmt.Errorf("stray %q: %s: %w", name, why, artifact.ErrDamaged)
 }
 
-// ShardDigests returns the digests of the blobs that begin with the byte shard. It reads only the
-// directory, and skips other names, which All reports.
+// ShardDigests returns the digests of the blobs in one shard. It reads only the directory, and
+// skips the stray files that [Store.All] would report.
 func (s *Store) ShardDigests(shard byte) ([]artifact.Digest, error) { return s.digests(blobDir, shard) }
 
-// Digests is [Store.ShardDigests] for the trash.
+// Digests is like [Store.ShardDigests], but lists the trash.
 func (t *Trash) Digests(shard byte) ([]artifact.Digest, error) { return t.s.digests(trashDir, shard) }
 
 func (s *Store) digests(dir string, shard byte) ([]artifact.Digest, error) {
@@ -112,10 +112,10 @@ func (s *Store) digests(dir string, shard byte) ([]artifact.Digest, error) {
 	return all, nil
 }
 
-// BlobSize returns the size of the file of d, 0 if there is none.
+// BlobSize returns the file size of a blob, or 0 if it is not stored.
 func (s *Store) BlobSize(d artifact.Digest) int64 { return s.sizeOf(blobName(d)) }
 
-// Size returns the size of the file of d in the trash, 0 if there is none.
+// Size returns the file size of a blob in the trash, or 0 if it is not there.
 func (t *Trash) Size(d artifact.Digest) int64 { return t.s.sizeOf(trashName(d)) }
 
 func (d *directory) sizeOf(name string) int64 {
@@ -130,13 +130,14 @@ func (d *directory) sizeOf(name string) int64 {
 // not use the store.
 func (s *Store) OnAdd(f func(artifact.Digest)) { s.onAdd.Store(&f) }
 
-// DescribeZip returns the version that the zip d claims to be, and the size and time of its file.
-// The version is zero if d is missing, or is no zip.
+// DescribeZip returns the module version named inside a stored zip, with the file's size and
+// modification time. The version is zero if the blob is missing or is not a zip.
 func (s *Store) DescribeZip(d artifact.Digest) (mv module.Version, size int64, written time.Time) {
 	fi, err := s.root.Lstat(blobName(d))
 	if err != nil || !fi.Mode().IsRegular() {
 		return mv, 0, written
 	}
-	mv = s.versionAt(blobName(d), 0) // points into a large buffer
+	// The strings in mv point into a large buffer, so return copies.
+	mv = s.versionAt(blobName(d), 0)
 	return module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}, fi.Size(), fi.ModTime()
 }

@@ -4,4 +4,5 @@ package store
 
 import "os"
 
-func forgetPages(*os.File) {} // reads may come from the page cache
+// forgetPages does nothing on this platform, so reads may be served from the page cache.
+func forgetPages(*os.File) {}

@@ -2,8 +2,8 @@ package store
 
 import "cmp"
 
-// OpenToFill is [Open] for a caller that handles each blob once, such as a restore. To save memory,
-// the store remembers only a few blobs as verified.
+// OpenToFill is like [Open], for callers that touch each blob only once, such as a restore. To save
+// memory, the store remembers only a few blobs as verified.
 func OpenToFill(dir string) (*Store, error) {
 	s, err := Open(dir)
 	if err != nil {
@@ -14,16 +14,17 @@ func OpenToFill(dir string) (*Store, error) {
 	return s, nil
 }
 
-// Place is [Draft.Commit] without the fsync of the directory, for a caller that fills a whole store.
-// Until [Store.SyncPlaced], a crash may lose the blob, but leaves no partial one.
+// Place is like [Draft.Commit], but does not fsync the directory. It is for callers that fill a
+// whole store. Until [Store.SyncPlaced] is called, a crash may lose the blob, but cannot leave a
+// partial one.
 func (d *Draft) Place() error {
 	defer d.Discard()
 	defer d.s.Reserve(d.Ref().Digest)()
 	return d.install()
 }
 
-// SyncPlaced makes all stored blobs durable, also those that an interrupted process has placed. It
-// fsyncs each of their directories once.
+// SyncPlaced makes all stored blobs durable, including those left by an interrupted process. It
+// fsyncs each blob directory once.
 func (s *Store) SyncPlaced() error {
 	if err := s.Err(); err != nil {
 		return err

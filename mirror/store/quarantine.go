@@ -16,8 +16,8 @@ const (
 	QuarantineBytes = 1 << 30
 )
 
-// LimitQuarantine lowers the limits of the quarantine and of its damaged blobs to bytes each. Call
-// it before the first use of the store.
+// LimitQuarantine lowers two size limits to the given value: the one for rejected downloads, and
+// the one for damaged blobs. Call it before the store is used.
 func (s *Store) LimitQuarantine(bytes int64) {
 	s.quarantine.maxBytes = min(bytes, QuarantineBytes)
 	s.damaged.maxBytes = min(bytes, DamagedBytes)
@@ -34,10 +34,10 @@ type Quarantined struct {
 // maxReason bounds the reason that is kept, in bytes.
 const maxReason = 4 << 10
 
-// Quarantine ends the draft and keeps its bytes and the reason, so that an operator can see what
-// an upstream sent. They are never served. Equal bytes are kept once, with the first reason. A
-// draft that exceeded its limit is kept truncated. The description is written first, so no file
-// lacks one.
+// Quarantine closes the draft and keeps its data together with the reason, so that an operator can
+// see what an upstream sent. The data is never served. Identical data is kept only once, with the
+// first reason. A draft that exceeded its limit is kept truncated. The description is written
+// first, so that every file has one even after a crash.
 func (d *Draft) Quarantine(reason string) error {
 	defer d.Discard()
 	if d.f == nil {
@@ -50,7 +50,8 @@ func (d *Draft) Quarantine(reason string) error {
 	if err := d.spill(); err != nil {
 		return err
 	}
-	if err := d.sync(); err != nil { // before the lock is taken
+	// Do the slow fsync before the quarantine is locked.
+	if err := d.sync(); err != nil {
 		return err
 	}
 	return d.s.quarantine.add(d, reason)
@@ -63,10 +64,10 @@ func (s *Store) Quarantined() ([]Quarantined, error) {
 	return s.quarantine.list()
 }
 
-// quarantineShelf is the directory quarantine.
+// quarantineShelf manages the quarantine/ directory.
 type quarantineShelf struct{ shelf }
 
-// add moves the file of a draft here, unless the same bytes are here already.
+// add moves a draft's file into the quarantine, unless an identical file is already there.
 func (q *quarantineShelf) add(d *Draft, reason string) error {
 	ref := d.Ref()
 	q.mu.Lock()

@@ -21,7 +21,7 @@ type shard struct {
 	parent *directory
 	name   string
 	names  shardNames
-	root   atomic.Pointer[os.Root] // see open
+	root   atomic.Pointer[os.Root] // the cached directory handle, opened on first use
 
 	mu   disk.Mutex
 	made bool // guarded by mu; the directory exists durably
@@ -31,8 +31,8 @@ func shardName(b byte) string { return blobDir + "/" + hex.EncodeToString([]byte
 
 func (s *Store) shard(d artifact.Digest) *shard { return &s.shards[d[0]] }
 
-// create makes the directory if it is missing. Concurrent callers wait for the fsync, or their
-// commits would count as durable in a directory that can still be lost.
+// create makes the directory if it is missing. Concurrent callers wait for the fsync. Otherwise
+// they could report a blob as durable while a crash can still lose its directory.
 func (sh *shard) create() error {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -50,8 +50,9 @@ func (sh *shard) create() error {
 	return nil
 }
 
-// open returns the directory, or nil if it cannot be opened. It stays open, because an os.Root
-// needs a system call for each element of a path. That would triple the time of [Store.Open].
+// open returns a handle to the directory, or nil if it cannot be opened. The handle is cached
+// because os.Root makes a system call per path element, which would make [Store.Open] three times
+// slower.
 func (sh *shard) open() *os.Root {
 	if dir := sh.root.Load(); dir != nil {
 		return dir
@@ -67,7 +68,7 @@ func (sh *shard) open() *os.Root {
 	return sh.root.Load()
 }
 
-// add renames a file to the blob d. The caller holds Store.renaming.
+// add renames a file to the blob d. The caller must hold Store.renaming.
 func (sh *shard) add(file string, d artifact.Digest) error {
 	n := &sh.names
 	n.mu.Lock()
@@ -87,8 +88,8 @@ func (sh *shard) add(file string, d artifact.Digest) error {
 	return err
 }
 
-// sync fsyncs the directory, unless all its names are durable. A commit also calls it for a blob
-// that existed, because the commit that added the blob may not have fsynced yet.
+// sync fsyncs the directory, unless all its entries are already durable. A commit calls it even if
+// the blob already existed, because the commit that added the blob may not have fsynced yet.
 func (sh *shard) sync() error {
 	seen, durable := sh.names.state()
 	if durable {
@@ -102,7 +103,8 @@ func (sh *shard) sync() error {
 		return sh.parent.disk.SyncDir(sh.name)
 	})
 	if err != nil {
-		// Even a full disk is a fault here: the next fsync may succeed without saving the name.
+		// Stop writing even if the disk is merely full. After a failed fsync, the next one may
+		// succeed without persisting the directory entry.
 		return sh.parent.Fault("fsync the directory of a blob", err)
 	}
 
@@ -111,16 +113,17 @@ func (sh *shard) sync() error {
 	return nil
 }
 
-// shardNames counts the renames into a shard, so that needless fsyncs are skipped. Names from an
-// earlier process count as not durable.
+// shardNames counts the renames into a shard, so that redundant fsyncs can be skipped. Directory
+// entries from an earlier process are assumed not to be durable.
 type shardNames struct {
 	mu      sync.Mutex // guards all fields
 	adding  int        // renames in progress
 	added   int        // finished renames
-	durable int        // 1 + the value of added when the last fsync began; 0 before the first
+	durable int        // 1 + the number of renames covered by an fsync; 0 before the first fsync
 }
 
-// state reports whether all names are durable. If not, the caller fsyncs and passes seen to synced.
+// state returns the number of finished renames, and whether all entries are durable. If they are
+// not, the caller must fsync the directory and then pass that number to [shardNames.synced].
 func (n *shardNames) state() (seen int, durable bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

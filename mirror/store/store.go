@@ -4,7 +4,7 @@
 //	blobs/sha256/ab/ab01…  the blob with the SHA-256 ab01… (64 digits); written once, never changed
 //	tmp/draft-…            drafts; removed when the store is opened
 //	unproven/              unchecked blobs that an earlier release has left; see [Store.Unproven]
-//	trash/ab/ab01…         blobs that no manifest names, before their deletion; see [Trash]
+//	trash/ab/ab01…         unreferenced blobs, before their deletion; see [Trash]
 //	quarantine/            bytes that failed a check, with the reason; see [Draft.Quarantine]
 //	quarantine/damaged/    blobs that were corrupted on the disk; see [Store.Condemn]
 //
@@ -85,8 +85,8 @@ func Open(dir string) (*Store, error) {
 	return OpenOn(dir, disk.New)
 }
 
-// OpenOn is Open with all writes going through the disk that the function on returns. Tests use it
-// to inject faults.
+// OpenOn is like [Open], but performs all writes through the [disk.Disk] that the callback returns.
+// Tests use it to inject faults.
 func OpenOn(dir string, on func(root *os.Root) disk.Disk) (*Store, error) {
 	dir, err := filepath.Abs(dir) // paths must survive a change of the working directory
 	if err != nil {
@@ -167,7 +167,9 @@ func (s *Store) prepare() error {
 		}
 	}
 
-	_ = s.disk.Remove(unprovenDir) // an earlier release leaves it empty; this fails if it has files
+	// Clean up the empty directory that earlier releases leave behind. If it still contains files,
+	// the removal fails harmlessly.
+	_ = s.disk.Remove(unprovenDir)
 	return s.Sweep()
 }
 
@@ -218,9 +220,9 @@ func (s *Store) Create(limit int64) (*Draft, error) {
 	return &Draft{s: s, name: name, f: f, hash: sha256.New(), limit: limit}, nil
 }
 
-// Hold is Create for bytes that are probably small, or will not become a blob. Up to
-// [artifact.MaxInline], they stay in memory until Commit or Quarantine. For a go.mod, a temporary
-// file would cost more than all other work before its publication.
+// Hold is like [Store.Create], for data that is probably small or will not become a blob. Up to
+// [artifact.MaxInline] bytes are kept in memory until Commit or Quarantine. For a go.mod, creating
+// a temporary file would cost more than all other work before it is published.
 func (s *Store) Hold(limit int64) (*Draft, error) {
 	if err := s.Err(); err != nil {
 		return nil, err
@@ -239,7 +241,7 @@ func (s *Store) create() (name string, f disk.File, err error) {
 		return "", nil, fault
 	}
 	if err != nil {
-		// Nothing is lost, so the store keeps writing. An example is "too many open files".
+		// Other errors, such as "too many open files", lose no data, so the store stays writable.
 		return "", nil, fmt.Errorf("create a draft: %v: %w", err, artifact.ErrUnavailable)
 	}
 
@@ -263,7 +265,8 @@ func (s *Store) Has(r artifact.Ref) bool {
 // digest, and concurrent callers wait for that. A blob in the trash is restored first.
 func (s *Store) Open(r artifact.Ref) (*os.File, error) { return s.OpenContext(context.Background(), r) }
 
-// OpenContext is Open, but stops waiting for another caller's verification when ctx ends.
+// OpenContext is like [Store.Open], but stops waiting for another caller's verification when ctx is
+// cancelled.
 func (s *Store) OpenContext(ctx context.Context, r artifact.Ref) (*os.File, error) {
 	f, err := s.openRestored(ctx, r)
 	if err != nil {
@@ -276,8 +279,8 @@ func (s *Store) OpenContext(ctx context.Context, r artifact.Ref) (*os.File, erro
 	return f, nil
 }
 
-// OpenUnchecked is [Store.Open] for a caller that checks the digest itself while it reads. Only
-// the size is checked here.
+// OpenUnchecked is like [Store.Open], but checks only the size. The caller must verify the digest
+// as it reads.
 func (s *Store) OpenUnchecked(r artifact.Ref) (*os.File, error) { return s.open(r) }
 
 // open opens the file of r if it has the right size.
@@ -299,8 +302,8 @@ func (s *Store) isAbsent(name string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// stat describes the file of d. Once its directory is known to lie inside the store, that takes one
-// system call.
+// stat returns the file info of a blob. Once the shard directory is known to be inside the store,
+// it bypasses os.Root and needs only one system call.
 func (s *Store) stat(d artifact.Digest) (fs.FileInfo, error) {
 	if s.shard(d).open() == nil {
 		return s.root.Lstat(blobName(d))
@@ -311,7 +314,8 @@ func (s *Store) stat(d artifact.Digest) (fs.FileInfo, error) {
 func (s *Store) pathOf(name string) string { return filepath.Join(s.dir, filepath.FromSlash(name)) }
 
 func openIn(dir *os.Root, name string, r artifact.Ref) (*os.File, error) {
-	fi, err := dir.Lstat(name) // first, because opening a pipe would block
+	// Check the file type first, because opening a named pipe would block.
+	fi, err := dir.Lstat(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open %v: %w", r, err)
 	}
@@ -350,8 +354,8 @@ func (s *Store) Verify(ctx context.Context, r artifact.Ref) error {
 	return s.verify(ctx, f, r)
 }
 
-// Rehash is Verify that bypasses the page cache if it can, and does not block Open. It reads at
-// most piece bytes at a time, and calls pace with the size of each read.
+// Rehash is like [Store.Verify], but bypasses the page cache where possible, and does not block
+// Open. The piece argument limits the size of each read, and pace is called after each one.
 func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int,
 	pace func(ctx context.Context, n int) error) error {
 	f, err := s.open(r)

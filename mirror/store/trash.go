@@ -12,15 +12,16 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Trash holds the blobs that no manifest names, until the garbage collector deletes them.
+// Trash holds unreferenced blobs until the garbage collector deletes them.
 //
 // Open, Durable and DurableIntact restore a blob that is only in the trash: they verify its digest
 // and rename it back. After a crash during a move, the complete blob is in one of the two
 // directories, where these methods find it.
 //
-// A blob is moved or deleted only with exclusive access, which a reservation prevents. So a caller
-// that reserves a blob and finds it can rely on it until the release. Likewise, the result of the
-// collector's callback still holds at the rename.
+// Moving or deleting a blob requires exclusive access, which [Store.Reserve] prevents. A caller
+// that reserves a blob and then finds it can therefore rely on it until it releases the
+// reservation. For the same reason, the result of a confirm callback is still valid when the blob
+// is moved.
 type Trash struct {
 	s        *Store
 	restored atomic.Int64
@@ -59,8 +60,8 @@ func (t *Trash) Add(d artifact.Digest, confirm func() bool) (moved bool, err err
 	return true, s.syncMove(path.Dir(to), path.Dir(from))
 }
 
-// Drop deletes d from the trash, under the conditions of Add. A power failure can undo it, which
-// is harmless.
+// Drop deletes a blob from the trash, under the same conditions as [Trash.Add]. It does not fsync,
+// because it is harmless if the file reappears after a power failure.
 func (t *Trash) Drop(d artifact.Digest, confirm func() bool) (removed bool, err error) {
 	s := t.s
 	done, ok, err := s.beginRemoval(d)
@@ -81,7 +82,7 @@ func (t *Trash) Drop(d artifact.Digest, confirm func() bool) (removed bool, err 
 }
 
 // restore moves r back to the blobs. The error matches [fs.ErrNotExist] if the trash has no intact
-// copy. The caller holds a reservation.
+// copy. The caller must hold a reservation.
 func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 	s := t.s
 	f, err := openIn(s.root, trashName(r.Digest), r)
@@ -111,7 +112,7 @@ func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 	s.renaming.Lock()
 	defer s.renaming.Unlock()
 	if fi, err := s.root.Lstat(blobName(r.Digest)); err == nil && fi.Size() == r.Size {
-		return nil // another caller was faster
+		return nil // a concurrent caller has already restored it
 	}
 	if err := sh.add(trashName(r.Digest), r.Digest); err != nil {
 		return s.writeError("rename a blob", err)
@@ -120,8 +121,8 @@ func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 	return s.syncMove(sh.name, path.Dir(trashName(r.Digest)))
 }
 
-// openRestored is open, but restores the blob from the trash if needed. If the store has stopped
-// writing, it opens the file in the trash.
+// openRestored is like open, but first restores the blob from the trash if necessary. If the store
+// no longer accepts writes, it opens the file directly in the trash.
 func (s *Store) openRestored(ctx context.Context, r artifact.Ref) (*os.File, error) {
 	f, missing := s.open(r)
 	if !errors.Is(missing, fs.ErrNotExist) {
@@ -132,7 +133,7 @@ func (s *Store) openRestored(ctx context.Context, r artifact.Ref) (*os.File, err
 	}
 
 	defer s.Reserve(r.Digest)()
-	if f, err := s.open(r); !errors.Is(err, fs.ErrNotExist) { // another caller was faster
+	if f, err := s.open(r); !errors.Is(err, fs.ErrNotExist) { // restored in the meantime
 		return f, err
 	}
 

@@ -73,7 +73,8 @@ func (u UnprovenFile) find(name string) error {
 	return u.readPack(fi.Size())
 }
 
-// readPack adds the blobs of a pack of end bytes. It stops at a malformed header.
+// readPack adds the blobs in a pack file of the given size to u.Blobs. It stops at the first
+// malformed header.
 func (u UnprovenFile) readPack(end int64) error {
 	f, err := u.s.root.Open(u.name)
 	if err != nil {
@@ -99,7 +100,7 @@ func (u UnprovenFile) readPack(end int64) error {
 	}
 }
 
-// Read verifies one of u's blobs, and calls use with its bytes. The error matches
+// Read verifies one of the file's blobs, and passes its contents to the callback. The error matches
 // [artifact.ErrDamaged] for a wrong digest, and [artifact.ErrUnavailable] for a failed read.
 func (u UnprovenFile) Read(ctx context.Context, r artifact.Ref, use func(io.Reader) error) error {
 	f, err := u.s.root.Open(u.name)

@@ -23,16 +23,16 @@ type verified struct {
 	max   int
 }
 
-// reading is one check of a blob, whose result concurrent callers share.
+// reading is a verification in progress. Concurrent callers share its result.
 type reading struct {
 	file fileID
-	done chan struct{} // closed at the end
+	done chan struct{} // closed when the verification has finished
 	err  error         // set before done is closed
 }
 
-// fileID distinguishes a file from its replacement, as far as the file system can.
+// fileID identifies a file, so that replacing it can usually be detected.
 type fileID struct {
-	node     uint64 // inode; 0 where there is none
+	node     uint64 // inode number, or 0 if the platform has none
 	modified int64
 	size     int64
 }
@@ -45,7 +45,7 @@ func (v *verified) add(d artifact.Digest, id fileID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if _, ok := v.blobs[d]; !ok && len(v.blobs) >= v.max {
-		for other := range v.blobs { // evict any entry; that costs only another read
+		for other := range v.blobs { // evict an arbitrary entry; at worst it is verified again
 			delete(v.blobs, other)
 			break
 		}
@@ -59,8 +59,8 @@ func (v *verified) forget(d artifact.Digest) {
 	delete(v.blobs, d)
 }
 
-// begin returns the check in progress, or nil if the file is verified. If mine is true, the caller
-// must run the check and call end.
+// begin starts or joins the verification of a file. It returns nil if the file is already verified.
+// If the second result is true, the caller must do the verification and then call [verified.end].
 func (v *verified) begin(d artifact.Digest, id fileID) (check *reading, mine bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -85,8 +85,9 @@ func (v *verified) end(d artifact.Digest, check *reading, err error) {
 	delete(v.reads, d)
 }
 
-// verifyOnce verifies f, the file of r, unless this process has done so before. The first caller
-// reads the file and ignores ctx, because others need the result. They wait until their ctx ends.
+// verifyOnce verifies an open blob, unless this process has already done so. The first caller reads
+// the file and ignores ctx, because concurrent callers need the result. Those wait for it until
+// their own context is cancelled.
 func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err error) {
 	fi, err := f.Stat()
 	if err != nil {
@@ -108,13 +109,15 @@ func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err
 		case <-ctx.Done():
 			return fmt.Errorf("open %v: %w", r, context.Cause(ctx))
 		}
-		if check.file == fileIDOf(fi) { // otherwise the result is about a replaced file
+		// Use the result only if it is for the same file. If the blob was replaced, try again.
+		if check.file == fileIDOf(fi) {
 			return check.err
 		}
 	}
 }
 
-// verify checks the digest of f, the file of r, and records the result. It keeps the offset of f.
+// verify checks the digest of an open blob, and records the result. It does not change the file
+// offset.
 func (s *Store) verify(ctx context.Context, f *os.File, r artifact.Ref) error {
 	return s.verifyFrom(ctx, f, s.content(f, r.Size), r)
 }
@@ -124,7 +127,7 @@ func (s *Store) content(f *os.File, size int64) io.Reader {
 	return io.NewSectionReader(s.disk.Blob(f), 0, size+1)
 }
 
-// verifyFrom is verify for bytes that are read through in.
+// verifyFrom is like verify, but reads the file's contents through the given reader.
 func (s *Store) verifyFrom(ctx context.Context, f *os.File, in io.Reader, r artifact.Ref) error {
 	fi, err := f.Stat()
 	if err != nil {
@@ -147,9 +150,10 @@ func (s *Store) verifyFrom(ctx context.Context, f *os.File, in io.Reader, r arti
 	return fmt.Errorf("verify %v: the file is %v: %w", r, got, artifact.ErrDamaged)
 }
 
-// intact reports whether r is stored and has its digest. With again, it rereads a verified blob.
+// intact reports whether r is stored with the correct digest. If the second argument is true, it
+// reads the blob even if it was verified before.
 func (s *Store) intact(r artifact.Ref, again bool) bool {
-	if s.isAbsent(blobName(r.Digest)) { // the usual case, for which open takes longer
+	if s.isAbsent(blobName(r.Digest)) { // fast path for the usual case; open is slower
 		return false
 	}
 
@@ -168,9 +172,10 @@ func (s *Store) intact(r artifact.Ref, again bool) bool {
 // Doubt makes the next Open verify the blob again. A caller uses it after a failed read.
 func (s *Store) Doubt(d artifact.Digest) { s.verified.forget(d) }
 
-// CheckOf is [artifact.CheckOf] for a stored blob. It reads the whole blob only if the first bytes
-// do not settle the check. It refuses only bytes that still have their digest: corrupt bytes match
-// [artifact.ErrDamaged], and a missing blob matches [io/fs.ErrNotExist].
+// CheckOf applies [artifact.CheckOf] to a stored blob. It reads the whole blob only if the first
+// bytes are inconclusive. It verifies the digest before refusing a blob, so that disk corruption is
+// reported as [artifact.ErrDamaged] instead. For a missing blob, the error matches
+// [io/fs.ErrNotExist].
 func (s *Store) CheckOf(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
 	if k != artifact.Zip {
 		return artifact.CheckOf(ctx, nil, man, k)

@@ -20,22 +20,25 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// alwaysDated is the number of newest versions of a list whose records are looked up together.
+// alwaysDated is how many of a list's newest versions have their age looked up in advance.
 const alwaysDated = 8
 
-// choice chooses the versions of a module for one request.
+// choice holds the state for filtering the versions of a module during one request.
 //
-// A hold needs a lookup for each version's age, and some modules have thousands. So choice dates
-// (looks up the age of) only the versions that the go command would pick. It goes from the newest
-// down to the first allowed one, in each major version and in each minor version with a stored zip.
-// Any other young version stays in the list, and is refused when it is requested.
+// The policy can put a hold on new versions, which refuses them until they reach a minimum age.
+// Finding a version's age ("dating" it) takes a checksum database lookup, and some modules have
+// thousands of versions. Only those that the go command might pick are therefore dated.
+//
+// The search goes from the newest version down to the first allowed one. It does so in each major
+// version, and in each minor version that has a stored zip. Any other version that is too young
+// stays in the list, and is refused when it is requested.
 type choice struct {
 	rules
 	cachedOnly bool
-	stored     []string        // held versions that are allowed
-	asking     context.Context // for requests to other hosts; the catalog still answers after it ends
+	stored     []string        // allowed versions whose go.mod and zip are stored
+	asking     context.Context // has a shorter deadline, which applies to network requests only
 	fault      error           // the first failure to get an age or retractions
-	own        *choice         // for an alias: the choice under the module's own path, which comes first
+	own        *choice         // when filtering by an alias: the filter for the real path, applied first
 }
 
 func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context.CancelFunc, error) {
@@ -52,7 +55,7 @@ func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context
 	return &choice{rules: r, cachedOnly: cachedOnly, stored: stored, asking: asking}, cancel, nil
 }
 
-// held returns the held versions that are allowed.
+// held returns the allowed versions whose go.mod and zip are stored.
 func (r rules) held(ctx context.Context) ([]string, error) {
 	const versionCost = 64 // approximate bytes
 
@@ -66,7 +69,8 @@ func (r rules) held(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 
-	// IsDenied reads the catalog, so it must not run inside the read above.
+	// IsDenied reads the catalog, so it cannot be passed to Held as a callback: the reads would
+	// nest.
 	allowed := only(all, func(v string) bool { return !r.IsDenied(ctx, v) })
 	if ctx.Err() == nil {
 		r.allowedHeld.put(in, allowed, len(all)*versionCost, len(all))
@@ -111,7 +115,7 @@ func (r rules) list(ctx context.Context, all *resolve.Answer, cachedOnly bool) (
 	return allowed, nil
 }
 
-// latest returns a, or the newest allowed version if the version in a is refused.
+// latest filters an @latest answer. If its version is refused, it returns the newest allowed one.
 func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (*resolve.Answer, error) {
 	info, err := artifact.ParseInfo(a.Body)
 	if err != nil {
@@ -121,7 +125,7 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 		return nil, err
 	}
 
-	// The info names the commit of a tag that is not stored.
+	// Pass the info along. If the version is not stored, the guard learns its commit from there.
 	withInfo := guard.Question{Version: info.Version, Info: info}
 	if _, err := r.Check(ctx, withInfo); err == nil {
 		return a, nil
@@ -150,16 +154,18 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	}
 
 	newest, err := c.newest(ctx)
-	if newest == "" { // after a 404 the go command would take the version from its next proxy
+	// If no version is allowed, return the refusal. A 404 would make the go command download the
+	// refused version from its next proxy.
+	if newest == "" {
 		return nil, cmp.Or(err, refusal)
 	}
 	return c.config.Resolver.InfoOf(ctx, c.At(newest)), nil
 }
 
-// reserve waits for the memory to filter a list, about 15 times its size. The caller must call
-// end.
+// reserve waits until there is enough memory to filter a list, which takes about 15 times the
+// list's size. The caller must call end to release the reservation.
 func (c *choice) reserve(ctx context.Context, list []byte) (end func(), err error) {
-	if len(list) <= fairshare.LargeSize { // saves the allocations of a task
+	if len(list) <= fairshare.LargeSize { // a short list needs no reservation
 		return func() {}, nil
 	}
 	ctx, end = c.longLists.Task(ctx)
@@ -179,7 +185,7 @@ func (c *choice) datedVerdict(ctx context.Context, version string) error {
 	return err
 }
 
-// newest returns the version that @latest means without the refused ones, or "".
+// newest returns the allowed version that @latest prefers, or "" if there is none.
 func (c *choice) newest(ctx context.Context) (string, error) {
 	var list []byte
 	if a, _, err := c.config.Resolver.List(ctx, c.path, c.cachedOnly); err == nil {
@@ -213,7 +219,8 @@ func (c *choice) newest(ctx context.Context) (string, error) {
 	}
 
 	if len(chosen) > 0 {
-		newest = strings.Clone(slices.MaxFunc(chosen, c.compare)) // a part of the list would keep all of it in memory
+		// Clone the version, because a cached substring would keep the whole list in memory.
+		newest = strings.Clone(slices.MaxFunc(chosen, c.compare))
 	}
 	if c.isComplete(ctx) {
 		c.newestAllowed.put(in, newest, len(newest), len(all)+len(commits))
@@ -221,8 +228,9 @@ func (c *choice) newest(ctx context.Context) (string, error) {
 	return newest, nil
 }
 
-// knownCommits returns the pseudo-versions with any published artifact. A module that is in a build
-// list but is not built has no stored zip, and "go list -m -u all" fails if its @latest does.
+// knownCommits returns the pseudo-versions that have any published artifact, even without a zip. A
+// module that is in a build list but is never compiled has no stored zip. It still needs an
+// @latest, or "go list -m -u all" fails.
 func (c *choice) knownCommits(ctx context.Context) (all, allowed []string, err error) {
 	published, err := c.config.Resolver.Index.Versions(ctx, c.path)
 	if err != nil && !artifact.IsAbsent(err) {
@@ -234,7 +242,7 @@ func (c *choice) knownCommits(ctx context.Context) (all, allowed []string, err e
 	return all, allowed, err
 }
 
-// release returns a version without the platform of a toolchain.
+// release strips the platform suffix, such as ".linux-amd64", from a toolchain version.
 func (c *choice) release(version string) string { return names.Release(c.At(version)) }
 
 // compare orders versions as the go command prefers them. Among the toolchains of one release, it
@@ -244,9 +252,8 @@ func (c *choice) compare(a, b string) int {
 	return cmp.Or(resolve.CompareLatest(c.release(a), c.release(b)), linux(a)-linux(b))
 }
 
-// choose returns versions without the refused ones and those that a refused one retracts. While
-// other hosts are down, it leaves out versions of unknown age, so that commands go on with stored
-// ones.
+// choose filters out the versions that are refused, or that a refused version retracts. During an
+// outage it also omits versions of unknown age, so that go commands continue with stored versions.
 func (c *choice) choose(ctx context.Context, versions []string) ([]string, error) {
 	if c.own != nil {
 		var err error
@@ -285,7 +292,8 @@ func (c *choice) lookUp(ctx context.Context, versions []string) {
 	g.Wait()
 }
 
-// young returns the versions that a hold hides. versions begin with the most preferred one.
+// young returns the set of versions to hide because they have not reached the minimum age. The
+// input must be sorted with the most preferred version first.
 func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 	young := map[string]bool{}
 	settled := map[string]bool{} // the major and minor versions in which an allowed version is found
@@ -381,7 +389,7 @@ func (f *Filter) retractionsOf(ctx context.Context, mv module.Version, cachedOnl
 	if err != nil {
 		return nil, err
 	}
-	defer func() { goMod.Close() }() // Load changes goMod
+	defer func() { goMod.Close() }() // a closure, because Load modifies goMod
 
 	leave, err := f.parsing.Take(ctx)
 	if err != nil {

@@ -14,20 +14,21 @@ import (
 
 // Feed returns the changes of c that clients may see.
 //
-// Of a refused version it offers only the go.mod, which a follower's builds may need. It leaves
-// out:
+// For a refused version the feed offers only the go.mod, which builds behind a following mirror may
+// need. It omits:
 //   - versions without an artifact to offer, which a follower would take for complete ones,
 //   - private versions from another repository, unless the reader may read that too
 //     ([WithAliasRight]),
 //   - unlisted versions, and refused public versions under a private entry.
 func (f *Filter) Feed(c feed.Catalog) feed.Catalog { return filteredFeed{c, f} }
 
-// AliasRight reports whether the reader of a feed may read the repository that a module leads to.
+// AliasRight reports whether the reader of a feed may read the repository in which a module is
+// actually hosted.
 type AliasRight func(modulePath string, alias guard.Alias) bool
 
 type aliasRightKey struct{}
 
-// WithAliasRight returns a context for the feed of a reader with that right.
+// WithAliasRight returns a context that makes [Filter.Feed] use the given permission check.
 func WithAliasRight(ctx context.Context, may AliasRight) context.Context {
 	return context.WithValue(ctx, aliasRightKey{}, may)
 }

@@ -1,8 +1,9 @@
 // Package offer decides which of the existing versions a client is offered.
 //
-// It applies the decisions of package guard to the GOPROXY protocol. A refused info or zip is an
-// error. Refused versions leave lists, @latest (choice.go) and the feed (feed.go). In an outage,
-// lists and @latest also lose the versions that cannot be delivered (outage.go).
+// It applies the decisions of package guard to the GOPROXY protocol. A request for a refused info
+// or zip fails. Refused versions are removed from lists, @latest (choice.go) and the feed
+// (feed.go). During an outage, lists and @latest also omit versions that cannot be delivered
+// (outage.go).
 //
 // The filter runs after the caches of package resolve, so a change of the rules takes effect at
 // once.
@@ -31,9 +32,9 @@ import (
 
 // Signer is the cluster's own checksum database.
 type Signer interface {
-	// GOSUMDB returns the value for new clients, or "" if no name is active.
+	// GOSUMDB returns the GOSUMDB setting for new clients, or "" if no database name is active.
 	GOSUMDB(ctx context.Context) string
-	// IsSigned reports whether clients can verify a version without a new head.
+	// IsSigned reports whether an existing signed tree head already covers the version.
 	IsSigned(ctx context.Context, m module.Version) bool
 	// Signs reports whether new records get signed. To find out, it may try to sign m, as a lookup
 	// would.
@@ -47,10 +48,10 @@ type Config struct {
 	Resolver   *resolve.Resolver
 	Fetcher    *fetch.Fetcher
 	Private    *private.List // nil: all modules are public
-	OwnSumDB   Signer        // nil: there is none
+	OwnSumDB   Signer        // nil if the cluster runs no checksum database
 	Starved    func() error  // see [fetch.Config]
 	ClientWait time.Duration
-	Retry      retry.Loop // only its Briefly is used
+	Retry      retry.Loop // used only with [retry.Briefly]
 }
 
 // Filter filters the answers of one node. It is safe for concurrent use.
@@ -96,12 +97,14 @@ type rules struct {
 }
 
 func (f *Filter) rulesOf(ctx context.Context, path string, alias guard.Alias) (rules, error) {
-	state := f.stateOf(path) // before the rules are read, so that a change in between ends the reuse
+	// Capture the state before reading the rules. If they change in between, results cached under
+	// this state are already out of date and will not be reused.
+	state := f.stateOf(path)
 	m, err := f.config.Guard.ModuleAs(ctx, path, alias)
 	return rules{f, m, path, alias.Path, state}, err
 }
 
-// inputs returns the inputs of a result that the rules make from an answer of the source.
+// inputs returns the cache key for the result of applying these rules to an upstream answer.
 func (r rules) inputs(answer []byte, options ...bool) inputs {
 	in := inputs{fmt.Sprintln(r.path, r.alias, options), r.state, answer}
 	in.state.nextWaiverEnd = r.NextWaiverEnd().Unix()
@@ -114,10 +117,11 @@ func (r rules) verdict(ctx context.Context, version string, lookUp bool) error {
 	return err
 }
 
-// CheckShadowed refuses the artifacts of a public version under a private entry.
+// CheckShadowed refuses a stored public version whose path is now configured as private.
 //
-// The go command asks for the info of each directory above a package, and needs 404 for those that
-// are no modules. A stranger may have published such a directory, so the private source decides.
+// The go command requests the info of each parent directory of a package, and needs a 404 for those
+// that are not modules. An outsider may have published a public module with such a path. If the
+// private source does not have the version, the result is therefore "not found" and not a refusal.
 func (f *Filter) CheckShadowed(ctx context.Context, req artifact.Request) error {
 	refusal := f.config.Guard.CheckShadowed(ctx, req.Module)
 	mayAsk := req.Kind == artifact.Info && !req.CachedOnly && !f.config.Resolver.IsOffline()
@@ -151,7 +155,8 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 	q := guard.Question{Version: mv.Version, Zip: req.Kind == artifact.Zip}
 	lasting, err = r.Check(ctx, q)
 	if errors.Is(err, guard.ErrUndated) {
-		// Fetching the go.mod stores the record. It fails with the same 404 or 503 as the zip would.
+		// The version's age comes from its checksum record. Fetch the go.mod, which stores that
+		// record. If this fails, it gives the same 404 or 503 as fetching the zip would.
 		err = f.config.Fetcher.Ensure(ctx, goModOf(mv, req.CachedOnly), id)
 		if err == nil && req.CachedOnly {
 			lasting, err = r.Check(ctx, q)
@@ -246,10 +251,10 @@ func (f *Filter) LookupWait() time.Duration {
 	if f.config.Guard.DatabaseIsSilent() {
 		return f.staleWait
 	}
-	return 3 * f.staleWait // a choice can need several lookups in a row
+	return 3 * f.staleWait // filtering can take several consecutive lookups
 }
 
-// only returns a copy of versions with those for which keep reports true.
+// only returns a new slice of the versions for which keep reports true.
 func only(versions []string, keep func(string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return !keep(v) })
 }

@@ -17,6 +17,14 @@ import (
 	"modmirror/mirror/guard"
 )
 
+// This file keeps "go get MODULE@latest" working during an outage. Suppose that the list contains
+// v1.0.0 and v1.1.0, only v1.0.0 is stored, and the upstream is down. The go command would pick
+// v1.1.0 and fail, so the mirror temporarily omits that version.
+//
+// "Offered" versions are those in the upstream's answer. "Held" versions have a stored go.mod and
+// zip. "Usable" versions are those that a client can download and verify right now. Deliverable
+// gets the answer, calls usable to detect an outage, and then calls reduce to shorten the answer.
+
 // failedFetch is a client's request for an artifact that failed because of an outage.
 type failedFetch struct {
 	req    artifact.Request
@@ -58,8 +66,8 @@ func isOutage(err error) bool {
 //   - this node cannot commit, unless the version may be sent without a commit, or
 //   - the own checksum database does not sign. Then signed versions count instead of stored ones.
 //
-// If no version can be delivered, the answer stays whole, and the client gets the reason with its
-// next request. The caches and the catalog always keep the source's whole answer.
+// If no version can be delivered, the answer is left unchanged, and the client sees the error on
+// its next request. The caches and the catalog always keep the complete answer.
 func (f *Filter) Deliverable(ctx context.Context,
 	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, reduced bool, err error) {
 	resolver, start := f.config.Resolver, time.Now()
@@ -86,12 +94,15 @@ func (f *Filter) Deliverable(ctx context.Context,
 	return a, outcome, false, nil
 }
 
-// newestCommit returns @latest as the go command gets it from git. The go command asks only if no
-// listed version fits, as when it upgrades a pseudo-version. tagged is the highest tag, which the
-// catalog keeps because finding it needs no git history. newestCommit returns tagged in an outage,
-// or if HEAD lacks the module.
+// newestCommit returns the info of HEAD, which is what @latest means when the go command uses git
+// directly. The go command requests @latest only if no listed version is suitable, for example to
+// upgrade a pseudo-version.
+//
+// During an outage, or if HEAD does not contain the module, it returns the tagged argument. That is
+// the highest tag, which the catalog stores because it can be found without the git history.
 func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.Answer) *resolve.Answer {
-	if slices.ContainsFunc(versionsIn(artifact.OpLatest, tagged), module.IsPseudoVersion) { // a recent commit
+	// If the fallback is itself a recent commit, wait only briefly for a newer one.
+	if slices.ContainsFunc(versionsIn(artifact.OpLatest, tagged), module.IsPseudoVersion) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, f.staleWait)
 		defer cancel()
@@ -104,13 +115,14 @@ func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.
 	return head
 }
 
-// usable returns the versions in a, and the versions that clients can download and verify during an
-// outage. If a needs no reduction, usable is empty. If a is stale, its refresh began at start.
+// usable returns the versions in the answer, and those that clients can download and verify during
+// an outage. The second result is empty if the answer can be sent unchanged. For a stale answer,
+// start is the time at which its refresh began.
 func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.Answer, stale bool,
 	start time.Time) (offered, usable []string) {
 	path, c := req.Module.Path, &f.config
 
-	// With an own checksum database, every version needs a commit.
+	// If the cluster runs its own checksum database, clients can verify only committed versions.
 	own := c.OwnSumDB != nil && c.OwnSumDB.GOSUMDB(ctx) != ""
 	cannotCommit := (own || !c.Fetcher.ServesUncommitted(path)) && c.Starved() != nil
 	onlySigned := own && cannotCommit
@@ -125,10 +137,12 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	held, err := c.Resolver.Held(ctx, path, nil)
 	held = c.Fetcher.Cached(ctx, path, held)
 	if err != nil || len(held) == 0 || len(offered) == 0 {
-		return nil, nil // the unreduced answer needs no catalog
+		return nil, nil // send the answer unchanged, even if the catalog failed
 	}
 
-	if stale { // a refused zip helps no client, and other sites do not have it
+	// Do not fall back on refused versions. Clients cannot download their zips, and other sites do
+	// not have them.
+	if stale {
 		offered, held = f.onlyAllowed(ctx, req, offered, held)
 	}
 	if len(held) == 0 || len(offered) == 0 {
@@ -159,8 +173,8 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	return offered, nil
 }
 
-// onlyAllowed returns the versions of a list and the held ones as the rules filter them. It asks no
-// other host. After an error it filters less, which is safe because [Filter.Allowed] runs later.
+// onlyAllowed removes refused versions from both slices, without using the network. After an error
+// it may leave some in, which is safe because [Filter.Allowed] runs later.
 func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request, offered, held []string) (_, _ []string) {
 	path, listed := req.Module.Path, offered
 	if req.Op == artifact.OpLatest {
@@ -192,7 +206,8 @@ func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request, offered,
 	return listed, held
 }
 
-// reduce returns a without the offered versions that the go command would prefer to a usable one.
+// reduce removes from the answer the unusable versions that the go command would prefer to a usable
+// one.
 func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.Answer, offered,
 	usable []string) *resolve.Answer {
 	path := req.Module.Path
@@ -208,22 +223,23 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 		usable = f.config.Resolver.UnretractedBy(ctx, newest, usable)
 	}
 
-	// Newer usable versions can be refused or excluded, so the go command must reach the oldest
-	// one.
+	// The go command may have to go down as far as the oldest usable version, because newer ones
+	// can be refused or excluded. Remove every unusable version above that one.
 	oldest := slices.MinFunc(usable, resolve.CompareLatest)
 	isUsable := setOf(usable)
 	kept := only(offered, func(v string) bool {
 		return isUsable[v] || resolve.CompareLatest(v, oldest) < 0
 	})
-	if len(kept) == len(offered) { // only the rules leave versions out, which is no outage
+	// If the outage removes nothing beyond what the policy does, the answer is not reduced.
+	if len(kept) == len(offered) {
 		return a
 	}
 	return resolve.NewAnswer(artifact.FormatList(kept))
 }
 
-// listFails reports whether the source is down, after a stale answer to req. A single failure with a
-// Retry-After proves no outage. In that case listFails makes fetchesFail try the newest missing
-// version.
+// listFails reports whether the source is down, after req got a stale answer. A single failure with
+// a Retry-After header does not prove an outage. In that case listFails records the newest missing
+// version as failed, so that fetchesFail probes the source by fetching it.
 func (f *Filter) listFails(ctx context.Context, req artifact.Request, missing []string, start time.Time) bool {
 	down := f.config.Resolver.IsDown(ctx, req, start)
 	if !down || !f.config.Resolver.IsPaused(req) {
@@ -241,8 +257,8 @@ func (f *Filter) remember(failed failedFetch) {
 	f.failed.Put(mv.Path, failed, int64(128+len(mv.String())), failedFetchTTL)
 }
 
-// hasFailedFetch reports whether a has a version whose fetch has failed and that is still missing.
-// It is a cheap test before fetchesFail, and reads only one manifest.
+// hasFailedFetch reports whether the answer contains a version that failed to download and is still
+// missing. It reads only one manifest, so it serves as a cheap check before fetchesFail.
 func (f *Filter) hasFailedFetch(ctx context.Context, path string, a *resolve.Answer) bool {
 	last, ok := f.failed.Get(path)
 	mv := last.req.Module
@@ -273,7 +289,9 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 		return nil, f.config.Fetcher.Ensure(ctx, last.req, "")
 	})
 
-	if last.single && trying.Err() != nil && ctx.Err() == nil { // a large zip is on its way
+	// After only one failure, a timeout here is not an outage: a large zip may still be
+	// downloading.
+	if last.single && trying.Err() != nil && ctx.Err() == nil {
 		return false
 	}
 	if paused, sent := f.config.Retry.IsPaused(err); last.single && paused && !sent {
@@ -288,8 +306,8 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	return false
 }
 
-// signsNewest calls signs with the newest version that is in a or is held. It reports true if there
-// is no held version to fall back on.
+// signsNewest calls [Filter.signs] for the newest version that is offered or stored. It reports
+// true if there is no stored version to fall back on.
 func (f *Filter) signsNewest(ctx context.Context, req artifact.Request, a *resolve.Answer) bool {
 	path := req.Module.Path
 	in := inputs{fmt.Sprintln(path, req.Op), f.stateOf(path), a.Body}

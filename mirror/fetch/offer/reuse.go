@@ -10,9 +10,10 @@ import (
 // A filtered list, and some other results, need a check of each version of a module. For a module
 // with many versions, later requests reuse these results.
 //
-// A change of the rules, of the stored versions or of the source's answer shows at once, and so does
-// the end of a waiver. The end of a hold, and a commit or an age that another request has looked up,
-// show after reuseFor. Requests for a version are always checked.
+// A cached result is invalidated immediately when the rules, the stored versions or the upstream's
+// answer change, or when a waiver expires. Other changes take up to reuseFor to appear: a version
+// reaches its minimum age, or another request looks up its commit or age. Requests for a specific
+// version are always checked afresh.
 const (
 	manyVersions = 200
 	reuseFor     = 5 * time.Second
@@ -28,11 +29,11 @@ func (f *Filter) stateOf(path string) state {
 	return state{epoch: f.config.Guard.Epoch(), moduleEpoch: f.config.Resolver.Index.ModuleEpoch(path)}
 }
 
-// inputs are all that a result is made from.
+// inputs holds everything that a cached result depends on.
 type inputs struct {
 	key    string // the module path, and the options of the request
 	state  state
-	answer []byte // the list or @latest of the source; nil: the result needs none
+	answer []byte // the upstream's list or @latest; nil if the result depends on neither
 }
 
 // results caches one kind of result. Requests share the values, so they must not change them.
@@ -54,7 +55,7 @@ func (r results[V]) get(in inputs) (value V, ok bool) {
 	return known.value, true
 }
 
-// put keeps a value of size bytes, if it was made from many versions.
+// put caches a value of the given size, but only if the module has at least manyVersions versions.
 func (r results[V]) put(in inputs, value V, size, versions int) {
 	if versions >= manyVersions {
 		r.cache.Put(in.key, result[V]{value, in.state, in.answer}, int64(size+cap(in.answer)), reuseFor)

@@ -12,10 +12,10 @@ import (
 
 const (
 	usefulFor  = 10 * time.Minute // a file was useless if no client asks for it within this time
-	maxUnasked = 4096             // entries of demand.order; beyond that, the oldest count as useless
+	maxUnasked = 4096             // maximum length of demand.order; overflow counts as useless
 )
 
-// demand knows the recent requests of clients, and counts the useful and useless prefetches.
+// demand tracks recent client requests, and counts useful and useless prefetches.
 type demand struct {
 	useful, useless prometheus.Counter
 	requested       *lru.Cache[string, bool]
@@ -23,7 +23,7 @@ type demand struct {
 	mu          sync.Mutex // guards the fields below
 	lastRequest time.Time
 	unasked     map[string]bool // prefetched and not requested yet
-	order       []prefetched    // oldest first; a requested file stays until it is the oldest
+	order       []prefetched    // all recent prefetches, requested or not, oldest first
 }
 
 type prefetched struct {
@@ -82,7 +82,7 @@ func (d *demand) notePrefetched(f File) {
 	d.expire(now)
 }
 
-// expire counts the files that no client has requested in time as useless. The caller holds mu.
+// expire counts the files that no client has requested in time as useless. The caller must hold mu.
 func (d *demand) expire(now time.Time) {
 	for len(d.order) > maxUnasked || len(d.order) > 0 && now.Sub(d.order[0].at) > usefulFor {
 		if oldest := d.order[0].key; d.unasked[oldest] {

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// window is the most entries of a list that are predicted ahead of the client.
+	// window is the maximum number of list entries to predict ahead of the client.
 	window = 32
 	// maxRunBytes bounds the memory of a Run. It is enough for about 4,000 versions, and a full Run
 	// ignores further ones.
 	maxRunBytes = 1 << 20
 
-	versionBytes = 200 // memory for a version, without its name
-	evidence     = 3   // requests that must fit a pattern before it counts
-	growth       = 4   // entries that are predicted for each one that the client has asked for
+	versionBytes = 200 // memory use per version, excluding its strings
+	evidence     = 3   // number of matching requests needed to recognize a pattern
+	growth       = 4   // number of entries to predict per entry already requested
 )
 
 // File is one artifact of a version.
@@ -29,7 +29,7 @@ type File struct {
 	Kind   artifact.Kind
 }
 
-// Run is the recent requests of one client. It predicts which artifacts that client asks for next.
+// Run tracks the recent requests of one client, and predicts which artifacts it will request next.
 //
 // The go command works in phases. In each phase it walks a list of versions that its earlier
 // requests have revealed:
@@ -45,16 +45,17 @@ type File struct {
 // predicts a zip for a client that has asked for none. A client that leaves a list wastes at most
 // window entries of it.
 //
-// A Run has no disk, network or clock. The zero value is ready, and safe for concurrent use.
+// A Run does no I/O and reads no clock. The zero value is ready to use, and safe for concurrent
+// use.
 type Run struct {
 	mu       sync.Mutex // guards all below
 	versions map[module.Version]*runVersion
 	bytes    int
 
 	// The first three lists are in the order of the client's requests.
-	graph []*runVersion // the go.mod was requested first
-	infos []*runVersion // the info was requested before the zip
-	zips  []*runVersion // the zip was requested before the info
+	graph []*runVersion // versions whose go.mod was requested first
+	infos []*runVersion // versions whose info was requested before their zip
+	zips  []*runVersion // versions whose zip was requested before their info
 	build []*runVersion // the highest version of each module in the graph, sorted by path
 
 	listsAll     bool // the client asked for the info of a requirement whose go.mod it did not load
@@ -139,9 +140,10 @@ func (r *Run) afterZip(v *runVersion) []File {
 	return missing([]*runVersion{v}, artifact.Mod)
 }
 
-// Requires notes the requirements in the go.mod of mv. pruned says whether it has graph pruning
-// (go.dev/ref/mod#graph-pruning). It reports whether the client follows the requirements. While a
-// client lists or builds modules, it reads only the go line.
+// Requires records the requirements in the go.mod of mv, and whether that file enables graph
+// pruning (go.dev/ref/mod#graph-pruning). It reports whether the client is likely to load the
+// requirements. A client that is listing or building modules does not: it reads only the go
+// directive.
 func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -175,7 +177,8 @@ func (r *Run) version(mv module.Version) *runVersion {
 	if r.versions == nil {
 		r.versions = make(map[module.Version]*runVersion)
 	}
-	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version) // they may be parts of a long request line
+	// Clone the strings, which could otherwise keep a long request line in memory.
+	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version)
 	r.versions[mv] = &runVersion{Version: mv}
 	r.bytes += cost
 	return r.versions[mv]

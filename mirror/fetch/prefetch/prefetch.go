@@ -5,14 +5,15 @@
 // together. Infos, zips and further go.mod files are fetched when a [Run] finds a pattern
 // in a client's requests.
 //
-// Prefetching follows graph pruning (go.dev/ref/mod#graph-pruning). The go command does not read
-// the requirements' go.mod files of a go.mod that says go 1.17 or later, so they are not fetched.
-// It does read those of an older go.mod. It also reads those of a newer one that it reaches
-// through an older one, but that is rare (1 of 27 in a measured graph) and left to the client.
+// Prefetching respects graph pruning (go.dev/ref/mod#graph-pruning). If a go.mod declares go 1.17
+// or later, the go command does not load its requirements, so they are not prefetched. The
+// exception is a newer go.mod that is reached through an older one. That is rare (1 of 27 in a
+// measured graph) and is left to the client.
 //
-// Prefetching delays no client. It has its own few slots, pauses while clients fetch much, and
-// drops its queue when clients stop asking. Its files pass the gate like all others, and a client
-// that asks for one joins its fetch. Errors are not remembered.
+// Prefetching does not delay clients. It has its own small concurrency limit, pauses while many
+// client fetches are running, and drops its queue when requests stop. Prefetched files are verified
+// like all others, and a client that requests one joins the fetch in progress. Errors are not
+// cached.
 package prefetch
 
 import (
@@ -38,8 +39,8 @@ const (
 	maxFetches = 16               // concurrent fetches
 	maxQueued  = 2048             // files in the queue; more are dropped
 	idleAfter  = 10 * time.Second // the queue is dropped after this time without a client's request
-	namesBytes = 3 << 20          // for each of Prefetcher.seen and demand.requested
-	maxRuns    = 32               // clients whose requests are followed at a time
+	namesBytes = 3 << 20          // size limit of the caches Prefetcher.seen and demand.requested
+	maxRuns    = 32               // maximum number of clients tracked at a time
 	maxParses  = 64               // go.mod files that are being parsed or wait; more are ignored
 )
 
@@ -48,7 +49,7 @@ type Config struct {
 	Fetch   func(fetch.Ahead) ([]byte, artifact.Outcome, error) // [fetch.Fetcher.FetchAhead]
 	Flights *flight.Group
 	Private *private.List         // nil: all modules are public
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // may be nil
 	Off     bool                  // fetch nothing
 }
 
@@ -57,7 +58,7 @@ type Prefetcher struct {
 	config  Config
 	demand  *demand
 	results *prometheus.CounterVec
-	slots   task.Semaphore           // flights need slots; dispatch starts no more than fit
+	slots   task.Semaphore           // required by Fetch; never blocks, because dispatch limits the fetches
 	seen    *lru.Cache[string, bool] // recently queued files
 	runs    *lru.Cache[string, *Run] // by client
 
@@ -69,7 +70,7 @@ type Prefetcher struct {
 	active  int // running fetches
 	running sync.WaitGroup
 
-	open context.Context // ends with Stop
+	open context.Context // cancelled by Stop
 	stop context.CancelFunc
 }
 
@@ -102,7 +103,7 @@ func New(c Config) *Prefetcher {
 	return p
 }
 
-// CacheSizes returns a function for each cache that reports its bytes, by its name in the metrics.
+// CacheSizes maps the metric label of each cache to a function that returns its size in bytes.
 func (p *Prefetcher) CacheSizes() map[string]func() int64 {
 	if p.config.Off {
 		return nil
@@ -110,9 +111,9 @@ func (p *Prefetcher) CacheSizes() map[string]func() int64 {
 	return map[string]func() int64{"asked": p.demand.requested.Bytes, "ahead": p.seen.Bytes}
 }
 
-// Asked notes a client's request, and queues the files that will probably follow. It returns the
-// client's run for Served. A run begins with a file that had to be fetched, so the result is nil
-// while the mirror has all files.
+// Asked records a client's request, and queues the files that are likely to follow. It returns the
+// client's [Run], to be passed to [Prefetcher.Served]. Tracking starts with the first file that has
+// to be fetched, so the result is nil as long as the mirror has everything.
 func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 	if p.config.Off {
 		return nil
@@ -136,7 +137,8 @@ func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 	return run
 }
 
-// runOf returns the run of a client, or nil. With renew, it begins or extends the run.
+// runOf returns the [Run] of a client, or nil. If renew is true, it creates the Run if necessary
+// and resets its expiry time.
 func (p *Prefetcher) runOf(client string, renew bool) *Run {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,8 +153,8 @@ func (p *Prefetcher) runOf(client string, renew bool) *Run {
 	return run
 }
 
-// mayFetch reports whether mv is public and valid. A go.mod can require versions that no request
-// can name.
+// mayFetch reports whether mv is public and valid. A go.mod can require versions that would be
+// invalid in a request.
 func (p *Prefetcher) mayFetch(mv module.Version) bool {
 	return module.Check(mv.Path, mv.Version) == nil && artifact.IsCanonical(mv) &&
 		artifact.HasPublicHost(mv.Path) && !p.config.Private.IsHidden(mv.Path)
@@ -164,8 +166,8 @@ func (p *Prefetcher) isNew(f File) bool {
 	return !seen && p.mayFetch(f.Module)
 }
 
-// Served queues the requirements of a go.mod that the client of run gets. It does not block. It
-// skips a private go.mod, whose requirements may be private without matching an entry.
+// Served queues the requirements of a go.mod that is being sent to a client. It does not block. It
+// skips private modules, which may require other private modules that are not configured as such.
 func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	if run == nil || !p.mayFetch(mv) {
 		return
@@ -188,8 +190,8 @@ func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	})
 }
 
-// queueRequirements queues the go.mod files that the go command will read after that of mv. It
-// tells run, which may be nil, about all requirements.
+// queueRequirements queues the go.mod files that the go command will read after the given one. If
+// run is not nil, it also records all requirements there.
 func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte) {
 	if len(goMod) > gomod.MaxRead {
 		return

@@ -15,7 +15,8 @@ const negativeBytes = 4 << 20
 // found".
 const MaxNegativeTTL = time.Minute
 
-// absence is a cached "not found". It is only text: an upstream's error takes much more memory.
+// absence is a cached "not found" error. It keeps only the message, because the original error
+// takes much more memory.
 type absence string
 
 func (a absence) Error() string { return string(a) }
@@ -37,8 +38,8 @@ func (r *Resolver) Absent(key string) error {
 	return nil
 }
 
-// NoteAbsent caches the error of a flight for a module if it is a certain "not found". It returns
-// the error for the client.
+// NoteAbsent caches err under the given key if it is a definite "not found". It returns the error
+// to send to the client.
 func (r *Resolver) NoteAbsent(key, path string, err error) error {
 	if !isCertain(err) {
 		return err

@@ -17,24 +17,25 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// Index is the catalog of published versions. Reads use this node's state, not the network. An
-// error matches [io/fs.ErrNotExist] if nothing is published. Any other means that the catalog
-// cannot say.
+// Index is the catalog of published versions. Reads use local state, not the network. An error
+// matches [io/fs.ErrNotExist] if nothing is published. Any other error means that the lookup
+// failed.
 type Index interface {
 	gate.Catalog
 	// Inline returns the bytes of an info or go.mod of at most [artifact.MaxInline] bytes.
 	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
 	// Versions returns the versions of path that have any published artifact, in any order.
 	Versions(ctx context.Context, path string) ([]string, error)
-	// FirstVersion returns one of those, or "". Its cost must not grow with their number.
+	// FirstVersion returns any one published version of path, or "". Its cost must not grow with
+	// the number of versions.
 	FirstVersion(ctx context.Context, path string) (string, error)
 	// Held returns the versions of path with a published go.mod and zip. skip may be nil.
 	Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error)
 	// ModuleEpoch returns a number that rises after each change of the manifests or the listing of
 	// path. It must not block.
 	ModuleEpoch(path string) uint64
-	// Modules returns at most limit published module paths that begin with prefix and sort after
-	// the path in after.
+	// Modules returns up to limit published module paths that begin with prefix. For pagination, it
+	// returns only paths greater than the after argument.
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
 	// Listing returns the upstream's last list and @latest of path.
 	Listing(ctx context.Context, path string) (artifact.Listing, error)
@@ -48,7 +49,7 @@ type Index interface {
 // Catalog reads an Index.
 type Catalog struct{ Index Index }
 
-// Manifest returns the manifest of mv. It has no parts if mv is not published.
+// Manifest returns the manifest of mv. If mv is not published, only the Module field is set.
 func (c Catalog) Manifest(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
 	man, err := c.Index.Manifest(ctx, mv)
 	if artifact.IsAbsent(err) {
@@ -60,7 +61,7 @@ func (c Catalog) Manifest(ctx context.Context, mv module.Version) (artifact.Mani
 	return man, nil
 }
 
-// Held is [Index.Held], but an unknown module is no error. The caller owns the slice.
+// Held is like [Index.Held], but an unknown module is not an error. The caller owns the slice.
 func (c Catalog) Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error) {
 	versions, err := c.Index.Held(ctx, path, skip)
 	if err != nil && !artifact.IsAbsent(err) {
@@ -69,8 +70,9 @@ func (c Catalog) Held(ctx context.Context, path string, skip func(version string
 	return slices.Clone(versions), nil
 }
 
-// InfoOf returns the info of a published version. The go command needs no info for a version in
-// its go.sum, so none may be stored. InfoOf then makes one from the version; the time is optional.
+// InfoOf returns the info of a published version. It may not be stored, because the go command does
+// not request the info of a version in its go.sum. In that case InfoOf synthesizes one, which may
+// lack the optional Time field.
 func (c Catalog) InfoOf(ctx context.Context, mv module.Version) *Answer {
 	if info, _ := c.Info(ctx, mv); info != nil {
 		return NewAnswer(info)
@@ -92,7 +94,7 @@ func (c Catalog) Info(ctx context.Context, mv module.Version) ([]byte, error) {
 	return c.Inline(ctx, man, artifact.Info) // an info is never a blob
 }
 
-// Inline returns the verified bytes of a published info or go.mod that is no blob.
+// Inline returns the verified contents of an info or go.mod that is stored in the catalog itself.
 func (c Catalog) Inline(ctx context.Context, man artifact.Manifest, k artifact.Kind) ([]byte, error) {
 	ref := man.Ref(k)
 	b, err := c.Index.Inline(ctx, ref.Digest)
@@ -105,10 +107,10 @@ func (c Catalog) Inline(ctx context.Context, man artifact.Manifest, k artifact.K
 	return b, nil
 }
 
-// Unretracted applies the retractions of the newest listed version to held, if that version is not
-// held itself. It leaves out retracted versions, unless no other remains. If the newest version
-// retracts itself, Unretracted adds that version instead. The go command then reads its go.mod and
-// does not choose it.
+// Unretracted applies the retractions of the newest listed version to the given stored versions,
+// unless the newest is among them. It removes retracted versions, provided that at least one
+// version remains. If the newest version retracts itself, Unretracted adds it instead. The go
+// command then reads the retractions from its go.mod, but does not select it.
 func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []string {
 	l, err := c.Index.Listing(ctx, path)
 	if err != nil || len(l.Versions) == 0 || len(held) == 0 {
@@ -117,7 +119,7 @@ func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []
 	return c.UnretractedBy(ctx, Newest(path, l.Versions), held)
 }
 
-// UnretractedBy is Unretracted for a list with this newest version.
+// UnretractedBy is like [Catalog.Unretracted], but the caller supplies the newest version.
 func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held []string) []string {
 	man, err := c.Manifest(ctx, newest)
 	offered := man.IsHeld() && slices.Contains(held, newest.Version) // an edge may have dropped its zip
@@ -144,7 +146,7 @@ func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held 
 	return held
 }
 
-// commitHash matches the hash of a commit, also a shortened one.
+// commitHash matches a full or abbreviated commit hash.
 var commitHash = regexp.MustCompile("^[0-9a-f]{7,40}$")
 
 // resolveLocally resolves mv without the upstream. v2.0.0 of a path without /v2 resolves to
@@ -161,7 +163,7 @@ func (c Catalog) resolveLocally(ctx context.Context, mv module.Version) module.V
 
 	held, err := c.Held(ctx, mv.Path, func(v string) bool { return !strings.Contains(v, mv.Version[:7]) })
 	held = slices.DeleteFunc(held, func(v string) bool {
-		rev, err := module.PseudoVersionRev(v) // 12 digits
+		rev, err := module.PseudoVersionRev(v) // rev is abbreviated to 12 hex digits
 		return err != nil || !strings.HasPrefix(rev, mv.Version[:min(len(rev), len(mv.Version))])
 	})
 	if err == nil && len(held) == 1 {
@@ -189,7 +191,8 @@ func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.
 func Newest(path string, versions []string) module.Version {
 	newest := preferenceOf(versions[0])
 	for _, v := range versions[1:] {
-		if newest.rank == release && semver.Prerelease(v) != "" { // saves parsing a pseudo-version
+		// Only a release can beat a release, so skip the cost of parsing anything else.
+		if newest.rank == release && semver.Prerelease(v) != "" {
 			continue
 		}
 		if p := preferenceOf(v); p.compare(newest) > 0 {

@@ -10,11 +10,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// An edge needs its centre's answers for an outage, also if none of its own clients has asked.
+// This file copies lists, @latest and "not found" answers between mirrors. An edge stores the
+// answers of its centre in advance, so that during an outage it can serve even modules that its own
+// clients have not asked about before.
 
-// AbsencesNear returns the "not found" answers that this node would give in an outage, for paths
-// above and below a module. An empty version stands for the whole path. below has the paths below
-// the module that have a listing.
+// AbsencesNear returns the "not found" answers that this node would give during an outage for the
+// parent paths and subpaths of a module. An empty version means that the path is not a module at
+// all. The below argument lists the subpaths that have a listing in the catalog.
 func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, below []string) (all []module.Version) {
 	for above := path.Dir(modulePath); above != "."; above = path.Dir(above) {
 		below = append(below, above)
@@ -76,13 +78,14 @@ func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest [
 	return r.Index.PublishListing(ctx, l)
 }
 
-// longAgo returns a time for an answer of unknown age. Clients get it only if a refresh fails.
+// longAgo returns the timestamp for an answer of unknown age. It is old enough to count as expired,
+// so clients get the answer only if a refresh fails.
 func (r *Resolver) longAgo() time.Time {
 	return time.Unix(max(time.Now().Add(-2*r.config.ListTTL).Unix(), 1), 0).UTC()
 }
 
-// ImportListing stores the list and @latest that another mirror had at a time. Either may be nil.
-// Newer answers in the catalog stay. A module without a stored version gets no listing.
+// ImportListing stores the list and @latest that another mirror had at the given time. Either may
+// be nil. It does not overwrite newer answers, and ignores modules that have no stored version.
 func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
 	if first, err := r.Index.FirstVersion(ctx, path); first == "" && (err == nil || artifact.IsAbsent(err)) {
 		return nil

@@ -7,8 +7,8 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// epochCache is a cache of answers that forgets them when the private entries change, because the
-// entries decide which source answers for a module.
+// epochCache is a cache that is invalidated whenever the configuration of private modules changes,
+// because that configuration determines each module's source. The epoch counts those changes.
 type epochCache[V any] struct {
 	*lru.Cache[string, stamped[V]]
 	entries *private.List
@@ -23,7 +23,7 @@ func newEpochCache[V any](entries *private.List, maxBytes int64) epochCache[V] {
 	return epochCache[V]{lru.New[string, stamped[V]](maxBytes), entries}
 }
 
-// Get is [lru.Cache.Get] for the values of the current epoch.
+// Get is like [lru.Cache.Get], but ignores values from an earlier epoch.
 func (c epochCache[V]) Get(key string) (v V, ok bool) {
 	s, ok := c.Cache.Get(key)
 	if !ok || s.epoch != c.entries.Epoch() {
@@ -32,8 +32,8 @@ func (c epochCache[V]) Get(key string) (v V, ok bool) {
 	return s.value, true
 }
 
-// Put is [lru.Cache.Put]. If a source was asked for v, the caller must check that the epoch is
-// still that of the request.
+// Put caches v under the current epoch. If v came from a network request, the caller must check
+// that the epoch has not changed since the request began.
 func (c epochCache[V]) Put(key string, v V, cost int64, ttl time.Duration) {
 	c.Cache.Put(key, stamped[V]{v, c.entries.Epoch()}, cost, ttl)
 }

@@ -31,7 +31,7 @@ func (v GuardView) Record(ctx context.Context, mv module.Version) (artifact.Reco
 	})
 }
 
-// IsUnlisted is [Resolver.IsUnlisted].
+// IsUnlisted calls [Resolver.IsUnlisted].
 func (v GuardView) IsUnlisted(path string) bool { return v.r.IsUnlisted(path) }
 
 // Versions returns the published versions of a module that clients may see.
@@ -39,7 +39,7 @@ func (v GuardView) Versions(ctx context.Context, path string) ([]string, error) 
 	return v.r.Index.Versions(ctx, path)
 }
 
-// ModuleEpoch is [Index.ModuleEpoch].
+// ModuleEpoch calls [Index.ModuleEpoch].
 func (v GuardView) ModuleEpoch(path string) uint64 { return v.Index.ModuleEpoch(path) }
 
 // Listed returns the versions in the source's last list of a module.
@@ -50,7 +50,7 @@ func (v GuardView) Listed(ctx context.Context, path string) ([]string, error) {
 
 // Resolve returns the info of a version or a commit.
 func (v GuardView) Resolve(ctx context.Context, mv module.Version) ([]byte, error) {
-	if v.IsUnlisted(mv.Path) { // the public upstream would learn its name
+	if v.IsUnlisted(mv.Path) { // a query would leak the private path to the public upstream
 		return nil, artifact.NotExist("%s: not found", mv)
 	}
 	a, _, err := v.r.Query(ctx, mv, false)

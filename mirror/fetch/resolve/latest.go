@@ -36,9 +36,10 @@ func (r latestSource) publish(ctx context.Context, path string, info []byte, cou
 	return &entry{answer: NewAnswer(info), counted: counted, at: at}
 }
 
-// askList finds @latest for an upstream that has none, such as a plain directory. The go command
-// would take the newest pseudo-version of the list (proxyRepo.Latest in cmd/go/internal/modfetch),
-// but the mirror's lists have none. Held versions count too: a commit may be newer than the list.
+// askList derives @latest from the list if the upstream does not serve it, as with a plain
+// directory. The go command has a similar fallback to the newest listed pseudo-version
+// (proxyRepo.Latest in cmd/go/internal/modfetch), but the mirror omits pseudo-versions from its
+// lists. Stored versions are also considered, because a stored commit may be newer than the list.
 func (r latestSource) askList(ctx context.Context, path string, absent error) (*entry, error) {
 	body, err := r.upstreamList(ctx, path)
 	if err != nil {
@@ -108,7 +109,8 @@ func (r latestSource) fromHeld(ctx context.Context, path string) (*entry, error)
 	return &entry{answer: r.InfoOf(ctx, Newest(path, held)), counted: len(held)}, nil
 }
 
-// merge refuses to cache an entry that was made before another version became held.
+// merge returns e unchanged. It reports e as not cacheable if e was derived from the stored
+// versions and their number has since changed.
 func (r latestSource) merge(ctx context.Context, path string, e *entry) (*entry, bool, error) {
 	if e.counted == upstreamOnly {
 		return e, true, nil

@@ -40,8 +40,8 @@ func (r *Resolver) upstreamList(ctx context.Context, path string) ([]byte, error
 	return body, checkList(body)
 }
 
-// checkList keeps an HTML page from becoming an empty list. Other lines that are no versions are
-// ignored later, as the go command does.
+// checkList rejects HTML and binary data, which would otherwise be parsed as an empty list. Other
+// invalid lines are ignored later, as in the go command.
 func checkList(body []byte) error {
 	if !utf8.Valid(body) || bytes.ContainsAny(body, "<\x00") {
 		return fmt.Errorf("the upstream's answer is not a list: %w", artifact.ErrMalformed)
@@ -53,7 +53,7 @@ func checkList(body []byte) error {
 // the path and the length of each version.
 const maxListing = 448 << 10
 
-// forCatalog returns the last of the sorted versions that fit into maxListing.
+// forCatalog drops the oldest of the sorted versions until the rest fit into maxListing.
 func forCatalog(versions []string) []string {
 	first := len(versions)
 	for size := maxListing; first > 0 && size > len(versions[first-1]); {
@@ -63,11 +63,12 @@ func forCatalog(versions []string) []string {
 	return versions[first:]
 }
 
-// publishListing puts a list or @latest into the catalog, unless the catalog has the same. omitted
-// is the number of versions that did not fit.
+// publishListing writes a list or @latest to the catalog, unless it is unchanged. The omitted
+// argument is the number of versions that were dropped to make the list fit.
 //
-// The listing of a private module waits until one of its versions is committed. That version tells
-// a node without an entry for the module to hide the listing (see visibleIndex).
+// The listing of a private module is not written until one of its versions is committed. A node
+// whose configuration lacks the module needs that version to recognize the module as private and
+// hide the listing (see visibleIndex).
 func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitted int,
 	same func(artifact.Listing) bool) {
 	if r.config.Private.IsServed(l.Path) {
@@ -90,7 +91,9 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 	if err == nil || artifact.IsAbsent(err) {
 		err = r.Index.PublishListing(ctx, l)
 	}
-	if err != nil { // this node still serves the list; peers and an offline mirror miss it
+	// The failure is not fatal. This node still serves the list from memory, although it is not
+	// available to peers or in offline mode.
+	if err != nil {
 		r.config.Log.Info("cannot store a list in the catalog", "module", l.Path, "err", err)
 	}
 }
@@ -135,7 +138,8 @@ func (r listSource) fromHeld(ctx context.Context, path string) (*entry, error) {
 	return &entry{versions: []string{}}, nil
 }
 
-// notAfterNow caps a time of the catalog, so that a peer's fast clock cannot keep an answer fresh.
+// notAfterNow clamps a timestamp to the present, so that a peer with a fast clock cannot keep an
+// answer fresh for too long.
 func notAfterNow(at time.Time) time.Time {
 	if now := time.Now(); at.After(now) {
 		return now

@@ -19,9 +19,9 @@ import (
 // get a 404. The catalog keeps such an answer as a listing without versions and without @latest.
 // While the upstream answers, its answer counts and replaces the listing.
 //
-// Clients can ask for any number of names. So the catalog gets only the directories in the zip of
-// a held module, and the paths above a module. The 404 often comes just before the module is held,
-// so it waits in memory and is examined again then.
+// Clients can request arbitrary paths, so the catalog records only directories in a stored zip, and
+// parent paths of a stored module. The 404 often arrives just before the module is stored. It is
+// therefore kept in memory, and examined again when the module is published.
 type noModules struct {
 	config *Config
 	dirs   *directories
@@ -29,7 +29,7 @@ type noModules struct {
 
 	mu      sync.Mutex                // guards the fields below
 	heard   map[module.Version]bool   // the upstream's 404s; an empty version stands for the whole path
-	todo    map[string]module.Version // the 404s that wait for confirm, by path
+	todo    map[string]module.Version // the 404s that the workers have yet to confirm, by path
 	workers int                       // the number of goroutines that call confirm
 }
 
@@ -50,7 +50,8 @@ func isNoModule(l artifact.Listing) bool {
 	return !l.Listed.IsZero() && !l.Latested.IsZero() && len(l.Versions) == 0 && l.Latest == nil
 }
 
-// isListedAsNoModule is isNoModule for the listing of path. It decodes no long list.
+// isListedAsNoModule reports whether the catalog records that path is not a module. It avoids
+// decoding long listings.
 func (c Catalog) isListedAsNoModule(ctx context.Context, path string) bool {
 	if c.Index.HasLongListing(ctx, path) {
 		return false
@@ -93,7 +94,8 @@ func (n *noModules) drop(mv module.Version) {
 	delete(n.heard, mv)
 }
 
-// published examines the missing paths above and below mv again, after an artifact was published.
+// published is called when an artifact of mv is published. It queues the remembered 404s for the
+// module's parent paths and subpaths, which may now be worth recording.
 func (n *noModules) published(mv module.Version) {
 	n.dirs.forget(mv)
 
@@ -111,7 +113,7 @@ func isBelow(path, above string) bool {
 }
 
 // queue passes mv to a worker, which calls confirm. If the queue is full or the upstream is down, mv
-// stays in heard until it is queued again. The caller holds mu.
+// stays in heard until it is queued again. The caller must hold mu.
 func (n *noModules) queue(mv module.Version) {
 	if len(n.todo) == maxTodo {
 		return
@@ -126,7 +128,7 @@ func (n *noModules) queue(mv module.Version) {
 
 func (n *noModules) work() {
 	for mv, ok := n.next(); ok; mv, ok = n.next() {
-		// The worker runs as a flight, so that no worker starts after Close.
+		// Go through Flights, so that no work starts after the mirror is closed.
 		_ = n.config.Flights.Run("", n.config.ListBudget, make(task.Semaphore, 1), func(ctx context.Context) error {
 			if n.confirm(ctx, mv) {
 				n.drop(mv)
@@ -148,8 +150,8 @@ func (n *noModules) next() (module.Version, bool) {
 	return module.Version{}, false
 }
 
-// confirm publishes that the path of mv is no module, if a held module needs that answer and the
-// upstream confirms it. It reports whether the catalog has the answer now.
+// confirm records in the catalog that mv.Path is not a module, provided that a stored module needs
+// this answer and the upstream confirms it. It reports whether the catalog now contains the answer.
 func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 	known, err := n.config.Index.Listing(ctx, mv.Path)
 	if err == nil && isNoModule(known) {
@@ -159,14 +161,15 @@ func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 		return false
 	}
 
-	if _, _, err := n.lists.get(ctx, mv.Path, false); !isCertain(err) { // the 404 may be for one version only
+	// The 404 may have applied to one version only, so check that the list is missing too.
+	if _, _, err := n.lists.get(ctx, mv.Path, false); !isCertain(err) {
 		return false
 	}
 	return n.publish(ctx, mv.Path, true) == nil
 }
 
-// publish empties @latest of path in the catalog. If list is true, it empties the list too. It logs
-// any error.
+// publish records in the catalog that path has no @latest and, if list is true, no versions either.
+// It logs any error.
 func (n *noModules) publish(ctx context.Context, path string, list bool) error {
 	l := artifact.Listing{Path: path, Latested: time.Now().UTC().Truncate(time.Second)}
 	if list {

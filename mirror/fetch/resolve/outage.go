@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// retrying is an Upstream that tries again after a single failure. After an error its callers
-// use an older answer, and the go command would silently take an older version.
+// retrying is an Upstream that retries after an isolated failure. Otherwise its callers would fall
+// back on a stale answer, and the go command would silently select an older version.
 type retrying struct {
 	upstream Upstream
 	retry    retry.Loop
@@ -42,10 +42,10 @@ func (b retrying) Pushed(root string) {
 	}
 }
 
-// WithFallback returns the result of ask, which asks for the info that req names. If the upstream
-// does not answer within [Settings.StaleWait], WithFallback returns the catalog's answer, if any,
-// as fallback or as a "not found". For RetryWait after that, it uses the catalog without calling
-// ask.
+// WithFallback calls ask, which must request the info for req, and returns its result. If the
+// upstream does not respond within [Settings.StaleWait], it returns the catalog's answer if there
+// is one: either a fallback info or a "not found" error. For the next RetryWait, it answers from
+// the catalog without calling ask.
 func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 	ask func(context.Context) (T, error)) (out T, fallback *Answer, err error) {
 	mv, start := req.Module, time.Now()
@@ -55,7 +55,8 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 		}
 	}
 
-	// The first round waits briefly. If the catalog has no answer then, a second one waits longer.
+	// The first attempt has a short timeout. If it expires and the catalog has no fallback, a
+	// second attempt waits for the remaining time.
 	total := r.config.Flights.ClientWait
 	first := min(r.config.StaleWait, total)
 	for _, wait := range []time.Duration{first, total} {
@@ -72,7 +73,7 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 		wasAbsent := artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err)
 		isOnlySlow := again && r.hasAnswered(start)
 		if fallback != nil || wasAbsent && !isOnlySlow {
-			if !req.CachedOnly { // such a request never reaches the upstream
+			if !req.CachedOnly { // a cached-only request says nothing about the upstream
 				r.silent.Put(mv.String(), true, 0, RetryWait)
 			}
 			return out, fallback, ownErr
@@ -96,9 +97,9 @@ func (r *Resolver) NoteAnswer(err error) {
 	}
 }
 
-// hasAnswered reports whether the upstream has answered any request since start. If so, the
-// upstream is slow, not down. It needs some seconds for a new module, and an older "no such module"
-// would be wrong.
+// hasAnswered reports whether the upstream has answered any request since start, which means that
+// it is slow rather than down. An upstream can take several seconds to fetch a new module, and
+// falling back on an old "no such module" would then be wrong.
 func (r *Resolver) hasAnswered(start time.Time) bool {
 	last := r.answered.Load()
 	return last != nil && last.After(start)
@@ -111,7 +112,9 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 	man, merr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
 	hasContent := !man.Mod.IsZero() || !man.Zip.IsZero()
 	exists := merr == nil && (man.IsHeld() || down && hasContent)
-	if exists && (man.Info.IsZero() || man.Module != mv) { // no other info may replace a damaged one
+	// If this exact version has a published info, the request failed because that info is damaged.
+	// Do not substitute a different one in that case.
+	if exists && (man.Info.IsZero() || man.Module != mv) {
 		return r.InfoOf(ctx, man.Module), nil
 	}
 
@@ -122,9 +125,9 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 	return nil, err
 }
 
-// isKnownAbsent reports whether the upstream last said that mv does not exist, and a held module
-// needs that answer. A zip alone does not prove that a directory in it is no module: the zip of
-// hashicorp/consul@v1.1.0 has api/ without a go.mod, and consul/api@v1.1.0 exists.
+// isKnownAbsent reports whether the upstream last said that mv does not exist, and a stored module
+// needs that answer. Finding the path as a directory in a zip is not enough: the zip of
+// hashicorp/consul@v1.1.0 contains api/ without a go.mod, yet consul/api@v1.1.0 exists.
 func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 	man, err := r.Manifest(ctx, mv)
 	isPublished := !man.Info.IsZero() || !man.Mod.IsZero() || !man.Zip.IsZero()
@@ -156,7 +159,9 @@ func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.
 
 	start = p.waitingSince(path, start)
 	e, _, err := p.refreshWithin(ctx, path, max(0, r.config.StaleWait-time.Since(start)))
-	if flight.IsWaitError(err) { // answers of the upstream say nothing about a private source
+	// The refresh is still running. If the upstream has answered other requests, it is only slow.
+	// That does not apply to a private module, which comes from a different host.
+	if flight.IsWaitError(err) {
 		return failed || r.config.Private.IsServed(path) || !r.hasAnswered(start)
 	}
 	return err != nil || !e.failed.IsZero()

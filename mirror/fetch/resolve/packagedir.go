@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// directories knows the directories in the zips of held versions.
+// directories caches the names of the directories in stored zips.
 type directories struct {
 	Catalog
 	config *Config
@@ -21,7 +21,7 @@ type directories struct {
 
 const (
 	dirsBytes = 8 << 20 // bounds directories.memory
-	dirCost   = 32      // approximate bytes of a directory besides its name
+	dirCost   = 32      // approximate memory overhead per directory, in bytes
 )
 
 // isAskedAbout reports whether the go command asks about mv because of a stored module. That is so
@@ -59,9 +59,9 @@ func (d *directories) has(ctx context.Context, mv module.Version, dir string) bo
 		dirs = d.read(ctx, man)
 	}
 
-	var ttl time.Duration // a zip never changes
+	var ttl time.Duration // no expiry by default, because a zip never changes
 	if dirs == nil {
-		ttl = RetryWait // a publication ends this time early; see forget
+		ttl = RetryWait // or until the version is published, which calls forget
 	}
 	var cost int64
 	for dir := range dirs {
@@ -72,7 +72,8 @@ func (d *directories) has(ctx context.Context, mv module.Version, dir string) bo
 	return dirs[dir]
 }
 
-// read returns the first 4 MiB of the directories in the zip of man, or nil if it is unavailable.
+// read returns the set of directory names in a version's zip, truncated to 4 MiB. It returns nil if
+// the zip is unavailable.
 func (d *directories) read(ctx context.Context, man artifact.Manifest) map[string]bool {
 	f, err := d.config.OpenZip(ctx, man)
 	if err != nil || f == nil {
@@ -80,7 +81,8 @@ func (d *directories) read(ctx context.Context, man artifact.Manifest) map[strin
 	}
 	defer f.Close()
 
-	done, err := d.config.Flights.Checks.Take(ctx) // a large zip takes a processor for milliseconds
+	// Limit concurrency, because parsing a large zip takes milliseconds of CPU time.
+	done, err := d.config.Flights.Checks.Take(ctx)
 	if err != nil {
 		return nil
 	}

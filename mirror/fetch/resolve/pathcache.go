@@ -32,8 +32,9 @@ import (
 // the held versions, and put caches the result. Later changes of the catalog reach the cache through
 // published (a new version) and catchUp (another node's refresh).
 //
-// A goroutine holds the lock of a path while it reads the catalog and writes the memory. So if a
-// refresh and a publication race, the later one sees both, and no published version is missed.
+// The lock of a path is held from reading the catalog until the cache is updated. If a refresh
+// races with a publication, whichever runs second sees both changes, so no published version is
+// missed.
 type pathCache struct {
 	*Resolver
 	op     artifact.Op
@@ -70,8 +71,8 @@ type entry struct {
 	epoch    uint64    // the epoch of the path when the catalog was read
 
 	failed    time.Time // when a refresh last failed; zero: the last one succeeded
-	transient bool      // that failure is of a kind that package retry repeats
-	paused    bool      // that failure was a single one, with a Retry-After
+	transient bool      // whether that failure is retryable according to package retry
+	paused    bool      // whether that failure was isolated and had a Retry-After header
 }
 
 // upstreamOnly marks an entry that does not depend on the held versions.
@@ -89,7 +90,7 @@ func (e *entry) hasJustFailed() bool {
 	return time.Since(e.failed) < RetryWait
 }
 
-// cost returns the approximate memory of e, in bytes.
+// cost returns the approximate memory use of e, in bytes.
 func (e *entry) cost() int64 {
 	const structSize, stringSize = 112, 16
 	n := structSize + e.answer.cost() + int64(cap(e.versions))*stringSize
@@ -108,7 +109,7 @@ func newPathCache(r *Resolver, op artifact.Op, name string, s source) *pathCache
 	return p
 }
 
-// lock takes the lock of path. It has no context, because a publication must not be missed.
+// lock locks path. It cannot be cancelled, because the cache must not miss a published version.
 func (p *pathCache) lock(path string) (unlock func()) {
 	lock := p.locks[shard(path, len(p.locks))]
 	lock.Acquire(context.Background())
@@ -191,8 +192,8 @@ func (p *pathCache) serveStale(e *entry) (*Answer, artifact.Outcome, error) {
 	return e.answer, artifact.OutcomeStale, nil
 }
 
-// install merges and caches e. The epochs are those of the path and of the private entries before
-// e was requested.
+// install merges the stored versions into e and caches the result. The last two arguments are the
+// epochs of the path and of the private configuration, read before e was requested.
 func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, entries uint64) (*entry, error) {
 	defer p.lock(path)()
 
@@ -203,7 +204,7 @@ func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, e
 
 	merged.epoch = epoch
 	switch {
-	case entries != p.config.Private.Epoch(): // e may be from another source than the path has now
+	case entries != p.config.Private.Epoch(): // the path's source may have changed; do not cache
 	case cacheable:
 		p.put(path, merged)
 	default:
@@ -213,12 +214,12 @@ func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, e
 	return merged, nil
 }
 
-// put caches e as the only answer for path. The caller holds the lock of the path.
+// put caches e as the only answer for path. The caller must hold the lock of the path.
 func (p *pathCache) put(path string, e *entry) {
 	if e.absent != nil {
 		p.memory.Delete(path)
 		ttl := p.config.ttlOf(path, p.config.NegativeTTL)
-		if !e.failed.IsZero() { // the upstream may have an answer later
+		if !e.failed.IsZero() { // the refresh failed, so ask the upstream again soon
 			ttl = min(ttl, RetryWait)
 		}
 		p.putAbsent(p.key(path), e.absent, ttl)
@@ -227,10 +228,11 @@ func (p *pathCache) put(path string, e *entry) {
 
 	p.absent.Delete(p.key(path))
 	p.noModules.drop(module.Version{Path: path})
-	p.memory.Put(path, e, e.cost(), 0) // an outage needs the answer at any age
+	p.memory.Put(path, e, e.cost(), 0) // no expiry: a stale answer is needed during an outage
 }
 
-// published updates the memory after mv was published. An empty version stands for several.
+// published updates the cache after mv was published. An empty version means that any number of the
+// module's versions may have changed.
 func (p *pathCache) published(ctx context.Context, mv module.Version) {
 	path := mv.Path
 	defer p.lock(path)()
@@ -242,11 +244,11 @@ func (p *pathCache) published(ctx context.Context, mv module.Version) {
 	}
 
 	switch {
-	case e.versions == nil: // an @latest must be made again
+	case e.versions == nil: // the entry is an @latest, which must be recomputed
 		p.memory.Delete(path)
 	case module.IsPseudoVersion(mv.Version): // lists have no pseudo-versions
 	case !p.IsOffline() && slices.Contains(e.versions, mv.Version): // the list has the version already
-	default: // the next request merges, because an import may publish thousands of versions before it
+	default: // merge on the next request, because an import may publish thousands of versions
 		marked := *e
 		marked.outdated = true
 		p.put(path, &marked)
@@ -261,7 +263,8 @@ func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
 		return e
 	}
 
-	merged, _, err := p.source.merge(context.WithoutCancel(ctx), path, e) // other clients need it too
+	// Finish even if this client disconnects, because other clients need the result too.
+	merged, _, err := p.source.merge(context.WithoutCancel(ctx), path, e)
 	if err != nil {
 		p.memory.Delete(path)
 		return nil
@@ -271,8 +274,8 @@ func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
 	return merged
 }
 
-// catchUp updates the cached entry from the catalog, and returns it. Of two concurrent answers,
-// the later one in the log counts, whatever the clocks say.
+// catchUp updates the cached entry from the catalog, and returns it. If two nodes refreshed
+// concurrently, the answer that comes later in the Raft log wins, regardless of timestamps.
 func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 	defer p.lock(path)()
 

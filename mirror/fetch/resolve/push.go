@@ -11,14 +11,15 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// Developers expect "go get" to work right after "git push". So the answers about modules from git
-// have their own maximum ages. The source limits the requests to the git host.
+// Developers expect "go get" to work right after "git push", so answers about modules from git have
+// their own maximum ages, listed below. The git source itself limits the requests to the git host.
 //
 //	a missing version or module, a branch   5s, of which the source uses artifact.SourceLag
 //	a list, @latest                         ListTTL, counted from when the source read the tags
 //	after a push event                      0
 
-// ttlOf returns how long to cache an absence or a query of a module, given the usual ttl.
+// ttlOf returns how long to cache a "not found" or a query result for a module. It shortens the
+// given ttl for modules that come from git.
 func (c *Config) ttlOf(modulePath string, ttl time.Duration) time.Duration {
 	if c.Private.IsFromGit(modulePath) {
 		return min(ttl, artifact.MirrorLag)
@@ -26,7 +27,8 @@ func (c *Config) ttlOf(modulePath string, ttl time.Duration) time.Duration {
 	return ttl
 }
 
-// listBudget returns how long the source may take for a list or @latest. Git may need a fetch.
+// listBudget returns the timeout for a list or @latest request. Modules from git may get longer,
+// because the request can trigger a git fetch.
 func (c *Config) listBudget(modulePath string) time.Duration {
 	if c.Private.IsFromGit(modulePath) {
 		return max(c.ListBudget, c.Flights.FetchBudget)
@@ -34,7 +36,8 @@ func (c *Config) listBudget(modulePath string) time.Duration {
 	return c.ListBudget
 }
 
-// pushQuery turns a peer's request for a list into a push event. An older node refuses it.
+// pushQuery is a special query that marks a peer's list request as a push notification. Nodes of
+// older releases reject it.
 const pushQuery = "pushed"
 
 // Pushed makes the cluster forget its answers about a repository whose host has announced a push.
@@ -47,14 +50,16 @@ func (r *Resolver) Pushed(ctx context.Context, root string) {
 	ctx, cancel := context.WithTimeout(ctx, r.config.StaleWait)
 	defer cancel()
 	if r.config.Peers != nil {
-		// The node with the clone goes first. If it misses the event, its answers expire as usual.
+		// First notify the owner, which has the git clone. If that fails, its cached answers simply
+		// expire as usual.
 		_, _, _ = r.config.Peers.Ask(ctx, artifact.OpList, root, pushQuery)
 	}
 	r.forgetRepository(ctx, root)
 }
 
-// forgetRepository expires this node's answers about a repository. In a cluster, it refreshes the
-// lists that were fresh: peers may have them too, and learn of a change through the catalog.
+// forgetRepository expires this node's cached answers about a repository. In a cluster, it also
+// refreshes those that were still fresh. Peers may have cached them too, and learn of the change
+// when the refresh updates the catalog.
 func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 	if cached, ok := r.config.Upstream.(interface{ Pushed(root string) }); ok {
 		cached.Pushed(root)
@@ -93,7 +98,7 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 			g.Go(refresh)
 		}
 	}
-	_ = g.Wait() // the next client asks again
+	_ = g.Wait() // a failed refresh is repeated on the next request
 }
 
 // expire makes the answer for path too old to serve, except in an outage. It reports whether the

@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/base/flight"
 )
 
-// resolvedQuery is the info that a query resolves to, and when the upstream said so.
+// resolvedQuery is the info that a query resolves to, with the time of the upstream's response.
 type resolvedQuery struct {
 	*Answer
 	at time.Time
@@ -58,13 +58,16 @@ func (r *Resolver) queryOwner(ctx context.Context, mv module.Version) (*resolved
 func (r *Resolver) parsePeerQuery(mv module.Version, body []byte, at time.Time) (*resolvedQuery, error) {
 	body, err := parseResolved(body, mv.Path)
 	q := &resolvedQuery{NewAnswer(body), at}
-	if err == nil && !r.config.Private.IsFromGit(mv.Path) { // a push event may not reach this node
+	// Do not cache a peer's answer about a module from git. The push event that would invalidate it
+	// may not reach this node.
+	if err == nil && !r.config.Private.IsFromGit(mv.Path) {
 		r.putQuery(mv, q)
 	}
 	return q, err
 }
 
-// queryHere answers from memory, or asks the upstream in a flight that clients and peers share.
+// queryHere answers from the cache or the upstream, without asking a peer. Concurrent requests from
+// clients and peers share one upstream request.
 func (r *Resolver) queryHere(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
 	key := queryKey(mv)
 	if q, ok := r.queries.Get(key); ok {
@@ -93,7 +96,9 @@ func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resol
 	}
 
 	q := &resolvedQuery{NewAnswer(body), time.Now()}
-	if entries == r.config.Private.Epoch() { // otherwise the module may have another source now
+	// If the private configuration changed during the request, the module may now have a different
+	// source, so the answer must not be cached.
+	if entries == r.config.Private.Epoch() {
 		r.putQuery(mv, q)
 	}
 	return q, nil
@@ -105,7 +110,7 @@ func (r *Resolver) putQuery(mv module.Version, q *resolvedQuery) {
 	}
 }
 
-// parseResolved returns the canonical form of an info, which must be of a valid version of path.
+// parseResolved returns an info in canonical form. It fails if the version is not valid for path.
 func parseResolved(body []byte, path string) ([]byte, error) {
 	info, err := artifact.ParseInfo(body)
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// awaitRefresh waits for StaleWait if there is an older answer, and otherwise for ClientWait. If
-// the refresh fails, the client gets the older answer. A refusal is passed on to the client.
+// awaitRefresh refreshes the answer for path. It waits up to StaleWait if there is a stale answer
+// to fall back on, and otherwise up to ClientWait. If the refresh fails, the client gets the stale
+// answer. A refusal is passed on to the client.
 func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (*Answer, artifact.Outcome, error) {
 	total, start := p.config.Flights.ClientWait, p.waitingSince(path, time.Now())
 	first := min(max(0, p.config.StaleWait-time.Since(start)), total)
@@ -49,8 +50,8 @@ func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (
 	return e.answer, outcome, nil
 }
 
-// waitingSince returns when the running refresh of path began, or else start. StaleWait counts from
-// then, so that a refresh that hangs delays only its first clients.
+// waitingSince returns the earlier of start and the time at which the running refresh began.
+// StaleWait is measured from then, so that a hanging refresh delays only the first few clients.
 func (p *pathCache) waitingSince(path string, start time.Time) time.Time {
 	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
 		return began.(time.Time)
@@ -58,8 +59,8 @@ func (p *pathCache) waitingSince(path string, start time.Time) time.Time {
 	return start
 }
 
-// refreshJob describes the flight of a refresh. Its time limit is that of the upstream, plus 10s to
-// find an older answer.
+// refreshJob returns the job under which a refresh runs. Its timeout is the upstream timeout, plus
+// 10s to look up a stale answer if the upstream fails.
 func (p *pathCache) refreshJob(path string) flight.Job {
 	return p.config.Flights.Job(p.key(path), p.config.listBudget(path)+10*time.Second, p.refreshSlots())
 }
@@ -95,7 +96,9 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 		return p.orAbsent(ctx, path, p.stored, artifact.ErrOffline)
 	}
 
-	if p.config.CannotLog(ctx) { // clients would choose a newer version, and fail to verify it
+	// While the cluster's checksum database cannot add records, keep serving the stored answer.
+	// Clients would otherwise select a newer version and then fail to verify it.
+	if p.config.CannotLog(ctx) {
 		if e, err := p.stored(ctx, path); err == nil && e.absent == nil && !e.at.IsZero() {
 			e.failed = time.Now()
 			return e, nil
@@ -112,7 +115,8 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	if err == nil {
 		return e, nil
 	}
-	if isCertain(err) { // held versions stay listed
+	// The upstream does not have the module. Any versions stored here remain listed.
+	if isCertain(err) {
 		p.unpublish(ctx, path)
 		p.noModules.add(module.Version{Path: path})
 		return p.orAbsent(ctx, path, p.source.fromHeld, err)
@@ -139,18 +143,19 @@ func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*e
 	return &failed, nil
 }
 
-// unpublish removes the catalog's answer after a "not found", so that no outage brings it back.
+// unpublish removes the catalog's answer after the upstream said "not found". Otherwise the old
+// answer would be served again during an outage.
 func (p *pathCache) unpublish(ctx context.Context, path string) {
 	known, err := p.Index.Listing(ctx, path)
 	latestIsRemoved := p.op == artifact.OpLatest && !known.Latested.IsZero() && known.Latest == nil
 	if err != nil || isNoModule(known) || latestIsRemoved {
 		return
 	}
-	_ = p.noModules.publish(ctx, path, p.op == artifact.OpList) // the next "not found" tries again
+	_ = p.noModules.publish(ctx, path, p.op == artifact.OpList) // on failure, retried at the next "not found"
 }
 
-// orAbsent returns the answer of read as a fresh entry. If there is none, the entry is a "not
-// found" with the cause why.
+// orAbsent calls read and marks the resulting entry as fresh. If read finds nothing, it returns a
+// "not found" entry that wraps the given error.
 func (p *pathCache) orAbsent(ctx context.Context, path string,
 	read func(context.Context, string) (*entry, error), why error) (*entry, error) {
 	e, err := read(ctx, path)
@@ -181,7 +186,7 @@ func (p *pathCache) parsePeerAnswer(mv module.Version, body []byte, at time.Time
 	return &entry{answer: NewAnswer(info), counted: upstreamOnly, at: at}, err
 }
 
-// askUpstream asks the upstream in a flight that clients and peers share.
+// askUpstream queries the upstream. Concurrent requests from clients and peers share one query.
 func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error) {
 	job := p.config.Flights.Job("upstream "+p.key(path), p.config.listBudget(path), p.config.Flights.Small)
 	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
@@ -191,7 +196,7 @@ func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error
 	if err != nil {
 		return nil, err
 	}
-	return new(*e), nil // other requests have the same pointer
+	return new(*e), nil // return a copy, because concurrent callers share e
 }
 
 // answerPeer returns the upstream's answer for another node, from memory if that is fresh.

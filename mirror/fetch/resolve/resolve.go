@@ -1,18 +1,19 @@
-// Package resolve says which versions of a module exist. It has the answers that can change:
-// lists, @latest, queries such as a branch name, and "not found"
+// Package resolve determines which versions of a module exist. It provides the answers that can
+// change over time: lists, @latest, queries such as a branch name, and "not found"
 // (go.dev/ref/mod#goproxy-protocol).
 //
 //   - A list has the upstream's versions and the held ones, whose go.mod and zip are stored.
 //   - While the upstream answers, a list or @latest is younger than twice [Settings.ListTTL].
 //     While it is down, the last answer is served at any age (pathcache.go). A single failure is
-//     no outage: the upstream is asked again at once (outage.go).
+//     not an outage: the request is retried immediately (outage.go).
 //   - The owner of a module path asks the upstream for the whole cluster. Lists and @latest go
 //     through the Raft log, so all nodes agree once they have applied it.
 //   - A held version can be installed in an outage. It always has an info (outage.go), and the
 //     paths of its packages are still "not found" (nomodule.go).
 //
-// A flight that asks the owner may join a flight with the key "upstream …", which asks no peer.
-// Requests of peers join only the latter, so two nodes never wait for each other.
+// Concurrent identical requests share one operation, called a flight. A flight that asks the owner
+// may in turn join one with the key "upstream …", which contacts no peer. Requests from peers join
+// only the second kind, so two nodes cannot deadlock.
 //
 // The answers are unfiltered. Package offer removes the versions that a client must not get.
 package resolve
@@ -42,8 +43,8 @@ import (
 )
 
 // Upstream answers /@v/list, /@latest and /@v/QUERY.info with bodies of bounded size. Its methods
-// must end soon after their context. An error matches [io/fs.ErrNotExist] only if the upstream
-// says so.
+// must return promptly when their context is cancelled. An error matches [io/fs.ErrNotExist] only
+// if the upstream responded with "not found".
 type Upstream interface {
 	Versions(ctx context.Context, path string) ([]byte, error)
 	Latest(ctx context.Context, path string) ([]byte, error)
@@ -57,7 +58,7 @@ type Peers interface {
 	Ask(ctx context.Context, op artifact.Op, path, query string) (a artifact.Answer, ok bool, err error)
 }
 
-// Settings are the times and sizes of a Resolver. A zero field means its default.
+// Settings holds the timeouts and cache sizes of a Resolver. A zero field selects the default.
 type Settings struct {
 	ListTTL     time.Duration // age at which a list, @latest or query is refreshed; default 1m
 	ListBudget  time.Duration // time limit for the upstream, which may search for a minute; default 75s
@@ -71,25 +72,25 @@ type Config struct {
 	Settings
 	Index    Index
 	Upstream Upstream       // nil: the mirror is offline
-	Peers    Peers          // nil: there are none
+	Peers    Peers          // nil if the node has no peers
 	Private  *private.List  // nil: all modules are public
-	Shadowed *shadow.Finder // nil: no public version is stored under a private entry
+	Shadowed *shadow.Finder // finds stored public versions of private paths; may be nil
 	Flights  *flight.Group
-	Retry    retry.Loop // only its Briefly is used: the caller repeats a request that has no older answer
+	Retry    retry.Loop // used only with [retry.Briefly]; longer retries are up to the caller
 
 	// OpenZip opens the zip of a held version. The file is nil if this node has no disk space for
 	// it.
 	OpenZip func(context.Context, artifact.Manifest) (*os.File, error)
-	// CannotLog reports whether the own checksum database is in use and can get no new records
-	// now.
+	// CannotLog reports whether the cluster runs its own checksum database and currently cannot add
+	// records to it.
 	CannotLog func(context.Context) bool
 
 	Events  *gate.Reporter
 	Log     *slog.Logger
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // may be nil
 }
 
-// Resolver has the answers of one node. It is safe for concurrent use.
+// Resolver resolves and caches lists, @latest and queries. It is safe for concurrent use.
 type Resolver struct {
 	Catalog // the catalog as clients may see it
 	config  Config
@@ -98,9 +99,9 @@ type Resolver struct {
 
 	list, latest *pathCache
 	queries      epochCache[*resolvedQuery] // by queryKey
-	absent       epochCache[absence]        // "not found" answers, also for artifacts, by the key of the flight
+	absent       epochCache[absence]        // "not found" errors, including for artifacts, by flight key
 	noModules    *noModules
-	silent       *lru.Cache[string, bool]  // by path@version: the upstream did not send the info
+	silent       *lru.Cache[string, bool]  // versions whose info the upstream recently failed to send
 	answered     atomic.Pointer[time.Time] // when the upstream last answered any request
 }
 
@@ -142,7 +143,7 @@ func (r *Resolver) Settings() Settings { return r.config.Settings }
 // IsOffline reports whether there is no upstream.
 func (r *Resolver) IsOffline() bool { return r.config.Upstream == nil }
 
-// CacheSizes returns a function for each cache that reports its bytes, by its name in the metrics.
+// CacheSizes maps the metric label of each cache to a function that returns its size in bytes.
 func (r *Resolver) CacheSizes() map[string]func() int64 {
 	return map[string]func() int64{"list": r.list.memory.Bytes, "latest": r.latest.memory.Bytes,
 		"query": r.queries.Bytes, "absent": r.absent.Bytes}
@@ -157,15 +158,16 @@ type Answer struct {
 // NewAnswer returns the Answer with that body.
 func NewAnswer(body []byte) *Answer { return &Answer{body, []string{strconv.Itoa(len(body))}} }
 
-// cost returns the approximate memory of a, in bytes.
+// cost returns the answer's approximate memory use, in bytes.
 func (a *Answer) cost() int64 { return int64(cap(a.Body)) + 128 }
 
-// List returns the versions of a module, one per line. With cachedOnly, it asks no other host.
+// List returns the versions of a module, one per line. If cachedOnly is true, it does not use the
+// network.
 func (r *Resolver) List(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
 	return r.list.get(ctx, path, cachedOnly)
 }
 
-// Latest is like List for the info of the version that @latest means.
+// Latest is like [Resolver.List], but returns the info of the latest version.
 func (r *Resolver) Latest(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
 	return r.latest.get(ctx, path, cachedOnly)
 }
@@ -182,7 +184,7 @@ func (r *Resolver) cacheOf(op artifact.Op) *pathCache {
 func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 	r.list.published(ctx, mv)
 	r.latest.published(ctx, mv)
-	if r.visible.hides(ctx, mv) { // the requests below would name it to a public upstream
+	if r.visible.hides(ctx, mv) { // the requests below would leak a private path to the upstream
 		return
 	}
 
@@ -217,7 +219,9 @@ func (r *Resolver) Relisted(path string) {
 func (r *Resolver) QueryForPeer(ctx context.Context, op artifact.Op, mv module.Version,
 	mayRead func(path string) error) (artifact.Answer, error) {
 	req := artifact.Request{Op: op, Module: mv}
-	if op == artifact.OpQuery && mv.Version != "" && artifact.IsCanonical(mv) { // the guard wants a tag's commit
+	// The guard queries a canonical version to learn its tag's commit. Such a request must be
+	// validated as a request for an info.
+	if op == artifact.OpQuery && mv.Version != "" && artifact.IsCanonical(mv) {
 		req.Op, req.Kind = artifact.OpArtifact, artifact.Info
 	}
 	isPush := op == artifact.OpList && mv.Version == pushQuery
@@ -244,8 +248,9 @@ func (r *Resolver) QueryForPeer(ctx context.Context, op artifact.Op, mv module.V
 	return artifact.Answer{Body: q.Body, Age: time.Since(q.at)}, nil
 }
 
-// refreshSlots returns the slots for a refresh. A refresh that asks the owner may then wait for a
-// second flight, which needs a slot in Small.
+// refreshSlots returns the semaphore that limits refreshes. In a cluster, a refresh asks the owner
+// first and may then need a slot in Flights.Small to ask the upstream. It must not already hold one
+// of those.
 func (r *Resolver) refreshSlots() fairshare.Taker {
 	if r.config.Peers != nil {
 		return r.config.Flights.Asks
@@ -253,8 +258,8 @@ func (r *Resolver) refreshSlots() fairshare.Taker {
 	return r.config.Flights.Small
 }
 
-// askOwner returns the parsed answer of the owner of a path. If this node is the owner, it returns
-// the result of here. An answer that parse refuses raises an alarm.
+// askOwner asks the node that owns a module path, and parses its answer. If this node is the owner,
+// or no peer responds, it calls the here function instead. An invalid answer raises an alarm.
 func askOwner[T any](ctx context.Context, r *Resolver, op artifact.Op, mv module.Version, here func() (*T, error),
 	parse func(mv module.Version, body []byte, at time.Time) (*T, error)) (*T, error) {
 	a, ok, err := r.config.Peers.Ask(ctx, op, mv.Path, mv.Version)

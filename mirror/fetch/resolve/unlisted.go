@@ -11,15 +11,16 @@ import (
 	"modmirror/mirror/guard/shadow"
 )
 
-// IsUnlisted reports whether a version is in the cluster's own log, although no private entry of
-// this node matches it. This happens if the node was started before the entry was added, or after
-// its removal. The node does not know which clients may read the version, so it must hide the
-// version from all.
+// IsUnlisted reports whether a version was stored as private, but matches no entry in this node's
+// list of private modules. This happens if the node was started before the entry was added, or
+// after it was removed. The node cannot know who may read the version, so it must hide it from all
+// clients.
 func IsUnlisted(l *private.List, man artifact.Manifest) bool {
 	return man.Record.IsOwn() && l.Of(man.Module.Path) == nil
 }
 
-// IsPrivate reports whether the name of a module is secret: its entry says so, or it is unlisted.
+// IsPrivate reports whether a module's path must be kept secret, either because it is configured as
+// private or because it was stored as private (see [IsUnlisted]).
 func IsPrivate(l *private.List, published interface {
 	FirstVersion(ctx context.Context, path string) (string, error)
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
@@ -35,7 +36,7 @@ func IsPrivate(l *private.List, published interface {
 	}
 
 	man, err := published.Manifest(ctx, module.Version{Path: modulePath, Version: first})
-	return err != nil || IsUnlisted(l, man) // a row that cannot be read may be of a private module
+	return err != nil || IsUnlisted(l, man) // if the manifest is unreadable, assume that it is private
 }
 
 // IsUnlisted reports whether a module is private although no entry of this node matches it.
@@ -80,7 +81,7 @@ func (x visibleIndex) FirstVersion(ctx context.Context, path string) (string, er
 	}
 
 	visible, err := x.filter(ctx, path, []string{first}, err)
-	if len(visible) == 0 && err == nil { // rare: a later version may still be visible
+	if len(visible) == 0 && err == nil { // the first version is hidden, but others may not be
 		visible, err = x.Versions(ctx, path)
 	}
 	if len(visible) == 0 {
@@ -118,8 +119,10 @@ func (x visibleIndex) Listing(ctx context.Context, path string) (artifact.Listin
 	return l, err
 }
 
-// hidesListing reports whether l is of an unlisted module, or is the public upstream's listing of
-// a private one. The listing of a private source is committed only after one of its versions.
+// hidesListing reports whether clients must not see a listing. Either the module is unlisted (see
+// [IsUnlisted]), or it is private and the listing came from the public upstream. A private source's
+// listing is committed only after one of its versions, so a listing without a visible version must
+// be the public one.
 func (x visibleIndex) hidesListing(ctx context.Context, path string, l artifact.Listing) bool {
 	if x.private.Of(path) == nil {
 		first, err := x.Index.FirstVersion(ctx, path)

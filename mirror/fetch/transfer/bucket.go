@@ -25,15 +25,16 @@ import (
 // BucketConfig configures a [Bucket]. All fields but Moving, RetryFor and Metrics are required.
 type BucketConfig struct {
 	Store bucket.Store
-	// Moving replaces Store for blobs that are not confirmed. It may also look in earlier prefixes.
+	// Moving is used instead of Store for blobs whose upload is not confirmed. It may also search
+	// the prefixes under which the cluster stored blobs before.
 	Moving bucket.Store
-	// Confirmed reports whether the catalog says that the bucket has the blobs of a version. The
-	// absence of any other blob is no fault.
+	// Confirmed reports whether the catalog records that a version's blobs were uploaded. A missing
+	// blob is a fault only if they were.
 	Confirmed func(ctx context.Context, mv module.Version) bool
 	// Faulty is called for each version whose object is lost or has wrong bytes. It must not block.
 	Faulty func(module.Version)
 
-	RetryFor time.Duration // the window of the bucket's [retry.Host]
+	RetryFor time.Duration // how long failed reads are retried; see [retry.Host]
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer
 }
@@ -42,26 +43,28 @@ type BucketConfig struct {
 type Bucket struct {
 	config BucketConfig
 	health *retry.Host
-	hangs  atomic.Int32              // requests in a row that got no answer within bucketWait
-	hung   atomic.Pointer[time.Time] // when the last of them ended, if there are several
+	hangs  atomic.Int32              // number of consecutive requests that exceeded bucketWait
+	hung   atomic.Pointer[time.Time] // time of the last such timeout; nil until there are two
 	reads  *prometheus.CounterVec
 	bytes  prometheus.Counter
-	lines  *rate.Limiter // limits log lines, because a bucket can lose all objects
+	lines  *rate.Limiter // rate-limits logging, in case all objects are missing
 
 	mu                  sync.Mutex
 	firstFail, lastFail time.Time // the first and last failure since the last answer; guarded by mu
 }
 
-// The wait for the start of an answer. A build asks for hundreds of zips, so the wait is short
-// while the bucket is known to hang. The body has the limits of a [gate.TimedBody].
+// Timeouts for the start of a response. A build requests hundreds of zips, so the short timeout
+// applies for bucketHungFor after the bucket was found to hang. Reading the body is limited
+// separately, by [gate.TimedBody].
 const (
 	bucketWait      = 10 * time.Second
 	bucketShortWait = time.Second
 	bucketHungFor   = time.Minute
 )
 
-// Failed requests are a lasting fault if they span failingAfter without an answer. The fault ends
-// failingFor after the last one, because a node that has no misses never learns of a recovery.
+// The bucket is considered to be failing once all requests have failed for failingAfter. That state
+// expires failingFor after the last failure, because a node that needs no more blobs would never
+// notice a recovery.
 const (
 	failingAfter = 30 * time.Second
 	failingFor   = 10 * time.Minute
@@ -112,14 +115,17 @@ func (b *Bucket) Verify(ctx context.Context, mv module.Version, k artifact.Kind,
 	})
 }
 
-// fetch passes the object of a blob to accept, with one request. It reports a faulty object.
+// fetch requests a blob once and passes the body to accept. It calls BucketConfig.Faulty if the
+// object is lost or damaged.
 func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Reader, string) error) error {
 	key := w.Ref.Digest.String()
 	if err := b.health.Admit(ctx, key); err != nil {
 		return &bucketError{"failed", err}
 	}
 
-	confirmed := b.config.Confirmed(ctx, w.Module) // first, because an upload may end during the request
+	// Check this before the request. An upload that completes in the meantime would otherwise make
+	// the object look lost.
+	confirmed := b.config.Confirmed(ctx, w.Module)
 	err := b.get(ctx, confirmed, w.Ref, accept)
 	if ctx.Err() == nil && isRemoteOutage(err) && !errors.Is(err, fs.ErrPermission) {
 		err = retry.Mark(err)
@@ -150,7 +156,8 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 		b.config.Log.Warn("the bucket did not deliver a blob", "digest", w.Ref.Digest, "outcome", outcome, "err", err)
 	}
 
-	if err != nil { // clients read this text, and need not know the bucket's address
+	// Clients see this error, so hide the details, which include the bucket's address.
+	if err != nil {
 		err = &bucketError{outcome, err}
 	}
 	return err

@@ -12,7 +12,7 @@ import (
 
 const limitBurst = 1 << 20 // bytes
 
-// NewLimiter returns a limiter for that many bytes a second, or nil for 0.
+// NewLimiter returns a limiter for the given rate in bytes per second, or nil if the rate is 0.
 func NewLimiter(speed int64) *rate.Limiter {
 	if speed <= 0 {
 		return nil
@@ -20,14 +20,14 @@ func NewLimiter(speed int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(speed), limitBurst)
 }
 
-// UntilHurried returns a pacer that applies pace until a client waits for b.
+// UntilHurried wraps a pacer so that it stops throttling once a client waits for the transfer.
 func UntilHurried(b *artifact.Background, pace gate.Pacer) gate.Pacer {
 	return func(ctx context.Context, n int) error {
 		return b.Throttle(ctx, func(ctx context.Context) error { return pace(ctx, n) })
 	}
 }
 
-// slowedBy combines pace, which may be nil, with that of a [Slowed] body.
+// slowedBy combines a pacer, which may be nil, with the body's own pacer if it implements [Slowed].
 func slowedBy(pace gate.Pacer, body io.Reader) gate.Pacer {
 	s, ok := body.(Slowed)
 	switch {
@@ -37,7 +37,9 @@ func slowedBy(pace gate.Pacer, body io.Reader) gate.Pacer {
 		return s.Pace
 	}
 
-	pace = UntilHurried(s.Background(), pace) // otherwise a bulk pull would yield to the client that waits for it
+	// Stop throttling once a client waits for this body. A bulk pull would otherwise yield to the
+	// very client that it is holding up.
+	pace = UntilHurried(s.Background(), pace)
 	return func(ctx context.Context, n int) error {
 		if err := s.Pace(ctx, n); err != nil {
 			return err

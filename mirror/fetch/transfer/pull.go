@@ -29,7 +29,8 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// Peers are the other nodes. Their methods and the bodies must end soon after the context.
+// Peers are the other nodes. Method calls and reads from a body must return promptly when the
+// context is cancelled.
 type Peers interface {
 	// Fetch calls accept with the bytes of w.Ref from the nearest peer that has them. size is -1
 	// if it is unknown, and source names the peer. The body may be [Slowed]. If the error of
@@ -43,32 +44,33 @@ type Peers interface {
 	// Fetch asks only the peers within w.Reach.
 	//
 	// Unless w.Relayed is set, Fetch may ask a peer of this zone to pull the blob first
-	// ([Server.Relay]). If a client joins a background pull, Fetch calls w.Background.Hurry.
+	// ([Server.Relay]). If a client joins a background pull, Fetch calls w.Background.Promote.
 	Fetch(ctx context.Context, w artifact.Want, accept func(body io.Reader, size int64, source string) error) error
 }
 
-// Slowed is a body from [Peers] that comes over a shared link. The reader calls Pace after each n
-// bytes, and Pace blocks until it may read more. That time does not count against the sender.
+// Slowed is a body from [Peers] that arrives over a shared network link. After reading n bytes, the
+// reader calls Pace, which blocks until it may read more. This delay does not count towards the
+// sender's timeout.
 type Slowed interface {
 	Pace(ctx context.Context, n int) error
-	Background() *artifact.Background // hurried when a client waits for the body; may be nil
+	Background() *artifact.Background // promoted when a client waits for the body; may be nil
 }
 
 // Config configures a Puller. A field is required unless its comment says what nil or 0 means.
 type Config struct {
-	Peers      Peers   // nil: there are none
-	Bucket     *Bucket // nil: there is none; without Peers, only Relay may then be called
+	Peers      Peers   // nil if the node has no peers
+	Bucket     *Bucket // may be nil; if Peers is nil too, only Relay may be called
 	Manifest   func(context.Context, module.Version) (artifact.Manifest, error)
 	Store      *store.Store
 	Gate       *gate.Gate
 	Flights    *flight.Group
 	CheckSpace func(need int64) error // see [gate.Config]
-	RetryFor   time.Duration          // the window of the peers' [retry.Host]; may be 0
-	Limit      int64                  // bytes a second of all background pulls; 0: no limit
+	RetryFor   time.Duration          // how long failed pulls are retried ([retry.Host]); may be 0
+	Limit      int64                  // total rate of background pulls in bytes/s; 0: no limit
 
 	Events  *gate.Reporter
 	Log     *slog.Logger
-	Metrics prometheus.Registerer // nil: none
+	Metrics prometheus.Registerer // may be nil
 	Step    func(step string)     // called after each step, for tests
 }
 
@@ -77,9 +79,9 @@ type Puller struct {
 	config       Config
 	peerFaults   *retry.Host    // records how long pulls from peers have failed; it delays no request
 	slots        task.Semaphore // limits the pulls for clients
-	unstored     task.Semaphore // one slot, for pullUnstored
+	unstored     task.Semaphore // allows one call of pullUnstored at a time
 	urgent       atomic.Int64   // running pulls that a client waits for
-	limit        *rate.Limiter  // nil: none
+	limit        *rate.Limiter  // nil if Config.Limit is 0
 	done, failed prometheus.Counter
 }
 
@@ -101,7 +103,7 @@ func NewPuller(c Config) *Puller {
 	}
 }
 
-// maxUnstored is the largest blob that a node without disk space sends. It is held in memory.
+// maxUnstored is the size limit for blobs that a node serves from memory when its disk is full.
 const maxUnstored = 16 << 20
 
 // Pull verifies and stores a published blob for a client, or joins a pull of it. If this node has
@@ -133,7 +135,8 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 	return unstored, err
 }
 
-// pull takes a blob from the nearest source through the gate. pace is nil if a client waits.
+// pull downloads a blob from the nearest source, verifies it and stores it. The pacer is nil if a
+// client is waiting.
 func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Want, pace gate.Pacer) error {
 	if err := p.config.CheckSpace(w.Ref.Size); err != nil {
 		return err
@@ -146,7 +149,8 @@ func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Wan
 		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, body, source, slowedBy(pace, body))
 	})
 
-	// If this pull has joined another one, that one may have stored the blob.
+	// Success without a call of our callback means that a concurrent pull received the blob. Check
+	// that it was really stored.
 	if err == nil && !accepted && p.config.Store.DurableIntact(ctx, w.Ref) != nil {
 		err = errNotReturned
 	}
@@ -173,8 +177,9 @@ func (p *Puller) pullUnstored(ctx context.Context, man artifact.Manifest, w arti
 
 var errNotReturned = fmt.Errorf("no peer returned this file: %w", artifact.ErrUnavailable)
 
-// fromSources asks the nodes of this zone, then the bucket, then all other nodes. The class of its
-// error comes from the peers alone. So a fault of the bucket never keeps a caller from the upstream.
+// fromSources tries the nodes in this zone, then the bucket, then all other nodes. Its error wraps
+// only the peers' errors, so that a bucket failure never stops the caller from falling back on the
+// upstream.
 func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 	accept func(io.Reader, string) error) (accepted bool, err error) {
 	if p.config.Bucket == nil {
@@ -202,13 +207,15 @@ func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 		return accepted, err
 	}
 
-	if errors.Is(err, fs.ErrNotExist) { // a node of this zone that failed may have the blob
+	// Report "not found" only if the nodes in this zone said so too. If one of them failed, it may
+	// have the blob.
+	if errors.Is(err, fs.ErrNotExist) {
 		err = near
 	}
 	return false, retry.Either(fmt.Errorf("%w; the bucket: %v", err, inBucket), near, inBucket)
 }
 
-// fromPeers is [Peers.Fetch] with a check of the size. It reports whether accept succeeded.
+// fromPeers calls [Peers.Fetch] and checks the blob's size. It reports whether accept succeeded.
 func (p *Puller) fromPeers(ctx context.Context, w artifact.Want,
 	accept func(io.Reader, string) error) (accepted bool, err error) {
 	if p.config.Peers == nil {
@@ -232,7 +239,7 @@ func (p *Puller) fromPeers(ctx context.Context, w artifact.Want,
 	return accepted, p.peerFaults.Note(fmt.Sprint(w.Reach, w.Ref.Digest), err)
 }
 
-// isRemoteOutage reports whether the error of a transfer is an outage that is not this node's own.
+// isRemoteOutage reports whether a transfer failed because of an outage, not a full local disk.
 func isRemoteOutage(err error) bool {
 	return errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, artifact.ErrNoSpace)
 }

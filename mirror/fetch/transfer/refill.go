@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	refillClient  = "refill"    // all refills together have the fair share of one client
-	refillYield   = time.Second // longest wait for the clients' pulls before each read
-	refillSlowest = 8 << 10     // bytes a second; a slower pull is cancelled and begun again
+	refillClient  = "refill"    // all background pulls are scheduled as this one client
+	refillYield   = time.Second // how long each read may yield to pulls for clients
+	refillSlowest = 8 << 10     // minimum rate in bytes/s; slower pulls are restarted
 )
 
-// RefillContext returns the context for a background pull of size bytes. Its timeout allows for
-// the limit, which all background pulls share, and for the pulls of clients.
+// RefillContext returns the context for a background pull of the given size. Its timeout allows for
+// the shared rate limit, and for the time spent yielding to clients.
 func (p *Puller) RefillContext(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
 	slowest := int64(refillSlowest)
 	if p.limit != nil {
@@ -46,7 +46,7 @@ func (p *Puller) paceRefill(ctx context.Context, n int) error {
 	return p.paceBackground(ctx, n)
 }
 
-// paceBackground waits for the clients' pulls, and then for the limit.
+// paceBackground briefly yields to any pulls for clients, and then applies the rate limit.
 func (p *Puller) paceBackground(ctx context.Context, n int) error {
 	err := artifact.GiveWay(ctx, func() bool { return p.urgent.Load() > 0 }, refillYield, refillYield/20)
 	if err != nil || p.limit == nil {
@@ -57,10 +57,10 @@ func (p *Puller) paceBackground(ctx context.Context, n int) error {
 
 // BulkPeers are [Peers] that can send many blobs in one answer. That fills a new node much faster.
 type BulkPeers interface {
-	// FetchBulk divides refs among the peers, and asks another peer for the blobs that one lacks.
-	// It calls take with each answer ([artifact.ReadBulk]), which may be [Slowed]. asked has the
-	// indexes in refs of that peer's blobs. The calls may be concurrent, and FetchBulk returns
-	// after the last. If no peer supports bulk requests, the error matches
+	// FetchBulk divides refs among the peers. If a peer lacks a blob, it asks another one. It calls
+	// take with each response (see [artifact.ReadBulk]), which may be [Slowed], and with the
+	// indexes of the refs requested from that peer. The calls may be concurrent, and FetchBulk
+	// waits for all of them. If no peer supports bulk requests, the error matches
 	// [errors.ErrUnsupported].
 	FetchBulk(ctx context.Context, refs []artifact.Ref,
 		take func(asked []int, answer io.Reader, source string) artifact.BulkResult) error
@@ -96,7 +96,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 
 var errNotSent = fmt.Errorf("no peer sent it: %w", artifact.ErrUnavailable)
 
-// bulkPull is one call of RefillZips.
+// bulkPull holds the state of one call to RefillZips.
 type bulkPull struct {
 	*Puller
 	mans []artifact.Manifest
@@ -125,7 +125,7 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 	defer timed.Close()
 
 	batch := b.config.Gate.NewBatch(source)
-	var added []int // index in mans of each blob of batch
+	var added []int // for each blob in the batch, its index in b.mans
 	paced := gate.Paced(ctx, timed, slowedBy(b.paceRefill, answer))
 	err := artifact.ReadBulk(paced, refs, func(i int, body io.Reader, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -153,7 +153,8 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 	}
 
 	b.config.Step("received")
-	for i, err := range batch.Commit() { // a zip counts as stored only after this
+	// The zips count as stored only once Commit has made them durable.
+	for i, err := range batch.Commit() {
 		if b.count(err) == nil {
 			t.Stored++
 		}

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	maxBulkAnswers = 4                     // concurrent answers to bulk requests
-	bulkWait       = 5 * time.Second       // the wait for a slot before a bulk request is refused
-	bulkBuffer     = 128 << 10             // bytes of one write
-	bulkYield      = 20 * time.Millisecond // longest wait for clients before each write
+	maxBulkAnswers = 4                     // maximum number of concurrent bulk responses
+	bulkWait       = 5 * time.Second       // how long a bulk request may queue before it is refused
+	bulkBuffer     = 128 << 10             // size of the write buffer
+	bulkYield      = 20 * time.Millisecond // how long each write may yield to client requests
 )
 
 // Server answers the requests of peers for blobs. It is safe for concurrent use.
@@ -29,8 +29,9 @@ type Server struct {
 	damaged func(artifact.Digest, error)
 	busy    func() bool
 
-	// Relays do not share slots with the pulls for clients, or two nodes could wait for each other.
-	// Background relays have their own slots, so that they delay no client.
+	// These limit the concurrent calls of [Server.Relay]. Sharing a limit with the pulls for
+	// clients could deadlock two nodes. Background relays are limited separately, so that they do
+	// not delay clients.
 	relays, backgroundRelays task.Semaphore
 	bulkAnswers              task.Semaphore
 }
@@ -66,8 +67,9 @@ func (s *Server) OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, erro
 	return f, err
 }
 
-// OpenInBucket downloads a blob from the bucket, and checks its digest. It is for a backup and the
-// index. They read many blobs once, so the blob does not enter the store. Config.Bucket must be set.
+// OpenInBucket downloads a blob from the bucket to a temporary file, and checks its digest. Backups
+// and indexing read many blobs only once, so the blob is not added to the store. Config.Bucket must
+// be set.
 func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Temporary, err error) {
 	c := &s.puller.config
 	leave, err := s.backgroundRelays.Take(ctx)
@@ -147,12 +149,13 @@ func (y *yieldingWriter) Write(p []byte) (int, error) {
 // relayBudget is the time limit of a background pull for a peer. Relay adds time for the blob's size.
 const relayBudget = 10 * time.Minute
 
-// Relay pulls a published blob for a peer of this zone, and returns when it is stored. The pull
-// goes on if ctx ends, and a later call joins it. The error matches [artifact.ErrUnavailable] if
-// this node's catalog does not name the blob yet.
+// Relay pulls a published blob on behalf of a peer in this zone, and returns when it is stored. The
+// pull continues if ctx is cancelled, and a later call joins it. The error matches
+// [artifact.ErrUnavailable] if the blob is not yet in this node's catalog.
 //
-// So a blob crosses between two zones once: [Peers] choose one relay for it, and the other nodes
-// pull it from there. A relay asks no other relay. If two nodes each choose the other, both pull.
+// Relaying lets a blob cross a zone boundary only once: [Peers] chooses one relay node, and the
+// rest of the zone pulls from there. A relay never asks another relay, so if two nodes choose each
+// other, both pull the blob.
 func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 	p, c := s.puller, &s.puller.config
 	man, err := c.Manifest(ctx, w.Module)

@@ -1,10 +1,11 @@
-// Package bucket is an object store as the mirror uses it: the few requests that it needs, and the
-// names of its objects. Package s3 below it speaks the protocol.
+// Package bucket defines the interface through which the mirror uses an object store, and the names
+// of the objects. Its subpackage s3 implements the interface.
 //
-// A bucket is not trusted. It may be down, lose an object, or return other bytes. So every reader
-// checks the bytes, and a caller that depends on a write or a delete reads the result back.
+// A bucket is not trusted. It may be down, lose an object, or return wrong data. Every reader
+// therefore verifies what it gets, and a caller that depends on a write or delete reads the result
+// back.
 //
-// Package buckettest, below it, is a fake object store for tests.
+// The subpackage buckettest provides a fake object store for tests.
 package bucket
 
 import (
@@ -17,28 +18,28 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Store holds the objects below one prefix of a bucket. Names are relative to the prefix, and have
-// slashes. The methods are safe for concurrent use, and none waits without a limit.
+// Store holds the objects under one prefix of a bucket. Names are slash-separated and relative to
+// the prefix. The methods are safe for concurrent use, and none blocks indefinitely.
 //
-// An error matches [io/fs.ErrNotExist] only if the server says that the object does not exist. A
-// missing bucket is not such an error. Every other failure of the server or the network matches
-// [artifact.ErrUnavailable], also while a body is read. A refusal of the credentials or the request
-// matches [io/fs.ErrPermission] in addition.
+// An error matches [io/fs.ErrNotExist] only if the server says that the object does not exist, and
+// not if the bucket is missing. Every other server or network failure matches
+// [artifact.ErrUnavailable], including one while reading a body. If the server rejects the
+// credentials or denies access, the error also matches [io/fs.ErrPermission].
 type Store interface {
-	// Get returns the bytes of an object, with one request. The caller must close them.
+	// Get opens an object, using a single request. The caller must close the reader.
 	Get(ctx context.Context, name string) (io.ReadCloser, Object, error)
 	// Stat describes an object.
 	Stat(ctx context.Context, name string) (Object, error)
-	// Put writes an object of size bytes, completely or not at all. It replaces an existing one.
+	// Put atomically writes an object of the given size, replacing any existing one.
 	Put(ctx context.Context, name string, r io.Reader, size int64) error
 	// Create is a conditional Put: it returns [ErrExists] if the name is taken. After any other
 	// error, the object may have been written. Some servers ignore the condition; see
 	// [CheckConditional].
 	Create(ctx context.Context, name string, data []byte) error
-	// Delete deletes an object. A missing object is no error.
+	// Delete deletes an object. It is not an error if the object does not exist.
 	Delete(ctx context.Context, name string) error
-	// List yields the objects whose names begin with prefix, sorted by the bytes of their names. It
-	// skips all names up to and including after.
+	// List yields the objects whose names begin with prefix, in byte order. It yields only names
+	// greater than the after argument.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
 	// Versions returns the number of versions of an object that the server keeps, without delete
 	// markers. It is 0 for a deleted object in a bucket without versioning. The error matches
@@ -52,10 +53,10 @@ type Store interface {
 type Object struct {
 	Name    string
 	Size    int64
-	Written time.Time // by the server's clock
+	Written time.Time // modification time, according to the server's clock
 }
 
-// ErrExists means that a conditional write found its name taken.
+// ErrExists means that a conditional write failed because the object already exists.
 var ErrExists = errors.New("the object exists already")
 
 // Blobs is the prefix of all blobs.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 )
 
-// ErrUnconditional means that a server replaces an object although the write has a condition.
+// ErrUnconditional means that a server ignores the condition of a write and overwrites the object.
 var ErrUnconditional = errors.New("the server does not support conditional writes (If-None-Match)")
 
-// probeName is the object on which CheckConditional tries its writes. It stays, so that several
-// nodes can check at the same time.
+// probeName is the object that CheckConditional writes to. It is never deleted, so that several
+// nodes can run the check concurrently.
 const probeName = "conditional-write-probe"
 
 // CheckConditional returns nil if the server refuses a [Store.Create] of a name that is taken, and

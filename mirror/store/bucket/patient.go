@@ -10,9 +10,9 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Patient is a [Store] for long commands. It repeats each request that fails with a [retry.Fault],
-// and continues a body or a listing that breaks off. Create is not repeated, because the second
-// attempt could not tell its own object from another writer's.
+// Patient is a [Store] for long-running commands. It retries each request that fails with a
+// [retry.Fault], and resumes interrupted downloads and listings. Create is not retried, because a
+// second attempt could not distinguish its own object from another writer's.
 type Patient struct {
 	Store
 	Loop retry.Loop
@@ -22,7 +22,8 @@ type Patient struct {
 func (p Patient) Get(ctx context.Context, name string) (io.ReadCloser, Object, error) {
 	b := &patientBody{ctx: ctx, store: p, name: name}
 	err := p.Loop.Do(ctx, func(context.Context) (err error) {
-		b.body, b.object, err = p.Store.Get(ctx, name) // the body outlives the attempt
+		// Use the outer context, because the body is read after this attempt has returned.
+		b.body, b.object, err = p.Store.Get(ctx, name)
 		return err
 	})
 	if err != nil {
@@ -31,14 +32,14 @@ func (p Patient) Get(ctx context.Context, name string) (io.ReadCloser, Object, e
 	return b, b.object, nil
 }
 
-// patientBody reads an object again after a fault, and skips the bytes that the caller has.
+// patientBody reopens an object after a failure, and skips the bytes that it has already returned.
 type patientBody struct {
 	ctx    context.Context
 	store  Patient
 	name   string
 	object Object
 	body   io.ReadCloser // nil after a fault
-	read   int64         // bytes that the caller has got
+	read   int64         // number of bytes returned so far
 }
 
 func (b *patientBody) Read(p []byte) (n int, err error) {

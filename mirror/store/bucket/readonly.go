@@ -9,7 +9,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// ReadOnly is a [Store] that refuses every write and delete, without a request.
+// ReadOnly is a [Store] that rejects every write and delete without contacting the server.
 type ReadOnly struct{ Store }
 
 var errReadOnly = fmt.Errorf("this node only reads the bucket: %w: %w", fs.ErrPermission, artifact.ErrUnavailable)

@@ -22,19 +22,19 @@ var errNoRoom = errors.New("the cache has no room for the zip")
 // directory keeps files within a size limit, and drops the least recently used ones.
 type directory struct {
 	Settings
-	listErr error        // why Dir could not be listed; then nothing is added
-	bytes   atomic.Int64 // the size of all files and reservations; it rises only while changing is held
+	listErr error        // the error from listing Dir; if set, no files are added
+	bytes   atomic.Int64 // total size of files and reservations; increased only under the lock below
 
-	// changing is held while files are named or deleted. Readers do not take it, so a disk that
-	// hangs in a write does not stop them.
+	// The changing mutex is held while files are renamed or deleted. Readers do not take it, so a
+	// hanging write does not block them. It guards the next three fields.
 	changing    sync.Mutex
-	removals    []artifact.Removal // guarded by changing
-	removed     map[uint64]bool    // guarded by changing; the version keys of removals
-	undeletable map[string]int64   // guarded by changing; sizes by name, retried by erase
+	removals    []artifact.Removal // the removed versions last passed to erase
+	removed     map[uint64]bool    // the versionKey of each of them
+	undeletable map[string]int64   // names and sizes of files whose deletion must be retried
 
 	mu       sync.Mutex                        // guards the fields below
 	byDigest map[artifact.Digest]*list.Element // the key is the digest of the original zip
-	recent   list.List                         // holds each *file; the front was used last
+	recent   list.List                         // LRU list of *file, most recently used first
 }
 
 // openDirectory reads the files of earlier runs, and deletes unfinished and unknown ones.
@@ -80,7 +80,7 @@ func (d *directory) insert(f *file) {
 	d.byDigest[f.original] = d.recent.PushFront(f)
 }
 
-// use returns the file of an original, or nil, and marks it as recently used.
+// use returns the repacked file for an original zip, or nil, and marks it as recently used.
 func (d *directory) use(original artifact.Digest) *file {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,7 +92,7 @@ func (d *directory) use(original artifact.Digest) *file {
 	return e.Value.(*file)
 }
 
-// open returns a checked file. It drops a file that is missing or damaged.
+// open opens and verifies a repacked zip. It evicts the entry if the file is missing or damaged.
 func (d *directory) open(original artifact.Digest) (Zip, error) {
 	f := d.use(original)
 	if f == nil {
@@ -105,7 +105,7 @@ func (d *directory) open(original artifact.Digest) (Zip, error) {
 		if err == nil {
 			return Zip{File: opened, Size: f.size, ETag: f.etag()}, nil
 		}
-		_ = opened.Close() // it was only read
+		_ = opened.Close() // closing a read-only file cannot lose data
 	}
 
 	d.changing.Lock()
@@ -114,7 +114,8 @@ func (d *directory) open(original artifact.Digest) (Zip, error) {
 	return Zip{}, err
 }
 
-// add creates a file of a known size. write returns the checksum of its bytes.
+// add creates a file of the given size. The write callback must return the checksum of what it
+// wrote.
 func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32, error)) (err error) {
 	if err := d.reserve(size); err != nil {
 		return err
@@ -154,10 +155,10 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 	return nil
 }
 
-// reserve makes room for size more bytes, and counts them.
+// reserve evicts files until the given number of bytes fits, and counts those bytes as used.
 func (d *directory) reserve(size int64) error {
 	limit := d.currentLimit()
-	if size > limit/2 || d.listErr != nil { // one zip must not push out all others
+	if size > limit/2 || d.listErr != nil { // one zip must not evict all the others
 		return errNoRoom
 	}
 
@@ -177,7 +178,7 @@ func (d *directory) currentLimit() int64 {
 	return min(d.Limit, d.bytes.Load()+min(d.Spare(), d.Limit))
 }
 
-// trim gives space back to a disk that runs low.
+// trim evicts files if the disk is running out of space.
 func (d *directory) trim() {
 	if d.bytes.Load() == 0 {
 		return
@@ -188,8 +189,8 @@ func (d *directory) trim() {
 	d.shrink(limit)
 }
 
-// shrink drops files until at most limit bytes are in use, and reports whether that succeeded. The
-// caller holds changing.
+// shrink evicts files until their total size is within limit, and reports whether it succeeded. The
+// caller must hold d.changing.
 func (d *directory) shrink(limit int64) bool {
 	for d.bytes.Load() > limit {
 		d.mu.Lock()
@@ -202,7 +203,8 @@ func (d *directory) shrink(limit int64) bool {
 	return true
 }
 
-// drop forgets f, and reports whether it is deleted. The caller holds changing.
+// drop removes f from the cache, and reports whether the file is gone. The caller must hold
+// d.changing.
 func (d *directory) drop(f *file) bool {
 	d.mu.Lock()
 	e := d.byDigest[f.original]
@@ -215,7 +217,8 @@ func (d *directory) drop(f *file) bool {
 	return !listed || d.unlink(f.String(), f.size)
 }
 
-// unlink deletes a file. If that fails, its bytes stay counted. The caller holds changing.
+// unlink deletes a file. If that fails, its size still counts towards the limit. The caller must
+// hold d.changing.
 func (d *directory) unlink(name string, size int64) bool {
 	if err := os.Remove(d.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		d.undeletable[name] = size
@@ -226,8 +229,8 @@ func (d *directory) unlink(name string, size int64) bool {
 	return true
 }
 
-// erase deletes the files of removed versions, and keeps add from creating them again. It also
-// retries failed deletions. It returns how many files may still have a removed version.
+// erase deletes the files of removed versions, and prevents them from being added again. It also
+// retries failed deletions. It returns how many files may still contain a removed version.
 func (d *directory) erase(removals []artifact.Removal) (left int, err error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()

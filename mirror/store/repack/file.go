@@ -25,15 +25,16 @@ var (
 	errBadChecksum = errors.New("the file does not have the checksum in its name")
 )
 
-// fileName has all that the cache must know about a file, so there is no index on disk. Files are
-// not fsynced, because the checksum also reveals bytes that a crash has lost.
+// fileName is the parsed name of a cached file. The name encodes all metadata, so the cache needs
+// no index on disk. Files are not fsynced, because the checksum also detects data lost in a crash.
 type fileName struct {
 	version  uint64 // see versionKey
 	original artifact.Digest
 	sum      uint32 // CRC-32C of the file
 }
 
-// versionKey is equal for all spellings of a version that a removal covers.
+// versionKey hashes a module version in normalized form, so that a removal matches all its
+// spellings.
 func versionKey(mv module.Version) uint64 {
 	sum := sha256.Sum256([]byte(names.Key(mv).String()))
 	return binary.BigEndian.Uint64(sum[:])
@@ -65,7 +66,8 @@ type file struct {
 // etag returns the ETag. It includes the checksum, in case a later release writes other bytes.
 func (f *file) etag() string { return fmt.Sprintf(`"uncompressed:%s-%08x"`, f.original, f.sum) }
 
-// check returns errBadChecksum unless opened has the bytes of f. It keeps the offset of opened.
+// check returns errBadChecksum unless the open file has the expected size and checksum. It does not
+// change the file offset.
 func (f *file) check(opened *os.File) error {
 	info, err := opened.Stat()
 	if err != nil {

@@ -1,8 +1,8 @@
 // Package repack makes and caches module zips without compression.
 //
-// The go command inflates each zip twice, to hash it and to unpack it. go.sum covers the names and
-// contents of the files, not their compression. So a zip whose entries are stored has the same h1,
-// and costs the client much less processor time.
+// The go command inflates each zip twice, to hash it and to unpack it. The h1 hash in go.sum covers
+// the names and contents of the files, not their compression. An uncompressed zip therefore has the
+// same hash, and costs the client much less CPU time.
 //
 // Promises:
 //
@@ -14,7 +14,7 @@
 //     disk runs low. They are in no catalog, backup or replication, and can be deleted at any time.
 //   - Concurrent requests share one repacking, and the number of repackings is bounded.
 //
-// The package checks no rights. The caller must have passed the guard for the original.
+// The package does not check permissions. The caller must check access to the original zip.
 package repack
 
 import (
@@ -45,8 +45,8 @@ import (
 const (
 	clientWait = 10 * time.Second // after this wait, a client gets the original zip
 	budget     = 2 * time.Minute  // the timeout of one repacking, including its wait for a slot
-	maxFlights = 256              // repackings that run or wait
-	maxAhead   = 1024             // versions that wait to be repacked ahead; more are dropped
+	maxFlights = 256              // limit on running and queued repack operations
+	maxAhead   = 1024             // limit on versions queued by Expect; more are dropped
 	retryAfter = time.Minute      // the wait after a repacking has failed
 	trimEvery  = 2 * time.Second
 )
@@ -54,10 +54,10 @@ const (
 // Settings say where repacked zips are kept. With the zero value, nothing is repacked.
 type Settings struct {
 	Dir   string // created on first use; the Cache deletes unknown files in it
-	Limit int64  // bytes
+	Limit int64  // maximum total size in bytes
 
-	// Spare returns how many more bytes the disk can give to the cache. If the result is negative,
-	// the cache gives that much back. nil: only Limit counts.
+	// Spare returns how many more bytes of disk space the cache may use. If the result is negative,
+	// the cache frees that much. If Spare is nil, only Limit applies.
 	Spare func() int64
 	// Writable returns an error while nothing may be written to the disk. It may be nil.
 	Writable func() error
@@ -75,12 +75,12 @@ type Config struct {
 	Metrics prometheus.Registerer // may be nil
 }
 
-// Cache has the repacked zips of one node. It is safe for concurrent use.
+// Cache holds the repacked zips of one node. It is safe for concurrent use.
 type Cache struct {
 	config   Config
 	files    *directory
 	flights  *flight.Group
-	slots    *fairshare.Pool                    // limits the repackings for clients; Run has a slot of its own
+	slots    *fairshare.Pool                    // limits concurrent repacking for clients; Run is not counted
 	ahead    chan module.Version                // the versions passed to Expect; read by Run
 	failures *lru.Cache[artifact.Digest, error] // by the original's digest; ErrUnchanged does not expire
 	results  *prometheus.CounterVec
@@ -119,11 +119,11 @@ func New(c Config) *Cache {
 type Zip struct {
 	File *os.File
 	Size int64
-	ETag string // strong, with its quotes; differs from that of the original
+	ETag string // a quoted strong ETag, different from the original zip's
 }
 
-// Open returns the repacked form of the published zip of mv, whose digest is original. After an
-// error the caller can serve the original, unless the error matches [artifact.ErrDamaged].
+// Open returns the repacked form of a published zip, given the original's digest. After an error
+// the caller can serve the original zip instead, unless the error matches [artifact.ErrDamaged].
 func (c *Cache) Open(ctx context.Context, mv module.Version, original artifact.Digest) (Zip, error) {
 	z, err := c.files.open(original)
 	if err == nil {
@@ -149,7 +149,7 @@ func (c *Cache) Open(ctx context.Context, mv module.Version, original artifact.D
 
 func (c *Cache) count(result string) { c.results.WithLabelValues(result).Inc() }
 
-// repackOnce runs or joins the repacking of a zip.
+// repackOnce repacks a zip. Concurrent calls for the same zip share the work.
 func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original artifact.Digest,
 	slots fairshare.Taker) error {
 	if err, failed := c.failures.Get(original); failed {
@@ -161,7 +161,7 @@ func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original arti
 
 	job := c.flights.Job(original.String(), budget, slots)
 	_, _, err := flight.Do(ctx, job, func(ctx context.Context) (any, error) {
-		if c.files.has(original) { // an earlier flight has just ended
+		if c.files.has(original) { // another call has just finished repacking it
 			return nil, nil
 		}
 
@@ -228,7 +228,7 @@ func (c *Cache) Expect(mv module.Version) {
 	}
 }
 
-// Run repacks expected zips one at a time, and frees disk space when needed, until ctx ends.
+// Run repacks expected zips one at a time, and frees disk space when needed, until ctx is done.
 func (c *Cache) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()
@@ -247,7 +247,7 @@ func (c *Cache) Run(ctx context.Context) {
 			man, err := c.config.Manifest(ctx, mv)
 			hasZip := err == nil && !man.Zip.IsZero()
 			if hasZip && !c.files.has(man.Zip.Digest) && c.config.IsLocal(man.Zip) {
-				_ = c.repackOnce(ctx, mv, man.Zip.Digest, slot) // the client's request reports a failure
+				_ = c.repackOnce(ctx, mv, man.Zip.Digest, slot) // any failure is handled when a client requests the zip
 			}
 		}
 	}
@@ -258,7 +258,7 @@ func (c *Cache) Erase(_ context.Context, removed []artifact.Removal) (left int, 
 	return c.files.erase(removed)
 }
 
-// IsIdle reports whether no repacking runs.
+// IsIdle reports whether no zip is being repacked.
 func (c *Cache) IsIdle() bool { return c.running.Load() == 0 }
 
 // Bytes returns the size of all files, including the final size of unfinished ones.

@@ -24,24 +24,24 @@ import (
 // the go command's limit. The decision depends only on the zip, so all nodes agree.
 var ErrUnchanged = errors.New("the zip is better as it is")
 
-// Bytes of the records of a zip, without names (APPNOTE.TXT of PKWARE, 4.3.7 to 4.3.16).
+// Sizes of the zip format's records, excluding file names (PKWARE APPNOTE.TXT, 4.3.7 to 4.3.16).
 const (
-	headersLen = 30 + 46 // the local header and the directory's header of one entry
+	headersLen = 30 + 46 // local header plus central directory header, per entry
 	endLen     = 22
-	end64Len   = 56 + 20 // for 65,535 entries or more
+	end64Len   = 56 + 20 // zip64 end records, needed for 65,535 entries or more
 )
 
-// A large zip that would grow more than maxGrowth times is repetitive. It inflates faster than a
-// network delivers it, and a few small downloads would fill the cache.
+// A large zip is not repacked if it would grow by more than a factor of maxGrowth. Such data
+// inflates faster than a network can deliver it, and a few small downloads could fill the cache.
 const (
 	maxGrowth = 16
 	largeZip  = 1 << 20
 )
 
-// plan is a zip that is worth repacking.
+// plan describes how a zip will be repacked.
 type plan struct {
 	original *zip.Reader
-	files    []*zip.File // sorted by name, which is also the order of the h1
+	files    []*zip.File // sorted by name, as the h1 hash requires
 	size     int64       // the size of the repacked zip
 }
 
@@ -58,7 +58,7 @@ func newPlan(r io.ReaderAt, size int64) (*plan, error) {
 		p.size += end64Len
 	}
 
-	var all, compressed int64 // unpacked bytes
+	var all, compressed int64 // unpacked size of all entries, and of the compressed ones
 	for _, f := range p.files {
 		n := int64(min(f.UncompressedSize64, artifact.MaxZip))
 		all += n
@@ -74,7 +74,7 @@ func newPlan(r io.ReaderAt, size int64) (*plan, error) {
 	return p, nil
 }
 
-// buffers is the memory of one repacking.
+// buffers holds the reusable memory for repacking one zip.
 type buffers struct {
 	packed  *bufio.Reader
 	inflate io.ReadCloser
@@ -94,8 +94,9 @@ func (b *buffers) inflater(r io.Reader) io.ReadCloser {
 	return b.inflate
 }
 
-// write writes the repacked zip to w, and returns the h1 of the files that it wrote. It inflates,
-// checks the CRC and hashes in one pass. A fault of the original matches [artifact.ErrDamaged].
+// write writes the repacked zip to w, and returns the h1 hash of its files. It inflates, checks
+// CRCs and hashes in a single pass. If the original is corrupt, the error matches
+// [artifact.ErrDamaged].
 func (p *plan) write(ctx context.Context, w io.Writer) (h1 string, err error) {
 	b := bufferPool.Get().(*buffers)
 	defer bufferPool.Put(b)
@@ -126,7 +127,7 @@ func storedHeader(f *zip.File) *zip.FileHeader {
 	const (
 		version    = 20
 		isUTF8     = 0x800
-		january1st = 1<<5 | 1 // of 1980, the earliest date of a zip
+		january1st = 1<<5 | 1 // 1980-01-01, the earliest date that a zip can represent
 	)
 
 	h := &zip.FileHeader{Name: f.Name, Method: zip.Store, CreatorVersion: version, ReaderVersion: version,

@@ -14,19 +14,19 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// A node that lacks many zips pulls them in bulk, with one request and one commit for each batch.
-// A zip that fails in bulk is pulled singly.
+// A node that lacks many zips pulls them in batches, with one request and one commit per batch. A
+// zip that fails as part of a batch is later pulled individually.
 
 const (
-	bulkPulls = 3                // concurrent batches: two check their zips while one waits for the disk
-	bulkBlobs = 256              // the most blobs in a batch
-	bulkBytes = 32 << 20         // a batch ends once it has this size
+	bulkPulls = 3                // concurrent batches, so that hashing overlaps with disk I/O
+	bulkBlobs = 256              // maximum number of blobs in a batch
+	bulkBytes = 32 << 20         // a batch is complete once it reaches this size
 	bulkAhead = 16 * bulkBlobs   // a batch is chosen among this many blobs
-	bulkTries = 2                // after this many attempts in bulk, a blob is pulled singly
-	bulkRetry = 10 * time.Second // the wait if no peer could be asked
+	bulkTries = 2                // bulk attempts before a blob is pulled individually
+	bulkRetry = 10 * time.Second // retry delay if no peer supports bulk requests
 )
 
-// minBulk returns how many blobs must be due for a bulk pull.
+// minBulk returns the minimum number of blobs for which a bulk pull is used.
 func minBulk() int { return int(fault.Limit("bulk-least", 16)) }
 
 func (p *puller) startBulk(ctx context.Context) {
@@ -78,7 +78,8 @@ func (p *puller) gather(now time.Time) (batch []*missing) {
 	return batch
 }
 
-// takeDue takes the candidates for a batch from the queue, and the other blobs between them.
+// takeDue dequeues blobs whose next attempt is due. It returns those that are eligible for a batch,
+// and separately the others, which the caller must put back.
 func (p *puller) takeDue(now time.Time) (due, others []*missing) {
 	for len(due) < bulkAhead && len(others) < bulkBlobs {
 		switch b := p.queue.take(now); {
@@ -93,17 +94,19 @@ func (p *puller) takeDue(now time.Time) (due, others []*missing) {
 	return due, others
 }
 
-// sortByShard groups blobs by their directory in the store, because a batch costs one fsync for
-// each directory. The first blob stays first, so that the watermark keeps moving.
+// sortByShard groups blobs by their directory in the store, because a batch costs one fsync per
+// directory. The blob at the head of the queue stays first, so that it is not starved and
+// [Progress.Watermark] keeps advancing.
 func sortByShard(blobs []*missing) {
 	first := blobs[0].ref.Digest[0]
 	slices.SortStableFunc(blobs, func(a, b *missing) int {
-		return cmp.Compare(a.ref.Digest[0]-first, b.ref.Digest[0]-first) // the bytes wrap around
+		// Byte subtraction wraps around, so the order starts at the first blob's shard.
+		return cmp.Compare(a.ref.Digest[0]-first, b.ref.Digest[0]-first)
 	})
 }
 
-// mayComeInBulk reports whether b may join a batch. Only zips may, and not for a repair or after
-// a single pull has failed.
+// mayComeInBulk reports whether b is eligible for a batch. It must be a zip that is not being
+// repaired, has not failed an individual pull, and has bulk attempts left.
 func (b *missing) mayComeInBulk() bool {
 	return !b.lost && b.wait == 0 && b.bulk < bulkTries && b.kind == artifact.Zip
 }
@@ -123,7 +126,9 @@ func (p *puller) notInBulk(b *missing, err error) {
 // pullBulk returns one error per blob, which is nil if the blob is durable or no longer needed.
 func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) {
 	defer func() {
-		if v := recover(); v != nil { // a bug must not stop other pulls; the retry finds what arrived
+		// A panic must not stop the other pulls. Fail the whole batch: the retry skips any blobs
+		// that were stored.
+		if v := recover(); v != nil {
 			errs = slices.Repeat([]error{fmt.Errorf("panic: %v", v)}, len(batch))
 		}
 	}()
@@ -143,7 +148,8 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 			errs[i] = artifact.NotAbsent(err)
 		case man.Ref(b.kind) != b.ref: // the zip was dropped meanwhile
 		default:
-			if err := p.checkStored(ctx, man, b.kind); err == nil || gate.IsForged(err) { // a client was faster
+			// Skip the zip if a client's request has stored it in the meantime.
+			if err := p.checkStored(ctx, man, b.kind); err == nil || gate.IsForged(err) {
 				errs[i] = err
 				continue
 			}

@@ -10,38 +10,39 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Changes is the catalog as a [Scrubber] reads it.
+// Changes is the part of the catalog that a [Scrubber] needs.
 type Changes interface {
-	// Changes yields all changes in order, beginning at the seq in from.
+	// Changes yields all changes in order, starting at the given sequence number.
 	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
 }
 
-// Catalog is the catalog as a [Keeper] reads it.
+// Catalog is the part of the catalog that a [Syncer] needs.
 type Catalog interface {
 	Changes
-	// SeqOf returns the seq of the change of mv, or an error that matches [io/fs.ErrNotExist].
+	// SeqOf returns the sequence number of a version's change, or an error that matches
+	// [io/fs.ErrNotExist].
 	SeqOf(ctx context.Context, mv module.Version) (int64, error)
 	// Wake returns a channel that becomes ready when the catalog next applies an entry.
 	Wake() <-chan struct{}
 }
 
-// Names is the catalog as a [Collector] reads it.
+// Names is the part of the catalog that a [Collector] needs to find out which blobs are referenced.
 type Names interface {
 	Changes
-	// Next returns the seq of the next change.
+	// Next returns the sequence number that the next change will get.
 	Next(ctx context.Context) (int64, error)
 	// Manifests yields all manifests. It may omit those that are added meanwhile.
 	Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, error]
-	// Settle returns nil once this catalog has every entry that was committed before the call, or
-	// was in any node's log and can still be committed. It fails if this node is behind or hears
-	// no leader. It also fails if the catalog is damaged or has diverged, or the cluster refuses
-	// this node.
+	// Settle waits until this catalog contains every entry that was committed before the call, or
+	// that was in any node's log and could still be committed. It fails if this node is behind or
+	// has no contact with a leader. It also fails if the catalog is damaged or has diverged, or if
+	// the cluster rejects this node.
 	Settle(ctx context.Context) error
 }
 
-// refFilter is the set of referenced blobs. It is a Bloom filter, to save memory for millions of
-// versions. Well under 1 % of the unreferenced blobs are false positives. They stay until a pass
-// with another seed.
+// refFilter is the set of referenced blobs. It is a Bloom filter, to save memory with millions of
+// versions. Well under 1% of unreferenced blobs are false positives. They are collected by a later
+// pass, which uses a different seed.
 type refFilter struct {
 	names Names
 	seed  maphash.Seed
@@ -57,7 +58,7 @@ const (
 	manifestsPerPause   = 1024    // manifests that are read between two pauses
 )
 
-// readRefFilter reads the whole catalog, with a pause now and then.
+// readRefFilter builds the filter from the whole catalog, calling pause at regular intervals.
 func readRefFilter(ctx context.Context, names Names, pause func(context.Context) error) (*refFilter, error) {
 	next, err := names.Next(ctx) // read first, so that catchUp covers changes during the walk
 	if err != nil {

@@ -15,19 +15,28 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Leftover is the running time for which a blob must be unreferenced before it is collected. An
-// ack promises to keep its blob that long.
+// This file deletes blobs to which no manifest refers, such as a zip that was stored just before a
+// crash and never published. Such a blob is called a leftover.
+//
+// Each pass reads the catalog into a refFilter, and then lists the store one shard at a time. A
+// blob that has been a leftover for 24 hours is moved to the trash, and a later pass deletes it
+// from there. Before it acts, a pass "settles" the catalog: it waits until this node has applied
+// every commit that could refer to the blobs it has listed. The package documentation explains why
+// that is safe.
+
+// Leftover is how long a blob must stay unreferenced before it is collected, not counting downtime.
+// A node that acknowledges a blob promises to keep it for this long.
 const Leftover = 24 * time.Hour
 
 const (
-	firstCollect  = 10 * time.Minute      // the first pass comes early, because a node may restart often
+	firstCollect  = 10 * time.Minute      // delay of the first pass; short in case of frequent restarts
 	retryCollect  = 10 * time.Minute      // the wait after a pass that failed, or freed too little space
-	collectPause  = 25 * time.Millisecond // the pause after a moved or deleted blob, and the longest after a shard
+	collectPause  = 25 * time.Millisecond // pause after each moved or deleted blob; maximum per shard
 	diskLowEvery  = time.Minute
 	settleTimeout = 30 * time.Second
 )
 
-// Garbage is the result of one pass of a [Collector]. For a dry run it is the forecast.
+// Garbage is the result of one pass of a [Collector]. After a dry run, it says what would be done.
 type Garbage struct {
 	Time      time.Time `json:"time"`
 	DryRun    bool      `json:"dryRun,omitempty"`
@@ -40,7 +49,7 @@ type Garbage struct {
 	Oldest    int64     `json:"oldest"`    // age of the oldest leftover that is kept, in seconds
 }
 
-// Amount is a number of blobs and their bytes.
+// Amount is a number of blobs and their total size.
 type Amount struct {
 	Blobs int64 `json:"blobs"`
 	Bytes int64 `json:"bytes"`
@@ -55,13 +64,13 @@ func (a *Amount) add(bytes int64) {
 type CollectorConfig struct {
 	Store     *store.Store
 	Names     Names                      // the catalog; nil: no garbage is collected
-	Waits     func(artifact.Digest) bool // reports whether a pending publication has the blob
+	Waits     func(artifact.Digest) bool // reports whether a blob is waiting to be published
 	Every     time.Duration              // the interval; 0: only when Collect is called
 	TrashKeep time.Duration              // time in the trash; 0: until the next pass
 	DiskLow   func() bool                // if it reports true, the trash is emptied early
-	Clock     func() time.Time           // only differences count; nil: time.Now
-	Log       *slog.Logger               // nil discards
-	Metrics   prometheus.Registerer      // nil: none
+	Clock     func() time.Time           // used only to measure durations; default time.Now
+	Log       *slog.Logger               // if nil, nothing is logged
+	Metrics   prometheus.Registerer      // may be nil
 }
 
 // Collector collects the garbage of one store. It is safe for concurrent use.
@@ -81,7 +90,7 @@ type Collector struct {
 	failed time.Time  // the time of the last failure
 }
 
-// NewCollector returns a Collector. It starts nothing.
+// NewCollector returns a Collector. It starts no goroutines.
 func NewCollector(config CollectorConfig) (*Collector, error) {
 	if config.Waits == nil {
 		config.Waits = func(artifact.Digest) bool { return false }
@@ -109,7 +118,7 @@ func NewCollector(config CollectorConfig) (*Collector, error) {
 // ErrNoPass means that the collector cannot run now. It matches [artifact.ErrUnavailable].
 var ErrNoPass = fmt.Errorf("no garbage is collected: %w", artifact.ErrUnavailable)
 
-// Run collects garbage periodically until ctx ends. It runs an extra pass if the disk is nearly
+// Run collects garbage periodically until ctx is done. It runs an extra pass if the disk is nearly
 // full and the trash is not empty. Call it once.
 func (c *Collector) Run(ctx context.Context) error {
 	if c.leftovers == nil || c.config.Every <= 0 {
@@ -196,7 +205,7 @@ type pass struct {
 	referenced *refFilter
 	found      Garbage
 
-	unnamed, trash []artifact.Digest // the garbage that it found
+	unnamed, trash []artifact.Digest // the unreferenced and the trashed blobs found so far
 }
 
 func (p *pass) run(ctx context.Context) error {
@@ -220,9 +229,12 @@ func (p *pass) run(ctx context.Context) error {
 		if err != nil && isFinal {
 			return err
 		}
-		bad = cmp.Or(bad, err) // go on: emptying the trash of later shards may free the missing space
+		// Continue after other errors. If the disk is full, emptying the trash of later shards may
+		// help.
+		bad = cmp.Or(bad, err)
 
-		// An operator waits for modmirror gc, so an empty shard gets only a short pause.
+		// Pause no longer than the shard took, because an operator may be waiting for "modmirror
+		// gc".
 		if !artifact.Sleep(ctx, min(time.Since(start), p.c.pause)) {
 			return context.Cause(ctx)
 		}
@@ -234,7 +246,7 @@ func (p *pass) run(ctx context.Context) error {
 	return cmp.Or(bad, p.c.leftovers.observe(p.unnamed, p.trash))
 }
 
-// pause leaves the disk to other work.
+// pause sleeps briefly, so that other work can use the disk.
 func (p *pass) pause(ctx context.Context) error {
 	artifact.Sleep(ctx, p.c.pause)
 	return context.Cause(ctx)
@@ -262,7 +274,9 @@ func (p *pass) shard(ctx context.Context, shard byte) error {
 	p.found.Blobs += int64(len(all))
 
 	unnamed := p.free(all)
-	if len(unnamed)+len(trash) > 0 { // settle after the listing, not before
+	// Bring the catalog up to date after listing the shard, not before. Only then is it certain to
+	// contain the commits for the listed blobs.
+	if len(unnamed)+len(trash) > 0 {
 		if err := p.settle(ctx); err != nil {
 			return err
 		}
@@ -274,7 +288,8 @@ func (p *pass) shard(ctx context.Context, shard byte) error {
 	p.unnamed = append(p.unnamed, unnamed...)
 	p.trash = append(p.trash, trash...)
 
-	for _, d := range trash { // first, because it frees space
+	// Empty the trash first, because that frees disk space.
+	for _, d := range trash {
 		if err := p.remove(ctx, d); err != nil {
 			return err
 		}
@@ -297,13 +312,13 @@ func (p *pass) free(all []artifact.Digest) (out []artifact.Digest) {
 	return out
 }
 
-// stillFree is like the method free for one digest, and includes the newest changes. The store
-// calls it while it holds d exclusively.
+// stillFree reports whether a blob is still unreferenced after reading the latest catalog changes.
+// The store calls it while it has exclusive access to the blob.
 func (p *pass) stillFree(ctx context.Context, d artifact.Digest) bool {
 	return p.referenced.catchUp(ctx) == nil && !p.referenced.has(d) && !p.c.config.Waits(d)
 }
 
-// collect moves d to the trash if it has been a leftover for long enough.
+// collect moves a blob to the trash if it has been unreferenced for long enough.
 func (p *pass) collect(ctx context.Context, d artifact.Digest) error {
 	size := p.c.config.Store.BlobSize(d)
 	if !p.found.DryRun && p.isRemoved(ctx, d) {
@@ -337,8 +352,8 @@ func (p *pass) collect(ctx context.Context, d artifact.Digest) error {
 	return p.pause(ctx) // the move took two fsyncs
 }
 
-// remove deletes d from the trash when its time is over. If a manifest references d by now, and
-// the store has no other copy, it restores d instead.
+// remove deletes a blob from the trash once TrashKeep has passed. If a manifest now refers to the
+// blob and the store has no other copy, it restores the blob instead.
 func (p *pass) remove(ctx context.Context, d artifact.Digest) error {
 	s := p.c.config.Store
 	size := s.Trash.Size(d)

@@ -14,8 +14,7 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Cache is a place outside the store that can have the content of removed versions, such as the
-// clones of git repositories.
+// Cache is storage outside the blob store that may contain removed versions, such as git clones.
 type Cache interface {
 	// Erase deletes the content of the removed versions, and returns how many copies remain. It is
 	// called once a second with all removals, so it must remember which ones it has handled.
@@ -32,15 +31,15 @@ type Copies struct {
 	collector *Collector // set by NewEraser; nil: blobs/ is not searched
 	left      atomic.Int64
 
-	// Owned by the goroutine of run:
+	// The fields below are accessed only by the goroutine that calls [Copies.run].
 	epoch   uint64
 	removed []artifact.Removal
-	due     time.Time // the next search of the store; zero: at once
+	due     time.Time // when to search the store next; zero means immediately
 	strays  int       // copies that the last search could not delete
-	swept   bool      // blobs/ had no copy after the last change of removed
+	swept   bool      // whether blobs/ is known to be free of the removed versions
 }
 
-// strayRetry is the wait after a search that left a copy.
+// strayRetry is the retry delay after a search that could not delete every copy.
 const strayRetry = 10 * time.Second
 
 func (c *Copies) pending() int64 {
@@ -67,7 +66,8 @@ func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err er
 		if err != nil {
 			return err
 		}
-		if !slices.Equal(removed, c.removed) { // an eviction raises the epoch too
+		// The epoch also changes when a zip is evicted. Search again only if the removals changed.
+		if !slices.Equal(removed, c.removed) {
 			c.due, c.swept = time.Time{}, false
 		}
 		c.epoch, c.removed = epoch, removed

@@ -17,15 +17,16 @@ type cursor struct {
 	Format int    `json:"format,omitempty"` // absent: 1
 	Next   int64  `json:"next"`
 	Node   string `json:"node,omitempty"`  // the node that wrote it
-	Doubt  bool   `json:"doubt,omitempty"` // another node has stored the blobs, so the puller hashes them
+	Doubt  bool   `json:"doubt,omitempty"` // the blobs were written by another node and must be rehashed
 
-	// Databases is [KeeperConfig.Databases]. If it changes, skipped changes may become visible.
+	// Databases is the value of [SyncerConfig.Databases]. If it changes, the catalog is read again
+	// from the start, because changes that were skipped may now be visible.
 	Databases string `json:"databases,omitempty"`
-	// Origin is the place that has the zips which the node has skipped or dropped.
+	// Origin identifies the storage, such as a bucket, that holds the zips this node does not keep.
 	Origin string `json:"origin,omitempty"`
 }
 
-// OriginOf returns the [KeeperConfig.Origin] of the last process that used a store. It is empty if
+// OriginOf returns the [SyncerConfig.Origin] of the last process that used a store. It is empty if
 // that process stored all zips.
 func OriginOf(s *store.Store) string {
 	var c cursor
@@ -67,15 +68,17 @@ func (p *puller) load() {
 
 	p.next, p.saved = c.Next, c.Next
 	p.rehash = c.Doubt
-	p.checked = Placement{Elsewhere: c.Next} // the last process may have dropped any earlier zip
+	// The previous process may have evicted any zip before the cursor, so assume that none of them
+	// is stored locally.
+	p.checked = Placement{Elsewhere: c.Next}
 	if moved {
-		p.saved = -1 // so that save writes the new origin
+		p.saved = -1 // force the next save, to record the new origin
 	}
 	p.report()
 }
 
-// save writes a changed watermark to follow.json. Unless now is set, it does so only every
-// saveCursor.
+// save writes the watermark to follow.json if it has changed. Writes are at least saveCursor apart,
+// unless the argument forces an immediate one.
 func (p *puller) save(now bool) {
 	if p.watermark() == p.saved || !now && time.Now().Before(p.saveAt) {
 		return

@@ -1,29 +1,29 @@
-// Package upkeep keeps this node's store equal to its catalog, and intact.
+// Package upkeep keeps this node's blob store intact and in sync with its catalog.
 //
-//	Keeper     pulls missing blobs, and repairs damaged ones
+//	Syncer     pulls missing blobs, and repairs damaged ones
 //	Scrubber   rereads all blobs periodically, to find damaged and missing ones
 //	Collector  removes blobs that no manifest references
 //	Evictor    drops zips from the catalog to stay below a size limit
 //	ZipCache   drops zips from this disk only, to stay below a size limit
-//	Room       does the same for an edge, before each download
+//	EdgeCache  does the same for an edge, before each download
 //	Eraser     deletes dropped and removed zips from the disk
 //
 // # Missing blobs
 //
-// The [Keeper] reads the catalog's changes in order, and pulls missing blobs concurrently. A
+// The [Syncer] reads the catalog's changes in order, and pulls missing blobs concurrently. A
 // failed pull is retried forever, and blocks no other. The watermark is the seq of the first
 // change with a missing blob. It is saved in follow.json only after all earlier blobs are durable.
 // So after a crash, the next process rereads some changes, and skips no blob.
 //
-// If follow.json is unreadable or belongs to another node, the Keeper starts at seq 0. In the
+// If follow.json is unreadable or belongs to another node, the Syncer starts at seq 0. In the
 // second case it also hashes each stored blob, because a failing disk may be the reason for the
 // new node.
 //
 // # Damaged blobs
 //
-// A read, the scrub or a peer finds a damaged blob. The Keeper reads it again, and moves it into
+// A read, the scrub or a peer finds a damaged blob. The Syncer reads it again, and moves it into
 // quarantine. It then counts as missing: this node gives no ack for it, and the watermark moves
-// back. The Keeper finds its version in the catalog, and pulls it. A client's request repairs it
+// back. The Syncer finds its version in the catalog, and pulls it. A client's request repairs it
 // at once. The state after a crash is:
 //
 //	before the quarantine  the damaged blob is in place, and the next read or scrub finds it
@@ -82,9 +82,9 @@
 // # Cache
 //
 // A [Placement] lets a node lack the zips that are safe in an [Origin], such as the bucket. The
-// Keeper does not pull them, the watermark passes them, and their absence is no damage. If the
-// placement wants such a zip again, the Keeper pulls it. follow.json names the origin. After a
-// start with another origin or with none, the Keeper begins at seq 0.
+// Syncer does not pull them, the watermark passes them, and their absence is not damage. If the
+// placement wants such a zip again, the Syncer pulls it. follow.json names the origin. After a
+// start with another origin or with none, the Syncer begins at seq 0.
 //
 // While the node's zips exceed its limit, the [ZipCache] deletes the least recently used ones. It
 // deletes a zip only if the origin has just delivered the same bytes. It checks again while it

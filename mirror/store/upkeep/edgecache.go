@@ -22,17 +22,17 @@ import (
 	"modmirror/mirror/store"
 )
 
-// EdgeCacheConfig configures a [Room]. All fields but Apart and Metrics are required.
+// EdgeCacheConfig configures an [EdgeCache]. All fields but SetAsideDir and Metrics are required.
 type EdgeCacheConfig struct {
 	Store       *store.Store
 	Limit       int64  // the limit in bytes for stored zips and running downloads
 	Other       int64  // other files of the data directory count toward Limit only above this size
-	SetAsideDir string // a subdirectory that is not measured, because it gets its bytes from SetAside
+	SetAsideDir string // a subdirectory that is accounted for by SetAside instead of being measured
 
-	// CheckSpace returns an error if the disk has no space for need more bytes.
+	// CheckSpace returns an error if the disk has no space for the given number of bytes.
 	CheckSpace func(need int64) error
-	// MayHold reports whether the zip of a version may stay. Epoch rises when its answer may have
-	// changed.
+	// MayHold reports whether the edge may keep a version's zip. Epoch returns a counter that
+	// increases whenever the results of MayHold may have changed.
 	MayHold func(mv module.Version) bool
 	Epoch   func() uint64
 
@@ -40,9 +40,10 @@ type EdgeCacheConfig struct {
 	Metrics prometheus.Registerer
 }
 
-// EdgeCache keeps the zips of an edge below a size limit at every moment. A download reserves its size
-// before it writes a byte, and the least recently used zips are deleted to make it fit. Unlike a
-// [ZipCache], it asks no other host before it deletes a zip. The methods of a nil Room do nothing.
+// EdgeCache keeps the zips of an edge below a size limit at all times. A download reserves its size
+// before it writes anything, and the least recently used zips are deleted to make it fit. Unlike a
+// [ZipCache], it does not check with another host before deleting a zip. The methods of a nil
+// EdgeCache do nothing.
 //
 // For example, the limit is 100 MB, 90 MB are stored, and a running download has reserved 5 MB. A
 // new download of 20 MB first deletes 15 MB of old zips. If other downloads or pinned zips leave too
@@ -51,14 +52,14 @@ type EdgeCache struct {
 	config  EdgeCacheConfig
 	zips    *zipList
 	dropped prometheus.Counter
-	excess  atomic.Int64   // bytes by which the other files exceed RoomConfig.Other
-	aside   atomic.Int64   // bytes that SetAside has taken
-	listed  chan struct{}  // closed when zips has all stored zips
+	excess  atomic.Int64   // bytes by which non-zip files exceed config.Other
+	aside   atomic.Int64   // bytes reserved by SetAside
+	listed  chan struct{}  // closed once the initial listing of the store is complete
 	queue   task.Semaphore // downloads wait here in order, so that small ones cannot starve a large one
 
-	mu      sync.Mutex // guards the fields below, and every addition to zips or removal from it
+	mu      sync.Mutex // guards the fields below; also held to add or remove zips
 	pending int64      // the bytes that running downloads have reserved
-	oldest  []usedZip  // the next candidates for a drop
+	oldest  []usedZip  // eviction candidates, least recently used first
 
 	pinMu  sync.Mutex
 	pinned map[module.Version]int // guarded by pinMu
@@ -68,10 +69,10 @@ const (
 	roomPoll   = 10 * time.Millisecond  // how often a waiting download tries to reserve its size
 	roomStep   = 1 << 20                // a download of unknown size reserves in steps of at most this size
 	roomMargin = 100 << 20              // at most this much disk space is kept free for the catalog
-	spaceLag   = 150 * time.Millisecond // the time until RoomConfig.CheckSpace sees a deletion
+	spaceLag   = 150 * time.Millisecond // how long CheckSpace may take to notice a deletion
 )
 
-// NewEdgeCache returns a Room. Downloads wait until the caller has started Run.
+// NewEdgeCache returns an EdgeCache. Downloads block until the caller has started Run.
 func NewEdgeCache(config EdgeCacheConfig) (*EdgeCache, error) {
 	r := &EdgeCache{config: config, zips: newZipList(config.Store, config.Log), listed: make(chan struct{}),
 		queue: make(task.Semaphore, 1), pinned: map[module.Version]int{}}
@@ -80,15 +81,14 @@ func NewEdgeCache(config EdgeCacheConfig) (*EdgeCache, error) {
 	return r, err
 }
 
-// Requested notes that a client gets the zip of mv.
+// Requested marks the zip of mv as recently used.
 func (r *EdgeCache) Requested(mv module.Version) {
 	if r != nil {
 		r.zips.touch(mv)
 	}
 }
 
-// Pin keeps the zip of mv from being dropped for a download until unpin is called. The zip need
-// not be stored yet.
+// Pin protects the zip of mv from eviction until unpin is called. The zip need not be stored yet.
 func (r *EdgeCache) Pin(mv module.Version) (unpin func()) {
 	if r == nil {
 		return func() {}
@@ -135,8 +135,8 @@ func (r *EdgeCache) Err() error {
 // capacity returns the part of the limit that zips and downloads may use.
 func (r *EdgeCache) capacity() int64 { return r.config.Limit - r.excess.Load() - r.aside.Load() }
 
-// SetAside gives size bytes of the limit to RoomConfig.Apart for the life of the Room. After a
-// success, further calls do nothing.
+// SetAside permanently reserves part of the size limit for [EdgeCacheConfig.SetAsideDir]. Once it
+// has succeeded, further calls do nothing.
 func (r *EdgeCache) SetAside(size int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -207,7 +207,7 @@ func (r *EdgeCache) tooLarge() error {
 		artifact.ErrNoSpace, disk.Size(r.config.Limit))
 }
 
-// reserve drops zips until size more bytes fit, and reports whether it has reserved them.
+// reserve evicts zips until the given number of bytes fits, and reports whether it reserved them.
 func (r *EdgeCache) reserve(size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -237,10 +237,10 @@ func (r *EdgeCache) makeDiskSpace(ctx context.Context) {
 	artifact.Sleep(ctx, spaceLag)
 }
 
-// shrink drops the least recently used zips, and reports whether the rest has at most goal bytes.
-// The caller holds mu.
+// shrink evicts the least recently used zips until their total size is at most goal, and reports
+// whether it succeeded. The caller must hold r.mu.
 func (r *EdgeCache) shrink(goal int64) bool {
-	sorted := false // the candidates are listed again at most once
+	sorted := false // r.oldest is rebuilt at most once per call
 	for {
 		if _, bytes := r.zips.total(); bytes <= goal {
 			return true
@@ -271,13 +271,15 @@ func (r *EdgeCache) drop(z *cachedZip) (dropped bool) {
 		dropped = !r.isPinned(z.module)
 		return dropped
 	})
-	if !dropped || err != nil { // the store reports a fault of the disk
+	if !dropped || err != nil { // the store reports disk errors itself
 		return false
 	}
 
 	r.zips.remove(z)
 	r.dropped.Inc()
-	_ = r.config.Store.MarkUnneeded(z.ref.Digest) // forgets a damaged copy, which most zips do not have
+	// If a damaged copy is in quarantine, it no longer needs repair. Usually there is none, so the
+	// error is ignored.
+	_ = r.config.Store.MarkUnneeded(z.ref.Digest)
 	return true
 }
 
@@ -303,7 +305,7 @@ func (b *roomBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// grow reserves at least missing more bytes, or sets b.err.
+// grow extends the reservation by at least the given number of bytes, or sets b.err.
 func (b *roomBody) grow(missing int64) {
 	more := max(missing, b.room.step())
 	more = min(more, b.room.capacity()-b.reserved)
@@ -326,7 +328,8 @@ func (b *roomBody) release() {
 	b.room.pending -= b.reserved
 }
 
-// Run lists the stored zips, and drops those that may not stay, until ctx ends. Call it once.
+// Run keeps the list of stored zips up to date, and deletes those that MayHold rejects, until ctx
+// is cancelled. Call it once.
 func (r *EdgeCache) Run(ctx context.Context) {
 	if r == nil {
 		return
@@ -334,7 +337,7 @@ func (r *EdgeCache) Run(ctx context.Context) {
 
 	r.relist(ctx, r.zips.load())
 	if ctx.Err() != nil {
-		return // saving a part of the list would lose the rest
+		return // do not overwrite the saved list with an incomplete one
 	}
 	close(r.listed)
 	defer r.zips.save()
@@ -362,15 +365,16 @@ func (r *EdgeCache) relist(ctx context.Context, used map[uint64]int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.zips.list(ctx, used)
-	r.shrink(r.capacity()) // the limit may be lower than in the last process
+	r.shrink(r.capacity()) // the limit may have been lowered since the last start
 }
 
-// sweep drops the zips that may not stay or do not fit. It reports whether nothing is left to do.
+// sweep deletes the zips that MayHold rejects or that exceed the limit. It returns false if it
+// needs to run again.
 func (r *EdgeCache) sweep() (clean bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	clean = r.pending == 0 // a running download may add a zip that may not stay
+	clean = r.pending == 0 // a running download may still add a rejected zip
 	for _, z := range r.zips.all() {
 		if !r.config.MayHold(z.module) && !r.drop(z.cachedZip) {
 			clean = false
@@ -385,7 +389,7 @@ func (r *EdgeCache) measureOther(ctx context.Context) {
 	_, zips := r.zips.total()
 	var all int64
 	_ = filepath.WalkDir(dir+string(filepath.Separator), func(name string, e fs.DirEntry, err error) error {
-		if err != nil { // files come and go meanwhile
+		if err != nil { // files may be deleted during the walk
 			return nil
 		}
 		if name == filepath.Join(dir, "tmp") || name == filepath.Join(dir, r.config.SetAsideDir) {

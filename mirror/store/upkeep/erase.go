@@ -17,12 +17,12 @@ import (
 
 // Drops is the part of the catalog that an [Eraser] reads.
 type Drops interface {
-	// Epoch returns a number that rises after each drop.
+	// Epoch returns a counter that increases whenever a zip is dropped from the catalog.
 	Epoch() uint64
 	// Dropped iterates over the zips that must be erased.
 	Dropped(ctx context.Context) iter.Seq2[artifact.DroppedZip, error]
-	// LastDrop reports whether the zip of m must be erased now, which voids this node's acks for
-	// it.
+	// LastDrop reports whether the zip of m must be erased now. If so, this node's earlier
+	// acknowledgements no longer oblige it to keep the zip.
 	LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error)
 }
 
@@ -35,18 +35,19 @@ type Eraser struct {
 	zipsLeft  atomic.Int64
 
 	mu        sync.Mutex
-	backupSeq int64     // guarded by mu; the last backup's catalog ends before this seq
+	backupSeq int64     // guarded by mu; the latest backup covers the changes before this seq
 	backupAt  time.Time // guarded by mu; the time of that backup's last request
 }
 
 const (
 	eraseTick   = time.Second
-	eraseRetry  = 10 * time.Minute // the longest wait after a pass that left a zip
-	eraseAll    = time.Hour        // the time between full passes, which find zips that a pull stored after their drop
-	backupQuiet = 10 * time.Minute // a backup without a request for this time has ended
+	eraseRetry  = 10 * time.Minute // maximum retry delay after a pass that could not delete every zip
+	eraseAll    = time.Hour        // interval of full passes, which catch zips pulled after being dropped
+	backupQuiet = 10 * time.Minute // a backup that is idle for this long is considered finished
 )
 
-// NewEraser returns an Eraser for the store of c, which needs Names. copies may be nil.
+// NewEraser returns an Eraser for the collector's store. The collector must have
+// [CollectorConfig.Names] set. The copies argument may be nil.
 func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 	e := &Eraser{collector: c, drops: drops, copies: copies}
 	if copies != nil {
@@ -66,7 +67,7 @@ func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 // Left returns how many zips, and other copies of removed versions, could not be deleted yet.
 func (e *Eraser) Left() int64 { return e.zipsLeft.Load() + e.copies.pending() }
 
-// Run erases zips until ctx ends. It is called once.
+// Run erases zips until ctx is done. It is called once.
 func (e *Eraser) Run(ctx context.Context) {
 	if e.copies != nil {
 		var g sync.WaitGroup
@@ -108,8 +109,8 @@ func (e *Eraser) Run(ctx context.Context) {
 	}
 }
 
-// erase deletes the zips that were dropped at seq from or later. It returns the start of the next
-// pass, and whether all are gone.
+// erase deletes the zips that were dropped at or after the given sequence number. It returns where
+// the next pass must start, and whether all of them were deleted.
 func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, err error) {
 	c := e.collector.config
 	if next, err = c.Names.Next(ctx); err != nil {
@@ -173,14 +174,15 @@ func (e *Eraser) BackupStarts(seq int64) {
 	e.backupSeq, e.backupAt = seq, e.collector.config.Clock()
 }
 
-// BackupReads notes that the backup still runs.
+// BackupReads records that the backup is still running.
 func (e *Eraser) BackupReads() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.backupAt = e.collector.config.Clock()
 }
 
-// backupNeeds returns the seq from which dropped zips are kept for a running backup.
+// backupNeeds returns a sequence number. Zips dropped at or after it must be kept for a running
+// backup.
 func (e *Eraser) backupNeeds() int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -25,20 +25,21 @@ import (
 
 // Zips is the part of the catalog that an [Evictor] uses.
 type Zips interface {
-	// Stored iterates over the zips that manifests name.
+	// Stored iterates over all published zips.
 	Stored(ctx context.Context) iter.Seq2[artifact.StoredZip, error]
-	// Used returns [artifact.StoredZip.Used] of m. ok is false if its zip is not stored.
+	// Used returns when the zip of m was last used (see [artifact.StoredZip]). If the zip is not
+	// stored, ok is false.
 	Used(ctx context.Context, m module.Version) (used time.Time, ok bool, err error)
-	// Requested commits that clients have just requested the zips of modules.
+	// Requested records in the replicated catalog that clients have just requested these zips.
 	Requested(ctx context.Context, modules []module.Version) error
-	// Drop commits that z is dropped. The error matches [artifact.ErrStale] if z was used or dropped
-	// since it was read.
+	// Drop removes z from the replicated catalog. The error matches [artifact.ErrStale] if z has
+	// been used or dropped since it was read.
 	Drop(ctx context.Context, z artifact.StoredZip) error
 }
 
 // EvictorConfig configures an [Evictor]. All fields but Metrics are required.
 type EvictorConfig struct {
-	MaxSize    int64         // bytes of all zips; 0: the Evictor does nothing
+	MaxSize    int64         // limit on the total size of all zips; 0 disables eviction
 	KeepRecent time.Duration // a zip stays for at least this time after a request
 
 	Catalog  Zips
@@ -48,17 +49,17 @@ type EvictorConfig struct {
 	Budget   time.Duration                   // time limit for the download of one zip
 	Private  func(modulePath string) bool
 	Log      *slog.Logger
-	Metrics  prometheus.Registerer // nil: none
+	Metrics  prometheus.Registerer // may be nil
 }
 
 // Evictor keeps the cluster's zips below a total size. See the package doc.
 type Evictor struct {
 	config EvictorConfig
 	every  time.Duration // the time between two passes
-	grain  time.Duration // a request is committed only if the recorded one is older than this
+	grain  time.Duration // a zip's last-used time is updated at most this often
 
 	failed map[module.Version]failure // owned by the goroutine that calls pass
-	over   atomic.Bool                // the last pass could not reach the limit
+	over   atomic.Bool                // whether the last pass failed to get below the limit
 
 	size        prometheus.Gauge
 	drops, kept prometheus.Counter
@@ -70,18 +71,18 @@ type Evictor struct {
 // failure records that the upstream did not deliver a zip.
 type failure struct {
 	at   time.Time
-	gone bool // the upstream answered, so this was no outage
+	gone bool // the upstream responded, but no longer serves this zip
 }
 
 const (
-	maxCandidates = 4096            // zips that one pass may drop
-	maxRequested  = 1 << 18         // versions that wait for a commit
+	maxCandidates = 4096            // maximum number of zips evicted in one pass
+	maxRequested  = 1 << 18         // maximum size of Evictor.requested
 	recheckGone   = 24 * time.Hour  // the wait before a zip that the upstream lacks is probed again
-	commitEvery   = 5 * time.Second // short, because another node can drop a zip until its request is committed
-	scanRest      = 20              // the pause after a scan of the catalog, as a multiple of its time
+	commitEvery   = 5 * time.Second // short, because other nodes see a zip as unused until the commit
+	scanRest      = 20              // after a catalog scan, pause for this many times its duration
 )
 
-// NewEvictor returns an Evictor. It starts nothing.
+// NewEvictor returns an Evictor. It starts no goroutines.
 func NewEvictor(c EvictorConfig) (*Evictor, error) {
 	l := &Evictor{config: c, every: min(c.KeepRecent/10, time.Minute), grain: c.KeepRecent / 4,
 		failed: map[module.Version]failure{}, requested: map[module.Version]bool{}}
@@ -95,7 +96,7 @@ func NewEvictor(c EvictorConfig) (*Evictor, error) {
 	return l, set.Register(c.Metrics)
 }
 
-// Requested notes in memory that a client gets the zip of m.
+// Requested records in memory that a client has requested the zip of m.
 func (l *Evictor) Requested(m module.Version) {
 	if l.config.MaxSize == 0 {
 		return
@@ -115,7 +116,7 @@ func (l *Evictor) Requested(m module.Version) {
 	l.requested[m] = true
 }
 
-// Run commits requests and drops zips until ctx ends. It is called once.
+// Run commits last-used times and evicts zips until ctx is cancelled. Call it once.
 func (l *Evictor) Run(ctx context.Context) {
 	if l.config.MaxSize == 0 {
 		return
@@ -123,7 +124,8 @@ func (l *Evictor) Run(ctx context.Context) {
 
 	var commits sync.WaitGroup
 	defer commits.Wait()
-	commits.Go(func() { // a pass can take hours
+	// Commit last-used times in a separate goroutine, because an eviction pass can take hours.
+	commits.Go(func() {
 		for artifact.Sleep(ctx, min(l.every, commitEvery)) {
 			if err := l.commitRequests(ctx); err != nil {
 				l.config.Log.Debug("the last requests cannot be committed now", "err", err)
@@ -144,7 +146,8 @@ func (l *Evictor) Run(ctx context.Context) {
 // IsOver reports whether this node's last pass failed to get the zips below the limit.
 func (l *Evictor) IsOver() bool { return l.over.Load() }
 
-// commitRequests commits the requests that this node has noted. After an error they stay noted.
+// commitRequests updates the last-used times of recently requested zips in the catalog. After an
+// error it keeps them for the next attempt.
 func (l *Evictor) commitRequests(ctx context.Context) error {
 	l.mu.Lock()
 	modules := slices.Collect(maps.Keys(l.requested))
@@ -169,8 +172,8 @@ func (l *Evictor) commitRequests(ctx context.Context) error {
 
 var errNoCandidates = errors.New("the remaining zips are private, were requested within --keep-recent, or are not available upstream")
 
-// pass drops zips until the rest fits. It returns the time of its catalog scan, and an error if
-// the zips still exceed the limit.
+// pass evicts zips until the rest fit. It returns how long scanning the catalog took, and an error
+// if the zips still exceed the limit.
 func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
 	start := time.Now()
 	total, oldest, err := l.candidates(ctx)
@@ -212,7 +215,9 @@ func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
 // candidates returns the total size of all zips, and the next zips to drop, in order.
 func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifact.StoredZip, err error) {
 	maps.DeleteFunc(l.failed, func(_ module.Version, f failure) bool { return time.Since(f.at) > recheckGone })
-	rank := func(z artifact.StoredZip) time.Time { // a zip whose download always fails must not block the others
+	// Treat a failed probe like a recent use. This moves the zip to the back, so that one that
+	// always fails cannot block the others.
+	rank := func(z artifact.StoredZip) time.Time {
 		if at := l.failed[z.Module].at; at.After(z.Used) {
 			return at
 		}
@@ -246,8 +251,8 @@ func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 	return total, oldest, nil
 }
 
-// drop drops z if the upstream delivers it now, and reports whether z has left the catalog. An
-// error means an outage.
+// drop evicts z, provided that the upstream can still deliver it. It reports whether z is gone from
+// the catalog. An error indicates an outage.
 func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, err error) {
 	err = l.probe(ctx, z)
 	if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrRefused) || isMalware(err) {
@@ -259,7 +264,9 @@ func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, er
 		return false, err
 	}
 
-	if err := l.commitRequests(ctx); err != nil { // the catalog refuses the drop only for requests that it knows
+	// Commit recent requests first. The catalog refuses to drop a zip that has just been used, but
+	// only if it knows about that use.
+	if err := l.commitRequests(ctx); err != nil {
 		return false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
@@ -278,7 +285,8 @@ func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, er
 	return true, nil
 }
 
-// isMalware reports whether the upstream has blocked a version. Another 403 may be a firewall.
+// isMalware reports whether the upstream has blocked a version as malware. A plain 403 is not
+// enough, because it could come from a firewall.
 func isMalware(err error) bool {
 	var e interface{ IsMalware() bool }
 	return errors.As(err, &e) && e.IsMalware()

@@ -22,17 +22,18 @@ import (
 // An age is the running time in nanoseconds since a pass first found the blob. The time of day and
 // the times of files are not used, because they can be wrong by years.
 //
-// An ack must protect its blob for 24 hours, even across a crash. So before the ack, forget
-// deletes the whole file, which never lists a blob that the memory does not. If the file is
-// missing or unreadable at the start, all ages restart from zero, and the garbage stays a day
-// longer.
+// Once this node acknowledges a blob, it must keep it for 24 hours, even across a crash. So if the
+// blob has an age, [leftovers.forget] deletes the whole file before the acknowledgement. Checking
+// the in-memory map is enough, because the file never lists a blob that the map does not. If the
+// file is missing or unreadable at startup, all ages restart from zero, which only keeps the
+// garbage for another day.
 type leftovers struct {
 	store *store.Store
 	clock func() time.Time
 
 	mu    disk.Mutex // also held during file changes, so that an ack waits for them
 	known leftoverAges
-	seen  time.Time // when known was last brought up to date
+	seen  time.Time // when the ages were last updated
 }
 
 type leftoverAges struct {
@@ -61,7 +62,8 @@ func openLeftovers(s *store.Store, clock func() time.Time, log *slog.Logger) *le
 		}
 	}
 
-	// An older release kept the ages here. They are not updated, so it must not find them again.
+	// An older release kept the ages in this directory. Delete it, so that a downgrade cannot pick
+	// up outdated ages.
 	_ = os.RemoveAll(filepath.Join(s.Dir(), "leftovers"))
 	return l
 }
@@ -94,7 +96,8 @@ func (l *leftovers) observe(unnamed, trash []artifact.Digest) error {
 	return l.store.Err()
 }
 
-// older returns the ages of present after some time has passed.
+// older returns the new ages of the given blobs. Known blobs age by the time that has passed, and
+// new ones start at zero.
 func older(ages map[string]time.Duration, present []artifact.Digest, passed time.Duration) map[string]time.Duration {
 	next := map[string]time.Duration{}
 	for _, d := range present {

@@ -38,21 +38,21 @@ type Unhealed struct {
 	Damage  store.Damage `json:"damage"`
 	Found   time.Time    `json:"found"`
 	Tries   int          `json:"tries"`
-	Next    time.Time    `json:"next,omitzero"`   // the time of the next try
-	Error   string       `json:"error,omitempty"` // the error of the last try
+	Next    time.Time    `json:"next,omitzero"`   // when the next repair attempt is due
+	Error   string       `json:"error,omitempty"` // why the last repair attempt failed
 }
 
 // losses tracks the blobs that were stored and are now damaged or missing.
 type losses struct {
-	mu     sync.Mutex // guards the maps and the field more
+	mu     sync.Mutex // guards the maps and the overflow flag below
 	open   map[artifact.Digest]*loss
 	bad    [numFinder]map[store.Damage]int64
 	healed map[string]int64 // the number of repairs, by their source
 
-	ask     chan artifact.Digest // blobs for locate
-	more    bool                 // ask overflowed, so locate must search the map open
+	ask     chan artifact.Digest // lost blobs whose version [Syncer.locate] must look up
+	more    bool                 // the channel overflowed, so all open losses must be checked
 	lossLog *rate.Limiter        // limits log lines about losses
-	pullLog *rate.Limiter        // limits log lines about failed pulls, repairs or not
+	pullLog *rate.Limiter        // limits log lines about failed pulls, including repairs
 }
 
 type loss struct {
@@ -68,10 +68,10 @@ type loss struct {
 }
 
 const (
-	maxLosses   = 1 << 16 // in memory; the next scrub finds the others again
-	maxUnhealed = 100     // entries of Health.List
-	maxWhy      = 500     // bytes of an error in a status
-	lossLines   = 20      // burst of log lines, then one a second; a disk can lose all blobs
+	maxLosses   = 1 << 16 // limit on tracked losses; the next scrub rediscovers any others
+	maxUnhealed = 100     // maximum length of Health.List
+	maxWhy      = 500     // maximum length of an error message in a status, in bytes
+	lossLines   = 20      // log burst before the limit of one line per second applies
 )
 
 const (
@@ -93,7 +93,7 @@ func newLosses() *losses {
 	return l
 }
 
-// seek asks locate to find the version of a lost blob.
+// seek queues a lost blob, so that [Syncer.locate] looks up which version it belongs to.
 func (ls *losses) seek(d artifact.Digest) {
 	select {
 	case ls.ask <- d:
@@ -133,7 +133,8 @@ func (ls *losses) located(d artifact.Digest, mv module.Version, k artifact.Kind)
 	return l != nil
 }
 
-// tried records a failed repair. It returns the number of tries, or 0 if d is not lost.
+// tried records a failed repair attempt. It returns the number of attempts so far, or 0 if the blob
+// is not known to be lost.
 func (ls *losses) tried(d artifact.Digest, next time.Time, err error) (tries int) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -155,11 +156,11 @@ func (ls *losses) has(d artifact.Digest) bool {
 
 // Health summarizes this node's damaged blobs.
 type Health struct {
-	Bad      int64      `json:"bad"`      // found since the start
-	Healed   int64      `json:"healed"`   // repaired, including blobs that an earlier process found
-	Unhealed int        `json:"unhealed"` // not repaired yet
-	Untried  int        `json:"untried"`  // unhealed blobs without a try so far
-	List     []Unhealed `json:"list"`     // the oldest unhealed blobs
+	Bad      int64      `json:"bad"`      // number of damaged blobs found since startup
+	Healed   int64      `json:"healed"`   // number repaired, including any found before startup
+	Unhealed int        `json:"unhealed"` // number still waiting for repair
+	Untried  int        `json:"untried"`  // how many of those have had no repair attempt yet
+	List     []Unhealed `json:"list"`     // the blobs that have waited longest for repair
 }
 
 // Health returns a summary of the damaged blobs.

@@ -42,7 +42,7 @@ func (g *garbageMetrics) register(reg prometheus.Registerer) error {
 	return set.Register(reg)
 }
 
-// count counts a pass. A pass that failed may have moved and removed some blobs.
+// count updates the metrics after a pass. Even a failed pass may have moved or deleted some blobs.
 func (g *garbageMetrics) count(found Garbage, err error) {
 	g.collected.Add(float64(found.Collected.Blobs))
 	g.collectedBytes.Add(float64(found.Collected.Bytes))

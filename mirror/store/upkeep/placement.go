@@ -10,28 +10,29 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Placement says which published blobs a node must store. The zero value wants them all. A node
-// with a [ZipCache] may lack the zips that are safe in another place.
+// Placement says which published blobs a node must store. The zero value requires all of them. A
+// node with a [ZipCache] may omit the zips that are safely stored in an [Origin], such as the
+// bucket.
 type Placement struct {
-	Elsewhere int64   // the zips of the changes below this seq are in the other place
-	Except    []int64 // the seqs below Elsewhere whose zips the other place lacks, in ascending order
+	Elsewhere int64   // the origin has the zips of all changes before this sequence number
+	Except    []int64 // sorted sequence numbers below Elsewhere whose zips the origin lacks
 }
 
-// Wants reports whether the node must store the blob of kind k of the change at seq.
+// Wants reports whether the node must store a blob, given its catalog sequence number and kind.
 func (p Placement) Wants(seq int64, k artifact.Kind) bool {
 	_, excepted := slices.BinarySearch(p.Except, seq)
 	return k != artifact.Zip || seq >= p.Elsewhere || excepted
 }
 
-// Placement returns the Keeper's current placement. When a new placement wants more zips, this
-// method returns it before the Keeper looks for those zips.
+// Placement returns the current placement. A new placement that requires more zips becomes visible
+// here before the Syncer starts looking for those zips.
 func (kp *Syncer) Placement() Placement {
 	kp.puller.mu.Lock()
 	defer kp.puller.mu.Unlock()
 	return kp.puller.placed
 }
 
-// Wants reports whether the node must store the blob of kind k of a published version.
+// Wants reports whether the node must store the given artifact of a published version.
 func (kp *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind) bool {
 	if kp.config.Catalog == nil {
 		return true
@@ -43,8 +44,8 @@ func (kp *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind)
 // placeRetry is the wait after the placement could not be read.
 const placeRetry = time.Second
 
-// place reads the placement, and goes back to the changes whose zips are wanted again. It reports
-// whether the scan may go on.
+// place reloads the [Placement], and rewinds the scan if zips that were skipped are now required.
+// It reports whether the scan may continue.
 func (p *puller) place(ctx context.Context) bool {
 	if p.syncer.config.Placement == nil {
 		return true
@@ -61,7 +62,7 @@ func (p *puller) place(ctx context.Context) bool {
 	return err == nil
 }
 
-// moveTo switches to the placement now, and queues the zips that the old one did not want.
+// moveTo switches to a new placement, and queues the zips that the old one did not require.
 func (p *puller) moveTo(ctx context.Context, now Placement) error {
 	if now.Elsewhere < p.checked.Elsewhere {
 		p.next = min(p.next, now.Elsewhere)
@@ -82,7 +83,7 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 				err = p.queueMissing(ctx, c)
 			}
 			if err != nil {
-				p.checked.Except = nil // the next try checks them all
+				p.checked.Except = nil // make the next attempt recheck every exception
 				return err
 			}
 			break
@@ -93,8 +94,8 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 	return nil
 }
 
-// needs reports whether the puller must still get b. It repairs a damaged zip in any case, because
-// the zip was in use.
+// needs reports whether the puller must still fetch b. A lost zip is repaired even if the placement
+// does not require it, because it was in use.
 func (p *puller) needs(b *missing, lost bool) bool {
 	return lost || p.syncer.Placement().Wants(b.seq, b.kind)
 }

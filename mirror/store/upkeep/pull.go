@@ -14,14 +14,27 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// Progress says how far this node has stored the blobs of the catalog.
+// The puller copies to this node the blobs that are in the catalog but not on its disk. It reads
+// the catalog's changes in order of their sequence number (seq). The watermark is the seq of the
+// first change that still has a missing blob. For example, if changes 0 to 9 have been read and
+// only the zip of change 7 is missing, the watermark is 7. After a restart, the puller resumes
+// there.
+//
+// Each iteration of [puller.run] scans new changes, starts the pulls that are due, saves the
+// watermark, and waits for an event. A failed pull is retried with exponential backoff.
+//
+// A "lost" blob was stored here before, and is now damaged or gone. A "forged" blob has the digest
+// in its manifest, but does not match the version's checksum record. Pulling it again cannot help,
+// so it holds back the watermark and is rechecked daily.
+
+// Progress describes how far the local store has caught up with the catalog.
 type Progress struct {
 	Watermark int64     // all wanted blobs of the changes before this seq are stored
-	Looked    int64     // the changes before this seq were read
+	Looked    int64     // sequence number of the first change not yet read
 	Missing   int       // the number of blobs that are known to be missing
-	Bytes     int64     // their size
+	Bytes     int64     // total size of the missing blobs
 	Since     time.Time // when the oldest of them was found missing, or zero
-	Failing   bool      // a pull of that oldest one has failed
+	Failing   bool      // whether an attempt to pull the oldest missing blob has failed
 }
 
 const (
@@ -34,10 +47,10 @@ const (
 	firstPullWait = time.Second
 	maxPullWait   = time.Minute
 	maxRepairWait = time.Hour      // replaces maxPullWait for repairs, which may be large downloads
-	forgedRetry   = 24 * time.Hour // the catalog may reference another blob by then
+	forgedRetry   = 24 * time.Hour // recheck interval for forged blobs, in case the manifest changes
 )
 
-// Pulls is the number of concurrent single pulls of a [Keeper].
+// Pulls is the maximum number of blobs that a [Syncer] pulls concurrently, excluding bulk pulls.
 const Pulls = 4
 
 // puller pulls missing blobs, and keeps the cursor in follow.json. See the package doc.
@@ -45,24 +58,24 @@ type puller struct {
 	syncer *Syncer
 
 	next    int64     // the seq of the first unread change
-	rehash  bool      // hash each stored blob, because another node wrote it; only load sets this
-	checked Placement // the blobs below next that this placement wants are stored or queued
+	rehash  bool      // verify stored blobs, as another node wrote them; set only at startup
+	checked Placement // the placement that was applied to the changes read so far
 	queue   missingQueue
-	active  int           // running pulls
-	bulks   int           // the bulk pulls among them
+	active  int           // number of running pulls
+	bulks   int           // how many of the running pulls are bulk pulls
 	ended   chan pulled   // results of finished pulls
-	found   chan *missing // receives the lost blobs that are passed to want
+	found   chan *missing // lost blobs reported by other goroutines
 	saved   int64         // the watermark in follow.json
-	saveAt  time.Time     // the earliest next save
-	scanAt  time.Time     // the earliest next scan, after an error
-	bulkAt  time.Time     // the earliest next bulk pull
-	waiting bool          // due blobs wait for the end of a bulk pull
+	saveAt  time.Time     // earliest time to save the cursor again
+	scanAt  time.Time     // earliest time to scan again after an error
+	bulkAt  time.Time     // earliest time to start another bulk pull
+	waiting bool          // some blobs are held back until a bulk pull finishes
 
 	mu       sync.Mutex // guards the fields below
 	progress Progress
 	placed   Placement
-	isPlaced bool                    // placed was read
-	lacks    map[artifact.Digest]int // counts each digest in queue, without forged blobs
+	isPlaced bool                    // whether the placement has been loaded yet
+	lacks    map[artifact.Digest]int // number of queue entries per digest, excluding forged blobs
 }
 
 // pulled is the result of a pull, with one error per blob.
@@ -96,7 +109,7 @@ func (p *puller) full() bool {
 	return len(p.lacks) >= maxMissing
 }
 
-// want hands a lost blob to the puller's loop. It blocks until the loop takes it, or ctx ends.
+// want hands a lost blob to the puller's loop. It blocks until the loop takes it, or ctx is done.
 func (p *puller) want(ctx context.Context, b *missing) {
 	select {
 	case p.found <- b:
@@ -115,7 +128,9 @@ func (p *puller) take(b *missing) {
 		return
 	}
 
-	if b.seq >= p.next || p.queue.count >= maxMissing { // a later scan or scrub finds it
+	// If the scan has not reached this change yet, it will find the blob itself. If the queue is
+	// full, the next scrub will.
+	if b.seq >= p.next || p.queue.count >= maxMissing {
 		return
 	}
 	p.add(b)
@@ -128,7 +143,7 @@ func (p *puller) add(b *missing) {
 	}
 }
 
-// countMissing changes the count of d in p.lacks by more, which may be negative.
+// countMissing adds a positive or negative delta to p.lacks[d].
 func (p *puller) countMissing(d artifact.Digest, more int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,7 +157,7 @@ func (p *puller) countMissing(d artifact.Digest, more int) {
 	}
 }
 
-// run is the loop. It owns all fields that mu does not guard.
+// run is the puller's main loop. Only its goroutine may modify the fields that p.mu does not guard.
 func (p *puller) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		wake := p.syncer.config.Catalog.Wake()
@@ -299,13 +314,15 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 	if err := p.syncer.config.Pull(ctx, man, b.kind, lost); err != nil {
 		return err
 	}
-	return p.syncer.config.Gate.Genuine(ctx, man, b.kind) // it may have been fetched for another version
+	// Check the blob against this version's record. The pull may have joined one for another
+	// version that refers to the same blob.
+	return p.syncer.config.Gate.Genuine(ctx, man, b.kind)
 }
 
 // errNotNeeded means that the placement has changed since a blob was queued.
 var errNotNeeded = errors.New("this node need not store it")
 
-// errStoredAgain means that a lost blob is stored again, but [Keeper.Stored] has not been called yet.
+// errStoredAgain means that a lost blob is back, but [Syncer.Stored] has not been called yet.
 var errStoredAgain = errors.New("it is here again")
 
 func (p *puller) finish(r pulled) {
@@ -322,7 +339,7 @@ func (p *puller) finishOne(b *missing, err error, bulk bool) {
 	switch {
 	case errors.Is(err, errNotNeeded) && p.needs(b, b.lost): // the placement has changed back
 		p.queue.putBack(b)
-	case errors.Is(err, errStoredAgain) && b.wait == 0: // Stored is about to be called
+	case errors.Is(err, errStoredAgain) && b.wait == 0: // give the concurrent fetch time to call Stored
 		b.wait = firstPullWait
 		b.at = time.Now().Add(b.wait)
 		p.queue.putBack(b)
@@ -341,7 +358,7 @@ func (p *puller) finishOne(b *missing, err error, bulk bool) {
 		b.forged = true
 		b.putOff()
 		p.queue.putBack(b)
-	case bulk: // retried at once, in bulk or singly
+	case bulk: // retry immediately, in another batch or individually
 		p.notInBulk(b, err)
 		p.queue.putBack(b)
 	default:
@@ -356,7 +373,7 @@ func (b *missing) putOff() {
 	b.at = time.Now().Add(b.wait)
 }
 
-// failed sets the time of the next try after a failed pull, and logs the failure.
+// failed schedules the next attempt after a failed pull, and logs the failure.
 func (p *puller) failed(b *missing, err error) {
 	before := b.wait
 	longest := maxPullWait
@@ -412,12 +429,12 @@ func (p *puller) idle() time.Duration {
 	return max(wait, time.Millisecond)
 }
 
-// report updates the value that [Keeper.Progress] returns.
+// report updates the value that [Syncer.Progress] returns.
 func (p *puller) report() {
 	now := Progress{Watermark: p.watermark(), Looked: p.next, Missing: p.queue.count, Bytes: p.queue.bytes}
 	if b := p.queue.first(); b != nil {
 		now.Failing = b.wait > 0
-		now.Since = b.since // blobs are queued in the order of their seqs
+		now.Since = b.since // blobs are queued in sequence order, so the first is the oldest
 	}
 
 	p.mu.Lock()

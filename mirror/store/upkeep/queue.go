@@ -12,25 +12,25 @@ import (
 
 // missing is a blob that the puller must get. Only the puller's loop touches it.
 type missing struct {
-	seq     int64 // the seq of the change that references the blob
+	seq     int64 // sequence number of the change that refers to the blob
 	module  module.Version
 	kind    artifact.Kind
 	ref     artifact.Ref
 	since   time.Time
-	at      time.Time // the earliest time of the next try
+	at      time.Time // earliest time of the next attempt
 	wait    time.Duration
-	bulk    int  // the number of bulk tries
-	lost    bool // it was stored before
-	arrived bool // the blob is stored, and only waits for removal from bySeq
-	forged  bool // see gate.IsForged
+	bulk    int  // number of attempts to pull the blob in a batch
+	lost    bool // the blob was stored here before, so this is a repair
+	arrived bool // the entry is finished, and will be removed from bySeq lazily
+	forged  bool // the blob does not match its checksum record; see gate.IsForged
 }
 
-// missingQueue is the queue of missing blobs. It keeps two heaps, because with 65,000 unavailable
-// blobs, a linear search for each arriving blob would take a whole processor.
+// missingQueue is the queue of missing blobs. It uses two heaps, because with 65,000 unavailable
+// blobs, a linear search after every pull would saturate a CPU core.
 type missingQueue struct {
 	bySeq  seqHeap                     // all blobs; the first gives the watermark
 	byTime timeHeap                    // the blobs that are not being pulled
-	of     map[artifact.Ref][]*missing // two versions can have the same go.mod
+	of     map[artifact.Ref][]*missing // entries by blob; several versions can share a go.mod
 	bytes  int64
 	count  int
 }
@@ -57,7 +57,7 @@ func (w *missingQueue) first() *missing {
 	return nil
 }
 
-// due returns the time of the next try. ok is false if no blob waits for one.
+// due returns the time of the next attempt, or false if no blob is waiting.
 func (w *missingQueue) due() (at time.Time, ok bool) {
 	if w.byTime.Len() == 0 {
 		return at, false
@@ -76,7 +76,7 @@ func (w *missingQueue) take(now time.Time) *missing {
 // putBack returns a taken blob to the queue.
 func (w *missingQueue) putBack(b *missing) { pq.Push(&w.byTime, b) }
 
-// done forgets a blob that was taken.
+// done removes a blob for good, after it was returned by [missingQueue.take].
 func (w *missingQueue) done(b *missing) {
 	b.arrived = true
 	w.count--

@@ -16,15 +16,26 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// ErrMissing is the error of a read of a published blob that is not in the store. On a node that is
-// behind, the blob may arrive at any moment.
+// This file repairs "lost" blobs: those that this node once stored, and that are now damaged or
+// gone. For example, a client's read finds a zip with the wrong digest. Condemn confirms the
+// damage, moves the file to the quarantine and records the loss. Since a digest does not identify a
+// version, locate searches the catalog for the blob, and passes it to the puller. Stored clears the
+// loss when a good copy arrives.
+//
+// A missing file is not always a loss. The puller may not have fetched it yet, the [Placement] may
+// not require it, or the cluster may have evicted it.
+
+// ErrMissing is returned when a published blob is not in the store. On a node that is catching up,
+// the blob may arrive at any moment.
 var ErrMissing = fmt.Errorf("published, but its bytes are missing here: %w", artifact.ErrDamaged)
 
-// Unreadable handles a blob whose read failed with the error why. It quarantines a damaged blob,
-// and schedules its repair. An error means that the blob is still in place.
+// Unreadable handles a failed read of a blob. If the blob is damaged, it quarantines the file and
+// schedules a repair. An error means that the file was not moved.
 func (kp *Syncer) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, why error) error {
 	d := man.Ref(kind).Digest
-	before := kp.puller.seen() // a blob of a later change is not lost, only not pulled yet
+	// Note the puller's position before looking at the blob. If the puller had not reached the
+	// blob's change yet, a missing file is expected and is not a loss.
+	before := kp.puller.seen()
 	damage, err := kp.Condemn(ctx, d, ByRead, why)
 	if damage == store.Missing && kp.wasHere(ctx, man.Module, kind, d, before) && !kp.isDropped(ctx, man, kind) {
 		kp.lost(d, &loss{damage: damage, by: ByRead, reason: why.Error(), module: man.Module, kind: kind})
@@ -71,8 +82,9 @@ func (kp *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 // spotEvery is the time between two checks of a random blob.
 const spotEvery = 30 * time.Second
 
-// spotCheck starts the scrub early if a random blob is gone, until ctx ends. A clean-up in the wrong
-// directory deletes many blobs, and the next scrub may be weeks away.
+// spotCheck periodically checks that a random zip exists, and starts a scrub early if it does not.
+// This catches a cleanup in the wrong directory, which deletes many blobs while the next scrub may
+// be weeks away. It runs until ctx is cancelled.
 func (kp *Syncer) spotCheck(ctx context.Context) {
 	for kp.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotEvery) {
 		stored := kp.Progress().Watermark
@@ -85,7 +97,8 @@ func (kp *Syncer) spotCheck(ctx context.Context) {
 	}
 }
 
-// isNextZipGone picks a random change below the seq end, and reports whether the next zip is lost.
+// isNextZipGone picks a random position in the catalog, before the given sequence number. It
+// reports whether the first zip from there on is lost.
 func (kp *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
 	for c, err := range kp.config.Catalog.Changes(ctx, rand.N(end)) {
 		if err != nil || c.Seq >= end {
@@ -99,14 +112,15 @@ func (kp *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
 	return false
 }
 
-// isNewLoss reports whether a blob is missing although no pull or repair is under way. It looks at
-// the store last, because one of them may have just ended.
+// isNewLoss reports whether a blob is missing although no pull or repair is in progress. It checks
+// the store last, so that a pull that has just finished is not mistaken for a loss.
 func (kp *Syncer) isNewLoss(ref artifact.Ref) bool {
 	known := kp.losses.has(ref.Digest)
 	return !known && !kp.puller.lacking(ref.Digest) && errors.Is(kp.config.Store.CheckEntry(ref), fs.ErrNotExist)
 }
 
-// isDropped reports whether a blob has left the catalog since man was read. Then its absence is no loss.
+// isDropped reports whether a blob has been dropped from the catalog since the manifest was read,
+// in which case it is expected to be missing.
 func (kp *Syncer) isDropped(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
 	now, err := kp.config.Manifest(ctx, man.Module)
 	return err == nil && now.Ref(k) != man.Ref(k)
@@ -130,7 +144,7 @@ func (kp *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why
 	switch {
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return damage, err
-	case damage == store.Intact && errors.Is(why, ErrMissing): // it has arrived
+	case damage == store.Intact && errors.Is(why, ErrMissing): // the blob was pulled in the meantime
 	case damage == store.Intact && err == nil:
 		kp.log.Warn("a read of a stored blob failed, but a second read found it intact", "digest", d, "err", why)
 	case damage == store.WrongBytes || damage == store.Unreadable:
@@ -143,7 +157,7 @@ func (kp *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why
 	return damage, err
 }
 
-// lost records a loss, and asks locate to find the blob's version.
+// lost records a loss, and queues the blob for [Syncer.locate].
 func (kp *Syncer) lost(d artifact.Digest, l *loss) {
 	if kp.losses.add(d, l) {
 		kp.reportLoss(d, l)
@@ -151,8 +165,8 @@ func (kp *Syncer) lost(d artifact.Digest, l *loss) {
 	kp.losses.seek(d)
 }
 
-// overflowed returns the lost blobs that the puller does not know about, if the queue of seek has
-// overflowed.
+// overflowed returns the lost blobs that the puller does not know about. The result is empty unless
+// [losses.seek] has found its channel full since the last call.
 func (kp *Syncer) overflowed() map[artifact.Digest]bool {
 	wanted := map[artifact.Digest]bool{}
 	kp.losses.mu.Lock()
@@ -217,8 +231,8 @@ func (kp *Syncer) forgetLoss(d artifact.Digest) {
 	}
 }
 
-// Stored records that a blob was stored, from the upstream if up is set. It ends the blob's loss,
-// if there is one.
+// Stored marks a blob as repaired if it was lost. The second argument reports whether the new copy
+// came from the upstream.
 func (kp *Syncer) Stored(d artifact.Digest, up bool) {
 	from := fromNode
 	if up {
@@ -242,7 +256,7 @@ func (kp *Syncer) Stored(d artifact.Digest, up bool) {
 		"kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
 }
 
-// resume takes over the damaged blobs that earlier processes found and did not heal.
+// resume schedules the repairs that were still unfinished when the previous process stopped.
 func (kp *Syncer) resume() {
 	list, err := kp.config.Store.Damaged()
 	if err != nil {
@@ -264,11 +278,12 @@ func (kp *Syncer) resume() {
 	}
 }
 
-// locateRest caps the pause after a walk of the catalog, which is nine times as long as the walk.
+// locateRest is the maximum pause between two searches of the catalog. Below this limit, the pause
+// is nine times as long as the search took.
 const locateRest = time.Minute
 
 // locate finds the versions of lost blobs in the catalog, and hands the blobs to the puller, until
-// ctx ends.
+// ctx is done.
 func (kp *Syncer) locate(ctx context.Context) {
 	for {
 		wanted := kp.overflowed()
@@ -321,7 +336,8 @@ func (kp *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool
 	}
 
 	if !whole || ctx.Err() != nil {
-		for d := range wanted { // an unreadable row may reference it
+		// Do not forget the remaining blobs, because an unread row may refer to them.
+		for d := range wanted {
 			kp.losses.tried(d, time.Time{}, fmt.Errorf("cannot find its version, because a part of the catalog is unreadable: %w", artifact.ErrUnavailable))
 		}
 		return
@@ -332,7 +348,7 @@ func (kp *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool
 	}
 }
 
-// blobsOf yields the parts of a manifest that lie in the store.
+// blobsOf yields the artifacts of a manifest that are stored as blobs rather than in the catalog.
 func blobsOf(man artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
 	return func(yield func(artifact.Kind, artifact.Ref) bool) {
 		for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
@@ -343,9 +359,12 @@ func blobsOf(man artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
 	}
 }
 
-// Forged moves the watermark back to a change whose blob is forged.
+// Forged reports that a published blob does not match its checksum record. The blob then counts as
+// missing, which moves [Progress.Watermark] back to its change.
 func (kp *Syncer) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
-	if kp.puller.seen() == 0 { // the puller will find the blob when it starts
+	// If the puller has not read any changes yet, there is nothing to move back. It will detect the
+	// forgery itself when it scans the catalog.
+	if kp.puller.seen() == 0 {
 		return nil
 	}
 	seq, err := kp.config.Catalog.SeqOf(ctx, man.Module)

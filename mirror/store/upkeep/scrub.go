@@ -20,11 +20,11 @@ import (
 	"modmirror/mirror/store"
 )
 
-// ScrubCheck is a part of a scrub that checks something other than blobs. Run reports damage
-// itself, and returns an error only if it could not check. It must end soon after its context, and
-// must not take a whole processor.
+// ScrubCheck is a step of the scrub that checks something other than blobs. Its Run function
+// reports damage by itself, and returns an error only if it could not perform the check. It must
+// return promptly when its context is cancelled, and must not saturate a CPU core.
 type ScrubCheck struct {
-	Name string // kept in scrub.json
+	Name string // identifies the check in scrub.json
 	Run  func(ctx context.Context) error
 }
 
@@ -34,22 +34,24 @@ type ScrubberConfig struct {
 	Changes Changes       // the catalog
 	Node    string        // this node's id; the scrub.json of another node is ignored
 	Every   time.Duration // the period; 0: only when Start is called
-	Limit   int64         // bytes a second; 0: no limit
+	Limit   int64         // read rate in bytes per second; 0: no limit
 	Checks  []ScrubCheck  // run once per round
 
 	// Named checks that the blobs of one change are stored. An error ends the walk of the catalog.
 	Named func(ctx context.Context, c artifact.Change) error
-	// Damaged quarantines a damaged blob. why describes the damage.
+	// Damaged quarantines a damaged blob. The error argument describes the damage.
 	Damaged func(ctx context.Context, d artifact.Digest, why error) error
-	// Busy reports whether clients are being served, which have priority. nil: never.
+	// Busy reports whether clients are being served, so that the scrub can yield to them. It may be
+	// nil.
 	Busy func() bool
 
-	Log     *slog.Logger          // nil discards
-	Metrics prometheus.Registerer // nil: none
+	Log     *slog.Logger          // if nil, nothing is logged
+	Metrics prometheus.Registerer // may be nil
 }
 
-// Scrubber rereads every blob of a store once per period. A round has these parts, in order: the
-// walk of the catalog, each [ScrubCheck], and the 256 directories of blobs.
+// Scrubber rereads every blob of a store once per period. One complete pass is called a round. It
+// consists of these parts, in order: a walk of the catalog, each [ScrubCheck], and each of the 256
+// blob directories.
 //
 // A round takes 90% of the period. A blob's digest decides when it is read, which spreads the
 // load. A round that is behind reads as fast as the limit allows. While clients are being served,
@@ -57,7 +59,7 @@ type ScrubberConfig struct {
 // with its own limit.
 type Scrubber struct {
 	config ScrubberConfig
-	// Store.Rehash and Store.Shard; tests replace them.
+	// These are Store.Rehash and Store.Shard, unless a test replaces them.
 	read func(ctx context.Context, ref artifact.Ref, piece int, pace func(context.Context, int) error) error
 	list func(shard byte) iter.Seq2[artifact.Ref, error]
 
@@ -70,26 +72,26 @@ type Scrubber struct {
 
 	mu       sync.Mutex // guards the fields below
 	state    scrubState
-	saveSoon bool  // save state at the next chance
+	saveSoon bool  // save the state without waiting for saveAt
 	blobs    int64 // the number of blobs read since the process started
 	bytes    int64
-	since    time.Time // when the running read began, or zero
-	stuck    bool      // the running read is overdue
+	since    time.Time // when the current read started; zero if there is none
+	stuck    bool      // whether the current read has taken too long
 	failed   map[string]failedPart
 	strays   int64
 }
 
 const (
 	scrubFile  = "scrub.json"
-	maxScrub   = 1 << 20 // bytes of scrubFile
+	maxScrub   = 1 << 20 // size limit of scrubFile, in bytes
 	scrubNames = "names"
 	scrubPiece = 1 << 20
 	scrubYield = 100 * time.Millisecond
 	scrubSave  = 30 * time.Second
-	scrubRetry = 10 * time.Minute // the wait after a part failed
+	scrubRetry = 10 * time.Minute // retry delay for a failed part
 	scrubStuck = time.Minute      // a read that is this much overdue means that the disk hangs
-	scrubNap   = 10 * time.Minute // the longest wait without saving
-	scrubSeek  = 64 << 10         // opening a file counts as this many bytes
+	scrubNap   = 10 * time.Minute // maximum time to sleep without saving the state
+	scrubSeek  = 64 << 10         // bytes charged to the rate limit for opening a file
 
 	scrubFormat = 2 // the format of scrub.json
 )
@@ -97,7 +99,7 @@ const (
 // errRoundChanged interrupts a part because Start or Stop has changed the current round.
 var errRoundChanged = errors.New("another scrub goes first")
 
-// Run scrubs until ctx ends. Call it once. It returns soon after ctx ends, even if the disk hangs.
+// Run scrubs until ctx is done, and then returns promptly even if the disk hangs. Call it once.
 func (s *Scrubber) Run(ctx context.Context) error {
 	if s.config.Changes == nil {
 		return errors.New("scrub: there is no catalog to read")
@@ -126,7 +128,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 	return nil
 }
 
-// NewScrubber returns a Scrubber. It starts nothing.
+// NewScrubber returns a Scrubber. It starts no goroutines.
 func NewScrubber(config ScrubberConfig) (*Scrubber, error) {
 	if config.Busy == nil {
 		config.Busy = func() bool { return false }
@@ -193,8 +195,8 @@ func (s *Scrubber) scrubPart(ctx context.Context, r *scrubRound, part string) (e
 	}
 }
 
-// shard reads the blobs of one directory whose digests sort later than the argument after. It
-// continues after an error, and returns the last error.
+// shard verifies the blobs in one directory, resuming after the given digest. It continues after
+// errors, and returns the last one.
 func (s *Scrubber) shard(ctx context.Context, r *scrubRound, part string, i byte, after string) error {
 	var rest []artifact.Ref
 	var bad error
@@ -225,8 +227,8 @@ func (s *Scrubber) shard(ctx context.Context, r *scrubRound, part string, i byte
 	return bad
 }
 
-// await waits until the position at is due and the limit allows opening a file. It returns
-// errRoundChanged if r is no longer the current round.
+// await waits until the blob at the given position (from 0 to 1) is scheduled to be read, and the
+// rate limit allows opening a file. It returns errRoundChanged if r is no longer the current round.
 func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at float64) error {
 	for ctx.Err() == nil {
 		now := time.Now()
@@ -235,7 +237,9 @@ func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at flo
 		var wait time.Duration
 		if part == r.Part && s.state.Request == nil {
 			wait = r.due(at).Sub(now)
-			if wait > r.Span { // the clock was wrong
+			// A wait longer than the whole round means that the clock has jumped. Restart the
+			// schedule.
+			if wait > r.Span {
 				r.Due = now
 			}
 		}
@@ -247,7 +251,7 @@ func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at flo
 		}
 		if s.limit.Limit() != speed {
 			s.limit = rate.NewLimiter(speed, scrubPiece)
-			s.limit.AllowN(now, scrubPiece) // no burst in the first second
+			s.limit.AllowN(now, scrubPiece) // drain the limiter to avoid an initial burst
 		}
 
 		if wait > 0 {
@@ -265,11 +269,14 @@ func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at flo
 	return context.Cause(ctx)
 }
 
-// blob reads one blob. An error means that it is not known whether the blob is damaged.
+// blob verifies one blob, and quarantines it if it is damaged. An error means that the blob's state
+// is unknown.
 func (s *Scrubber) blob(ctx context.Context, ref artifact.Ref) error {
 	err := s.rehash(ctx, ref)
 	switch {
-	case err == nil || errors.Is(err, fs.ErrNotExist): // collected or lost; the next walk of the catalog finds a loss
+	// The blob may have been garbage collected since it was listed. If it was lost instead, the
+	// next walk of the catalog detects that.
+	case err == nil || errors.Is(err, fs.ErrNotExist):
 		return nil
 	case !errors.Is(err, artifact.ErrDamaged):
 		return err
@@ -277,7 +284,7 @@ func (s *Scrubber) blob(ctx context.Context, ref artifact.Ref) error {
 	return s.config.Damaged(ctx, ref.Digest, err)
 }
 
-// rehash reads a blob on another goroutine, so that the process can end while the disk hangs.
+// rehash reads a blob in a separate goroutine, so that a hanging disk cannot block shutdown.
 func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -322,9 +329,9 @@ func (s *Scrubber) pace(ctx context.Context, n int) error {
 	return s.limit.WaitN(ctx, min(n, scrubPiece))
 }
 
-// walkCatalog calls config.Named for each change, starting at the seq in after.
+// walkCatalog calls config.Named for each change, resuming at the given decimal sequence number.
 func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string) error {
-	from, _ := strconv.ParseInt(after, 10, 64) // "" is 0
+	from, _ := strconv.ParseInt(after, 10, 64) // an empty string yields 0
 	begin, n := time.Now(), 0
 	var bad error
 	for c, err := range s.config.Changes.Changes(ctx, from) {
@@ -356,8 +363,8 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 	return nil
 }
 
-// Found counts a bad blob for the scrub that Start began, if one runs. The callbacks Named and
-// Damaged call it for each new loss.
+// Found counts a damaged blob towards the round requested with [Scrubber.Start], if one is running.
+// The Named and Damaged callbacks call it for each new loss.
 func (s *Scrubber) Found() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -16,39 +16,47 @@ import (
 	"modmirror/mirror/store"
 )
 
+// This file tracks the progress of a [Scrubber], and saves it so that a restart can resume.
+//
+// A round is one complete pass over the store. It is divided into parts: the catalog walk, the
+// extra checks, and the blob directories "00" to "ff". A periodic round spreads its reads over time
+// by digest. For example, a blob whose digest starts with 80 has position 0.5, and is read halfway
+// through. A requested round (see [Scrubber.Start]) takes priority, and reads as fast as its rate
+// limit allows.
+
 // scrubState is the contents of scrub.json.
 type scrubState struct {
 	Format  int         `json:"format"`            // 2; a file of format 1 is ignored
 	Node    string      `json:"node,omitempty"`    // the id of the node that wrote it
-	Began   time.Time   `json:"began"`             // the start of the first scrub
+	Began   time.Time   `json:"began"`             // when the first scrub of this store started
 	Round   scrubRound  `json:"cursor"`            // the current or next periodic round
 	Last    scrubRound  `json:"last"`              // the last complete round
-	Request *scrubRound `json:"request,omitempty"` // the running round that Start began
-	Ended   time.Time   `json:"ended,omitzero"`    // the end of Last
-	Done    time.Time   `json:"done,omitzero"`     // Began of the last complete requested round
-	Found   int64       `json:"found,omitempty"`   // number of damaged blobs that this requested round found
+	Request *scrubRound `json:"request,omitempty"` // the requested round in progress, if any
+	Ended   time.Time   `json:"ended,omitzero"`    // when the last complete round finished
+	Done    time.Time   `json:"done,omitzero"`     // start time of the last completed requested round
+	Found   int64       `json:"found,omitempty"`   // number of damaged blobs found in that round
 }
 
-// scrubRound is one pass over all parts. In a periodic round, each blob is due between Due and
-// Due+Span, at a time that follows from its digest.
+// scrubRound is one complete pass of the scrub. In a periodic round, each blob is scheduled between
+// Due and Due+Span, at a time derived from its digest.
 type scrubRound struct {
 	Due   time.Time     `json:"due,omitzero"`
 	Span  time.Duration `json:"span,omitempty"`
 	Began time.Time     `json:"began,omitzero"`
-	Part  string        `json:"part,omitempty"`  // the current part; empty after the last
-	After string        `json:"after,omitempty"` // the position in Part
+	Part  string        `json:"part,omitempty"`  // the part in progress; empty once all have been attempted
+	After string        `json:"after,omitempty"` // the digest or sequence number at which that part resumes
 	Again []string      `json:"again,omitempty"` // failed parts, to be retried
-	Blobs int64         `json:"blobs,omitempty"` // read so far
+	Blobs int64         `json:"blobs,omitempty"` // number of blobs read so far
 	Bytes int64         `json:"bytes,omitempty"`
 
-	Speed int64 `json:"speed,omitempty"` // requested rounds only: bytes a second; 0: no limit
-	Bad   int64 `json:"bad,omitempty"`   // requested rounds only: damaged blobs so far
+	Speed int64 `json:"speed,omitempty"` // rate limit of a requested round in bytes/s; 0: no limit
+	Bad   int64 `json:"bad,omitempty"`   // number of damaged blobs that a requested round has found
 }
 
-// due returns when the blobs at a position, from 0 to 1, are due.
+// due returns the time at which the round should reach the given position, from 0 to 1.
 func (r *scrubRound) due(at float64) time.Time { return r.Due.Add(time.Duration(at * float64(r.Span))) }
 
-// position returns how far a round is, from 0 to 1. The caller holds mu.
+// position returns the progress of a round, from 0 to 1. The caller must hold s.mu.
 func (s *Scrubber) position(r *scrubRound) float64 {
 	switch {
 	case r.Began.IsZero():
@@ -91,7 +99,7 @@ func (s *Scrubber) load(now time.Time) {
 	s.saveAt = now.Add(scrubSave)
 }
 
-// valid reports whether the scrub can go on with a round that was read from scrub.json.
+// valid reports whether a round read from scrub.json can be resumed.
 func (s *Scrubber) valid(r *scrubRound, now time.Time) bool {
 	isUnknown := func(part string) bool { return !slices.Contains(s.parts, part) }
 	hasUnknownPart := r.Part != "" && isUnknown(r.Part) || slices.ContainsFunc(r.Again, isUnknown)
@@ -101,8 +109,8 @@ func (s *Scrubber) valid(r *scrubRound, now time.Time) bool {
 // span returns the length of a periodic round. The last tenth of the period absorbs interruptions.
 func (s *Scrubber) span() time.Duration { return s.config.Every / 10 * 9 }
 
-// save writes a changed state to scrub.json. Unless now or s.saveSoon is set, it does so only every
-// scrubSave.
+// save writes the state to scrub.json if it has changed. Writes are at least scrubSave apart,
+// unless the argument or s.saveSoon forces an immediate one.
 func (s *Scrubber) save(now bool) {
 	t := time.Now()
 	s.mu.Lock()
@@ -128,7 +136,7 @@ func (s *Scrubber) save(now bool) {
 	s.saved = b
 }
 
-// round returns the current round. A requested one has priority. The caller holds mu.
+// round returns the current round. A requested one has priority. The caller must hold mu.
 func (s *Scrubber) round() *scrubRound {
 	if s.state.Request != nil {
 		return s.state.Request
@@ -146,7 +154,7 @@ func (s *Scrubber) next(now time.Time) (r *scrubRound, part string, wait time.Du
 		switch left := r.Due.Sub(now); {
 		case s.config.Every <= 0:
 			return r, "", time.Hour
-		case left > s.config.Every: // the clock was wrong
+		case left > s.config.Every: // more than a period away, so the clock has jumped
 			r.Due = now
 		case left > 0:
 			return r, "", min(left, time.Hour)
@@ -203,7 +211,8 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 	return false
 }
 
-// endRound records that r is complete, and schedules the next periodic round. The caller holds mu.
+// endRound records that r is complete, and schedules the next periodic round. The caller must
+// hold s.mu.
 func (s *Scrubber) endRound(r *scrubRound, now time.Time) {
 	st := &s.state
 	st.Last, st.Ended = *r, now
@@ -223,8 +232,8 @@ func (s *Scrubber) endRound(r *scrubRound, now time.Time) {
 	st.Round = scrubRound{Due: due, Span: s.span()}
 }
 
-// reached records the position in a part, and counts ref unless it is zero. Blobs of a retried part
-// are added to the totals of the process, but not of the round.
+// reached records the scrub's position within a part, and counts ref as read unless it is zero. If
+// the part is being retried, the blob counts only towards the process totals, not the round's.
 func (s *Scrubber) reached(r *scrubRound, part, after string, ref artifact.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -242,7 +251,7 @@ func (s *Scrubber) reached(r *scrubRound, part, after string, ref artifact.Ref) 
 	}
 }
 
-// speedLimit returns the current limit in bytes a second. The caller holds mu.
+// speedLimit returns the current rate limit in bytes per second. The caller must hold s.mu.
 func (s *Scrubber) speedLimit() float64 {
 	limit := s.config.Limit
 	if s.state.Request != nil {
@@ -263,25 +272,25 @@ func (s *Scrubber) began() time.Time {
 
 // ScrubStatus is the state of the scrub.
 type ScrubStatus struct {
-	Every     time.Duration `json:"every"`            // 0: only on request
-	Limit     int64         `json:"limit"`            // bytes a second; 0: none
-	Asked     time.Time     `json:"asked,omitzero"`   // the start of the running requested round
-	Done      time.Time     `json:"done,omitzero"`    // Asked of the last complete requested round
-	Found     int64         `json:"found"`            // number of damaged blobs that this requested round found
+	Every     time.Duration `json:"every"`            // the scrub period; 0: only on request
+	Limit     int64         `json:"limit"`            // rate limit in bytes per second; 0: none
+	Asked     time.Time     `json:"asked,omitzero"`   // when the current requested round started
+	Done      time.Time     `json:"done,omitzero"`    // start time of the last completed requested round
+	Found     int64         `json:"found"`            // number of damaged blobs found in that round
 	Part      string        `json:"part,omitempty"`   // the current part
-	Oldest    time.Time     `json:"oldest,omitzero"`  // every blob was read since then; zero: no round is complete
-	Ended     time.Time     `json:"ended,omitzero"`   // the end of the last round
-	Blobs     int64         `json:"blobs"`            // stored blobs, as far as the scrub knows
-	Bytes     int64         `json:"bytes"`            // their size
+	Oldest    time.Time     `json:"oldest,omitzero"`  // all blobs were read after this time; zero in round one
+	Ended     time.Time     `json:"ended,omitzero"`   // when the last round finished
+	Blobs     int64         `json:"blobs"`            // estimated number of stored blobs
+	Bytes     int64         `json:"bytes"`            // estimated total size of the stored blobs
 	Left      int64         `json:"left"`             // blobs left in this round
 	LeftBytes int64         `json:"leftBytes"`        // the size of those blobs
 	Read      int64         `json:"read"`             // blobs read since the process started
-	ReadBytes int64         `json:"readBytes"`        // their size
-	Speed     int64         `json:"speed"`            // this round's average, in bytes a second
-	ETA       time.Time     `json:"eta,omitzero"`     // when this round ends at that speed
+	ReadBytes int64         `json:"readBytes"`        // bytes read since the process started
+	Speed     int64         `json:"speed"`            // average rate of this round, in bytes per second
+	ETA       time.Time     `json:"eta,omitzero"`     // when this round is expected to finish
 	Late      bool          `json:"late"`             // behind schedule: the limit is too low, or the node was down
-	Strays    int64         `json:"strays"`           // files found that are not blobs, since the process started
-	Stuck     time.Time     `json:"stuck,omitzero"`   // since when a read hangs
+	Strays    int64         `json:"strays"`           // number of non-blob files seen since startup
+	Stuck     time.Time     `json:"stuck,omitzero"`   // start time of the current read, if it is hanging
 	Broken    string        `json:"broken,omitempty"` // a failed part, and its error
 }
 
@@ -308,19 +317,21 @@ func (s *Scrubber) Status() ScrubStatus {
 		out.Stuck = s.since
 	}
 
-	if !st.Last.Began.IsZero() { // no blob was read before it was due
+	// The blobs at the current position have gone unread the longest. The previous round read them
+	// no earlier than its own start, and no earlier than they were scheduled.
+	if !st.Last.Began.IsZero() {
 		out.Oldest = st.Last.Began
 		if due := st.Last.due(regular); due.After(out.Oldest) {
 			out.Oldest = due
 		}
 	}
-	loaded := st.Format == scrubFormat // Run loads the schedule
+	loaded := st.Format == scrubFormat // false until Run has loaded the state
 	out.Late = loaded && out.Every > 0 && now.Sub(st.Round.due(regular)) > out.Every-s.span()
 	if r.Began.IsZero() {
 		return out
 	}
 
-	if out.Blobs == 0 && at > 0 { // the first round: extrapolate
+	if out.Blobs == 0 && at > 0 { // no totals from an earlier round, so extrapolate
 		out.Blobs, out.Bytes = int64(math.Ceil(float64(r.Blobs)/at)), int64(float64(r.Bytes)/at)
 	}
 	out.Left = int64(math.Ceil(float64(out.Blobs) * (1 - at)))
@@ -328,15 +339,16 @@ func (s *Scrubber) Status() ScrubStatus {
 
 	took := now.Sub(r.Began).Seconds()
 	out.Speed = int64(float64(r.Bytes) / max(took, 0.001))
-	if whole := took / at; whole < (100 * 365 * 24 * time.Hour).Seconds() { // not finite if at is 0
+	// Omit an absurd estimate. With no progress yet, the division yields infinity or NaN.
+	if whole := took / at; whole < (100 * 365 * 24 * time.Hour).Seconds() {
 		out.ETA = r.Began.Add(time.Duration(whole * float64(time.Second))).UTC().Truncate(time.Second)
 	}
 	return out
 }
 
-// Start begins an extra round at up to speed bytes a second; 0: no limit. If one runs already,
-// Start changes its speed. It returns the round's [ScrubStatus.Asked]. The round survives a
-// restart.
+// Start begins an extra round with the given rate limit in bytes per second, or no limit for 0. If
+// such a round is already running, Start only changes its limit. It returns the round's start time
+// ([ScrubStatus.Asked]). The round resumes after a restart.
 func (s *Scrubber) Start(speed int64) time.Time {
 	s.mu.Lock()
 	if s.state.Request == nil {
@@ -351,7 +363,7 @@ func (s *Scrubber) Start(speed int64) time.Time {
 	return asked
 }
 
-// Stop ends the round that Start began. The periodic round resumes.
+// Stop cancels the round requested with [Scrubber.Start]. The periodic round then resumes.
 func (s *Scrubber) Stop() {
 	s.mu.Lock()
 	s.state.Request = nil

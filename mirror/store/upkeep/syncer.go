@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// SyncerConfig configures a [Keeper]. Fields are required unless their comment gives a default.
+// SyncerConfig configures a [Syncer]. Fields are required unless their comment gives a default.
 type SyncerConfig struct {
 	Store     *store.Store
 	Gate      *gate.Gate
@@ -22,28 +22,31 @@ type SyncerConfig struct {
 	Node      string  // this node's id; the cursor of another node is invalid here
 	Databases string  // this node's checksum databases; Catalog omits records of others
 
-	// Manifest returns the manifest of mv. It has no parts if the catalog does not know mv.
+	// Manifest returns the manifest of mv, which lists no artifacts if mv is not in the catalog.
 	Manifest func(ctx context.Context, mv module.Version) (artifact.Manifest, error)
-	// Settle works as in [Names]. If it is nil, the catalog never counts as settled.
+	// Settle is the Settle method of [Names]. If it is nil, the catalog is never considered up to
+	// date.
 	Settle func(ctx context.Context) error
 
-	// Pull stores the blob of kind k of man durably, with no time limit. lost marks a repair.
+	// Pull fetches one blob of a manifest and stores it durably. The Syncer sets no timeout. The
+	// lost argument is true if the pull repairs a blob that was stored before.
 	Pull func(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error
 	// PullZips stores many zips, and returns one error per zip: [errors.ErrUnsupported] if no bulk
 	// pull is possible now. If it is nil, there are no bulk pulls.
 	PullZips func(ctx context.Context, mans []artifact.Manifest) []error
-	// Read is called for each change that the Keeper has read.
+	// Read is called for each change that the Syncer has read.
 	Read func(ctx context.Context, mv module.Version)
 
 	// Placement returns the blobs that this node must store now. If it is nil, the node stores all.
 	Placement func(ctx context.Context) (Placement, error)
-	// Origin names the place of the other zips, for [OriginOf]. It is required with Placement.
+	// Origin identifies the storage that holds the zips this node does not keep; see [OriginOf]. It
+	// is required if Placement is set.
 	Origin string
 
-	Scrub    ScrubberConfig // Every, Limit, Checks and Busy; NewKeeper sets the rest
+	Scrub    ScrubberConfig // set only Every, Limit, Checks and Busy; NewSyncer sets the rest
 	Reporter *gate.Reporter
 	Log      *slog.Logger
-	Metrics  prometheus.Registerer // nil: none
+	Metrics  prometheus.Registerer // may be nil
 	Step     func(step string)     // called after each step, for tests
 }
 
@@ -57,7 +60,7 @@ type Syncer struct {
 	unproven *Unproven
 }
 
-// NewSyncer returns a Keeper. It starts nothing.
+// NewSyncer returns a Syncer. It starts no goroutines.
 func NewSyncer(c SyncerConfig) (*Syncer, error) {
 	kp := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
 	kp.puller.syncer = kp
@@ -76,7 +79,7 @@ func NewSyncer(c SyncerConfig) (*Syncer, error) {
 	return kp, kp.losses.metrics().Register(c.Metrics)
 }
 
-// Run pulls and repairs blobs until ctx ends. Call it once.
+// Run pulls and repairs blobs until ctx is done. Call it once.
 func (kp *Syncer) Run(ctx context.Context) error {
 	if kp.config.Catalog == nil {
 		return errors.New("pull missing blobs: there is no catalog")
@@ -85,7 +88,9 @@ func (kp *Syncer) Run(ctx context.Context) error {
 	p := &kp.puller
 	p.ended = make(chan pulled, Pulls+bulkPulls)
 	p.load()
-	p.save(true) // a changed origin must be on disk before the first zip is skipped or dropped
+	// Save the cursor immediately. If SyncerConfig.Origin has changed, that must be on disk before
+	// the node relies on the new origin to skip or evict a zip.
+	p.save(true)
 	kp.resume()
 
 	var others sync.WaitGroup
@@ -104,10 +109,11 @@ func (kp *Syncer) Progress() Progress {
 	return kp.puller.progress
 }
 
-// Scrubber returns the Keeper's Scrubber, which the caller must run.
+// Scrubber returns the Syncer's Scrubber, which the caller must run.
 func (kp *Syncer) Scrubber() *Scrubber { return kp.scrub }
 
-// Unproven returns the checker of unproven/, for tests. Run runs it.
+// Unproven returns the checker for the unproven/ directory, which [Syncer.Run] starts. It is
+// exported for tests.
 func (kp *Syncer) Unproven() *Unproven { return kp.unproven }
 
 // ScrubReport combines the state of the scrub and of the repairs.

@@ -10,13 +10,15 @@ import (
 	"modmirror/mirror/store"
 )
 
-// A fetch without a quorum leaves a zip that no manifest names, so the removal of its version drops
-// nothing. The eraser looks for such zips after each removal and each start. The collector finds
-// those that arrive later.
+// A zip that was fetched without a quorum is on disk, but no manifest refers to it. If an operator
+// removes its version, the catalog therefore has no zip to mark for deletion. The [Eraser] searches
+// for such zips after each removal and at startup. The [Collector] finds those that arrive later.
 
 // eraseUncommitted deletes the unreferenced zips of removed versions, and returns how many remain.
 func (c *Collector) eraseUncommitted(ctx context.Context, drops Drops) (left int, err error) {
-	dropped := map[artifact.Digest]bool{} // the eraser deletes and counts these
+	// Skip the zips that the catalog has marked for deletion. [Eraser.erase] deletes and counts
+	// those.
+	dropped := map[artifact.Digest]bool{}
 	for z, err := range drops.Dropped(ctx) {
 		if err != nil {
 			return 0, err
@@ -60,7 +62,7 @@ func (p *pass) isRemoved(ctx context.Context, d artifact.Digest) bool {
 		return false
 	}
 
-	removed, _ := p.c.removals(ctx) // Copies reports an unreadable list
+	removed, _ := p.c.removals(ctx) // Copies.run reads the same list and logs any error
 	if len(removed) == 0 {
 		return false
 	}
@@ -69,8 +71,9 @@ func (p *pass) isRemoved(ctx context.Context, d artifact.Digest) bool {
 	return slices.ContainsFunc(removed, func(r artifact.Removal) bool { return names.Key(r.Module) == key })
 }
 
-// eraseRemoved deletes d if it is still unreferenced and removed. No ack protects it, because the
-// catalog refuses the zip of a removed version. The caller has settled the catalog.
+// eraseRemoved deletes a zip if it is still unreferenced and its version is still removed. The
+// usual 24-hour delay for acknowledged blobs is not needed, because the catalog refuses to publish
+// such a zip. The caller must have called [pass.settle].
 func (p *pass) eraseRemoved(ctx context.Context, d artifact.Digest) (gone bool, err error) {
 	s := p.c.config.Store
 	err = s.Erase(d, func() bool { return p.stillFree(ctx, d) && p.isRemoved(ctx, d) })

@@ -18,13 +18,16 @@ const (
 	unprovenSettle = 30 * time.Second // the timeout of Settle
 )
 
-// Unproven checks the files that an older release left in unproven/ ([store.Store.Unproven]).
-// Blobs that the catalog references go through the gate. The rest is removed.
+// Unproven checks the files that an older release left in unproven/ ([store.Store.Unproven]). Blobs
+// to which the catalog refers are verified and stored. The rest are deleted.
 type Unproven struct{ config SyncerConfig }
 
-// Run repeats Check until nothing is left, or ctx ends. A disk that is full or hangs may recover.
+// Run repeats Check until no files are left or ctx is cancelled. It retries after errors, because a
+// full or hanging disk may recover.
 func (u *Unproven) Run(ctx context.Context) {
-	if u.Check(ctx, false) { // without Settle, to get ahead of the puller
+	// Do not wait for the catalog to catch up before the first pass. In the meantime the puller
+	// would download the same blobs again.
+	if u.Check(ctx, false) {
 		return
 	}
 	for wait := firstUnproven; !u.Check(ctx, u.Settled(ctx)) && artifact.Sleep(ctx, wait); {
@@ -42,8 +45,9 @@ func (u *Unproven) Settled(ctx context.Context) bool {
 	return u.config.Settle(ctx) == nil
 }
 
-// Check runs one pass, and reports whether nothing is left. Unless settled is true, files with
-// unreferenced blobs stay: a new node with an old node's directory starts with an empty catalog.
+// Check runs one pass, and reports whether no files are left. It deletes unreferenced blobs only if
+// settled is true, meaning that the catalog is up to date. This matters because a new node that
+// reuses an old node's directory starts with an empty catalog.
 func (u *Unproven) Check(ctx context.Context, settled bool) (done bool) {
 	done, err := u.pass(ctx, settled)
 	if err != nil && ctx.Err() == nil {
@@ -52,8 +56,8 @@ func (u *Unproven) Check(ctx context.Context, settled bool) (done bool) {
 	return done && err == nil
 }
 
-// pass returns the first error that is not caused by a blob's bytes. It stops early at an error
-// that would affect all blobs.
+// pass processes each file once. It returns the first error, other than a blob failing
+// verification. It stops early after an error that would affect all blobs.
 func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error) {
 	files, err := u.config.Store.Unproven()
 	if len(files) == 0 {
@@ -94,7 +98,7 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 	return done, err
 }
 
-// admit sends the blobs of f through the gate, and reports whether f can be removed.
+// admit verifies and stores the referenced blobs in f, and reports whether f can be deleted.
 func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[artifact.Digest]artifact.Want,
 	settled bool) (useless bool, err error) {
 	useless = true

@@ -20,13 +20,14 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Origin is the place from which a node gets a dropped zip again. A [ZipCache] chooses the zips to
-// drop, and the Origin says whether that is safe.
+// Origin is the storage from which a node can fetch an evicted zip again. A [ZipCache] chooses
+// which zips to evict, and asks the Origin whether that is safe.
 type Origin interface {
 	// Has reports whether ref is the published zip of mv, and the origin is known to have it. It
 	// must make no request, and must not reserve a blob.
 	Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool
-	// Ready returns nil if the node can rely on the origin now. It is called once for many zips.
+	// Ready returns nil if the origin can currently be relied on. It is called once per batch of
+	// zips.
 	Ready(ctx context.Context) error
 	// Verify returns nil if the origin delivers the zip now. An error that matches
 	// [artifact.ErrUnavailable] is an outage.
@@ -36,22 +37,22 @@ type Origin interface {
 // ZipCacheConfig configures a [ZipCache]. All fields but Metrics are required.
 type ZipCacheConfig struct {
 	Store   *store.Store
-	Limit   int64 // bytes of all zips on this node
+	Limit   int64 // limit on the total size of this node's zips, in bytes
 	Origin  Origin
 	Log     *slog.Logger
 	Metrics prometheus.Registerer
 }
 
-// ZipCache keeps the zips of one node below a size. See the package doc. The methods of a nil
-// ZipCache do nothing.
+// ZipCache keeps the total size of a node's zips below a limit. See the package documentation. The
+// methods of a nil ZipCache do nothing.
 type ZipCache struct {
 	config  ZipCacheConfig
 	zips    *zipList
-	over    atomic.Pointer[string] // why the last pass could not reach the limit; nil: it could
+	over    atomic.Pointer[string] // why the last pass could not get below the limit, or nil
 	dropped prometheus.Counter
 }
 
-// CacheStatus is the state of a [ZipCache] or a [Room].
+// CacheStatus is the state of a [ZipCache] or an [EdgeCache].
 type CacheStatus struct {
 	Limit int64  `json:"limit"` // bytes
 	Bytes int64  `json:"bytes"`
@@ -62,15 +63,15 @@ type CacheStatus struct {
 
 const (
 	cachePass    = 2 * time.Second  // the time between two passes
-	cacheRetry   = 20 * time.Second // the wait after a pass that met an outage
-	cacheRecheck = time.Minute      // the wait before a zip that the origin did not deliver is tried again
-	cacheRelist  = 10 * time.Minute // how often the store is listed, and the times of use are saved
+	cacheRetry   = 20 * time.Second // retry delay after the origin was unavailable
+	cacheRecheck = time.Minute      // retry delay for a zip that could not be evicted
+	cacheRelist  = 10 * time.Minute // how often to relist the store and save the last-used times
 	cacheGrace   = 10 * time.Second // a zip stays this long after its arrival or use
 	cacheSlack   = 20               // a pass goes below the limit by limit/cacheSlack
 	cacheDrops   = 8                // concurrent calls of Verify
 )
 
-// NewZipCache returns a ZipCache. It starts nothing.
+// NewZipCache returns a ZipCache. It starts no goroutines.
 func NewZipCache(config ZipCacheConfig) (*ZipCache, error) {
 	c := &ZipCache{config: config, zips: newZipList(config.Store, config.Log)}
 	var err error
@@ -94,7 +95,7 @@ func registerCache(metrics prometheus.Registerer, status func() *CacheStatus) (p
 	return dropped, set.Register(metrics)
 }
 
-// Requested notes that a client gets the zip of mv.
+// Requested marks the zip of mv as recently used.
 func (c *ZipCache) Requested(mv module.Version) {
 	if c != nil {
 		c.zips.touch(mv)
@@ -114,7 +115,7 @@ func (c *ZipCache) Status() *CacheStatus {
 	return s
 }
 
-// Run drops zips until ctx ends. Call it once.
+// Run drops zips until ctx is done. Call it once.
 func (c *ZipCache) Run(ctx context.Context) {
 	if c == nil {
 		return
@@ -122,7 +123,7 @@ func (c *ZipCache) Run(ctx context.Context) {
 
 	c.zips.list(ctx, c.zips.load())
 	if ctx.Err() != nil {
-		return // saving a part of the list would lose the rest
+		return // do not overwrite the saved list with an incomplete one
 	}
 	defer c.zips.save()
 
@@ -137,7 +138,8 @@ func (c *ZipCache) Run(ctx context.Context) {
 	}
 }
 
-// pass drops the least recently used zips until the rest fits. It returns the wait for the next.
+// pass evicts the least recently used zips until the rest fit. It returns the delay until the next
+// pass.
 func (c *ZipCache) pass(ctx context.Context) (wait time.Duration) {
 	if _, bytes := c.zips.total(); bytes <= c.config.Limit {
 		c.over.Store(nil)
@@ -170,13 +172,16 @@ var (
 	overPinned = "zips are not confirmed in the bucket"
 )
 
-// choose returns the zips to drop. If these are too few, pinned counts those that must stay.
+// choose returns the zips to evict. If they do not free enough space, it also returns how many
+// others had to be kept because they are not confirmed in the origin.
 func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
 	limit := c.config.Limit
 	all := c.zips.all()
 	slices.SortFunc(all, func(a, b usedZip) int { return cmp.Compare(a.at, b.at) })
 
-	var fitting int64 // a zip that is larger than the cache must not push out all others
+	// Leave zips that are larger than the whole cache out of the total. Otherwise a single one
+	// would cause all the others to be evicted.
+	var fitting int64
 	for _, z := range all {
 		if z.ref.Size <= limit {
 			fitting += z.ref.Size
@@ -211,7 +216,8 @@ func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
 	return victims, pinned + largePinned
 }
 
-// dropAll drops zips, and counts those that the origin lacks. The first outage ends it.
+// dropAll evicts zips, and returns how many it kept because the origin has no intact copy. It stops
+// as soon as the origin is unavailable.
 func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, err error) {
 	if len(victims) == 0 {
 		return 0, nil
@@ -230,7 +236,9 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, er
 		g.Go(func() error {
 			err := c.drop(ctx, z)
 			if err != nil && ctx.Err() == nil {
-				z.recheck = time.Now().Add(cacheRecheck) // one such zip must not block the others
+				// Skip this zip for a while, so that its failures do not block the eviction of
+				// others.
+				z.recheck = time.Now().Add(cacheRecheck)
 			}
 			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrRefused) {
 				mu.Lock()
@@ -246,7 +254,8 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, er
 	return kept, err
 }
 
-// drop deletes a zip that the origin delivers now, unless it is reserved or was used meanwhile.
+// drop deletes a zip after verifying the origin's copy, unless the zip is reserved or has been used
+// in the meantime.
 func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 	if !c.config.Store.Has(z.ref) {
 		c.zips.remove(z.cachedZip)
@@ -256,7 +265,9 @@ func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 		return err
 	}
 
-	z.recheck = time.Now().Add(cacheRecheck) // if it is reserved, the next pass takes another zip
+	// Erase does nothing if the zip is reserved. In that case the next pass should pick another
+	// one.
+	z.recheck = time.Now().Add(cacheRecheck)
 	dropped := false
 	err := c.config.Store.Erase(z.ref.Digest, func() bool {
 		if z.used.Load() != z.at || !c.config.Origin.Has(ctx, z.module, z.ref) {
@@ -269,7 +280,8 @@ func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 	})
 
 	if dropped && err == nil {
-		// Otherwise a damaged copy from earlier counts as unrepaired again. Most zips have none.
+		// If a damaged copy of this zip is in quarantine, it would now look unrepaired again.
+		// Usually there is none, so the error is ignored.
 		_ = c.config.Store.MarkUnneeded(z.ref.Digest)
 	}
 	return err

@@ -15,17 +15,17 @@ import (
 	"modmirror/mirror/store"
 )
 
-// zipList has the zips in a store, and the time of the last use of each. Only one goroutine at a
-// time may add zips.
+// zipList tracks the zips in a store and when each was last used. Only one goroutine at a time may
+// add zips.
 type zipList struct {
 	store *store.Store
 	log   *slog.Logger
-	saved int64 // the sum of the times in recencyFile
+	saved int64 // sum of the last-used times at the last save, to detect changes
 
 	mu        sync.RWMutex // guards the fields below
 	byDigest  map[artifact.Digest]*cachedZip
 	byVersion map[module.Version]*cachedZip
-	arrived   map[artifact.Digest]bool // blobs that the store has added since addArrived
+	arrived   map[artifact.Digest]bool // blobs stored since the last call of addArrived
 	bytes     int64
 }
 
@@ -33,10 +33,10 @@ type cachedZip struct {
 	module  module.Version
 	ref     artifact.Ref
 	used    atomic.Int64 // Unix time in nanoseconds
-	recheck time.Time    // the earliest next try of a drop; owned by the running pass
+	recheck time.Time    // earliest next eviction attempt; used only by ZipCache.pass
 }
 
-// usedZip is a zip with the time of its last use when it was chosen.
+// usedZip is a zip together with a snapshot of its last-used time.
 type usedZip struct {
 	*cachedZip
 	at int64
@@ -84,7 +84,8 @@ func (l *zipList) all() []usedZip {
 	return all
 }
 
-// add adds the blob d if it is a zip. If used is 0, add takes the modification time of the file.
+// add starts tracking a blob if it is a zip. A last-used time of 0 selects the file's modification
+// time.
 func (l *zipList) add(d artifact.Digest, used int64) {
 	mv, size, written := l.store.DescribeZip(d)
 	if mv.Version == "" {
@@ -127,7 +128,8 @@ func (l *zipList) addArrived() {
 	}
 }
 
-// list makes the list equal to the store. used has the saved times of use.
+// list rescans the store, adding new zips and forgetting deleted ones. The map holds the last-used
+// times from recencyFile, and may be nil.
 func (l *zipList) list(ctx context.Context, used map[uint64]int64) {
 	unseen := map[artifact.Digest]*cachedZip{}
 	for _, z := range l.all() {
@@ -155,9 +157,9 @@ func (l *zipList) list(ctx context.Context, used map[uint64]int64) {
 	}
 }
 
-// recencyFile has recencyMagic, and then 16 bytes for each zip: the first 8 bytes of its digest,
-// and the Unix time of its last use in nanoseconds, big-endian. Its loss only changes the order of
-// the drops.
+// recencyFile contains recencyMagic, followed by 16 bytes per zip: the first 8 bytes of its digest,
+// and its last-used time in Unix nanoseconds, big-endian. Losing the file affects only the eviction
+// order.
 const (
 	recencyFile  = "cache.used"
 	recencyMagic = "modmirror cache 1\n"
@@ -177,7 +179,7 @@ func (l *zipList) load() map[uint64]int64 {
 	return used
 }
 
-// save writes recencyFile, unless no zip has come, gone or been used since the last time.
+// save writes recencyFile if any zip has been added, removed or used since the last save.
 func (l *zipList) save() {
 	b := []byte(recencyMagic)
 	var sum int64

@@ -17,8 +17,8 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Conform tests the promises of [bucket.Store] on a healthy server without versioning. open returns
-// an empty store.
+// Conform tests that a store satisfies the [bucket.Store] contract. The open function must return
+// an empty store on a healthy server without versioning.
 func Conform(t *testing.T, open func(*testing.T) bucket.Store) {
 	tests := map[string]func(conformance){
 		"objects":    conformance.objects,
@@ -173,7 +173,7 @@ func (c conformance) create() {
 func (c conformance) list() {
 	c.lists("", "")
 
-	// The names are sorted by their bytes. A directory walk would give another order.
+	// These names are in byte order, which differs from the order of a directory walk.
 	names := []string{"!m/@v/v1+x", "a-b", "a.b/c", "a/b", "a/c/d", "a0", "b"}
 	for _, name := range names {
 		c.put(name, "x")
@@ -189,7 +189,7 @@ func (c conformance) list() {
 		c.lists("", name, names[i+1:]...)
 	}
 
-	// An iterator that goes on after a break panics.
+	// Check that the iterator stops after a break. The runtime panics if it does not.
 	for range c.store.List(c.Context(), "", "") {
 		break
 	}

@@ -1,4 +1,4 @@
-// Package buckettest has buckets for tests.
+// Package buckettest provides fake buckets for tests.
 package buckettest
 
 import (
@@ -20,7 +20,7 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Op is a kind of request. Its text is the name of the method of [bucket.Store].
+// Op is a kind of request, named after the corresponding [bucket.Store] method.
 type Op string
 
 // The kinds of request.
@@ -43,7 +43,7 @@ type Fault func(ctx context.Context, op Op, name string) error
 var (
 	// ErrDown is an outage.
 	ErrDown = fmt.Errorf("the bucket is down: %w", artifact.ErrUnavailable)
-	// ErrDenied is a refusal, as by a read-only bucket or for expired credentials.
+	// ErrDenied simulates an access denial, such as a read-only bucket or expired credentials.
 	ErrDenied = fmt.Errorf("access denied: %w: %w", fs.ErrPermission, artifact.ErrUnavailable)
 	// ErrAnswerLost makes a write or a delete take effect, and then fail.
 	ErrAnswerLost = fmt.Errorf("the answer was lost: %w", artifact.ErrUnavailable)
@@ -57,7 +57,7 @@ var (
 // before the first request.
 type Memory struct {
 	Address       string // "": s3://memory/test
-	Unconditional bool   // Create replaces an object
+	Unconditional bool   // if true, Create overwrites existing objects
 	Versioned     bool   // Versions also counts replaced and deleted objects
 
 	mu       sync.Mutex
@@ -83,7 +83,7 @@ func (m *Memory) SetFault(f Fault) {
 	m.fault = f
 }
 
-// Fail makes all later requests of the given kinds, or of all kinds, end with err.
+// Fail makes all later requests of the given kinds fail with err. With no kinds, it affects all.
 func (m *Memory) Fail(err error, ops ...Op) {
 	m.SetFault(func(_ context.Context, op Op, _ string) error {
 		if len(ops) == 0 || slices.Contains(ops, op) {
@@ -105,7 +105,7 @@ func (m *Memory) Requests(ops ...Op) (n int) {
 	return n
 }
 
-// Names returns the sorted names that begin with prefix, without a request.
+// Names returns the sorted object names that begin with prefix. It does not count as a request.
 func (m *Memory) Names(prefix string) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -113,13 +113,13 @@ func (m *Memory) Names(prefix string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.objects)), isOutside)
 }
 
-// Bytes returns a copy of an object, or nil, without a request.
+// Bytes returns a copy of an object, or nil. It does not count as a request.
 func (m *Memory) Bytes(name string) []byte {
 	o, _ := m.find(name)
 	return bytes.Clone(o.data)
 }
 
-// Set changes an object without a request. If data is nil, the object is lost.
+// Set replaces an object, or deletes it if data is nil. It does not count as a request.
 func (m *Memory) Set(name string, data []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -130,7 +130,7 @@ func (m *Memory) Set(name string, data []byte) {
 	m.store(name, data)
 }
 
-// store saves a copy of data as a new version of an object. The caller holds m.mu.
+// store saves a copy of data as a new version of an object. The caller must hold m.mu.
 func (m *Memory) store(name string, data []byte) {
 	if m.objects == nil {
 		m.objects, m.versions = map[string]object{}, map[string]int{}
@@ -165,7 +165,7 @@ func (m *Memory) begin(ctx context.Context, op Op, name string) error {
 	return fault(ctx, op, name)
 }
 
-// change runs a write or a delete while it holds mu, as the fault allows.
+// change performs a write or delete with m.mu held, unless the injected [Fault] prevents it.
 func (m *Memory) change(ctx context.Context, op Op, name string, apply func() error) error {
 	fault := m.begin(ctx, op, name)
 	if fault == ErrIgnored {

@@ -16,8 +16,8 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Serve offers m over S3 on loopback until the test ends. It returns the variables by which a
-// process reaches it, as NAME=VALUE.
+// Serve runs an S3 server for m on a loopback address until the test ends. It returns the
+// environment variables that a process needs to connect, as NAME=VALUE.
 func Serve(t testing.TB, m *Memory) (env []string) {
 	server := httptest.NewServer(&Handler{Memory: m})
 	t.Cleanup(server.Close)
@@ -32,13 +32,13 @@ func Env(endpoint, accessKey, secretKey string) []string {
 	}
 }
 
-// Handler speaks as much S3 as package s3 needs for objects of one part. It accepts any keys and
-// any name of a bucket. The key of an object is its name in Memory. The client repeats a request
-// that fails, so a [Fault] may see it three times.
+// Handler implements the subset of S3 that package s3 uses, except multipart uploads. It accepts
+// any credentials and any bucket name. Object keys map directly to names in Memory. The client
+// retries failed requests, so a [Fault] may see the same one three times.
 type Handler struct {
 	Memory *Memory
 
-	writers sync.Map // the metadata of Create, by name
+	writers sync.Map // the writerHeader value of each created object, by name
 }
 
 const (
@@ -105,7 +105,7 @@ func (h *Handler) put(r *http.Request, name string) error {
 	return err
 }
 
-// read returns an object. A request for the header or a range counts as a Stat, any other as a Get.
+// read returns an object. HEAD and range requests count as a Stat, and all others as a Get.
 func (h *Handler) read(r *http.Request, name string) ([]byte, bucket.Object, error) {
 	if r.Method == http.MethodHead || r.Header.Get("Range") != "" {
 		o, err := h.Memory.Stat(r.Context(), name)

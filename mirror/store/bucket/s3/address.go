@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Scheme begins the address of a bucket.
+// Scheme is the URL scheme prefix of a bucket address.
 const Scheme = "s3://"
 
 var bucketName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`)
@@ -18,8 +18,8 @@ type Address struct {
 	Prefix string // empty, or with a slash at the end
 }
 
-// ParseAddress parses s3://NAME or s3://NAME/PREFIX. Errors do not quote s, which may have a key
-// in it by mistake.
+// ParseAddress parses s3://NAME or s3://NAME/PREFIX. Errors do not quote s, which may accidentally
+// contain a secret key.
 func ParseAddress(s string) (Address, error) {
 	rest, ok := strings.CutPrefix(s, Scheme)
 	if !ok {

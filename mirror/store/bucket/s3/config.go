@@ -21,17 +21,17 @@ type Config struct {
 	Endpoint   string // URL of the server; "": Amazon S3
 	Region     string // "": the region in the endpoint's name, or us-east-1
 	CAFile     string // a PEM file with CAs to trust in addition to those of the system
-	Addressing string // "path" or "host"; "" or "auto": host for the clouds that prefer it
+	Addressing string // "path" or "host"; "" or "auto" chooses by provider
 	Encryption string // "sse-s3" or "sse-kms"; "": the bucket's default
 	KMSKey     string // the key for "sse-kms"; "": the default key
 
 	AccessKeyFile, SecretKeyFile string // set both or neither
 
 	Env  map[string]string // the AWS_ variables
-	Home string            // the directory above .aws; "": none
+	Home string            // the home directory that contains .aws; may be empty
 
-	// CloudMetadata allows the well-known addresses of instance and container roles. Without it,
-	// the client asks only the addresses that Env names in full.
+	// CloudMetadata allows requests to the well-known metadata addresses for instance and container
+	// roles. If it is false, only addresses given explicitly in Env are contacted.
 	CloudMetadata bool
 
 	Version string        // the program's version, for User-Agent
@@ -46,7 +46,7 @@ func (c *Config) server(p profile) (*url.URL, string, error) {
 
 	u, err := url.Parse(endpoint)
 	if err != nil || !isEndpoint(u) {
-		// The error does not quote the URL, which may have a password.
+		// The error does not quote the URL, which may contain a password.
 		return nil, "", errors.New("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], " +
 			"without keys or the bucket's name")
 	}

@@ -19,8 +19,8 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// failure is an error that matches only its classes. The cause is text, because a missing key file
-// must not look like a missing object.
+// failure is an error that wraps only the sentinel errors in its classes field. The cause is kept
+// as text, so that a missing key file does not match fs.ErrNotExist like a missing object.
 type failure struct {
 	text    string
 	classes []error
@@ -41,7 +41,7 @@ func answerOf(err error) minio.ErrorResponse {
 	return minio.ToErrorResponse(err)
 }
 
-// fail describes the error of a request, and gives it the classes that [bucket.Store] promises.
+// fail converts a request's error into one that matches the sentinels documented at [bucket.Store].
 func (s *Store) fail(ctx context.Context, operation, name string, err error, classes ...error) error {
 	answer := answerOf(err)
 	text := withoutURL(err).Error()
@@ -74,8 +74,8 @@ func (s *Store) fail(ctx context.Context, operation, name string, err error, cla
 
 func readsObject(operation string) bool { return operation == "get" || operation == "stat" }
 
-// isMisconfigured reports whether err comes from a wrong endpoint, CA or HTTP proxy rule. Only the
-// operator can mend those.
+// isMisconfigured reports whether err is caused by a wrong endpoint, CA or HTTP proxy rule, which
+// only the operator can fix.
 func isMisconfigured(err error) bool {
 	return errors.Is(err, errNotS3) || isUntrusted(err) || egress.IsRefusal(err)
 }
@@ -83,7 +83,7 @@ func isMisconfigured(err error) bool {
 // isRefusal reports whether the server refuses the credentials or the request.
 func isRefusal(answer minio.ErrorResponse) bool {
 	switch answer.Code {
-	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired": // these come with 400
+	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired": // sent with status 400
 		return true
 	}
 	return answer.StatusCode == http.StatusForbidden || answer.StatusCode == http.StatusUnauthorized
@@ -97,7 +97,7 @@ func isTemporary(err error) bool {
 		network, ok := errors.AsType[net.Error](err)
 		timedOut := ok && network.Timeout() || errors.Is(err, errStalled)
 		return !timedOut && !isMisconfigured(err)
-	case http.StatusConflict, // another conditional write of the name is under way
+	case http.StatusConflict, // a concurrent conditional write to the same object
 		http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusInternalServerError,
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return true
@@ -106,8 +106,8 @@ func isTemporary(err error) bool {
 	}
 }
 
-// markRetryable returns failed, marked as a fault if a [retry.Loop] should repeat the request. cause
-// is the request's original error.
+// markRetryable returns its last argument, marked as a [retry.Fault] if the request is worth
+// retrying. It decides by looking at cause, the request's original error.
 func markRetryable(ctx context.Context, cause, failed error) error {
 	answer := answerOf(cause)
 	switch {
@@ -119,7 +119,8 @@ func markRetryable(ctx context.Context, cause, failed error) error {
 	return retry.MarkStatus(failed, answer.StatusCode, nil)
 }
 
-// isOtherDialect reports whether the server has answered a listing, but not in Amazon's form.
+// isOtherDialect reports whether a listing failed because the server is not compatible with
+// Amazon's format.
 func isOtherDialect(err error) bool {
 	switch answer := answerOf(err); answer.StatusCode {
 	case 0:
@@ -156,7 +157,7 @@ func (s *Store) advice(operation string, answer minio.ErrorResponse, err error) 
 	return ""
 }
 
-// withoutURL removes the URL that package http puts before an error.
+// withoutURL strips the URL that net/http adds to its errors.
 func withoutURL(err error) error {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		return e.Err

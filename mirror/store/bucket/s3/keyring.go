@@ -18,18 +18,18 @@ type keys = credentials.Value
 const (
 	renewBefore  = 5 * time.Minute  // how long before their expiry keys are replaced
 	rereadEvery  = time.Minute      // how often keys without an expiry are read again
-	fetchPause   = 10 * time.Second // the least time between two fetches after a failure or a refusal
+	fetchPause   = 10 * time.Second // minimum time between fetches after a failure or rejection
 	fetchTimeout = 15 * time.Second
 )
 
-// A keyring has the newest keys of a source. While the source fails, it keeps them until they
-// expire.
+// A keyring caches and renews the access keys from one source. If renewal fails, it keeps using the
+// old keys until they expire.
 type keyring struct {
 	source  source
-	current atomic.Pointer[keys] // nil: none yet
+	current atomic.Pointer[keys] // nil until the first successful fetch
 
 	lock    task.Semaphore // guards the fields below, and is held while the source is asked
-	renewAt time.Time      // when the source is asked next
+	renewAt time.Time      // when the keys are next due for renewal
 	refused time.Time      // when a refusal last caused a renewal
 	err     error          // the result of the last fetch
 }
@@ -43,7 +43,8 @@ func (r *keyring) valid() (keys, bool) {
 	return *k, true
 }
 
-// get returns keys that have not expired. If afterRefusal is set, it asks the source early.
+// get returns unexpired keys. If the server has just rejected the keys, set afterRefusal to renew
+// them ahead of schedule.
 func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	if k, ok := r.valid(); ok && !afterRefusal && len(r.lock) > 0 {
 		return k, nil // another request is renewing the keys, so do not wait for it
@@ -60,7 +61,9 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	}
 
 	_, ok := r.valid()
-	lacksKeys := !ok && r.err == nil // after a failed fetch, renewAt decides
+	// Without valid keys, fetch immediately, unless the last fetch failed. In that case wait until
+	// r.renewAt.
+	lacksKeys := !ok && r.err == nil
 	if r.source.cheap || !time.Now().Before(r.renewAt) || lacksKeys {
 		r.renew(ctx)
 	}
@@ -71,7 +74,7 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	return keys{}, fmt.Errorf("no credentials from %s: %v", r.source.name, errors.Join(r.err, ctx.Err()))
 }
 
-// renew asks the source for keys, and plans the next renewal. The caller holds r.lock.
+// renew asks the source for keys, and plans the next renewal. The caller must hold r.lock.
 func (r *keyring) renew(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -106,8 +109,8 @@ func (r *keyring) renew(ctx context.Context) {
 	r.current.Store(&k)
 }
 
-// signer gives minio-go the keys that get has stored. It never waits, because minio-go holds a
-// lock around it that ignores contexts.
+// signer supplies minio-go with the keyring's current keys. It must never block, because minio-go
+// calls it while holding a lock, and waiting for that lock cannot be cancelled.
 type signer struct{ ring *keyring }
 
 func (s signer) IsExpired() bool         { return true }

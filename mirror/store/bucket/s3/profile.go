@@ -20,7 +20,7 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// profile is a section of the files that the AWS tools share.
+// profile is a named section of the shared AWS config and credentials files.
 type profile struct {
 	name     string
 	settings map[string]string
@@ -48,7 +48,7 @@ func (c *Config) readProfile() (profile, error) {
 		data, err := os.ReadFile(file)
 		if err != nil && c.Env[f.variable] != "" && !os.IsNotExist(err) {
 			return p, fmt.Errorf("%s: %v", f.variable, err)
-		} else if err != nil { // a service often may not read its home directory
+		} else if err != nil { // services often cannot read their home directory
 			continue
 		}
 
@@ -59,7 +59,7 @@ func (c *Config) readProfile() (profile, error) {
 		found = found || section != nil
 		maps.Copy(p.settings, section)
 
-		// Fixed keys take precedence over a program and over single sign-on.
+		// Static keys take precedence over credential_process and single sign-on.
 		namesSource := section["credential_process"] != "" || section["sso_role_name"] != ""
 		if section["aws_access_key_id"] != "" || namesSource && p.settings["aws_access_key_id"] == "" {
 			p.keysIn = file
@@ -72,9 +72,10 @@ func (c *Config) readProfile() (profile, error) {
 	return p, nil
 }
 
-// parseSection returns the settings of a profile, or nil. It follows Python's configparser, as the
-// AWS command line does: names have any case, and a value keeps its quotes, # and ;. The INI readers
-// of minio-go and aws-sdk-go-v2 change such secrets. Errors quote no line, which may have a key.
+// parseSection returns the settings of a profile, or nil. Like the AWS CLI, it follows Python's
+// configparser: setting names are case-insensitive, and quotes, "#" and ";" are part of a value.
+// The INI parsers of minio-go and aws-sdk-go-v2 would corrupt secrets that contain them. Errors
+// never quote a line, because it may contain a key.
 func parseSection(data []byte, name string) (settings map[string]string, err error) {
 	text, err := textfile.Decode(data)
 	if err != nil {
@@ -89,7 +90,7 @@ func parseSection(data []byte, name string) (settings map[string]string, err err
 
 		switch separator := strings.IndexAny(line, "=:"); {
 		case line == "" || line[0] == '#' || line[0] == ';':
-		case keyIndent >= 0 && indent > keyIndent: // a nested setting, such as one of "s3 ="
+		case keyIndent >= 0 && indent > keyIndent: // skip nested settings, such as those under "s3 ="
 		case line[0] == '[' && strings.Contains(line, "]"):
 			header := line[1:strings.LastIndex(line, "]")]
 			words := splitWords(header)
@@ -116,7 +117,7 @@ func parseSection(data []byte, name string) (settings map[string]string, err err
 func splitWords(text string) (words []string) {
 	var word strings.Builder
 	var quote rune // the open quote, or 0
-	begun := false // a word has begun; with quotes, it can still be empty
+	begun := false // whether we are inside a word, which may be empty if quoted
 
 	runes := []rune(text)
 	for i := 0; i < len(runes); i++ {
@@ -148,8 +149,8 @@ func splitWords(text string) (words []string) {
 	return words
 }
 
-// profileSource returns the keys of a profile: fixed ones, those of single sign-on, or those of a
-// program. It reads the files again for each renewal.
+// profileSource returns a source for a profile's keys, which may be static or come from single
+// sign-on or a credential_process. It rereads the files on each renewal.
 func (c *Config) profileSource(first profile, client *http.Client) source {
 	fetch := func(ctx context.Context) (keys, error) {
 		p, err := c.readProfile()

@@ -54,9 +54,9 @@ func (b *objectBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Stat implements [bucket.Store]. It asks for the first byte, which costs as much as a HEAD request.
-// The answer to a HEAD has no body, so it cannot tell a missing bucket from a missing object. Nor
-// does it show that an object is archived.
+// Stat implements [bucket.Store]. It requests the first byte, which costs the same as a HEAD
+// request. A HEAD response has no body, so it would not distinguish a missing bucket from a missing
+// object, nor reveal that an object is archived.
 func (s *Store) Stat(ctx context.Context, name string) (bucket.Object, error) {
 	var info minio.ObjectInfo
 	err := s.do(ctx, "stat", name, func(ctx context.Context) error {
@@ -100,7 +100,7 @@ func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket
 				_, isFinal := err.(finalError)
 				canRepeat := err != nil && !isFinal && isTemporary(err)
 				if canRepeat && last != from {
-					more = true // each page of a long list gets attempts of its own
+					more = true // this attempt made progress, so reset the retry count
 					return nil
 				}
 				return err
@@ -142,7 +142,7 @@ func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(
 			}
 		}
 	}
-	return ctx.Err() // minio-go ends a cancelled list as if it were complete
+	return ctx.Err() // minio-go reports no error when a listing is cancelled
 }
 
 // Versions implements [bucket.Store].

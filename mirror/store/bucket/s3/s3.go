@@ -1,14 +1,14 @@
 // Package s3 implements [bucket.Store] for Amazon S3 and the servers that speak its protocol
 // (docs.aws.amazon.com/AmazonS3/latest/API).
 //
-// The client uses the plainest form of each request, because the servers differ in all others: no
-// chunked signatures, no checksums in trailers, and one PUT for a file up to 1 GiB. It never asks
-// for the bucket's region.
+// For compatibility with as many servers as possible, the client uses the simplest form of each
+// request: no chunked signatures, no checksums in trailers, and a single PUT for files up to 1 GiB.
+// It never queries the bucket's region.
 //
-// A request is sent up to three times if the server throttles or fails, or if the connection
-// breaks. It fails after 30 s below about 1 KiB/s. After a refusal, the client asks its source of
-// keys again, and repeats the request if there are new ones. Errors contain no secret. A temporary
-// error is a [retry.Fault].
+// A request is attempted up to three times if the server throttles or fails, or if the connection
+// breaks. It is aborted if the transfer rate stays below about 1 KiB/s for 30s. If the server
+// rejects the keys, the client reloads them, and retries if they have changed. Errors contain no
+// secrets. Temporary errors are of type [retry.Fault].
 //
 // The package reads no AWS_ variable itself, and asks a metadata address only if
 // [Config.CloudMetadata] is set.
@@ -36,7 +36,7 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Store holds the objects below an address. It is also a [prometheus.Collector].
+// Store accesses the objects under one prefix of an S3 bucket. It is also a [prometheus.Collector].
 type Store struct {
 	prometheus.Collector
 
@@ -66,7 +66,9 @@ func Open(address Address, c Config) (*Store, error) {
 	network := egress.Checked(newHTTPTransport(roots))
 	source, errSource := c.source(profile, region, &http.Client{Transport: network, CheckRedirect: noRedirect})
 	if err := cmp.Or(errRoots, errLookup, errEncryption, errSource); err != nil {
-		return nil, fmt.Errorf("%v", err) // a missing file is not a missing object
+		// Do not wrap err. For a missing file it matches fs.ErrNotExist, which means a missing
+		// object.
+		return nil, fmt.Errorf("%v", err)
 	}
 
 	metrics := new(metric.Set)
@@ -101,7 +103,7 @@ func (s *Store) Server() string {
 	return fmt.Sprintf("%s, region %s", s.client.EndpointURL(), s.region)
 }
 
-// Warning describes a risk of the endpoint, or is "".
+// Warning returns a warning if the endpoint is insecure, and otherwise "".
 func (s *Store) Warning() string {
 	if u := s.client.EndpointURL(); !isProtected(u) {
 		return fmt.Sprintf("the bucket's endpoint %s has no TLS, "+
@@ -110,7 +112,7 @@ func (s *Store) Warning() string {
 	return ""
 }
 
-// Credential gets the keys, and says which they are and where they come from, without a secret.
+// Credential loads the access keys, and describes them and their source without revealing secrets.
 func (s *Store) Credential(ctx context.Context) (string, error) {
 	k, err := s.keys.get(ctx, false)
 	if err != nil {
@@ -125,11 +127,10 @@ func (s *Store) Credential(ctx context.Context) (string, error) {
 	return text, nil
 }
 
-// pauses are the waits before the second and the third attempt. minio-go adds up to 200 ms at
-// random.
+// pauses are the delays before the second and third attempts. minio-go adds up to 200ms of jitter.
 var pauses = []time.Duration{100 * time.Millisecond, 800 * time.Millisecond}
 
-// finalError is the error of an attempt that cannot be repeated.
+// finalError marks an error after which the request must not be retried.
 type finalError struct{ error }
 
 // do runs attempt, and repeats it after a temporary failure or with new keys.
@@ -150,7 +151,8 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 			return s.fail(ctx, operation, name, f.error)
 		}
 
-		// Leave a long wait to the caller, which may have other sources.
+		// If the server asks for a long delay, return instead of sleeping. The caller may have
+		// other sources to try.
 		again := i < len(pauses)
 		wait := retry.ParseRetryAfter(retryAfter, time.Now())
 		callerWaits := wait > time.Second || wait > 0 && !again

@@ -20,15 +20,15 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// A source supplies keys. This file does not use minio-go for the roles of instances and containers,
-// because that reads the environment itself and ignores AWS_EC2_METADATA_DISABLED.
+// A source supplies access keys. Instance and container roles are implemented here because
+// minio-go's provider reads the process environment directly and ignores AWS_EC2_METADATA_DISABLED.
 type source struct {
 	name  string // describes the source in messages, without a secret
 	fetch func(context.Context) (keys, error)
-	cheap bool // fetch costs so little that it runs before each request
+	cheap bool // if true, the keys are fetched again before every request
 }
 
-// The addresses at which Amazon offers the keys of roles.
+// The addresses of the AWS metadata services that provide role credentials.
 const (
 	instanceHost = "169.254.169.254"
 	ecsHost      = "169.254.170.2"
@@ -36,8 +36,8 @@ const (
 
 var containerHosts = []string{ecsHost, "169.254.170.23", "fd00:ec2::23"}
 
-// source chooses the first source that is configured, in the order of the AWS tools. A source that
-// fails later is never replaced by the next one, which would be another identity.
+// source returns the first configured credential source, in the same order as the AWS tools. If
+// that source fails later, there is no fallback to the next, which would be a different identity.
 func (c *Config) source(p profile, region string, client *http.Client) (source, error) {
 	env := c.Env
 	switch {
@@ -84,7 +84,7 @@ func (c *Config) source(p profile, region string, client *http.Client) (source, 
 const credentialsAdvice = "set --bucket-access-key-file and --bucket-secret-key-file, " +
 	"or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the node a role"
 
-// readSecret returns the only line of a file. Errors do not quote it.
+// readSecret reads a file that must contain a single line. Errors never include its contents.
 func readSecret(file string) (string, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -148,7 +148,7 @@ func isProtected(u *url.URL) bool {
 	return u.Scheme == "https" || ip.IsLoopback() || u.Hostname() == "localhost"
 }
 
-// containerRole asks the agent of ECS, or that of EKS Pod Identity.
+// containerRole returns a source that gets keys from the ECS or EKS Pod Identity agent.
 func (c *Config) containerRole(address string) (source, error) {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -172,7 +172,7 @@ func (c *Config) containerRole(address string) (source, error) {
 	}}, nil
 }
 
-// instanceRole asks the metadata service of EC2, by version 2 of its protocol.
+// instanceRole returns a source that gets keys from the EC2 metadata service, using IMDSv2.
 func instanceRole(base string) source {
 	const roles, header = "/latest/meta-data/iam/security-credentials/", "X-Aws-Ec2-Metadata-Token"
 	return source{name: "the instance role at " + base, fetch: func(ctx context.Context) (keys, error) {
@@ -190,7 +190,8 @@ func instanceRole(base string) source {
 	}}
 }
 
-// agentClient uses no proxy, which would see the keys, or answer with those of its own machine.
+// agentClient bypasses any HTTP proxy. A proxy would see the keys, or return the keys of the
+// machine on which it runs.
 var agentClient = &http.Client{
 	Transport:     &http.Transport{DisableKeepAlives: true},
 	Timeout:       5 * time.Second,
@@ -199,8 +200,8 @@ var agentClient = &http.Client{
 
 func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// askAgent returns the body of an answer. Errors quote neither it nor the address, whose path can
-// be a secret.
+// askAgent sends a request to a credential service, and returns the response body. Errors include
+// neither the body nor the URL, whose path can be secret.
 func askAgent(ctx context.Context, method, address, header, value string) (string, error) {
 	req, err := http.NewRequestWithContext(ctx, method, address, nil)
 	if err != nil {

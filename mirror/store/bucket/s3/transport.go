@@ -24,7 +24,7 @@ var (
 )
 
 const (
-	minProgress = 32 << 10 // the bytes that must move within each Config.Stall
+	minProgress = 32 << 10 // minimum number of bytes to transfer per Config.Stall
 	maxDocument = 16 << 20 // the size limit of an answer that is not an object
 )
 
@@ -38,22 +38,22 @@ func newHTTPTransport(roots *x509.CertPool) *http.Transport {
 		MaxIdleConnsPerHost:    64,
 		IdleConnTimeout:        15 * time.Second, // Amazon closes idle connections after about 20 s
 		MaxResponseHeaderBytes: 64 << 10,
-		DisableCompression:     true, // an object may have a Content-Encoding
+		DisableCompression:     true, // never decompress an object stored with a Content-Encoding
 	}
 }
 
-// transport counts requests, and bounds their waits and answers.
+// transport counts requests, aborts stalled ones, and limits the size of responses.
 type transport struct {
 	next     http.RoundTripper
 	stall    time.Duration
 	requests *prometheus.CounterVec
 }
 
-// operationKey is the key of a context's value that names the method of Store.
+// operationKey is the context key for the operation name that labels a request in the metrics.
 type operationKey struct{}
 
-// retryAfterKey is the key of a *string that gets the Retry-After of the last answer. The errors of
-// minio-go have no headers.
+// retryAfterKey is the context key for a *string that receives the response's Retry-After header.
+// It is needed because minio-go's errors do not include headers.
 type retryAfterKey struct{}
 
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -119,7 +119,8 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 		return resp, nil
 	}
 
-	// minio-go takes any 404 for a missing object, also that of a proxy without a route.
+	// minio-go treats any 404 as a missing object, even one from a misconfigured proxy. Check that
+	// the body is a real S3 error.
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
@@ -139,8 +140,8 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// upload is the body of a request. The watchdog runs between two reads, while the server takes the
-// bytes.
+// upload wraps a request body. Its stall timer runs only between reads, which is when we are
+// waiting for the server to accept data.
 type upload struct {
 	io.ReadCloser
 	watch *bounded.Watchdog
@@ -152,7 +153,8 @@ func (u *upload) Read(p []byte) (int, error) {
 	return u.ReadCloser.Read(p)
 }
 
-// download is the body of an answer. The watchdog runs during a read, while the server must send.
+// download wraps a response body. Its stall timer runs only during reads, which is when we are
+// waiting for the server.
 type download struct {
 	body   io.ReadCloser
 	ctx    context.Context

@@ -20,7 +20,7 @@ import (
 
 const (
 	maxSingle = 1 << 30 // the largest object that is sent in one request; twice the largest zip
-	partSize  = 8 << 20 // the size of a part, which is kept in memory; objects above 80 GB get larger ones
+	partSize  = 8 << 20 // size of a multipart chunk, buffered in memory; larger above 80 GB
 	maxParts  = 10000
 )
 
@@ -28,8 +28,8 @@ func (s *Store) putOptions() minio.PutObjectOptions {
 	return minio.PutObjectOptions{ServerSideEncryption: s.encryption, DisableContentSha256: true}
 }
 
-// Put implements [bucket.Store]. It reads the bytes twice, for their MD5. So r should be an
-// [io.Seeker]: any other reader passes through memory, in parts if it has more than 8 MiB.
+// Put implements [bucket.Store]. It reads the data twice, first to compute the MD5, so r should be
+// an [io.Seeker]. Any other reader is buffered in memory, using a multipart upload above 8 MiB.
 func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) error {
 	source, seekable := r.(io.ReadSeeker)
 	if seekable {
@@ -54,7 +54,8 @@ func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) e
 	})
 }
 
-// writerKey is the metadata by which a repeated Create recognises its own object.
+// writerKey is the metadata key under which Create stores a random id, so that a retry can
+// recognize its own object.
 const writerKey = "Modmirror-Write"
 
 // Create implements [bucket.Store].
@@ -108,7 +109,7 @@ func (s *Store) Delete(ctx context.Context, name string) error {
 	})
 }
 
-// putParts writes a long stream, or an object that may be too large for one request.
+// putParts does a multipart upload, for a long stream or an object too large for one request.
 func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int64) (err error) {
 	key := s.address.Prefix + name
 	var id string
@@ -121,7 +122,8 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 	}
 
 	defer func() {
-		if err != nil { // the parts cost money until they are removed
+		// Abort a failed upload, because its parts are billed until they are deleted.
+		if err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 			defer cancel()
 			_ = s.do(ctx, "delete", name, func(ctx context.Context) error {
@@ -159,9 +161,9 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 	})
 }
 
-// send runs a request whose body is the next size bytes of r. sum is their MD5. Without it, some
-// servers store the part of a body that came before the connection broke, and a bucket with Object
-// Lock refuses the request.
+// send performs a request whose body is the next size bytes of r. It passes their MD5 to the
+// callback. Without that checksum, some servers store a truncated body if the connection breaks,
+// and a bucket with Object Lock rejects the request.
 func (s *Store) send(ctx context.Context, operation, name string, r io.ReadSeeker, size int64,
 	request func(ctx context.Context, body io.Reader, sum string) error) error {
 	hash := md5.New()
@@ -201,8 +203,8 @@ func readError(name string, err error) error {
 	return fmt.Errorf("read the bytes for %s: %w", name, err)
 }
 
-// requestBody lends the caller's reader to package http, which may go on reading after an early
-// answer.
+// requestBody wraps the caller's reader so that it can be detached. If the server responds early,
+// net/http may keep reading the body after the request has returned.
 type requestBody struct {
 	mu   sync.Mutex // guards the fields below
 	r    io.Reader  // nil after release
@@ -232,7 +234,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// release ends the use of the reader, and returns its error.
+// release detaches the underlying reader, and returns any error that it produced.
 func (b *requestBody) release() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
