@@ -83,7 +83,8 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 			return err
 		}
 
-		if o.To == "-" { // standard output has the backup, so the report goes to standard error
+		// If the backup was written to standard output, print the report on standard error.
+		if o.To == "-" {
 			cmd.SetOut(cmd.ErrOrStderr())
 		}
 		return out.report(rep)
@@ -91,8 +92,8 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 	return cmd
 }
 
-// openBackupBucket opens the bucket that the argument of backup or restore names. It returns nil
-// for a path.
+// openBackupBucket opens the bucket if arg, the location of a backup, is an s3:// address. It
+// returns nil if arg is a local path.
 func openBackupBucket(build config.Build, conn *config.S3, arg string, log io.Writer) (bucket.Store, error) {
 	if config.IsBucket(arg) {
 		return openBucketWithRetries(build, conn, arg, log)
@@ -107,8 +108,8 @@ func openBackupBucket(build config.Build, conn *config.S3, arg string, log io.Wr
 // waitLineEvery is the minimum time between two messages about a failing bucket.
 const waitLineEvery = 10 * time.Second
 
-// openBucketWithRetries opens a bucket for a long command. It retries after temporary faults, and
-// reports the wait to log.
+// openBucketWithRetries opens a bucket for a long-running command. Requests are retried after
+// temporary errors, and a message is written to log while they wait.
 func openBucketWithRetries(build config.Build, conn *config.S3, address string, log io.Writer) (bucket.Store, error) {
 	client, err := conn.Client(build, address)
 	if err != nil {
@@ -134,7 +135,7 @@ func backUp(ctx context.Context, c *client.Client, o backup.Options, allowStale 
 
 	var from *backup.Source
 	if cat != nil {
-		defer cat.Close() // read only
+		defer cat.Close() // the catalog was only read, so the error does not matter
 		from, err = stoppedSource(ctx, c.DataDir, cat, allowStale)
 	} else {
 		var k *client.Conn

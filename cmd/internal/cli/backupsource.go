@@ -18,8 +18,10 @@ import (
 	"modmirror/sumdb"
 )
 
-// A backup is current if it has everything that was committed when the command started. An older
-// one would bring back revoked tokens and removed versions, so it needs --allow-stale.
+// This file chooses the node from which a backup is made. A node is "current" if its catalog
+// contains everything that was committed when the command started, and "stale" otherwise. Restoring
+// a stale backup would bring back revoked tokens and removed versions, so making one requires
+// --allow-stale.
 
 const (
 	confirmTimeout = 5 * time.Second // how long one node may take to confirm that it is current
@@ -65,7 +67,7 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 	var reason error // why the dialed node is not current
 	switch {
 	case isOnlyVoter(view, k.Node.ID):
-		// A sole voter applies each change before its ack, so it is always current.
+		// A sole voter applies each change before acknowledging it, so it is always current.
 	case allowStale:
 		reason = dialed.confirm(ctx)
 	default:
@@ -112,8 +114,8 @@ func electionTime(v cluster.View) time.Duration {
 	return 10 * time.Second
 }
 
-// findCurrent returns first if it is current, or else another member that is. reason says why first
-// is not current.
+// findCurrent looks for a node that has applied all committed changes. It prefers the node passed
+// as first. If that node cannot be used, the returned error explains why.
 func findCurrent(ctx context.Context, first sourceNode, v cluster.View) (n sourceNode, found bool, reason error) {
 	others := first.others(v, false)
 	end := time.Now().Add(electionTime(v))
@@ -133,7 +135,8 @@ func findCurrent(ctx context.Context, first sourceNode, v cluster.View) (n sourc
 	}
 }
 
-// anyCurrent asks all nodes at once, and returns the first that confirms.
+// anyCurrent queries the nodes in parallel, and returns the first one to confirm that it is up to
+// date.
 func anyCurrent(ctx context.Context, nodes []sourceNode) (n sourceNode, found bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -205,7 +208,8 @@ func (n sourceNode) confirm(ctx context.Context) error {
 	defer cancel()
 
 	_, err := n.call(ctx, http.MethodGet, "/v1/current", nil)
-	if errors.Is(err, errNoRoute) { // a node of an older release can confirm only if it leads
+	// Older releases lack /v1/current. Fall back to a route that only the leader can answer.
+	if errors.Is(err, errNoRoute) {
 		_, err = n.call(ctx, http.MethodGet, "/v1/settled", nil)
 	}
 	if err != nil {

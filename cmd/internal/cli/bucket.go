@@ -15,7 +15,8 @@ import (
 	"modmirror/replicate/backup/continuous"
 )
 
-// takeOverWait is long, because the node downloads one catalog and uploads another.
+// takeOverWait is the timeout for "bucket take-over". It is long because the node downloads one
+// catalog and uploads another.
 const takeOverWait = time.Hour
 
 func bucketCommand() *cobra.Command {

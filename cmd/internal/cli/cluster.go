@@ -86,7 +86,7 @@ func clusterMembersCommand() *cobra.Command {
 	return cmd
 }
 
-// clusterChangeCommand returns the command promote, demote or remove.
+// clusterChangeCommand builds the "promote", "demote" or "remove" subcommand, depending on verb.
 func clusterChangeCommand(verb, short, long string) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{Use: verb + " NODE", Short: short, Long: long + `

@@ -12,7 +12,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// unknown is printed for a value that no node has reported, so that it is not taken for 0.
+// unknown is printed in place of a value that no node has reported, where 0 would be misleading.
 const unknown = "-"
 
 // ClusterView formats a view of the cluster for a terminal.
@@ -89,13 +89,15 @@ func (v ClusterView) printNodes(w io.Writer) error {
 	return tw.Flush()
 }
 
-// nearNow is the age up to which a time is printed as "now". Reports of nodes are some seconds old.
+// nearNow is the maximum age of a timestamp that is printed as "now". Some slack is needed because
+// status reports from nodes are always a few seconds old.
 const nearNow = 10 * time.Second
 
 // IsNow reports whether t is so recent that it is printed as "now".
 func (v ClusterView) IsNow(t time.Time) bool { return !t.IsZero() && v.At.Sub(t) < nearNow }
 
-// through formats the time up to which a node is complete, for a table.
+// through formats t for the COMPLETE column, which shows up to what time a node has replicated all
+// data.
 func (v ClusterView) through(t time.Time) string {
 	switch {
 	case t.IsZero():
@@ -106,7 +108,8 @@ func (v ClusterView) through(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-// Until formats the time up to which a node is complete, for use in a sentence.
+// Until formats the time up to which a node has replicated all data. The result fits into a
+// sentence: "now", "not known" or "through TIME".
 func (v ClusterView) Until(t time.Time) string {
 	switch s := v.through(t); s {
 	case unknown:

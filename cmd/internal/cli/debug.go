@@ -75,7 +75,8 @@ command names it, writes the others, and exits with 1.`,
 	return cmd
 }
 
-// writeDebug creates the file before it asks the node, so that a wrong name fails at once.
+// writeDebug collects the debug archive from the node and writes it to file. It creates the file
+// first, so that a bad file name is reported before the profiling starts.
 func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file, dir string) (a *debug.Archive, err error) {
 	w := cmd.OutOrStdout()
 	if file != "-" {
@@ -85,7 +86,7 @@ func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file, dir st
 		}
 		defer func() {
 			if err = errors.Join(err, f.Close()); err != nil {
-				_ = os.Remove(file) // the first error is more useful
+				_ = os.Remove(file) // best effort: report the original error
 			}
 		}()
 		w = f

@@ -66,11 +66,13 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 	return cmd
 }
 
-// describeToDoctor fills d from the settings c, and finds the node if it runs.
+// describeToDoctor copies the node's settings into the doctor's configuration. If the node is
+// running, it also sets d.Running.
 func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err error) {
 	if !c.Offline && !c.Cluster.NoUpstream {
 		d.Upstream, d.Direct = config.CutDirect(c.Upstream)
-		d.Direct = d.Direct && fs.Changed("upstream") // a node ignores "direct" in a default
+		// A node honours "direct" only if --upstream was set explicitly.
+		d.Direct = d.Direct && fs.Changed("upstream")
 	}
 	d.Follow = c.Follow.URL
 	d.Private = c.Private

@@ -12,9 +12,12 @@ import (
 	"modmirror/replicate/backup"
 )
 
-// runningClusters describes the clusters of the nodes on this machine, for a restore drill. It
-// skips the nodes that this user cannot ask, and the drill says if none is left. It also looks
-// in the data directory dir, because a node in a container has its run file only there.
+// runningClusters describes the clusters of the nodes running on this machine, so that "restore
+// --check" can compare a backup with them. Nodes that this user cannot query are skipped, and the
+// caller reports it if none remain.
+//
+// Nodes are discovered through their run files. The data directory dir is searched too, because a
+// node in a container leaves its run file only there.
 func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()

@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/remote/edge"
 )
 
-// edgeFlags are the flags of serve that the help of edge shows.
+// edgeFlags is the subset of the "serve" flags that is shown by "modmirror edge --help".
 var edgeFlags = map[string]bool{
 	"config": true, "listen": true, "data-dir": true, "sumdb": true, "cache-size": true, "offline-tokens": true,
 	"listen-cert": true, "listen-key": true, "path-prefix": true, "require-login": true, "trusted-proxies": true,
@@ -46,7 +46,8 @@ caching, limits and shutdown. See docs/remote-sites.md.`,
 				return config.Errorf("name the centre, as in: modmirror edge https://goproxy.example.com")
 			}
 
-			// MODMIRROR_TOKEN_FILE may be meant for other commands, so it does not override a setting.
+			// Let --token-file override edge-token-file only if it was given on the command line.
+			// MODMIRROR_TOKEN_FILE in the environment may be meant for other commands.
 			if c.Edge.TokenFile == "" || config.Source(cmd.Flag("token-file")) == config.FromFlag {
 				c.Edge.TokenFile = tokenFile
 			}

@@ -59,7 +59,8 @@ func printGarbage(w io.Writer, g upkeep.Garbage) error {
 	return err
 }
 
-// gcWait is long, because a collection reads the whole catalog and lists every blob.
+// gcWait is the timeout for "modmirror gc". It is long because garbage collection reads the whole
+// catalog and lists every blob.
 const gcWait = time.Hour
 
 func gcCommand() *cobra.Command {

@@ -85,7 +85,7 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 	return cmd
 }
 
-// quotePath returns path as one argument of a shell command, which is not taken for a flag.
+// quotePath quotes path for a shell, and makes sure that it cannot be mistaken for a flag.
 func quotePath(path string) string {
 	if strings.HasPrefix(path, "-") {
 		path = "./" + path

@@ -31,11 +31,11 @@ type localCluster struct {
 	Token string // existing file with the cluster token
 	Nodes int
 	Port  int       // client port of the first node; internal ports are 100 higher
-	Args  []string  // flags of serve for all nodes
-	TLS   bool      // the client ports use HTTPS
-	Out   io.Writer // gets the output of the nodes
+	Args  []string  // extra "serve" flags passed to every node
+	TLS   bool      // whether the client ports use HTTPS
+	Out   io.Writer // receives the output of the nodes
 
-	GOSUMDB string // key of the own checksum database; "": there is none
+	GOSUMDB string // verifier key of the mirror's own checksum database, if any
 
 	out *lineWriter
 }
@@ -50,7 +50,7 @@ func (l *localCluster) url(i int) string {
 }
 func (l *localCluster) peer(i int) string { return fmt.Sprintf("localhost:%d", l.Port+100+i) }
 
-// serveArgs is the command line of a node, the same at each start.
+// serveArgs returns the command-line arguments for node i. They are also valid for a restart.
 func (l *localCluster) serveArgs(i int) []string {
 	var peers []string
 	for j := range l.Nodes {
@@ -70,9 +70,9 @@ func (l *localCluster) serveArgs(i int) []string {
 	return append(args, l.Args...)
 }
 
-// Run starts the nodes and waits until all have exited. An interrupt or the end of ctx stops them.
-// If a node exits during startup, the others are stopped too, so that their output does not hide
-// its error. Later, they keep running.
+// Run starts the nodes and waits until all have exited. It stops them on an interrupt or when ctx
+// is cancelled. If a node exits during startup, the others are stopped too, so that their output
+// does not hide its error. If a node exits after startup, the others keep running.
 func (l *localCluster) Run(ctx context.Context) error {
 	l.out = &lineWriter{w: l.Out}
 	self, err := os.Executable()
@@ -123,8 +123,8 @@ func (l *localCluster) Run(ctx context.Context) error {
 	return cmp.Or(context.Cause(running), errors.New("all nodes have ended"))
 }
 
-// command returns the process of a node. The process gets SIGTERM when ctx ends, and SIGKILL when
-// kill ends.
+// command returns the command that runs node i. Cancelling ctx sends SIGTERM to the process. If the
+// kill context is cancelled as well, SIGKILL follows.
 func (l *localCluster) command(ctx, kill context.Context, self string, i int) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, self, l.serveArgs(i)...)
 	cmd.Cancel = func() error {
@@ -139,7 +139,7 @@ func (l *localCluster) command(ctx, kill context.Context, self string, i int) *e
 	return cmd
 }
 
-// wait waits for a node to exit. An exit before ctx has ended is an error.
+// wait waits for a node to exit. It returns an error if the node exits before ctx is cancelled.
 func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 	err := cmd.Wait()
 	cmd.Stdout.(*prefixWriter).flush()
@@ -152,7 +152,8 @@ func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 	return fmt.Errorf("%s has ended, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
 }
 
-// waitReady waits until all nodes are ready. It reports false if they exit or ctx ends first.
+// waitReady waits until all nodes are ready. It returns false if they exit first, or if ctx is
+// cancelled.
 func (l *localCluster) waitReady(ctx context.Context, ended <-chan struct{}) bool {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -181,7 +182,8 @@ func (l *localCluster) printUsage(pids []int) {
 	}
 
 	fmt.Fprintf(&b, "Clients:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
-	if l.GOSUMDB != "" { // "none" overrides go env -w without changing it permanently
+	// Exporting "none" overrides values saved with "go env -w", for the current shell only.
+	if l.GOSUMDB != "" {
 		fmt.Fprintf(&b, "  export GOSUMDB=%s GONOPROXY=none GONOSUMDB=none\n", runfile.Quote([]string{l.GOSUMDB}))
 	}
 
@@ -192,15 +194,15 @@ func (l *localCluster) printUsage(pids []int) {
 	l.out.print(b.String())
 }
 
-// stopContexts has a context for an orderly stop, and one for an immediate stop.
+// stopContexts holds the contexts whose cancellation triggers a graceful or an immediate shutdown.
 type stopContexts struct {
 	orderly, immediate context.Context
 	release            func()
 }
 
-// stopSignals returns the contexts that stop the nodes. The orderly stop begins when ctx ends, the
-// terminal closes, or the output pipe breaks, so that no node is left running. A second SIGINT or
-// SIGTERM triggers the immediate stop.
+// stopSignals returns the contexts that stop the nodes. A graceful shutdown begins when ctx is
+// cancelled, the terminal closes, or the output pipe breaks, so that no node is left running. A
+// second SIGINT or SIGTERM triggers an immediate shutdown.
 func stopSignals(ctx context.Context) stopContexts {
 	orderly, cancelOrderly := context.WithCancel(ctx)
 	immediate, cancelImmediate := context.WithCancel(context.WithoutCancel(ctx))
@@ -317,7 +319,8 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 			l.Args = args
 			l.Out = cmd.OutOrStdout()
 			l.TLS = c.ListenCert != ""
-			if keys, _ := own.ReadKeys(c.OwnSumDB.KeyFiles); len(keys) > 0 { // the nodes report a wrong file
+			// Ignore the error: the nodes report an invalid key file when they start.
+			if keys, _ := own.ReadKeys(c.OwnSumDB.KeyFiles); len(keys) > 0 {
 				l.GOSUMDB = keys[len(keys)-1].Verifier
 			}
 

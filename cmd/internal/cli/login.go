@@ -19,15 +19,16 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// loginReport is the JSON of login and logout.
+// loginReport is the result of the "login" and "logout" commands.
 type loginReport struct {
 	URL      string         `json:"url"`
 	Changes  []login.Change `json:"changes"`
-	Netrc    string         `json:"netrc,omitempty"`      // the file, if it was changed
+	Netrc    string         `json:"netrc,omitempty"`      // path of the netrc file, if it was changed
 	Checked  string         `json:"downloaded,omitempty"` // the module version downloaded as a test
 	Notes    []string       `json:"notes,omitempty"`
 	Problems []string       `json:"problems,omitempty"`
-	Refused  bool           `json:"refused,omitzero"` // the login would harm other modules, so nothing has changed
+	// Refused is true if nothing was changed because the new settings would break other modules.
+	Refused bool `json:"refused,omitzero"`
 }
 
 func loginCommand() *cobra.Command {
@@ -98,7 +99,8 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 	return cmd
 }
 
-// logIn signs in and sets up the machine. Nothing changes before the mirror has given a token.
+// logIn signs in and configures the go command. It changes nothing until the mirror has issued a
+// token.
 func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport, error) {
 	machine, err := login.FindMachine(ctx, !l.Netrc)
 	if err != nil {
@@ -119,7 +121,8 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 	}
 
 	report := &loginReport{URL: l.URL}
-	issued := *l           // a copy, because renew may give l its old token back
+	// Keep a copy of the new login, because renew may put the old token back into l.
+	issued := *l
 	var spare *login.Login // the token that is no longer needed
 	if old := state.Find(l.URL); old != nil {
 		spare = report.renew(ctx, l, *old)
@@ -165,9 +168,11 @@ func abandon(ctx context.Context, l login.Login, why error) *loginReport {
 
 const staysValid = "A token that this machine no longer needs stays valid until it expires: %v"
 
-// renew returns the token to revoke after l has replaced old, or nil. Revoking a token also revokes
-// the tokens that were made with it. So if the user has approved the new token with the old one, l
-// keeps the old token.
+// renew handles a repeated login to the same mirror. It returns the login whose token should be
+// revoked, normally the old one, or nil if that cannot be determined.
+//
+// Revoking a token also revokes all tokens derived from it. So if the user approved the new token
+// using the old one, renew keeps the old token in l and returns the new one for revocation.
 func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login) (spare *login.Login) {
 	made, err := old.HasMade(ctx, l)
 	if err != nil {
@@ -183,7 +188,8 @@ func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login
 	return &old
 }
 
-// anyPublicModule is a small module for the check of a mirror that has stored nothing yet.
+// anyPublicModule is a small module that is used for the test download if the mirror is still
+// empty.
 const anyPublicModule = "golang.org/x/sync@v0.1.0"
 
 // check downloads a module version with the new settings.
@@ -201,7 +207,7 @@ func (r *loginReport) check(ctx context.Context, goCommand login.Go, stored stri
 	}
 }
 
-// finish prints the report. Problems make the command fail.
+// finish prints the report, and returns an error if it lists any problems.
 func (r *loginReport) finish(out *output, headline string) error {
 	var text strings.Builder
 	r.print(&text, headline)

@@ -55,7 +55,7 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 			return err
 		}
 
-		l = new(*l) // the logout removes it from state
+		l = new(*l) // make a copy, because LogOut removes the original from state
 		needsHelper := slices.ContainsFunc(state.Logins, func(o login.Login) bool { return o.URL != l.URL && !o.Netrc })
 		machine, err := login.FindMachine(ctx, needsHelper)
 		if err != nil {
@@ -127,15 +127,16 @@ func (me whoamiReport) Print(w io.Writer) error {
 	return t.Flush()
 }
 
-// goauthCommand is the helper that login enters in GOAUTH. The go command runs it before its first
-// request and after every 4xx, so it reads one file and nothing else.
+// goauthCommand returns the credential helper that "modmirror login" adds to GOAUTH. The go command
+// runs it before its first request and after every 4xx response, so it does no more than read one
+// file.
 func goauthCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     login.HelperCommand + " [URL]",
 		Short:   "Print your tokens for the go command (GOAUTH)",
 		Example: "  go env -w 'GOAUTH=modmirror goauth;netrc'",
 		Args:    cobra.MaximumNArgs(1),
-		PreRunE: func(*cobra.Command, []string) error { return nil }, // no configuration file
+		PreRunE: func(*cobra.Command, []string) error { return nil }, // skip loading the configuration
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			state, err := login.Load()
 			if err != nil {

@@ -36,8 +36,9 @@ func Main(version, defaultUpstream string) {
 	os.Exit(Run(build, os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// Run executes one command line and returns the exit code, by the rule in the help of [Root]. The
-// first SIGINT or SIGTERM stops the command in an orderly way, and the second one at once.
+// Run executes one command line and returns the exit code, as documented in the help text of
+// [Root]. The first SIGINT or SIGTERM stops the command gracefully, and a second one stops it
+// immediately.
 func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signalContext()
 	defer stop()
@@ -52,9 +53,11 @@ func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 		return 0
 	}
 
-	cmd, _, _ := root.Find(args) // an unknown command is a usage error already
+	cmd, _, _ := root.Find(args) // Execute has already returned an error for an unknown command
 	if runsNode(cmd) {
-		runfile.RemoveSocket() // clients must not wait for a node that may fail again and again
+		// The node has failed and may fail again after each restart. Remove its socket, so that
+		// clients do not keep waiting for it.
+		runfile.RemoveSocket()
 
 		queue := logqueue.New(stderr, nil) // the process must exit even if standard error blocks
 		defer queue.Close()
@@ -75,9 +78,9 @@ func runsNode(cmd *cobra.Command) bool {
 	return cmd != nil && cmd.Parent() == cmd.Root() && slices.Contains([]string{"serve", "follow", "edge"}, cmd.Name())
 }
 
-// namesMissingFile reports whether err is about a missing file that an argument or a setting names.
-// For a node, a missing file still counts as a failure, so that systemd restarts the node until its
-// certificate or disk appears.
+// namesMissingFile reports whether err was caused by a nonexistent file given in an argument or a
+// setting, which counts as a usage error. It returns false for commands that run a node, so that
+// systemd keeps restarting the node until its certificate or disk appears.
 func namesMissingFile(cmd *cobra.Command, err error) bool {
 	missing, ok := errors.AsType[*fs.PathError](err)
 	if !ok || !errors.Is(missing, fs.ErrNotExist) {

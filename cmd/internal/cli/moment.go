@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// parseMoment parses the value of --at. A time without a zone is in the zone of now.
+// parseMoment parses the value of --at. A time without a zone is interpreted in now.Location().
 func parseMoment(text string, now time.Time) (time.Time, error) {
 	t, ok := readMoment(strings.TrimSpace(text), now)
 	switch {
@@ -55,7 +55,8 @@ func readMoment(text string, now time.Time) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// lastClockTime returns the last time up to now at which a clock showed the time of day of t.
+// lastClockTime returns the most recent occurrence of t's time of day. For example, at 09:00,
+// "14:30" means yesterday at 14:30.
 func lastClockTime(t time.Time, hasZone bool, now time.Time) time.Time {
 	if hasZone {
 		_, offset := t.Zone()

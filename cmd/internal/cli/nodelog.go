@@ -17,7 +17,7 @@ import (
 // the log cannot block the node. The caller must close c.Origin.Log.
 func openNodeLog(out io.Writer, c *config.Node) *slog.Logger {
 	newLogger := func(w io.Writer) *slog.Logger {
-		logger, _ := config.LoggerAt(w, c.LogFormat, &c.Origin.Level) // Check has tried the format
+		logger, _ := config.LoggerAt(w, c.LogFormat, &c.Origin.Level) // c.Check has validated the format
 		return logger
 	}
 	c.Origin.Log = logqueue.New(out, func(dropped int) []byte {
@@ -28,10 +28,10 @@ func openNodeLog(out io.Writer, c *config.Node) *slog.Logger {
 	})
 
 	if c.Build.OwnsProcess {
-		log.SetOutput(c.Origin.Log) // net/http writes to it
+		log.SetOutput(c.Origin.Log) // net/http uses the standard logger
 
-		// Catch SIGPIPE, which would end the node when the reader of the log exits. signal.Ignore
-		// is no option, because git would inherit it.
+		// Catch SIGPIPE, which would kill the node when the process reading its log exits. We
+		// cannot use signal.Ignore, because git subprocesses would inherit the ignored signal.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	}
 	return newLogger(c.Origin.Log)

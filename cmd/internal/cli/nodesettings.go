@@ -17,6 +17,12 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 )
 
+// Commands such as "doctor" and "config check" need the same settings as the node that they
+// examine. A running node therefore records its flags, environment variables and configuration file
+// name (see package runfile). This file finds that node and copies its settings into the command's
+// flags. For example, after "modmirror serve --offline", a plain "modmirror doctor" behaves as if
+// it had been given --offline too.
+
 // localNode is a node on this machine, with the settings that it was started with.
 type localNode struct {
 	runfile.Node
@@ -25,9 +31,10 @@ type localNode struct {
 
 const defaultSettings = "the defaults, with the flags and variables of this command"
 
-// loadNodeSettings is loadSettings for a command that tests the settings of a node. It takes those
-// of the node that runs on this machine, else those of the systemd unit. The command's own flags
-// and variables override them. The result says whose settings the command uses.
+// loadNodeSettings is like [loadSettings], but for commands that examine a node. It loads the
+// settings of the node running on this machine or, failing that, of the systemd unit. The command's
+// own flags and environment variables take precedence. It returns a description of where the
+// settings came from.
 func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err error) {
 	fs, warnings := cmd.Flags(), cmd.ErrOrStderr()
 	if err := config.SetFromEnv(fs); err != nil {
@@ -56,8 +63,8 @@ func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err
 	}
 }
 
-// findLocalNode returns the running node that the flags in fs select. It returns nil if --config or
-// --listen fits no running node.
+// findLocalNode returns the running node selected by the flags in fs. It returns nil if no running
+// node matches --config or --listen.
 func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 	file, dir, listen := valueIfSet(fs, "config"), valueIfSet(fs, "data-dir"), valueIfSet(fs, "listen")
 	listens := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.FromHere(listen)) }
@@ -65,7 +72,7 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 		if file == "" {
 			return listen != "" && listens(r)
 		}
-		started, _ := r.ReadStarted() // the caller reports the error of the node that is found
+		started, _ := r.ReadStarted() // an error is reported below, if this node is selected
 		return started != nil && sameFile(started.Config, file)
 	}
 
@@ -142,7 +149,7 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	for name, value := range map[string]string{"config": s.Config, "data-dir": n.DataDir} {
 		if f := fs.Lookup(name); f != nil && f.Changed && value != "" {
 			f.Changed = false       // avoids the warning about a repeated flag
-			_ = fs.Set(name, value) // the same file, by a name that works in the node's directory
+			_ = fs.Set(name, value) // use the node's path, which is valid in its working directory
 		}
 	}
 
@@ -160,13 +167,14 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	return config.Load(fs, new(config.Node).Flags)
 }
 
-// isBeside reports whether all names are in the directory of file.
+// isBeside reports whether all the named files are in the same directory as file.
 func isBeside(names []string, file string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool { return filepath.Dir(name) != filepath.Dir(file) })
 }
 
-// takeEnvironment gives this process the node's working directory, for relative names of files,
-// and the node's proxies and root certificates, unless it has its own.
+// takeEnvironment changes to the node's working directory, so that relative paths resolve as they
+// do for the node. It also copies the node's proxy and root certificate variables, unless they are
+// already set.
 func (n *localNode) takeEnvironment(build config.Build, warnings io.Writer) {
 	if !build.OwnsProcess {
 		return
@@ -184,7 +192,7 @@ func (n *localNode) takeVariables(warnings io.Writer) {
 		case v.Hidden:
 			warnHidden(warnings, v.Name)
 		case config.IsNetworkVariable(v.Name):
-			_ = os.Setenv(v.Name, strings.Join(v.Values, "")) // fails only for a value that no process can have
+			_ = os.Setenv(v.Name, strings.Join(v.Values, "")) // cannot fail for a value from a real environment
 		}
 	}
 }
@@ -214,7 +222,7 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 		var c config.Node
 		all := pflag.NewFlagSet("", pflag.ContinueOnError)
 		c.Flags(all)
-		started, _ := r.ReadStarted() // without the node's settings, the command uses its own
+		started, _ := r.ReadStarted() // on error, the node is skipped below
 		n := &localNode{r, started}
 		if started == nil || n.load(all, io.Discard) != nil || bucketOf(c.Bucket.URL) != bucketOf(args[0]) {
 			continue
@@ -255,8 +263,8 @@ func nodeAccount(fs *pflag.FlagSet) *config.Account {
 	return nil
 }
 
-// loadNodeDatabases gives restore the --sumdb of the node on this machine, unless the command has
-// its own. It asks the running node, or else reads the settings of the systemd unit.
+// loadNodeDatabases sets --sumdb for the "restore" command, unless the user has set it. The value
+// comes from the node running on this machine or, failing that, from the systemd unit's settings.
 func loadNodeDatabases(cmd *cobra.Command) error {
 	fs := cmd.Flags()
 	if fs.Changed("sumdb") {

@@ -10,15 +10,17 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// operatorClient sends the requests of a command to either port of a mirror.
+// operatorClient sends a command's requests to a mirror, using its client port or its internal
+// port.
 type operatorClient struct{ *client.Target }
 
 func adminFlags(cmd *cobra.Command) *operatorClient { return &operatorClient{client.TargetFlags(cmd)} }
 
-// ask is [client.Target.Ask] with the context of cmd.
+// ask calls [client.Target.Ask] with the command's context.
 func (a *operatorClient) ask(cmd *cobra.Command, method, path string, request, response any) error {
 	err := a.Ask(cmd.Context(), method, path, request, response)
-	if errors.Is(err, artifact.ErrPolicy) { // the reason is enough, without the name of the class
+	// Strip the generic ErrPolicy suffix, since the message already gives the specific reason.
+	if errors.Is(err, artifact.ErrPolicy) {
 		return errors.New(strings.TrimSuffix(err.Error(), ": "+artifact.ErrPolicy.Error()))
 	}
 	return err

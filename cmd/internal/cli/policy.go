@@ -104,7 +104,7 @@ version, its author and the state of its feeds go to standard error.`,
 	return cmd
 }
 
-// printPolicy writes the text of a policy to w, and the facts about it to standard error.
+// printPolicy writes the text of a policy to w, and its metadata and warnings to standard error.
 func printPolicy(cmd *cobra.Command, w io.Writer, v api.Policy) error {
 	about := fmt.Sprintf("policy %d, applied %s by %s",
 		v.Version, v.Time.Format(time.RFC3339), artifact.PlainText(v.By))
@@ -214,7 +214,8 @@ func printPolicyReport(out io.Writer, r api.PolicyReport) error {
 	return w.Flush()
 }
 
-// sendPolicy sends q with the text of a rule file. It reports mistakes in the file without a node.
+// sendPolicy reads a policy file and sends it to the mirror as part of q. It parses the file
+// locally first, so that syntax errors are reported even if no node is reachable.
 func sendPolicy(cmd *cobra.Command, a *operatorClient, file string, q api.PolicyRequest, answer any) error {
 	in, name := cmd.InOrStdin(), "standard input"
 	if file != "-" {

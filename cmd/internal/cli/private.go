@@ -62,7 +62,9 @@ user. As root, it fails if the node's user cannot read a credential file.
 		if err != nil {
 			return err
 		}
-		if whose == defaultSettings && len(entries) == 0 && len(runfile.All()) > 0 { // every module would look public
+		// If a node is running but its settings could not be loaded, there are no private entries,
+		// and every module would wrongly be reported as public.
+		if whose == defaultSettings && len(entries) == 0 && len(runfile.All()) > 0 {
 			return config.Errorf("the settings of the node are unknown; name its file with --config")
 		}
 
@@ -103,7 +105,8 @@ user. As root, it fails if the node's user cannot read a credential file.
 	return cmd
 }
 
-// checkPrivate calls row with each answer of a private module's source. Its errors include advice.
+// checkPrivate tests access to a private module step by step, and calls row with the result of each
+// step. The returned error includes advice for the operator.
 func checkPrivate(ctx context.Context, build config.Build, account *config.Account, entries config.Private, path string,
 	row rowFunc) error {
 	e := entries.Modules().Of(path)
@@ -130,7 +133,9 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	}
 
 	dir, err := os.MkdirTemp("", "modmirror-check-")
-	if err == nil { // only git needs it; the minimal image has neither git nor a temp directory
+	// A failure is not fatal. Only git needs the directory, and the minimal container image has
+	// neither git nor a temporary directory.
+	if err == nil {
 		defer os.RemoveAll(dir)
 	}
 	c := upstream.Config{UserAgent: build.UserAgent(), Git: config.Git(dir)}
@@ -160,7 +165,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	row("versions", "%d with a tag", len(versions))
 
 	b, err := source.Latest(ctx, path)
-	if artifact.IsAbsent(err) && len(versions) > 0 { // a directory as a proxy has no @latest
+	if artifact.IsAbsent(err) && len(versions) > 0 { // a proxy backed by a directory has no @latest
 		row("result", "clients can get the module")
 		return nil
 	}
@@ -194,7 +199,7 @@ func explainSource(path string, err error) error {
 		return fmt.Errorf("%w\nThere is no module %s for this credential. Compare the path with the go.mod file. Hosts give the same answer for a repository that the credential cannot read",
 			err, path)
 	case egress.Of(err) != nil, errors.Is(err, egress.ErrMalformed):
-		return err // the error has the remedy
+		return err // the error already includes advice
 	case errors.Is(err, artifact.ErrPolicy):
 		return err // the error already names the file
 	}
@@ -236,7 +241,8 @@ record. modmirror who lists the clients that fetched them.` + selecting,
 	}
 }
 
-// shadowedCommand makes cmd send a decision. For [artifact.Undecided], cmd only lists the versions.
+// shadowedCommand sets up cmd to adopt or disown public versions that are stored under a private
+// path. If decision is [artifact.Undecided], the command only lists those versions.
 func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
 	a := adminFlags(cmd)
 	out := outputFlag(cmd)

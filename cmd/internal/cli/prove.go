@@ -59,7 +59,7 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 		if local {
 			p, err = proofFromDir(cmd.Context(), dir, m)
 		}
-		if !local || errors.Is(err, replicate.ErrLocked) { // locked: the mirror is running
+		if !local || errors.Is(err, replicate.ErrLocked) { // a running node holds the lock, so ask it instead
 			_, _, err = target.Locate()
 			if err == nil {
 				p, err = proofFromNode(cmd.Context(), target, m)

@@ -7,7 +7,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// memberChange is a planned change of a member, with the quorum before and after it.
+// memberChange is a planned membership change, with the quorum before and after it.
 type memberChange struct {
 	verb   string // remove, demote, promote
 	member cluster.MemberView

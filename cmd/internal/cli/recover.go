@@ -24,7 +24,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// recovery has the flags of modmirror cluster recover.
+// recovery holds the flags of "modmirror cluster recover".
 type recovery struct {
 	dir    string
 	reason string
@@ -140,10 +140,10 @@ func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem surviv
 // survivorReport is the state of a surviving node, with the blobs that it lacks.
 type survivorReport struct {
 	replicate.Remains
-	Blobs   int           `json:"blobs"`   // published blobs
-	Missing []missingBlob `json:"missing"` // published, but not stored here
+	Blobs   int           `json:"blobs"`   // number of published blobs
+	Missing []missingBlob `json:"missing"` // published blobs that this node lacks
 
-	InBucket int `json:"inBucket,omitempty"` // zips that are only in the bucket, because of --cache-size
+	InBucket int `json:"inBucket,omitempty"` // number of zips kept only in the bucket (--cache-size)
 
 	OwnSumDB backup.Inherited `json:"ownSumDB,omitempty"`
 	Bucket   string           `json:"bucket,omitempty"` // address of the cluster's continuous backup
@@ -157,7 +157,8 @@ type missingBlob struct {
 	Size    int64  `json:"size"`
 }
 
-// inspectSurvivor checks blobs only by name and size. Use fsck to verify their contents.
+// inspectSurvivor reads the state of a stopped node and finds the blobs that it lacks. It checks
+// blobs only by name and size. Use fsck to verify their contents.
 func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (rem survivorReport, err error) {
 	if rem.Remains, err = v.Remains(); err != nil {
 		return rem, err
@@ -175,7 +176,9 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 	}
 	defer store.Close()
 
-	unproven, err := store.Unproven() // the next start moves them into the store
+	// Count unproven blobs as present, because the node moves them into the store when it next
+	// starts.
+	unproven, err := store.Unproven()
 	if err != nil {
 		return rem, err
 	}
@@ -215,7 +218,7 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 	return rem, err
 }
 
-// maxListedBlobs is the number of missing blobs that the text of the report lists.
+// maxListedBlobs is the maximum number of missing blobs listed in the text output.
 const maxListedBlobs = 20
 
 func (r survivorReport) print(w io.Writer) error {
@@ -249,7 +252,7 @@ func (r survivorReport) print(w io.Writer) error {
 	return err
 }
 
-// describeMember formats a member from the catalog alone.
+// describeMember formats a cluster member, using only the information stored in the catalog.
 func describeMember(p catalog.Peer, self string) string {
 	if p.ID == "" {
 		return "a node that is not a member"

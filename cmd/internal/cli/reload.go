@@ -66,9 +66,9 @@ func printReloaded(out io.Writer, r api.Reloaded) error {
 	return nil
 }
 
-// watchHangups returns a channel with an element for each SIGHUP that asks for a reload. If the signal
-// comes because the node's terminal has closed, the returned context ends instead, unless the node
-// runs under nohup. The caller calls stop.
+// watchHangups turns SIGHUP into reload requests on the returned channel. If the signal was sent
+// because the node's terminal closed, it cancels the returned context instead, unless the node runs
+// under nohup. The caller must call stop when done.
 func watchHangups(ctx context.Context) (_ context.Context, reloads <-chan struct{}, stop func()) {
 	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && hasTerminal()
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -80,8 +80,8 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 	return cmd
 }
 
-// confirmRemoval names the mirror in its prompt, because a stored login may have selected the
-// mirror.
+// confirmRemoval asks the user to confirm a removal. The prompt shows the mirror's address, because
+// the mirror may have been chosen implicitly by an earlier "modmirror login".
 func confirmRemoval(cmd *cobra.Command, a *operatorClient, q api.Removal) error {
 	remote, err := a.UsesServer()
 	if err == nil && !remote {
@@ -107,7 +107,7 @@ func printRemoval(w io.Writer, q api.Removal) error {
 		result = "is allowed again; the next request fetches its zip"
 	} else if q.Bytes > 0 {
 		result = fmt.Sprintf("is removed; every node deletes its zip (%d bytes)", q.Bytes)
-	} else if q.Bucket != nil { // an earlier removal or drop has deleted the zip
+	} else if q.Bucket != nil { // the zip had already been deleted
 		result = "is removed; its zip is no longer stored, and will not be fetched"
 	}
 
@@ -141,8 +141,8 @@ func describeErasure(e *tend.Erasure) string {
 	return s
 }
 
-// completeRemoval sets the version and the operator of q, and checks it. arg may be escaped, as in
-// URLs and the module cache.
+// completeRemoval fills in the module, version and operator of the request, and validates it. The
+// MODULE@VERSION argument may use the escaped form found in URLs and the module cache.
 func completeRemoval(q *api.Removal, arg string) error {
 	var ok bool
 	q.Module, q.Version, ok = strings.Cut(strings.TrimSpace(arg), "@")
@@ -150,7 +150,8 @@ func completeRemoval(q *api.Removal, arg string) error {
 		return config.Errorf("%q has no version: want MODULE@VERSION, such as example.com/m@v1.2.3", arg)
 	}
 
-	// An older node needs the exact form. Only a node can tell whether +incompatible is meant.
+	// Normalize the argument here, because older nodes accept only the canonical form. Do not add
+	// +incompatible unless the user typed it: only the node can determine whether it applies.
 	if mv, err := names.ParseVersion(arg); err == nil {
 		if !strings.Contains(q.Version, "+") {
 			mv.Version = names.VersionKey(mv.Version)

@@ -19,7 +19,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// reset has the flags of modmirror cluster reset.
+// reset holds the flags of "modmirror cluster reset".
 type reset struct {
 	dir       string
 	keepBlobs bool
@@ -119,7 +119,7 @@ func blobsIn(dir string) (string, error) {
 
 	count, bytes := 0, int64(0)
 	for ref, err := range s.All() {
-		if err == nil { // fsck reports stray files
+		if err == nil { // skip stray files; reporting them is left to fsck
 			count++
 			bytes += ref.Size
 		}

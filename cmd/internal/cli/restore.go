@@ -67,7 +67,8 @@ checksum database can continue, and that the backup is that of the cluster on th
 	conn.Flags(fs)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		// --check ignores a data-dir from the environment or the file.
+		// --check conflicts with --data-dir only if that is given on the command line. A value from
+		// the environment or the configuration file is ignored.
 		dirTyped := config.Source(fs.Lookup("data-dir")) == config.FromFlag
 		replacesData := o.Replace || force
 		choosesState := fs.Changed("at") || o.Generation != ""

@@ -1,10 +1,10 @@
-// Package cli has the commands of modmirror, and their output.
+// Package cli implements the modmirror commands and formats their output.
 //
-// serve, edge and follow run a node; see package server. The other commands reach a running node
-// through package client, or work on the data directory of a stopped one. The root command fills
-// the flags from the environment and the configuration file before RunE is called.
+// The "serve", "edge" and "follow" commands run a node; see package server. The others reach a
+// running node through package client, or work on the data directory of a stopped one. Flags are
+// filled in from the environment and the configuration file before RunE is called.
 //
-// The packages below it:
+// Its subpackages are:
 //
 //	doctor  the checks of modmirror doctor
 //	setup   modmirror init and install: the files of a new mirror, and their place on each machine
@@ -23,7 +23,7 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-// Root returns the command modmirror with all its subcommands.
+// Root returns the top-level modmirror command with all its subcommands.
 func Root(build config.Build) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "modmirror",
@@ -90,7 +90,8 @@ func addConfigFlag(c *cobra.Command, build config.Build) {
 			if err == nil {
 				err = loadBucketSettings(cmd, build, args)
 			}
-			if err == nil && cmd.Flag("log-format") == nil { // a node logs the warnings instead
+			// Commands with --log-format run a node, which writes the warnings to its log instead.
+			if err == nil && cmd.Flag("log-format") == nil {
 				printWarnings(cmd, config.Warnings(cmd.Flags()))
 			}
 			return err

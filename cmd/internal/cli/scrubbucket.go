@@ -15,7 +15,7 @@ import (
 	"modmirror/replicate/backup/tend"
 )
 
-// bucketRepairWait is how long the command waits for the next repair in the bucket.
+// bucketRepairWait is how long the command keeps waiting if bucket repairs make no progress.
 const bucketRepairWait = time.Minute
 
 // watchBucketScrub prints the progress of the bucket's scrub until it has ended, and the repairs have

@@ -44,7 +44,7 @@ missing. See docs/remote-sites.md, and modmirror export for air-gapped sites.`,
 	}
 
 	c.Flags(cmd.Flags())
-	_ = cmd.Flags().MarkHidden("follow") // the argument sets it
+	_ = cmd.Flags().MarkHidden("follow") // the URL is given as a positional argument instead
 	cmd.Flags().BoolVar(&once, "once", false, "exit when all modules are copied")
 	return cmd
 }
@@ -99,7 +99,7 @@ A second signal ends the process at once. SIGHUP reads the settings again; see m
 	return cmd
 }
 
-// runServe validates c, which the flags of cmd have filled, and runs a node with it.
+// runServe validates the settings in c, which come from the flags of cmd, and runs a node.
 func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 	c.Origin = config.NewOrigin(cmd.Flags())
 	ctx, reloads, stop := watchHangups(ctx)
@@ -109,7 +109,7 @@ func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 		return config.Locate(cmd.Flags(), err)
 	}
 
-	level, _ := config.ParseLevel(c.LogLevel) // Check has parsed it
+	level, _ := config.ParseLevel(c.LogLevel) // c.Check has validated the level
 	c.Origin.Level.Set(level)
 	c.Origin.Signals = reloads
 	log := openNodeLog(cmd.ErrOrStderr(), c)

@@ -68,8 +68,8 @@ The command takes the flags, variables and file of modmirror serve. By default, 
 node that runs on this machine. If none runs and the machine has systemd, it uses
 /etc/modmirror/modmirror.yaml, with the data directory and cluster token of the unit.`
 
-// addNodeFlags adds the flags of serve to cmd. When cmd runs, the returned configuration holds their
-// validated values.
+// addNodeFlags adds the flags of the "serve" command to cmd. By the time cmd runs, the returned
+// configuration holds their validated values.
 func addNodeFlags(cmd *cobra.Command, build config.Build) *config.Node {
 	c := &config.Node{Build: build}
 	c.Flags(cmd.Flags())
@@ -98,7 +98,8 @@ func addNodeFlags(cmd *cobra.Command, build config.Build) *config.Node {
 	return c
 }
 
-// resolveUpstream sets c.Upstream and f to the list that the node would use, and checks it.
+// resolveUpstream validates the upstream list that the node would use. If --upstream is not set, it
+// stores the default in c.Upstream and records the default's origin on the flag f.
 func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
 	if c.Offline || c.Cluster.NoUpstream {
 		return nil

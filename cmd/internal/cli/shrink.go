@@ -34,8 +34,8 @@ type shrinker struct {
 	removed []string // names of the members that this run has removed
 }
 
-// shrinkTimeout covers elections, and a NetworkPolicy that admits a new pod late. It is below
-// Helm's default timeout of 5m.
+// shrinkTimeout leaves time for leader elections, and for a NetworkPolicy that is slow to admit a
+// new pod. It is shorter than Helm's default timeout of 5m.
 const shrinkTimeout = 3 * time.Minute
 
 func clusterShrinkCommand() *cobra.Command {
@@ -98,7 +98,8 @@ func (c *shrinker) shrink(ctx context.Context, t statefulSet, out io.Writer) err
 			fmt.Fprintln(out, "retrying:", last)
 		}
 
-		// Also wait after a change, because the queried node may not have applied it yet.
+		// Wait even after a successful change, because the queried node may not have applied it
+		// yet.
 		if !artifact.Sleep(ctx, time.Second) {
 			return fmt.Errorf("not finished, so do not scale down yet; check modmirror cluster status: %w",
 				errors.Join(err, ctx.Err()))
@@ -106,7 +107,7 @@ func (c *shrinker) shrink(ctx context.Context, t statefulSet, out io.Writer) err
 	}
 }
 
-// finalError is a refusal that a retry cannot change.
+// finalError marks an error as permanent, so that the operation is not retried.
 type finalError struct{ error }
 
 func isFinal(err error) bool {
@@ -146,7 +147,8 @@ type statefulSet struct {
 	replicas int
 }
 
-// split returns the members of the StatefulSet. Other members are in neither list.
+// split divides the StatefulSet's members into those that stay and those that must leave. Cluster
+// members outside the StatefulSet are in neither list.
 func (t statefulSet) split(v cluster.View) (stay, leave []cluster.MemberView) {
 	for _, m := range v.Nodes {
 		suffix, ok := strings.CutPrefix(m.Name, t.name+"-")
@@ -161,7 +163,8 @@ func (t statefulSet) split(v cluster.View) (stay, leave []cluster.MemberView) {
 	return stay, leave
 }
 
-// next chooses a change. The verb is empty if none is needed.
+// next chooses the next membership change, "transfer" or "remove". It returns an empty verb if
+// there is nothing left to do.
 func (t statefulSet) next(v cluster.View) (verb string, m cluster.MemberView, err error) {
 	stay, leave := t.split(v)
 	voter := slices.IndexFunc(stay, func(m cluster.MemberView) bool { return m.Voter })

@@ -62,7 +62,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 			return fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
 		}
 
-		if out.asJSON { // includes fields that only a newer node knows
+		if out.asJSON { // print the raw response, to keep fields added by newer releases
 			_, err = cmd.OutOrStdout().Write(data)
 		} else if !ready {
 			err = printResult(out, s, printStatus)
@@ -237,7 +237,8 @@ func printStatus(w io.Writer, s api.Status) error {
 	return tw.Flush()
 }
 
-// printProgress prints how complete this node and each zone are. A single node has no such rows.
+// printProgress prints the replication progress of this node and of each zone. It prints nothing
+// for a single-node mirror.
 func printProgress(s api.Status, row rowFunc) {
 	if s.Member == nil || len(s.Zones) == 1 && s.Zones[0].Nodes == 1 {
 		return

@@ -89,7 +89,8 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		if err := a.ask(cmd, http.MethodPost, "/v1/tokens", q, &made); err != nil {
 			return err
 		}
-		if q.Edge && !made.Edge { // an older release ignores the field, and makes an ordinary token
+		// An older release ignores the Edge field and creates an ordinary token. Revoke that token.
+		if q.Edge && !made.Edge {
 			err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", api.Revocation{Token: q.Name, By: q.By}, &made)
 			return errors.Join(errors.New("this mirror is too old for edges; upgrade all its nodes first"), err)
 		}
@@ -98,7 +99,7 @@ this mirror. They serve public modules, and the private ones of --read.`,
 	return cmd
 }
 
-// newToken is the JSON that token add and token rotate print.
+// newToken is the JSON output of "token add" and "token rotate".
 type newToken struct {
 	api.Token
 	Secret string `json:"secret"`
@@ -285,7 +286,7 @@ func revokePerson(cmd *cobra.Command, a *operatorClient, q api.Revocation, out *
 	return err
 }
 
-// parseLifetime parses the value of --expires, and returns seconds; 0: never.
+// parseLifetime converts the value of --expires to seconds. It returns 0 for "never".
 func parseLifetime(s string, now time.Time) (int64, error) {
 	if s == "never" {
 		return 0, nil
@@ -293,7 +294,7 @@ func parseLifetime(s string, now time.Time) (int64, error) {
 
 	d, err := units.ParseDuration(s)
 	if date, derr := time.ParseInLocation(time.DateOnly, s, time.Local); derr == nil {
-		d, err = date.AddDate(0, 0, 1).Sub(now), nil // to the end of that day
+		d, err = date.AddDate(0, 0, 1).Sub(now), nil // the token is valid until the end of that day
 	}
 
 	switch {
@@ -307,7 +308,8 @@ func parseLifetime(s string, now time.Time) (int64, error) {
 	return int64(d / time.Second), nil
 }
 
-// maxListedReads limits the patterns in a row of the table, in bytes. The JSON output has no limit.
+// maxListedReads is the length in bytes at which a personal token's read patterns are cut off in
+// the table. JSON output is not truncated.
 const maxListedReads = 60
 
 func printTokens(w io.Writer, all []api.Token) error {
@@ -358,7 +360,7 @@ func printTokens(w io.Writer, all []api.Token) error {
 	return t.Flush()
 }
 
-// shortened returns the first patterns, and the number of the others.
+// shortened truncates a long list of patterns, replacing the rest with "(N more)".
 func shortened(patterns []string) []string {
 	size := 0
 	for i, p := range patterns {

@@ -57,7 +57,7 @@ type wantedReport struct {
 	Warnings []string     `json:"warnings,omitempty"`
 }
 
-// wantedLine is one line of the list.
+// wantedLine describes a module version that clients requested but the offline mirror lacks.
 type wantedLine struct {
 	Line    string    `json:"line"` // the module and version, in the syntax of package modlist
 	Last    time.Time `json:"last"`

@@ -99,7 +99,8 @@ func warmSource(server *client.Server, bar *progress.Bar) warm.Remote {
 
 var errNoBuilds = config.Errorf("nothing to warm; name a go.sum, a go.mod, a directory or MODULE@VERSION")
 
-// loadBuilds reads the arguments. It skips unreadable files, such as templates.
+// loadBuilds collects the module versions from the files, directories and MODULE@VERSION arguments
+// in args. It skips files that it cannot read or parse, such as go.mod templates.
 func loadBuilds(cmd *cobra.Command, args []string) (l *modlist.List, skipped []error, err error) {
 	if len(args) == 0 {
 		if isTerminal(cmd.InOrStdin()) {

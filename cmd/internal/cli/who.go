@@ -107,7 +107,7 @@ with 1.`,
 	return cmd
 }
 
-// ledgerQuery has the flags that the commands who, affected and wanted share.
+// ledgerQuery holds the flags shared by the "who", "affected" and "wanted" commands.
 type ledgerQuery struct {
 	cmd    *cobra.Command
 	admin  *operatorClient
@@ -153,7 +153,7 @@ func (q *ledgerQuery) send(args []string, path string, params url.Values, answer
 
 func matchOf(args []string) string { return strings.TrimSpace(strings.Join(args, "")) }
 
-// plainForm returns a selector without endings such as /**, which older nodes misread.
+// plainForm formats a selector without suffixes such as "/**", which older nodes misinterpret.
 func plainForm(s names.Selector) string {
 	var patterns []string
 	for _, p := range s.Patterns {
@@ -180,7 +180,7 @@ func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings
 			return writeCSV(w, table)
 		case len(table) > 1:
 			return writeTable(w, table)
-		case len(warnings) > 0: // "no rows" would mislead; the error follows
+		case len(warnings) > 0: // the result may be incomplete, so do not claim that nothing matches
 			return nil
 		}
 		_, err := fmt.Fprintln(w, empty)
@@ -208,7 +208,7 @@ func withoutEmptyEdges(table [][]string) [][]string {
 	return table
 }
 
-// writeTable writes aligned columns. The first row has their titles.
+// writeTable writes a table with aligned columns. The first row is the header.
 func writeTable(out io.Writer, table [][]string) error {
 	w := newTable(out)
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(table[0], "\t")))
@@ -221,7 +221,8 @@ func writeTable(out io.Writer, table [][]string) error {
 	return w.Flush()
 }
 
-// writeCSV puts an apostrophe before each cell that a spreadsheet would run as a formula.
+// writeCSV writes the table as CSV. Cells that a spreadsheet would evaluate as formulas are
+// prefixed with an apostrophe.
 func writeCSV(out io.Writer, table [][]string) error {
 	for _, row := range table {
 		for i, cell := range row {

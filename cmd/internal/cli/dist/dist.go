@@ -26,7 +26,7 @@ func Command() *cobra.Command {
 	}
 }
 
-// generate fills dir in the layout of /usr/share.
+// generate writes all generated files to dir, using the directory layout of /usr/share.
 func generate(root *cobra.Command, binary, dir string) error {
 	serve, _, err := root.Find([]string{"serve"})
 	if err != nil {

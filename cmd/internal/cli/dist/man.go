@@ -15,8 +15,8 @@ import (
 
 func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
-// manPage returns the help of cmd in the format of man(7). Package cobra/doc would lose the groups
-// of flags, and link a second Markdown parser into every node.
+// manPage renders the help text of cmd in man(7) format. We avoid package cobra/doc because it
+// would drop the flag groups and link a second Markdown parser into the binary.
 func manPage(cmd *cobra.Command) string {
 	var p page
 	fmt.Fprintf(&p,
@@ -109,8 +109,8 @@ func (p *page) options(sections []config.Section) {
 	}
 }
 
-// glyphs are the characters that roff interprets, or replaces with typographic ones that a shell
-// does not accept.
+// glyphs maps special characters to their roff escapes. Without the escapes, roff would interpret
+// them, or print typographic variants that cannot be pasted into a shell.
 var glyphs = map[rune]string{'\\': `\e`, '-': `\-`, '\'': `\(aq`, '"': `\(dq`, '`': `\(ga`,
 	'~': `\(ti`, '^': `\(ha`, '\n': " "}
 

@@ -39,8 +39,8 @@ func newComponent(kind, path, version string) component {
 	return component{Type: kind, Ref: purl, Name: path, Version: version, PURL: purl}
 }
 
-// readBuildInfo runs the go command, because package debug/buildinfo would link readers for five
-// object formats into every node.
+// readBuildInfo returns the build information of a binary. It runs "go version -m" because
+// importing debug/buildinfo would link parsers for five object formats into modmirror.
 func readBuildInfo(binary string) (*debug.BuildInfo, error) {
 	out, err := exec.Command("go", "version", "-m", "-json", "--", binary).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -69,7 +69,8 @@ func writeSBOM(w io.Writer, version string, binary []byte, info *debug.BuildInfo
 	for _, m := range info.Deps {
 		m = cmp.Or(m.Replace, m)
 		c := newComponent("library", m.Path, m.Version)
-		c.Properties = []property{{"modmirror:go.sum", m.Sum}} // an h1 sum is not the hash of a file
+		// The go.sum hash is not the hash of a file, so it goes into Properties instead of Hashes.
+		c.Properties = []property{{"modmirror:go.sum", m.Sum}}
 		libraries = append(libraries, c)
 		refs = append(refs, c.Ref)
 	}

@@ -24,7 +24,8 @@ const settingsHead = `# Settings of the modmirror service. Each key is a flag of
 # share/modmirror/modmirror.yaml, below /usr or /usr/local.
 `
 
-// forService has the settings where the service differs from the defaults, and extra notes.
+// forService holds, by flag name, the non-default values that the systemd service uses, and
+// additional notes for its settings file.
 var forService = map[string]struct{ value, note string }{
 	"listen": {value: `":3000"`},
 	"data-dir": {"/var/lib/modmirror",

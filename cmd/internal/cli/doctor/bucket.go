@@ -48,7 +48,8 @@ func (c *checker) bucket(ctx context.Context) {
 	probe.run(ctx)
 }
 
-// bucketProbe makes the requests of a node with one temporary object. Its content is its name.
+// bucketProbe tests the S3 operations that a node needs on a temporary object. The object's name
+// also serves as its content.
 type bucketProbe struct {
 	*checker
 	store *s3.Store
@@ -82,8 +83,8 @@ func (p *bucketProbe) run(ctx context.Context) {
 	}
 }
 
-// try makes a request that needs one permission, and records the result. The argument bad is the
-// status to record for a failure.
+// try sends a request that requires the given S3 permission, and records a finding. If the request
+// fails, the finding gets the status passed as bad.
 func (p *bucketProbe) try(ctx context.Context, bad Status, permission string,
 	request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
@@ -127,7 +128,8 @@ func (p *bucketProbe) get(ctx context.Context) error {
 		return errors.New("the server returns other bytes than it got")
 	}
 
-	// If s3:ListBucket is limited to a prefix, all other requests work, and only this one is refused.
+	// Also look up an object that does not exist. If s3:ListBucket is restricted to a prefix, this
+	// is the only request that the server denies.
 	if _, errAbsent := p.store.Stat(ctx, p.name+"-absent"); !errors.Is(errAbsent, fs.ErrNotExist) {
 		return cmp.Or(err, errAbsent)
 	}
@@ -147,7 +149,9 @@ func (p *bucketProbe) delete(ctx context.Context) error {
 	if err := p.store.Delete(ctx, p.name); err != nil {
 		return err
 	}
-	if err := p.gone(ctx); !errors.Is(err, fs.ErrPermission) { // a refusal here is about s3:GetObject
+	// Verify the deletion. Ignore a permission error, which would mean that s3:GetObject is
+	// missing, not s3:DeleteObject.
+	if err := p.gone(ctx); !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
 	return nil

@@ -10,7 +10,8 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// centre checks the only source of an edge or an obeying follower, and the token for it.
+// centre checks that the central mirror is reachable and accepts this node's token. It applies to
+// edges and to followers that enforce the centre's rules, which have no other upstream.
 func (c *checker) centre(ctx context.Context) {
 	if c.Centre == "" {
 		return
@@ -43,7 +44,8 @@ func (c *checker) centre(ctx context.Context) {
 
 	asking, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	_, _, err = source.Below("").Ask(asking, "/index", "private=1&limit=1", maxResponse) // it needs a valid token
+	// Test the token by requesting the private index, which requires authentication.
+	_, _, err = source.Below("").Ask(asking, "/index", "private=1&limit=1", maxResponse)
 	switch answer, answered := errors.AsType[*upstream.Error](err); {
 	case err == nil:
 		c.ok("upstream", "the centre %s accepts the token", list)

@@ -28,21 +28,21 @@ import (
 
 // Config holds the settings of the node to check. The caller has validated them.
 type Config struct {
-	Upstream  string // GOPROXY list; "": the node has no upstream access
-	Direct    bool   // public modules also come from git
-	Follow    string // URL of the followed mirror; "": none
+	Upstream  string // GOPROXY list, or empty if the node has no upstream access
+	Direct    bool   // whether public modules may also be fetched using git
+	Follow    string // URL of the mirror that the node follows, if any
 	Module    string // path of a public module to ask upstreams for
 	Databases []sumdb.Spec
 	Private   config.Private
-	Network   upstream.Config // Run sets its directory for git
+	Network   upstream.Config // Network.Git.Dir is set by Run
 
-	Centre          string // URL of the mirror that the node obeys; "": none
+	Centre          string // URL of the central mirror whose rules the node enforces, if any
 	CentreTokenFile string
 
 	KeyFiles  []string // signing keys of the own checksum database
 	Witnesses []witness.Spec
 
-	Bucket         func() (*s3.Store, error) // opens the bucket; nil: the node has none
+	Bucket         func() (*s3.Store, error) // opens the bucket; nil if none is configured
 	OwnSumDBBucket bool
 
 	Issuers config.Issuers
@@ -57,17 +57,17 @@ type Config struct {
 	TokenFile  string
 	TLS        runfile.TLSFiles
 
-	User       string              // the node runs as this user; "": unknown
+	User       string              // the user that the node runs as, or empty if unknown
 	Unreadable []config.Unreadable // the files that the node needs, and cannot read
 
-	Running *runfile.Node // nil: the node is stopped
+	Running *runfile.Node // the running node, or nil if it is stopped
 	Timeout time.Duration // limit for each request
 }
 
 // Status is the outcome of a check.
 type Status string
 
-// The outcomes.
+// The possible outcomes of a check.
 const (
 	OK   Status = "ok"
 	Skip Status = "skip" // the check does not apply
@@ -75,7 +75,7 @@ const (
 	Fail Status = "fail"
 )
 
-// Finding is one result.
+// Finding is a single result of a check, printed as one entry of the report.
 type Finding struct {
 	Check  string `json:"check"`
 	Status Status `json:"status"`
@@ -83,14 +83,14 @@ type Finding struct {
 	Advice string `json:"advice,omitempty"` // the remedy, if the status is Warn or Fail
 }
 
-// checks are the values of Finding.Check, in the order of a report.
+// checks lists the possible values of Finding.Check in the order in which they are reported.
 var checks = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "oidc", "bucket", "disk",
 	"clock", "node", "peers"}
 
-// Report has the findings of all checks.
+// Report contains the findings of all checks.
 type Report []Finding
 
-// Count returns the number of findings with a status.
+// Count returns the number of findings with the given status.
 func (r Report) Count(s Status) (n int) {
 	for _, f := range r {
 		if f.Status == s {
@@ -128,8 +128,8 @@ type checker struct {
 
 // Run runs all checks. The report has at least one finding for each.
 func Run(ctx context.Context, settings Config) Report {
-	// Opening the node's own git directory would remove the temporary files of running fetches. If
-	// MkdirTemp fails, the git check reports it.
+	// Give git a temporary directory. Opening the node's own git directory would delete the
+	// temporary files of fetches in progress. If MkdirTemp fails, the git check reports it.
 	dir, err := os.MkdirTemp("", "modmirror-doctor-")
 	if err == nil {
 		defer os.RemoveAll(dir)
@@ -156,7 +156,7 @@ func Run(ctx context.Context, settings Config) Report {
 	return slices.Compact(c.report)
 }
 
-// notChecked says why a check has no finding.
+// notChecked maps each check to the explanation that is printed if it was skipped.
 var notChecked = map[string]string{
 	"dns":       "no host name of an upstream was looked up",
 	"tls":       "no HTTPS connection was made, and no certificate is configured",
@@ -177,7 +177,7 @@ func (c *checker) add(s Status, check, advice, format string, args ...any) {
 
 func (c *checker) ok(check, format string, args ...any) { c.add(OK, check, "", format, args...) }
 
-// merge copies the findings that part has so far.
+// merge appends the findings that another checker has collected so far.
 func (c *checker) merge(part *checker) {
 	part.mu.Lock()
 	defer part.mu.Unlock()
@@ -189,8 +189,9 @@ func (c *checker) merge(part *checker) {
 // clockSlack is the tolerated difference between clocks, as in modmirror cluster status.
 const clockSlack = time.Minute
 
-// clock compares the local clock with that of a host. asked is the local time of the request. When
-// the host answered, its clock showed a time between earliest and latest.
+// clock warns if the local clock differs too much from that of a remote host. The parameter asked
+// is the local time at which the request was sent. The host's time at its response is known to lie
+// between earliest and latest.
 func (c *checker) clock(host string, asked, earliest, latest time.Time) {
 	const advice = "synchronize the clocks with NTP (timedatectl set-ntp true); tokens and certificates depend on them"
 	switch ahead, behind := asked.Sub(latest), time.Until(earliest); {

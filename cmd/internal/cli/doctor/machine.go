@@ -142,7 +142,9 @@ func (c *checker) certificate(flag, certFile, keyFile string) {
 			"%s is not valid before %s", certFile, from.Format(time.RFC3339))
 	case left < 0:
 		c.add(Fail, "tls", renew, "%s expired at %s", certFile, until.Format(time.RFC3339))
-	case left < min(14*24*time.Hour, until.Sub(from)/4): // a short-lived certificate is always close to expiry
+		// Warn 14 days before expiry. For a short-lived certificate that would always be true, so wait
+		// for the last quarter of its lifetime.
+	case left < min(14*24*time.Hour, until.Sub(from)/4):
 		c.add(Warn, "tls", renew, "%s expires at %s", certFile, until.Format(time.RFC3339))
 	default:
 		c.ok("tls", "%s is valid until %s", certFile, until.Format(time.DateOnly))

@@ -22,7 +22,8 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// ownSumDB checks the keys, witnesses and names of the own checksum database.
+// ownSumDB checks the mirror's own checksum database: its signing keys, its witnesses, and the
+// state of each database name that it signs under.
 func (c *checker) ownSumDB(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -67,7 +68,7 @@ func (c *checker) signingKey(key *own.Key) {
 
 	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/checksum-database.md"
 	switch {
-	case len(c.Witnesses) > 0, c.OwnSumDBBucket: // these detect a rollback too
+	case len(c.Witnesses) > 0, c.OwnSumDBBucket: // witnesses or the bucket will detect a rollback
 	case isBelow(dir, c.DataDir):
 		c.add(Warn, "own-sumdb", advice,
 			"%s is in the data directory, so a copy or rollback of that could fork the database", key.File)
@@ -83,10 +84,10 @@ func (c *checker) signingKey(key *own.Key) {
 	}
 }
 
-// unitKeyDir is the directory for keys that the systemd unit lets the node write.
+// unitKeyDir is the directory for signing keys. The systemd unit makes it writable for the node.
 const unitKeyDir = "/etc/modmirror/sumdb"
 
-// isBelow reports whether dir is top or inside it.
+// isBelow reports whether dir is the directory top or one of its descendants.
 func isBelow(dir, top string) bool {
 	resolve := func(path string) string {
 		path, _ = filepath.Abs(path)

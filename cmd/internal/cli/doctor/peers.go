@@ -18,7 +18,9 @@ func (c *checker) peers(ctx context.Context) {
 	node := client.Client{TokenFile: c.TokenFile, TLS: c.TLS}
 	addrs := c.seeds(ctx)
 	if r := c.Running; r != nil {
-		addrs = slices.Insert(addrs, 0, r.Peer) // first, because other nodes learn of its problems later
+		// Put the local node first. Problems are taken from the first view, and other nodes learn
+		// of this node's problems only after a delay.
+		addrs = slices.Insert(addrs, 0, r.Peer)
 		if node.TokenFile == "" && node.TLS.IsZero() {
 			node.TokenFile, node.TLS = r.TokenFile, r.TLS
 		}
@@ -59,8 +61,8 @@ func (c *checker) peers(ctx context.Context) {
 	}
 }
 
-// seeds resolves --join. All nodes share that list, so seeds omits this node if the node is
-// stopped.
+// seeds resolves the --join list to addresses. All nodes share that list, so it usually includes
+// this node, whose address is left out if it is not running.
 func (c *checker) seeds(ctx context.Context) (addrs []string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -85,7 +87,7 @@ func (c *checker) isRunningSelf(ctx context.Context, addr string) bool {
 	return c.Running != nil && (addr == c.Running.Peer || isOwn(ctx, addr, c.PeerListen))
 }
 
-// isOwn reports whether addr leads to the listen address on this machine.
+// isOwn reports whether a connection to addr would reach the given listen address on this machine.
 func isOwn(ctx context.Context, addr, listen string) bool {
 	host, port, _ := net.SplitHostPort(addr)
 	if _, own, _ := net.SplitHostPort(listen); port != own {
@@ -104,7 +106,7 @@ func isOwn(ctx context.Context, addr, listen string) bool {
 	})
 }
 
-// views returns the views of the nodes at addrs that answer.
+// views asks each address for its view of the cluster. Nodes that do not respond are left out.
 func (c *checker) views(ctx context.Context, node client.Client, addrs []string) []cluster.View {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

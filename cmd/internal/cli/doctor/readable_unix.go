@@ -18,8 +18,8 @@ func (c *checker) readable() {
 	}
 }
 
-// allows reports whether a file's mode gives a user a permission. need is 4 (read), 2 (write) or 1
-// (execute).
+// allows reports whether a file's mode grants the user the needed permission, which is 4 (read), 2
+// (write) or 1 (execute).
 func allows(info os.FileInfo, uid string, groups []string, need os.FileMode) bool {
 	switch st := info.Sys().(*syscall.Stat_t); {
 	case uid == strconv.Itoa(int(st.Uid)):
@@ -42,6 +42,6 @@ func (c *checker) mayWrite(path string) bool {
 	if c.User == "" || err != nil {
 		return true
 	}
-	groups, _ := u.GroupIds() // without them, the primary group still counts
+	groups, _ := u.GroupIds() // on error, check only the primary group
 	return allows(info, u.Uid, append(groups, u.Gid), write)
 }

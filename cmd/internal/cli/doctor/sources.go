@@ -27,7 +27,7 @@ import (
 	"modmirror/sumdb"
 )
 
-// maxResponse is the node's limit for a version list.
+// maxResponse is the maximum size of a response. It matches the node's limit for a version list.
 const maxResponse = 8 << 20
 
 // sources checks all upstreams, checksum databases and private sources of the node.
@@ -95,7 +95,8 @@ func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Endpoint, 
 	asked := time.Now()
 	_, header, _ := site.Ask(ctx, path, "", maxResponse) // the caller has reported whether the site works
 	if date, err := http.ParseTime(header.Get("Date")); err == nil {
-		// Some caches keep the Date of the origin, and others renew it.
+		// Some caches keep the origin's Date header and others refresh it, so the server's time is
+		// somewhere between Date and Date plus Age.
 		age, _ := strconv.ParseUint(header.Get("Age"), 10, 31)
 		c.clock(site.String(), asked, date, date.Add(time.Duration(age)*time.Second))
 	}
@@ -171,7 +172,9 @@ func (c *checker) get(ctx context.Context, site *upstream.Endpoint, path string)
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
-	var steps checker // separate from c, because a dial may finish after the report is returned
+	// Collect the trace's findings separately, because a dial may still call these hooks after Run
+	// has returned the report.
+	var steps checker
 	var host atomic.Value
 	body, err := site.Get(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		DNSStart: func(i httptrace.DNSStartInfo) { host.Store(i.Host) },
@@ -192,8 +195,8 @@ func (c *checker) get(ctx context.Context, site *upstream.Endpoint, path string)
 	return body, err
 }
 
-// addFailedRequest records a failed request to a URL from flag. A DNS or TLS failure is recorded
-// under that check instead.
+// addFailedRequest records a failed request, with advice that mentions the flag that configured the
+// URL. DNS and TLS errors are filed under the "dns" and "tls" checks instead of the given one.
 func (c *checker) addFailedRequest(check, flag string, err error) {
 	if c.blameProxy(Fail, check, err) {
 		return
@@ -235,8 +238,8 @@ func (c *checker) addFailedRequest(check, flag string, err error) {
 	}
 }
 
-// private opens the source of each private entry, as the node does at its start. It asks for no
-// module, because an entry is only a pattern.
+// private opens the source of each entry in the "private" setting, as the node does at startup. It
+// cannot test a fetch, because an entry contains a path pattern rather than a module name.
 func (c *checker) private(ctx context.Context) {
 	clones, gitErr := git.Open(c.Network.Git)
 	if gitErr == nil {

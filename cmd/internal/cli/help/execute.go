@@ -12,8 +12,9 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-// Execute runs the command that the arguments of root name. An unknown command or flag, or a wrong
-// number of arguments, returns [config.ErrUsage]. An unknown command fails even with --help.
+// Execute parses the command line and runs the selected subcommand of root. It returns
+// [config.ErrUsage] for an unknown command or flag, or a wrong number of arguments. An unknown
+// command is an error even with --help.
 func Execute(ctx context.Context, root *cobra.Command) error {
 	var unknown error // cobra's help function cannot return an error
 	root.SilenceUsage, root.SilenceErrors = true, true
@@ -35,7 +36,8 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 	return unknown
 }
 
-// checkArgs makes wrong arguments a usage error, for c and the commands below it.
+// checkArgs wraps the argument validation of c and all its subcommands, so that invalid arguments
+// are reported as usage errors.
 func checkArgs(c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		checkArgs(sub)
@@ -97,7 +99,8 @@ func flagError(cmd *cobra.Command, err error) error {
 
 	reason := err.Error()
 	if e, ok := errors.AsType[*pflag.NotExistError](err); ok {
-		name := cmp.Or(e.GetSpecifiedShortnames(), e.GetSpecifiedName()) // Go users write -listen
+		// Go users often write -listen for --listen, which pflag parses as a group of shorthands.
+		name := cmp.Or(e.GetSpecifiedShortnames(), e.GetSpecifiedName())
 		reason += config.Suggest("--"+name, config.Names(cmd.Flags(), "--"))
 	}
 	if e, ok := errors.AsType[*pflag.InvalidValueError](err); ok {

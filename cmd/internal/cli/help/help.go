@@ -19,7 +19,7 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-// Width is the number of columns that help fits in.
+// Width is the column at which help text is wrapped.
 const Width = 100
 
 const textColumn = 32 // where the description of a flag begins
@@ -40,8 +40,9 @@ func shorten(f *pflag.Flag, value string) string {
 	return value
 }
 
-// Describe returns the name of the value of f, and its description without the default.
-// If the usage of f begins with "`name`: ", that names the value and is not part of the description.
+// Describe returns a flag's value placeholder, such as "file", and its description without the
+// default. If the usage string begins with "`file`: ", that prefix only defines the placeholder and
+// is removed from the description.
 func Describe(f *pflag.Flag) (value, text string) {
 	value, text = pflag.UnquoteUsage(f)
 	if rest, ok := strings.CutPrefix(f.Usage, "`"+value+"`: "); ok {
@@ -50,7 +51,7 @@ func Describe(f *pflag.Flag) (value, text string) {
 	return value, text
 }
 
-// Group is a part of the list of commands.
+// Group is a titled section in the help's list of commands.
 type Group struct {
 	Title    string
 	Commands []*cobra.Command
@@ -117,7 +118,8 @@ func Text(cmd *cobra.Command) string {
 	return b.String()
 }
 
-// row writes a name, and then words that start at column and wrap at Width.
+// row writes one entry of a two-column list: the name, followed by its description. The description
+// starts at the given column and wraps at [Width].
 func row(b *strings.Builder, name string, column int, words []string) {
 	line := "  " + name
 	for i, word := range words {

@@ -12,7 +12,8 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-// Answers describes a new mirror. Each field is a flag of modmirror init, and empty means none.
+// Answers describes a new mirror. Each field corresponds to a flag of "modmirror init". An empty
+// field means that the option is not used.
 type Answers struct {
 	Name, Listen        string
 	Nodes               []string
@@ -35,7 +36,7 @@ type Private struct {
 	OldProxy, OldProxyTokenFile string
 }
 
-// SignIn describes the OIDC provider for people.
+// SignIn describes the OIDC provider with which developers sign in.
 type SignIn struct {
 	Issuer, ClientID, SecretFile, Own string
 	Readers, Admins                   []string
@@ -129,7 +130,8 @@ func (a *Answers) applies(q question) bool {
 	})
 }
 
-// validate names all wrong and missing answers at once, so that one more attempt is enough.
+// validate reports all invalid and missing answers together, so that the operator can fix them in
+// one go.
 func (a *Answers) validate() error {
 	var wrong []string
 	for _, q := range a.questions() {
@@ -160,7 +162,7 @@ func (a *Answers) validate() error {
 	return nil
 }
 
-// Hosts returns the machines. The first one creates the cluster.
+// Hosts returns the host names of the nodes. The first host creates the cluster.
 func (a *Answers) Hosts() []string { return splitList(strings.ToLower(strings.Join(a.Nodes, ","))) }
 
 // Port returns the client port of the nodes.
@@ -168,7 +170,7 @@ func (a *Answers) Port() string {
 	return strings.TrimPrefix(strings.TrimPrefix(cmp.Or(a.Listen, "3000"), "0.0.0.0"), ":")
 }
 
-// URL returns the address for clients.
+// URL returns the URL at which clients will reach the mirror.
 func (a *Answers) URL() string {
 	name := strings.ToLower(a.Name)
 	switch {

@@ -11,7 +11,8 @@ import (
 	"sync"
 )
 
-// Ask prompts for each answer that a lacks, and repeats a question after a wrong answer.
+// Ask prompts for each answer that is still missing, and repeats a question if the answer is
+// invalid.
 func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 	lines := bufio.NewScanner(in)
 	fmt.Fprintln(out, "Press Enter to take the answer in brackets.")
@@ -54,8 +55,8 @@ func (q question) prompt() string {
 	return text + " [none]: "
 }
 
-// readLine returns early if ctx ends. A read from a terminal cannot be cancelled, so its goroutine
-// then lasts until the process exits.
+// readLine reads one line, or returns early if ctx is cancelled. A read from a terminal cannot be
+// interrupted, so in that case the reading goroutine remains until the process exits.
 func readLine(ctx context.Context, lines *bufio.Scanner) (string, error) {
 	scanned := make(chan bool, 1)
 	go func() { scanned <- lines.Scan() }()
@@ -70,7 +71,7 @@ func readLine(ctx context.Context, lines *bufio.Scanner) (string, error) {
 	}
 }
 
-// Arguments returns the flags that give the same answers, quoted for a shell.
+// Arguments returns command-line flags that reproduce these answers, quoted for a shell.
 func (a *Answers) Arguments() string {
 	var words []string
 	for _, q := range a.questions() {

@@ -23,7 +23,8 @@ var hostName = sync.OnceValue(func() *regexp.Regexp {
 })
 
 func checkHost(s string) error {
-	isNumber := strings.Trim(s, "0123456789.-") == "" && net.ParseIP(s) == nil // a count, or a range of addresses
+	// Reject input such as "3" or "10.0.0.1-3", which would otherwise pass as a host name.
+	isNumber := strings.Trim(s, "0123456789.-") == "" && net.ParseIP(s) == nil
 	if len(s) > 253 || !hostName().MatchString(s) || isNumber {
 		return fmt.Errorf("%.300q is no host name: write it without a scheme or a port, as in a.example.com", s)
 	}
@@ -86,7 +87,8 @@ var labelled = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(export )?[A-Z_]*(TOKEN|SECRET|KEY|PASSWORD)[A-Z_]*=[^=]|^(?i:bearer|[\w-]+:) `)
 })
 
-// checkSecret checks a file with one token or password. Its errors do not quote the file.
+// checkSecret checks that a file contains a single token or password. Its errors never include the
+// file's contents.
 func checkSecret(name string) error {
 	text, err := readText(name)
 	if err != nil {
@@ -165,7 +167,8 @@ func checkBucket(s string) error {
 	return err
 }
 
-// checkDatabase refuses a name with a path, because the key file is named after the database.
+// checkDatabase validates the name of the mirror's own checksum database. The name must not contain
+// a path, because it is also used as the name of the key file.
 func checkDatabase(s string) error {
 	if err := checkHost(s); err != nil {
 		return err

@@ -31,12 +31,14 @@ func (m *Machine) createCluster(ctx context.Context, d *directory, others []stri
 		return false, fmt.Errorf("create the cluster in %s: %w", m.DataDir, err)
 	}
 
-	// The id comes last, so that a directory with an id has all its keys.
+	// Write the cluster id last. If we are interrupted, a directory with an id is then guaranteed
+	// to contain all its keys.
 	err = d.createKeys(id)
 	if err == nil {
 		err = disk.Replace(d.file(clusterName), []byte(id+"\n"))
 	}
-	if err := errors.Join(err, disk.GiveTree(d.path)); err != nil { // the operator may have used sudo
+	// Under sudo the new files belong to root, so hand them over to the directory's owner.
+	if err := errors.Join(err, disk.GiveTree(d.path)); err != nil {
 		return false, fmt.Errorf("add the cluster to %s: %w", d.path, err)
 	}
 
@@ -44,8 +46,8 @@ func (m *Machine) createCluster(ctx context.Context, d *directory, others []stri
 	return policy, nil
 }
 
-// openCluster runs the node's Raft alone and without a network, to get the id of the cluster. It
-// commits the policy of d if the cluster has none.
+// openCluster briefly starts Raft as a single node without networking, and returns the cluster id.
+// If the cluster has no policy yet, it commits the one from the setup directory.
 func (m *Machine) openCluster(ctx context.Context, d *directory) (id string, policy bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -105,8 +107,8 @@ func (d *directory) verifiers() (all []string, err error) {
 	return all, nil
 }
 
-// checkJoin returns an error if the node would not become a member of the cluster of d, or of a
-// cluster that was restored from it.
+// checkJoin verifies that the node will end up in the cluster that the setup directory belongs to,
+// or in one that was restored from that cluster.
 func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) error {
 	have, isHeir, err := m.storedCluster(ctx, d.cluster)
 	switch {

@@ -33,18 +33,18 @@ const (
 	maxFile = 1 << 20
 )
 
-// directory is a setup directory whose files are valid.
+// directory is a setup directory, as written by "modmirror init", that has been read and validated.
 type directory struct {
 	path    string
 	config  settings
-	files   map[string]string // the files to install, by name; keys are absent until they exist
+	files   map[string]string // contents of the files to install; signing keys are added once created
 	keys    []string          // names of the signing keys that the settings need
-	policy  *policy.Policy    // nil: the operator has deleted the file
-	cluster string            // "": the first machine is not installed yet
+	policy  *policy.Policy    // nil if the operator has deleted policy.yaml
+	cluster string            // cluster id, or empty until the first machine is installed
 	timers  []string          // names of the systemd timers among the files
 
-	// config.Cluster.Join has three parts: the machines in the settings file, those that this machine
-	// knows, and those of --join.
+	// During an installation, config.Cluster.Join grows to three consecutive parts: the addresses
+	// in the settings file, those known to this machine, and those given with --join.
 	listed int // index at which the second part begins
 	known  int // index at which the third part begins
 }
@@ -74,8 +74,8 @@ func readDirectory(dir string) (*directory, error) {
 	return d, cmp.Or(d.checkDataDir(), d.readFiles(), d.readTimers())
 }
 
-// checkDataDir refuses the setting data-dir, which the service ignores. For an existing cluster it
-// only warns, because replacing a machine may be urgent.
+// checkDataDir rejects a custom data-dir setting, because the systemd service would ignore it. For
+// an existing cluster it only warns, since replacing a machine may be urgent.
 func (d *directory) checkDataDir() error {
 	if dir := d.config.DataDir; dir == config.DefaultDataDir || path.Clean(dir) == config.SystemUnit.DataDir {
 		return nil
@@ -158,7 +158,8 @@ func parseSettings(file, text string) (c settings, err error) {
 	return c, nil
 }
 
-// readFiles reads the cluster token, and each file in /etc/modmirror that the settings name.
+// readFiles reads from the setup directory the cluster token and every file that the settings
+// expect in /etc/modmirror.
 func (d *directory) readFiles() error {
 	var doc yaml.Node
 	if err := yaml.Unmarshal([]byte(d.files[settingsName]), &doc); err != nil {
@@ -190,7 +191,7 @@ func (d *directory) readFiles() error {
 	return nil
 }
 
-// namedFiles returns the values below n that are paths in /etc/modmirror, without that prefix.
+// namedFiles returns all paths under /etc/modmirror that occur in a YAML tree, without that prefix.
 func namedFiles(n *yaml.Node) (names []string) {
 	if name, ok := strings.CutPrefix(n.Value, etc); ok {
 		names = append(names, name)
@@ -207,7 +208,7 @@ func hostOf(address string) string {
 	return host
 }
 
-// readText reads a small text file that is not empty. It returns UTF-8 with the line ends of Unix.
+// readText reads a small, non-empty text file, and converts it to UTF-8 with Unix line endings.
 func readText(file string) (string, error) {
 	if info, err := os.Stat(file); err != nil {
 		return "", err

@@ -14,7 +14,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// names returns the files to install. The settings come last, so that they never name a missing file.
+// names returns the names of the files to install, in order. The settings file comes last, so that
+// it never refers to a file that is not installed yet.
 func (d *directory) names() []string {
 	names := append(slices.Collect(maps.Keys(d.files)), d.keys...)
 	slices.Sort(names)
@@ -22,7 +23,7 @@ func (d *directory) names() []string {
 	return append(names, settingsName)
 }
 
-// path returns the place of a file of the setup directory on the machine.
+// path returns the path at which the named file from the setup directory is installed.
 func (m *Machine) path(name string) string {
 	if isUnit(name) {
 		return filepath.Join(m.Units, name)
@@ -30,8 +31,8 @@ func (m *Machine) path(name string) string {
 	return filepath.Join(m.Etc, name)
 }
 
-// missingFiles returns the files of d that the machine lacks. It fails if one of them would replace
-// a file of the operator.
+// missingFiles returns the files from the setup directory that are not installed yet. It fails if
+// installing one would overwrite a file that the operator has created or edited.
 func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 	for _, name := range d.names() {
 		file := m.path(name)
@@ -46,7 +47,7 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 		have, err := readText(file)
 		switch isText := err == nil && info.Mode().IsRegular(); {
 		case isText && have == d.files[name]:
-		case isText && name == settingsName && d.onlyAddsMachines(have): // see installJoin
+		case isText && name == settingsName && d.onlyAddsMachines(have): // installJoin updates it later
 		case isText && have == m.Template && name == settingsName:
 			missing = append(missing, name)
 		default:
@@ -58,8 +59,9 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 	return missing, nil
 }
 
-// writeFiles installs the missing files of d, and sets the owner and mode of all. It writes all
-// contents before the first file gets its name, so a full disk leaves none of them.
+// writeFiles installs the missing files, and sets the owner and mode of new and existing ones. New
+// files are all written to a temporary directory before any is moved into place, so a full disk
+// does not leave a partial installation.
 func (m *Machine) writeFiles(d *directory, missing []string) error {
 	drafts, err := os.MkdirTemp(m.Etc, ".install-")
 	if err != nil {
@@ -94,7 +96,7 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 		switch {
 		case name == settingsName:
 			place = os.Rename
-		case isUnit(name): // its directory may be on another file system
+		case isUnit(name): // a link could fail: the unit directory may be on another file system
 			place = func(_, file string) error {
 				return errors.Join(disk.Replace(file, []byte(d.files[name])), m.setOwner(file, name))
 			}
@@ -106,11 +108,12 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 	return nil
 }
 
-// setOwner gives file the owner and the mode that name needs, regardless of the umask.
+// setOwner sets the owner and mode of file, regardless of the umask. Both are chosen according to
+// the file's name in the setup directory.
 func (m *Machine) setOwner(file, name string) error {
-	uid, gid, mode := os.Geteuid(), m.GID, fs.FileMode(0o640) // the service reads it, and cannot change it
+	uid, gid, mode := os.Geteuid(), m.GID, fs.FileMode(0o640) // by default, read-only for the service
 	switch {
-	case name == config.TokenName: // systemd reads it, and passes it on
+	case name == config.TokenName: // systemd reads the token and passes it to the service
 		gid, mode = os.Getegid(), 0o600
 	case isUnit(name):
 		gid, mode = os.Getegid(), 0o644

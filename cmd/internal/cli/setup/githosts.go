@@ -8,15 +8,17 @@ import (
 	"sync"
 )
 
-// sharedHosts have the public modules of many owners.
+// sharedHosts lists the public hosting services, where modules of many different owners live.
 var sharedHosts = []string{"github.com", "gitlab.com", "bitbucket.org", "codeberg.org", "dev.azure.com", "git.sr.ht"}
 
-// webPage matches the addresses that a browser shows for an organisation. No module has such a path.
+// webPage matches the URL of an organisation's web page, which an operator might paste from a
+// browser. Such a URL is never a module path.
 var webPage = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^www\.(github|gitlab|bitbucket)\.|^github\.com/orgs/|^gitlab\.com/groups/|/-/`)
 })
 
-// checkGitHost refuses a wildcard in the host, because the token would go to every host that matches.
+// checkGitHost validates a private module prefix. The host must not contain a wildcard, because the
+// git token would be sent to every matching host.
 func checkGitHost(s string) error {
 	host, path, _ := strings.Cut(strings.ToLower(s), "/")
 	if checkHost(host) != nil || !strings.Contains(host, ".") || webPage().MatchString(host+"/"+path) {
@@ -58,8 +60,8 @@ func (p *Private) checkTokenFiles(files []string) error {
 // Entry is one entry of the setting "private".
 type Entry struct {
 	Match     string
-	TokenFile string // the operator's file; "": none
-	TokenName string // the name of its copy
+	TokenFile string // path of the token file given by the operator, if any
+	TokenName string // name of that file's copy in the setup directory
 }
 
 // Entries returns an entry for each prefix, for the template of the settings. The answers must be

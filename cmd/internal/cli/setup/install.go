@@ -15,20 +15,26 @@ import (
 	"modmirror/replicate/peer"
 )
 
+// This file implements "modmirror install". Its input is a setup directory written by "modmirror
+// init", whose "join" setting lists the machines of the cluster. Install works out which of them it
+// is running on, and checks that none of the operator's files would be overwritten. On the first
+// machine it creates the cluster. It then copies the files into /etc, starts the service, and adds
+// any cluster members that are missing from "join".
+
 // Machine is the machine on which a node is installed. [ThisMachine] returns the real one.
 type Machine struct {
 	*config.Account // the user of the service
 
 	Etc, Units, DataDir string
 	Template            string // the package's modmirror.yaml, which Install may replace
-	Actor               string // the operator, for the audit
+	Actor               string // the operator's name, for the audit log
 
 	IsRunning func(context.Context) bool
 	Start     func(context.Context) error                    // enables the service, and waits until it serves
 	Answers   func(ctx context.Context, address string) bool // reports whether a port is open
 
 	StartTimers func(ctx context.Context, names []string) error
-	Ask         func(context.Context) (Cluster, error) // asks the running node
+	Ask         func(context.Context) (Cluster, error) // queries the running node about its cluster
 }
 
 // Cluster describes a running cluster.
@@ -40,22 +46,24 @@ type Cluster struct {
 // Installed is the result of [Machine.Install].
 type Installed struct {
 	Node    string   `json:"node"`
-	Cluster string   `json:"cluster"`           // the id in the setup directory
-	First   bool     `json:"first"`             // this run has added that id
-	Policy  bool     `json:"policy"`            // this run has committed the first policy
+	Cluster string   `json:"cluster"`           // the cluster id recorded in the setup directory
+	First   bool     `json:"first"`             // whether this run recorded the cluster id
+	Policy  bool     `json:"policy"`            // whether this run committed the first policy
 	GOSUMDB []string `json:"gosumdb,omitempty"` // one value for each signing key
 	Files   []string `json:"files"`             // the files that this run has written
 	Others  []string `json:"others,omitempty"`  // the other machines
 
 	Added    []string `json:"added,omitempty"`  // the machines that this run has added to "join" in the directory
-	Timers   []string `json:"timers,omitempty"` // the systemd timers that run
+	Timers   []string `json:"timers,omitempty"` // the enabled systemd timers
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// Install installs the setup directory dir, and starts the node. host is the machine's name in
-// "join", or that of a further machine. If it is "", Install finds it by the machine's addresses.
-// members are further machines of the cluster, which "join" may lack. If the node runs and a later
-// step fails, Install returns both a result and an error.
+// Install installs the setup directory dir and starts the node. If a step fails after the node has
+// started, Install returns both a result and an error.
+//
+// The host argument is this machine's name, which need not be listed in "join" yet. If it is empty,
+// Install looks for one of the machine's addresses in "join". The optional members are other
+// cluster machines that may be missing from that list.
 func (m *Machine) Install(ctx context.Context, dir, host string, members ...string) (*Installed, error) {
 	d, err := readDirectory(dir)
 	if err != nil {
@@ -115,8 +123,8 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 	return done, m.compareWithCluster(ctx, d, done)
 }
 
-// identify returns the addresses of this machine and of the others. It adds them to the settings of
-// d, with the name of this node.
+// identify returns the internal addresses of this machine and of the other nodes. It also adds
+// these addresses and this node's name to the settings in d.
 func (m *Machine) identify(ctx context.Context, d *directory, host string, members []string,
 	done *Installed) (self string, others []string, err error) {
 	text, _ := readText(m.path(settingsName)) // missingFiles reports a problem with this file
@@ -127,7 +135,9 @@ func (m *Machine) identify(ctx context.Context, d *directory, host string, membe
 		return "", nil, err
 	}
 	d.addMachines(self)
-	if installed.Cluster.Advertise == self { // the directory may be an old copy
+	// If this node was installed before, keep the machines that it already knows. The setup
+	// directory may be an outdated copy.
+	if installed.Cluster.Advertise == self {
 		d.addMachines(installed.Cluster.Join...)
 	}
 
@@ -146,7 +156,9 @@ func (m *Machine) identify(ctx context.Context, d *directory, host string, membe
 	}
 
 	done.Node = nodeName(self, others)
-	if installed.Cluster.Advertise == self { // a node keeps its name when a machine with a similar one joins
+	// Keep the name of an installed node. nodeName would choose a different one after a machine
+	// with a similar host name has joined.
+	if installed.Cluster.Advertise == self {
 		done.Node = cmp.Or(installed.Cluster.NodeName, done.Node)
 	}
 	d.files[settingsName] += fmt.Sprintf("\n# This machine, from \"modmirror install\".\nnode-id: %q\nadvertise: %q\n",
@@ -155,7 +167,8 @@ func (m *Machine) identify(ctx context.Context, d *directory, host string, membe
 	return self, others, err
 }
 
-// checkOtherFiles checks the files that the settings name outside /etc/modmirror.
+// checkOtherFiles verifies that configured files outside /etc/modmirror exist and are readable by
+// the service.
 func (m *Machine) checkOtherFiles(ctx context.Context, d *directory) error {
 	for _, file := range d.config.Files() {
 		// Install or systemd creates these files before the node starts.
@@ -178,19 +191,23 @@ func (m *Machine) checkOtherFiles(ctx context.Context, d *directory) error {
 // start starts the node and the timers.
 func (m *Machine) start(ctx context.Context, d *directory, isFirst bool) error {
 	err := m.Start(ctx)
-	if len(d.timers) > 0 { // also after an error, because a slow node may still join by itself
+	// Start the timers even after an error, because a slow node may still join the cluster later.
+	if len(d.timers) > 0 {
 		err = cmp.Or(err, m.StartTimers(ctx, d.timers))
 	}
 
-	if err != nil && isFirst { // a second run no longer knows that it is on the first machine
+	// Give the instructions for the first machine now. A second run will find the cluster already
+	// created, and will not print them.
+	if err != nil && isFirst {
 		err = fmt.Errorf("%w\nThe cluster exists, and %s now belongs to it: keep a copy in a safe place. "+
 			"Mend the cause, and run this command again. Then copy the directory to any other machines", err, d.path)
 	}
 	return err
 }
 
-// compareWithCluster adds the members of the running cluster to "join", and warns if its policy is
-// not that of d. It applies no policy, because an old copy of the directory would undo later rules.
+// compareWithCluster adds the members of the running cluster to "join", and warns if the cluster's
+// policy differs from the one in the setup directory. It does not apply that policy, because an
+// outdated copy of the directory would undo later changes.
 func (m *Machine) compareWithCluster(ctx context.Context, d *directory, done *Installed) error {
 	cluster, err := m.Ask(ctx)
 	if err != nil {
@@ -233,8 +250,8 @@ func (d *directory) findAddress(ctx context.Context, host string) (string, error
 	return address, nil
 }
 
-// addressOf returns the address of a machine's internal port. For a machine in "join", the name of
-// its node is enough.
+// addressOf returns the address of a machine's internal port. A machine listed in "join" may also
+// be given by its short node name.
 func (d *directory) addressOf(host string) (string, error) {
 	c := d.config.Cluster
 	_, port, err := net.SplitHostPort(c.PeerAddress())
@@ -252,7 +269,8 @@ func (d *directory) addressOf(host string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// nodeName returns the first label of self's host, or the whole host if that label is ambiguous.
+// nodeName derives a node's name from its address: "a.example.com:3001" becomes "a". It returns the
+// whole host if that is an IP address, or if another node would get the same name.
 func nodeName(self string, others []string) string {
 	host := hostOf(self)
 	label, _, _ := strings.Cut(host, ".")

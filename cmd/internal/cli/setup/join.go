@@ -11,11 +11,12 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// A node with an empty disk finds its cluster through "join". Install adds each machine that it
-// learns of, so that any of them can be replaced later, also the first.
+// A node with an empty disk finds its cluster through the "join" setting. Install adds every
+// machine that it learns about to that list, so that any machine, even the first, can be replaced
+// later.
 
-// withJoin returns the text of settings with another list of machines. The other settings keep
-// their lines and comments. A text without a line that begins with "join" stays as it is.
+// withJoin replaces the "join" list in the text of a settings file, preserving all other settings
+// and their comments. If there is no top-level "join" key, it returns the text unchanged.
 func withJoin(text string, addresses []string) string {
 	var doc yaml.Node
 	if yaml.Unmarshal([]byte(text), &doc) != nil || len(doc.Content) == 0 {
@@ -25,7 +26,8 @@ func withJoin(text string, addresses []string) string {
 	lines := slices.Collect(strings.Lines(text))
 	top := doc.Content[0].Content // keys and values, alternating
 	at := slices.IndexFunc(top, func(n *yaml.Node) bool { return n.Value == "join" && n.Column == 1 })
-	if at < 0 || top[len(top)-1].Line > len(lines) { // YAML also counts other line breaks than \n
+	// YAML recognizes line breaks other than \n, so its line numbers can exceed len(lines).
+	if at < 0 || top[len(top)-1].Line > len(lines) {
 		return text
 	}
 
@@ -45,13 +47,13 @@ func withJoin(text string, addresses []string) string {
 	return strings.Join(slices.Replace(lines, top[at].Line-1, end, list), "")
 }
 
-// isBlank reports whether a line of YAML has at most a comment.
+// isBlank reports whether a line of YAML is empty or contains only a comment.
 func isBlank(line string) bool {
 	line = strings.TrimSpace(line)
 	return line == "" || line[0] == '#'
 }
 
-// addMachines adds the addresses that "join" lacks. It writes no file.
+// addMachines appends the addresses to the in-memory "join" list, skipping duplicates.
 func (d *directory) addMachines(addresses ...string) {
 	join := &d.config.Cluster.Join
 	for _, address := range addresses {
@@ -65,7 +67,8 @@ func (d *directory) addMachines(addresses ...string) {
 	}
 }
 
-// dropUnconfirmed removes the machines that only --join has named, because they may be mistyped.
+// dropUnconfirmed removes the addresses that came only from the --join flag, since they may contain
+// typos.
 func (d *directory) dropUnconfirmed() {
 	if join := &d.config.Cluster.Join; len(*join) > d.known {
 		*join = (*join)[:d.known]
@@ -81,7 +84,8 @@ func (d *directory) added() (hosts []string) {
 	return hosts
 }
 
-// onlyAddsMachines reports whether the settings of d are the installed ones with more machines.
+// onlyAddsMachines reports whether the new settings differ from the installed ones only by
+// additional entries in "join".
 func (d *directory) onlyAddsMachines(installed string) bool {
 	c, err := parseSettings(settingsName, installed)
 	isDropped := func(address string) bool { return !slices.Contains(d.config.Cluster.Join, address) }
@@ -90,7 +94,8 @@ func (d *directory) onlyAddsMachines(installed string) bool {
 		withJoin(installed, nil) == withJoin(d.files[settingsName], nil)
 }
 
-// installJoin updates the installed settings, which differ from those of d at most in "join".
+// installJoin rewrites the installed settings file if its "join" list is out of date. The caller
+// must have checked that nothing else differs.
 func (m *Machine) installJoin(d *directory) error {
 	have, err := readText(m.path(settingsName))
 	if err != nil || have == d.files[settingsName] {

@@ -11,20 +11,21 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-// question is one flag, and the prompt that asks for it. Both read an answer in the same way.
+// question describes one input of "modmirror init". It can be answered with a flag or at an
+// interactive prompt, and is parsed the same way in both cases.
 type question struct {
 	flag      string
-	text      string // the flag's help and the prompt; `word` names the value
+	text      string // help and prompt text; a `quoted` word is the value's placeholder
 	dependsOn string // the question applies only if this flag has a value
 	required  bool   // an answer is needed, if the question applies
 
-	value    *string // nil: the answer is a list
-	fallback string  // the default of value
+	value    *string // where a single answer is stored; nil if list is used instead
+	fallback string  // the default answer
 	yes, no  string  // the values to store if the operator answers "yes" or "no"
 
 	list    *[]string
-	split   func(string) []string // returns the items in one answer
-	keepsNo bool                  // an answer such as "none" stays in the list, and checkAll decides on it
+	split   func(string) []string // splits an answer into list items
+	keepsNo bool                  // if true, "none" is kept as an item for checkAll to validate
 
 	isPath   bool                 // the answer names a file on this machine
 	check    func(string) error   // validates the value, or each item; may be nil
@@ -119,7 +120,8 @@ func (q question) validateItem(item string) error {
 	return q.check(item)
 }
 
-// answerFlag is a question as a flag. A repeated flag adds to a list, and never drops an answer.
+// answerFlag adapts a question to the pflag.Value interface. Repeating the flag appends to a list.
+// For a single value, a conflicting repetition is an error.
 type answerFlag struct {
 	question
 	given map[string]bool

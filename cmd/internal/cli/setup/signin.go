@@ -17,13 +17,14 @@ func checkIssuer(s string) error {
 	return checkURL(s)
 }
 
-// cutClaim returns the two parts of groups=developers.
+// cutClaim splits a claim such as "groups=developers" into its name and value.
 func cutClaim(s string) (name, value string) {
 	name, value, _ = strings.Cut(s, "=")
 	return config.Unquote(name), config.Unquote(value)
 }
 
-// splitClaims splits groups=a,groups=b. It leaves any other comma to [checkClaim].
+// splitClaims splits a list that repeats one claim name, such as "groups=a,groups=b". Any other
+// input is returned whole, for [checkClaim] to validate.
 func splitClaims(s string) []string {
 	first, _ := cutClaim(s)
 	parts := strings.Split(s, ",")
@@ -35,7 +36,7 @@ func splitClaims(s string) []string {
 	return parts
 }
 
-// ldapName matches the name of a group in a directory, such as cn=dev,dc=example.
+// ldapName matches an LDAP distinguished name, such as "cn=dev,dc=example".
 var ldapName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(?i)(cn|ou|uid)=`)
 })
@@ -58,9 +59,9 @@ func checkClaim(s string) error {
 	return nil
 }
 
-// Claims turns groups=developers into {"groups": "developers"}. If all readers are chosen by their
-// Google Workspace (the claim hd), it adds that claim too. A private Google account can have a
-// company's email address.
+// Claims turns groups=developers into {"groups": "developers"}. If all readers are selected by
+// their Google Workspace domain (the "hd" claim), the result requires that claim too. An email
+// claim alone would be unsafe, because a personal Google account can use a company address.
 func (s SignIn) Claims(answer string) string {
 	var workspaces []string
 	for _, reader := range s.Readers {

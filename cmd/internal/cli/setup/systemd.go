@@ -24,7 +24,8 @@ const (
 	startWait   = 2 * time.Minute
 )
 
-// ThisMachine returns the machine of this process. It must have systemd and the package.
+// ThisMachine returns the local machine, which must run systemd and have the modmirror package
+// installed.
 func ThisMachine(template, actor string) (*Machine, error) {
 	unit := config.SystemUnit
 	if _, err := os.Stat(unit.Running); err != nil {
@@ -94,7 +95,8 @@ func startTimers(ctx context.Context, names []string) error {
 	return nil
 }
 
-// askCluster asks the node of the service about its cluster. It retries long enough for an election.
+// askCluster queries the local node for the cluster's members and policy. It retries long enough
+// for a leader election to finish.
 func askCluster(ctx context.Context) (Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

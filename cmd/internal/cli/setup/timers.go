@@ -15,9 +15,10 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-// Every machine runs the backup and the drill, so both continue if a machine is lost or replaced.
+// This file sets up systemd timers for the nightly backup and the weekly test restore (the
+// "drill"). Every machine runs both, so they continue if a machine is lost or replaced.
 
-// job describes the two systemd units of the backup or the drill.
+// job holds the template values for a systemd service and its timer.
 type job struct{ Name, Description, Calendar, Needs, Place, Arguments string }
 
 const keptNights = 14
@@ -29,7 +30,9 @@ func (a *Answers) jobs() []job {
 
 	place := backupPlace(a.Backup)
 	backup, drill := config.TimerJobs[0], config.TimerJobs[1]
-	keep := keptNights * max(3, len(a.Nodes)) // machines can share the disk, and one machine can grow to three
+	// Several machines may back up to the same disk, each adding one generation per night. Allow
+	// for at least three, since a single machine may later grow into a cluster.
+	keep := keptNights * max(3, len(a.Nodes))
 	return []job{
 		{Name: backup, Description: "Nightly backup of modmirror", Calendar: "01:00", Place: place,
 			Arguments: fmt.Sprintf("backup ${PLACE}/modmirror --keep %d --limit 100MB", keep)},
@@ -41,9 +44,12 @@ func (a *Answers) jobs() []job {
 // BackupDir returns the directory of the nightly backup, if a.Backup is set.
 func (a *Answers) BackupDir() string { return backupPlace(a.Backup) + "/modmirror" }
 
-// backupPlace returns the directory for the backup "modmirror", its lock and the drill's files.
+// backupPlace returns the parent directory of the backup. It holds the backup itself, in the
+// subdirectory "modmirror", as well as a lock file and the drill's temporary files.
 func backupPlace(answer string) string {
-	if place := path.Clean(answer); place != "/backup/modmirror" { // the manual's name for the backup itself
+	// The manual uses /backup/modmirror for the backup itself. If the operator enters that path,
+	// use its parent to avoid /backup/modmirror/modmirror.
+	if place := path.Clean(answer); place != "/backup/modmirror" {
 		return place
 	}
 	return "/backup"
@@ -96,7 +102,8 @@ var placeInUnit = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?m)^Environment=PLACE=(\S+)$`)
 })
 
-// backupWarnings returns a warning if this machine lacks a safe place for the backup.
+// backupWarnings returns a warning if the backup directory does not exist, or is on the same file
+// system as the node's data.
 func (d *directory) backupWarnings(ctx context.Context, dataDir string) []string {
 	m := placeInUnit().FindStringSubmatch(d.files[config.TimerJobs[0]+".service"])
 	if m == nil {
@@ -108,7 +115,8 @@ func (d *directory) backupWarnings(ctx context.Context, dataDir string) []string
 		return []string{"the nightly backup fails until " + place + " exists: create it, on a disk of another machine"}
 	}
 
-	out, _ := exec.CommandContext(ctx, "df", "--output=target", place, dataDir).Output() // the unit checks again
+	// An error from df can be ignored, because the systemd unit repeats this check.
+	out, _ := exec.CommandContext(ctx, "df", "--output=target", place, dataDir).Output()
 	if rows := strings.Split(string(out), "\n"); len(rows) > 2 && rows[1] == rows[2] {
 		return []string{place + " is on the disk of the node's data, and would be lost with it: mount another disk there"}
 	}
