@@ -24,6 +24,7 @@ func CrossAirGap(t *testing.T, medium string) {
 		cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}
 		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}
 	}
+
 	out, err := cmd.CombinedOutput()
 	if err != nil || !HasLine(string(out), "--- PASS: "+t.Name()) {
 		t.Fatalf("in a network namespace, which needs root or user namespaces: %v\n%s", err, out)
@@ -37,9 +38,11 @@ func BehindAirGap(t *testing.T) (medium string) {
 	if medium = os.Getenv(airGapVariable); medium == "" {
 		return ""
 	}
+
 	if err := raiseLoopback(); err != nil {
 		t.Fatal(err)
 	}
+
 	all, err := net.Interfaces()
 	for _, i := range all {
 		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0 {
@@ -58,6 +61,7 @@ func raiseLoopback() error {
 		return err
 	}
 	defer unix.Close(socket)
+
 	request, err := unix.NewIfreq("lo")
 	if err != nil {
 		return err

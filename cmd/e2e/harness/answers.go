@@ -24,6 +24,7 @@ func BodyOf(client *http.Client, url string) ([]byte, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s: %s: %.300s", url, resp.Status, b)
@@ -46,6 +47,7 @@ func (s *Site) HTML(p *Process, path string) (int, string) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
+
 	resp := s.Browse(ctx, p, path)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
@@ -63,6 +65,7 @@ func (s *Site) Browse(ctx context.Context, p *Process, path string) *http.Respon
 		s.T.Fatal(err)
 	}
 	req.Header.Set("Accept", "text/html")
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		s.T.Fatalf("%s: %v\n%s", path, err, p.Output())
@@ -74,15 +77,18 @@ func (s *Site) Browse(ctx context.Context, p *Process, path string) *http.Respon
 func Fetch(url string) (code int, body []byte, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer resp.Body.Close()
+
 	body, err = io.ReadAll(resp.Body)
 	return resp.StatusCode, body, err
 }

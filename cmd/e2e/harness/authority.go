@@ -61,6 +61,7 @@ func (a *Authority) issue(name string, until time.Time, hosts []string, further 
 	if err != nil {
 		a.t.Fatal(err)
 	}
+
 	tmpl := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: until,
 		DNSNames: append([]string{"localhost"}, hosts...), IPAddresses: append([]net.IP{net.IPv4(127, 0, 0, 1)}, further...),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}}
@@ -69,6 +70,7 @@ func (a *Authority) issue(name string, until time.Time, hosts []string, further 
 		tmpl.IsCA, tmpl.BasicConstraintsValid, tmpl.KeyUsage, tmpl.ExtKeyUsage = true, true, x509.KeyUsageCertSign, nil
 		parent, signer = tmpl, key
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, parent, key.Public(), signer)
 	if err != nil {
 		a.t.Fatal(err)
@@ -77,8 +79,10 @@ func (a *Authority) issue(name string, until time.Time, hosts []string, further 
 	if err != nil {
 		a.t.Fatal(err)
 	}
+
 	a.write(name+".key", &pem.Block{Type: "PRIVATE KEY", Bytes: priv})
 	a.write(name+".pem", &pem.Block{Type: "CERTIFICATE", Bytes: der})
+
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
 		a.t.Fatal(err)

@@ -34,6 +34,7 @@ func (b *Balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
+
 		resp, err := b.Client.Do(req)
 		if err != nil {
 			continue
@@ -43,9 +44,11 @@ func (b *Balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err != nil || resp.StatusCode == http.StatusServiceUnavailable && i < len(b.Urls)-1 {
 			continue
 		}
+
 		w.WriteHeader(resp.StatusCode)
 		_, _ = w.Write(body) // the client notices a truncated body
 		return
 	}
+
 	http.Error(w, "no node answers", http.StatusBadGateway)
 }

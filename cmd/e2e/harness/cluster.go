@@ -72,12 +72,14 @@ func (s *Cluster) AddNode() *Node {
 	s.T.Helper()
 	n := &Node{Name: fmt.Sprintf("n%d", len(s.Nodes)+1)}
 	n.Dir = filepath.Join(s.Dir, n.Name)
+
 	var err1, err2 error
 	n.Listen, err1 = FreeAddress()
 	n.Peer, err2 = FreeAddress()
 	if err1 != nil || err2 != nil {
 		s.T.Fatal(err1, err2)
 	}
+
 	s.Nodes = append(s.Nodes, n)
 	return n
 }
@@ -110,6 +112,7 @@ func (s *Cluster) LaunchWith(n *Node, args ...string) {
 	if err != nil {
 		s.T.Fatal(err)
 	}
+
 	n.Process = p
 	n.PID.Store(int64(p.Cmd.Process.Pid))
 	s.T.Cleanup(func() {
@@ -129,9 +132,11 @@ func (s *Cluster) Run(nodes ...*Node) {
 	if len(nodes) == 0 {
 		nodes = s.Nodes
 	}
+
 	for _, n := range nodes {
 		s.Launch(n)
 	}
+
 	for _, n := range nodes {
 		if err := n.WaitReady(60 * time.Second); err != nil {
 			s.T.Fatalf("%s: %v", n.Name, err)
@@ -178,6 +183,7 @@ func (s *Cluster) View(n *Node) cluster.View {
 	if n.At != nil {
 		return s.ViewByCommand(n)
 	}
+
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
 	v, err := (&client.Client{Peer: n.Peer, TokenFile: s.Token}).View(ctx)
@@ -192,6 +198,7 @@ func (s *Cluster) ViewByCommand(n *Node) (v cluster.View) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
+
 	cmd := n.Modmirror(ctx, s, "cluster", "status", "--json", "--peer", n.Peer, "--cluster-token-file", s.Token)
 	out, err := cmd.Output() // the command exits with 1 if there are problems
 	if jerr := json.Unmarshal(out, &v); jerr != nil {
@@ -265,6 +272,7 @@ func (s *Cluster) AwaitTiles(n *Node) {
 	behind := regexp.MustCompile(`(?m)^modmirror_sumdb_tiles_behind\S* [^0].*`)
 	var metrics []byte
 	var err error
+
 	s.Within(3*time.Minute, "tiles on "+n.Name, func() bool {
 		metrics, err = BodyOf(n.HTTP(), n.URL+"/metrics")
 		return err == nil && !behind.Match(metrics)
@@ -280,6 +288,7 @@ func (s *Cluster) Agree(n *Node) {
 				return false
 			}
 		}
+
 		// A test may have turned the upstream off. Nodes report that only after some seconds.
 		unexpected := func(p string) bool { return !strings.Contains(p, "its upstream is silent") }
 		return len(v.Nodes) > 0 && !slices.ContainsFunc(v.Problems, unexpected)

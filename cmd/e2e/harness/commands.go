@@ -16,10 +16,12 @@ func (s *Site) Modmirror(args ...string) (stdout, stderr string, err error) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), 2*time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, s.Bin, args...)
 	cmd.Env, cmd.Dir = s.Env(), s.Dir
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
+
 	err = cmd.Run()
 	return out.String(), errs.String(), err
 }
@@ -39,6 +41,7 @@ func (s *Site) Offline(args ...string) (string, error) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, s.Bin, args...)
 	cmd.Env = s.Env()
 	out, err := cmd.CombinedOutput()
@@ -78,6 +81,7 @@ func (s *Site) Command(args ...string) (string, int) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, s.Bin, args...)
 	cmd.Env = s.Env()
 	out, err := cmd.CombinedOutput()

@@ -44,10 +44,12 @@ func NewCompany(t *testing.T, size int) *Company {
 	t.Helper()
 	s := &Company{PolicySite: PolicySite{NewCluster(t, size)}, Vault: mirrortest.New()}
 	t.Cleanup(s.Vault.Close)
+
 	var err error
 	if s.Key, err = own.CreateKey(CompanyName, filepath.Join(s.Dir, "sumdb.key"), ""); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Source = append(s.Source, "--raft-profile", "lan")
 	s.Load()
 	return s
@@ -95,11 +97,13 @@ func (s *Company) Signed(p *Process) int64 {
 	if err != nil {
 		s.T.Fatal(err)
 	}
+
 	s.Becomes(p, CompanyDB+"/supported", http.StatusOK)
 	head, err := note.Open([]byte(s.Want(p, CompanyDB+"/latest", http.StatusOK)), note.VerifierList(verifier))
 	if err != nil {
 		s.T.Fatal(err)
 	}
+
 	tree, err := tlog.ParseTree([]byte(head.Text))
 	if err != nil {
 		s.T.Fatal(err)
@@ -129,6 +133,7 @@ func CompanyLogin(p *Process, token string) *Process {
 func CompanyGet(ctx context.Context, p *Process, path string, header ...string) (*http.Response, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.URL+path, nil)
 	if err != nil {
 		return nil, nil, err
@@ -136,6 +141,7 @@ func CompanyGet(ctx context.Context, p *Process, path string, header ...string) 
 	for pair := range slices.Chunk(header, 2) {
 		req.Header.Set(pair[0], pair[1])
 	}
+
 	resp, err := p.HTTP().Do(req)
 	if err != nil {
 		return nil, nil, err
@@ -178,6 +184,7 @@ func (s *Company) Laptop(proxy string, require []module.Version, env ...string) 
 func (l *CompanyLaptop) Run(args, want string, env ...string) error {
 	ctx, cancel := context.WithTimeout(l.t.Context(), 2*time.Minute)
 	defer cancel()
+
 	cmd := commandAt(ctx, l.At, "go", strings.Fields(args)...)
 	cmd.Dir, cmd.Env = filepath.Join(l.Home, "app"), slices.Concat(l.env, env)
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), want) {

@@ -22,6 +22,7 @@ func Tree(t *testing.T, dir string) map[string]string {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		b, err := os.ReadFile(path)
 		if err != nil {
 			return err
@@ -30,6 +31,7 @@ func Tree(t *testing.T, dir string) map[string]string {
 		if err != nil {
 			return err
 		}
+
 		name, _ := filepath.Rel(dir, path)
 		all[name] = fmt.Sprintf("%v %x", fi.ModTime(), sha256.Sum256(b))
 		return nil
@@ -78,6 +80,7 @@ func RotBlob(t *testing.T, file string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b = bytes.Clone(b)
 	b[len(b)/2] ^= 4
 	if err := errors.Join(os.WriteFile(file, b, 0o600), os.Chtimes(file, time.Time{}, fi.ModTime())); err != nil {

@@ -28,6 +28,7 @@ func (s *Cluster) Download(proxy, gomod string) (string, error) {
 	if err != nil {
 		s.T.Fatal(err)
 	}
+
 	if err := s.DownloadIn(dir, proxy, gomod, ""); err != nil {
 		return "", err
 	}
@@ -53,13 +54,16 @@ func (s *Cluster) DownloadAt(at place, dir, proxy, gomod, sums string) error {
 			return err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(s.T.Context(), 2*time.Minute)
 	defer cancel()
+
 	cmd := commandAt(ctx, at, "go", "mod", "download", "all")
 	cmd.Dir = dir
 	cmd.Env = append(s.Env(), "GOPATH="+filepath.Join(dir, "gopath"), "GOFLAGS=-modcacherw -mod=mod", "GOENV=off", "GOTOOLCHAIN=local",
 		"GOCACHE="+filepath.Join(dir, "cache"), "GOSUMDB="+s.DB.Key(), "GOPROXY="+proxy)
 	cmd.Env = append(cmd.Env, s.Client...)
+
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("go mod download: %v\n%s", err, out)
 	}

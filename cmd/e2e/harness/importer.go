@@ -61,6 +61,7 @@ func (s *MoveSite) Prints(cmd *exec.Cmd, code int, parts ...string) string {
 	if cmd.ProcessState.ExitCode() != code {
 		s.T.Fatalf("%s: %v, want exit code %d\n%s", cmd, err, code, out)
 	}
+
 	for _, part := range parts {
 		if !strings.Contains(string(out), part) {
 			s.T.Errorf("the output of %s lacks %q:\n%s", cmd, part, out)

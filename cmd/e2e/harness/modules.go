@@ -18,6 +18,7 @@ func (s *Site) AddRandom(r *rand.Rand, path string) module.Version {
 	_, _ = rand.NewChaCha8([32]byte{byte(r.Uint32()), byte(r.Uint32()), byte(r.Uint32())}).Read(data) // never fails
 	mod := fmt.Sprintf("module %s\n\ngo 1.21\n\n// %x\n", path, data[:len(data)%(8<<10)])             // small go.mod files are stored in the catalog
 	zip := mirrortest.Zip(m, map[string]string{"go.mod": mod, "data.bin": string(data)})
+
 	s.Upstream.AddZip(m, zip, []byte(mod), nil)
 	zipSum, modSum := s.Upstream.Sums(m)
 	s.DB.Add(m, zipSum, modSum)
@@ -38,6 +39,7 @@ func LoadModules(up *mirrortest.Upstream, db *sumdbtest.Database) error {
 	up.AddToolchain("go1.99.0")
 	up.Alias("example.com/hello", "main", "v1.1.0")
 	up.Alias("example.com/untagged", "latest", "v0.0.0-20240102030405-abcdef012345")
+
 	for _, m := range up.Versions() {
 		zip, mod := up.Sums(m)
 		db.Add(m, zip, mod)

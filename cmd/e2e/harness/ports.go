@@ -32,23 +32,27 @@ func FreeAddress() (string, error) {
 func FreePorts(n int) (int, error) {
 	ports.Lock()
 	defer ports.Unlock()
+
 	found := 0
 	for range portCount {
 		ports.next = (ports.next + 1) % portCount
 		if ports.next == 0 {
 			found = 0
 		}
+
 		port := firstPort + ports.next
 		reservation, err := net.ListenPacket("udp", loopback(port))
 		if err == nil {
 			ports.reserved = append(ports.reserved, reservation)
 		}
+
 		if err != nil || Listens(port) {
 			found = 0
 		} else if found++; found == n {
 			return port - n + 1, nil
 		}
 	}
+
 	return 0, errors.New("no free port on the loopback interface")
 }
 
@@ -60,6 +64,7 @@ func Listens(port int) bool {
 		return true
 	}
 	defer syscall.Close(fd)
+
 	_ = syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) // ignore closed connections
 	return syscall.Bind(fd, &syscall.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}}) != nil
 }

@@ -28,10 +28,12 @@ func StartProcess(bin, dir, logFile string, env, args []string) (*Process, error
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := Launch(bin, dir, logFile, addr, env, args)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := p.WaitReady(30 * time.Second); err != nil {
 		p.Kill()
 		return nil, err
@@ -51,17 +53,20 @@ func LaunchAt(at place, bin, dir, logFile, addr string, env, args []string) (*Pr
 		return nil, err
 	}
 	defer out.Close()
+
 	p := &Process{URL: "http://" + addr, log: logFile, Exited: make(chan struct{})}
 	if !slices.Contains(args, "--peer-listen") { // many nodes run on this machine at the same time
 		args = append([]string{"--peer-listen", "127.0.0.1:0"}, args...)
 	}
 	args = append([]string{"serve", "--listen", addr}, args...)
+
 	if at == nil {
 		p.Cmd = exec.Command(bin, args...)
 	} else {
 		p.Cmd, p.Client = at.Command(context.Background(), bin, args...), at.Client()
 	}
 	p.Cmd.Dir, p.Cmd.Env, p.Cmd.Stderr, p.Cmd.Stdout = dir, env, out, out
+
 	if err := p.Cmd.Start(); err != nil {
 		return nil, err
 	}
@@ -78,10 +83,12 @@ func (p *Process) WaitReady(limit time.Duration) error {
 	defer cancel()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		if status, _ := statusBy(ctx, p.HTTP(), p.URL+"/readyz"); status == http.StatusOK {
 			return nil
 		}
+
 		select {
 		case <-p.Exited:
 			return fmt.Errorf("modmirror serve ended: %v\n%s", p.Err, p.Output())
@@ -112,6 +119,7 @@ func (p *Process) Stop(limit time.Duration) error {
 	if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
+
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {

@@ -118,6 +118,7 @@ func (p *Project) Go(args ...string) (took time.Duration, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	for name, text := range p.files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			return 0, err

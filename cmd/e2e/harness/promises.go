@@ -44,9 +44,11 @@ type Said struct {
 func (l *Ledger) Note(path, from string, a Said) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
+
 	sum := sha256.Sum256(a.Body)
 	first, before := l.Said[path]
 	version, isInfo := strings.CutSuffix(path[strings.LastIndex(path, "/")+1:], ".info")
+
 	switch {
 	case isInfo && a.Code == http.StatusOK && string(a.Body) == `{"Version":"`+version+`"}`: // a substitute while the upstream is down
 	case a.Code == http.StatusOK && !l.Truth[path][sum]:

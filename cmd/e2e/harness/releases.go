@@ -36,6 +36,7 @@ func Release(t *testing.T, want string) (r OldRelease) {
 	if _, err := gitOutput("rev-parse", "HEAD"); err != nil {
 		t.Fatalf("this test builds older versions of modmirror, so it needs git and a clone with history: %v", err)
 	}
+
 	out, err := gitOutput("rev-parse", "--verify", "--quiet", want+"^{commit}")
 	if err != nil {
 		all, lerr := gitOutput("rev-list", "HEAD")
@@ -46,6 +47,7 @@ func Release(t *testing.T, want string) (r OldRelease) {
 		out = lines[len(lines)-1]
 		t.Logf("this checkout lacks commit %s, so the test uses %s and proves LESS; run git fetch --unshallow", want, out)
 	}
+
 	commit := strings.TrimSpace(string(out))
 	build, _ := oldBuilds.LoadOrStore(commit, sync.OnceValues(func() (string, error) { return buildCommit(commit) }))
 	bin, err := build.(func() (string, error))()
@@ -71,10 +73,12 @@ func buildCommit(commit string) (bin string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	dir := filepath.Join(binDir(), commit)
 	if err := errors.Join(os.Mkdir(dir, 0o755), untar(tree, dir)); err != nil {
 		return "", err
 	}
+
 	bin = filepath.Join(dir, "modmirror")
 	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-w -X main.version=old", "-o", bin, "./cmd/modmirror")
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
@@ -91,6 +95,7 @@ func untar(archive []byte, dir string) error {
 		return err
 	}
 	defer root.Close()
+
 	for tr := tar.NewReader(bytes.NewReader(archive)); ; {
 		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
@@ -102,6 +107,7 @@ func untar(archive []byte, dir string) error {
 		if h.Typeflag != tar.TypeReg {
 			continue
 		}
+
 		b, err := io.ReadAll(tr)
 		if err == nil {
 			err = root.MkdirAll(filepath.Dir(h.Name), 0o750)

@@ -74,6 +74,7 @@ func ProductSource(t *testing.T) string {
 			if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err
 			}
+
 			b, err := os.ReadFile(path)
 			all.Write(b)
 			return err

@@ -35,6 +35,7 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	if bin == "" {
 		t.Fatal("VERSITYGW does not name the server's binary; run make s3 or make bench")
 	}
+
 	address, err := FreeAddress()
 	if err != nil {
 		t.Fatal(err)
@@ -47,11 +48,13 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	if err := unix.Setxattr(dir, "user.probe", []byte("x"), 0); err != nil {
 		args = append(args, "--sidecar", t.TempDir())
 	}
+
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
+
 	cmd := exec.CommandContext(t.Context(), bin, append(args, dir)...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = []string{NoInternet, NoMetadata}, log, log
 	if err := cmd.Start(); err != nil {
@@ -64,6 +67,7 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	}) {
 		t.Fatalf("versitygw does not answer:\n%s", ReadFile(t, log.Name()))
 	}
+
 	keys := credentials.NewStaticV4(S3AccessKey, S3SecretKey, "")
 	admin, err := minio.New(address, &minio.Options{Creds: keys, Region: "us-east-1"})
 	if err == nil {
@@ -72,6 +76,7 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	env := buckettest.Env("http://"+address, S3AccessKey, S3SecretKey)
 	return &S3Server{Env: env, Admin: admin, PID: cmd.Process.Pid}
 }

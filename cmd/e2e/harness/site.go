@@ -106,9 +106,11 @@ func (s *Site) Refuses(args ...string) string {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), 30*time.Second)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, s.Bin, slices.Concat([]string{"serve", "--listen", "127.0.0.1:0", "--log-level", "error"}, s.Flags(), args)...)
 	cmd.Env = s.Env()
 	out, err := cmd.CombinedOutput()
+
 	text := strings.TrimSuffix(string(out), "\n")
 	if ctx.Err() != nil || err == nil || cmd.ProcessState.ExitCode() != 1 || strings.Contains(text, "\n") || !strings.HasPrefix(text, "modmirror: ") {
 		s.T.Errorf("modmirror serve: %v, %v; want exit code 1 and one line that says why:\n%s", err, context.Cause(ctx), out)
@@ -121,15 +123,18 @@ func (s *Site) Get(p *Process, path string) (int, string) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.URL+path, nil)
 	if err != nil {
 		s.T.Fatal(err)
 	}
+
 	resp, err := p.HTTP().Do(req)
 	if err != nil {
 		s.T.Fatalf("%s: %v\n%s", path, err, p.Output())
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		s.T.Fatalf("%s: %v", path, err)

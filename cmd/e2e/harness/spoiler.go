@@ -177,6 +177,7 @@ func (s *Spoiler) Counts() (requests, spoiled int) {
 func (s *Spoiler) choose(r *http.Request) Fault {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	url := r.URL.RequestURI()
 	s.requests++
 	s.asked[url]++
@@ -280,6 +281,7 @@ func (s *Spoiler) addPort(handler http.Handler, secure *tls.Config) (addr string
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	p := &port{addr: addr, handler: handler, secure: secure}
 	if err := p.open(); err != nil {
 		s.t.Fatal(err)

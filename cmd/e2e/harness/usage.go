@@ -16,6 +16,7 @@ func StatOf(pid int) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	i := strings.LastIndexByte(string(b), ')') // the name may contain any character
 	f := strings.Fields(string(b[i+1:]))
 	if len(f) < 15 {
@@ -33,6 +34,7 @@ func CPUOf(pids []int) (time.Duration, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		for _, field := range f[11:13] { // utime and stime
 			n, err := strconv.ParseInt(field, 10, 64)
 			if err != nil {
@@ -50,6 +52,7 @@ func Ticks() (total, idle float64) {
 	if err != nil {
 		return 0, 0
 	}
+
 	line, _, _ := strings.Cut(string(stat), "\n")
 	for i, f := range strings.Fields(line)[1:] {
 		n, err := strconv.ParseFloat(f, 64)
@@ -72,6 +75,7 @@ func MachineName() string {
 			cpu = strings.TrimLeft(line, "\t :")
 		}
 	}
+
 	if b, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
 		kernel = ", Linux " + strings.TrimSpace(string(b))
 	}
@@ -99,6 +103,7 @@ func StatusField(pid int, field string) (float64, error) {
 		return 0, err
 	}
 	defer f.Close()
+
 	for s := bufio.NewScanner(f); s.Scan(); {
 		if rest, ok := strings.CutPrefix(s.Text(), field+":"); ok {
 			return strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(rest, "kB")), 64)
