@@ -12,8 +12,9 @@ import (
 
 const airGapVariable = "TEST_AIR_GAP"
 
-// CrossAirGap runs the test t again, in a network namespace that has only loopback. There,
-// [BehindAirGap] returns medium, which is a directory.
+// CrossAirGap runs the current test again, in a network namespace that has only a loopback
+// interface. The directory medium stands in for the disk that is carried across the air gap. The
+// second run obtains it from [BehindAirGap].
 func CrossAirGap(t *testing.T, medium string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=20m")
@@ -32,7 +33,8 @@ func CrossAirGap(t *testing.T, medium string) {
 	t.Logf("in the network namespace:\n%s", out)
 }
 
-// BehindAirGap returns the medium of [CrossAirGap], or "" if the test runs outside.
+// BehindAirGap returns the directory that was passed to [CrossAirGap], or "" if the test is not
+// running inside the isolated namespace.
 func BehindAirGap(t *testing.T) (medium string) {
 	t.Helper()
 	if medium = os.Getenv(airGapVariable); medium == "" {

@@ -32,20 +32,22 @@ func NewAuthority(t *testing.T, dir string) *Authority {
 	return a
 }
 
-// Issue writes name.pem and name.key, for localhost and the further addresses.
+// Issue creates a certificate for localhost and any additional IP addresses, and writes it to
+// name.pem and name.key.
 func (a *Authority) Issue(name string, until time.Time, further ...net.IP) (*x509.Certificate, *ecdsa.PrivateKey) {
 	a.t.Helper()
 	return a.issue(name, until, nil, further)
 }
 
-// Server is [Authority.Issue] for a server of the test that also has further host names.
+// Server is like [Authority.Issue], but takes additional host names and returns a certificate that
+// a test server can use directly.
 func (a *Authority) Server(name string, hosts ...string) tls.Certificate {
 	a.t.Helper()
 	cert, key := a.issue(name, a.Cert.NotAfter, hosts, nil)
 	return tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key}
 }
 
-// Env returns the variables with which git and Go programs trust the authority, and no other one.
+// Env returns environment variables that make git and Go programs trust only this authority.
 func (a *Authority) Env() []string {
 	file, empty := filepath.Join(a.Dir, "ca.pem"), a.t.TempDir()
 	return []string{"SSL_CERT_FILE=" + file, "GIT_SSL_CAINFO=" + file, "SSL_CERT_DIR=" + empty, "GIT_SSL_CAPATH=" + empty}

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Balancer sends each request to the next node, as the files in deploy/balancer make nginx and
-// HAProxy do. It tries another node if one is unreachable, breaks off or answers 503.
+// Balancer is a round-robin load balancer that mimics the nginx and HAProxy configurations in
+// deploy/balancer. It tries another node if one is unreachable, truncates its response, or returns
+// 503.
 type Balancer struct {
 	nodes  []*Node
 	Urls   []string // URLs of the nodes; they never change
@@ -25,7 +26,7 @@ func (s *Cluster) Balance() *Balancer {
 	return b
 }
 
-// ServeHTTP makes the balancer a server, for clients that know one address.
+// ServeHTTP forwards the request to one of the nodes.
 func (b *Balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	at := int(b.Turn.Add(1))
 	for i := range b.Urls {

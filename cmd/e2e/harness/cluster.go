@@ -23,13 +23,13 @@ import (
 // Cluster is a cluster of processes on loopback in front of one upstream and its checksum database.
 type Cluster struct {
 	*Site
-	Token  string   // file with the secret
-	Source []string // flags that say where artifacts and records come from
+	Token  string   // path of the cluster token file
+	Source []string // flags that select the upstream and the checksum database
 	Client []string // environment of the go command
 	Nodes  []*Node
 }
 
-// Node is one node. Its addresses stay when it is restarted.
+// Node is a member of a test cluster. It keeps its addresses across restarts.
 type Node struct {
 	*Process // the current or last process
 	Name     string
@@ -39,13 +39,13 @@ type Node struct {
 	Via      string // address at which peers reach the node, if that is not Peer
 	Token    string // file with a token that differs from the cluster's
 	Bin      string // binary to run instead of the site's
-	At       place  // its machine, or nil for this one
+	At       place  // the machine that runs the node; nil means the local one
 	Extra    []string
 	Env      []string // in addition to the cluster's environment
 	PID      atomic.Int64
 }
 
-// NewCluster makes a cluster of size nodes that are not started.
+// NewCluster creates a cluster with the given number of nodes, without starting them.
 func NewCluster(t *testing.T, size int) *Cluster {
 	t.Helper()
 	s := &Cluster{Site: NewSite(t)}
@@ -67,7 +67,7 @@ func (s *Cluster) NewToken(name string) string {
 	return file
 }
 
-// AddNode names a further node, which is not started.
+// AddNode allocates a name, a directory and addresses for another node, without starting it.
 func (s *Cluster) AddNode() *Node {
 	s.T.Helper()
 	n := &Node{Name: fmt.Sprintf("n%d", len(s.Nodes)+1)}
@@ -93,7 +93,7 @@ func (s *Cluster) join() string {
 	return strings.Join(all, ",")
 }
 
-// Args is the command line of a node, the same at each start.
+// Args returns the command-line arguments for starting or restarting a node.
 func (s *Cluster) Args(n *Node) []string {
 	return slices.Concat([]string{"--data-dir", n.Dir, "--node-id", n.Name, "--peer-listen", n.Peer, "--bootstrap-expect", "3", "--join", s.join(),
 		"--cluster-token-file", cmp.Or(n.Token, s.Token), "--drain-delay", "0s"}, s.Source, n.Extra)
@@ -105,7 +105,7 @@ func (s *Cluster) Launch(n *Node) {
 	s.LaunchWith(n, s.Args(n)...)
 }
 
-// LaunchWith is [Cluster.Launch] with another command line.
+// LaunchWith is like [Cluster.Launch], but uses the given command-line arguments.
 func (s *Cluster) LaunchWith(n *Node, args ...string) {
 	s.T.Helper()
 	p, err := LaunchAt(n.At, cmp.Or(n.Bin, s.Bin), s.Dir, filepath.Join(s.Dir, n.Name+".log"), n.Listen, append(s.Env(), n.Env...), args)
@@ -126,7 +126,7 @@ func (s *Cluster) LaunchWith(n *Node, args ...string) {
 // Tail returns the last n bytes of s.
 func Tail(s string, n int) string { return s[max(0, len(s)-n):] }
 
-// Run starts nodes, all if none is named, and waits until they are ready.
+// Run starts the given nodes, or all nodes if none is given, and waits until they are ready.
 func (s *Cluster) Run(nodes ...*Node) {
 	s.T.Helper()
 	if len(nodes) == 0 {
@@ -144,7 +144,7 @@ func (s *Cluster) Run(nodes ...*Node) {
 	}
 }
 
-// Alive returns the nodes that run.
+// Alive returns the nodes that are running.
 func (s *Cluster) Alive() (out []*Node) {
 	for _, n := range s.Nodes {
 		if n.Process == nil {
@@ -193,7 +193,7 @@ func (s *Cluster) View(n *Node) cluster.View {
 	return v
 }
 
-// ViewByCommand is [Cluster.View] through modmirror cluster status.
+// ViewByCommand is like [Cluster.View], but always runs "modmirror cluster status".
 func (s *Cluster) ViewByCommand(n *Node) (v cluster.View) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
@@ -215,13 +215,14 @@ func (s *Cluster) Sees(n *Node, what string, ok func(cluster.View) bool) cluster
 	return v
 }
 
-// Await waits up to a minute until cond holds. Otherwise it ends the test and prints last.
+// Await waits up to a minute for cond to return true. On timeout, it fails the test and prints the
+// result of last().
 func (s *Cluster) Await(what string, cond func() bool, last func() string) {
 	s.T.Helper()
 	s.Within(time.Minute, what, cond, last)
 }
 
-// Within is [Cluster.Await] with another limit.
+// Within is like [Cluster.Await], but with a custom timeout.
 func (s *Cluster) Within(limit time.Duration, what string, cond func() bool, last func() string) {
 	s.T.Helper()
 	if !Poll(limit, cond) {
@@ -229,7 +230,7 @@ func (s *Cluster) Within(limit time.Duration, what string, cond func() bool, las
 	}
 }
 
-// Voters waits until every running node sees a leader and want voters, all alive.
+// Voters waits until every running node sees a leader and the given number of voters, all alive.
 func (s *Cluster) Voters(want int) {
 	s.T.Helper()
 	for _, n := range s.Alive() {
@@ -239,7 +240,8 @@ func (s *Cluster) Voters(want int) {
 	}
 }
 
-// Leader returns the running node that leads. A node may name a stopped leader for a moment.
+// Leader returns the current leader. Nodes may briefly report a leader that has been stopped, so it
+// waits until the reported one is running.
 func (s *Cluster) Leader() *Node {
 	s.T.Helper()
 	v := s.Sees(s.Alive()[0], "leader", func(v cluster.View) bool {
@@ -265,8 +267,9 @@ func (s *Cluster) AllSame() {
 	s.Agree(s.Alive()[0])
 }
 
-// AwaitTiles waits until n has fetched the tiles that it had to skip during a fault, because fsck
-// wants them. The pause between its tries grows to over a minute.
+// AwaitTiles waits until n has fetched the checksum database tiles that it skipped during an
+// outage, which fsck would report as missing. The timeout is long because the node's retry delay
+// grows to over a minute.
 func (s *Cluster) AwaitTiles(n *Node) {
 	s.T.Helper()
 	behind := regexp.MustCompile(`(?m)^modmirror_sumdb_tiles_behind\S* [^0].*`)

@@ -24,22 +24,24 @@ import (
 	"modmirror/sumdb/sumdbtest"
 )
 
-// The company's checksum database. Its name has a path, which is the harder case for the router.
+// Names used by a [Company]. The name of its checksum database includes a path, because that is the
+// harder case for the HTTP router.
 const (
 	CompanyName = "sum.company.test/go"
 	CompanyDB   = "/sumdb/" + CompanyName
-	CompanyHost = "corp.example.test" // of the private modules in Company.Vault
+	CompanyHost = "corp.example.test" // host name of the private modules in Company.Vault
 )
 
-// Company is a site with a signing key, and a proxy that has private modules.
+// Company is a site with a signing key and a second module proxy, Vault, which serves private
+// modules.
 type Company struct {
 	PolicySite
 	Key   *own.Key
 	Vault *mirrortest.Upstream
 }
 
-// NewCompany creates a company with size nodes, and starts none. A test of a single mirror passes
-// 0, and calls [Site.Start].
+// NewCompany creates a company with the given number of nodes, without starting them. To test a
+// single mirror, pass 0 and call [Site.Start].
 func NewCompany(t *testing.T, size int) *Company {
 	t.Helper()
 	s := &Company{PolicySite: PolicySite{NewCluster(t, size)}, Vault: mirrortest.New()}
@@ -58,8 +60,9 @@ func NewCompany(t *testing.T, size int) *Company {
 // KeyFlag returns the flag that gives a node the signing key.
 func (s *Company) KeyFlag() string { return "--own-sumdb-key-file=" + s.Key.File }
 
-// PrivateFlag returns a --config flag with private entries: more, and two for the vault. The
-// modules below "open" need no token.
+// PrivateFlag writes a configuration file and returns the --config flag for it. Its "private"
+// setting contains the given entries, followed by two for s.Vault. Modules under CompanyHost/open
+// can be read without a token.
 func (s *Company) PrivateFlag(more ...string) string {
 	entries := append(more, fmt.Sprintf("{match: %s, upstream: %q}", CompanyHost, s.Vault.URL()),
 		fmt.Sprintf("{match: %s/open, upstream: %q, read: anyone}", CompanyHost, s.Vault.URL()))
@@ -76,12 +79,12 @@ func (s *Company) AddPublic(name string) module.Version {
 	return s.Add(CompanyArchive("example.com/" + name))
 }
 
-// AddPrivate adds a module below [CompanyHost] to the vault.
+// AddPrivate adds a module under [CompanyHost] to the private proxy.
 func (s *Company) AddPrivate(name string) module.Version {
 	return s.Vault.Add(CompanyArchive(CompanyHost + "/" + name))
 }
 
-// Record returns the go.sum lines of a version in the upstream or the vault.
+// Record returns the go.sum lines of a public or private module version.
 func (s *Company) Record(m module.Version) string {
 	zip, mod := s.Upstream.Sums(m)
 	if zip == "" {
@@ -90,7 +93,7 @@ func (s *Company) Record(m module.Version) string {
 	return sumdbtest.Text(m, zip, mod)
 }
 
-// Signed returns the number of records in the newest head of p.
+// Signed returns the number of records in the latest signed tree head served by p.
 func (s *Company) Signed(p *Process) int64 {
 	s.T.Helper()
 	verifier, err := note.NewVerifier(s.Key.Verifier)
@@ -111,13 +114,14 @@ func (s *Company) Signed(p *Process) int64 {
 	return tree.N
 }
 
-// AwaitSigned waits until the newest head of p has this number of records.
+// AwaitSigned waits until the latest signed tree head served by p has the given number of records.
 func (s *Company) AwaitSigned(p *Process, records int64) {
 	s.T.Helper()
 	s.Await(fmt.Sprint("head of ", records, " records"), func() bool { return s.Signed(p) == records }, func() string { return fmt.Sprint("it has ", s.Signed(p)) })
 }
 
-// Reader returns a new token of the single mirror.
+// Reader creates a token on the single-node mirror that may read the modules matching the given
+// pattern.
 func (s *Company) Reader(name, right string) string {
 	s.T.Helper()
 	return strings.TrimSpace(s.Does("token", "add", name, "--read", right, "--data-dir", s.Data))
@@ -128,8 +132,8 @@ func CompanyLogin(p *Process, token string) *Process {
 	return &Process{URL: strings.Replace(p.URL, "://", "://any:"+token+"@", 1), Client: p.Client, log: p.log}
 }
 
-// CompanyGet sends a GET request with header, which is pairs of name and value. Any goroutine may
-// call it.
+// CompanyGet sends a GET request. Headers are given as alternating names and values. It may be
+// called from any goroutine.
 func CompanyGet(ctx context.Context, p *Process, path string, header ...string) (*http.Response, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -155,32 +159,38 @@ func CompanyGet(ctx context.Context, p *Process, path string, header ...string) 
 type CompanyLaptop struct {
 	t    *testing.T
 	Home string
-	At   place // its machine, or nil for this one
+	At   place // the machine that runs the commands; nil means the local one
 	env  []string
 }
 
-// Laptop returns a client whose only Go settings are GOPROXY, GOSUMDB and env. It has the site's netrc and trusts its authority.
+// Laptop returns a client whose only Go settings are GOPROXY, GOSUMDB and the variables in env. It
+// uses the site's netrc file and trusts its certificate authority.
 func (s *Company) Laptop(proxy string, require []module.Version, env ...string) *CompanyLaptop {
 	s.T.Helper()
 	l := &CompanyLaptop{t: s.T, Home: s.T.TempDir()}
 	l.env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + l.Home, NoInternet, "NETRC=" + filepath.Join(s.Dir, "netrc"),
 		"SSL_CERT_FILE=" + filepath.Join(s.Dir, "ca.pem"), "GOPROXY=" + proxy, "GOSUMDB=" + s.Key.Verifier}, env...)
-	gomod := "module app\n\ngo 1.16\n" // not pruned, so the go command reads every go.mod of the graph
+
+	// Go 1.16 has no module graph pruning, so the go command reads every go.mod in the graph.
+	gomod := "module app\n\ngo 1.16\n"
 	for _, m := range require {
 		gomod += "require " + m.Path + " " + m.Version + "\n"
 	}
-	// Telemetry starts a process that writes into the home directory after the go command has ended.
+
+	// Turn telemetry off. Its process would write to the home directory after the go command exits.
 	for name, text := range map[string]string{"app/go.mod": gomod, ".config/go/telemetry/mode": "off"} {
 		name = filepath.Join(l.Home, name)
 		if err := cmp.Or(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte(text), 0o600)); err != nil {
 			s.T.Fatal(err)
 		}
 	}
-	s.T.Cleanup(func() { _ = exec.Command("chmod", "-R", "u+w", l.Home).Run() }) // the module cache is read-only; TempDir reports a failure
+
+	// Make the read-only module cache removable. If that fails, TempDir's cleanup reports it.
+	s.T.Cleanup(func() { _ = exec.Command("chmod", "-R", "u+w", l.Home).Run() })
 	return l
 }
 
-// Run runs the go command, which must succeed and print want.
+// Run runs the go command, and returns an error unless it succeeds and its output contains want.
 func (l *CompanyLaptop) Run(args, want string, env ...string) error {
 	ctx, cancel := context.WithTimeout(l.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -201,8 +211,8 @@ func (l *CompanyLaptop) Download() error {
 	return l.Run("mod verify", "all modules verified")
 }
 
-// DownloadWithToolchain also switches to the upstream's toolchain. If the toolchain is for another
-// system, it is only downloaded and verified.
+// DownloadWithToolchain is like Download, but also switches to the toolchain that the upstream
+// serves. If that toolchain is for another platform, it is only downloaded and verified.
 func (l *CompanyLaptop) DownloadWithToolchain() error {
 	if err := l.Download(); err != nil {
 		return err

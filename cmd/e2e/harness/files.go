@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Tree lists the files below dir with their sizes, times and digests.
+// Tree maps each file under dir to its modification time and SHA-256 digest.
 func Tree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -41,7 +41,7 @@ func Tree(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// SomeBlob returns the file of the largest blob below dir.
+// SomeBlob returns the path of the largest blob in a data directory.
 func SomeBlob(t *testing.T, dir string) (path string) {
 	t.Helper()
 	var most int64
@@ -54,7 +54,7 @@ func SomeBlob(t *testing.T, dir string) (path string) {
 	return path
 }
 
-// StoredBlobs returns the files of all blobs in a data directory, in the order of their names.
+// StoredBlobs returns the paths of all blobs in a data directory, in lexical order.
 func StoredBlobs(t *testing.T, data string) (files []string) {
 	t.Helper()
 	err := filepath.WalkDir(filepath.Join(data, "blobs"), func(path string, d fs.DirEntry, err error) error {
@@ -69,7 +69,7 @@ func StoredBlobs(t *testing.T, data string) (files []string) {
 	return files
 }
 
-// RotBlob flips a bit of a blob as a failing disk does, without a sign that the file was written.
+// RotBlob simulates bit rot: it flips one bit of a blob and preserves the modification time.
 func RotBlob(t *testing.T, file string) {
 	t.Helper()
 	fi, err := os.Stat(file)

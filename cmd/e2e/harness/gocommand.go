@@ -36,12 +36,14 @@ func (s *Cluster) Download(proxy, gomod string) (string, error) {
 	return string(sum), err
 }
 
-// DownloadIn is [Cluster.Download] in dir. It first writes sums to go.sum, unless sums is empty.
+// DownloadIn is like [Cluster.Download], but runs in dir. If sums is not empty, it is written to
+// go.sum first.
 func (s *Cluster) DownloadIn(dir, proxy, gomod, sums string) error {
 	return s.DownloadAt(nil, dir, proxy, gomod, sums)
 }
 
-// DownloadAt is [Cluster.DownloadIn] on another machine, or on this one if at is nil.
+// DownloadAt is like [Cluster.DownloadIn], but runs on the given machine, or locally if that is
+// nil.
 func (s *Cluster) DownloadAt(at place, dir, proxy, gomod, sums string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err

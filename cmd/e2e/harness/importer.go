@@ -54,7 +54,8 @@ func (s *MoveSite) Program(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Prints runs cmd, which must exit with code and print all parts.
+// Prints runs cmd and returns its output. It fails the test unless the exit code matches and the
+// output contains all the given strings.
 func (s *MoveSite) Prints(cmd *exec.Cmd, code int, parts ...string) string {
 	s.T.Helper()
 	out, err := cmd.CombinedOutput()

@@ -15,8 +15,8 @@ func commandAt(ctx context.Context, at place, name string, args ...string) *exec
 	return at.Command(ctx, name, args...)
 }
 
-// Named is this machine with other lines in /etc/hosts.
-type Named string // a file with the lines
+// Named is the local machine with a custom /etc/hosts.
+type Named string // path of the replacement hosts file
 
 // Command returns a command that sees the file as /etc/hosts.
 func (hosts Named) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
@@ -30,5 +30,5 @@ func (Named) Client() *http.Client { return http.DefaultClient }
 // place is another machine, whose processes do not share the loopback interface of this one.
 type place interface {
 	Command(ctx context.Context, name string, args ...string) *exec.Cmd
-	Client() *http.Client // on that machine
+	Client() *http.Client // returns a client that connects from that machine
 }

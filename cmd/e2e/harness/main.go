@@ -1,7 +1,7 @@
 // Package harness runs real modmirror processes for tests. A [Site] is a fake upstream with its
-// checksum database and one mirror in front of them. A [Cluster] has several nodes. A [Company] adds
-// private modules, tokens and an own checksum database. In a [SpoiledSite], the sources fail now
-// and then.
+// checksum database and one mirror in front of them. A [Cluster] has several nodes. A [Company]
+// adds private modules, tokens and its own checksum database. In a [SpoiledSite], the upstreams
+// fail intermittently.
 //
 // A package that starts processes calls [Main] from its TestMain.
 package harness
@@ -21,7 +21,8 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 )
 
-// These variables name the only directories in which the nodes and commands of a test look for each other.
+// These environment variables replace the system directories in which commands look for running
+// nodes, so that a test finds only its own nodes.
 const (
 	RunningPlaceVariable = "TEST_RUNNING_PLACE"
 	SystemDataVariable   = "TEST_SYSTEM_DATA"
@@ -37,18 +38,20 @@ func init() {
 	}
 }
 
-// Main runs the tests with a command modmirror first in PATH. That command is the test binary itself,
-// which then calls program. So the processes have the build tags and the race detector of the tests.
+// Main runs the tests with a "modmirror" command at the front of PATH. That command is the test
+// binary itself, which calls program when invoked under this name. Subprocesses therefore share the
+// tests' build tags and race detector setting.
 func Main(m *testing.M, program func()) {
-	// This runs in each such process too, whatever environment the test has given it.
+	// Disable cloud credential lookups. Every modmirror subprocess runs this code too, so it
+	// applies regardless of the environment that a test passes.
 	name, value, _ := strings.Cut(NoMetadata, "=")
 	if err := errors.Join(os.Setenv(name, value), os.Unsetenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"),
 		os.Unsetenv("AWS_CONTAINER_CREDENTIALS_FULL_URI")); err != nil {
 		panic(err)
 	}
 
-	// Tests of processes mostly wait, so a small machine runs more of them than it has processors.
-	// The flags are parsed later, so -parallel still decides.
+	// These tests mostly wait for subprocesses, so run at least four in parallel even on a small
+	// machine. Flags are parsed later, so an explicit -parallel takes precedence.
 	if err := flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))); err != nil {
 		panic(err)
 	}

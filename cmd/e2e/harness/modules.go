@@ -11,18 +11,20 @@ import (
 	"modmirror/sumdb/sumdbtest"
 )
 
-// AddRandom gives the upstream and the database a module with up to 64 KiB that cannot be compressed.
+// AddRandom adds a module with up to 64 KiB of random data to the upstream and the checksum
+// database.
 func (s *Site) AddRandom(r *rand.Rand, path string) module.Version {
 	m := module.Version{Path: path, Version: "v1.0.0"}
 	data := make([]byte, 1+r.IntN(64<<10))
 	_, _ = rand.NewChaCha8([32]byte{byte(r.Uint32()), byte(r.Uint32()), byte(r.Uint32())}).Read(data) // never fails
-	mod := fmt.Sprintf("module %s\n\ngo 1.21\n\n// %x\n", path, data[:len(data)%(8<<10)])             // small go.mod files are stored in the catalog
+	// Vary the size of go.mod too, but keep it small enough to be stored in the catalog.
+	mod := fmt.Sprintf("module %s\n\ngo 1.21\n\n// %x\n", path, data[:len(data)%(8<<10)])
 	zip := mirrortest.Zip(m, map[string]string{"go.mod": mod, "data.bin": string(data)})
 
 	s.Upstream.AddZip(m, zip, []byte(mod), nil)
 	zipSum, modSum := s.Upstream.Sums(m)
 	s.DB.Add(m, zipSum, modSum)
-	s.DB.Grow(r.IntN(40)) // tiles have to be fetched, too
+	s.DB.Grow(r.IntN(40)) // add filler records, so that the mirror must fetch new tiles
 	return m
 }
 
@@ -48,5 +50,6 @@ func LoadModules(up *mirrortest.Upstream, db *sumdbtest.Database) error {
 	return nil
 }
 
-// DatabaseName is the name of the scripts' checksum database. There is no such host: it is reached through the upstream.
+// DatabaseName is the name of the fake checksum database. No such host exists, so the database is
+// reached through the upstream.
 const DatabaseName = "sum.example.com/scripts"

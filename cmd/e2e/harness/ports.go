@@ -9,13 +9,14 @@ import (
 	"syscall"
 )
 
-// Tests take their ports from below the range that the system gives to outgoing connections.
+// Tests use ports below the ephemeral range, to avoid collisions with outgoing connections.
 const firstPort, portCount = 20_000, 10_000
 
 // ports are the TCP ports that this process has handed out.
 //
-// A node binds its port some time after the test has chosen it, and again after each restart. To keep
-// other test processes away meanwhile, this process binds the UDP port of the same number until it exits.
+// A node binds its port some time after the test has chosen it, and again after each restart. To
+// reserve the port against other test processes, this process holds the UDP port with the same
+// number until it exits.
 var ports = struct {
 	sync.Mutex
 	next     int
@@ -28,7 +29,7 @@ func FreeAddress() (string, error) {
 	return loopback(port), err
 }
 
-// FreePorts returns the first of n consecutive ports, each free as with [FreeAddress].
+// FreePorts reserves n consecutive free ports and returns the first one.
 func FreePorts(n int) (int, error) {
 	ports.Lock()
 	defer ports.Unlock()
@@ -56,8 +57,9 @@ func FreePorts(n int) (int, error) {
 	return 0, errors.New("no free port on the loopback interface")
 }
 
-// Listens reports whether a process listens on a loopback port. The probe binds and does not listen:
-// a child that is being started inherits the socket until its exec, and a listener would block the port.
+// Listens reports whether a process is listening on a loopback port. It probes with bind but not
+// listen, because a concurrently forked child inherits the socket until it calls exec. An inherited
+// listener would block the port.
 func Listens(port int) bool {
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
 	if err != nil {

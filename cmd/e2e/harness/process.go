@@ -15,14 +15,14 @@ import (
 // Process is one `modmirror serve` in a process of its own.
 type Process struct {
 	URL    string
-	Client *http.Client // the client that reaches the process; nil: the default one
+	Client *http.Client // client for requests to the process; nil means the default
 	Cmd    *exec.Cmd
 	log    string        // file with its standard error
 	Exited chan struct{} // closed when the process has ended
 	Err    error         // how the process ended; read after Exited is closed
 }
 
-// StartProcess runs bin serve with args on a free loopback port, and returns when /readyz says 200.
+// StartProcess runs "modmirror serve" on a free loopback port, and waits until /readyz returns 200.
 func StartProcess(bin, dir, logFile string, env, args []string) (*Process, error) {
 	addr, err := FreeAddress()
 	if err != nil {
@@ -41,12 +41,12 @@ func StartProcess(bin, dir, logFile string, env, args []string) (*Process, error
 	return p, nil
 }
 
-// Launch runs bin serve with args at addr, and does not wait until it is ready.
+// Launch starts "modmirror serve" listening on addr, without waiting for it to become ready.
 func Launch(bin, dir, logFile, addr string, env, args []string) (*Process, error) {
 	return LaunchAt(nil, bin, dir, logFile, addr, env, args)
 }
 
-// LaunchAt is [Launch] on another machine, or on this one if at is nil.
+// LaunchAt is like [Launch], but runs on the given machine, or locally if that is nil.
 func LaunchAt(at place, bin, dir, logFile, addr string, env, args []string) (*Process, error) {
 	out, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -55,7 +55,7 @@ func LaunchAt(at place, bin, dir, logFile, addr string, env, args []string) (*Pr
 	defer out.Close()
 
 	p := &Process{URL: "http://" + addr, log: logFile, Exited: make(chan struct{})}
-	if !slices.Contains(args, "--peer-listen") { // many nodes run on this machine at the same time
+	if !slices.Contains(args, "--peer-listen") { // the default port would collide with other tests
 		args = append([]string{"--peer-listen", "127.0.0.1:0"}, args...)
 	}
 	args = append([]string{"serve", "--listen", addr}, args...)
@@ -77,7 +77,7 @@ func LaunchAt(at place, bin, dir, logFile, addr string, env, args []string) (*Pr
 	return p, nil
 }
 
-// WaitReady asks /readyz until it says 200, the process ends, or the time is up.
+// WaitReady polls /readyz until it returns 200, the process exits, or the timeout expires.
 func (p *Process) WaitReady(limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -110,11 +110,11 @@ func (p *Process) Output() string {
 
 // Kill sends SIGKILL, and waits until the process has ended.
 func (p *Process) Kill() {
-	_ = p.Cmd.Process.Kill() // it may have ended
+	_ = p.Cmd.Process.Kill() // the process may have exited already
 	<-p.Exited
 }
 
-// Stop drains the process and reports how it ended.
+// Stop shuts the process down gracefully with SIGTERM, and returns its exit error.
 func (p *Process) Stop(limit time.Duration) error {
 	if err := p.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		return err

@@ -20,8 +20,8 @@ import (
 // publicModules is the number of public modules in a project. They form a tree of depth 3.
 const publicModules = 20
 
-// reuseAfter is the number of projects after which a repository gets a new tag. A node remembers
-// the tags for 5 seconds, and that many builds take longer.
+// reuseAfter is the number of projects after which a git repository is reused with a new tag. Nodes
+// cache tags for 5 seconds, and this many builds take long enough for that cache to expire.
 const reuseAfter = 25
 
 // Project is a program that builds through a [SpoiledSite]. Any goroutine may call its methods.
@@ -29,14 +29,14 @@ type Project struct {
 	Root module.Version // the public module that requires all other public ones
 
 	ctx   context.Context
-	dir   string // has a directory for each running command
+	dir   string // parent of the commands' temporary directories
 	env   []string
 	files map[string]string
 }
 
-// NewProject publishes versions that the mirror has never seen, and returns a project that needs
-// them. With private modules, it also needs two repositories. Both are new, but after some
-// projects the second is an old one with a new tag.
+// NewProject publishes versions that the mirror has never seen, and returns a project that requires
+// them. If private modules are enabled, the project also requires two git repositories. One is
+// always new. The other is reused, with a new tag, every [reuseAfter] projects.
 func (s *SpoiledSite) NewProject() *Project {
 	s.T.Helper()
 	s.projects++
@@ -78,11 +78,11 @@ func (s *SpoiledSite) addTree(i int, version string) module.Version {
 	s.Upstream.AddZip(m, mirrortest.Zip(m, files), []byte(files["go.mod"]), nil)
 	zip, mod := s.Upstream.Sums(m)
 	s.DB.Add(m, zip, mod)
-	s.DB.Grow(s.random.IntN(40)) // so the records are in several tiles
+	s.DB.Grow(s.random.IntN(40)) // add filler, to spread the records over several tiles
 	return m
 }
 
-// addTag tags a new commit in a repository of the git host. It creates a missing repository.
+// addTag tags a new commit in a repository on the git host, creating the repository if necessary.
 func (s *SpoiledSite) addTag(repo, version string) module.Version {
 	s.T.Helper()
 	m := module.Version{Path: gitHost + "/" + repo, Version: version}
@@ -99,7 +99,8 @@ func (s *SpoiledSite) addTag(repo, version string) module.Version {
 
 // sourceFiles returns the files of a module that imports each module that it requires.
 func sourceFiles(path string, require []module.Version) map[string]string {
-	mod, code := "module "+path+"\n\ngo 1.16\n", "package lib\n" // not pruned, so each go.mod is read
+	// Go 1.16 has no module graph pruning, so the go command reads every go.mod.
+	mod, code := "module "+path+"\n\ngo 1.16\n", "package lib\n"
 	for _, m := range require {
 		mod += "require " + m.Path + " " + m.Version + "\n"
 		code += "import _ \"" + m.Path + "\"\n"
@@ -128,7 +129,9 @@ func (p *Project) Go(args ...string) (took time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(p.ctx, 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Dir = dir // the go command looks for no packages in a folder whose name begins with _
+	// The caches live inside the project. Their names start with "_" so that the go command does
+	// not search them for packages.
+	cmd.Dir = dir
 	cmd.Env = slices.Concat(p.env, []string{"GOPATH=" + filepath.Join(dir, "_gopath"), "GOCACHE=" + filepath.Join(dir, "_cache")})
 
 	begin := time.Now()

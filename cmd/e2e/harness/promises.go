@@ -31,16 +31,16 @@ func (l *Ledger) Add(path string, body []byte) {
 	l.Truth[path][sha256.Sum256(body)] = true
 }
 
-// Said is one answer of a node.
+// Said is a response from a node.
 type Said struct {
 	Code      int
 	Body      []byte
 	Committed bool // the answer is not marked as uncommitted
 }
 
-// Note checks an answer, and records a violation in Wrong. A 200 must have bytes that the upstream
-// once had. A committed answer must equal the first committed one. A path that the upstream has
-// must not get 404.
+// Note checks a response, and records any violation in l.Wrong. The body of a 200 response must be
+// one that the upstream once served. A committed response must equal the first committed one for
+// its path. A path that exists upstream must never return 404.
 func (l *Ledger) Note(path, from string, a Said) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
@@ -50,7 +50,8 @@ func (l *Ledger) Note(path, from string, a Said) {
 	version, isInfo := strings.CutSuffix(path[strings.LastIndex(path, "/")+1:], ".info")
 
 	switch {
-	case isInfo && a.Code == http.StatusOK && string(a.Body) == `{"Version":"`+version+`"}`: // a substitute while the upstream is down
+	// Accept the minimal .info that a node synthesizes while the upstream is down.
+	case isInfo && a.Code == http.StatusOK && string(a.Body) == `{"Version":"`+version+`"}`:
 	case a.Code == http.StatusOK && !l.Truth[path][sum]:
 		l.Wrong = append(l.Wrong, fmt.Sprintf("%s from %s: %d bytes that the upstream never had", path, from, len(a.Body)))
 	case a.Code == http.StatusOK && a.Committed && before && sum != first:

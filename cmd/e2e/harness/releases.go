@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// The commits of the releases. Their clusters, data directories and backups keep working.
+// The commits of past releases, whose clusters, data directories and backups must keep working.
 const (
 	FirstRelease  = "5844b85"
 	SecondRelease = "2bacdab"  // adds private modules, tokens, the policy and the own checksum database
@@ -27,10 +27,12 @@ type OldRelease struct {
 	Bin    string
 }
 
-// oldBuilds has a func() (string, error) for each commit, which builds it once and returns the binary.
+// oldBuilds maps a commit to a func() (string, error) that builds it once and returns the path of
+// the binary.
 var oldBuilds sync.Map
 
-// Release returns modmirror as it was at want, or at the oldest commit that this checkout has.
+// Release builds modmirror at the given commit. If a shallow clone lacks that commit, it uses the
+// oldest one available.
 func Release(t *testing.T, want string) (r OldRelease) {
 	t.Helper()
 	if _, err := gitOutput("rev-parse", "HEAD"); err != nil {

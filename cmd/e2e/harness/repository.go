@@ -9,22 +9,24 @@ import (
 	"testing"
 )
 
-// root is the top directory of the repository. It is found at the start, because tests may change
-// their working directory.
+// root is the top directory of the repository. It is determined at startup, because tests may
+// change the working directory.
 var root = func() string {
 	dir, _ := os.Getwd()
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "cmd", "modmirror")); err == nil { // cmd/e2e/browser/signin has a go.mod too
+		// Looking for go.mod would not work, because nested modules such as cmd/e2e/browser/signin
+		// have their own.
+		if _, err := os.Stat(filepath.Join(dir, "cmd", "modmirror")); err == nil {
 			break
 		}
 	}
 	return dir
 }()
 
-// Path returns the absolute name of a file of the repository.
+// Path returns the absolute path of a file in the repository.
 func Path(elem ...string) string { return filepath.Join(root, filepath.Join(elem...)) }
 
-// DeployDir has the files that operators copy.
+// DeployDir is the directory of deployment files, such as the systemd unit.
 var DeployDir = Path("deploy")
 
 // ReadDeploy returns a file below [DeployDir].

@@ -20,15 +20,15 @@ import (
 // The keys and the only bucket of an [S3Server].
 const S3AccessKey, S3SecretKey, S3Bucket = "test-access-key", "test-secret-key", "mirror"
 
-// S3Server is a versitygw on loopback.
+// S3Server is an S3-compatible server (versitygw) listening on loopback.
 type S3Server struct {
-	Env   []string // by which a process reaches it
+	Env   []string // environment variables that point a process at the server
 	Admin *minio.Client
 	PID   int
 }
 
-// StartS3 starts the binary that VERSITYGW names, with its objects in the empty directory dir. The
-// test's end kills it.
+// StartS3 starts the binary named by $VERSITYGW, which stores its objects in the empty directory
+// dir. The server is killed when the test ends.
 func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Server {
 	t.Helper()
 	bin := os.Getenv("VERSITYGW")
@@ -60,7 +60,8 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
+	t.Cleanup(func() { _ = cmd.Wait() }) // cancelling t.Context has killed the process
+
 	if !Poll(time.Minute, func() bool {
 		status, _ := HTTPStatus(t.Context(), "http://"+address+"/health")
 		return status == http.StatusOK

@@ -20,18 +20,19 @@ import (
 	"modmirror/sumdb/sumdbtest"
 )
 
-// Site is an upstream with its checksum database, and a directory for the data of a mirror in front of them.
+// Site is the environment for testing one mirror: a fake upstream, a fake checksum database, and a
+// temporary directory.
 type Site struct {
 	T        *testing.T
 	Upstream *mirrortest.Upstream
 	DB       *sumdbtest.Database
-	Dir      string // has the mirror's log and data directory
+	Dir      string // contains the mirror's log and data directory
 	Data     string
-	Bin      string // the mirror; by default this very test binary, see TestMain
+	Bin      string // the modmirror binary; by default the test binary, see [Main]
 }
 
-// NewSite starts an empty upstream and its database. It starts no mirror. With -short, it
-// skips the test, because a site is for real processes.
+// NewSite starts an empty upstream and its checksum database, but no mirror. With -short it skips
+// the test, because tests that use a Site run real processes.
 func NewSite(t *testing.T) *Site {
 	t.Helper()
 	if testing.Short() {
@@ -63,7 +64,7 @@ func (s *Site) Load() {
 	}
 }
 
-// Start starts a mirror in a process of its own. The test's end kills it.
+// Start starts a mirror in a subprocess, which is killed when the test ends.
 func (s *Site) Start(args ...string) *Process {
 	s.T.Helper()
 	p, err := StartProcess(s.Bin, s.Dir, filepath.Join(s.Dir, "mirror.log"), s.Env(), append(s.Flags(), args...))
@@ -79,21 +80,22 @@ func (s *Site) Env() []string {
 	return []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.Dir, NoInternet, NoMetadata, NoRetries, QuickExit, NoTelemetry}
 }
 
-// NoRetries makes a mirror answer at once in an outage that a test has staged. A test of passing
-// faults sets --retry-for, which takes precedence.
+// NoRetries disables upstream retries, so that a mirror responds immediately during a simulated
+// outage. Tests of transient faults override it with --retry-for.
 const NoRetries = "MODMIRROR_RETRY_FOR=0"
 
-// NoMetadata keeps a mirror that lacks keys for its bucket from asking a cloud's metadata address.
+// NoMetadata prevents a mirror without bucket credentials from querying the cloud metadata service.
 const NoMetadata = "AWS_EC2_METADATA_DISABLED=true"
 
 // NoTelemetry keeps the go command from starting its telemetry process in each new home directory.
 // That process outlives the command, and writes to the directory while the test removes it.
 const NoTelemetry = "GO_TELEMETRY_CHILD=2"
 
-// NoInternet keeps a mirror on loopback when its upstream is down and it turns to the host of the checksum database.
+// NoInternet points HTTPS requests at a dead proxy. Without it, a mirror whose upstream is down
+// would try to reach the checksum database over the internet.
 const NoInternet = "HTTPS_PROXY=http://127.0.0.1:1"
 
-// QuickExit saves the second that a process with the race detector sleeps before it exits.
+// QuickExit disables the race detector's one-second sleep at process exit.
 const QuickExit = "GORACE=atexit_sleep_ms=0"
 
 // Flags returns the serve flags for the site's data directory, upstream and database.
@@ -101,7 +103,8 @@ func (s *Site) Flags() []string {
 	return []string{"--data-dir", s.Data, "--drain-delay", "0s", "--upstream", s.Upstream.URL(), "--sumdb", s.DB.Key()}
 }
 
-// Refuses runs a mirror that must end by itself, with one line that says why. It returns that line.
+// Refuses runs a mirror that is expected to exit with code 1 and a one-line error message. It
+// returns that message.
 func (s *Site) Refuses(args ...string) string {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), 30*time.Second)
@@ -118,7 +121,7 @@ func (s *Site) Refuses(args ...string) string {
 	return text
 }
 
-// Get asks p, and returns the status and the body.
+// Get sends a GET request to p, and returns the status and the body.
 func (s *Site) Get(p *Process, path string) (int, string) {
 	s.T.Helper()
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
@@ -142,7 +145,7 @@ func (s *Site) Get(p *Process, path string) (int, string) {
 	return resp.StatusCode, string(b)
 }
 
-// Want asks p and fails the test unless the status is the wanted one. It returns the body.
+// Want is like [Site.Get], but fails the test unless the response has the given status.
 func (s *Site) Want(p *Process, path string, status int) string {
 	s.T.Helper()
 	got, body := s.Get(p, path)
@@ -152,7 +155,8 @@ func (s *Site) Want(p *Process, path string, status int) string {
 	return body
 }
 
-// Says asks p, which must answer with the wanted status and with text in the body. It returns the body.
+// Says requests path and returns the body. It fails the test unless the response has the given
+// status and contains text.
 func (s *Site) Says(p *Process, path string, status int, text string) string {
 	s.T.Helper()
 	got, body := s.Get(p, path)
@@ -162,7 +166,7 @@ func (s *Site) Says(p *Process, path string, status int, text string) string {
 	return body
 }
 
-// Becomes waits for an answer with the wanted status.
+// Becomes polls path until the response has the given status.
 func (s *Site) Becomes(p *Process, path string, status int) {
 	s.T.Helper()
 	var got int
@@ -207,7 +211,8 @@ func (s *Site) Asked(part string) int {
 	return n
 }
 
-// Plain makes the site run the ordinary binary, without the memory and time that the race detector costs.
+// Plain makes the site use a regular build of modmirror, which avoids the memory and CPU overhead
+// of the race detector.
 func (s *Site) Plain() {
 	s.T.Helper()
 	bin, err := buildPlain()

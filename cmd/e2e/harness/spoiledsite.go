@@ -26,16 +26,17 @@ const gitHost = "git.example.test"
 // SpoiledConfig describes a [SpoiledSite].
 type SpoiledConfig struct {
 	Nodes   int  // 1 or 3
-	Edge    bool // clients ask an edge, whose centre are the nodes
-	Private bool // projects have private modules too, and clients use the own checksum database
+	Edge    bool // if true, clients use an edge in front of the nodes
+	Private bool // if true, add private modules and the mirror's own checksum database
 
-	Bin     string // the mirror; "": that of [NewSite]
+	Bin     string // the modmirror binary; defaults to that of [NewSite]
 	Seed    uint64
-	Latency time.Duration // of each Spoiler
-	Flags   []string      // further flags of the nodes and the edge
+	Latency time.Duration // delay that each Spoiler adds to a response
+	Flags   []string      // extra flags for the nodes and the edge
 }
 
-// SpoiledSite is a running mirror that reaches each of its neighbours through a [Spoiler]:
+// SpoiledSite is a running mirror whose upstream connections each pass through a [Spoiler], which
+// injects faults:
 //
 //	go command → (edge → ToCentre →) nodes → ToUpstream → module proxy and checksum database
 //	                                       → ToGit      → go-import pages and repositories
@@ -50,13 +51,13 @@ type SpoiledSite struct {
 	config   SpoiledConfig
 	git      *gittest.Host
 	client   *http.Client // trusts the site's authority
-	fronts   []*Node      // the nodes that clients ask, in turn
+	fronts   []*Node      // the nodes that clients use, round-robin
 	random   *rand.Rand
-	projects int    // made so far
-	token    string // of the last project
+	projects int    // number of projects created so far
+	token    string // client token of the most recent project
 }
 
-// NewSpoiledSite starts a site, and returns when it is ready. It spoils nothing yet.
+// NewSpoiledSite starts a site and waits until it is ready. No faults are injected yet.
 func NewSpoiledSite(t *testing.T, c SpoiledConfig) *SpoiledSite {
 	t.Helper()
 	s := &SpoiledSite{Company: NewCompany(t, c.Nodes), config: c, git: gittest.New(t), random: rand.New(rand.NewPCG(c.Seed, 0))}
@@ -133,14 +134,15 @@ func (s *SpoiledSite) startEdge() {
 // launch starts a node or the edge with TLS, because the go command sends tokens over HTTPS only.
 func (s *SpoiledSite) launch(n *Node, args ...string) {
 	s.T.Helper()
-	window := "MODMIRROR_RETRY_FOR=" + retry.DefaultWindow.String() // not a flag, so that an older release runs too
+	// Use the environment variable, because an older release would reject the unknown flag.
+	window := "MODMIRROR_RETRY_FOR=" + retry.DefaultWindow.String()
 	n.Env = slices.Concat(n.Env, s.Client, []string{window})
 	common := []string{"--sumdb", s.DB.Key(), "--listen-cert", "server.pem", "--listen-key", "server.key"}
 	s.LaunchWith(n, slices.Concat(args, common, s.config.Flags)...)
 	n.URL, n.Client = "https://"+n.Listen, s.client
 }
 
-// awaitReady waits for nodes, and makes them those that clients ask.
+// awaitReady waits until the nodes are ready, and directs future clients to them.
 func (s *SpoiledSite) awaitReady(nodes ...*Node) {
 	s.T.Helper()
 	for _, n := range nodes {
@@ -151,7 +153,7 @@ func (s *SpoiledSite) awaitReady(nodes ...*Node) {
 	s.fronts = nodes
 }
 
-// centre returns a handler that sends each request to the next node, and never to a second one.
+// centre returns a handler that distributes requests over the nodes round-robin, without retries.
 func (s *SpoiledSite) centre() http.Handler {
 	var turn atomic.Int64
 	return &httputil.ReverseProxy{Transport: s.client.Transport, ErrorLog: log.New(io.Discard, "", 0),
@@ -173,8 +175,8 @@ func (s *SpoiledSite) addToken(name string, flags ...string) string {
 // Sources returns the Spoilers in front of the upstream and the git host.
 func (s *SpoiledSite) Sources() []*Spoiler { return []*Spoiler{s.ToUpstream, s.ToGit} }
 
-// Spoil spoils a share of the answers of every Spoiler with [QuickFaults]. The upstream also has
-// late tiles.
+// Spoil makes every Spoiler inject [QuickFaults] into the given fraction of its responses. The
+// upstream's Spoiler also injects [LateTile].
 func (s *SpoiledSite) Spoil(share float64) {
 	s.ToUpstream.Spoil(share, append(slices.Clone(QuickFaults), LateTile)...)
 	s.ToGit.Spoil(share, QuickFaults...)

@@ -23,7 +23,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Fault is one way to spoil an answer.
+// Fault is a kind of failure that a [Spoiler] can inject into a response.
 type Fault string
 
 // The faults of a [Spoiler]. Over HTTP/1.1, a stream reset closes the connection.
@@ -40,26 +40,27 @@ const (
 	BodyReset       Fault = "stream reset in the body"
 	HeaderStall     Fault = "stall before the header"
 	BodyStall       Fault = "stall in the body"
-	LateTile        Fault = "tile 404 for a second" // spares all other files
+	LateTile        Fault = "tile 404 for a second" // affects only checksum database tiles
 )
 
-// QuickFaults are the faults of any server that a client notices at once.
+// QuickFaults lists the faults that apply to any kind of server and that a client detects without a
+// timeout.
 var QuickFaults = []Fault{Status429, RetryAfter, Status500, Status502, Status503, Status504,
 	ConnectionReset, BrokenBody, StreamReset, BodyReset}
 
 // SpoilerConfig describes a [Spoiler].
 type SpoilerConfig struct {
-	Next        http.Handler // gives the true answers
+	Next        http.Handler // produces the unmodified responses
 	Certificate tls.Certificate
 	Seed        uint64
-	Latency     time.Duration // before each answer
+	Latency     time.Duration // delay before each response
 }
 
-// Spoiler is an HTTPS server on loopback that spoils answers of another handler. It offers HTTP/2
-// on every second connection. It is safe for concurrent use.
+// Spoiler is an HTTPS server on loopback that injects faults into ("spoils") the responses of
+// another handler. It offers HTTP/2 on every second connection. It is safe for concurrent use.
 //
-// The seed, the URL and the number of earlier requests for that URL decide about an answer. So the
-// order in which requests for different files arrive changes nothing.
+// The choice of fault depends on the seed, the URL and the number of earlier requests for that URL.
+// It does not depend on the order in which requests for different URLs arrive.
 type Spoiler struct {
 	URL string
 
@@ -70,14 +71,14 @@ type Spoiler struct {
 	ports    []*port
 	share    float64
 	faults   []Fault
-	left     int                  // the number of answers that may still be spoiled; negative: any
-	asked    map[string]int       // by URL
-	late     map[string]time.Time // until when a tile is missing
+	left     int                  // number of faults left to inject; negative means unlimited
+	asked    map[string]int       // number of requests for each URL
+	late     map[string]time.Time // for each tile URL, the time until which it returns 404
 	requests int
 	spoiled  int
 }
 
-// NewSpoiler starts a Spoiler that spoils nothing yet. The end of the test stops it.
+// NewSpoiler starts a Spoiler that injects no faults yet. It is stopped when the test ends.
 func NewSpoiler(t testing.TB, c SpoilerConfig) *Spoiler {
 	t.Helper()
 	s := &Spoiler{t: t, config: c, asked: map[string]int{}, late: map[string]time.Time{}}
@@ -95,8 +96,8 @@ func NewSpoiler(t testing.TB, c SpoilerConfig) *Spoiler {
 	return s
 }
 
-// Tunnel returns a value for HTTPS_PROXY with which a client reaches the Spoiler under the name
-// host. The client reaches no other host.
+// Tunnel starts an HTTP proxy that routes connections for the given host to the Spoiler, and
+// rejects all others. It returns the URL to use as HTTPS_PROXY.
 func (s *Spoiler) Tunnel(host string) string {
 	s.t.Helper()
 	return "http://" + s.addPort(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -123,20 +124,22 @@ func tunnel(w http.ResponseWriter, addr string) {
 
 	fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
 	go func() {
-		_, _ = io.Copy(server, client) // an error ends the tunnel, as the end of the data does
+		_, _ = io.Copy(server, client) // both an error and EOF close the tunnel
 		server.Close()
 	}()
 	_, _ = io.Copy(client, server)
 }
 
-// Spoil spoils a share of all further answers, from 0 to 1. Each gets one of the faults.
+// Spoil injects faults into a fraction (0 to 1) of future responses. Each affected response gets
+// one of the given faults at random.
 func (s *Spoiler) Spoil(share float64, faults ...Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.share, s.faults, s.left = share, faults, -1
 }
 
-// SpoilOne spoils a single answer. Each answer until then has the given chance to be that one.
+// SpoilOne injects a fault into a single response. Each response is chosen with the given
+// probability until one has been hit.
 func (s *Spoiler) SpoilOne(chance float64, f Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +155,8 @@ func (s *Spoiler) Refuse() {
 	}
 }
 
-// Heal ends all faults for further requests. An answer that has stalled never continues.
+// Heal stops injecting faults and reopens the ports. Responses that have already stalled do not
+// resume.
 func (s *Spoiler) Heal() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -229,8 +233,8 @@ func (s *Spoiler) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// sendHalf sends the header of the true answer and half of its body. If there is no body, it sends
-// nothing, because the header alone would be a complete answer.
+// sendHalf sends the header of the real response and half of its body. If there is no body, it
+// sends nothing, because the header alone would be a complete response.
 func (s *Spoiler) sendHalf(w http.ResponseWriter, r *http.Request) {
 	answer := httptest.NewRecorder()
 	s.config.Next.ServeHTTP(answer, r)
@@ -256,7 +260,8 @@ func abort(r *http.Request, f Fault) {
 	case BrokenBody:
 		conn.Close()
 	case HeaderStall, BodyStall:
-		_, _ = io.Copy(io.Discard, r.Body) // or the server does not notice that the client leaves
+		// Drain the request body. Otherwise net/http does not notice when the client disconnects.
+		_, _ = io.Copy(io.Discard, r.Body)
 		<-r.Context().Done()
 	}
 	panic(http.ErrAbortHandler)
@@ -309,7 +314,7 @@ func (p *port) open() error {
 	server := &http.Server{Handler: p.handler, ErrorLog: log.New(io.Discard, "", 0),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) }}
 	p.server = server
-	p.ended.Go(func() { _ = server.Serve(l) }) // it ends with ErrServerClosed
+	p.ended.Go(func() { _ = server.Serve(l) }) // returns ErrServerClosed after close
 	return nil
 }
 

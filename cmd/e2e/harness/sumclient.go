@@ -10,8 +10,8 @@ import (
 	"golang.org/x/mod/sumdb"
 )
 
-// Robin is the transport for x/mod's checksum database client, which the go command uses. It sends
-// each request to the next node.
+// Robin implements the transport for x/mod's checksum database client, which the go command uses.
+// It distributes requests over the nodes round-robin.
 type Robin struct {
 	SumConfig
 	T    *testing.T
@@ -22,9 +22,9 @@ type Robin struct {
 
 // SumConfig is the configuration of a client of the checksum database, kept in memory.
 type SumConfig struct {
-	key  string // of the database
+	key  string // verifier key of the database
 	mu   sync.Mutex
-	head map[string][]byte // guarded by mu; by file
+	head map[string][]byte // latest tree heads by file name; guarded by mu
 }
 
 // NewSumConfig returns an empty configuration for the database with this verifier key.
@@ -40,7 +40,7 @@ func (c *SumConfig) ReadConfig(file string) ([]byte, error) {
 	return c.head[file], nil
 }
 
-// WriteConfig replaces a tree head, if it still is old.
+// WriteConfig replaces the stored tree head, provided that it still equals the old value.
 func (c *SumConfig) WriteConfig(file string, old, new []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

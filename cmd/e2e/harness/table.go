@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Samples are the results of the rounds of one measurement.
+// Samples holds the results of repeated runs of one measurement.
 type Samples []float64
 
 // Median returns the median, or NaN if there is no sample.
@@ -31,7 +31,7 @@ func (s Samples) String() string {
 	return fmt.Sprintf("%s (%s..%s)", Number(s.Median()), Number(slices.Min(s)), Number(slices.Max(s)))
 }
 
-// Number writes f with about three digits, or all digits before the point.
+// Number formats f with about three significant digits, but never shortens the integer part.
 func Number(f float64) string {
 	switch a := math.Abs(f); {
 	case a >= 100 || f == math.Trunc(f):
@@ -42,13 +42,13 @@ func Number(f float64) string {
 	return fmt.Sprintf("%.2f", f)
 }
 
-// Aim is the target of a row. The zero value means no target.
+// Aim is the performance target of a measurement. The zero value means no target.
 type Aim struct {
 	Text string
 	Met  func(value, ratio float64) bool
 }
 
-// LessThan returns the aim that the value stays below x.
+// LessThan returns an Aim that is met if the measured value is below x.
 func LessThan(x float64) Aim {
 	return Aim{"< " + Number(x), func(value, _ float64) bool { return value < x }}
 }
@@ -74,7 +74,8 @@ func (r Row) Verdict() string {
 	return "**not met**"
 }
 
-// WriteTable writes rows as a table in Markdown. peer and mirror head the two columns of results.
+// WriteTable writes rows as a Markdown table. The arguments peer and mirror are the headings of the
+// two result columns.
 func WriteTable(w io.Writer, peer, mirror string, rows []Row) {
 	fmt.Fprintf(w, "| | %s | %s | ratio | aim | |\n", peer, mirror)
 	fmt.Fprintln(w, "|---|---:|---:|---:|---:|---|")

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// StatOf returns the fields of /proc/<pid>/stat that follow the name of the program: state, ppid, … (proc(5)).
+// StatOf returns the fields of /proc/<pid>/stat that follow the program name, starting with state
+// and ppid. See proc(5).
 func StatOf(pid int) ([]string, error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -46,7 +47,8 @@ func CPUOf(pids []int) (time.Duration, error) {
 	return sum, nil
 }
 
-// Ticks returns the time of all processors, and how much of it was idle, from the first line of /proc/stat.
+// Ticks returns the total and idle CPU time of the machine in clock ticks, as reported by
+// /proc/stat.
 func Ticks() (total, idle float64) {
 	stat, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -66,7 +68,7 @@ func Ticks() (total, idle float64) {
 	return total, idle
 }
 
-// MachineName describes where this runs, in one line.
+// MachineName returns the CPU model and kernel version of this machine.
 func MachineName() string {
 	cpu, kernel := "unknown processor", ""
 	if b, err := os.ReadFile("/proc/cpuinfo"); err == nil {
@@ -112,7 +114,7 @@ func StatusField(pid int, field string) (float64, error) {
 	return 0, fmt.Errorf("process %d has no %s", pid, field)
 }
 
-// RSS is [MemoryOf] for one process.
+// RSS is like [MemoryOf], but for a single process.
 func RSS(t *testing.T, p *Process, field string) float64 {
 	t.Helper()
 	mb, err := MemoryOf([]int{p.Cmd.Process.Pid}, field)
