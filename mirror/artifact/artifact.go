@@ -6,8 +6,8 @@
 // in go.sum, which for a zip covers only the names and contents of its files.
 //
 // A [Record] holds the sums of one version, with the proof that a checksum database contains them.
-// A [Manifest] holds the record and the digests of the artifacts published so far. It gains parts,
-// and never contradicts itself; see [Manifest.Merge].
+// A [Manifest] holds the record and the digests of the artifacts published so far. Publishing more
+// artifacts adds to it, but never changes the existing ones; see [Manifest.Merge].
 //
 // [CheckZip] validates a module zip and computes its sum. [ModSum] computes that of a go.mod.
 // [CanonicalInfo] and [ParseList] normalize an upstream's answers. Only [CheckOf] compares a sum
@@ -48,12 +48,12 @@ func (k Kind) String() string {
 	return fmt.Sprintf("Kind(%d)", uint8(k))
 }
 
-// Size limits. Those for zip and go.mod are the go command's (golang.org/x/mod/zip).
+// Size limits in bytes. Those for zip and go.mod are the go command's (golang.org/x/mod/zip).
 const (
-	MaxInfo   = 1 << 20   // bytes of an info
-	MaxMod    = 16 << 20  // bytes of a go.mod file
-	MaxZip    = 500 << 20 // bytes of a zip
-	MaxInline = 64 << 10  // bytes of an info or go.mod in a Raft entry; larger ones are blobs
+	MaxInfo   = 1 << 20   // maximum size of a .info file
+	MaxMod    = 16 << 20  // maximum size of a go.mod file
+	MaxZip    = 500 << 20 // maximum size of a zip
+	MaxInline = 64 << 10  // a larger .info or go.mod is stored as a blob, not in a Raft entry
 )
 
 // Limit returns the largest size in bytes that an artifact of kind k may have.

@@ -16,9 +16,10 @@ import (
 //	00                                 the sender does not have the blob
 //	02                                 the sender cannot send it now
 //
-// The receiver trusts nothing: a wrong size ends the transfer, and the gate checks the bytes.
+// The receiver does not trust the sender. A wrong size aborts the transfer, and package gate
+// verifies the content of each blob.
 
-// MaxBulk is how many blobs one request may name.
+// MaxBulk is the maximum number of blobs in one request.
 const MaxBulk = 512
 
 // bulkRef is the number of bytes for each blob in a request.
@@ -40,7 +41,7 @@ func AppendBulk(b []byte, refs []Ref) []byte {
 	return b
 }
 
-// ParseBulk parses what AppendBulk appends. Its errors match ErrMalformed.
+// ParseBulk decodes a request written by [AppendBulk]. Its errors match [ErrMalformed].
 func ParseBulk(b []byte) ([]Ref, error) {
 	if len(b) == 0 || len(b)%bulkRef != 0 || len(b) > MaxBulk*bulkRef {
 		return nil, fmt.Errorf("%d bytes do not name 1 to %d blobs: %w", len(b), MaxBulk, ErrMalformed)
@@ -58,7 +59,7 @@ func ParseBulk(b []byte) ([]Ref, error) {
 	return refs, nil
 }
 
-// AppendPart appends the header of the part for r in an answer.
+// AppendPart appends the header that precedes the content of blob r in a bulk response.
 func AppendPart(b []byte, r Ref) []byte {
 	return binary.BigEndian.AppendUint64(append(b, bulkHere), uint64(r.Size))
 }
@@ -66,9 +67,10 @@ func AppendPart(b []byte, r Ref) []byte {
 // ErrNotNow means that a peer may have a blob, but cannot send it now.
 var ErrNotNow = fmt.Errorf("the peer cannot send it now: %w", ErrUnavailable)
 
-// ReadBulk reads the answer to a request for refs. For each part it calls take with the body, or
-// with the reason why there is none. take need not read the whole body; its error ends the
-// transfer. Other errors match ErrUnavailable, and also ErrMalformed if the format is wrong.
+// ReadBulk reads the response to a request for refs. For each blob it calls the take function with
+// either the content or the reason why it was not sent. The function need not read the whole body.
+// If it returns an error, the transfer stops. All other errors match ErrUnavailable, and also
+// ErrMalformed if the format is wrong.
 func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent error) error) error {
 	for i, ref := range refs {
 		var head [9]byte

@@ -10,17 +10,18 @@ import (
 	"io"
 )
 
-// A blob is stored under its digest, after it was verified for one module version. A forged
-// manifest can name it for another version, and the blob must not be served then. The check needs
-// no state, and at most one small read:
+// A blob is verified for one module version, and then stored under its digest. A forged manifest
+// for another version could refer to that digest, so this file checks that a blob belongs to the
+// version it is served for. That needs no state, and at most one small read:
 //
 //	go.mod  its sum follows from its digest. Two versions may share a go.mod.
 //	zip     each entry's name begins with "module@version/". That prefix is unique, because a path
 //	        has no @ and a version no slash. The first entry is at offset 0 (see CheckZip).
 //	        For a zip without entries, the sum decides.
 
-// CheckOf returns [ErrRefused] unless f, the verified blob of kind k in man, belongs to man's
-// version. It reads as little as possible, so it does not detect damage; see Store.CheckOf.
+// CheckOf checks that the already verified blob f belongs to the manifest's module version, and
+// returns [ErrRefused] if it does not. It reads as little as possible, so it does not detect
+// corruption; see Store.CheckOf.
 func CheckOf(ctx context.Context, f ZipFile, man Manifest, k Kind) error {
 	switch k {
 	case Mod:
@@ -30,7 +31,7 @@ func CheckOf(ctx context.Context, f ZipFile, man Manifest, k Kind) error {
 	case Zip:
 		return checkZipOf(ctx, f, man)
 	}
-	return nil // a record has no sum for an info
+	return nil // .info files have no checksum to compare
 }
 
 // ModSumOf returns the go.sum hash of the go.mod with this digest
@@ -56,8 +57,8 @@ func checkZipOf(ctx context.Context, f ZipFile, man Manifest) error {
 // HeadLen is how many leading bytes of a zip [CheckZipHead] needs.
 const HeadLen = 512
 
-// CheckZipHead is [CheckOf] for the first bytes of a zip. decided is false if these bytes are not
-// enough, because the zip has no entries or the names are too long.
+// CheckZipHead is like [CheckOf], but looks only at the first bytes of a zip. The decided result is
+// false if those are not enough, because the zip has no entries or the names are too long.
 func CheckZipHead(head []byte, man Manifest) (decided bool, err error) {
 	name, ok := firstName(head)
 	prefix := man.Module.Path + "@" + man.Module.Version + "/"
@@ -71,7 +72,8 @@ func CheckZipHead(head []byte, man Manifest) (decided bool, err error) {
 	return true, nil
 }
 
-// firstName returns the part of the first entry's name that is in head, if there is an entry.
+// firstName returns the name of a zip's first entry, given the first bytes of the file. The name
+// may be truncated. It returns false if there is no entry.
 func firstName(head []byte) (name []byte, ok bool) {
 	le := binary.LittleEndian
 	if len(head) < localLen || le.Uint32(head) != localMagic {

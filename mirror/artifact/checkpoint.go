@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// MaxWitnesses bounds the witnesses of a log.
+// MaxWitnesses is the maximum number of witnesses for a log.
 const MaxWitnesses = 16
 
 const (
@@ -25,8 +25,8 @@ const (
 	cosignatureType = 0x04     // the first byte of the key material (c2sp.org/signed-note)
 )
 
-// FormatCheckpoint returns the note text of a checkpoint (c2sp.org/tlog-checkpoint) of the log
-// called name.
+// FormatCheckpoint returns the unsigned text of a checkpoint (c2sp.org/tlog-checkpoint) for the
+// named log.
 func FormatCheckpoint(name string, t tlog.Tree) string {
 	return fmt.Sprintf("%s\n%d\n%s\n", name, t.N, t.Hash)
 }
@@ -60,9 +60,9 @@ func OpenCheckpoint(log note.Verifier, msg []byte) (tlog.Tree, error) {
 		Truncate(n.Text, 200), log.Name(), ErrRefused)
 }
 
-// Cosigners returns the keys in witnesses that have a valid cosignature on the note msg, in their
-// order. A public key counts once: a cosignature does not cover the name of the witness, so a copy
-// is valid under any name.
+// Cosigners returns the witness keys that have validly cosigned the note msg, in the given order.
+// Each public key counts only once. A cosignature does not cover the witness's name, so it could
+// otherwise be copied and counted again under another name.
 func Cosigners(msg []byte, witnesses []string) []string {
 	if len(msg) > maxCheckpoint {
 		return nil
@@ -108,7 +108,8 @@ func parseWitnessKey(key string) (witnessVerifier, error) {
 	_, encoded, _ := strings.Cut(rest, "+")
 	material, err := base64.StdEncoding.DecodeString(encoded)
 
-	// Categories such as "printable" grow with Unicode, and nodes of different releases must agree.
+	// Reject only spaces and control characters. The set of printable characters grows with each
+	// Unicode version, and nodes of different releases must agree on which names are valid.
 	illegal := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
 	switch {
 	case err != nil || name == "" || len(material) == 0:

@@ -5,14 +5,14 @@ import (
 	"fmt"
 )
 
-// AppendString appends a string or bytes, after their length as a uvarint.
+// AppendString appends s to b, prefixed with its length as a uvarint.
 func AppendString[T string | []byte](b []byte, s T) []byte {
 	b = binary.AppendUvarint(b, uint64(len(s)))
 	return append(b, s...)
 }
 
-// AppendOptional appends bytes that may be absent: nil is the byte 0, anything else the byte 1 and
-// a string.
+// AppendOptional appends a byte slice that may be nil. It encodes nil as the byte 0, and any other
+// value as the byte 1 followed by a length-prefixed string.
 func AppendOptional(b, s []byte) []byte {
 	if s == nil {
 		return append(b, 0)
@@ -20,7 +20,7 @@ func AppendOptional(b, s []byte) []byte {
 	return AppendString(append(b, 1), s)
 }
 
-// Decoder takes fields off the front of Rest. After the first error it returns zeros.
+// Decoder reads binary fields in sequence. After the first error, its methods return zero values.
 type Decoder struct {
 	Rest []byte // the bytes that are not decoded yet
 	Err  error  // the first error
@@ -92,7 +92,7 @@ func (d *Decoder) Bytes() []byte {
 // Text returns a string field.
 func (d *Decoder) Text() string { return string(d.Bytes()) }
 
-// Optional returns a field that AppendOptional made; nil if it is absent.
+// Optional decodes a field written by [AppendOptional]. It returns nil if the field is absent.
 func (d *Decoder) Optional() []byte {
 	switch d.Byte() {
 	case 0:

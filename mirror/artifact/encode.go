@@ -34,7 +34,7 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 		return b, fmt.Errorf("encode manifest of %s: record out of range", m.Module)
 	}
 
-	const rest = 256 // bytes of sums, refs and numbers
+	const rest = 256 // estimated size of the sums, refs and integers
 	texts := len(m.Module.Path) + len(m.Module.Version) + len(m.Record.Database) + len(m.Record.Text)
 	b = slices.Grow(b, texts+len(m.Record.Proof)*tlog.HashSize+rest)
 
@@ -69,8 +69,8 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// UnmarshalBinary decodes the one encoding that AppendBinary makes of a manifest, and refuses
-// everything else.
+// UnmarshalBinary decodes a manifest. It accepts only the canonical encoding that
+// [Manifest.AppendBinary] produces.
 func (m *Manifest) UnmarshalBinary(data []byte) error {
 	d := Decoder{Rest: data}
 	if f := d.Byte(); d.Err == nil && f != manifestFormat {

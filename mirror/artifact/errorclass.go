@@ -8,6 +8,10 @@ import (
 	"os"
 )
 
+// An error is sent to another node as two strings: its message, and the name of its class, such as
+// "policy" for ErrPolicy. ErrorClass encodes an error, and ClassError decodes it, so that errors.Is
+// still works on the receiving node.
+
 // ErrBadRequest means that a request is not valid in the GOPROXY protocol.
 var ErrBadRequest = errors.New("bad request")
 
@@ -16,11 +20,11 @@ var ErrBadRequest = errors.New("bad request")
 // the wait.
 var ErrUnrecorded = errors.New("the upstream has it, and the checksum database does not know it yet")
 
-// nodeSpecificClasses are the wire classes for [IsNodeSpecific]. Older releases read them as
-// "unavailable".
+// nodeSpecificClasses maps class names to the errors for which [IsNodeSpecific] is true. Older
+// releases do not know these names and treat them as "unavailable".
 var nodeSpecificClasses = map[string]error{"denied": errDenied, "astray": errAstray}
 
-// classes are the wire names of errors, in the order in which StatusOf tests them.
+// classes lists each error with its name on the wire, in the order in which StatusOf tests them.
 var classes = []struct {
 	name string
 	err  error
@@ -54,8 +58,9 @@ var (
 	errAstray = fmt.Errorf("%w, to one node perhaps", ErrMalformed)
 )
 
-// IsNodeSpecific reports whether another node may get a better answer from the upstream. Examples
-// are missing credentials and a captive portal. Bytes that failed a check never count.
+// IsNodeSpecific reports whether another node may get a better answer from the upstream, for
+// example because this node lacks credentials or is behind a captive portal. A failed verification
+// is never node-specific.
 func IsNodeSpecific(err error) bool {
 	switch {
 	case errors.Is(err, ErrRefused), errors.Is(err, ErrConflict):
@@ -72,7 +77,7 @@ func IsNodeSpecific(err error) bool {
 // another node.
 var ErrSilent = fmt.Errorf("%w: %w", ErrUnavailable, context.DeadlineExceeded)
 
-// maxWireError bounds the text of an error between nodes, in bytes.
+// maxWireError is the maximum length in bytes of an error message sent between nodes.
 const maxWireError = 2 << 10
 
 // ErrorClass returns the wire form of err: the name of its class, and its text.
@@ -126,7 +131,7 @@ func FromPeer(node string, err error) error {
 	return &PeerError{err, node}
 }
 
-// PeerError is an error that the peer Node returned.
+// PeerError is an error returned by a peer. The Node field identifies that peer.
 type PeerError struct {
 	error
 	Node string

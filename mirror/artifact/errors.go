@@ -8,14 +8,15 @@ import (
 	"strings"
 )
 
-// The classes of errors. All packages wrap these, so that mirror's StatusOf can map any error to
-// an HTTP status. Only an error that matches [io/fs.ErrNotExist] may become a 404.
+// The classes of errors. All packages wrap these, so that StatusOf can map any error to an HTTP
+// status. Only an error that matches [io/fs.ErrNotExist] may become a 404.
 var (
 	// ErrRefused means that bytes, a record or a tree failed a check. The wrapping error holds the
 	// evidence, such as both hashes.
 	ErrRefused = errors.New("verification failed")
 
-	// ErrConflict means that other content is already committed for this version. That content stays.
+	// ErrConflict means that different content is already committed for this version. The committed
+	// content is kept.
 	ErrConflict = errors.New("conflicts with what is committed")
 
 	// ErrMalformed means that an upstream or a checksum database sent an invalid answer.
@@ -41,11 +42,12 @@ var (
 	// never a 404: a peer or the upstream has the right bytes.
 	ErrDamaged = errors.New("stored bytes are damaged")
 
-	// ErrStale means that a compare-and-set lost against another one: read again and retry.
+	// ErrStale means that a compare-and-set failed because of a concurrent update. The caller
+	// should read the value again and retry.
 	ErrStale = errors.New("stale")
 )
 
-// classError matches a class without repeating the class's text.
+// classError wraps one of the errors above without including that error's text in its message.
 type classError struct {
 	text  string
 	class error
@@ -73,9 +75,9 @@ func NotAbsent(err error) error {
 	return err
 }
 
-// SearchFailed reports whether err is a "not found" of an upstream whose own search failed, such
-// as "not found: fetch timed out". Clients must get it as 404, or go get fails. But the module may
-// exist, so the answer must not be cached or replicated.
+// SearchFailed reports whether the upstream answered "not found" only because its own lookup
+// failed, as in "not found: fetch timed out". Clients must still get a 404, or go get fails. But
+// the module may exist, so the answer must not be cached or replicated.
 //
 // SearchFailed matches text, because nothing else marks such an answer. The text reaches all nodes
 // and chained mirrors, including older releases.
@@ -96,8 +98,8 @@ var searchFailed = []string{
 	"bad upstream", "bad gateway", "service unavailable", "internal server error",
 }
 
-// ErrWithheld means that this mirror's own rules forbid a source to read something, such as a
-// refused repository. It matches [ErrPolicy], and says nothing about the mirror's credential.
+// ErrWithheld means that this mirror's own rules forbid a read, for example from a refused
+// repository. It matches [ErrPolicy], but does not mean that the mirror's credential was rejected.
 var ErrWithheld = fmt.Errorf("not served by this mirror: %w", ErrPolicy)
 
 // ErrAbsentElsewhere means that a private path leads to another repository, which lacks the module
@@ -106,8 +108,8 @@ var ErrAbsentElsewhere = fmt.Errorf("%s: %w", absentElsewhere, fs.ErrNotExist)
 
 const absentElsewhere = "the path leads to another repository, which has no such module or version"
 
-// IsAbsentElsewhere reports whether err began as [ErrAbsentElsewhere]. Like [IsNoZip], it matches
-// text.
+// IsAbsentElsewhere reports whether err originated as [ErrAbsentElsewhere]. Like [IsNoZip], it
+// inspects the error message.
 func IsAbsentElsewhere(err error) bool {
 	return IsAbsent(err) && strings.Contains(err.Error(), absentElsewhere)
 }
@@ -122,8 +124,8 @@ type noZipError struct{}
 func (noZipError) Error() string { return "no module zip can hold the files of this version" }
 func (noZipError) Unwrap() error { return fs.ErrNotExist }
 
-// IsNoZip reports whether err began as [ErrNoZip]. It matches text, because caches and peers keep
-// only the text of a "not found".
+// IsNoZip reports whether err originated as [ErrNoZip]. It inspects the error message, because
+// caches and peers preserve only the text of a "not found" error.
 func IsNoZip(err error) bool { return IsAbsent(err) && strings.Contains(err.Error(), ErrNoZip.Error()) }
 
 // NoZipSum is the zip's sum in the record of a version with [ErrNoZip]. It is the hash of an empty

@@ -21,7 +21,7 @@ var redactions = []struct {
 	{regexp.MustCompile(`\[[0-9a-fA-F:.]*:[0-9a-fA-F:.]*(%[^\]\s]+)?\](:\d+)?` + // IPv6
 		`|\b\d{1,3}(\.\d{1,3}){3}(:\d+)?\b` + // IPv4
 		`|\b(localhost|[a-zA-Z0-9-]+(\.[a-zA-Z0-9-]+)+):\d{1,5}\b`), "(address)"},
-	{regexp.MustCompile(`\blookup \S+( on \(address\))?:`), "lookup:"}, // of net.DNSError
+	{regexp.MustCompile(`\blookup \S+( on \(address\))?:`), "lookup:"}, // the host name in a net.DNSError
 	// File names in fs.PathError and os.LinkError. The name of the operation distinguishes them
 	// from a request's path.
 	{regexp.MustCompile(`\b([a-z]*(?:open|read|write|stat|sync|link|name|mkdir|remove|close|seek|truncate|lock|chmod)[a-z]*) /[^\s":]+( /[^\s":]+)?`), "$1 (file)"},

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// RevInfo is the content of an info: a source's unverified description of one module version.
+// RevInfo is the content of a .info file: a source's unverified description of one module version.
 //
 //	{"Version":"v1.2.0","Time":"2026-03-01T12:00:00Z","Origin":{"VCS":"git","URL":"https://…"}}
 type RevInfo struct {
@@ -20,7 +20,8 @@ type RevInfo struct {
 	Origin  json.RawMessage // the source of the version: a JSON object without white space, or nil
 }
 
-// maxOrigin keeps a canonical info far below MaxInline. A real Origin has about 200 bytes.
+// maxOrigin limits the size of the Origin field, so that a .info file stays far below MaxInline. A
+// typical Origin is about 200 bytes.
 const maxOrigin = 16 << 10
 
 // ParseInfo parses an info, such as the answer to @latest. It must be one JSON object with a
@@ -37,9 +38,9 @@ func ParseInfo(b []byte) (RevInfo, error) {
 	return info, nil
 }
 
-// CanonicalInfo returns the form in which the mirror stores an info of m; see [RevInfo.JSON]. Its
-// Version must be that of m. The function is pure and idempotent, so all nodes compute the same
-// bytes. An error matches [ErrMalformed] and does not name m.
+// CanonicalInfo converts the .info file of m to the form that the mirror stores; see
+// [RevInfo.JSON]. The version in the file must match m. The function is pure and idempotent, so all
+// nodes compute the same bytes. An error matches [ErrMalformed] and does not mention m.
 func CanonicalInfo(b []byte, m module.Version) ([]byte, error) {
 	info, err := ParseInfo(b)
 	if err != nil {

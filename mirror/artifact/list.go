@@ -67,7 +67,8 @@ func FormatList(versions []string) []byte {
 		size += len(v) + 1
 	}
 
-	b := make([]byte, 0, size) // no spare capacity, because callers cache it
+	// Callers cache the result, so allocate no spare capacity.
+	b := make([]byte, 0, size)
 	for _, v := range versions {
 		b = append(b, v...)
 		b = append(b, '\n')
@@ -89,12 +90,12 @@ func SortVersions(versions []string) {
 	}
 }
 
-// sortKey is a version and its three numbers. If the numbers of two versions differ, they give the
-// order.
+// sortKey is a version with its parsed major, minor and patch numbers, which are enough to decide
+// most comparisons.
 type sortKey struct {
 	version string
 	numbers [3]uint64
-	ok      bool // numbers is valid
+	ok      bool // whether the version was parsed successfully
 }
 
 func newSortKey(v string) sortKey {

@@ -13,12 +13,12 @@ import (
 // artifact, and gains the others later, because clients need only the go.mod of most versions.
 type Manifest struct {
 	Module         module.Version
-	Record         Record // the proof of the sums
+	Record         Record // the checksum database record that proves the sums
 	ModSum, ZipSum string // the go.sum hashes from the record, "h1:…"
-	Info, Mod, Zip Ref    // the bytes published so far
+	Info, Mod, Zip Ref    // each is zero until that artifact is published
 }
 
-// Ref returns the part of kind k.
+// Ref returns the digest and size of the artifact of kind k.
 func (m Manifest) Ref(k Kind) Ref {
 	switch k {
 	case Info:
@@ -83,9 +83,9 @@ func (m Manifest) Validate() error {
 	return nil
 }
 
-// Merge returns m with the parts of n that m lacks. Existing parts never change: of two infos, or
-// two zips with the same sum, the first wins. So all nodes always serve the same bytes. If the
-// sums differ, Merge returns m and [ErrConflict]. Merge is pure.
+// Merge returns m, extended by the artifacts that only n contains. An existing artifact is never
+// replaced, even by a different .info file or another zip with the same sum, so all nodes always
+// serve the same bytes. If the sums differ, Merge returns m and [ErrConflict]. Merge is pure.
 func (m Manifest) Merge(n Manifest) (Manifest, error) {
 	if m.Module != n.Module {
 		return m, fmt.Errorf("merge manifests of %s and %s", m.Module, n.Module)
@@ -140,9 +140,9 @@ func validH1(s string) bool {
 	return ok && err == nil && len(b) == 32
 }
 
-// Change is a manifest at one position (seq) in the catalog's order of changes. All nodes have the
-// same manifest and time at the same Seq. At rises strictly with Seq, and is in UTC and whole
-// microseconds. If an older release recorded no time, At is shortly after the start of 1970.
+// Change is one entry in the catalog's sequence of manifest changes. For a given Seq, all nodes
+// have the same manifest and timestamp. Timestamps increase strictly with Seq, and are in UTC and
+// whole microseconds. If an older release recorded no time, the timestamp is early in 1970.
 type Change struct {
 	Seq      int64
 	At       time.Time

@@ -14,7 +14,8 @@ type origin struct {
 
 func (i RevInfo) origin() (o origin) {
 	if len(i.Origin) > 0 {
-		_ = json.Unmarshal(i.Origin, &o) // a field of another type stays empty
+		// Ignore the error: a field with an unexpected JSON type simply stays empty.
+		_ = json.Unmarshal(i.Origin, &o)
 	}
 	return o
 }
@@ -30,8 +31,8 @@ func (i RevInfo) Commit() string {
 	return strings.Clone(hash[:digits])
 }
 
-// ReadAs returns the path that a private module has in the repository that it was really read from,
-// after a redirect or a go-import page. It is "" if the module's own path names that repository.
+// ReadAs applies to a private module whose path led to another repository, through a redirect or a
+// go-import page. It returns the module's path in that repository, or "" for any other module.
 func (i RevInfo) ReadAs() string { return i.origin().ReadAs }
 
 // Vanity reports whether the module's path is an intended alias of [RevInfo.ReadAs], chosen by the

@@ -25,7 +25,8 @@ var outcomeNames = [NumOutcomes]string{"hit", "fetched", "joined", "stale", "mis
 
 func (o Outcome) String() string { return outcomeNames[o] }
 
-// MaxReason bounds the first line of an error for clients. The go command shows 648 bytes in all.
+// MaxReason is the maximum length of the first line of an error sent to clients. The go command
+// shows only 648 bytes of the whole message.
 const MaxReason = 420
 
 // ErrOffline means that a version is not stored, and the mirror has no upstream to fetch it from.

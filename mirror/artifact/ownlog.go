@@ -10,8 +10,15 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// OwnLog is the Database of an uncommitted record for the cluster's own log. The commit appends
-// the cluster id. No checksum database has a "+" in its name.
+// The own log is the transparency log in which a cluster records its private module versions. With
+// a signing key, the cluster serves it as a checksum database, and then adds public versions too.
+// The key's name, such as sum.example.com, is the name of that database. Witnesses are outside
+// servers that cosign its tree heads. Its records can be saved to a bucket, in numbered files
+// called segments.
+
+// OwnLog is the value of [Record.Database] for a record that is about to be added to the cluster's
+// own log. The cluster id is appended on commit. The value cannot collide with a checksum database,
+// whose name never contains a "+".
 const OwnLog = "cluster+"
 
 // IsOwn reports whether r belongs to a cluster's own log, and not to a checksum database.
@@ -32,14 +39,15 @@ type Logged struct {
 	Source         Source // zero for a private version
 }
 
-// Source says where a public version was proven. Its record has the index ID in Database, and was
-// checked against the signed tree of size TreeSize.
+// Source identifies the checksum database record that a public version was verified against. ID is
+// the record's index, and TreeSize is the size of the signed tree used for the proof.
 type Source struct {
 	Database     string
 	ID, TreeSize int64
 }
 
-// IsPrivate reports whether the version is private, so that no public database has proven it.
+// IsPrivate reports whether the version is private, meaning that no public checksum database was
+// used to verify it.
 func (l Logged) IsPrivate() bool { return l.Source.Database == "" }
 
 // Text returns the record as it is hashed into the tree. A public version has a third line for
@@ -68,7 +76,8 @@ type OwnHead struct {
 	Segment    int64    // the number of the segment in Bucket that ends with the tree's last record
 }
 
-// OwnName is a name under which the cluster's own log is a checksum database, with its newest head.
+// OwnName is a checksum database name under which the cluster serves its own log, together with the
+// newest tree head signed under that name.
 type OwnName struct {
 	Name string
 	OwnHead
@@ -76,17 +85,18 @@ type OwnName struct {
 	Retired   bool // an operator has retired the name
 	Inherited bool // the name comes from the cluster that this one was restored or recovered from
 
-	// Saved reports whether the records of the head are in Bucket. If Saved is false and Bucket is
-	// set, the name was bound to the bucket after its last head. Segment is then the newest segment
-	// at the time of the binding.
+	// Saved reports whether the bucket contains all records covered by the tree head. If it is
+	// false although Bucket is set, the bucket was assigned after the head was signed. Segment is
+	// then the segment that was newest at the time of that assignment.
 	Saved bool
 }
 
-// IsResuming reports whether a restored or recovered cluster has yet to take over the name from its
-// bucket. Until then, the log gets no other records.
+// IsResuming reports whether a restored or recovered cluster still has to take over this checksum
+// database from its bucket. Until then, no other records are appended to the log.
 func (n OwnName) IsResuming() bool { return n.Inherited && !n.Retired && n.Bucket != "" }
 
-// Resuming returns the error for a request that must wait for the takeover of a name.
+// Resuming returns the error for a request that cannot be served until the cluster has taken over
+// the named checksum database. See [OwnName.IsResuming].
 func Resuming(name string) error {
 	return fmt.Errorf("this restored mirror has not yet taken over checksum database %s from its bucket; "+
 		"see modmirror status: %w", name, ErrUnavailable)

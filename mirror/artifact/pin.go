@@ -33,7 +33,8 @@ func Pinned[T any](ctx context.Context, resolve func() (T, error)) (value T, err
 
 	if !p.taken.Swap(true) {
 		defer close(p.done)
-		p.value, p.err = value, ErrUnavailable // the other callers get this if resolve panics
+		// Set an error first, so that the waiting callers get one if resolve panics.
+		p.value, p.err = value, ErrUnavailable
 		p.value, p.err = resolve()
 		return p.value.(T), p.err
 	}

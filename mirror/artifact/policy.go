@@ -18,7 +18,7 @@ type Policy struct {
 	Rules   []RuleStart
 }
 
-// RuleStart says since when a rule has been in the policy without a change.
+// RuleStart records when a policy rule was added or last changed.
 type RuleStart struct {
 	Key   string // a short hash of the rule
 	Since time.Time
@@ -35,7 +35,7 @@ type RefusedError struct {
 	Module  module.Version
 	Policy  int64  // the version of the policy; 0 if none is in force
 	Rule    string // the rule, such as "deny example.com/m <v1.2.0" or "advisory MAL-2026-1"
-	Waiver  string // the "rule" value of a waiver for only this rule; if empty, use the rule's kind
+	Waiver  string // the "rule" value that waives only this rule; if empty, use the rule's kind
 	Reason  string
 	Contact string
 	Since   time.Time
@@ -49,13 +49,13 @@ func (e *RefusedError) Error() string {
 
 func (e *RefusedError) Unwrap() error { return ErrPolicy }
 
-// Explain returns the lines for a developer, without the last newline. The go command shows 8 lines
-// and 648 bytes, so the reason is shortened before any other line is lost. A mirror behind this one
-// passes on the first line only.
+// Explain returns a multi-line explanation for developers, without a trailing newline. The go
+// command shows at most 8 lines and 648 bytes, so a long reason is truncated to keep the other
+// lines visible. A downstream mirror forwards only the first line.
 func (e *RefusedError) Explain() string { return e.ExplainWith("") }
 
-// ExplainWith is Explain with one more line. It leaves that line out if the reason would have no
-// room.
+// ExplainWith is like Explain, but appends the given line if that leaves enough room for the
+// reason.
 func (e *RefusedError) ExplainWith(line string) string {
 	const layout, room, minReason = "2006-01-02 15:04 UTC", 600, 40
 

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// MaxRecord bounds the text of a record, in bytes. Real ones have about 150 to 300.
+// MaxRecord is the maximum size of a record's text. A typical one is 150 to 300 bytes.
 const MaxRecord = 64 << 10
 
 // Record is a checksum database's entry for one module version, with its inclusion proof
@@ -25,9 +25,9 @@ type Record struct {
 // IsZero reports whether r is empty.
 func (r Record) IsZero() bool { return r.Database == "" && r.Text == nil }
 
-// Sums returns the go.sum hashes of the zip and the go.mod of m. It returns [ErrRefused] if either
-// line is missing, malformed or contradicted by another. A record without the wanted line must
-// never pass as a check (CVE-2026-42501). Like the go command, Sums ignores all other lines.
+// Sums returns the go.sum hashes of m's zip and go.mod. It returns [ErrRefused] if either line is
+// missing, malformed or contradicted by another. Accepting a record without the expected line would
+// bypass verification (CVE-2026-42501). Like the go command, Sums ignores all other lines.
 func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 	text := string(r.Text)
 	if err := checkText(text); err != nil {
@@ -55,7 +55,7 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 				r.ID, r.Database, line, ErrRefused)
 		}
 		if !strings.HasPrefix(f[2], "h1:") {
-			continue // another algorithm: kept in the text, not used
+			continue // ignore other hash algorithms
 		}
 		if !validH1(f[2]) || *dst != "" && *dst != f[2] {
 			return "", "", fmt.Errorf("record %d of %s has conflicting or malformed h1 lines for %s: %q: %w",

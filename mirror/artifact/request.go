@@ -33,12 +33,12 @@ type Request struct {
 
 // Answer is the upstream's answer to a list, @latest or query, as one node passes it to another.
 type Answer struct {
-	Body []byte        // the answer; a list does not include the versions that only the mirror has
-	Age  time.Duration // the time since the upstream answered; a duration, because clocks differ
+	Body []byte        // the response body; a list omits versions that only the mirror has
+	Age  time.Duration // time since the upstream answered; relative, to tolerate clock skew
 	From string        // the name of the peer, for messages; QueryForPeer leaves it empty
 }
 
-// maxPath bounds the path of a request, in bytes.
+// maxPath is the maximum length of a request path in bytes.
 const maxPath = 2 << 10
 
 // CachedOnlyPrefix begins the path of a request that must not cause a fetch.
@@ -137,7 +137,8 @@ func (r Request) orZero(err error) (Request, error) {
 	return r, nil
 }
 
-// Validate returns an error if no client could send r. It is for the requests of peers.
+// Validate checks a request received from a peer. It returns an error unless r round-trips through
+// its URL path, that is, unless a client could have sent it.
 func (r Request) Validate() error {
 	if again, err := ParseRequest(r.Path()); err != nil || again != r {
 		return BadRequest("%q at %q is not a valid request", r.Module.Path, r.Module.Version)
@@ -178,8 +179,9 @@ func (r Request) Path() string {
 	return "/" + path + "/@v/" + version + "." + kind.String()
 }
 
-// DecodePath undoes percent encoding. It refuses encoded slashes, control characters and dot
-// elements. A path is decoded only once, so a file system or an upstream gets the checked form.
+// DecodePath undoes percent encoding. It rejects encoded slashes, control characters and dot
+// elements. A path is decoded only once, so the string that is validated here is the one that
+// reaches the file system or the upstream.
 func DecodePath(escaped string) (string, error) {
 	if len(escaped) > maxPath {
 		return "", BadRequest("path of %d bytes is longer than %d", len(escaped), maxPath)

@@ -29,18 +29,18 @@ func (e *RemovedError) Error() string {
 
 func (e *RemovedError) Unwrap() error { return ErrPolicy }
 
-// StoredZip is a zip that a manifest names.
+// StoredZip is a zip that a manifest refers to.
 type StoredZip struct {
 	Module  module.Version
 	Ref     Ref
-	Used    time.Time // the last recorded request, or the last change of the manifest if that is later
-	Private bool      // its record is in the cluster's own log
+	Used    time.Time // time of the last recorded request or manifest change, whichever is later
+	Private bool      // whether the version's record is in the cluster's own log
 }
 
 // DroppedZip is a zip that was taken out of its manifest, and that every node must erase.
 type DroppedZip struct {
 	Module  module.Version
 	Ref     Ref
-	Seq     int64 // the change that dropped it
+	Seq     int64 // sequence number of the catalog change that dropped the zip
 	Removed bool  // an operator removed it; if false, it was evicted
 }

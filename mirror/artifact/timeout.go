@@ -14,9 +14,9 @@ type BudgetError struct{ Budget time.Duration }
 func (e *BudgetError) Error() string { return fmt.Sprintf("not done within %v", e.Budget) }
 func (e *BudgetError) Unwrap() error { return context.DeadlineExceeded }
 
-// ExplainTimeout replaces a timeout that the budget of ctx caused with the plain message "SOURCE did not
-// answer within 30s". It logs the original error, whose details do not help a developer. It returns
-// other errors unchanged.
+// ExplainTimeout returns a plain message such as "SOURCE did not answer within 30s" if err is a
+// timeout and ctx expired with a [BudgetError]. The original error would not help a developer, so
+// it is only logged. Other errors are returned unchanged.
 func ExplainTimeout(ctx context.Context, log *slog.Logger, source string, err error) error {
 	if err == nil || IsRefusal(err) || !errors.Is(err, context.DeadlineExceeded) {
 		return err
@@ -30,7 +30,7 @@ func ExplainTimeout(ctx context.Context, log *slog.Logger, source string, err er
 	return fmt.Errorf("%s did not answer within %v: %w", source, late.Budget, context.DeadlineExceeded)
 }
 
-// Sleep waits for d. It returns false if ctx ends first.
+// Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

@@ -14,8 +14,8 @@ type Want struct {
 	Kind   Kind
 	Ref    Ref
 
-	Relayed    bool        // a peer in the zone asked this node to pull it, so it must not use a relay
-	Background *Background // the low priority of the pull; nil if a client or a commit waits for it
+	Relayed    bool        // the pull is on behalf of a peer in this zone; do not relay it again
+	Background *Background // marks the pull as low priority; nil if a client or commit waits for it
 	Reach      Reach
 }
 
@@ -27,7 +27,7 @@ type Reach uint8
 const (
 	AllPeers  Reach = iota
 	ZonePeers       // the reachable nodes of this zone
-	FarPeers        // all other nodes, also through a relay
+	FarPeers        // all other nodes, directly or through a relay
 )
 
 // Background marks a pull with low priority, which lasts until a client or a commit waits for it.
@@ -61,8 +61,8 @@ var alwaysClosed = func() chan struct{} {
 	return c
 }()
 
-// Throttle calls wait, which throttles the pull. If the pull gets full priority, Unhurried
-// cancels wait and returns nil.
+// Throttle slows down a low-priority pull by calling wait. If the pull is promoted to full
+// priority, Throttle cancels the call and returns nil.
 func (b *Background) Throttle(ctx context.Context, wait func(context.Context) error) error {
 	select {
 	case <-b.Promoted():
@@ -87,24 +87,24 @@ func (b *Background) Throttle(ctx context.Context, wait func(context.Context) er
 	return err
 }
 
-// Ack is a node's statement that the blob Ref was durable on its disk at the time At. It is valid
-// for one boot of the node only, so an ack from a wiped or restored disk does not count.
+// Ack is a node's statement that a blob was durable on its disk at a given time. It is valid only
+// until the node restarts, so an ack from a wiped or restored disk does not count.
 type Ack struct {
 	Node   string
-	Starts uint64 // how often the node's data directory had been opened
+	Starts uint64 // the number of times the node's data directory had been opened
 	Ref    Ref
 	At     time.Time
 
-	// Drop is the seq of the change that had last dropped the blob at the time At, or 0. Only the
-	// publishing node reads it.
+	// Drop is the sequence number of the last catalog change that dropped the blob before this ack,
+	// or 0 if there was none. Only the publishing node reads it.
 	Drop int64
 }
 
-// Spreading is a running copy of a blob to peers. Call exactly one of its methods, once.
+// Spreading is an in-progress transfer of a blob to peers. Call exactly one of its methods, once.
 type Spreading interface {
-	// Wait returns enough acks for a commit. If there are too few, it returns those with an
-	// ErrUnavailable.
+	// Wait blocks until enough nodes have acknowledged the blob for a commit. If too few do, it
+	// returns their acks together with an ErrUnavailable.
 	Wait(ctx context.Context) ([]Ack, error)
-	// Cancel ends the copy, because the blob failed its check or is no longer needed.
+	// Cancel aborts the transfer of a blob that failed verification or is no longer needed.
 	Cancel()
 }

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// MaxTreeHead bounds a signed tree head, in bytes. Real ones have about 170.
+// MaxTreeHead is the maximum size of a signed tree head. A typical one is about 170 bytes.
 const MaxTreeHead = 8 << 10
 
-// MaxTreeSize bounds the records of a tree, even a signed one. No real log is that large, and
-// package tlog loops forever on a tree of more than 1<<62 records.
+// MaxTreeSize is the maximum number of records accepted for a tree, even a validly signed one. No
+// real log is that large, and package tlog loops forever on a tree of more than 1<<62 records.
 const MaxTreeSize = 1 << 52
 
 // OpenTreeHead verifies v's signature on the note msg (c2sp.org/tlog-checkpoint), and returns its
@@ -42,9 +42,9 @@ func OpenTreeHead(v note.Verifier, msg []byte) (tlog.Tree, error) {
 // needs only the database's public key.
 type Fork struct {
 	Database string
-	A, B     []byte         // the signed notes; A's tree is not larger than B's
-	Derived  tlog.Hash      // the root that B's tree has at A's size
-	Proof    tlog.TreeProof // proves Derived; empty if both trees have the same size
+	A, B     []byte         // the two signed tree heads, in order of tree size
+	Derived  tlog.Hash      // the root hash of tree B, truncated to the size of tree A
+	Proof    tlog.TreeProof // consistency proof for Derived; empty if the sizes are equal
 }
 
 // Check returns nil if f proves a fork. An error matches [ErrRefused] and means that f proves

@@ -36,17 +36,17 @@ const (
 	// maxZipName bounds the name of an entry, in bytes. It is PATH_MAX of the systems that unpack it.
 	maxZipName = 4096
 
-	// maxZipNames bounds the cost of x/mod's check, which is the sum of length times depth of all
-	// names.
+	// maxZipNames limits the work of x/mod's name check. That work is measured as the length of a
+	// name times its directory depth, summed over all names.
 	maxZipNames = 1 << 29
 
-	// largeDirectory is a size in bytes of memory. Above it, x/mod and archive/zip read the
-	// directory one after the other, and not concurrently.
+	// largeDirectory is a threshold in bytes. If the parsed central directory needs more memory,
+	// x/mod and archive/zip read it sequentially instead of concurrently.
 	largeDirectory = 32 << 20
 )
 
-// ZipFile is an [os.File] or a draft of the store. CheckZip calls ReadAt concurrently. It also
-// needs the file's Name, because golang.org/x/mod/zip opens the file itself.
+// ZipFile is an [os.File], or a temporary file in the blob store. CheckZip calls ReadAt
+// concurrently. It also needs the file's Name, because golang.org/x/mod/zip opens the file itself.
 type ZipFile interface {
 	io.ReaderAt
 	Name() string
@@ -56,7 +56,7 @@ type ZipFile interface {
 type ZipSums struct {
 	H1    string // the go.sum hash, "h1:…", equal to dirhash.HashZip
 	Files int    // number of entries
-	Raw   int64  // bytes of all entries, unpacked
+	Raw   int64  // total uncompressed size in bytes
 }
 
 // CheckZip checks that f is a module zip of m, and returns its sums. The cheap steps come first:
@@ -172,7 +172,9 @@ func checkModuleZip(m module.Version, path string) (names [sha256.Size]byte, err
 	switch {
 	case err == nil:
 		return sumNames(slices.Values(cf.Valid)), nil
-	case errors.As(err, &perr): // not wrapped: a missing file would look like a missing version
+	case errors.As(err, &perr):
+		// Format err with %v, not %w. Otherwise callers would mistake a missing file for a missing
+		// module version.
 		return names, fmt.Errorf("%v: %w", err, ErrUnavailable)
 	case cf.SizeError != nil:
 		return names, cf.SizeError
@@ -207,7 +209,8 @@ func sumNames(names iter.Seq[string]) (sum [sha256.Size]byte) {
 // checkEntries applies the rules for entries that x/mod lacks, and returns the unpacked size.
 func checkEntries(files []*zip.File) (raw int64, err error) {
 	for _, f := range files {
-		if strings.Contains(f.Name, "\n") { // a newline would end a line of the h1 input
+		// The h1 hash is computed over one line per file, so a newline could fake a second file.
+		if strings.Contains(f.Name, "\n") {
 			return 0, fmt.Errorf("entry %s: newline in the name", quote(f.Name))
 		}
 
@@ -244,7 +247,7 @@ type hasher struct {
 	firstErr error // the first error of a worker; guarded by mu
 }
 
-// workerBytes is how many unpacked bytes justify another goroutine.
+// workerBytes is the amount of uncompressed data per additional hashing goroutine.
 const workerBytes = 256 << 10
 
 // run computes the sums of all files. raw is their total unpacked size in bytes.
@@ -279,7 +282,7 @@ func (h *hasher) run(ctx context.Context, raw int64) error {
 	return h.firstErr
 }
 
-// work hashes files, whose indexes it takes from order, until none is left.
+// work hashes files in the given order until none is left. All workers share the same list.
 func (h *hasher) work(ctx context.Context, order []int) error {
 	in := inflaters.Get().(*inflater)
 	defer inflaters.Put(in)
@@ -334,10 +337,10 @@ func checkLink(name, target string) error {
 	return nil
 }
 
-// inflater replaces the reader of archive/zip, which does not tell where the compressed data end.
-// A program that reads the zip from the front continues there, so no bytes may be left over.
+// inflater decompresses zip entries. Unlike archive/zip, it detects unused bytes after the
+// compressed data. A program that reads the zip as a stream could take those for another entry.
 type inflater struct {
-	packed *bufio.Reader // flate reads no surplus bytes from a bufio.Reader
+	packed *bufio.Reader // an io.ByteReader, so that flate does not read ahead
 	flate  io.ReadCloser
 	buf    [64 << 10]byte
 }

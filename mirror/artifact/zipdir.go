@@ -14,6 +14,14 @@ import (
 	"slices"
 )
 
+// A zip file describes each entry twice: in a local header before the entry's data, and in the
+// central directory near the end of the file. A data descriptor with the CRC and sizes may follow
+// the data. The end record, which comes last, says where the directory is.
+//
+// Some programs trust the directory, and others the local headers, so a crafted zip can show them
+// different files. To prevent that, readDirectory first finds the offset of each entry. Then
+// directory.check verifies that both descriptions agree, and that no bytes hide between entries.
+
 // The signatures and sizes of the records in a zip file (APPNOTE.TXT of PKWARE, 4.3.7 to 4.3.16).
 // All numbers in the records are little-endian.
 const (
@@ -77,10 +85,12 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 	return walkDirectory(r, n, start, length)
 }
 
-// readEnd returns the end record with its comment, which must end the file. As in archive/zip, the
-// last signature counts. A fake one in the comment fails later, because no directory precedes it.
+// readEnd returns the end record and its comment, which must be the last bytes of the file. Like
+// archive/zip, it uses the last signature it finds. A fake signature inside the comment is rejected
+// later, because no directory precedes it.
 func readEnd(r io.ReaderAt, size int64) ([]byte, error) {
-	if end, err := findEnd(r, size, endLen); err == nil { // few zips have a comment
+	// Few zips have a comment, so first try a short read that assumes there is none.
+	if end, err := findEnd(r, size, endLen); err == nil {
 		return end, nil
 	}
 	return findEnd(r, size, endLen+math.MaxUint16)
@@ -104,7 +114,8 @@ func findEnd(r io.ReaderAt, size, n int64) ([]byte, error) {
 	return b[at:], nil
 }
 
-// readEnd64 reads the zip64 end record that ends at stop. Without one, it returns its arguments.
+// readEnd64 reads the zip64 end record just before the offset stop. If there is no such record, it
+// returns its arguments unchanged.
 func readEnd64(r io.ReaderAt, n, length, start, stop int64) (n64, length64, start64, stop64 int64, err error) {
 	var b [end64Len + locator64Len]byte
 	if stop < int64(len(b)) {
@@ -133,7 +144,8 @@ func readEnd64(r io.ReaderAt, n, length, start, stop int64) (n64, length64, star
 	return int64(le.Uint64(end[32:])), int64(le.Uint64(end[40:])), int64(le.Uint64(end[48:])), stop, nil
 }
 
-// walkDirectory checks that n headers fill the directory, and bounds their names.
+// walkDirectory checks that the central directory consists of exactly n headers, and that the file
+// names are within the limits.
 func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 	b := bufio.NewReaderSize(io.NewSectionReader(r, start, length), 2*maxZipName)
 	d := directory{start: start, offsets: make([]uint32, 0, n)}
@@ -189,9 +201,9 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 	return d, nil
 }
 
-// check compares each entry's local header and data descriptor with the directory. The entries
-// must fill the file from offset 0 to the directory. Then a reader from the front sees the same
-// files as a reader of the directory.
+// check compares each entry's local header and data descriptor with the directory. The entries must
+// fill the file from offset 0 to the directory. This ensures that a streaming reader sees the same
+// files as a program that uses the directory.
 func (d directory) check(ctx context.Context, r io.ReaderAt, files []*zip.File) error {
 	if len(files) != len(d.offsets) {
 		return fmt.Errorf("a directory of %d entries reads as %d", len(d.offsets), len(files))
@@ -231,8 +243,8 @@ func (d directory) check(ctx context.Context, r io.ReaderAt, files []*zip.File) 
 	return nil
 }
 
-// checkLocal checks the local header of f at off and returns where the entry ends, no later than
-// next.
+// checkLocal checks the local header of f at offset off, and returns the offset where the entry
+// ends. The entry must not extend past the offset next.
 func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end int64, err error) {
 	h := buf[:min(localLen+len(f.Name), len(buf))]
 	if next-off < int64(len(h)) {
@@ -266,7 +278,7 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 
 	end = data + int64(f.CompressedSize64)
 	if f.Flags&hasDescriptor == 0 {
-		return end, nil // the caller detects a gap before next
+		return end, nil // the caller checks for a gap before the next entry
 	}
 	if err := checkDescriptor(r, f, end, next); err != nil {
 		return 0, err

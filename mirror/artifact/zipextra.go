@@ -9,16 +9,17 @@ import (
 	"math"
 )
 
-// Extra fields that duplicate the header (APPNOTE.TXT, 4.5.3 and 4.6.9). Programs differ in which
-// they trust: Info-ZIP's unzip uses the Unicode path, and archive/zip ignores it. The go command
-// writes neither field.
+// IDs of the extra fields that repeat information from an entry's header (APPNOTE.TXT, 4.5.3 and
+// 4.6.9). Programs differ in which copy they trust: Info-ZIP's unzip uses the Unicode path, and
+// archive/zip ignores it. The go command writes neither field.
 const (
 	zip64Field       = 0x0001
 	unicodePathField = 0x7075 // a version (byte), the CRC-32 of the header's name (4 bytes), and a name
 )
 
-// checkExtra checks that the extra fields b are complete, give no other name, and have zip64 sizes
-// at most once. It returns these sizes, or nil.
+// checkExtra validates the extra fields of a zip entry. They must not be truncated, give the entry
+// a different name, or contain more than one zip64 field. It returns the contents of the zip64
+// field, or nil if there is none.
 func checkExtra(b []byte, name string) (sizes []byte, err error) {
 	le := binary.LittleEndian
 	for len(b) > 0 {
@@ -63,8 +64,8 @@ func checkDirectoryExtra(f *zip.File) error {
 	return nil
 }
 
-// checkLocalExtra checks the extra fields of a local header, and returns their zip64 sizes. These
-// must be present exactly if the header announces them.
+// checkLocalExtra checks the extra fields of a local header, and returns their zip64 sizes. The
+// sizes must be present if and only if the header announces them.
 func checkLocalExtra(r io.ReaderAt, from, to int64, name string, announced bool) (packed, raw uint64, err error) {
 	b := make([]byte, to-from)
 	if err := readFull(r, b, from); err != nil {

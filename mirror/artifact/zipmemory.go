@@ -12,7 +12,8 @@ import (
 // It is enough for one zip of about 180,000 files with names of 100 bytes.
 const maxZipMemory = 144 << 20
 
-// Estimated bytes that archive/zip and x/mod's collision check need, besides copies of the names.
+// The estimated memory in bytes that archive/zip and x/mod's collision check use for each entry and
+// each folder, not counting the names.
 const (
 	entryMemory  = 400
 	folderMemory = 100
@@ -20,9 +21,9 @@ const (
 
 var zipMemory = semaphore.NewWeighted(maxZipMemory)
 
-// reserve waits until the directory fits into memory together with those of other zips. A directory
-// above the limit waits until no other zip is open. Earlier releases stored such zips, and they
-// stay valid.
+// reserve blocks until there is room for the directory in the memory budget that all open zips
+// share. A directory that exceeds the whole budget waits until no other zip is open. It is not
+// rejected, because earlier releases stored such zips.
 func (d directory) reserve(ctx context.Context, readers int64) (release func(), err error) {
 	n := min(readers*d.memory, maxZipMemory)
 	if err := zipMemory.Acquire(ctx, n); err != nil {
@@ -51,7 +52,8 @@ func CheckZipMemory(r io.ReaderAt, size int64) error {
 	return nil
 }
 
-// newFoldersMemory returns the memory for the folders of name that the previous name does not share.
+// newFoldersMemory estimates the memory needed for an entry's parent folders, not counting those
+// that it shares with the previous entry.
 func newFoldersMemory(name, previous []byte) (memory int64) {
 	shared := true
 	for i, c := range name {

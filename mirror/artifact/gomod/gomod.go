@@ -22,18 +22,18 @@ import (
 
 // Limits of one file. The largest known files have about 100 KB and 1,500 requirements.
 const (
-	// MaxRead is the size in bytes above which callers do not read a file for its directives.
+	// MaxRead is the size in bytes of the largest file that callers should parse.
 	MaxRead = 1 << 20
 
-	maxDirectives = 20_000  // requirements and retractions together
-	maxKept       = 2 << 20 // bytes of all words that Parse copies
-	maxWords      = 50_000  // words that Shorten accepts
+	maxDirectives = 20_000  // number of requirements plus retractions
+	maxKept       = 2 << 20 // total size in bytes of the words that Parse copies
+	maxWords      = 50_000  // number of words that Shorten accepts
 )
 
 // ErrTooLarge is matched by the error for a file that exceeds a limit.
 var ErrTooLarge = errors.New("the file is too large")
 
-// File has the directives that count in the go.mod of a dependency. It shares no memory with the
+// File holds the directives that take effect in a dependency's go.mod. It shares no memory with the
 // input.
 type File struct {
 	Module  string // the module path; empty without a module line
@@ -77,7 +77,8 @@ func Parse(data []byte) (*File, error) {
 }
 
 // Shorten prepares a go.mod or go.work for the strict parsers of package modfile, which then need
-// at most about 25 MB. It drops the comments and keeps the line numbers. name is for errors.
+// at most about 25 MB. It strips comments and preserves line numbers. The file name is only used in
+// error messages.
 func Shorten(name string, data []byte) ([]byte, error) {
 	var short []byte
 	var words int
@@ -106,7 +107,7 @@ type parser struct {
 	hasModule bool
 	inBlock   bool
 	verb      string // the verb of the open block; if empty, the block is ignored
-	kept      int    // bytes of the words that were copied
+	kept      int    // total size in bytes of the words copied so far
 }
 
 // statement handles a line that has words. The line opens a block, closes one, or is a directive.
@@ -149,7 +150,7 @@ func verbOf(word []byte) string {
 // laxGo matches a go version that old releases accepted, such as 1.13-beta.
 var laxGo = regexp.MustCompile(`^v?([1-9][0-9]*\.(?:0|[1-9][0-9]*))[^0-9].*$`)
 
-// directive adds one directive to the file. words are its arguments.
+// directive adds the directive with the given verb and arguments to the file.
 func (p *parser) directive(verb string, words [][]byte) (err error) {
 	if verb == "" {
 		return nil
@@ -167,7 +168,8 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 	f := &p.file
 	switch {
 	case verb == "retract":
-		if r, ok := parseInterval(args); ok { // the go command ignores other forms in a dependency
+		// The go command ignores a malformed retraction in a dependency, so it is no error here.
+		if r, ok := parseInterval(args); ok {
 			f.Retract = append(f.Retract, r)
 		}
 	case verb == "require":
@@ -273,7 +275,7 @@ func (r Retractions) Contains(v string) bool {
 	return i < len(r) && semver.Compare(r[i].low, v) <= 0
 }
 
-// Size returns about how many bytes of memory r takes.
+// Size returns the approximate memory usage of r in bytes.
 func (r Retractions) Size() (bytes int64) {
 	for _, in := range r {
 		bytes += int64(48 + len(in.low) + len(in.high))

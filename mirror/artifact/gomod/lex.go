@@ -8,15 +8,15 @@ import (
 	"unicode/utf8"
 )
 
-// keptWords is the number of words that a line keeps. The longest directive that Parse reads is
-// "retract [ v1.0.0 , v1.1.0 ]".
+// keptWords is the number of leading words stored for each line. It is enough for the longest
+// directive that Parse reads, "retract [ v1.0.0 , v1.1.0 ]".
 const keptWords = 7
 
 // line is a line of a file, split into words. Punctuation and quoted strings are words too.
 type line struct {
 	first   [keptWords][]byte // the first words
 	last    [2][]byte         // the last two words
-	count   int               // the number of all words
+	count   int               // the total number of words
 	text    []byte            // the line up to the end of its last word
 	comment []byte            // the comment, with its slashes
 }
@@ -31,7 +31,7 @@ func (l *line) words() [][]byte { return l.first[:min(l.count, keptWords)] }
 
 // lexer splits a file into lines of words (go.dev/ref/mod#go-mod-file-lexical). It allocates nothing.
 type lexer struct {
-	rest   []byte // the input that is not read yet
+	rest   []byte // the unread input
 	number int    // the number of the line that was read last
 }
 

@@ -1,5 +1,6 @@
-// Package names parses and compares module paths, patterns and versions. Rights, private entries,
-// the policy, removals and the ledger all use it, so a name means the same to each of them.
+// Package names parses and compares module paths, patterns and versions. Access rights, the
+// settings for private modules, the policy, removals and the ledger all use it, so they all
+// interpret a name the same way.
 //
 // A git host serves one repository under many spellings. These have the same canonical path:
 //
@@ -53,8 +54,8 @@ func fold(s string) string {
 	return s
 }
 
-// stem returns a path element without ".git". Both the mirror and the host may remove one suffix,
-// so stem removes all of them.
+// stem strips all ".git" suffixes from a path element. Stripping one is not enough, because the
+// mirror and the git host may each remove one: "app.git.git" can refer to "app".
 func stem(elem string) string {
 	for len(elem) > len(gitSuffix) && strings.HasSuffix(elem, gitSuffix) {
 		elem = elem[:len(elem)-len(gitSuffix)]
@@ -64,7 +65,7 @@ func stem(elem string) string {
 
 const incompatible = "+incompatible"
 
-// Key returns the name that all spellings of a version share.
+// Key returns a normalized form of mv that is the same for all spellings of the module version.
 func Key(mv module.Version) module.Version {
 	return module.Version{Path: Canonical(mv.Path), Version: VersionKey(mv.Version)}
 }
@@ -113,8 +114,8 @@ func unescape(s string) string {
 	return strings.Join(parts, "")
 }
 
-// Release returns the version by which rules and lists order mv. That is mv.Version, except for a
-// toolchain:
+// Release returns the version to use when comparing or sorting mv. That is mv.Version, except for a
+// toolchain, where it is the Go release:
 //
 //	v0.0.1-go1.26.3.linux-amd64    v1.26.3
 //	v0.0.1-go1.27rc1.linux-amd64   v1.27.0-rc1

@@ -10,15 +10,16 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Pattern is a pattern as in GOPRIVATE: globs of path elements, which match a module path or its
-// beginning (go.dev/ref/mod#environment-variables). It matches all spellings of a path alike.
+// Pattern is a glob in the syntax of GOPRIVATE, which matches a module path or a prefix of it
+// (go.dev/ref/mod#environment-variables). Matching ignores case, escapes and ".git" suffixes.
 type Pattern struct {
 	text  string   // the pattern as it was written
 	elems []string // the elements in canonical form
-	glob  bool     // an element has a wildcard
+	glob  bool     // whether any element contains a wildcard
 }
 
-// anyGit keeps its ".git" in a canonical pattern, because it would match everything without it.
+// anyGit is the one pattern element whose ".git" suffix is never stripped, because the remaining
+// "*" would match everything.
 const anyGit = "*" + gitSuffix
 
 const wildcard = `*?[\`
@@ -40,7 +41,7 @@ func Compile(text string) (Pattern, error) {
 	return p, nil
 }
 
-// String returns the pattern with the capitals that it was written with.
+// String returns the pattern in its original letter case.
 func (p Pattern) String() string { return p.text }
 
 // Len returns the number of elements.
@@ -66,10 +67,10 @@ type Path string
 // Fold prepares a module path for [Pattern.Matches].
 func Fold(modulePath string) Path { return Path(fold(modulePath)) }
 
-// Match reports whether p matches a module path or its beginning.
+// Match reports whether p matches a module path or a prefix of it.
 func (p Pattern) Match(modulePath string) bool { return p.Matches(Fold(modulePath)) }
 
-// Matches is Match for a prepared path.
+// Matches is like [Pattern.Match], but takes a path returned by [Fold].
 func (p Pattern) Matches(modulePath Path) bool {
 	n, _ := p.walk(modulePath)
 	return n > 0 && n == len(p.elems)
@@ -81,7 +82,8 @@ func (p Pattern) IsBelow(modulePath Path) bool {
 	return ended && n < len(p.elems)
 }
 
-// walk returns how many elements match, and whether these are all elements of the path.
+// walk returns the number of leading path elements that match p, and whether they make up the whole
+// path.
 func (p Pattern) walk(modulePath Path) (n int, ended bool) {
 	rest, more := string(modulePath), true
 	for ; more && n < len(p.elems); n++ {
@@ -130,8 +132,8 @@ func (p Pattern) within(o Pattern) bool {
 
 var class = regexp.MustCompile(`\[(\\.|[^\]\\])*\]`)
 
-// covers reports whether a glob matches everything that another glob matches. In doubt it reports
-// false.
+// covers reports whether the first glob matches everything that the second one matches. It returns
+// false if it cannot decide.
 func covers(glob, other string) bool {
 	if glob == other || glob == "*" {
 		return true
@@ -141,8 +143,9 @@ func covers(glob, other string) bool {
 		other = class.ReplaceAllString(other, "?")
 	}
 
-	// other is matched as plain text below. A class or a "?" could match one of its wildcard
-	// characters, although that wildcard stands for more.
+	// Below, path.Match treats the second glob as plain text. That would give false positives: "a?"
+	// matches the text "a*", but not everything that "a*" matches. The same goes for character
+	// classes, so rule out both cases first.
 	if isGlob(other) && strings.Contains(glob, "[") {
 		return false
 	}
@@ -154,8 +157,8 @@ func covers(glob, other string) bool {
 	return ok
 }
 
-// Intersect returns a pattern for paths that both p and o match. It finds none if two globs at the
-// same place only overlap, as a* and *b do.
+// Intersect returns a pattern for the paths that both p and o match. It returns false if there are
+// none, or if two corresponding elements overlap only partly, as a* and *b do.
 func (p Pattern) Intersect(o Pattern) (Pattern, bool) {
 	if len(p.elems) < len(o.elems) {
 		p, o = o, p
@@ -188,7 +191,8 @@ func (p Pattern) Examples() (paths []string) {
 			elems[i] = strings.NewReplacer("*", fill, "?", "q", `\`, "").Replace(elem)
 		}
 
-		// The extra element makes paths such as example.com/v1 and gopkg.in/user valid.
+		// Paths such as example.com/v1 and gopkg.in/user are not valid module paths, but paths
+		// below them are. So also try the path with one more element.
 		for _, s := range []string{strings.Join(elems, "/"), strings.Join(elems, "/") + "/zq.v1"} {
 			if module.CheckPath(s) == nil && p.Match(s) {
 				paths = append(paths, s)
@@ -248,8 +252,8 @@ func (s Selector) Contains(mv module.Version) bool {
 		(s.Patterns == nil || slices.ContainsFunc(s.Patterns, func(p Pattern) bool { return p.Matches(folded) }))
 }
 
-// MayOverlap reports whether a path may exist that both p and o match. Unlike
-// [Pattern.Intersect], it reports true in doubt.
+// MayOverlap reports whether a path may exist that both p and o match. Unlike [Pattern.Intersect],
+// it returns true if it cannot decide.
 func (p Pattern) MayOverlap(o Pattern) bool {
 	for i := range min(len(p.elems), len(o.elems)) {
 		a, b := p.elems[i], o.elems[i]

@@ -27,8 +27,8 @@ func ParsePattern(text string) (Pattern, error) {
 	return Pattern{}, fmt.Errorf("%.100q is not a module path or a pattern such as github.com/acme/*: %w", text, err)
 }
 
-// StoredPattern reads a pattern that [ParsePattern] of any release has accepted. It may match
-// nothing.
+// StoredPattern parses a pattern that was stored after [ParsePattern] accepted it, possibly in
+// another release. It never fails, but the result may match nothing.
 func StoredPattern(text string) Pattern {
 	p, err := Compile(normalize(text))
 	if err != nil {
@@ -45,8 +45,8 @@ func normalize(text string) string {
 	return unescape(text)
 }
 
-// CanMatch reports whether the pattern text, exactly as written, may match a module. In doubt it
-// reports true.
+// CanMatch reports whether a pattern, exactly as written, may match any module. It returns true if
+// it cannot decide.
 func CanMatch(text string) bool { return checkPattern(text) == nil }
 
 var (
@@ -152,7 +152,8 @@ func SuggestPattern(text string) string {
 	s := port.ReplaceAllString(scheme.ReplaceAllString(text, ""), "$1/")
 	s = strings.TrimSuffix(strings.TrimSuffix(strings.TrimPrefix(s, "^"), "$"), "(/.*)?")
 	s = regexToGlob.Replace(normalize(strings.TrimPrefix(s, "/")))
-	if strings.HasPrefix(s, ".") { // as in NO_PROXY
+	// As in NO_PROXY, a leading dot stands for all subdomains.
+	if strings.HasPrefix(s, ".") {
 		s = "*" + s
 	}
 
@@ -165,7 +166,8 @@ func SuggestPattern(text string) string {
 	return s
 }
 
-// Warning returns a warning if a valid pattern probably misses the modules that it is meant for, or "".
+// Warning returns a message if p is valid but probably does not match the intended modules.
+// Otherwise it returns "".
 func (p Pattern) Warning() string {
 	e := p.elems
 	belowRepo := len(e) > 3 && (e[0] == "github.com" || e[0] == "bitbucket.org") && !isGlob(e[2])

@@ -24,15 +24,15 @@ import (
 type Range struct {
 	text         string
 	alternatives [][]comparison // a version must meet all comparisons of one alternative
-	exact        []string       // the versions that are named one by one
+	exact        []string       // the versions that are listed individually
 }
 
 // comparison has one of the operators <, <=, >, >=, = and !=. With = and !=, version may be a
 // prefix that ends in a dot, such as "v1.4.".
 type comparison struct{ op, version string }
 
-// StoredRange parses a range that [ParseRange] of any release has accepted. Its grammar must not
-// change, because all nodes of a cluster must read a policy alike.
+// StoredRange parses a range that was stored after [ParseRange] accepted it, possibly in another
+// release. Its grammar must not change, because all nodes must interpret a policy the same way.
 func StoredRange(s string) (Range, error) {
 	r := Range{text: strings.Join(strings.Fields(s), " ")}
 	if r.text == "" || r.text == "*" {
@@ -84,7 +84,8 @@ func parseAlternative(s string) ([][]comparison, error) {
 		return nil, errors.New("more than 32 comparisons")
 	}
 
-	// Refuse a range that matches nothing: its rule would only appear to protect.
+	// Reject a range that matches no version. A policy rule with such a range would silently have
+	// no effect.
 	for _, a := range all {
 		for _, b := range all {
 			if a.contradicts(b) {
@@ -158,8 +159,8 @@ func (r Range) Contains(version string) bool {
 	return r.IsAll()
 }
 
-// Exact returns the versions that r names one by one, without "+incompatible". The caller must not
-// change the slice.
+// Exact returns the versions that r lists individually, without "+incompatible". The caller must
+// not modify the slice.
 func (r Range) Exact() []string { return r.exact }
 
 // IsAll reports whether r is the zero Range.

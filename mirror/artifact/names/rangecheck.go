@@ -41,7 +41,8 @@ var (
 	pseudoLike   = regexp.MustCompile(`^v0\.0\.0-[0-9a-f]{7,40}$|^v0\.0\.0-\d{14}-|[-.]0\.\d{14}(-|$)`)
 )
 
-// checkAlternative returns why an alternative misleads, or nil.
+// checkAlternative returns an error if one of the "||" alternatives of a range probably does not
+// mean what its author intended.
 func (r Range) checkAlternative(all []comparison) error {
 	for i, a := range all {
 		rev, _ := module.PseudoVersionRev(a.version)
@@ -82,7 +83,8 @@ func (c comparison) overrides(o comparison) bool {
 		return true
 	}
 
-	// c is a prefix such as "v1.4.". o is useful only if it divides the versions with that prefix.
+	// At this point c is a prefix such as "v1.4.". The other comparison is only useful if it
+	// accepts some, but not all, of the versions with that prefix.
 	missing := 3 - strings.Count(c.version, ".")
 	low := c.version + strings.Repeat("0.", missing-1) + "0-0"
 	high := c.version + strings.Repeat("999999999.", missing-1) + "999999999"
@@ -93,7 +95,7 @@ func (c comparison) String() string {
 	return strings.TrimPrefix(c.op, "=") + strings.TrimSuffix(c.version, ".")
 }
 
-// Warning returns a warning if r probably misses versions that it is meant for, or "".
+// Warning returns a message if r probably excludes versions by mistake. Otherwise it returns "".
 func (r Range) Warning() string {
 	for _, all := range r.alternatives {
 		for _, c := range all {
@@ -105,7 +107,7 @@ func (r Range) Warning() string {
 	return ""
 }
 
-// HasMajor reports whether r may contain a version of a major version, such as v2.
+// HasMajor reports whether r may contain any version with the given major version, such as v2.
 func (r Range) HasMajor(major string) bool {
 	for _, all := range r.alternatives {
 		for _, c := range all {

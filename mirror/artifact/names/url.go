@@ -17,8 +17,8 @@ func OfURL(rawURL string) string {
 	return Canonical(u.Hostname() + strings.TrimRight(p, "/"))
 }
 
-// WithoutRoute returns a result of [OfURL] without the element that Bitbucket Data Center and Azure
-// DevOps put into the URLs of all repositories.
+// WithoutRoute removes the fixed element "scm" or "_git" from a path returned by [OfURL]. Bitbucket
+// Data Center and Azure DevOps put these elements into every repository URL.
 func WithoutRoute(p string) string {
 	elems := strings.Split(p, "/")
 	if len(elems) == 4 && elems[1] == "scm" {
