@@ -37,7 +37,7 @@ type target struct {
 type fault struct {
 	tamper  func([]byte) []byte
 	stall   bool
-	stallAt int           // bytes sent before the stall; negative: not even the header
+	stallAt int           // body bytes sent before the stall; if negative, stall before the header
 	chunk   int           // for Drip: bytes per piece
 	every   time.Duration // for Drip: the pause between pieces
 	cut     bool
@@ -98,7 +98,7 @@ func (u *Upstream) Stall(m module.Version, k artifact.Kind, after int) {
 	u.fault(m, k, func(x *fault) { x.stall, x.stallAt = true, after })
 }
 
-// Release ends every Stall, Drip and Endless.
+// Release ends the faults set by [Upstream.Stall], [Upstream.Drip] and [Upstream.Endless].
 func (u *Upstream) Release() {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -16,11 +16,11 @@ import (
 
 // Entry is one file in a [RawZip].
 type Entry struct {
-	Name     string // as it stands in the zip, with the prefix module@version/
+	Name     string // the full name in the zip, including the module@version/ prefix
 	Data     string
-	Local    string      // name in the local header, of the same length, if it differs
-	Declared uint64      // size that the headers declare, if it is not that of Data
-	CRC      uint32      // checksum that the headers declare, if it is not that of Data
+	Local    string      // if set, overrides the name in the local header; must be equally long
+	Declared uint64      // if not zero, overrides the size in the headers
+	CRC      uint32      // if not zero, overrides the checksum in the headers
 	Behind   string      // extra bytes after the compressed data, counted in its size
 	Method   uint16      // zip.Deflate if zero
 	Flags    uint16      // additional flags, set in both headers
@@ -28,8 +28,8 @@ type Entry struct {
 	Extra    []byte
 }
 
-// RawZip returns a zip of exactly these entries in this order, even if it is no valid module zip.
-// It panics if archive/zip cannot write one, or a Local name has another length.
+// RawZip returns a zip with exactly these entries in this order, even if it is not a valid module
+// zip. It panics if archive/zip cannot write an entry, or if Local and Name differ in length.
 func RawZip(comment string, entries ...Entry) []byte {
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
@@ -77,7 +77,8 @@ func RawZip(comment string, entries ...Entry) []byte {
 		if len(name) != len(local) {
 			panic(fmt.Sprintf("mirrortest: local name %q has not the length of %q", local, name))
 		}
-		copy(out[bytes.Index(out, []byte(name)):], local) // a local header stands before the central directory
+		// Local headers precede the central directory, so patch the first occurrence of the name.
+		copy(out[bytes.Index(out, []byte(name)):], local)
 	}
 	return out
 }
@@ -151,7 +152,7 @@ func ManyEntries(m module.Version, n int) []byte {
 type Hostile struct {
 	Name    string // a phrase that describes the flaw
 	Zip     []byte
-	SameSum bool // its go.sum hash equals that of the honest zip
+	SameSum bool // whether its go.sum hash equals that of [HonestZip]
 }
 
 // HonestMod returns the go.mod from which [HostileZips] are made.

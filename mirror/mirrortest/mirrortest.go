@@ -119,7 +119,7 @@ func (u *Upstream) Add(archive string) module.Version {
 	return m
 }
 
-// AddArchive is Add, but returns an error for an invalid archive.
+// AddArchive is like Add, but returns an error for an invalid archive.
 func (u *Upstream) AddArchive(a *txtar.Archive) (module.Version, error) {
 	first, _, _ := strings.Cut(strings.TrimSpace(string(a.Comment)), "\n")
 	path, version, ok := strings.Cut(strings.TrimSpace(first), "@")
@@ -280,8 +280,8 @@ func ModSum(mod []byte) string {
 	return h
 }
 
-// Info returns the generated info of m. Its time is that of the pseudo-version, or else a fixed
-// time.
+// Info generates a .info file for m. The timestamp is fixed, unless m has a pseudo-version, which
+// contains one.
 func Info(m module.Version) []byte {
 	t := time.Date(2024, 2, 29, 12, 0, 0, 0, time.UTC)
 	if module.IsPseudoVersion(m.Version) {

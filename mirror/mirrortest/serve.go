@@ -45,7 +45,7 @@ func (u *Upstream) Count(urlPath string) int {
 	return n
 }
 
-// Await blocks until there were n requests for exactly this URL path, or ctx ends.
+// Await blocks until n requests for exactly this URL path have arrived, or ctx is done.
 func (u *Upstream) Await(ctx context.Context, urlPath string, n int) error {
 	for {
 		u.mu.Lock()
@@ -210,8 +210,8 @@ func text(contentType string, b []byte) http.HandlerFunc {
 	}
 }
 
-// serve returns a handler that sends the artifact b with the fault f. Closing release ends its
-// waits.
+// serve returns a handler that sends the artifact b with the fault f. Closing the release channel
+// unblocks a stalled handler.
 func (f fault) serve(k artifact.Kind, b []byte, release <-chan struct{}) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		b := bytes.Clone(b)
@@ -240,7 +240,7 @@ func (f fault) serve(k artifact.Kind, b []byte, release <-chan struct{}) http.Ha
 	}
 }
 
-// send writes the body, with pauses and an early end if f has them.
+// send writes the response body, and delays or truncates it as the fault specifies.
 func (f fault) send(w http.ResponseWriter, r *http.Request, b []byte, release <-chan struct{}) {
 	flush := func() {
 		if fl, ok := w.(http.Flusher); ok {
@@ -249,7 +249,8 @@ func (f fault) send(w http.ResponseWriter, r *http.Request, b []byte, release <-
 	}
 
 	if f.unsized {
-		flush() // or net/http would add the Content-Length of a short body
+		// Send the header now. Otherwise net/http would add a Content-Length for a short body.
+		flush()
 	}
 
 	switch {

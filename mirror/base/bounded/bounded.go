@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// ReadAll reads r to its end. If r has more than limit bytes, ReadAll stops after one extra byte,
-// and returns the error "more than <limit> bytes". It returns no data with an error.
+// ReadAll reads r until EOF. If r has more than limit bytes, ReadAll stops after one extra byte,
+// and returns the error "more than <limit> bytes". On any error, the returned data is nil.
 func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Watchdog notices a transfer that stalls. Its clock runs only while the caller waits for the other
-// host, so a slow disk or a rate limit on this side is no stall. It is safe for concurrent use.
+// Watchdog detects a stalled transfer. Its clock runs only while the caller waits for the remote
+// host, so a slow local disk or rate limit does not trigger it. It is safe for concurrent use.
 type Watchdog struct {
 	period   time.Duration
 	minBytes int
@@ -15,13 +15,14 @@ type Watchdog struct {
 
 	mu      sync.Mutex    // guards the fields below
 	resumed time.Time     // the time of the last Resume
-	waited  time.Duration // the used part of the period
-	moved   int           // the bytes of this period
+	waited  time.Duration // time spent waiting in the current period
+	moved   int           // bytes transferred in the current period
 	stopped bool
 }
 
-// NewWatchdog returns a paused Watchdog. If fewer than minBytes move in a period of waiting, it
-// calls onStall, which must end the transfer. With a minBytes of 1, only silence is a stall.
+// NewWatchdog returns a paused Watchdog. If fewer than minBytes are transferred during one period
+// of waiting, it calls onStall, which must abort the transfer. With a minBytes of 1, it acts as an
+// idle timeout.
 func NewWatchdog(period time.Duration, minBytes int, onStall func()) *Watchdog {
 	timer := time.AfterFunc(time.Hour, onStall)
 	timer.Stop()

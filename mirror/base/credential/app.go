@@ -38,7 +38,7 @@ type App struct {
 	lock    task.Semaphore // guards the fields below, and is held while GitHub is asked
 	login   Login
 	expires time.Time // when login expires
-	retryAt time.Time // the earliest retry after GitHub gave no token
+	retryAt time.Time // the earliest time to retry after a failed renewal
 }
 
 // renewal is how long before its expiry a token is replaced, so that running fetches can finish.
@@ -48,7 +48,7 @@ const renewal = 10 * time.Minute
 // all fetches, and a new one costs little.
 const answerTime = 10 * time.Second
 
-// maxAnswer bounds an answer of GitHub, in bytes.
+// maxAnswer is the maximum size of a GitHub API response, in bytes.
 const maxAnswer = 1 << 20
 
 // OpenApp returns an App of the GitHub server that hosts repository. transport may be nil.
@@ -66,8 +66,8 @@ func OpenApp(id, key string, repository *url.URL, owner string, transport http.R
 	return a, nil
 }
 
-// apiOf returns the URL of the API. github.com and TENANT.ghe.com have a host for it, and an
-// Enterprise Server has a path.
+// apiOf returns the API base URL of the GitHub server that hosts a repository. For github.com and
+// TENANT.ghe.com that is a subdomain, and for an Enterprise Server it is a path.
 func apiOf(repository *url.URL) string {
 	host := strings.ToLower(repository.Hostname())
 	if host == "github.com" || strings.HasSuffix(host, ".ghe.com") {
@@ -76,8 +76,8 @@ func apiOf(repository *url.URL) string {
 	return repository.Scheme + "://" + repository.Host + "/api/v3"
 }
 
-// Login returns a token that lasts at least some minutes. If GitHub gives no new one, it returns
-// the last one until that expires.
+// Login returns an installation token, and renews it shortly before it expires. If the renewal
+// fails, Login returns the old token for as long as that is valid.
 func (a *App) Login(ctx context.Context) (Login, error) {
 	if !a.lock.Acquire(ctx) {
 		return Login{}, context.Cause(ctx)
@@ -102,7 +102,9 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 	case err == nil:
 		a.login, a.expires = login, until
 	case time.Now().Before(a.expires):
-		a.retryAt = time.Now().Add(time.Minute) // so that a hanging GitHub does not delay every request
+		// The old token is still valid. Postpone the next renewal, so that an unresponsive GitHub
+		// does not delay every request.
+		a.retryAt = time.Now().Add(time.Minute)
 		return a.login, nil
 	default:
 		return Login{}, fmt.Errorf("GitHub App %s with the key in %s: %w", a.ID, a.Key, err)
@@ -145,7 +147,7 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 
 var errNotInstalled = errors.New("it is not installed there (404 Not Found): install it for the organisation, with the permission to read contents")
 
-// ask decodes GitHub's answer into v. Errors never quote the answer.
+// ask calls the GitHub API and decodes the JSON response into v. Errors never quote the response.
 func (a *App) ask(ctx context.Context, method, path, proof string, v any) error {
 	req, err := http.NewRequestWithContext(ctx, method, a.api+path, nil)
 	if err != nil {

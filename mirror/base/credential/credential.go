@@ -49,7 +49,7 @@ func (l Login) Secret() string { return l.secret }
 // IsZero reports whether l is the zero Login.
 func (l Login) IsZero() bool { return l == Login{} }
 
-// Authorization returns the value of the header (RFC 7617, RFC 6750).
+// Authorization returns the value of the Authorization header (RFC 7617, RFC 6750).
 func (l Login) Authorization() string {
 	if l.bearer {
 		return "Bearer " + l.secret
@@ -57,9 +57,10 @@ func (l Login) Authorization() string {
 	return "Basic " + l.basic()
 }
 
-// ForGit returns the value of the header for a git server over http, or "" for the zero Login. Most
-// servers accept a token as the password of any user. Bitbucket Data Center accepts project and
-// repository tokens only as bearer tokens. Its newer tokens begin with "BBDC-".
+// ForGit returns the Authorization header for a git server, or "" for the zero Login. A token is
+// normally sent as a password, which most servers accept with any user name. Bitbucket Data Center
+// accepts project and repository tokens only as bearer tokens, so a token with its prefix "BBDC-"
+// is sent that way.
 func (l Login) ForGit() string {
 	switch {
 	case l.IsZero():
@@ -119,7 +120,7 @@ type Files struct {
 // Name returns the path of the file, or "" if none is set.
 func (f Files) Name() string { return f.Token + f.Password + f.Netrc }
 
-// maxFile bounds a file, in bytes.
+// maxFile is the maximum size of a credential file, in bytes.
 const maxFile = 1 << 20
 
 // File is a credential in a file, for one host.
@@ -133,8 +134,8 @@ type File struct {
 	loggedErr string // guarded by mu; the error that was logged last
 }
 
-// Open reads a credential. source is a URL or a host, and selects the entry of a netrc file. log
-// may be nil.
+// Open reads a credential. The source is a URL or a host, and selects the entry in a netrc file.
+// The logger may be nil.
 func Open(f Files, source string, log *slog.Logger) (*File, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)

@@ -8,13 +8,13 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// KeyPair is [tls.X509KeyPair] that also reads PEM with a byte-order mark or in UTF-16, as programs
-// on Windows write it.
+// KeyPair is like [tls.X509KeyPair], but also accepts UTF-16 and a byte-order mark, which Windows
+// programs often write.
 func KeyPair(cert, key []byte) (tls.Certificate, error) {
 	return tls.X509KeyPair(DecodePEM(cert), DecodePEM(key))
 }
 
-// LoadKeyPair is [KeyPair] for two files.
+// LoadKeyPair is like [KeyPair], but reads the certificate and the key from files.
 func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	cert, errCert := os.ReadFile(certFile)
 	key, errKey := os.ReadFile(keyFile)
@@ -27,7 +27,8 @@ func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 // DecodePEM returns the text of a PEM file in UTF-8.
 func DecodePEM(pem []byte) []byte {
 	text, err := textfile.Decode(pem)
-	if err != nil { // the text between the blocks may have any encoding
+	if err != nil {
+		// The file may still be valid PEM, which allows any bytes between its blocks.
 		return pem
 	}
 	return []byte(text)

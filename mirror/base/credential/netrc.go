@@ -18,8 +18,8 @@ type netrcEntry struct {
 	strayLine int // the line on which an unknown word follows the password, or 0
 }
 
-// netrcLogin returns the login for a source: that of the most specific machine, or else the default.
-// Of equal machines, the first one counts.
+// netrcLogin returns the login from the most specific "machine" entry that matches the source, or
+// else from the "default" entry. In a tie, the first entry wins.
 func netrcLogin(text, source string, log *slog.Logger) (Login, error) {
 	at := parseMachine(source)
 	best, bestRank := netrcEntry{}, 0
@@ -60,8 +60,8 @@ func parseMachine(s string) *url.URL {
 	return u
 }
 
-// rank returns how specific e is for a source, or 0 if e is for another source. The default entry
-// ranks lowest. A longer path ranks higher, and for equal paths a port does.
+// rank returns how closely e matches a source, or 0 if it does not match. The default entry ranks
+// lowest. A longer path ranks higher, and an explicit port breaks a tie.
 func (e netrcEntry) rank(source *url.URL) int {
 	if e.isDefault {
 		return 1
@@ -91,7 +91,7 @@ func (e netrcEntry) rank(source *url.URL) int {
 // parseNetrc returns the entries of a netrc file. Unknown words are skipped. A "#" begins a comment
 // at the start of a line or in place of a keyword, so a password may begin with it.
 func parseNetrc(text string) []netrcEntry {
-	entries := []netrcEntry{{}} // the first one takes the words before any machine
+	entries := []netrcEntry{{}} // a dummy entry absorbs any words before the first "machine"
 	keyword := ""               // the keyword whose value is the next word
 	inMacro := false
 
@@ -152,7 +152,7 @@ func (e *netrcEntry) set(keyword, value string) {
 }
 
 // cutWord returns the first word of a line, and the rest without leading space. As in curl, a word
-// can stand in double quotes, with backslash escapes. Quotes that do not enclose a whole word are
+// may be double-quoted, with backslash escapes. Quotes that do not enclose a whole word are
 // ordinary characters, as they are for the go command.
 func cutWord(line string) (word, rest string) {
 	if word, rest, ok := cutQuoted(line); ok {

@@ -29,7 +29,7 @@ func Replace(path string, data []byte) error {
 	return nil
 }
 
-// ReplaceJSON is [Replace] with v as one line of JSON.
+// ReplaceJSON is like [Replace], but writes v as one line of JSON.
 func ReplaceJSON(path string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -38,8 +38,8 @@ func ReplaceJSON(path string, v any) error {
 	return Replace(path, append(b, '\n'))
 }
 
-// ReadJSON decodes a file of [ReplaceJSON] into v. A missing file is no error, and is the only case
-// in which found is false. If the file cannot be read, the error is an [*fs.PathError].
+// ReadJSON decodes a file written by [ReplaceJSON] into v. It returns false, with no error, only if
+// the file does not exist. If the file cannot be read, the error is an [*fs.PathError].
 func ReadJSON(path string, v any) (found bool, err error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -128,9 +128,9 @@ func Create(path string, fill func(tmp string) error) error {
 // link is replaced by tests that simulate a file system without hard links.
 var link = os.Link
 
-// nameFile gives tmp the name path. If path exists, the error matches fs.ErrExist. Without hard
-// links, it first creates an empty file exclusively. If a crash leaves that file, readers refuse
-// it.
+// nameFile links tmp to path, and fails with fs.ErrExist if path exists. On a file system without
+// hard links, it claims path by creating an empty file, and then renames tmp over it. A crash in
+// between leaves the empty file, which readers reject.
 func nameFile(tmp, path string) error {
 	err := link(tmp, path)
 	if err == nil || errors.Is(err, fs.ErrExist) {
@@ -168,7 +168,7 @@ func Sweep(dir string) error {
 // fsync is replaced by tests.
 var fsync = (*os.File).Sync
 
-// SyncFile makes the bytes of a file durable.
+// SyncFile fsyncs the file at path.
 func SyncFile(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -177,7 +177,7 @@ func SyncFile(path string) error {
 	return errors.Join(fsync(f), f.Close())
 }
 
-// SyncDir makes the names in a directory durable.
+// SyncDir fsyncs a directory, which makes its entries durable.
 func SyncDir(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

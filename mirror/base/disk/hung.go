@@ -13,7 +13,7 @@ import (
 // timeout would notice a hanging disk, and a disk that is only slow answers much sooner.
 const Hung = 30 * time.Second
 
-// HungLimit is Hung, unless a test has made it shorter.
+// HungLimit returns [Hung], unless a test has overridden it.
 func HungLimit() time.Duration {
 	return time.Duration(fault.Limit("hung-milliseconds", int64(Hung/time.Millisecond))) * time.Millisecond
 }
@@ -31,7 +31,7 @@ func IsTransient(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
-// watched is a Disk whose changes go through a Latch.
+// watched is a Disk whose write operations are monitored for hangs by a Latch.
 type watched struct {
 	Disk
 	latch *Latch

@@ -13,7 +13,7 @@ import (
 
 // Health is the state of one disk, shared by all parts of a node that write to it.
 type Health struct {
-	failed context.Context // ends when the disk fails, with the reason as its cause
+	failed context.Context // cancelled when the disk fails, with the error as its cause
 	fail   context.CancelCauseFunc
 
 	mu      sync.Mutex
@@ -55,7 +55,7 @@ func (h *Health) Hanging() error {
 	return nil
 }
 
-// noteHang records a hanging operation until over is called.
+// noteHang records a hanging operation. Call the returned function when the operation finishes.
 func (h *Health) noteHang(why error) (over func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -68,25 +68,26 @@ func (h *Health) noteHang(why error) (over func()) {
 	}
 }
 
-// Latch decides whether one part of a node may write its files.
+// Latch stops a component, such as the blob store, from writing when its disk fails or hangs.
 //
-// A failed operation stops writes permanently, for all parts on that disk ([Latch.Share]). The
-// kernel reports a failed fsync only once, and the next one may succeed although data is lost.
+// A failed operation stops writes permanently, for all components on that disk ([Latch.Share]).
+// Retrying is unsafe: the kernel reports a failed fsync only once, and the next one may succeed
+// although data is lost.
 //
 // A hanging operation only pauses writes, which resume if it succeeds. Nodes on one storage system
 // hang together, so a permanent stop would take down all of them.
 type Latch struct {
-	hung           time.Duration // the limit for one operation
+	hung           time.Duration // an operation that takes longer is considered hung
 	stopwatch      Stopwatch
 	hangs          atomic.Int64 // counts the operations that hung
 	onHang, onOver func()       // may be nil; see OnHang
 
 	mu      sync.Mutex // guards the fields below
 	health  *Health
-	waiting map[string]error        // the reason of each pause, by its name
-	paused  error                   // one of the errors in waiting, or nil
-	writing context.Context         // ends at a failure or a pause; replaced when writes resume
-	stop    context.CancelCauseFunc // cancels writing
+	waiting map[string]error        // the reasons for the active pauses, keyed by name
+	paused  error                   // one of those reasons, or nil if writes are not paused
+	writing context.Context         // cancelled on a failure or pause; replaced on resume
+	stop    context.CancelCauseFunc // cancels the context above
 }
 
 // NewLatch returns a Latch with its own Health. An operation hangs if it takes longer than hung.
@@ -131,7 +132,7 @@ func (l *Latch) Done() <-chan struct{} { return l.disk().Done() }
 // Failed returns the failure that stopped writes permanently, or nil.
 func (l *Latch) Failed() error { return l.disk().Err() }
 
-// Hanging is [Health.Hanging] of the disk.
+// Hanging returns an error if any operation on the disk is hanging. See [Health.Hanging].
 func (l *Latch) Hanging() error { return l.disk().Hanging() }
 
 func (l *Latch) disk() *Health {
@@ -140,7 +141,8 @@ func (l *Latch) disk() *Health {
 	return l.health
 }
 
-// Writing returns a context that ends when writes stop or pause. Its cause is the result of Err.
+// Writing returns a context that is cancelled when writes stop or pause. Its cause is the error
+// that [Latch.Err] returns.
 func (l *Latch) Writing() context.Context {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -150,8 +152,9 @@ func (l *Latch) Writing() context.Context {
 // Fail stops writes permanently, and returns the first failure.
 func (l *Latch) Fail(err error) error { return l.disk().Fail(err) }
 
-// Watch runs the disk operation write, and pauses other writes while it hangs. what names it in
-// errors. It always waits for write, because a system call that hangs cannot be canceled.
+// Watch runs a disk operation, and pauses other writes if it hangs. The first argument describes
+// the operation in error messages. Watch always waits for the operation to return, because a
+// hanging system call cannot be cancelled.
 func (l *Latch) Watch(what string, write func() error) error {
 	var id string
 	var ended func()
@@ -186,7 +189,7 @@ func (l *Latch) Watch(what string, write func() error) error {
 	return l.stopwatch.Time(write)
 }
 
-// Slow is [Stopwatch.Slow] for the watched operations.
+// Slow returns the time spent in recent slow operations, or 0. See [Stopwatch.Slow].
 func (l *Latch) Slow() time.Duration { return l.stopwatch.Slow() }
 
 // Pause pauses writes until [Latch.Resume] is called with the same name. Callers use it while they

@@ -14,7 +14,8 @@ import (
 // creates in the data directory must go to the directory's owner, or the mirror's next start
 // fails.
 
-// owner returns the owner of dir. other is true if this process is root and the owner is not.
+// owner returns the user and group that own dir. The boolean result is true only if this process
+// runs as root and dir belongs to another user.
 func owner(dir string) (uid, gid int, other bool, err error) {
 	if os.Geteuid() != 0 {
 		return 0, 0, false, nil
@@ -31,7 +32,7 @@ func owner(dir string) (uid, gid int, other bool, err error) {
 	return int(st.Uid), int(st.Gid), true, nil
 }
 
-// giveFile gives a file that this process created to the owner of its directory.
+// giveFile changes the owner of a newly created file to match its directory, if we run as root.
 func giveFile(path string) error {
 	uid, gid, other, err := owner(filepath.Dir(path))
 	if err != nil || !other {
@@ -40,8 +41,8 @@ func giveFile(path string) error {
 	return give(path, uid, gid)
 }
 
-// give changes the owner of a file. It ignores a refusal: where root may not chown, as in many
-// containers, the mirror runs as root too.
+// give changes the owner of a file. It ignores permission errors: where root may not chown, as in
+// many containers, the mirror runs as root too.
 func give(path string, uid, gid int) error {
 	err := os.Lchown(path, uid, gid)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
@@ -50,10 +51,10 @@ func give(path string, uid, gid int) error {
 	return err
 }
 
-// GiveTree gives root's files below dir to the owner of dir. It skips files with several hard
-// links, because an attacker may have linked a file of root from elsewhere.
+// GiveTree transfers the root-owned files below dir to the owner of dir. It skips files with
+// several hard links, because an attacker may have linked a root-owned file from elsewhere.
 func GiveTree(dir string) error {
-	// systemd makes /var/lib/modmirror a symbolic link, and WalkDir follows none.
+	// systemd makes /var/lib/modmirror a symbolic link, which WalkDir would not follow.
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return err

@@ -17,9 +17,9 @@ type Disk interface {
 	Rename(oldname, newname string) error
 	Remove(name string) error
 	Mkdir(name string) error
-	SyncDir(name string) error // returns once the names in the directory are durable
+	SyncDir(name string) error // fsyncs a directory
 
-	Blob(f *os.File) io.ReaderAt // reads an open blob for the comparison with its digest
+	Blob(f *os.File) io.ReaderAt // returns the reader used to verify a blob's digest
 }
 
 // File is an open file of a Disk.
@@ -37,8 +37,8 @@ const (
 	DirPerm  = 0o700
 )
 
-// NoPoll is a flag for opening a regular file or a directory, whose reads and writes ignore it. It
-// saves the four system calls with which package os finds out that the file cannot be polled.
+// NoPoll is an OpenFile flag that has no effect on I/O to regular files and directories. Passing it
+// saves the four system calls that package os makes to find out that the file cannot be polled.
 const NoPoll = syscall.O_NONBLOCK
 
 // rootDisk is the real disk. No operation can leave root, not even through a symbolic link.
@@ -61,9 +61,10 @@ func (d rootDisk) Mkdir(name string) error              { return d.root.Mkdir(na
 func (d rootDisk) Blob(f *os.File) io.ReaderAt          { return f }
 func (d rootDisk) SyncDir(name string) error            { return SyncDirIn(d.root, name) }
 
-// MakeDir creates dir and its missing parents, and makes their names durable with sync. It also
-// syncs if dir exists, because its creator may have crashed before syncing. In that case it ignores
-// an error, because another user may have created dir in a parent that this process cannot read.
+// MakeDir creates dir and any missing parents, and calls sync on the parent of each. It syncs even
+// if dir already exists, because its creator may have crashed before syncing. In that case it
+// ignores a sync error, because another user may have created dir in a parent that this process
+// cannot read.
 func MakeDir(dir string, sync func(string) error) error {
 	parent := filepath.Dir(dir)
 	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {

@@ -43,7 +43,7 @@ type Space struct {
 
 	mu        sync.Mutex // guards the fields below
 	usage     Usage
-	known     bool          // usage is valid
+	known     bool          // whether any measurement has succeeded
 	at        time.Time     // when usage was read
 	measuring chan struct{} // closed when the running statfs returns; nil if none runs
 	isLow     bool
@@ -55,15 +55,16 @@ const (
 	spaceFresh = 100 * time.Millisecond // how long a measurement is reused
 	spaceWait  = time.Second            // timeout of statfs, which can hang with the disk
 	refusedFor = 10 * time.Second       // how long the disk counts as full after a failed write
-	hysteresis = 4                      // "low" and "full" end a quarter above their limits
+	hysteresis = 4                      // leaving "low" or "full" takes 1/4 more than the threshold
 )
 
-// NewSpace returns a Space for the disk of dir. low gives the limits of the state "low".
+// NewSpace returns a Space for the disk that contains dir. The low function returns the free bytes
+// and inodes below which the disk is reported as "low".
 func NewSpace(dir string, low func(Usage) (bytes, files uint64), log *slog.Logger) *Space {
 	return &Space{dir: dir, low: low, log: log, readUsage: ReadUsage}
 }
 
-// Run measures the disk periodically until ctx ends.
+// Run measures the disk periodically until ctx is cancelled.
 func (s *Space) Run(ctx context.Context) {
 	tick := time.NewTicker(spaceEvery)
 	defer tick.Stop()
@@ -78,8 +79,8 @@ func (s *Space) Run(ctx context.Context) {
 	}
 }
 
-// measure returns a fresh measurement, or the last one if the disk does not answer. known is false if
-// there is none.
+// measure returns the current disk usage, or the previous measurement if statfs fails or hangs. It
+// returns false if no measurement has succeeded yet.
 func (s *Space) measure() (r Usage, known bool) {
 	s.mu.Lock()
 	if s.known && time.Since(s.at) < spaceFresh {
@@ -120,7 +121,7 @@ func (s *Space) update(r Usage, ok bool) {
 	}
 	s.usage, s.known, s.at = r, true, time.Now()
 
-	// A state that already holds has higher limits, so that it does not flap.
+	// Once the disk is low or full, raise the threshold for leaving that state, to avoid flapping.
 	isBelow := func(bytes, files uint64, wasBelow bool) bool {
 		if wasBelow {
 			bytes, files = bytes+bytes/hysteresis, files+files/hysteresis
@@ -192,7 +193,8 @@ func (s *Space) Status() SpaceStatus {
 	}
 }
 
-// Err returns an artifact.ErrNoSpace if the disk is full, or has no space for need more bytes.
+// Err returns [artifact.ErrNoSpace] if the disk is full, or has no room for the given number of
+// bytes.
 func (s *Space) Err(need int64) error {
 	r, known := s.measure()
 

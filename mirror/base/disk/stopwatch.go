@@ -11,7 +11,8 @@ import (
 const SlowWrite = 3 * time.Second
 
 const (
-	longWrite = time.Second      // writes that take this long add up, because an artifact needs several
+	// Storing an artifact takes several writes, so all that take at least longWrite are summed.
+	longWrite = time.Second
 	slowFor   = 30 * time.Second // how long a disk counts as slow after its last long write
 )
 
@@ -23,7 +24,7 @@ type Stopwatch struct {
 	ended time.Time     // guarded by mu; when the last of them ended
 }
 
-// Time runs and measures write.
+// Time calls write and records how long it takes.
 func (s *Stopwatch) Time(write func() error) error {
 	s.mu.Lock()
 	begin := time.Now()
@@ -63,7 +64,8 @@ func (s *Stopwatch) Slow() time.Duration {
 	return took
 }
 
-// recentTotal returns took, or 0 if it has expired. The caller holds mu.
+// recentTotal returns the total duration of the recent long writes, or 0 if the last one ended more
+// than slowFor ago. The caller holds mu.
 func (s *Stopwatch) recentTotal(now time.Time) time.Duration {
 	if now.Sub(s.ended) >= slowFor {
 		return 0

@@ -33,9 +33,11 @@ type Rules struct {
 	applies func(*url.URL) (*url.URL, error) // returns nil for loopback and the hosts of NO_PROXY
 }
 
-// NewRules reads the rules from an environment. For a proxy, the name in capitals wins.
+// NewRules reads the proxy settings from an environment. HTTP_PROXY and HTTPS_PROXY take precedence
+// over their lower-case forms.
 func NewRules(getenv func(name string) string) Rules {
-	// The --env-file of Docker keeps quotes, and a Secret often ends with a line break.
+	// Trim quotes and white space. Docker's --env-file keeps quotes in the value, and a Kubernetes
+	// Secret often ends with a newline.
 	isPadding := func(r rune) bool { return unicode.IsSpace(r) || r == '"' || r == '\'' }
 	value := func(name string) string {
 		return strings.TrimFunc(cmp.Or(getenv(name), getenv(strings.ToLower(name))), isPadding)
@@ -91,7 +93,7 @@ var processRules = sync.OnceValue(func() Rules { return NewRules(os.Getenv) })
 // Proxy returns the proxy for a request of this process, as [http.Transport.Proxy] does.
 func Proxy(req *http.Request) (*url.URL, error) { return processRules().ProxyFor(req.URL) }
 
-// IsProxied reports whether this process must not connect to the host of a URL itself.
+// IsProxied reports whether requests to a URL must go through a proxy, even a misconfigured one.
 func IsProxied(rawURL string) bool {
 	u, err := url.Parse(rawURL)
 	if err != nil {

@@ -9,13 +9,14 @@ import (
 // maxAttemptKeys is the number of keys that an [Attempts] remembers.
 const maxAttemptKeys = 1 << 14
 
-// Attempts limits guesses by key, such as a client's address. It is safe for concurrent use.
+// Attempts rate-limits attempts to guess a secret. It keeps a token bucket for each key, such as a
+// client's address. It is safe for concurrent use.
 type Attempts struct {
 	burst int
 	every time.Duration
 
 	mu       sync.Mutex
-	refilled map[string]time.Time // guarded by mu; when a key has its whole burst again
+	refilled map[string]time.Time // guarded by mu; when each key's bucket is full again
 }
 
 // NewAttempts allows each key a burst of attempts, and then one in every interval.
@@ -52,8 +53,8 @@ func (a *Attempts) Refund(key string) {
 	}
 }
 
-// evict forgets the keys that have their whole burst, and then random ones. It makes room for
-// several keys, because it scans the whole map. The caller holds mu.
+// evict removes the keys whose bucket is full again, and then random keys if needed. Scanning the
+// map is expensive, so it makes room for several new keys at once. The caller holds mu.
 func (a *Attempts) evict(now time.Time) {
 	const room = 64
 

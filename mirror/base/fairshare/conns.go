@@ -14,11 +14,12 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// Conns limits the connections of the client port, in total and per address. At a limit, it evicts
-// the longest idle connection: the client's own if that client has too many, otherwise one of the
-// address with the most idle connections. If all are busy, it refuses the new one.
+// Conns is a listener that limits client connections, both in total and per address. At a limit, it
+// closes the connection that has been idle longest. It picks one of the new client's own if that
+// client has too many, and otherwise one from the address with the most idle connections. If none
+// is idle, it refuses the new connection.
 //
-// Every HTTP client must expect a close between two requests (RFC 9112 section 9.3.1).
+// Closing an idle connection is safe, because HTTP clients must expect it (RFC 9112 section 9.3.1).
 type Conns struct {
 	net.Listener
 	max, perClient int
@@ -33,7 +34,7 @@ type Conns struct {
 	mu          sync.Mutex // guards the fields below, and those of each client and connection
 	all         map[net.Conn]*connection
 	clients     map[netip.Addr]*client
-	headers     map[*connection]int64 // bytes of incomplete headers above freeHeader
+	headers     map[*connection]int64 // by how many bytes each incomplete header exceeds freeHeader
 	headerTotal int64                 // the sum of the values in headers
 }
 
@@ -82,7 +83,7 @@ func (c *Conns) Accept() (net.Conn, error) {
 		victim, ok := c.admit(conn)
 		if victim != nil {
 			c.evicted.Inc()
-			_ = victim.Close() // the server notices, and calls State
+			_ = victim.Close() // net/http reports the closed connection to Conns.State
 		}
 		if ok {
 			return conn, nil
@@ -119,7 +120,8 @@ func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 		}
 	}
 
-	from = c.clients[addr] // look again, because the victim may have been the client's last connection
+	// Look the client up again. Its entry was deleted if we just evicted its last connection.
+	from = c.clients[addr]
 	if from == nil {
 		from = new(client)
 		c.clients[addr] = from

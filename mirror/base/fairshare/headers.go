@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// The HTTP server needs 18 bytes of memory for each byte of a header with many short fields, and it
-// has no limit on their number. So Conns counts the bytes that arrive before a request is complete.
-// These may be encrypted, so it cannot count lines.
+// A request header with many short fields costs net/http 18 times its size in memory, and net/http
+// does not limit the number of fields. So Conns limits the bytes received for incomplete headers.
+// It cannot count the fields themselves, because the connection may be encrypted.
 const (
-	freeHeader  = 4 << 10 // bytes that each connection may send uncounted: TLS and a normal request
-	headerBytes = 2 << 20 // the limit for further bytes, of all connections together
-	maxFields   = 200     // the limit for the header fields of a complete request
+	freeHeader  = 4 << 10 // bytes allowed per connection; enough for TLS and a normal request
+	headerBytes = 2 << 20 // bytes beyond that allowance, shared by all connections
+	maxFields   = 200     // maximum number of header fields in a request
 )
 
 // meteredConn reports long headers to Conns.
@@ -23,7 +23,7 @@ type meteredConn struct {
 	net.Conn
 	conns  *Conns
 	active atomic.Bool  // a request is being answered
-	read   atomic.Int64 // bytes since the last request
+	read   atomic.Int64 // bytes received for the next request so far
 }
 
 func (m *meteredConn) Read(p []byte) (int, error) {
@@ -32,7 +32,7 @@ func (m *meteredConn) Read(p []byte) (int, error) {
 		if read := m.read.Add(int64(n)); read > freeHeader {
 			for _, victim := range m.conns.chargeHeader(m, read-freeHeader) {
 				m.conns.evicted.Inc()
-				_ = victim.Close() // the server notices, and calls State
+				_ = victim.Close() // net/http reports the closed connection to Conns.State
 			}
 		}
 	}
@@ -55,7 +55,7 @@ func (m *meteredConn) CloseWrite() error {
 	return nil
 }
 
-// Accepted returns the connection that the listener below [Conns] has accepted.
+// Accepted unwraps a connection from [Conns], and returns the one from the underlying listener.
 func Accepted(conn net.Conn) net.Conn {
 	if m, ok := conn.(*meteredConn); ok {
 		return m.Conn
@@ -63,8 +63,9 @@ func Accepted(conn net.Conn) net.Conn {
 	return conn
 }
 
-// chargeHeader records the length of an incomplete header. While the total exceeds headerBytes, it
-// evicts the connection with the longest header. The caller must close these victims.
+// chargeHeader records the size of a connection's incomplete request header. While the total
+// exceeds headerBytes, it evicts the connection with the largest header. The caller must close the
+// returned connections.
 func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

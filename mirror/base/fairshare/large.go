@@ -11,8 +11,8 @@ import (
 // real lists, infos and go.mod files are smaller.
 const LargeSize = 128 << 10
 
-// Large limits how many tasks have a large file in memory at a time. A task learns the size only
-// deep inside a fetch, so it finds the limit through its context.
+// Large limits how many tasks hold a large file in memory at once. A file's size is only known deep
+// inside a fetch, so the limiter is passed down in the context.
 type Large struct{ slots chan struct{} }
 
 // NewLarge returns a Large with n slots.
@@ -23,9 +23,9 @@ type largeKey struct{}
 // largeTask takes at most one slot, however many large files it reads.
 type largeTask struct {
 	slots   chan struct{}
-	settle  sync.Once     // closes settled
+	settle  sync.Once     // ensures that the channel below is closed only once
 	settled chan struct{} // closed when the task has a slot or has ended
-	held    bool          // the task has a slot; written only within settle
+	held    bool          // whether the task holds a slot; written only inside settle.Do
 }
 
 // Task returns the context of a task that may call [Reserve]. The caller must call end once.
@@ -39,8 +39,8 @@ func (l *Large) Task(ctx context.Context) (_ context.Context, end func()) {
 	}
 }
 
-// Reserve waits until the task of ctx may hold size bytes in memory. The task keeps its slot until
-// it ends. Without a task, Reserve returns at once.
+// Reserve blocks until the calling task may hold size bytes in memory. The task keeps its slot
+// until it ends. If ctx does not come from [Large.Task], Reserve returns immediately.
 func Reserve(ctx context.Context, size int64) error {
 	if size <= LargeSize {
 		return nil
@@ -69,8 +69,8 @@ func Reserve(ctx context.Context, size int64) error {
 	return nil
 }
 
-// ReadAll is [io.ReadAll] that calls [Reserve] before it reads more than LargeSize bytes.
-// The caller must bound r.
+// ReadAll is like [io.ReadAll], but calls [Reserve] once the data exceeds LargeSize. The caller
+// must limit the size of r.
 func ReadAll(ctx context.Context, r io.Reader) ([]byte, error) {
 	head, err := io.ReadAll(io.LimitReader(r, LargeSize+1))
 	if err != nil || len(head) <= LargeSize {

@@ -19,8 +19,8 @@ import (
 
 type clientKey struct{}
 
-// For returns a context for work on behalf of the client with this address. Work of the mirror
-// itself has the client "".
+// For returns a context for work on behalf of the client with this address. The mirror's own work
+// uses the empty string.
 func For(ctx context.Context, client string) context.Context {
 	return context.WithValue(ctx, clientKey{}, client)
 }
@@ -34,7 +34,7 @@ func Client(ctx context.Context) string {
 // Pool divides slots among clients, as the package doc describes. It is safe for concurrent use.
 type Pool struct {
 	size  int // the number of slots
-	share int // how many slots of one client count against other clients
+	share int // how many of a client's slots count against other clients
 
 	mu      sync.Mutex     // guards the fields below
 	held    map[string]int // the slots in use, by client
@@ -122,10 +122,11 @@ func (p *Pool) admit(client string) bool {
 	return true
 }
 
-// counts reports whether the next slot of a client that holds n counts against other clients.
+// counts reports whether a client that already holds n slots is still below its fair share. Only
+// slots within that share reduce what other clients can get. The mirror's own slots always count.
 func (p *Pool) counts(client string, n int) bool { return client == "" || n < p.share }
 
-// leave frees a slot of client, and admits the waiters that fit now.
+// leave frees one of the client's slots, and wakes the waiters that can now get one.
 func (p *Pool) leave(client string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

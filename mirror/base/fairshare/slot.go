@@ -8,7 +8,7 @@ import (
 
 // Taker hands out a limited number of slots. [Pool] and [task.Semaphore] implement it.
 type Taker interface {
-	// Take waits for a slot until ctx ends. On success the caller must call leave once.
+	// Take blocks until a slot is free or ctx is done. On success the caller must call leave once.
 	Take(ctx context.Context) (leave func(), err error)
 }
 
@@ -33,7 +33,8 @@ func Hold(ctx context.Context, t Taker) (context.Context, *Slot, error) {
 	return context.WithValue(ctx, slotKey{}, p), p, nil
 }
 
-// Held returns the slot that ctx carries, or an unshared one if it carries none.
+// Held returns the slot that [Hold] stored in ctx. If there is none, it returns a dummy slot that
+// is always available.
 func Held(ctx context.Context) *Slot {
 	if p, ok := ctx.Value(slotKey{}).(*Slot); ok {
 		return p

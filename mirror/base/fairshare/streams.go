@@ -5,22 +5,23 @@ import (
 	"sync"
 )
 
-// One connection of HTTP/2 can have 250 open requests, so [Conns] does not bound their memory.
+// A single HTTP/2 connection can carry 250 concurrent requests, so limiting connections with
+// [Conns] is not enough to bound memory use.
 const (
 	maxStreams  = 4096               // open requests of all clients
 	busyStreams = maxStreams / 4 * 3 // the rest is reserved for clients with few open requests
 	fewStreams  = 64                 // a client with fewer open requests may use that reserve
 )
 
-// streams counts the open requests of HTTP/2.
+// streams counts the open HTTP/2 requests.
 type streams struct {
 	mu       sync.Mutex
 	total    int            // guarded by mu
 	byClient map[string]int // guarded by mu
 }
 
-// LimitStreams answers 503 to a request of HTTP/2 if too many are open. The context of a request
-// must name its [Client].
+// LimitStreams rejects an HTTP/2 request with 503 if too many are open. The request's context must
+// identify its [Client].
 func LimitStreams(next http.Handler) http.Handler {
 	s := &streams{byClient: map[string]int{}}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -28,7 +29,8 @@ func LimitStreams(next http.Handler) http.Handler {
 			client := Client(r.Context())
 			if !s.enter(client) {
 				w.Header().Set("Retry-After", "1")
-				w.WriteHeader(http.StatusServiceUnavailable) // a body would wait for a client that does not read
+				// Send no body, because writing one would block if the client is not reading.
+				w.WriteHeader(http.StatusServiceUnavailable)
 				return
 			}
 			defer s.leave(client)

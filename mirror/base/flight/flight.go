@@ -1,4 +1,4 @@
-// Package flight joins and bounds the work that requests cause.
+// Package flight deduplicates and limits the work that requests cause.
 //
 // Concurrent requests for the same key share one run of the work, called a flight. A flight has
 // its own context and time budget, so it goes on if the first client leaves. Each client has its
@@ -26,8 +26,8 @@ import (
 // Limits bound the flights of a Group. A zero field means its default.
 type Limits struct {
 	ClientWait  time.Duration // how long a client waits for a flight; default 5m
-	ZipBudget   time.Duration // the time to fetch and check a zip; default 10m
-	FetchBudget time.Duration // the time to fetch an info, go.mod or query; default 2m30s
+	ZipBudget   time.Duration // timeout for fetching and checking a zip; default 10m
+	FetchBudget time.Duration // timeout for fetching a .info, go.mod or query; default 2m30s
 
 	MaxFetches    int // concurrent fetches of infos, go.mod files, lists and queries; default 64
 	MaxZipFetches int // concurrent fetches of zips; default 64, as a download is a cheap stream
@@ -35,18 +35,18 @@ type Limits struct {
 	MaxQueue      int // flights that run or wait for a slot; default 1024
 }
 
-// Group has the flights of one node, and the slots that several packages share.
+// Group runs a node's flights, and holds the concurrency limits that several packages share.
 type Group struct {
 	Limits
 	Queue   *fairshare.Pool // a slot for each flight
-	Lagging *fairshare.Pool // slots that replace the fetch slot while a version waits for its record
+	Lagging *fairshare.Pool // slots held instead of a fetch slot while the checksum database lags
 	Small   *fairshare.Pool // slots for all fetches from the upstream except zips
 	Zips    *fairshare.Pool // slots for fetches of zips
 	Checks  *fairshare.Pool // slots for checks of zips, each of which keeps a processor busy
 	Asks    task.Semaphore  // slots for requests to peers
 
-	// Epoch, if set before the first use, separates flights: a caller joins only those that began
-	// in the current epoch.
+	// Epoch optionally returns a generation number. A caller only joins a flight that started with
+	// the same number. Set it before the first use.
 	Epoch func() uint64
 
 	shared singleflight.Group
@@ -54,7 +54,7 @@ type Group struct {
 
 	base        context.Context // the parent context of all flights; Close cancels it
 	cancel      context.CancelFunc
-	waiting     context.Context // ends when Close times out; clients then stop waiting, too
+	waiting     context.Context // cancelled when Close times out, which releases waiting clients
 	stopWaiting context.CancelFunc
 
 	mu      sync.Mutex // guards closed, and orders running.Add before running.Wait
@@ -69,7 +69,8 @@ func NewGroup(l Limits) *Group {
 	l.FetchBudget = cmp.Or(max(l.FetchBudget, 0), 150*time.Second)
 	l.MaxFetches = cmp.Or(max(l.MaxFetches, 0), 64)
 	l.MaxZipFetches = cmp.Or(max(l.MaxZipFetches, 0), 64)
-	l.MaxChecks = cmp.Or(max(l.MaxChecks, 0), max(2, runtime.GOMAXPROCS(0))) // a refill may occupy one slot
+	// Default to at least two checks, because refilling the store may occupy one of them.
+	l.MaxChecks = cmp.Or(max(l.MaxChecks, 0), max(2, runtime.GOMAXPROCS(0)))
 	l.MaxQueue = cmp.Or(max(l.MaxQueue, 0), 1024)
 
 	g := &Group{
@@ -87,7 +88,7 @@ func NewGroup(l Limits) *Group {
 	return g
 }
 
-// Key returns the key that joins the fetches of one artifact.
+// Key returns the key under which concurrent fetches of an artifact are deduplicated.
 func Key(k artifact.Kind, mv module.Version) string { return k.String() + " " + mv.String() }
 
 // Budget returns how long the fetch of one artifact may take.
@@ -106,7 +107,7 @@ func (g *Group) Slots(k artifact.Kind) fairshare.Taker {
 	return g.Small
 }
 
-// Context returns a context that ends when Close cancels the flights.
+// Context returns the parent context of all flights, which Close cancels.
 func (g *Group) Context() context.Context { return g.base }
 
 // Job describes a flight. Make one with [Group.Job].
@@ -119,8 +120,8 @@ type Job struct {
 	slots  fairshare.Taker
 }
 
-// Job returns a Job whose caller waits for ClientWait. The work needs one of slots, and the wait
-// for the slot counts towards budget.
+// Job returns a Job whose caller waits for at most ClientWait. The work first takes a slot from the
+// given pool. The budget is its timeout, and includes the wait for that slot.
 func (g *Group) Job(key string, budget time.Duration, slots fairshare.Taker) Job {
 	if g.Epoch != nil {
 		key += " " + strconv.FormatUint(g.Epoch(), 10)
@@ -128,7 +129,7 @@ func (g *Group) Job(key string, budget time.Duration, slots fairshare.Taker) Job
 	return Job{g.ClientWait, g, key, budget, slots}
 }
 
-// WaitError means that a client's timeout ended before the flight did.
+// WaitError means that a client timed out while the shared work was still running.
 type WaitError struct{ Wait time.Duration }
 
 func (e *WaitError) Error() string {
@@ -142,8 +143,8 @@ func IsWaitError(err error) bool { return errors.As(err, new(*WaitError)) }
 // ErrClosing is the error of work that Close prevents or cancels.
 var ErrClosing = fmt.Errorf("the mirror is shutting down: %w", artifact.ErrUnavailable)
 
-// Do runs work, or joins the flight that has the same key. It waits for the result until ctx ends,
-// and for j.Wait at most. The outcome says whether the caller began the flight or joined it.
+// Do runs work, or joins the running flight with the same key. It waits for the result until ctx is
+// done or j.Wait has elapsed. The outcome says whether the caller started or joined the flight.
 func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)) (v T, _ artifact.Outcome, _ error) {
 	outcome := artifact.OutcomeJoined
 	done := j.group.shared.DoChan(j.key, func() (any, error) {
@@ -160,7 +161,8 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 		return v, outcome, r.Err
 	case <-ctx.Done():
 		return v, 0, context.Cause(ctx)
-	case <-j.group.waiting.Done(): // the work may need longer to end
+	case <-j.group.waiting.Done():
+		// Close has timed out. Return now, because the cancelled work may take a while to stop.
 		return v, 0, ErrClosing
 	case <-timer.C:
 		return v, 0, &WaitError{j.Wait}
@@ -180,7 +182,7 @@ func run[T any](j Job, client string, work func(context.Context) (T, error)) (v 
 	return v, err
 }
 
-// Run runs work as a flight that no other request can join. It uses the fair share of client.
+// Run runs work as a flight that no other request can join. Its slots are charged to the client.
 func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	work func(context.Context) error) (err error) {
 	ctx := fairshare.For(g.base, client)
@@ -233,8 +235,9 @@ func (g *Group) enter(ctx context.Context) (leave func(), err error) {
 	}, nil
 }
 
-// Close refuses new flights and waits for the running ones. When ctx ends, Close cancels them and
-// waits for linger at most. Callers of Do may get their results after Close has returned.
+// Close refuses new flights and waits for the running ones. If ctx is done first, Close cancels
+// them and gives them the linger duration to stop. Callers of Do may get their results after Close
+// has returned.
 func (g *Group) Close(ctx context.Context, linger time.Duration) (err error) {
 	g.mu.Lock()
 	g.closed = true

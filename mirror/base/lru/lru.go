@@ -67,7 +67,7 @@ func (c *Cache[K, V]) Put(key K, v V, cost int64, ttl time.Duration) {
 	c.put(key, v, cost, ttl)
 }
 
-// Update is Put without expiry, but it keeps an old value for which replace returns false.
+// Update is like Put with no expiry, but overwrites an existing value only if replace returns true.
 func (c *Cache[K, V]) Update(key K, v V, cost int64, replace func(old V) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,7 +84,9 @@ func (c *Cache[K, V]) put(key K, v V, cost int64, ttl time.Duration) {
 
 	e := &entry[K, V]{key: key, value: v, cost: cost + EntryCost}
 	if s, ok := any(&e.key).(*string); ok {
-		*s = strings.Clone(*s) // the key may be a substring of a long request line
+		// Copy the key. It may be a substring of a long request line, which it would keep in
+		// memory.
+		*s = strings.Clone(*s)
 		e.cost += int64(len(*s))
 	}
 	if e.cost > c.maxBytes {

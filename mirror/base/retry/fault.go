@@ -6,10 +6,10 @@
 //	Host                              remembers one host's failures, and holds requests back from it
 //	Send                              asks again if an answer stalls
 //
-// Only the outermost caller loops: the handler of a client's request, or a command. So no slot or
-// lock is held during a pause, and the retries of several layers do not multiply. An error without
-// a mark is never repeated. That covers refusals, failed checks and the faults of this node, which
-// a balancer must get at once.
+// Only the outermost caller retries: the handler of a client's request, or a command. That way no
+// slot or lock is held between attempts, and the retries of several layers do not multiply.
+// Unmarked errors are never retried. They include refusals, failed verifications and this node's
+// own failures, which a load balancer needs to see immediately.
 //
 // A request is repeated for a window of time, [DefaultWindow] unless the operator sets another. The
 // window begins with the first failure of the request, or earlier if the host was failing already.
@@ -38,12 +38,12 @@ import (
 // the class of the error. A Fault is never changed after it was returned.
 type Fault struct {
 	Err       error
-	Since     time.Time // when a run of failures began; zero if this failure may be a single one
-	NotBefore time.Time // when the host allows the next request; zero if it has not said
+	Since     time.Time // start of the consecutive failures; zero if this one may be isolated
+	NotBefore time.Time // end of the host's Retry-After; zero if it sent none
 
 	status  int  // the HTTP status; 0 if there was no answer
 	counted bool // a Host has counted the failure already, here or on another node
-	unsent  bool // a Host has held the request back
+	unsent  bool // the request was never sent, because [Host.Admit] rejected it
 }
 
 func (f *Fault) Error() string { return f.Err.Error() }
@@ -66,7 +66,8 @@ func Of(err error) *Fault {
 	return f
 }
 
-// IsSingle reports whether err is a Fault that is not known to be part of a run of failures.
+// IsSingle reports whether err is an isolated [Fault], meaning that the host is not known to be
+// failing repeatedly.
 func IsSingle(err error) bool {
 	f := Of(err)
 	return f != nil && f.Since.IsZero()
@@ -80,8 +81,8 @@ func Mark(err error) error {
 	return &Fault{Err: err}
 }
 
-// MarkSince marks err as a fault that has lasted since a time, for a caller that watches the host
-// itself. It replaces an earlier mark.
+// MarkSince marks err as a transient fault that began at the given time, replacing any earlier
+// mark. It is for callers that track the host's health themselves.
 func MarkSince(err error, since time.Time) error {
 	if err == nil {
 		return nil
@@ -99,8 +100,9 @@ func MarkTransport(err error) error {
 	return Mark(err)
 }
 
-// StatusOf returns the status of a git host's answer. GitHub and others limit the rate with 403 and
-// Retry-After, which counts as 429: it says nothing about the credential.
+// StatusOf returns the status code of a git host's response. GitHub and others signal rate limiting
+// with 403 and Retry-After. StatusOf turns that into 429, so that it is not mistaken for a rejected
+// credential.
 func StatusOf(resp *http.Response) int {
 	if resp.StatusCode == http.StatusForbidden && resp.Header.Get("Retry-After") != "" {
 		return http.StatusTooManyRequests
@@ -137,12 +139,12 @@ func ParseRetryAfter(s string, now time.Time) time.Duration {
 	return max(0, min(d, time.Hour))
 }
 
-// Either returns err for a request that one of several sources could have answered. others are the
-// errors of the other sources, and may be nil.
+// Either combines the errors of several sources, any of which could have answered a request. The
+// result has the text and class of err. The other errors may be nil.
 //
-// The result has the mark of the source that is most likely to answer soon. So a source that is
-// permanently down does not end the wait for another. Even a "not found" gets that mark, because
-// the caller may have further sources.
+// The retry timing comes from the source that is most likely to answer soon, so that a permanently
+// failing source does not stop the retries for another. Even a "not found" error is marked this
+// way, because the caller may have further sources.
 func Either(err error, others ...error) error {
 	own, _ := errors.AsType[*Fault](err)
 	best := own
@@ -158,8 +160,9 @@ func Either(err error, others ...error) error {
 	return best.withErr(err)
 }
 
-// windowUsed returns how much of a window has passed when the host may be asked again. A run of
-// failures counts as longer than any pause that [Briefly] waits for.
+// windowUsed returns how much of the retry window will have elapsed by the time the host accepts
+// another request. Repeated failures add briefWait, so that they always rank worse than a short
+// Retry-After that [Briefly] would wait for.
 func (f *Fault) windowUsed() time.Duration {
 	if f.Since.IsZero() {
 		return f.RetryIn()
@@ -167,9 +170,9 @@ func (f *Fault) windowUsed() time.Duration {
 	return briefWait + time.Since(f.Since) + f.RetryIn()
 }
 
-// Oldest returns err. peerErr is the error of another node that has asked the same host. If that
-// node's run of failures began earlier, err gets its start time. So a client's window does not
-// start again at each node that a balancer tries.
+// Oldest compares err with peerErr, the error that another node got from the same host. It returns
+// err, backdated to the start of the peer's failures if those began earlier. This keeps a client's
+// retry window from restarting at each node that a load balancer tries.
 func Oldest(err, peerErr error) error {
 	own, peer := Of(err), Of(peerErr)
 	if own == nil || peer == nil {
@@ -184,7 +187,7 @@ func Oldest(err, peerErr error) error {
 	return older
 }
 
-// WithPeerError is [artifact.AfterPeer] with the mark of [Oldest].
+// WithPeerError is like [artifact.WithPeerError], but also backdates the fault as [Oldest] does.
 func WithPeerError(err, peerErr error) error {
 	return Oldest(artifact.WithPeerError(err, peerErr), peerErr)
 }
@@ -235,7 +238,7 @@ func SetAge(h http.Header, err error) {
 	h.Set(AgeHeader, strconv.Itoa(seconds))
 }
 
-// MarkAged marks the error of another node if its answer has AgeHeader.
+// MarkAged marks an error from another node as transient if the response contains [AgeHeader].
 func MarkAged(err error, h http.Header) error {
 	if since, ok := parseAge(h); ok {
 		return MarkSince(err, since)

@@ -17,15 +17,17 @@ const (
 	// A trial is a request that tests whether a failing host works again. One runs at a time.
 	trialEvery = time.Second     // the average interval between trials
 	trialWait  = time.Second     // how long other requests wait for the result of a trial
-	trialLimit = 5 * time.Second // the age at which an unanswered trial makes way for the next
+	trialLimit = 5 * time.Second // after this long, a new trial may replace an unanswered one
 
 	maxFiles = 1024 // the number of failing files that a Host remembers
 )
 
-// Host is the health of one host. It is safe for concurrent use. A nil Host admits every request.
+// Host is a circuit breaker for one remote host. It is safe for concurrent use. A nil Host admits
+// every request.
 //
-// A caller asks Admit before each request, and gives its result to Note. The key names the file
-// that is asked for. One file that keeps failing holds back only the requests for it.
+// Call Admit before each request, and Note with its result. Their key argument identifies the
+// requested file, so that one failing file does not block requests for others. A host is in one of
+// these states:
 //
 //	healthy   every request is admitted
 //	failing   3 failures in a row: one request at a time is admitted, and the others are refused
@@ -38,10 +40,10 @@ type Host struct {
 
 	mu        sync.Mutex         // guards the fields below
 	all       streak             // the failures of the whole host
-	firstKey  string             // the file that began the streak all; its failures alone do not fail the host
+	firstKey  string             // the first file that failed; it cannot fail the whole host by itself
 	files     map[string]*streak // the failures of each file, by key
-	heldUntil time.Time          // the end of the Retry-After of a 429
-	cause     string             // why the last request failed; it names no module, as all clients see it
+	heldUntil time.Time          // when the Retry-After of a 429 response expires
+	cause     string             // why the last request failed; shown to all clients, so names no module
 	inBody    bool               // a header has arrived since the last complete answer
 
 	trial      chan struct{} // closed when the running trial ends; nil if none runs
@@ -60,8 +62,8 @@ func NewHost(window time.Duration, probe func(context.Context) error) *Host {
 	return &Host{window: window, files: map[string]*streak{}, silence: silence{probe: probe}}
 }
 
-// fileStreak returns the current streak of a file, or nil. It first forgets the streaks of the host
-// and the file if they are over. The caller holds h.mu.
+// fileStreak returns the consecutive failures recorded for a file, or nil. It first discards
+// expired failures, both the host's and the file's. The caller holds h.mu.
 func (h *Host) fileStreak(key string, now time.Time) (file *streak) {
 	if h.all.isOver(now, h.window) {
 		h.all = streak{}
@@ -99,8 +101,9 @@ func (h *Host) Admit(ctx context.Context, key string) error {
 	return h.admit(key)
 }
 
-// waitForTrial returns how long a request waits for the running trial. At the end of the window, a
-// refusal fails a build, so the last trial gets all of its time. The caller holds h.mu.
+// waitForTrial returns how long a request should wait for the outcome of the running trial request.
+// Normally the wait is short. But once the retry window has expired, a rejection fails a build, so
+// the last trial is awaited for the full trialLimit. The caller holds h.mu.
 func (h *Host) waitForTrial() time.Duration {
 	end := h.all.since.Add(h.window)
 	if !h.trialBegan.After(end.Add(trialEvery)) && !time.Now().Before(end) && !h.isSilent() {
@@ -109,14 +112,15 @@ func (h *Host) waitForTrial() time.Duration {
 	return trialWait - time.Since(h.trialBegan)
 }
 
-// admitNow is Admit without the wait for a trial.
+// admitNow is like [Host.Admit], but does not wait for a running trial request.
 func (h *Host) admitNow(key string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.admit(key)
 }
 
-// admit decides about a request by the state of the host and the file. The caller holds h.mu.
+// admit decides whether to send a request, based on the recent failures of the host and the file.
+// The caller holds h.mu.
 func (h *Host) admit(key string) error {
 	now := time.Now()
 	file := h.fileStreak(key, now)
@@ -184,7 +188,8 @@ func (h *Host) refusal(file *streak, now time.Time) error {
 	return &Fault{Err: err, Since: h.failingSince(file, now), NotBefore: h.notBefore(file), counted: true, unsent: true}
 }
 
-// beginTrial starts a trial, in place of a running one. The caller holds h.mu.
+// beginTrial records the start of a trial request, replacing any running one. The caller holds
+// h.mu.
 func (h *Host) beginTrial(now time.Time) {
 	h.endTrial()
 	h.trial, h.trialBegan = make(chan struct{}), now
@@ -198,7 +203,8 @@ func (h *Host) endTrial() {
 	}
 }
 
-// Note records the result of a request, and returns err. A [Fault] gets the age of the failures.
+// Note records the result of a request, and returns err. If err is a [Fault], the returned error
+// also says when the failures began.
 func (h *Host) Note(key string, err error) error {
 	if h == nil {
 		return err
@@ -214,7 +220,8 @@ func (h *Host) Note(key string, err error) error {
 	case f != nil && f.status == 0:
 	// Admit refused the request, or Send has counted its failure.
 	case f != nil, !artifact.IsFailure(err), artifact.IsRefusal(err):
-		// The host has answered. That includes a mirror that reports the fault of its own source.
+		// The host has responded, so it is healthy. This holds even if it is a mirror that reports
+		// a failure of its own upstream.
 		h.noteAnswer()
 		delete(h.files, key)
 	default:
@@ -228,7 +235,8 @@ func (h *Host) Note(key string, err error) error {
 	return err
 }
 
-// noteFailure counts f, sets its Since, and returns it. The caller holds h.mu.
+// noteFailure records a failure against both the file and the host. It sets f.Since and returns f.
+// The caller holds h.mu.
 func (h *Host) noteFailure(key string, f *Fault) error {
 	now := time.Now()
 	file := h.fileStreak(key, now)
@@ -263,7 +271,9 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 
 	f.Since = h.failingSince(file, now)
 	f.counted = true
-	f.status = 0 // so that a second Note does not take f for an answer
+	// Clear the status. If f is passed to Note again, a counted fault with a status would look like
+	// a response from a healthy host.
+	f.status = 0
 	return f
 }
 
@@ -279,9 +289,9 @@ func (h *Host) Alive() {
 	h.noteAlive(time.Now())
 }
 
-// noteHeader records that the header of an answer has arrived. That ends the host's streak, so other
-// requests need not wait for a long download. It does so only once until an answer is complete,
-// because a host whose bodies all break off sends headers too.
+// noteHeader records that response headers have arrived. That resets the host's failure count, so
+// other requests need not wait for a long download to finish. The count is reset only once until a
+// response completes, because a host that truncates every body still sends headers.
 func (h *Host) noteHeader() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -301,7 +311,7 @@ func (h *Host) noteAnswer() {
 	h.endTrial()
 }
 
-// causeOf returns a few words for a failure that name neither a module nor an address.
+// causeOf returns a short description of a failure that reveals neither a module nor an address.
 func causeOf(f *Fault) string {
 	if number, ok := errors.AsType[syscall.Errno](f); ok {
 		return number.Error()

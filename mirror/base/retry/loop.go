@@ -8,23 +8,25 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// DefaultWindow outlasts a fault of half a minute, with time for the attempt after it.
+// DefaultWindow is how long a request is retried by default. It covers an outage of 30 seconds,
+// plus time for one more attempt.
 const DefaultWindow = 35 * time.Second
 
-// The pause between two attempts doubles from firstPause to longestPause. Each is shortened by up
-// to a half at random, so that clients do not return together.
+// The pause between attempts doubles from firstPause to longestPause. Random jitter shortens each
+// pause by up to half, so that clients do not all retry at once.
 const (
 	firstPause   = 50 * time.Millisecond
 	longestPause = 3 * time.Second
 )
 
-// The least number of attempts, which are made even after the window, unless the host is down.
+// The minimum number of attempts. Unless the host is down, they are made even if the retry window
+// has expired.
 const (
 	// minAttempts is needed because one download can take longer than the window before it fails.
 	minAttempts = 3
 
-	// minSingleAttempts applies while the failures are single ones. The host then answers in
-	// between, so a slow request gets further with each attempt.
+	// minSingleAttempts applies as long as the failures are isolated. The host is then answering
+	// between failures, so a slow request makes progress with each attempt.
 	minSingleAttempts = 6
 )
 
@@ -44,8 +46,9 @@ type Loop struct {
 	Waits func(err error, attempts int)
 }
 
-// Do calls f until it succeeds, fails without a mark, or the window or ctx has ended. It returns
-// the last error. f must be safe to repeat, and must use the context that it gets.
+// Do calls f until it succeeds or returns an error that is not transient, or until the retry window
+// expires or ctx is done. It returns the last error. The function must be safe to retry, and must
+// use the context passed to it.
 func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 	if l.Window <= 0 {
 		return f(ctx)
@@ -89,10 +92,11 @@ func (l Loop) judge(err error) *Fault {
 	return Of(err)
 }
 
-// pause returns the time until the next attempt. If ok is false, there is none.
+// pause returns the delay before the next attempt, or false if the loop should give up.
 func (l Loop) pause(f *Fault, firstFailure time.Time, attempts int) (wait time.Duration, ok bool) {
 	end := firstFailure.Add(l.Window)
-	single := f.counted && f.Since.IsZero() // a Host has seen no run of failures
+	// The failure is isolated if a Host has recorded it without finding a run of failures.
+	single := f.counted && f.Since.IsZero()
 	if attempts < minAttempts || single && attempts < minSingleAttempts {
 		end = time.Now().Add(l.Window)
 	}
@@ -109,8 +113,8 @@ func backoff(attempts int) time.Duration {
 	return d - rand.N(d/2)
 }
 
-// givenUp returns the final error of a loop: err, with a Since no later than the first failure. An
-// outer loop, such as that of an edge, then counts the time that has passed here.
+// givenUp returns err as a Fault that began no later than the loop's first failure. An outer retry
+// loop, such as an edge's, then deducts the time spent here from its own window.
 func givenUp(err error, f *Fault, firstFailure time.Time) error {
 	f = f.withErr(err)
 	if f.Since.IsZero() || firstFailure.Before(f.Since) {
@@ -119,8 +123,8 @@ func givenUp(err error, f *Fault, firstFailure time.Time) error {
 	return f
 }
 
-// IsPaused reports whether a host has failed once, and asks for a pause that Do will wait out. If
-// sent is false, the request of err was held back for that pause.
+// IsPaused reports whether err is an isolated failure with a Retry-After short enough for [Loop.Do]
+// to wait out. If so, sent is false when the request was held back and never reached the host.
 func (l Loop) IsPaused(err error) (paused, sent bool) {
 	if !IsSingle(err) {
 		return false, false
@@ -134,8 +138,9 @@ func (l Loop) IsPaused(err error) (paused, sent bool) {
 // no further attempt.
 const briefWait = 2 * time.Second
 
-// Briefly is [Loop.Do] for a caller that has an older answer to fall back on. It retries only after
-// single failures, and returns as soon as the host is known to fail. So it may run inside Do.
+// Briefly is like [Loop.Do], but for a caller that can fall back on an older answer. It retries
+// only isolated failures, and returns as soon as the host is known to be failing. That makes it
+// safe to nest inside Do.
 func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, error)) (T, error) {
 	start := time.Now()
 	for attempts := 1; ; attempts++ {

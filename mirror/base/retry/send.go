@@ -12,7 +12,8 @@ const (
 	checkEvery     = 500 * time.Millisecond // how often Send checks a request without an answer
 )
 
-// Ask is [Host.Admit], [Send] and [Host.Note], for a result that is complete when send returns.
+// Ask makes one request by calling [Host.Admit], [Send] and [Host.Note] in turn. The result must be
+// complete when send returns, because its context is then cancelled.
 func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Context) (T, error),
 	discard func(T)) (v T, err error) {
 	if err := h.Admit(ctx, key); err != nil {
@@ -26,13 +27,15 @@ func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Cont
 	return v, h.Note(key, err)
 }
 
-// Send calls send for an admitted request. While no answer comes, it starts further calls, called
-// copies, at growing intervals. It returns the first result, and gives later ones to discard, which
-// may be nil. The Fault of a copy is no result, because the first call may still succeed. Send fails
-// if the host is silent for the whole window.
+// Send performs a request that [Host.Admit] has allowed. If the send function is slow to return,
+// Send starts duplicate calls, called copies, at growing intervals. It returns the first result,
+// and passes later ones to discard, which may be nil. A copy's transient error is not returned,
+// because the original call may still succeed. Send fails if the host is silent for the whole retry
+// window.
 //
-// send must be safe to run several times at once, and must return soon after its context ends. The
-// context of the result lasts until the caller calls release, which it must do after a success.
+// The send function must be safe for concurrent use, and must return soon after its context is
+// cancelled. After a success the caller must call release, which cancels the winning call's
+// context.
 func Send[T any](ctx context.Context, h *Host, key string, send func(context.Context) (T, error),
 	discard func(T)) (_ T, release func(), _ error) {
 	if h == nil {
@@ -80,7 +83,7 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 	}
 }
 
-// copies are the running calls of one Send.
+// copies tracks the concurrent calls that [Send] makes for one request.
 type copies[T any] struct {
 	send    func(context.Context) (T, error)
 	results chan result[T]
@@ -106,7 +109,8 @@ func (c *copies[T]) start(ctx context.Context) {
 	}()
 }
 
-// take returns the function that cancels the call of r. From then on, end leaves that call alone.
+// take returns the cancel function of the call that produced r. The caller becomes responsible for
+// it: [copies.end] no longer cancels that call.
 func (c *copies[T]) take(r result[T]) context.CancelFunc {
 	cancel := c.cancels[r.call]
 	c.cancels[r.call] = nil

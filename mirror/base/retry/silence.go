@@ -9,20 +9,22 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A request without an answer proves little: a module proxy can need minutes for a new version
-// (go.dev/issue/70042). So it stays open, and a probe shows whether the host answers at all.
+// An unanswered request does not mean that the host is down: a module proxy can need minutes for a
+// new version (go.dev/issue/70042). So the request stays open while we send a probe, a request that
+// a live host answers immediately. A host that does not even answer the probe is called silent.
 const (
-	suspectAfter = 2 * time.Second // a host that sends nothing for this time gets a probe
-	silentAfter  = 3 * time.Second // a host that leaves a probe unanswered for this time is silent
-	probeEvery   = 5 * time.Second // the interval of probes; earlier ones stay open, for slow hosts
+	suspectAfter = 2 * time.Second // probe a host that has sent nothing for this long
+	silentAfter  = 3 * time.Second // a host is silent if a probe goes unanswered for this long
+	probeEvery   = 5 * time.Second // interval between probes; earlier ones stay open, for slow hosts
 	probeTimeout = 15 * time.Second
 
-	// silentTrialEvery is the interval of real requests to a silent host, which may ignore only
-	// probes.
+	// silentTrialEvery is how often a real request is let through to a silent host, in case the
+	// host works and merely ignores probes.
 	silentTrialEvery = 30 * time.Second
 )
 
-// silence is the part of a Host that tells a silent host from a slow answer. Host.mu guards it.
+// silence is the state that a Host uses to distinguish an unresponsive host from a slow response.
+// Host.mu guards it.
 type silence struct {
 	probe func(context.Context) error
 
@@ -41,8 +43,8 @@ func (s *silence) isSilent() bool { return !s.silentSince.IsZero() }
 
 func (s *silence) noteAlive(now time.Time) { s.alive, s.silentSince = now, time.Time{} }
 
-// Silent returns since when the host has answered nothing, not even a probe, or zero. While the
-// host is silent, each call also sends a probe if one is due.
+// Silent returns the time at which the host stopped answering requests and probes, or the zero time
+// if it is responsive. While the host is silent, each call also sends a probe if one is due.
 func (h *Host) Silent() time.Time {
 	if h == nil {
 		return time.Time{}
@@ -56,12 +58,13 @@ func (h *Host) Silent() time.Time {
 	return h.silentSince
 }
 
-// admitSilent is Admit for a silent host. The caller holds h.mu.
+// admitSilent decides whether to send a request to an unresponsive host. The caller holds h.mu.
 func (h *Host) admitSilent(now time.Time) error {
 	h.startProbe(now)
 
-	// A trial makes a client wait, so trials are rare while probes confirm the silence. Without a
-	// recent probe, the host may have recovered long ago.
+	// Letting a request through as a trial makes its client wait, so do that only rarely while
+	// probes confirm that the host is unresponsive. If there was no recent probe, allow a trial
+	// sooner: the host may have recovered long ago.
 	if now.Before(h.nextTrial) && now.Sub(h.confirmed) <= freshFor {
 		return h.silenceError(now)
 	}
@@ -103,7 +106,8 @@ func (h *Host) startProbe(now time.Time) {
 		err := h.probe(ctx)
 		verdict.Stop()
 
-		if ctx.Err() == nil && !isTimeout(err) { // even a refused connection ends the silence
+		// Any result but a timeout counts as a response, even a refused connection.
+		if ctx.Err() == nil && !isTimeout(err) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			h.noteAlive(time.Now())
@@ -126,8 +130,8 @@ func (h *Host) noteUnanswered(probed time.Time) {
 	}
 }
 
-// checkWaiting probes the host, if needed, for a request that has had no answer since it began. It
-// returns an error once the host has been silent for the whole window.
+// checkWaiting is called periodically while a request waits for its response. It probes the host if
+// needed, and returns an error once the host has been silent for the whole retry window.
 func (h *Host) checkWaiting(began time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -150,7 +154,7 @@ func (h *Host) checkWaiting(began time.Time) error {
 	return f
 }
 
-// Close ends the running probes, and waits for them. The Host stays usable.
+// Close cancels the running probes and waits for them to return. The Host stays usable.
 func (h *Host) Close() {
 	if h == nil {
 		return
@@ -161,7 +165,8 @@ func (h *Host) Close() {
 		h.stopProbes()
 		h.probing = nil
 	}
-	h.probed = time.Now() // so no probe begins during the wait
+	// Pretend that a probe was just sent, so that no new one starts while we wait below.
+	h.probed = time.Now()
 	h.mu.Unlock()
 
 	h.probes.Wait()

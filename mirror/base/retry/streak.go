@@ -9,33 +9,33 @@ import (
 const (
 	failingAfter = 3 // a host or file is failing after this many failures in a row
 
-	freshFor    = 10 * time.Second // how long a failure proves that the host still fails
-	downFor     = 10 * time.Minute // how long a host that is down counts as down without a new request
+	freshFor    = 10 * time.Second // how long a failure counts as evidence of an ongoing outage
+	downFor     = 10 * time.Minute // how long to remember that a host is down if no request is sent
 	longestHold = 5 * time.Minute  // caps Retry-After, so that a wrong header cannot stop a node for long
 )
 
-// streak is a run of failures without an answer in between, of a host or of one file.
+// streak tracks the consecutive failures of a host, or of one file on that host.
 type streak struct {
 	failures    int
 	since, last time.Time // the times of the first and the last failure
-	asked       time.Time // when the first request since the last failure was sent; zero if none runs
-	notBefore   time.Time // the end of the Retry-After of the last failure
-	doubted     bool      // the last failure followed a long pause, in which the host may have recovered
+	asked       time.Time // start of the first request after the last failure; zero if none
+	notBefore   time.Time // when the last failure's Retry-After expires
+	doubted     bool      // the host may have recovered during a long gap before the last failure
 	trials      *rate.Limiter
 	err         error // the last failure
 }
 
 func (s *streak) isFailing() bool { return s != nil && s.failures >= failingAfter }
 
-// admit notes that a request is sent. s may be nil.
+// admit records that a request is being sent. It does nothing if s is nil.
 func (s *streak) admit(now time.Time) {
 	if s != nil && s.failures > 0 && s.asked.IsZero() {
 		s.asked = now
 	}
 }
 
-// pause returns how long the host was not asked after the last failure. The time that a request
-// takes to fail is no pause.
+// pause returns the idle time between the last failure and the next request. Time spent waiting for
+// that request to fail does not count.
 func (s *streak) pause(now time.Time) time.Duration {
 	if !s.asked.IsZero() && now.Sub(s.asked) < downFor {
 		now = s.asked
@@ -45,7 +45,9 @@ func (s *streak) pause(now time.Time) time.Duration {
 
 // isOver reports whether the last failure is too old to say anything about the host.
 func (s *streak) isOver(now time.Time, window time.Duration) bool {
-	keep := longestPause + time.Second // short, so that an old single failure does not age a new outage
+	// Forget an isolated failure quickly. Otherwise a later outage would appear to have begun with
+	// it, and would be retried for too short a time.
+	keep := longestPause + time.Second
 	switch {
 	case s.last.Sub(s.since) >= window-longestPause: // the host is down
 		keep = downFor
@@ -67,7 +69,9 @@ func (s *streak) add(f *Fault, now time.Time) {
 		s.trials = rate.NewLimiter(rate.Every(trialEvery), 2)
 	}
 
-	// A doubted failure leads to another attempt, which costs too much if this one was slow.
+	// After a long idle gap, one failure does not prove that the outage lasted throughout. Setting
+	// doubted causes another attempt. Skip that if this attempt was slow, as it would take too
+	// long.
 	slow := !s.asked.IsZero() && now.Sub(s.asked) > briefWait
 	s.doubted = s.isFailing() && s.pause(now) > freshFor && !slow && f.RetryIn() == 0
 

@@ -9,11 +9,11 @@ import (
 
 // Semaphore has one slot per unit of the channel's capacity. Its length is the slots in use.
 //
-// With one slot it is a lock. Unlike a wait for a [sync.Mutex], a wait for it ends with a context,
-// and does not stop the clock of testing/synctest.
+// With one slot it is a lock. Unlike waiting for a [sync.Mutex], waiting for a Semaphore can be
+// cancelled, and does not stop the fake clock of testing/synctest.
 type Semaphore chan struct{}
 
-// Acquire waits for a slot. It returns false if ctx ends first.
+// Acquire waits for a slot. It returns false if ctx is done first.
 func (s Semaphore) Acquire(ctx context.Context) bool {
 	select {
 	case s <- struct{}{}:
@@ -36,7 +36,8 @@ func (s Semaphore) TryAcquire() bool {
 // Release frees a slot. Any goroutine may call it.
 func (s Semaphore) Release() { <-s }
 
-// Take is Acquire in the form of a fairshare.Taker. Its error is the cause of ctx.
+// Take is like Acquire, but has the signature that fairshare.Taker requires. If ctx is done first,
+// it returns context.Cause(ctx).
 func (s Semaphore) Take(ctx context.Context) (leave func(), err error) {
 	if !s.Acquire(ctx) {
 		return nil, context.Cause(ctx)

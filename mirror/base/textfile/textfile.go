@@ -1,4 +1,4 @@
-// Package textfile reads the text of files that people write: settings and credentials.
+// Package textfile decodes hand-written text files, such as settings and credentials.
 package textfile
 
 import (

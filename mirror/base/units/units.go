@@ -105,7 +105,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	return sum, nil
 }
 
-// multiply multiplies a decimal number with a unit. It uses no floats, so that 0.1d is exact.
+// multiply multiplies a decimal number by a unit. It avoids floating point, so that 0.1d is exact.
 func multiply(number string, unit time.Duration) (time.Duration, bool) {
 	base, name := time.Nanosecond, "ns"
 	for _, u := range []string{"us", "ms", "s", "m", "h"} {
@@ -179,7 +179,8 @@ func HasUnit(text string) bool {
 	return unit != ""
 }
 
-// split splits a size or rate into its number and unit. want is the error for another form.
+// split splits a size or rate into its number and unit. The want argument is the error to return
+// for malformed text.
 func split(text string, want error) (number, unit string, err error) {
 	s := strings.TrimPrefix(strings.TrimSpace(text), "+")
 	switch m := term.FindStringSubmatch(s); {
@@ -192,14 +193,15 @@ func split(text string, want error) (number, unit string, err error) {
 	}
 }
 
-// bytesOf multiplies a number with a unit of size. want describes the valid form in errors.
+// bytesOf converts a number and a unit to bytes. The want argument describes the expected syntax,
+// for use in errors.
 func bytesOf(number, unit string, want error) (int64, error) {
 	m := byteUnit.FindStringSubmatch(unit)
 	if m == nil {
 		return 0, fmt.Errorf("%.20q is not a unit here; %w", unit, want)
 	}
 
-	n, _ := strconv.ParseFloat(number, 64) // too large a number is infinite
+	n, _ := strconv.ParseFloat(number, 64) // an overflow yields +Inf, which is rejected below
 	n *= float64(prefixes[strings.ToLower(m[1])])
 	switch {
 	case n > 1<<62:

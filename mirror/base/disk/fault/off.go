@@ -8,7 +8,8 @@ const Enabled = false
 // Point marks a step at which a test can kill, stop or delay the process.
 func Point(Name) {}
 
-// Error is Point before a disk operation. The caller treats an error as that of the operation.
+// Error is like [Point], but can also inject a failure. Call it before a disk operation, and handle
+// its error as if the operation had returned it.
 func Error(Name) error { return nil }
 
 // Limit returns n. With -tags faults, a test can override n, so that rare events happen in

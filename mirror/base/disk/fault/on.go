@@ -25,10 +25,11 @@ func Point(n Name) {
 	}
 }
 
-// Error is Point before a disk operation. The caller treats an error as that of the operation.
+// Error is like [Point], but can also inject a failure. Call it before a disk operation, and handle
+// its error as if the operation had returned it.
 func Error(n Name) error { return hit(n) }
 
-// Limit returns the value of name in MODMIRROR_FAULTS_LIMITS, or else n.
+// Limit returns the named limit from MODMIRROR_FAULTS_LIMITS, or n if it is not set there.
 func Limit(name string, n int64) int64 {
 	for _, set := range strings.Split(os.Getenv("MODMIRROR_FAULTS_LIMITS"), ",") {
 		if key, value, _ := strings.Cut(set, "="); key == name {
@@ -42,7 +43,7 @@ func Limit(name string, n int64) int64 {
 	return n
 }
 
-// rule is one line of the control file.
+// rule is one line of the MODMIRROR_FAULTS file, such as "blob.rename 1 kill".
 type rule struct {
 	name    Name
 	first   int  // the number of the hit that triggers the rule
@@ -59,7 +60,7 @@ var control struct {
 	hits  map[Name]int // guarded by mu; counted since text last changed
 }
 
-// hit counts a hit of n, and applies the rule for it.
+// hit records that execution has reached failpoint n, and injects a fault if one is due.
 func hit(n Name) error {
 	file := os.Getenv("MODMIRROR_FAULTS")
 	if file == "" {
@@ -85,7 +86,8 @@ func hit(n Name) error {
 	return nil
 }
 
-// due returns the rule for this hit of n, or nil, and the number of the hit.
+// due counts a hit of failpoint n. If that triggers a rule, it returns the rule and the hit count.
+// Otherwise it returns nil.
 func due(file string, n Name) (*rule, int) {
 	c := &control
 	c.mu.Lock()

@@ -18,10 +18,10 @@
 // pass.
 package fault
 
-// Name is the name of a point.
+// Name identifies a failpoint: a place in the code where a test can inject a fault.
 type Name string
 
-// Points of one ingest, on the node that fetches the artifact.
+// Failpoints on the node that fetches and publishes an artifact.
 const (
 	RecordKnown  Name = "record.known"
 	DraftCreated Name = "draft.created"
@@ -37,14 +37,14 @@ const (
 	PublishDone  Name = "publish.done"
 )
 
-// Points of a voter that takes a copy before it is published.
+// Failpoints on a voter that receives a copy of the data before it is published.
 const (
 	AckDurable Name = "ack.durable"
 	AckGiven   Name = "ack.given"
 	TilesHeld  Name = "tiles.held"
 )
 
-// Points of a checksum database's tiles and head.
+// Failpoints in storing a checksum database's tiles and tree head.
 const (
 	TileFsync     Name = "tile.fsync"
 	TileRename    Name = "tile.rename"
@@ -53,7 +53,7 @@ const (
 	HeadCommitted Name = "head.committed"
 )
 
-// Points of the log and the catalog.
+// Failpoints in the Raft log and the catalog.
 const (
 	ProposeBegin Name = "propose.begin"
 	LogStore     Name = "log.store"
@@ -66,7 +66,7 @@ const (
 	VoteStored   Name = "vote.stored"
 )
 
-// Points of a snapshot that the leader sends to replace a follower's catalog.
+// Failpoints in transferring a snapshot, which the leader sends to replace a follower's catalog.
 const (
 	SnapshotSend     Name = "snapshot.send"
 	SnapshotReceive  Name = "snapshot.receive"
@@ -77,21 +77,21 @@ const (
 	SnapshotRestored Name = "snapshot.restored"
 )
 
-// Points of the puller of missing blobs.
+// Failpoints in pulling missing blobs from peers.
 const (
 	PullRead    Name = "pull.read"
 	CursorSave  Name = "cursor.save"
 	CursorSaved Name = "cursor.saved"
 )
 
-// Description describes a point.
+// Description describes a failpoint.
 type Description struct {
 	Name   Name
-	Errors bool   // the point precedes a disk operation, which a rule can fail
-	Where  string // the state of the node at the point
+	Errors bool   // whether a test can inject a disk error here
+	Where  string // the state of the node when it reaches the failpoint
 }
 
-// Points lists all points, in the order in which an artifact passes them.
+// Points lists all failpoints, in the order in which an artifact passes them.
 var Points = []Description{
 	{RecordKnown, false, "the checksum database's record is proven; nothing is fetched"},
 	{DraftCreated, false, "a file in tmp/ is made, and empty"},

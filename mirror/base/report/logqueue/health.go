@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	stallTime = 5 * time.Second // a write that takes longer is a fault
-	dropTime  = time.Minute     // how long a dropped line counts as a fault
+	stallTime = 5 * time.Second // a write that takes this long makes the log unhealthy
+	dropTime  = time.Minute     // how long the log stays unhealthy after a dropped line
 )
 
 // Health watches the writes to a log. The zero value is ready to use.

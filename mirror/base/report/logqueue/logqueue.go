@@ -38,22 +38,22 @@ type Queue struct {
 
 	mu    sync.Mutex // guards the fields below
 	lines []*line    // the queue; its first line is being written
-	size  int        // the bytes of all queued lines
+	size  int        // the total size of the queued lines, in bytes
 
-	// waitFrom limits the waiting: a writer may wait for 1/waitShare of the time since waitFrom.
-	// Each wait moves it forward.
+	// waitFrom implements a token bucket for the time that writers spend blocked. A writer may
+	// block for 1/waitShare of the time elapsed since waitFrom. Each wait moves it forward.
 	waitFrom time.Time
 }
 
-// line is a line of the log, or a gap.
+// line is a queued log line, or a placeholder for a run of dropped lines.
 type line struct {
 	text    []byte
-	dropped int           // guarded by Queue.mu; the number of lines in the gap
+	dropped int           // guarded by Queue.mu; for a placeholder, the number of lines dropped
 	written chan struct{} // closed when the line is written; nil if no writer waits
 }
 
-// New returns a queue in front of out. notice makes the line that stands for dropped lines, and may
-// be nil. The caller must call Close.
+// New returns a queue that writes to out. The notice function, if not nil, formats the message that
+// is logged in place of dropped lines. The caller must call Close.
 func New(out io.Writer, notice func(dropped int) []byte) *Queue {
 	q := &Queue{
 		out:     out,
@@ -88,7 +88,8 @@ func (q *Queue) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// add queues or drops p. If written is not nil, the writer should wait for it, at most for patience.
+// add queues p, or drops it if the queue is full. If the caller should wait for the write, add
+// returns a channel that is closed on completion, and a timeout. Otherwise the channel is nil.
 func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, patience time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -117,7 +118,7 @@ func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, patience 
 	return ln.written, patience
 }
 
-// Close writes the remaining lines. It does not wait long for a log that hangs.
+// Close flushes the remaining lines. If the output hangs, it gives up after closeWait.
 func (q *Queue) Close() {
 	close(q.closing)
 	select {
@@ -156,8 +157,8 @@ func (q *Queue) flush() bool {
 	}
 }
 
-// first returns the text of the first line. It turns a gap into its notice, so that later drops
-// start a new gap.
+// first returns the text at the head of the queue. If that is a placeholder for dropped lines, it
+// becomes an ordinary line with a notice, so that later drops are counted separately.
 func (q *Queue) first() (text []byte, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -188,7 +189,8 @@ func (q *Queue) removeFirst() {
 	}
 }
 
-// write repeats until the log has all of text. After Close, it gives up at an error.
+// write retries until the whole text is written, and reports whether it succeeded. After Close, it
+// retries only once more.
 func (q *Queue) write(text []byte) bool {
 	for isLast := false; ; {
 		n, err := q.Health.Write(q.out, text)

@@ -1,6 +1,6 @@
-// Package metric declares the Prometheus metrics of one part of a node.
+// Package metric declares the Prometheus metrics of one component of a node.
 //
-// A part counts events as they happen. Values that it knows anyway are read at each scrape:
+// A component counts events as they happen. State that it already tracks is read at each scrape:
 //
 //	var set metric.Set
 //	pulls := set.CounterVec("pulls_total", "Pulled blobs, by outcome.", "outcome")
@@ -101,7 +101,7 @@ func (s *Set) Register(registry prometheus.Registerer) error {
 	return nil
 }
 
-// MustRegister is Register, but panics if another part uses one of the names.
+// MustRegister is like Register, but panics on an error, such as a duplicate metric name.
 func (s *Set) MustRegister(registry prometheus.Registerer) {
 	if err := s.Register(registry); err != nil {
 		panic(err)
@@ -115,8 +115,9 @@ func (s *Set) Unregister() {
 	}
 }
 
-// Share registers c, which is or embeds a [Set], and returns it. If the registry has the same
-// metrics already, Share returns those, so that several parts count together. registry may be nil.
+// Share registers c, which is or embeds a [Set], and returns it. If the same metrics are already
+// registered, Share returns the existing collector, so that several components can update them. The
+// registry may be nil.
 func Share[C prometheus.Collector](registry prometheus.Registerer, c C) C {
 	if registry == nil {
 		return c
@@ -127,7 +128,7 @@ func Share[C prometheus.Collector](registry prometheus.Registerer, c C) C {
 		return earlier.ExistingCollector.(C)
 	}
 	if err != nil {
-		panic(err) // two parts use one name: a programmer's mistake
+		panic(err) // conflicting metric names are a programming error
 	}
 	return c
 }

@@ -19,8 +19,9 @@ type family[T any] struct {
 // Emit reports one series of a metric. It takes a value for each of the metric's labels.
 type Emit func(value float64, labels ...string)
 
-// OnScrape adds a state to s. While read returns false, the metrics of that state are absent.
-// Scrapes may overlap, so read must be safe for concurrent use.
+// OnScrape adds a group of metrics to s whose values come from one call to read per scrape. If read
+// returns false, these metrics are omitted. Scrapes may overlap, so read must be safe for
+// concurrent use.
 func OnScrape[T any](s *Set, read func() (state T, known bool)) *Scraped[T] {
 	return add(s, &Scraped[T]{labels: s.Labels, read: read})
 }
@@ -40,13 +41,14 @@ func (s *Scraped[T]) Counter(name, help string, value func(T) float64) {
 	s.Counters(name, help, nil, func(state T, emit Emit) { emit(value(state)) })
 }
 
-// Gauges declares a gauge with any number of series. It is absent while series emits none.
+// Gauges declares a gauge with any number of series. If the callback emits none, the gauge is
+// omitted from the scrape.
 func (s *Scraped[T]) Gauges(name, help string, labels []string, series func(T, Emit)) {
 	desc := prometheus.NewDesc(name, help, labels, s.labels)
 	s.families = append(s.families, family[T]{desc, prometheus.GaugeValue, series})
 }
 
-// Counters is Gauges for a counter.
+// Counters is like [Scraped.Gauges], but declares a counter.
 func (s *Scraped[T]) Counters(name, help string, labels []string, series func(T, Emit)) {
 	desc := prometheus.NewDesc(name, help, labels, s.labels)
 	s.families = append(s.families, family[T]{desc, prometheus.CounterValue, series})

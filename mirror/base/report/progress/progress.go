@@ -77,8 +77,8 @@ func (p *Bar) done() {
 	}
 }
 
-// Versions is Stage and Set for a count of versions. Without a terminal, it writes a line every
-// 10 s, so that the log of a long job shows progress.
+// Versions shows how many module versions are done, and starts a bar if needed. Without a terminal,
+// it writes a line every 10 s, so that the log of a long job shows progress.
 func (p *Bar) Versions(done, total int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// stallTime is how long a body may pause before it is asked for again.
+// stallTime is how long a download may receive no data before it is restarted.
 const stallTime = 15 * time.Second
 
 // silenceCheck is how long a request waits for an answer before it checks whether the host is silent.
@@ -20,11 +20,11 @@ const silenceCheck = 7 * time.Second
 
 var errStalled = fmt.Errorf("no data for %v", stallTime)
 
-// Download is [Host.Do] for a download, which it also repeats if the answer stalls.
+// Download is like [Host.Do], but also retries if the response stalls.
 //
-// open returns the body of a good answer, or an error that is marked if it is transient. It may run
-// several times at once. use reads the body from its start in each attempt, and must wrap the errors
-// of the reader.
+// The open function sends the request and returns the response body. It must mark transient errors,
+// and may be called concurrently. The use function reads the body from the beginning on each
+// attempt, and must wrap any read error that it returns.
 func (h *Host) Download(ctx context.Context, key string, open func(context.Context) (io.ReadCloser, error),
 	use func(io.Reader) error) error {
 	var health *retry.Host
@@ -54,8 +54,8 @@ func (h *Host) Download(ctx context.Context, key string, open func(context.Conte
 	})
 }
 
-// watchedBody ends a body that stalls, and marks read errors as transient. The caller's own errors,
-// such as those of its disk, stay unmarked.
+// watchedBody aborts a stalled download, and marks read errors as transient. The caller's own
+// errors, such as disk errors, stay unmarked.
 type watchedBody struct {
 	ctx    context.Context
 	watch  *bounded.Watchdog // cancels ctx

@@ -28,14 +28,15 @@ type Config struct {
 	Say    func(line string) // tells the user about a wait, from any goroutine; may be nil
 }
 
-// A fault that is not worth a whole window is still retried within these limits, because it may be
-// a single failure.
+// A failure that does not justify the full retry window (see isWorthWaiting) may still be a
+// one-off. So it is retried briefly, within these limits.
 const (
 	briefAttempts = 3
 	briefTime     = 2 * time.Second
 )
 
-// quietPause is the longest Retry-After that the user is not told about. It is a node's default.
+// quietPause is the longest Retry-After that is waited out without a message to the user. It equals
+// the value that nodes send by default.
 const quietPause = 5 * time.Second
 
 // Host repeats the requests to one host. It is safe for concurrent use. A nil Host sends each
@@ -46,13 +47,13 @@ type Host struct {
 	health *retry.Host
 
 	mu      sync.Mutex        // guards the fields below
-	reached bool              // the host has answered
+	reached bool              // whether the host has ever responded
 	said    time.Time         // when the user was last told about a wait
-	givenUp map[int]time.Time // when a request was last given up, by its HTTP status
+	givenUp map[int]time.Time // for each HTTP status, when retrying it was last abandoned
 }
 
-// Host returns a Host, or nil if the window is 0. name is for people, such as "the mirror at URL".
-// For probe, see [retry.NewHost]. The caller must call Close.
+// Host returns a new Host, or nil if the retry window is 0. The name appears in messages, as in
+// "the mirror at URL". For probe, see [retry.NewHost]. The caller must call Close.
 func (c Config) Host(name string, probe func(context.Context) error) *Host {
 	if c.Window <= 0 {
 		return nil
@@ -60,7 +61,7 @@ func (c Config) Host(name string, probe func(context.Context) error) *Host {
 	return &Host{config: c, name: name, health: retry.NewHost(c.Window, probe), givenUp: map[int]time.Time{}}
 }
 
-// Close ends the probes.
+// Close cancels any running health probes.
 func (h *Host) Close() {
 	if h != nil {
 		h.health.Close()
@@ -78,8 +79,8 @@ func (h *Host) Reached() {
 	h.reached = true
 }
 
-// Do calls send, and again while it fails with a [retry.Fault]. key names the file that send asks
-// for. If ctx ends during a wait, Do returns its cause.
+// Do calls send, and retries it while it fails with a [retry.Fault]. The key identifies the
+// requested file. If ctx is cancelled between attempts, Do returns context.Cause(ctx).
 func (h *Host) Do(ctx context.Context, key string, send func(context.Context) error) error {
 	if h == nil {
 		return send(ctx)
@@ -100,9 +101,9 @@ func (h *Host) Do(ctx context.Context, key string, send func(context.Context) er
 	return err
 }
 
-// isWorthWaiting reports whether err is retried for a whole window. It is not if the host has never
-// answered, or if a request with the same status was just given up. retry.Host does not notice the
-// second case if the host still serves its stored files.
+// isWorthWaiting reports whether err should be retried for the full window. It returns false if the
+// host has never responded, or if we recently gave up on a request with the same HTTP status.
+// [retry.Host] misses the second case if the host still serves its stored files.
 func (h *Host) isWorthWaiting(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -110,7 +111,7 @@ func (h *Host) isWorthWaiting(err error) bool {
 	return h.reached && (status == 0 || time.Since(h.givenUp[status]) > h.config.Window)
 }
 
-// say tells the user of a wait, at most once in a window.
+// say tells the user why the command is waiting, at most once per retry window.
 func (h *Host) say(reason string) {
 	h.mu.Lock()
 	due := time.Since(h.said) > h.config.Window
@@ -131,13 +132,14 @@ type request struct {
 	send  func(context.Context) error
 	began time.Time
 
-	attempts    int       // how often the request was sent
+	attempts    int       // the number of times the request was sent
 	last        error     // the error of the last attempt
 	firstFailed time.Time // when the first attempt failed, or zero
 }
 
-// attempt sends the request, unless it is held back. The first attempt goes even to a failing host:
-// a few broken files in a row look like an outage, and must not fail the files after them.
+// attempt sends the request if the host's health allows it. The first attempt is sent even to a
+// failing host, unless a Retry-After forbids it. A few broken files in a row look like an outage,
+// and must not make the following files fail untried.
 func (r *request) attempt(ctx context.Context) error {
 	health := r.host.health
 	if refusal := health.Admit(ctx, r.key); refusal != nil && (r.attempts > 0 || retry.Of(refusal).RetryIn() > 0) {
@@ -150,14 +152,15 @@ func (r *request) attempt(ctx context.Context) error {
 		r.host.Reached()
 	}
 	if retry.Of(r.last) == nil && ctx.Err() == nil {
-		_ = health.Note(r.key, nil) // an error without a mark is an answer
+		// Record a success even after a permanent error, which is no sign of an unhealthy host.
+		_ = health.Note(r.key, nil)
 		return r.last
 	}
 	return health.Note(r.key, r.last)
 }
 
-// heldBack returns the error for an attempt that retry.Host refused. If an earlier attempt was sent,
-// the result has its text.
+// heldBack returns the error for an attempt that [retry.Host] did not admit. It reuses the message
+// of the previous attempt, if there was one.
 func (r *request) heldBack(refusal error) error {
 	if r.last == nil {
 		return refusal
@@ -167,7 +170,8 @@ func (r *request) heldBack(refusal error) error {
 	return &retry.Fault{Err: r.last, Since: f.Since, NotBefore: f.NotBefore}
 }
 
-// judge is the [retry.Loop.Judge] of the request.
+// judge returns the fault in err if the request should be retried, or else nil. See
+// [retry.Loop.Judge].
 func (r *request) judge(err error) *retry.Fault {
 	f := retry.Of(err)
 	if f == nil || r.host.isWorthWaiting(err) {
@@ -191,7 +195,7 @@ func (r *request) waits(err error, _ int) {
 	}
 }
 
-// statusError is an error for which the host has sent an answer.
+// statusError annotates an error with the HTTP status of the response that caused it.
 type statusError struct {
 	error
 	status int
@@ -207,7 +211,7 @@ func statusOf(err error) int {
 	return 0
 }
 
-// MarkStatus is [retry.MarkStatus] for the requests of a Host.
+// MarkStatus is like [retry.MarkStatus], but also records the status for [Host.Do].
 func MarkStatus(err error, status int, h http.Header) error {
 	if err == nil {
 		return nil
