@@ -34,7 +34,7 @@ import (
 // fields are filled in from the node that runs on this machine.
 type Client struct {
 	Peer       string
-	peerListen string // the --peer-listen of serve
+	peerListen string // the node's --peer-listen setting
 	DataDir    string
 	TokenFile  string
 	TLS        runfile.TLSFiles
@@ -72,7 +72,7 @@ func (c *Client) flags(fs *pflag.FlagSet) {
 const whyClusterToken = "this command can damage or copy the cluster, so a login or an admin token is not enough; " +
 	"run it on a node, or set --peer and --cluster-token-file"
 
-// checkPort refuses the flags of the client port for a command that cannot use it.
+// checkPort rejects --server and --token-file if the command works only over the internal port.
 func (c *Client) checkPort() error {
 	for _, name := range []string{"server", "token-file"} {
 		if !c.eitherPort && isOnCommandLine(c.cmd, name) {
@@ -85,14 +85,16 @@ func (c *Client) checkPort() error {
 // ErrNoMirror means that a command has found neither a running node nor a cluster token.
 var ErrNoMirror = errors.New("no running mirror")
 
-// noMirror returns the error for a machine without a node. dir is where the token was expected.
+// noMirror returns the error for when no node is found and dir contains no cluster token.
 func (c *Client) noMirror(dir string) error {
 	where, advice := "was found on this machine", "start the mirror, or set --data-dir or --cluster-token-file"
 	if c.DataDir != "" {
 		where = "has its data in " + c.DataDir
 	} else if c.eitherPort && c.Peer == "" {
 		advice += "; for a mirror elsewhere, run modmirror login URL"
-	} else if login, _ := loginURL(); login != "" && c.cmd != nil && c.Peer == "" { // only the advice needs the login
+	} else if login, _ := loginURL(); login != "" && c.cmd != nil && c.Peer == "" {
+		// The user is logged in to a remote mirror, so explain why that is not enough. An error
+		// from loginURL is ignored, because it only affects this advice.
 		advice = whyClusterToken
 	}
 
@@ -110,8 +112,8 @@ func DataDirFlag(fs *pflag.FlagSet, dir *string) {
 		"data `directory` of a node on this machine (default: "+config.DefaultDataDir+", else the running node)")
 }
 
-// settingOfServe declares a hidden flag, so that a command reads this setting of serve from the
-// configuration file or the environment.
+// settingOfServe declares one of modmirror serve's flags as a hidden flag, so that another command
+// picks up its value from the configuration file or the environment.
 func settingOfServe(fs *pflag.FlagSet, value *string, name string) {
 	fs.StringVar(value, name, "", "same as for modmirror serve")
 	fs.Lookup(name).Hidden = true
@@ -205,7 +207,7 @@ func (c *Client) Call(ctx context.Context, method, path string, body []byte) ([]
 	return k.Call(ctx, method, path, body)
 }
 
-// Ask is Call with JSON bodies; see the function [Ask].
+// Ask is like Call, but encodes the request and decodes the response as JSON. See [Ask].
 func (c *Client) Ask(ctx context.Context, method, path string, request, response any) error {
 	return Ask(ctx, c.Call, method, path, request, response)
 }
@@ -275,7 +277,7 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 		return peer.Hello{Cluster: cluster.Load().(string), Node: id, Boot: id, Name: "command", Version: version}
 	}
 
-	// A link always listens, but no node learns this port.
+	// A peer.Link cannot be created without a listener. No node is told about this port.
 	link, err := peer.Listen(peer.Config{Listen: "localhost:0", Credentials: cred, Self: self})
 	if err != nil {
 		return nil, err
@@ -299,7 +301,8 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	return &Conn{Link: link, Node: m}, nil
 }
 
-// Timeout limits one command. It is long because a membership change waits for a quorum.
+// Timeout is the default timeout for a command. It is long because a membership change waits for a
+// quorum.
 const Timeout = time.Minute
 
 // ErrReported means that a command has failed, and has already printed why.

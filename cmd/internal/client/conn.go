@@ -18,17 +18,19 @@ import (
 type Conn struct {
 	*peer.Link
 	Node peer.Member   // the node that was dialed
-	Host *outlast.Host // repeats the requests of a long command to Node; nil: none
+	Host *outlast.Host // retries requests for long-running commands; may be nil
 }
 
-// DialForLong is Dial for a long command, which must survive a restart of the node or an election.
+// DialForLong is like Dial, but sets up retries for a long-running command, which must survive a
+// node restart or a leader election.
 func (c *Client) DialForLong(ctx context.Context, wait outlast.Config) (*Conn, error) {
 	k, err := c.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	k.Host = wait.Host("the mirror at "+k.Node.Address, nil) // no probe: the link detects a node that hangs
+	// No health probe is needed, because peer.Link already detects an unresponsive node.
+	k.Host = wait.Host("the mirror at "+k.Node.Address, nil)
 	k.Host.Reached()
 	return k, nil
 }
@@ -64,7 +66,8 @@ func ReadAnswer(resp *http.Response) ([]byte, error) {
 	case !answered:
 		return nil, outlast.MarkStatus(err, resp.StatusCode, resp.Header)
 	case IsTemporary(err) && !errors.Is(err, artifact.ErrNoSpace):
-		// The internal port uses one HTTP status for all errors, so the class of the error decides.
+		// The internal port uses the same HTTP status for all errors. This error is temporary, so
+		// treat it as a 503 to have it retried.
 		return nil, outlast.MarkStatus(err, http.StatusServiceUnavailable, resp.Header)
 	}
 	return nil, err

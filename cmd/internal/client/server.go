@@ -29,15 +29,15 @@ import (
 // Server calls the client port of a running mirror.
 type Server struct {
 	URL        string
-	listen     string // the --listen of serve
-	listenCert string // the --listen-cert of serve
+	listen     string // the node's --listen setting
+	listenCert string // the node's --listen-cert setting
 	DataDir    string
 	located    bool           // Locate has run
 	isLocal    bool           // the mirror was found on this machine
 	node       runfile.Node   // the run file of that mirror, if it is on this machine
 	cmd        *cobra.Command // nil unless flags configure the client
 
-	TokenFile string // "": the token of modmirror login, if there is one for URL
+	TokenFile string // if empty, the token saved by modmirror login is used
 }
 
 // ServerFlags declares the flags of a command that needs the client port, and returns the client
@@ -74,9 +74,9 @@ func (s *Server) preferCommandLine() {
 // ServerOf returns a Server for a node on this machine.
 func ServerOf(n runfile.Node) *Server { return &Server{URL: n.Server, isLocal: true, node: n} }
 
-// Locate finds the mirror on this machine, unless URL is set. If several run, it prefers the one
-// at the default address, and returns a text that lists them all. If none runs, it takes the mirror
-// of modmirror login.
+// Locate finds the mirror on this machine, unless URL is set. If several are running, it prefers
+// the one at the default address, and returns a message that lists them all. If none is running, it
+// uses the mirror that the user last logged in to.
 func (s *Server) Locate() (others string, err error) {
 	s.preferCommandLine()
 	s.located = true
@@ -84,7 +84,8 @@ func (s *Server) Locate() (others string, err error) {
 		return "", nil
 	}
 
-	// A directory from the environment or a file may be relative to the mirror's working directory.
+	// Reject a missing directory only if it was given on the command line. A path from the
+	// environment or a file may be relative to the mirror's working directory instead of ours.
 	if _, err := os.Stat(s.DataDir); isOnCommandLine(s.cmd, "data-dir") && s.DataDir != "" && os.IsNotExist(err) {
 		return "", config.Errorf("--data-dir %s does not exist: name the directory that modmirror serve uses",
 			s.DataDir)
@@ -140,10 +141,11 @@ func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 	return node.Call(ctx, http.MethodGet, api.NodePrefix+path, nil)
 }
 
-// whichToken corrects the advice of a 401, which is written for the go command.
+// whichToken is appended to the message of a 401 response, whose own advice applies only to the go
+// command.
 const whichToken = "this command sends the token of modmirror login or --token-file; it reads neither .netrc nor GOAUTH"
 
-// errLogin matches the answer 401.
+// errLogin is wrapped by the error for a 401 response.
 var errLogin = errors.New("401 Unauthorized")
 
 // Do sends a request, with a token if there is one. The caller checks the status and closes the body.
@@ -182,7 +184,7 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 	return resp, nil
 }
 
-// Send is Do for a request that must be answered with 200. It returns the body.
+// Send is like Do, but returns the response body, and treats any status but 200 as an error.
 func (s *Server) Send(ctx context.Context, method, path string, question []byte) ([]byte, error) {
 	resp, err := s.Do(ctx, method, path, nil, question)
 	if err != nil {
@@ -205,7 +207,7 @@ func (s *Server) Send(ctx context.Context, method, path string, question []byte)
 	return nil, fmt.Errorf("%s answers %s: %s", s.URL, resp.Status, reason)
 }
 
-// loginURL returns the mirror of the last modmirror login, or "".
+// loginURL returns the URL of the mirror that the user last logged in to, or "".
 func loginURL() (string, error) {
 	l, err := loginFor("")
 	return l.URL, err
@@ -220,7 +222,8 @@ func loginFor(address string) (login.Login, error) {
 	return *state.Find(address), nil
 }
 
-// base returns s.URL with a scheme: that of its login, or http.
+// base returns s.URL with a scheme. A missing scheme is taken from the saved login for that mirror,
+// and otherwise defaults to http.
 func (s *Server) base() string {
 	if strings.Contains(s.URL, "://") {
 		return s.URL

@@ -12,8 +12,8 @@ import (
 	"modmirror/replicate/backup"
 )
 
-// Stopped opens the catalog of the chosen node if the node is stopped. If the node runs, cat is
-// nil, and isLocal reports whether this process can read its data directory.
+// Stopped opens the catalog of the selected node if that node is stopped. If it is running, the
+// catalog is nil, and isLocal reports whether this process can read its data directory.
 func (c *Client) Stopped() (cat *replicate.Catalog, isLocal bool, err error) {
 	if err := c.checkPort(); err != nil {
 		return nil, false, err
@@ -37,7 +37,8 @@ func (c *Client) Stopped() (cat *replicate.Catalog, isLocal bool, err error) {
 		}
 		return nil, backup.HasCatalog(c.DataDir) == nil, nil
 	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, backup.ErrNoCatalog):
-		// A running node still has its deleted catalog open.
+		// The catalog file is missing, but the node may still be running with the deleted file
+		// open.
 		if r, _ := runfile.Find(c.DataDir, "", func(runfile.Node) bool { return false }); r != nil {
 			return nil, false, nil
 		}
@@ -45,8 +46,9 @@ func (c *Client) Stopped() (cat *replicate.Catalog, isLocal bool, err error) {
 	return cat, false, err
 }
 
-// stoppedDataDir returns the data directory of the chosen stopped mirror: dir, else ./modmirror-data.
-// If that has no catalog and no mirror runs here, it prefers the directory of the systemd unit.
+// stoppedDataDir returns dir, or the default data directory if dir is empty. That is normally
+// ./modmirror-data. If only the systemd unit's directory has a catalog and no mirror is running, it
+// is the unit's directory.
 func stoppedDataDir(dir string) string {
 	if dir != "" {
 		return dir

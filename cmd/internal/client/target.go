@@ -12,8 +12,9 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 )
 
-// Target is the mirror of a command that can use either port. It is the first of: the mirror that
-// flags name, the node that runs on this machine, and the mirror of modmirror login.
+// Target selects the mirror for a command that can use either the client port or the internal port.
+// It tries, in order: the mirror given by flags, the node running on this machine, and the mirror
+// that the user last logged in to.
 type Target struct {
 	Node   *Client
 	Server *Server
@@ -29,7 +30,7 @@ func TargetFlags(cmd *cobra.Command) *Target {
 // usesPeer reports whether the flags choose the internal port. --server wins over --peer.
 func (t *Target) usesPeer() bool {
 	t.Server.preferCommandLine()
-	t.Node.DataDir = cmp.Or(t.Node.DataDir, t.Server.DataDir) // one flag sets both
+	t.Node.DataDir = cmp.Or(t.Node.DataDir, t.Server.DataDir) // --data-dir applies to both clients
 	return t.Node.Peer != "" && t.Server.URL == ""
 }
 
@@ -49,14 +50,15 @@ func (t *Target) UsesServer() (bool, error) {
 	}
 
 	r, err := runfile.Find("", config.DefaultDataDir, func(runfile.Node) bool { return true })
-	if r != nil || err != nil { // on error, several nodes run, and Node.Locate lists them
+	// An error means that several nodes are running. Client.Locate deals with that later.
+	if r != nil || err != nil {
 		return false, nil
 	}
 	s.URL, err = loginURL()
 	return s.URL != "", err
 }
 
-// Call sends one request of the operator API. A node on this machine gets it at the internal port,
+// Call sends a request to the operator API. For a node on this machine it uses the internal port,
 // which needs no login.
 func (t *Target) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
 	remote, err := t.UsesServer()
@@ -69,12 +71,13 @@ func (t *Target) Call(ctx context.Context, method, path string, body []byte) ([]
 	return t.Node.Call(ctx, method, path, body)
 }
 
-// Ask is Call with JSON bodies; see the function [Ask].
+// Ask is like Call, but encodes the request and decodes the response as JSON. See [Ask].
 func (t *Target) Ask(ctx context.Context, method, path string, request, response any) error {
 	return Ask(ctx, t.Call, method, path, request, response)
 }
 
-// Locate prepares for [Target.Get]; see [Server.Locate]. peer reports that Get uses the internal port.
+// Locate finds the mirror for [Target.Get]; see [Server.Locate]. The first result reports whether
+// Get will use the internal port.
 func (t *Target) Locate() (peer bool, others string, err error) {
 	if t.usesPeer() {
 		return true, "", nil
@@ -83,8 +86,8 @@ func (t *Target) Locate() (peer bool, others string, err error) {
 	return false, others, err
 }
 
-// Get fetches /status or /prove. A node on this machine gets the request at the client port, so
-// that it works for every user. Call Locate first.
+// Get fetches /status or /prove. For a node on this machine it uses the client port, so that it
+// works for users who cannot read the cluster token. Call Locate first.
 func (t *Target) Get(ctx context.Context, path string) (body []byte, err error) {
 	if t.usesPeer() {
 		err = t.Node.Ask(ctx, http.MethodGet, api.NodePrefix+path, nil, &body)

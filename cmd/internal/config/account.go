@@ -17,8 +17,8 @@ import (
 // Service is the name of the systemd unit, and of its user.
 const Service = "modmirror"
 
-// Account is the user that a node runs as. Root can read every file, so a check that runs as root
-// asks the Account instead.
+// Account is the user that a node runs as. A command that runs as root can read every file, so it
+// uses the Account to check what the node will be able to read.
 type Account struct {
 	runfile.User
 	InUnit bool // the node runs in the sandbox of the systemd unit
@@ -36,7 +36,7 @@ func ServiceAccount() *Account {
 		return n
 	}
 	a := &Account{User: runfile.User{UID: number(u.Uid), GID: number(u.Gid)}, InUnit: true}
-	groups, _ := u.GroupIds() // without them, the primary group still counts
+	groups, _ := u.GroupIds() // on error, use only the primary group
 	for _, id := range groups {
 		a.Groups = append(a.Groups, number(id))
 	}
@@ -78,7 +78,7 @@ func (a *Account) Unreadable(ctx context.Context, files ...string) (all []Unread
 type access int
 
 const (
-	canFind access = iota // pass all directories on its path
+	canFind access = iota // traverse the directories that lead to the file
 	canRead
 )
 
@@ -102,7 +102,8 @@ var hiddenBy = map[string]string{
 	"/tmp/": "PrivateTmp", "/var/tmp/": "PrivateTmp",
 }
 
-// isHiddenByUnit asks systemd, because the operator may have changed the unit.
+// isHiddenByUnit reports whether the systemd sandbox hides a file from the node. It queries
+// systemd, because the operator may have changed the unit.
 func isHiddenByUnit(ctx context.Context, file string) bool {
 	target, _ := filepath.EvalSymlinks(file) // for a broken link, only its own path counts
 	for dir, setting := range hiddenBy {

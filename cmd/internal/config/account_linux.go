@@ -19,7 +19,8 @@ func isDenied(u runfile.User, file string, want access) bool {
 
 	denied := make(chan bool)
 	go func() {
-		// These calls change one thread only. It stays locked, so no other goroutine ever runs on it.
+		// The calls below change the credentials of this thread only. The thread is never unlocked,
+		// so no other goroutine ever runs with them.
 		runtime.LockOSThread()
 		if errors.Join(unix.Setgroups(u.Groups), unix.Setfsgid(u.GID), unix.Setfsuid(u.UID)) != nil {
 			denied <- false

@@ -13,11 +13,11 @@ import (
 
 // Bucket has the settings of a node's bucket.
 type Bucket struct {
-	URL       string        // "": no bucket
+	URL       string        // empty if there is no bucket
 	Keep      time.Duration // how far back a restore can go
-	CacheSize Size          // 0: the node keeps all zips
-	OwnSumDB  bool          // records of the own log go to the bucket before their head is served
-	ReadOnly  bool          // the node is a trial: it reads zips, and writes nothing
+	CacheSize Size          // disk space for local zips; 0 means keep all
+	OwnSumDB  bool          // back up own checksum database records before serving their tree head
+	ReadOnly  bool          // read zips from the bucket, but never write to it
 	S3        S3
 }
 
@@ -90,7 +90,7 @@ func (c *S3) Flags(fs *pflag.FlagSet) {
 	})
 }
 
-// Open returns the objects below an address, s3://NAME/PREFIX. It makes no request.
+// Open returns the object store at an address such as s3://NAME/PREFIX. It makes no request.
 func (c *S3) Open(build Build, address string) (bucket.Store, error) {
 	store, err := c.Client(build, address)
 	if err != nil {
@@ -112,7 +112,7 @@ func (c *S3) Client(build Build, address string) (*s3.Store, error) {
 			env[name] = value
 		}
 	}
-	home, _ := os.UserHomeDir() // a service may have none
+	home, _ := os.UserHomeDir() // a service user may have no home directory
 
 	store, err := s3.Open(parsed, s3.Config{
 		Endpoint: c.Endpoint, Region: c.Region, CAFile: c.CAFile, Addressing: c.Addressing,

@@ -31,14 +31,15 @@ const (
 
 var raftProfiles = []string{replicate.ProfileAuto, replicate.ProfileLAN, replicate.ProfileWAN}
 
-// Cluster has the cluster settings. All nodes of a zone can use the same ones, for every start.
+// Cluster holds the cluster settings. They can be identical on all nodes of a zone, and need not
+// change after the first start.
 type Cluster struct {
-	Expect     int      // nodes that create the cluster; 0 without Join: this node alone
+	Expect     int      // number of founding nodes; if 0 and Join is empty, the node runs alone
 	Join       []string // host:port, dns:host:port, srv:name
 	TokenFile  string
-	NodeName   string // "": a prefix of the node's id
-	PeerListen string // "": see PeerAddress
-	Advertise  string // "": detected
+	NodeName   string // defaults to a prefix of the node's id
+	PeerListen string // see PeerAddress for the default
+	Advertise  string // detected automatically if empty
 	Zone       string
 	Role       string
 	Voters     int

@@ -15,7 +15,7 @@ import (
 const (
 	DefaultDataDir = "./modmirror-data"
 	DefaultPeer    = "localhost:3001"
-	TokenName      = "cluster-token" // file in the data directory of a node that was given no token
+	TokenName      = "cluster-token" // token file in the data directory, used if none is configured
 )
 
 // SystemUnit is the unit in deploy/systemd.
@@ -26,24 +26,25 @@ var SystemUnit = Unit{
 	TokenFile: runfile.SystemTokenFile,
 }
 
-// TimerJobs are the systemd services of modmirror init --backup: the backup and the drill.
+// TimerJobs names the systemd services that modmirror init --backup installs. The first makes
+// backups, and the second tests restoring them.
 var TimerJobs = [2]string{"modmirror-backup", "modmirror-drill"}
 
-// TimerState has a file JOB.failed for each of [TimerJobs] whose last run has failed.
+// TimerState is a directory with a file JOB.failed for each of [TimerJobs] whose last run failed.
 const TimerState = "/var/lib/modmirror-timers"
 
 // Unit has the paths that a systemd unit passes to modmirror serve.
 type Unit struct {
-	// Running is a path that exists only under systemd. A container may have the file Config, but
-	// start the node with other flags.
+	// Running is a path that exists only under systemd. The configuration file alone proves
+	// nothing, because a container may have it too, but start the node with other flags.
 	Running string
 
 	Config, DataDir, TokenFile string
 }
 
-// Load is the function [Load] for commands that inspect a node's settings. They read the unit's
-// configuration file by default. If that file is used, the unit's data directory and cluster token
-// override its values, as they do when systemd starts the node.
+// Load is like the package-level [Load], but defaults to the systemd unit's configuration file. It
+// is for commands that inspect a node's settings. If that file is used, the unit's data directory
+// and cluster token override its values, as they do when systemd starts the node.
 func (u Unit) Load(flags *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 	if err := SetFromEnv(flags); err != nil {
 		return err

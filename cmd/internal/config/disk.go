@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// Garbage has the settings of garbage collection. The grace period of an unreferenced blob is
-// fixed, because other nodes rely on it.
+// Garbage holds the garbage collection settings. The grace period for unreferenced blobs is not
+// configurable, because other nodes rely on it.
 type Garbage struct {
 	Every     time.Duration
 	TrashKeep time.Duration
@@ -34,12 +34,13 @@ func (c *Garbage) validate() error {
 	return nil
 }
 
-// defaultScrubLimit reads 46 TB in the default period, and leaves the disk fast enough for clients.
+// defaultScrubLimit is in bytes per second. It is enough to verify 46 TB within the default
+// --scrub-every, and leaves the disk fast enough for clients.
 const defaultScrubLimit = 20e6
 
 // Retention has the settings that limit the disk space of zips.
 type Retention struct {
-	MaxSize    Size // 0: no limit
+	MaxSize    Size // 0 means no limit
 	KeepRecent time.Duration
 }
 
@@ -56,10 +57,11 @@ func (c *Retention) validate() error {
 	return nil
 }
 
-// Size is a number of bytes, as a flag: 500GB, 1.5 TiB, 200Gi, 20g.
+// Size is a flag value in bytes, written like 500GB, 1.5 TiB, 200Gi or 20g.
 type Size int64
 
-// Set requires a unit, except for 0. A bare "500" is probably a mistake, and would drop all zips.
+// Set requires a unit, except for 0. A bare "500" is probably a mistake, and a limit of 500 bytes
+// would evict all zips.
 func (s *Size) Set(text string) error {
 	n, err := units.ParseSize(text)
 	if err != nil {
@@ -75,7 +77,7 @@ func (s *Size) Set(text string) error {
 // Type implements [pflag.Value].
 func (s *Size) Type() string { return "size" }
 
-// String returns a form that Set reads.
+// String implements [pflag.Value].
 func (s *Size) String() string {
 	text := units.FormatSize(int64(*s))
 	if *s != 0 && !units.HasUnit(text) {
@@ -115,7 +117,7 @@ func (t *Threshold) Set(s string) error {
 // Type implements [pflag.Value].
 func (t *Threshold) Type() string { return "size" }
 
-// String returns a form that Set reads.
+// String implements [pflag.Value].
 func (t *Threshold) String() string {
 	if t.percent > 0 {
 		return strconv.FormatFloat(t.percent, 'g', -1, 64) + "%"
@@ -132,7 +134,8 @@ func (t *Threshold) Warnings() []string {
 	return nil
 }
 
-// Of returns the threshold for a disk. The limit for files is the same fraction as that for bytes.
+// Of returns the free bytes and inodes below which a disk counts as low. Both are the same fraction
+// of the disk's capacity.
 func (t Threshold) Of(r disk.Usage) (bytes, files uint64) {
 	files = uint64(float64(r.Files) * t.percent / 100)
 	if t.percent > 0 {

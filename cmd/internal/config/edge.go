@@ -8,11 +8,12 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 )
 
-// Edge has the settings of a node that obeys a centre.
+// Edge holds the settings of an edge: a node that gets its modules and access rules from another
+// mirror, called the centre.
 type Edge struct {
 	URL           string // address of the centre
-	KeepAll       bool   // copy all modules ahead, and drop none
-	Obey          bool   // another spelling of KeepAll, with the URL in --follow
+	KeepAll       bool   // copy all modules in advance, and never evict them
+	Obey          bool   // like KeepAll, but the centre's URL comes from --follow
 	TokenFile     string
 	OfflineTokens Period
 }
@@ -36,14 +37,14 @@ func (c *Edge) flags(fs *pflag.FlagSet) {
 		"how long known tokens and new OIDC tokens work at an edge without the centre; 0: not at all")
 }
 
-// KeepsAll reports whether the node is an edge that copies all modules ahead.
+// KeepsAll reports whether the node is an edge that keeps a full copy of the central mirror.
 func (c *Node) KeepsAll() bool { return c.Edge.KeepAll || c.Edge.Obey }
 
 // IsCache reports whether the node is an edge that keeps only recently used zips.
 func (c *Node) IsCache() bool { return c.Edge.URL != "" && !c.KeepsAll() }
 
-// Centre returns the URL of the mirror that the node obeys, and the flag that names it. The URL is
-// "" if the node has its own rules.
+// Centre returns the URL of an edge's central mirror, and the name of the flag that sets it. The
+// URL is empty if the node is not an edge.
 func (c *Node) Centre() (url, flag string) {
 	if c.Edge.Obey {
 		return c.Follow.URL, "--follow"
@@ -59,7 +60,7 @@ func (c *Node) PeerAddress() string {
 	return c.Cluster.PeerAddress()
 }
 
-// conflict is a setting that a kind of node must not have.
+// conflict describes a setting that is not allowed on an edge.
 type conflict struct {
 	isSet bool
 	flag  string

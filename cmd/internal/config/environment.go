@@ -10,8 +10,8 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// Upstream returns the GOPROXY list to fetch from, and its source. It takes the first of: setting,
-// the linked default, $GOPROXY, and go env. The code itself names no proxy.
+// Upstream returns the GOPROXY list to fetch from, and where it came from. It tries, in order: the
+// --upstream setting, the default set at link time, $GOPROXY, and go env. No proxy is hard-coded.
 func (b Build) Upstream(ctx context.Context, setting string) (list, source string, err error) {
 	if setting != "" {
 		return setting, "--upstream", nil
@@ -36,14 +36,15 @@ func (b Build) Upstream(ctx context.Context, setting string) (list, source strin
 // Build has the values that the linker has put into the program.
 type Build struct {
 	Version         string
-	DefaultUpstream string // the GOPROXY of the Go toolchain; "": built without make
+	DefaultUpstream string // the Go toolchain's GOPROXY; empty if built without make
 
-	// CloudMetadata lets the S3 client ask a cloud's metadata address for keys. Only the real
-	// command line sets it, so a test that calls a command as a function cannot reach one.
+	// CloudMetadata lets the S3 client get credentials from a cloud's instance metadata service.
+	// Only the real program sets it, so tests that run a command in-process never contact that
+	// service.
 	CloudMetadata bool
 
-	// OwnsProcess lets a command change the working directory and the environment. Only the real
-	// command line sets it.
+	// OwnsProcess lets a command change the working directory and the environment. It is false when
+	// a test runs the command in-process.
 	OwnsProcess bool
 }
 
@@ -73,7 +74,8 @@ func Git(dir string) git.Config {
 
 var directEntry = lazyRegexp(`(^|[,|])\s*direct\s*($|[,|].*)`)
 
-// CutDirect replaces "direct" in a GOPROXY list by "off", so that parsing needs no git.
+// CutDirect replaces "direct" and anything after it in a GOPROXY list with "off", so that the list
+// can be parsed without git.
 func CutDirect(list string) (proxies string, found bool) {
 	proxies = directEntry().ReplaceAllString(list, "${1}off")
 	return proxies, proxies != list

@@ -13,7 +13,7 @@ type Follow struct {
 	Parallel int
 	Limit    Rate
 
-	Once func(feed.Status, error) // for --once: called with the result when all is copied
+	Once func(feed.Status, error) // set by --once; called with the result when copying ends
 }
 
 const maxFollowParallel = 256

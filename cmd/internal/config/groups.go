@@ -8,7 +8,8 @@ import (
 
 const groupKey = "modmirror-group"
 
-// Group calls declare, and lists the flags that it adds under a title. The innermost group wins.
+// Group calls declare, and lists the flags that it adds under the given title in the help text. If
+// calls are nested, the innermost title is used.
 func Group(fs *pflag.FlagSet, title string, declare func(*pflag.FlagSet)) {
 	added := pflag.NewFlagSet("", pflag.ContinueOnError)
 	added.SortFlags = false
@@ -16,7 +17,7 @@ func Group(fs *pflag.FlagSet, title string, declare func(*pflag.FlagSet)) {
 
 	added.VisitAll(func(f *pflag.Flag) {
 		if f.Annotations[groupKey] == nil {
-			_ = added.SetAnnotation(f.Name, groupKey, []string{title}) // it fails for an unknown flag only
+			_ = added.SetAnnotation(f.Name, groupKey, []string{title}) // cannot fail: the flag exists
 		}
 		fs.AddFlag(f)
 	})

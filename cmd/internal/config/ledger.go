@@ -15,7 +15,7 @@ import (
 
 // Ledger has the settings of the ledger and of advisories.
 type Ledger struct {
-	Keep       Period // 0: no ledger
+	Keep       Period // retention period; 0 disables the ledger
 	Size       Size
 	RefusalsTo []string
 	VulnDB     string
@@ -48,7 +48,7 @@ func (s *Ledger) validate() error {
 	return nil
 }
 
-// Period is a flag for a duration that is not negative. It prints days: 90d, 12h.
+// Period is a flag value for a non-negative duration. Whole days are printed as in "90d".
 type Period time.Duration
 
 // Set implements [pflag.Value].
@@ -67,10 +67,11 @@ func (p *Period) Set(text string) error {
 // Type implements [pflag.Value].
 func (p *Period) Type() string { return "duration" }
 
-// String returns a form that Set reads.
+// String implements [pflag.Value].
 func (p *Period) String() string { return units.FormatDuration(time.Duration(*p)) }
 
-// keepFlag is --ledger-keep. It accepts the unit M, because release 2bacdab did.
+// keepFlag is the value of --ledger-keep. Unlike [Period], it accepts the ambiguous unit M, for
+// compatibility with release 2bacdab.
 type keepFlag struct {
 	*Period
 	warnings []string
@@ -78,7 +79,7 @@ type keepFlag struct {
 
 var months = lazyRegexp(`^([1-9]|[1-3][0-9]) *[mM]$`)
 
-// Set reads 6M as months, because a ledger of six minutes is useless.
+// Set parses a value such as "6M" as months, because keeping the ledger for six minutes is useless.
 func (k *keepFlag) Set(text string) error {
 	text = strings.TrimSpace(text)
 	k.warnings = nil

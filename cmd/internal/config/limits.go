@@ -16,7 +16,7 @@ type Limits struct {
 	Fetches     int // concurrent fetches; zips and other files each have this limit
 	Waiting     int // running and queued fetches
 	PerHost     int // requests to one upstream host at a time
-	CacheMiB    int // infos, go.mods and small zips in memory
+	CacheMiB    int // size of the memory cache for .info files, go.mod files and small zips
 
 	RetryFor   time.Duration // how long a request is retried while another host fails
 	ClientWait time.Duration // how long a client waits for a fetch
@@ -49,8 +49,8 @@ func (l *Limits) flags(fs *pflag.FlagSet) {
 	fs.DurationVar(&l.Lookup, "lookup-timeout", 2*time.Minute, "timeout for a lookup in the checksum database")
 }
 
-// PerAddress reports whether each client has its own address. Behind a load balancer, clients share
-// one address, so the operator raises the limit per address to the total limit.
+// PerAddress reports whether clients can be distinguished by address. Behind a load balancer they
+// cannot, and the operator then raises the per-address limit to the total limit.
 func (l *Limits) PerAddress() bool { return l.PerClient < l.Connections }
 
 // HotBytes returns the size of the memory cache for artifacts.

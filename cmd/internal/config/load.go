@@ -43,8 +43,9 @@ func FileFlag(fs *pflag.FlagSet) {
 	fs.String("config", "", "read settings from this YAML `file`; its keys are the flag names of modmirror serve")
 }
 
-// Load sets the flags of fs that the command line has not set. It reads the environment first, and
-// then the file that --config names. all declares the flags that the file may set.
+// Load sets the flags in fs that were not given on the command line. It reads the environment
+// first, and then the --config file. The function argument declares every flag that may appear in
+// the file.
 func Load(fs *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 	if err := SetFromEnv(fs); err != nil {
 		return err
@@ -70,7 +71,7 @@ func Variable(flag string) string {
 	return "MODMIRROR_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// Values of [Source] that name no variable and no file.
+// Values that [Source] returns for a setting that came from neither the environment nor a file.
 const (
 	FromDefault = "default"
 	FromFlag    = "flag"
@@ -99,7 +100,7 @@ func SetSource(f *pflag.Flag, source string) {
 	f.Annotations[sourceKey] = []string{source}
 }
 
-// SetFromEnv is the first step of [Load].
+// SetFromEnv fills in unset flags from their MODMIRROR_ variables. It is the first step of [Load].
 func SetFromEnv(fs *pflag.FlagSet) error {
 	var errs []error
 	fs.VisitAll(func(f *pflag.Flag) {
@@ -116,9 +117,9 @@ func SetFromEnv(fs *pflag.FlagSet) error {
 	return errors.Join(errs...)
 }
 
-// FromYAML sets flags from a configuration file. Its keys must be flags that all declares; those
-// that fs lacks are for other commands. A value is a scalar, a list for a repeatable flag, or the
-// structure that a [nodeValue] reads.
+// FromYAML sets flags from a configuration file. The function argument declares every flag that may
+// appear as a key. Those that are not in fs belong to other commands and are skipped. A value is a
+// scalar, a list for a repeatable flag, or a structure that a [nodeValue] parses.
 func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []byte) error {
 	text, err := textfile.Decode(data)
 	if err != nil {
@@ -130,7 +131,8 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 		return nil
 	}
 
-	// A no-break space causes errors about other things, such as a second document.
+	// A no-break space after a key leads to misleading errors, such as "more than one document". If
+	// the file contains one, report that instead.
 	if cause := textfile.CheckKeySpaces(text); cause != nil {
 		return Errorf("config file %s:%v", file, cause)
 	}
@@ -170,7 +172,9 @@ func setFromText(fs *pflag.FlagSet, all func(*pflag.FlagSet), file, text string)
 
 		source := fmt.Sprintf("%s:%d", file, key.Line)
 		if f := fs.Lookup(key.Value); f.Changed {
-			if hasMappings(value) && Source(f) != source { // overriding the mappings would make their modules public
+			// A flag or variable normally overrides the file. Refuse that for structured entries,
+			// because dropping the "private" entries would make their modules public.
+			if hasMappings(value) && Source(f) != source {
 				return fileError(file, key,
 					fmt.Errorf("%s: --%[1]s or %s is set, and would replace all these entries; write its patterns into this list, and unset it",
 						key.Value, Variable(key.Value)))
@@ -192,8 +196,8 @@ func parseFile(file, text string) (*yaml.Node, error) {
 	dec := yaml.NewDecoder(strings.NewReader(text))
 	switch err := dec.Decode(&doc); {
 	case errors.Is(err, io.EOF), err == nil && doc.Content[0].ShortTag() == nullTag:
-		// The file is probably truncated or unfinished. With the defaults, private module names
-		// would reach the upstream.
+		// An empty file is probably truncated or unfinished. Falling back to the defaults would
+		// leak private module names to the upstream.
 		return nil, Errorf("config file %s: there are no settings in it; add settings, or write {} to use the defaults",
 			file)
 	case err != nil:

@@ -58,8 +58,8 @@ func redactAttr(_ []string, a slog.Attr) slog.Attr {
 // an @ after a slash, as in https://proxy.example.com/m/@v/list.
 var credentials = lazyRegexp(`//[^\s/"'@]+@|//[^\s/"'@:]+:[^/"'@]+@|[^\s/"'@:]+:[^\s/"'@]+@`)
 
-// HideCredentials hides the credentials of all URLs in a text. Error messages repeat a URL that is
-// mistyped, or given to the wrong setting.
+// HideCredentials masks the credentials in all URLs in s. It is needed because error messages quote
+// URLs that were mistyped or passed to the wrong setting.
 func HideCredentials(s string) string {
 	if !strings.Contains(s, "@") {
 		return s
@@ -76,8 +76,9 @@ var urlQuery = lazyRegexp(`\?[^,|]*`)
 
 var urlPath = lazyRegexp(`/[^,\]]+`)
 
-// Redact hides users, passwords and queries of the URLs in a setting. It does not parse them,
-// because a password may be badly escaped. Settings have no other secrets, only names of files.
+// Redact masks the user, password and query of each URL in a setting's value. It does not parse the
+// URLs, because a password may be badly escaped. All other secrets are kept in files, so settings
+// contain only their paths.
 func Redact(name, value string) string {
 	schemeIsOptional := name == "upstream" || name == "follow" || name == "sumdb"
 	if !strings.Contains(value, "://") && !schemeIsOptional {
@@ -99,7 +100,7 @@ func Redact(name, value string) string {
 
 // AccessLog has the settings of the access log.
 type AccessLog struct {
-	File    string // "": off
+	File    string // empty if the access log is disabled
 	Private bool
 }
 

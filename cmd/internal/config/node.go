@@ -15,7 +15,7 @@ import (
 // Node has the settings of modmirror serve. Each field but Build and Origin is set by flags.
 type Node struct {
 	Build  Build
-	Origin *Origin // nil: the node cannot read its settings again
+	Origin *Origin // where the settings came from; nil if they cannot be reloaded
 
 	Listen      string
 	ListenCert  string
@@ -160,7 +160,8 @@ func (c *Node) Validate() error {
 		return Errorf("--scrub-every must not be negative")
 	}
 
-	// Only one node of a cluster follows, so the others would never exit.
+	// With --once, a node exits when it has copied the other mirror. In a cluster only one node
+	// does the copying, so the others would never exit.
 	if c.Follow.Once != nil && (c.Cluster.Expect > 1 || len(c.Cluster.Join) > 0) {
 		return Errorf("--once is for a mirror of one node: remove it in a cluster, and watch the progress with modmirror status")
 	}
@@ -201,7 +202,7 @@ func (c *Node) Scheme() string {
 	return "http"
 }
 
-// Access has the settings for the login of clients.
+// Access holds the settings for client authentication.
 type Access struct {
 	RequireLogin bool
 	Trusted      []string // networks of proxies

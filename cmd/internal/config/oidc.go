@@ -88,8 +88,8 @@ func readRule(n *yaml.Node) (r oidc.Rule, err error) {
 	}.read("oidc: rules", n)
 }
 
-// readRight reads a pattern that may have placeholders for claims. It replaces them with plain
-// words while it checks the pattern.
+// readRight parses a module pattern from a rule's "read" list. The pattern may contain placeholders
+// for claims, which are temporarily replaced by plain words so that it can be validated.
 func readRight(text string) (string, error) {
 	var restore []string
 	plain := oidc.ClaimInPattern.ReplaceAllStringFunc(text, func(claim string) string {
@@ -106,8 +106,8 @@ func readRight(text string) (string, error) {
 	return withClaims(pattern), nil
 }
 
-// readClaims adds the patterns of each claim to the map into. It flattens nested claims:
-// {realm_access: {roles: dev}} means {realm_access.roles: dev}.
+// readClaims adds each claim's patterns to the given map. It flattens nested claims: {realm_access:
+// {roles: dev}} means {realm_access.roles: dev}.
 func readClaims(claims *yaml.Node, prefix string, into map[string][]string) (err error) {
 	if claims.Kind != yaml.MappingNode {
 		return errors.New("expected `claim: pattern`")

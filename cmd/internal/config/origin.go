@@ -17,7 +17,8 @@ import (
 	"modmirror/mirror/base/report/logqueue"
 )
 
-// Reloadable has the settings that a running node can change. [Origin.Read] copies their fields.
+// Reloadable lists the settings that can change without a restart. Keep it in sync with the fields
+// that [Origin.Read] copies.
 var Reloadable = []string{"private", "oidc", "own-sumdb-key-file", "own-sumdb-witness", "log-level"}
 
 // readAtStart has the settings whose files a node reads only when it starts.
@@ -27,18 +28,19 @@ var readAtStart = []string{"cluster-token-file", "bucket-ca-file"}
 type Origin struct {
 	Level   slog.LevelVar   // level of the node's log
 	Log     *logqueue.Queue // queue for the lines to standard error; may be nil
-	Signals <-chan struct{} // has an element after a SIGHUP; may be nil
+	Signals <-chan struct{} // receives a value after each SIGHUP; may be nil
 
 	fixed   []runfile.Setting // flags and variables, which do not change while a process runs
 	started map[string]string // the result of [fingerprints] at the node's start
 }
 
-// NewOrigin returns the origin of the flags of serve in fs, after [Load] has set them.
+// NewOrigin records the settings of modmirror serve for later reloads. Call it after [Load].
 func NewOrigin(fs *pflag.FlagSet) *Origin {
 	o := &Origin{started: fingerprints(fs)}
 	fs.VisitAll(func(f *pflag.Flag) {
 		s := SettingOf(f)
-		if s.Source == FromDefault && f.Value.String() != f.DefValue { // an argument of the command has set it
+		// A value that changed without any source was set by a positional argument.
+		if s.Source == FromDefault && f.Value.String() != f.DefValue {
 			s.Source = FromFlag
 		}
 		if s.Source == FromFlag || s.Source == Variable(f.Name) {
@@ -57,12 +59,13 @@ func SettingOf(f *pflag.Flag) runfile.Setting {
 	return s
 }
 
-// fingerprints returns a text for each setting that a reload cannot apply. If the text changes, the
-// node needs a restart.
+// fingerprints returns a string for each setting that cannot be reloaded. If one of the strings
+// changes, the node needs a restart.
 func fingerprints(fs *pflag.FlagSet) map[string]string {
 	all := map[string]string{}
 	fs.VisitAll(func(f *pflag.Flag) {
-		// A running member has found its cluster, so a new --join can wait for the next start.
+		// A change to --join does not call for a restart, because a running node has already found
+		// its cluster.
 		if !slices.Contains(Reloadable, f.Name) && f.Name != "join" && newNames[f.Name] == "" {
 			all[f.Name] = f.Value.String()
 		}
@@ -77,8 +80,8 @@ func fingerprints(fs *pflag.FlagSet) map[string]string {
 	return all
 }
 
-// Apply sets the flags of fs that are not set yet. It skips settings that fs lacks. note is added to
-// their sources.
+// Apply copies settings into the flags of fs, skipping flags that are unknown or already set. The
+// note is appended to each flag's [Source].
 func Apply(fs *pflag.FlagSet, settings []runfile.Setting, note string) error {
 	for _, s := range settings {
 		f := fs.Lookup(s.Name)
@@ -104,11 +107,11 @@ func Apply(fs *pflag.FlagSet, settings []runfile.Setting, note string) error {
 	return nil
 }
 
-// Reread is the result of reading the settings of a running node again.
+// Reread is the result of reloading a running node's settings.
 type Reread struct {
 	Node    Node       // the running settings, with the new values of [Reloadable]
 	Level   slog.Level // Node.LogLevel, parsed
-	Restart []string   // the other settings that differ from those at the start, sorted
+	Restart []string   // sorted names of the changed settings that need a restart
 
 	flags *pflag.FlagSet
 }
@@ -145,17 +148,17 @@ func (o *Origin) Read(running Node) (*Reread, error) {
 	r.Node.Access.OIDC = c.Access.OIDC
 	r.Node.OwnSumDB = c.OwnSumDB
 	r.Node.LogLevel = c.LogLevel
-	r.Level, _ = ParseLevel(c.LogLevel) // Check has parsed it
+	r.Level, _ = ParseLevel(c.LogLevel) // already validated by c.Check
 	return r, r.Locate(r.Node.Validate())
 }
 
-// Locate is the function [Locate] for the settings that were read.
+// Locate annotates a usage error with where the reloaded setting came from. See [Locate].
 func (r *Reread) Locate(err error) error { return Locate(r.flags, err) }
 
-// Warnings is the function [Warnings] for the settings that were read.
+// Warnings reports likely mistakes in the reloaded settings. See [Warnings].
 func (r *Reread) Warnings() []string { return Warnings(r.flags) }
 
-// Check is Validate with the further checks of a node's start that need no network.
+// Check runs [Node.Validate] and the other startup checks that need no network.
 func (c *Node) Check() error {
 	_, levelErr := ParseLevel(c.LogLevel)
 	_, formatErr := LoggerAt(nil, c.LogFormat, nil)
@@ -163,8 +166,8 @@ func (c *Node) Check() error {
 	return cmp.Or(c.Cluster.IgnoreEmptyToken(), c.Validate(), levelErr, formatErr, databaseErr)
 }
 
-// Variables that change how a node reaches other hosts. The values of secretVariables stay in the
-// node: they are secrets, or name files with secrets.
+// Environment variables that affect how a node reaches other hosts. The values of secretVariables
+// are never written to the run file, because they are secrets or point to secrets.
 var (
 	networkVariables = []string{"HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy",
 		"SSL_CERT_FILE", "SSL_CERT_DIR", "GOPROXY",
@@ -173,7 +176,8 @@ var (
 		"AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"}
 )
 
-// IsNetworkVariable reports whether a command may take an environment variable from a node.
+// IsNetworkVariable reports whether an environment variable is one of the network settings that
+// commands may copy from a running node.
 func IsNetworkVariable(name string) bool { return slices.Contains(networkVariables, name) }
 
 // Started describes how the node was started, for its run file. It returns nil if o is nil.
@@ -183,8 +187,8 @@ func (o *Origin) Started() *runfile.Started {
 	}
 
 	s := &runfile.Started{User: &runfile.User{UID: os.Geteuid(), GID: os.Getegid()}}
-	s.User.Groups, _ = os.Getgroups() // Windows has none
-	s.Dir, _ = os.Getwd()             // commands ignore an empty directory
+	s.User.Groups, _ = os.Getgroups() // not supported on Windows
+	s.Dir, _ = os.Getwd()             // empty on error, which commands ignore
 
 	for _, setting := range o.fixed {
 		if setting.Name != "config" {

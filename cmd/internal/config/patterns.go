@@ -14,12 +14,12 @@ import (
 // wasAccepted matches the faulty patterns that earlier releases accepted: globs, but not URLs.
 var wasAccepted = lazyRegexp(`^[^@:]*[*+\\][^@]*$`)
 
-// readPattern returns a configured pattern in the form that nodes match with.
+// readPattern validates and normalizes a module pattern from the configuration.
 //
-// A pattern that can match is not changed, so a configuration keeps its meaning. Earlier releases
-// also accepted regular expressions such as team/.*, which match nothing. If such a pattern
-// protects modules, it gets its obvious meaning, and repaired is true. It is an error if it grants
-// access or would make every module private, because an upgrade must do neither.
+// A pattern that can match a module keeps its meaning. Earlier releases also accepted regular
+// expressions such as team/.*, which match nothing. Such a pattern is converted to the intended
+// glob, team/*, and reported as repaired. If that would grant access or make every module private,
+// readPattern returns an error instead, because an upgrade must do neither.
 func readPattern(text string, grantsAccess bool) (pattern string, repaired bool, err error) {
 	text = strings.TrimSuffix(strings.TrimSpace(text), "/")
 	p, err := names.ParsePattern(text)

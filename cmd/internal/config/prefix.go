@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Prefixes are URL paths below which the mirror is served too, so that the clients of a replaced
-// product keep their GOPROXY:
+// Prefixes are additional URL paths under which the mirror is served. They let clients keep their
+// GOPROXY setting after a migration from another product:
 //
 //	/artifactory/api/go/main/rsc.io/quote/@v/list  is  /rsc.io/quote/@v/list
 //
@@ -30,7 +30,7 @@ func ParsePrefixes(paths []string) (Prefixes, error) {
 		p := "/" + strings.Trim(strings.TrimSpace(given), "/")
 		first, _, _ := strings.Cut(p[1:], "/")
 		switch {
-		case p == "/": // always served
+		case p == "/": // the root path is always served
 			continue
 		case !plainPath().MatchString(p):
 			return nil, fmt.Errorf("%q is not a path of letters, digits and -._~; give the part of the URL after the host, such as /repository/go",

@@ -21,21 +21,21 @@ import (
 // privateEntry is one entry of the setting "private": a pattern, its source and its credential.
 type privateEntry struct {
 	private.Entry
-	upstream   string // URL of a module proxy; "": there is none
-	git        string // URL of the repositories; if upstream is "" too, found as by go get
-	directory  string // where the modules begin in their repository
+	upstream   string // URL of a module proxy, if any
+	git        string // repository URL; if both URLs are empty, discovered as go get does
+	directory  string // subdirectory of the repository that contains the modules
 	plainHTTP  bool
 	credential credential.Files
 	ssh        git.SSH
 	app        struct{ ID, Key string } // a GitHub App
 	old        oldProxy
-	line       int    // line in the configuration file; 0: the entry is a plain pattern
+	line       int    // line in the configuration file; 0 for a plain pattern
 	typed      string // the original pattern, if [readPattern] has repaired it
 }
 
 // oldProxy is the module proxy that is asked before the git repositories of an entry.
 type oldProxy struct {
-	url        string // "": there is none
+	url        string // empty if there is no such proxy
 	credential credential.Files
 }
 
@@ -65,8 +65,8 @@ func countSet(values ...string) int {
 	return len(slices.DeleteFunc(values, func(v string) bool { return v == "" }))
 }
 
-// Private is the value of the setting "private". The modules of a plain pattern are refused. In the
-// configuration file, an entry can be a mapping that names their source.
+// Private is the value of the setting "private". An entry is either a plain pattern, whose modules
+// the mirror refuses to serve, or a YAML mapping that also says where to fetch them.
 type Private []privateEntry
 
 func plainEntries(patterns ...string) (p Private) {
@@ -108,7 +108,9 @@ func (p *Private) SetNode(list *yaml.Node) error {
 
 	*p = nil
 	for _, n := range list.Content {
-		isBrokenEntry := strings.HasPrefix(n.Value, "match:\u00a0") // YAML needs a plain space there
+		// If a no-break space follows "match:", YAML parses the entry as a string instead of a
+		// mapping. Do not mistake that string for a pattern.
+		isBrokenEntry := strings.HasPrefix(n.Value, "match:\u00a0")
 		switch {
 		case n.Kind == yaml.ScalarNode && n.Tag != nullTag && !isBrokenEntry:
 			*p = append(*p, plainEntries(strings.Split(joinLines(n.Value), ",")...)...)
@@ -231,7 +233,8 @@ func (p Private) Open(c upstream.Config) (sources []*upstream.Private, err error
 	return p.OpenWith(c, sync.OnceValues(func() (*git.Clones, error) { return git.Open(c.Git) }))
 }
 
-// OpenWith is Open with the clones that the entries share. It calls clones only if they need git.
+// OpenWith is like Open, but gets the shared git clones from the given function. It calls that
+// function only for entries that use git.
 func (p Private) OpenWith(c upstream.Config,
 	clones func() (*git.Clones, error)) (sources []*upstream.Private, err error) {
 	for _, e := range p {
@@ -276,7 +279,7 @@ func (e privateEntry) open(c upstream.Config, clones func() (*git.Clones, error)
 // names that it should protect would reach the upstream. Only plain patterns may be repeated.
 func (p Private) Validate() error {
 	first := map[string]privateEntry{}
-	served := 0 // bytes in the patterns of entries with a source
+	served := 0 // total length of the patterns whose modules are served
 	for i := range p {
 		e := &p[i]
 		if err := e.readMatch(); err != nil {
@@ -301,8 +304,8 @@ func (p Private) Validate() error {
 	return nil
 }
 
-// maxServed bounds the patterns of entries with a source, in bytes. They are part of a node's
-// status, which is limited to 64 KiB.
+// maxServed limits the total length in bytes of the patterns whose modules are served. They are
+// included in a node's status, which is limited to 64 KiB.
 const maxServed = 32 << 10
 
 func (e privateEntry) lineNote() string {
@@ -329,7 +332,7 @@ func (p Private) Modules() *private.List {
 
 	l, err := private.New(entries...)
 	if err != nil {
-		panic(err) // Validate is stricter
+		panic(err) // unreachable: Validate rejects everything that private.New does
 	}
 	return l
 }
@@ -370,7 +373,8 @@ func (p Private) Rights() (all []string) {
 	return slices.Compact(all)
 }
 
-// rights returns the line of e in Rights. Nodes of earlier releases compare it, too.
+// rights formats the entry for [Private.Rights]. The format must not change, because nodes of
+// earlier releases compare it too.
 func (e privateEntry) rights() string {
 	line := fmt.Sprintln(strings.ToLower(e.Match), e.Public, e.Served, e.Anyone,
 		Redact("", e.upstream), Redact("", e.git))

@@ -9,7 +9,7 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// Rate is a number of bytes a second, as a flag: 20MB, 512KiB, 200mbit.
+// Rate is a flag value in bytes per second, written like 20MB, 512KiB or 200mbit.
 type Rate int64
 
 // Set implements pflag.Value.
@@ -21,7 +21,7 @@ func (r *Rate) Set(s string) error {
 	return err
 }
 
-// Warnings returns a warning about a limit that nearly stops the work.
+// Warnings warns about a rate so low that the unit was probably forgotten.
 func (r *Rate) Warnings() []string {
 	if *r > 0 && *r < 1000 {
 		return []string{fmt.Sprintf("this is %d bytes per second; for megabytes, write %[1]dMB", int64(*r))}
@@ -32,7 +32,7 @@ func (r *Rate) Warnings() []string {
 // Type implements pflag.Value.
 func (r *Rate) Type() string { return "bytes" }
 
-// String returns the shortest form that Set reads as the same number.
+// String returns the shortest text that round-trips through Set.
 func (r *Rate) String() string { return units.FormatSize(int64(*r)) }
 
 // Bandwidth is a flag for a rate between zones: at least [MinBandwidth], or 0 for no limit.
@@ -65,20 +65,21 @@ func parseBandwidth(s string) (int64, error) {
 	return n, err
 }
 
-// Schedule has the daily windows in which another limit than --wan-limit applies:
+// Schedule lists daily time windows with a bandwidth limit that overrides --wan-limit:
 //
 //	22:00-06:00=unlimited,12:00-13:00@Europe/Berlin=50mbit
 //
-// A window may span midnight. Windows of one time zone must not overlap; otherwise the first wins.
+// A window may span midnight. Windows in the same time zone must not overlap. If windows in
+// different time zones overlap, the first one wins.
 type Schedule struct {
 	text    string
 	windows []window
 }
 
 type window struct {
-	from, to int // minutes of the day
+	from, to int // minutes since midnight
 	location *time.Location
-	rate     int64 // bytes a second; 0: no limit
+	rate     int64 // bytes per second; 0 means no limit
 }
 
 const minutesADay = 24 * 60
@@ -159,7 +160,7 @@ func parseWindow(s string) (w window, err error) {
 	return w, nil
 }
 
-// parseMinute parses 22:00; 24:00 is 00:00.
+// parseMinute converts a time such as "22:00" to minutes since midnight. It treats 24:00 as 00:00.
 func parseMinute(s string) (int, error) {
 	s = strings.TrimSpace(s)
 	t, err := time.Parse("15:04", s)

@@ -5,7 +5,7 @@ import "github.com/spf13/pflag"
 // newNames maps the names that earlier releases gave to settings to today's names.
 var newNames = map[string]string{"tls-ca": "peer-ca", "tls-cert": "peer-cert", "tls-key": "peer-key"}
 
-// NotForHTTPS ends each error about --peer-ca, --peer-cert and --peer-key.
+// NotForHTTPS is a hint that is appended to errors about --peer-ca, --peer-cert and --peer-key.
 const NotForHTTPS = "--peer-cert (or --tls-cert) is for the internal port between nodes; " +
 	"for HTTPS, set --listen-cert and --listen-key"
 

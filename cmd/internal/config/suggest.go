@@ -7,8 +7,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// ValueError explains why f refused a value, without Go's function names. It omits the flag's name,
-// because the value may come from a variable or a file.
+// ValueError rewrites an error from parsing a flag's value for users, without Go function names
+// such as strconv.ParseInt. It omits the flag's name, because the value may come from a variable or
+// a file.
 func ValueError(f *pflag.Flag, err error) error {
 	switch f.Value.Type() {
 	case "int", "int64":

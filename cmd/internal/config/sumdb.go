@@ -29,7 +29,7 @@ func ParseDatabases(list []string) ([]sumdb.Spec, error) {
 	return specs, nil
 }
 
-// OwnSumDB has the settings of the own checksum database.
+// OwnSumDB holds the settings for the cluster's own checksum database.
 type OwnSumDB struct {
 	KeyFiles  []string
 	Witnesses []string
@@ -45,7 +45,9 @@ func (c *OwnSumDB) flags(fs *pflag.FlagSet) {
 // validate checks the values, without reading a file.
 func (c *OwnSumDB) validate() error {
 	for _, file := range c.KeyFiles {
-		if file == "" || strings.Contains(file, "PRIVATE+KEY+") { // errors about a file repeat its name
+		// Catch a key that was passed instead of a file name. Otherwise the error from opening that
+		// "file" would print the secret.
+		if file == "" || strings.Contains(file, "PRIVATE+KEY+") {
 			return Errorf("--own-sumdb-key-file: want the name of a file from modmirror sumdb key, not its contents or an empty text")
 		}
 	}
@@ -55,7 +57,7 @@ func (c *OwnSumDB) validate() error {
 	return nil
 }
 
-// Read returns the keys and the witnesses. databases is the value of --sumdb.
+// Read loads the signing keys and parses the witnesses. Its argument is the value of --sumdb.
 func (c *OwnSumDB) Read(databases []string) (db own.Config, witnesses []witness.Spec, err error) {
 	if db.Keys, err = own.ReadKeys(c.KeyFiles); err != nil {
 		return db, nil, Errorf("--own-sumdb-key-file: %v", err)

@@ -49,10 +49,11 @@ func ReadPath(written string) string {
 	return path
 }
 
-// otherHome is the meaning of ~ while a command reads the settings of another user's node.
+// otherHome overrides what ~ expands to while a command reads the settings of another user's node.
 var otherHome atomic.Pointer[string]
 
-// UseHomeOf makes ~ the home directory of a node's user, until the caller calls done.
+// UseHomeOf makes ~ expand to the given user's home directory, until the returned function is
+// called.
 func UseHomeOf(uid int) (done func()) {
 	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil && uid != os.Geteuid() {
 		otherHome.Store(&u.HomeDir)
@@ -84,24 +85,25 @@ func isPresent(path string) bool {
 	return err == nil
 }
 
-// takesPath reports whether the help of f calls its value a file or a directory.
+// takesPath reports whether a flag takes a path, judging by the placeholder in its usage text.
 func takesPath(f *pflag.Flag) bool {
 	name, _ := pflag.UnquoteUsage(f)
 	return name == "file" || name == "directory"
 }
 
-// stringValue is a flag that takes one text.
+// stringValue wraps a string flag to expand paths and detect likely mistakes.
 type stringValue struct {
 	pflag.Value
 	flag     *pflag.Flag
-	repeated bool // a later value has replaced another one
+	repeated bool // whether the flag was given more than once, with different values
 }
 
 func (s *stringValue) Set(text string) error {
 	if takesPath(s.flag) {
 		text = ReadPath(text)
 	}
-	if s.flag.Name == "access-log" && MeansNo(text) { // the node would create a file of that name
+	// Treat --access-log=off and the like as disabled, rather than creating a file named "off".
+	if s.flag.Name == "access-log" && MeansNo(text) {
 		text = ""
 	}
 
@@ -111,8 +113,8 @@ func (s *stringValue) Set(text string) error {
 	return s.Value.Set(text)
 }
 
-// Warnings implements [warner]. A repeated flag is no error, because scripts repeat a flag to
-// override it.
+// Warnings implements [warner]. Repeating a flag causes only a warning, because scripts do that to
+// override an earlier value.
 func (s *stringValue) Warnings() []string {
 	remarks := textWarnings(s.String())
 	if s.repeated {

@@ -10,9 +10,9 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// Typed makes the durations, numbers, paths and lists of fs accept values as people write them,
-// such as 7d or ~/data. It adds the old names of renamed flags. It can be called again after more
-// flags are declared.
+// Typed wraps the duration, number, path and list flags in fs so that they accept values such as 7d
+// or ~/data. It also adds the old names of renamed flags. It can be called again after more flags
+// are declared.
 func Typed(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		switch v := f.Value.(type) {
@@ -52,12 +52,12 @@ func (n numberValue) Set(text string) error { return n.Value.Set(decimal(text)) 
 
 var leadingZeros = lazyRegexp(`^([-+]?)0+(\d)`)
 
-// decimal turns 010 into 10. Go would take it for an octal number.
+// decimal strips leading zeros, so that 010 is parsed as ten and not as an octal number.
 func decimal(text string) string {
 	return leadingZeros().ReplaceAllString(strings.TrimSpace(text), "$1$2")
 }
 
-// MiB is a size in whole mebibytes, as a flag: 64, or with a unit, 1GB.
+// MiB is a flag value in whole mebibytes. It accepts a bare number, or a size such as 1GB.
 type MiB int
 
 // Set implements [pflag.Value]. It rounds up.
@@ -85,7 +85,8 @@ type sliceValue interface {
 	pflag.SliceValue
 }
 
-// listValue also accepts one item per line. Package pflag would drop all lines but the first.
+// listValue wraps a list flag so that it also accepts one item per line. Package pflag alone would
+// drop all lines but the first.
 type listValue struct {
 	sliceValue
 	hasPaths bool

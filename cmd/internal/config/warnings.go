@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// warner is a value that can be valid but probably unintended. That is only a warning, because
-// earlier releases accepted it.
+// warner is a flag value that can detect input that is valid but probably unintended. Such input
+// cannot be rejected, because earlier releases accepted it.
 type warner interface {
 	// Warnings returns a remark for each likely mistake.
 	Warnings() []string
@@ -101,7 +101,8 @@ func sourceNote(f *pflag.Flag) string {
 
 var flagName = lazyRegexp(`--[a-z][a-z-]*`)
 
-// Locate adds to a usage error the variable or the line of the file that has set its flag.
+// Locate annotates a usage error with where the flag that it mentions was set, such as an
+// environment variable or a line of the configuration file.
 func Locate(fs *pflag.FlagSet, err error) error {
 	if !errors.Is(err, ErrUsage) {
 		return err

@@ -12,11 +12,11 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// nodeValue is a setting with structure in the configuration file. Flags, variables and scalars in
-// the file still go to Set, which may refuse them.
+// nodeValue is a flag value that can be parsed from a YAML list or mapping. Flags, environment
+// variables and YAML scalars still go to Set, which may reject them.
 type nodeValue interface {
 	pflag.Value
-	// SetNode replaces the value by a list or mapping. It can name a line with errorAt.
+	// SetNode replaces the value with a list or mapping. Use errorAt for errors with a line number.
 	SetNode(value *yaml.Node) error
 }
 
@@ -43,7 +43,8 @@ func fileError(file string, key *yaml.Node, err error) error {
 // fields maps each key of a YAML mapping to the function that reads its value.
 type fields map[string]func(value *yaml.Node) error
 
-// read reads the mapping n. The argument what names the mapping in errors.
+// read calls the matching function for each key of the mapping n. The first argument is a prefix
+// for error messages.
 func (f fields) read(what string, n *yaml.Node) error {
 	if n.Kind != yaml.MappingNode {
 		return errorAt(n, "%s: expected `key: value`", what)
@@ -111,7 +112,7 @@ func isBool(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && (n.Tag == "!!bool" || n.Value == "true" || n.Value == "false")
 }
 
-// checkPlain refuses a value whose first character, * or !, YAML has read as syntax.
+// checkPlain rejects unquoted values that start with * or !, which YAML parses as aliases or tags.
 func checkPlain(n *yaml.Node) error {
 	switch {
 	case n.Kind == yaml.AliasNode:

@@ -7,6 +7,12 @@ import (
 	"strings"
 )
 
+// A login points GOPROXY at the mirror, but the user may have private modules that the mirror does
+// not serve. For example, with GONOSUMDB=other.example and the default GOPROXY, those modules are
+// fetched directly from their repositories. A login preserves that by adding the pattern to
+// GONOPROXY. If they come from another proxy instead, no setting can preserve it, and the login is
+// refused.
+
 // ConflictError means that a login would harm private modules that the mirror does not serve. The
 // go command cannot choose a proxy by module path. It would no longer reach their source, or would
 // reveal their names.
@@ -16,22 +22,26 @@ func (e *ConflictError) Error() string { return e.text }
 
 func conflict(format string, args ...any) error { return &ConflictError{fmt.Sprintf(format, args...)} }
 
-// protectOthers looks for private modules that come through GOPROXY, and that the mirror of l does
-// not serve. It notes in s.Direct those that can keep their source, or returns a [ConflictError].
+// protectOthers looks for private modules that are fetched through GOPROXY and that the new mirror
+// does not serve. If they can still be fetched directly, it adds their patterns to s.Direct.
+// Otherwise it returns a [ConflictError].
 func (s *State) protectOthers(l *Login, have map[string]string, m Machine) error {
 	getenv := m.Getenv
-	s.Direct = slices.DeleteFunc(s.Direct, func(p string) bool { // the user has removed it
+	// Forget the patterns that the user has removed from GONOPROXY since the last login.
+	s.Direct = slices.DeleteFunc(s.Direct, func(p string) bool {
 		return slices.Contains(patternsOf(s.Written["GONOPROXY"]), p) &&
 			!slices.Contains(patternsOf(have["GONOPROXY"]), p)
 	})
 
 	proxies := cmp.Or(getenv("GOPROXY"), have["GOPROXY"], m.DefaultProxy)
-	if proxies == m.DefaultProxy { // the public proxy has no private modules
+	// The public proxy has no private modules, so by default they are fetched directly.
+	if proxies == m.DefaultProxy {
 		proxies = "direct"
 	}
 
 	inUse := l.isFirstIn(proxies)
-	if current := s.Find(""); inUse && current != nil && current.URL == l.URL { // a renewal changes no source
+	// Renewing the current login does not change where any module comes from.
+	if current := s.Find(""); inUse && current != nil && current.URL == l.URL {
 		return nil
 	}
 
@@ -66,9 +76,9 @@ func (s *State) protectOthers(l *Login, have map[string]string, m Machine) error
 		strings.Join(elsewhere, ","), strings.Join(sources, " or "), l.URL)
 }
 
-// privateElsewhere returns the patterns of private modules that come through GOPROXY, and not from
-// the mirror. A module in GONOSUMDB is private, unless the pattern merely turns all verification
-// off.
+// privateElsewhere returns the patterns of private modules that are fetched through GOPROXY but are
+// not private at the mirror. Everything in GONOSUMDB is assumed to be private, except for "*",
+// which merely turns verification off.
 func (l *Login) privateElsewhere(file map[string]string, getenv func(string) string) []string {
 	list := func(name string) []string {
 		return patternsOf(cmp.Or(getenv(name), file[name], getenv("GOPRIVATE"), file["GOPRIVATE"]))

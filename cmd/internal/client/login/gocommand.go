@@ -18,12 +18,12 @@ import (
 // Go is the user's go command.
 type Go struct {
 	Version string `json:"GOVERSION"`
-	File    string `json:"GOENV"` // the file of go env -w
+	File    string `json:"GOENV"` // the file that go env -w writes
 
-	DefaultProxy string // the GOPROXY of a user without settings
+	DefaultProxy string // the toolchain's default GOPROXY
 }
 
-// FindGo asks the go command in PATH about itself.
+// FindGo locates the go command in PATH, and queries its version and defaults.
 func FindGo(ctx context.Context) (Go, error) {
 	var g Go
 	out, err := runGo(ctx, nil, "env", "-json", "GOVERSION", "GOENV")
@@ -75,13 +75,14 @@ func runGo(ctx context.Context, env []string, args ...string) ([]byte, error) {
 	return out, err
 }
 
-// HasGOAUTH reports whether the go command can run a helper. Older ones read only netrc.
+// HasGOAUTH reports whether the go command supports GOAUTH. Versions before 1.24 read only netrc.
 func (g Go) HasGOAUTH() bool {
 	v, _, _ := strings.Cut(g.Version, " ")
 	return !version.IsValid(v) || version.Compare(v, "go1.24") >= 0
 }
 
-// Settings reads the file of go env -w. go env cannot tell an unset value from its default.
+// Settings returns the values saved by go env -w. It reads the file directly, because the output of
+// go env does not distinguish an unset value from its default.
 func (g Go) Settings() (map[string]string, error) {
 	b, err := os.ReadFile(g.File)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -138,7 +139,8 @@ func Helper() (string, error) {
 		return "", err
 	}
 
-	// Package managers keep a link in PATH, and change its target with each upgrade.
+	// Prefer the name in PATH if it refers to this executable. Package managers put a stable
+	// symlink there, while the real path changes with each upgrade.
 	if link, err := exec.LookPath("modmirror"); err == nil && filepath.IsAbs(link) {
 		a, _ := os.Stat(link)
 		b, _ := os.Stat(self)

@@ -32,13 +32,14 @@ func without(a, b []string) []string {
 // patternsOf returns the patterns in a value of GOPRIVATE, GONOPROXY or GONOSUMDB.
 func patternsOf(list string) []string { return without(split(list, ","), []string{"none"}) }
 
-// covers reports whether patterns match all modules below pattern.
+// covers reports whether the list of patterns matches every module under the given pattern.
 func covers(patterns []string, pattern string) bool {
 	return module.MatchPrefixPatterns(strings.Join(patterns, ","), strings.TrimSuffix(pattern, "/")+"/*")
 }
 
-// excludes reports whether an environment variable such as GONOPROXY is set, and does not cover
-// pattern. The variable overrides go env -w, so a login cannot add the pattern.
+// excludes reports whether the value of an environment variable such as GONOPROXY is non-empty and
+// does not cover the pattern. A login cannot add the pattern in that case, because the environment
+// overrides go env -w.
 func excludes(variable, pattern string) bool {
 	return variable != "" && !covers(patternsOf(variable), pattern)
 }
@@ -46,8 +47,9 @@ func excludes(variable, pattern string) bool {
 // Serves reports whether all modules of a GOPRIVATE pattern are private modules that the mirror serves.
 func (l *Login) Serves(pattern string) bool { return covers(l.Served, pattern) }
 
-// notPrivate returns the patterns with modules that are not private at the mirror. The mirror would
-// send their names to its upstream. An entry host/*/* also hides the shorter paths of that host.
+// notPrivate returns the patterns that the mirror's private patterns do not fully cover. The mirror
+// would leak the names of such modules to its upstream. A private pattern such as host/*/* counts
+// as covering the whole host, because the mirror also withholds the shorter paths.
 func (l *Login) notPrivate(patterns []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
 		return covers(l.Private, strings.TrimSuffix(p, "/")+"/*/*/*")
@@ -72,7 +74,7 @@ func (l *Login) isEntry(proxy string) bool {
 	return err == nil && strings.TrimSuffix(address, "/uncompressed") == l.URL
 }
 
-// isIn reports whether a value of GOPROXY has the mirror.
+// isIn reports whether a GOPROXY list contains the mirror.
 func (l *Login) isIn(list string) bool { return slices.ContainsFunc(proxiesOf(list), l.isEntry) }
 
 // isFirstIn reports whether a value of GOPROXY begins with the mirror. An entry with a password

@@ -6,8 +6,9 @@
 //	{"logins": [{"url": "https://goproxy.example.com", "token": "mmt_…", …}],
 //	 "original": {"GOPROXY": ""}, "written": {"GOPROXY": "https://goproxy.example.com"}}
 //
-// Modules that the mirror does not serve keep their source, their credential and their privacy. If
-// the settings of the go command cannot express that, [Machine.LogIn] changes nothing.
+// A login must not change where other modules come from or which credentials they use, and must not
+// leak their names. If the go command's settings cannot guarantee that, [Machine.LogIn] changes
+// nothing.
 //
 // The file is replaced by a rename, so parallel go commands never read half of it. The go command
 // gets the tokens from [WriteCredentials] (go help goauth), or from netrc.
@@ -37,10 +38,10 @@ type Login struct {
 	Netrc   bool     `json:"netrc,omitzero"`    // the go command reads the token from netrc
 	Admin   bool     `json:"admin,omitzero"`    // the login asks for the admin role
 	GOSUMDB string   `json:"gosumdb,omitempty"` // key of the mirror's own checksum database
-	Private []string `json:"private,omitempty"` // patterns of the private modules that it serves
-	Served  []string `json:"served,omitempty"`  // the parts of Private in which no module is refused
+	Private []string `json:"private,omitempty"` // patterns of the mirror's private modules
+	Served  []string `json:"served,omitempty"`  // the private patterns that it serves completely
 
-	NetrcFile string `json:"netrcFile,omitempty"` // the file with the token; "": the result of [NetrcFile]
+	NetrcFile string `json:"netrcFile,omitempty"` // file with the token; defaults to [NetrcFile]
 }
 
 // State is the content of logins.json.
@@ -49,8 +50,8 @@ type State struct {
 	Original map[string]string `json:"original"` // the go command's settings without any login
 	Written  map[string]string `json:"written"`  // its settings after the last login or logout
 
-	// Inherited has the patterns of the environment variable GOPRIVATE at all logins so far. A
-	// renewal may run in a shell that lacks the variable.
+	// Inherited accumulates the patterns seen in the GOPRIVATE environment variable at each login.
+	// They are saved because a later login may run in a shell where the variable is not set.
 	Inherited []string `json:"inherited,omitempty"`
 	// Direct has the patterns of private modules that came from their repositories before the
 	// login, through the entry "direct" of GOPROXY.
@@ -74,11 +75,13 @@ func Load() (*State, error) {
 	}
 
 	b, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // sudo -u keeps another user's HOME
+	// Treat an unreadable file as missing: under sudo -u, HOME may belong to another user.
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return s, nil
 	}
 	if err == nil {
-		text, _ := textfile.Decode(b) // an editor may have changed the encoding; other damage fails below
+		// An editor may have changed the encoding. If decoding fails, Unmarshal reports an error.
+		text, _ := textfile.Decode(b)
 		err = json.Unmarshal([]byte(text), s)
 	}
 	if err != nil {
@@ -177,7 +180,8 @@ func ParseURL(address string) (string, error) {
 func (s *State) WriteCredentials(w io.Writer) error {
 	var b strings.Builder
 	for _, l := range s.Logins {
-		if strings.HasPrefix(l.URL, "https://") { // the go command rejects the whole output otherwise
+		// Skip plain HTTP mirrors. One such URL would make the go command reject the whole output.
+		if strings.HasPrefix(l.URL, "https://") {
 			fmt.Fprintf(&b, "%s\n\nAuthorization: Bearer %s\n\n", l.URL, l.Token)
 		}
 	}

@@ -10,12 +10,12 @@ import (
 // Machine is the user's go command and environment.
 type Machine struct {
 	Go
-	Helper string // the entry of GOAUTH that runs this program; "": the go command cannot run it
+	Helper string // the GOAUTH entry that runs this program; empty if GOAUTH cannot be used
 	Getenv func(string) string
 }
 
-// FindMachine describes this machine. With needsHelper, it fails if GOAUTH cannot express the path
-// of this program.
+// FindMachine inspects the user's Go installation. If needsHelper is true, it fails when this
+// program's path cannot be written in GOAUTH.
 func FindMachine(ctx context.Context, needsHelper bool) (m Machine, err error) {
 	m.Getenv = os.Getenv
 	m.Go, err = FindGo(ctx)

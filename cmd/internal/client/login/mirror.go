@@ -14,7 +14,7 @@ import (
 	"unicode"
 )
 
-// StatusError is an answer of the mirror other than 200.
+// StatusError is returned when the mirror responds with a status other than 200.
 type StatusError struct {
 	URL    string
 	Status int
@@ -33,18 +33,19 @@ func Status(err error) int {
 	return 0
 }
 
-// client follows no redirect, so a token goes to its mirror only.
+// client does not follow redirects, so that a token is only ever sent to its own mirror.
 var client = &http.Client{
 	Timeout:       45 * time.Second,
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
 
-// Ask sends a request with the token of l, if it has one: a GET, or a POST of request as JSON.
+// Ask calls the mirror with the login's token, if any, and decodes the JSON response. It sends a
+// GET if request is nil, and otherwise a POST with a JSON body.
 func (l *Login) Ask(ctx context.Context, path string, request, response any) error {
 	method, body := http.MethodGet, []byte(nil)
 	if request != nil {
 		method = http.MethodPost
-		body, _ = json.Marshal(request) // the requests are plain structs
+		body, _ = json.Marshal(request) // cannot fail for the simple types that callers pass
 	}
 
 	req, err := http.NewRequestWithContext(ctx, method, l.URL+path, bytes.NewReader(body))
@@ -84,7 +85,7 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 	return nil
 }
 
-// Printable returns a text of the mirror as one line that cannot control a terminal.
+// Printable sanitizes text received from the mirror into one line without control characters.
 func Printable(text string) string {
 	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
@@ -101,8 +102,8 @@ func (l *Login) Configure(ctx context.Context) (check string, err error) {
 	return setup.Check, err
 }
 
-// HasMade reports whether the token of next was made with the token of l, directly or through other
-// tokens. Revoking l then revokes next too.
+// HasMade reports whether the given login's token was created using l's token, directly or
+// indirectly. If so, revoking l's token revokes both.
 func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
 	var me struct{ ID string }
 	if err := l.Ask(ctx, "/v1/me", nil, &me); Status(err) == http.StatusUnauthorized {
@@ -134,7 +135,7 @@ func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
 	return false, err
 }
 
-// Revoke revokes the token of l. A token that the mirror does not accept any more is no error.
+// Revoke revokes the login's token. It is not an error if the token is already invalid.
 func (l *Login) Revoke(ctx context.Context) error {
 	err := l.Ask(ctx, "/v1/me/tokens/revoke", struct{}{}, &struct{}{})
 	if Status(err) == http.StatusUnauthorized {

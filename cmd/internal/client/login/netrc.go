@@ -33,8 +33,8 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// setNetrc puts an entry for l at the top of the netrc file, because the first match counts. Older
-// entries of the host stay, and apply again after the logout.
+// setNetrc adds an entry for l at the top of the netrc file, because the first match wins. Existing
+// entries for the host are kept, and take effect again after a logout.
 //
 // If withPath is set, the entry includes the mirror's path prefix, which Go reads from 1.24 on. The
 // host's other services then keep their credential.
@@ -103,8 +103,9 @@ func editNetrc(file string, edit func(text string) string) error {
 	return nil
 }
 
-// netrcElement matches a comment, a macro, an entry, or another word. An entry may span lines. Its
-// group has the fields. Some programs write fields that the format lacks, such as port.
+// netrcElement matches a comment, a macro, an entry, or any other word. An entry may span lines,
+// and the capture group contains its fields. Those include non-standard ones, such as port, which
+// some programs write.
 var netrcElement = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`#.*|macdef\s(?s:.*?)(?:\n\r?\n|\z)|` +
 		`[ \t]*machine\s+\S+((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +

@@ -20,8 +20,8 @@ func (l *Login) bypassingPattern(list string) string {
 	return ""
 }
 
-// Obstacles describes the settings that defeat the current login, and that Plan cannot change:
-// environment variables, and patterns that also match modules outside the mirror.
+// Obstacles describes settings that keep the current login from working and that [State.Plan]
+// cannot fix: environment variables, and patterns that also match modules outside the mirror.
 func (s *State) Obstacles(getenv func(string) string) (problems []string) {
 	l := s.Find("")
 	const where = "your shell profile and your editor's settings"
@@ -39,11 +39,14 @@ func (s *State) Obstacles(getenv func(string) string) (problems []string) {
 			"the mirror's checksum database is not in use, because it would get other private names: "+
 				"add the patterns of `go env GONOPROXY` to GONOSUMDB in "+where+", and log in again")
 	}
-	if len(problems) > 0 { // the patterns are not final yet
+	// Skip the remaining checks. The module patterns may change once the user has fixed these
+	// problems and logged in again.
+	if len(problems) > 0 {
 		return problems
 	}
 
-	// GOAUTH may provide the credentials of other hosts, so advise to extend it, not to remove it.
+	// GOAUTH may supply credentials for other hosts, so suggest extending it rather than removing
+	// it.
 	own, _, _ := strings.Cut(cmp.Or(s.Written["GOAUTH"], "netrc"), ";")
 	hasToken := func(entry string) bool {
 		return isHelper(entry) || l.Netrc && entry == "netrc" || !l.Netrc && entry == own
@@ -58,7 +61,8 @@ func (s *State) Obstacles(getenv func(string) string) (problems []string) {
 			"put `%s;` in front of its value in %s", own, where))
 	}
 
-	// effective returns the list that the go command uses for name, and where it comes from.
+	// effective returns the value that the go command uses for GONOPROXY or GONOSUMDB, both of
+	// which default to GOPRIVATE. It also says where the value comes from, and how to change it.
 	effective := func(name string) (list, source, todo string) {
 		for _, name := range []string{name, "GOPRIVATE"} {
 			if getenv(name) != "" {

@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// This file computes the settings of the go command. Each login and logout starts again from the
-// user's own settings (State.Original), and derives the new ones (State.Written). For a mirror that
-// serves git.example.com and has no own checksum database:
+// This file computes the go command's settings. Each login and logout starts again from the user's
+// own settings (State.Original), and derives the new ones (State.Written). The mirror's private
+// modules must be fetched through the mirror, and no private module name may leak to another
+// server. For a mirror that serves git.example.com and has no checksum database of its own:
 //
 //	Original  GOPRIVATE=git.example.com,other.example
 //	Written   GOPRIVATE=other.example
@@ -20,31 +21,32 @@ import (
 // variables are the settings of the go command that a login changes.
 var variables = []string{"GOPROXY", "GOSUMDB", "GOAUTH", "GOPRIVATE", "GONOPROXY", "GONOSUMDB"}
 
-// HelperCommand is the command of modmirror that GOAUTH runs.
+// HelperCommand is the modmirror subcommand that the go command runs through GOAUTH.
 const HelperCommand = "goauth"
 
-// Change is a change of one setting. An empty value is unset.
+// Change describes an update to one go env setting. An empty value means unset.
 type Change struct {
 	Name string `json:"name"`
 	From string `json:"from"`
 	To   string `json:"to"`
 }
 
-// Plan returns the changes that make the go command use the current login. Without a login, they
-// restore the original settings. have is the go command's configuration file.
+// Plan returns the changes that make the go command use the current login, given the settings now
+// in the go env file. If there is no login, the changes restore the original settings.
 func (s *State) Plan(have map[string]string, m Machine) (changes []Change) {
 	original := map[string]string{}
 	for _, name := range variables {
 		original[name] = s.originalOf(name, have[name])
 	}
 
-	// An earlier login may have kept GOPROXY because of variables that this shell lacks.
+	// If an earlier login left GOPROXY unchanged, respect that. It may have seen environment
+	// variables that are not set in this shell.
 	keptProxies := s.Written["GOPROXY"] == original["GOPROXY"]
 	s.Original, s.Written = original, maps.Clone(original)
 
 	if l := s.Find(""); l != nil {
-		// Later entries of GOPROXY get the names that the mirror lacks, so they stay only if they
-		// are needed.
+		// If the mirror does not find a module, the go command asks the next proxy in GOPROXY,
+		// which leaks the name. So keep further proxies only if they are needed.
 		isNeeded := keptProxies || len(l.privateElsewhere(original, m.Getenv)) > 0
 		if !l.isFirstIn(original["GOPROXY"]) || !isNeeded {
 			s.Written["GOPROXY"] = l.URL
@@ -63,8 +65,8 @@ func (s *State) Plan(have map[string]string, m Machine) (changes []Change) {
 	return changes
 }
 
-// originalOf returns the value that a setting would have without any login. The user's later
-// changes stay.
+// originalOf returns the value that a setting would have without any login, given its current
+// value. It preserves edits that the user has made since the login.
 func (s *State) originalOf(name, have string) string {
 	written, ok := s.Written[name]
 	switch {
@@ -79,7 +81,8 @@ func (s *State) originalOf(name, have string) string {
 		return strings.Join(without(split(have, ";"), added), ";")
 	}
 
-	// A pattern that a login has removed comes back, or its names would leak after the logout.
+	// The user has edited this list since the login. Keep the edits, but restore the patterns that
+	// the login removed. Otherwise those private module names would leak after a logout.
 	had := patternsOf(cmp.Or(s.Original[name], s.Original["GOPRIVATE"]))
 	removed := without(had, patternsOf(cmp.Or(written, s.Written["GOPRIVATE"])))
 	if len(removed) == 0 || name != "GOPRIVATE" && have == "" {
@@ -88,9 +91,9 @@ func (s *State) originalOf(name, have string) string {
 	return strings.Join(union(patternsOf(have), removed), ",")
 }
 
-// inherit adds the patterns of the environment variable GOPRIVATE to s.Inherited. It drops old
-// patterns that the user has narrowed, or was told to narrow, because they would turn verification
-// off.
+// inherit adds the patterns from the GOPRIVATE environment variable to s.Inherited. It drops
+// remembered patterns that the user has since narrowed, or was told to narrow. Keeping them would
+// disable checksum verification for too many modules.
 func (s *State) inherit(l *Login, patterns []string) {
 	s.Inherited = union(slices.DeleteFunc(s.Inherited, func(old string) bool {
 		isNarrowed := slices.ContainsFunc(patterns, func(p string) bool { return covers([]string{old}, p) })
@@ -98,11 +101,12 @@ func (s *State) inherit(l *Login, patterns []string) {
 	}), patterns)
 }
 
-// planSources sets the checksum database and the patterns in s.Written.
+// planSources computes GOSUMDB, GOPRIVATE, GONOPROXY and GONOSUMDB in s.Written.
 func (s *State) planSources(l Login, getenv func(string) string) {
 	want := s.Written
 
-	// If the environment names other servers, these must not get the names of the mirror's modules.
+	// The environment may override GOPROXY or GOSUMDB with another server. That server must not
+	// learn the names of the mirror's private modules, so keep excluding them.
 	proxies := cmp.Or(getenv("GOPROXY"), want["GOPROXY"])
 	if !l.isFirstIn(proxies) {
 		l.Served, l.GOSUMDB = nil, ""
@@ -111,7 +115,9 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 		l.GOSUMDB = ""
 	}
 
-	// With GOSUMDB=off or another database, a private module may be in GONOPROXY alone.
+	// A user with GOSUMDB=off or a custom database may have listed private modules only in
+	// GONOPROXY. Before switching to the mirror's database, add them to GONOSUMDB too. If the
+	// environment prevents that, do not switch.
 	var unchecked []string
 	if former := want["GOSUMDB"]; l.GOSUMDB != "" && former != "" && former != l.GOSUMDB {
 		unchecked = l.notPrivate(patternsOf(cmp.Or(getenv("GONOPROXY"), want["GONOPROXY"],
@@ -141,9 +147,9 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 	s.planList(&l, "GONOSUMDB", unchecked)
 }
 
-// planList removes the mirror's patterns from GONOPROXY or GONOSUMDB, and adds the patterns in add.
-// While such a setting is empty, the go command uses GOPRIVATE instead. A new list must therefore
-// repeat the patterns of GOPRIVATE, also those from the environment.
+// planList removes the mirror's patterns from GONOPROXY or GONOSUMDB, and appends the given ones.
+// Both settings default to GOPRIVATE only while they are empty. A newly written list must therefore
+// repeat the GOPRIVATE patterns, including those from the environment.
 func (s *State) planList(l *Login, name string, add []string) {
 	private := union(patternsOf(s.Written["GOPRIVATE"]), s.Inherited)
 	list := patternsOf(s.Original[name])
@@ -162,8 +168,9 @@ func (s *State) planList(l *Login, name string, add []string) {
 	s.Written[name] = strings.Join(list, ",")
 }
 
-// planAuth sets GOAUTH in s.Written. A value replaces the default, netrc, so it must repeat that
-// entry. The helper comes first, because the first entry takes precedence.
+// planAuth computes GOAUTH in s.Written. Setting GOAUTH replaces its default, "netrc", so that
+// entry must then be listed explicitly. Our helper comes first, because the first entry takes
+// precedence.
 func (s *State) planAuth(helper string) {
 	entries := without(split(cmp.Or(s.Original["GOAUTH"], "netrc"), ";"), []string{"off"})
 	readsNetrc := slices.Contains(entries, "netrc")
@@ -173,7 +180,9 @@ func (s *State) planAuth(helper string) {
 	case readsNetrc && (allInNetrc || helper == ""):
 	case helper == "":
 		s.Written["GOAUTH"] = strings.Join(append(entries, "netrc"), ";")
-	default: // also with --netrc, because the entry "netrc" would change the credentials of other hosts
+	default:
+		// If GOAUTH does not list "netrc", use the helper even with --netrc. Adding that entry
+		// would change which credentials are sent to other hosts.
 		s.Written["GOAUTH"] = strings.Join(union([]string{helper}, slices.DeleteFunc(entries, isHelper)), ";")
 	}
 }

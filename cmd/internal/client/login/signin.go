@@ -17,16 +17,17 @@ import (
 
 // SignIn describes how [Login.SignIn] asks the user.
 type SignIn struct {
-	Lifetime time.Duration          // lifetime of the token; 0: the mirror's default
-	Browser  func(url string) error // opens a page on this machine; nil: the user types a code
+	Lifetime time.Duration          // lifetime of the token; 0 means the mirror's default
+	Browser  func(url string) error // opens a page locally; if nil, the user types a code
 	Out      io.Writer              // gets the instructions for the user
 }
 
-// SignIn gets a new personal token for l by the mirror's device flow. It blocks until the user has
-// decided in a browser, or the code has expired.
+// SignIn obtains a new personal token using the mirror's device authorization flow. It blocks until
+// the user approves or denies the login in a browser, or the code expires.
 //
-// If SignIn opens a browser, the mirror redirects it to a loopback port with a proof. The mirror
-// gives no token without that proof, so an attacker gains nothing by sending the link to a victim.
+// If SignIn opens the browser itself, the mirror redirects it to a loopback port with a secret,
+// called the proof. The mirror issues no token without it, so an attacker gains nothing by sending
+// their own login link to a victim.
 func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 	host, _ := os.Hostname()
 	start := map[string]any{"label": cmp.Or(host, "laptop"), "lifetime": int64(o.Lifetime / time.Second),
@@ -34,7 +35,8 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 
 	proofs := make(chan string, 4)
 	if o.Browser != nil {
-		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil { // without a port, the user types the code
+		// If we cannot listen for the browser's redirect, the user has to type the code instead.
+		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil {
 			stop := receiveProofs(ln, proofs)
 			defer stop()
 			start["port"] = ln.Addr().(*net.TCPAddr).Port
@@ -69,7 +71,8 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 
 var errExpired = errors.New("the code has expired: run modmirror login again")
 
-// poll asks the mirror for the decision. It goes on while the mirror is unavailable.
+// poll queries the mirror until the user approves or denies the login, and stores the new token. It
+// keeps trying while the mirror is unavailable.
 func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 	proofs <-chan string, out io.Writer) error {
 	request := map[string]string{"deviceCode": code}
@@ -129,7 +132,8 @@ func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 		const text = "modmirror login has your answer. Close this tab, and go back to the terminal.\n"
 		w.Header().Set("Content-Length", fmt.Sprint(len(text)))
 		fmt.Fprint(w, text)
-		_ = http.NewResponseController(w).Flush() // the proof ends the login, which closes this server
+		// Flush the page first. Delivering the proof completes the login, which closes this server.
+		_ = http.NewResponseController(w).Flush()
 
 		select {
 		case proofs <- proof:
@@ -149,7 +153,7 @@ func Browser() func(url string) error {
 	case name != "":
 		command = []string{name}
 		if _, err := exec.LookPath(name); err != nil {
-			command = strings.Fields(name) // it has arguments
+			command = strings.Fields(name) // assume that $BROWSER includes arguments
 		}
 	case os.Getenv("SSH_CONNECTION") != "" || os.Getenv("SSH_TTY") != "":
 	case runtime.GOOS == "darwin":

@@ -39,14 +39,15 @@ func lockFile(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK
 
 // isLocked reports whether a process has locked the file.
 func isLocked(f *os.File) bool {
-	err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) // ends when f is closed
+	err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) // released when f is closed
 	return errors.Is(err, syscall.EWOULDBLOCK)
 }
 
-// rights returns the control data that passes fd to another process.
+// rights returns the SCM_RIGHTS control message that passes fd to another process.
 func rights(fd uintptr) []byte { return syscall.UnixRights(int(fd)) }
 
-// send sends one datagram. WriteMsgUnix refuses a connected socket of that kind.
+// send sends one datagram. It calls sendmsg directly, because WriteMsgUnix rejects connected
+// datagram sockets.
 func send(conn *net.UnixConn, message string, control []byte) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {

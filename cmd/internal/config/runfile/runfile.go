@@ -27,7 +27,7 @@ type Node struct {
 	DataDir   string   `json:"dataDir"`
 	Server    string   `json:"server"`              // URL of the client port
 	Peer      string   `json:"peer"`                // address of the internal port
-	TokenFile string   `json:"tokenFile,omitempty"` // "": the node has certificates
+	TokenFile string   `json:"tokenFile,omitempty"` // empty if the node uses certificates
 	TLS       TLSFiles `json:"tls,omitzero"`
 
 	Started *Started `json:"started,omitempty"` // see [Node.ReadStarted]
@@ -39,15 +39,16 @@ type TLSFiles struct{ CA, Cert, Key string }
 // IsZero reports whether no file is set.
 func (t TLSFiles) IsZero() bool { return t == TLSFiles{} }
 
-// FileName is the name of the file in a data directory. In a shared directory, the name has the
-// node's id.
+// FileName is the name of the run file in a data directory. In a directory that several nodes
+// share, the name also includes the node's id.
 const FileName = "running.json"
 
-// Place is a directory with files of running nodes.
+// Place is a directory in which nodes leave their run files.
 type Place struct {
 	Dir string
-	// Trusted is set if root has created the directory, or the operator names it. Commands then
-	// also trust the files of its owner. It is not set below /tmp, where any user can create one.
+	// Trusted is set if root created the directory or the operator specified it. Commands then also
+	// trust files that belong to the directory's owner. It is never set for the directories in
+	// /tmp, which any user can create.
 	Trusted bool
 }
 
@@ -67,7 +68,7 @@ var Places = func() []Place {
 // SystemDataDir is the data directory of the systemd unit. Tests replace it.
 var SystemDataDir = "/var/lib/modmirror"
 
-// FromHere returns the address at which this machine reaches a port that listens at addr.
+// FromHere converts a listen address into one to dial locally, such as ":3000" to "localhost:3000".
 func FromHere(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -98,8 +99,8 @@ func withoutScheme(url string) string {
 	return strings.TrimPrefix(strings.TrimPrefix(url, "http://"), "https://")
 }
 
-// Announce writes the file of a node to its data directory and to the first place that this user
-// owns. withdraw removes both files.
+// Announce writes a node's run file to its data directory, and to the first of [Places] that this
+// user owns. The returned function removes both files.
 func Announce(n Node, id string) (withdraw func(), err error) {
 	var a lockedFiles
 	shared := n
@@ -119,7 +120,8 @@ func (a *lockedFiles) remove() {
 	for _, f := range a.files {
 		here, err := os.Lstat(f.path)
 		mine, statErr := f.Stat()
-		if err == nil && statErr == nil && os.SameFile(here, mine) { // a newer process may have replaced the file
+		// Remove the file only if it is still ours. A newer process may have replaced it.
+		if err == nil && statErr == nil && os.SameFile(here, mine) {
 			_ = os.Remove(f.path)
 		}
 		_ = f.Close()
@@ -163,7 +165,7 @@ func (a *lockedFiles) write(n Node, path string) error {
 	defer os.Remove(f.Name())
 
 	_, err = f.Write(append(b, '\n'))
-	// Every user may read it: modmirror status needs no secret.
+	// Make the file world-readable, so that any user can run modmirror status. It holds no secrets.
 	if err := errors.Join(err, f.Chmod(0o644), lockFile(f), os.Rename(f.Name(), path)); err != nil {
 		return errors.Join(err, f.Close())
 	}
@@ -173,13 +175,14 @@ func (a *lockedFiles) write(n Node, path string) error {
 }
 
 func files(dir string) []string {
-	files, _ := filepath.Glob(filepath.Join(dir, "running*.json")) // it fails for a malformed pattern only
+	files, _ := filepath.Glob(filepath.Join(dir, "running*.json")) // fails only on a malformed pattern
 	return files
 }
 
 var errNotRunning = errors.New("its node is not running")
 
-// read reads the run file of a running node. For trusted, see [Place].
+// read parses a run file, and fails if its node is no longer running. If trusted is true, the file
+// may also belong to the directory's owner; see [Place].
 func read(path string, trusted bool) (r Node, err error) {
 	dir, err := os.Stat(filepath.Dir(path))
 	if err != nil {
@@ -235,9 +238,9 @@ func All() (all []Node) {
 	return all
 }
 
-// Find returns the running node that a command is meant for, or nil. With dir, that is the node of
-// this data directory. Without dir, it is the first of: the node in usualDir, the only node for
-// which usual is true, and the only node on this machine.
+// Find returns the running node that a command should talk to, or nil. If dir is set, that is the
+// node with this data directory. Otherwise Find tries, in order: the node in usualDir, the only
+// node that satisfies the predicate, and the only node on this machine.
 func Find(dir, usualDir string, usual func(Node) bool) (*Node, error) {
 	if r, err := read(filepath.Join(cmp.Or(dir, usualDir), FileName), dir != ""); err == nil {
 		return &r, nil
@@ -246,7 +249,9 @@ func Find(dir, usualDir string, usual func(Node) bool) (*Node, error) {
 	var some []Node
 	all := All()
 	for _, r := range all {
-		if dir != "" && sameDir(r.DataDir, dir) { // this user may be unable to read dir
+		// The read above fails if this user has no access to the data directory. The node's shared
+		// run file still identifies it.
+		if dir != "" && sameDir(r.DataDir, dir) {
 			return &r, nil
 		}
 		if usual(r) {
@@ -265,9 +270,9 @@ func Find(dir, usualDir string, usual func(Node) bool) (*Node, error) {
 	return nil, errors.New(Several(all))
 }
 
-// CheckAddressFree keeps a command for the stopped node in dir from reaching another node. It
-// returns an error if a running node has the address that the command would use, as reported by
-// hasAddress.
+// CheckAddressFree prevents a command meant for the stopped node in dir from reaching a different
+// node. It returns an error if hasAddress reports that a running node listens on the address that
+// the command would use.
 func CheckAddressFree(dir string, hasAddress func(Node) bool) error {
 	if dir == "" {
 		return nil
@@ -291,15 +296,16 @@ func Several(all []Node) string {
 	return b.String()
 }
 
-// OfOtherUsers returns text for an error that lists the mirrors of other users. Only root gets the
-// list, and must choose a mirror explicitly, because any user can claim to run one.
+// OfOtherUsers lists the mirrors that other users run, as a suffix for an error message. It returns
+// "" unless called by root. Such a mirror is never selected automatically, because any user can
+// forge a run file.
 func OfOtherUsers() string {
 	if os.Geteuid() != 0 {
 		return ""
 	}
 
 	var b strings.Builder
-	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), "modmirror-*")) // it fails for a malformed pattern only
+	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), "modmirror-*")) // fails only on a malformed pattern
 	for _, dir := range dirs {
 		for _, path := range files(dir) {
 			if _, err := read(path, false); err == nil {
@@ -337,9 +343,10 @@ func IsLoopback(addr string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// Client is for mirrors on this machine only. It skips the certificate check, because certificates
-// are for the names that remote clients use. The mirror's own process or run file names the port,
-// so no other program listens there.
+// Client is an HTTP client for mirrors on this machine only. It skips certificate verification,
+// because the certificate is issued for the mirror's public name, not for localhost. That is safe
+// because the port comes from the mirror's own process or run file, so no other program listens
+// there.
 var Client = &http.Client{Transport: &http.Transport{
 	TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
 	ForceAttemptHTTP2: true,

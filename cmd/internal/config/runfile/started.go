@@ -6,17 +6,18 @@ import (
 	"path/filepath"
 )
 
-// Started says how a node was started, so that commands can use the same settings. It has no
-// credentials. Only the file in the data directory has it, because patterns can be secret.
+// Started records how a node was started, so that commands can use the same settings. It contains
+// no credentials. It is still left out of the shared run file, because the patterns of private
+// modules can be confidential.
 type Started struct {
 	Dir       string    `json:"dir"`              // the working directory
-	Config    string    `json:"config,omitempty"` // absolute; "": there is no configuration file
+	Config    string    `json:"config,omitempty"` // absolute path of the configuration file, if any
 	Settings  []Setting `json:"settings"`         // the flags and MODMIRROR_ variables
 	Variables []Setting `json:"variables"`        // other relevant variables, such as HTTPS_PROXY
-	User      *User     `json:"user,omitempty"`   // nil: the node runs an older release
+	User      *User     `json:"user,omitempty"`   // nil if the node runs an older release
 
-	// OtherUser is set by [Node.ReadStarted] if the node runs as another user than this process,
-	// and not as root.
+	// OtherUser is set by [Node.ReadStarted] if the node runs neither as root nor as the current
+	// user.
 	OtherUser bool `json:"-"`
 }
 
@@ -30,9 +31,9 @@ type User struct {
 // Setting is the value of a flag or of an environment variable.
 type Setting struct {
 	Name   string   `json:"name"`
-	Values []string `json:"values"`           // one, unless the flag is repeatable
+	Values []string `json:"values"`           // a single value, unless the flag is repeatable
 	Source string   `json:"source,omitempty"` // "flag", or the name of a variable
-	Hidden bool     `json:"hidden,omitempty"` // a credential is left out of Values
+	Hidden bool     `json:"hidden,omitempty"` // whether a credential was removed from Values
 }
 
 // ReadStarted returns how the node was started. It returns nil for a node of an older release.

@@ -13,9 +13,9 @@ import (
 // shows; see sd_notify(3). It does nothing unless the unit has Type=notify, and may be called again
 // with a new status.
 //
-// A node that waits for other nodes must count as started, or "systemctl start" would block on the
-// first node of a new cluster. Errors are left to systemd, which reports a start without this
-// message as timed out.
+// A node should call it even while waiting for other nodes, or "systemctl start" would block on the
+// first node of a new cluster. Errors are ignored: if the message is lost, systemd reports that the
+// start timed out.
 func NotifyStarted(status string) {
 	_ = notify("READY=1\nSTATUS="+strings.ReplaceAll(status, "\n", " "), nil)
 }
@@ -23,8 +23,9 @@ func NotifyStarted(status string) {
 // SystemTokenFile is the cluster token of the systemd unit. The node reads a copy that systemd makes.
 const SystemTokenFile = "/etc/modmirror/cluster-token"
 
-// visibleToken returns the original in place of systemd's copy of the cluster token, if that copy is
-// hidden from this process. systemd hides it from ExecReload, and from other units with a sandbox.
+// visibleToken returns the path from which this process should read the cluster token. The node
+// uses a copy made by systemd, which is hidden from ExecReload and from other sandboxed units. In
+// that case visibleToken returns the path of the original.
 func visibleToken(file string) string {
 	if file != "/run/credentials/modmirror.service/cluster-token" {
 		return file
@@ -43,7 +44,8 @@ const socketName = "client-port"
 // process. That needs FileDescriptorStoreMax in the unit. StoreSocket may be called again, and
 // reports whether the message was sent.
 func StoreSocket(ln *net.TCPListener) bool {
-	raw, err := ln.SyscallConn() // File would make the socket block
+	// Avoid ln.File().Fd(), which would put the socket into blocking mode.
+	raw, err := ln.SyscallConn()
 	if err != nil {
 		return false
 	}
@@ -53,7 +55,8 @@ func StoreSocket(ln *net.TCPListener) bool {
 	return sent
 }
 
-// RemoveSocket undoes [StoreSocket], also that of an earlier process. It does not wait for systemd.
+// RemoveSocket tells systemd to drop the socket saved by [StoreSocket], even if an earlier process
+// saved it. It does not wait for systemd.
 func RemoveSocket() { _ = notify("FDSTOREREMOVE=1\nFDNAME="+socketName, nil) }
 
 // TakeSocket returns the socket that an earlier process has stored, or nil; see sd_listen_fds(3).
@@ -70,7 +73,8 @@ func TakeSocket() *net.TCPListener {
 		return nil
 	}
 	f := os.NewFile(uintptr(firstFD+i), socketName)
-	defer f.Close() // the listener has a copy, which git does not inherit
+	// FileListener duplicates the descriptor. Close the original, or git would inherit it.
+	defer f.Close()
 
 	ln, _ := net.FileListener(f) // after an error, the node opens a new socket
 	tcp, _ := ln.(*net.TCPListener)
