@@ -422,7 +422,7 @@ func (g *rig) start(options ...func(*setup)) {
 		o(&c)
 	}
 	g.site = newSite(g.t, c)
-	g.Syncer = g.Mirror.Fetcher().Keeper
+	g.Syncer = g.Mirror.Fetcher().Syncer
 	srv, m, store := httptest.NewServer(g.site), g.Mirror, g.store
 	g.srv = srv
 	g.t.Cleanup(func() {

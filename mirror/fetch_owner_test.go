@@ -264,10 +264,10 @@ func TestClusterConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Fetcher().Keeper.Run(t.Context()); err == nil {
+	if err := m.Fetcher().Syncer.Run(t.Context()); err == nil {
 		t.Error("follows nothing")
 	}
-	if p := fmt.Sprint(m.Fetcher().Keeper.Progress()); p != fmt.Sprint(upkeep.Progress{}) {
+	if p := fmt.Sprint(m.Fetcher().Syncer.Progress()); p != fmt.Sprint(upkeep.Progress{}) {
 		t.Errorf("Progress = %s", p)
 	}
 }

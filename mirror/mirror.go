@@ -77,7 +77,6 @@ import (
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/repack"
-	"modmirror/mirror/store/upkeep"
 )
 
 // Peers are the other nodes of the cluster. Their responses are verified like those of an upstream.
@@ -302,18 +301,6 @@ func (m *Mirror) Resolver() *resolve.Resolver { return m.resolver }
 
 // Sources returns the upstream and the private sources, with their health.
 func (m *Mirror) Sources() *fetch.Sources { return m.sources }
-
-// Keeper returns the syncer, which stores and repairs all published blobs. The caller runs it.
-func (m *Mirror) Keeper() *upkeep.Syncer { return m.fetcher.Keeper }
-
-// Garbage returns the collector of unreferenced blobs. The caller runs it.
-func (m *Mirror) Garbage() *upkeep.Collector { return m.fetcher.Garbage }
-
-// RefusingSources calls [fetch.Sources.Refusing].
-func (m *Mirror) RefusingSources() []string { return m.sources.Refusing() }
-
-// Relisted calls [resolve.Resolver.Relisted].
-func (m *Mirror) Relisted(path string) { m.resolver.Relisted(path) }
 
 // FetchForPeer calls [fetch.Fetcher.FetchForPeer].
 func (m *Mirror) FetchForPeer(ctx context.Context, mv module.Version, k artifact.Kind) (artifact.Manifest, error) {

@@ -177,14 +177,14 @@ func TestPrivateSourceSays(t *testing.T) {
 			t.Errorf("%d: the module is named: %s", tt.says, said)
 		}
 		if got := fmt.Sprint(g.Sources().Refusing()); (got == "[corp.example/team]") != (tt.status == 502) {
-			t.Errorf("%d: RefusingSources() = %s", tt.says, got)
+			t.Errorf("%d: Refusing() = %s", tt.says, got)
 		}
 		g.up.Heal()
 		for _, path := range paths[:5] {
 			g.want(path, 200, "")
 		}
 		if got := g.Sources().Refusing(); got != nil {
-			t.Errorf("%d: RefusingSources() = %q after the repair", tt.says, got)
+			t.Errorf("%d: Refusing() = %q after the repair", tt.says, got)
 		}
 	}
 }

@@ -155,7 +155,7 @@ func TestBucketOrderOfSources(t *testing.T) {
 	check("another zone", 1, true)
 }
 
-func TestBucketFillsTheKeeperAndABackup(t *testing.T) {
+func TestBucketFillsTheSyncerAndABackup(t *testing.T) {
 	b := new(bucketRig)
 	c := newCluster(t, 1, b.option)
 	n := c.nodes[0]

@@ -22,7 +22,7 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// bulkLeast is the least number of missing zips that a [upkeep.Keeper] pulls in bulk.
+// bulkLeast is the least number of missing zips that a [upkeep.Syncer] pulls in bulk.
 const bulkLeast = 16
 
 // bulkNet is the network of a cluster for bulk pulls.

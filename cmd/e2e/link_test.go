@@ -140,6 +140,10 @@ func TestEdgesBehindABalancer(t *testing.T) {
 		}
 		return resp, err
 	})
+	edgeSecret, _, err := edge.ParseToken(token)
+	if err != nil {
+		t.Fatal(err)
+	}
 	a, b := startLink(t, "http://centre", token, balancer), startLink(t, "http://centre", token, balancer)
 
 	_, page := postWithToken(t, n3.URL+"/account", ci, formType, "days=1&label=laptop")
@@ -147,7 +151,7 @@ func TestEdgesBehindABalancer(t *testing.T) {
 	for _, l := range []*linked{a, b} {
 		l.awaitAnswer(s, "a CI token", ci, nil)
 		l.awaitAnswer(s, "a personal token", personal, nil)
-		l.awaitAnswer(s, "the edge's own token", l.Bearer(), artifact.ErrLogin)
+		l.awaitAnswer(s, "the edge's own token", edgeSecret, artifact.ErrLogin)
 	}
 	if reader, err := a.Verify(t.Context(), ci); err != nil || reader.Admin || reader.Name != "token ci" {
 		t.Errorf("at the edge, the admin token is %+v, %v", reader, err)
@@ -184,7 +188,7 @@ func TestEdgesBehindABalancer(t *testing.T) {
 	}, a.describe)
 
 	// Rows from an outage arrive once, although the answers to three batches are lost.
-	s.Want(harness.CompanyLogin(n1.Process, a.Bearer()), "/"+lib.Path+"/@v/v1.0.0.zip", http.StatusOK)
+	s.Want(harness.CompanyLogin(n1.Process, edgeSecret), "/"+lib.Path+"/@v/v1.0.0.zip", http.StatusOK)
 	cut.Store(true)
 	lostAnswers.Store(3)
 	for _, l := range []*linked{a, a, b} {

@@ -115,8 +115,8 @@ type Config struct {
 
 // Fetcher finds and fetches the artifacts of one node. It is safe for concurrent use.
 type Fetcher struct {
-	// The caller runs Keeper, its scrubber, Garbage and CommitPending in the background.
-	Keeper  *upkeep.Syncer
+	// The caller runs Syncer, its scrubber, Garbage and CommitPending in the background.
+	Syncer  *upkeep.Syncer
 	Garbage *upkeep.Collector
 	Blobs   *transfer.Server
 
@@ -170,7 +170,7 @@ func New(c Config) (_ *Fetcher, err error) {
 	damaged := func(d artifact.Digest, why error) { f.reportDamage(d, upkeep.ByPeer, why) }
 	f.Blobs = transfer.NewServer(f.puller, damaged, c.Load.Busy)
 
-	if f.Keeper, err = upkeep.NewSyncer(f.keeperConfig()); err != nil {
+	if f.Syncer, err = upkeep.NewSyncer(f.syncerConfig()); err != nil {
 		return nil, err
 	}
 
@@ -194,9 +194,9 @@ func (f *Fetcher) gateConfig() gate.Config {
 		Private:    c.Private.IsServed,
 		CheckSpace: c.CheckSpace,
 		Reserve:    f.Garbage.Reserve,
-		Stored:     func(d artifact.Digest, fromUpstream bool) { f.Keeper.Stored(d, fromUpstream) },
+		Stored:     func(d artifact.Digest, fromUpstream bool) { f.Syncer.Stored(d, fromUpstream) },
 		Condemn: func(ctx context.Context, d artifact.Digest, why error) {
-			_, _ = f.Keeper.Condemn(ctx, d, upkeep.ByPeer, why)
+			_, _ = f.Syncer.Condemn(ctx, d, upkeep.ByPeer, why)
 		},
 		Forged:     f.reportForged,
 		Admissions: c.Flights.MaxZipFetches,
@@ -211,7 +211,7 @@ func (f *Fetcher) gateConfig() gate.Config {
 	}
 }
 
-func (f *Fetcher) keeperConfig() upkeep.SyncerConfig {
+func (f *Fetcher) syncerConfig() upkeep.SyncerConfig {
 	c := &f.config
 	k := upkeep.SyncerConfig{
 		Store:     c.Store,

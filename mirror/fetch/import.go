@@ -75,7 +75,7 @@ func (im *Importer) Lacks(ctx context.Context, man artifact.Manifest, k artifact
 	if ref.IsZero() || !k.IsBlob(ref.Size) || im.f.config.Store.Has(ref) {
 		return false
 	}
-	return im.f.Keeper.Wants(ctx, man.Module, k)
+	return im.f.Syncer.Wants(ctx, man.Module, k)
 }
 
 // restore stores the files of o that the node lacks although they are published.

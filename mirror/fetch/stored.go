@@ -124,13 +124,13 @@ func (f *Fetcher) damageJob(d artifact.Digest) flight.Job {
 // Errors are ignored: if the blob cannot be moved, the repair overwrites it.
 func (f *Fetcher) setAside(ctx context.Context, man artifact.Manifest, k artifact.Kind, why error) {
 	_, _, _ = flight.Do(ctx, f.damageJob(man.Ref(k).Digest), func(ctx context.Context) (any, error) {
-		return nil, f.Keeper.Unreadable(ctx, man, k, why)
+		return nil, f.Syncer.Unreadable(ctx, man, k, why)
 	})
 }
 
 // reportDamage asks the syncer to check and repair a blob. It does not wait.
 func (f *Fetcher) reportDamage(d artifact.Digest, by upkeep.Finder, why error) {
-	flight.Start(f.damageJob(d), func(ctx context.Context) (any, error) { return f.Keeper.Condemn(ctx, d, by, why) })
+	flight.Start(f.damageJob(d), func(ctx context.Context) (any, error) { return f.Syncer.Condemn(ctx, d, by, why) })
 }
 
 // ReportShortRead requests a check of a blob after a response ended early. It does not wait.
@@ -143,5 +143,5 @@ func (f *Fetcher) ReportShortRead(d artifact.Digest) {
 // this node does not count it as stored. It does not wait.
 func (f *Fetcher) reportForged(man artifact.Manifest, k artifact.Kind) {
 	job := f.config.Flights.Job("forged "+flight.Key(k, man.Module), f.config.Flights.FetchBudget, f.inspections)
-	flight.Start(job, func(ctx context.Context) (any, error) { return nil, f.Keeper.Forged(ctx, man, k) })
+	flight.Start(job, func(ctx context.Context) (any, error) { return nil, f.Syncer.Forged(ctx, man, k) })
 }

@@ -11,11 +11,11 @@ import (
 	"io/fs"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare"
 )
 
 // Draft is a blob that is being written: a temporary file (an [artifact.ZipFile]), or a buffer in
@@ -249,7 +249,7 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 		defer s.Reserve(d.Ref().Digest)() // keep an existing blob out of the trash meanwhile
 	}
 
-	inParallel(len(drafts), func(i int) { errs[i] = drafts[i].install() })
+	fairshare.Each(len(drafts), maxSyncs, func(i int) { errs[i] = drafts[i].install() })
 
 	var touched []byte // shards whose directory may need an fsync
 	for i, d := range drafts {
@@ -259,30 +259,13 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 	}
 
 	synced := make([]error, len(touched))
-	inParallel(len(touched), func(i int) { synced[i] = s.shards[touched[i]].sync() })
+	fairshare.Each(len(touched), maxSyncs, func(i int) { synced[i] = s.shards[touched[i]].sync() })
 	for i, d := range drafts {
 		if errs[i] == nil {
 			errs[i] = synced[slices.Index(touched, d.Ref().Digest[0])]
 		}
 	}
 	return errs
-}
-
-// inParallel calls f for 0 to n-1, up to maxSyncs at a time, and waits for all calls.
-func inParallel(n int, f func(i int)) {
-	var next atomic.Int64
-	work := func() {
-		for i := int(next.Add(1)); i <= n; i = int(next.Add(1)) {
-			f(i - 1)
-		}
-	}
-
-	var wg sync.WaitGroup
-	for range min(n, maxSyncs) - 1 {
-		wg.Go(work)
-	}
-	work()
-	wg.Wait()
 }
 
 // install fsyncs the draft and renames it to its blob. The caller must fsync the directory.

@@ -1,6 +1,9 @@
 package store
 
-import "cmp"
+import (
+	"cmp"
+	"modmirror/mirror/base/fairshare"
+)
 
 // OpenToFill is like [Open], for callers that touch each blob only once, such as a restore. To save
 // memory, the store remembers only a few blobs as verified.
@@ -31,7 +34,7 @@ func (s *Store) SyncPlaced() error {
 	}
 
 	var errs [Shards]error
-	inParallel(Shards, func(i int) {
+	fairshare.Each(Shards, maxSyncs, func(i int) {
 		if sh := &s.shards[i]; !s.isAbsent(sh.name) {
 			errs[i] = cmp.Or(sh.create(), sh.sync())
 		}

@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/mirror/base/report/metric"
 )
 
@@ -25,12 +23,6 @@ func (p Peers) Metrics() *metric.Set {
 		})
 	return set
 }
-
-// Describe implements [prometheus.Collector].
-func (p Peers) Describe(to chan<- *prometheus.Desc) { p.Metrics().Describe(to) }
-
-// Collect implements [prometheus.Collector].
-func (p Peers) Collect(to chan<- prometheus.Metric) { p.Metrics().Collect(to) }
 
 // Metrics returns the cluster metrics. Each scrape computes a fresh [View].
 func (o *Observer) Metrics() *metric.Set {
@@ -56,12 +48,6 @@ func (o *Observer) Metrics() *metric.Set {
 		})
 	return set
 }
-
-// Describe implements [prometheus.Collector].
-func (o *Observer) Describe(to chan<- *prometheus.Desc) { o.Metrics().Describe(to) }
-
-// Collect implements [prometheus.Collector].
-func (o *Observer) Collect(to chan<- prometheus.Metric) { o.Metrics().Collect(to) }
 
 func declareMemberMetrics(view *metric.Scraped[View]) {
 	view.Flag("modmirror_cluster_has_leader", "1 if this node knows a leader.",

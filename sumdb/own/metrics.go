@@ -3,8 +3,6 @@ package own
 import (
 	"context"
 	"modmirror/mirror/base/report/metric"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 // Metrics returns the database's metrics. They are absent if the mirror does not run its own
@@ -50,9 +48,3 @@ func perName(value func(NameStatus) float64) func(*Status, metric.Emit) {
 		}
 	}
 }
-
-// Describe implements [prometheus.Collector].
-func (m *Monitor) Describe(out chan<- *prometheus.Desc) { m.Metrics().Describe(out) }
-
-// Collect implements [prometheus.Collector].
-func (m *Monitor) Collect(out chan<- prometheus.Metric) { m.Metrics().Collect(out) }

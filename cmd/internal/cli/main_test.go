@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -151,7 +152,7 @@ func TestNoCredentialsInMessages(t *testing.T) {
 	}
 	for _, format := range []string{"text", "json"} {
 		var b strings.Builder
-		log, err := config.NewLogger(&b, format, "info")
+		log, err := config.LoggerAt(&b, format, slog.LevelInfo)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,15 +9,6 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// NewLogger returns a logger for --log-format and --log-level. It hides credentials in URLs.
-func NewLogger(w io.Writer, format, level string) (*slog.Logger, error) {
-	lv, err := ParseLevel(level)
-	if err != nil {
-		return nil, err
-	}
-	return LoggerAt(w, format, lv)
-}
-
 // ParseLevel parses the value of --log-level.
 func ParseLevel(text string) (level slog.Level, err error) {
 	if err := level.UnmarshalText([]byte(text)); err != nil {

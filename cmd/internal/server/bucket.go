@@ -68,7 +68,7 @@ func newBackupWriter(n *storeLayer) *continuous.Writer {
 		Blobs:      n.store,
 		CheckSpace: n.disk.Err,
 		Damaged: func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error) {
-			_ = n.later.mirror.Load().Keeper().Unreadable(ctx, m, k, why) // the next upload reports it again
+			_ = n.later.mirror.Load().Fetcher().Syncer.Unreadable(ctx, m, k, why) // the next upload reports it again
 		},
 		Log: n.log,
 	})

@@ -16,7 +16,7 @@ const lostAfter = 20 * time.Second
 // missing blobs too. That explains to the operator why a new node is not promoted to voter.
 func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 	n, others := r.n, r.n.members.Reachable()
-	p := n.mirror.Keeper().Progress()
+	p := n.mirror.Fetcher().Syncer.Progress()
 	if !p.Failing || time.Since(p.Since) < lostAfter {
 		return
 	}
@@ -40,7 +40,7 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 // from them.
 func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
 	n, alone := r.n, len(r.n.members.Reachable()) == 0
-	p := n.mirror.Keeper().Progress()
+	p := n.mirror.Fetcher().Syncer.Progress()
 	mayStillCopy := !alone && time.Since(p.Since) < 10*time.Minute
 	if n.bucket != nil || p.Missing == 0 || mayStillCopy {
 		return

@@ -29,7 +29,7 @@ func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
 // the confirmation too. Otherwise it would not pull the zip again if the bucket loses it.
 func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool {
 	seq, confirmed := o.confirmedAt(ctx, mv)
-	if !confirmed || o.n.later.mirror.Load().Keeper().Placement().Wants(seq, artifact.Zip) {
+	if !confirmed || o.n.later.mirror.Load().Fetcher().Syncer.Placement().Wants(seq, artifact.Zip) {
 		return false
 	}
 
@@ -38,8 +38,9 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 		return false
 	}
 
+	// If the sequence number is unchanged, the manifest just read is the one that was confirmed.
 	now, err := o.n.replica.Catalog.SeqOf(ctx, mv)
-	return err == nil && now == seq // so man is the confirmed manifest
+	return err == nil && now == seq
 }
 
 // Ready returns an error if evicting zips is unsafe because another cluster has taken over the

@@ -120,7 +120,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		mods, refs := c.fill("m", 10*cacheFits)
 		c.awaitFit(refs)
 		for _, n := range c.nodes {
-			n.serving().n.mirror.Keeper().Scrubber().Start(1 << 30)
+			n.serving().n.mirror.Fetcher().Syncer.Scrubber().Start(1 << 30)
 		}
 		c.wantHealthy()
 
@@ -288,7 +288,7 @@ func TestCachesPullExceptions(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		for _, n := range c.nodes {
-			if bad := n.serving().n.mirror.Keeper().Health().Bad; c.stored(n, refs[:1]) != 1 || bad > 0 {
+			if bad := n.serving().n.mirror.Fetcher().Syncer.Health().Bad; c.stored(n, refs[:1]) != 1 || bad > 0 {
 				t.Errorf("%s has %d copies of the zip, and blames its disk for %d blobs", n.name, c.stored(n, refs[:1]), bad)
 			}
 		}

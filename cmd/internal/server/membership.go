@@ -282,7 +282,7 @@ func (m *membership) completeSeq(id string) (int64, bool) {
 		if mirror == nil {
 			return 0, false
 		}
-		return min(mirror.Keeper().Progress().Watermark, m.later.store.Load().provenSeq(context.Background())), true
+		return min(mirror.Fetcher().Syncer.Progress().Watermark, m.later.store.Load().provenSeq(context.Background())), true
 	}
 
 	s, entry, ok := m.members.LastStatus(id)

@@ -62,8 +62,9 @@ func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
 	n.later.mirror.Store(m)
 	n.membership.stopIfDiverged() // the catalog may have diverged before the mirror existed
 
-	n.parts.add(part{run: m.Garbage().Run}, part{run: m.Keeper().Run}, part{run: m.Keeper().Scrubber().Run})
-	n.parts.onRun(n.evictor.Run, n.eraser.Run, m.Repacked().Run, m.Fetcher().CommitPending)
+	f := m.Fetcher()
+	n.parts.add(part{run: f.Garbage.Run}, part{run: f.Syncer.Run}, part{run: f.Syncer.Scrubber().Run})
+	n.parts.onRun(n.evictor.Run, n.eraser.Run, m.Repacked().Run, f.CommitPending)
 	n.parts.onClose(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel() // drain has already waited for the fetches

@@ -67,7 +67,7 @@ func (o operator) awaitCurrent(r api.Request) (any, error) {
 }
 
 func (o operator) scrubReport(r api.Request) (any, error) {
-	report := api.ScrubReport{ScrubReport: o.n.mirror.Keeper().Report()}
+	report := api.ScrubReport{ScrubReport: o.n.mirror.Fetcher().Syncer.Report()}
 	if o.n.backup.writes() {
 		report.Bucket = o.n.backup.maintainer.Status(r.Context())
 	}
@@ -125,7 +125,7 @@ func (o operator) collectGarbage(r api.Request) (any, error) {
 	if !q.DryRun {
 		o.n.log.Info("an operator has garbage collected", "from", r.RemoteAddr, "by", r.Caller.Name)
 	}
-	return o.n.mirror.Garbage().Collect(r.Context(), q.DryRun)
+	return o.n.mirror.Fetcher().Garbage.Collect(r.Context(), q.DryRun)
 }
 
 func (o operator) scrub(r api.Request) (any, error) {
@@ -143,10 +143,10 @@ func (o operator) scrub(r api.Request) (any, error) {
 		o.n.backup.maintainer.AskScrub(!q.Stop)
 	}
 	if q.Stop {
-		o.n.mirror.Keeper().Scrubber().Stop()
+		o.n.mirror.Fetcher().Syncer.Scrubber().Stop()
 		return api.ScrubStarted{}, nil
 	}
-	return api.ScrubStarted{Asked: o.n.mirror.Keeper().Scrubber().Start(q.Speed)}, nil
+	return api.ScrubStarted{Asked: o.n.mirror.Fetcher().Syncer.Scrubber().Start(q.Speed)}, nil
 }
 
 func (o operator) audit(r api.Request) (any, error) {

@@ -136,7 +136,7 @@ func (r *reporter) checkDisk(_ context.Context, l *problemList) {
 		l.add("disk", "free disk space is below --low-disk")
 	}
 
-	scrub := r.n.mirror.Keeper().Report()
+	scrub := r.n.mirror.Fetcher().Syncer.Report()
 	if scrub.Health.Unhealed > 0 {
 		l.add("damage", "%s damaged and not repaired yet; see modmirror status on this node",
 			artifact.Count(scrub.Health.Unhealed, "blob"))
@@ -262,7 +262,7 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 			"no source has confirmed the tree head of "+st.Name+" for 2 hours; modmirror status has the last errors")
 	}
 
-	_, err := r.n.mirror.Garbage().Err()
+	_, err := r.n.mirror.Fetcher().Garbage.Err()
 	add(err != nil, 6*time.Hour, "room", "garbage collection has failed for 6 hours; modmirror status on this node has the reason")
 	add(r.n.evictor.IsOver(), 6*time.Hour, "room", "the zips have exceeded --max-size for 6 hours; see the node's log")
 	if r.n.backup.hasCache() {

@@ -20,7 +20,7 @@ func newEraser(n *clusterLayer, m *mirror.Mirror) (*upkeep.Eraser, error) {
 	git := n.gitConfig()
 	private, direct := n.sources.Erasers(git.Dir)
 	copies := &upkeep.Copies{Removals: git.Removals, Caches: []upkeep.Cache{m.Repacked(), private, direct}}
-	return upkeep.NewEraser(m.Garbage(), n.replica.Retention, copies)
+	return upkeep.NewEraser(m.Fetcher().Garbage, n.replica.Retention, copies)
 }
 
 // newEvictor returns the part that keeps the zips within --max-size.

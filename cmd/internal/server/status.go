@@ -83,7 +83,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 		s.Node.Damage = damagedCatalog
 	}
 
-	s.Disk, s.Garbage, s.Scrub = r.n.disk.Status(), r.garbageStatus(), r.n.mirror.Keeper().Report()
+	s.Disk, s.Garbage, s.Scrub = r.n.disk.Status(), r.garbageStatus(), r.n.mirror.Fetcher().Syncer.Report()
 	s.Edges = r.n.edges.List(ctx)
 	for i := range s.Scrub.Health.List {
 		if u := &s.Scrub.Health.List[i]; r.n.isPrivate(u.Module) {
@@ -185,12 +185,12 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 }
 
 func (r *reporter) describeStorage(m *cluster.MemberView) {
-	p := r.n.mirror.Keeper().Progress()
+	p := r.n.mirror.Fetcher().Syncer.Progress()
 	m.Blobs, m.Missing, m.Looked, m.MissingBytes = p.Watermark, p.Missing, &p.Looked, &p.Bytes
 	m.MissingFor = new(missingFor(p))
 	m.CacheSize = int64(r.n.config.Bucket.CacheSize)
 
-	scrub := r.n.mirror.Keeper().Report()
+	scrub := r.n.mirror.Fetcher().Syncer.Report()
 	m.Scrubbed, m.Unhealed = scrub.Oldest, &scrub.Health.Unhealed
 	disk := r.n.disk.Status()
 	m.Free, m.Total, m.Disk = disk.Free, disk.Total, cmp.Or(disk.State, "ok")
@@ -218,8 +218,8 @@ func (r *reporter) poll(ctx context.Context) {
 }
 
 func (r *reporter) garbageStatus() api.Garbage {
-	s := api.Garbage{Garbage: r.n.mirror.Garbage().Last(), Restored: r.n.store.Restored()}
-	if at, err := r.n.mirror.Garbage().Err(); err != nil {
+	s := api.Garbage{Garbage: r.n.mirror.Fetcher().Garbage.Last(), Restored: r.n.store.Restored()}
+	if at, err := r.n.mirror.Fetcher().Garbage.Err(); err != nil {
 		s.Error, s.ErrorAt = err.Error(), at
 	}
 	return s

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
 )
@@ -30,7 +28,7 @@ func hasLess(r Usage, bytes, files uint64) bool {
 	return r.Free < bytes || r.Files > 0 && r.FreeFiles < files
 }
 
-// Space watches the free space on the disk of a data directory. It is a [prometheus.Collector].
+// Space watches the free space on the disk of a data directory.
 type Space struct {
 	// Refused returns when a write last failed for lack of space, which is the only sign of a full
 	// quota. It may be nil. Set it before the first use.
@@ -253,9 +251,3 @@ func (s *Space) Metrics() *metric.Set {
 		func(r reading) bool { return r.state == "full" })
 	return set
 }
-
-// Describe implements [prometheus.Collector].
-func (s *Space) Describe(to chan<- *prometheus.Desc) { s.Metrics().Describe(to) }
-
-// Collect implements [prometheus.Collector].
-func (s *Space) Collect(to chan<- prometheus.Metric) { s.Metrics().Collect(to) }

@@ -6,14 +6,11 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Taker hands out a limited number of slots. [Pool] and [task.Semaphore] implement it.
+// Taker hands out a limited number of slots. [Pool] and task.Semaphore implement it.
 type Taker interface {
 	// Take blocks until a slot is free or ctx is done. On success the caller must call leave once.
 	Take(ctx context.Context) (leave func(), err error)
 }
-
-// Semaphore is the [Taker] that does not tell clients apart.
-type Semaphore = task.Semaphore
 
 // Slot is the slot of a running task. Before a long wait, the task can leave it, and retake it
 // later.

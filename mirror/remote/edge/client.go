@@ -156,12 +156,6 @@ func (c *Client) Run(ctx context.Context) {
 	}
 }
 
-// Bearer returns the secret that requests for modules send to the centre.
-func (c *Client) Bearer() string {
-	secret, _, _ := strings.Cut(strings.TrimSpace(c.config.Token()), keySeparator)
-	return secret
-}
-
 // sumsTimeout is long, because the centre may have to clone a repository.
 const sumsTimeout = 10 * time.Minute
 

@@ -19,7 +19,7 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// home is a store with a Keeper whose pulls all fail.
+// home is a store with a Syncer whose pulls all fail.
 type home struct {
 	*Syncer
 	*catalog
@@ -97,7 +97,7 @@ func newHome(t *testing.T, zips int) *home {
 	return h
 }
 
-// run runs the Keeper until ok reports true.
+// run runs the Syncer until ok reports true.
 func (h *home) run(ok func(Health) bool) {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(h.t.Context())

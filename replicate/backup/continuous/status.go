@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
 )
@@ -179,9 +177,3 @@ func (w *Writer) lagSeconds() float64 {
 	}
 	return time.Since(s.current).Seconds()
 }
-
-// Describe implements [prometheus.Collector].
-func (w *Writer) Describe(to chan<- *prometheus.Desc) { w.Metrics().Describe(to) }
-
-// Collect implements [prometheus.Collector].
-func (w *Writer) Collect(to chan<- prometheus.Metric) { w.Metrics().Collect(to) }
