@@ -20,6 +20,8 @@ import (
 	"net/http"
 	"time"
 
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/logqueue"
 )
 
@@ -34,15 +36,15 @@ type Config struct {
 	ShowPrivate bool     // write the names of private modules
 	Routes      []string // the known routes; one that ends in a slash matches a whole subtree
 
-	// IsPrivate reports whether the configuration declares a module path private.
-	IsPrivate func(modulePath string) bool
+	// Private holds the module patterns that the configuration declares private.
+	Private *private.List
 
 	// IsUnlisted reports whether a module is private even though no configured pattern matches it.
 	// It may read from disk.
 	IsUnlisted func(modulePath string) bool
 
-	// Address returns the address of the client.
-	Address func(*http.Request) string
+	// Proxies are the load balancers that are trusted to report a client's address.
+	Proxies fairshare.Proxies
 
 	// Identify calls done with the client's name, possibly asynchronously. It must not block.
 	Identify func(r *http.Request, at time.Time, done func(client string))
@@ -105,7 +107,7 @@ func (l *Log) Handler(next http.Handler) http.Handler {
 // finish completes the line of an answered request, and queues it.
 func (l *Log) finish(ln *line, r *http.Request, start time.Time) {
 	ln.Seconds = float64(time.Since(start).Microseconds()) / 1e6
-	ln.Address = l.config.Address(r)
+	ln.Address = l.config.Proxies.Addr(r).String()
 
 	l.config.Identify(r, start, func(client string) {
 		ln.Client = client

@@ -14,15 +14,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/logqueue"
 )
 
 func testConfig() Config {
 	return Config{Routes: []string{"/", "/sumdb/", "/pkg/", "/signin/callback"}, Log: slog.New(slog.DiscardHandler),
 		Health:     new(logqueue.Health),
-		IsPrivate:  func(path string) bool { return strings.HasPrefix(strings.ToLower(path), "corp.example/") },
+		Private:    private.Refused("corp.example"),
 		IsUnlisted: func(path string) bool { return path == "old.example/m" },
-		Address:    func(*http.Request) string { return "192.0.2.7" },
 		Identify:   func(_ *http.Request, _ time.Time, done func(string)) { done("token ci") }}
 }
 
@@ -109,7 +109,7 @@ func TestRotation(t *testing.T) {
 			synctest.Wait()
 			var got line
 			b, _ := os.ReadFile(c.File)
-			want := line{Time: time.Now().UTC(), Client: "token ci", Address: "192.0.2.7", Method: "GET",
+			want := line{Time: time.Now().UTC(), Client: "token ci", Address: "192.0.2.1", Method: "GET",
 				Path: "/example.com/m/@v/v1.0.0.zip", Module: "example.com/m", Version: "v1.0.0", Class: "zip",
 				Status: 200, Outcome: "hit", Bytes: 5, ID: "id-1"}
 			if err := json.Unmarshal(b, &got); err != nil || got != want {

@@ -83,7 +83,7 @@ func (c *Config) describe(ln *line) {
 	switch {
 	case !ok:
 		ln.Path = c.routeOf(ln.Path)
-	case !c.ShowPrivate && (c.IsPrivate(mv.Path) || c.isInUnlisted(mv.Path)):
+	case !c.ShowPrivate && (c.Private.IsHidden(mv.Path) || c.isInUnlisted(mv.Path)):
 		ln.Path, ln.Module = privateName, privateName
 	default:
 		ln.Module, ln.Version = mv.Path, mv.Version

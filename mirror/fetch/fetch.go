@@ -191,7 +191,7 @@ func (f *Fetcher) gateConfig() gate.Config {
 		Replaces:   c.ForgetZip != nil,
 		Spreader:   c.Peers,
 		Prover:     c.Proofs,
-		Private:    c.Private.IsServed,
+		Private:    c.Private,
 		CheckSpace: c.CheckSpace,
 		Reserve:    f.Garbage.Reserve,
 		Stored:     func(d artifact.Digest, fromUpstream bool) { f.Syncer.Stored(d, fromUpstream) },

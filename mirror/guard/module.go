@@ -74,9 +74,7 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 			m.pinned = append(m.pinned, m.rules.Pinned(twin)...)
 		}
 
-		if g.config.Catalog != nil {
-			m.moduleEpoch = g.config.Catalog.ModuleEpoch(path)
-		}
+		m.moduleEpoch = g.config.Catalog.ModuleEpoch(path)
 	}
 	return m, err
 }

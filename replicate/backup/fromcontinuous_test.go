@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -53,7 +54,8 @@ func (v vault) ship() {
 		continuous.NewWriter(continuous.Config{
 			Cluster: continuous.Cluster{Replica: n, Sync: func(context.Context) error { return nil }},
 			Bucket:  v.Memory, Keep: 24 * time.Hour, Blobs: blobs,
-			CheckSpace: func(int64) error { return nil }, Log: slog.New(slog.DiscardHandler),
+			Space: disk.NewSpace("", nil, nil), // cannot be measured, so it is never full
+			Log:   slog.New(slog.DiscardHandler),
 		}).Run(ctx)
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
@@ -30,8 +31,7 @@ type Asker struct {
 	replica    Replica
 	level      func(context.Context) (replicate.Level, error)
 	noUpstream bool
-	missed     func(id string, err error) // reports that a peer did not answer
-	client     func(context.Context) string
+	missed     func(id string, err error)   // reports that a peer did not answer
 	isPrivate  func(modulePath string) bool // if nil, all modules are public
 	log        *slog.Logger
 
@@ -255,7 +255,7 @@ func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string,
 	ctx, cancel := a.owners.whileOwner(ctx, m, key)
 	defer cancel()
 
-	path += "?client=" + url.QueryEscape(a.client(ctx))
+	path += "?client=" + url.QueryEscape(fairshare.Client(ctx))
 	resp, err := a.link.Do(ctx, peer.Request{
 		Node:   m.ID,
 		Addr:   m.Address,

@@ -41,11 +41,6 @@ type Config struct {
 	Entry func(modulePath string) string
 	// Repository returns the repository of a private module, or "" if it has none.
 	Repository func(entry, modulePath string) string
-
-	// Client returns the name of the client that made a request, to be sent along when the request
-	// is delegated to another node. On that node, WithClient puts the client back into the context.
-	Client     func(context.Context) string
-	WithClient func(ctx context.Context, client string) context.Context
 }
 
 // Cluster coordinates this node with its peers. It is set up in four steps: [New],
@@ -137,7 +132,6 @@ func (c *Cluster) NewPeers(store Store) Peers {
 			level:      cfg.Replica.Levels.Level,
 			noUpstream: cfg.NoUpstream,
 			missed:     c.Table.Missed,
-			client:     cfg.Client,
 			isPrivate:  cfg.IsPrivate,
 			log:        cfg.Log,
 		},
@@ -160,7 +154,6 @@ func (c *Cluster) Serve(p Peers, m Mirror, dbs SumDBs, onBackupRead func()) {
 		mirror:       m,
 		sumDBs:       dbs,
 		isPrivate:    c.config.IsPrivate,
-		withClient:   c.config.WithClient,
 		onBackupRead: onBackupRead,
 	}
 	c.config.Link.Handle("GET /v1/status", AnswerStatus(c.Table, c.status.encoded))

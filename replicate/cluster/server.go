@@ -18,6 +18,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/replicate/peer"
 )
 
@@ -78,7 +79,6 @@ type server struct {
 	sumDBs       SumDBs
 	isPrivate    func(modulePath string) bool // if nil, all modules are public
 	onBackupRead func()
-	withClient   func(ctx context.Context, client string) context.Context
 }
 
 func (s *server) handle(l *peer.Link) {
@@ -117,7 +117,7 @@ func AnswerStatus(t *peer.Table, status func(context.Context) json.RawMessage) h
 // parameter.
 func (s *server) forClient(f func(r *http.Request) (any, error)) func(r *http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
-		return f(r.WithContext(s.withClient(r.Context(), r.URL.Query().Get("client"))))
+		return f(r.WithContext(fairshare.For(r.Context(), r.URL.Query().Get("client"))))
 	}
 }
 

@@ -14,11 +14,10 @@ func withAccessLog(n *Node) (http.Handler, error) {
 		return n.router, nil
 	}
 
-	proxies := n.config.Access.Proxies()
 	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Health: &n.logs.access,
-		IsPrivate:  n.modules.IsHidden,
+		Private:    n.modules,
 		IsUnlisted: func(path string) bool { return n.modules.Of(path) == nil && n.isPrivate(path) },
-		Address:    func(r *http.Request) string { return proxies.Addr(r).String() },
+		Proxies:    n.config.Access.Proxies(),
 		Identify:   n.ledger.Identify}
 	for _, route := range n.router.table {
 		c.Routes = append(c.Routes, route.Path())

@@ -27,10 +27,9 @@ type accounts struct {
 }
 
 func (n *Node) openAccounts() *accounts {
-	a, proxies := &accounts{n: n}, n.config.Access.Proxies()
+	a := &accounts{n: n}
 	a.Pages = account.New(account.Config{Site: n.site, Access: n.access, People: n.people,
-		Providers:    n.issuers.providers,
-		Confidential: func(r *http.Request) bool { return api.IsConfidential(r, proxies) }, Address: proxies.Addr,
+		Providers: n.issuers.providers, Proxies: n.config.Access.Proxies(),
 		Setup: a.setup, Ask: a.askPeers, Programs: account.Programs{Dir: n.config.ProgramDir}})
 	return a
 }

@@ -61,12 +61,12 @@ func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
 
 func newBackupWriter(n *storeLayer) *continuous.Writer {
 	return continuous.NewWriter(continuous.Config{
-		Cluster:    n.continuous(),
-		Open:       n.buckets.openOther,
-		Bucket:     n.bucket,
-		Keep:       n.config.Bucket.Keep,
-		Blobs:      n.store,
-		CheckSpace: n.disk.Err,
+		Cluster: n.continuous(),
+		Open:    n.buckets.openOther,
+		Bucket:  n.bucket,
+		Keep:    n.config.Bucket.Keep,
+		Blobs:   n.store,
+		Space:   n.disk,
 		Damaged: func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error) {
 			_ = n.later.mirror.Load().Fetcher().Syncer.Unreadable(ctx, m, k, why) // the next upload reports it again
 		},

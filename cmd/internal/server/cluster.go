@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api/edges"
-	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate"
@@ -80,8 +79,6 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 		IsPrivate:    n.modules.IsPrivate,
 		Entry:        n.entryOf,
 		Repository:   n.repository,
-		Client:       fairshare.Client,
-		WithClient:   fairshare.For,
 	})
 }
 

@@ -35,7 +35,7 @@ func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
 		IsOwner:  func() bool { return n.upstream != nil && len(n.cluster.Owners.Of("max-size").Ahead) == 0 },
 		Upstream: n.upstream,
 		Budget:   n.config.Limits.Zip,
-		Private:  n.modules.IsPrivate,
+		Private:  n.modules,
 		Log:      n.log,
 		Metrics:  n.metrics,
 	})

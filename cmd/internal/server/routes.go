@@ -31,11 +31,9 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
 	warmer := &warm.Handler{Get: m.Get, May: n.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
 
-	sync, audit := n.cluster.Raft.Sync, n.replica.Proposer.Audit
 	exports := &export.Server{Mirror: m, SumDBs: n.sumDBs, Catalog: n.replica.Catalog, Centre: n.centre,
-		IsPrivate: n.modules.IsPrivate, Sync: sync, Audit: audit}
-	bundles := &receive.Server{Databases: n.databases, Importer: versions, Site: n.adopter,
-		Sync: sync, Audits: n.replica.Catalog.Audits, Audit: audit}
+		Private: n.modules, Raft: n.cluster.Raft}
+	bundles := &receive.Server{Databases: n.databases, Importer: versions, Site: n.adopter, Raft: n.cluster.Raft}
 	imports := importer.NewServer(versions, bundles.Prove)
 
 	operator := operator{n}

@@ -38,6 +38,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
@@ -94,9 +95,10 @@ type Config struct {
 	Spreader  Spreader  // nil: there are no other nodes
 	Prover    Prover    // nil: Admit takes blobs of published versions only
 
-	// Private reports whether the cluster makes the records of a module itself. nil: never.
-	Private func(modulePath string) bool
-	// Sums is set if the upstream is a centre, which makes those records instead; see signed.go.
+	// Private lists the private modules. The cluster computes the checksums of those that it
+	// serves. If it is nil, all modules are public.
+	Private *private.List
+	// Sums is set if the upstream is a centre, which computes those checksums instead; see signed.go.
 	Sums Sums
 	// Replaces says that the caller handles [ErrOtherBytes], so such a zip raises no alarm.
 	Replaces bool

@@ -23,7 +23,7 @@ import (
 // login page. Invalid bytes are an artifact.ErrMalformed, because they contradict no sum.
 
 func (g *Gate) isPrivate(modulePath string) bool {
-	return g.config.Private != nil && g.config.Private(modulePath)
+	return g.config.Private.IsServed(modulePath)
 }
 
 var errEntryChanged = fmt.Errorf("the module's private entry changed during the fetch; try again: %w",

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/store/gate"
 )
@@ -47,7 +48,7 @@ type EvictorConfig struct {
 	IsOwner  func() bool                     // whether this node drops zips for the cluster now
 	Upstream gate.Upstream                   // used only while IsOwner reports true
 	Budget   time.Duration                   // time limit for the download of one zip
-	Private  func(modulePath string) bool
+	Private  *private.List
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer // may be nil
 }
@@ -235,7 +236,7 @@ func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 		}
 		total += z.Ref.Size
 
-		if z.Private || l.config.Private(z.Module.Path) {
+		if z.Private || l.config.Private.IsPrivate(z.Module.Path) {
 			continue
 		}
 		if z.Used.After(recent) || l.failed[z.Module].gone {

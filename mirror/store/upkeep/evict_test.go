@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 )
 
 // limited is a catalog and an upstream with the zips a, b, c and d, oldest first. Each has one byte, and two fit.
@@ -38,7 +39,7 @@ func newLimited(tb testing.TB) *limited {
 	}
 	var err error
 	s.Evictor, err = NewEvictor(EvictorConfig{MaxSize: 2, KeepRecent: time.Hour, Catalog: s, Upstream: s, Budget: time.Minute, Log: slog.New(slog.DiscardHandler),
-		Settle: func(context.Context) error { return s.noQuorum }, IsOwner: func() bool { return true }, Private: func(string) bool { return false }})
+		Settle: func(context.Context) error { return s.noQuorum }, IsOwner: func() bool { return true }, Private: new(private.List)})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -109,7 +110,7 @@ func TestLimit(t *testing.T) {
 		{"other bytes upstream", func(s *limited) { s.body["a"], s.body["b"] = "x", "bb" }, "ab", "abcd"},
 		{"only in a local clone", func(s *limited) { s.source = "direct" }, "abcd", "abcd"},
 		{"private record", func(s *limited) { s.zips["a"].Private = true }, "ad", "bc"},
-		{"private entry", func(s *limited) { s.config.Private = func(p string) bool { return p == "a" } }, "ad", "bc"},
+		{"private entry", func(s *limited) { s.config.Private = private.Refused("a") }, "ad", "bc"},
 		{"outage", func(s *limited) { s.upstream["a"], s.upstream["b"] = artifact.ErrUnavailable, artifact.ErrPolicy }, "abcd", "ab"},
 		{"one download always fails", func(s *limited) { s.upstream["a"] = artifact.ErrUnavailable }, "ad", "abc"},
 		{"no quorum", func(s *limited) { s.noQuorum = artifact.ErrNoQuorum }, "abcd", ""},

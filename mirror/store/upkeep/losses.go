@@ -164,8 +164,8 @@ type Health struct {
 }
 
 // Health returns a summary of the damaged blobs.
-func (kp *Syncer) Health() Health {
-	ls := kp.losses
+func (sy *Syncer) Health() Health {
+	ls := sy.losses
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 

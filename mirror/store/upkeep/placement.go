@@ -26,19 +26,19 @@ func (p Placement) Wants(seq int64, k artifact.Kind) bool {
 
 // Placement returns the current placement. A new placement that requires more zips becomes visible
 // here before the Syncer starts looking for those zips.
-func (kp *Syncer) Placement() Placement {
-	kp.puller.mu.Lock()
-	defer kp.puller.mu.Unlock()
-	return kp.puller.placed
+func (sy *Syncer) Placement() Placement {
+	sy.puller.mu.Lock()
+	defer sy.puller.mu.Unlock()
+	return sy.puller.placed
 }
 
 // Wants reports whether the node must store the given artifact of a published version.
-func (kp *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind) bool {
-	if kp.config.Catalog == nil {
+func (sy *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind) bool {
+	if sy.config.Catalog == nil {
 		return true
 	}
-	seq, err := kp.config.Catalog.SeqOf(ctx, mv)
-	return err == nil && kp.Placement().Wants(seq, k)
+	seq, err := sy.config.Catalog.SeqOf(ctx, mv)
+	return err == nil && sy.Placement().Wants(seq, k)
 }
 
 // placeRetry is the wait after the placement could not be read.

@@ -31,44 +31,44 @@ var ErrMissing = fmt.Errorf("published, but its bytes are missing here: %w", art
 
 // Unreadable handles a failed read of a blob. If the blob is damaged, it quarantines the file and
 // schedules a repair. An error means that the file was not moved.
-func (kp *Syncer) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, why error) error {
+func (sy *Syncer) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, why error) error {
 	d := man.Ref(kind).Digest
 	// Note the puller's position before looking at the blob. If the puller had not reached the
 	// blob's change yet, a missing file is expected and is not a loss.
-	before := kp.puller.seen()
-	damage, err := kp.Condemn(ctx, d, ByRead, why)
-	if damage == store.Missing && kp.wasHere(ctx, man.Module, kind, d, before) && !kp.isDropped(ctx, man, kind) {
-		kp.lost(d, &loss{damage: damage, by: ByRead, reason: why.Error(), module: man.Module, kind: kind})
+	before := sy.puller.seen()
+	damage, err := sy.Condemn(ctx, d, ByRead, why)
+	if damage == store.Missing && sy.wasHere(ctx, man.Module, kind, d, before) && !sy.isDropped(ctx, man, kind) {
+		sy.lost(d, &loss{damage: damage, by: ByRead, reason: why.Error(), module: man.Module, kind: kind})
 	}
 	return err
 }
 
 // foundByScrub quarantines a damaged blob. If the store cannot write, it only logs the loss.
-func (kp *Syncer) foundByScrub(ctx context.Context, d artifact.Digest, why error) error {
-	_, err := kp.Condemn(ctx, d, ByScrub, why)
-	if kp.config.Store.Err() != nil {
+func (sy *Syncer) foundByScrub(ctx context.Context, d artifact.Digest, why error) error {
+	_, err := sy.Condemn(ctx, d, ByScrub, why)
+	if sy.config.Store.Err() != nil {
 		return nil
 	}
 	return err
 }
 
 // checkChange checks that the blobs of one change are stored, and records those that are lost.
-func (kp *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
+func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
-		err := kp.config.Store.CheckEntry(ref)
+		err := sy.config.Store.CheckEntry(ref)
 		if err == nil {
-			err = kp.config.Gate.Genuine(ctx, c.Manifest, k)
+			err = sy.config.Gate.Genuine(ctx, c.Manifest, k)
 		}
 
 		switch {
 		case err == nil:
 			continue
 		case errors.Is(err, artifact.ErrDamaged):
-			err = kp.foundByScrub(ctx, ref.Digest, err)
-		case errors.Is(err, fs.ErrNotExist) && (!kp.Placement().Wants(c.Seq, k) || kp.isDropped(ctx, c.Manifest, k)):
+			err = sy.foundByScrub(ctx, ref.Digest, err)
+		case errors.Is(err, fs.ErrNotExist) && (!sy.Placement().Wants(c.Seq, k) || sy.isDropped(ctx, c.Manifest, k)):
 			continue
-		case errors.Is(err, fs.ErrNotExist) && c.Seq < kp.puller.seen() && kp.isNewLoss(ref): // it was stored before
-			err = kp.lostAt(ctx, c, k, ref, ByScrub)
+		case errors.Is(err, fs.ErrNotExist) && c.Seq < sy.puller.seen() && sy.isNewLoss(ref): // it was stored before
+			err = sy.lostAt(ctx, c, k, ref, ByScrub)
 		default:
 			continue
 		}
@@ -85,28 +85,28 @@ const spotEvery = 30 * time.Second
 // spotCheck periodically checks that a random zip exists, and starts a scrub early if it does not.
 // This catches a cleanup in the wrong directory, which deletes many blobs while the next scrub may
 // be weeks away. It runs until ctx is cancelled.
-func (kp *Syncer) spotCheck(ctx context.Context) {
-	for kp.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotEvery) {
-		stored := kp.Progress().Watermark
-		if stored <= 0 || kp.config.Store.Err() != nil {
+func (sy *Syncer) spotCheck(ctx context.Context) {
+	for sy.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotEvery) {
+		stored := sy.Progress().Watermark
+		if stored <= 0 || sy.config.Store.Err() != nil {
 			continue
 		}
-		if kp.isNextZipGone(ctx, stored) && kp.scrub.Status().Asked.IsZero() {
-			kp.scrub.Start(kp.config.Scrub.Limit)
+		if sy.isNextZipGone(ctx, stored) && sy.scrub.Status().Asked.IsZero() {
+			sy.scrub.Start(sy.config.Scrub.Limit)
 		}
 	}
 }
 
 // isNextZipGone picks a random position in the catalog, before the given sequence number. It
 // reports whether the first zip from there on is lost.
-func (kp *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
-	for c, err := range kp.config.Catalog.Changes(ctx, rand.N(end)) {
+func (sy *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
+	for c, err := range sy.config.Catalog.Changes(ctx, rand.N(end)) {
 		if err != nil || c.Seq >= end {
 			break
 		}
 		if zip := c.Manifest.Zip; !zip.IsZero() {
-			isWanted := kp.Placement().Wants(c.Seq, artifact.Zip)
-			return isWanted && kp.isNewLoss(zip) && !kp.isDropped(ctx, c.Manifest, artifact.Zip)
+			isWanted := sy.Placement().Wants(c.Seq, artifact.Zip)
+			return isWanted && sy.isNewLoss(zip) && !sy.isDropped(ctx, c.Manifest, artifact.Zip)
 		}
 	}
 	return false
@@ -114,70 +114,70 @@ func (kp *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
 
 // isNewLoss reports whether a blob is missing although no pull or repair is in progress. It checks
 // the store last, so that a pull that has just finished is not mistaken for a loss.
-func (kp *Syncer) isNewLoss(ref artifact.Ref) bool {
-	known := kp.losses.has(ref.Digest)
-	return !known && !kp.puller.lacking(ref.Digest) && errors.Is(kp.config.Store.CheckEntry(ref), fs.ErrNotExist)
+func (sy *Syncer) isNewLoss(ref artifact.Ref) bool {
+	known := sy.losses.has(ref.Digest)
+	return !known && !sy.puller.lacking(ref.Digest) && errors.Is(sy.config.Store.CheckEntry(ref), fs.ErrNotExist)
 }
 
 // isDropped reports whether a blob has been dropped from the catalog since the manifest was read,
 // in which case it is expected to be missing.
-func (kp *Syncer) isDropped(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
-	now, err := kp.config.Manifest(ctx, man.Module)
+func (sy *Syncer) isDropped(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
+	now, err := sy.config.Manifest(ctx, man.Module)
 	return err == nil && now.Ref(k) != man.Ref(k)
 }
 
 // wasHere reports whether a blob that is now missing was in the store when the puller read its
 // change.
-func (kp *Syncer) wasHere(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest, before int64) bool {
-	if before == 0 || kp.puller.lacking(d) {
+func (sy *Syncer) wasHere(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest, before int64) bool {
+	if before == 0 || sy.puller.lacking(d) {
 		return false
 	}
-	seq, err := kp.config.Catalog.SeqOf(ctx, mv)
+	seq, err := sy.config.Catalog.SeqOf(ctx, mv)
 	// Ignore Placement.Except: the cache may have dropped the zip before it was listed there.
-	return err == nil && seq < before && Placement{Elsewhere: kp.Placement().Elsewhere}.Wants(seq, k)
+	return err == nil && seq < before && Placement{Elsewhere: sy.Placement().Elsewhere}.Wants(seq, k)
 }
 
 // Condemn reads a blob again, and moves it into quarantine if it is damaged. An error means that
 // the blob is still in its place.
-func (kp *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why error) (store.Damage, error) {
-	damage, err := kp.config.Store.Condemn(ctx, d, artifact.Truncate(why.Error(), maxWhy))
+func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why error) (store.Damage, error) {
+	damage, err := sy.config.Store.Condemn(ctx, d, artifact.Truncate(why.Error(), maxWhy))
 	switch {
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return damage, err
 	case damage == store.Intact && errors.Is(why, ErrMissing): // the blob was pulled in the meantime
 	case damage == store.Intact && err == nil:
-		kp.log.Warn("a read of a stored blob failed, but a second read found it intact", "digest", d, "err", why)
+		sy.log.Warn("a read of a stored blob failed, but a second read found it intact", "digest", d, "err", why)
 	case damage == store.WrongBytes || damage == store.Unreadable:
-		kp.lost(d, &loss{damage: damage, by: by, reason: why.Error()})
+		sy.lost(d, &loss{damage: damage, by: by, reason: why.Error()})
 	}
 
 	if err != nil {
-		kp.log.Error("a damaged blob cannot be moved into quarantine", "digest", d, "err", err)
+		sy.log.Error("a damaged blob cannot be moved into quarantine", "digest", d, "err", err)
 	}
 	return damage, err
 }
 
 // lost records a loss, and queues the blob for [Syncer.locate].
-func (kp *Syncer) lost(d artifact.Digest, l *loss) {
-	if kp.losses.add(d, l) {
-		kp.reportLoss(d, l)
+func (sy *Syncer) lost(d artifact.Digest, l *loss) {
+	if sy.losses.add(d, l) {
+		sy.reportLoss(d, l)
 	}
-	kp.losses.seek(d)
+	sy.losses.seek(d)
 }
 
 // overflowed returns the lost blobs that the puller does not know about. The result is empty unless
 // [losses.seek] has found its channel full since the last call.
-func (kp *Syncer) overflowed() map[artifact.Digest]bool {
+func (sy *Syncer) overflowed() map[artifact.Digest]bool {
 	wanted := map[artifact.Digest]bool{}
-	kp.losses.mu.Lock()
-	defer kp.losses.mu.Unlock()
-	if !kp.losses.more {
+	sy.losses.mu.Lock()
+	defer sy.losses.mu.Unlock()
+	if !sy.losses.more {
 		return wanted
 	}
 
-	kp.losses.more = false
-	for d := range kp.losses.open {
-		if !kp.puller.lacking(d) {
+	sy.losses.more = false
+	for d := range sy.losses.open {
+		if !sy.puller.lacking(d) {
 			wanted[d] = true
 		}
 	}
@@ -185,8 +185,8 @@ func (kp *Syncer) overflowed() map[artifact.Digest]bool {
 }
 
 // lostAt records a lost blob whose change is known, and waits until the puller accepts it.
-func (kp *Syncer) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref, by Finder) error {
-	for kp.puller.full() {
+func (sy *Syncer) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref, by Finder) error {
+	for sy.puller.full() {
 		if !artifact.Sleep(ctx, rescan) {
 			return context.Cause(ctx)
 		}
@@ -194,52 +194,52 @@ func (kp *Syncer) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind
 
 	why := fmt.Sprintf("%s %s is published, but its blob is missing on this node", c.Manifest.Module, k)
 	l := &loss{damage: store.Missing, by: by, reason: why, module: c.Manifest.Module, kind: k}
-	if kp.losses.add(ref.Digest, l) {
-		kp.reportLoss(ref.Digest, l)
+	if sy.losses.add(ref.Digest, l) {
+		sy.reportLoss(ref.Digest, l)
 	}
 
-	kp.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
+	sy.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
 	return nil
 }
 
 // reportLoss counts and logs a loss.
-func (kp *Syncer) reportLoss(d artifact.Digest, l *loss) {
-	kp.losses.count(l)
+func (sy *Syncer) reportLoss(d artifact.Digest, l *loss) {
+	sy.losses.count(l)
 	if l.by == ByScrub {
-		kp.scrub.Found()
+		sy.scrub.Found()
 	}
 
-	kp.losses.mu.Lock()
+	sy.losses.mu.Lock()
 	e := gate.Event{What: gate.Damaged, Module: l.module, Kind: l.kind} // both may still be unknown
-	kp.losses.mu.Unlock()
-	kp.config.Reporter.Happened(e, errors.New(l.reason))
+	sy.losses.mu.Unlock()
+	sy.config.Reporter.Happened(e, errors.New(l.reason))
 
-	if !kp.losses.lossLog.Allow() {
+	if !sy.losses.lossLog.Allow() {
 		return
 	}
-	kp.log.Error("a stored blob is damaged: look at the disk; the right bytes are fetched from another node or the upstream",
+	sy.log.Error("a stored blob is damaged: look at the disk; the right bytes are fetched from another node or the upstream",
 		"digest", d, "damage", l.damage, "by", finderNames[l.by], "err", l.reason)
 }
 
 // forgetLoss forgets a lost blob that no manifest references.
-func (kp *Syncer) forgetLoss(d artifact.Digest) {
-	kp.losses.mu.Lock()
-	delete(kp.losses.open, d)
-	kp.losses.mu.Unlock()
-	if err := kp.config.Store.MarkUnneeded(d); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		kp.log.Warn("cannot mark a damaged blob as unreferenced", "digest", d, "err", err)
+func (sy *Syncer) forgetLoss(d artifact.Digest) {
+	sy.losses.mu.Lock()
+	delete(sy.losses.open, d)
+	sy.losses.mu.Unlock()
+	if err := sy.config.Store.MarkUnneeded(d); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		sy.log.Warn("cannot mark a damaged blob as unreferenced", "digest", d, "err", err)
 	}
 }
 
 // Stored marks a blob as repaired if it was lost. The second argument reports whether the new copy
 // came from the upstream.
-func (kp *Syncer) Stored(d artifact.Digest, up bool) {
+func (sy *Syncer) Stored(d artifact.Digest, up bool) {
 	from := fromNode
 	if up {
 		from = fromUpstream
 	}
 
-	ls := kp.losses
+	ls := sy.losses
 	ls.mu.Lock()
 	l := ls.open[d]
 	if l == nil {
@@ -251,16 +251,16 @@ func (kp *Syncer) Stored(d artifact.Digest, up bool) {
 	ls.mu.Unlock()
 
 	e := gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from}
-	kp.config.Reporter.Happened(e, nil)
-	kp.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version,
+	sy.config.Reporter.Happened(e, nil)
+	sy.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version,
 		"kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
 }
 
 // resume schedules the repairs that were still unfinished when the previous process stopped.
-func (kp *Syncer) resume() {
-	list, err := kp.config.Store.Damaged()
+func (sy *Syncer) resume() {
+	list, err := sy.config.Store.Damaged()
 	if err != nil {
-		kp.log.Warn("cannot read the list of damaged blobs", "err", err)
+		sy.log.Warn("cannot read the list of damaged blobs", "err", err)
 	}
 
 	for _, about := range list {
@@ -269,12 +269,12 @@ func (kp *Syncer) resume() {
 			continue
 		}
 
-		if kp.losses.lossLog.Allow() {
-			kp.log.Warn("a blob that was found damaged before is not repaired yet",
+		if sy.losses.lossLog.Allow() {
+			sy.log.Warn("a blob that was found damaged before is not repaired yet",
 				"digest", d, "damage", about.Damage, "since", about.Time, "err", about.Reason)
 		}
-		kp.losses.add(d, &loss{damage: about.Damage, by: ByStart, reason: about.Reason})
-		kp.losses.seek(d)
+		sy.losses.add(d, &loss{damage: about.Damage, by: ByStart, reason: about.Reason})
+		sy.losses.seek(d)
 	}
 }
 
@@ -284,49 +284,49 @@ const locateRest = time.Minute
 
 // locate finds the versions of lost blobs in the catalog, and hands the blobs to the puller, until
 // ctx is done.
-func (kp *Syncer) locate(ctx context.Context) {
+func (sy *Syncer) locate(ctx context.Context) {
 	for {
-		wanted := kp.overflowed()
+		wanted := sy.overflowed()
 		if len(wanted) == 0 {
 			select {
-			case d := <-kp.losses.ask:
+			case d := <-sy.losses.ask:
 				wanted[d] = true
 			case <-ctx.Done():
 				return
 			}
 		}
 
-		for range cap(kp.losses.ask) {
+		for range cap(sy.losses.ask) {
 			select {
-			case d := <-kp.losses.ask:
+			case d := <-sy.losses.ask:
 				wanted[d] = true
 			default:
 			}
 		}
 
 		begin := time.Now()
-		kp.locateAll(ctx, wanted)
+		sy.locateAll(ctx, wanted)
 		if !artifact.Sleep(ctx, min(9*time.Since(begin), locateRest)) {
 			return
 		}
 	}
 }
 
-func (kp *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool) {
+func (sy *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool) {
 	whole := true
-	for c, err := range kp.config.Catalog.Changes(ctx, 0) {
+	for c, err := range sy.config.Catalog.Changes(ctx, 0) {
 		if err != nil { // one row may be damaged; continue with the others
 			whole = false
 			continue
 		}
 
 		for k, ref := range blobsOf(c.Manifest) {
-			if !wanted[ref.Digest] || kp.config.Gate.IsKnownForgery(c.Manifest, k) {
+			if !wanted[ref.Digest] || sy.config.Gate.IsKnownForgery(c.Manifest, k) {
 				continue
 			}
 			delete(wanted, ref.Digest)
-			if kp.losses.located(ref.Digest, c.Manifest.Module, k) {
-				kp.puller.want(ctx,
+			if sy.losses.located(ref.Digest, c.Manifest.Module, k) {
+				sy.puller.want(ctx,
 					&missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
 			}
 		}
@@ -338,13 +338,13 @@ func (kp *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool
 	if !whole || ctx.Err() != nil {
 		// Do not forget the remaining blobs, because an unread row may refer to them.
 		for d := range wanted {
-			kp.losses.tried(d, time.Time{}, fmt.Errorf("cannot find its version, because a part of the catalog is unreadable: %w", artifact.ErrUnavailable))
+			sy.losses.tried(d, time.Time{}, fmt.Errorf("cannot find its version, because a part of the catalog is unreadable: %w", artifact.ErrUnavailable))
 		}
 		return
 	}
 
 	for d := range wanted {
-		kp.forgetLoss(d)
+		sy.forgetLoss(d)
 	}
 }
 
@@ -361,15 +361,15 @@ func blobsOf(man artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
 
 // Forged reports that a published blob does not match its checksum record. The blob then counts as
 // missing, which moves [Progress.Watermark] back to its change.
-func (kp *Syncer) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
+func (sy *Syncer) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
 	// If the puller has not read any changes yet, there is nothing to move back. It will detect the
 	// forgery itself when it scans the catalog.
-	if kp.puller.seen() == 0 {
+	if sy.puller.seen() == 0 {
 		return nil
 	}
-	seq, err := kp.config.Catalog.SeqOf(ctx, man.Module)
+	seq, err := sy.config.Catalog.SeqOf(ctx, man.Module)
 	if err == nil {
-		kp.puller.want(ctx, &missing{seq: seq, module: man.Module, kind: kind, ref: man.Ref(kind), since: time.Now()})
+		sy.puller.want(ctx, &missing{seq: seq, module: man.Module, kind: kind, ref: man.Ref(kind), since: time.Now()})
 	}
 	return err
 }

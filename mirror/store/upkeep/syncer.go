@@ -62,59 +62,59 @@ type Syncer struct {
 
 // NewSyncer returns a Syncer. It starts no goroutines.
 func NewSyncer(c SyncerConfig) (*Syncer, error) {
-	kp := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
-	kp.puller.syncer = kp
-	kp.puller.found = make(chan *missing)
+	sy := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
+	sy.puller.syncer = sy
+	sy.puller.found = make(chan *missing)
 
 	s := c.Scrub
 	s.Store, s.Changes = c.Store, c.Catalog
 	s.Node = c.Node
 	s.Log, s.Metrics = c.Log, c.Metrics
-	s.Named, s.Damaged = kp.checkChange, kp.foundByScrub
+	s.Named, s.Damaged = sy.checkChange, sy.foundByScrub
 	var err error
-	if kp.scrub, err = NewScrubber(s); err != nil {
+	if sy.scrub, err = NewScrubber(s); err != nil {
 		return nil, err
 	}
 
-	return kp, kp.losses.metrics().Register(c.Metrics)
+	return sy, sy.losses.metrics().Register(c.Metrics)
 }
 
 // Run pulls and repairs blobs until ctx is done. Call it once.
-func (kp *Syncer) Run(ctx context.Context) error {
-	if kp.config.Catalog == nil {
+func (sy *Syncer) Run(ctx context.Context) error {
+	if sy.config.Catalog == nil {
 		return errors.New("pull missing blobs: there is no catalog")
 	}
 
-	p := &kp.puller
+	p := &sy.puller
 	p.ended = make(chan pulled, Pulls+bulkPulls)
 	p.load()
 	// Save the cursor immediately. If SyncerConfig.Origin has changed, that must be on disk before
 	// the node relies on the new origin to skip or evict a zip.
 	p.save(true)
-	kp.resume()
+	sy.resume()
 
 	var others sync.WaitGroup
-	others.Go(func() { kp.locate(ctx) })
-	others.Go(func() { kp.unproven.Run(ctx) }) // may take minutes, and must not delay Progress
-	others.Go(func() { kp.spotCheck(ctx) })
+	others.Go(func() { sy.locate(ctx) })
+	others.Go(func() { sy.unproven.Run(ctx) }) // may take minutes, and must not delay Progress
+	others.Go(func() { sy.spotCheck(ctx) })
 	p.run(ctx)
 	others.Wait()
 	return nil
 }
 
 // Progress returns the puller's progress. It is zero before Run has read its cursor.
-func (kp *Syncer) Progress() Progress {
-	kp.puller.mu.Lock()
-	defer kp.puller.mu.Unlock()
-	return kp.puller.progress
+func (sy *Syncer) Progress() Progress {
+	sy.puller.mu.Lock()
+	defer sy.puller.mu.Unlock()
+	return sy.puller.progress
 }
 
 // Scrubber returns the Syncer's Scrubber, which the caller must run.
-func (kp *Syncer) Scrubber() *Scrubber { return kp.scrub }
+func (sy *Syncer) Scrubber() *Scrubber { return sy.scrub }
 
 // Unproven returns the checker for the unproven/ directory, which [Syncer.Run] starts. It is
 // exported for tests.
-func (kp *Syncer) Unproven() *Unproven { return kp.unproven }
+func (sy *Syncer) Unproven() *Unproven { return sy.unproven }
 
 // ScrubReport combines the state of the scrub and of the repairs.
 type ScrubReport struct {
@@ -123,4 +123,4 @@ type ScrubReport struct {
 }
 
 // Report returns the current ScrubReport.
-func (kp *Syncer) Report() ScrubReport { return ScrubReport{kp.scrub.Status(), kp.Health()} }
+func (sy *Syncer) Report() ScrubReport { return ScrubReport{sy.scrub.Status(), sy.Health()} }

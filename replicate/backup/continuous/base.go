@@ -132,7 +132,7 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 	dir, store := w.config.Blobs.Dir(), w.config.Bucket
 	info, err := os.Stat(catalog.Path(dir))
 	if err == nil {
-		err = w.config.CheckSpace(info.Size() / 2) // compression saves about half
+		err = w.config.Space.Err(info.Size() / 2) // compression saves about half
 	}
 	if err != nil {
 		return b, fmt.Errorf("copy the catalog: %w", err)

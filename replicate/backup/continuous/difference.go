@@ -65,7 +65,7 @@ func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 	c := w.config
 	d := Difference{Bucket: c.Bucket.String(), Owner: t.owner}
 	if t.intact != nil {
-		if err := c.CheckSpace(t.intact.Base.Size); err != nil {
+		if err := c.Space.Err(t.intact.Base.Size); err != nil {
 			return d, fmt.Errorf("compare the catalog with that in the bucket: %w", err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -98,7 +99,8 @@ func (s *site) cluster() Cluster {
 func (s *site) start() {
 	s.crash()
 	w := NewWriter(Config{Cluster: s.cluster(), Bucket: s.bucket, Open: s.open, Keep: s.keep, Blobs: s.blobs,
-		CheckSpace: func(int64) error { return nil }, Damaged: s.repair, Log: slog.New(slog.DiscardHandler)})
+		Space:   disk.NewSpace("", nil, nil), // cannot be measured, so it is never full
+		Damaged: s.repair, Log: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); w.Run(ctx) }()

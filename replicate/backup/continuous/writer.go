@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
@@ -17,11 +18,11 @@ import (
 // Config configures a [Writer]. All fields are required.
 type Config struct {
 	Cluster
-	Bucket     bucket.Store
-	Open       Opener
-	Keep       time.Duration // how far back a restore can go
-	Blobs      *store.Store  // its directory also has the tiles and the temporary copy of a base
-	CheckSpace func(need int64) error
+	Bucket bucket.Store
+	Open   Opener
+	Keep   time.Duration // how far back a restore can go
+	Blobs  *store.Store  // its directory also has the tiles and the temporary copy of a base
+	Space  *disk.Space
 	// Damaged tells the node to repair its copy of a blob.
 	Damaged func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error)
 	Log     *slog.Logger

@@ -32,16 +32,16 @@ const erasureWait = 15 * time.Second
 // AwaitErasure waits until the leader has erased the zips of removed versions. It only reads, and
 // works on every node. The result is nil if the versions never had a zip. An error means that the
 // erasure or its check is incomplete.
-func (t *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version) (*Erasure, error) {
+func (mt *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version) (*Erasure, error) {
 	ctx, cancel := context.WithTimeout(ctx, erasureWait)
 	defer cancel()
-	if err := t.config.Sync(ctx); err != nil {
+	if err := mt.config.Sync(ctx); err != nil {
 		return nil, fmt.Errorf("cannot check the erasure in the bucket; repeat this command: %w", err)
 	}
 
 	var zips []artifact.Digest
-	e := &Erasure{Bucket: t.config.Bucket.String()}
-	for z, err := range t.config.Replica.Retention.Dropped(ctx) {
+	e := &Erasure{Bucket: mt.config.Bucket.String()}
+	for z, err := range mt.config.Replica.Retention.Dropped(ctx) {
 		if err != nil {
 			return nil, err
 		}
@@ -55,7 +55,7 @@ func (t *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version)
 	}
 
 	for _, name := range e.Objects {
-		if err := t.awaitGone(ctx, name); err != nil {
+		if err := mt.awaitGone(ctx, name); err != nil {
 			return e, fmt.Errorf("the zip is not erased in %s yet (%v); the leader keeps trying: "+
 				"see modmirror cluster status, and repeat this command to check", e.Bucket, err)
 		}
@@ -63,7 +63,7 @@ func (t *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version)
 	e.Erased = true
 
 	for _, d := range zips {
-		if err := t.findRemains(ctx, d, e); err != nil {
+		if err := mt.findRemains(ctx, d, e); err != nil {
 			return e, fmt.Errorf("cannot tell whether %s keeps other copies or object versions of the zip: %w",
 				e.Bucket, err)
 		}
@@ -71,9 +71,9 @@ func (t *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version)
 	return e, nil
 }
 
-func (t *Maintainer) awaitGone(ctx context.Context, name string) error {
+func (mt *Maintainer) awaitGone(ctx context.Context, name string) error {
 	for {
-		found, err := t.exists(ctx, name)
+		found, err := mt.exists(ctx, name)
 		if !found && err == nil {
 			return nil
 		}
@@ -84,19 +84,19 @@ func (t *Maintainer) awaitGone(ctx context.Context, name string) error {
 }
 
 // findRemains adds the trash copy and the object versions of an erased zip to e.
-func (t *Maintainer) findRemains(ctx context.Context, d artifact.Digest, e *Erasure) error {
+func (mt *Maintainer) findRemains(ctx context.Context, d artifact.Digest, e *Erasure) error {
 	versions := 0
-	switch o, err := t.config.Bucket.Stat(ctx, trashName(d)); {
+	switch o, err := mt.config.Bucket.Stat(ctx, trashName(d)); {
 	case err == nil:
 		versions-- // the current object is not an old version
 		e.Trash = append(e.Trash, o.Name)
-		e.Until = o.Written.Add(t.config.TrashKeep).UTC()
+		e.Until = o.Written.Add(mt.config.TrashKeep).UTC()
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 
 	for _, name := range []string{bucket.BlobName(d), trashName(d)} {
-		n, err := t.config.Bucket.Versions(ctx, name)
+		n, err := mt.config.Bucket.Versions(ctx, name)
 		if errors.Is(err, errors.ErrUnsupported) {
 			e.Unknown = true
 			return nil

@@ -75,11 +75,11 @@ func (e *eraser) watchLosses(ctx context.Context) {
 
 // isObjectFault reports whether a request has failed because of its object, such as a locked or
 // archived one. That must not stop the work on the others.
-func (t *Maintainer) isObjectFault(ctx context.Context, err error) bool {
+func (mt *Maintainer) isObjectFault(ctx context.Context, err error) bool {
 	if errors.Is(err, errInterrupted) || isNotOwner(err) {
 		return false
 	}
-	return errors.Is(err, errKept) || continuous.Answers(ctx, t.config.Bucket)
+	return errors.Is(err, errKept) || continuous.Answers(ctx, mt.config.Bucket)
 }
 
 func (e *eraser) nextLook() time.Duration {

@@ -36,8 +36,8 @@ func digestOf(name string, nameOf func(artifact.Digest) string) (d artifact.Dige
 }
 
 // exists reports whether the bucket has an object.
-func (t *Maintainer) exists(ctx context.Context, name string) (bool, error) {
-	_, err := t.config.Bucket.Stat(ctx, name)
+func (mt *Maintainer) exists(ctx context.Context, name string) (bool, error) {
+	_, err := mt.config.Bucket.Stat(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -45,8 +45,8 @@ func (t *Maintainer) exists(ctx context.Context, name string) (bool, error) {
 }
 
 // read copies an object to w, and returns its digest and size.
-func (t *Maintainer) read(ctx context.Context, name string, w io.Writer) (artifact.Ref, error) {
-	r, _, err := t.config.Bucket.Get(ctx, name)
+func (mt *Maintainer) read(ctx context.Context, name string, w io.Writer) (artifact.Ref, error) {
+	r, _, err := mt.config.Bucket.Get(ctx, name)
 	if err != nil {
 		return artifact.Ref{}, err
 	}
@@ -58,10 +58,10 @@ func (t *Maintainer) read(ctx context.Context, name string, w io.Writer) (artifa
 }
 
 // verify returns an error for which isLost is true if an object is missing or has another digest.
-func (t *Maintainer) verify(ctx context.Context, name string, want artifact.Digest) error {
-	got, err := t.read(ctx, name, io.Discard)
+func (mt *Maintainer) verify(ctx context.Context, name string, want artifact.Digest) error {
+	got, err := mt.read(ctx, name, io.Discard)
 	if err == nil && got.Digest != want {
-		err = fmt.Errorf("%s/%s has other bytes than were written: %w", t.config.Bucket, name, artifact.ErrDamaged)
+		err = fmt.Errorf("%s/%s has other bytes than were written: %w", mt.config.Bucket, name, artifact.ErrDamaged)
 	}
 	return err
 }
@@ -72,43 +72,43 @@ func isLost(err error) bool {
 
 // copy copies an object that should have the digest d, and reads the copy back. A damaged object is
 // copied too, but only if a second read returns the same bytes.
-func (t *Maintainer) copy(ctx context.Context, from, to string, d artifact.Digest) error {
-	f, err := os.CreateTemp(t.config.TempDir, "bucket-copy-")
+func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Digest) error {
+	f, err := os.CreateTemp(mt.config.TempDir, "bucket-copy-")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
 
-	got, err := t.read(ctx, from, f)
+	got, err := mt.read(ctx, from, f)
 	if err == nil && got.Digest != d {
-		err = t.verify(ctx, from, got.Digest)
+		err = mt.verify(ctx, from, got.Digest)
 	}
 	if err != nil {
 		return err
 	}
 
-	if err := t.config.Bucket.Put(ctx, to, io.NewSectionReader(f, 0, got.Size), got.Size); err != nil {
+	if err := mt.config.Bucket.Put(ctx, to, io.NewSectionReader(f, 0, got.Size), got.Size); err != nil {
 		return err
 	}
-	return t.verify(ctx, to, got.Digest)
+	return mt.verify(ctx, to, got.Digest)
 }
 
 // errKept means that an object exists after a successful delete.
 var errKept = errors.New("the bucket reported the delete as done, and still has the object")
 
 // delete deletes an object if this cluster owns the prefix, and checks that it is gone.
-func (t *Maintainer) delete(ctx context.Context, name string) error {
-	if err := t.checkOwner(ctx); err != nil {
+func (mt *Maintainer) delete(ctx context.Context, name string) error {
+	if err := mt.checkOwner(ctx); err != nil {
 		return err
 	}
-	if err := t.config.Bucket.Delete(ctx, name); err != nil {
+	if err := mt.config.Bucket.Delete(ctx, name); err != nil {
 		return err
 	}
 
-	found, err := t.exists(ctx, name)
+	found, err := mt.exists(ctx, name)
 	if found {
-		return fmt.Errorf("%s/%s: %w; check its retention and permissions", t.config.Bucket, name, errKept)
+		return fmt.Errorf("%s/%s: %w; check its retention and permissions", mt.config.Bucket, name, errKept)
 	}
 	return err
 }
@@ -123,8 +123,8 @@ type state struct {
 	Sample  int64     `json:"sample,omitzero"` // the next sample begins at this seq
 }
 
-func (t *Maintainer) load(ctx context.Context, name string) (s state, err error) {
-	r, _, err := t.config.Bucket.Get(ctx, name)
+func (mt *Maintainer) load(ctx context.Context, name string) (s state, err error) {
+	r, _, err := mt.config.Bucket.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	} else if err != nil {
@@ -136,21 +136,21 @@ func (t *Maintainer) load(ctx context.Context, name string) (s state, err error)
 	if err != nil {
 		return state{}, err
 	}
-	if json.Unmarshal(data, &s) != nil || s.Format != 1 || s.Cluster != t.config.Replica.Cluster() {
+	if json.Unmarshal(data, &s) != nil || s.Format != 1 || s.Cluster != mt.config.Replica.Cluster() {
 		return state{}, nil
 	}
 	return s, nil
 }
 
-func (t *Maintainer) save(ctx context.Context, name string, s state) error {
-	s.Format, s.Cluster = 1, t.config.Replica.Cluster()
+func (mt *Maintainer) save(ctx context.Context, name string, s state) error {
+	s.Format, s.Cluster = 1, mt.config.Replica.Cluster()
 	data, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
 
-	if err := t.checkOwner(ctx); err != nil {
+	if err := mt.checkOwner(ctx); err != nil {
 		return err
 	}
-	return t.config.Bucket.Put(ctx, name, bytes.NewReader(data), int64(len(data)))
+	return mt.config.Bucket.Put(ctx, name, bytes.NewReader(data), int64(len(data)))
 }

@@ -17,8 +17,8 @@ type references struct {
 	next int64                    // live covers the changes before this seq
 }
 
-func (t *Maintainer) newReferences() *references {
-	return &references{Maintainer: t, live: map[artifact.Digest]bool{}}
+func (mt *Maintainer) newReferences() *references {
+	return &references{Maintainer: mt, live: map[artifact.Digest]bool{}}
 }
 
 // read reads all manifests, if this cluster owns the prefix.

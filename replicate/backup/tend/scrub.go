@@ -35,64 +35,64 @@ const namesInPart = 1 << 18
 
 // AskScrub starts a scrub at full speed on this node, unless one runs already. If start is false, it
 // ends that scrub.
-func (t *Maintainer) AskScrub(start bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	wasRunning := t.asked.Swap(start)
+func (mt *Maintainer) AskScrub(start bool) {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	wasRunning := mt.asked.Swap(start)
 	if start && !wasRunning {
-		t.scrubbed = Status{Done: t.scrubbed.Done}
+		mt.scrubbed = Status{Done: mt.scrubbed.Done}
 	}
 }
 
 // runScrubs runs the scrubs that operators ask for, and on the leader those that are due.
-func (t *Maintainer) runScrubs(ctx context.Context) {
+func (mt *Maintainer) runScrubs(ctx context.Context) {
 	due := schedule{at: time.Now().Add(firstScrub)}
 	probe := schedule{at: time.Now().Add(probeEvery)}
 	early := false // a probe has found a loss, and no scrub has succeeded since
 
 	for artifact.Sleep(ctx, tick) {
-		if probe.isDue() && t.config.ScrubEvery > 0 && t.config.Replica.IsActiveLeader() {
+		if probe.isDue() && mt.config.ScrubEvery > 0 && mt.config.Replica.IsActiveLeader() {
 			probe.next(probeEvery, nil)
-			if t.probe(ctx) && !early {
+			if mt.probe(ctx) && !early {
 				due = schedule{} // now
 				early = true
 			}
 		}
 
 		switch {
-		case t.asked.Load():
-			t.runAskedScrub(ctx)
-		case t.config.ScrubEvery == 0 || !t.config.Replica.IsActiveLeader():
+		case mt.asked.Load():
+			mt.runAskedScrub(ctx)
+		case mt.config.ScrubEvery == 0 || !mt.config.Replica.IsActiveLeader():
 			due = schedule{at: time.Now().Add(firstScrub)}
-			t.report(jobScrub, nil)
+			mt.report(jobScrub, nil)
 		case due.isDue():
-			s := &scrub{Maintainer: t, early: early, part: namesInPart, sample: sampleBlobs}
+			s := &scrub{Maintainer: mt, early: early, part: namesInPart, sample: sampleBlobs}
 			err := s.run(ctx)
 			early = early && err != nil
-			due.next(time.Until(s.state.Done.Add(t.config.ScrubEvery)), err)
-			t.report(jobScrub, err)
+			due.next(time.Until(s.state.Done.Add(mt.config.ScrubEvery)), err)
+			mt.report(jobScrub, err)
 		}
 	}
 }
 
 // runAskedScrub runs the scrub that an operator has asked for.
-func (t *Maintainer) runAskedScrub(ctx context.Context) {
-	s := &scrub{Maintainer: t, asked: true, part: namesInPart, sample: sampleBlobs}
+func (mt *Maintainer) runAskedScrub(ctx context.Context) {
+	s := &scrub{Maintainer: mt, asked: true, part: namesInPart, sample: sampleBlobs}
 	err := s.run(ctx)
 	if err == nil {
-		err = t.config.NoteCheck(ctx)
+		err = mt.config.NoteCheck(ctx)
 	}
 
 	if err != nil {
-		t.update(func(st *Status) { st.Error = err.Error() })
+		mt.update(func(st *Status) { st.Error = err.Error() })
 	}
-	t.asked.Store(false)
+	mt.asked.Store(false)
 }
 
 // probe picks a confirmed blob at random, and reports whether the bucket has lost it. One blob is
 // enough, because a wrong lifecycle rule or command usually deletes many.
-func (t *Maintainer) probe(ctx context.Context) (lost bool) {
-	c := t.config
+func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
+	c := mt.config
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err != nil || progress.Seq == 0 {
 		return false

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -79,7 +80,8 @@ func (s *site) restart() {
 	current, log := func(context.Context) error { return nil }, slog.New(slog.DiscardHandler)
 	cluster := continuous.Cluster{Replica: s.replica, Sync: current}
 	writer := continuous.NewWriter(continuous.Config{Cluster: cluster, Bucket: s.bucket, Keep: 24 * time.Hour,
-		Blobs: s.blobs, CheckSpace: func(int64) error { return nil }, Log: log})
+		Blobs: s.blobs, Space: disk.NewSpace("", nil, nil), // cannot be measured, so it is never full
+		Log: log})
 	maintainer := New(Config{Cluster: cluster, Settle: current, Bucket: s.bucket, TempDir: s.TempDir(), ScrubEvery: s.every,
 		TrashKeep: trashKeep, Log: log})
 	ctx, cancel := context.WithCancel(context.Background())

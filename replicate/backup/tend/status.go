@@ -25,23 +25,23 @@ type Status struct {
 }
 
 // Status returns the state of the scrub, without a request.
-func (t *Maintainer) Status(ctx context.Context) *Status {
-	t.mu.Lock()
-	st, lostTo := t.scrubbed, t.lostTo
-	st.Asked = t.asked.Load()
-	t.mu.Unlock()
+func (mt *Maintainer) Status(ctx context.Context) *Status {
+	mt.mu.Lock()
+	st, lostTo := mt.scrubbed, mt.lostTo
+	st.Asked = mt.asked.Load()
+	mt.mu.Unlock()
 
-	p, _ := t.config.Replica.Bucket.Progress(ctx, t.config.Bucket.String()) // the catalog reports its own damage
-	st.Unrepaired = int64(len(p.Missing)) + max(lostTo-p.Seq, 0)            // many losses move p.Seq back
+	p, _ := mt.config.Replica.Bucket.Progress(ctx, mt.config.Bucket.String()) // the catalog reports its own damage
+	st.Unrepaired = int64(len(p.Missing)) + max(lostTo-p.Seq, 0)              // many losses move p.Seq back
 	return &st
 }
 
-func (t *Maintainer) update(f func(*Status)) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	f(&t.scrubbed)
-	if !t.scrubbed.Done.IsZero() {
-		t.metrics.scrubbed.Set(float64(t.scrubbed.Done.Unix()))
+func (mt *Maintainer) update(f func(*Status)) {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	f(&mt.scrubbed)
+	if !mt.scrubbed.Done.IsZero() {
+		mt.metrics.scrubbed.Set(float64(mt.scrubbed.Done.Unix()))
 	}
 }
 
@@ -69,15 +69,15 @@ type failure struct {
 }
 
 // report records the result of a job, and logs the start of a failure.
-func (t *Maintainer) report(j job, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	switch f := &t.failures[j]; {
+func (mt *Maintainer) report(j job, err error) {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	switch f := &mt.failures[j]; {
 	case err == nil || errors.Is(err, errInterrupted) || errors.Is(err, context.Canceled):
 		*f = failure{}
 	case f.err == nil:
 		*f = failure{err, time.Now()}
-		t.config.Log.Info(jobFaults[j], "err", err)
+		mt.config.Log.Info(jobFaults[j], "err", err)
 	default:
 		f.err = err
 	}
@@ -85,10 +85,10 @@ func (t *Maintainer) report(j job, err error) {
 
 // Problems calls add for each lasting fault. Only the leader has any. The texts name no module.
 // Package continuous reports a foreign prefix, and the blobs that cannot be uploaded again.
-func (t *Maintainer) Problems(add func(kind, format string, args ...any)) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for j, f := range t.failures {
+func (mt *Maintainer) Problems(add func(kind, format string, args ...any)) {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	for j, f := range mt.failures {
 		if f.err == nil || isNotOwner(f.err) || time.Since(f.since) < failingLimit {
 			continue
 		}

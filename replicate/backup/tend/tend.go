@@ -85,54 +85,54 @@ const (
 
 // New returns a Maintainer. It makes no request.
 func New(c Config) *Maintainer {
-	t := &Maintainer{config: c, reports: make(chan module.Version, maxReports)}
-	t.metrics = newMetrics(c.Metrics)
-	return t
+	mt := &Maintainer{config: c, reports: make(chan module.Version, maxReports)}
+	mt.metrics = newMetrics(c.Metrics)
+	return mt
 }
 
 // Run works until ctx ends.
-func (t *Maintainer) Run(ctx context.Context) {
+func (mt *Maintainer) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()
-	g.Go(func() { t.commitReports(ctx) })
-	g.Go(func() { t.runScrubs(ctx) })
+	g.Go(func() { mt.commitReports(ctx) })
+	g.Go(func() { mt.runScrubs(ctx) })
 
 	for artifact.Sleep(ctx, tick) {
-		if t.config.Replica.IsActiveLeader() {
-			(&eraser{Maintainer: t, thorough: true}).lead(ctx)
+		if mt.config.Replica.IsActiveLeader() {
+			(&eraser{Maintainer: mt, thorough: true}).lead(ctx)
 		}
 	}
 }
 
 // Report tells the cluster that a reader found an object of mv lost or damaged. It does not block.
-func (t *Maintainer) Report(mv module.Version) {
+func (mt *Maintainer) Report(mv module.Version) {
 	select {
-	case t.reports <- mv:
+	case mt.reports <- mv:
 	default:
 	}
 }
 
 // commitReports commits the reports in batches, and keeps them while there is no quorum.
-func (t *Maintainer) commitReports(ctx context.Context) {
+func (mt *Maintainer) commitReports(ctx context.Context) {
 	var seqs []int64
 	for artifact.Sleep(ctx, tick) {
-		for len(t.reports) > 0 && len(seqs) < maxReports {
-			if seq, err := t.config.Replica.Catalog.SeqOf(ctx, <-t.reports); err == nil {
+		for len(mt.reports) > 0 && len(seqs) < maxReports {
+			if seq, err := mt.config.Replica.Catalog.SeqOf(ctx, <-mt.reports); err == nil {
 				seqs = append(seqs, seq)
 			}
 		}
 		if len(seqs) == 0 {
 			continue
 		}
-		if _, err := t.markLost(ctx, seqs); err == nil {
+		if _, err := mt.markLost(ctx, seqs); err == nil {
 			seqs = nil
 		}
 	}
 }
 
 // markLost makes changes unconfirmed, and returns how many of them were confirmed.
-func (t *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
-	c := t.config
+func (mt *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
+	c := mt.config
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err != nil {
 		return 0, err
@@ -150,17 +150,17 @@ func (t *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
 	errNote := c.NoteLoss(ctx, "objects in blobs/")
 	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs),
 		"err", errNote)
-	t.metrics.lost.Add(float64(len(seqs)))
+	mt.metrics.lost.Add(float64(len(seqs)))
 
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.lostTo = max(t.lostTo, slices.Max(seqs)+1)
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	mt.lostTo = max(mt.lostTo, slices.Max(seqs)+1)
 	return len(seqs), nil
 }
 
 // checkOwner returns nil if this cluster may write and delete below the prefix.
-func (t *Maintainer) checkOwner(ctx context.Context) error {
-	return continuous.Owner(ctx, t.config.Bucket, t.config.Cluster)
+func (mt *Maintainer) checkOwner(ctx context.Context) error {
+	return continuous.Owner(ctx, mt.config.Bucket, mt.config.Cluster)
 }
 
 // A schedule says when a job runs next. The zero value is due.

@@ -97,7 +97,7 @@ func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) describe(ctx context.Context, w want, private []names.Pattern) (a answer) {
 	path := w.Module.Path
-	a.Private = s.IsPrivate(path)
+	a.Private = s.Private.IsPrivate(path)
 	if a.Private && !slices.ContainsFunc(private, func(p names.Pattern) bool { return p.Match(path) }) {
 		return a
 	}

@@ -20,6 +20,7 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
@@ -38,13 +39,12 @@ type Catalog interface {
 
 // Server has the handlers of an export on the internal port. All fields are required.
 type Server struct {
-	Mirror    *mirror.Mirror
-	SumDBs    http.Handler // answers /sumdb/
-	Catalog   Catalog
-	Centre    *sites.Centre
-	IsPrivate func(modulePath string) bool
-	Sync      func(context.Context) error
-	Audit     func(context.Context, catalog.Audit) error
+	Mirror  *mirror.Mirror
+	SumDBs  http.Handler // answers /sumdb/
+	Catalog Catalog
+	Centre  *sites.Centre
+	Private *private.List
+	Raft    *cluster.RaftLog
 }
 
 // state has the facts that a command needs at the start of an export.
@@ -57,7 +57,7 @@ type state struct {
 // State returns the facts that an export begins with. It fails without a quorum.
 func (s *Server) State(r api.Request) (any, error) {
 	ctx := r.Context()
-	if err := s.Sync(ctx); err != nil {
+	if err := s.Raft.Sync(ctx); err != nil {
 		return nil, err
 	}
 	key, err := s.Centre.Key(ctx)
@@ -174,5 +174,7 @@ func (s *Server) Record(r api.Request) (any, error) {
 	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {
 		return nil, err
 	}
-	return []byte{}, s.Audit(r.Context(), catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionExport, Reason: a.Reason})
+
+	row := catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionExport, Reason: a.Reason}
+	return []byte{}, s.Raft.Replica.Proposer.Audit(r.Context(), row)
 }

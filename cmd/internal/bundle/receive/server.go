@@ -29,9 +29,7 @@ type Server struct {
 	Databases []*sumdb.DB
 	Importer  *fetch.Importer
 	Site      *sites.Site
-	Sync      func(context.Context) error
-	Audits    func(context.Context) ([]catalog.Audit, error)
-	Audit     func(context.Context, catalog.Audit) error
+	Raft      *cluster.RaftLog
 }
 
 // state describes the imports of a mirror so far.
@@ -43,7 +41,7 @@ type state struct {
 // State returns the mirror's trees, and the bundles that it has imported. It fails without a quorum.
 func (s *Server) State(r api.Request) (_ any, err error) {
 	ctx, st := r.Context(), state{Trees: map[string]int64{}}
-	if err := s.Sync(ctx); err != nil {
+	if err := s.Raft.Sync(ctx); err != nil {
 		return nil, err
 	}
 
@@ -53,7 +51,7 @@ func (s *Server) State(r api.Request) (_ any, err error) {
 		}
 	}
 
-	audit, err := s.Audits(ctx)
+	audit, err := s.Raft.Replica.Catalog.Audits(ctx)
 	st.Parts = bundle.ImportedParts(audit)
 	return st, err
 }
@@ -64,7 +62,9 @@ func (s *Server) Record(r api.Request) (any, error) {
 	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {
 		return nil, err
 	}
-	return []byte{}, s.Audit(r.Context(), catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionImport, Reason: a.Reason})
+
+	row := catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionImport, Reason: a.Reason}
+	return []byte{}, s.Raft.Replica.Proposer.Audit(r.Context(), row)
 }
 
 func (s *Server) database(name string) (*sumdb.DB, error) {

@@ -19,10 +19,11 @@ import (
 	"embed"
 	"encoding/json"
 	"net/http"
-	"net/netip"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/oidc"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate/tokens"
@@ -43,9 +44,8 @@ type Config struct {
 	Programs  Programs
 	Providers func() []*oidc.Provider // returns the current providers; a reload can change them
 
-	Confidential func(*http.Request) bool       // reports whether the connection is safe from eavesdropping
-	Address      func(*http.Request) netip.Addr // returns the client's address, also behind a balancer
-	Setup        func(*http.Request) Setup      // returns the settings for the sender of the request
+	Proxies fairshare.Proxies         // trusted load balancers; may be empty
+	Setup   func(*http.Request) Setup // returns the settings for the sender of the request
 
 	// Ask sends a message to [Pages.AnswerPeer] of all other nodes, and returns the first answer
 	// that is not null.
@@ -104,7 +104,7 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case serve == nil:
 		return layout.NotFound("there is no page here")
-	case !p.config.Confidential(r) || !keepsCookies(r):
+	case !api.IsConfidential(r, p.config.Proxies) || !keepsCookies(r):
 		return layout.Errorf(http.StatusForbidden, "Sign-in works over https only, or over http on this machine. "+
 			"A balancer must send X-Forwarded-Proto: https, and be listed in --trusted-proxies.")
 	}

@@ -38,7 +38,7 @@ func deviceError(err error) error {
 
 // clientOf returns the name of the sender for limits. An IPv6 network counts as one client.
 func (p *Pages) clientOf(r *http.Request) string {
-	return fairshare.AddrOf(netip.AddrPortFrom(p.config.Address(r), 0).String()).String()
+	return fairshare.AddrOf(netip.AddrPortFrom(p.config.Proxies.Addr(r), 0).String()).String()
 }
 
 func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
@@ -54,7 +54,7 @@ func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
 	s.Lifetime = min(cmp.Or(s.Lifetime, int64(standard/time.Second)), int64(longest/time.Second))
 	s.Label = catalog.Label(s.Label)
 
-	started, err := p.logins.Start(s, p.config.Address(r), p.clientOf(r), layout.AddressOf(r).String()+"/device")
+	started, err := p.logins.Start(s, p.config.Proxies.Addr(r), p.clientOf(r), layout.AddressOf(r).String()+"/device")
 	if err != nil {
 		return deviceError(err)
 	}
@@ -131,7 +131,7 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 	}
 
 	page := devicePage{Frame: p.config.Site.Frame(r, "Log in a computer"), Reader: reader, Key: key,
-		Browser: p.config.Address(r), Approved: decision == "approve"}
+		Browser: p.config.Proxies.Addr(r), Approved: decision == "approve"}
 	if key == (deviceKey{}) {
 		return templates.Render(w, r, http.StatusOK, "code", page)
 	}

@@ -201,5 +201,5 @@ func (p *Pages) browserLabel(r *http.Request) string {
 			name = b[1]
 		}
 	}
-	return cmp.Or(name, "Browser") + " at " + p.config.Address(r).String()
+	return cmp.Or(name, "Browser") + " at " + p.config.Proxies.Addr(r).String()
 }

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"net/url"
 	"strings"
 	"testing"
@@ -90,7 +89,6 @@ func newSite(t *testing.T) *site {
 		t.Cleanup(v.Close)
 		s.nodes[i] = New(Config{Site: layout.New(layout.Config{SignIn: true}), Access: auth.New(auth.Config{}),
 			People: tokens.New(tokens.Config{Catalog: s.catalog}), Providers: v.Providers,
-			Confidential: func(*http.Request) bool { return true }, Address: func(*http.Request) netip.Addr { return netip.Addr{} },
 			Ask: func(ctx context.Context, m PeerMessage) (json.RawMessage, error) {
 				if answer := s.nodes[1-i].AnswerPeer(ctx, m); answer != nil {
 					return json.Marshal(answer)
@@ -105,6 +103,7 @@ const root = "https://go.example.com/go"
 
 func (s *site) get(link string) *httptest.ResponseRecorder {
 	r := httptest.NewRequestWithContext(s.t.Context(), http.MethodGet, strings.Replace(link, "/go/", "/", 1), nil)
+	r.RemoteAddr = "127.0.0.1:1" // a loopback connection counts as confidential
 	r.Header.Set("X-Forwarded-Prefix", "/go")
 	r.Header.Set("Accept", "text/html")
 	for name, value := range s.cookies {
