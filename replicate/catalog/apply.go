@@ -18,12 +18,12 @@ import (
 type Result struct {
 	Err       error             // nil, or why the command was refused
 	Manifest  artifact.Manifest // the manifest after a publication, or before a removal
-	Listed    string            // the path of a listing that changed
+	Listed    string            // the module path whose listing changed, if any
 	Forked    bool              // evidence of a fork is stored, by this or an earlier command
 	Peers     bool              // the node table changed
 	Tokens    bool              // a CI token was added, or a token lost rights
 	Retention bool              // a zip was dropped, or removals, policy, blocks or ownership changed
-	Names     bool              // a name of the cluster's own log changed
+	Names     bool              // a name under which the cluster signs its own log changed
 	Index     uint64            // the index of the command's entry, or 0 if it needed none
 }
 
@@ -107,7 +107,8 @@ func (s Tx) apply(c Command) (Result, error) {
 	return s.retention().apply(c)
 }
 
-// applyPublish applies a publication. See [retention.admit] for reclaimed.
+// applyPublish verifies a publication and adds it to the catalog. The reclaimed argument is
+// explained at [retention.admit].
 func (s Tx) applyPublish(p artifact.Publication, reclaimed int64) (Result, error) {
 	m := p.Manifest
 	if err := checkManifest(m); err != nil {
@@ -203,10 +204,11 @@ func (s checksums) checkRecord(r artifact.Record) (Result, error) {
 	return Result{Err: r.Check(head.Hash)}, nil
 }
 
-// maxConflicts bounds the evidence that is kept for one module version.
+// maxConflicts is the maximum number of conflicts recorded for one module version.
 const maxConflicts = 16
 
-// putConflict keeps both sides of a conflict permanently, each pair once.
+// putConflict permanently records a committed manifest and the refused manifest that contradicts
+// it. A conflict that is already recorded is not stored again.
 func (s Tx) putConflict(key []byte, committed, refused artifact.Manifest) error {
 	a, err := committed.AppendBinary(nil)
 	if err != nil {
@@ -374,9 +376,10 @@ func (s checksums) applyFork(f artifact.Fork) (Result, error) {
 	return Result{Forked: true}, s.putFork(f, a, b)
 }
 
-// putFork keeps the evidence f of two contradicting trees. Once an operator has acknowledged a
-// foreign head, it does not freeze the database again, whichever committed head it contradicts. A
-// new head of the foreign history freezes it again.
+// putFork stores f as evidence that trees a and b contradict each other, which freezes the checksum
+// database. It does nothing if an operator has already acknowledged a fork with the same
+// uncommitted head, even one that involved a different committed head. A new head from the forked
+// history does freeze the database again.
 func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
 	if a.N == b.N && bytes.Compare(a.Hash[:], b.Hash[:]) > 0 {
 		a, b = b, a
@@ -436,8 +439,8 @@ func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
 	return known, err
 }
 
-// otherHistory returns the tree whose head is not committed. ok is true if exactly one is
-// committed.
+// otherHistory returns whichever of the two trees has no committed head. ok is false if both or
+// neither are committed.
 func (s checksums) otherHistory(db string, a, b tlog.Tree) (other tlog.Tree, ok bool, err error) {
 	headA, okA, errA := s.head(db, a.N)
 	headB, okB, errB := s.head(db, b.N)
@@ -476,7 +479,7 @@ func (s checksums) applyAckFork(db string) (Result, error) {
 	return Result{}, nil
 }
 
-// maxCluster bounds the id of a cluster.
+// maxCluster is the maximum length of a cluster ID.
 const maxCluster = 256
 
 func (s Tx) applyCluster(id string) (Result, error) {

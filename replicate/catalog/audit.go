@@ -14,24 +14,24 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Audit is one row of the audit: an action, such as a recovery or a removal, with actor and
-// reason.
+// Audit is an entry in the audit log. It records an action, such as a recovery or a removal, along
+// with who performed it and why.
 type Audit struct {
 	Number int64     `json:"number"` // rows count from 1; 0 if the row is not in the catalog yet
-	Time   time.Time `json:"time"`   // by the actor's clock
+	Time   time.Time `json:"time"`   // according to the actor's clock
 	Actor  string    `json:"actor"`  // such as root@host1
 	Action string    `json:"action"` // such as recover
 	Reason string    `json:"reason"` // the actor's reason, and possibly the subject
 }
 
-// Beyond maxAudits rows, the oldest are deleted. The remaining rows keep their numbers.
+// Once the audit log exceeds maxAudits rows, the oldest are deleted. Rows are never renumbered.
 const (
 	maxAudits      = 1000
 	maxSelfService = 100 // limit on self-service rows; see pruneSelfService
-	maxAuditField  = 255 // bytes of actor and of action
+	maxAuditField  = 255 // maximum length of Actor and Action, in bytes
 )
 
-// MaxAuditReason is how many bytes the reason of an [Audit] may have.
+// MaxAuditReason is the maximum length of [Audit.Reason], in bytes.
 const MaxAuditReason = 2 << 10
 
 // Rows of the audit in bucket cfg, in the order of the log:
@@ -116,7 +116,7 @@ func parseAudit(k, v []byte) (Audit, error) {
 	return a, a.Check()
 }
 
-// audits returns the audit, oldest first.
+// audits returns the entries of the audit log, oldest first.
 func (s Tx) audits() ([]Audit, error) { return configRows(s.rows, auditPrefix, parseAudit) }
 
 // applyAudit adds a row, unless an identical one exists, because commands may be repeated.
@@ -157,7 +157,7 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 	return Result{}, b.Put(auditKey(last+1), v)
 }
 
-// isSelfService reports whether any signed-in person can cause a row like a.
+// isSelfService reports whether the entry records an action that any signed-in user can trigger.
 func isSelfService(a Audit) bool { return a.Action == actionRevokeOwn || a.Action == actionShrink }
 
 // pruneSelfService makes room for a new self-service row by deleting only self-service rows, so
@@ -178,7 +178,8 @@ func (s Tx) pruneSelfService(all []Audit) ([]Audit, error) {
 	return slices.Delete(all, i, i+1), err
 }
 
-// AuditCommand adds to the audit. Its time is that of the proposer, as Apply reads no clock.
+// AuditCommand appends an entry to the audit log. The proposer supplies the time, because Apply
+// must be deterministic and cannot read the clock.
 type AuditCommand struct{ Audit }
 
 func (AuditCommand) kind() byte { return kindAudit }

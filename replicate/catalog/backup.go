@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Point identifies the state of a catalog: it has exactly the entries up to Index.
+// Point identifies the state of a catalog after it has applied the Raft log up to Index.
 type Point struct {
 	Cluster   string    `json:"cluster"`
 	Index     uint64    `json:"index"` // the index of the last applied entry
@@ -45,15 +45,15 @@ func (c *Reader) Point(ctx context.Context) (p Point, err error) {
 	return p, err
 }
 
-// Send writes a copy of the catalog and its seal (a SHA-256) to w, for [Receive]. w should be
-// quick, because bbolt reuses no freed page meanwhile. Send refuses a catalog that is damaged or
-// has diverged.
+// Send writes a copy of the catalog to w, followed by its SHA-256, for [Receive] to read. Avoid
+// slow writers: bbolt cannot reuse freed pages until the copy is done. Send refuses a catalog that
+// is damaged or has diverged.
 func (c *Reader) Send(ctx context.Context, w io.Writer) error {
 	_, err := c.Copy(ctx, w)
 	return err
 }
 
-// Copy is [Reader.Send], and also returns the index of the last entry in the copy.
+// Copy is like [Reader.Send], but also returns the index of the last log entry in the copy.
 func (c *Reader) Copy(ctx context.Context, w io.Writer) (index uint64, err error) {
 	if err := c.Read(ctx, func(Tx) error { return nil }); err != nil {
 		return 0, err
@@ -67,7 +67,7 @@ func (c *Reader) Copy(ctx context.Context, w io.Writer) (index uint64, err error
 		return 0, err
 	}
 
-	stop := context.AfterFunc(ctx, func() { _ = r.Close() }) // ends the copy
+	stop := context.AfterFunc(ctx, func() { _ = r.Close() }) // interrupts io.Copy
 	_, err = io.Copy(w, r)
 	stop()
 	if ctx.Err() != nil {
@@ -111,16 +111,16 @@ const Name = "catalog.db"
 // Path returns the path of the catalog in the data directory dir.
 func Path(dir string) string { return filepath.Join(dir, Name) }
 
-// Entry is a committed entry of the Raft log, for a copy outside of the cluster.
+// Entry is a committed Raft log entry, in the form used for backups.
 type Entry struct {
 	Index, Term uint64
-	Type        byte      // commands, a configuration, or an entry without an effect
+	Type        byte      // the entry's raft.LogType
 	At          time.Time // when the leader appended it
 	Data        []byte
 }
 
-// Replay applies entries to a copy of the catalog, in one transaction. It skips those that the
-// catalog has.
+// Replay applies entries to a copy of the catalog, in one transaction. It skips entries that were
+// already applied.
 func (c *DB) Replay(entries []Entry) error {
 	logs := make([]*raft.Log, len(entries))
 	for i, e := range entries {

@@ -79,7 +79,7 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 	}
 
 	key, rows := moduleKey(c.Module), s.tx.bucket(bucketBlocks)
-	if blocked := rows.Get(key) != nil; blocked != c.Lift { // the command was repeated
+	if blocked := rows.Get(key) != nil; blocked != c.Lift { // already in the requested state
 		return Result{}, nil
 	}
 
@@ -91,8 +91,8 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 		return refused("a private version cannot be blocked"), nil
 	}
 
-	// Any client can cause blocks of versions that were never stored. These blocks must not push
-	// other rows out of the audit.
+	// Only audit blocks of versions whose zip was stored. Any client can trigger the other blocks
+	// by requesting malware, and could then push older entries out of the audit log.
 	if s.hadZip(key, row) {
 		act := Audit{Time: c.Time, Actor: "upstream", Action: "block"}
 		act.Reason = artifact.Truncate(c.Module.String()+": "+c.Reason, MaxAuditReason)
@@ -128,10 +128,11 @@ type Blocks struct{ c *Reader }
 // Blocks returns the reader of malware blocks.
 func (c *Reader) Blocks() Blocks { return Blocks{c} }
 
-// Epoch returns a number that rises after each block and lift. It is [Retention.Epoch].
+// Epoch returns a counter that increases whenever a block is added or lifted. It is the same
+// counter as [Retention.Epoch].
 func (b Blocks) Epoch() uint64 { return b.c.Retention().Epoch() }
 
-// All returns the blocks, by path and version.
+// All returns the blocks, sorted by module path and version.
 func (b Blocks) All(ctx context.Context) ([]artifact.Block, error) {
 	return collect(walk(ctx, b.c, bucketBlocks, func(s Tx, k, v []byte) (artifact.Block, bool, error) {
 		block, err := parseBlock(k, v)
@@ -141,8 +142,8 @@ func (b Blocks) All(ctx context.Context) ([]artifact.Block, error) {
 	}))
 }
 
-// Fetched iterates over the public versions whose zip is stored or was stored once: clients may
-// have these. With a module path, it reads the versions of that module only.
+// Fetched iterates over the public versions that clients may have downloaded, that is, those whose
+// zip is or once was stored. If path is not empty, it covers only that module.
 func (b Blocks) Fetched(ctx context.Context, path string) iter.Seq2[artifact.Fetched, error] {
 	parse := func(s Tx, k, v []byte) (artifact.Fetched, bool, error) {
 		row, err := parseManifestRow(v)

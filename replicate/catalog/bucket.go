@@ -10,7 +10,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// keyBucket is the row of bucket cfg with the [BucketProgress], from bucketLevel on.
+// With --bucket, the leader uploads blobs to an object store in the order of the catalog's changes.
+// This file records how far it has got. For example, Seq 100 with Missing [42] means that the blobs
+// of changes 0 to 99 are uploaded and verified, except those of change 42.
+//
+// "Bucket" here means the object store, except in "bucket cfg", which is a bbolt bucket.
+
+// keyBucket is the key of the [BucketProgress] in bucketConfig. It requires bucketLevel.
 var keyBucket = []byte("bucket")
 
 const (
@@ -23,12 +29,13 @@ const (
 // read them back with the right SHA-256. The zero value confirms nothing.
 type BucketProgress struct {
 	Address string  // s3://NAME/PREFIX
-	Seq     int64   // the blobs of the changes below it are confirmed
+	Seq     int64   // the blobs of all changes before Seq are confirmed, except for Missing
 	Missing []int64 // the exceptions: unconfirmed changes below Seq, in ascending order
 }
 
-// Confirmed reports whether the blobs of a manifest are confirmed. seq must be that of its newest
-// leaf, read after p: the upload skips a change that a later one supersedes.
+// Confirmed reports whether a manifest's blobs are known to be in the bucket. The uploader skips
+// superseded changes, so seq must be the manifest's latest change, and the caller must have read it
+// after reading p.
 func (p BucketProgress) Confirmed(seq int64) bool {
 	_, missing := slices.BinarySearch(p.Missing, seq)
 	return seq < p.Seq && !missing
@@ -77,8 +84,9 @@ func decodeSeqs(d *artifact.Decoder) (seqs []int64) {
 	return seqs
 }
 
-// BucketCommand changes the [BucketProgress]. If there are more than [MaxBucketMissing] exceptions,
-// Seq goes back to the first one that is left out. So the row never confirms a missing blob.
+// BucketCommand updates the [BucketProgress]. If Missing would grow beyond [MaxBucketMissing]
+// entries, it is truncated, and Seq is moved back to the first entry that was cut. That way a
+// missing blob never counts as confirmed.
 type BucketCommand struct {
 	Address  string  // the bucket; must match the stored address unless Begin is set
 	Begin    bool    // discard the stored progress, and start again at 0
@@ -157,8 +165,8 @@ func (s Tx) bucketProgress() (BucketProgress, error) {
 	return p, nil
 }
 
-// BucketProgress returns the progress of the bucket at address. It is zero if the catalog has none,
-// or that of another bucket.
+// BucketProgress returns the upload progress for the bucket at address. It returns the zero value
+// if no progress is recorded for that bucket.
 func (c *Reader) BucketProgress(ctx context.Context, address string) (p BucketProgress, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		p, err = s.bucketProgress()
@@ -180,8 +188,9 @@ func (c *Reader) BucketAddress(ctx context.Context) (address string, err error) 
 	return address, err
 }
 
-// afterPrefix begins the rows of bucket cfg that list the predecessors of this cluster, from
-// bucketLevel on. A predecessor is always older, so two clusters never succeed each other.
+// afterPrefix is the key prefix in bucketConfig for this cluster's predecessors: the clusters from
+// which it was restored or recovered. These rows require bucketLevel. A predecessor is always
+// older, so two clusters can never be each other's predecessor.
 //
 //	after/<cluster>            byte 1
 //	after/<cluster>/<segment>  byte 1; it was restored from a continuous backup that ended there

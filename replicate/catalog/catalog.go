@@ -108,8 +108,8 @@ type Reader struct {
 	streams  map[*stream]bool // guarded by streamMu; snapshots that are being sent
 
 	accepted   Databases                          // set by Accept before the first read
-	generation atomic.Uint64                      // how often db was replaced
-	tokens     atomic.Uint64                      // how often tokens changed, see TokenChanges
+	generation atomic.Uint64                      // number of times db was replaced
+	tokens     atomic.Uint64                      // see TokenChanges
 	retention  atomic.Uint64                      // see Retention.Epoch
 	names      atomic.Uint64                      // see Own.Epoch
 	modules    moduleEpochs                       // see ModuleEpoch
@@ -189,8 +189,8 @@ func (c *Reader) View(f func(s Tx) error) error {
 }
 
 // Safely runs f, and turns the panics and memory faults that damaged pages cause in bbolt into an
-// error. A disk fault must not stop the parts of the node that do not need the page. Runtime
-// errors in our own code still panic, unless all is set.
+// error. A disk fault must not stop the parts of the node that do not need the page. Runtime errors
+// in our own code still panic, unless the first argument is true.
 func Safely(all bool, f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // affects only this goroutine
 	defer func() {
@@ -208,7 +208,7 @@ func Safely(all bool, f func() error) (err error) {
 	return f()
 }
 
-// isFault reports whether err is about an address that cannot be read, see [debug.SetPanicOnFault].
+// isFault reports whether err is a memory fault. See [debug.SetPanicOnFault].
 func isFault(err runtime.Error) bool {
 	_, ok := err.(interface{ Addr() uintptr })
 	return ok
@@ -287,7 +287,7 @@ func Create(path string) error {
 		if err != nil {
 			return err
 		}
-		db.NoSync = true // disk.Create syncs the file before it gets its name
+		db.NoSync = true // disk.Create syncs the file before moving it into place
 
 		err = db.Update(func(tx *bbolt.Tx) error {
 			for _, name := range buckets {
@@ -302,8 +302,9 @@ func Create(path string) error {
 	})
 }
 
-// openDB first checks the structures that bbolt trusts blindly: header, branch pages and free
-// list. Leaf pages are too many to check at each start. Reads and the scrub find their damage.
+// openDB opens the catalog after checking the structures that bbolt trusts blindly: the header,
+// branch pages and free list. There are too many leaf pages to check at every start, so damage to
+// them is left for reads and the scrub to find.
 func openDB(path string, readOnly bool) (*bbolt.DB, error) {
 	look := func(tx *bbolt.Tx) error { return checkShape(tx, path) }
 	if err := LookInto(path, *catalogOptions(true), look); err != nil {

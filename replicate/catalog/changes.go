@@ -51,12 +51,12 @@ func (c *Reader) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Cha
 // changePage holds the changes that one transaction has read.
 type changePage struct {
 	changes []artifact.Change
-	errs    []error // for each change, nil or the damage of its row
+	errs    []error // errs[i] is non-nil if the row for changes[i] is damaged
 	more    bool    // another page follows
-	next    int64   // the first seq of that page
+	next    int64   // the seq at which the next page starts
 }
 
-// changesFrom reads up to pageSize leaves, starting with the leaf next.
+// changesFrom reads one page of changes, covering at most pageSize leaves from the given seq on.
 func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ error) {
 	tree, err := s.merkle()
 	if err != nil {
@@ -73,7 +73,7 @@ func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ erro
 
 		change, ok, err := s.changeAt(next, k, v)
 		if ok && foreign[change.Manifest.Record.Database] != "" {
-			continue // this node does not need the blobs of this change
+			continue // this node does not accept the version's checksum database, so it needs no blobs
 		}
 		if ok || err != nil {
 			page.changes = append(page.changes, change)
@@ -89,9 +89,9 @@ func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ erro
 	return page, nil
 }
 
-// Change returns the change seq, even if this node does not accept its checksum database. current
-// is false if a later change supersedes it. An error matches [fs.ErrNotExist] if the catalog ends
-// before seq.
+// Change returns the change numbered seq, even if this node does not accept its checksum database.
+// current is false if a later change supersedes it. If there is no such change, the error matches
+// [fs.ErrNotExist].
 func (c *Reader) Change(ctx context.Context, seq int64) (change artifact.Change, current bool, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		tree, err := s.merkle()
@@ -136,8 +136,8 @@ func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err er
 	return c, row.seq == seq, nil
 }
 
-// SeqOf returns the seq of the newest leaf of m. An error matches [fs.ErrNotExist] if there is
-// none.
+// SeqOf returns the seq of the latest change to m's manifest. If m has no manifest, the error
+// matches [fs.ErrNotExist].
 func (c *Reader) SeqOf(ctx context.Context, m module.Version) (seq int64, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		row, ok, err := s.manifest(moduleKey(m))

@@ -33,8 +33,9 @@ func checkManifest(m artifact.Manifest) error {
 	return nil
 }
 
-// checkParts checks the inline bytes of p against its manifest. Bytes that p omits must be a blob
-// or be found by lookup. The result bad is the reason to refuse p, and err is an error of lookup.
+// checkParts checks the info and go.mod in p against its manifest. A publication may omit a file
+// only if it is large enough to be a blob, or if lookup finds it. The first result is the reason to
+// refuse p, if any. The second is an error returned by lookup.
 func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bool, error)) (bad, err error) {
 	parts := []struct {
 		kind artifact.Kind
@@ -177,7 +178,8 @@ func compareVersions(a, b string) int {
 	return bytes.Compare([]byte(a), []byte(b))
 }
 
-// mergeListing replaces the list and @latest of old, if l has them. changed ignores the times.
+// mergeListing updates the old listing with the version list and @latest from l, where present. A
+// difference in timestamps alone does not count as a change.
 func mergeListing(old, l artifact.Listing) (merged artifact.Listing, changed bool) {
 	merged = old
 	merged.Path = l.Path
@@ -192,7 +194,7 @@ func mergeListing(old, l artifact.Listing) (merged artifact.Listing, changed boo
 	return merged, changed
 }
 
-// DatabaseOf returns the name of the checksum database whose verifier key this is.
+// DatabaseOf returns the name of the checksum database that a verifier key belongs to.
 func DatabaseOf(key string) (name string, err error) {
 	v, err := note.NewVerifier(key)
 	if err != nil || !validName(v.Name()) {

@@ -14,11 +14,11 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// checksums has the rows of the checksum databases: keys, signed tree heads, and evidence of
-// forks.
+// checksums provides access to the stored state of the checksum databases: their keys, signed tree
+// heads, and evidence of forks.
 type checksums struct{ tx Tx }
 
-// DatabaseKey returns the key by which the cluster knows the database db; "" if it does not.
+// DatabaseKey returns the verifier key of checksum database db, or "" if the cluster has none.
 func (s Tx) DatabaseKey(db string) string { return string(s.bucket(bucketKeys).Get([]byte(db))) }
 
 // verifier returns the verifier of a database that is trusted, or nil.
@@ -41,7 +41,8 @@ func (s checksums) verifier(db string) (note.Verifier, error) {
 	return v, nil
 }
 
-// trusted is like verifier, but returns a refusal in bad if the database is not trusted.
+// trusted is like verifier, but also returns a refusal as its second result if the database is not
+// trusted.
 func (s checksums) trusted(db string) (v note.Verifier, bad, err error) {
 	v, err = s.verifier(db)
 	if err == nil && v == nil {
@@ -53,8 +54,8 @@ func (s checksums) trusted(db string) (v note.Verifier, bad, err error) {
 // headRow is a tree head that is committed. Its signature was verified before it was stored.
 type headRow struct {
 	tlog.Tree
-	stamp []byte // commit time, as in a leaf; stamp and note are valid in the transaction only
-	note  []byte
+	stamp []byte // commit time, encoded like leaf.stamp; only valid during the transaction
+	note  []byte // the signed note; only valid during the transaction
 }
 
 func headPrefix(db string) []byte { return append([]byte(db), 0) }
@@ -91,7 +92,7 @@ func (h headRow) checked(err error, db string) (headRow, bool, error) {
 	return h, true, nil
 }
 
-// head returns the head of exactly n records.
+// head returns the committed tree head of size n.
 func (s checksums) head(db string, n int64) (h headRow, ok bool, err error) {
 	k := append(headPrefix(db), bigEndian(n)...)
 	v := s.tx.bucket(bucketHeads).Get(k)
@@ -102,8 +103,8 @@ func (s checksums) head(db string, n int64) (h headRow, ok bool, err error) {
 	return h.checked(err, db)
 }
 
-// KnowsHead reports whether the signed tree head msg of db is committed. If msg is invalid, the
-// result bad gives the reason.
+// KnowsHead reports whether msg, a signed tree head of database db, is committed. If msg is
+// invalid, the second result says why.
 func (s Tx) KnowsHead(db string, msg []byte) (known bool, bad, err error) {
 	v, bad, err := s.checksums().trusted(db)
 	if v == nil {
@@ -118,7 +119,7 @@ func (s Tx) KnowsHead(db string, msg []byte) (known bool, bad, err error) {
 	return ok && have.Hash == tree.Hash, nil, err
 }
 
-// newest returns the largest head with fewer than below records.
+// newest returns the largest committed tree head that is smaller than the given size.
 func (s checksums) newest(db string, below int64) (h headRow, ok bool, err error) {
 	k, v := s.newestRow(db, below)
 	if k == nil {
@@ -128,7 +129,7 @@ func (s checksums) newest(db string, below int64) (h headRow, ok bool, err error
 	return h.checked(err, db)
 }
 
-// newestRow returns the unchecked row for newest; k is nil if there is none.
+// newestRow is like [checksums.newest], but returns the raw row. k is nil if there is none.
 func (s checksums) newestRow(db string, below int64) (k, v []byte) {
 	prefix := headPrefix(db)
 	c := s.tx.bucket(bucketHeads).Cursor()

@@ -28,8 +28,9 @@ func decodeSignIn(d *artifact.Decoder) IssueCommand {
 	return c
 }
 
-// renewClaims gives the claims of a sign-in to the owner's older tokens. A person who has moved to
-// another group then keeps a right when the rule of the former group is deleted.
+// renewClaims copies the claims from a new sign-in to the owner's existing tokens. If the owner has
+// moved to another group, the tokens then keep working after the sign-in rule for the old group is
+// deleted.
 func (s owned) renewClaims(signIn Token) error {
 	all, err := s.of(signIn.Owner)
 	if err != nil || signIn.Claims == "" {

@@ -67,8 +67,8 @@ func (s Tx) NeedsClock(cmd []byte) bool {
 	return IsPublication(cmd) || cmd[0] == kindHead && s.Level() >= privateLevel
 }
 
-// EncodeClock returns the encoded ClockCommand for now. It returns nil if the feature level is too low, or
-// if now is out of range.
+// EncodeClock returns an encoded ClockCommand for the given time. It returns nil if the feature
+// level is too low or the time is out of range.
 func (s Tx) EncodeClock(now time.Time) (cmd []byte, err error) {
 	at := now.UnixMicro()
 	if s.Level() < fullLevel || at < 0 || at > maxClock {
@@ -102,7 +102,8 @@ func isValidClockRow(v []byte) bool {
 	return n == len(v) && n == uvarintLen(at) && at <= math.MaxInt64
 }
 
-// stamp advances the clock, and returns the new time as a leaf stores it; nil at feature level 1.
+// stamp advances the clock and returns the new time, encoded for leaf.stamp. At feature level 1, it
+// returns nil.
 func (s Tx) stamp() ([]byte, error) {
 	if s.Level() < fullLevel {
 		return nil, nil
@@ -165,7 +166,7 @@ func (l leaf) at() int64 {
 	return fromBigEndian(l.stamp[1:])
 }
 
-// follows returns an error unless l is later than the leaf before.
+// follows returns an error unless l has a later timestamp than the preceding leaf.
 func (l leaf) follows(before leaf) error {
 	switch {
 	case len(l.stamp) == 0 && len(before.stamp) > 0:
@@ -211,7 +212,7 @@ func (c *Reader) SeqAt(ctx context.Context, t time.Time) (seq int64, err error) 
 	return seq, err
 }
 
-// Clock returns the time up to which this node has every change.
+// Clock returns the catalog's current time. This node has applied every change up to that time.
 func (c *Reader) Clock(ctx context.Context) (t time.Time, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		at, err := s.clock()

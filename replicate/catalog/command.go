@@ -93,7 +93,7 @@ type (
 	HeadCommand struct {
 		Database string
 		Note     []byte
-		Base     int64 // size of the committed head that Proof refers to; 0: none
+		Base     int64 // size of the committed head that Proof refers to, or 0 if there is none
 		Proof    tlog.TreeProof
 	}
 
@@ -107,13 +107,14 @@ type (
 	// ClusterCommand sets the ID of the cluster, which cannot change afterwards.
 	ClusterCommand struct{ ID string }
 
-	// RegisterCommand says that a node has started.
+	// RegisterCommand records in the node table that a node has started.
 	RegisterCommand struct{ Peer }
 
 	// ForgetCommand removes a node permanently.
 	ForgetCommand struct{ ID string }
 
-	// HoldCommand says whether a node stays without a vote until an operator promotes it.
+	// HoldCommand sets or clears [Peer.Held], which keeps a node a non-voter until an operator
+	// promotes it.
 	HoldCommand struct {
 		ID   string
 		Held bool

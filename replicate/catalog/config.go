@@ -22,7 +22,7 @@ func configRows[T any](s rows, prefix string, parse func(k, v []byte) (T, error)
 	return all, nil
 }
 
-// counter reads a counter in bucket cfg, and count increments it.
+// counter returns the value of a counter in bucketConfig.
 func (s rows) counter(key []byte) int64 {
 	n, _ := binary.Uvarint(s.bucket(bucketConfig).Get(key))
 	return int64(n)
@@ -171,5 +171,5 @@ func (s nodeTable) setMembers(index uint64, data []byte) error {
 	return s.bucket(bucketConfig).Put(keyMembers, append(binary.BigEndian.AppendUint64(nil, index), data...))
 }
 
-// Cluster returns the id of the cluster; "" as long as it is not known.
+// Cluster returns the cluster's ID, or "" if it is not set yet.
 func (s Tx) Cluster() string { return string(s.bucket(bucketConfig).Get(keyCluster)) }

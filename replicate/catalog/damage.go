@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// errInlineDamaged is damage of inline bytes. It is repairable, because their digest identifies
-// the right bytes. See [Tx.HealInline].
+// errInlineDamaged reports a damaged info or go.mod file stored in the catalog. Such damage can be
+// repaired, because the digest identifies the correct content. See [Tx.HealInline].
 var errInlineDamaged = fmt.Errorf("%w", artifact.ErrDamaged)
 
 func inlineDamaged(d artifact.Digest, format string, args ...any) error {
@@ -31,7 +31,7 @@ type damageLog struct {
 	logged time.Time // guarded by mu; time of the last log line
 }
 
-// damageLogInterval limits the log lines about damage that many requests run into.
+// damageLogInterval rate-limits logging, since many requests may hit the same damage.
 const damageLogInterval = 10 * time.Second
 
 func (d *damageLog) found(err error) {

@@ -34,7 +34,8 @@ func (s Tx) Accepts(own Databases, db string) error {
 	return nil
 }
 
-// Foreign returns the trusted keys that are not in own, by database.
+// Foreign returns the verifier keys that the cluster trusts but that are missing from the given
+// set, keyed by database name.
 func (s Tx) Foreign(own Databases) map[string]string {
 	if own == nil {
 		return nil

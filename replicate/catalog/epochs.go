@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 )
 
-// ModuleEpoch returns a number that rises with each change of the manifests, the listing or the
-// ownership of a module path. Changes of a few other paths raise it too. It does not block.
+// ModuleEpoch returns a counter that increases whenever a module's manifests, listing or ownership
+// change. Modules share counters, so it may also increase for unrelated changes. It does not block.
 //
-// A cached result about all versions of a module stays valid while the epoch is the same as before
-// its first read. The number is odd while a change is being committed.
+// To cache a result about a module, read the epoch before computing it. The result is valid as long
+// as the epoch stays the same. The epoch is odd while a change is being committed.
 func (c *Reader) ModuleEpoch(path string) uint64 {
 	return c.modules.of(path).Load() + 2*c.generation.Load()
 }
@@ -17,7 +17,7 @@ func (c *Reader) ModuleEpoch(path string) uint64 {
 // moduleEpochs counts the changes of modules.
 type moduleEpochs struct {
 	byHash   [1024]atomic.Uint64
-	changing []*atomic.Uint64 // the odd counters; guarded by Reader.writing
+	changing []*atomic.Uint64 // counters that the current transaction has made odd; guarded by Reader.writing
 }
 
 var pathSeed = maphash.MakeSeed()
@@ -26,7 +26,8 @@ func (e *moduleEpochs) of(path string) *atomic.Uint64 {
 	return &e.byHash[maphash.String(pathSeed, path)%uint64(len(e.byHash))]
 }
 
-// begin notes that the write transaction changes a module. e is nil for a file without readers.
+// begin marks a module as being changed by the current write transaction. The receiver is nil if
+// the catalog file has no readers to notify.
 func (e *moduleEpochs) begin(path string) {
 	if e == nil {
 		return
@@ -46,7 +47,8 @@ func (e *moduleEpochs) end() {
 	e.changing = e.changing[:0]
 }
 
-// TokenChanges returns a number that rises once a change of the tokens is readable, for caches.
+// TokenChanges returns a counter for invalidating token caches. It increases after a change to the
+// tokens has become visible to reads.
 func (c *Reader) TokenChanges() uint64 { return c.tokens.Load() + c.generation.Load() }
 
 // countChanges raises the counters of [Reader.TokenChanges], [Own.Epoch] and [Retention.Epoch].

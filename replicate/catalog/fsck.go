@@ -19,8 +19,9 @@ import (
 // evidence. progress, if not nil, receives row counts now and then. If ctx ends, its error is
 // yielded last.
 //
-// checkFiles, if not nil, runs last in the same transaction, to check other files against the
-// catalog. It reports each problem by calling bad. If bad returns an error, it must return that.
+// If checkFiles is not nil, it runs last in the same transaction, to check other files against the
+// catalog. It reports each problem through its callback, and must return any error that the
+// callback returns.
 func (c *DB) Fsck(ctx context.Context, progress func(done, total int),
 	checkFiles func(s Tx, bad func(format string, args ...any) error) error) iter.Seq[error] {
 	return func(yield func(error) bool) {
@@ -52,7 +53,7 @@ type checker struct {
 	ctx   context.Context
 	yield func(error) bool // receives each problem, and returns false to end the check
 
-	// each calls row for each row of a bucket.
+	// each iterates over a bucket, passing every key and value to the callback.
 	each func(bucket []byte, row func(key, value []byte) error) error
 	// inlineOf, if not nil, replaces the lookup of a manifest's inline bytes.
 	inlineOf func(m artifact.Manifest) error
@@ -70,7 +71,7 @@ func (k *checker) bad(format string, args ...any) error {
 	return nil
 }
 
-// check is the row check of one bucket.
+// check pairs a bucket with the function that checks its rows.
 type check struct {
 	bucket []byte
 	row    func(key, value []byte) error
@@ -101,7 +102,7 @@ func (k *checker) levelChecks() (all []check) {
 	return all
 }
 
-// run checks all rows. inline checks those of bucketInline.
+// run checks all rows, using the given function for those in bucketInline.
 func (k *checker) run(inline func(key, value []byte) error) error {
 	checks := append([]check{
 		{bucketKeys, k.key},
@@ -156,7 +157,7 @@ func (k *checker) config() error {
 	return nil
 }
 
-// rows calls row for each row of a bucket.
+// rows passes every key and value in a bucket to the callback, and tracks progress.
 func (k *checker) rows(name []byte, row func(key, value []byte) error) error {
 	return k.tx.bucket(name).ForEach(func(key, value []byte) error {
 		if err := k.step(); err != nil {
@@ -288,7 +289,7 @@ func (k *checker) record(m artifact.Manifest) error {
 	return nil
 }
 
-// parts checks the inline bytes of m.
+// parts checks the info and go.mod of m, if they are stored in the catalog itself.
 func (k *checker) parts(m artifact.Manifest) error {
 	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod} {
 		ref := m.Ref(kind)

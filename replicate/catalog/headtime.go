@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// From privateLevel on, a tree head has its commit time. A record is at least as old as the first
-// head that contains it. Unlike the time in an info, an upstream cannot forge that age.
+// From privateLevel on, each tree head is stored with the time it was committed. This gives every
+// record a minimum age, because a record is at least as old as the first head that contains it.
+// Unlike the time in an .info file, that age cannot be forged by an upstream.
 
 // headAfter returns the smallest head of db with more than n records.
 func (s checksums) headAfter(db string, n int64) (h headRow, ok bool, err error) {
@@ -45,7 +46,7 @@ func (h headRow) at() time.Time {
 func (s checksums) checkHeadTime(db string, h headRow) error {
 	before, ok, err := s.newest(db, h.N)
 	if err != nil {
-		return nil // the check of the previous head reports it
+		return nil // this error is reported when the previous head is checked
 	}
 	if ok && h.at().Before(before.at()) {
 		return fmt.Errorf("it was committed at %v, and the one before it, with %d records, at %v",

@@ -66,7 +66,8 @@ var ErrTooOld error = permanentRefusal("its version is older than the feature le
 // damaged.
 var ErrNewer = errors.New("start the version that ran here before, or a later one (docs/upgrade.md)")
 
-// Newer returns an [ErrNewer] for a format, kind or level number that is above known.
+// Newer returns an error wrapping [ErrNewer] for a format, command kind or feature level that is
+// higher than this release supports.
 func Newer(what string, have, known uint64) error {
 	return fmt.Errorf("%s %d, and this version of modmirror knows up to %d: %w", what, have, known, ErrNewer)
 }
@@ -107,7 +108,7 @@ func NeededLevel(c Command) int {
 // LevelCommand raises the level of the cluster.
 type LevelCommand struct {
 	Level int64
-	By    string // the proposer; it supports Level even if it has not registered
+	By    string // ID of the proposing node, which supports Level even if it has not registered
 }
 
 func (LevelCommand) kind() byte { return kindLevel }
@@ -182,12 +183,14 @@ func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 		return Result{}, Newer("the cluster rises to feature level", uint64(c.Level), newestLevel)
 	}
 
-	// From blockLevel on, nodes refuse undecided public versions, and so must empty their caches.
+	// From blockLevel on, nodes refuse public versions whose ownership is undecided (see
+	// ownership.go). Setting Retention makes them invalidate their caches.
 	return Result{Peers: true, Retention: c.Level >= blockLevel}, s.setLevel(int(c.Level))
 }
 
-// LevelWaits describes the nodes, other than by, that block a level: registered nodes that support
-// less, and members that have not registered.
+// LevelWaits describes the nodes that keep the cluster from reaching a feature level: registered
+// nodes that do not support it, and members that have not registered. The second argument is the ID
+// of the proposing node, which is skipped.
 func (s nodeTable) LevelWaits(level int, by string) (waits []string, err error) {
 	all, err := s.Peers()
 	if err != nil {

@@ -43,7 +43,7 @@ func (c compactTree) root() tlog.Hash {
 	return h
 }
 
-// encode returns 8 bytes of size and the hashes.
+// encode returns the size as 8 big-endian bytes, followed by the hashes.
 func (c compactTree) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(c.size))
 	for _, h := range c.nodes {
@@ -85,15 +85,16 @@ func (c *Reader) RootAt(ctx context.Context, seq int64) (tlog.Hash, error) {
 
 const maxRoots = 4096
 
-// Roots keeps the Merkle root after each of the newest maxRoots leaves. The catalog has only the
-// last.
+// Roots remembers the Merkle root for each of the last maxRoots tree sizes. The catalog itself
+// stores only the current tree.
 type Roots struct {
 	mu   sync.Mutex
 	tree compactTree         // guarded by mu
-	of   map[int64]tlog.Hash // guarded by mu; by number of leaves
+	of   map[int64]tlog.Hash // root hash for each tree size; guarded by mu
 }
 
-// At returns the root of the first seq leaves, if the last Follow has kept it.
+// At returns the root of the first seq leaves, if [Roots.Follow] has recorded it and it is still
+// kept.
 func (r *Roots) At(seq int64) (tlog.Hash, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -101,7 +102,7 @@ func (r *Roots) At(seq int64) (tlog.Hash, bool) {
 	return h, ok
 }
 
-// Follow adds the roots of the new leaves of c.
+// Follow records a root for each leaf that was added to c since the previous call.
 func (r *Roots) Follow(c *DB) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

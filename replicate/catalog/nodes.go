@@ -21,7 +21,7 @@ type Peer struct {
 	Role    string `json:"role"` // RoleVoter or RoleReplica
 	Version string `json:"version"`
 	Boot    string `json:"boot"`            // random ID of the current boot
-	Starts  uint64 `json:"starts"`          // how often its data directory was opened
+	Starts  uint64 `json:"starts"`          // number of times its data directory was opened
 	Held    bool   `json:"held"`            // demoted; gets no vote until an operator promotes it
 	Level   int    `json:"level,omitempty"` // the highest feature level that it supports; 0 means 1
 
@@ -40,7 +40,8 @@ const (
 	RoleReplica = "replica" // never becomes a voter automatically
 )
 
-// Permanent refusals of a node, like [ErrTooOld]. Each matches [artifact.ErrRefused].
+// These errors, like [ErrTooOld], mean that the cluster permanently rejects a node. Each matches
+// [artifact.ErrRefused].
 var (
 	ErrRemoved   error = permanentRefusal("the node was removed from the cluster")
 	ErrClone     error = permanentRefusal("the data directory is a copy or an old image of one that started later")
@@ -133,7 +134,7 @@ func (s nodeTable) Peer(id string) (p Peer, ok bool, err error) {
 	return p, true, nil
 }
 
-// Peers returns the node table, by id.
+// Peers returns the node table, sorted by ID.
 func (s nodeTable) Peers() ([]Peer, error) { return configRows(s.rows, nodePrefix, parsePeer) }
 
 // Gone reports whether a node was removed.
@@ -141,8 +142,8 @@ func (s nodeTable) Gone(id string) bool {
 	return s.bucket(bucketConfig).Get([]byte(gonePrefix+id)) != nil
 }
 
-// CheckPeer checks whether the node table admits p to this cluster. The result bad is the reason
-// for a refusal.
+// CheckPeer checks whether the node table admits p to this cluster. If not, the first result says
+// why.
 func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
 	if bad := p.Check(); bad != nil {
 		return bad, nil
@@ -235,8 +236,9 @@ func (c *Reader) Check(p Peer) error {
 	return errors.Join(bad, err)
 }
 
-// follows reports whether p can be a later boot of old. That is so if p lists old's boot, or if
-// old's boot is older than all boots that p lists.
+// follows reports whether p could be a later boot of the same data directory as the registered row.
+// Either p.EarlierBoots must include the registered boot, or that boot must be too old to be
+// listed.
 func (p Peer) follows(old Peer) bool {
 	if p.EarlierBoots == "" || p.Boot == old.Boot {
 		return true
@@ -248,7 +250,8 @@ func (p Peer) follows(old Peer) bool {
 // keyRebalance is the row of bucket cfg with the node ID of a pending [RebalanceCommand].
 var keyRebalance = []byte("rebalance")
 
-// RebalanceCommand records the node to which a vote is being moved. "" ends the move.
+// RebalanceCommand records which node is to become a voter while voters are rebalanced across
+// zones. An empty To ends the rebalancing.
 type RebalanceCommand struct{ To string }
 
 func (RebalanceCommand) kind() byte { return kindRebalance }

@@ -9,9 +9,12 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A name of the own log can be bound to a bucket. Its signer then writes the records there before
-// it signs them (package sumdb/own). Apply keeps the rules that must also hold on nodes without the
-// key:
+// The cluster signs its own log under one or more checksum database names (see ownnames.go). A name
+// can be bound to an object storage bucket. The signer (package sumdb/own) then saves new records
+// there, in numbered objects called segments, before it signs them. A cluster restored from an
+// older backup can thus adopt the records it lacks, by appending them to its log.
+//
+// Apply enforces the following, even on nodes without the signing key:
 //
 //   - For a bound name, Apply accepts only heads that were written to its bucket.
 //   - If a restored cluster has inherited a bound name, it first adopts the missing records from
@@ -19,13 +22,15 @@ import (
 //   - An adopted private record may have no manifest yet. The index still leads to its sums.
 
 type (
-	// OwnBindCommand binds an active name to a bucket, whose newest segment has the number Segment.
+	// OwnBindCommand binds an active checksum database name to a bucket. Segment is the number of
+	// the bucket's newest segment.
 	OwnBindCommand struct {
 		Name, Bucket string
 		Segment      int64
 	}
 
-	// OwnReleaseCommand ends the binding of a name. Segment is the last segment in its bucket.
+	// OwnReleaseCommand undoes an [OwnBindCommand]. Segment is the number of the bucket's last
+	// segment.
 	OwnReleaseCommand OwnBindCommand
 
 	// AdoptCommand appends consecutive records that the earlier cluster wrote to a bucket. The
@@ -128,8 +133,9 @@ func (s ownDB) applyRelease(c OwnReleaseCommand) (Result, error) {
 	return s.putName(key, n)
 }
 
-// checkBinding returns an error unless the new head h is in the bucket to which its name, last, is
-// bound. An inherited name without a bucket accepts any head, which then binds it.
+// checkBinding returns an error unless the new head h was saved to the bucket that its database
+// name is bound to. If the name was inherited from an earlier cluster and is unbound, any head is
+// accepted, and the name becomes bound to that head's bucket.
 func checkBinding(last artifact.OwnName, h artifact.OwnHead) error {
 	continues := h.Bucket == last.Bucket && h.Segment >= last.Segment
 	mayBind := last.Bucket == "" && last.Inherited
@@ -195,7 +201,8 @@ func (s ownDB) adopt(l artifact.Logged) (Result, error) {
 
 func hasSums(l artifact.Logged, zip, mod string) bool { return l.ZipSum == zip && l.ModSum == mod }
 
-// isValidRecord reports whether a row can hold l, and its text has no lines about another version.
+// isValidRecord reports whether l is well-formed: it must fit in a row, and its fields must not
+// inject go.sum lines for another version.
 func isValidRecord(l artifact.Logged) bool {
 	m := artifact.Manifest{Module: l.Module, ZipSum: l.ZipSum, ModSum: l.ModSum,
 		Record: artifact.NewOwnRecord(l.Module, l.ZipSum, l.ModSum)}

@@ -127,10 +127,10 @@ func (k *checker) nameRow(key, _ []byte) error {
 	return nil
 }
 
-// lacksName returns a name of the own log that is missing in s, or older there than in the catalog
-// have. It returns "" if there is none.
+// lacksName compares s, a received catalog, with the node's current one. It returns a checksum
+// database name that is missing or out of date in s, or "" if there is none.
 func (s ownDB) lacksName(have ownDB) string {
-	known, _ := have.names() // damaged rows are repaired by the received catalog
+	known, _ := have.names() // ignore damage, since the received catalog will replace these rows
 	got, _ := s.names()
 
 	for i, n := range known {

@@ -14,25 +14,26 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// TokenKind says how a token was made. All kinds but CI are owned tokens: they always expire, and
-// their id is the beginning of their hash.
+// TokenKind identifies how a token was created. Every kind except CI is called an owned token,
+// because it has an owner instead of a name. An owned token always expires, and its ID is a prefix
+// of its hash.
 type TokenKind byte
 
 // The kinds of tokens. The meaning of a number never changes.
 const (
-	CI       TokenKind = iota // made by an operator, with a name
-	Personal                  // made by its owner, with the secret mmt_p_...
-	Session                   // the cookie of a browser, with the secret mmt_s_...
-	Rotated                   // the former secret of a CI token, until the overlap ends
+	CI       TokenKind = iota // a named token created by an operator
+	Personal                  // created by its owner; the secret starts with mmt_p_
+	Session                   // a browser cookie; the secret starts with mmt_s_
+	Rotated                   // a CI token's previous secret, during the grace period after a rotation
 )
 
 func (k TokenKind) String() string { return [...]string{"ci", "personal", "session", "rotated"}[k] }
 
-// Bounds of owned tokens.
+// Limits on owned tokens.
 const (
 	MaxPersonal  = 100      // unexpired personal tokens of one owner
 	MaxSessions  = 20       // per owner; a new session replaces the oldest
-	MaxOwnedRead = 32 << 10 // bytes of all patterns, with a comma between them
+	MaxOwnedRead = 32 << 10 // total length of the comma-separated read patterns, in bytes
 
 	maxLabel  = 100 // bytes
 	maxPerson = 160 // bytes
@@ -82,14 +83,14 @@ func (t Token) Person() string {
 	return ""
 }
 
-// OwnerOf returns [Token.Owner] for a name that [PersonName] has returned.
+// OwnerOf converts a result of [PersonName] to a [Token.Owner] value.
 func OwnerOf(person string) string { return personPrefix + person }
 
 const personBytes = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._@+-:/"
 
-// PersonName turns a claim of the identity provider into the name of a person. It escapes unusual
-// bytes as in a URL, and replaces the end of a long claim by a hash. So a name is one word of
-// ASCII, and different claims have different names.
+// PersonName derives a user name from an identity provider's claim. Unusual bytes are
+// percent-encoded, and the tail of an overlong name is replaced with a hash. The result is a single
+// ASCII word, and distinct claims yield distinct names.
 func PersonName(claim string) string {
 	var name []byte
 	for _, c := range []byte(claim) {
@@ -121,7 +122,7 @@ func IsHolder(owner string) bool {
 	return ok && IsPersonName(person)
 }
 
-// Label returns untrusted text as a valid [Token.Label].
+// Label sanitizes and truncates untrusted text for use as a [Token.Label].
 func Label(text string) string {
 	var label []byte
 	for _, r := range strings.TrimSpace(text) {
@@ -235,7 +236,7 @@ func (s owned) of(owner string) (all []Token, err error) {
 
 	for key := range withPrefix(b, prefix) {
 		if len(key) == len(prefix) {
-			continue // the row with the time of the owner's revocation
+			continue // this row holds the owner's revocation time, not a token
 		}
 		t, ok, err := s.token(string(key[len(prefix):]))
 		if err != nil {

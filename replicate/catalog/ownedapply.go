@@ -12,31 +12,44 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// This file applies the commands for owned tokens: personal tokens, browser sessions, and the
+// previous secrets of rotated CI tokens (see [TokenKind]).
+//
+// A personal token or session comes either from a sign-in at the identity provider, or from an
+// existing token, which normally becomes its parent. For example, pasting a CI token into the
+// browser starts a session that has no more rights than that token and is revoked along with it.
+//
+// When a CI token is rotated, its old secret can stay valid for a grace period, called the overlap.
+// Expired tokens are deleted later, by a sweep.
+
 type (
-	// IssueCommand adds a personal token or a session. It adds a row to the audit, and counts as a
-	// change of the rules, only if it takes rights from older tokens.
+	// IssueCommand adds a personal token or a session. It is audited and sets [Result.Tokens] only
+	// if it reduces the rights of existing tokens.
 	//
-	// Without From, it is a sign-in at the provider. The owner's older tokens then lose the rights
-	// that Token lacks. With From, Token gets the owner and the read rights of that token, and is
-	// an admin only if both are.
+	// If From is empty, the command represents a sign-in at the identity provider, and the owner's
+	// existing tokens lose any rights that Token lacks. Otherwise, Token inherits the owner and
+	// read rights of the requesting token, and is an admin only if both tokens are.
 	IssueCommand struct {
-		Token    Token
-		From     string            // the id of the requesting token
-		FromHash [sha256.Size]byte // its hash, because a CI token keeps its id with a new secret
-		Began    time.Time         // start of a sign-in, which fails if the owner was revoked since
+		Token Token
+		From  string // the id of the requesting token
+		// FromHash is the requesting token's hash. The ID alone is not enough, because a CI token
+		// keeps its ID when it is rotated.
+		FromHash [sha256.Size]byte
+		// Began is when the sign-in started. It fails if the owner's tokens were revoked since.
+		Began time.Time
 	}
 
 	// RevokeOwnedCommand removes a token and all tokens that were made with it.
 	RevokeOwnedCommand struct {
 		Owner string
 		ID    string    // "" revokes all tokens of the owner, and sign-ins in progress
-		At    time.Time // by the proposer's clock
+		At    time.Time // according to the proposer's clock
 		By    string
 	}
 
 	// RotateCommand gives a CI token a new secret and expiry.
 	RotateCommand struct {
-		Token   Token // its rights are ignored
+		Token   Token // the new secret's hash and expiry; the rights are ignored
 		Overlap int64 // seconds for which the former secret stays valid
 	}
 
@@ -46,7 +59,7 @@ type (
 	}
 )
 
-// Actions in the audit.
+// Values of [Audit.Action].
 const (
 	actionRevokeOwn = "token revoke own"
 	actionShrink    = "token shrink"
@@ -81,8 +94,8 @@ func decodeRevokeOwned(d *artifact.Decoder) RevokeOwnedCommand {
 }
 
 func (c RotateCommand) encode(b []byte) ([]byte, error) {
-	// Releases without edge tokens must be able to parse this command. Apply copies Edge from the
-	// row.
+	// Clear Edge so that releases without edge tokens can parse this command. Apply restores it
+	// from the stored token.
 	c.Token.Edge = false
 	if c.Overlap < 0 || c.Overlap >= 1<<32 {
 		return nil, errors.New("overlap out of range")
@@ -163,11 +176,11 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 	return res, s.put(t)
 }
 
-// derive gives t the owner, rights and parent that follow from the requesting token. ok is false if
-// that token is not valid, or belongs to an edge.
+// derive sets t's owner, rights and parent based on the requesting token. ok is false if that token
+// is invalid or belongs to an edge.
 //
-// A token that is made with a session gets the parent of that session. So a personal token outlives
-// the session that approved it. It does not outlive a token that was pasted to start that session.
+// A token created from a session inherits the session's parent. A personal token can therefore
+// outlive the session that approved it, but not a token that was used to start that session.
 func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	from, ok, err := tokens(s).anyToken(c.From)
 	if err != nil || !ok {
@@ -185,7 +198,7 @@ func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	parent := from
 	if from.Kind == Session {
 		if from.Parent == "" {
-			return t, t.Kind == Personal, nil // a session must not prolong itself
+			return t, t.Kind == Personal, nil // otherwise sessions could be renewed forever
 		}
 		parent, ok, err = tokens(s).anyToken(from.Parent)
 		if err != nil || !ok {
@@ -197,7 +210,7 @@ func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	return t, true, nil
 }
 
-// earlier returns the earlier one of two expiries. Only limit may be zero, for never.
+// earlier returns the earlier of two expiry times. A zero limit means no limit.
 func earlier(expires, limit time.Time) time.Time {
 	if !limit.IsZero() && limit.Before(expires) {
 		return limit
@@ -205,7 +218,8 @@ func earlier(expires, limit time.Time) time.Time {
 	return expires
 }
 
-// makeRoom keeps the number of tokens of t's owner and kind within its bound.
+// makeRoom enforces the per-owner limit on tokens of t's kind. At the limit, it deletes an expired
+// token or the oldest session, or else refuses t.
 func (s owned) makeRoom(t Token) (Result, error) {
 	all, err := s.of(t.Owner)
 	if err != nil {
@@ -258,8 +272,9 @@ func (s owned) shrink(signIn Token) (Result, error) {
 	return s.audit(Audit{Time: signIn.Created, Actor: signIn.Owner, Action: actionShrink, Reason: reason})
 }
 
-// commonPatterns returns patterns that match only paths that both lists match. It compares texts
-// and interprets no wildcard but a sole "*", because all releases must get the same result.
+// commonPatterns returns a conservative intersection of two pattern lists: any path that the result
+// matches is matched by both lists. All releases must compute the same result, so patterns are
+// compared literally, and only a lone "*" is treated as a wildcard.
 func commonPatterns(old, now []string) []string {
 	inOld, inNow := coveredBy(old), coveredBy(now)
 	common := slices.DeleteFunc(slices.Clone(old), func(p string) bool { return !inNow(p) })
@@ -292,8 +307,8 @@ func coveredBy(patterns []string) func(string) bool {
 	}
 }
 
-// audit records a change of the tokens. Nodes compare their newest audit rows, so a node that
-// lacks this change can tell that its rules are outdated.
+// audit records a token change in the audit log. Nodes compare their latest audit entries, which
+// lets a node that missed this change detect that it is out of date.
 func (s owned) audit(a Audit) (Result, error) {
 	res, err := s.tx.applyAudit(a)
 	res.Tokens = true
@@ -353,8 +368,8 @@ func withDescendants(all []Token, id string) (found []Token) {
 	return found
 }
 
-// applyRotate keeps the former secret as a token of kind Rotated. All tokens that were made with
-// former secrets end with the overlap.
+// applyRotate replaces a CI token's secret. During the overlap, the old secret remains valid as a
+// token of kind Rotated. Tokens created with any earlier secret expire by the end of the overlap.
 func (s owned) applyRotate(c RotateCommand) (Result, error) {
 	t := c.Token
 	old, ok, err := tokens(s).token(t.ID())
@@ -396,7 +411,8 @@ func (s owned) applyRotate(c RotateCommand) (Result, error) {
 	return s.audit(Audit{Time: t.Created, Actor: t.By, Action: actionRotate, Reason: reason})
 }
 
-// keepFormer adds the former secret of the CI token t, as the parent of the tokens that it made.
+// keepFormer stores the previous secret of CI token t as a separate token, and makes it the parent
+// of the tokens that were created with that secret.
 func (s owned) keepFormer(former, t Token) (Result, error) {
 	if _, exists, err := tokens(s).anyToken(former.ID()); err != nil || exists {
 		return denied("the former secret cannot be kept; rotate without an overlap"), err
@@ -417,8 +433,9 @@ func (s owned) keepFormer(former, t Token) (Result, error) {
 	return Result{}, errors.Join(err, s.put(former))
 }
 
-// sweepAfter is how long an expired token is kept, so that its user is told that it has expired. The
-// revocation of an owner is kept equally long. The next sweep deletes an expired session.
+// sweepAfter is how long an expired token is kept, so that its user can be told it has expired. The
+// record that an owner's tokens were revoked is kept just as long. Expired sessions are deleted by
+// the next sweep.
 const sweepAfter = 7 * 24 * time.Hour
 
 // sweepable returns the tokens that a sweep removes, and the keys of old revocations.

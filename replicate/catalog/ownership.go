@@ -23,7 +23,8 @@ type OwnershipCommand struct {
 	By        string
 }
 
-// MaxOwnership bounds the versions of an [OwnershipCommand], so that it fits into an entry.
+// MaxOwnership limits the number of versions in an [OwnershipCommand], so that it fits in a Raft
+// log entry.
 const MaxOwnership = 250
 
 func (OwnershipCommand) kind() byte { return kindOwnership }
@@ -108,14 +109,14 @@ func (k *checker) ownershipRow(key, value []byte) error {
 	return nil
 }
 
-// PublicVersions returns the stored versions of a module path for which a public checksum database
-// vouches, each with the operator's decision. decidable is false below the feature level of these
-// decisions.
+// PublicVersions returns the stored versions of a module that were verified against a public
+// checksum database, and whether an operator has adopted or disowned each. decidable is false if
+// the cluster's feature level is too low for such decisions.
 //
 // Requests share the map, so the caller must not change it.
 func (c *Reader) PublicVersions(ctx context.Context,
 	path string) (all map[string]artifact.Ownership, decidable bool, err error) {
-	const versionCost = 96 // approximate bytes
+	const versionCost = 96 // approximate memory per cached version, in bytes
 
 	epoch := c.ModuleEpoch(path)
 	err = c.Read(ctx, func(s Tx) (err error) {
@@ -137,8 +138,8 @@ func (c *Reader) PublicVersions(ctx context.Context,
 	return all, decidable, nil
 }
 
-// publicVersions is a result of [Reader.PublicVersions]. Each request for a private module that was
-// once public needs it.
+// publicVersions is a cached result of [Reader.PublicVersions], which is called on every request
+// for a private module that used to be public.
 type publicVersions struct {
 	epoch uint64
 	all   map[string]artifact.Ownership

@@ -11,13 +11,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// bucketIndex finds the record of a public version in the cluster's own log. A private version
-// needs no row: its manifest has the id. The exception is an adopted record (ownbucket.go).
+// bucketIndex maps public versions to their record IDs in the cluster's own log. Private versions
+// are not indexed, because their manifests contain the ID. Records adopted from a bucket after a
+// restore are the exception, since they may have no manifest (see ownbucket.go).
 //
-// A key is 8 bytes of the SHA-256 of path@version, and the id. The value is the checksum of the key
-// and the next key, so the rows form a chain that begins at keyIndexStart. The chain proves that a
-// version is absent. Without it, a node with a damaged row would append a record again, and have
-// another tree than the other nodes.
+// Each key is the first 8 bytes of the SHA-256 of path@version, followed by the record ID. Its
+// value is a checksum over this key and the next one, which links all rows into a list starting at
+// keyIndexStart. A lookup can thus distinguish an absent version from a lost row. Otherwise, a node
+// with a damaged row would append the record again, and its tree would diverge from the other
+// nodes'.
 
 const indexHashLen = 8
 
@@ -32,7 +34,7 @@ func indexLink(key, next []byte) []byte {
 	return binary.BigEndian.AppendUint32(nil, checksum(key, next))
 }
 
-// indexID returns the id in a key; -1 if the key is malformed.
+// indexID extracts the record ID from an index key. It returns -1 if the key is malformed.
 func indexID(key []byte) int64 {
 	d := artifact.Decoder{Rest: key}
 	d.Take(indexHashLen)
@@ -42,8 +44,8 @@ func indexID(key []byte) int64 {
 	return -1
 }
 
-// neighbors returns the last key that is less than key, and the key after that one. next is nil if
-// there is none.
+// neighbors returns the index keys on either side of the given key: the last one that is smaller,
+// and its successor, which is nil at the end of the index.
 func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 	c := s.bucket(bucketIndex).Cursor()
 	var link []byte
@@ -64,7 +66,7 @@ func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 	return bytes.Clone(before), bytes.Clone(next), nil
 }
 
-// indexed returns the record of a public version, or an adopted one.
+// indexed looks up m in the index, which covers public versions and records adopted from a bucket.
 func (s ownTree) indexed(m module.Version) (l artifact.Logged, ok bool, err error) {
 	if s.bucket(bucketIndex) == nil {
 		return l, false, nil
@@ -85,7 +87,7 @@ func (s ownTree) indexed(m module.Version) (l artifact.Logged, ok bool, err erro
 	}
 }
 
-// index adds the record id of the version m to the index.
+// index adds an entry that maps version m to the given record ID.
 func (s ownTree) index(m module.Version, id int64) error {
 	key := appendInts(indexHash(m), id)
 	before, next, err := s.neighbors(key)

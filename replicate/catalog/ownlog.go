@@ -28,8 +28,8 @@ import (
 
 func (s rows) ownTree() ownTree { return ownTree{s} }
 
-// logPrivate appends the record of a private version, and returns it with its proof. If the record
-// was adopted, the version gets that one.
+// logPrivate appends the record of a private version, and returns it with its inclusion proof. If
+// the record was already adopted from a bucket after a restore, it is reused instead.
 func (s ownDB) logPrivate(m artifact.Manifest) (r artifact.Record, err error) {
 	adopted, ok, err := s.tx.ownTree().indexed(m.Module)
 	id := adopted.ID
@@ -78,8 +78,8 @@ func (s ownDB) applyLogged(p artifact.Publication) (Result, error) {
 	return s.tx.add(p, 0)
 }
 
-// checkNewOwn returns an error unless the record of m is exactly that of [artifact.NewOwnRecord].
-// So the log gets no line about another version.
+// checkNewOwn returns an error unless m's record is exactly what [artifact.NewOwnRecord] produces.
+// This keeps a publication from adding lines about other versions to the log.
 func checkNewOwn(m artifact.Manifest) error {
 	r, want := m.Record, artifact.NewOwnRecord(m.Module, m.ZipSum, m.ModSum)
 	hasPosition := r.ID != 0 || r.TreeSize != 0 || len(r.Proof) > 0
@@ -90,7 +90,7 @@ func checkNewOwn(m artifact.Manifest) error {
 	return nil
 }
 
-// provenOwn is [Reader.Proven] for a record of a cluster's own log.
+// provenOwn implements [Reader.Proven] for records in the cluster's own log.
 func (s ownDB) provenOwn(man artifact.Manifest) error {
 	r := man.Record
 	if r.TreeSize > 0 {
@@ -118,14 +118,14 @@ func (s ownDB) provenOwn(man artifact.Manifest) error {
 	return err
 }
 
-// OwnLog is the cluster's own log as it is now. Two nodes with the same size have the same root.
+// OwnLog summarizes the cluster's own log. Nodes that report the same Size have the same Root.
 type OwnLog struct {
 	Name string    `json:"name"`
 	Size int64     `json:"size"`
 	Root tlog.Hash `json:"root"`
 }
 
-// summary returns the cluster's own log; nil if it has no record.
+// summary describes the cluster's own log. It returns nil if the log is empty.
 func (s ownDB) summary() (*OwnLog, error) {
 	e, err := s.tx.ownTree().end()
 	if err != nil || e.size == 0 {
@@ -135,8 +135,8 @@ func (s ownDB) summary() (*OwnLog, error) {
 	return &OwnLog{Name: s.logName(), Size: e.size, Root: root}, err
 }
 
-// LogRoot returns the root of the cluster's own log when it had size records. An error matches
-// [fs.ErrNotExist] if the log has fewer records.
+// LogRoot returns the root hash of the cluster's own log at the given size. If the log is shorter
+// than that, the error matches [fs.ErrNotExist].
 func (c *Reader) LogRoot(ctx context.Context, size int64) (root tlog.Hash, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		var ok bool

@@ -15,8 +15,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// The cluster's own log is one tree, which can be signed under several names. For each name, the
-// catalog has one key and the newest head. Apply accepts a head only if all this is true:
+// The cluster's own log is a single Merkle tree, but it can be signed under several checksum
+// database names, such as sum.example.com. For each name, the catalog stores one verifier key and
+// the latest signed tree head. A name may have witnesses: other servers that cosign its heads.
+// After a restore or recovery, which changes the cluster ID, the existing names are called
+// inherited.
+//
+// Apply accepts a new head only if all of the following hold:
 //
 //   - Its root matches this node's own tree, and it is not smaller than the name's last head.
 //   - The name belongs to this cluster ID, and is not retired. A restored cluster can take over a
@@ -27,12 +32,12 @@ import (
 //     ahead of every backup that still names them.
 
 type (
-	// OwnHeadCommand commits a signed head of the cluster's own log. The first head of a name adds
-	// the name.
+	// OwnHeadCommand commits a signed head of the cluster's own log. The first head signed under a
+	// new checksum database name also registers that name.
 	OwnHeadCommand struct{ artifact.OwnHead }
 
-	// RetireCommand ends a name permanently, and adds a row to the audit. The name stays readable
-	// up to its last head.
+	// RetireCommand permanently stops signing under a checksum database name, and records that in
+	// the audit log. The database remains readable up to its last head.
 	RetireCommand struct{ Name, By string }
 )
 
@@ -57,7 +62,7 @@ func (c OwnHeadCommand) encode(b []byte) ([]byte, error) {
 	return appendBinding(b, c.Bucket, c.Segment)
 }
 
-// appendOwnHead appends a head without its bucket.
+// appendOwnHead encodes a head, except for its Bucket and Segment fields.
 func appendOwnHead(b []byte, c artifact.OwnHead) ([]byte, error) {
 	if len(c.Witnesses) > artifact.MaxWitnesses {
 		return nil, errors.New("too many witnesses")
@@ -86,7 +91,7 @@ func (c RetireCommand) encode(b []byte) ([]byte, error) {
 	return artifact.AppendString(b, c.By), nil
 }
 
-// names returns all names, the oldest first.
+// names returns the checksum database names under which the log has been signed, oldest first.
 func (s ownDB) names() (all []artifact.OwnName, err error) {
 	b := s.tx.bucket(bucketNames)
 	if b == nil {
@@ -117,15 +122,16 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 		return nil
 	})
 
-	// A lost name would count as new, and new names need no witnesses.
+	// Detect a lost last row. Its database name would otherwise be treated as new, and could be
+	// registered again without the cosignatures of its witnesses.
 	if err == nil && uint64(len(all)) != b.Sequence() {
 		err = damaged(errors.New("the last row is missing"), "names of the cluster's own log")
 	}
 	return all, err
 }
 
-// name returns the row of a name, and the row's key. For a new name, n is zero and key is the next
-// free one.
+// name looks up a checksum database name, and returns its state and row key. If the name is
+// unknown, it returns the zero value and the next unused key.
 func (s ownDB) name(name string) (n artifact.OwnName, key []byte, err error) {
 	all, err := s.names()
 	for i, n := range all {
@@ -219,7 +225,7 @@ func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
 	return s.putName(key, next)
 }
 
-// checkNextHead returns an error unless h may follow last.
+// checkNextHead returns an error unless h is a valid successor to the last committed head.
 func checkNextHead(last artifact.OwnName, h artifact.OwnHead, tree tlog.Tree) error {
 	mayTakeOver := h.Bucket != "" || len(last.Witnesses) > 0 && tree == last.Tree
 
@@ -266,8 +272,8 @@ func (s ownDB) audit(actor, action, key string) (Result, error) {
 	return s.tx.applyAudit(Audit{Time: time.UnixMicro(max(now, 1)), Actor: actor, Action: action, Reason: key})
 }
 
-// noteRefounded records the time of a restore or recovery. An older key may have signed heads that
-// this catalog does not know.
+// noteRefounded records the time of a restore or recovery. The time matters because a signing key
+// created before then may have signed heads that are missing from this catalog.
 func (s ownDB) noteRefounded(at time.Time) error {
 	return s.tx.ownTree().changeEnd(func(e *logEnd) { e.refounded = max(e.refounded, at.UnixMicro()) })
 }

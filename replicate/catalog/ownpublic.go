@@ -17,15 +17,16 @@ import (
 // ownDB reads and changes the cluster's own log in a transaction.
 type ownDB struct{ tx Tx }
 
-// maxCatchUp bounds the changes that one CatchUpCommand reads.
+// maxCatchUp is the maximum number of catalog changes that one CatchUpCommand processes.
 const maxCatchUp = 512
 
 type (
-	// AppendRecordCommand appends the record of a public version. Its manifest needs no artifact.
+	// AppendRecordCommand appends a public version's record to the cluster's own log. The manifest
+	// does not need to list any artifacts.
 	AppendRecordCommand struct{ Manifest artifact.Manifest }
 
-	// CatchUpCommand appends the records of the public versions in the first To changes of the
-	// catalog.
+	// CatchUpCommand appends the missing records of public versions to the cluster's own log. It
+	// scans the catalog's changes up to, but not including, the seq in To.
 	CatchUpCommand struct{ To int64 }
 )
 
@@ -85,7 +86,7 @@ func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if ok { // the log must have the sums of the bytes that clients get
+	if ok { // prefer the published sums, which match the files that clients download
 		return Result{}, s.logPublic(published.Manifest)
 	}
 
@@ -120,7 +121,9 @@ func (s ownDB) applyCatchUp(to int64) (Result, error) {
 	return Result{}, s.tx.ownTree().changeEnd(func(e *logEnd) { e.searched = to })
 }
 
-// search calls found for the manifests of the next changes below to, and returns where it stopped.
+// search resumes scanning the catalog's changes where the last [CatchUpCommand] stopped, and passes
+// each current manifest to the callback. It stops at the given seq or after maxCatchUp changes, and
+// returns the seq at which to continue.
 func (s ownDB) search(to int64, found func(artifact.Manifest) error) (int64, error) {
 	e, err := s.tx.ownTree().end()
 	if err != nil {
@@ -141,8 +144,9 @@ func (s ownDB) search(to int64, found func(artifact.Manifest) error) (int64, err
 	return seq, err
 }
 
-// admit refuses the first manifest of a version if the log has other sums: clients would refuse its
-// bytes. A private version must also wait while the log cannot take its record.
+// admit decides whether a version may be published for the first time. It refuses if the own log
+// already has different sums for it, because clients would reject the files. It also refuses a
+// private version while no records can be appended (see [ownDB.checkAppend]).
 func (s ownDB) admit(m artifact.Manifest) (Result, error) {
 	l, ok, err := s.tx.ownTree().indexed(m.Module)
 	if ok && !hasSums(l, m.ZipSum, m.ModSum) {

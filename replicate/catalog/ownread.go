@@ -21,7 +21,7 @@ type Own struct{ c *Reader }
 // Own returns the reader of the cluster's own log.
 func (c *Reader) Own() Own { return Own{c} }
 
-// Epoch rises whenever the result of Names may have changed.
+// Epoch returns a counter that increases whenever the result of [Own.Names] may have changed.
 func (o Own) Epoch() uint64 { return o.c.names.Load() + o.c.generation.Load() }
 
 // Names returns the names under which the log is signed, the oldest first.
@@ -64,8 +64,8 @@ func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err
 	return l, err
 }
 
-// Records returns n records, beginning with the id first. An error matches [fs.ErrNotExist] if the
-// log is shorter.
+// Records returns n consecutive records, starting at the given ID. If the log is too short, the
+// error matches [fs.ErrNotExist].
 func (o Own) Records(ctx context.Context, first int64, n int) (all []artifact.Logged, err error) {
 	err = o.readTree(ctx, first+int64(n), func(t ownTree) error {
 		for i := range int64(n) {
@@ -80,8 +80,8 @@ func (o Own) Records(ctx context.Context, first int64, n int) (all []artifact.Lo
 	return all, err
 }
 
-// Hashes reads the hashes of the log. An error matches [fs.ErrNotExist] if the log is too short to
-// have one.
+// Hashes returns a reader for the log's stored hashes. Reading beyond the end of the log returns an
+// error that matches [fs.ErrNotExist].
 func (o Own) Hashes(ctx context.Context) tlog.HashReader {
 	return tlog.HashReaderFunc(func(indexes []int64) (hashes []tlog.Hash, err error) {
 		var size int64

@@ -14,9 +14,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// ownTree is the Merkle tree of the cluster's own log (RFC 6962 §2.1), in bucketLog. A record is
-// one row, which also has the roots of the subtrees that the record completes: one on average. The
-// hash of the record itself is computed when it is needed.
+// ownTree is the Merkle tree of the cluster's own log (RFC 6962 §2.1), stored in bucketLog. Each
+// row holds a record and the root hashes of the subtrees that end with it (one hash on average).
+// Leaf hashes are computed on demand.
 //
 // Each row has a checksum. A flipped bit must not get into a new hash, because the node may sign
 // it.
@@ -33,7 +33,8 @@ func checksum(a, b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(a, castagnoli), castagnoli, b)
 }
 
-// checksummed returns a decoder for a value that appendChecksum made.
+// checksummed verifies and strips the checksum added by appendChecksum, and returns a decoder for
+// the rest of the value.
 func checksummed(key, value []byte) artifact.Decoder {
 	n := len(value) - crc32.Size
 	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {
@@ -45,10 +46,10 @@ func checksummed(key, value []byte) artifact.Decoder {
 // keyLogEnd sorts after all records, so that an append writes one page.
 var keyLogEnd = []byte{0xff}
 
-// logEnd is the row keyLogEnd.
+// logEnd is the log's metadata, stored under keyLogEnd.
 type logEnd struct {
 	size      int64
-	searched  int64 // the public versions of the changes below this seq have records
+	searched  int64 // seq of the first catalog change not yet scanned for public versions
 	refounded int64 // time of the last restore or recovery, in microseconds since 1970
 }
 
@@ -129,7 +130,7 @@ func parseLogRow(k, v []byte) (r logRow, err error) {
 	return r, d.End()
 }
 
-// row returns record id, which must be in the tree.
+// row returns the record with the given ID, which must exist.
 func (s ownTree) row(id int64) (logRow, error) {
 	k := bigEndian(id)
 	r, err := parseLogRow(k, s.bucket(bucketLog).Get(k))
@@ -157,7 +158,7 @@ func (s ownTree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	return hashes, nil
 }
 
-// root returns the root of the first size records, if the log has that many.
+// root returns the tree's root hash at the given size. ok is false if the log is shorter.
 func (s ownTree) root(size int64) (root tlog.Hash, ok bool, err error) {
 	e, err := s.end()
 	if err != nil || size < 0 || size > e.size {
@@ -176,7 +177,7 @@ func (s ownTree) append(m artifact.Manifest) (id int64, err error) {
 	return s.appendRow(logRow{Logged: l})
 }
 
-// appendRow gives r its id and its subtrees, and appends it.
+// appendRow assigns r the next ID, computes its subtree hashes, and appends it to the log.
 func (s ownTree) appendRow(r logRow) (id int64, err error) {
 	err = s.changeEnd(func(e *logEnd) {
 		id = e.size

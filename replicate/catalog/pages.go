@@ -34,8 +34,8 @@ import (
 // number, each uint64. Root page 0 means that the page follows inside the value.
 func CheckPages(path string) error { return walkPages(path, true) }
 
-// checkBranches is CheckPages without reading the leaf pages of large buckets. It is fast enough
-// for each start, even with a million leaves.
+// checkBranches is like [CheckPages], but skips the leaf pages of large buckets. It is fast enough
+// to run at every start, even with a million leaves.
 func checkBranches(path string) error { return walkPages(path, false) }
 
 func walkPages(path string, leaves bool) error {
@@ -77,7 +77,7 @@ type pageWalk struct {
 	pageSize int64
 	pages    uint64   // number of pages
 	seen     []uint64 // one bit per page
-	leaves   bool     // read all leaves
+	leaves   bool     // whether to read every leaf page
 
 	path [maxDepth + 1][]byte // the page that is being checked at each depth
 }
@@ -162,7 +162,8 @@ func (w *pageWalk) header() (meta, error) {
 	return m, nil
 }
 
-// mark marks n pages from id as seen. It returns false if one is out of range or was seen before.
+// mark marks n pages, starting at id, as seen. It returns false if any of them is out of range or
+// was already seen.
 func (w *pageWalk) mark(id, n uint64) bool {
 	if id >= w.pages || n > w.pages-id {
 		return false
@@ -206,8 +207,9 @@ func (w *pageWalk) page(id uint64, depth int, low, high []byte) (flags uint16, e
 	return p.flags, nil
 }
 
-// free checks the free list at page id: a header, and count page numbers. If count is 0xffff, the
-// first number is the count. It runs last, to find pages that are both free and in use.
+// free checks the free list stored in the given page. The list is a header followed by page
+// numbers. If the header's count is 0xffff, the real count precedes the numbers. This check must
+// run last, so that it can detect pages that are both free and in use.
 func (w *pageWalk) free(id uint64) error {
 	if id >= w.pages {
 		return errors.New("out of range")
@@ -364,7 +366,7 @@ func (p *elements) children(keys [][]byte, child func(i int) uint64) error {
 	return nil
 }
 
-// bucket checks the bucket whose value v is at offset at in the page.
+// bucket checks a bucket, given its value and that value's offset within the page.
 func (p *elements) bucket(v []byte, at int64) error {
 	if len(v) < pageHeader {
 		return errors.New("malformed bucket")
@@ -425,7 +427,8 @@ func OpenBolt(path string, opt bbolt.Options) (db *bbolt.DB, err error) {
 		})
 	}
 	err = open()
-	if errors.Is(err, syscall.ENOMEM) && opt.InitialMmapSize > 0 { // a limit on address space
+	// the address space may be limited; retry with a small map
+	if errors.Is(err, syscall.ENOMEM) && opt.InitialMmapSize > 0 {
 		opt.InitialMmapSize = 0
 		err = open()
 	}

@@ -18,13 +18,15 @@ import (
 // keptPolicies is how many versions of the policy the catalog keeps.
 const keptPolicies = 100
 
-// PolicyCommand makes a text the next version of the policy, and adds a row to the audit. Apply
-// does not parse the text: nodes of two releases must compute the same state. It sets all times
-// from the catalog's clock.
+// PolicyCommand installs Text as the next version of the policy, and records that in the audit log.
+// Apply does not parse the text, because nodes running different releases must compute the same
+// state. All timestamps come from the catalog's clock.
 type PolicyCommand struct {
-	Version  int64 // must follow the current one, so that a delayed command cannot undo a later policy
+	// Version must be the current version plus one, so that a delayed command cannot overwrite a
+	// newer policy.
+	Version  int64
 	By, Text string
-	Keys     []string // keys of the rules; a rule in the current policy keeps its start time
+	Keys     []string // one key per rule; rules already in the policy keep their start time
 }
 
 func (PolicyCommand) kind() byte { return kindPolicy }
@@ -88,7 +90,7 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 	)
 }
 
-// policy is [Policies.Policy].
+// policy implements [Policies.Policy] within a transaction.
 func (s retention) policy(version int64) (artifact.Policy, error) {
 	k := bigEndian(version)
 	v := s.tx.get(bucketPolicies, k)
@@ -139,12 +141,13 @@ func (c *Reader) Policies() Policies { return Policies{c} }
 // Epoch returns a number that rises after each new policy.
 func (r Policies) Epoch() uint64 { return r.c.Retention().Epoch() }
 
-// LastDrop is [Retention.LastDrop].
+// LastDrop is shorthand for [Retention.LastDrop].
 func (r Policies) LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error) {
 	return r.c.Retention().LastDrop(ctx, m)
 }
 
-// Policy returns a version of the policy, or with 0 the current one. It is zero if there is none.
+// Policy returns the given version of the policy, or the current one if version is 0. It returns
+// the zero Policy if there is no such version.
 func (r Policies) Policy(ctx context.Context, version int64) (p artifact.Policy, err error) {
 	err = r.c.Read(ctx, func(s Tx) error {
 		p, err = s.retention().policy(version)
@@ -153,11 +156,11 @@ func (r Policies) Policy(ctx context.Context, version int64) (p artifact.Policy,
 	return p, err
 }
 
-// DatedHead returns the size and time of the first committed head of db that contains the record id
-// and has a time. Both are zero if there is none.
+// DatedHead returns the size and commit time of the first timestamped head of db that covers the
+// record with the given ID. Both are zero if there is no such head.
 //
-// A head without a time is older than every policy, so it gets the time of the oldest policy.
-// Waiting for a later head would not do, because a quiet database may sign no further one.
+// Heads without a timestamp predate every policy, so the oldest policy's time is used for them. We
+// cannot wait for a later head instead, because an idle database may never sign one.
 func (r Policies) DatedHead(ctx context.Context, db string, id int64) (size int64, at time.Time, err error) {
 	err = r.c.Read(ctx, func(s Tx) error {
 		var undated int64

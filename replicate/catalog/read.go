@@ -19,8 +19,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Read is View for data that is served. It fails if ctx is done or the catalog has diverged. In a
-// damaged catalog, it reports an absent row as damage.
+// Read is like [Reader.View], with extra checks for data that will be served. It fails if ctx is
+// done or the catalog has diverged. If the catalog is known to be damaged, it turns
+// [fs.ErrNotExist] into [artifact.ErrDamaged], since the row may have been lost.
 func (c *Reader) Read(ctx context.Context, f func(s Tx) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -106,7 +107,8 @@ func (c *Reader) Versions(ctx context.Context, path string) ([]string, error) {
 	return c.versions(ctx, path, math.MaxInt, anyVersion)
 }
 
-// FirstVersion returns the first result of Versions, or "". It reads no further ones.
+// FirstVersion returns the first version that [Reader.Versions] would return, or "", without
+// reading the rest.
 func (c *Reader) FirstVersion(ctx context.Context, path string) (string, error) {
 	versions, err := c.versions(ctx, path, 1, anyVersion)
 	if len(versions) == 0 {
@@ -169,10 +171,10 @@ func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, 
 	return l, err
 }
 
-// HasLongListing reports whether the listing of path is too long to be an empty one. It does not
-// decode the listing, which may have thousands of versions.
+// HasLongListing reports whether the stored listing for path is larger than an empty listing could
+// be. This avoids decoding the listing, which may contain thousands of versions.
 func (c *Reader) HasLongListing(ctx context.Context, path string) (long bool) {
-	const numbers = 5 * binary.MaxVarintLen64 // two times and three lengths
+	const numbers = 5 * binary.MaxVarintLen64 // maximum overhead of two timestamps and three lengths
 
 	_ = c.Read(ctx, func(s Tx) error { // Listing reports the error
 		long = len(s.bucket(bucketListings).Get([]byte(path))) > len(path)+numbers
@@ -195,7 +197,7 @@ func (c *DB) KnowsListing(ctx context.Context, l artifact.Listing) (known bool, 
 	return !changed, nil
 }
 
-// Record returns the committed record of m, if it is one of the checksum database db. Otherwise the
+// Record returns m's committed record, provided it comes from checksum database db. Otherwise the
 // error matches [fs.ErrNotExist].
 func (c *Reader) Record(ctx context.Context, db string, m module.Version) (artifact.Record, error) {
 	man, err := c.Manifest(ctx, m)
@@ -208,9 +210,9 @@ func (c *Reader) Record(ctx context.Context, db string, m module.Version) (artif
 	return man.Record, nil
 }
 
-// TreeHead returns the newest committed head (a signed note) of the checksum database db with fewer
-// than below records; [math.MaxInt64] asks for the newest of all. An error matches [fs.ErrNotExist]
-// if there is none.
+// TreeHead returns the signed note for the newest committed head of checksum database db that is
+// smaller than the given size. Pass [math.MaxInt64] to get the latest head. If there is none, the
+// error matches [fs.ErrNotExist].
 func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []byte, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		if err := s.Accepts(c.accepted, db); err != nil {
@@ -282,8 +284,8 @@ func (s checksums) checkSignature(db string, h headRow) error {
 	return nil
 }
 
-// DatabaseKey returns the note verifier key by which the checksum database db is trusted. An error
-// matches [fs.ErrNotExist] if it is not.
+// DatabaseKey returns the verifier key of checksum database db. If the cluster does not trust db,
+// the error matches [fs.ErrNotExist].
 func (c *Reader) DatabaseKey(ctx context.Context, db string) (key string, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		key = s.DatabaseKey(db)
@@ -309,7 +311,8 @@ func (c *Reader) Fork(ctx context.Context, db string) (f artifact.Fork, err erro
 	return f, err
 }
 
-// Forks returns the forks that freeze a database or, with acked, the acknowledged ones.
+// Forks returns the acknowledged forks if acked is true. Otherwise it returns the unacknowledged
+// ones, which keep their databases frozen.
 func (c *Reader) Forks(ctx context.Context, acked bool) (all []artifact.Fork, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		return s.bucket(bucketKeys).ForEach(func(db, _ []byte) error {
@@ -371,11 +374,12 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 	}
 }
 
-// MaxModules bounds a page of [Reader.Modules].
+// MaxModules is the maximum number of paths returned by one call to [Reader.Modules].
 const MaxModules = 1000
 
-// Modules returns the committed module paths that begin with prefix, in key order. after is the
-// last path of the previous page, or "". The default and maximum of limit is [MaxModules].
+// Modules returns a page of the committed module paths that begin with prefix, in key order. The
+// after argument is the last path of the previous page, or "" for the first page. The limit
+// defaults to [MaxModules], and cannot exceed it.
 func (c *Reader) Modules(ctx context.Context, prefix, after string, limit int) (paths []string, err error) {
 	if limit <= 0 || limit > MaxModules {
 		limit = MaxModules
@@ -385,7 +389,7 @@ func (c *Reader) Modules(ctx context.Context, prefix, after string, limit int) (
 		cur := s.bucket(bucketManifests).Cursor()
 		from := prefix
 		if after != "" {
-			from = max(from, after+"A") // 'A' follows '@': beyond all versions of that path
+			from = max(from, after+"A") // 'A' sorts right after '@', so this skips every path@version key
 		}
 		for k, _ := cur.Seek([]byte(from)); k != nil && len(paths) < limit && bytes.HasPrefix(k, []byte(prefix)); {
 			path, _, _ := bytes.Cut(k, []byte("@"))
@@ -397,8 +401,8 @@ func (c *Reader) Modules(ctx context.Context, prefix, after string, limit int) (
 	return paths, err
 }
 
-// Root returns the number of leaves of the Merkle tree over all changes of manifests, and its root
-// hash (RFC 6962). Two nodes with the same number have the same root, or one of them is damaged.
+// Root returns the size and root hash of the catalog's Merkle tree (RFC 6962), which has one leaf
+// per manifest change. If two nodes have the same size but different roots, one of them is damaged.
 func (c *Reader) Root() (seq int64, root tlog.Hash) {
 	c.View(func(s Tx) error {
 		tree, err := s.merkle()
@@ -438,16 +442,16 @@ func (c *Reader) Proven(ctx context.Context, man artifact.Manifest) error {
 	})
 }
 
-// Summary describes a catalog, for the status.
+// Summary describes a catalog for status reports.
 type Summary struct {
 	Point
 	Level     int // the feature level of the cluster
 	Conflicts int64
-	Clock     time.Time // every change up to then is in the catalog
+	Clock     time.Time // the catalog contains every change up to this time
 	Bytes     int64     // the size of the file
 	Databases []string  // trusted checksum databases
 	Frozen    []string  // databases with an unacknowledged fork
-	OwnLog    *OwnLog   // nil: the cluster has committed no private module
+	OwnLog    *OwnLog   // nil if the cluster's own log is empty
 }
 
 // Summary returns the summary, even if the catalog has diverged.
@@ -466,7 +470,8 @@ func (c *DB) Summary(ctx context.Context) (all Summary, err error) {
 		all.Level = s.Level()
 		all.Conflicts = s.counter(keyConflicts)
 		all.Bytes = s.bolt.Size()
-		if at, err := s.clock(); err == nil { // a read that needs the clock reports the damage
+		// on error, leave it to reads that need the clock to report the damage
+		if at, err := s.clock(); err == nil {
 			all.Clock = time.UnixMicro(max(at, 0)).UTC()
 		}
 		if all.OwnLog, err = s.ownDB().summary(); err != nil {
@@ -498,7 +503,7 @@ func (c *Reader) ListedBelow(ctx context.Context, path string) (paths []string, 
 	return paths, err
 }
 
-// AllModules returns all pages of [Reader.Modules].
+// AllModules is like [Reader.Modules], but without pagination.
 func (c *Reader) AllModules(ctx context.Context, prefix string) (paths []string, _ error) {
 	for after := ""; ; after = paths[len(paths)-1] {
 		page, err := c.Modules(ctx, prefix, after, 0)

@@ -14,9 +14,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// CheckReceived checks a catalog from the leader, which is trusted no more than log entries are.
-// Its pages and rows must be intact. It must belong to this cluster, reach index, and contain this
-// node's catalog. An older catalog would undo entries that this node has acknowledged.
+// CheckReceived validates a catalog snapshot from the leader, which is trusted no more than log
+// entries are. The snapshot must be intact, belong to this cluster, extend to the given log index,
+// and contain everything in this node's catalog. An older snapshot would undo entries that this
+// node has acknowledged.
 func (c *DB) CheckReceived(path string, index uint64) error {
 	if err := CheckPages(path); err != nil {
 		return err
@@ -37,8 +38,8 @@ func (c *DB) CheckReceived(path string, index uint64) error {
 	return errors.Join(err, db.Close())
 }
 
-// checkReplacement returns an error unless got reaches the index want and may replace this
-// catalog.
+// checkReplacement returns an error unless the received catalog extends to the expected log index
+// and can safely replace c.
 func (c *DB) checkReplacement(got Tx, want uint64) error {
 	if index, _ := got.Applied(); index < want {
 		return fmt.Errorf("it ends at index %d, not at %d", index, want)
@@ -61,13 +62,16 @@ func (c *DB) checkReplacement(got Tx, want uint64) error {
 type receivedChecker struct {
 	*checker
 	seed   maphash.Seed
-	wanted []wantedBytes // in the order of the inline rows
-	next   int           // index of the next element of wanted
+	wanted []wantedBytes // sorted by digest, like bucketInline, before that bucket is read
+	next   int           // index of the first element of wanted that has not been found yet
 }
 
-// wantedBytes describes inline bytes that a manifest names.
+// wantedBytes describes an info or go.mod that a manifest refers to, and that must therefore be in
+// bucketInline.
 type wantedBytes struct {
-	digest [16]byte // the first half; with less, a crafted collision could make nodes refuse the catalog
+	// digest is the first half of the file's digest. With a shorter prefix, an attacker could craft
+	// a collision that makes nodes refuse the catalog.
+	digest [16]byte
 	size   uint32
 	info   uint32 // 0 for a go.mod; for an info, the hash of its version
 }
@@ -86,7 +90,7 @@ func checkRows(s Tx) (first error) {
 	return cmp.Or(first, err)
 }
 
-// want records the inline bytes that m names.
+// want adds m's inline info and go.mod to r.wanted.
 func (r *receivedChecker) want(m artifact.Manifest) error {
 	if isInline(m.Mod) {
 		if sum := artifact.ModSumOf(m.Mod.Digest); sum != m.ModSum {
@@ -142,9 +146,10 @@ func (r *receivedChecker) inlineRow(key, value []byte) error {
 	return nil
 }
 
-// checkContains returns an error unless the received catalog s contains have, this node's own: keys,
-// tree heads, forks, the own log and all changes. Otherwise published artifacts would change. If
-// this node is the one that is wrong, the operator must reset it.
+// checkContains returns an error unless the received catalog s contains everything in this node's
+// catalog: keys, tree heads, forks, the own log and all changes. Otherwise, installing s could
+// change published artifacts. If this node's catalog is the faulty one, the operator must reset the
+// node.
 func checkContains(s, have Tx) error {
 	if err := checkContainsRows(s, have); err != nil {
 		return err
@@ -179,7 +184,7 @@ func checkContainsRows(s, have Tx) error {
 
 	for _, b := range permanent {
 		if have.bucket(b.name) == nil {
-			continue // this node has not seen the level rise
+			continue // the bucket does not exist at this node's feature level
 		}
 
 		c := have.bucket(b.name).Cursor()
@@ -198,7 +203,7 @@ func checkContainsRows(s, have Tx) error {
 func checkContainsChanges(s, have Tx) error {
 	root, err := have.merkle()
 	if err != nil {
-		return nil // this node's copy is damaged, so s repairs it
+		return nil // the local tree is damaged, and installing s will repair it
 	}
 
 	// The first leaves of s must be those of this node.

@@ -25,7 +25,7 @@ import (
 //	was/<cluster>  byte 1, uvarint index, uvarint seconds since 1970
 const wasPrefix = "was/"
 
-// formerCluster is a row with wasPrefix.
+// formerCluster describes a cluster from which this one was recovered. See wasPrefix.
 type formerCluster struct {
 	cluster string
 	index   uint64 // log index of the recovery
@@ -90,7 +90,7 @@ func (s Tx) RecoveredAt() (at time.Time, err error) {
 	return w.at, err
 }
 
-// recoveryAt returns the recovery with a log index, if there is one.
+// recoveryAt returns the recovery that took place at the given log index, if any.
 func recoveryAt(s Tx, index uint64) (w formerCluster, ok bool, err error) {
 	all, err := configRows(s.rows, wasPrefix, parseFormerCluster)
 	for _, w := range all {
@@ -106,9 +106,9 @@ type Recovery struct {
 	Self     Peer
 	Others   []Peer // the other members
 	From, To string // the cluster's id before and after
-	Index    uint64 // log index of the recovery: that of the last entry, plus 1
+	Index    uint64 // log index of the recovery, one past the last entry
 	Term     uint64 // the term of the last entry
-	Audit    Audit  // when and why
+	Audit    Audit  // the audit log entry for the recovery
 }
 
 // Recover moves the catalog to a new cluster. The caller must apply all log entries first.
@@ -135,7 +135,7 @@ func (s Tx) Recover(r Recovery) error {
 	if err != nil {
 		return err
 	}
-	if ok { // in any case, the node registers again when it starts
+	if ok { // a missing row is fine, since the node registers when it starts
 		self.Held = false
 		self.Level = newestLevel
 		if err := b.Put([]byte(nodePrefix+self.ID), appendPeer(nil, self)); err != nil {
@@ -148,7 +148,7 @@ func (s Tx) Recover(r Recovery) error {
 	}
 	w := formerCluster{cluster: r.From, index: r.Index, at: r.Audit.Time}
 	return errors.Join(
-		s.setLevel(newestLevel), // the only node supports it
+		s.setLevel(newestLevel), // safe, because this node is the only member
 		s.ownDB().noteRefounded(w.at),
 		b.Put([]byte(wasPrefix+w.cluster), w.encode()),
 		s.addPredecessor(r.From),
@@ -196,7 +196,7 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		if err := s.setMembers(index, soleVoter(node, node)); err != nil {
 			return err
 		}
-		if err := s.setLevel(newestLevel); err != nil { // the only node supports it
+		if err := s.setLevel(newestLevel); err != nil { // safe, because this node is the only member
 			return err
 		}
 

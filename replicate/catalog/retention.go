@@ -10,15 +10,16 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// retention has the rules by which a zip leaves the catalog: it is dropped to free disk space, or
-// an operator removes its version.
+// retention implements the two ways in which a zip leaves the catalog: it is dropped to free disk
+// space, or an operator removes its version.
 //
-// A drop is a change like any other: a new leaf, whose manifest has no zip. The Merkle tree still
-// only grows. Pulls, scrub, fsck and backups read manifests, and need no rule of their own. The
-// record stays, so a zip that returns has the same sum. The info and the go.mod stay too.
+// A drop is an ordinary change: it appends a leaf whose manifest has no zip, so the Merkle tree
+// stays append-only. Pulls, scrub, fsck and backups work from manifests and need no special
+// handling. The info, go.mod and record are kept, so a zip that is fetched again must have the same
+// sum.
 //
-// Nodes erase a dropped zip at once. That must not break the acks with which the zip is published
-// again. So the zip returns in two steps:
+// Nodes erase a dropped zip right away. This could race with publishing it again: a node might ack
+// the zip (confirm that it is on disk) and then erase it. A zip therefore returns in two steps:
 //
 //	stored ── drop ──> dropped ── reclaim ──> reclaimed ── republish ──> stored
 //
@@ -93,8 +94,9 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 		return res, err
 	}
 
+	// Append a change even when undoing a removal, so that the version reappears in the feed.
 	row, known, err := s.tx.manifest(key)
-	if err == nil && known { // after an undo, the new change puts the version back into the feed
+	if err == nil && known {
 		err = s.dropZip(row.Manifest)
 	}
 	if err != nil {
@@ -135,7 +137,8 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 	return Result{Retention: true}, s.dropZip(row.Manifest)
 }
 
-// dropZip appends a change without the zip of m. If m has or ever had a zip, nodes erase it.
+// dropZip stores a new revision of manifest m without its zip. If m has or ever had a zip, it also
+// marks the zip for erasure on all nodes.
 func (s retention) dropZip(m artifact.Manifest) error {
 	key := moduleKey(m.Module)
 	d, err := s.drop(key)
@@ -155,7 +158,7 @@ func (s retention) dropZip(m artifact.Manifest) error {
 	return errors.Join(s.tx.bucket(bucketDrops).Put(key, d.encode()), s.tx.bucket(bucketRequests).Delete(key))
 }
 
-// applyReclaim ends the erasure of a dropped zip.
+// applyReclaim stops nodes from erasing a dropped zip, so that it can be published again.
 func (s retention) applyReclaim(m module.Version) (Result, error) {
 	key := moduleKey(m)
 	if res, err := s.refuseRemoved(key); err != nil || res.Err != nil {
@@ -170,8 +173,9 @@ func (s retention) applyReclaim(m module.Version) (Result, error) {
 	return Result{}, s.tx.bucket(bucketDrops).Put(key, d.encode())
 }
 
-// admit refuses the zip of m unless it may be published. reclaimed is the seq of the drop that the
-// publisher has reclaimed, or 0 if there was none.
+// admit checks whether m's zip may be published. If the zip was dropped earlier, the publisher must
+// first commit a [ReclaimCommand], and the reclaimed argument must be the seq of that drop.
+// Otherwise it must be 0.
 func (s retention) admit(m artifact.Manifest, reclaimed int64) (Result, error) {
 	if m.Zip.IsZero() {
 		return Result{}, nil

@@ -21,16 +21,18 @@ type (
 	// DropCommand drops the zip of a public version to free disk space.
 	DropCommand struct {
 		Module module.Version
-		Used   int64 // the last use that the proposer knows, in microseconds since 1970
+		Used   int64 // time of last use as seen by the proposer, in microseconds since 1970
 	}
 
 	// ReclaimCommand announces that a dropped zip is about to be published again.
 	ReclaimCommand struct{ Module module.Version }
 
-	// RepublishCommand is a PublishCommand with a zip that was dropped.
+	// RepublishCommand is like [PublishCommand], but for a zip that was dropped earlier.
 	RepublishCommand struct {
 		artifact.Publication
-		Drop int64 // the change that dropped the zip; all acks were given after it was reclaimed
+		// Drop is the seq of the change that dropped the zip. The publisher must have collected all
+		// acks after committing the [ReclaimCommand] for that drop.
+		Drop int64
 	}
 
 	// RequestedCommand says that clients have just requested the zips of at most MaxRequested
@@ -118,11 +120,12 @@ func parseRemoval(key, value []byte) (artifact.Removal, error) {
 	return r, nil
 }
 
-// dropRow is the last drop of a version. It stays when the zip returns.
+// dropRow records the last time a version's zip was dropped. It is kept even after the zip is
+// published again.
 type dropRow struct {
 	seq   int64 // the change that dropped the zip; never 0, because an earlier change published it
 	zip   artifact.Ref
-	erase bool // nodes must erase the zip, because it has not been reclaimed
+	erase bool // whether nodes must erase the zip; cleared by ReclaimCommand
 }
 
 func (r dropRow) encode() []byte {

@@ -43,8 +43,8 @@ func (r Retention) CheckRemoved(ctx context.Context, m module.Version) error {
 	})
 }
 
-// LastDrop returns the change that last dropped the zip of m, or 0. erase reports that the zip is
-// not reclaimed.
+// LastDrop returns the seq of the change that last dropped m's zip, or 0 if there is none. erase is
+// true if nodes must still erase the zip, that is, if no [ReclaimCommand] has followed.
 func (r Retention) LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error) {
 	var d dropRow
 	err = r.c.Read(ctx, func(s Tx) (err error) {
@@ -64,7 +64,7 @@ func (r Retention) Dropped(ctx context.Context) iter.Seq2[artifact.DroppedZip, e
 	})
 }
 
-// Stored iterates over the zips that manifests name.
+// Stored iterates over the zips that are referenced by a manifest.
 func (r Retention) Stored(ctx context.Context) iter.Seq2[artifact.StoredZip, error] {
 	return walk(ctx, r.c, bucketManifests, func(s Tx, k, v []byte) (artifact.StoredZip, bool, error) {
 		row, err := parseManifestRow(v)
@@ -80,7 +80,8 @@ func (r Retention) Stored(ctx context.Context) iter.Seq2[artifact.StoredZip, err
 	})
 }
 
-// Used returns [artifact.StoredZip.Used] of m. ok is false if no manifest names its zip.
+// Used returns when m's zip was last used (see [artifact.StoredZip.Used]). ok is false if the zip
+// is not stored.
 func (r Retention) Used(ctx context.Context, m module.Version) (used time.Time, ok bool, err error) {
 	err = r.c.Read(ctx, func(s Tx) error {
 		row, _, err := s.manifest(moduleKey(m))
@@ -110,7 +111,7 @@ func walk[T any](ctx context.Context, c *Reader, bucket []byte,
 	return walkPrefix(ctx, c, bucket, nil, parse)
 }
 
-// walkPrefix is walk for the rows whose keys are longer than prefix and begin with it.
+// walkPrefix is like [walk], but visits only keys that start with prefix and are longer than it.
 func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
 	parse func(s Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {

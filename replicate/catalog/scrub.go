@@ -25,13 +25,13 @@ type scrub struct {
 
 const (
 	scrubRows = 512
-	scrubRest = 3 // ratio of rest to work
+	scrubRest = 3 // after each batch, sleep this many times as long as the batch took
 )
 
 // errReplaced means that a snapshot has replaced the catalog, so the scrub must start again.
 var errReplaced = errors.New("the catalog was replaced")
 
-// scrub runs until it is done or ctx ends. It reports problems to c.damage.
+// scrub runs until it finishes or ctx is cancelled. It reports problems to c.damage.
 func (c *Reader) scrub(ctx context.Context) error {
 	for {
 		problems := 0
@@ -39,7 +39,8 @@ func (c *Reader) scrub(ctx context.Context) error {
 		s.checker = &checker{ctx: ctx, each: s.rows, yield: func(err error) bool {
 			problems++
 			if !errors.Is(err, errInlineDamaged) {
-				err = fmt.Errorf("%v: %w", err, artifact.ErrDamaged) // hide the class of the cause
+				// %v, so that the error matches only ErrDamaged
+				err = fmt.Errorf("%v: %w", err, artifact.ErrDamaged)
 			}
 			c.damage.found(err)
 			return problems < maxProblems
@@ -92,7 +93,7 @@ func (s *scrub) run() error {
 	return nil
 }
 
-// rows calls row for each row of a bucket, in short transactions with a rest after each.
+// rows is like [checker.rows], but uses short transactions and sleeps between them.
 func (s *scrub) rows(bucket []byte, row func(key, value []byte) error) error {
 	var after []byte
 	for {
@@ -118,7 +119,8 @@ func (s *scrub) rows(bucket []byte, row func(key, value []byte) error) error {
 	}
 }
 
-// scan calls row for at most n rows after a key. It returns the last key, and whether more follow.
+// scan passes the callback up to n rows that follow the given key. It returns the last key visited,
+// and whether more rows remain.
 func (s rows) scan(bucket, after []byte, n int, row func(key, value []byte) error) (last []byte, more bool, err error) {
 	c := s.bucket(bucket).Cursor()
 	k, v := c.Seek(after)

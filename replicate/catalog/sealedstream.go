@@ -12,9 +12,9 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// A catalog is sent sealed: a format byte, the file, and the SHA-256 of both. TCP's checksum
-// misses one in some ten thousand damaged packets, and nothing else protects listings, members and
-// counters.
+// A catalog is sent as a format byte, the file, and the SHA-256 of both. We call this framing the
+// seal. It is needed because TCP's checksum misses one in tens of thousands of damaged
+// packets, and listings, members and counters have no other integrity check.
 const (
 	streamFormat  = 1
 	streamSealLen = 1 + sha256.Size // bytes that the seal adds
@@ -35,11 +35,12 @@ func sealStream(w io.Writer, file io.WriterTo) error {
 	return err
 }
 
-// Unsealer removes the seal from a catalog. The file must not be used until Check returns nil.
+// Unsealer strips the format byte and trailing SHA-256 from a received catalog. The file must not
+// be used until Check returns nil.
 type Unsealer struct {
 	To   io.Writer // receives the file
 	sum  hash.Hash // hash of the format byte and the bytes written to To; nil at first
-	tail []byte    // the last bytes received; they are the sum if no more follow
+	tail []byte    // the last bytes received, held back because they may be the SHA-256
 }
 
 // Write implements [io.Writer].

@@ -25,21 +25,21 @@ var (
 	keyAdopted = []byte("rules")
 )
 
-// SigningKey is the key with which a cluster signs for other sites. Both parts are in the form of
-// package note.
+// SigningKey is the key pair that a cluster uses to sign data for other sites. Both keys are
+// encoded as in package [note].
 type SigningKey struct {
 	Signer   string // secret; no error or log may contain it
 	Verifier string
 }
 
-// Adopted are the signed rules of another cluster. Apply interprets neither field, because nodes of
-// two releases must compute the same state.
+// Adopted holds the signed rules that this cluster has taken over from another one. Apply treats
+// both fields as opaque, because nodes running different releases must compute the same state.
 type Adopted struct{ Statement, Body []byte }
 
-// MaxAdopted bounds both fields of [Adopted] together, in bytes, so that they fit into an entry.
+// MaxAdopted limits the total size of an [Adopted] in bytes, so that it fits in a Raft log entry.
 const MaxAdopted = 500 << 10
 
-// ID returns the value for [AdoptRulesCommand.Replaces]. It is zero if a is zero.
+// ID returns the hash used in [AdoptRulesCommand.Replaces], or zero if there is no statement.
 func (a Adopted) ID() (id [sha256.Size]byte) {
 	if len(a.Statement) == 0 {
 		return id
@@ -51,15 +51,16 @@ type (
 	// SigningKeyCommand sets the signing key, and adds a row to the audit.
 	SigningKeyCommand struct {
 		SigningKey
-		Replaces string // the current verifier key, or ""; otherwise the command is stale
+		Replaces string // must equal the current verifier key, or be "" if there is none
 		Time     time.Time
 		By       string
 	}
 
-	// AdoptRulesCommand stores signed rules. Other commands put them in force.
+	// AdoptRulesCommand stores another cluster's signed rules. They take effect only through
+	// separate commands.
 	AdoptRulesCommand struct {
 		Adopted
-		Replaces [sha256.Size]byte // the ID of the current rules; otherwise the command is stale
+		Replaces [sha256.Size]byte // must equal the ID of the currently adopted rules
 	}
 )
 
@@ -215,8 +216,7 @@ func (k *checker) siteRow(key, value []byte) (err error) {
 	return nil
 }
 
-// Sites reads the rows that a cluster needs to give rules to other sites, and to take rules from
-// one.
+// Sites reads the state that a cluster needs in order to exchange rules with other sites.
 type Sites struct{ c *Reader }
 
 // Sites returns the reader of the signing key and the adopted rules.
@@ -246,7 +246,7 @@ func (r Sites) Adopted(ctx context.Context) (a Adopted, err error) {
 	return a, err
 }
 
-// Position is a place in the log of a cluster.
+// Position identifies an entry in a cluster's Raft log.
 type Position struct {
 	Cluster string
 	Index   uint64
@@ -257,16 +257,16 @@ func positionOf(s Tx) Position {
 	return Position{s.Cluster(), index}
 }
 
-// Decisions are the rows that refuse or allow versions.
+// Decisions holds the catalog state that determines which versions are refused or allowed.
 type Decisions struct {
 	Policy    artifact.Policy
 	Removals  []artifact.Removal
-	Blocks    []artifact.Block // without Stored
+	Blocks    []artifact.Block // the Stored field is not set
 	Ownership map[module.Version]artifact.Ownership
 }
 
-// Decisions returns the decisions as they are at one position. A site orders rules by that
-// position, so both come from one transaction.
+// Decisions returns the current decisions and Raft log position. Other sites use the position to
+// determine which rules are newer, so both are read in one transaction.
 func (r Sites) Decisions(ctx context.Context) (d Decisions, at Position, err error) {
 	err = r.c.Read(ctx, func(s Tx) error {
 		at = positionOf(s)

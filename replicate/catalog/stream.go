@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// stream is a sealed copy of the catalog that is being sent, from one transaction.
+// stream is a catalog transfer in progress. It reads from a single transaction.
 type stream struct {
 	*io.PipeReader
 	done chan struct{} // closed when the transaction has ended
@@ -28,9 +28,9 @@ func (s *stream) Close() error {
 	return err
 }
 
-// Stream returns a sealed copy of the catalog, and calls ended when the transfer is over.
-// [DB.Close] and [DB.Replace] end it. Unlike View, it releases c.mu early, so that they need not
-// wait for a slow peer.
+// Stream returns a reader for a copy of the catalog, in the format of sealedstream.go, and runs the
+// callback when the transfer is over. Unlike View, it does not hold c.mu during the transfer, so
+// [DB.Close] and [DB.Replace] can abort the transfer instead of waiting for a slow peer.
 func (c *Reader) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -94,7 +94,8 @@ func (c *DB) Replace(path string) error {
 	}
 	fault.Point(fault.SnapshotRenamed)
 	if err := disk.SyncDir(filepath.Dir(c.path)); err != nil {
-		// Drop the error's class: the old file is gone, so a retry cannot help.
+		// Do not wrap err, so that it is not mistaken for a retryable error. The old file is
+		// already gone, so a retry cannot help.
 		return errors.Join(errors.New(err.Error()), db.Close())
 	}
 
@@ -118,7 +119,7 @@ func (c *DB) swap(db *bbolt.DB) (old *bbolt.DB, err error) {
 	return old, nil
 }
 
-// Snapshot describes the catalog as a snapshot, which has no ID yet.
+// Snapshot returns the Raft snapshot metadata for the catalog, leaving the ID empty.
 func (s Tx) Snapshot() *raft.SnapshotMeta {
 	m := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Size: s.bolt.Size()}
 	m.Index, m.Term = s.Applied()

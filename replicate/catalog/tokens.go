@@ -28,26 +28,26 @@ type Token struct {
 	Name    string            // such as "ci"
 	Hash    [sha256.Size]byte // the SHA-256 of the secret
 	Read    []string          // GOPRIVATE patterns of the modules that it may read
-	Admin   bool              // it may use all operator routes of the client port
-	Edge    bool              // it belongs to an edge: it is never Admin, and makes no other tokens
-	Created time.Time         // by the clock of the node that created it
-	Expires time.Time         // in whole seconds; zero: never
+	Admin   bool              // grants access to all operator routes on the client port
+	Edge    bool              // marks an edge's token, which cannot be Admin or create other tokens
+	Created time.Time         // according to the clock of the node that created it
+	Expires time.Time         // in whole seconds; zero if the token never expires
 	By      string            // the operator who created it
-	Used    time.Time         // the last day on which it was used; zero: not used yet
+	Used    time.Time         // day of last use; zero if never used
 
 	Kind   TokenKind
 	Owner  string // "person alice@example.com", or "token ci" if it comes from that CI token
 	Label  string // the owner's note, such as the name of a laptop
-	Parent string // the ID of the token that made this one, and with which it ends; "" after a sign-in
+	Parent string // ID of the token this one derives from and cannot outlive; "" for a sign-in
 	Claims string // the identity provider's claims at the owner's last sign-in; "" if unknown
 }
 
-// Bounds of a token.
+// Limits on tokens.
 const (
 	maxTokenName = 64
-	maxTokenRead = 1 << 10 // bytes of all patterns, with a comma between them
+	maxTokenRead = 1 << 10 // total length of the comma-separated read patterns, in bytes
 
-	// MaxUsed is how many tokens a [UsedCommand] can name.
+	// MaxUsed is the maximum number of tokens in a [UsedCommand].
 	MaxUsed = 4096
 )
 
@@ -56,7 +56,7 @@ const tokenMark = "mmt_"
 // IsToken reports whether a credential has the form of a token's secret.
 func IsToken(credential string) bool { return strings.HasPrefix(credential, tokenMark) }
 
-// TokenID returns the id of the token with a name.
+// TokenID returns the ID of the CI token with the given name.
 func TokenID(name string) string {
 	sum := sha256.Sum256([]byte("modmirror token\x00" + name))
 	return hex.EncodeToString(sum[:8])
@@ -77,7 +77,7 @@ func (t *Token) NewSecret() string {
 	return secret
 }
 
-// Expired reports whether t is not valid any more.
+// Expired reports whether t has expired at the given time.
 func (t Token) Expired(now time.Time) bool { return !t.Expires.IsZero() && !now.Before(t.Expires) }
 
 var validToken = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._@+-]*[A-Za-z0-9])?$`)
@@ -123,7 +123,7 @@ func arePlainPatterns(patterns []string) bool {
 //	string    creator
 //	uvarint   last use, in days since 1970 (0: none)
 
-// The roles in a row.
+// Values of the role byte in an encoded token.
 const (
 	roleReader byte = iota
 	roleAdmin
@@ -242,11 +242,11 @@ type (
 	// RevokeCommand removes a token.
 	RevokeCommand struct {
 		ID string
-		At time.Time // by the proposer's clock
+		At time.Time // according to the proposer's clock
 		By string
 	}
 
-	// UsedCommand says that tokens were used on a day.
+	// UsedCommand records that the listed tokens were used on the given day.
 	UsedCommand struct {
 		Day int64 // days since 1970
 		IDs []string
@@ -338,7 +338,8 @@ func (t Token) Rights() string {
 	return t.rights(", administers the mirror (tokens, policy, removals, ledger)")
 }
 
-// auditedRights is Rights in the wording of the audit. All releases must write the same row.
+// auditedRights is like [Token.Rights], but for the audit log. Its wording must never change,
+// because all releases must write identical rows.
 func (t Token) auditedRights() string { return t.rights(", administers tokens") }
 
 func (t Token) rights(admin string) string {
@@ -396,7 +397,7 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 	return owned(s).audit(a)
 }
 
-// actionRevoke is the action of a revocation in the audit.
+// actionRevoke is the [Audit.Action] for revoking a token.
 const actionRevoke = "token revoke"
 
 // applyUsed records the last use of tokens. It skips those that were revoked meanwhile.

@@ -12,8 +12,8 @@ import (
 
 var errNoToken = fmt.Errorf("token: %w", fs.ErrNotExist)
 
-// TokenOf returns the token with a secret. An error matches [fs.ErrNotExist] if there is none. An
-// expired token is no error.
+// TokenOf returns the token with the given secret, even if it has expired. If there is none, the
+// error matches [fs.ErrNotExist].
 func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error) {
 	id, _, ok := strings.Cut(strings.TrimPrefix(secret, tokenMark), "_")
 	wellFormed := len(id) == len(TokenID("")) || IsOwnedSecret(secret)
@@ -36,8 +36,8 @@ func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error
 	return t, err
 }
 
-// TokenByID returns the token of any kind with an id. An error matches [fs.ErrNotExist] if there is
-// none.
+// TokenByID returns the token with the given ID, whatever its kind. If there is none, the error
+// matches [fs.ErrNotExist].
 func (c *Reader) TokenByID(ctx context.Context, id string) (t Token, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		var ok bool
@@ -50,7 +50,7 @@ func (c *Reader) TokenByID(ctx context.Context, id string) (t Token, err error) 
 	return t, err
 }
 
-// Tokens returns the CI tokens, also those that are expired, in the order of their ids.
+// Tokens returns all CI tokens, including expired ones, sorted by ID.
 func (c *Reader) Tokens(ctx context.Context) (all []Token, err error) {
 	err = c.Read(ctx, func(s Tx) error { return tokens{s}.each(false, func(t Token) { all = append(all, t) }) })
 	return all, err

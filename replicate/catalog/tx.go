@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Tx is the catalog in one transaction. An error of its methods means that the file cannot be
-// written, or is damaged ([artifact.ErrDamaged]). An absent row is not an error.
+// Tx is a transaction on the catalog. Its methods return an error if the file cannot be written or
+// is damaged ([artifact.ErrDamaged]). A missing row is not an error.
 type Tx struct {
 	nodeTable
 	modules *moduleEpochs // nil outside of [DB.Update]
@@ -24,7 +24,7 @@ type Tx struct {
 // rows gives raw access to the catalog's buckets in a transaction.
 type rows struct{ bolt *bbolt.Tx }
 
-// nodeTable has the rows of the nodes, the Raft configuration and the feature level.
+// nodeTable provides access to the registered nodes, the Raft configuration and the feature level.
 type nodeTable struct{ rows }
 
 func newTx(tx *bbolt.Tx) Tx { return Tx{nodeTable: nodeTable{rows{tx}}} }
@@ -33,8 +33,8 @@ func (s Tx) checksums() checksums { return checksums{s} }
 func (s Tx) retention() retention { return retention{s} }
 func (s Tx) ownDB() ownDB         { return ownDB{s} }
 
-// damaged returns the error for a damaged row. It does not wrap cause, whose class would blame the
-// module instead of this node's copy.
+// damaged returns the error for a damaged row. It deliberately does not wrap the cause, which could
+// match a sentinel error that blames the module rather than this node's copy.
 func damaged(cause error, format string, args ...any) error {
 	return fmt.Errorf(format+": %v: %w", append(args, cause, artifact.ErrDamaged)...)
 }
@@ -152,7 +152,7 @@ func (s Tx) merkle() (compactTree, error) {
 
 func (s Tx) setMerkle(c compactTree) error { return s.bucket(bucketConfig).Put(keyMerkle, c.encode()) }
 
-// inlineRow is inline bytes, and the seq of the leaf that added them.
+// inlineRow is an info or go.mod stored in the catalog, with the seq of the change that added it.
 type inlineRow struct {
 	seq  int64
 	data []byte // valid in the transaction only
@@ -179,7 +179,7 @@ func (s Tx) inline(d artifact.Digest) (row inlineRow, ok bool, err error) {
 	if err != nil {
 		return row, false, inlineDamaged(d, "%v", err)
 	}
-	if have := artifact.DigestOf(row.data); have != d { // a node serves no unverified byte
+	if have := artifact.DigestOf(row.data); have != d { // never serve unverified data
 		return row, false, inlineDamaged(d, "the stored bytes have the digest %v", have)
 	}
 	return row, true, nil
@@ -192,8 +192,8 @@ func (s Tx) putInline(d artifact.Digest, seq int64, data []byte) error {
 	return s.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(seq)), data...))
 }
 
-// HealInline repairs the inline bytes of d. If the row's seq is lost too, it uses that of m's
-// manifest, which must name d.
+// HealInline replaces the damaged info or go.mod that has digest d. If the row's seq is damaged
+// too, it is taken from m's manifest, which must refer to d.
 func (s Tx) HealInline(d artifact.Digest, m module.Version, data []byte) error {
 	old, err := parseInlineRow(s.bucket(bucketInline).Get(d[:]))
 	if err != nil || s.bucket(bucketLeaves).Get(bigEndian(old.seq)) == nil {

@@ -38,7 +38,7 @@ type Waiver struct {
 	Reason string
 	Asked  time.Time
 
-	Decision // zero: the request is open
+	Decision // zero while the request is open
 }
 
 // Decision is an admin's answer to a [Waiver]. Like Waiver.Asked, its times are whole seconds.
@@ -46,7 +46,7 @@ type Decision struct {
 	By      string
 	Answer  string // the admin's reason; required to decline
 	Decided time.Time
-	Until   time.Time // the end of the waiver; zero: declined
+	Until   time.Time // when the waiver expires; zero if the request was declined
 }
 
 // IsOpen reports whether no admin has decided on w.
@@ -57,7 +57,7 @@ func (w Waiver) keptUntil() time.Time {
 	return cmp.Or(w.Until, w.Decided, w.Asked).Add(waiverRetention)
 }
 
-// Check returns an error if no node would accept w.
+// Check returns an error if w is malformed.
 func (w Waiver) Check() error {
 	isLine := func(s string, most int) bool { return s != "" && len(s) <= most && isPlain(s) }
 	m := w.Module
@@ -79,8 +79,8 @@ func (w Waiver) Check() error {
 	return module.Check(m.Path, m.Version)
 }
 
-// AskCommand adds an open request, and removes the expired requests. Any reader with a token can
-// cause it, so it adds no row to the audit.
+// AskCommand adds an open waiver request and deletes expired ones. It is not audited, because any
+// reader with a token can trigger it.
 type AskCommand struct{ Waiver }
 
 // DecideCommand closes a request, and adds a row to the audit. An approval applies Policy in the
@@ -150,8 +150,8 @@ func decodeSeconds(d *artifact.Decoder) time.Time {
 	return time.Unix(s, 0).UTC()
 }
 
-// parseWaiver parses a row of bucketWaivers. The row has a hash, because an admin must not approve
-// a damaged path.
+// parseWaiver parses a row of bucketWaivers. The row includes a hash, so that an admin cannot end
+// up approving a corrupted module path.
 func parseWaiver(key, value []byte) (Waiver, error) {
 	d := artifact.Decoder{Rest: value}
 	want := d.Take(sha256.Size)

@@ -1,4 +1,4 @@
-// Package catalogtest has rows for tests of the code that copies a catalog.
+// Package catalogtest provides fixtures for testing code that copies a catalog.
 package catalogtest
 
 import (
@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Tokens commits the tokens of people.
+// Tokens issues and revokes personal tokens and sessions.
 type Tokens interface {
 	Issue(context.Context, catalog.IssueCommand) error
 	RevokeOwned(ctx context.Context, owner, id, by string) error
@@ -24,7 +24,7 @@ type Waivers interface {
 	Ask(context.Context, catalog.Waiver) error
 }
 
-// Catalog reads the rows.
+// Catalog is the part of [catalog.Reader] that [People.Check] needs.
 type Catalog interface {
 	TokenOf(ctx context.Context, secret string) (catalog.Token, error)
 	OwnedTokens(ctx context.Context, owner string) ([]catalog.Token, error)
@@ -89,7 +89,8 @@ func AddPeople(t *testing.T, tokens Tokens, waivers Waivers) People {
 	return p
 }
 
-// Check fails the test unless c has the rows. tokens commits to the cluster of c.
+// Check fails the test unless c contains the rows added by [AddPeople]. The tokens argument must
+// belong to the same cluster as c.
 func (p People) Check(t *testing.T, c Catalog, tokens Tokens) {
 	t.Helper()
 	ctx := t.Context()
