@@ -93,18 +93,18 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Options say how a backup is made.
+// Options configure [Make].
 type Options struct {
 	To      string       // a directory, a file whose name ends in .tar, or - for a tar that is written to Out
-	Out     io.Writer    // only for -
-	Bucket  bucket.Store // if set, the backup goes there, and To only names it
-	Keep    int          // number of generations to keep in a directory; 0: all
+	Out     io.Writer    // receives the tar if To is "-"
+	Bucket  bucket.Store // if set, the destination; To is then used only in messages
+	Keep    int          // number of generations to keep in a directory; 0 keeps all
 	Verify  bool         // read the files of earlier backups again, and replace damaged ones
-	Limit   int64        // bytes per second; 0: no limit
+	Limit   int64        // rate limit in bytes per second; 0 means unlimited
 	Version string       // the version of this program, for the manifest
 	Log     io.Writer    // shows progress, if it is a terminal
 
-	Recipients *Recipients // nil: do not encrypt
+	Recipients *Recipients // if nil, the backup is not encrypted
 }
 
 // Make makes one backup.
@@ -153,8 +153,8 @@ type maker struct {
 	report  Report
 }
 
-// withCatalog copies the catalog of the source to the new directory work, checks it, and calls
-// write. Then it removes work.
+// withCatalog creates a work directory, copies the source's catalog into it, verifies the copy, and
+// passes it to the callback. It removes the directory afterwards.
 func (m *maker) withCatalog(ctx context.Context, work string, write func(*checkedCatalog) error) (err error) {
 	if err := os.Mkdir(work, 0o700); err != nil {
 		return err
@@ -202,7 +202,7 @@ type Report struct {
 	Seconds     float64  `json:"seconds"`
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	m := r.Manifest
 	for _, h := range r.Healed {

@@ -28,7 +28,7 @@ type blobUse struct {
 
 func (u blobUse) String() string { return fmt.Sprintf("%s of %s", u.kind, u.module) }
 
-// blobsOf returns the artifacts of m that are blobs. The catalog has the others.
+// blobsOf returns those artifacts of m that are stored as blobs rather than inside the catalog.
 func blobsOf(m artifact.Manifest) []blobUse {
 	all := []blobUse{
 		{m.Module, artifact.Info, m.Info, ""},
@@ -40,9 +40,9 @@ func blobsOf(m artifact.Manifest) []blobUse {
 
 // listedBlob is one digest in a [blobList].
 type listedBlob struct {
-	blobUse           // the first of uses, which names the blob in messages
-	uses    []blobUse // versions may share a go.mod
-	index   int       // the number of uses of all earlier blobs in the list
+	blobUse           // same as uses[0]; identifies the blob in messages
+	uses    []blobUse // all artifacts with this digest, since versions can share a go.mod
+	index   int       // position in the list: the sum of len(uses) over all preceding blobs
 }
 
 // blobList lists blobs, each once, in the order of their digests. The caller adds all versions,
@@ -71,7 +71,7 @@ func keyOf(d artifact.Digest, offset int64) lineKey {
 func (k lineKey) prefix() uint64 { return uint64(k >> offsetBits) }
 func (k lineKey) offset() int64  { return int64(k % (1 << offsetBits)) }
 
-// newBlobList returns an empty list, whose file is in dir until Close.
+// newBlobList returns an empty list, backed by a temporary file in dir that Close removes.
 func newBlobList(dir string) (*blobList, error) {
 	f, err := os.CreateTemp(dir, "blobs-")
 	if err != nil {
@@ -121,7 +121,8 @@ func (l *blobList) finish() error {
 			return err
 		}
 		l.sum.Files++
-		l.sum.Bytes += b.ref.Size // if another use has another size, one of the two fails its check
+		// If manifests disagree about a blob's size, verifying the blob fails later.
+		l.sum.Bytes += b.ref.Size
 		fmt.Fprintf(h, "%s %d\n", b.ref.Digest, b.ref.Size)
 	}
 
@@ -164,7 +165,7 @@ func (l *blobList) find(d artifact.Digest) (b listedBlob, found bool, err error)
 	return listedBlob{}, false, err
 }
 
-// of returns the blob of an artifact. It fails if the artifact was not added to the list.
+// of returns the list entry for an artifact. It fails if the artifact was never added.
 func (l *blobList) of(use blobUse) (listedBlob, error) {
 	b, found, err := l.find(use.ref.Digest)
 	if err == nil && !found {
@@ -173,7 +174,8 @@ func (l *blobList) of(use blobUse) (listedBlob, error) {
 	return b, err
 }
 
-// readGroup returns the sorted blobs that have the prefix of keys[first]. Most groups have one.
+// readGroup returns the blobs that share the digest prefix of l.keys[first], sorted by digest.
+// Usually there is only one.
 func (l *blobList) readGroup(first int) (group []listedBlob, err error) {
 	var uses []blobUse
 	for _, k := range l.keys[first:] {

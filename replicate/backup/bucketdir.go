@@ -26,12 +26,12 @@ type bucketDir struct {
 
 	// These fields are set only while a backup is written.
 	lock *bucketLock
-	temp string // local directory for a file on its way to the bucket
+	temp string // local directory in which files are staged for upload
 }
 
 func (d bucketDir) String() string { return d.store.String() }
 
-// isPlainName reports whether name stays below a directory, as a path and as part of a URL.
+// isPlainName reports whether name cannot escape its directory, either as a path or in a URL.
 func isPlainName(name string) bool {
 	return fs.ValidPath(name) && filepath.IsLocal(name) && !strings.Contains(name, `\`)
 }
@@ -88,7 +88,7 @@ func (d bucketDir) entries(ctx context.Context, dir string) (names []string, err
 	return names, nil
 }
 
-// generationNames returns the generations with a manifest, which a backup writes last.
+// generationNames returns the complete generations: those with a manifest, which is written last.
 func (d bucketDir) generationNames(ctx context.Context) ([]string, error) {
 	return d.generationsWith(ctx, manifestName)
 }
@@ -188,11 +188,11 @@ func deleteObject(ctx context.Context, s bucket.Store, name string) error {
 	return err
 }
 
-// noObject is the size of a blob that a bucket lacks.
+// noObject is the size that blobSizes reports for a blob that is missing from the bucket.
 const noObject = -1
 
-// blobSizes lists dir, which is blobsDir or trashDir. It returns the size of each blob's object, or
-// noObject, at the index of the blob.
+// blobSizes lists dir, which is blobsDir or trashDir, and returns the object sizes indexed by
+// listedBlob.index. Missing blobs get noObject.
 func (d bucketDir) blobSizes(ctx context.Context, dir string, blobs *blobList) ([]int64, error) {
 	sizes := slices.Repeat([]int64{noObject}, blobs.indexes())
 	for o, err := range d.below(ctx, dir) {

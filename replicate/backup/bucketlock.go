@@ -17,7 +17,7 @@ import (
 
 const (
 	locksDir   = "locks"
-	lockExpiry = 5 * time.Minute // since the last renewal, by the server's clock
+	lockExpiry = 5 * time.Minute // a lock expires this long after its last renewal, in server time
 	lockRenew  = 30 * time.Second
 	lockGiveUp = 3 * time.Minute // a backup stops if it cannot renew its lock for this long
 )
@@ -25,19 +25,20 @@ const (
 // lockName matches the names of locks, which end in a [rand.Text]. A backup ignores other objects.
 var lockName = regexp.MustCompile("^" + locksDir + "/[A-Z2-7]{26,}$")
 
-// bucketLock keeps other backups out of a prefix. Each backup writes an object of its own, and then
-// lists those of the others, so of two backups at least one sees the other. This needs no
-// conditional write, and compares only times of the server.
+// bucketLock keeps two backups from writing to one prefix at the same time. Each backup writes its
+// own lock object and then lists the others, so if two race, at least one sees the other. This
+// needs no conditional writes and relies only on the server's clock.
 type bucketLock struct {
 	store bucket.Store
 	name  string
 }
 
-// withLock runs work while it holds the lock of s. If the lock is lost, the context of work ends.
+// withLock calls a function while holding the backup lock on s. If the lock is lost, the function's
+// context is cancelled.
 func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *bucketLock) error) (err error) {
 	l := &bucketLock{s, path.Join(locksDir, rand.Text())}
 	if err := l.write(ctx); err != nil {
-		_ = l.release(ctx) // the write may have taken effect; err has the cause of a failure here
+		_ = l.release(ctx) // best effort, in case the failed write took effect
 		return err
 	}
 	defer func() { err = errors.Join(err, l.release(ctx)) }()
@@ -98,8 +99,8 @@ func (l *bucketLock) checkOthers(ctx context.Context) error {
 
 var errLockLost = errors.New("this backup lost its lock on the bucket, and another one may run: repeat it")
 
-// check returns an error if another backup has deleted the lock, as after a long pause of this
-// process. It runs before each step that could harm the other backup.
+// check returns an error if another backup has deleted our lock, which can happen if this process
+// was suspended until the lock expired. Call it before any step that could harm that other backup.
 func (l *bucketLock) check(ctx context.Context) error {
 	_, err := l.store.Stat(ctx, l.name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -108,7 +109,8 @@ func (l *bucketLock) check(ctx context.Context) error {
 	return err
 }
 
-// renew renews the lock until ctx ends. It calls lost if the lock is gone or cannot be renewed.
+// renew refreshes the lock until ctx is cancelled. If the lock is gone or cannot be refreshed, it
+// calls the cancel function with errLockLost.
 func (l *bucketLock) renew(ctx context.Context, lost context.CancelCauseFunc) {
 	giveUp := time.AfterFunc(lockGiveUp, func() { lost(errLockLost) })
 	defer giveUp.Stop()
@@ -123,7 +125,7 @@ func (l *bucketLock) renew(ctx context.Context, lost context.CancelCauseFunc) {
 	}
 }
 
-// release deletes the lock, also after an interrupt.
+// release deletes the lock, even if ctx has been cancelled.
 func (l *bucketLock) release(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockRenew)
 	defer cancel()

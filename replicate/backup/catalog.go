@@ -56,7 +56,7 @@ func HasCatalog(dir string) error {
 type checkedCatalog struct {
 	*replicate.Catalog
 	manifest Manifest  // computed from the catalog; only [Make] sets Made, Version and Node
-	blobs    *blobList // all blobs that the catalog names; its file is beside the catalog's
+	blobs    *blobList // all blobs that the catalog refers to
 }
 
 // Close closes the catalog, and removes the list of blobs.
@@ -136,7 +136,8 @@ func databasesOf(ctx context.Context, c *replicate.Catalog) ([]Database, error) 
 	return all, nil
 }
 
-// headOf returns the newest committed head of a database with fewer than below records.
+// headOf returns a checksum database's newest committed tree head that is smaller than the given
+// size.
 func headOf(ctx context.Context, c *replicate.Catalog, name string, below int64) (tlog.Tree, error) {
 	msg, err := c.TreeHead(ctx, name, below)
 	if err != nil {

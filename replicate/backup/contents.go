@@ -22,16 +22,16 @@ func IsDir(path string) bool {
 	return err == nil
 }
 
-// Contents are the module versions in the newest generation of a backup, for an import into
-// another cluster.
+// Contents gives access to the module versions in a backup's newest generation, so that they can be
+// imported into another cluster.
 type Contents struct {
 	catalog *checkedCatalog
 	blobs   *store.Store
 	opened  []io.Closer
 }
 
-// OpenContents opens the backup at path. It copies the catalog to the empty directory work, and
-// also unpacks a tar or an encrypted backup there.
+// OpenContents opens the backup at path. It copies the catalog into the work directory, which must
+// be empty. A tar or an encrypted backup is unpacked there as well.
 func OpenContents(ctx context.Context, path, work string, ids Identities) (*Contents, error) {
 	c := &Contents{}
 	if err := c.open(ctx, path, work, ids); err != nil {

@@ -20,16 +20,17 @@ import (
 type copier struct {
 	from     []blobSource  // in order of preference
 	verify   bool          // read the blobs that are already stored, and replace damaged ones
-	limit    *rate.Limiter // bytes per second; nil: no limit
+	limit    *rate.Limiter // in bytes per second; nil means unlimited
 	progress *progress.Bar
 	checker  *checker // checks the go.sum hashes of each stored blob; nil for a backup
 
-	// liveBucket is the cluster's --bucket, or "". With a bucket, a node may lack a blob on purpose.
+	// liveBucket is the cluster's --bucket, or "". If it is set, a blob that is missing from a node
+	// is not a sign of damage, because it may be stored only in the bucket.
 	liveBucket string
 
 	mu       sync.Mutex // guards the fields below
-	done     int        // blobs that are in the store now
-	newBlobs int        // blobs in done that had to be copied
+	done     int        // number of blobs processed
+	newBlobs int        // how many of them had to be copied
 	newBytes int64
 	healed   []string // see [Report]
 }
@@ -38,7 +39,9 @@ type copier struct {
 // draft.
 func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*store.Draft, error) {
 	var errs []error
-	expected := c.liveBucket != "" // so far, each source only lacks a blob that may be in the bucket
+	// In a cluster with a bucket, nodes are expected to lack some blobs. This stays true as long as
+	// every failure so far was a "not found".
+	expected := c.liveBucket != ""
 	for _, from := range c.from {
 		d, err := c.fetchFrom(ctx, store, use.ref, from)
 		if err == nil {
@@ -75,7 +78,8 @@ func (c *copier) fetchFrom(ctx context.Context, store *store.Store, ref artifact
 	return newDraft(store, ref, &limitedReader{ctx, body, c.limit}, artifact.ErrDamaged)
 }
 
-// newDraft copies r to a new draft. If the bytes do not match ref, the error wraps damaged.
+// newDraft copies r to a new draft. If the content does not match ref, it returns an error that
+// wraps its last argument.
 func newDraft(store *store.Store, ref artifact.Ref, r io.Reader, damaged error) (*store.Draft, error) {
 	d, err := store.Hold(ref.Size)
 	if err != nil {
@@ -99,8 +103,8 @@ func (c *copier) reportDamage(format string, args ...any) {
 	c.healed = append(c.healed, fmt.Sprintf(format, args...))
 }
 
-// finishBlob checks and counts a blob that has reached its target. A new one is still in the page
-// cache, so the check does not read the disk.
+// finishBlob verifies and counts a blob once it is at its destination. A freshly copied blob is
+// still in the page cache, so verifying it now avoids a disk read.
 func (c *copier) finishBlob(ctx context.Context, b listedBlob, isNew bool) {
 	if c.checker != nil {
 		c.checker.checkCopied(ctx, b)
@@ -129,9 +133,10 @@ func (c *copier) workers() int {
 	return maxCopies
 }
 
-// blobTarget is the place to which a [copier] copies: a store, or a bucket.
+// blobTarget is a [copier]'s destination: a local store or a bucket.
 type blobTarget interface {
-	// has reports whether there is a copy of b, and its damage, if any.
+	// has reports whether the target contains b. If that copy is damaged, the second result says
+	// how.
 	has(ctx context.Context, b listedBlob) (found bool, damage, err error)
 
 	// put fetches and stores b.
@@ -189,7 +194,7 @@ func (c *copier) copyOne(ctx context.Context, to blobTarget, b listedBlob) error
 	return nil
 }
 
-// storeTarget is a store as a [blobTarget]. The caller must make its new blobs durable.
+// storeTarget adapts a store to [blobTarget]. The caller must sync the new blobs to disk.
 type storeTarget struct {
 	copier *copier
 	store  *store.Store
@@ -216,11 +221,11 @@ func (t storeTarget) put(ctx context.Context, b listedBlob) error {
 	return d.Place()
 }
 
-// limitedReader reads no faster than its limiter allows, and fails when ctx ends.
+// limitedReader is a rate-limited reader that fails once ctx is done.
 type limitedReader struct {
 	ctx   context.Context
 	r     io.Reader
-	limit *rate.Limiter // nil: no limit
+	limit *rate.Limiter // nil means unlimited
 }
 
 func (l *limitedReader) Read(p []byte) (int, error) {

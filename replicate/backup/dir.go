@@ -23,7 +23,7 @@ import (
 // backupDir is a directory with generations of backups. A writer must hold its lock.
 type backupDir struct {
 	path string
-	mark string // content of the file backupMark
+	mark string // expected content of the marker file; see backupMark
 }
 
 // oldTempPrefix marks the temporary files of earlier releases.
@@ -35,8 +35,8 @@ type generation struct {
 	manifest Manifest
 }
 
-// openBackupDir locks a directory for backups with this mark, and removes the leftovers of
-// interrupted backups. It initializes an empty directory.
+// openBackupDir locks a backup directory, checks that its marker file has the given content, and
+// removes the leftovers of interrupted backups. An empty directory is initialized.
 func openBackupDir(ctx context.Context, path, mark string) (d backupDir, lock io.Closer, err error) {
 	d = backupDir{path, mark}
 	if err := os.MkdirAll(path, 0o700); err != nil {
@@ -90,7 +90,7 @@ func removeMatches(pattern string) error {
 
 func (d backupDir) generations() string { return filepath.Join(d.path, generationsDir) }
 
-// readFile reads at most limit+1 bytes of a file below dir. It follows no link.
+// readFile reads at most limit+1 bytes of a file below dir. It does not follow symlinks.
 func readFile(dir, name string, limit int64) ([]byte, error) {
 	f, err := openRegular(dir, name)
 	if err != nil {
@@ -100,7 +100,7 @@ func readFile(dir, name string, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, limit+1))
 }
 
-// openRegular opens a regular file below dir. It follows no link.
+// openRegular opens a regular file below dir. It does not follow symlinks.
 func openRegular(dir, name string) (*os.File, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -169,7 +169,8 @@ func generationFile(generation, file string) string {
 	return generationsDir + "/" + generation + "/" + file
 }
 
-// checkOrder returns an error if a backup at next must not be added after the backup at last.
+// checkOrder returns an error if a new backup cannot follow the previous one, because it comes from
+// another cluster, is older, or has diverged.
 func checkOrder(last, next catalog.Point) error {
 	switch {
 	case next.Cluster != last.Cluster:
@@ -201,11 +202,11 @@ func (m *maker) toDir(ctx context.Context, path string, keep int) (err error) {
 type plainDir interface {
 	files
 
-	// fill copies the blobs and tiles that c names and the directory lacks.
+	// fill copies any blobs and tiles that c needs and that the directory does not have yet.
 	fill(ctx context.Context, m *maker, c *checkedCatalog) error
 
-	// publish adds the generation whose catalog is in the local directory making, and returns its
-	// name. All blobs and tiles must be durable by now.
+	// publish adds a generation from the catalog in a local staging directory, and returns its
+	// name. All blobs and tiles must already be durable.
 	publish(ctx context.Context, making string, m Manifest) (string, error)
 
 	removeGeneration(ctx context.Context, name string) error
@@ -223,7 +224,9 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, making string, c *chec
 	if err := d.fill(ctx, m, c); err != nil {
 		return err
 	}
-	if err := c.blobs.Close(); err != nil { // its file is in making, and is no part of a generation
+	// Delete the blob list's temporary file from the staging directory, so that it does not end up
+	// in the generation.
+	if err := c.blobs.Close(); err != nil {
 		return err
 	}
 
@@ -278,8 +281,8 @@ func (d backupDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 	return m.collectTiles(ctx, d.path, c, nil)
 }
 
-// publish writes the manifest into the directory making, and renames that to the name of the
-// generation.
+// publish writes the manifest into the staging directory, and then renames the directory to its
+// final name.
 func (d backupDir) publish(_ context.Context, making string, m Manifest) (string, error) {
 	text, err := m.encode()
 	if err != nil {
@@ -297,15 +300,16 @@ func (d backupDir) publish(_ context.Context, making string, m Manifest) (string
 }
 
 func (d backupDir) removeGeneration(_ context.Context, name string) error {
-	gone := filepath.Join(d.generations(), makingPrefix+name) // a crash must not leave half a generation
+	// Rename first, so that a crash cannot leave a half-deleted generation.
+	gone := filepath.Join(d.generations(), makingPrefix+name)
 	if err := os.Rename(filepath.Join(d.generations(), name), gone); err != nil {
 		return err
 	}
 	return errors.Join(disk.SyncDir(d.generations()), os.RemoveAll(gone))
 }
 
-// prune removes all but the newest keep generations. It removes no blob, not even the zips that
-// the mirror has dropped or removed.
+// prune removes the oldest generations until only the given number remain. It never deletes blobs,
+// not even zips that the mirror has dropped or removed.
 func prune(ctx context.Context, d plainDir, all []generation, keep int) (removed []string, err error) {
 	if keep == 0 {
 		return nil, nil

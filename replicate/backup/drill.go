@@ -20,8 +20,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// Start starts a mirror on a data directory, without upstream or peers. The mirror answers at url.
-// stop ends it, and returns when the directory is no longer in use.
+// Start starts a mirror on a data directory, without upstream or peers. It returns the mirror's
+// URL, and a function that stops it and waits until the directory is no longer in use.
 //
 // The mirror must serve every stored artifact, regardless of rights, policy and removals. A
 // refused version is not a fault of the backup, and a later policy may allow it.
@@ -64,12 +64,12 @@ type DrillReport struct {
 	Seconds   float64       `json:"seconds"` // from the start of the restore until the mirror is ready
 
 	Rules     Rules    `json:"rules"`
-	Continues []string `json:"continues,omitempty"` // names of the own checksum database that their bucket can continue
-	Current   bool     `json:"current"`             // the cluster of the backup runs on this machine
+	Continues []string `json:"continues,omitempty"` // own checksum databases that could resume after a restore
+	Current   bool     `json:"current"`             // the backed-up cluster is running on this machine
 	Warnings  []string `json:"warnings,omitempty"`
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (d DrillReport) Print(w io.Writer) error {
 	d.Restore.printChecked(w)
 	d.printCatalog(w)
@@ -237,7 +237,7 @@ type drillClient struct {
 	name     string
 	key      string
 	client   *gosumdb.Client
-	security string // the last security error that client has reported
+	security string // the last message passed to SecurityError
 }
 
 // check compares the sums in man with those in the mirror's answer to a lookup.
@@ -267,7 +267,7 @@ func (c *drillClient) check(man artifact.Manifest) error {
 	return nil
 }
 
-// ReadRemote implements [gosumdb.ClientOps], as the methods below do.
+// ReadRemote and the methods below implement [gosumdb.ClientOps].
 func (c *drillClient) ReadRemote(path string) ([]byte, error) {
 	return c.drill.get(c.ctx, "/sumdb/"+c.name+path, 1<<20)
 }

@@ -25,8 +25,8 @@ const (
 // stopped. Even an idle cluster writes a copy of its catalog daily.
 const maxSilence = 48 * time.Hour
 
-// awaitComplete returns an error unless the bucket is still written to, and has or soon gets every
-// object that c needs.
+// awaitComplete waits briefly for the bucket to contain every object that c needs. It fails if
+// objects are still missing, or if the backup is no longer being updated.
 func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store *store.Store, c *checkedCatalog) error {
 	if s.at.IsZero() && time.Since(s.span.Last) > maxSilence {
 		return fmt.Errorf("the backup has stopped: its last moment is %s; see modmirror status on the leader, "+
@@ -52,8 +52,9 @@ func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store 
 	}
 }
 
-// fetchSample copies the blobs of the sample into the restored directory, and checks their go.sum
-// hashes. So the drill's mirror needs no bucket, and cannot write to it or take it over.
+// fetchSample copies the sampled versions' blobs into the restored directory, and checks their
+// go.sum hashes. The test mirror can then run without the bucket, so it cannot write to it or take
+// it over.
 func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []artifact.Manifest) (err error) {
 	dir := d.restore.Dir
 	c, err := OpenCatalog(dir)

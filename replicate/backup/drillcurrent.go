@@ -16,13 +16,13 @@ import (
 	"modmirror/sumdb/own"
 )
 
-// Running describes a cluster that runs, so that a drill can tell whether a backup is that cluster's.
+// Running describes a running cluster, so that [Drill] can check whether a backup belongs to it.
 type Running struct {
 	Cluster  string
-	Bucket   string          // the address of its continuous backup; "": none
+	Bucket   string          // the address of its continuous backup, if any
 	Fenced   bool            // the cluster has stopped writing to Bucket
 	Problems []string        // the problems of its continuous backup
-	Audit    []catalog.Audit // the cluster's audit, where a restore or recovery names the earlier cluster
+	Audit    []catalog.Audit // its audit log, which shows the clusters it was restored or recovered from
 }
 
 func (r Running) descendsFrom(cluster string) bool {
@@ -31,8 +31,8 @@ func (r Running) descendsFrom(cluster string) bool {
 	})
 }
 
-// checkCurrent returns an error if the backup is intact, but does not cover the running cluster. It
-// checks nothing if the operator has chosen a moment or a generation.
+// checkCurrent returns an error if the backup, though intact, does not cover the running cluster.
+// The check is skipped if the operator has set --at or --generation.
 func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 	o, cluster := d.restore.RestoreOptions, d.report.Restore.Manifest.Point.Cluster
 	if !o.At.IsZero() || o.Generation != "" {
@@ -73,7 +73,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 				"back it up to a new directory or prefix, or check an old backup with --generation")
 		}
 	}
-	if len(all) > 0 { // no error, because one machine may check the backups of several mirrors
+	if len(all) > 0 { // only warn, because one machine may check the backups of several mirrors
 		d.warn("it is the backup of cluster %s, and this machine runs cluster %s, which is not in it", cluster,
 			all[0].Cluster)
 	}
@@ -122,7 +122,7 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 			return fmt.Errorf("%w; see modmirror status on the leader", err)
 		case isSourceBucket || ctx.Err() != nil:
 			return err
-		default: // a second backup is often checked where the cluster's bucket is out of reach
+		default: // only warn: secondary backups are often checked without access to the cluster's bucket
 			d.warn("not checked: the records of the own checksum database %s, which a restore needs: %v", n.Name, err)
 		}
 	}
@@ -143,11 +143,11 @@ func (d *drill) warn(format string, args ...any) {
 	d.report.Warnings = append(d.report.Warnings, artifact.PlainText(fmt.Sprintf(format, args...)))
 }
 
-// Rules counts the rules in a backup.
+// Rules summarizes the tokens, removals and policy in a backup.
 type Rules struct {
 	Tokens   int   `json:"tokens"`
 	Removals int   `json:"removals"`
-	Policy   int64 `json:"policy"` // the version of the policy; 0: none
+	Policy   int64 `json:"policy"` // the policy's version, or 0 if there is no policy
 }
 
 // checkRules returns an error if a restored node could not load its rules, and so would refuse versions.
@@ -169,7 +169,7 @@ func (d *drill) checkRules(ctx context.Context, c *catalog.Reader) error {
 	return nil
 }
 
-// checkCatalog makes the checks that need no mirror.
+// checkCatalog runs the checks that do not need a running mirror.
 func (d *drill) checkCatalog(ctx context.Context, src restoreSource) error {
 	c, err := OpenCatalog(d.restore.Dir)
 	if err != nil {

@@ -31,15 +31,17 @@ const (
 	encryptedSuffix   = ".tar.age"
 )
 
-// packSize is the number of blob bytes at which a pack ends. Tests change it. A later release may
-// only raise it, because a rebuilt pack must hold its whole range.
+// packSize is the total blob size at which a pack is closed. It is a variable for tests. Later
+// releases must not lower it, because a rebuilt pack has to cover the same versions as the
+// original.
 var packSize int64 = 1 << 30
 
 // encryptedIndex is index.json. It is plain text, because the next backup needs it and has no key.
 type encryptedIndex struct {
-	Format      int                   `json:"format"`
-	Recipients  string                `json:"recipients"` // SHA-256 of the list of keys
-	Point       catalog.Point         `json:"point"`      // the state of the newest catalog that any file was made from
+	Format     int    `json:"format"`
+	Recipients string `json:"recipients"` // SHA-256 of the list of keys
+	// the newest catalog state that has been backed up, even partly
+	Point       catalog.Point         `json:"point"`
 	Packs       []pack                `json:"packs"`
 	Generations []encryptedGeneration `json:"generations"`
 }
@@ -86,7 +88,9 @@ func (s *encryptedDir) prepare(ctx context.Context) (err error) {
 		}
 
 		s.index = encryptedIndex{Format: manifestFormat, Recipients: s.to.sum}
-		err = s.save(ctx) // before any other file, or a leftover would look like a lost index
+		// Write the index before any other file. Otherwise the leftovers of an interrupted first
+		// backup would look like a backup that has lost its index.
+		err = s.save(ctx)
 	}
 	if err != nil {
 		return err
@@ -203,8 +207,8 @@ func (m *maker) toEncryptedDir(ctx context.Context, path string, keep int, to *R
 	return m.writeEncrypted(ctx, d, work, keep, to)
 }
 
-// writeEncrypted adds a generation to a locked directory. It creates the local directory work for
-// the plain text, and removes it.
+// writeEncrypted adds a generation to a locked directory. Unencrypted data goes to a local work
+// directory, which is removed afterwards.
 func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep int, to *Recipients) error {
 	s := &encryptedDir{files: d, to: to}
 	if err := s.prepare(ctx); err != nil {
@@ -233,8 +237,8 @@ func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep i
 	})
 }
 
-// addGeneration adds the catalog in work, unless the newest generation is up to date. The same
-// write of the index drops the generations whose file is missing or damaged.
+// addGeneration saves the catalog in the work directory as a new generation, unless the newest one
+// is up to date. It also removes missing or damaged generations from the index.
 func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
 	var all []encryptedGeneration
 	for _, g := range s.index.Generations {
@@ -292,7 +296,7 @@ func (s *encryptedDir) createTar(ctx context.Context, name string, m Manifest, f
 	})
 }
 
-// encrypt encrypts the output of fill.
+// encrypt passes the callback a writer that encrypts everything for these recipients.
 func (r *Recipients) encrypt(to io.Writer, fill func(io.Writer) error) error {
 	out := bufio.NewWriterSize(to, 1<<20)
 	encrypted, err := age.Encrypt(out, r.keys...)
@@ -301,12 +305,12 @@ func (r *Recipients) encrypt(to io.Writer, fill func(io.Writer) error) error {
 	}
 
 	if err := fill(encrypted); err != nil {
-		return err // no Close: without the final chunk, readers see that the file is incomplete
+		return err // skip Close, so that readers detect the file as truncated
 	}
 	return errors.Join(encrypted.Close(), out.Flush())
 }
 
-// prune removes all but the newest keep generations. All packs stay.
+// prune removes the oldest generations until only the given number remain. It never deletes packs.
 func (s *encryptedDir) prune(ctx context.Context, keep int) (removed []string, err error) {
 	if keep == 0 || len(s.index.Generations) <= keep {
 		return nil, nil

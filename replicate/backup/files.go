@@ -14,20 +14,22 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// files are the files of a backup directory, on a disk ([backupDir]) or in a bucket ([bucketDir]).
-// Names have slashes. An error that matches [artifact.ErrUnavailable] says nothing about the file.
+// files abstracts a backup directory on disk ([backupDir]) or in a bucket ([bucketDir]). Names are
+// slash-separated. An error that matches [artifact.ErrUnavailable] indicates an outage, not a
+// problem with the file.
 type files interface {
 	String() string
 	open(ctx context.Context, name string) (io.ReadCloser, error)
 	size(ctx context.Context, name string) (int64, error)
 
-	// entries returns the names in a directory, without the directory's own name.
+	// entries returns the base names of a directory's entries.
 	entries(ctx context.Context, dir string) ([]string, error)
 
 	// generationNames returns the generations of an unencrypted backup that were completed.
 	generationNames(ctx context.Context) ([]string, error)
 
-	// create adds a file, and replace also overwrites one. Both are atomic and durable.
+	// create writes a new file, while replace may overwrite an existing one. Both are atomic and
+	// durable.
 	create(ctx context.Context, name string, write func(io.Writer) error) (Sum, error)
 	replace(ctx context.Context, name string, data []byte) error
 	remove(ctx context.Context, name string) error
@@ -43,7 +45,8 @@ func readAll(ctx context.Context, d files, name string, limit int64) ([]byte, er
 	return io.ReadAll(io.LimitReader(f, limit+1))
 }
 
-// checkSum reads a file. If it differs from want, the error matches [artifact.ErrDamaged].
+// checkSum verifies a file's size and SHA-256. On a mismatch, the error matches
+// [artifact.ErrDamaged].
 func (c *copier) checkSum(ctx context.Context, d files, name string, want Sum) error {
 	f, err := d.open(ctx, name)
 	if err != nil {
@@ -59,15 +62,17 @@ func (c *copier) checkSum(ctx context.Context, d files, name string, want Sum) e
 	return err
 }
 
-// checkFile returns the damage of a file that is missing, unreadable or of the wrong size. Under
-// --verify it also compares the checksum. It needs no key. err means that the check could not run.
+// checkFile checks that a file exists and has the expected size and, with --verify, checksum. It
+// needs no decryption key. The first result describes what is wrong with the file. The second is
+// set if the check itself could not run.
 func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) (damage, err error) {
 	size, damage := d.size(ctx, name)
 	if damage == nil && size != want.Bytes {
 		damage = fmt.Errorf("it has %d bytes, want %d: %w", size, want.Bytes, artifact.ErrDamaged)
 	}
 	if damage == nil && c.verify && c.checkSum(ctx, d, name, want) != nil {
-		damage = c.checkSum(ctx, d, name, want) // read again, because a damaged generation gets removed
+		// A damaged generation gets deleted, so read again to rule out a transient error.
+		damage = c.checkSum(ctx, d, name, want)
 	}
 
 	switch {
@@ -79,7 +84,7 @@ func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) 
 	return damage, nil
 }
 
-// checkMark returns an error unless d has the expected mark.
+// checkMark returns an error unless d's marker file has the expected content.
 func checkMark(ctx context.Context, d files, mark string) error {
 	b, err := readAll(ctx, d, backupMark, maxManifest)
 	switch {
@@ -98,7 +103,7 @@ func (d backupDir) String() string { return d.path }
 func (d backupDir) open(_ context.Context, name string) (io.ReadCloser, error) {
 	f, err := openRegular(d.path, name)
 	if err != nil {
-		return nil, err // never a nil *os.File in an interface
+		return nil, err // avoid returning a non-nil interface that holds a nil *os.File
 	}
 	return f, nil
 }

@@ -23,7 +23,7 @@ const (
 	backupMark     = "modmirror-backup"
 	backupMarkText = "modmirror backup 1\n"
 	blobsDir       = "blobs"
-	trashDir       = "trash" // in a continuous backup, it has the blobs that were erased recently
+	trashDir       = "trash" // holds recently erased blobs in a continuous backup
 	generationsDir = "generations"
 	makingPrefix   = ".making-"
 	manifestName   = "manifest.json"
@@ -46,7 +46,7 @@ type Manifest struct {
 	Databases []Database    `json:"databases"`
 }
 
-// Sum is the number, the size and the checksum of files.
+// Sum holds the count, total size and checksum of a set of files.
 type Sum struct {
 	Files  int    `json:"files"`
 	Bytes  int64  `json:"bytes"`
@@ -58,7 +58,7 @@ type Sum struct {
 type Database struct {
 	Name string `json:"name"`
 	Key  string `json:"key"`
-	Size int64  `json:"treeSize"` // 0: the database has no head
+	Size int64  `json:"treeSize"` // 0 if no tree head is committed
 	Root string `json:"root,omitempty"`
 }
 
@@ -73,7 +73,7 @@ func (m Manifest) encode() ([]byte, error) {
 	return fmt.Appendf(b, "sha256 %x\n", sha256.Sum256(b)), nil
 }
 
-// parseManifest parses the form that encode returns and nothing else.
+// parseManifest parses a manifest. It accepts only the exact output of [Manifest.encode].
 func parseManifest(b []byte) (m Manifest, err error) {
 	if len(b) > maxManifest {
 		return m, fmt.Errorf("%s has more than %d bytes: %w", manifestName, maxManifest, artifact.ErrRefused)

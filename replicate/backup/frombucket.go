@@ -16,7 +16,8 @@ import (
 	"modmirror/sumdb"
 )
 
-// markOf returns the mark of the backups in d. It is "" for a continuous backup.
+// markOf identifies the kind of backup in d. It returns backupMarkText, encryptedMarkText, or ""
+// for a continuous backup.
 func (d bucketDir) markOf(ctx context.Context) (string, error) {
 	if live, err := continuous.Is(ctx, d.store); err != nil || live {
 		return "", err
@@ -96,11 +97,11 @@ func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store,
 	return s.manifest, to.fillStore(ctx, store, c.blobs)
 }
 
-// bucketTiles is the tiles of one database in a bucket, as a [sumdb.Source].
+// bucketTiles is a [sumdb.Source] that reads one checksum database's tiles from a bucket.
 type bucketTiles struct {
 	dir      bucketDir
 	database string
-	bad      sync.Map // errors by path; many records can need one lost tile
+	bad      sync.Map // caches errors by tile path, since many records may need the same missing tile
 }
 
 func (s *bucketTiles) String() string { return s.dir.String() + "/" + tilePrefix(s.database) }

@@ -15,16 +15,17 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// continuousSource is one moment of the continuous backup of --bucket. A restore takes the catalog
-// and the tiles. The blobs stay in the bucket, where the restored node reads them.
+// continuousSource reads the continuous backup (serve --bucket) as of one point in time. A restore
+// copies only the catalog and the tiles. The blobs stay in the bucket, where the restored node
+// reads them.
 type continuousSource struct {
 	bucketDir
-	at time.Time // zero: the last moment
+	at time.Time // the time to restore to; zero means the latest
 
 	span    continuous.Span
 	moment  continuous.Moment
-	last    *replicate.Catalog // the catalog at the last moment; nil if that is unreadable, or the chosen one
-	lastErr error              // why the last moment is not readable
+	last    *replicate.Catalog // the latest catalog; nil if it is unreadable or is the one being restored
+	lastErr error              // the error from reading the latest catalog
 }
 
 func (s *continuousSource) Close() error { return nil }
@@ -46,7 +47,8 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 			formatMoment(s.span.Last), next, artifact.ErrRefused)
 	}
 
-	if s.at.Equal(s.span.First.Truncate(time.Second)) { // the operator has copied the printed time
+	// accept the first time as printed, without fractional seconds
+	if s.at.Equal(s.span.First.Truncate(time.Second)) {
 		s.at = s.span.First
 	}
 	if !s.at.IsZero() && s.at.Before(s.span.First) {
@@ -59,7 +61,8 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 		return err
 	}
 
-	// Only the last catalog tells which revocations and removals the restore undoes.
+	// Also rebuild the latest catalog, in order to report which revocations and removals this
+	// restore undoes.
 	path = filepath.Join(filepath.Dir(path), "last-"+catalog.Name)
 	last, err := continuous.WriteCatalog(ctx, s.store, time.Time{}, path)
 	if err == nil && last.Point != s.moment.Point {
@@ -68,7 +71,7 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 	if ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) {
 		return err
 	}
-	s.lastErr = err // this damage may be the reason for --at
+	s.lastErr = err // not fatal: the operator may be using --at because of this damage
 	return nil
 }
 
@@ -93,9 +96,9 @@ type ContinuousReport struct {
 	Bucket      string          `json:"bucket"`
 	Moment      time.Time       `json:"moment"`
 	Span        continuous.Span `json:"span"`
-	Earlier     bool            `json:"earlier,omitempty"` // the bucket has later changes
-	Unread      string          `json:"unread,omitempty"`  // why the later changes are unknown
-	Unconfirmed int             `json:"unconfirmed"`       // blobs that the old cluster had not read back
+	Earlier     bool            `json:"earlier,omitempty"` // the restore point is not the latest one
+	Unread      string          `json:"unread,omitempty"`  // why the latest catalog could not be read
+	Unconfirmed int             `json:"unconfirmed"`       // blobs whose upload the old cluster had not verified
 	Trashed     int             `json:"trashed,omitempty"` // blobs that the node will take out of the trash
 	Rescued     int             `json:"rescued,omitempty"` // blobs that only the replaced mirror had
 	Missing     []string        `json:"missing,omitempty"` // artifacts that the bucket should have, and lacks
@@ -103,10 +106,10 @@ type ContinuousReport struct {
 	Untiled     int             `json:"untiled,omitempty"` // records whose lookup needs a missing tile
 	NoHead      []string        `json:"noHead,omitempty"`  // databases that lack tiles of their newest head
 
-	absent map[artifact.Digest]bool // the blobs of Missing and Erased
+	absent map[artifact.Digest]bool // digests of the blobs listed in Missing and Erased
 }
 
-// incomplete describes the objects that a complete backup would have. It is "" if none is missing.
+// incomplete describes what is missing from the backup, or returns "" if it is complete.
 func (r *ContinuousReport) incomplete() string {
 	switch {
 	case len(r.Missing) > 0:
@@ -119,8 +122,9 @@ func (r *ContinuousReport) incomplete() string {
 	return ""
 }
 
-// fillContinuous copies the tiles, and finds the objects that the bucket lacks. Those are no reason
-// to refuse the restore: they follow the catalog with a delay, and the upstream may have them.
+// fillContinuous copies the tiles, and reports the blobs and tiles that the bucket lacks. Missing
+// objects do not fail the restore, because their upload always lags behind the catalog and the
+// upstream may still have them.
 func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store *store.Store, c *checkedCatalog) error {
 	rep := &ContinuousReport{Bucket: s.String(), Moment: s.moment.Time, Span: s.span,
 		Earlier: s.last != nil || s.lastErr != nil, absent: map[artifact.Digest]bool{}}
@@ -173,13 +177,13 @@ func (r *restore) rescue(ctx context.Context, f *checker, use blobUse) bool {
 		return false
 	}
 	if f.checkBlob(ctx, use) != nil {
-		_ = f.store.Remove(ref.Digest) // if it stays, the report still lists it
+		_ = f.store.Remove(ref.Digest) // best effort; the blob is reported as missing either way
 		return false
 	}
 	return f.store.Durable(ref) == nil
 }
 
-// findBlobs compares the blobs that c names with a listing of the bucket.
+// findBlobs compares the blobs that c refers to with a listing of the bucket.
 func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep *ContinuousReport,
 	rescue func(blobUse) bool) error {
 	progress, err := c.BucketProgress(ctx, s.String())
@@ -237,7 +241,7 @@ func (s *continuousSource) wasErased(ctx context.Context, use blobUse) bool {
 
 func formatMoment(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// printMoment says which moment was restored, and which changes may be lost.
+// printMoment prints the point in time that was restored, and which changes may be lost.
 func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
 	fmt.Fprintf(w, "continuous backup of cluster %s at entry %d, as of %s", p.Cluster, p.Index, formatMoment(r.Moment))
 	if r.Earlier {
@@ -249,7 +253,7 @@ func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
 	}
 }
 
-// printGaps says which objects the bucket has and lacks.
+// printGaps prints how many blobs the bucket holds, and which objects are missing.
 func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
 	fmt.Fprintf(w, "the catalog names %s, of which the bucket lists %d; %d not confirmed by the old cluster\n",
 		artifact.Count(blobs.Files, "blob"), blobs.Files-r.Rescued-len(r.absent), r.Unconfirmed)

@@ -33,7 +33,7 @@ type FsckReport struct {
 	Problems  []string `json:"problems"`
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (r FsckReport) Print(w io.Writer) error {
 	for _, p := range r.Problems {
 		fmt.Fprintln(w, p)
@@ -88,7 +88,7 @@ type checker struct {
 	mu       sync.Mutex // guards report while checkCopied runs
 
 	blobs     map[artifact.Digest]blobState // checked blobs, which versions may share
-	databases map[string]*fsckDatabase      // nil value: it could not be opened
+	databases map[string]*fsckDatabase      // by name; nil for a database that could not be opened
 }
 
 type fsckDatabase struct {
@@ -140,7 +140,8 @@ func (f *checker) run(ctx context.Context) error {
 }
 
 // checkTiles checks all tiles of each database, even those that no record needs. It also checks
-// the path from each anchor head to the newest head.
+// that the older heads used for lookups (see [anchorHeads]) can be proven consistent with the
+// newest one.
 func (f *checker) checkTiles(ctx context.Context, databases []string) error {
 	f.progress.Stage("tiles", -1)
 	for _, name := range databases {
@@ -213,7 +214,7 @@ func (f *checker) checkManifests(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// blobCheck is the check of one artifact that is stored as a blob.
+// blobCheck is the result of checking an artifact that is stored as a blob.
 type blobCheck struct {
 	blobUse
 	err error
@@ -241,7 +242,7 @@ func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest)
 			})
 		}
 	}
-	_ = g.Wait() // each check has its own error
+	_ = g.Wait() // errors are stored in each blobCheck
 
 	for _, c := range checks {
 		f.blobs[c.ref.Digest] = f.reportBlob(c, f.blobs[c.ref.Digest])
@@ -263,11 +264,11 @@ func (f *checker) checkCopied(ctx context.Context, b listedBlob) {
 // blobState says how a blob appears in the report so far.
 type blobState struct {
 	counted bool
-	lost    bool // a problem says that it is missing or damaged
+	lost    bool // already reported as missing or damaged
 }
 
-// reportBlob adds a check to the report. If versions share a blob, it counts once, and so does its
-// damage. But it must match each of them.
+// reportBlob adds a check's result to the report. A blob that several versions share is counted
+// once, and reported as missing or damaged once. A go.sum mismatch is reported for each version.
 func (f *checker) reportBlob(c *blobCheck, before blobState) blobState {
 	if !before.counted {
 		f.report.Blobs++
@@ -289,7 +290,8 @@ func (f *checker) checkBlob(ctx context.Context, use blobUse) error {
 	return f.checkSum(ctx, use)
 }
 
-// checkSum checks the go.sum hash of a blob. The store checks the digest, unless it has just done so.
+// checkSum checks a blob's go.sum hash. Opening the blob also verifies its digest, unless the store
+// has done so recently.
 func (f *checker) checkSum(ctx context.Context, use blobUse) error {
 	file, err := f.store.Open(use.ref)
 	if err != nil {
@@ -326,7 +328,7 @@ func checkModSum(file io.Reader, want string) error {
 	return nil
 }
 
-// checkRecords is checkManifests without the blobs.
+// checkRecords is like checkManifests, but skips the blobs.
 func (f *checker) checkRecords(ctx context.Context) error {
 	f.progress.Stage("records", -1)
 	for m, err := range f.catalog.Manifests(ctx) {

@@ -58,7 +58,8 @@ func ParseRecipients(values []string) (*Recipients, error) {
 		r.keys = append(r.keys, key)
 	}
 
-	if _, err := age.Encrypt(io.Discard, r.keys...); err != nil { // no keys, or key types that cannot be mixed
+	// A trial encryption rejects an empty list, and key types that cannot be mixed.
+	if _, err := age.Encrypt(io.Discard, r.keys...); err != nil {
 		return nil, usageError("recipients: %v", err)
 	}
 	return r, nil

@@ -16,14 +16,14 @@ type Listing struct {
 	Generations []ListedGeneration `json:"generations,omitempty"`
 }
 
-// ListedGeneration is a value for [RestoreOptions.Generation].
+// ListedGeneration describes one generation. Its Name can be used as [RestoreOptions.Generation].
 type ListedGeneration struct {
 	Name  string        `json:"name"`
 	Point catalog.Point `json:"point"`
 }
 
-// List returns the generations or the moments that a restore with o can choose from. It needs no
-// key, and checks no content.
+// List returns the generations that can be restored or, for a continuous backup, the time range. It
+// needs no decryption key, and does not verify the content.
 func List(ctx context.Context, o RestoreOptions) (l Listing, err error) {
 	if err := l.read(ctx, o); err != nil {
 		return Listing{}, fmt.Errorf("list the backup %s: %w", o.From, err)
@@ -67,7 +67,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 	return err
 }
 
-// Print prints the listing for people.
+// Print writes the listing in human-readable form.
 func (l Listing) Print(w io.Writer) error {
 	if l.Span != nil {
 		_, err := fmt.Fprintf(w, "continuous backup: --at takes any moment from %s to %s\n",

@@ -8,9 +8,9 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// InheritedName is a name of the own checksum database in restored or recovered data. The new
-// cluster could fork the log if it went on signing under this name, unless witnesses or a bucket
-// tell it the last head.
+// InheritedName is a checksum database name under which the old cluster signed its own log before a
+// restore or recovery. If the new cluster kept signing under that name, it could fork the log,
+// unless it learns the last signed head from witnesses or a bucket.
 type InheritedName struct {
 	Name      string `json:"name"`
 	Signed    int64  `json:"signed"` // number of records in its last signed head
@@ -21,7 +21,7 @@ type InheritedName struct {
 // Inherited lists the names of the own checksum database that a new cluster has inherited.
 type Inherited []InheritedName
 
-// InheritedFrom returns the names in log that are not retired.
+// InheritedFrom returns the log's checksum database names, except for retired ones.
 func InheritedFrom(ctx context.Context, log catalog.Own) (all Inherited, err error) {
 	names, err := log.Names(ctx)
 	for _, n := range names {

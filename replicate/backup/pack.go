@@ -10,6 +10,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// An encrypted backup directory stores blobs and tiles in packs: encrypted tar files that each
+// cover a range of the catalog's changes. For example, if the first backup packed changes 0 to 499,
+// the next one starts a new pack at 500.
+//
+// A backup has only the public key, so it cannot read existing packs. It relies on the unencrypted
+// index to know what they cover, and rebuilds a damaged pack from the mirror.
+
 // addPacks adds the blobs and tiles that the packs of s lack, and saves the index after each pack.
 func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
 	for {
@@ -55,7 +62,7 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 			if err != nil {
 				return err
 			}
-			again.Trees = p.Trees // the next pack builds on these sizes
+			again.Trees = p.Trees // keep the old sizes, which determined the next pack's tiles
 			s.index.Packs[i] = again
 			s.index.Point = c.manifest.Point
 			if err := s.saveAndSweep(ctx); err != nil {
@@ -67,8 +74,8 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 	return nil
 }
 
-// makePack writes one pack. The pack starts at the seq in from, and ends before the seq in through,
-// or earlier if it is full. trees is the field Trees of the previous pack.
+// makePack writes a pack for the changes in [from, through), stopping early if the pack is full.
+// The last argument is the previous pack's Trees field.
 func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog,
 	from, through int64, trees map[string]int64) (p pack, err error) {
 	p = pack{From: from, Through: through, Trees: map[string]int64{}}
@@ -80,13 +87,14 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	if err != nil {
 		return p, err
 	}
-	defer blobs.Close() // if its file stays, it is removed with work
+	defer blobs.Close() // on failure, the file is removed with the work directory
 	records, err := c.selectForPack(ctx, &p, blobs)
 	if err != nil {
 		return p, err
 	}
 
-	// Ranges are not unique: a pack may have only new tiles, or replace a damaged one.
+	// Add a random suffix, because two packs can have the same range: a pack may contain only new
+	// tiles, or replace a damaged one.
 	p.Name = fmt.Sprintf("%012d-%012d-%s", p.From, p.Through, rand.Text())
 	dir, err := os.MkdirTemp(work, "pack-")
 	if err != nil {
@@ -111,11 +119,11 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	return p, err
 }
 
-// selectForPack fills blobs with the blobs for p, and returns its records by database and ID. It lowers
-// p.Through if the blobs reach packSize.
+// selectForPack adds the blobs in p's range to the list, and returns the IDs of the records in that
+// range, by checksum database. It lowers p.Through if the blobs reach packSize.
 func (c *checkedCatalog) selectForPack(ctx context.Context, p *pack, blobs *blobList) (map[string]map[int64]bool, error) {
 	records := map[string]map[int64]bool{}
-	counted := make([]bool, c.blobs.indexes()) // a shared blob takes its space once
+	counted := make([]bool, c.blobs.indexes()) // so that shared blobs are counted once
 	var size int64
 	for change, err := range c.Changes(ctx, p.From) {
 		if err != nil {
@@ -151,9 +159,10 @@ func (c *checkedCatalog) selectForPack(ctx context.Context, p *pack, blobs *blob
 	return records, blobs.finish()
 }
 
-// partialTiles finds the tiles that were partial when the tree had this size, at most one per
-// level. A new pack must contain them again. Full tiles never change, so the earlier packs have
-// those. Collecting any one record below a partial tile collects the tile.
+// partialTiles tracks the tiles that were incomplete at the previous pack's tree size. There is at
+// most one per level. They may have grown since, so a new pack must include them again, whereas
+// full tiles never change. Tiles are collected by record, so it is enough to select one record
+// under each partial tile.
 type partialTiles struct {
 	size int64
 	seen [tileLevels]bool
@@ -164,7 +173,7 @@ const (
 	tileBits   = 8 // a tile has 2^8 hashes
 )
 
-// needs reports whether record id is the first one seen below one of the partial tiles.
+// needs reports whether the given record is the first one seen under some partial tile.
 func (e *partialTiles) needs(id int64) (needs bool) {
 	for level := range tileLevels {
 		shift := tileBits * (level + 1)

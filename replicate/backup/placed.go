@@ -9,7 +9,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Placed says which blobs a stopped node must have.
+// Placed determines which blobs a stopped node is required to have on its own disk.
 type Placed struct {
 	catalog   *catalog.Reader
 	placement upkeep.Placement
@@ -26,14 +26,14 @@ func PlacedIn(ctx context.Context, c *catalog.Reader, s *store.Store) (Placed, e
 	return Placed{c, upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}}, err
 }
 
-// MayLack reports whether the node need not store the artifact k of m. That is so for a zip that is
-// confirmed in the bucket, if the node ran with --cache-size.
+// MayLack reports whether artifact k of m may be absent from the node's disk. This is the case for
+// a zip that is confirmed to be in the bucket, if the node ran with --cache-size.
 func (p Placed) MayLack(ctx context.Context, m artifact.Manifest, k artifact.Kind) bool {
 	if p.catalog == nil {
 		return false
 	}
 
-	have, err := p.catalog.Manifest(ctx, m.Module) // m may come from the log, ahead of the catalog
+	have, err := p.catalog.Manifest(ctx, m.Module) // m may come from a Raft entry that is not applied yet
 	if err != nil || have.Ref(k) != m.Ref(k) {
 		return false
 	}

@@ -13,7 +13,7 @@ import (
 // listRemovals reports the removals, malware blocks and policy that a later catalog has and the
 // backup lacks.
 func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *replicate.Catalog) {
-	restored, _ := c.Policies().Policy(ctx, 0) // cannot fail: c is checked
+	restored, _ := c.Policies().Policy(ctx, 0) // cannot fail, since all rows of c have been verified
 	if last, _ := later.Policies().Policy(ctx, 0); last.Text != restored.Text {
 		r.report.Policy = last.Version
 	}
@@ -47,8 +47,9 @@ func (r RestoreReport) printRemovals(w io.Writer) {
 	}
 }
 
-// warnOfDrops reports the generations that may need a zip that was in the damaged pack p and that
-// the mirror has since dropped. It has no key to read their catalogs, so it cannot be certain.
+// warnOfDrops warns about generations that rebuilding the damaged pack p may not repair. The
+// rebuilt pack omits zips that the mirror has since dropped, and an older generation may need them.
+// Without the private key we cannot read its catalog to be sure.
 func (m *maker) warnOfDrops(ctx context.Context, s *encryptedDir, c *checkedCatalog, p pack) error {
 	var last int64
 	for z, err := range c.Retention().Dropped(ctx) {

@@ -15,13 +15,17 @@ import (
 	"modmirror/replicate"
 )
 
+// This file prepares the data directory for a restore. With --replace, an existing mirror is not
+// deleted, but "moved aside" into a subdirectory such as replaced-20260102T030405.000Z. A progress
+// file, called the note, lets an interrupted restore resume.
+
 // restoreNote is the progress file of a restore. No node starts on a directory that has one. After
 // an interruption, the next restore continues from it.
 type restoreNote struct {
-	Aside     string          `json:"aside,omitempty"` // subdirectory of Dir that gets the files of the replaced mirror
-	Moved     bool            `json:"moved,omitempty"` // all files are in Aside
+	Aside     string          `json:"aside,omitempty"` // subdirectory to which the existing mirror is moved
+	Moved     bool            `json:"moved,omitempty"` // the move has finished
 	Heads     []Database      `json:"heads,omitempty"` // tree heads of the replaced mirror
-	Forks     []artifact.Fork `json:"forks,omitempty"` // its forks that no operator has acknowledged
+	Forks     []artifact.Fork `json:"forks,omitempty"` // unacknowledged forks of the replaced mirror
 	ReadError string          `json:"blind,omitempty"` // why Heads and Forks could not be read
 }
 
@@ -30,7 +34,8 @@ const (
 	workPrefix  = ".restore-"
 )
 
-// loadNote returns the note of an interrupted restore, or else a new one. It writes nothing.
+// loadNote reads the progress file of an interrupted restore, or else prepares a new one without
+// writing it.
 func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 	earlier, err := replicate.RestoreNote(r.Dir)
 	if err != nil {
@@ -80,7 +85,8 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 	return note, nil
 }
 
-// isMovedAside reports whether the backup is below an entry of Dir that a restore moves aside.
+// isMovedAside reports whether the backup itself lies inside Dir, where it would be moved along
+// with the existing mirror.
 func (r *restore) isMovedAside() (bool, error) {
 	path, dir := r.From, r.Dir
 	if path == "-" || r.Bucket != nil {
@@ -112,8 +118,9 @@ func isKept(name string) bool {
 		strings.HasPrefix(name, workPrefix) || strings.HasPrefix(name, asidePrefix)
 }
 
-// markDir writes the note to an empty directory, before any other file. A directory with a mirror
-// is marked later, by moveAside, after the catalog of the backup has passed its checks.
+// markDir writes the progress file into an empty data directory, before any other file. If the
+// directory holds a mirror, moveAside writes the file later, once the backup's catalog has been
+// verified.
 func (r *restore) markDir(note restoreNote) error {
 	if r.hasNote() || note.Aside != "" {
 		return nil
@@ -143,8 +150,8 @@ func (r *restore) hasNote() bool {
 	return err == nil && note != nil
 }
 
-// moveAside writes the note and moves the files of the existing mirror aside. From here on, no
-// node starts on the directory until a restore completes.
+// moveAside writes the progress file and moves the existing mirror into a subdirectory. From then
+// on, no node can start in the directory until a restore completes.
 func (r *restore) moveAside(note restoreNote) error {
 	if !r.hasNote() {
 		if err := replicate.NoteRestore(r.Dir, note); err != nil {

@@ -25,18 +25,18 @@ import (
 // RestoreOptions configure [Restore] and [Drill].
 type RestoreOptions struct {
 	From       string       // a directory, a tar file, or - for a tar that is read from In
-	In         io.Reader    // only for -
-	Bucket     bucket.Store // if set, the backup is there, and From only names it
-	Generation string       // the generation to take from a directory; "": the newest
-	At         time.Time    // the moment of a continuous backup; zero: the last
+	In         io.Reader    // supplies the tar if From is "-"
+	Bucket     bucket.Store // if set, the source; From is then used only in messages
+	Generation string       // the generation to restore; defaults to the newest
+	At         time.Time    // the time to restore a continuous backup to; defaults to the latest
 	Dir        string       // the data directory to create
 	Databases  []sumdb.Spec // the checksum databases that the operator trusts
 	Replace    bool         // move an existing mirror in Dir aside
-	Reason     string       // reason to allow an older tree head; "": refuse it
+	Reason     string       // the operator's reason for rolling back a tree head; refused if empty
 	Log        io.Writer    // gets the list of problems, and progress if it is a terminal
 	Identities Identities   // keys for an encrypted backup
 
-	// Audit returns an entry for the audit of the new cluster, with the operator as actor.
+	// Audit creates an entry for the new cluster's audit log, with the operator as its actor.
 	Audit func(action, reason string) catalog.Audit
 
 	// Only [Drill] uses these, and both may be nil.
@@ -76,7 +76,7 @@ func newRestore(o RestoreOptions) *restore {
 // restore is the state of one call of [Restore].
 type restore struct {
 	RestoreOptions
-	marked  bool // this process wrote the note to an empty directory
+	marked  bool // markDir has created the progress file
 	isDrill bool
 	copier  copier
 	report  RestoreReport
@@ -84,27 +84,30 @@ type restore struct {
 
 // RestoreReport is the result of [Restore].
 type RestoreReport struct {
-	Dir        string            `json:"dataDir"`
-	Node       string            `json:"node"`
-	Cluster    string            `json:"cluster"`
-	Manifest   Manifest          `json:"manifest"`
-	Replaced   string            `json:"replaced,omitempty"`   // directory with the files of the replaced mirror
-	Older      []string          `json:"older,omitempty"`      // tree heads that went back
-	Tokens     []RestoredToken   `json:"tokens,omitempty"`     // tokens that are valid again
-	Allowed    []string          `json:"allowed,omitempty"`    // removed versions that are served again
-	Unblocked  []string          `json:"unblocked,omitempty"`  // versions that were blocked as malware after the backup
-	Policy     int64             `json:"policy,omitzero"`      // version of the replaced policy, if the backup's text differs
-	LiveBucket string            `json:"liveBucket,omitempty"` // address of the old cluster's continuous backup, if that is not the source
+	Dir      string   `json:"dataDir"`
+	Node     string   `json:"node"`
+	Cluster  string   `json:"cluster"`
+	Manifest Manifest `json:"manifest"`
+	Replaced string   `json:"replaced,omitempty"` // directory with the files of the replaced mirror
+	// descriptions of the tree heads that were rolled back
+	Older     []string        `json:"older,omitempty"`
+	Tokens    []RestoredToken `json:"tokens,omitempty"`    // tokens that are valid again
+	Allowed   []string        `json:"allowed,omitempty"`   // removed versions that are served again
+	Unblocked []string        `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
+	// version of the policy that this restore undoes, or 0 if none
+	Policy int64 `json:"policy,omitzero"`
+	// the old cluster's --bucket, when restoring from another backup
+	LiveBucket string            `json:"liveBucket,omitempty"`
 	OwnSumDB   Inherited         `json:"ownSumDB,omitempty"`
 	Continuous *ContinuousReport `json:"continuous,omitempty"`
 	Checked    FsckReport        `json:"checked"`
 	Copy       float64           `json:"copySeconds"` // includes the checks of catalog and blobs
 	Verify     float64           `json:"checkSeconds"`
 	Seconds    float64           `json:"seconds"` // total
-	audit      []catalog.Audit   // entries for the new cluster
+	audit      []catalog.Audit   // entries to add to the new cluster's audit log
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (r RestoreReport) Print(w io.Writer) error {
 	r.printChecked(w)
 	for _, o := range r.Older {
@@ -205,7 +208,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 	if s, ok := src.(*continuousSource); ok {
-		defer s.closeLast() // its file is below work
+		defer s.closeLast() // close it before the work directory is removed
 	}
 
 	path := filepath.Join(work, catalog.Name)
@@ -278,8 +281,8 @@ func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatal
 	return r.checkSpace(c)
 }
 
-// checkKeys returns an error if the backup trusts a key that the operator does not. With a key of
-// their own, an attacker could sign any forged backup.
+// checkKeys returns an error if the backup trusts a checksum database key that the operator does
+// not. Otherwise an attacker could forge a backup and sign its records with their own key.
 func (r *restore) checkKeys(c *checkedCatalog) error {
 	for _, db := range c.manifest.Databases {
 		if !slices.ContainsFunc(r.Databases, func(s sumdb.Spec) bool { return s.Name == db.Name && s.Key == db.Key }) {
@@ -346,7 +349,8 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 	return err
 }
 
-// copyTiles authenticates and copies the tiles of a database. Packed tiles are below work by now.
+// copyTiles authenticates and copies a checksum database's tiles. Tiles from a tar or an encrypted
+// backup must already be unpacked in the work directory.
 func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string, c *checkedCatalog,
 	database string) error {
 	collect := func(from sumdb.Source) error {
@@ -374,7 +378,7 @@ func (r *restore) verify(ctx context.Context, f *checker, c *checkedCatalog) err
 	if checked, all := f.report.Blobs, c.manifest.Blobs.Files; checked != all {
 		return fmt.Errorf("%d of %d blobs were checked, which is a bug in modmirror", checked, all)
 	}
-	slices.Sort(f.report.Problems) // the checks have ended in any order
+	slices.Sort(f.report.Problems) // blobs were checked concurrently, so the order is arbitrary
 
 	if err := f.checkRecords(ctx); err != nil {
 		return err

@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// encryptedSource is one generation of an encrypted directory. It is untrusted like the other
-// sources, because encrypting takes only the public key.
+// encryptedSource reads one generation of an encrypted directory. It is as untrusted as any other
+// source, because anyone with the public key can create encrypted files.
 type encryptedSource struct {
 	dir        files
 	ids        Identities
@@ -159,14 +159,14 @@ func (in *packUnpacker) blob(h *tar.Header) error {
 	if in.taken[b.index] {
 		return nil
 	}
-	if in.store.Has(b.ref) && in.store.Verify(in.ctx, b.ref) == nil { // from an interrupted restore
+	if in.store.Has(b.ref) && in.store.Verify(in.ctx, b.ref) == nil { // already copied by an interrupted restore
 		return nil
 	}
 	return in.commit(h, b)
 }
 
-// reuseStored handles the blobs that were not taken from a pack. An interrupted restore must have
-// stored them.
+// reuseStored verifies the blobs that were not extracted from any pack. They must already be in the
+// store from an interrupted restore, or else the backup is incomplete.
 func (in *packUnpacker) reuseStored() error {
 	for b, err := range in.c.blobs.all() {
 		switch {

@@ -19,7 +19,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// restoreSource reads an untrusted backup. Callers use catalog, matches and fill in this order.
+// restoreSource reads an untrusted backup. Its first three methods must be called in the order in
+// which they are declared.
 type restoreSource interface {
 	// catalog copies the catalog to a new file at path, without checking its rows.
 	catalog(ctx context.Context, path string) error
@@ -27,17 +28,17 @@ type restoreSource interface {
 	// matches compares the manifest of the backup with m, which is computed from the catalog.
 	matches(m Manifest) error
 
-	// fill commits every blob that c names to store, and passes each to [copier.finishBlob] once.
-	// It returns the manifest of the backup. Packed tiles are unpacked below the temporary
-	// directory work, and are not yet authenticated.
+	// fill stores every blob that c refers to, and passes each to [copier.finishBlob] once. It
+	// returns the backup's manifest. Tiles from archives are unpacked into the work directory, but
+	// not yet authenticated.
 	fill(ctx context.Context, to *copier, store *store.Store, work string, c *checkedCatalog) (Manifest, error)
 
 	String() string
 	Close() error
 }
 
-// openRestoreSource opens a directory, a tar file, or the tar on in if path is "-". name selects
-// the generation of a directory.
+// openRestoreSource opens a backup directory or a tar file. If path is "-", it reads a tar from the
+// given reader. For a directory, the name argument selects the generation.
 func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids Identities) (restoreSource, error) {
 	if path == "-" {
 		return openTarSource("the standard input", io.NopCloser(in), ids)
@@ -177,8 +178,8 @@ func writeCatalog(path string, size int64, r io.Reader) (int64, error) {
 
 func (s *dirSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
 
-// checkAgainst returns an error if the manifest m of a backup differs from found, which the caller
-// has computed from the backup's catalog.
+// checkAgainst returns an error if m, the manifest stored in a backup, differs from the one that
+// the caller has computed from the backup's catalog.
 func (m Manifest) checkAgainst(found Manifest) error {
 	found.Made, found.Version, found.Node = m.Made, m.Version, m.Node
 	a, errA := m.encode()
@@ -187,7 +188,8 @@ func (m Manifest) checkAgainst(found Manifest) error {
 		return err
 	}
 
-	// The manifest of a tar comes last, so this is the first check of its catalog's checksum.
+	// In a tar, the manifest is the last file, so the catalog's checksum could not be verified
+	// until now.
 	if got, want := found.Catalog, m.Catalog; got != want && found.Point == m.Point && found.Blobs == m.Blobs {
 		return fmt.Errorf("%s is damaged: it has %d bytes with the SHA-256 %s, and %s says %d with %s: %w",
 			catalog.Name, got.Bytes, got.SHA256, manifestName, want.Bytes, want.SHA256, artifact.ErrRefused)

@@ -27,8 +27,8 @@ type tarSource struct {
 	tar   *tar.Reader
 }
 
-// openTarSource opens a tar, which may be encrypted. The caller must not close the reader, even
-// after an error.
+// openTarSource opens a tar, which may be encrypted. It takes ownership of the reader, and closes
+// it on error.
 func openTarSource(name string, in io.ReadCloser, ids Identities) (*tarSource, error) {
 	plain, err := ids.decryptIfNeeded(in)
 	if err != nil {
@@ -41,7 +41,8 @@ func (s *tarSource) String() string { return s.name }
 
 func (s *tarSource) Close() error { return s.close() }
 
-// next returns the header of the next file. Only the manifest may end a tar, so EOF is an error.
+// next returns the header of the next file. EOF is an error, because callers stop at the manifest,
+// which must be the last file.
 func (s *tarSource) next() (*tar.Header, error) {
 	h, err := s.tar.Next()
 	if err == io.EOF {
@@ -52,7 +53,7 @@ func (s *tarSource) next() (*tar.Header, error) {
 
 // plainFile passes on the result of [tar.Reader.Next] if it is an ordinary file.
 func plainFile(h *tar.Header, err error) (*tar.Header, error) {
-	if errors.Is(err, artifact.ErrUnavailable) { // the bucket is down, and the tar may be intact
+	if errors.Is(err, artifact.ErrUnavailable) { // a bucket outage does not mean that the tar is damaged
 		return nil, err
 	}
 	if err != nil {
@@ -118,15 +119,15 @@ type tarUnpacker struct {
 	store   *store.Store
 	c       *checkedCatalog
 	commits *errgroup.Group             // stores and checks blobs while the next ones are read
-	blobs   int                         // number of blobs so far
-	taken   []bool                      // whether each blob has been read, by its index
+	blobs   int                         // number of blobs read so far
+	taken   []bool                      // which blobs have been read, indexed by listedBlob.index
 	due     int                         // index of the blob that must come next
-	stores  map[string]*sumdb.TileStore // by the directory of the tiles in the backup
+	stores  map[string]*sumdb.TileStore // temporary tile stores, keyed by tilePrefix
 	last    string                      // name of the previous file
 }
 
-// run calls read, and waits until the blobs are durable. Tiles go to temporary stores below work,
-// because they are not authenticated yet.
+// run prepares for unpacking, calls the given function, and waits until all blobs are durable.
+// Tiles go to temporary stores in the work directory, because they are not authenticated yet.
 func (in *tarUnpacker) run(ctx context.Context, work string, read func() error) (err error) {
 	in.to.progress.Stage("blobs", in.c.blobs.sum.Files)
 	in.taken = make([]bool, in.c.blobs.indexes())
@@ -175,7 +176,7 @@ func (in *tarUnpacker) files() (m Manifest, err error) {
 	}
 }
 
-// blob copies a blob. It must be the next one that the catalog names.
+// blob copies a blob from the tar. Blobs must appear in digest order, with none missing.
 func (in *tarUnpacker) blob(h *tar.Header) error {
 	b, found, err := in.findBlob(h)
 	switch {

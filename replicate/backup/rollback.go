@@ -50,9 +50,9 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 	return nil
 }
 
-// whyBehind returns why the newest head in c must not replace old, or "". The replacement is safe
-// if old is among the heads in c, because each step from one head to the next was proven. A larger
-// tree alone does not prove the same history.
+// whyBehind explains why restoring c would roll back the existing mirror's tree head, or returns ""
+// if it would not. The restore is safe if c contains that exact head, because all of c's heads are
+// proven consistent with each other. A larger tree is not enough, since it could belong to a fork.
 func (c *checkedCatalog) whyBehind(ctx context.Context, old Database) (why string, err error) {
 	if old.Size == 0 {
 		return "", nil

@@ -19,8 +19,8 @@ import (
 
 // Source provides the data for a backup, from running nodes or from a stopped node's directory.
 type Source struct {
-	Stale    string // why the catalog may lack committed changes; "": it has them all
-	Fallback string // why the catalog is not from the chosen node; "": it is
+	Stale    string // if not empty, why the catalog may lack committed changes
+	Fallback string // if not empty, why the catalog comes from a node other than the chosen one
 
 	name    string                                       // describes the source in messages
 	node    string                                       // id of the node
@@ -28,7 +28,7 @@ type Source struct {
 	blobs   []blobSource                                 // in order of preference
 	tiles   func(database string) ([]sumdb.Source, error)
 	closers []func() error
-	bucket  blobSource // the last source if the cluster has a bucket; nil for a stopped node
+	bucket  blobSource // fallback for blobs that are only in the bucket; nil for a stopped node
 }
 
 // Close closes the stores that the source has opened.
@@ -56,7 +56,7 @@ type Node interface {
 	// Blob returns the bytes that the node has for ref. It need not check them.
 	Blob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error)
 
-	// BucketBlob is Blob, but the node reads a blob that it lacks from its bucket.
+	// BucketBlob is like Blob, but the node falls back to its bucket if it has no local copy.
 	BucketBlob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error)
 
 	// Tiles returns the node's tiles of a checksum database.
@@ -81,9 +81,9 @@ func FromStopped(ctx context.Context, dir string, cat *replicate.Catalog) (*Sour
 	return s, s.localBlobs(dir)
 }
 
-// FromRunning returns the source for a backup of nodes[0], which has this id. The other nodes
-// provide the blobs and tiles that are missing or damaged there. If dir is not empty, it is the
-// data directory of nodes[0]. Reading it is faster than asking the node.
+// FromRunning returns a source that backs up nodes[0], whose ID is given. The other nodes supply
+// any blobs and tiles that are missing or damaged there. If dir is not empty, it is the data
+// directory of nodes[0], which is read directly for speed.
 func FromRunning(id string, nodes []Node, dir string) (*Source, error) {
 	s := &Source{name: nodes[0].String(), node: id}
 	s.catalog = func(ctx context.Context, path string) error { return receiveFrom(ctx, nodes[0], path) }
@@ -112,7 +112,8 @@ func FromRunning(id string, nodes []Node, dir string) (*Source, error) {
 	return s, nil
 }
 
-// nodeBucket is the bucket of a node, which has the zips that nodes with --cache-size lack.
+// nodeBucket reads blobs from the cluster's bucket through a node. With --cache-size, some zips
+// exist only there.
 type nodeBucket struct{ node Node }
 
 func (b nodeBucket) String() string { return "the bucket of " + b.node.String() }
@@ -158,7 +159,7 @@ func (s *Source) localTiles(dir, database string) ([]sumdb.Source, error) {
 	return []sumdb.Source{tiles.Source(sumdb.TilesDir(dir, database))}, nil
 }
 
-// storeBlobs is the store of a data directory or of a backup.
+// storeBlobs adapts the blob store of a data directory or a backup to [blobSource].
 type storeBlobs struct {
 	*store.Store
 	dir string
@@ -169,7 +170,7 @@ func (s storeBlobs) String() string { return filepath.Join(s.dir, "blobs") }
 func (s storeBlobs) Blob(_ context.Context, ref artifact.Ref) (io.ReadCloser, error) {
 	f, err := s.OpenUnchecked(ref)
 	if err != nil {
-		return nil, orUnproven(s.Store, err) // never a nil *os.File in an interface
+		return nil, orUnproven(s.Store, err) // avoid a non-nil interface that holds a nil *os.File
 	}
 	return f, nil
 }

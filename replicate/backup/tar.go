@@ -21,7 +21,7 @@ import (
 	"modmirror/sumdb"
 )
 
-// toFile writes a tar file. The file gets its name when it is complete and durable.
+// toFile writes a tar to a temporary file, and renames it to path once it is complete and durable.
 func (m *maker) toFile(ctx context.Context, path string, to *Recipients) (err error) {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -34,7 +34,7 @@ func (m *maker) toFile(ctx context.Context, path string, to *Recipients) (err er
 	defer os.Remove(f.Name()) // fails harmlessly after the rename
 
 	if to != nil {
-		dir = "" // keep plain text away from the destination
+		dir = "" // use os.TempDir, so that no unencrypted data reaches the destination
 	}
 	if err := errors.Join(m.toTar(ctx, f, dir, to), f.Close()); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, to *Recipien
 	})
 }
 
-// tarBlobs checks each blob in a temporary store below work, and then adds it to t.
+// tarBlobs adds the blobs to t, after verifying each in a temporary store in the work directory.
 func (m *maker) tarBlobs(ctx context.Context, t tarWriter, work string, blobs *blobList) (err error) {
 	store, err := store.Open(work)
 	if err != nil {
@@ -143,7 +143,7 @@ func (t tarWriter) file(ctx context.Context, name, path string) error {
 	return t.add(name, fi.Size(), &limitedReader{ctx: ctx, r: f})
 }
 
-// tiles adds the tiles below work, for each database in the order of their names.
+// tiles adds the tiles from the work directory, one database at a time, sorted by file name.
 func (t tarWriter) tiles(ctx context.Context, work string, databases []Database) error {
 	for _, db := range databases {
 		dir := sumdb.TilesDir(work, db.Name)

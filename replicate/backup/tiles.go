@@ -13,8 +13,8 @@ import (
 	"modmirror/sumdb"
 )
 
-// collectTiles copies the tiles that verify the records of c to directories below dir. pick
-// returns a filter for the records of a database. A nil pick selects all records.
+// collectTiles copies the tiles needed to verify c's records into dir. If the pick function is not
+// nil, it returns a filter that selects the records for each checksum database.
 func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog,
 	pick func(database string) func(artifact.Record) bool) error {
 	m.progress.Stage("tiles", -1)
@@ -98,8 +98,9 @@ func collectDatabase(ctx context.Context, dir string, c *replicate.Catalog, name
 	return collectEdges(ctx, c, name, col)
 }
 
-// collectEdges copies the tiles that connect the anchor heads to the newest head. A missing tile
-// is tolerated, because nodes then do not use that anchor. A damaged tile is an error.
+// collectEdges copies the tiles that prove older heads (see [anchorHeads]) consistent with the
+// newest one. A missing tile is tolerated, because nodes then simply do not use that older head. A
+// damaged tile is an error.
 func collectEdges(ctx context.Context, c *replicate.Catalog, name string, col *sumdb.Collector) error {
 	if err := col.Edge(ctx, col.Head); err != nil {
 		return err
@@ -117,12 +118,12 @@ func collectEdges(ctx context.Context, c *replicate.Catalog, name string, col *s
 	return nil
 }
 
-// maxOlderHeads bounds the search for a tree head whose tiles a continuous backup has.
+// maxOlderHeads is the maximum number of tree heads that collectAvailable tries.
 const maxOlderHeads = 100
 
-// collectAvailable is collectDatabase for a source that may lack tiles. It goes back to the last
-// tree head whose tiles the source has, and copies the tiles of that tree. It reports whether this
-// head is the newest one in the catalog.
+// collectAvailable is like [collectDatabase], but tolerates missing tiles. It finds the latest tree
+// head for which the source has tiles, and copies that tree's tiles. It reports whether that head
+// is the newest one in the catalog.
 func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, name string,
 	source sumdb.Source) (newest bool, err error) {
 	isFinal := func(err error) bool { // all other errors concern a missing or damaged tile

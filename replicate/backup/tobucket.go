@@ -27,13 +27,14 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Reci
 		mark = encryptedMarkText
 	}
 	d := bucketDir{store: s, temp: workPath(os.TempDir())}
-	if _, err := d.checkPrefix(ctx, mark); err != nil { // before the lock is written among unrelated objects
+	// Check before locking, to avoid writing a lock object among unrelated data.
+	if _, err := d.checkPrefix(ctx, mark); err != nil {
 		return err
 	}
 
 	return withLock(ctx, s, func(ctx context.Context, lock *bucketLock) error {
 		d.lock = lock
-		empty, err := d.checkPrefix(ctx, mark) // another backup may have ended meanwhile
+		empty, err := d.checkPrefix(ctx, mark) // check again: another backup may have run in between
 		if empty {
 			err = d.replace(ctx, backupMark, []byte(mark))
 		}
@@ -51,7 +52,7 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Reci
 	})
 }
 
-// sharedBucket returns a warning if two addresses are in one bucket, or "".
+// sharedBucket returns a warning if both addresses have the same bucket name, and "" otherwise.
 func sharedBucket(backup, live string) string {
 	name := func(address string) string {
 		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
@@ -63,10 +64,11 @@ func sharedBucket(backup, live string) string {
 	return "the continuous backup " + live + " is in a bucket of the same name, and one mistake can delete both"
 }
 
-// doctorProbe is the object that [bucket.CheckConditional] leaves.
+// doctorProbe is the name of the test object that [bucket.CheckConditional] leaves behind.
 const doctorProbe = "conditional-write-probe"
 
-// checkPrefix returns an error unless the prefix is empty, or has backups with this mark.
+// checkPrefix returns an error unless the prefix is empty, or its marker file has the given
+// content.
 func (d bucketDir) checkPrefix(ctx context.Context, mark string) (empty bool, err error) {
 	live, err := continuous.Is(ctx, d.store)
 	if err != nil {
@@ -135,7 +137,7 @@ func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 	return nil
 }
 
-// bucketTarget is a bucket as a [blobTarget].
+// bucketTarget adapts a bucket to [blobTarget].
 type bucketTarget struct {
 	copier *copier
 	dir    bucketDir
@@ -164,14 +166,16 @@ func (t bucketTarget) put(ctx context.Context, b listedBlob) error {
 
 	name := blobFile(b.ref.Digest)
 	err = t.dir.put(ctx, name, io.NewSectionReader(draft, 0, b.ref.Size), sumOfRef(b.ref))
-	if errors.Is(err, artifact.ErrDamaged) { // the next backup would trust its size
+	// Delete a corrupted upload. The next backup may compare only sizes, and would then keep it.
+	if errors.Is(err, artifact.ErrDamaged) {
 		err = errors.Join(err, t.dir.remove(ctx, name))
 	}
 	return err
 }
 
-// putTiles uploads the collected tiles that the bucket lacks, or has in another width. A tile of
-// the newest head also serves all earlier generations.
+// putTiles uploads the collected tiles that are missing from the bucket or differ in size.
+// Overwriting is safe because tiles only grow, so the new ones also work for all earlier
+// generations.
 func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) error {
 	prefix, dir := tilePrefix(database), sumdb.TilesDir(d.temp, database)
 	sizes := map[string]int64{}
@@ -194,7 +198,8 @@ func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) erro
 	return errors.Join(err, g.Wait())
 }
 
-// putTile uploads a file, unless the bucket has it already. size is that of the existing object.
+// putTile uploads a tile file, unless the bucket already has it. The size argument is the existing
+// object's size, or 0 if there is none.
 func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, size int64) error {
 	sum, err := sumOf(ctx, file)
 	if err != nil || size == sum.Bytes && !m.verify {
@@ -208,7 +213,8 @@ func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, siz
 		m.reportDamage("%s was damaged in the backup, and is replaced: %v", name, damage)
 	}
 
-	if err := d.lock.check(ctx); err != nil { // another backup may have written a wider tile
+	// If we lost the lock, another backup may have written a wider tile that we must not overwrite.
+	if err := d.lock.check(ctx); err != nil {
 		return err
 	}
 	return d.putFile(ctx, name, file, sum)

@@ -26,25 +26,29 @@ type RestoredToken struct {
 // readable, it also reports the changes there that the restore undoes.
 func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
 	var later *replicate.Catalog
-	known := false // the bucket has all later changes, so the other tokens need no review
+	// If we can see every change made after the restore point, only the tokens revoked since then
+	// need reporting. Otherwise the operator must review all tokens.
+	known := false
 	s, isContinuous := src.(*continuousSource)
 	if isContinuous {
 		later, known = s.last, s.lastErr == nil
 	}
 
 	if note.Aside != "" {
-		// An unreadable catalog is no error: its damage may be the reason for the restore.
+		// Ignore an unreadable catalog, since its damage may be the very reason for the restore.
 		if replaced, err := OpenCatalog(r.report.Replaced); err == nil {
 			defer replaced.Close() // read only
 			ahead, same := compareStates(ctx, replaced, cmp.Or(later, c.Catalog))
 			if !isContinuous || ahead {
 				later = replaced
 			}
-			known = known && same // a restored or recovered cluster may never have written to the bucket
+			// If the replaced mirror has a different cluster ID, it may have changes that never
+			// reached the bucket.
+			known = known && same
 		}
 	}
 
-	var valid map[[sha256.Size]byte]bool // tokens of the later catalog; nil: unknown
+	var valid map[[sha256.Size]byte]bool // token hashes in the later catalog; nil if unknown
 	if later != nil {
 		r.listRemovals(ctx, c, later)
 		valid = tokenHashes(ctx, later)
@@ -60,8 +64,8 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 	})
 }
 
-// compareStates reports whether a is a later state of the cluster of b, and whether it is of that
-// cluster at all.
+// compareStates reports whether the first catalog is a later state of the second, and whether both
+// belong to the same cluster.
 func compareStates(ctx context.Context, a, b *replicate.Catalog) (ahead, same bool) {
 	pa, errA := a.Point(ctx)
 	pb, errB := b.Point(ctx)
@@ -78,8 +82,8 @@ func tokenHashes(ctx context.Context, c *replicate.Catalog) map[[sha256.Size]byt
 	return hashes
 }
 
-// printTokens prints the tokens that are valid again, the revoked ones first. It only counts the
-// other personal tokens and sessions.
+// printTokens lists the tokens that the restore makes valid, starting with those that had been
+// revoked. Personal tokens and sessions are only counted, unless they had been revoked.
 func (r RestoreReport) printTokens(w io.Writer) {
 	const maxPrinted = 100
 	printed := 0

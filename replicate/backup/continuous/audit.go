@@ -11,12 +11,12 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Events of the bucket are stored in the audit, so that they survive restarts and elections.
+// Bucket events are recorded in the audit log, so that they survive restarts and leader elections.
 const (
 	actionTakeOver = "bucket take-over"
-	actionMove     = "bucket move"  // the reason is the address that the cluster has left
-	actionLoss     = "bucket loss"  // the reason names the kind of object
-	actionCheck    = "bucket check" // ends the report of a loss
+	actionMove     = "bucket move"  // Reason holds the previous bucket address
+	actionLoss     = "bucket loss"  // Reason describes the kind of object that was lost
+	actionCheck    = "bucket check" // clears an earlier actionLoss from the status
 )
 
 // lossShownFor is how long the status reports a loss, unless an operator scrubs the bucket earlier.
@@ -27,9 +27,10 @@ func (c Cluster) audit(ctx context.Context, action, reason string) error {
 		Reason: artifact.Truncate(artifact.PlainText(reason), catalog.MaxAuditReason/2)})
 }
 
-// openLoss returns the loss that the status reports, if there is one.
+// openLoss returns the audit entry for a recent loss of objects, unless an operator has checked the
+// bucket since.
 func (c Cluster) openLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
-	all, _ := c.Replica.Catalog.Audits(ctx) // the catalog reports its own damage
+	all, _ := c.Replica.Catalog.Audits(ctx) // the catalog logs any damage itself
 	for _, a := range slices.Backward(all) {
 		if a.Action == actionLoss || a.Action == actionCheck {
 			return a, a.Action == actionLoss && time.Since(a.Time) < lossShownFor
@@ -38,8 +39,9 @@ func (c Cluster) openLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
 	return loss, false
 }
 
-// NoteLoss makes the status report a loss of objects. It does so even if the leader writes them
-// again at once, because the cause may remain. The text in what must name no module.
+// NoteLoss records that the bucket has lost objects, so that the status reports it. This matters
+// even if the leader rewrites them right away, because the cause may persist. The description must
+// not contain module paths.
 func (c Cluster) NoteLoss(ctx context.Context, what string) error {
 	if _, open := c.openLoss(ctx); open {
 		return nil
@@ -47,7 +49,7 @@ func (c Cluster) NoteLoss(ctx context.Context, what string) error {
 	return c.audit(ctx, actionLoss, what)
 }
 
-// NoteCheck ends the report of a loss, because an operator has checked the bucket.
+// NoteCheck records that an operator has checked the bucket, which clears a reported loss.
 func (c Cluster) NoteCheck(ctx context.Context) error {
 	if _, open := c.openLoss(ctx); !open {
 		return nil
@@ -55,10 +57,11 @@ func (c Cluster) NoteCheck(ctx context.Context) error {
 	return c.audit(ctx, actionCheck, "an operator has scrubbed the bucket after a loss")
 }
 
-// An auditMark identifies a row of the audit. Revocations, removals and policies change no leaf of
-// the catalog's tree, so only their rows tell two histories apart once the Raft log is compacted.
+// An auditMark is a fingerprint of one audit log entry. Revocations, removals and policies do not
+// necessarily change the catalog's Merkle tree. Once the Raft log is compacted, the audit log may
+// thus be the only way to tell that two catalogs differ.
 type auditMark struct {
-	Number int64  `json:"number"` // 0: the audit is empty
+	Number int64  `json:"number"` // 0 if the audit log is empty
 	Sum    string `json:"sum"`
 }
 
@@ -75,8 +78,8 @@ func lastAudit(ctx context.Context, c *catalog.Reader) (*auditMark, error) {
 	return markOf(all[len(all)-1]), err
 }
 
-// isIn reports whether the audit of c has the row. known is false if m is nil, or c has deleted the
-// row with that number.
+// isIn reports whether c's audit log contains the entry that m identifies. The second result is
+// false if that cannot be determined, because m is nil or c has pruned the entry with that number.
 func (m *auditMark) isIn(ctx context.Context, c *catalog.Reader) (has, known bool, err error) {
 	if m == nil {
 		return false, false, nil

@@ -17,17 +17,24 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// This file uploads bases. A base is a full snapshot of the catalog. A restore downloads one and
+// replays the log segments that follow it. Writing a new base from time to time keeps restores fast
+// and lets old segments be pruned. The upload runs in the background, and the new base takes effect
+// when a segment first refers to it.
+
 const (
-	// A base is renewed after --bucket-keep, within these limits, so that old segments can be pruned.
+	// A catalog snapshot is replaced once it is older than --bucket-keep, clamped to this range, so
+	// that old segments can be pruned.
 	minBaseAge = time.Hour
 	maxBaseAge = 24 * time.Hour
 
 	baseRetry = 10 * time.Minute // the pause after a failed upload, while the old base still works
 )
 
-// A baseUpload writes a base in the background. That can take minutes, and segments go on meanwhile.
+// A baseUpload uploads a catalog snapshot in the background. This can take minutes, during which
+// segments continue to be written.
 type baseUpload struct {
-	replaces string // name of the chain's base when the upload began
+	replaces string // name of the base that was current when the upload began
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when base and err are set
 	base     base
@@ -54,7 +61,7 @@ func (s *shipper) beginUpload(ctx context.Context) {
 	s.upload = u
 }
 
-// dropUpload ends and forgets the upload of a base.
+// dropUpload cancels the current base upload, if any, waits for it, and discards the result.
 func (s *shipper) dropUpload() {
 	if s.upload != nil {
 		s.upload.cancel()
@@ -74,13 +81,13 @@ func (s *shipper) planBase(ctx context.Context) {
 	}
 }
 
-// finishedBase returns an uploaded base that the next segment can name.
+// finishedBase returns the newly uploaded base, if one is ready for the next segment to refer to.
 func (s *shipper) finishedBase() (b base, ok bool) {
 	u := s.upload
 	if u == nil {
 		return b, false
 	}
-	if u.replaces != s.chainBase().Name { // the chain has got a new base since the upload began
+	if u.replaces != s.chainBase().Name { // the current base has changed since the upload began
 		s.dropUpload()
 		return b, false
 	}
@@ -100,8 +107,8 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 	return u.base, u.err == nil
 }
 
-// awaitBase returns a base from which the chain can begin again. If an earlier attempt uploaded a
-// base and then failed to write the segment, awaitBase returns that base.
+// awaitBase uploads a catalog snapshot from which the backup can start afresh, and waits for it. If
+// an earlier attempt uploaded one but failed to write its segment, that snapshot is reused.
 func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	if s.tip.intact == nil {
 		if err := s.forgetProgress(ctx); err != nil {
@@ -118,7 +125,7 @@ func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	<-u.done
 	if u.err != nil {
 		s.dropUpload()
-		s.minWait = min(4*time.Since(begin), baseRetry) // the copy of a large catalog is costly
+		s.minWait = min(4*time.Since(begin), baseRetry) // back off, since copying a large catalog is expensive
 		return base{}, u.err
 	}
 
@@ -157,13 +164,15 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 	b.Size, b.Time = plain.n, time.Now().UTC()
 	ref := artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: packed.n}
 	if err := upload(ctx, store, b.Name, ref, io.NewSectionReader(f, 0, ref.Size)); err != nil {
-		_ = store.Delete(ctx, b.Name) // retries must not fill the bucket; pruning removes the rest
+		// Clean up so that retries do not fill the bucket. If this fails, pruning deletes the
+		// object later.
+		_ = store.Delete(ctx, b.Name)
 		return b, err
 	}
 	return b, nil
 }
 
-// parseBaseName returns the field After of the base with that name.
+// parseBaseName extracts the segment number (base.After) from a base's object name.
 func parseBaseName(name string) (after int64, ok bool) {
 	digits, id, _ := strings.Cut(strings.TrimPrefix(name, basePrefix), "-")
 	after, ok = parseNumber(digits)

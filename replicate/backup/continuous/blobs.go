@@ -14,18 +14,18 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// A small object mostly waits for round trips, so many are uploaded at a time. A few large ones fill
-// the link, and more of them would only delay the commits on their way to the bucket.
+// Small uploads are dominated by latency, so many run in parallel. A few large ones saturate the
+// network, and running more would only delay the upload of log segments.
 const (
 	parallelRequests = 4
 	parallelUploads  = 48
-	uploadingBytes   = 8 << 20 // the limit for all running uploads; one blob counts as a quarter at most
+	uploadingBytes   = 8 << 20 // total size of uploads in flight; one blob counts for at most a quarter
 )
 
 const (
 	blobsEvery     = 2 * time.Second
-	blobBatch      = 1024             // the largest number of changes in one round
-	batchTime      = 10 * time.Second // a round begins no upload after this time
+	blobBatch      = 1024             // maximum number of new changes per batch
+	batchTime      = 10 * time.Second // a batch starts no more uploads after this long
 	firstBlobRetry = 5 * time.Second
 	lastBlobRetry  = 10 * time.Minute
 )
@@ -34,19 +34,19 @@ const (
 // pulls it, if any source has it.
 var errNoLocalCopy = errors.New("the leader has no intact copy")
 
-// A blobUploader uploads the blobs of all changes in order, and commits its progress: a seq up to
-// which all changes are uploaded, and a list of exceptions. A change whose upload fails becomes an
-// exception, and is tried again later. One goroutine uses it.
+// A blobUploader uploads blobs in the order of the catalog's changes, and commits its progress as a
+// [catalog.BucketProgress]. A change whose upload fails is added to that record's Missing list and
+// retried later. It is not safe for concurrent use.
 type blobUploader struct {
 	w       *Writer
-	retries map[int64]retry // the state of each exception, by seq
-	ahead   int64           // the next change to upload while the list of exceptions is full
-	failing bool            // the bucket failed in the last round, so it gets few requests at a time
+	retries map[int64]retry // retry state for each change in the Missing list, keyed by seq
+	ahead   int64           // next seq to upload while the Missing list is full
+	failing bool            // the bucket failed during the last batch, so concurrency is reduced
 }
 
 type retry struct {
-	since time.Time // the first failure
-	at    time.Time // the next attempt
+	since time.Time // time of the first failure
+	at    time.Time // time of the next attempt
 	why   error
 }
 
@@ -68,7 +68,8 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 	seqs := u.due(p.Missing)
 	retried := len(seqs)
 
-	// Without room for another exception the progress cannot move, but new blobs still need a copy.
+	// When p.Missing is full, no more failures can be recorded, so p.Seq cannot advance. New blobs
+	// still need a backup, so keep uploading and track the position in u.ahead.
 	from, full := p.Seq, len(p.Missing) == catalog.MaxBucketMissing
 	if full {
 		from = max(from, u.ahead)
@@ -111,7 +112,8 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 	return blobsEvery, fault
 }
 
-// due returns the exceptions to try now, and reports the oldest one.
+// due returns the failed changes that should be retried now. It also records the oldest failure for
+// the status.
 func (u *blobUploader) due(missing []int64) (seqs []int64) {
 	now, retries := time.Now(), make(map[int64]retry, len(missing))
 	var oldest retry
@@ -135,7 +137,7 @@ func (u *blobUploader) due(missing []int64) (seqs []int64) {
 	return seqs
 }
 
-// postpone schedules the next attempt for an exception. The wait doubles with each failure.
+// postpone schedules a retry for a failed change. The delay doubles with each failure.
 func (u *blobUploader) postpone(seq int64, why error) {
 	r, known := u.retries[seq]
 	if !known {
@@ -183,14 +185,14 @@ func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int)
 	return results[:n], fault
 }
 
-// weightOf returns the part of uploadingBytes that the upload of a change takes.
+// weightOf returns how much of the uploadingBytes budget a change's upload uses.
 func (u *blobUploader) weightOf(ctx context.Context, seq int64) int64 {
 	const least, most = uploadingBytes / parallelUploads, uploadingBytes / parallelRequests
 	if u.failing {
 		return most
 	}
 
-	change, _, _ := u.w.config.Replica.Catalog.Change(ctx, seq) // uploadChange reports an error
+	change, _, _ := u.w.config.Replica.Catalog.Change(ctx, seq) // uploadChange will report any error
 	return min(max(change.Manifest.Zip.Size, least), most)
 }
 
@@ -198,7 +200,7 @@ func (u *blobUploader) weightOf(ctx context.Context, seq int64) int64 {
 // one supersedes, because its zip may be dropped or removed.
 func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 	change, current, err := u.w.config.Replica.Catalog.Change(ctx, seq)
-	if errors.Is(err, artifact.ErrDamaged) { // its text can name a private module
+	if errors.Is(err, artifact.ErrDamaged) { // do not pass err on: it may reveal a private module path
 		return fmt.Errorf("%w of change %d", errNoLocalCopy, seq)
 	}
 	if err != nil || !current {
@@ -218,7 +220,8 @@ func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 
 func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind) error {
 	c, ref := u.w.config, m.Ref(kind)
-	// An earlier leader, change or cluster may have written it. An unreadable object is replaced.
+	// The blob may already have been uploaded by an earlier leader or cluster, or for another
+	// change. Upload it only if the object is missing, damaged or unreadable.
 	if err := Verify(ctx, c.Bucket, ref); err == nil || !isLost(err) && !Answers(ctx, c.Bucket) {
 		return err
 	}

@@ -28,8 +28,9 @@ func firstNumber(ctx context.Context, store bucket.Store) (int64, error) {
 	return 0, nil
 }
 
-// lastNumber returns the number of the newest segment, or 0. That segment may be lost. The mark is
-// zero if it is lost.
+// lastNumber returns the highest segment number found in the listing or the marker object, or 0 if
+// there is none. That segment may no longer exist. m is zero if the marker object is missing or
+// damaged.
 func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, err error) {
 	if _, err := readSealed(ctx, store, markName, &m); isLost(err) {
 		m = mark{}
@@ -60,7 +61,7 @@ func newestIntact(ctx context.Context, store bucket.Store, first, last int64) (*
 	return nil, nil
 }
 
-// segmentAt returns the newest intact segment that is not after the time at, or nil.
+// segmentAt returns the newest intact segment dated no later than the given time, or nil.
 func segmentAt(ctx context.Context, store bucket.Store, first, last int64, at time.Time) (found *segment, err error) {
 	for first <= last {
 		middle := first + (last-first)/2

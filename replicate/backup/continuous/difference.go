@@ -17,25 +17,32 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Difference is the changes that the catalog in a bucket has and a cluster lacks. It can name
-// private modules.
+// This file compares a cluster's catalog ("ours") with the newest one in the bucket ("theirs").
+// They differ if, for example, the cluster was restored from last week's backup.
+//
+// Missed changes fall into two groups. Restrictions (token revocations, removals, malware blocks
+// and the policy) can be committed again, so that old data does not bring back a revoked token. New
+// versions and tokens are only reported, for the operator to decide. See takeover.go.
+
+// Difference lists the changes that are in the bucket's catalog but not in the cluster's. It may
+// contain private module paths.
 type Difference struct {
 	Bucket  string    `json:"bucket"`
 	Owner   string    `json:"owner"`             // id of the cluster that wrote last
 	Moment  time.Time `json:"moment,omitzero"`   // the time of the last change in the bucket
 	Unknown string    `json:"unknown,omitempty"` // why the catalog cannot be read; the lists are then empty
 
-	Revoked  []string `json:"revoked,omitempty"` // tokens, by name or owner
+	Revoked  []string `json:"revoked,omitempty"` // names or owners of revoked tokens
 	Removed  []string `json:"removed,omitempty"`
 	Blocked  []string `json:"blocked,omitempty"`
-	Policy   int64    `json:"policy,omitzero"`  // version of a later policy
+	Policy   int64    `json:"policy,omitzero"`  // version of the bucket's policy, if it is newer
 	Tokens   []string `json:"tokens,omitempty"` // new CI tokens
-	Versions int      `json:"versions"`         // new module versions
-	Some     []string `json:"some,omitempty"`   // the first of these versions
-	Forked   bool     `json:"forked,omitempty"` // the two own logs have different records at the same positions
+	Versions int      `json:"versions"`         // number of missing module versions
+	Some     []string `json:"some,omitempty"`   // the first maxListed missing versions
+	Forked   bool     `json:"forked,omitempty"` // the two clusters' own logs have diverged
 
 	related bool // the two clusters have a common ancestor
-	younger bool // they are related, and this cluster was restored or recovered after the owner began
+	younger bool // related, and this cluster was restored or recovered more recently than Owner
 	revoked []catalog.Token
 	removed []artifact.Removal
 	blocked []artifact.Block
@@ -44,8 +51,8 @@ type Difference struct {
 
 const maxListed = 20
 
-// summary counts the changes other than restrictions, which are revocations, removals, blocks and
-// the policy. It names no module, and is "" if there are no such changes.
+// summary describes the missing versions and tokens, or returns "" if there are none. The text
+// contains no module paths.
 func (d Difference) summary() string {
 	var parts []string
 	if d.Unknown != "" {
@@ -133,11 +140,14 @@ func (d *Difference) addRules(ctx context.Context, ours, theirs *catalog.Reader)
 
 	d.related = related
 	d.younger = related && we.Refounded.After(they.Refounded)
-	if has, _, err := last.isIn(ctx, ours); has || err != nil { // each change of a rule has a row in the audit
+	// Changes to tokens, removals and the policy are audited. If we have the bucket's latest audit
+	// entry, we have missed none of them.
+	if has, _, err := last.isIn(ctx, ours); has || err != nil {
 		return err
 	}
 
-	// The other catalog cannot know a token that was created after the two histories parted.
+	// A token that is missing from the bucket's catalog counts as revoked, but only if it was
+	// created before the two histories diverged. Work out when that was.
 	parted := d.Moment
 	began := slices.MaxFunc([]time.Time{we.Refounded, they.Refounded}, time.Time.Compare)
 	if we.Cluster != they.Cluster && !began.IsZero() && began.Before(parted) {
@@ -170,8 +180,8 @@ func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader
 	return err
 }
 
-// isCurtailed reports whether the other catalog has rotated a secret, or has taken rights from it.
-// That counts as a revocation, because no command can repeat the change.
+// isCurtailed reports whether the bucket's catalog has rotated the token or reduced its rights. No
+// command can replay such a change, so the caller revokes the token instead.
 func isCurtailed(ours, theirs catalog.Token) bool {
 	rotated := ours.Kind == catalog.CI && theirs.Kind == catalog.Rotated
 	return rotated || ours.Admin && !theirs.Admin || !slices.Equal(ours.Read, theirs.Read)
@@ -209,7 +219,8 @@ func (d *Difference) addRefusals(ctx context.Context, ours, theirs *catalog.Read
 	return nil
 }
 
-// addVersions counts the versions that ours lacks, or whose zip it has never had.
+// addVersions counts the versions in the bucket's catalog that this cluster lacks, or whose zip it
+// has never stored.
 func (d *Difference) addVersions(ctx context.Context, ours, theirs *catalog.Reader) error {
 	for m, err := range theirs.Manifests(ctx) {
 		if err != nil {

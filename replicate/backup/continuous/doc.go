@@ -10,10 +10,11 @@
 //	blobs/sha256/ab/<hex>  a blob, as in a data directory
 //	sumdb/<name>/tile/8/…  a tile, as in a data directory
 //
-// The segments form one chain, numbered from 1 without a gap, for all clusters that have used the
-// prefix. A segment is written once, by a conditional write. It names a base, and the segment
-// after which a replay on that base begins. So each segment is a moment that can be restored, and a
-// base is part of the backup only when a segment names it.
+// The segments form a single sequence, called the chain. It is numbered from 1 without gaps, across
+// all clusters that have used the bucket prefix. Each segment is written once, with a conditional
+// write. It refers to a base, and records the segment after which replay on top of that base
+// starts. Every segment is therefore a restore point, which the API calls a moment. A base becomes
+// part of the backup only once a segment refers to it.
 //
 // # Promises
 //

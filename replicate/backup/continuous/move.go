@@ -11,14 +11,14 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// maxEarlier bounds the earlier prefixes in which a node looks for a blob.
+// maxEarlier is the maximum number of previous bucket addresses that are searched for a blob.
 const maxEarlier = 3
 
-// An Opener returns the objects below another address, with the settings of the node's bucket.
+// An Opener opens another bucket address, using the same settings as the node's own bucket.
 type Opener func(address string) (bucket.Store, error)
 
-// Moving is a cluster's bucket whose Get also looks in the prefixes that the cluster used before.
-// After a change of --bucket, those may have the only copy of a blob.
+// Moving wraps a cluster's bucket so that Get falls back to the addresses that the cluster used
+// before. After --bucket has changed, they may hold the only copy of a blob.
 type Moving struct {
 	bucket.Store
 	Cluster Cluster
@@ -33,7 +33,7 @@ func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 	}
 
 	for _, address := range m.Cluster.earlier(ctx, m.String()) {
-		if old, err := m.Open(address); err == nil { // an earlier bucket may be gone, which is no fault
+		if old, err := m.Open(address); err == nil { // ignore errors: the old bucket may have been deleted
 			if body, o, err := old.Get(ctx, name); err == nil {
 				return body, o, nil
 			}
@@ -51,7 +51,7 @@ func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
 		}
 	}
 
-	last, _ := c.Replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
+	last, _ := c.Replica.Catalog.BucketAddress(ctx) // the catalog logs any damage itself
 	add(last)
 	rows, _ := c.Replica.Catalog.Audits(ctx)
 	for _, a := range slices.Backward(rows) {
@@ -62,8 +62,9 @@ func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
 	return all
 }
 
-// learnFromLastPrefix is learnFromChain for the prefix before a change of --bucket. Without it, old
-// data and an empty prefix would together undo revocations.
+// learnFromLastPrefix is like [Writer.learnFromChain], but reads the address that was used before
+// --bucket changed. Otherwise, starting from old data with a new, empty bucket would bring revoked
+// tokens back.
 func (w *Writer) learnFromLastPrefix(ctx context.Context, timeout time.Duration) error {
 	c := w.config
 	last, err := c.Replica.Catalog.BucketAddress(ctx)
@@ -78,7 +79,8 @@ func (w *Writer) learnFromLastPrefix(ctx context.Context, timeout time.Duration)
 	return NewWriter(c).learnFromChain(ctx, timeout)
 }
 
-// noteMove records the address that the cluster used last, before the catalog forgets it.
+// noteMove saves the previous bucket address in the audit log, before the new address overwrites it
+// in the catalog.
 func (w *Writer) noteMove(ctx context.Context) error {
 	c := w.config
 	last, err := c.Replica.Catalog.BucketAddress(ctx)
@@ -96,8 +98,9 @@ func (w *Writer) noteMove(ctx context.Context) error {
 	c.Log.Warn("the backup has a new address: keep the old prefix until modmirror status shows no unconfirmed changes, "+
 		"because nodes read missing zips from there", "old", last, "bucket", c.Bucket.String())
 
-	// A note in the old prefix keeps an operator from restoring it by mistake. A trial must leave no
-	// such note, because the original cluster still writes there.
+	// Leave a forwarding note at the old address, so that an operator does not restore from it by
+	// mistake. Skip this if the address is still in use, as it is when this cluster is only a test
+	// copy of the original.
 	old, err := c.Open(last)
 	if err != nil {
 		return nil

@@ -14,20 +14,26 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Clusters tell each other about a prefix through small objects, the notes. Their names sort after
-// all segments, so the owner finds them in the listing with which it checks the end of its chain.
+// Clusters that are configured with the same bucket prefix communicate through small objects called
+// notes. The owner is the cluster that wrote the newest segment. Note names sort after all
+// segments, so the owner sees them whenever it lists the bucket to check for newer segments. See
+// takeover.go for the protocol.
 const (
-	// claimNote + cluster id: this cluster takes the prefix over, unless the owner answers.
+	// claimNote, followed by a cluster ID, announces that the cluster will take over the prefix
+	// unless the owner objects.
 	claimNote = logPrefix + "claim-"
-	// refusedNote + cluster id: the owner has answered, so only an operator can hand the prefix over.
+	// refusedNote, followed by a cluster ID, rejects that cluster's claim. Only an operator can
+	// then hand the prefix over.
 	refusedNote = logPrefix + "refused-"
-	// displacedNote + cluster id: this cluster has lost the prefix, and still runs.
+	// displacedNote, followed by a cluster ID, means that the cluster has lost the prefix to
+	// another one but is still running.
 	displacedNote = logPrefix + "displaced-"
-	// movedNote + number of the last segment: the backup continues at the address in the note.
+	// movedNote, followed by the last segment number, holds the address where the backup continues.
 	movedNote = logPrefix + "moved-"
 )
 
-// A displaced cluster renews its note. A note older than displacedFor means that it has stopped.
+// A cluster that has lost the prefix rewrites its displacedNote periodically. If the note is older
+// than displacedFor, the cluster is assumed to have stopped.
 const (
 	displacedEvery = 5 * time.Minute
 	displacedFor   = 3 * displacedEvery
@@ -53,7 +59,7 @@ func readNote(ctx context.Context, store bucket.Store, name string) (string, err
 	return artifact.PlainText(strings.TrimSpace(string(text))), err
 }
 
-// refuse keeps a cluster from taking the prefix over by itself.
+// refuse rejects a cluster's claim, so that it cannot take over the prefix automatically.
 func refuse(ctx context.Context, store bucket.Store, cluster string) error {
 	if err := writeNote(ctx, store, refusedNote+cluster, "the owner of this prefix was alive"); err != nil {
 		return err
@@ -61,8 +67,8 @@ func refuse(ctx context.Context, store bucket.Store, cluster string) error {
 	return store.Delete(ctx, claimNote+cluster)
 }
 
-// answerClaims refuses claims while the shipper pauses after a failure, until ctx ends. Such a
-// pause can be longer than [ClaimWait].
+// answerClaims rejects other clusters' takeover claims until ctx is cancelled. The shipper normally
+// does this, but after a failure it may back off for longer than [ClaimWait].
 func (w *Writer) answerClaims(ctx context.Context) {
 	for artifact.Sleep(ctx, lookAfter) {
 		if !w.holds.Load() || w.owned.Load() {
@@ -71,7 +77,7 @@ func (w *Writer) answerClaims(ctx context.Context) {
 
 		looking, cancel := context.WithTimeout(ctx, shipEvery)
 		for o, err := range w.config.Bucket.List(looking, claimNote, "") {
-			if err != nil { // the shipper reports the faults of the bucket
+			if err != nil { // the shipper reports bucket errors
 				break
 			}
 			if cluster := strings.TrimPrefix(o.Name, claimNote); cluster != w.config.Replica.Cluster() {
@@ -94,7 +100,7 @@ func InUse(ctx context.Context, store bucket.Store) (bool, error) {
 	}
 
 	answer, err := readNote(ctx, store, refusedNote+asker)
-	_ = store.Delete(ctx, claimNote+asker) // a note that stays does no harm
+	_ = store.Delete(ctx, claimNote+asker) // a leftover note is harmless
 	_ = store.Delete(ctx, refusedNote+asker)
 	return answer != "", err
 }

@@ -12,8 +12,8 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Verify reads a blob in the bucket. The error matches [io/fs.ErrNotExist] if the bucket lacks it,
-// and [artifact.ErrDamaged] if it has other bytes.
+// Verify downloads a blob and checks its digest. The error matches [io/fs.ErrNotExist] if the blob
+// is missing, and [artifact.ErrDamaged] if its content is wrong.
 func Verify(ctx context.Context, store bucket.Store, ref artifact.Ref) error {
 	return verify(ctx, store, bucket.BlobName(ref.Digest), ref)
 }
@@ -23,14 +23,15 @@ func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Read
 	return upload(ctx, store, bucket.BlobName(ref.Digest), ref, r)
 }
 
-// Answers reports whether the bucket answers a request for its mark. After a failed request, a
-// caller uses it to distinguish a fault of one object from an outage.
+// Answers reports whether the bucket is reachable. After a failed request, callers use it to
+// distinguish a problem with one object from an outage.
 func Answers(ctx context.Context, store bucket.Store) bool {
 	_, err := store.Stat(ctx, markName)
 	return err == nil || errors.Is(err, fs.ErrNotExist)
 }
 
-// IsUnreadable reports whether a read has failed because of its object, such as an archived one.
+// IsUnreadable reports whether err means that a working bucket denies access to one particular
+// object, for example because it is archived.
 func IsUnreadable(ctx context.Context, store bucket.Store, err error) bool {
 	return errors.Is(err, fs.ErrPermission) && Answers(ctx, store)
 }

@@ -10,7 +10,7 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// OwnBucket is a [bucket.Store] as the bucket of package sumdb/own.
+// OwnBucket adapts a [bucket.Store] to the Bucket interface of package sumdb/own.
 type OwnBucket struct{ bucket.Store }
 
 // Read implements own.Bucket.

@@ -11,8 +11,14 @@ import (
 	"modmirror/replicate"
 )
 
+// Only one cluster may write below a bucket prefix: the one that wrote the newest log segment. This
+// file finds that segment (the tip) and checks whether this cluster may continue from it. A
+// matching cluster ID is not enough, because an old copy of a data directory has the same ID, so
+// the catalog must also contain the segment's entries.
+
 var (
-	// ErrForeign means that this cluster must neither write nor delete below the prefix.
+	// ErrForeign means that the bucket prefix holds a backup that this cluster cannot continue, so
+	// it must neither write nor delete there.
 	ErrForeign = errors.New("this cluster writes nothing there")
 
 	// ErrUnclaimed means that the prefix is free for this cluster, whose leader has not written a
@@ -20,7 +26,8 @@ var (
 	ErrUnclaimed = fmt.Errorf("the leader has not begun the backup to the bucket yet: %w", artifact.ErrUnavailable)
 )
 
-// backupMark is the mark of an ordinary backup, which manages its blobs by itself.
+// backupMark is the marker object written by "modmirror backup". Such a backup manages its own
+// blobs, so it cannot share a prefix with a continuous one.
 const backupMark = "modmirror-backup"
 
 // Cluster is a node's access to its cluster.
@@ -47,16 +54,16 @@ func WrittenBy(ctx context.Context, store bucket.Store, c Cluster) bool {
 	return t.owner == c.Replica.Cluster()
 }
 
-// A tip is the end of a chain.
+// A tip describes the newest segment in the bucket.
 type tip struct {
-	number int64    // 0: the chain is empty
+	number int64    // 0 if there are no segments
 	owner  string   // the id of the cluster that wrote last
-	marked int64    // the segment number that the mark has
+	marked int64    // the segment number stored in the marker object
 	intact *segment // the newest segment that can be read; may be nil
 }
 
-// findTip returns the end of the chain. The error matches [ErrForeign] unless c or a predecessor of c
-// has written it.
+// findTip locates the newest segment. The error matches [ErrForeign] unless it was written by c, or
+// by a cluster from which c was restored or recovered.
 func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err error) {
 	last, m, err := lastNumber(ctx, store)
 	if err != nil {
@@ -105,7 +112,7 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 	}
 
 	p, err := c.Replica.Catalog.Point(ctx)
-	if err == nil && p.Index < s.Last { // this node may only be behind its cluster
+	if err == nil && p.Index < s.Last { // this node may simply be lagging behind the leader
 		err = c.Sync(ctx)
 		if err == nil {
 			p, err = c.Replica.Catalog.Point(ctx)
@@ -116,10 +123,12 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 	}
 
 	e, err := c.Replica.Bucket.Entry(s.Last)
-	reached := p.Index >= s.Last || err == nil && len(e.Data) == 0 // a catalog may not count an empty entry
+	reached := p.Index >= s.Last || err == nil && len(e.Data) == 0 // empty entries may not advance p.Index
 	sameEntry := err != nil || s.LastSum == "" || entrySum(e) == s.LastSum
 	sameRoot := s.Point == nil || p.Seq > s.Point.Seq || p.Root == s.Point.Root
-	if err != nil && s.Point != nil && p.Seq > s.Point.Seq { // only the leaves can tell the histories apart
+	// If the entry is no longer in the Raft log and the catalog has grown since, recompute the
+	// Merkle root that the catalog had at the time of the segment.
+	if err != nil && s.Point != nil && p.Seq > s.Point.Seq {
 		root, err := c.Replica.Catalog.RootAt(ctx, s.Point.Seq)
 		if err != nil {
 			return err

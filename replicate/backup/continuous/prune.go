@@ -17,8 +17,9 @@ const (
 	pruneEvery = time.Hour
 )
 
-// prune asks for a new base if the last moment has lost an object. Otherwise it deletes the
-// segments and bases that no moment within --bucket-keep needs.
+// prune deletes the segments and catalog snapshots that are not needed to restore to any time
+// within --bucket-keep. If the latest restore point is missing an object, it requests a new
+// snapshot instead.
 func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	c := w.config
 	t, err := findTip(ctx, c.Bucket, c.Cluster)
@@ -38,8 +39,8 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 		return firstPrune, err
 	}
 
-	// Count from the mark's time on the server if that is earlier. A leader whose clock is ahead must
-	// not erase the history.
+	// Compute the cutoff from the server's timestamp on the marker object, if that is earlier than
+	// our clock. Otherwise a leader whose clock runs ahead could erase the history.
 	cutoff := time.Now().Add(-max(time.Since(mark.Written), 0) - c.Keep)
 	first, err := firstNumber(ctx, c.Bucket)
 	if err != nil {
@@ -56,7 +57,8 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	return pruneEvery, nil
 }
 
-// checkPresent returns an error that matches [fs.ErrNotExist] if the moment of s lacks an object.
+// checkPresent checks that all objects needed to restore up to segment s exist. If one is missing,
+// the error matches [fs.ErrNotExist].
 func (w *Writer) checkPresent(ctx context.Context, s *segment) error {
 	store, want := w.config.Bucket, s.Base.After+1
 	for n, err := range numbers(ctx, store, s.Base.After) {
@@ -76,8 +78,9 @@ func (w *Writer) checkPresent(ctx context.Context, s *segment) error {
 	return err
 }
 
-// deleteBefore deletes the segments up to the number after, and the bases that need one of them.
-// Segments go first, so that an interruption leaves no moment without its base.
+// deleteBefore deletes the segments up to and including the given number, and the catalog snapshots
+// that depend on them. Segments are deleted first, so that an interruption never leaves a restore
+// point without its snapshot.
 func (w *Writer) deleteBefore(ctx context.Context, after int64) error {
 	store := w.config.Bucket
 	g, deleting := errgroup.WithContext(ctx)

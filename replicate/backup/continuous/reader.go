@@ -15,6 +15,11 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// This file rebuilds the catalog as of a given time. It finds the last log segment up to that time,
+// downloads the catalog snapshot (the base) that the segment refers to, and replays the segments in
+// between. For example, if segment 120 refers to a base taken after segment 100, segments 101 to
+// 120 are replayed. A "moment" is a point in time that can be restored this way.
+
 // Is reports whether store has a continuous backup.
 func Is(ctx context.Context, store bucket.Store) (bool, error) {
 	if _, err := store.Stat(ctx, markName); !errors.Is(err, fs.ErrNotExist) {
@@ -24,10 +29,10 @@ func Is(ctx context.Context, store bucket.Store) (bool, error) {
 	return first > 0, err
 }
 
-// Span is the time that a continuous backup covers.
+// Span is the time range that a continuous backup covers.
 type Span struct {
 	First time.Time `json:"first"`
-	Last  time.Time `json:"last"` // the last change of an idle cluster can be long ago
+	Last  time.Time `json:"last"` // may be long ago if the cluster is idle
 }
 
 // Moments returns the first and the last moment that [WriteCatalog] accepts. It reads a few
@@ -38,7 +43,8 @@ func Moments(ctx context.Context, store bucket.Store) (Span, error) {
 		return Span{}, err
 	}
 
-	// The segments that were written during the upload of a base outlive the base that they name.
+	// The oldest segments may not be restorable. Those written while a new base was being uploaded
+	// still refer to the previous base, which may have been pruned. Skip them.
 	for n := c.first; n < c.newest.Number; n++ {
 		s, err := readSegment(ctx, store, n)
 		if err == nil && s.Base.After+1 >= c.first {
@@ -51,11 +57,11 @@ func Moments(ctx context.Context, store bucket.Store) (Span, error) {
 	return Span{c.newest.Time, c.newest.Time}, nil
 }
 
-// A chain is the segments in a bucket.
+// A chain describes the sequence of segments in a bucket.
 type chain struct {
 	store       bucket.Store
 	first, last int64
-	marked      string   // the id of the owner, according to the mark
+	marked      string   // the owning cluster's ID, according to the marker object
 	newest      *segment // the newest intact segment
 }
 
@@ -86,9 +92,10 @@ type Moment struct {
 	Point catalog.Point `json:"point"`
 }
 
-// WriteCatalog writes the catalog as of the time at to the new file path. The zero time means the
-// last moment. It only reads the bucket. The caller must check the rows of the file. A cluster that
-// is restored from the file may take over the bucket, unless its present owner still runs.
+// WriteCatalog rebuilds the catalog as of the given time, or the latest one if the time is zero, in
+// a new file at path. It does not modify the bucket. The caller must check the file's rows. A
+// cluster restored from the file may take over the bucket, unless the current owner is still
+// running.
 //
 // If a needed object is missing or damaged, the error matches [artifact.ErrDamaged] and names the
 // last moment before the damage. After an error, the file does not exist.
@@ -126,7 +133,7 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// receiveBase writes the catalog of b to the new file path.
+// receiveBase downloads and decompresses the catalog snapshot b into a new file at path.
 func receiveBase(ctx context.Context, store bucket.Store, b base, path string) error {
 	r, _, err := store.Get(ctx, b.Name)
 	if err != nil {
@@ -147,7 +154,8 @@ func receiveBase(ctx context.Context, store bucket.Store, b base, path string) e
 	return damaged(store, b.Name, err)
 }
 
-// replay applies the segments up to target to its base at path, and then the entries up to at.
+// replay applies the segments up to target to the catalog snapshot at path. It then applies any
+// entries in later segments that are no newer than the requested time.
 func (c chain) replay(ctx context.Context, path string, target *segment, at time.Time) (m Moment, err error) {
 	db := catalog.New(path, nil)
 	if err := db.Open(false); err != nil {
@@ -161,7 +169,8 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 	}
 	m.Time = target.Time
 
-	// A later segment can have entries from before at, for example after an outage of the bucket.
+	// Later segments can still contain entries from before the requested time, for example after a
+	// bucket outage.
 	for s := target; s.Number < c.last; {
 		next, err := readSegment(ctx, c.store, s.Number+1)
 		if isLost(err) && !at.IsZero() && !at.After(s.Time) {
@@ -169,7 +178,9 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 		} else if err != nil {
 			return m, c.explain(ctx, err, target.Base, s.Number+1)
 		}
-		if at.IsZero() || !next.Time.After(at) { // the search for target could not read it
+		// This segment should have been chosen as the target, so the search must have failed to
+		// read it.
+		if at.IsZero() || !next.Time.After(at) {
 			return m, fmt.Errorf("%s/%s was unreadable a moment ago, so the bucket is unreliable; try again: %w",
 				c.store, segmentName(next.Number), artifact.ErrUnavailable)
 		}
@@ -205,8 +216,9 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 	return m, err
 }
 
-// explain adds the last good moment to the error about a lost object. The catalog cannot be built
-// from b for segment bad and later ones.
+// explain extends an error about a missing or damaged object with the latest time that can still be
+// restored. The last argument is the number of the first segment that cannot be restored from base
+// b.
 func (c chain) explain(ctx context.Context, lost error, b base, bad int64) error {
 	if !isLost(lost) {
 		return lost
@@ -230,7 +242,7 @@ func (c chain) explain(ctx context.Context, lost error, b base, bad int64) error
 	return fmt.Errorf("the backup is incomplete (%v); %s: %w", lost, advice, artifact.ErrDamaged)
 }
 
-// lostBase is an error about a base, and not about a segment.
+// lostBase marks an error as concerning a catalog snapshot rather than a segment.
 type lostBase struct{ error }
 
 func (e lostBase) Unwrap() error { return e.error }

@@ -12,15 +12,15 @@ import (
 // readAhead is the number of segments that are read at once. They share one transaction.
 const readAhead = 16
 
-// A replayer applies segments to a base.
+// A replayer applies log segments to a catalog snapshot.
 type replayer struct {
 	store   bucket.Store
 	db      *catalog.DB
 	cluster string
 }
 
-// applyUpTo applies the segments from the base of target up to target, and compares the result with
-// the catalog that the cluster had. After an error, bad is the number of the segment at fault.
+// applyUpTo applies all segments between target's base and target itself, and checks the resulting
+// Merkle root. On error, it also returns the number of the offending segment.
 func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, err error) {
 	index := target.Base.Index
 	if p, err := r.db.Point(ctx); err != nil || p.Cluster != r.cluster || p.Index != index {
@@ -41,7 +41,8 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 			if errs[i] != nil {
 				return first + int64(i), errs[i]
 			}
-			// Between a base and its first segment, there can only be entries without an effect.
+			// Segments must be contiguous. A gap is allowed only between the base and its first
+			// segment, where the skipped entries can only be no-ops.
 			if s.Cluster != r.cluster || s.Prev > index && s.Number > target.Base.After+1 {
 				return s.Number, damaged(r.store, segmentName(s.Number), "it does not continue the segment before it")
 			}

@@ -25,8 +25,8 @@ const (
 	basePrefix  = "catalog/"
 	numberWidth = 20
 
-	// A segment and the mark begin with magic and format. A line of JSON, a body and the SHA-256 of
-	// all earlier bytes follow.
+	// Segments and the marker object share one layout: a line with magic and format, a line of
+	// JSON, a body, and the SHA-256 of everything before it.
 	magic  = "modmirror continuous backup "
 	format = "1"
 
@@ -34,17 +34,17 @@ const (
 	maxSegment   = 32 << 20 // the size of the largest segment that a reader accepts
 )
 
-// A segment has the entries Prev+1 to Last. In its body, each is a uvarint term, a byte type, a
-// uvarint of microseconds since 1970, and a string of data.
+// A segment is an object holding the Raft log entries Prev+1 through Last. Each entry is encoded as
+// its term (uvarint), type (byte), time in microseconds since 1970 (uvarint) and data (string).
 type segment struct {
 	Number  int64          `json:"number"`
 	Cluster string         `json:"cluster"`
-	Time    time.Time      `json:"time"` // a whole second, after that of the segment before
+	Time    time.Time      `json:"time"` // in whole seconds; always later than the previous segment
 	Prev    uint64         `json:"prev"`
 	Last    uint64         `json:"last"`
-	LastSum string         `json:"lastSum,omitempty"` // see entrySum; "": unknown
-	Point   *catalog.Point `json:"point,omitempty"`   // the catalog at Last; nil: unknown
-	Audit   *auditMark     `json:"audit,omitempty"`   // its newest row of the audit; nil: unknown
+	LastSum string         `json:"lastSum,omitempty"` // entrySum of the last entry, or "" if unknown
+	Point   *catalog.Point `json:"point,omitempty"`   // catalog state after the last entry, or nil if unknown
+	Audit   *auditMark     `json:"audit,omitempty"`   // newest audit entry in that state, or nil if unknown
 	Base    base           `json:"base"`
 	Weight  int64          `json:"weight"` // the total size of the segments since Base; see minWeight
 
@@ -57,11 +57,11 @@ type base struct {
 	Time  time.Time `json:"time"`
 	Size  int64     `json:"size"`  // the size before compression
 	Index uint64    `json:"index"` // the Raft index of its last entry
-	After int64     `json:"after"` // the later entries are in the segments after this one
+	After int64     `json:"after"` // replay on top of this base starts with segment After+1
 }
 
-// A mark names a recent segment. So a reader need not list the whole chain, and notices if its last
-// segments are lost.
+// A mark is the content of the marker object, which points to a recent segment. It saves readers
+// from listing all segments, and lets them detect that the newest ones are missing.
 type mark struct {
 	Cluster string `json:"cluster"`
 	Segment int64  `json:"segment"`
@@ -78,7 +78,7 @@ func parseNumber(digits string) (n int64, ok bool) {
 // entrySum returns a fingerprint of an entry, which distinguishes two histories of one cluster.
 func entrySum(e catalog.Entry) string { return fmt.Sprintf("%d-%.16x", e.Term, sha256.Sum256(e.Data)) }
 
-// seal returns the bytes of a segment or of the mark, with their checksum.
+// seal encodes a segment or the marker object, and appends a checksum.
 func seal(header any, body []byte) ([]byte, error) {
 	line, err := json.Marshal(header)
 	if err != nil {
@@ -89,7 +89,7 @@ func seal(header any, body []byte) ([]byte, error) {
 	return append(b, sum[:]...), nil
 }
 
-// readSealed reads the output of seal.
+// readSealed downloads, verifies and decodes an object that was encoded by [seal].
 func readSealed(ctx context.Context, store bucket.Store, name string, header any) (body []byte, err error) {
 	r, _, err := store.Get(ctx, name)
 	if err != nil {

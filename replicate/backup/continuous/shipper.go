@@ -13,36 +13,45 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// The shipper copies the Raft log to the bucket. Every few seconds, it runs one round: it writes
+// the newly committed entries as a numbered object (a segment), starts uploading a new catalog
+// snapshot (a base) if one is due, and refreshes the marker object that points to a recent segment.
+//
+// The sequence of segments is called the chain, and its newest segment the tip. A former leader or
+// another cluster may be writing too. So before it writes segment 43, for example, the shipper
+// checks that 42 is still the tip, and then creates 43 with a conditional write.
+
 const (
 	shipEvery  = 4 * time.Second  // the time between two segments
-	lookAfter  = 6 * time.Second  // after this time without a write, the next round checks the end of the chain
-	checkEvery = 30 * time.Second // how often the mark is written, or another cluster's prefix is checked
+	lookAfter  = 6 * time.Second  // when idle, check for foreign segments and claims after this long
+	checkEvery = 30 * time.Second // how often to update the marker object, or recheck a foreign prefix
 	probeEvery = time.Minute      // how often the leader checks that the base and a random tile exist
 
-	// A new base is due when the segments since the last one outweigh it. A small segment counts as
-	// minWeight, because it costs a restore one request.
+	// A new catalog snapshot is due once the segments written since the last one are larger in
+	// total than both that snapshot and minBaseWeight. Each segment counts as at least minWeight,
+	// because even a small one costs a request during a restore.
 	minWeight     = 64 << 10
 	minBaseWeight = 64 << 20
 )
 
-// errMoved means that the chain does not end where the shipper has left it.
+// errMoved means that the newest segment in the bucket is not the one that the shipper expected.
 var errMoved = fmt.Errorf("the chain of segments has changed meanwhile: %w", artifact.ErrUnavailable)
 
-// A shipper appends the committed entries to the chain. One goroutine uses it.
+// A shipper writes committed Raft log entries to the bucket. It is not safe for concurrent use.
 type shipper struct {
 	w        *Writer
 	stopping bool // the node is about to stop
 
-	tip        *tip          // nil: unknown, as after any error
-	checked    time.Time     // when the end of the chain was last checked
-	marked     time.Time     // when the mark was last written
+	tip        *tip          // nil if unknown; reset after any error
+	checked    time.Time     // when tip was last compared with the bucket
+	marked     time.Time     // when the marker object was last written
 	probed     time.Time     // when probeBase last ran
-	upload     *baseUpload   // a base that no segment names yet; may be nil
+	upload     *baseUpload   // the pending upload of a catalog snapshot, or nil
 	nextUpload time.Time     // planBase begins no upload before this time
-	minWait    time.Duration // the shortest wait if this round fails
+	minWait    time.Duration // minimum delay before retrying, if the current attempt fails
 
-	foreign error // why the prefix was not this cluster's at the last check
-	audited int64 // the number of the newest audit row that has caused a check
+	foreign error // the ErrForeign from the last ownership check, if any
+	audited int64 // number of the newest audit entry when ownership was last rechecked
 }
 
 func (s *shipper) round(ctx context.Context) (time.Duration, error) {
@@ -53,14 +62,14 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	}
 
 	err := s.ship(ctx)
-	if errors.Is(err, errMoved) { // for example, by a late write of the last leader
+	if errors.Is(err, errMoved) { // for example, a delayed write by the previous leader arrived
 		s.tip = nil
 		err = s.ship(ctx)
 	}
 
 	s.w.owned.Store(err == nil)
 	if err != nil {
-		s.tip = nil // a write that failed may have had its effect
+		s.tip = nil // a write may have succeeded despite the error
 		switch {
 		case errors.Is(err, errClaiming):
 			return min(shipEvery, ClaimWait-time.Since(s.w.succession.claimed)), nil
@@ -80,10 +89,11 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	return shipEvery - time.Since(begin), nil
 }
 
-// stillForeign returns s.foreign, or nil if it is time to check the prefix again. An operator's
-// takeover on any node adds a row to the audit, and so ends the wait.
+// stillForeign returns the cached ownership error, or nil if it is time to check the bucket again.
+// Any new audit entry triggers a check, because that is how the leader notices a takeover that an
+// operator ran on another node.
 func (s *shipper) stillForeign(ctx context.Context) error {
-	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader) // the catalog reports its own damage
+	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader) // the catalog logs any damage itself
 	if last.Number != s.audited || time.Since(s.checked) >= checkEvery {
 		s.foreign, s.audited = nil, last.Number
 	}
@@ -131,7 +141,7 @@ func (s *shipper) ship(ctx context.Context) error {
 	return s.writeMark(ctx)
 }
 
-// probeBase asks for a new base if the bucket has lost the current one.
+// probeBase requests a new catalog snapshot if the current one is missing from the bucket.
 func (s *shipper) probeBase(ctx context.Context) {
 	if s.stopping || time.Since(s.probed) < probeEvery {
 		return
@@ -144,7 +154,8 @@ func (s *shipper) probeBase(ctx context.Context) {
 	}
 }
 
-// noteLoss reports a loss. The repair does not depend on the report.
+// noteLoss records and logs that the bucket has lost objects. It returns no error, because the
+// repair should go ahead even if recording fails.
 func (w *Writer) noteLoss(ctx context.Context, what string) {
 	err := w.config.NoteLoss(ctx, what)
 	w.config.Log.Warn("the bucket has lost objects, and the leader writes them again", "what", what, "err", err)
@@ -159,7 +170,7 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 			next.Base, next.Weight = b, 0
 		}
 		err := s.fill(ctx, next)
-		if next.Base.Index > next.Last { // the base must wait for a later segment
+		if next.Base.Index > next.Last { // the new base is ahead of this segment, so keep the old one
 			next.Base, next.Weight = prev.Base, prev.Weight
 		}
 
@@ -171,7 +182,8 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 		}
 	}
 
-	// The chain is empty, of a predecessor or damaged at its end, or the log lacks the next entry.
+	// Start over from a new catalog snapshot. Either there is no previous segment, or it is damaged
+	// or from an earlier cluster, or the Raft log no longer has the entry that follows it.
 	return s.begin(ctx)
 }
 
@@ -192,7 +204,7 @@ func (s *shipper) begin(ctx context.Context) (*segment, error) {
 // fill adds the entries after next.Prev. The error matches [fs.ErrNotExist] if the log lacks one.
 func (s *shipper) fill(ctx context.Context, next *segment) error {
 	replica := s.w.config.Replica
-	audit, err := lastAudit(ctx, replica.Catalog.Reader) // first, so that the row is not newer than p
+	audit, err := lastAudit(ctx, replica.Catalog.Reader) // read before p, so that it cannot be newer than p
 	if err != nil {
 		return err
 	}
@@ -221,7 +233,7 @@ func (s *shipper) fill(ctx context.Context, next *segment) error {
 	return nil
 }
 
-// append writes next as the new end of the chain, and reads it back.
+// append uploads a new segment, and reads it back to verify it.
 func (s *shipper) append(ctx context.Context, next *segment) error {
 	c := s.w.config
 	next.Number, next.Cluster = s.tip.number+1, c.Replica.Cluster()
@@ -237,7 +249,8 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 		return err
 	}
 
-	// The condition of Create is not enough: a server may ignore it, and pruning frees old numbers.
+	// The conditional write in Create is not enough to detect another writer. The server may ignore
+	// the condition, or a segment with this number may already have been written and pruned.
 	if err := s.checkTip(ctx); err != nil {
 		return err
 	}
@@ -260,8 +273,8 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 	return nil
 }
 
-// checkTip returns errMoved if the chain has grown, or has lost its newest intact segment. The owner
-// also answers claims.
+// checkTip returns errMoved if the bucket has a newer segment than s.tip, or has lost that one. If
+// this cluster owns the prefix, it also rejects other clusters' takeover claims.
 func (s *shipper) checkTip(ctx context.Context) error {
 	t, found := s.tip, false
 	var claims []string
@@ -320,8 +333,8 @@ func (s *shipper) writeMark(ctx context.Context) error {
 	return err
 }
 
-// forgetProgress unconfirms all blobs and tiles if the prefix has no segment: it may have been
-// emptied.
+// forgetProgress resets the upload progress for blobs and tiles if the prefix contains no segments,
+// since that suggests that it has been emptied.
 func (s *shipper) forgetProgress(ctx context.Context) error {
 	c := s.w.config
 	if first, err := firstNumber(ctx, c.Bucket); err != nil || first > 0 {

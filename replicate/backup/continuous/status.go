@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// A job is one kind of the leader's work.
+// A job identifies one of the leader's background tasks.
 type job int
 
 const (
@@ -22,7 +22,7 @@ const (
 	jobPrune
 )
 
-// jobFaults says what a lasting failure of each job means.
+// jobFaults holds the message to report when each job keeps failing.
 var jobFaults = [...]string{
 	jobCatalog: "the backup to the bucket has stopped",
 	jobBase:    "a new copy of the catalog cannot be written to the bucket",
@@ -31,7 +31,7 @@ var jobFaults = [...]string{
 	jobPrune:   "the history of the catalog in the bucket is incomplete, or cannot be pruned",
 }
 
-// A fault or a delay becomes a problem after these times.
+// A failure or delay is reported by [Writer.Problems] once it has lasted this long.
 const (
 	failingLimit = 30 * time.Second
 	catalogLimit = time.Minute
@@ -48,7 +48,7 @@ type health struct {
 }
 
 type termState struct {
-	began    time.Time // zero: this node does not lead
+	began    time.Time // when this node became the leader; zero if it is not the leader
 	current  time.Time // the bucket has all commits before this time; initially equal to began
 	failures [len(jobFaults)]failure
 	oldest   retry // the upload that has been failing for the longest time
@@ -79,7 +79,7 @@ func (h *health) end()                 { h.update(func(s *termState) { *s = term
 func (h *health) shipped(at time.Time) { h.update(func(s *termState) { s.current = at }) }
 func (h *health) stuck(oldest retry)   { h.update(func(s *termState) { s.oldest = oldest }) }
 
-// report records the result of a round. It logs only the start and the end of a failure.
+// report records the result of running a job. It logs only when the job starts failing or recovers.
 func (h *health) report(j job, err error) {
 	var before error
 	h.update(func(s *termState) {
@@ -103,13 +103,13 @@ func (h *health) report(j job, err error) {
 type Status struct {
 	Address     string    `json:"address"`
 	Unconfirmed int64     `json:"unconfirmed"`      // changes whose blobs are not confirmed in the bucket
-	Current     time.Time `json:"current,omitzero"` // the bucket has all earlier commits; on the leader only
+	Current     time.Time `json:"current,omitzero"` // commits before this time are backed up; leader only
 }
 
-// Status returns the state of the backup, without a request.
+// Status returns the state of the backup without contacting the bucket.
 func (w *Writer) Status(ctx context.Context) Status {
 	st := Status{Address: w.config.Bucket.String()}
-	p, _ := w.config.Replica.Bucket.Progress(ctx, st.Address) // the catalog reports its own damage
+	p, _ := w.config.Replica.Bucket.Progress(ctx, st.Address) // the catalog logs any damage itself
 	end, _ := w.config.Replica.Catalog.Root()
 	st.Unconfirmed = max(end-p.Seq, 0) + int64(len(p.Missing))
 	if s := w.health.read(); !s.began.IsZero() && s.current.After(s.began) {
@@ -118,8 +118,8 @@ func (w *Writer) Status(ctx context.Context) Status {
 	return st
 }
 
-// Problems calls add for each lasting fault of the backup. Only the leader has any. The texts name
-// no module.
+// Problems calls add for each persistent problem with the backup. Only the leader reports any. The
+// messages never contain module paths.
 func (w *Writer) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
 	s := w.health.read()
 	if s.began.IsZero() {
@@ -137,7 +137,7 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 	for j, f := range s.failures {
 		if f.err != nil && time.Since(f.since) >= failingLimit {
 			add("bucket", "%s: %v", jobFaults[j], f.err)
-			return // the other faults follow from it, or show up afterwards
+			return // other problems are either caused by this one, or reported once it is fixed
 		}
 	}
 	if time.Since(s.current) >= catalogLimit {

@@ -18,37 +18,39 @@ import (
 //  2. B writes a claim, and waits for ClaimWait. If A still runs, it refuses the claim.
 //  3. If there is no refusal, and B lacks no versions or tokens, B appends to the chain.
 //
-// A trial is a copy of a cluster that runs beside the original, for a test.
+// The chain is the sequence of log segments in the bucket, and its owner is the cluster that wrote
+// the newest one. Claims and refusals are small objects in the bucket (see notes.go). A trial is a
+// test copy of a cluster that runs alongside the original.
 
 const (
-	// ClaimWait is how long a restored or recovered cluster waits for the owner of its prefix to
-	// answer. The owner looks for claims in every second round of its shipper.
+	// ClaimWait is how long a restored or recovered cluster waits for the current owner of the
+	// bucket prefix to object to a takeover. The owner checks for claims about every 2*shipEvery.
 	ClaimWait = 3 * shipEvery
 
 	// These timeouts limit how long CatchUp delays the start of a node.
-	startTipTimeout     = 3 * time.Second  // for finding the end of the chain
+	startTipTimeout     = 3 * time.Second  // for finding the newest segment
 	startCompareTimeout = 30 * time.Second // for comparing the catalogs
 
 	takeOverTries = 3
 )
 
-// errClaiming means that the owner still has time to answer.
+// errClaiming means that this cluster has claimed the prefix and [ClaimWait] has not yet elapsed.
 var errClaiming = errors.New("the owner of the prefix may still answer")
 
-// A succession is what a writer knows about the other cluster that owns its prefix. It belongs to
-// the goroutine that holds Writer.running.
+// A succession tracks the takeover of a bucket prefix from another cluster. It is guarded by
+// Writer.running.
 type succession struct {
-	owner   string     // the id of that cluster; "": there was no comparison yet
-	number  int64      // the number of the newest segment at the comparison
-	missed  Difference // its restrictions are in force here, unless the owner has displaced this cluster
-	claimed time.Time  // when this cluster wrote its claim; zero: there is none
-	noted   time.Time  // when this cluster last wrote that it is displaced
-	wrote   bool       // this process has owned the prefix
+	owner   string     // the other cluster's ID; "" until the catalogs have been compared
+	number  int64      // the newest segment number at the time of the comparison
+	missed  Difference // the result of the comparison; see Writer.learn for what is applied from it
+	claimed time.Time  // when this cluster wrote its claimNote; zero if it has not
+	noted   time.Time  // when this cluster last wrote its displacedNote
+	wrote   bool       // whether this process has ever written the backup as the owner
 }
 
-// CatchUp takes the restrictions that the bucket has and the cluster lacks, if this node leads. A
-// node calls it before [Writer.Run] and before it serves, so that a revoked token never works again.
-// After a failure, Run does the same work.
+// CatchUp commits the revocations, removals, blocks and policy that are in the bucket but missing
+// from the cluster. It does nothing unless this node is the leader. Call it before [Writer.Run] and
+// before serving, so that a revoked token never works again. If it fails, Run retries the work.
 func (w *Writer) CatchUp(ctx context.Context) {
 	c := w.config
 	if !c.Replica.IsActiveLeader() || w.isNew(ctx) {
@@ -67,8 +69,8 @@ func (w *Writer) CatchUp(ctx context.Context) {
 	}
 }
 
-// RunReadOnly replaces [Writer.Run] in a trial. It repeats the work of CatchUp until that succeeds
-// or ctx ends.
+// RunReadOnly is used instead of [Writer.Run] in a test copy of a cluster. It retries the work of
+// [Writer.CatchUp] until that succeeds or ctx is cancelled.
 func (w *Writer) RunReadOnly(ctx context.Context) {
 	for wait := firstRetry; artifact.Sleep(ctx, wait); {
 		if !w.config.Replica.IsActiveLeader() {
@@ -84,8 +86,8 @@ func (w *Writer) RunReadOnly(ctx context.Context) {
 	}
 }
 
-// learnFromChain commits the restrictions that the cluster has missed, and writes nothing to the
-// bucket. The timeout applies only to finding the end of the chain.
+// learnFromChain commits the revocations, removals, blocks and policy that the cluster has missed,
+// without writing to the bucket. The timeout applies only to finding the newest segment.
 func (w *Writer) learnFromChain(ctx context.Context, timeout time.Duration) error {
 	c := w.config
 	looking, cancel := context.WithTimeout(ctx, timeout)
@@ -110,12 +112,13 @@ func (w *Writer) learnFromChain(ctx context.Context, timeout time.Duration) erro
 
 // isNew reports whether the cluster has neither a predecessor nor an earlier backup in a bucket.
 func (w *Writer) isNew(ctx context.Context) bool {
-	used, _ := w.config.Replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
+	used, _ := w.config.Replica.Catalog.BucketAddress(ctx) // the catalog logs any damage itself
 	st, _ := w.config.Replica.Own.State(ctx)
 	return used == "" && st.Refounded.IsZero()
 }
 
-// admit returns nil if the cluster may append to a chain. t and found are the results of findTip.
+// admit returns nil if this cluster may write the next segment. Its arguments are the results of
+// [findTip].
 func (w *Writer) admit(ctx context.Context, t tip, found error) (err error) {
 	switch own := t.owner == w.config.Replica.Cluster(); {
 	case t.number == 0 || found == nil && own:
@@ -129,7 +132,8 @@ func (w *Writer) admit(ctx context.Context, t tip, found error) (err error) {
 	}
 
 	if err != nil && !errors.Is(err, errClaiming) && !errors.Is(err, ErrForeign) {
-		w.succession.claimed = time.Time{} // the owner may not have reached the bucket either
+		// The same failure may have kept the owner from seeing our claim, so restart the wait.
+		w.succession.claimed = time.Time{}
 	}
 	return err
 }
@@ -138,7 +142,8 @@ func (w *Writer) admit(ctx context.Context, t tip, found error) (err error) {
 func (w *Writer) inherit(ctx context.Context, t tip) error {
 	store, cluster, h := w.config.Bucket, w.config.Replica.Cluster(), &w.succession
 
-	// If the cluster was restored from this very chain, the operator has seen and accepted the losses.
+	// If the cluster was restored from this bucket and no segment was added since, the operator
+	// chose the restore point and has accepted losing any later changes.
 	chosen, err := w.config.Replica.Catalog.Succeeds(ctx, chainEnd(t.owner, t.number))
 	if err == nil {
 		err = w.learn(ctx, t, true, chosen)
@@ -149,7 +154,9 @@ func (w *Writer) inherit(ctx context.Context, t tip) error {
 
 	refused, err := readNote(ctx, store, refusedNote+cluster)
 	grown := t.number != h.number
-	if err == nil && refused == "" && grown { // an older release does not answer claims
+	// A new segment proves that the owner is running. Older releases do not answer claims, so write
+	// the refusal on the owner's behalf.
+	if err == nil && refused == "" && grown {
 		err = refuse(ctx, store, cluster)
 	}
 	if err != nil {
@@ -186,7 +193,8 @@ func (w *Writer) inherit(ctx context.Context, t tip) error {
 	return nil
 }
 
-// chainEnd returns the name under which a restore records the end of its chain as a predecessor.
+// chainEnd returns the predecessor ID that a restore stores in the catalog to record the bucket's
+// owner and newest segment at that time.
 func chainEnd(owner string, number int64) string { return fmt.Sprint(owner, "/", number) }
 
 func (w *Writer) olderError(missed string) error {
@@ -196,9 +204,12 @@ func (w *Writer) olderError(missed string) error {
 		w.config.Bucket, missed, ErrForeign)
 }
 
-// learn compares the cluster with the chain, once for each owner, and takes the restrictions that it
-// has missed. It takes none from a cluster that began later, which may be a trial. If complete is set,
-// the cluster is known to miss nothing.
+// learn compares the cluster's catalog with the bucket's, once per owner, and commits the
+// revocations, removals, blocks and policy that the cluster has missed. It commits nothing if the
+// owner is the newer cluster, which may be a test copy, or has taken the prefix from this process.
+//
+// isHeir means that this cluster was restored or recovered from the owner. If complete is true, the
+// comparison is skipped.
 func (w *Writer) learn(ctx context.Context, t tip, isHeir, complete bool) (err error) {
 	h := &w.succession
 	if h.owner == t.owner {
@@ -231,7 +242,8 @@ func (w *Writer) learn(ctx context.Context, t tip, isHeir, complete bool) (err e
 	return nil
 }
 
-// contains reports whether the newest segment proves that the cluster has all its versions and rules.
+// contains reports whether the newest segment alone proves that this cluster has every version and
+// audited change in the bucket, which saves downloading the catalog.
 func (w *Writer) contains(ctx context.Context, t tip) (bool, error) {
 	s, ours := t.intact, w.config.Replica.Catalog
 	if s == nil || s.Number != t.number || s.Point == nil {
@@ -272,7 +284,9 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 		}
 	}
 
-	if t.owner == c.Replica.Cluster() && h.wrote { // a process that has not stopped has lost no commits
+	// This process has been running since it last wrote the backup, so it cannot have lost commits.
+	// The unknown ones must come from a copy with the same cluster ID.
+	if t.owner == c.Replica.Cluster() && h.wrote {
 		return fmt.Errorf("%s has commits from a copy of this cluster's data directory, so %w; if that copy is a trial, "+
 			"stop it and run modmirror bucket take-over; if this machine was reset to a snapshot, stop all nodes and run "+
 			"modmirror restore %[1]s into an empty directory", c.Bucket, ErrForeign)
@@ -284,20 +298,20 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 		"modmirror bucket take-over; if it replaces this one, stop this one", c.Bucket, t.owner, ErrForeign)
 }
 
-// endDisplacement deletes the cluster's note that it has no backup.
+// endDisplacement deletes this cluster's displacedNote, if it wrote one.
 func (w *Writer) endDisplacement(ctx context.Context) {
 	if !w.succession.noted.IsZero() {
 		w.succession.noted = time.Time{}
-		_ = w.config.Bucket.Delete(ctx, displacedNote+w.config.Replica.Cluster()) // otherwise it expires
+		_ = w.config.Bucket.Delete(ctx, displacedNote+w.config.Replica.Cluster()) // on failure, it simply expires
 	}
 }
 
 // ErrOwned means that there is nothing to take over.
 var ErrOwned = errors.New("no other history is in the way of this cluster's backup")
 
-// TakeOver makes this cluster the owner of the prefix. It returns the changes of the old owner that
-// the last moment of the backup then lacks. Earlier moments stay restorable. It works on any node.
-// by names the operator. With dryRun, it writes nothing.
+// TakeOver makes this cluster the owner of the prefix, on behalf of the named operator. It returns
+// the previous owner's changes that will be missing from the latest restore point. Earlier restore
+// points remain usable. It works on any node. If dryRun is true, it writes nothing.
 func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Difference, err error) {
 	c := w.config
 	if err := errors.Join(c.Replica.Bucket.Supported(), c.Sync(ctx)); err != nil {
@@ -337,10 +351,12 @@ func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Differ
 		d.Owner, c.Bucket, artifact.ErrUnavailable)
 }
 
-// beginAfter appends a first segment of this cluster to the chain that ends with t.
+// beginAfter uploads a catalog snapshot and writes this cluster's first segment after t.
 func (w *Writer) beginAfter(ctx context.Context, t tip) error {
 	store, cluster := w.config.Bucket, w.config.Replica.Cluster()
-	if t.owner != "" && t.owner != cluster { // if it descends from this cluster, it would claim the prefix again
+	// If the previous owner was restored from this cluster, it would claim the prefix back
+	// automatically. Refuse that claim in advance.
+	if t.owner != "" && t.owner != cluster {
 		if err := refuse(ctx, store, t.owner); err != nil {
 			return err
 		}

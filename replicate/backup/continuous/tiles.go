@@ -22,7 +22,7 @@ const (
 	tilesIdle   = 10 * time.Minute // how often the directory is searched while there are no commits
 	tilesRelist = 24 * time.Hour   // how often the bucket is listed, to find lost tiles
 
-	maxTileFailures = 8 // a round ends after this many failed uploads
+	maxTileFailures = 8 // uploadAll gives up after this many failed uploads
 )
 
 // A tileUploader uploads the tiles of the data directory that the bucket lacks. A tile only grows,
@@ -30,8 +30,8 @@ const (
 type tileUploader struct {
 	w       *Writer
 	sizes   map[string]int64 // the size of each tile in the bucket, by name
-	applied uint64           // the catalog's Raft index in the last round
-	changed time.Time        // when applied last changed
+	applied uint64           // the catalog's Raft index at the last check
+	changed time.Time        // when that index last changed
 	listed  time.Time        // when the bucket was last listed
 	walked  time.Time        // when the last successful search of the directory began
 	probed  time.Time        // when isOneLost last asked the bucket
@@ -71,14 +71,15 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	return wait, err
 }
 
-// isOneLost looks for one tile that the bucket had, at most once in probeEvery.
+// isOneLost spot-checks a random uploaded tile, and reports whether it is missing from the bucket.
+// It checks at most once per probeEvery.
 func (u *tileUploader) isOneLost(ctx context.Context) bool {
 	if time.Since(u.probed) < probeEvery {
 		return false
 	}
 
 	u.probed = time.Now()
-	for name := range u.sizes { // the order is random
+	for name := range u.sizes { // map iteration picks a random tile
 		_, err := u.w.config.Bucket.Stat(ctx, name)
 		return errors.Is(err, fs.ErrNotExist)
 	}
@@ -104,7 +105,7 @@ func (u *tileUploader) list(ctx context.Context) error {
 	return nil
 }
 
-// search returns the names of the tiles that are wider on this node than in the bucket.
+// search returns the names of local tiles that are missing from the bucket, or smaller there.
 func (u *tileUploader) search(ctx context.Context, dir fs.FS) (names []string, err error) {
 	err = fs.WalkDir(dir, strings.TrimSuffix(tilePrefix, "/"), func(name string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() && strings.Contains(name, "/tile/") {
@@ -127,7 +128,8 @@ func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string)
 	var failures atomic.Int32
 	g.SetLimit(parallelUploads)
 
-	// With a fixed order, a few failing tiles would end every round before the others are uploaded.
+	// Shuffle, or a few tiles that always fail could use up maxTileFailures every time and starve
+	// the rest.
 	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 
 	sizes := make([]int64, len(names))

@@ -21,7 +21,7 @@ type Config struct {
 	Bucket bucket.Store
 	Open   Opener
 	Keep   time.Duration // how far back a restore can go
-	Blobs  *store.Store  // its directory also has the tiles and the temporary copy of a base
+	Blobs  *store.Store  // its directory also holds the tiles and temporary catalog snapshots
 	Space  *disk.Space
 	// Damaged tells the node to repair its copy of a blob.
 	Damaged func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error)
@@ -34,17 +34,17 @@ type Writer struct {
 	config     Config
 	health     health
 	succession succession
-	owned      atomic.Bool // the last check found this cluster's segment at the end of the chain
-	holds      atomic.Bool // like owned, but it keeps its value when a check fails
-	rebase     atomic.Bool // an object that the last moment needs is lost
-	relist     atomic.Bool // the bucket may have lost its tiles
+	owned      atomic.Bool // the last check confirmed that this cluster wrote the newest segment
+	holds      atomic.Bool // same as the owned field, but not cleared by transient errors
+	rebase     atomic.Bool // requests a new catalog snapshot, for example after an object was lost
+	relist     atomic.Bool // requests a new listing of the bucket's tiles, which may have been lost
 
 	stopOnce sync.Once
 	stop     chan struct{}  // closed by Flush
-	running  task.Semaphore // lock; held by lead and by Flush
+	running  task.Semaphore // a mutex, held by Writer.lead and Writer.Flush
 }
 
-// NewWriter returns a Writer. It makes no request.
+// NewWriter returns a Writer. It does not contact the bucket.
 func NewWriter(c Config) *Writer {
 	w := &Writer{config: c, stop: make(chan struct{}), running: make(task.Semaphore, 1)}
 	w.health.log = c.Log
@@ -62,7 +62,8 @@ const (
 func (w *Writer) Run(ctx context.Context) {
 	replica, start := w.config.Replica, time.Now()
 	for {
-		// A new cluster raises its feature level within seconds. Only a longer wait is a fault.
+		// A new cluster reaches the required feature level within seconds, so wait quietly at
+		// first. If it takes longer, start anyway so that the failure is reported.
 		if replica.IsActiveLeader() && (replica.Bucket.Supported() == nil || time.Since(start) > failingLimit) {
 			w.lead(ctx)
 		}
@@ -121,11 +122,11 @@ func (w *Writer) lead(ctx context.Context) {
 	g.Wait()
 }
 
-// A round does the work that is due, and returns the time until the next round.
+// A round is one iteration of a background job. It returns the delay until the next one.
 type round func(context.Context) (time.Duration, error)
 
-// repeat runs the rounds of a job until ctx ends. Only the job of the catalog runs while the owner
-// of the prefix is in doubt.
+// repeat runs a job in a loop until ctx is cancelled. Until this cluster is confirmed to own the
+// prefix, only jobCatalog runs, since that job establishes ownership.
 func (w *Writer) repeat(ctx context.Context, j job, run round) {
 	retry := firstRetry
 	for wait := time.Duration(0); ctx.Err() == nil && artifact.Sleep(ctx, wait); {
@@ -150,7 +151,8 @@ func (w *Writer) repeat(ctx context.Context, j job, run round) {
 	}
 }
 
-// Flush ends [Writer.Run]. If this node leads, it then writes the last changes, for at most 5 s.
+// Flush stops [Writer.Run]. On the leader, it then uploads the remaining changes. It takes at most
+// 5 seconds.
 func (w *Writer) Flush(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, flushLimit)
 	defer cancel()
@@ -170,7 +172,7 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 		return err
 	}
 
-	// The second round of the shipper carries the progress of the blobs.
+	// Uploading blobs commits a progress update, so run the shipper again to back that up too.
 	for _, run := range []round{newBlobUploader(w).round, shipper.round, (&tileUploader{w: w}).round} {
 		_, failed := run(ctx)
 		err = errors.Join(err, failed)

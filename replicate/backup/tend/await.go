@@ -15,18 +15,18 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// An Erasure says what the bucket still has of a removed version.
+// An Erasure describes what remains of a removed version in the bucket.
 type Erasure struct {
 	Bucket   string    `json:"bucket"`
-	Erased   bool      `json:"erased"`            // blobs/ does not have the zip
+	Erased   bool      `json:"erased"`            // the zip is gone from blobs/
 	Trash    []string  `json:"trash,omitempty"`   // names of its copies in the trash
-	Until    time.Time `json:"until,omitzero"`    // when they expire
-	Versions int       `json:"versions"`          // object versions of the zip that the server keeps
-	Unknown  bool      `json:"unknown,omitempty"` // the server's object versions cannot be counted
+	Until    time.Time `json:"until,omitzero"`    // when the copies in the trash expire
+	Versions int       `json:"versions"`          // number of old copies kept by bucket versioning
+	Unknown  bool      `json:"unknown,omitempty"` // the server cannot list versions, so Versions is unknown
 	Objects  []string  `json:"objects"`           // names of the zip in blobs/
 }
 
-// erasureWait is how long [Maintainer.AwaitErasure] takes at most.
+// erasureWait is the timeout for [Maintainer.AwaitErasure].
 const erasureWait = 15 * time.Second
 
 // AwaitErasure waits until the leader has erased the zips of removed versions. It only reads, and

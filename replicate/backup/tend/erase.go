@@ -14,26 +14,31 @@ import (
 
 const (
 	batchSize  = 1 << 14     // the number of zips that share one pass over all manifests
-	lateUpload = time.Minute // an earlier leader has ended its uploads after this time
+	lateUpload = time.Minute // time allowed for a previous leader's uploads to finish
 	sweepEvery = time.Hour
-	lossSweep  = 30 * time.Second // the delay of a sweep after a loss; the leader has usually uploaded its copy by then
+	// lossSweep is how long to wait after a blob is lost before looking for it in the trash. By
+	// then, the leader has usually uploaded its own copy.
+	lossSweep = 30 * time.Second
 )
 
-// An eraser erases zips and sweeps the trash while its node leads. One goroutine uses it.
+// An eraser runs on the leader. It moves dropped zips to the bucket's trash, and periodically
+// sweeps the trash, deleting expired zips and restoring those that are needed again. It is not safe
+// for concurrent use.
 //
-// A drop is the catalog's note that a zip was dropped or removed. The eraser handles each drop
-// twice: at once, and again when no upload of the zip can still be running.
+// A drop is the catalog's record that a zip was dropped or removed. An upload in flight could
+// recreate the zip after it is erased, so each drop gets two passes: one immediately, and one after
+// all such uploads must have finished.
 type eraser struct {
 	*Maintainer
 	erasure, sweep schedule
 	thorough       bool // the next sweep also looks at the zips that have not expired
 	missing        int  // the number of changes with missing blobs, when watchLosses last ran
 
-	state   *state    // nil until the catalog has a drop
+	state   *state    // saved progress; not loaded until the catalog has a dropped zip
 	epoch   uint64    // the last seen value of Retention.Epoch
 	looked  int64     // the drops before this seq have had their first pass
 	again   int64     // the drops before this seq get their second pass at againAt
-	againAt time.Time // zero: no drop waits for its second pass
+	againAt time.Time // when the second pass is due; zero if none is pending
 }
 
 // lead erases and sweeps until this node no longer leads.
@@ -64,17 +69,18 @@ func (e *eraser) lead(ctx context.Context) {
 	}
 }
 
-// watchLosses makes the sweep due after a new loss, because the trash may have the zip.
+// watchLosses schedules an early sweep when more blobs go missing from the bucket, because the
+// trash may still have copies.
 func (e *eraser) watchLosses(ctx context.Context) {
-	p, _ := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String()) // the catalog reports its own damage
+	p, _ := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String()) // the catalog logs any damage itself
 	if soon := time.Now().Add(lossSweep); len(p.Missing) > e.missing && soon.Before(e.sweep.at) {
 		e.sweep.at = soon
 	}
 	e.missing = len(p.Missing)
 }
 
-// isObjectFault reports whether a request has failed because of its object, such as a locked or
-// archived one. That must not stop the work on the others.
+// isObjectFault reports whether err affects only one object, such as a locked or archived one. Work
+// on the other objects should then continue.
 func (mt *Maintainer) isObjectFault(ctx context.Context, err error) bool {
 	if errors.Is(err, errInterrupted) || isNotOwner(err) {
 		return false
@@ -104,7 +110,8 @@ func (e *eraser) eraseDue(ctx context.Context) error {
 		e.looked = min(e.looked, *leftover)
 	}
 
-	// The walk goes by module, and may miss a drop that is committed meanwhile.
+	// eraseRange iterates in module order, not seq order, so it may miss a drop that is committed
+	// while it runs. Do not advance e.looked beyond the catalog's current end.
 	end, _ := c.Replica.Catalog.Root()
 	next, err := e.eraseRange(ctx, e.looked, math.MaxInt64)
 	if err != nil {
@@ -128,7 +135,7 @@ func (e *eraser) eraseDue(ctx context.Context) error {
 	return err
 }
 
-// loadState sets e.state if the catalog has a drop.
+// loadState loads e.state from the bucket, but only if the catalog has at least one dropped zip.
 func (e *eraser) loadState(ctx context.Context) error {
 	for _, err := range e.config.Replica.Retention.Dropped(ctx) {
 		if err != nil {
@@ -143,7 +150,8 @@ func (e *eraser) loadState(ctx context.Context) error {
 	return nil
 }
 
-// eraseRange erases the zips that were dropped in a range of seqs, and returns the seq after the last.
+// eraseRange erases the zips whose drop has a seq in [from, to). It returns one past the highest
+// seq that it saw.
 func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, failed error) {
 	var batch []artifact.DroppedZip
 	next = from
@@ -213,12 +221,14 @@ func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *referen
 		e.sweep.at = expires
 	}
 
-	if free, err := refs.isFree(ctx, z); !free { // the copy may have taken minutes
+	if free, err := refs.isFree(ctx, z); !free { // check again, since copying may have taken minutes
 		return err
 	}
 	err := e.delete(ctx, bucket.BlobName(d))
-	if free, _ := refs.isFree(ctx, z); !free { // even a failed delete may have had its effect
-		e.sweep.at = time.Time{} // the sweep copies the zip back
+	// The zip may have been published again just before the delete. Check even after an error,
+	// because the delete may still have taken effect.
+	if free, _ := refs.isFree(ctx, z); !free {
+		e.sweep.at = time.Time{} // sweep now, to restore the zip from the trash
 		e.thorough = true
 	}
 

@@ -29,7 +29,8 @@ func trashName(d artifact.Digest) string {
 	return trashPrefix + strings.TrimPrefix(bucket.BlobName(d), bucket.Blobs)
 }
 
-// digestOf returns the digest for which nameOf returns name. ok is false if there is none.
+// digestOf parses the digest from an object name. It is the inverse of nameOf, and ok is false if
+// nameOf could not have produced the name.
 func digestOf(name string, nameOf func(artifact.Digest) string) (d artifact.Digest, ok bool) {
 	d, err := artifact.ParseDigest(path.Base(name))
 	return d, err == nil && nameOf(d) == name
@@ -57,7 +58,8 @@ func (mt *Maintainer) read(ctx context.Context, name string, w io.Writer) (artif
 	return artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: size}, err
 }
 
-// verify returns an error for which isLost is true if an object is missing or has another digest.
+// verify downloads an object and checks its digest. If the object is missing or damaged, the error
+// satisfies [isLost].
 func (mt *Maintainer) verify(ctx context.Context, name string, want artifact.Digest) error {
 	got, err := mt.read(ctx, name, io.Discard)
 	if err == nil && got.Digest != want {
@@ -113,14 +115,15 @@ func (mt *Maintainer) delete(ctx context.Context, name string) error {
 	return err
 }
 
-// state is the position of the erasure or the scrub, for the next leader.
+// state is the progress of the eraser or the scrub. It is saved in the bucket so that the next
+// leader can resume.
 type state struct {
 	Format  int       `json:"format"`
 	Cluster string    `json:"cluster"`
 	Erased  int64     `json:"erased,omitzero"` // the zips of all drops before this seq are erased
-	Done    time.Time `json:"done,omitzero"`   // the end of the last scrub
-	Listed  string    `json:"listed,omitzero"` // an unfinished scrub has compared the names up to this one
-	Sample  int64     `json:"sample,omitzero"` // the next sample begins at this seq
+	Done    time.Time `json:"done,omitzero"`   // when the last scrub finished
+	Listed  string    `json:"listed,omitzero"` // the last object name checked by an unfinished scrub
+	Sample  int64     `json:"sample,omitzero"` // the seq at which readSample continues
 }
 
 func (mt *Maintainer) load(ctx context.Context, name string) (s state, err error) {

@@ -7,27 +7,27 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// pauseForEach is the number of manifests between two pauses of a pass.
+// pauseForEach is the number of manifests to read between pauses.
 const pauseForEach = 4096
 
 // references tracks which blobs of a batch are still in use by a manifest.
 type references struct {
 	*Maintainer
 	live map[artifact.Digest]bool // whether each blob of the batch is in use
-	next int64                    // live covers the changes before this seq
+	next int64                    // seq of the first change not yet reflected in the map
 }
 
 func (mt *Maintainer) newReferences() *references {
 	return &references{Maintainer: mt, live: map[artifact.Digest]bool{}}
 }
 
-// read reads all manifests, if this cluster owns the prefix.
+// read scans all manifests to fill r.live. It fails unless this cluster owns the bucket prefix.
 func (r *references) read(ctx context.Context) error {
 	if err := r.checkOwner(ctx); err != nil {
 		return err
 	}
 
-	r.next, _ = r.config.Replica.Catalog.Root() // first, so that catchUp covers changes during the walk
+	r.next, _ = r.config.Replica.Catalog.Root() // set before the scan, so catchUp sees concurrent changes
 	count := 0
 	for man, err := range r.config.Replica.Catalog.Manifests(ctx) {
 		if err != nil {
@@ -37,7 +37,7 @@ func (r *references) read(ctx context.Context) error {
 
 		count++
 		if count%pauseForEach == 0 {
-			artifact.Sleep(ctx, time.Millisecond) // leave the processor to client requests
+			artifact.Sleep(ctx, time.Millisecond) // yield the CPU to client requests
 		}
 	}
 

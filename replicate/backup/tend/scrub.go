@@ -23,8 +23,8 @@ import (
 const (
 	firstScrub  = 10 * time.Minute // a new leader waits this long before a scheduled scrub
 	namesInPage = 1000             // the number of names that one list request returns
-	sampleBlobs = 1000             // the sample ends after this many blobs
-	sampleBytes = 1 << 30          // or after this many bytes
+	sampleBlobs = 1000             // maximum number of blobs that one scrub reads in full
+	sampleBytes = 1 << 30          // a scrub stops reading blobs after this many bytes
 	probeEvery  = time.Minute
 	maxPause    = 20 * time.Second // the longest pause between two requests of a scheduled scrub
 )
@@ -33,8 +33,8 @@ const (
 // of memory.
 const namesInPart = 1 << 18
 
-// AskScrub starts a scrub at full speed on this node, unless one runs already. If start is false, it
-// ends that scrub.
+// AskScrub starts a full-speed scrub on this node, unless one is already running. If start is
+// false, it cancels that scrub instead.
 func (mt *Maintainer) AskScrub(start bool) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
@@ -54,7 +54,7 @@ func (mt *Maintainer) runScrubs(ctx context.Context) {
 		if probe.isDue() && mt.config.ScrubEvery > 0 && mt.config.Replica.IsActiveLeader() {
 			probe.next(probeEvery, nil)
 			if mt.probe(ctx) && !early {
-				due = schedule{} // now
+				due = schedule{} // the zero schedule is due immediately
 				early = true
 			}
 		}
@@ -114,18 +114,19 @@ func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
 type scrub struct {
 	*Maintainer
 	asked  bool // an operator has asked for this scrub
-	early  bool // a probe has found a loss
-	part   int  // the number of names for one pass over the catalog
+	early  bool // started ahead of schedule because a spot check found a missing blob
+	part   int  // number of object names to compare per pass over the catalog
 	sample int  // the number of blobs to read in full
 
 	state state
 	pause time.Duration // the pause between two requests
 	seed  maphash.Seed
 
-	readErr error // why one blob could not be read; the scrub goes on, and fails at its end
+	readErr error // error from reading a single blob; returned once the remaining blobs are checked
 }
 
-// run scrubs the bucket, if an operator asked for it or the period is over.
+// run scrubs the bucket. A scheduled scrub is skipped if the last one is more recent than
+// ScrubEvery.
 func (s *scrub) run(ctx context.Context) (err error) {
 	if s.state, err = s.load(ctx, scrubState); err != nil {
 		return err
@@ -196,7 +197,8 @@ func (s *scrub) wait(ctx context.Context) error {
 // s.state.Listed to the last name of the part, or to "" after the last part.
 func (s *scrub) comparePart(ctx context.Context) error {
 	c := s.config
-	// Only a blob that was confirmed before the listing must be in it.
+	// Read the progress before listing. A blob uploaded during the listing may not appear in it,
+	// and must not be reported as lost.
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err != nil {
 		return err
@@ -241,9 +243,10 @@ func (s *scrub) reportLost(ctx context.Context, seqs ...int64) error {
 	return err
 }
 
-// A listing is one part of the bucket's blobs. To save memory, it keeps a hash of each blob's ref.
+// A listing is the set of blobs found in one range of object names. To save memory, it stores only
+// a hash of each blob's digest and size.
 type listing struct {
-	after, last string // it covers after < name <= last; last is "" in the last part
+	after, last string // the name range (after, last]; the final range has last == ""
 	seed        maphash.Seed
 	hashes      []uint64 // sorted
 }
@@ -341,7 +344,7 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 	}
 
 	if _, current, err := s.config.Replica.Catalog.Change(ctx, seq); err != nil || !current {
-		return err // the zip may be erased by now
+		return err // the version has changed since, so its zip may have been erased on purpose
 	}
 	return s.reportLost(ctx, seq)
 }

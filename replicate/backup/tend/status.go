@@ -14,25 +14,26 @@ import (
 
 // Status describes the running or last scrub of the bucket on one node.
 type Status struct {
-	Asked      bool      `json:"asked"`          // the scrub that an operator started still runs
-	Complete   bool      `json:"complete"`       // the counts are those of a whole scrub
-	Done       time.Time `json:"done,omitzero"`  // the end of the last scrub that this node knows of
+	Asked      bool      `json:"asked"`          // a scrub requested by an operator is still running
+	Complete   bool      `json:"complete"`       // the scrub finished, so the counts are final
+	Done       time.Time `json:"done,omitzero"`  // when the last scrub known to this node finished
 	Listed     int       `json:"listed"`         // blobs that were listed
 	Read       int       `json:"read"`           // blobs that were read in full
 	Found      int       `json:"found"`          // versions with a lost or damaged blob
-	Unrepaired int64     `json:"unrepaired"`     // all changes that wait for another upload, not only those in Found
-	Error      string    `json:"error,omitzero"` // why the scrub of an operator ended early
+	Unrepaired int64     `json:"unrepaired"`     // changes awaiting re-upload, whether or not counted in Found
+	Error      string    `json:"error,omitzero"` // why a scrub requested by an operator failed
 }
 
-// Status returns the state of the scrub, without a request.
+// Status returns the state of the scrub without contacting the bucket.
 func (mt *Maintainer) Status(ctx context.Context) *Status {
 	mt.mu.Lock()
 	st, lostTo := mt.scrubbed, mt.lostTo
 	st.Asked = mt.asked.Load()
 	mt.mu.Unlock()
 
-	p, _ := mt.config.Replica.Bucket.Progress(ctx, mt.config.Bucket.String()) // the catalog reports its own damage
-	st.Unrepaired = int64(len(p.Missing)) + max(lostTo-p.Seq, 0)              // many losses move p.Seq back
+	p, _ := mt.config.Replica.Bucket.Progress(ctx, mt.config.Bucket.String()) // the catalog logs any damage itself
+	// When p.Missing overflows, p.Seq is moved back instead, so count that range too.
+	st.Unrepaired = int64(len(p.Missing)) + max(lostTo-p.Seq, 0)
 	return &st
 }
 
@@ -45,7 +46,7 @@ func (mt *Maintainer) update(f func(*Status)) {
 	}
 }
 
-// A job is one kind of the leader's work.
+// A job identifies one of the leader's background tasks.
 type job int
 
 const (
@@ -60,7 +61,7 @@ var jobFaults = [...]string{
 	jobScrub: "the scrub of the bucket fails",
 }
 
-// failingLimit is the time after which the failure of a job is a problem.
+// failingLimit is how long a job must keep failing before it is reported as a problem.
 const failingLimit = 30 * time.Second
 
 type failure struct {
@@ -83,8 +84,9 @@ func (mt *Maintainer) report(j job, err error) {
 	}
 }
 
-// Problems calls add for each lasting fault. Only the leader has any. The texts name no module.
-// Package continuous reports a foreign prefix, and the blobs that cannot be uploaded again.
+// Problems calls add for each job that keeps failing. Only the leader reports any, and the messages
+// never contain module paths. Ownership conflicts and failed re-uploads are reported by package
+// continuous instead.
 func (mt *Maintainer) Problems(add func(kind, format string, args ...any)) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
@@ -92,7 +94,7 @@ func (mt *Maintainer) Problems(add func(kind, format string, args ...any)) {
 		if f.err == nil || isNotOwner(f.err) || time.Since(f.since) < failingLimit {
 			continue
 		}
-		if errors.Is(f.err, artifact.ErrDamaged) { // the text about a damaged row can name a private module
+		if errors.Is(f.err, artifact.ErrDamaged) { // the error text may reveal a private module path
 			add("bucket", "%s: the catalog or an object is damaged; see the leader's log", jobFaults[j])
 		} else {
 			add("bucket", "%s: %v", jobFaults[j], f.err)

@@ -57,7 +57,7 @@ type Config struct {
 	Settle     func(context.Context) error
 	Bucket     bucket.Store
 	TempDir    string        // holds one zip at a time; the node empties it when it starts
-	ScrubEvery time.Duration // 0: only on request
+	ScrubEvery time.Duration // if 0, scrub only on request
 	TrashKeep  time.Duration
 	Log        *slog.Logger
 	Metrics    prometheus.Registerer
@@ -68,12 +68,12 @@ type Maintainer struct {
 	config   Config
 	metrics  metrics
 	reports  chan module.Version
-	leftover atomic.Pointer[int64] // the first drop whose zip a scrub found in blobs/
-	asked    atomic.Bool           // an operator waits for a scrub
+	leftover atomic.Pointer[int64] // lowest drop seq whose zip a scrub still found in blobs/
+	asked    atomic.Bool           // an operator has requested a scrub
 
 	mu       sync.Mutex
 	scrubbed Status                  // guarded by mu
-	lostTo   int64                   // guarded by mu; the changes that this node marked as lost end here
+	lostTo   int64                   // one past the highest seq marked as lost; guarded by mu
 	failures [len(jobFaults)]failure // guarded by mu
 }
 
@@ -83,14 +83,14 @@ const (
 	maxReports   = 1024 // further reports are dropped; the next scrub or reader finds those losses again
 )
 
-// New returns a Maintainer. It makes no request.
+// New returns a Maintainer. It does not contact the bucket.
 func New(c Config) *Maintainer {
 	mt := &Maintainer{config: c, reports: make(chan module.Version, maxReports)}
 	mt.metrics = newMetrics(c.Metrics)
 	return mt
 }
 
-// Run works until ctx ends.
+// Run maintains the bucket until ctx is cancelled.
 func (mt *Maintainer) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()
@@ -104,7 +104,8 @@ func (mt *Maintainer) Run(ctx context.Context) {
 	}
 }
 
-// Report tells the cluster that a reader found an object of mv lost or damaged. It does not block.
+// Report tells the cluster that one of mv's blobs is missing or damaged in the bucket. It does not
+// block.
 func (mt *Maintainer) Report(mv module.Version) {
 	select {
 	case mt.reports <- mv:
@@ -130,7 +131,8 @@ func (mt *Maintainer) commitReports(ctx context.Context) {
 	}
 }
 
-// markLost makes changes unconfirmed, and returns how many of them were confirmed.
+// markLost records that the blobs of the given changes must be uploaded again. It returns how many
+// of these changes had counted as uploaded until now.
 func (mt *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
 	c := mt.config
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
@@ -163,7 +165,7 @@ func (mt *Maintainer) checkOwner(ctx context.Context) error {
 	return continuous.Owner(ctx, mt.config.Bucket, mt.config.Cluster)
 }
 
-// A schedule says when a job runs next. The zero value is due.
+// A schedule tracks when a job should run next. The zero value is due immediately.
 type schedule struct {
 	at    time.Time
 	retry time.Duration
@@ -171,7 +173,7 @@ type schedule struct {
 
 func (s *schedule) isDue() bool { return !time.Now().Before(s.at) }
 
-// next schedules the job after wait, or after a growing pause if it failed.
+// next schedules the next run after the given delay, or with exponential backoff if err is not nil.
 func (s *schedule) next(wait time.Duration, err error) {
 	if err == nil {
 		s.retry = 0

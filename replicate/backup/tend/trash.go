@@ -38,7 +38,7 @@ func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
 	return failed
 }
 
-// sweepBatch sweeps the zips in written, which has the time at which each came to the trash.
+// sweepBatch sweeps a batch of zips. The map gives the time at which each was moved to the trash.
 func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]time.Time) (kept error) {
 	if len(written) == 0 {
 		return nil
@@ -91,8 +91,8 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 	return kept
 }
 
-// serverTime returns the time by the bucket's clock, so that a wrong clock of this node cannot empty
-// the trash.
+// serverTime returns the bucket server's current time, by writing an object and reading its
+// timestamp. Using it keeps a wrong local clock from emptying the trash early.
 func (e *eraser) serverTime(ctx context.Context) (time.Time, error) {
 	if err := e.save(ctx, eraseState, *cmp.Or(e.state, &state{})); err != nil {
 		return time.Time{}, err
@@ -101,8 +101,9 @@ func (e *eraser) serverTime(ctx context.Context) (time.Time, error) {
 	return o.Written, err
 }
 
-// copyBack makes sure that blobs/ has a zip of the trash. Unless verify is set, it trusts an existing
-// object. intact reports that it has read the right bytes from blobs/.
+// copyBack restores a zip from the trash if blobs/ lacks it. If verify is true, it also checks an
+// existing object and replaces it if damaged. The result is true only if the existing object was
+// checked and found intact.
 func (e *eraser) copyBack(ctx context.Context, d artifact.Digest, verify bool) (intact bool, err error) {
 	if !verify {
 		if found, err := e.exists(ctx, bucket.BlobName(d)); found || err != nil {
@@ -113,7 +114,7 @@ func (e *eraser) copyBack(ctx context.Context, d artifact.Digest, verify bool) (
 	}
 
 	if err := e.verify(ctx, trashName(d), d); isLost(err) {
-		return false, nil // the scrub finds that the zip is lost
+		return false, nil // the trash copy is unusable too; the scrub will report the loss
 	} else if err != nil {
 		return false, err
 	}
