@@ -36,7 +36,7 @@ import (
 // Handler answers an operator route. The result is sent as JSON.
 type Handler func(Request) (any, error)
 
-// Request is a request whose right has been checked.
+// Request is an HTTP request that has already been authorized.
 type Request struct {
 	*http.Request
 	Caller *auth.Reader // on the internal port, an admin without a name

@@ -178,7 +178,8 @@ func (s *Blocks) Problems(ctx context.Context, add func(kind, format string, arg
 		return
 	}
 
-	state, _ := s.blocks.State(ctx) // a damaged catalog has its own alarm
+	// The error is ignored, because a damaged catalog raises its own alarm.
+	state, _ := s.blocks.State(ctx)
 	if n := countNew(state.Blocks); n > 0 {
 		add("malware", "stored versions that the upstream has blocked as malware within a day: %d; see modmirror blocks and modmirror affected", n)
 	}
@@ -307,8 +308,8 @@ func (s *Blocks) ForGuard() guard.Blocks {
 	return guardBlocks{s}
 }
 
-// blocksUnder is a catalog of blocks whose epoch also rises with the private entries, which decide
-// whether a block is in force.
+// blocksUnder wraps the catalog of malware blocks so that its epoch also advances when the private
+// entries change. Those entries determine whether a block applies.
 type blocksUnder struct {
 	malware.Catalog
 	entries *private.List

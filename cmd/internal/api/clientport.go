@@ -24,7 +24,7 @@ type ClientPort struct {
 	Mirror  *mirror.Mirror    // sends the errors
 
 	handlers map[string]map[string]Handler // by path and method
-	own      map[string]bool               // the paths for any valid token
+	own      map[string]bool               // paths that do not require the admin role
 }
 
 // Handle adds a route. It must be called before the first request.
@@ -38,7 +38,7 @@ func (p *ClientPort) Handle(method, path string, h Handler) {
 	p.handlers[path][method] = h
 }
 
-// HandleOwn is Handle for a path that any valid token may use.
+// HandleOwn is like Handle, but the route accepts any valid token, not only an admin's.
 func (p *ClientPort) HandleOwn(method, path string, h Handler) {
 	if p.own == nil {
 		p.own = map[string]bool{}

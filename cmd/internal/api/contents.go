@@ -10,6 +10,11 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
+// The same code can be stored under several names: under another spelling of the module path, as
+// both a tag and a pseudo-version of one commit, or under a second path that is served from the
+// same repository. Removing example.com/m@v1.2.3 must cover all of them, so this file finds the
+// stored versions that are equivalent to a given one.
+
 // Catalog has the stored versions.
 type Catalog interface {
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
@@ -59,7 +64,7 @@ func originOf(ctx context.Context, c Catalog, mv module.Version) (Origin, error)
 	return Origin{cmp.Or(rev, info.Commit()), c.ReadAs(mv.Path, info)}, nil
 }
 
-// content has the stored versions that are the same version under different names.
+// content is a set of stored versions that contain the same code under different names.
 type content struct {
 	keys    map[module.Version]bool // names.Key of the version, and of the others with its commit
 	commits map[string]bool
@@ -69,9 +74,9 @@ type content struct {
 	parent  module.Version   // the same version of a module above the path; zero: none is stored
 }
 
-// contentOf finds the stored versions that are mv in another spelling, or have its commit. If mv
-// was read from another repository, that path counts too. So does each version in aliases that was
-// read from the repository of mv.
+// contentOf finds the stored versions that are equivalent to mv, because they differ only in
+// spelling or share its commit. If mv was read from another repository, that repository's path is
+// searched too. So are the candidates in aliases that were read from the same repository as mv.
 func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []module.Version) (content, error) {
 	key := names.Key(mv)
 	found := content{keys: map[module.Version]bool{key: true}, commits: map[string]bool{},

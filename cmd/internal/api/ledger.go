@@ -105,14 +105,17 @@ type Affected struct {
 
 var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
 
-// Serve is [Ledger.Query] for the client port. After an error, it has sent nothing.
+// Serve serves [Ledger.Query] on the client port. If it returns an error, it has not written a
+// response.
 func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {
 		return err
 	}
 
-	if !reader.Admin { // a client that does not read its answer keeps up to 30 MB in memory
+	if !reader.Admin {
+		// Limit concurrent responses, because a client that stops reading pins up to 30 MB of
+		// memory.
 		waiting, cancel := context.WithTimeout(r.Context(), 2*nodeTimeout)
 		defer cancel()
 		leave, err := s.answers.Take(waiting)
@@ -219,11 +222,13 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 
 	rows := a.Rows[:0]
 	for _, r := range a.Rows {
-		// The subject of a JWT often has the name of a private repository.
+		// Hide other clients' JWT subjects from non-admins, because they often name a private
+		// repository.
 		_, err := netip.ParseAddr(r.Client)
 		isOtherSubject := err != nil && r.Client != reader.Name && !catalog.IsHolder(r.Client)
 		if isOtherSubject {
-			if q.Client != "" { // a match would confirm the subject
+			if q.Client != "" {
+				// Returning a row for a query by client would confirm a guessed subject.
 				continue
 			}
 			r.Client = "(OIDC)"
@@ -310,7 +315,8 @@ func (s *Ledger) checkFeedsCover(a *Affected, feeds []advisory.Status, malicious
 		return errBlocksOff
 	case onlyBlocks:
 		return nil
-	case len(feeds) == 0 && len(a.Rows) == 0: // without feeds, "no rows" would mislead
+	case len(feeds) == 0 && len(a.Rows) == 0:
+		// Without any feed, an empty result would wrongly suggest that nothing is affected.
 		return fmt.Errorf("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb: %w",
 			artifact.ErrPolicy)
 	}

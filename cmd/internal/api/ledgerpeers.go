@@ -45,9 +45,9 @@ type nodeAnswer struct {
 	Versions []module.Version `json:"versions,omitempty"`
 }
 
-// who returns the rows of all nodes that match q and keep. keep may be nil. It is called once for
-// each version, and never concurrently. A node that does not respond causes a warning. Unless
-// sites is nil, the answer also says why rows from edges may be missing.
+// who returns the ledger rows of all nodes that match the query and the optional keep filter. The
+// filter is called once per version, never concurrently. The result warns about nodes that did not
+// respond and, unless sites is nil, about edges whose rows may be missing.
 func (s *Recorder) who(
 	ctx context.Context, q ledger.Query, keep func(module.Version) bool, sites *edges.Server,
 ) (ledger.Answer, error) {
@@ -222,6 +222,7 @@ func (s *Recorder) SendFeed(w http.ResponseWriter, r *http.Request) {
 	}
 	defer body.Close()
 	if _, err := io.Copy(w, body); err != nil {
-		panic(http.ErrAbortHandler) // a part must not look like the whole feed
+		// Abort the response, so that the peer cannot mistake a truncated feed for a whole one.
+		panic(http.ErrAbortHandler)
 	}
 }

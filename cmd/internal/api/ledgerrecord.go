@@ -90,7 +90,8 @@ func (s *Recorder) Announce(r ledger.Refusal) {
 
 	for _, n := range s.notifiers {
 		event := ledger.Refusal{Time: r.Time, Node: s.config.Node, Edge: r.Edge, Client: r.Client, Module: "(private)"}
-		if !s.config.Private(r.Module) { // the rule and the reason may have the name, too
+		// For a private module, omit the rule and the reason as well, because they may name it.
+		if !s.config.Private(r.Module) {
 			event.Module, event.Version, event.Rule, event.Reason = r.Module, r.Version, r.Rule, r.Reason
 		}
 		n.Notify(event)
@@ -170,7 +171,7 @@ func (c *clientNames) cached(header string, now time.Time) (name string, ok bool
 }
 
 func (c *clientNames) address(r *http.Request) string {
-	// For IPv6, fairshare has only the client's network.
+	// Reuse the address from fairshare only for IPv4. For IPv6, it identifies just the network.
 	if a := fairshare.Client(r.Context()); a != "" && !strings.Contains(a, ":") {
 		return a
 	}
@@ -199,8 +200,8 @@ func (c *clientNames) run(ctx context.Context) {
 	}
 }
 
-// check returns the name of a credential's owner, or "". A wrong credential is not counted as a
-// guess, because the client never learns the result.
+// check returns the name of a credential's owner, or "". An invalid credential does not count as a
+// failed login, because the client never learns the result.
 func (c *clientNames) check(ctx context.Context, header string) string {
 	if name, ok := c.cached(header, time.Now()); ok {
 		return name

@@ -63,7 +63,7 @@ func AckFork(ctx context.Context, n *replicate.Node, database string) (evidence 
 	return []byte(f.String()), n.SumDBs.AckFork(ctx, database)
 }
 
-// RetireRequest ends a name of the own checksum database.
+// RetireRequest asks to retire one of the names of the cluster's own checksum database.
 type RetireRequest struct {
 	Name   string `json:"name"`
 	By     string `json:"by"`
@@ -77,7 +77,7 @@ type Retirement struct {
 	Next string         `json:"next"` // the GOSUMDB value that remains; "": none
 }
 
-// TakeOverRequest gives a cluster the prefix of its bucket.
+// TakeOverRequest asks to make this cluster the owner of its configured bucket prefix.
 type TakeOverRequest struct {
 	By     string `json:"by"`
 	DryRun bool   `json:"dryRun"`

@@ -100,7 +100,8 @@ func NewPolicies(log *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site 
 func (s *Policies) Apply(r Request) (any, error) {
 	ctx := r.Context()
 	var q PolicyRequest
-	unread := cluster.ReadJSON(r.Request, 8*artifact.MaxPolicyText, &q) // JSON writes "<" in six bytes
+	// The limit allows for JSON escaping, which turns a character such as "<" into six bytes.
+	unread := cluster.ReadJSON(r.Request, 8*artifact.MaxPolicyText, &q)
 	s.parsing.Lock()
 	rules, err := policy.Parse([]byte(q.Text))
 	s.parsing.Unlock()
@@ -144,7 +145,8 @@ func (s *Policies) Show(r Request) (any, error) {
 
 	if version == 0 {
 		v.Feeds = s.feeds.Status()
-		if rules, _ := s.Current(ctx); rules != nil && len(rules.Feeds()) > 0 { // feeds change after a policy is applied
+		// Review the policy again, because its feeds may have changed since it was applied.
+		if rules, _ := s.Current(ctx); rules != nil && len(rules.Feeds()) > 0 {
 			feeds, _ := s.feedsOf(ctx, rules, true)
 			v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
 		}
@@ -177,7 +179,7 @@ func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
 // an urgent rule, so its copy may be nil.
 func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
 	skipCheck bool) (map[string]*advisory.Index, error) {
-	current, _ := s.Current(ctx) // without it, all feeds are new
+	current, _ := s.Current(ctx) // on error, every feed is treated as new
 	feeds := map[string]*advisory.Index{}
 	for _, source := range rules.Feeds() {
 		feeds[source] = s.feeds.Index(source)
@@ -229,7 +231,9 @@ func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, r
 
 	dropped := s.droppedWaivers(ctx, rules)
 	err = s.log.Replica.Policies.Apply(ctx, catalog.PolicyCommand{Version: last.Version + 1, By: by, Text: rules.Text, Keys: rules.Keys()})
-	if errors.Is(err, artifact.ErrStale) { // a retry would replace the other operator's policy unseen
+	if errors.Is(err, artifact.ErrStale) {
+		// Do not retry: that would silently overwrite the policy that another operator just
+		// applied.
 		return Policy{}, fmt.Errorf("another policy was applied at the same time; see modmirror policy show: %w",
 			artifact.ErrPolicy)
 	}

@@ -93,7 +93,9 @@ func (r *review) readStored(ctx context.Context) (refused map[string]*artifact.R
 func (r *review) withoutVersion(ctx context.Context,
 	refused map[string]*artifact.RefusedError) (notes []string, err error) {
 	for _, path := range slices.Sorted(maps.Keys(refused)) {
-		if r.rules.Selective(path, r.facts) { // otherwise, all versions share the refusal
+		// If the rules treat all versions of the module alike, there is no need to look for one
+		// that is allowed.
+		if r.rules.Selective(path, r.facts) {
 			left, err := r.trial.HasVersionLeft(ctx, path, r.mayAsk())
 			if err != nil {
 				return notes, err

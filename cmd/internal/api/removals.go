@@ -140,8 +140,8 @@ func possibleAliases(ctx context.Context, retention replicate.Retention, undo bo
 	return all, nil
 }
 
-// remove removes a version under each stored name, because one command drops only one name's zip.
-// It sets the answer's fields in q.
+// remove removes a version under every name that it is stored as, and fills in the response fields
+// of q. Each name needs its own Raft command to delete its zip.
 func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r artifact.Removal, found content) error {
 	named := r.Module
 	if semver.Build(named.Version) != "" && !strings.Contains(q.Version, "+") && len(found.stored) == 0 {

@@ -16,8 +16,9 @@ import (
 
 // Decision is the body of a POST to /v1/shadowed.
 type Decision struct {
-	// Match has patterns, optionally with "@" and versions. Without versions, it selects only
-	// undecided ones: adopting an organisation must not bring back a stranger's code.
+	// Match contains module patterns, optionally followed by "@" and versions. Without versions, it
+	// never reverses an earlier decision, so adopting a whole organisation cannot bring back code
+	// that was disowned.
 	Match     string `json:"match"`
 	Ownership string `json:"ownership"` // "adopted" or "disowned"
 	By        string `json:"by"`        // on the client port, the node uses the token's name

@@ -30,7 +30,9 @@ func SigningKeyHandler(centre *sites.Centre) Handler {
 		var answer SigningKey
 		if !q.Replace {
 			answer.Key, err = centre.Key(r.Context())
-			return answer, err // not a Change: the other nodes need not confirm a read
+			// Only a pointer implements [Change]. Return a value, because a read needs no
+			// confirmation from other nodes.
+			return answer, err
 		}
 		answer.Key, err = centre.ReplaceKey(r.Context(), r.actor(q.By))
 		return &answer, err

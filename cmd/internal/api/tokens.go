@@ -53,7 +53,7 @@ type Token struct {
 	Owner   string    `json:"owner,omitempty"`
 	Person  string    `json:"person,omitempty"`
 	Label   string    `json:"label,omitempty"`
-	Parent  string    `json:"parent,omitempty"` // the id of the token with which this one ends
+	Parent  string    `json:"parent,omitempty"` // ID of the token whose validity this one depends on
 	Read    []string  `json:"read"`
 	Admin   bool      `json:"admin"`
 	Edge    bool      `json:"edge,omitempty"`
@@ -184,8 +184,8 @@ func (s Rules) withKey(r Request, t catalog.Token) (made *Token, err error) {
 	return made, err
 }
 
-// checkMaker refuses a new admin secret to a personal token, and to a session that was made with
-// one. A stolen personal token could otherwise make itself permanent.
+// checkMaker forbids creating or rotating an admin token with a personal token, or with a session
+// derived from one. Otherwise, a stolen personal token could be turned into permanent access.
 func (s Rules) checkMaker(r Request, t catalog.Token) error {
 	if !t.Admin || r.Caller.Token == "" {
 		return nil
@@ -279,7 +279,8 @@ func (s Rules) RevokeToken(r Request) (any, error) {
 	return r.tokenOf(t), s.Log.Replica.Tokens.RevokeToken(r.Context(), t.ID(), r.actor(q.By))
 }
 
-// revokePerson ignores capitals in the name, unless that makes it ambiguous.
+// revokePerson revokes all of a person's tokens and sessions. The name is matched
+// case-insensitively, unless that is ambiguous.
 func (s Rules) revokePerson(r Request, person, by string) (any, error) {
 	answer, spellings := &PersonRevoked{Person: person}, map[string]bool{}
 	var ci []catalog.Token
@@ -334,7 +335,8 @@ func (q TokenRequest) Token(now time.Time) (catalog.Token, error) {
 		if err != nil {
 			return t, fmt.Errorf("pattern %v", err)
 		}
-		t.Read = append(t.Read, p.String()) // without an ending such as /..., which older nodes misread
+		// Store the normalized pattern, because older nodes misread a suffix such as "/...".
+		t.Read = append(t.Read, p.String())
 	}
 
 	if q.Lifetime < 0 || q.Lifetime > int64(MaxTokenLifetime/time.Second) {

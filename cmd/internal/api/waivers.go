@@ -83,7 +83,8 @@ type Waivers struct {
 
 // List returns the requests, newest first. Only admins see those of other owners.
 func (s Waivers) List(r Request) (any, error) {
-	// Behind a balancer, another node may just have taken a request. Without a leader, the list may be old.
+	// Catch up first, because another node may just have accepted a request. If there is no leader,
+	// return a possibly stale list.
 	_ = syncWarnings(r.Context(), s.Policies.log)
 	stored, err := s.Policies.log.Replica.Policies.Waivers(r.Context(), s.Policies.Now())
 	rules, unread := s.Policies.Current(r.Context())
@@ -116,7 +117,8 @@ func (s Waivers) view(w catalog.Waiver, rules *policy.Policy) *Waiver {
 	return v
 }
 
-// checkInForce marks an approved waiver whose version is refused all the same. It asks no other host.
+// checkInForce marks an approved waiver as overruled if its version is still refused. It uses only
+// local data.
 func (s Waivers) checkInForce(ctx context.Context, v *Waiver) error {
 	if v.State != WaiverApproved {
 		return nil
@@ -124,7 +126,9 @@ func (s Waivers) checkInForce(ctx context.Context, v *Waiver) error {
 
 	refusals, err := s.Policies.guard.Refusals(ctx, module.Version{Path: v.Module, Version: v.Version}, false)
 	certain := len(refusals)
-	if errors.Is(err, guard.ErrUndated) { // one of them is a hold that may have ended
+	if errors.Is(err, guard.ErrUndated) {
+		// The version's age is unknown, so one refusal is a hold that may have expired. Do not
+		// count it.
 		certain, err = certain-1, nil
 	}
 
@@ -185,7 +189,9 @@ func (s Waivers) Ask(r Request) (any, error) {
 	if made.ID == w.ID {
 		s.notify("waiver requested", w)
 	}
-	return *s.view(made, nil), err // not a Change: a request alters no rule
+	// Only a pointer implements [Change]. Return a value, because a request changes no rule that
+	// other nodes would have to confirm.
+	return *s.view(made, nil), err
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
@@ -272,8 +278,8 @@ func (s Waivers) Decline(r Request) (any, error) {
 	return s.view(w, nil), nil
 }
 
-// Approve answers a [WaiverDecision]. It opens only the rules and advisories that the request
-// names, so later ones stay in force.
+// Approve handles a [WaiverDecision]. It waives only the rules and advisories named in the request,
+// so those added later still apply.
 func (s Waivers) Approve(r Request) (any, error) {
 	ctx := r.Context()
 	w, err := s.decision(r, true)
@@ -335,7 +341,7 @@ func (s *Policies) approvalOf(ctx context.Context, w catalog.Waiver) (policy.App
 		Reason: w.Reason, Until: w.Until}, err
 }
 
-// droppedWaivers warns of the approved waivers that the policy in force has, and next lacks or
+// droppedWaivers returns a warning for each active waiver that the proposed policy omits, or
 // overrides with a new deny rule.
 func (s *Policies) droppedWaivers(ctx context.Context, next *policy.Policy) (warnings []string) {
 	now, noFeeds := s.Now(), policy.FactsOf(nil, s.Now)

@@ -13,8 +13,9 @@ import (
 	"modmirror/mirror/guard/ledger"
 )
 
-// An offline node records the requests that it could not answer in a second ledger, so that they
-// displace no download. They are refusals there, with a [mirror.Need] in place of the rule.
+// An offline node records the requests that it could not serve. It uses a second ledger, so that
+// they never evict records of downloads. Each is stored as a refusal, with a [mirror.Need] in place
+// of the rule.
 const (
 	wantedKeep = 30 * 24 * time.Hour
 	wantedSize = 64_000_000 // refusals get an eighth of it: about 20,000 versions

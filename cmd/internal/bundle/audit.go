@@ -9,8 +9,10 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// A mirror remembers its bundles in the audit. The exporter needs the trees that it has sent, because
-// an inner mirror may be at any of them. The importer needs the parts that it has got, to see a gap.
+// A mirror records its exports and imports in the audit log, and parses those entries later. The
+// exporter needs the size of each checksum database tree that it has sent, because the importing
+// mirror's current tree may be any of them. The importer needs the parts that it has received, to
+// detect missing ones. The entries look like this:
 //
 //	export   bundle 20300131T180000.250000Z-5f3a9c with 212 versions, tree sum.golang.org=66385784
 //	import   bundle 20300131T180000.250000Z-5f3a9c part 1 of 2
@@ -21,10 +23,10 @@ const (
 	ActionImport = "import"
 )
 
-// Trees has sizes of trees, by checksum database.
+// Trees maps the name of a checksum database to a list of tree sizes.
 type Trees map[string][]int64
 
-// ExportReason returns the text of an export in the audit.
+// ExportReason returns the text of the audit entry for an export.
 func ExportReason(id ID, versions int, databases []Database, private []string) string {
 	text := fmt.Sprintf("bundle %s with %d versions", id, versions)
 	for _, db := range databases {
@@ -46,7 +48,7 @@ func ExportedTrees(audit []catalog.Audit) Trees {
 			continue
 		}
 		for _, m := range exportedTree.FindAllStringSubmatch(a.Reason, -1) {
-			size, _ := strconv.ParseInt(m[2], 10, 64) // 18 digits fit
+			size, _ := strconv.ParseInt(m[2], 10, 64) // cannot fail: 18 digits fit in an int64
 			trees[m[1]] = append(trees[m[1]], size)
 		}
 	}
@@ -59,7 +61,8 @@ type Part struct {
 	Number int `json:"number"`
 	Of     int `json:"of"`
 
-	// Unsigned means that the import had no key. It has left out files, and anyone may have chosen the ID.
+	// Unsigned is true if the part was imported without the exporter's key. Such an import skips
+	// the files that need a signature, and cannot authenticate the ID.
 	Unsigned bool `json:"unsigned,omitzero"`
 }
 
@@ -68,7 +71,7 @@ const (
 	unsignedMark = ", without the exporter's key"
 )
 
-// String returns the text that the audit has for the import of p.
+// String returns the text of the audit entry for the import of p.
 func (p Part) String() string {
 	text := fmt.Sprintf(partForm, p.ID, p.Number, p.Of)
 	if p.Unsigned {
@@ -77,7 +80,7 @@ func (p Part) String() string {
 	return text
 }
 
-// ImportedParts returns the parts that the audit has as imported.
+// ImportedParts returns the parts whose import is recorded in the audit log.
 func ImportedParts(audit []catalog.Audit) (parts []Part) {
 	for _, a := range audit {
 		p := Part{Unsigned: strings.HasSuffix(a.Reason, unsignedMark)}

@@ -48,7 +48,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Names of the files that the list of contents does not list.
+// The first two files of a bundle. They are the only ones that CONTENTS does not list.
 const (
 	ContentsName  = "CONTENTS"
 	SignatureName = "CONTENTS.sig"
@@ -56,7 +56,7 @@ const (
 
 // Limits of a bundle.
 const (
-	MaxContents = 64 << 20 // bytes of CONTENTS
+	MaxContents = 64 << 20 // maximum size of CONTENTS, in bytes
 	MaxParts    = 9999
 )
 
@@ -65,7 +65,7 @@ const maxHeader = 8 << 10
 
 const magic = "modmirror bundle "
 
-// Contents is the header of the list of contents of one part.
+// Contents is the header of a part's CONTENTS file.
 type Contents struct {
 	ID          ID
 	Created     time.Time // UTC, whole seconds
@@ -77,7 +77,9 @@ type Contents struct {
 // Database is a checksum database whose head is in the bundle.
 type Database struct {
 	Name string
-	Size int64 // records in the tree, for people and later exports; an import uses the signed head
+	// Size is the number of records in the tree. It is for display and for later exports; an import
+	// trusts only the signed tree head.
+	Size int64
 }
 
 // File is a line of the list of contents.
@@ -94,7 +96,7 @@ const idTime = "20060102T150405.000000Z"
 
 var idForm = regexp.MustCompile(`^[0-9]{8}T[0-9]{6}\.[0-9]{6}Z-[0-9a-f]{6}$`)
 
-// NewID returns a new ID for a catalog that is complete up to a time.
+// NewID returns a new ID for an export that covers the catalog up to the given time.
 func NewID(through time.Time) ID {
 	var random [3]byte
 	rand.Read(random[:])
@@ -128,11 +130,11 @@ func (f File) Line() []byte { return fmt.Appendf(nil, "%s %d %s\n", f.Digest, f.
 var header = regexp.MustCompile(`^` + magic + `1\nid (\S+)\ncreated (\S+)\npart ([0-9]{1,4}) of ([0-9]{1,4})\n` +
 	`(?:since (\S+)\n)?((?:database [!-~]+ [0-9]{1,18}\n)*)\n`)
 
-// parseContents parses the results of [Contents.Text] and [File.Line], and nothing else. It adds
-// the files to an index.
+// parseContents parses a CONTENTS file and adds the listed files to an index. It accepts only the
+// exact format that [Contents.Text] and [File.Line] produce.
 func parseContents(text io.Reader, files Index) (c Contents, err error) {
 	in := bufio.NewReaderSize(text, maxHeader)
-	start, _ := in.Peek(maxHeader) // the next read repeats an error
+	start, _ := in.Peek(maxHeader) // a read error will show up again below
 	if !bytes.HasPrefix(start, []byte(magic+"1\n")) {
 		return c, errors.New("its format is unknown to this version of modmirror; upgrade it")
 	}
@@ -169,7 +171,7 @@ func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 
 	c.ID, c.Since = ID(m[1]), ID(m[5])
 	c.Created, err = time.Parse(time.RFC3339, m[2])
-	c.Part, _ = strconv.Atoi(m[3]) // the expression has only digits there
+	c.Part, _ = strconv.Atoi(m[3]) // cannot fail: the regexp matched only digits
 	c.Parts, _ = strconv.Atoi(m[4])
 	for line := range strings.Lines(m[6]) {
 		words := strings.Fields(line)

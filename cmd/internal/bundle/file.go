@@ -13,7 +13,7 @@ import (
 	"filippo.io/age"
 )
 
-// ErrKey means that a file is encrypted, and none of the private keys fits.
+// ErrKey means that a file is encrypted, and none of the private keys can decrypt it.
 var ErrKey = errors.New("it is encrypted: pass the private key with --identity FILE")
 
 const ageMagic = "age-encryption.org/"
@@ -21,7 +21,8 @@ const ageMagic = "age-encryption.org/"
 // plaintext returns the content of f, and whether it had to be decrypted.
 func plaintext(f *os.File, keys []age.Identity) (_ *bufio.Reader, encrypted bool, _ error) {
 	in := bufio.NewReader(f)
-	if head, _ := in.Peek(len(ageMagic)); string(head) != ageMagic { // the next read repeats an error
+	// The error from Peek can be ignored, because the next read will run into it again.
+	if head, _ := in.Peek(len(ageMagic)); string(head) != ageMagic {
 		return in, false, nil
 	}
 
@@ -97,7 +98,8 @@ func OpenFile(ctx context.Context, name string, keys []age.Identity, work string
 		if data, err = os.CreateTemp(work, "*.tar"); err != nil {
 			return nil, nil, err
 		}
-		close = func() { _, _ = data.Close(), os.Remove(data.Name()) } // work is removed, too
+		// Errors do not matter here, because the whole work directory is removed later.
+		close = func() { _, _ = data.Close(), os.Remove(data.Name()) }
 		cut, err = decrypt(ctx, data, in)
 	}
 
@@ -123,8 +125,8 @@ func OpenFile(ctx context.Context, name string, keys []age.Identity, work string
 	return b, close, nil
 }
 
-// decrypt copies plain to a file. If the ciphertext is damaged, the bytes before are valid, and cut
-// says why the rest is missing.
+// decrypt copies the decrypted stream to a file. If the ciphertext is damaged, the data up to that
+// point is still valid, and the decryption error is returned as cut rather than as err.
 func decrypt(ctx context.Context, to *os.File, plain io.Reader) (cut, err error) {
 	for ctx.Err() == nil {
 		_, err := io.CopyN(to, plain, 16<<20)

@@ -31,7 +31,7 @@ const (
 	Feed // Digest
 )
 
-// Place is the meaning of a file's name.
+// Place is the parsed form of a file name in a bundle. Role determines which other fields are set.
 type Place struct {
 	Role     Role
 	Module   module.Version
@@ -120,11 +120,12 @@ func ParseName(name string, databases []Database) (Place, error) {
 	return Place{}, errName
 }
 
-// candidates returns the valid places that may have this name.
+// candidates returns the possible parses of a file name. The caller checks which one round-trips.
 func candidates(name string, databases []Database) (places []Place) {
 	switch dir, _, _ := strings.Cut(name, "/"); dir {
 	case "rules":
-		// A malformed digest gives a place with another name, which ParseName rejects.
+		// The error can be ignored: a malformed digest does not round-trip, so ParseName rejects
+		// it.
 		digest, _ := artifact.ParseDigest(strings.TrimPrefix(name, feedPrefix))
 		return []Place{{Role: Rules}, {Role: RulesSignature}, {Role: Feed, Digest: digest}}
 	case "sumdb":
@@ -144,7 +145,7 @@ func candidates(name string, databases []Database) (places []Place) {
 	return []Place{{Role: role, Module: req.Module, Kind: req.Kind}}
 }
 
-// inDatabase returns the places that may have the name sumdb/DB/REST.
+// inDatabase returns the possible parses of the file name sumdb/DB/REST.
 func inDatabase(db, rest string) []Place {
 	if version, ok := strings.CutPrefix(rest, "lookup/"); ok {
 		req, err := artifact.ParseRequest("/" + strings.Replace(version, "@", "/@v/", 1) + ".mod")

@@ -15,14 +15,14 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// Bundle is a bundle whose entries are located. Its files are verified when they are read. It is
-// safe for concurrent use.
+// Bundle is an open bundle, with an index of its files. Each file is verified when it is read. A
+// Bundle is safe for concurrent use.
 type Bundle struct {
 	Contents
 	Cut error // why the archive ends early, or nil
 
 	data      io.ReaderAt
-	digest    [sha256.Size]byte // of CONTENTS
+	digest    [sha256.Size]byte // the SHA-256 of CONTENTS
 	signature []byte
 	entries   Index // has each listed file; its offset is 0 if the archive lacks it
 	listEnd   int64 // the entries up to this position are the lines of CONTENTS
@@ -37,7 +37,8 @@ func begins(head []byte) bool {
 		bytes.HasPrefix(head[block:], []byte(magic))
 }
 
-// Read locates the entries of the archive in data, and notes them in an empty index.
+// Read scans the archive in data, and records the offset of each file in index, which must be
+// empty.
 func Read(ctx context.Context, data io.ReaderAt, size int64, index Index) (*Bundle, error) {
 	at := io.NewSectionReader(data, 0, size)
 	t, b := tar.NewReader(at), &Bundle{data: data, entries: index}
@@ -64,8 +65,8 @@ func Read(ctx context.Context, data io.ReaderAt, size int64, index Index) (*Bund
 	return nil, context.Cause(ctx)
 }
 
-// readContents reads the list of contents and its signature. It hashes the same bytes that it
-// parses, so the medium cannot change them in between.
+// readContents reads CONTENTS and its signature. It hashes and parses in a single pass, so the file
+// cannot be changed between the two.
 func (b *Bundle) readContents(t *tar.Reader) error {
 	sum := sha256.New()
 	err := readEntry(t, ContentsName, MaxContents, func() (err error) {
@@ -83,8 +84,8 @@ func (b *Bundle) readContents(t *tar.Reader) error {
 	})
 }
 
-// readEntry calls read for the next entry, which must have this name. If the entry is damaged, that
-// error replaces the one of read.
+// readEntry advances to the next tar entry, which must have the given name, and calls read. If the
+// entry is truncated or damaged, it reports that instead of the callback's error.
 func readEntry(t *tar.Reader, name string, limit int64, read func() error) error {
 	h, err := t.Next()
 	if err == nil && (h.Name != name || h.Typeflag != tar.TypeReg || h.Size > limit) {
@@ -94,7 +95,9 @@ func readEntry(t *tar.Reader, name string, limit int64, read func() error) error
 	var errRead error
 	if err == nil {
 		errRead = read()
-		_, err = io.Copy(io.Discard, t) // t repeats its first error
+		// Drain the entry. This also reveals an I/O error that the callback ran into, because a
+		// tar.Reader keeps returning its first error.
+		_, err = io.Copy(io.Discard, t)
 	}
 	if err != nil {
 		return fmt.Errorf("it is cut short or damaged in %s (%v); copy it again", name, err)
@@ -129,23 +132,24 @@ func (b *Bundle) Verify(key note.Verifier) error {
 	return err
 }
 
-// Lists reports whether the list of contents has a file.
+// Lists reports whether CONTENTS lists the file p.
 func (b *Bundle) Lists(p Place) bool {
 	_, listed := b.entries.Find(p.Name())
 	return listed
 }
 
-// Has reports whether the archive has a file.
+// Has reports whether the file p is actually present in the archive.
 func (b *Bundle) Has(p Place) bool {
 	e, _ := b.entries.Find(p.Name())
 	return e.Offset != 0
 }
 
-// Err returns a fault of the index. Files may then seem to be unlisted, and none can be opened.
+// Err returns the first I/O error of the index. After such an error, files may appear to be
+// unlisted, and none can be opened.
 func (b *Bundle) Err() error { return b.entries.Err() }
 
-// Open returns the bytes of a file. Errors match [ErrMissing] or [ErrAltered], or are those of the
-// medium.
+// Open returns a reader that verifies the file p as it is read. Apart from I/O errors, it fails
+// with [ErrMissing] or [ErrAltered].
 func (b *Bundle) Open(p Place) (_ io.Reader, size int64, _ error) {
 	e, _ := b.entries.Find(p.Name())
 	if err := b.Err(); err != nil {
@@ -157,7 +161,7 @@ func (b *Bundle) Open(p Place) (_ io.Reader, size int64, _ error) {
 	return e.verify(io.NewSectionReader(b.data, e.Offset, e.Size)), e.Size, nil
 }
 
-// ReadFile is Open for a small file. Its errors name the file.
+// ReadFile reads and verifies a small file. Its errors include the file name.
 func (b *Bundle) ReadFile(p Place) (data []byte, err error) {
 	r, _, err := b.Open(p)
 	if err == nil {
@@ -169,10 +173,11 @@ func (b *Bundle) ReadFile(p Place) (data []byte, err error) {
 	return data, nil
 }
 
-// Places yields the place of each listed file, in the order of the list.
+// Places yields the parsed name of each file in CONTENTS, in order.
 func (b *Bundle) Places(yield func(Place) bool) {
 	for f := range b.entries.Entries(0, b.listEnd) {
-		if p, err := ParseName(f.Name, b.Databases); err == nil && !yield(p) { // parseContents has checked it
+		// ParseName cannot fail here, because parseContents has validated every name.
+		if p, err := ParseName(f.Name, b.Databases); err == nil && !yield(p) {
 			return
 		}
 	}

@@ -13,16 +13,16 @@ import (
 )
 
 const (
-	buckets   = 1 << 18 // with a million rows, a chain has about 4
+	buckets   = 1 << 18 // about 4 rows per hash bucket at a million rows
 	rowHeader = 32
-	maxTail   = 256 << 10 // bytes; a smaller table needs no file
+	maxTail   = 256 << 10 // size of the write buffer; a smaller table needs no file
 )
 
-// link is the place of a row in the log. The zero link ends a chain.
+// link locates a row in the table's file. The zero value marks the end of a hash chain.
 type link struct{ offset, size int64 }
 
-// Table is a map in a temporary file. A command keeps its facts about each version there, so that
-// its memory does not grow with a bundle. Concurrent calls may read it while no call changes it.
+// Table is a hash map backed by a temporary file. Commands keep per-version data in it, so that
+// their memory use does not grow with the bundle. Concurrent reads are safe if there is no writer.
 //
 // The file is a log of rows. Rows whose keys share a hash bucket form a chain, from the newest to
 // the oldest. Only the start of each chain and the end of the log are in memory. A row is:
@@ -30,8 +30,8 @@ type link struct{ offset, size int64 }
 //	offset and size of the next row in the chain, size of the key, size of the value   4 x uint64
 //	key, value
 //
-// After a fault of the disk, rows seem to be missing. The caller must check [Table.Err] before it
-// acts on the results.
+// After a disk error, rows appear to be missing. The caller must check [Table.Err] before it acts
+// on the results.
 type Table struct {
 	dir    string
 	seed   maphash.Seed
@@ -39,7 +39,7 @@ type Table struct {
 
 	file    *os.File // nil until the tail is full
 	written int64
-	tail    []byte // the log after the written bytes
+	tail    []byte // rows that have not been written to the file yet
 	err     atomic.Pointer[error]
 }
 
@@ -55,7 +55,7 @@ func (t *Table) Close() {
 	}
 }
 
-// Err returns the first fault of the disk.
+// Err returns the first disk error, or nil.
 func (t *Table) Err() error {
 	if err := t.err.Load(); err != nil {
 		return fmt.Errorf("%v; if the disk is full, name another directory with --temp-dir", *err)
@@ -67,7 +67,7 @@ func (t *Table) fail(err error) { t.err.CompareAndSwap(nil, &err) }
 
 func (t *Table) chain(key string) *link { return &t.chains[maphash.String(t.seed, key)%buckets] }
 
-// Put appends a row. For Get, it replaces earlier rows with that key.
+// Put appends a row. Get then returns this value instead of any earlier one for the key.
 func (t *Table) Put(key string, value []byte) {
 	if t.err.Load() != nil {
 		return
@@ -126,7 +126,7 @@ func (t *Table) Forget() { clear(t.chains) }
 // End returns the position after the last row.
 func (t *Table) End() int64 { return t.written + int64(len(t.tail)) }
 
-// Range yields the rows between two positions in the order of Put, also the replaced ones.
+// Range yields the rows between two positions in insertion order, including replaced rows.
 func (t *Table) Range(from, to int64) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		in := bufio.NewReader(io.NewSectionReader(t, from, to-from))
@@ -143,7 +143,7 @@ func (t *Table) Range(from, to int64) iter.Seq2[string, []byte] {
 	}
 }
 
-// ReadAt reads the log.
+// ReadAt implements [io.ReaderAt] over all rows, whether they are in the file or still buffered.
 func (t *Table) ReadAt(p []byte, offset int64) (n int, err error) {
 	if offset < t.written {
 		n, err = t.file.ReadAt(p[:min(int64(len(p)), t.written-offset)], offset)

@@ -76,7 +76,8 @@ func (c *counter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Cost returns how many bytes f adds to a bundle at most, and to its CONTENTS.
+// Cost returns upper bounds for the number of bytes that f adds to the whole bundle and to
+// CONTENTS.
 func (f File) Cost() (total, listed int64) {
 	blocks := func(size int64) int64 { return (size + block - 1) / block * block }
 	name := int64(len(f.Name))
@@ -91,7 +92,8 @@ func (f File) Cost() (total, listed int64) {
 // ErrAltered means that a file does not have the listed SHA-256.
 var ErrAltered = errors.New("its SHA-256 is not the one in " + ContentsName)
 
-// verify returns the next f.Size bytes of r. If they are not those of f, the last read fails.
+// verify returns a reader for the next f.Size bytes of r. Its last Read fails with [ErrAltered] if
+// they do not match f.Digest.
 func (f File) verify(r io.Reader) io.Reader { return &verifier{r, sha256.New(), f.Digest, f.Size} }
 
 type verifier struct {

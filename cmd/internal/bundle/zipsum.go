@@ -7,8 +7,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// The record of a private version needs the hash of its zip. If a bundle has only the go.mod, the
-// info has that hash. A file of its own would make earlier releases refuse the whole bundle.
+// To import a private version, a mirror needs the hash of its zip. If the bundle omits the zip, the
+// hash travels as an extra field of the .info file. It cannot be a separate file, because earlier
+// releases reject a bundle that contains an unknown file name.
 //
 //	{"Version":"v1.0.0","Time":"2030-01-31T18:00:00Z","Sum":"h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="}
 
@@ -18,9 +19,10 @@ func InfoWithSum(info artifact.RevInfo, zipSum string) []byte {
 	return fmt.Appendf(b[:len(b)-1], `,"Sum":%q}`, zipSum)
 }
 
-// SumIn returns the hash in a result of InfoWithSum, or "".
+// SumIn returns the hash that [InfoWithSum] added to an info, or "".
 func SumIn(info []byte) string {
 	var fields struct{ Sum string }
-	_ = json.Unmarshal(info, &fields) // the import then reports the missing zip
+	// A malformed info yields no hash, which the import reports as a missing zip.
+	_ = json.Unmarshal(info, &fields)
 	return fields.Sum
 }

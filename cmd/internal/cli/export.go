@@ -120,7 +120,9 @@ func (c *exportRun) readSince() error {
 	}
 
 	c.Since = last.ID
-	for _, db := range last.Databases { // a mirror that was restored may have forgotten this export
+	// Take the tree sizes from the file, because a mirror that was restored from a backup may have
+	// no record of that export.
+	for _, db := range last.Databases {
 		c.InnerTrees = append(c.InnerTrees, db.Size)
 	}
 	return nil

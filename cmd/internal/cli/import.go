@@ -206,7 +206,8 @@ func (c *importRun) openWithWork(ctx context.Context, from, work string, ids bac
 
 func (c *importRun) isPrivate(ctx context.Context, mv module.Version) (bool, error) {
 	s, err := c.Target.State(ctx, mv)
-	if importer.IsRefused(err) { // the import reports it
+	if importer.IsRefused(err) {
+		// Ignore the refusal here. It is reported when the version is imported.
 		return false, nil
 	}
 	return s.Private, err

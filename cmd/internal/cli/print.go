@@ -57,7 +57,7 @@ func outputFlag(cmd *cobra.Command) *output {
 	return o
 }
 
-// Write writes text for people.
+// Write writes human-readable text to standard output, or to standard error with --json.
 func (o *output) Write(p []byte) (int, error) {
 	if o.asJSON {
 		return o.cmd.ErrOrStderr().Write(p)
@@ -71,11 +71,12 @@ func printResult[T any](o *output, v T, text func(io.Writer, T) error) error {
 		return printJSON(o.cmd.OutOrStdout(), v)
 	}
 
-	w := bufio.NewWriter(o.cmd.OutOrStdout()) // a table writes each cell separately
+	// Buffer the output, because a tabwriter issues a separate write for each cell.
+	w := bufio.NewWriter(o.cmd.OutOrStdout())
 	return cmp.Or(text(w, v), w.Flush())
 }
 
-// result is [printResult] with a formatted text.
+// result is like [printResult], but builds the text from a format string.
 func (o *output) result(v any, format string, args ...any) error {
 	return printResult(o, v, func(w io.Writer, _ any) error {
 		_, err := fmt.Fprintf(w, format, args...)
@@ -86,7 +87,7 @@ func (o *output) result(v any, format string, args ...any) error {
 // printer is a result that can write itself as text.
 type printer interface{ Print(io.Writer) error }
 
-// report is [printResult] for a result that can write itself.
+// report is like [printResult], but uses the result's Print method.
 func (o *output) report(r printer) error {
 	return printResult(o, r, func(w io.Writer, r printer) error { return r.Print(w) })
 }
@@ -118,7 +119,8 @@ func printWarnings(cmd *cobra.Command, warnings []string) {
 	}
 }
 
-// printNodeWarnings is [printWarnings] for texts from a node, which must not control the terminal.
+// printNodeWarnings is like [printWarnings], but sanitizes the text so that a node cannot send
+// escape sequences to the terminal.
 func printNodeWarnings(cmd *cobra.Command, warnings []string) {
 	for _, text := range warnings {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", artifact.PlainText(text))

@@ -45,7 +45,7 @@ func (r reply) err() error {
 	return artifact.ClassError(r.Class, r.Error)
 }
 
-// States is [Server.State] for a batch.
+// States is the batch form of [Server.State].
 func (s *Server) States(r api.Request) (any, error) {
 	var replies []reply
 	err := readBatch(r.Request, func(q url.Values, _ *bytes.Buffer) error {
@@ -58,7 +58,7 @@ func (s *Server) States(r api.Request) (any, error) {
 	return replies, err
 }
 
-// ImportBatch is [Server.Import] for a batch.
+// ImportBatch is the batch form of [Server.Import].
 func (s *Server) ImportBatch(r api.Request) (any, error) {
 	// Do not wait for a slot: an unread body would hold up the other requests of its connection.
 	if !s.batches.TryAcquire() {
@@ -84,7 +84,7 @@ func (s *Server) ImportBatch(r api.Request) (any, error) {
 		return nil, err
 	}
 
-	jobs, _ := strconv.Atoi(r.URL.Query().Get("jobs")) // 0 counts as 1
+	jobs, _ := strconv.Atoi(r.URL.Query().Get("jobs")) // a missing or invalid value means one job
 	replies := make([]reply, len(uploads))
 	for i, err := range s.mirror.ImportBatch(r.Context(), uploads, jobs) {
 		replies[i] = replyOf(err)

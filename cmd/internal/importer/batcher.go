@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/base/fairshare"
 )
 
-// maxSending is how many batches of a route are under way. The node checks one while it commits
-// the other.
+// maxSending is the number of batches in flight per route. With two, the node can verify one while
+// it commits the other.
 const maxSending = 2
 
 // batcher joins concurrent requests for one route. A request waits only while another batch is

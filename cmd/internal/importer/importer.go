@@ -121,8 +121,8 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	return r.report, err
 }
 
-// maxOpen returns how many versions may have begun and not ended. Most of them wait in a batch,
-// and hold no job meanwhile.
+// maxOpen returns how many versions may be in progress at once. This can exceed Jobs, because a
+// version releases its job slot while it waits in a batch.
 func (r *run) maxOpen() int {
 	if r.Jobs == 1 {
 		return 1

@@ -28,7 +28,8 @@ type Remote struct {
 	states, imports *batcher
 }
 
-// NewRemote returns a Remote. The node checks jobs versions of a batch at a time.
+// NewRemote returns a Remote. The jobs argument sets how many versions of a batch the node verifies
+// concurrently.
 func NewRemote(conn *client.Conn, jobs int) *Remote {
 	n := &Remote{conn: conn}
 	n.states = n.newBatcher(statesPath)
@@ -80,8 +81,8 @@ func (n *Remote) Import(ctx context.Context, o gate.Offer) error {
 	return n.ImportProven(ctx, o, "", nil)
 }
 
-// ImportProven is Import with the answer of a checksum database to the version's lookup. The zip
-// must be an [io.ReaderAt], so that it can be sent again.
+// ImportProven is like Import, but also sends the checksum database's lookup response for the
+// version. The zip must be an [io.ReaderAt], so that the upload can be retried.
 func (n *Remote) ImportProven(ctx context.Context, o gate.Offer, database string, lookup []byte) error {
 	q := queryOf(o.Module)
 	if database != "" {

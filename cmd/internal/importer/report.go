@@ -107,7 +107,7 @@ func owner(path string) string {
 	return elems[0]
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	var b strings.Builder
 	if len(r.Public) > 0 {

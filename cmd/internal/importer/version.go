@@ -44,7 +44,9 @@ func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome,
 
 	s, err := r.Target.State(ctx, v.Module)
 	switch {
-	case v.ZipSum != "" && (s.Private || IsRefused(err)): // a removed version keeps its go.mod
+	case v.ZipSum != "" && (s.Private || IsRefused(err)):
+		// The source has no zip. Try even if the version is refused, because the mirror still
+		// serves the go.mod of a removed version.
 		return r.importGoMod(ctx, v, s)
 	case err != nil:
 		return out, err
@@ -104,8 +106,8 @@ func (r *run) openPublic(ctx context.Context, v source.Version, f *files) error 
 	return r.Target.Prepare(ctx, v.Module)
 }
 
-// importPrivate reads even a stored version, because the mirror may have built other content from
-// git.
+// importPrivate imports a private version. It reads the source even if the version is already
+// stored, to detect that the mirror has built different content from git.
 func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (outcome, error) {
 	out := outcome{private: true, stored: s.Mod && s.Zip}
 	pins := r.Sums.Versions[v.Module]

@@ -32,7 +32,7 @@ type Server struct {
 	batches task.Semaphore // a slot for each batch in memory
 }
 
-// Prover returns the proven record in the answer of a checksum database to a lookup of mv.
+// Prover verifies a checksum database's lookup response for mv, and returns the record in it.
 type Prover func(ctx context.Context, database string, mv module.Version, lookup []byte) (artifact.Record, error)
 
 // MaxLookup bounds the answer to a lookup, in bytes.

@@ -18,9 +18,9 @@ import (
 // FromBucket names the bucket as the source of a blob. The gate checks it like a blob from a peer.
 const FromBucket = "the bucket"
 
-// Admit verifies and stores a blob from a peer. The blob is the file of kind k of man's version, and
-// ref is its size and digest. The peer spreads the blob before a publication, or this node pulls it.
-// Admit trusts neither man nor body. Each step establishes one fact:
+// Admit verifies and stores a blob that a peer has pushed to this node, or that this node is
+// pulling. The manifest man identifies the version, k the kind of file, and ref its size and
+// digest. Admit trusts neither the manifest nor the body. Each step establishes one fact:
 //
 //	record    man has the sums of its record, and a committed tree head includes the record.
 //	          If the catalog knows the version, its sums must match instead. The record of a new
@@ -41,7 +41,9 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		return err
 	}
 
-	waiting, cancel := g.WhileWriting(ctx) // admissions that hold a slot may hang in disk I/O
+	// The calls that hold the admission slots may be stuck in disk I/O, so stop waiting for a slot
+	// if the store stops accepting writes.
+	waiting, cancel := g.WhileWriting(ctx)
 	defer cancel()
 	leave, err := g.admits.Take(waiting)
 	if err != nil {
@@ -69,7 +71,8 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		}
 		return nil
 	case errors.Is(err, artifact.ErrDamaged):
-		g.config.Condemn(ctx, ref.Digest, err) // if that fails, Commit replaces the file
+		// Quarantine the damaged file. If that fails, the Commit below still overwrites it.
+		g.config.Condemn(ctx, ref.Digest, err)
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
@@ -92,7 +95,8 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	return nil
 }
 
-// Check is Admit for a node whose disk is full. It returns the bytes, and stores nothing.
+// Check is like [Gate.Admit], but returns the verified bytes instead of storing them. A node uses
+// it when its disk is full.
 func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader, source string) ([]byte, error) {
 	a := &admission{g: g, mv: man.Module, kind: k, ref: ref, source: source}
@@ -111,7 +115,7 @@ func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	return readDraft(d)
 }
 
-// WhileWriting returns a context that also ends when the store stops or pauses its writes.
+// WhileWriting returns a child of ctx that is canceled when the store stops or pauses writing.
 func (g *Gate) WhileWriting(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(g.config.Store.Writing(), func() { cancel(g.config.Store.Err()) })
@@ -130,7 +134,7 @@ type admission struct {
 	known  bool              // the catalog already has ref for this version
 }
 
-// blob returns a manifest that has the blob, and no other parts.
+// blob returns a manifest that refers only to the blob being admitted.
 func (a *admission) blob() artifact.Manifest {
 	man := withoutParts(a.sums)
 	if a.kind == artifact.Zip {
@@ -203,7 +207,8 @@ func (g *Gate) proven(ctx context.Context, man artifact.Manifest) error {
 	if g.config.Prover == nil {
 		return fmt.Errorf("this node cannot check records: %w", artifact.ErrUnavailable)
 	}
-	// Without this check, a node could vouch for any module itself.
+	// No public checksum database confirms a record in the cluster's own log. Accept one only for a
+	// private module, or a peer could make up the hashes of any public module.
 	if man.Record.IsOwn() && !g.isPrivate(man.Module.Path) {
 		return fmt.Errorf("no entry of this node's configuration says that the module is private; give all nodes the same entries: %w", artifact.ErrUnavailable)
 	}
@@ -213,7 +218,7 @@ func (g *Gate) proven(ctx context.Context, man artifact.Manifest) error {
 	return nil
 }
 
-// receiveTimed is receive with the time limits of a [TimedBody].
+// receiveTimed is like receive, but enforces the time limits of a [TimedBody].
 func (a *admission) receiveTimed(ctx context.Context, d *store.Draft, body io.Reader) error {
 	p := NewTimedBody(ctx, body, a.ref.Size)
 	defer p.Close()
@@ -239,7 +244,9 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 	} else {
 		_, err = checkMod(d, a.sums)
 	}
-	if a.known && artifact.IsRefusal(err) { // the committed digest is wrong, not the sender
+	if a.known && artifact.IsRefusal(err) {
+		// The bytes match the committed digest but not the record. So the sender is not at fault:
+		// the cluster has committed the wrong digest.
 		err = &forged{a.ref, err}
 		a.g.forgeries.add(a.blob(), a.kind, err)
 	}

@@ -20,8 +20,8 @@ type Batch struct {
 // NewBatch returns a Batch of blobs that source sends. The caller must call Commit.
 func (g *Gate) NewBatch(source string) *Batch { return &Batch{g: g, source: source} }
 
-// Add checks the blob of kind k of man, and keeps it for Commit. man must come from this node's
-// catalog.
+// Add verifies a blob against its manifest, and keeps it for Commit. The manifest is trusted, so it
+// must come from this node's catalog.
 func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind, body io.Reader) error {
 	a := &admission{g: b.g, mv: man.Module, kind: k, ref: man.Ref(k), source: b.source, sums: man, known: true}
 	d, err := b.g.config.Store.Create(a.ref.Size)
@@ -38,7 +38,8 @@ func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 	return nil
 }
 
-// Commit stores the blobs. It returns one error per added blob, which is nil if that is durable.
+// Commit stores the blobs. It returns one error for each added blob; nil means that the blob is
+// durable.
 func (b *Batch) Commit() []error {
 	errs := b.g.config.Store.CommitAll(b.drafts)
 	for i, err := range errs {

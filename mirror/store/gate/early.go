@@ -23,7 +23,7 @@ import (
 // and not its info, because some proxies refuse only zips.
 type earlyFetch struct {
 	kind   artifact.Kind
-	needed context.Context // the context of the lookup; ends when the upstream has failed
+	needed context.Context // for the record lookup; canceled if the upstream fails
 	begin  func()          // starts the fetch, once
 	cancel context.CancelFunc
 	slow   *time.Timer   // calls begin; nil if there is no probe
@@ -55,7 +55,8 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 		go func() {
 			defer close(e.done)
 			defer func() {
-				if p := recover(); p != nil { // the second fetch panics again, and reports it
+				if p := recover(); p != nil {
+					// Fall back to the regular fetch, which will hit the same panic and report it.
 					e.err = errNotEarly
 				}
 			}()
@@ -73,7 +74,9 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 	switch {
 	case k != artifact.Zip:
 		e.begin()
-	case g.config.Sums == nil: // a centre is not probed: it also answers the lookup, and would send the zip twice
+	case g.config.Sums == nil:
+		// Probe the upstream only if it is not a centre. A centre also answers the record lookup,
+		// and a probe would make it send the zip twice.
 		e.slow = time.AfterFunc(SlowRecord, e.begin)
 	}
 	return e
@@ -106,7 +109,8 @@ func (e *earlyFetch) failure() error {
 // both are silent, this node's upstream access is probably down, and another node can fetch.
 const graceTime = 10 * time.Second
 
-// refused waits for the upstream and returns its failure. It returns nil if late fires first.
+// refused waits for the upstream's response and returns its error, if any. If the timeout channel
+// late fires first, it returns nil.
 func (e *earlyFetch) refused(late <-chan time.Time) error {
 	e.begin()
 	select {
@@ -117,8 +121,9 @@ func (e *earlyFetch) refused(late <-chan time.Time) error {
 	}
 }
 
-// admit waits for the body and passes it to in.accept. If done is false, the caller must fetch
-// again. That includes a refusal: the second fetch raises the alarm and tries the next source.
+// admit waits for the body and passes it to [intake.accept]. If done is false, the caller must
+// fetch the artifact again. This also happens if the body fails verification, so that the second
+// fetch raises the alarm and tries the next source.
 func (e *earlyFetch) admit(ctx context.Context, in *intake) (done bool, err error) {
 	if e == nil || e.kind == artifact.Zip {
 		return false, nil
@@ -138,7 +143,7 @@ func (e *earlyFetch) admit(ctx context.Context, in *intake) (done bool, err erro
 	return !artifact.IsRefusal(err), err
 }
 
-// drop cancels a running fetch, and waits for its end.
+// drop cancels the fetch, if it is running, and waits for it to return.
 func (e *earlyFetch) drop() {
 	if e == nil {
 		return

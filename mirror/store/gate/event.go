@@ -50,8 +50,8 @@ func (e Event) attrs() (out []any) {
 
 // Reasons for a failed check. They are the label values of Reporter.Failures.
 const (
-	FailSum      = "checksum" // the bytes are not those of the record
-	FailContent  = "content"  // the bytes are not those of a module, or too large
+	FailSum      = "checksum" // the hash does not match the record
+	FailContent  = "content"  // the file is malformed or too large
 	FailRecord   = "record"   // the record is invalid, or lacks a sum
 	FailConflict = "conflict" // other bytes or sums were committed before
 	FailPeer     = "peer"     // a peer sent wrong bytes or a wrong manifest
@@ -67,7 +67,7 @@ type Reporter struct {
 	Failures *prometheus.CounterVec       // by reason
 }
 
-// maxReason bounds the texts of an event, in bytes.
+// maxReason is the maximum length in bytes of an event's Reason and Source.
 const maxReason = 420
 
 // Happened sends e to OnEvent. err is the reason, or nil. For a private module the reason is left

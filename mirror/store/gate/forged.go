@@ -78,8 +78,9 @@ func (fs *forgeries) add(man artifact.Manifest, k artifact.Kind, err error) bool
 	return true
 }
 
-// Genuine returns nil if the stored blob of kind k of man belongs to man's version. Otherwise it
-// raises the alarm, and the error satisfies IsForged. A damaged blob gives artifact.ErrDamaged.
+// Genuine returns nil if the stored blob of kind k really belongs to the manifest's version.
+// Otherwise it raises the alarm and returns an error that satisfies [IsForged]. If the blob is
+// damaged, it returns artifact.ErrDamaged.
 func (g *Gate) Genuine(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
 	if err := g.forgeries.of(man, k); err != nil {
 		return err
@@ -99,7 +100,7 @@ func (g *Gate) Genuine(ctx context.Context, man artifact.Manifest, k artifact.Ki
 	return err
 }
 
-// Open opens the blob of kind k of man, unless it is forged.
+// Open opens the manifest's blob of kind k. It fails if the blob is forged.
 func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind) (*os.File, error) {
 	if err := g.forgeries.of(man, k); err != nil {
 		return nil, err
@@ -117,7 +118,8 @@ func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind)
 	return nil, fmt.Errorf("%v changed between two reads: %w", man.Ref(k), artifact.ErrDamaged)
 }
 
-// IsKnownForgery reports whether this process has found the blob of kind k of man to be forged.
+// IsKnownForgery reports whether this process has already found the manifest's blob of kind k to be
+// forged.
 func (g *Gate) IsKnownForgery(man artifact.Manifest, k artifact.Kind) bool {
 	return g.forgeries.of(man, k) != nil
 }

@@ -100,10 +100,12 @@ type Config struct {
 	Private *private.List
 	// Sums is set if the upstream is a centre, which computes those checksums instead; see signed.go.
 	Sums Sums
-	// Replaces says that the caller handles [ErrOtherBytes], so such a zip raises no alarm.
+	// If Replaces is true, a zip that the upstream has repacked since its publication raises no
+	// alarm. The caller gets [ErrOtherBytes], and must handle it.
 	Replaces bool
 
-	// CheckSpace returns an artifact.ErrNoSpace if the disk has no space for need more bytes.
+	// CheckSpace returns artifact.ErrNoSpace if the given number of bytes would not fit on the
+	// disk.
 	CheckSpace func(need int64) error
 	// Reserve keeps a blob from being collected until release is called.
 	Reserve func(d artifact.Digest) (release func(), err error)

@@ -19,9 +19,10 @@ var (
 	ErrModDiffers  = errors.New("its go.mod differs from the one in its zip")
 )
 
-// CompareMod compares mod with the go.mod in a zip that has passed artifact.CheckZip. Line ends
-// may differ, because .gitattributes applies only to the zip. If the zip has no go.mod, the only
-// error is a truncated form of the module line that the go command generates.
+// CompareMod compares the .mod file mod with the go.mod in a zip that has passed artifact.CheckZip.
+// Line endings may differ, because .gitattributes applies only to the zip. For a zip without a
+// go.mod, the go command generates a one-line .mod file. In that case, CompareMod only checks that
+// mod is not a truncated copy of that line.
 func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error {
 	z, err := zip.NewReader(f, size)
 	if err != nil {
@@ -29,7 +30,8 @@ func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error 
 	}
 
 	name := mv.String() + "/go.mod"
-	z.File = slices.DeleteFunc(z.File, func(f *zip.File) bool { return f.Name != name }) // a directory may have that name
+	// Drop all other entries, because the zip may also contain a directory named go.mod.
+	z.File = slices.DeleteFunc(z.File, func(f *zip.File) bool { return f.Name != name })
 	inZip := len(z.File) > 0
 	whole := fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(mv.Path))
 	if inZip {

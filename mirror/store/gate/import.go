@@ -38,10 +38,12 @@ func (o Offer) body(k artifact.Kind) (io.Reader, int64) {
 // importSource names an import in logs and events.
 const importSource = "import"
 
-// ImportRecord is step 1 of an import. It returns the manifest have with its record, and without
-// parts. A new private version has no record. If the checksum database does not know a public
-// version, ImportRecord returns artifact.ErrUnrecorded without waiting, because imported versions
-// are not new.
+// ImportRecord is step 1 of an import. It returns a manifest that contains only the version's
+// record, which it looks up if necessary. A new private version has no record yet.
+//
+// If the checksum database does not know a public version, ImportRecord returns
+// artifact.ErrUnrecorded at once. Imported versions are not fresh releases, so waiting for the
+// database to catch up would not help.
 func (g *Gate) ImportRecord(ctx context.Context, have artifact.Manifest) (artifact.Manifest, error) {
 	if !have.Record.IsZero() || g.isPrivate(have.Module.Path) {
 		return withoutParts(have), nil
@@ -54,7 +56,7 @@ func (g *Gate) ImportRecord(ctx context.Context, have artifact.Manifest) (artifa
 	return man, err
 }
 
-// Import is [Gate.Stage] and [Gate.PublishStaged] for one version.
+// Import imports a single version by calling [Gate.Stage] and then [Gate.PublishStaged].
 func (g *Gate) Import(ctx context.Context, have artifact.Manifest, o Offer) error {
 	s, err := g.Stage(ctx, have, o)
 	if err != nil {
@@ -66,9 +68,9 @@ func (g *Gate) Import(ctx context.Context, have artifact.Manifest, o Offer) erro
 	return s.Err
 }
 
-// Stage checks those files of o that are missing from the manifest have, and puts their blobs into
-// the store. The caller must release the result. A failed check causes no alarm or quarantine: the
-// operator gets the error, and has the file.
+// Stage verifies the offered files that the current manifest lacks, and puts their blobs into the
+// store. The caller must release the result. A file that fails verification causes no alarm or
+// quarantine, because the operator sees the error and still has the original.
 func (g *Gate) Stage(ctx context.Context, have artifact.Manifest, o Offer) (*Staged, error) {
 	s := &Staged{start: time.Now()}
 	man, err := g.ImportRecord(ctx, have)
@@ -96,7 +98,7 @@ func (g *Gate) Stage(ctx context.Context, have artifact.Manifest, o Offer) (*Sta
 	return s, nil
 }
 
-// importError describes the failure of an imported file. Unlike err, its text blames no upstream.
+// importError rewords the error for an imported file, so that it does not blame an upstream.
 func importError(k artifact.Kind, err error) error {
 	if m, ok := errors.AsType[*mismatch](err); ok {
 		return fmt.Errorf("the %s has %s, and %s has %s: %w", m.line, m.got, m.by, m.want, artifact.ErrRefused)

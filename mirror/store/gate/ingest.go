@@ -16,20 +16,28 @@ import (
 	"modmirror/mirror/store"
 )
 
-// ErrOtherBytes means that a zip has the sum of its record, but not the published bytes; see
-// [Config.Replaces].
+// An ingest brings one artifact, such as the zip of example.com/m@v1.0.0, from an upstream into the
+// mirror. The comments refer to its six steps by number: (1) get the record, which holds the
+// expected go.sum hashes, (2) download to a temporary file, the draft, (3) check the draft against
+// the record, (4) store it, (5) spread it, that is, copy it to peers, and (6) publish the manifest.
+// The package comment explains what a crash leaves behind at each step.
+
+// ErrOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
+// was published. See [Config.Replaces].
 var ErrOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrRefused)
 
 // intake is the state of one artifact from an upstream or an import.
 type intake struct {
-	g     *Gate
-	kind  artifact.Kind
-	man   artifact.Manifest // the record and its sums, no parts
-	want  artifact.Ref      // the committed ref, if only the bytes are missing here
-	id    string            // identifies the request that asked first
-	pace  Pacer             // limits the download; nil: no limit
-	mute  bool              // raise no alarm: the artifact is imported, or fetched again after a refusal
-	local bool              // accept must not spread, because peers would raise an alarm about bad bytes
+	g    *Gate
+	kind artifact.Kind
+	man  artifact.Manifest // holds only the record and its sums
+	want artifact.Ref      // the expected ref if the artifact is already published, else zero
+	id   string            // identifies the request that asked first
+	pace Pacer             // limits the download; nil: no limit
+	mute bool              // raise no alarm: the artifact is imported, or fetched again after a refusal
+	// Setting local keeps accept from sending the unverified blob to peers, which would raise an
+	// alarm if it turned out to be bad.
+	local bool
 
 	staged bool // accept leaves the fsync of the directory to [Gate.PublishStaged]
 
@@ -44,12 +52,13 @@ type intake struct {
 	release func() // ends the blob's reservation; nil if there is none
 }
 
-// Ingest fetches, verifies and publishes the artifact of kind k. have is the current manifest of
-// the version, id identifies the request, and pace may be nil. Ingest returns the new manifest,
-// and the bytes if they are in memory. Its errors do not name the artifact.
+// Ingest fetches, verifies and publishes the artifact of kind k. It takes the version's current
+// manifest, a request ID, and an optional rate limit. It returns the new manifest, and the
+// artifact's contents if they are in memory. Its errors do not name the artifact.
 //
-// If have already names the artifact, the upstream must deliver the same bytes. A new private
-// version is fetched whole, whatever k is. Its manifest lacks the info if the source has none.
+// If the current manifest already lists the artifact, the upstream must deliver the same bytes. For
+// a new private version, all three artifacts are fetched regardless of k. Its manifest lacks the
+// info if the source has none.
 func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string,
 	pace Pacer) (artifact.Manifest, []byte, error) {
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {
@@ -90,13 +99,16 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 		return have, nil, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 	}
 
-	if in.want == in.ref { // only the bytes were missing
+	if in.want == in.ref {
+		// The artifact was already published, and this node only lacked its contents.
 		in.republish(ctx)
 		in.stored(start)
 		return have, in.small, nil
 	}
 
-	if have.Record.IsZero() && g.isPrivate(mv.Path) { // a public version must not take a private name
+	if have.Record.IsZero() && g.isPrivate(mv.Path) {
+		// The module was configured as private during the fetch. Do not publish public content
+		// under a path that is now private.
 		return have, nil, errEntryChanged
 	}
 	won, err := in.publish(ctx)
@@ -133,7 +145,8 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 
 	start := time.Now()
 	err = download(d, Paced(ctx, body, in.pace), size, in.kind)
-	if err == nil && in.kind == artifact.Zip && in.want.IsZero() { // before other nodes get a copy to check
+	if err == nil && in.kind == artifact.Zip && in.want.IsZero() {
+		// Reject a zip that needs too much memory to check before any peer receives a copy.
 		err = artifact.CheckZipMemory(d, d.Size())
 	}
 	if err != nil {
@@ -155,7 +168,8 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	in.g.reached("download")
 	start = in.g.stages.done(stageDownload, start)
 
-	if in.kind == artifact.Info || in.kind == artifact.Mod && !recorded { // their checks read the whole file
+	if in.kind == artifact.Info || in.kind == artifact.Mod && !recorded {
+		// These files are read into memory to be checked, so reserve that memory first.
 		if err := fairshare.Reserve(ctx, d.Size()); err != nil {
 			return err
 		}
@@ -176,13 +190,16 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	in.g.reached("check")
 	start = in.g.stages.done(stageCheck, start)
 
-	if !recorded && in.kind == artifact.Zip { // the zip's check has computed the record
+	if !recorded && in.kind == artifact.Zip {
+		// Peers need a record to verify their copy. A new private version has only just got one,
+		// from the check of its zip.
 		if err := in.spread(ctx, d); err != nil {
 			return err
 		}
 	}
 	ref := in.refOf(d)
-	if in.kind != artifact.Info && in.kind.IsBlob(ref.Size) { // an info is rewritten, and always inline
+	// An info is never stored as a blob: it is rewritten in canonical form and kept inline.
+	if in.kind != artifact.Info && in.kind.IsBlob(ref.Size) {
 		if err := in.reserve(ref.Digest); err != nil {
 			return err
 		}
@@ -231,7 +248,7 @@ func (in *intake) keep(d *store.Draft) error {
 
 // reserve keeps a blob from being collected until unreserve.
 func (in *intake) reserve(d artifact.Digest) (err error) {
-	in.unreserve() // the blob of an earlier source
+	in.unreserve() // an attempt with an earlier source may have left a reservation
 	in.release, err = in.g.config.Reserve(d)
 	return err
 }
@@ -275,7 +292,9 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 // checkZip is step 3 for a zip. The record of man must be proven.
 func (g *Gate) checkZip(ctx context.Context, d *store.Draft, man artifact.Manifest) error {
 	sums, err := g.sumZip(ctx, d, man.Module)
-	if artifact.IsRefusal(err) { // no h1 exists; the hashes come first to survive a truncated message
+	if artifact.IsRefusal(err) {
+		// An invalid zip has no h1 hash, so report its SHA-256. The hashes come before the cause in
+		// case the message gets truncated.
 		return fmt.Errorf("not a module zip: upstream sha256:%v (%d bytes), %s %s (zip): %w",
 			d.Ref().Digest, d.Size(), logName(man), man.ZipSum, err)
 	}
@@ -315,7 +334,8 @@ func checkMod(d *store.Draft, man artifact.Manifest) ([]byte, error) {
 	return readDraft(d)
 }
 
-// checkInfo is step 3 for an info, of which only the version can be checked.
+// checkInfo is step 3 for an info. The record has no hash for an info, so only the version that it
+// names can be verified.
 func (in *intake) checkInfo(d *store.Draft) error {
 	b, err := readDraft(d)
 	if err == nil {

@@ -52,7 +52,9 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		}
 		return artifact.Manifest{}, err
 	}
-	if !g.isPrivate(mv.Path) { // the bytes may be from the public upstream, and no record confirms them
+	if !g.isPrivate(mv.Path) {
+		// The module stopped being private during the fetch. The files may therefore have come from
+		// the public upstream, and they were not verified against any record.
 		return artifact.Manifest{}, errEntryChanged
 	}
 
@@ -87,9 +89,10 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 	return won, noZip
 }
 
-// fetchPrivate fetches the three artifacts concurrently, and leaves the record in zip. An error of
-// the zip or go.mod ends all fetches. A missing info, or one that is graceTime later than the
-// others, is left for a later request. noZip says why the version cannot have a zip.
+// fetchPrivate fetches the three artifacts concurrently, and stores the computed record in zip.man.
+// If the zip or go.mod fails, all fetches are canceled. If the info is missing, or lags more than
+// graceTime behind the others, it is left for a later request. A non-nil noZip explains why the
+// version cannot have a zip.
 func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip, err error) {
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -117,7 +120,8 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 		if !artifact.IsAbsent(err) {
 			return err
 		}
-		select { // the go.mod decides whether the version exists
+		// The source has no zip. Report the version as absent only if it has no go.mod either.
+		select {
 		case <-summed:
 			return fmt.Errorf("its source has the go.mod of this version, and no zip; the record needs both, so put the zip back there: %v: %w",
 				err, artifact.ErrUnavailable)
@@ -147,8 +151,8 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 	return noZip, err
 }
 
-// fetch gets the artifact from its source (steps 2 to 4). The context fetching limits only the
-// request. The copies to peers go on until ctx ends.
+// fetch gets the artifact from its source (steps 2 to 4). The second context covers only the
+// request to the source. Copying to peers continues until ctx is canceled.
 func (in *intake) fetch(ctx, fetching context.Context) (err error) {
 	defer task.Recover(&err) // a bug must not end the process
 
@@ -160,7 +164,8 @@ func (in *intake) fetch(ctx, fetching context.Context) (err error) {
 	return err
 }
 
-// recordZip is step 3 for a zip without a record. It then computes the record, as step 1.
+// recordZip validates the zip of a new private version (step 3), and computes the version's record
+// from it, which takes the place of step 1.
 func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 	mv := in.man.Module
 	sums, err := in.g.sumZip(ctx, d, mv)
@@ -175,7 +180,9 @@ func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 	if err != nil {
 		return err
 	}
-	if len(in.with) > 0 { // an import compares the go.mod itself, and a go.sum can overrule that
+	// For an import, in.with is empty and this check is skipped. The importer compares the two
+	// go.mod files itself, and accepts a mismatch if the operator's go.sum confirms the file.
+	if len(in.with) > 0 {
 		if err := in.checkWholeMod(ctx, d, in.with[0].small); err != nil {
 			return err
 		}
@@ -188,8 +195,8 @@ func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 	return nil
 }
 
-// checkWholeMod refuses a go.mod that is a truncated form of the one in the zip d. Other
-// differences pass, as in the go command: "ident" in .gitattributes causes one.
+// checkWholeMod rejects a go.mod that is a truncated copy of the one in the zip d. Like the go
+// command, it allows other differences, which "ident" in .gitattributes can cause.
 func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte) error {
 	done, err := in.g.config.Checks.Take(ctx)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 // Verified is an artifact that is checked and stored (steps 1 to 4), but not committed.
 type Verified struct {
 	Kind     artifact.Kind
-	Manifest artifact.Manifest // the record and its sums, no parts
+	Manifest artifact.Manifest // holds only the record and its sums
 	Ref      artifact.Ref
 	Small    []byte // the bytes; nil for a blob, which is in the store
 }
@@ -71,7 +71,8 @@ func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 	return in.commit(ctx, p, start)
 }
 
-// publication is the end of step 5. It waits for the acks of all parts.
+// publication completes step 5. It waits until peers have acknowledged all blobs, and returns the
+// publication to commit.
 func (in *intake) publication(ctx context.Context) (artifact.Publication, error) {
 	p := artifact.Publication{Manifest: in.man}
 	for _, part := range append([]*intake{in}, in.with...) {
@@ -87,12 +88,15 @@ func (in *intake) publication(ctx context.Context) (artifact.Publication, error)
 	return p, nil
 }
 
-// withoutAcks returns the result of an ingest whose copies to peers have failed with err.
+// withoutAcks handles a failure to copy a blob to peers. The ingest still succeeds if another node
+// has published the same artifact in the meantime.
 func (in *intake) withoutAcks(ctx context.Context, err error) (artifact.Manifest, error) {
 	if won, ok := in.publishedByPeer(ctx); ok {
 		return won, nil
 	}
-	if in.man.Record.IsOwn() && errors.Is(err, artifact.ErrConflict) { // peers applied the winning commit first
+	if in.man.Record.IsOwn() && errors.Is(err, artifact.ErrConflict) {
+		// Another node committed different hashes for this private version, and the peers had
+		// already applied that commit.
 		in.conflict(err)
 	}
 	return artifact.Manifest{}, err

@@ -28,7 +28,7 @@ import (
 // The backoff between lookups of a version that the database does not know yet.
 const firstRetry, lastRetry = 3 * time.Second, 20 * time.Second
 
-// getRecord is step 1. It returns a manifest that has the record of mv and no parts.
+// getRecord is step 1. It returns a manifest that contains the record of mv, but no artifacts.
 func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.Manifest, ahead *earlyFetch,
 	id string) (artifact.Manifest, error) {
 	start := time.Now()
@@ -83,8 +83,8 @@ func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man ar
 	return artifact.Manifest{}, err
 }
 
-// awaitRecord polls the database for up to Config.RecordWait. Meanwhile it leaves its fetch slot
-// to other requests.
+// awaitRecord polls the checksum database for up to Config.RecordWait. While it waits, it releases
+// its fetch slot so that other requests can run.
 func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (man artifact.Manifest, err error) {
 	leave, ok := g.config.Lagging.Try(ctx)
 	if !ok {

@@ -14,9 +14,9 @@ import (
 // this site has signed them. The error matches [io/fs.ErrNotExist] if there is no such version.
 type Sums func(ctx context.Context, mv module.Version) (zip, mod string, info []byte, err error)
 
-// ingestSigned is Ingest for a private version without a record, at a site that obeys a centre.
-// Each artifact is fetched and checked on its own, like a public one. So the centre's refusal of a
-// zip does not hide its go.mod.
+// ingestSigned ingests a new private version at a site whose upstream is a centre, using the hashes
+// that the centre has signed. Each artifact is fetched and checked separately, as for a public
+// version, so the go.mod is available even if the centre refuses the zip.
 //
 // The info is published first, because it names the repository that decides who may read the version.
 func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind, id string,

@@ -10,7 +10,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// copies is a transfer of a blob to peers. It has its own open file, because Commit closes the draft's.
+// copies is a running transfer of a blob to peers. It uses its own file handle, because committing
+// the draft closes the draft's handle.
 type copies struct {
 	spreading artifact.Spreading
 	body      *os.File
@@ -19,7 +20,7 @@ type copies struct {
 // spread starts copying d to peers, while it is checked and stored here. It skips committed blobs,
 // which a majority already has, and inline artifacts, which travel in the Raft log.
 func (in *intake) spread(ctx context.Context, d *store.Draft) error {
-	in.endSpread() // the copies from an earlier source
+	in.endSpread() // an attempt with an earlier source may still be copying
 	blob := in.kind == artifact.Zip || in.kind == artifact.Mod && d.Size() > artifact.MaxInline
 	if in.g.config.Spreader == nil || !blob || !in.want.IsZero() || in.local {
 		return nil
@@ -72,7 +73,9 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 	defer cancel()
 	acks, err := c.spreading.Wait(waiting)
 	switch {
-	case err == nil || errors.Is(err, artifact.ErrStale): // stale: other bytes won, and Publish returns them
+	case err == nil || errors.Is(err, artifact.ErrStale):
+		// ErrStale means that a different copy was published first. That is not a failure, because
+		// Publish will return the manifest of that copy.
 		return acks, nil
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)

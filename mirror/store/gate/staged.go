@@ -11,7 +11,7 @@ import (
 )
 
 // Staged is an imported version that has passed its checks. Its blobs are in the store, but their
-// names may not be durable yet.
+// directories may not have been fsynced yet.
 type Staged struct {
 	Err error // set by [Gate.PublishStaged]; nil if the version is committed
 
@@ -20,11 +20,11 @@ type Staged struct {
 	acked *artifact.Publication // nil if there is nothing to commit
 }
 
-// Limits of one call of PublishStaged, in versions at a time.
+// The number of versions that one call of PublishStaged processes concurrently in each step.
 const (
-	maxSyncs   = 32  // the file system covers them with one journal commit
-	maxSpreads = 16  // leaves most admissions of a peer to the fetches of clients
-	maxCommits = 128 // about one entry of the Raft log
+	maxSyncs   = 32  // concurrent fsyncs share one commit of the file system's journal
+	maxSpreads = 16  // low, so that peers can still accept the blobs that clients wait for
+	maxCommits = 128 // roughly as many as fit in one Raft log entry
 )
 
 // PublishStaged makes the blobs durable, copies them to peers, and commits the versions. All versions
@@ -38,8 +38,8 @@ func (g *Gate) PublishStaged(ctx context.Context, all []*Staged) {
 	eachStaged(ctx, all, maxCommits, func(s *Staged, ctx context.Context) error { return s.commit(ctx, start) })
 }
 
-// eachStaged runs a step for the versions that have not failed. If one finds no quorum, the others
-// get its error, because each would wait as long.
+// eachStaged runs a step for each version that has not failed yet. If one version fails for lack of
+// a quorum, the rest fail at once with the same error instead of each waiting in vain.
 func eachStaged(ctx context.Context, all []*Staged, limit int, step func(*Staged, context.Context) error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -120,11 +120,12 @@ func (s *Staged) commit(ctx context.Context, start time.Time) error {
 	return err
 }
 
-// Release lets the collector take the blobs, unless they are published.
+// Release allows the blobs to be garbage collected, unless they have been published.
 func (s *Staged) Release() {
 	for _, in := range s.parts {
 		in.unreserve()
-		// The store needs memory to remember a blob as verified, and no client waits for this one.
+		// Let the store forget that the blob is verified. Remembering that costs memory, and no
+		// client is about to download an imported blob.
 		in.g.config.Store.Doubt(in.ref.Digest)
 	}
 }

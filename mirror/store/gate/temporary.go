@@ -22,7 +22,7 @@ func (t Temporary) Close() error {
 	return nil
 }
 
-// Temporary reads the bytes of ref from body, and checks them as [CheckDigest] does.
+// Temporary copies body to a temporary file, and verifies it against ref as [CheckDigest] does.
 func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) (Temporary, error) {
 	if err := g.config.CheckSpace(ref.Size); err != nil {
 		return Temporary{}, err
@@ -39,8 +39,8 @@ func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) 
 	return Temporary{io.NewSectionReader(d, 0, ref.Size), d}, nil
 }
 
-// CheckDigest reads body with the limits of a [TimedBody], and returns nil if it has the bytes of
-// ref. For other bytes, the error matches [artifact.ErrRefused].
+// CheckDigest reads body within the time limits of a [TimedBody], and verifies it against ref. If
+// the digest differs, the error matches [artifact.ErrRefused].
 func CheckDigest(ctx context.Context, ref artifact.Ref, body io.Reader) error {
 	return copyChecked(ctx, io.Discard, body, ref)
 }

@@ -105,5 +105,5 @@ func (p *TimedBody) next() {
 	}
 }
 
-// Close ends the reading in the background, as soon as a Read of the body returns.
+// Close stops the background goroutine, which exits once its current Read returns.
 func (p *TimedBody) Close() { close(p.stop) }

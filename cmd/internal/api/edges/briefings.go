@@ -46,7 +46,7 @@ func (s *Server) briefings(r request) (any, error) {
 	if _, _, err := s.awaitMark(r.Context(), q.Mark); err != nil {
 		return nil, err
 	}
-	s.noteChanges(r.Context()) // the edge may just have fetched a version
+	s.noteChanges(r.Context()) // update the journal first: the edge may just have fetched a version
 
 	a, deadline := edge.Briefings{Modules: map[string]edge.Briefing{}}, time.Now().Add(lookUpTime)
 	var mu sync.Mutex
@@ -107,7 +107,7 @@ func (s *Server) briefing(r request, path string, deadline time.Time) (b edge.Br
 	return b, err
 }
 
-// tail is the position up to which the journal has the changes of the catalog.
+// tail tracks how much of the catalog's change log has been copied to the journal.
 type tail struct {
 	mu      sync.Mutex // guards all fields
 	started bool

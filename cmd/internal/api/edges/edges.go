@@ -97,7 +97,7 @@ func New(c Config) *Server {
 	return s
 }
 
-// request is a question of an edge whose token is valid.
+// request is an authenticated request from an edge.
 type request struct {
 	*http.Request
 	edge     *auth.Reader
@@ -118,7 +118,7 @@ func (r request) binding() string {
 	return edge.Binding(r.edge.Hash, r.URL.Path, r.Header.Get(edge.NonceHeader), r.question)
 }
 
-// Bounds of questions, in bytes.
+// Size limits for request bodies, in bytes.
 const (
 	maxSmall       = 4 << 10
 	maxCredentials = 256 << 10
@@ -148,7 +148,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve has sent nothing if it returns an error.
+// serve handles a request. If it returns an error, it has not written a response.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	reader, err := s.config.Access.Reader(r)
 	switch {
@@ -183,7 +183,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		return artifact.BadRequest("the question of the edge is cut short, or longer than %d bytes", limit)
 	}
 	deadlines := http.NewResponseController(w)
-	_ = deadlines.SetReadDeadline(time.Time{}) // or it would cancel the request's context
+	// The body is read. Clear the deadline, whose expiry would cancel the request's context.
+	_ = deadlines.SetReadDeadline(time.Time{})
 
 	if r.URL.Path == edge.FeedPath {
 		return s.sendFeed(w, q)

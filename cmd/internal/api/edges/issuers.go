@@ -9,9 +9,9 @@ import (
 	"modmirror/mirror/remote/edge"
 )
 
-// issuersFor returns the issuers as an edge with the patterns read may know them. A rule that gives
-// no right at that edge is left out, because its claims may name a private repository. It stays if
-// public modules need a login too.
+// issuersFor returns the OIDC issuers to share with an edge whose token has the given read
+// patterns. It omits rules that grant nothing at that edge, because their claims may name a private
+// repository. If even public modules require a login, all rules are kept.
 func issuersFor(all []oidc.Delegation, read []string, requireLogin bool) (issuers edge.Issuers) {
 	for _, d := range all {
 		var rules []oidc.Rule
@@ -35,9 +35,11 @@ func issuersFor(all []oidc.Delegation, read []string, requireLogin bool) (issuer
 	return issuers
 }
 
-// mayOverlap reports whether the pattern of a rule can match a module that one of read matches.
+// mayOverlap reports whether some module could match both a rule's pattern and one of the read
+// patterns.
 func mayOverlap(pattern string, read []string) bool {
-	if at := oidc.ClaimInPattern.FindStringIndex(pattern); at != nil { // a claim can have several elements
+	if at := oidc.ClaimInPattern.FindStringIndex(pattern); at != nil {
+		// A claim can expand to several path elements, so treat the whole rest as a wildcard.
 		pattern = pattern[:at[0]] + "*"
 	}
 

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	maxJournal = 20_000 // changes
+	maxJournal = 20_000 // maximum number of changes to remember
 	maxChanged = 2000   // paths in the answer to a poll
 )
 
@@ -90,7 +90,8 @@ func (j *Journal) after(t time.Time) (paths []string, ok bool) {
 
 func (j *Journal) covers(t time.Time) bool { return !j.since.IsZero() && t.After(j.since) }
 
-// isQuiet reports whether nothing at, above or below a path has changed since a time.
+// isQuiet reports whether the module, its parent paths and the modules nested in it are all known
+// to be unchanged since the given time.
 func (j *Journal) isQuiet(modulePath string, since time.Time) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -15,6 +15,11 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
+// An edge learns about changes by long polling: the node holds its request until the tokens or
+// rules change, or the wait expires. Successive polls may reach different nodes, so each carries a
+// mark, the number of the latest audit entry that the edge has seen. A node that is behind the mark
+// waits briefly to catch up, and fails the request rather than return older data.
+
 const (
 	maxWait    = 25 * time.Second       // balancers often cut a request after 30 seconds
 	watchEvery = 200 * time.Millisecond // how often Run looks for new tokens, new rules and a drain
@@ -29,8 +34,8 @@ type marks struct {
 
 	mu      sync.Mutex
 	last    edge.Mark     // guarded by mu
-	read    time.Time     // guarded by mu; when last was read
-	changes uint64        // guarded by mu; the number of token changes before last was read
+	read    time.Time     // guarded by mu; when the cached mark was loaded
+	changes uint64        // guarded by mu; the catalog's count of token changes at that time
 	news    chan struct{} // guarded by mu; closed when the open polls must look again
 }
 
@@ -67,7 +72,8 @@ type rulesState struct {
 }
 
 func (s *Server) rulesNow(ctx context.Context) rulesState {
-	all, _ := s.config.Centre.Rules(ctx, []string{private.All}) // the polls report an error
+	// The error is ignored here, because each poll reads the rules again and reports it.
+	all, _ := s.config.Centre.Rules(ctx, []string{private.All})
 	return rulesState{s.config.Replica.Catalog.TokenChanges(), all.Digest}
 }
 
@@ -98,7 +104,8 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 	return m.last, m.news, nil
 }
 
-// awaitMark is mark, but waits briefly until this node has caught up with an edge.
+// awaitMark is like [Server.mark], but waits briefly for this node to reach the mark that the edge
+// has seen.
 func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-chan struct{}, error) {
 	mark, woken, err := s.mark(ctx, markAge)
 	for limit := time.Now().Add(markWait); err == nil && mark.Before(seen); {
@@ -129,7 +136,8 @@ func (s *Server) poll(r request) (any, error) {
 
 	var have [sha256.Size]byte
 	if len(q.Rules) == 2*len(have) {
-		_, _ = hex.Decode(have[:], []byte(q.Rules)) // a malformed digest gets the rules
+		// A malformed digest matches no rules, so the edge simply receives the current ones.
+		_, _ = hex.Decode(have[:], []byte(q.Rules))
 	}
 	if err := s.awaitNews(r, q, have); err != nil {
 		return nil, err
@@ -140,7 +148,8 @@ func (s *Server) poll(r request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.config.Access.Reader(r.Request); err != nil { // the news may be the edge's revocation
+	// Authenticate again, because the edge's token may have been revoked during the wait.
+	if _, err := s.config.Access.Reader(r.Request); err != nil {
 		return nil, err
 	}
 	current, err := s.config.Centre.Rules(ctx, r.edge.Read)

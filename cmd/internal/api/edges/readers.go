@@ -16,8 +16,8 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-// readers answers [edge.Credentials]. A wrong credential does not count as a guess of the edge, so
-// one client cannot lock out the others.
+// readers verifies the client credentials that an edge forwards. Invalid ones do not count as
+// failed logins of the edge, so one client cannot lock out the others.
 func (s *Server) readers(r request) (any, error) {
 	var q edge.Credentials
 	if err := r.decode(&q); err != nil {
@@ -28,7 +28,8 @@ func (s *Server) readers(r request) (any, error) {
 	}
 
 	ctx := r.Context()
-	mark, _, err := s.awaitMark(ctx, q.Mark) // first, so that no answer is older than its mark
+	// Read the mark before the tokens, so that the results are at least as recent as the mark.
+	mark, _, err := s.awaitMark(ctx, q.Mark)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +104,7 @@ func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bo
 	return grant(reader), nil
 }
 
-// findToken is [catalog.Reader.TokenOf] for the hash of a secret.
+// findToken is like [catalog.Reader.TokenOf], but takes the secret's hash.
 func (s *Server) findToken(ctx context.Context, c edge.Credential) (catalog.Token, error) {
 	var want catalog.Token
 	hash, err := hex.DecodeString(c.Hash)

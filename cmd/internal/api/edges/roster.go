@@ -31,8 +31,8 @@ type sighting struct {
 	at   time.Time
 }
 
-// roster has the newest sightings that this node has made or heard of. It is only in memory,
-// because a running edge is back within seconds.
+// roster holds the latest poll of each edge instance, received by this node or a peer. It is not
+// persisted, because running edges poll again within seconds.
 type roster struct {
 	started   time.Time
 	gathering task.Semaphore // lock; guards gathered
@@ -81,7 +81,8 @@ func (r *roster) note(name string, report edge.Report, at time.Time) {
 	}
 }
 
-// of returns the sightings of a token. It forgets the old ones, except for the newest.
+// of returns the latest poll of each instance that uses the named token. It drops entries older
+// than forgetAfter, but always keeps the newest.
 func (r *roster) of(name string) (all []sighting) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,12 +127,15 @@ func (s *Server) gather(ctx context.Context) {
 		return
 	}
 
-	asked := time.Now() // ages count from here, so a sighting never looks newer than it is
+	// Peers report ages, not times. Subtract them from the time before the request, so that a poll
+	// never appears more recent than it was.
+	asked := time.Now()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gatherTime)
 	defer cancel()
 	for _, answer := range s.askPeers(ctx) {
 		var all []sighting
-		_ = json.Unmarshal(answer, &all) // the edges of that node then look silent
+		// If the response is unusable, the edges that poll that peer merely appear silent.
+		_ = json.Unmarshal(answer, &all)
 		for _, seen := range all {
 			if ledger.IsInstance(seen.Instance) {
 				r.note(seen.Name, seen.Report, asked.Add(-seen.Age))
@@ -156,7 +160,8 @@ func (s *Server) askPeers(ctx context.Context) [][]byte {
 		}
 		g.Go(func() {
 			q := peer.Request{Node: other.ID, Addr: other.Address, Method: http.MethodGet, Path: "/v1/edges"}
-			answers[i], _ = s.config.Link.Call(ctx, q, nil, maxSightings) // its edges move to other nodes
+			// Errors are ignored, because the edges of a failed node switch to other nodes.
+			answers[i], _ = s.config.Link.Call(ctx, q, nil, maxSightings)
 		})
 	}
 	g.Wait()

@@ -33,7 +33,8 @@ func (s *Server) sums(r request) (any, error) {
 	if mod.Uncommitted || man.Record.IsZero() {
 		return nil, fmt.Errorf("%s is not committed: %w", mv, artifact.ErrNoQuorum)
 	}
-	if man.Info.IsZero() { // the edge learns from the info which repository was read
+	if man.Info.IsZero() {
+		// Try to fetch the info, which tells the edge what repository the version came from.
 		if info, err := s.config.Mirror.Open(ctx, r.Request, mv, artifact.Info); err == nil {
 			info.Close()
 			man.Info = info.Manifest.Info
@@ -94,7 +95,8 @@ func (s *Server) receive(r request) (any, error) {
 		row.First = earlier(row.First.Add(skew), row.Last)
 		rows = append(rows, row)
 		if row.Refused == "" && now.Sub(row.Last) < maxUseAge {
-			// Invented versions must not fill the bounded list of requests.
+			// Track only stored zips, so that made-up versions cannot fill the bounded list of
+			// requests.
 			if man, err := s.config.Replica.Catalog.Manifest(r.Context(), mv); err == nil && !man.Zip.IsZero() {
 				s.config.Requested(mv)
 			}

@@ -23,6 +23,11 @@ import (
 	"modmirror/replicate/cluster"
 )
 
+// Before the export command writes a bundle, it needs the size and hash of every file. It sends the
+// node a [question] that lists the versions and version lists to export, each as a [want]. The node
+// fetches any missing files, and returns one [answer] for each. An answer contains the record,
+// go.mod and info, but only the size and digest of the zip, which is streamed later.
+
 // question asks a node to describe versions.
 type question struct {
 	Wants   []want   `json:"wants"`
@@ -40,13 +45,16 @@ type want struct {
 	NoZip  bool           `json:"noZip,omitzero"` // leave out the zip even of a private version
 }
 
-// answer describes the want with the same index. It has the small files, as far as the guard allows.
+// answer is the node's response to question.Wants[Index]. It contains the small files that the
+// guard allows.
 type answer struct {
 	Index    int    `json:"index"`
 	Status   int    `json:"status,omitzero"` // the HTTP status that a client gets for the first missing file
 	Reason   string `json:"reason,omitzero"`
 	FaultAge string `json:"faultAge,omitzero"` // the value of retry.AgeHeader for that request
-	Private  bool   `json:"private,omitzero"`  // the other fields are empty unless a pattern matches
+	// Private is true for a private module. The other fields are then filled in only if the module
+	// matches a pattern in question.Private.
+	Private bool `json:"private,omitzero"`
 
 	Database string       `json:"database,omitzero"`
 	ID       int64        `json:"id,omitzero"`
@@ -65,7 +73,7 @@ func (a *answer) setError(err error) {
 	a.Status, a.Reason, a.FaultAge = mirror.StatusOf(err), mirror.Reason(err), h.Get(retry.AgeHeader)
 }
 
-// Describe answers the question in the body with a line of JSON for each want, in any order.
+// Describe reads a [question], and streams one line of JSON for each requested item, in any order.
 func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
 	var q question
 	if err := cluster.ReadJSON(r, 4<<20, &q); err != nil {
@@ -130,14 +138,16 @@ func (s *Server) describeVersion(ctx context.Context, w want, a *answer) error {
 	if !a.Private {
 		a.Database, a.ID, a.Record = man.Record.Database, man.Record.ID, man.Record.Text
 	}
-	a.Mod = mod // builds need the go.mod of a refused version, too
+	// Include the go.mod even if the zip is refused below, because builds may still need it.
+	a.Mod = mod
 	a.ModSum, a.ZipSum = man.ModSum, man.ZipSum
 
 	if w.Zip || a.Private && !w.NoZip {
 		a.Zip, err = s.zipOf(ctx, w.Module)
 	}
 	if a.Private && a.Zip.IsZero() {
-		if !w.Zip && !artifact.IsFailure(err) { // no build needs the zip
+		if !w.Zip && !artifact.IsFailure(err) {
+			// The zip was not requested, so it is not an error that it is refused or absent.
 			err = nil
 		}
 		return cmp.Or(s.describeGoMod(ctx, man, a), err)
@@ -188,7 +198,8 @@ func (s *Server) describeList(ctx context.Context, w want, a *answer) (err error
 	return err
 }
 
-// readVersions returns a whole list or @latest. In an outage, that is the last one in the catalog.
+// readVersions returns a module's complete version list, or its @latest response. If the upstream
+// is down, it falls back to the copy in the catalog.
 func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]byte, error) {
 	req := artifact.Request{Op: op, Module: w.Module, Tagged: true, CachedOnly: !w.Fresh}
 	c, err := s.Mirror.Get(ctx, auth.OperatorRequest(ctx), req)
@@ -223,8 +234,8 @@ func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error
 	return io.ReadAll(c)
 }
 
-// open returns a committed go.mod or zip that the guard allows. It asks for a stored one first,
-// because other requests start the look-ahead.
+// open returns a committed go.mod or zip that the guard allows. It tries a cache-only request
+// first, because a regular request would also trigger prefetching.
 func (s *Server) open(ctx context.Context, mv module.Version, k artifact.Kind) (*mirror.Content, error) {
 	operator := auth.OperatorRequest(ctx)
 	c, err := s.Mirror.Get(ctx, operator, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true})

@@ -50,7 +50,7 @@ type Config struct {
 	Private   []string      // patterns of the private modules to include
 	Rules     bool          // adds the rules, and their advisories
 
-	InnerTrees []int64            // sizes of further trees that the bundle must connect to
+	InnerTrees []int64            // extra tree sizes to include consistency proofs for
 	Split      int64              // the largest size of a part, in bytes; 0: no limit
 	Recipients *backup.Recipients // nil: no encryption
 	TempDir    string
@@ -86,7 +86,7 @@ func (r *Report) count(v version) {
 	}
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	var b strings.Builder
 	for _, p := range r.Problems {
@@ -146,14 +146,16 @@ func Run(ctx context.Context, c Config) (Report, error) {
 }
 
 func (r *run) export(ctx context.Context) error {
-	if _, err := r.node.state(ctx); err != nil { // a node that cannot sign must say so before it fetches
+	// Fail early if the node cannot sign bundles, before it spends time on fetching.
+	if _, err := r.node.state(ctx); err != nil {
 		return err
 	}
 	if err := r.addBuilds(ctx); err != nil {
 		return err
 	}
 
-	// Ask again, so that the next export does not repeat the versions that this one has just fetched.
+	// Read the catalog's time again now that the fetches are done. It goes into the bundle ID, so
+	// the next incremental export will not repeat the versions that were just fetched.
 	st, err := r.node.state(ctx)
 	if err != nil {
 		return err

@@ -54,8 +54,9 @@ func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, pa
 	return all, partial, err
 }
 
-// withoutHolds deletes the findings that change when a hold ends. The inner mirror could not fetch
-// the fix then, and a build that works today would stop.
+// withoutHolds drops the findings that would change when the policy's hold on a new version
+// expires. The air-gapped mirror could not fetch the fixed version at that point, so a build that
+// works today would break.
 func withoutHolds(f guard.Findings) guard.Findings {
 	maps.DeleteFunc(f.Fixes, func(_ string, from time.Time) bool { return !from.IsZero() })
 	maps.DeleteFunc(f.Refused, func(_ string, v guard.Verdict) bool { return strings.HasPrefix(v.Rule, "hold ") })

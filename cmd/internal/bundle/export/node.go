@@ -19,11 +19,12 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// node is the command's end of the routes of [Server].
+// node is the client that the export command uses to call [Server].
 type node struct{ conn *client.Conn }
 
 const (
-	// silence is how long a node may send nothing. It is longer than its time limit for one zip.
+	// silence is the idle timeout for a response. It exceeds the node's own timeout for fetching a
+	// zip.
 	silence = 15 * time.Minute
 	longest = 7 * 24 * time.Hour // the time limit for one answer
 
@@ -32,8 +33,9 @@ const (
 
 var errOldNode = errors.New("the node runs a version of modmirror without exports; upgrade it")
 
-// do sends a request. The answer may take days, as long as bytes arrive. It is no bulk request,
-// because one of those fails after 30 silent seconds, and the fetch of a toolchain can take longer.
+// do sends a request. The response may take days, as long as data keeps arriving. The request is
+// not marked as bulk, because those time out after 30 idle seconds, and the node may need longer to
+// fetch a toolchain.
 func (n node) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
 	ctx, release := context.WithTimeout(ctx, longest)
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -49,7 +51,7 @@ func (n node) do(ctx context.Context, method, path string, body io.Reader) (*htt
 	return resp, nil
 }
 
-// watchedBody restarts the timer for a silent node at each read.
+// watchedBody is a response body that resets the idle timer on each read.
 type watchedBody struct {
 	io.ReadCloser
 	timer *time.Timer
@@ -65,7 +67,7 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// brokeOff returns the error for an answer that has ended early.
+// brokeOff returns a retryable error for a truncated response.
 func brokeOff(err error) error {
 	if retry.Of(err) != nil {
 		return err
@@ -104,7 +106,7 @@ func (n node) call(ctx context.Context, method, path string, body []byte) (b []b
 	return b, err
 }
 
-// ask is call with JSON bodies; see [client.Ask].
+// ask is like call, but the request and response are JSON; see [client.Ask].
 func (n node) ask(ctx context.Context, method, path string, request, response any) error {
 	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
 		return client.Ask(ctx, n.callOnce, method, path, request, response)
@@ -140,12 +142,13 @@ func (n node) state(ctx context.Context) (st state, err error) {
 
 func filePath(path string) string { return "/file?path=" + url.QueryEscape(path) }
 
-// get is the source of [warm.Plan].
+// get requests a GOPROXY path from the node on behalf of [warm.Plan].
 func (n node) get(ctx context.Context, path string, _ http.Header) (*http.Response, error) {
 	return n.do(ctx, http.MethodGet, filePath(path), nil)
 }
 
-// describe calls f once with the answer to each want, one at a time.
+// describe asks the node about each item in q.Wants, and calls f once with each answer. The calls
+// are not concurrent.
 func (n node) describe(ctx context.Context, q question, f func(index int, a answer) error) error {
 	first := 0
 	for wants := range slices.Chunk(q.Wants, questionSize) {
@@ -161,18 +164,22 @@ func (n node) describe(ctx context.Context, q question, f func(index int, a answ
 	return nil
 }
 
-// description gets the answers to some wants of a question.
+// description tracks one batch of question.Wants across retries.
 type description struct {
 	node     node
 	question question
-	pending  map[int]*answer // by index of the want; its last answer if that was an outage, else nil
-	deliver  func(index int, a answer) error
+	// The keys of pending are the indexes of the items without a final answer. The value is the
+	// latest answer that reported an outage, or nil.
+	pending map[int]*answer
+	deliver func(index int, a answer) error
 }
 
-// errOutage means that the node has answered for all wants, but cannot get some of them now.
+// errOutage means that the node's response was complete, but some versions are temporarily
+// unavailable.
 var errOutage = errors.New("it cannot get a version now")
 
-// complete asks until no want is pending. If an outage lasts, its answers are the final ones.
+// complete retries until every item has an answer. If an outage outlasts the retries, the answers
+// that report it are delivered as final.
 func (d *description) complete(ctx context.Context) error {
 	var err error
 	for err == nil && len(d.pending) > 0 {
@@ -180,7 +187,9 @@ func (d *description) complete(ctx context.Context) error {
 			before := len(d.pending)
 			err := d.askOnce(ctx)
 			if retry.Of(err) != nil && !errors.Is(err, errOutage) && len(d.pending) < before {
-				return nil // some answers have arrived, so the time for retries starts again
+				// This attempt made progress. Report success, so that the loop continues with a
+				// fresh retry budget.
+				return nil
 			}
 			return err
 		})
@@ -200,7 +209,8 @@ func (d *description) complete(ctx context.Context) error {
 	return nil
 }
 
-// askOnce asks for the pending wants, and delivers all answers that are no outage.
+// askOnce requests the pending items and delivers their answers. An item whose answer reports an
+// outage stays pending.
 func (d *description) askOnce(ctx context.Context) error {
 	indexes := slices.Sorted(maps.Keys(d.pending))
 	q := d.question
@@ -244,7 +254,8 @@ func (d *description) askOnce(ctx context.Context) error {
 	return outage
 }
 
-// mark marks err for a retry if a reports an outage. A 500 or 502 of the node itself is permanent.
+// mark makes err retryable if the answer reports an outage. A 500 or 502 that originates in the
+// node itself is permanent.
 func (a answer) mark(err error) error {
 	if a.FaultAge == "" && a.Status < http.StatusServiceUnavailable {
 		return err

@@ -13,29 +13,32 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// layout divides files into parts. Each part has the common files, and whole groups of others.
+// layout assigns files to the parts of a bundle. Every part repeats the common files, such as tree
+// heads and rules. Other files are added in groups, such as a version with its proof, and a group
+// is never split across parts.
 type layout struct {
 	databases []bundle.Database
 	common    []file
-	limit     int64 // bytes of a part
+	limit     int64 // maximum size of a part, in bytes
 
 	files        bundle.Index // the files of all parts, in order; Find sees only those of the last part
 	parts        []int64      // the position in files at which each part begins
-	size, listed int64        // bytes of the last part, and of its list of contents
+	size, listed int64        // current sizes of the last part and its CONTENTS, in bytes
 }
 
-// headroom is for the headers of CONTENTS and of age, the signature, and the end of the archive.
+// headroom is the space reserved in each part for the CONTENTS header, the encryption header, the
+// signature and the tar trailer.
 const headroom = 32 << 10
 
 func newLayout(split int64, tempDir string) *layout {
 	l := &layout{limit: math.MaxInt64, files: bundle.NewIndex(tempDir)}
 	if split > 0 {
-		l.limit = split - split>>11 - headroom // age adds 16 bytes to each 64 KiB
+		l.limit = split - split>>11 - headroom // encryption adds 16 bytes per 64 KiB
 	}
 	return l
 }
 
-// layOut gets the proofs and the rules, and divides all files.
+// layOut fetches the proofs and the rules, and assigns all files to parts.
 func (r *run) layOut(ctx context.Context, l *layout, earlier bundle.Trees) error {
 	for _, database := range slices.Sorted(maps.Keys(r.proofs)) {
 		p, err := r.addProofs(ctx, database, earlier[database])
@@ -70,7 +73,8 @@ func (r *run) layOut(ctx context.Context, l *layout, earlier bundle.Trees) error
 	return cmp.Or(r.selection.Err(), r.tiles.Err(), l.files.Err())
 }
 
-// placeModule places each version of a module, with its proof and the module's list.
+// placeModule adds each version of a module to the layout, together with its proof and the module's
+// version list.
 func (r *run) placeModule(l *layout, path string) (err error) {
 	list := r.selection.listOf(path)
 	for _, v := range r.selection.versionsOf(path) {
@@ -132,7 +136,8 @@ func (l *layout) place(what string, group []file) error {
 	return nil
 }
 
-// fits returns the size of the last part with more files, and whether that is within the limits.
+// fits returns the size that the last part would have with the files added, and reports whether it
+// would stay within the limits.
 func (l *layout) fits(files []file) (size int64, ok bool) {
 	size, listed := l.size, l.listed
 	for _, f := range files {

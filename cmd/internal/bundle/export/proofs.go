@@ -16,7 +16,13 @@ import (
 	"modmirror/sumdb"
 )
 
-// maxEarlier limits the earlier exports to whose trees a bundle connects. Each costs up to 32 KiB.
+// The importing ("inner") mirror cannot reach a checksum database, so the bundle must carry its own
+// proofs. For each database, these are one signed tree head and two sets of Merkle tree tiles. One
+// set proves that the tree includes each exported record. The other proves that the tree extends
+// the trees of earlier exports, one of which the inner mirror already trusts.
+
+// maxEarlier is the number of earlier exports for which a bundle includes consistency proofs. Each
+// proof takes up to 32 KiB.
 const maxEarlier = 256
 
 // proofs are the head and tiles of one checksum database.
@@ -27,7 +33,7 @@ type proofs struct {
 	tiles  bundle.Index
 
 	database string
-	leaves   map[int64]bool // the numbers of the lowest tiles that have a record of the bundle
+	leaves   map[int64]bool // indexes of the level-0 tiles that cover the exported records
 	newest   version        // the version with the highest record number
 }
 
@@ -92,7 +98,8 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 	return p, r.spool.err
 }
 
-// addRecordTiles gets the tiles from each record to the root. The records of a leaf share them.
+// addRecordTiles fetches the tiles on the path from each record to the root. Records in the same
+// level-0 tile share that path.
 func (r *run) addRecordTiles(ctx context.Context, p *proofs) error {
 	if p.newest.ID >= p.size {
 		return fmt.Errorf("the node does not have the tiles for %s yet; try again", p.newest.Module)
@@ -147,7 +154,7 @@ func (p *proofs) filesOf(tiles []tlog.Tile) (files []file) {
 	return files
 }
 
-// prove returns the tiles and the lookup of v.
+// prove returns the files that prove the record of v: its tiles and its lookup response.
 func (p *proofs) prove(s *spool, v version) ([]file, error) {
 	lookup, err := tlog.FormatRecord(v.ID, v.Record)
 	if err != nil {

@@ -22,8 +22,8 @@ type version struct {
 	Record   []byte
 }
 
-// selection has the versions and lists of an export. Only the module paths stay in memory. The
-// rest is JSON in a table, with these keys:
+// selection holds the versions and version lists chosen for an export. Only the module paths stay
+// in memory. The rest is stored as JSON in an on-disk table, under these keys:
 //
 //	asked PATH@VERSION    the last want for which the node has answered
 //	version PATH NUMBER   a version; a later one with the same name replaces it
@@ -31,21 +31,21 @@ type version struct {
 type selection struct {
 	*bundle.Table
 	modules map[string]selected // by path
-	asked   int                 // how many wants were answered
+	asked   int                 // number of versions that the node has described
 	err     error               // the first error of encoding or decoding a row
 }
 
 // selected describes the versions of one module.
 type selected struct {
 	rows  int32
-	fresh bool // one of them was asked for with [want.Fresh]
+	fresh bool // at least one version was requested with [want.Fresh]
 }
 
 func newSelection(tempDir string) *selection {
 	return &selection{Table: bundle.NewTable(tempDir), modules: map[string]selected{}}
 }
 
-// Err returns the first fault. Rows may then seem to be missing.
+// Err returns the first error. After an error, rows may appear to be missing.
 func (s *selection) Err() error { return cmp.Or(s.Table.Err(), s.err) }
 
 func (s *selection) put(key string, v any) {

@@ -47,7 +47,7 @@ type Server struct {
 	Raft    *cluster.RaftLog
 }
 
-// state has the facts that a command needs at the start of an export.
+// state is the information that the command needs to start an export.
 type state struct {
 	Key     string       `json:"key"`     // verifies the signature
 	Through time.Time    `json:"through"` // the catalog has every change up to this time
@@ -100,7 +100,7 @@ func (s *Server) Changes(r api.Request) (any, error) {
 	return page, nil
 }
 
-// File answers the request of the GOPROXY protocol or of /sumdb/ in the parameter "path".
+// File serves the GOPROXY or /sumdb/ path given in the query parameter "path".
 func (s *Server) File(w http.ResponseWriter, r *http.Request) {
 	path := r.URL.Query().Get("path")
 	if strings.HasPrefix(path, "/sumdb/") {
@@ -168,7 +168,7 @@ func (s *Server) Sign(r api.Request) (any, error) {
 	return s.Centre.SignBundle(r.Context(), [sha256.Size]byte(sum.Sum(nil)))
 }
 
-// Record adds the export in the body to the audit.
+// Record adds an audit entry for the export that the request body describes.
 func (s *Server) Record(r api.Request) (any, error) {
 	var a catalog.Audit
 	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {

@@ -14,7 +14,8 @@ import (
 // file is a file of the bundle, with its offset in the spool.
 type file = bundle.Entry
 
-// onNode is the offset of every zip. Zips are not spooled, but streamed from the node.
+// onNode is a placeholder offset for zips, which are streamed from the node instead of being
+// spooled.
 const onNode = -1
 
 // spool keeps the small files on disk until their list of contents is signed.
@@ -24,7 +25,8 @@ type spool struct {
 	err  error // the first write error
 }
 
-// add stores data, and appends its file to files. It ignores nil data.
+// add writes data to the spool, and appends an entry for it to files. If data is nil, it does
+// nothing.
 func (s *spool) add(files []file, p bundle.Place, data []byte) []file {
 	if data == nil {
 		return files

@@ -22,7 +22,7 @@ import (
 
 const toolchain = "golang.org/toolchain"
 
-// request is a want, with the reason for it.
+// request is a [want] that also records whether the operator asked for it explicitly.
 type request struct {
 	want
 	named bool // the operator has asked for it, so a refusal is reported as a problem
@@ -52,7 +52,7 @@ func (r *run) addBuilds(ctx context.Context) error {
 
 // addChanges adds the versions that the mirror has stored after the earlier export.
 func (r *run) addChanges(ctx context.Context) error {
-	after, _ := r.Since.Through() // zero for All
+	after, _ := r.Since.Through() // with All, Since is empty and this is the zero time
 	for more := r.Since != "" || r.All; more; {
 		var page changes
 		path := "/changes?after=" + url.QueryEscape(after.Format(time.RFC3339Nano))
@@ -182,10 +182,12 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 	}
 
 	return r.describe(ctx, newest, func(req request, a answer) error {
-		if a.Mod == nil { // no build needs it, so that is no problem
+		if a.Mod == nil {
+			// No build depends on this extra go.mod, so its absence is not reported.
 			return nil
 		}
-		if a.Private && !bytes.Contains(a.Mod, []byte("retract")) { // export no private file without need
+		if a.Private && !bytes.Contains(a.Mod, []byte("retract")) {
+			// Export a private go.mod that was not requested only if it may contain retractions.
 			return nil
 		}
 		return r.add(req.want, a)

@@ -32,7 +32,7 @@ func partName(name string, part, parts int) string {
 	return fmt.Sprintf("%s-%0*dof%d%s", strings.TrimSuffix(name, ext), len(strconv.Itoa(parts)), part, parts, ext)
 }
 
-// CheckFile returns an error if a bundle cannot get this name.
+// CheckFile returns an error if the output file already exists, or its directory does not.
 func CheckFile(name string) error {
 	if _, err := os.Stat(filepath.Dir(name)); err != nil {
 		return err

@@ -16,8 +16,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// zipStream reads the answer of [Server.Zips]. If that breaks off, it asks for the remaining zips,
-// and skips the bytes that it has. A stored zip never changes, and the caller checks its digest.
+// zipStream reads the response of [Server.Zips]. If the response is interrupted, it requests the
+// remaining zips again and skips the bytes it has already read. This is safe because a stored zip
+// never changes, and the caller checks its digest.
 type zipStream struct {
 	ctx      context.Context
 	node     node
@@ -28,7 +29,7 @@ type zipStream struct {
 
 	body   io.Closer // nil: no answer is open
 	in     *bufio.Reader
-	inside bool // the reader has passed the line before the zip, and stands at offset
+	inside bool // the reader is past the zip's header line, and positioned at offset
 }
 
 // zipGroups yields the versions of the zips among files, in groups for one request.
@@ -40,7 +41,7 @@ func zipGroups(files iter.Seq[file]) iter.Seq[[]module.Version] {
 				continue
 			}
 
-			place, _ := bundle.ParseName(f.Name, nil) // the name was made from a place
+			place, _ := bundle.ParseName(f.Name, nil) // cannot fail: the name came from Place.Name
 			group = append(group, place.Module)
 			if len(group) == questionSize {
 				if !yield(group) {
@@ -53,14 +54,15 @@ func zipGroups(files iter.Seq[file]) iter.Seq[[]module.Version] {
 	}
 }
 
-// next returns the stream at the start of the next zip. The caller reads no further than its end.
+// next advances to the next zip, and returns a reader for it. The caller must not read past the end
+// of that zip.
 func (z *zipStream) next() io.Reader {
 	if z.begun {
 		z.versions = z.versions[1:]
 	}
 	if len(z.versions) == 0 {
 		z.close()
-		z.versions, _ = z.more() // without a group, Read fails
+		z.versions, _ = z.more() // if no group is left, the next Read fails
 	}
 
 	z.begun, z.offset, z.inside = true, 0, false
@@ -91,7 +93,8 @@ func (z *zipStream) readOnce(p []byte) (int, error) {
 	}
 
 	n, err := z.in.Read(p)
-	if n == 0 && err != nil { // after some bytes, the next call meets the error again
+	// If data arrived together with an error, return the data. The next call will fail again.
+	if n == 0 && err != nil {
 		return 0, brokeOff(err)
 	}
 	return n, nil
@@ -111,7 +114,7 @@ func (z *zipStream) open() error {
 	return nil
 }
 
-// enter moves from the line before the current zip to its offset.
+// enter reads the header line of the current zip, and skips the bytes that were already delivered.
 func (z *zipStream) enter() error {
 	reason, err := z.in.ReadSlice('\n')
 	if err != nil {

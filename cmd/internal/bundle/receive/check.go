@@ -20,13 +20,13 @@ import (
 	"modmirror/sumdb"
 )
 
-// checker is the destination of a dry run. It makes the checks of an empty mirror.
+// checker is the destination of a dry run. It verifies a bundle as an empty mirror would.
 type checker struct {
 	databases []sumdb.Spec
-	heads     map[string]*sumdb.Checker // of the current part
+	heads     map[string]*sumdb.Checker // the current part's tree heads, by database name
 }
 
-// tileCache is the memory for tiles that several records share, in bytes.
+// tileCache is the size in bytes of the cache for tiles, which many records share.
 const tileCache = 4 << 20
 
 func (c *checker) state(context.Context) (state, error)      { return state{}, nil }
@@ -124,7 +124,8 @@ func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
 		return err
 	}
 
-	file, _, _ := o.Zip.(*io.SectionReader).Outer() // the result of files.OpenZip
+	// The type assertions are safe, because o.Zip always comes from files.OpenZip.
+	file, _, _ := o.Zip.(*io.SectionReader).Outer()
 	sums, err := artifact.CheckZip(ctx, file.(artifact.ZipFile), o.ZipSize, mv)
 	if err == nil && sums.H1 != zipSum {
 		err = mismatch("zip", sums.H1, zipSum, r)

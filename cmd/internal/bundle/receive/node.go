@@ -55,8 +55,9 @@ func (n *node) record(ctx context.Context, p bundle.Part) error {
 
 func (n *node) takeList(ctx context.Context, l listing) error { return n.post(ctx, "list", l, nil) }
 
-// takeRules also sends the feeds to the other nodes. Otherwise they would serve refused versions until
-// their next attempt to copy the feed. A node that cannot be reached now gets the feed at that attempt.
+// takeRules sends the rules and advisory feeds to the node. It also sends them to the other nodes,
+// which would otherwise keep serving refused versions until they next copy the feeds. A node that
+// is unreachable now catches up at that time.
 func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string, error) {
 	var a ruleAnswer
 	switch err := n.post(ctx, "rules", offer, &a); {
@@ -91,7 +92,9 @@ func (n *node) takeFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place
 		defer cancel()
 		resp, err := n.conn.Send(ctx, peer.Request{Method: http.MethodPost, Path: path, Body: body})
 		switch {
-		case errors.Is(err, bundle.ErrAltered): // the transport reports the error of the body as its own
+		case errors.Is(err, bundle.ErrAltered):
+			// The transport wraps errors from reading the request body. Unwrap this one, because
+			// the fault is in the bundle and not in the connection.
 			return bundle.ErrAltered
 		case err == nil:
 			_, err = client.ReadAnswer(resp)
@@ -100,7 +103,8 @@ func (n *node) takeFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place
 	})
 }
 
-// takeProofs sends the head with the tiles that connect it to the mirror's, and then all tiles.
+// takeProofs first sends the bundle's tree head, with the tiles that prove it consistent with the
+// mirror's tree. Then it sends all tiles in batches.
 func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 	st, err := n.state(ctx)
 	if err != nil {
@@ -142,8 +146,9 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 	return nil
 }
 
-// others returns the other running nodes. Requests to them are not retried, because each node fetches
-// the tiles of committed records from its peers. An offer only adds the tiles that a late bundle needs.
+// others returns clients for the other running nodes. Their requests are not retried, because each
+// node can pull the tiles for committed records from its peers. Sending tiles directly only matters
+// for a bundle that is imported out of order.
 func (n *node) others(ctx context.Context) (all []*node) {
 	var view cluster.View
 	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // an error leaves view empty
@@ -183,13 +188,17 @@ func (t target) State(ctx context.Context, mv module.Version) (importer.State, e
 	switch {
 	case t.part.isPrivate(mv):
 		return s, err
-	case importer.IsRefused(err): // the mirror may still take the go.mod; Import reports the refusal
+	case importer.IsRefused(err):
+		// The mirror may accept the go.mod of a refused version, so carry on. Import will report
+		// the refusal.
 		return importer.State{}, nil
 	case s.Private:
 		return s, fmt.Errorf("it is private in this mirror, and public in the bundle: %w", artifact.ErrPolicy)
 	}
 
-	s.Mod = s.Mod && (s.Info || !t.part.hasInfo(mv)) // an import without the key has left out the info
+	// An earlier import without the exporter's key skipped the info. If it can be added now, treat
+	// the go.mod as missing so that the version is sent again.
+	s.Mod = s.Mod && (s.Info || !t.part.hasInfo(mv))
 	return s, err
 }
 
@@ -209,7 +218,9 @@ func (t target) Import(ctx context.Context, o gate.Offer) error {
 
 	err = t.ImportProven(ctx, o, database, lookup)
 	if errors.Is(err, artifact.ErrPolicy) && o.Zip != nil && o.Mod != nil {
-		_ = t.ImportProven(ctx, gate.Offer{Module: o.Module, Mod: o.Mod}, database, lookup) // err is the one to report
+		// The policy refuses the zip, so try to import just the go.mod. Either way, the original
+		// error is the one to report.
+		_ = t.ImportProven(ctx, gate.Offer{Module: o.Module, Mod: o.Mod}, database, lookup)
 	}
 	if errors.Is(err, artifact.ErrUnrecorded) {
 		return &importer.KindError{Kind: Gap, Reason: "the tiles do not connect its record to this mirror's tree; export it again"}

@@ -29,8 +29,8 @@ type part struct {
 	tiles map[string][]tlog.Tile // by checksum database; each comes after its parent
 	feeds []bundle.Place
 
-	// The keys of names are the path of each list, and PATH@VERSION of each version. The value of a
-	// public version is its checksum database.
+	// The names table has a key PATH for each version list, and PATH@VERSION for each version. For
+	// a public version, the value is the name of its checksum database.
 	names                  *bundle.Table
 	versions, lists, infos int // how many the bundle has
 }
@@ -89,7 +89,8 @@ func (p *part) noted(yield func(module.Version) bool) {
 	}
 }
 
-// err returns a fault of the temporary files. A public version may then seem to be private.
+// err returns the first I/O error of the temporary tables. After such an error, a public version
+// may appear to be private.
 func (p *part) err() error { return cmp.Or(p.bundle.Err(), p.names.Err()) }
 
 func (p *part) importAll(ctx context.Context) error {
@@ -121,7 +122,8 @@ func (p *part) importAll(ctx context.Context) error {
 	return p.importLists(ctx)
 }
 
-// reportUnsigned names the files that are left out without a key. Each private version is named later.
+// reportUnsigned reports the files that are skipped because no exporter key was given. Private
+// versions are reported individually later.
 func (p *part) reportUnsigned() {
 	var all []string
 	add := func(n int, noun string) {

@@ -56,9 +56,11 @@ type Config struct {
 type destination interface {
 	// state returns the bundles and trees that the destination has.
 	state(ctx context.Context) (state, error)
-	// takeRules takes the rules with the feeds of p, and returns a value for Report.Rules.
+	// takeRules imports the rules and the part's advisory feeds. It returns a value for
+	// Report.Rules.
 	takeRules(ctx context.Context, p *part, offer ruleOffer) (string, error)
-	// takeProofs prepares for the versions of a database. Its error ends the import.
+	// takeProofs imports the tree head and tiles of a checksum database. An error aborts the
+	// import.
 	takeProofs(ctx context.Context, p *part, database string) error
 	// target returns the receiver of the versions of p.
 	target(p *part) importer.Target
@@ -175,7 +177,8 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 	seen := map[bundle.ID]bool{}
 	for _, h := range given {
 		for _, id := range []bundle.ID{h.Since, h.ID} {
-			cannotKnow := id == h.Since && r.report.DryRun // only a mirror knows earlier imports
+			// A dry run has no mirror to ask whether the preceding bundle was imported.
+			cannotKnow := id == h.Since && r.report.DryRun
 			if id == "" || seen[id] || cannotKnow {
 				continue
 			}
@@ -192,7 +195,8 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 	}
 }
 
-// missingParts returns the numbers of the parts of id that have lacks. known is false if it lacks all.
+// missingParts returns the part numbers of bundle id that are not among the given parts. If none of
+// its parts is there, known is false.
 func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known bool) {
 	has, count := map[int]bool{}, 0
 	for _, p := range have {
@@ -209,7 +213,7 @@ func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known boo
 	return missing, count > 0
 }
 
-// problem reports a problem whose subject is no version.
+// problem reports a problem with something other than a version, such as a file or a database.
 func (r *run) problem(kind importer.Kind, subject, reason string) {
 	r.count(importer.Problem{Kind: kind, Module: artifact.PlainText(subject), Reason: artifact.PlainLine(reason)})
 }

@@ -35,7 +35,7 @@ type Report struct {
 	importer.Report
 	Bundles []bundle.Part `json:"bundles"`
 	Lists   int           `json:"lists"`
-	Rules   string        `json:"rules,omitempty"` // what became of the last rules
+	Rules   string        `json:"rules,omitempty"` // the outcome for the last set of rules
 }
 
 // The values of Report.Rules.
@@ -54,7 +54,7 @@ func (r *Report) add(o importer.Report) {
 	r.Bytes += o.Bytes
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	var b strings.Builder
 	verb, stored := "imported", fmt.Sprintf(" %d already stored,", r.Stored)
@@ -82,7 +82,8 @@ func (r Report) Print(w io.Writer) error {
 	return err
 }
 
-// withKind returns an error of a bundle's file as a problem of its kind.
+// withKind wraps err in an [importer.KindError] that classifies it for the report. It returns nil
+// if err is nil.
 func withKind(err error) error {
 	if err == nil {
 		return nil

@@ -56,7 +56,7 @@ func (s *Server) State(r api.Request) (_ any, err error) {
 	return st, err
 }
 
-// Record adds the import in the body to the audit.
+// Record adds an audit entry for the import that the request body describes.
 func (s *Server) Record(r api.Request) (any, error) {
 	var a catalog.Audit
 	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {
@@ -82,12 +82,13 @@ type tileOffer struct {
 	Tiles    map[string][]byte `json:"tiles"`
 }
 
-// tileAnswer says whether the head of an offer connects to the mirror's.
+// tileAnswer is the response to a [tileOffer]. Gap is true if tiles are missing to prove the
+// offered tree head consistent with the mirror's.
 type tileAnswer struct {
 	Gap bool `json:"gap"`
 }
 
-// Tiles is [sumdb.DB.OfferTiles].
+// Tiles passes the tree head and tiles in the request to [sumdb.DB.OfferTiles].
 func (s *Server) Tiles(r api.Request) (any, error) {
 	var offer tileOffer
 	if err := cluster.ReadJSON(r.Request, 8<<20, &offer); err != nil {
@@ -111,7 +112,8 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 	switch {
 	case errors.Is(err, sumdb.ErrGap):
 		return tileAnswer{Gap: true}, nil
-	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil: // a retry would not help
+	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil:
+		// Retrying will not help while the database is frozen, so return a permanent error.
 		return nil, fmt.Errorf("%s: %w", strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error()), artifact.ErrRefused)
 	}
 	return tileAnswer{}, err
@@ -138,7 +140,7 @@ type listing struct {
 	At     time.Time `json:"at"`
 }
 
-// List is [fetch.Importer.ImportListing].
+// List passes the version list in the request to [fetch.Importer.ImportListing].
 func (s *Server) List(r api.Request) (any, error) {
 	var l listing
 	if err := cluster.ReadJSON(r.Request, 32<<20, &l); err != nil {
@@ -158,7 +160,7 @@ type ruleAnswer struct {
 	Older bool `json:"older"` // the mirror keeps its newer rules
 }
 
-// Rules is [sites.Site.Adopt].
+// Rules passes the signed rules in the request to [sites.Site.Adopt].
 func (s *Server) Rules(r api.Request) (any, error) {
 	if s.Site.CheckOwnPolicy() != nil {
 		return nil, fmt.Errorf("this mirror takes its rules from its centre; export the bundle without --with-rules: %w",
@@ -181,7 +183,7 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	return ruleAnswer{}, err
 }
 
-// Feed is [sites.Site.PutFeed] for the parameter "digest".
+// Feed passes the request body and the query parameter "digest" to [sites.Site.PutFeed].
 func (s *Server) Feed(r api.Request) (any, error) {
 	return []byte{}, s.Site.PutFeed(r.Context(), r.URL.Query().Get("digest"), r.Body)
 }

@@ -42,7 +42,9 @@ func (s versions) version(mv module.Version) source.Version {
 		info, err := s.bundle.ReadFile(artifactAt(mv, artifact.Info))
 		v.ZipSum, v.Err = bundle.SumIn(info), withKind(err)
 	case !v.Private && v.Zip && !s.bundle.Has(zip) && s.bundle.Has(artifactAt(mv, artifact.Mod)):
-		v.Zip = false // builds of other versions may need the go.mod
+		// The zip is missing. Import the go.mod anyway, because builds of other versions may need
+		// it.
+		v.Zip = false
 		s.count(importer.Problem{Kind: importer.Incomplete, Module: mv.Path, Version: mv.Version, Reason: "its zip is not in the archive"})
 	}
 	return v
@@ -96,16 +98,19 @@ func (f files) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
 	return b, withKind(err)
 }
 
-// maxHeldZip is the largest zip, in bytes, whose copy is in memory. Hundreds may wait in batches.
+// maxHeldZip is the size in bytes of the largest zip that is buffered in memory. It is small
+// because hundreds of zips may be waiting in batches.
 const maxHeldZip = 32 << 10
 
-// OpenZip makes a copy, so that the medium cannot change the bytes after they are verified.
+// OpenZip returns a copy of the zip, so that changes to the bundle file cannot affect it after it
+// has been verified.
 func (f files) OpenZip(context.Context) (z *source.Zip, err error) {
 	place := artifactAt(f.mv, artifact.Zip)
 	r, size, err := f.bundle.Open(place)
 	switch {
 	case err != nil:
-	case size <= maxHeldZip && f.Conn != nil && !f.isPrivate(f.mv): // only the node checks it
+	case size <= maxHeldZip && f.Conn != nil && !f.isPrivate(f.mv):
+		// A public zip is checked by the node and not by this process, so it needs no local file.
 		z, err = source.HoldZip(r, size)
 	default:
 		z, err = source.CopyZip(f.Work, r)

@@ -119,7 +119,8 @@ func (u *unpacker) readTar(ctx context.Context, plain io.Reader) error {
 		h, err := t.Next()
 		switch {
 		case err == io.EOF:
-			if _, err := io.Copy(io.Discard, in); err != nil { // the checksum of a compressed file is at its end
+			// Read to the end, so that the decompressor verifies its trailing checksum.
+			if _, err := io.Copy(io.Discard, in); err != nil {
 				return damagedArchive(err)
 			}
 			return nil

@@ -24,7 +24,8 @@ func OpenBackup(ctx context.Context, path, work string, ids backup.Identities) (
 	}
 
 	b := &backupSource{Contents: c}
-	for range b.Versions(ctx) { // the import reports an error
+	// Only count here. Errors are reported when the import iterates again.
+	for range b.Versions(ctx) {
 		b.versions++
 	}
 	return b, nil
@@ -68,7 +69,8 @@ func (b backupFiles) OpenZip(ctx context.Context) (*Zip, error) {
 	return &Zip{File: f, Size: b.man.Zip.Size}, nil
 }
 
-// damagedBackup does not wrap err: a file that the catalog names must not count as absent.
+// damagedBackup reports an unreadable file. It deliberately does not wrap err, so that a file lost
+// from the backup is not mistaken for one that never existed.
 func damagedBackup(err error) error {
 	return fmt.Errorf("the backup is damaged: %v: %w", err, artifact.ErrRefused)
 }

@@ -41,9 +41,10 @@ func OpenBucket(objects Objects, work string, wait outlast.Config) Source {
 func (b *bucketSource) Describe() (string, int) { return "a bucket", -1 }
 func (b *bucketSource) Close() error            { return nil }
 
-// Versions reads one listing. In every layout a go.mod sorts before its zip. Only versions with a
-// longer name can lie between them, as v1.0.0-a.new does for v1.0.0-a. So a stack is enough for the
-// versions that wait for their zip.
+// Versions pairs each go.mod with its zip in one pass over the sorted listing. In every layout, a
+// go.mod sorts before its zip. Only versions with a longer name can come between the two, such as
+// v1.0.0-a.new between v1.0.0-a.mod and v1.0.0-a.zip. The pairs therefore nest, and a stack can
+// track the versions whose zip has not been seen yet.
 func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
 		var waiting []bucketFiles
@@ -99,7 +100,8 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 			for o, err := range b.objects.List(ctx, "", start) {
 				switch {
 				case err != nil && after != start:
-					return nil // the listing has advanced, so the time for retries starts again
+					// This attempt made progress, so continue with a fresh retry budget.
+					return nil
 				case err != nil:
 					return markBucket(err)
 				case o.Name <= after:

@@ -48,7 +48,7 @@ type proxy struct {
 	listing listing // nil: none
 }
 
-// Time limits for one file, with its repeated requests.
+// Timeouts for downloading one file, including retries.
 const (
 	smallTimeout = 3 * time.Minute
 	zipTimeout   = 15 * time.Minute

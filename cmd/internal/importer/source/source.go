@@ -101,8 +101,8 @@ func CopyZip(dir string, r io.Reader) (*Zip, error) {
 	return downloadZip(dir, func(save func(io.Reader) error) error { return save(r) })
 }
 
-// downloadZip returns the bytes that get passes to save, as a temporary file in dir. Each call
-// of save starts anew.
+// downloadZip downloads a zip to a temporary file in dir. The get function passes the body to its
+// callback, and may do so again to retry; each call overwrites the file.
 func downloadZip(dir string, get func(save func(io.Reader) error) error) (*Zip, error) {
 	f, err := os.CreateTemp(dir, "*.zip")
 	if err != nil {

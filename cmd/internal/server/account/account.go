@@ -96,7 +96,9 @@ func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 	method := r.Method
-	if method == http.MethodHead && r.URL.Path != "/signin/callback" { // a link checker must not use up the code
+	// Treat HEAD as GET, except for the callback: a link checker's HEAD request must not consume
+	// the single-use authorization code.
+	if method == http.MethodHead && r.URL.Path != "/signin/callback" {
 		method = http.MethodGet
 	}
 

@@ -15,9 +15,9 @@ import (
 	"modmirror/mirror/auth/oidc"
 )
 
-// attempt is a sign-in at a provider that has begun. Only the browser holds it, in a cookie, so
-// any node can finish it. A person who edits the cookie can spoil only that sign-in, because the
-// seal protects its time.
+// attempt is an OIDC sign-in in progress. It is stored only in a browser cookie, so any node can
+// finish it. Editing the cookie can only break that one sign-in, because a [Seal] authenticates its
+// start time.
 type attempt struct {
 	oidc.Attempt
 	Issuer string
@@ -26,9 +26,10 @@ type attempt struct {
 	MAC    []byte // the MAC of the attempt's [Seal]
 }
 
-// Seal proves when a sign-in began. Only the node that began it has the key.
+// Seal authenticates the start time of a sign-in with a MAC. Only the node that started the sign-in
+// has the key.
 type Seal struct {
-	Nonce string `json:"nonce"` // the ID token has it too, so a seal fits only one code
+	Nonce string `json:"nonce"` // also in the ID token, which binds the seal to one sign-in
 	Began int64  `json:"began"` // nanoseconds since 1970
 	MAC   []byte `json:"mac"`
 }
@@ -43,8 +44,9 @@ func (p *Pages) macOf(s Seal) []byte {
 
 func (p *Pages) hasSealed(s Seal) bool { return hmac.Equal(s.MAC, p.macOf(s)) }
 
-// beginningOf returns when an attempt began. If no node confirms that, as after a restart, it returns
-// a time before all revocations. The sign-in then fails only if the person was revoked recently.
+// beginningOf returns the start time of a sign-in. If no node can verify its seal, for example
+// after a restart, it returns a time that precedes all revocations. The sign-in then fails only if
+// the person's access was revoked recently.
 func (p *Pages) beginningOf(ctx context.Context, a attempt) time.Time {
 	if p.hasSealed(a.seal()) || p.peerConfirms(ctx, PeerMessage{Seal: new(a.seal())}) {
 		return a.Began
@@ -53,10 +55,12 @@ func (p *Pages) beginningOf(ctx context.Context, a attempt) time.Time {
 }
 
 const (
-	attemptCookie = "modmirror-signin-" // the state is appended, so that several tabs can sign in at a time
+	// attemptCookie is the prefix of the cookie's name. The OAuth state is appended, so that
+	// several tabs can sign in at once.
+	attemptCookie = "modmirror-signin-"
 	attemptTime   = 15 * time.Minute
-	maxAttempts   = 4       // the most cookies in one browser, because balancers limit the size of headers
-	maxNext       = 1 << 10 // bytes of attempt.Next
+	maxAttempts   = 4       // cookies per browser; load balancers limit the size of headers
+	maxNext       = 1 << 10 // maximum length of attempt.Next
 )
 
 func (a attempt) save(w http.ResponseWriter, r *http.Request) {
@@ -65,7 +69,7 @@ func (a attempt) save(w http.ResponseWriter, r *http.Request) {
 		setCookie(w, r, name, "", 0)
 	}
 
-	b, _ := json.Marshal(a) // these fields cannot fail
+	b, _ := json.Marshal(a) // marshaling these types cannot fail
 	setCookie(w, r, attemptCookie+a.State, base64.RawURLEncoding.EncodeToString(b), attemptTime)
 }
 
@@ -79,17 +83,17 @@ func takeAttempt(w http.ResponseWriter, r *http.Request) (a attempt, ok bool) {
 
 	setCookie(w, r, name, "", 0)
 	age := time.Since(a.Began)
-	return a, -time.Minute < age && age < attemptTime // the clocks of nodes differ
+	return a, -time.Minute < age && age < attemptTime // allow for clock skew between nodes
 }
 
-// finishedStates has the states of the recent sign-ins that this node finished. Only sign-ins that
-// the provider confirmed are added.
+// finishedStates holds the OAuth state values of the sign-ins that this node completed recently, to
+// detect replays. Only sign-ins that the provider confirmed are added.
 type finishedStates struct {
 	mu sync.Mutex
 	at map[string]time.Time // guarded by mu
 }
 
-// add reports whether the state is new.
+// add records a state value, and reports whether it is new.
 func (f *finishedStates) add(state string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -120,7 +124,8 @@ func (p *Pages) peerConfirms(ctx context.Context, m PeerMessage) bool {
 	return p.askBriefly(ctx, m) != nil
 }
 
-// askBriefly returns the answer of another node, or nil. A person waits, so it gives up soon.
+// askBriefly returns the answer of another node, or nil. The timeout is short because a user is
+// waiting for the page.
 func (p *Pages) askBriefly(ctx context.Context, m PeerMessage) json.RawMessage {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -20,8 +20,8 @@ import (
 // 4.1.3.2). Not all browsers accept it over http on loopback, so the name has no prefix there.
 const sessionCookie = "modmirror-session"
 
-// keepsCookies reports whether the client's URL has https, or names the client's own machine. Browsers
-// keep a Secure cookie only there.
+// keepsCookies reports whether a browser would store a Secure cookie for this request, which
+// requires https or a loopback host.
 func keepsCookies(r *http.Request) bool {
 	a := layout.AddressOf(r)
 	host := (&url.URL{Host: a.Host}).Hostname()
@@ -41,8 +41,8 @@ func cookieValue(r *http.Request, name string) string {
 	return c.Value
 }
 
-// setCookie sets a cookie for a time. A time of 0 deletes the cookie. SameSite is Lax, because
-// the provider's redirect and links in a chat come from other sites.
+// setCookie sets a cookie with the given lifetime, or deletes it if that is 0. SameSite is Lax,
+// because the provider's redirect and links in chat messages are cross-site navigations.
 func setCookie(w http.ResponseWriter, r *http.Request, name, value string, lasts time.Duration) {
 	c := &http.Cookie{Name: fullCookieName(r, name), Value: value, Path: "/", MaxAge: int(lasts / time.Second),
 		Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode}

@@ -25,7 +25,7 @@ func readJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	return nil
 }
 
-// deviceError gives the errors of a login their status.
+// deviceError attaches the matching HTTP status to a login error.
 func deviceError(err error) error {
 	switch {
 	case errors.Is(err, errTooMany):
@@ -36,7 +36,8 @@ func deviceError(err error) error {
 	return err
 }
 
-// clientOf returns the name of the sender for limits. An IPv6 network counts as one client.
+// clientOf returns the key under which the sender is rate limited. An IPv6 network counts as one
+// client.
 func (p *Pages) clientOf(r *http.Request) string {
 	return fairshare.AddrOf(netip.AddrPortFrom(p.config.Proxies.Addr(r), 0).String()).String()
 }
@@ -97,17 +98,18 @@ type devicePage struct {
 
 	Remote       bool // see [deviceRequest.IsRemote]
 	MustConfirm  bool // an approval needs the typed confirmation
-	WithheldRole bool // the login asks for the person's admin role, and does not get it
+	WithheldRole bool // the admin role was requested, but will not be granted
 
 	Approved bool
-	Deliver  string // the URL on the browser's machine that takes the proof
+	Deliver  string // the loopback URL to which the browser sends the proof
 }
 
 // Confirmation returns the words that the person must type to approve a risky login.
 func (devicePage) Confirmation() string { return "I ran this command" }
 
-// showDevice asks for a code, or shows the login of a link. It takes no code from the URL: a code
-// needs no proof, so the person must type it.
+// showDevice prompts for a user code, or shows the login that a link refers to. It never reads the
+// code from the URL. Approval by code is not tied to the browser's machine, so the person must type
+// the code rather than click on a URL that a stranger may have sent.
 func (p *Pages) showDevice(w http.ResponseWriter, r *http.Request) error {
 	if answered, err := p.askProviderAgain(w, r); answered || err != nil {
 		return err
@@ -140,11 +142,13 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 	page.Request, page.Remote = q, q.IsRemote(key, page.Browser)
 	page.Until = page.Now.Add(time.Duration(q.Lifetime) * time.Second)
 
-	page.Reader = new(*reader) // other requests share reader
+	page.Reader = new(*reader) // modify a copy, because other requests share reader
 	page.Reader.Admin = reader.Admin && q.Admin && !page.Remote
 	page.WithheldRole = reader.Admin && q.Admin && page.Remote
 
-	// Behind NAT or a balancer, a stranger can have the browser's address. Only a link proves the machine.
+	// Behind NAT or a load balancer, a stranger can share the browser's address. Only approval by
+	// link proves that the login runs on the same machine, so granting the admin role by code
+	// always requires the typed confirmation.
 	page.MustConfirm = page.Remote || page.Reader.Admin && key.Link == ""
 	confirmed := strings.EqualFold(strings.Join(strings.Fields(typed), " "), page.Confirmation())
 
@@ -162,7 +166,8 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 		status, page.Problem = explain(deviceError(err))
 	}
 
-	// The Content Security Policy forbids a redirect to the port, but not a refresh.
+	// Send the browser to the local port of "modmirror login" to deliver the proof. This uses a
+	// Refresh header, because the Content Security Policy forbids a redirect there.
 	if q := page.Request; q.Proof != "" {
 		page.Deliver = fmt.Sprintf("http://127.0.0.1:%d/?proof=%s", q.Port, q.Proof)
 		w.Header().Set("Refresh", "0; url="+page.Deliver)

@@ -13,7 +13,7 @@ import (
 // maxFailures bounds the memory for failed callbacks, in bytes. Any client can cause one.
 const maxFailures = 1 << 20
 
-// failure is the answer to a callback that met an outage.
+// failure is the saved response to a sign-in callback that failed with a server error.
 type failure struct {
 	Status int    `json:"status"`
 	Text   string `json:"text"`
@@ -23,7 +23,9 @@ type failure struct {
 // repeats the callback, at this node or another. The provider then refuses the used code, and that
 // refusal would hide the outage.
 func (p *Pages) firstCause(ctx context.Context, a attempt, err error) error {
-	key := fmt.Sprintf("%x", sha256.Sum256([]byte(a.State+" "+a.Verifier))) // only its browser has the verifier
+	// The key includes the PKCE verifier, so only the browser that began the sign-in can retrieve
+	// the saved error.
+	key := fmt.Sprintf("%x", sha256.Sum256([]byte(a.State+" "+a.Verifier)))
 
 	if status, text := explain(err); status >= http.StatusInternalServerError {
 		p.failures.Put(key, failure{status, text}, int64(len(key)+len(text)), attemptTime)

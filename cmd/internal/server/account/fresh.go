@@ -11,11 +11,13 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// freshCookie says whether the browser comes straight from the provider. It grants nothing. It only
-// ends the detour of [Pages.askProviderAgain], without comparing the clocks of two nodes.
+// freshCookie marks a browser that has just returned from the provider. It grants no rights. It
+// only keeps [Pages.askProviderAgain] from redirecting in a loop, without relying on the clocks of
+// two nodes.
 const freshCookie = "modmirror-fresh"
 
-// markFresh lets the browser pass askProviderAgain once, if its next page approves a login.
+// markFresh exempts the browser once from the redirect in askProviderAgain, if it is on its way to
+// approve a login.
 func markFresh(w http.ResponseWriter, r *http.Request, next string) {
 	if strings.HasPrefix(next, "/device") {
 		setCookie(w, r, freshCookie, "yes", time.Minute)
@@ -38,7 +40,9 @@ func (p *Pages) askProviderAgain(w http.ResponseWriter, r *http.Request) (answer
 
 	all, err := p.config.People.List(r.Context(), reader)
 	isPasted := slices.ContainsFunc(all, func(t catalog.Token) bool { return t.ID() == reader.Token && t.Parent != "" })
-	if err != nil || isPasted { // the holder of a token may have no account at the provider
+	if err != nil || isPasted {
+		// A session that began with a pasted token is not redirected, because its user may have no
+		// account at the provider.
 		return false, err
 	}
 

@@ -44,7 +44,7 @@ func (a *deviceAnswer) err() error {
 	return answerError{a}
 }
 
-// Answer carries out a message. It returns nil if this node does not have the login.
+// Answer handles a poll or a decision. It returns nil if this node does not know the login.
 func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswer {
 	if m.Poll == nil {
 		return l.table.decide(m)

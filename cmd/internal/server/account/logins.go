@@ -20,7 +20,7 @@ const loginLifetime = 10 * time.Minute
 type DeviceStart struct {
 	Label    string `json:"label"`           // the host name, as the caller claims it
 	Lifetime int64  `json:"lifetime"`        // the token's lifetime in seconds; 0: the default
-	Port     uint16 `json:"port,omitempty"`  // the port on 127.0.0.1 that takes the proof; 0: there is no link
+	Port     uint16 `json:"port,omitempty"`  // loopback port that receives the proof; 0 disables the link
 	Admin    bool   `json:"admin,omitempty"` // asks for the approver's admin role
 }
 
@@ -133,8 +133,8 @@ func newDeviceLogins(c loginsConfig) *deviceLogins {
 		wrongPolls: fairshare.NewAttempts(100, 100*time.Millisecond)}
 }
 
-// Start begins a login, which the person approves at the URL page. client names the caller's
-// network, for the limits.
+// Start begins a login. The page argument is the URL at which the person approves it, and client
+// identifies the caller's network for rate limiting.
 func (l *deviceLogins) Start(s DeviceStart, from netip.Addr, client, page string) (DeviceStarted, error) {
 	e := newPendingLogin(deviceRequest{DeviceStart: s, From: from, At: time.Now()}, client)
 	if !l.table.add(e) {
@@ -162,7 +162,8 @@ func (l *deviceLogins) Decide(ctx context.Context, r *auth.Reader, key deviceKey
 	return l.decide(ctx, r, deviceMessage{Key: key, Deny: true})
 }
 
-// decide counts each attempt before the lookup, so that a lucky guess is refused like the others.
+// decide sends m to the node that holds the login. It applies the rate limit before looking up the
+// code, so that even a correct guess is rejected once the limit is reached.
 func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessage) (deviceRequest, error) {
 	if _, ok := l.wrongCodes.Take(r.Name, time.Now()); !ok {
 		return deviceRequest{}, errTooMany

@@ -13,10 +13,11 @@ import (
 
 const (
 	maxLogins    = 2048 // on one node
-	maxPerClient = 32   // undecided logins from one address, which may be that of an office
+	maxPerClient = 32   // pending logins per address, which a whole office may share
 )
 
-// codeLetters have no vowels, so a code is no word (RFC 8628, section 6.1). A code has 34 bits.
+// codeLetters is the alphabet of user codes. It omits vowels so that codes do not spell words (RFC
+// 8628, section 6.1). A code has 34 bits of entropy.
 const codeLetters = "BCDFGHJKLMNPQRSTVWXZ"
 
 // pendingLogin is a login that this node has started, and that has not reached its time limit.
@@ -48,8 +49,9 @@ type loginTable struct {
 	entries []*pendingLogin // guarded by mu; oldest first
 }
 
-// add reports whether the client may start another login. A full table drops the oldest login of
-// the client that has most, so a flood displaces only itself.
+// add adds a login, or returns false if its client has too many pending ones. If the table is full,
+// it evicts the oldest login of the client with the most entries. A client that floods the table
+// therefore evicts only its own logins.
 func (t *loginTable) add(e *pendingLogin) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,7 +114,9 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 	switch {
 	case e == nil:
 		return nil
-	case e.state == Approved && e.proof != "" && !byLink: // the browser could not deliver the proof
+	case e.state == Approved && e.proof != "" && !byLink:
+		// The login was approved by link, but the browser has not delivered the proof. Let the
+		// person fall back to typing the code.
 	case e.state != Pending:
 		return &deviceAnswer{}
 	}

@@ -23,7 +23,7 @@ import (
 //	GET /v1/program/modmirror_linux_amd64     by its name in a release
 //	GET /v1/program/modmirror_Linux_x86_64    the same, in the words of uname
 type Programs struct {
-	Dir string // has the builds for other systems than the node's own; "": there are none
+	Dir string // directory with the builds for other platforms; may be empty
 }
 
 const (
@@ -65,7 +65,8 @@ func (p platform) fileName() string {
 func (p Programs) locate(target platform) (string, error) {
 	switch {
 	case target == ownPlatform && target.system == "linux":
-		return "/proc/self/exe", nil // the running program, also after an upgrade has replaced its file
+		// This path refers to the running binary even after an upgrade has replaced its file.
+		return "/proc/self/exe", nil
 	case target == ownPlatform:
 		return os.Executable()
 	case p.Dir == "":
@@ -92,7 +93,7 @@ func (p Programs) available() []platform {
 	})
 }
 
-// open returns the program of a name. Its errors are for clients.
+// open opens the binary with the given file name. Its errors are safe to show to clients.
 func (p Programs) open(name string) (*os.File, error) {
 	all := platforms()
 	i := slices.IndexFunc(all, func(target platform) bool { return target.fileName() == name })
@@ -178,7 +179,8 @@ func (p Programs) installation(mirrorURL string) installation {
 
 		if target.system != "windows" {
 			in.Sh = fmt.Sprintf(installSh, mirrorURL+programPath)
-		} else if in.PowerShell == "" { // amd64 comes first, and also runs on arm64
+		} else if in.PowerShell == "" {
+			// Use the first Windows build. The amd64 one is listed first, and also runs on arm64.
 			in.PowerShell = fmt.Sprintf(installPowerShell, mirrorURL+programPath+target.fileName())
 		}
 	}

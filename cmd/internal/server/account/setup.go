@@ -14,7 +14,8 @@ type Setup struct {
 	SignIn  bool     `json:"signIn"`  // there is a provider; without one, a pasted token signs in
 	Check   string   `json:"check"`   // a MODULE@VERSION that the caller can download; "": none is known
 
-	// Served has the parts of Private in which no module is refused. Only a caller with a login gets it.
+	// Served lists the parts of Private in which no module is refused. It is sent only to
+	// authenticated callers.
 	Served []string `json:"served,omitempty"`
 }
 

@@ -40,7 +40,7 @@ func nextOf(next string) string {
 func (p *Pages) sendSignIn(w http.ResponseWriter, r *http.Request, page signInPage, err error) error {
 	page.Frame = p.config.Site.Frame(r, "Sign in")
 	for _, provider := range p.config.Providers() {
-		u, _ := url.Parse(provider.URL()) // the configuration is valid
+		u, _ := url.Parse(provider.URL()) // cannot fail: the URL was validated with the configuration
 		page.Providers = append(page.Providers, providerLink{provider.URL(), u.Host})
 	}
 
@@ -55,7 +55,8 @@ func (p *Pages) sendSignIn(w http.ResponseWriter, r *http.Request, page signInPa
 // explain returns the status and the text of an error, for a page with a form.
 func explain(err error) (status int, text string) {
 	e := layout.ErrorOf(err)
-	if e.Status == http.StatusUnauthorized { // a 401 would lead back to an empty form
+	if e.Status == http.StatusUnauthorized {
+		// Use 403, because a 401 would redirect to an empty sign-in form and lose the message.
 		return http.StatusForbidden, strings.TrimPrefix(e.Text, artifact.ErrLogin.Error()+": ")
 	}
 	return e.Status, e.Text
@@ -69,8 +70,9 @@ func (p *Pages) provider(issuer string) *oidc.Provider {
 	return nil
 }
 
-// showSignIn shows the ways to sign in, or redirects to a provider. The page uses a link for that.
-// After a form, the Content Security Policy would restrict each redirect of the provider.
+// showSignIn shows the sign-in options, or redirects to a provider. The page offers each provider
+// as a link rather than a form, because the Content Security Policy restricts all redirects that
+// follow a form submission, including the provider's.
 func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
 	page := signInPage{Next: nextOf(q.Get("next")), SignedOut: q.Has("out")}
@@ -80,7 +82,9 @@ func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
 		case err == nil && (reader.Session || q.Has("basic")):
 			layout.Redirect(w, r, page.Next)
 			return nil
-		case q.Has("basic"): // the browser asks for a token, so that the health page is usable without a quorum
+		case q.Has("basic"):
+			// Return the 401 so that the browser prompts for a token. Basic authentication needs no
+			// session, so the health page stays usable without a quorum.
 			return err
 		}
 		return p.sendSignIn(w, r, page, nil)
@@ -128,7 +132,7 @@ func (p *Pages) finishSignIn(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// redeem turns the code of a callback into a session.
+// redeem exchanges the callback's authorization code for a session.
 func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
 	a attempt) (secret string, expires time.Time, _ error) {
 	ctx := r.Context()
@@ -137,8 +141,11 @@ func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
 		return "", expires, errNoAttempt
 	}
 	if err != nil {
-		if person.Person != "" { // the person has lost all rights
-			_ = p.config.People.Deny(ctx, person.Person) // without a quorum, the tokens last until they expire
+		// If the provider identified the person despite the error, the person has lost all rights.
+		if person.Person != "" {
+			// Revoke their tokens. If this fails for lack of a quorum, the tokens stay valid until
+			// they expire.
+			_ = p.config.People.Deny(ctx, person.Person)
 		}
 		return "", expires, err
 	}
@@ -174,13 +181,14 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// signOut deletes the cookie, also if the session cannot be revoked now.
+// signOut revokes the session. It deletes the cookie even if the revocation fails.
 func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
 	setCookie(w, r, sessionCookie, "", 0)
 	reader, err := p.config.Access.Reader(r)
 	if err == nil && reader.Session {
 		_, err = p.config.People.Revoke(r.Context(), reader, "")
-	} else if errors.Is(err, artifact.ErrPolicy) { // no login, or the token of an edge
+	} else if errors.Is(err, artifact.ErrPolicy) {
+		// The caller is not signed in, or uses an edge's token, so there is no session to revoke.
 		err = nil
 	}
 

@@ -57,7 +57,7 @@ type Console struct{ config Config }
 func New(c Config) *Console { return &Console{c} }
 
 const (
-	maxForm = 4 * artifact.MaxPolicyText // bytes; a browser sends up to three for each byte of a policy
+	maxForm = 4 * artifact.MaxPolicyText // in bytes; URL encoding can triple the size of a policy
 	maxRows = 500                        // the most rows in a table
 )
 
@@ -131,7 +131,8 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 		if r.Method == http.MethodPost {
 			v.fail(submit(v))
 		}
-		if v.template == "" { // otherwise the form has a next step
+		// Show the tab, unless the form's handler chose another page, such as a confirmation.
+		if v.template == "" {
 			v.template = t.Name
 			v.fail(t.show(v))
 		}
@@ -177,7 +178,8 @@ func (v *visit) fail(err error) {
 	}
 }
 
-// done reports a change with the nodes that lack it, and empties the form.
+// done shows a success message, warns about nodes that have not applied the change, and clears the
+// form.
 func (v *visit) done(c api.Confirmation, format string, args ...any) {
 	v.report(layout.OK, c, format, args...)
 }
@@ -208,7 +210,7 @@ func (v *visit) confirmed(q question) bool {
 	return false
 }
 
-// firstRows returns the rows that fit a page, and says if there are more.
+// firstRows returns at most maxRows rows, and adds a notice to the page if there are more.
 func firstRows[T any](v *visit, rows []T, command string) []T {
 	if len(rows) > maxRows {
 		v.say(layout.Note, "This page shows %d of %d rows. Narrow the search, or run: modmirror %s",
@@ -217,7 +219,7 @@ func firstRows[T any](v *visit, rows []T, command string) []T {
 	return rows[:min(len(rows), maxRows)]
 }
 
-// matches reports whether one of texts contains the field q, in any case.
+// matches reports whether the texts contain the search term in the form field "q", ignoring case.
 func (v *visit) matches(texts ...string) bool {
 	return strings.Contains(strings.ToLower(strings.Join(texts, " ")), strings.ToLower(v.field("q")))
 }

@@ -27,11 +27,11 @@ type policyPage struct {
 
 type diffLine struct{ Class, Text string }
 
-// diff returns a unified diff. It ignores the kind of line ends.
+// diff returns a unified diff. It treats CRLF and LF line endings as equal.
 func diff(from, to string) (lines []diffLine) {
 	text := udiff.Unified("", "", unixLines(from), unixLines(to))
 	for i, line := range strings.Split(text, "\n") {
-		if i >= 2 && line != "" { // after the names of the files
+		if i >= 2 && line != "" { // skip the "---" and "+++" header lines
 			lines = append(lines, diffLine{map[byte]string{'+': "added", '-': "deleted", '@': "soft"}[line[0]], line})
 		}
 	}
@@ -41,13 +41,13 @@ func diff(from, to string) (lines []diffLine) {
 // unixLines replaces the CRLF line ends that browsers send in a form.
 func unixLines(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
 
-// policy returns a version of the policy, or with 0 the one in force.
+// policy returns the given version of the policy, or the current one if version is 0.
 func (v *visit) policy(version int64) (p api.Policy, err error) {
 	err = v.call(fmt.Sprint("GET /v1/policy?version=", version), nil, &p)
 	return p, err
 }
 
-// number parses a field as the number of a version. If the field is empty, it returns otherwise.
+// number parses a form field as a policy version number. An empty field yields the given default.
 func (v *visit) number(name string, otherwise int64) (int64, error) {
 	n, err := strconv.ParseInt(cmp.Or(v.field(name), fmt.Sprint(otherwise)), 10, 64)
 	if err != nil {
@@ -61,7 +61,8 @@ func (v *visit) number(name string, otherwise int64) (int64, error) {
 func showPolicy(v *visit) error {
 	d := &policyPage{Draft: unixLines(v.Form.Get("text")), Editing: v.field("version") == ""}
 	if v.Form.Has("text") {
-		v.Data = d // the draft survives an outage
+		// Set the page's data now, so that the draft is not lost if one of the calls below fails.
+		v.Data = d
 		d.Version, _ = v.number("replaces", 0)
 	}
 
@@ -96,7 +97,8 @@ func showPolicy(v *visit) error {
 	}
 
 	var from api.Policy
-	if d.From != 0 { // 0 is the time before the first policy
+	// Version 0 stands for "no policy yet", so the diff is then against an empty text.
+	if d.From != 0 {
 		if from, err = v.policy(d.From); err != nil {
 			v.warn([]string{layout.ErrorOf(err).Text})
 			return nil

@@ -15,7 +15,8 @@ func showAffected(v *visit) error {
 	return showRows(v, api.AffectedPath+v.query("q", "client", "since", "malicious"), "affected")
 }
 
-// showRows shows the answer of who or affected. Both have the same form, but who has no advisories.
+// showRows shows the result of a "who" or "affected" query. Both decode into [api.Affected]; a
+// "who" result just contains no advisories.
 func showRows(v *visit, path, command string) error {
 	var a api.Affected
 	if err := v.call("GET "+path, nil, &a); err != nil {

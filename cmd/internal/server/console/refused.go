@@ -18,19 +18,19 @@ import (
 )
 
 const (
-	maxAllowed = 20  // versions on the page
-	maxChecked = 300 // versions that the page checks to find them
+	maxAllowed = 20  // maximum number of alternative versions to suggest
+	maxChecked = 300 // maximum number of versions to examine for suggestions
 )
 
 // refusal is the data of the template "refused".
 type refusal struct {
 	Module  module.Version
 	Rules   []*artifact.RefusedError
-	Final   string // why no waiver opens the version; "": one can
-	Undated bool   // a hold in Rules may have ended
+	Final   string // why no waiver can allow the version; empty if one can
+	Undated bool   // the version's age is unknown, so a hold in Rules may have expired
 
 	Allowed []string // newest first
-	Unknown []string // versions that only a hold may refuse
+	Unknown []string // versions of unknown age, which are allowed unless they are too new
 	Newest  string   // the version in Allowed that @latest would choose
 
 	Requests []api.Waiver
@@ -105,7 +105,8 @@ func (d *refusal) fill(v *visit, lookUp bool) (err error) {
 	return d.findAllowed(v)
 }
 
-// findAllowed checks the versions that are stored, or in the source's last list.
+// findAllowed looks for allowed versions to suggest. It considers the stored versions and those in
+// the source's most recent version list.
 func (d *refusal) findAllowed(v *visit) error {
 	path := d.Module.Path
 	held, err := v.config.Stored.Versions(v.r, path, false)
@@ -138,7 +139,7 @@ func (d *refusal) findAllowed(v *visit) error {
 	return nil
 }
 
-// refusals is [modmirror/mirror/guard.Guard.Refusals] with a time limit.
+// refusals calls [modmirror/mirror/guard.Guard.Refusals] with a timeout.
 func (v *visit) refusals(mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
 	ctx, cancel := context.WithTimeout(v.r.Context(), 30*time.Second)
 	defer cancel()

@@ -45,7 +45,8 @@ func changeRemoval(v *visit) error {
 
 	all := strings.Join(append([]string{q.Module + "@" + q.Version}, q.Also...), ", also as ")
 	switch {
-	case q.Warning != "": // the command fails, too
+	case q.Warning != "":
+		// Show this as an error, because "modmirror remove" also fails in this case.
 		v.report(layout.Bad, q.Confirmation, "%s is %s, but %s.", all, result, q.Warning)
 	case q.Again:
 		v.report(layout.Note, q.Confirmation, "%s was removed already. It now has your reason.", all)

@@ -40,13 +40,15 @@ func showTokens(v *visit) error {
 		}
 	}
 	all = slices.DeleteFunc(all, func(t api.Token) bool { return !v.matches(append(t.Read, t.ID, t.Name, t.Label)...) })
-	slices.SortStableFunc(all, func(a, b api.Token) int { return strings.Compare(a.Kind, b.Kind) }) // ci first
+	// Sorting by kind puts the CI tokens first.
+	slices.SortStableFunc(all, func(a, b api.Token) int { return strings.Compare(a.Kind, b.Kind) })
 
 	v.Data = tokensPage{Tokens: firstRows(v, all, "token list"), People: slices.Compact(people)}
 	return nil
 }
 
-// seconds parses a field as a duration. zero is the text that means 0, such as "never".
+// seconds parses a form field as a duration in seconds. The zero argument is the word that stands
+// for 0, such as "never".
 func (v *visit) seconds(name, zero string) (int64, error) {
 	if v.field(name) == zero {
 		return 0, nil
@@ -58,7 +60,7 @@ func (v *visit) seconds(name, zero string) (int64, error) {
 	return int64(d / time.Second), nil
 }
 
-// newSecret returns a secret for the CI token of a name, and its hash.
+// newSecret generates a secret for the named CI token, and returns it with its hash.
 func newSecret(name string) (secret, hash string) {
 	t := catalog.Token{Name: name}
 	secret = t.NewSecret()
@@ -94,7 +96,8 @@ func rotate(v *visit) (err error) {
 	return v.showSecret("POST /v1/tokens/rotate", q, secret)
 }
 
-// showSecret commits a token. The answer is the only place that ever has its secret.
+// showSecret commits a token and displays its secret. The secret is not stored, so this response is
+// the only chance to see it.
 func (v *visit) showSecret(route string, body any, secret string) error {
 	var t api.Token
 	if err := v.call(route, body, &t); err != nil {

@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// waivers returns the visitor's view of the requests that match. After an error, there are none.
+// waivers returns the matching waiver requests that the visitor may see, or none if the call fails.
 func (v *visit) waivers(match func(api.Waiver) bool) (all []api.Waiver) {
 	_ = v.call("GET /v1/waivers", nil, &all) // the page is useful without the requests
 	return slices.DeleteFunc(all, func(w api.Waiver) bool { return !match(w) })
@@ -28,7 +28,7 @@ func showWaivers(v *visit) error {
 			decided = append(decided, w)
 		}
 	}
-	slices.Reverse(open) // the longest wait first
+	slices.Reverse(open) // oldest request first
 
 	v.Data = struct {
 		Open, Decided []api.Waiver

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// partWait is the timeout of one part, besides the length of a profile.
+// partWait is the timeout for collecting one file, not counting the duration of a CPU profile.
 const partWait = 20 * time.Second
 
 // Archive is the diagnostic data of a node. Its JSON is the file contents.json.
@@ -27,8 +27,8 @@ type Archive struct {
 	files map[string][]byte
 }
 
-// Collect asks for all parts with get, which sends GET to a node. With 0 seconds, it leaves out
-// the profiles of the processor and of locks.
+// Collect gathers all diagnostic files using get, which sends a GET request to a node. If seconds
+// is 0, it omits the CPU and mutex profiles.
 func Collect(ctx context.Context, seconds int, get func(ctx context.Context, path string) ([]byte, error)) *Archive {
 	a := &Archive{Time: time.Now().UTC().Truncate(time.Second), Seconds: seconds,
 		Failed: map[string]string{}, files: map[string][]byte{}}
@@ -51,7 +51,8 @@ func Collect(ctx context.Context, seconds int, get func(ctx context.Context, pat
 		}
 	}
 
-	ask(goroutines, "", partWait) // first, so that it does not show the work for the other parts
+	// Dump the goroutines first, so that the dump does not show the requests for the other files.
+	ask(goroutines, "", partWait)
 	var g sync.WaitGroup
 	for _, part := range []string{heap, status, members, metrics, settings} {
 		g.Go(func() { ask(part, "", partWait) })
@@ -66,7 +67,7 @@ func Collect(ctx context.Context, seconds int, get func(ctx context.Context, pat
 	return a
 }
 
-// Write writes a as a tar.gz, with all files in the directory dir.
+// Write writes the archive as a tar.gz, with all files in the directory dir.
 func (a *Archive) Write(w io.Writer, dir string) error {
 	contents, err := json.MarshalIndent(a, "", "\t")
 	if err != nil {

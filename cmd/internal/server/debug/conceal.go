@@ -18,11 +18,13 @@ import (
 type concealer struct{ entries *private.List }
 
 var (
-	// A hosted proxy or a webhook can have its token in the path.
+	// urlRest matches the path and query of a URL, where a hosted proxy or webhook may put its
+	// token.
 	urlRest = regexp.MustCompile(`(://[^\s/?"',|]*)[/?][^\s"',|]+`)
 	// word matches text that may contain a module path or a pattern.
-	word    = regexp.MustCompile(`[\w!%.~+/@*?-]*\.(?:[a-zA-Z*]|\d+/)[\w!%.~+/@*?-]*`)
-	escapes = strings.NewReplacer("%21", "", "!", "") // capitals make no difference
+	word = regexp.MustCompile(`[\w!%.~+/@*?-]*\.(?:[a-zA-Z*]|\d+/)[\w!%.~+/@*?-]*`)
+	// escapes strips the "!" that marks capitals in escaped paths, since matching ignores case.
+	escapes = strings.NewReplacer("%21", "", "!", "")
 )
 
 func (c concealer) text(s string) string {
@@ -31,8 +33,8 @@ func (c concealer) text(s string) string {
 		return s
 	}
 
-	// The expression word misses a pattern with brackets or without a dot, so replace those first.
-	// A pattern of only wildcards reveals no name.
+	// The "word" regexp misses glob patterns that contain brackets or lack a dot, so replace those
+	// first. A pattern that consists only of wildcards reveals nothing, and is kept.
 	for _, e := range c.entries.Entries() {
 		isGlob := strings.ContainsAny(e.Match, "[*?") && strings.Trim(e.Match, "*?/") != ""
 		if isGlob && word.FindString(e.Match) != e.Match {

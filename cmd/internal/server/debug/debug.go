@@ -46,10 +46,10 @@ const (
 	settings   = "settings.json"
 )
 
-// MaxSeconds is the longest profile of the processor.
+// MaxSeconds is the maximum duration of a CPU profile.
 const MaxSeconds = 300
 
-// Node answers the requests for parts.
+// Node serves the files of a debug archive.
 type Node struct {
 	Status   func(context.Context) api.Status
 	Cluster  *cluster.Observer
@@ -95,7 +95,8 @@ func (n Node) Answer(r api.Request) (any, error) {
 	}
 }
 
-// arguments matches the arguments of a call in a stack trace. Their raw words can be a part of a key.
+// arguments matches the argument list of a call in a stack trace. The raw values could leak part of
+// a secret key.
 var arguments = regexp.MustCompile(`(?m)\([^()\n]+\)$`)
 
 // stacks returns all goroutines with their waiting times. If they are too many for an answer, it
@@ -106,7 +107,7 @@ func stacks() []byte {
 	if runtime.NumGoroutine() > 3000 {
 		form = 1
 	}
-	_ = pprof.Lookup("goroutine").WriteTo(&b, form) // to memory
+	_ = pprof.Lookup("goroutine").WriteTo(&b, form) // writing to a buffer cannot fail
 	return arguments.ReplaceAll(b.Bytes(), []byte("(...)"))
 }
 

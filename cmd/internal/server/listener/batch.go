@@ -20,10 +20,10 @@ const (
 )
 
 const (
-	// A deadline of HTTP/2 cannot end an answer while the client reads nothing from the connection,
-	// because the reset of the stream waits behind the stalled write.
+	// stallTime is the timeout of each write. HTTP/2's own deadlines cannot abort a response to a
+	// client that has stopped reading, because the stream reset queues behind the blocked write.
 	stallTime = 2 * time.Minute
-	closeTime = 5 * time.Second // for the last batch; TLS allows the same
+	closeTime = 5 * time.Second // timeout for the final flush, the same as in crypto/tls
 )
 
 var (
@@ -43,8 +43,9 @@ type batchConn struct {
 	sendErr error
 }
 
-// batchIfHTTP2 is a [tls.Config.GetConfigForClient] that keeps the configuration. HTTP/1 gains
-// nothing from batches: it writes a small answer at once.
+// batchIfHTTP2 enables write batching if the client offers HTTP/2. It is installed as
+// [tls.Config.GetConfigForClient], but does not change the configuration. HTTP/1 needs no batching,
+// because it sends a small response in a single write.
 func batchIfHTTP2(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if c, ok := fairshare.Accepted(hello.Conn).(*conn); ok && slices.Contains(hello.SupportedProtos, "h2") {
 		c.on.Store(true)
@@ -112,8 +113,8 @@ func (c *batchConn) sendSoon(buffer *[batchSize]byte) {
 	batchesInUse.Add(-1)
 }
 
-// send empties the batch. After an error it closes the connection, because the writer may have
-// nothing more to write, and would not learn of the gap. The caller holds mu.
+// send flushes the batch. On error it closes the connection, because Write has already reported
+// success, and there may be no later call to return the error from. The caller must hold mu.
 func (c *batchConn) send() {
 	if len(c.batch) == 0 {
 		return
@@ -142,8 +143,9 @@ func (c *batchConn) SetWriteDeadline(t time.Time) error {
 	return err
 }
 
-// Close lets a batch go out first, because the server takes a connection for idle, and may evict it,
-// as soon as the end of its answer is in the batch. Close does not wait for that.
+// Close closes the connection, after flushing any pending batch in the background. The flush is
+// needed because the server considers a connection idle, and may evict it, while the end of its
+// response is still in the batch.
 func (c *batchConn) Close() error {
 	if !c.pending.Load() {
 		return c.Conn.Close()

@@ -40,7 +40,7 @@ type Certificate struct {
 	stuck   atomic.Bool // the files have a new certificate that cannot be used
 
 	// Only reload uses these fields.
-	cert, key []byte // contents of the files of current
+	cert, key []byte // the PEM data of the current certificate
 	failed    string // the error of the last load, or ""
 	reported  string // the error of the last alarm
 }
@@ -71,8 +71,9 @@ func (p *Certificate) TLS() *tls.Config {
 		NextProtos:     []string{"h2", "http/1.1"},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return p.current.Load(), nil },
 
-		GetConfigForClient:          batchIfHTTP2,
-		DynamicRecordSizingDisabled: true, // the go command uses no part of a file before it has all
+		GetConfigForClient: batchIfHTTP2,
+		// Small initial records would not help, because the go command waits for the whole file.
+		DynamicRecordSizingDisabled: true,
 	}
 }
 

@@ -25,8 +25,8 @@ type Port struct {
 	opened chan struct{} // closed by Open; nil: requests do not wait
 }
 
-// Hold makes each request wait up to d for Open, except those of monitors. Call it before the first
-// request.
+// Hold makes requests wait up to d for [Port.Open]. Health, status and metrics requests never wait.
+// Call it before the first request.
 func (p *Port) Hold(d time.Duration) { p.hold, p.opened = d, make(chan struct{}) }
 
 // Open passes all further requests to h.

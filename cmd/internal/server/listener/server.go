@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// pauseTime is how long new connections wait for running requests. They also wait for the next
-	// process, and the go command ends a TLS handshake after 10 s.
+	// pauseTime limits how long the server stops accepting while running requests finish. It is
+	// short because queued connections must also wait for the next process to start, and the go
+	// command abandons a TLS handshake after 10 s.
 	pauseTime = 3 * time.Second
 
 	firstRequestWait = 1500 * time.Millisecond // for a client that has just connected
@@ -32,8 +33,9 @@ type Server struct {
 	all []*generation // the last one accepts, unless it is paused
 }
 
-// generation is one http.Server. It cannot serve again after Shutdown, and only Shutdown ends
-// HTTP/2 connections without losing a request.
+// generation is one of the successive HTTP servers on the socket. Only Shutdown closes HTTP/2
+// connections without losing requests, and a server cannot be reused after it, so resuming requires
+// a new one.
 type generation struct {
 	*http.Server
 	paused chan struct{} // closed when it accepts no more connections
@@ -87,7 +89,8 @@ func (g *generation) hasFresh() bool {
 
 // finish ends the connections of a paused generation, each after its running requests.
 func (g *generation) finish(ctx context.Context) error {
-	// Shutdown drops a first request unanswered, and clients repeat only later ones.
+	// Give new connections time to complete their first request. Shutdown would drop it, and
+	// clients retry automatically only on a connection that they have used before.
 	for until := time.Now().Add(firstRequestWait); g.hasFresh() && time.Now().Before(until); {
 		if !artifact.Sleep(ctx, 5*time.Millisecond) {
 			break

@@ -35,7 +35,8 @@ func Listen(ctx context.Context, addr string) (*Socket, error) {
 		}
 		runfile.RemoveSocket()
 		_ = old.Close()
-		retryUntil = time.Now().Add(removeWait) // the new address may have the same port
+		// The new address may use the same port, which stays busy until systemd closes its copy.
+		retryUntil = time.Now().Add(removeWait)
 	}
 
 	for {
@@ -72,7 +73,9 @@ func (s *Socket) Addr() net.Addr { return s.tcp.Addr() }
 // Accept implements [net.Listener].
 func (s *Socket) Accept() (net.Conn, error) {
 	conn, err := s.tcp.Accept()
-	if errors.Is(err, os.ErrDeadlineExceeded) { // a server would try again
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		// Close interrupts Accept by setting a deadline. Report that as ErrClosed, because
+		// http.Server would retry after a timeout.
 		return nil, net.ErrClosed
 	}
 	return conn, err
