@@ -26,8 +26,9 @@ import (
 )
 
 const (
-	maxQueued = 8192            // capacity of the queue, in lines; maxPath limits each line's size
-	closeWait = 2 * time.Second // how long Close waits for the last lines
+	maxQueued = 8192 // capacity of the queue, in lines; maxPath limits each line's size
+	// closeWait is how long Close waits for the queued lines to be written.
+	closeWait = 2 * time.Second
 )
 
 // Config configures a Log.
@@ -85,7 +86,7 @@ func (l *Log) Close() {
 	}
 }
 
-// Handler logs the requests of next.
+// Handler wraps next so that each request is written to the access log.
 func (l *Log) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		start := time.Now()

@@ -25,20 +25,22 @@ const maxPath = 1 << 10
 // line is the log entry of one request. For compatibility, fields may be added, but existing ones
 // must keep their meaning.
 type line struct {
-	Time        time.Time `json:"time"`   // when the request arrived
-	Client      string    `json:"client"` // as in the ledger: the owner of the token, or the address
-	Address     string    `json:"address"`
-	Method      string    `json:"method"`
-	Path        string    `json:"path"` // raw client input until Config.describe redacts it
-	Module      string    `json:"module,omitempty"`
-	Version     string    `json:"version,omitempty"`
-	Class       string    `json:"class,omitempty"`
-	Status      int       `json:"status"` // 0 if the client disconnected before the answer
-	Outcome     string    `json:"outcome,omitempty"`
-	Bytes       int64     `json:"bytes"`
-	Seconds     float64   `json:"seconds"`
-	ID          string    `json:"id,omitempty"`
-	Traceparent string    `json:"traceparent,omitempty"`
+	Time time.Time `json:"time"` // when the request arrived
+	// Client is the name of the token's owner, or else the client's address. The download ledger
+	// identifies clients in the same way.
+	Client      string  `json:"client"`
+	Address     string  `json:"address"`
+	Method      string  `json:"method"`
+	Path        string  `json:"path"` // raw client input until Config.describe redacts it
+	Module      string  `json:"module,omitempty"`
+	Version     string  `json:"version,omitempty"`
+	Class       string  `json:"class,omitempty"`
+	Status      int     `json:"status"` // 0 if the client disconnected before the answer
+	Outcome     string  `json:"outcome,omitempty"`
+	Bytes       int64   `json:"bytes"`
+	Seconds     float64 `json:"seconds"`
+	ID          string  `json:"id,omitempty"`
+	Traceparent string  `json:"traceparent,omitempty"`
 }
 
 var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
@@ -93,7 +95,8 @@ func (c *Config) describe(ln *line) {
 // isInUnlisted reports whether [Config.IsUnlisted] is true for a path or one of its parents. The
 // parents matter because "go get" requests a package path as if it were a module.
 func (c *Config) isInUnlisted(modulePath string) bool {
-	const deepest = 16 // the most path elements to try; each costs a read of the catalog
+	// Limit the number of parent paths that we try, because each one costs a catalog read.
+	const deepest = 16
 	elements := strings.SplitN(modulePath, "/", deepest)
 	for n := len(elements); n > 0; n-- {
 		if c.IsUnlisted(strings.Join(elements[:n], "/")) {
@@ -103,8 +106,8 @@ func (c *Config) isInUnlisted(modulePath string) bool {
 	return false
 }
 
-// routeOf returns the route of a path. It omits the rest of the path, which could be a mistyped
-// private name.
+// routeOf returns the entry of c.Routes that matches a URL path. It replaces the rest of the path
+// with "...", because that part could be the mistyped name of a private module.
 func (c *Config) routeOf(path string) string {
 	for _, route := range c.Routes {
 		if path == route {

@@ -16,7 +16,8 @@ type faults struct {
 	statuses  []status
 	redirects []redirect
 	artifacts map[target]fault
-	release   chan struct{} // closed by Release; nil while nothing can be stalled
+	// release is closed by Release to unblock stalled responses. It is nil until a fault is set.
+	release chan struct{}
 }
 
 type status struct {

@@ -115,7 +115,8 @@ func Bomb(m module.Version, size int64) []byte {
 	must(w.Flush())
 
 	n := int(size >> 20)
-	data := append(bytes.Repeat(block.Bytes(), n), 3, 0) // the bytes 3, 0 are an empty last block
+	// Terminate the deflate stream with the bytes 3 and 0, which encode an empty final block.
+	data := append(bytes.Repeat(block.Bytes(), n), 3, 0)
 	h := &zip.FileHeader{
 		Name:               m.String() + "/bomb.bin",
 		Method:             zip.Deflate,
@@ -247,8 +248,8 @@ func flipBits(b []byte, offset int, masks ...byte) []byte {
 	return b
 }
 
-// insertGap inserts junk in front of the local header of the entry with this name and moves the
-// offsets accordingly.
+// insertGap returns a copy of the zip b with junk bytes inserted before the named entry's local
+// header. It adjusts the zip's offsets to match.
 func insertGap(b, name []byte) []byte {
 	const junk = "hidden between the entries"
 	b = bytes.Clone(b)

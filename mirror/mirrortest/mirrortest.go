@@ -63,12 +63,12 @@ type Upstream struct {
 // project holds the versions of one module path.
 type project struct {
 	releases map[string]*release // by version
-	aliases  map[string]string   // query → version
+	aliases  map[string]string   // maps a query, such as a branch name, to a version
 }
 
 // release is one module version. Its byte slices are never changed in place.
 type release struct {
-	artifacts [3][]byte // by kind, see data
+	artifacts [3][]byte // the .info, go.mod and zip files, in that order
 	unlisted  bool
 }
 

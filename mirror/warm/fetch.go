@@ -26,12 +26,15 @@ func (f *failure) Error() string { return artifact.PlainText(f.text) }
 
 const (
 	requestTimeout = 10 * time.Minute
-	applyLag       = time.Second // how long to wait for a node to apply another node's commit
+	// applyLag is how long we wait for a version stored by one node to become visible on another.
+	applyLag = time.Second
 )
 
 // Limits on how many bytes of a response are read.
 const (
-	firstByte   = 1        // enough to make the mirror store the file; not counted as a download
+	// Requesting only the first byte makes the mirror store the whole file, without counting the
+	// request as a download.
+	firstByte   = 1
 	smallAnswer = 64 << 10 // enough for an .info file, a proof or nearly any go.mod
 )
 
@@ -130,7 +133,7 @@ func requestFor(mv module.Version, k artifact.Kind) artifact.Request {
 // Source is the mirror that is being warmed. If a method returns a [failure], only that version
 // fails; any other error aborts the run. A Source retries temporary errors itself.
 type Source interface {
-	// get makes the mirror store the answer to req, and returns its first bytes.
+	// get makes the mirror store the requested file, and returns up to limit bytes from its start.
 	get(ctx context.Context, req artifact.Request, limit int) ([]byte, error)
 	sums(ctx context.Context, mv module.Version) (sums, error)
 }

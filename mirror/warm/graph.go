@@ -199,7 +199,8 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 	return r.memory.take(cost)
 }
 
-// addRoots adds the modules that were named as path@query, each with its build.
+// addRoots resolves the path@query arguments, such as example.com/tool@latest. It adds each module
+// together with the dependencies needed to build it.
 func (r *run) addRoots(ctx context.Context) error {
 	var mu sync.Mutex
 	var roots []module.Version

@@ -35,15 +35,17 @@ const (
 // modlist can parse. The response is sent when the run has finished, with status 200 if everything
 // is stored and 422 otherwise. It contains the [Report], as JSON if the client accepts that.
 type Handler struct {
-	// Get is [mirror.Mirror.Get]. It is like Open, but also answers @latest, queries and
-	// cached-only requests.
-	Get       func(ctx context.Context, caller *http.Request, req artifact.Request) (*mirror.Content, error)
-	May       func(r *http.Request, modulePath string) error // see mirror.Access
-	Refused   func(r *http.Request, err error, at time.Time) // see mirror.Ledger; may be nil
+	// Get returns the requested content on behalf of the caller; see [mirror.Mirror.Get]. Unlike
+	// the mirror's Open method, it also handles @latest, version queries and cached-only requests.
+	Get func(ctx context.Context, caller *http.Request, req artifact.Request) (*mirror.Content, error)
+	// May returns an error if the client is not allowed to access the module. See mirror.Access.
+	May func(r *http.Request, modulePath string) error
+	// Refused, if not nil, records a refused request in the ledger. See mirror.Ledger.
+	Refused   func(r *http.Request, err error, at time.Time)
 	SendError func(w http.ResponseWriter, r *http.Request, err error)
 
 	calls   atomic.Int32
-	memory  atomic.Int64 // estimated bytes in use by all requests; see the account type
+	memory  atomic.Int64 // estimated memory use of all running requests, in bytes
 	parsing sync.Mutex   // serializes parsing, which needs several times the body's size in memory
 }
 
@@ -153,7 +155,8 @@ func (h *Handler) parseRequest(r *http.Request, memory *account) (c Config, err 
 	return c, c.List.Parse("body", body)
 }
 
-// local is the [Source] of a Handler: the mirror of this process, with the rights of one caller.
+// local is a [Source] that calls the mirror in the same process. It acts with the access rights of
+// the client that sent the POST /warm request.
 type local struct {
 	handler *Handler
 	caller  *http.Request

@@ -13,9 +13,10 @@ import (
 // against them. All values are in bytes.
 const (
 	callMemory = 64 << 20
-	nodeMemory = 80 << 20 // larger than callMemory, so that one large request leaves room for others
+	// nodeMemory is larger than callMemory, so that one large request leaves room for others.
+	nodeMemory = 80 << 20
 
-	lineCost        = 300 // per line, in addition to its text
+	lineCost        = 300 // overhead for each input line, not counting its text
 	versionCost     = 250
 	requirementCost = 100
 )
@@ -29,7 +30,7 @@ var (
 // account tracks the estimated memory use of one request. A nil account has no limit.
 type account struct {
 	used atomic.Int64
-	node *atomic.Int64 // the total for all requests on this node
+	node *atomic.Int64 // shared counter of the bytes used by all requests on this node
 }
 
 // take charges n bytes to the account. If that exceeds a limit, it returns an error, and the caller

@@ -10,10 +10,11 @@ import (
 
 // Need is a version that a build needs.
 type Need struct {
-	Module   module.Version
-	Zip      bool  // the zip is needed, not just the go.mod
-	Info     bool  // the .info file is needed
-	Optional bool  // only "go list -m all" needs the version, which may not exist
+	Module module.Version
+	Zip    bool // the zip is needed, not just the go.mod
+	Info   bool // the .info file is needed
+	// Optional is true if only "go list -m all" needs the version. Such a version may not exist.
+	Optional bool
 	Err      error // the error from reading its requirements or resolving its query
 }
 

@@ -53,10 +53,11 @@ type Config struct {
 
 // Report is the result of a run.
 type Report struct {
-	Versions   int       `json:"versions"`
-	Fetched    int       `json:"fetched"`
-	Stored     int       `json:"alreadyStored"`
-	Toolchains []string  `json:"toolchains"` // also counted in Fetched or Stored
+	Versions int `json:"versions"`
+	Fetched  int `json:"fetched"`
+	Stored   int `json:"alreadyStored"`
+	// Toolchains lists the Go toolchains among the versions. They are included in the counts above.
+	Toolchains []string  `json:"toolchains"`
 	Problems   []Problem `json:"problems"`
 	Seconds    float64   `json:"seconds"`
 }
@@ -105,17 +106,21 @@ const toolchainModule, toolchainVersion = "golang.org/toolchain", "v0.0.1-"
 
 // item is the state of one version. Only one goroutine at a time works on it.
 type item struct {
-	zip      bool // the build needs the zip
-	selected bool // "go list -m all" needs the .info file
+	zip bool // the build needs the zip
+	// selected is true if the version is in a build list, so "go list -m all" needs its .info file.
+	selected bool
 	onlyInfo bool // only the .info file is needed; the report omits the version unless it fails
-	fetched  bool // the mirror lacked one of the files before this run
-	failure  error
-	summary  *summary // the parsed go.mod, or nil if it has not been read
+	// fetched is true if the mirror did not already have all of the version's files.
+	fetched bool
+	failure error
+	summary *summary // the parsed go.mod, or nil if it has not been read
 }
 
 type run struct {
 	Config
-	items map[module.Version]*item // not modified during a call of run.each
+	// items holds the state of each version. The map is not modified while [run.each] runs
+	// callbacks.
+	items map[module.Version]*item
 
 	selected map[module.Version]bool // the build lists of all main modules
 
@@ -209,8 +214,8 @@ func (r *run) item(mv module.Version) *item {
 	return r.items[mv]
 }
 
-// each calls f once for each version that has not failed. A [failure] is kept in the item, and any
-// other error ends the run.
+// each calls f once for every version that has not failed yet. If f returns a [failure], it is
+// recorded for that version and the others continue. Any other error aborts the run.
 func (r *run) each(parent context.Context, versions []module.Version,
 	f func(context.Context, module.Version, *item) error) error {
 	todo := map[module.Version]*item{}

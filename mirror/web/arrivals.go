@@ -15,7 +15,8 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-const maxPublic = 250 // number of recently stored public modules to remember
+// maxPublic is how many recently stored public modules are remembered for the front page.
+const maxPublic = 250
 
 // arrival is the highest stored version of a module.
 type arrival struct {
@@ -29,7 +30,7 @@ func newestFirst(a, b arrival) int { return cmp.Compare(b.position, a.position) 
 // when the page is requested, so an idle node does no work. It does not check access rights.
 type arrivals struct {
 	mu          sync.Mutex // guards the fields below
-	next        int64      // position of the first unread change
+	next        int64      // sequence number of the next catalog change to read
 	own, public map[string]arrival
 }
 
@@ -96,7 +97,8 @@ func (a *arrivals) add(change artifact.Change) {
 
 	old, known := modules[man.Module.Path]
 	isRelease := !man.Zip.IsZero() && stored.Compare(man.Module.Version, old.Version.Version) > 0
-	if isRelease || !known && man.Record.IsOwn() { // a private module is listed even without a zip
+	// A public module is listed only once it has a zip, but a private one is listed right away.
+	if isRelease || !known && man.Record.IsOwn() {
 		modules[man.Module.Path] = arrival{man.Module, change.Seq}
 	}
 

@@ -17,12 +17,13 @@ import (
 // handler of each stream (serveEvents) writes them out.
 
 const (
-	eventsEvery    = 2 * time.Second        // how often the cluster's state is polled
-	eventsGap      = 250 * time.Millisecond // minimum time between two updates
-	heartbeatEvery = 15 * time.Second       // heartbeat, so that proxies keep an idle stream open
-	streamQueue    = 8                      // maximum number of frames queued for a slow client
-	writeTimeout   = 10 * time.Second       // timeout for writing one frame
-	maxStreamAge   = time.Hour              // older streams are closed; the browser reconnects, maybe to another node
+	eventsEvery = 2 * time.Second        // how often the cluster's state is polled
+	eventsGap   = 250 * time.Millisecond // minimum time between two updates
+	// heartbeatEvery is how often an idle stream gets a heartbeat, so that proxies do not close it.
+	heartbeatEvery = 15 * time.Second
+	streamQueue    = 8                // maximum number of frames queued for a slow client
+	writeTimeout   = 10 * time.Second // timeout for writing one frame
+	maxStreamAge   = time.Hour        // older streams are closed; the browser reconnects, maybe to another node
 )
 
 // hub broadcasts updates of the health page to all open event streams.
@@ -32,10 +33,13 @@ type hub struct {
 
 	mu      sync.Mutex // guards the next three fields
 	streams map[*stream]bool
-	running bool   // whether the feed goroutine is running
-	latest  []byte // the full current state, sent first on a new stream; nil until rendered
+	running bool // whether the feed goroutine is running
+	// latest is the complete current state of the health page, which every new stream receives
+	// first. It is nil until that state has been rendered.
+	latest []byte
 
-	stop    context.Context // canceled by Page.Close, which holds mu
+	// stop is cancelled when the hub shuts down. Page.Close cancels it while holding mu.
+	stop    context.Context
 	end     context.CancelFunc
 	feeding sync.WaitGroup
 }
@@ -134,11 +138,11 @@ func (p *Page) Close() {
 	h.feeding.Wait()
 }
 
-// sentState is the content of the last update.
+// sentState records what was last sent to the browsers, so that unchanged parts are not sent again.
 type sentState struct {
 	cluster Cluster
 	events  []Event
-	valid   bool // false before the first update
+	valid   bool // false until the first update has been sent
 }
 
 // feed publishes the changes of the health page until no stream is left.

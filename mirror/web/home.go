@@ -24,14 +24,17 @@ type home struct {
 	layout.Frame
 	Setup   setup
 	Cluster Cluster
-	Login   bool // some modules need a login
+	Login   bool // whether clients must log in to download some modules
 
-	ServesPrivate bool        // the mirror serves private modules
-	OwnTotal      int         // number of private modules that the reader may read
-	Own           []ownModule // latest versions of the most recently changed private modules
-	OwnPaths      []string    // with ?all, the paths of all readable private modules; replaces Own
-	Releases      []*stored.Version
-	Problem       string // why the lists are incomplete
+	ServesPrivate bool // the mirror serves private modules
+	OwnTotal      int  // number of private modules that the reader may read
+	// Own lists the most recently updated private modules, each at its latest version.
+	Own []ownModule
+	// OwnPaths lists every private module that the user may read. It is filled in instead of Own if
+	// the URL has the "all" parameter.
+	OwnPaths []string
+	Releases []*stored.Version
+	Problem  string // error message, if the module lists could not be loaded completely
 }
 
 func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {

@@ -40,7 +40,8 @@ type Config struct {
 // needsLogin reports whether clients need a login for some modules.
 func (c *Config) needsLogin() bool { return c.RequireLogin || c.Entries.NeedLogin() }
 
-// Page is an [http.Handler] for the paths in the package's documentation. Make one with New.
+// Page is the [http.Handler] for the front page, the health page and the other routes listed in the
+// package comment. Create one with [New].
 type Page struct {
 	config Config
 	hub    *hub

@@ -28,7 +28,7 @@ func badge(s layout.State, text string) layout.Badge { return layout.Badge{State
 // nodeCard is the data for the "node" template.
 type nodeCard struct {
 	Now    time.Time
-	Counts bool // a copy of live.Counts
+	Counts bool // whether to show the version counts
 	Node
 }
 

@@ -49,7 +49,7 @@ type Edge struct {
 	Running  int
 	Lag      string
 	HitRate  string
-	Versions string // the versions of modmirror that they run
+	Versions string // the modmirror versions that these edges run
 }
 
 // OwnName is the status of one of the names under which the mirror signs its own checksum database.
@@ -73,23 +73,23 @@ type Zone struct {
 type Node struct {
 	ID, Name    string
 	Version     string // the version of modmirror that it runs
-	Role        string // leader, voter, replica, …
+	Role        string // the node's role in the cluster, such as "leader", "voter" or "replica"
 	Self        bool
 	Unreachable bool
 	State       layout.State
 	Label       string // a short description of State
 	Detail      string // details of the state, if any
 
-	Seen         time.Time     // last contact
+	Seen         time.Time     // when the node was last heard from
 	RTT          time.Duration // round-trip time; 0 if unknown
 	Lag          int64         // number of committed changes not yet applied; -1 if unknown
 	Missing      int64         // number of blobs known to be missing; -1 if unknown
 	MissingBytes int64         // total size of the missing blobs; 0 if unknown
 	Complete     time.Time     // the node has all artifacts committed before this time; zero if unknown
-	Current      bool          // the node has all committed artifacts
-	Free         uint64        // free bytes on its disk
+	Current      bool          // whether the node has a copy of every committed artifact
+	Free         uint64        // free disk space, in bytes
 	Total        uint64        // disk size in bytes; 0 if unknown
-	Low          bool          // its disk is nearly full
+	Low          bool          // whether the node's disk is nearly full
 	Scrubbed     time.Time     // every blob has been verified since this time; zero if unknown or never
 	Heads        []Head
 }
@@ -103,14 +103,15 @@ type Head struct {
 
 // Event is one line of the activity list. Fields that do not apply are empty.
 type Event struct {
-	ID      string // unique
+	ID      string // uniquely identifies the event
 	At      time.Time
 	State   layout.State
-	Label   string // stored, refused, leader, …
+	Label   string // the type of event, such as "stored", "refused" or "leader"
 	Module  string // empty if the event is not about a module, or the name is hidden
 	Version string
 	Kind    string // info, mod or zip
 	Bytes   int64
 	From    string // where the artifact came from
-	Reason  string // explanation, or the whole text if there is no module
+	// Reason explains the event. If the event is not about a module, it is the entire message.
+	Reason string
 }

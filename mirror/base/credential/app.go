@@ -32,10 +32,12 @@ type App struct {
 	api    string // the URL of GitHub's API, without a final slash
 	client *http.Client
 
-	// Health holds requests back while GitHub fails. It may be nil. Set it before the first use.
+	// Health is an optional circuit breaker that holds back requests during a GitHub outage. Set it
+	// before the App is first used.
 	Health *retry.Host
 
-	lock    task.Semaphore // guards the fields below, and is held while GitHub is asked
+	// lock guards the fields below. It stays held while a new token is requested from GitHub.
+	lock    task.Semaphore
 	login   Login
 	expires time.Time // when login expires
 	retryAt time.Time // the earliest time to retry after a failed renewal
@@ -51,7 +53,8 @@ const answerTime = 10 * time.Second
 // maxAnswer is the maximum size of a GitHub API response, in bytes.
 const maxAnswer = 1 << 20
 
-// OpenApp returns an App of the GitHub server that hosts repository. transport may be nil.
+// OpenApp returns an App that gets its tokens from the GitHub server hosting the repository. The
+// transport may be nil.
 func OpenApp(id, key string, repository *url.URL, owner string, transport http.RoundTripper) (*App, error) {
 	client := &http.Client{
 		Transport:     egress.Checked(transport),
@@ -123,7 +126,8 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 		ID int64 `json:"id"`
 	}
 	err = a.ask(ctx, http.MethodGet, "/orgs/"+a.Owner+"/installation", proof, &installed)
-	if errors.Is(err, errNotInstalled) { // the owner may be a user
+	// The owner may be a personal account rather than an organization, so try that next.
+	if errors.Is(err, errNotInstalled) {
 		err = a.ask(ctx, http.MethodGet, "/users/"+a.Owner+"/installation", proof, &installed)
 	}
 	if err != nil {

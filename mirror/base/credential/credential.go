@@ -34,7 +34,8 @@ import (
 type Login struct {
 	user, secret string
 	bearer       bool
-	swapped      bool // see Swapped
+	// swapped makes ForGit send the token as a bearer token instead of a password, or vice versa.
+	swapped bool
 }
 
 // Basic returns the Login of a user with a password.
@@ -80,7 +81,7 @@ func (l Login) Swapped(swap bool) Login {
 	return l
 }
 
-// IsSwapped reports whether l has the alternative form; see [Login.Swapped].
+// IsSwapped reports whether [Login.Swapped] has changed how the token is sent to git servers.
 func (l Login) IsSwapped() bool { return l.swapped }
 
 func (l Login) basic() string {
@@ -109,10 +110,11 @@ func (l Login) AppearsIn(text string) bool {
 	return slices.ContainsFunc(forms, func(form string) bool { return strings.Contains(text, form) })
 }
 
-// Files names the file of a credential. Only one of the three files is set.
+// Files specifies where a credential is stored. Token, Password and Netrc are file paths, and only
+// one of them may be set.
 type Files struct {
 	Token    string
-	User     string // the user for Password
+	User     string // the user name to send with the password
 	Password string
 	Netrc    string
 }
@@ -123,7 +125,7 @@ func (f Files) Name() string { return f.Token + f.Password + f.Netrc }
 // maxFile is the maximum size of a credential file, in bytes.
 const maxFile = 1 << 20
 
-// File is a credential in a file, for one host.
+// File provides the credential for one host by reading it from a file.
 type File struct {
 	files Files
 	url   string // the URL or host of the source
@@ -153,7 +155,8 @@ func (f *File) Name() string { return f.files.Name() }
 
 // Login returns the credential in the file, or the last good one if the file is unusable.
 func (f *File) Login() Login {
-	login, err := f.files.read(f.url, slog.New(slog.DiscardHandler)) // Open has logged the warnings
+	// Discard warnings about the file's contents, because Open has already logged them.
+	login, err := f.files.read(f.url, slog.New(slog.DiscardHandler))
 
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -9,13 +9,15 @@ import (
 	"unicode"
 )
 
-// netrcEntry is a "machine" or "default" of a netrc file.
-// (www.gnu.org/software/inetutils/manual/html_node/The-_002enetrc-file.html)
+// netrcEntry is a "machine" or "default" entry in a netrc file. The format is described at
+// www.gnu.org/software/inetutils/manual/html_node/The-_002enetrc-file.html.
 type netrcEntry struct {
 	machine   string
 	isDefault bool
 	login     Login
-	strayLine int // the line on which an unknown word follows the password, or 0
+	// strayLine is the line number of an unrecognized word directly after the password, which
+	// suggests a quoting mistake. It is 0 if there is no such word.
+	strayLine int
 }
 
 // netrcLogin returns the login from the most specific "machine" entry that matches the source, or

@@ -14,8 +14,10 @@ import "fmt"
 
 // Usage is the size of a file system, and the part of it that is free for this process.
 type Usage struct {
-	Free, Total      uint64 // sizes in bytes
-	FreeFiles, Files uint64 // inodes, one for each blob; Files is 0 if there is no limit
+	Free, Total uint64 // sizes in bytes
+	// FreeFiles and Files are the free and total numbers of inodes. Each blob needs one. Files is 0
+	// if the file system has no inode limit.
+	FreeFiles, Files uint64
 }
 
 // Size formats a number of bytes for people, such as 1.5 GB.

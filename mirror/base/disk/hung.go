@@ -31,7 +31,7 @@ func IsTransient(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
-// watched is a Disk whose write operations are monitored for hangs by a Latch.
+// watched wraps a Disk so that a Latch can detect write operations that hang.
 type watched struct {
 	Disk
 	latch *Latch
@@ -47,7 +47,7 @@ func (d watched) Create(name string) (f File, err error) {
 	})
 	if err != nil {
 		if f != nil {
-			_ = f.Close() // nothing was written
+			_ = f.Close() // the file is still empty, so a close error loses nothing
 		}
 		return nil, err
 	}

@@ -42,8 +42,8 @@ func (h *Health) Done() <-chan struct{} { return h.failed.Done() }
 // OnFailure calls f once, in its own goroutine, as soon as the disk has failed.
 func (h *Health) OnFailure(f func(error)) { context.AfterFunc(h.failed, func() { f(h.Err()) }) }
 
-// Hanging returns the error of a hanging operation. It returns nil if none hangs or the disk
-// failed.
+// Hanging returns an error that describes a disk operation that is currently stuck. It returns nil
+// if there is none, or if the disk has already been marked as failed.
 func (h *Health) Hanging() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -77,17 +77,21 @@ func (h *Health) noteHang(why error) (over func()) {
 // A hanging operation only pauses writes, which resume if it succeeds. Nodes on one storage system
 // hang together, so a permanent stop would take down all of them.
 type Latch struct {
-	hung           time.Duration // an operation that takes longer is considered hung
-	stopwatch      Stopwatch
-	hangs          atomic.Int64 // counts the operations that hung
-	onHang, onOver func()       // may be nil; see OnHang
+	hung      time.Duration // an operation that takes longer is considered hung
+	stopwatch Stopwatch
+	hangs     atomic.Int64 // counts the operations that hung
+	// onHang is called when an operation is found to be hanging, and onOver when that operation
+	// finally returns. Both may be nil.
+	onHang, onOver func()
 
 	mu      sync.Mutex // guards the fields below
 	health  *Health
-	waiting map[string]error        // the reasons for the active pauses, keyed by name
-	paused  error                   // one of those reasons, or nil if writes are not paused
-	writing context.Context         // cancelled on a failure or pause; replaced on resume
-	stop    context.CancelCauseFunc // cancels the context above
+	waiting map[string]error // the reasons for the active pauses, keyed by name
+	paused  error            // the reason reported to callers, or nil if writes are not paused
+	// writing is cancelled when the disk fails or writes are paused. A new context replaces it when
+	// writes resume.
+	writing context.Context
+	stop    context.CancelCauseFunc // cancels the writing context
 }
 
 // NewLatch returns a Latch with its own Health. An operation hangs if it takes longer than hung.
@@ -178,7 +182,8 @@ func (l *Latch) Watch(what string, write func() error) error {
 			return
 		}
 
-		<-paused // the timer has fired, and its function must finish first
+		// The timer has fired. Wait until its callback has paused writes before we resume them.
+		<-paused
 		l.Resume(id)
 		ended()
 		if l.onOver != nil {

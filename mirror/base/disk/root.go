@@ -9,9 +9,10 @@ import (
 	"syscall"
 )
 
-// Disk has all operations with which a blob store changes its directory. Tests substitute disks
-// that lose power, fill up or return wrong bytes. Names are slash-separated and relative to the
-// data directory. A file's contents are durable after Sync, and its name after SyncDir.
+// Disk is the set of file operations that the blob store uses to modify its directory. Tests
+// substitute disks that lose power, fill up or return wrong bytes. Names are slash-separated and
+// relative to the data directory. A file's contents are durable after Sync, and its directory entry
+// after SyncDir.
 type Disk interface {
 	Create(name string) (File, error) // fails if the file exists
 	Rename(oldname, newname string) error

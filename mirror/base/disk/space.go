@@ -14,8 +14,9 @@ import (
 // Disk space that is reserved for the Raft log and the catalog. With less free space a node is
 // full: it stores no new blobs, but still applies commits and serves its stored modules.
 const (
-	maxReserve   = 100 << 20
-	reservePart  = 50 // a small disk reserves 1/50 of its bytes and files
+	maxReserve = 100 << 20
+	// reservePart scales the reserve down on small disks, to at most 1/50 of the bytes and inodes.
+	reservePart  = 50
 	reserveFiles = 1_000
 )
 
@@ -39,21 +40,24 @@ type Space struct {
 	log       *slog.Logger
 	readUsage func(dir string) (Usage, bool) // replaced by tests
 
-	mu        sync.Mutex // guards the fields below
-	usage     Usage
-	known     bool          // whether any measurement has succeeded
-	at        time.Time     // when usage was read
-	measuring chan struct{} // closed when the running statfs returns; nil if none runs
+	mu    sync.Mutex // guards the fields below
+	usage Usage
+	known bool      // whether any measurement has succeeded
+	at    time.Time // when usage was read
+	// measuring is non-nil while a statfs call is in progress, and is closed when the call returns.
+	measuring chan struct{}
 	isLow     bool
 	isFull    bool
 }
 
 const (
-	spaceEvery = 2 * time.Second        // the interval of measurements in the background
-	spaceFresh = 100 * time.Millisecond // how long a measurement is reused
-	spaceWait  = time.Second            // timeout of statfs, which can hang with the disk
+	spaceEvery = 2 * time.Second        // how often Run measures the free space
+	spaceFresh = 100 * time.Millisecond // how long a free-space measurement is cached
+	spaceWait  = time.Second            // timeout for statfs, which can block if the disk hangs
 	refusedFor = 10 * time.Second       // how long the disk counts as full after a failed write
-	hysteresis = 4                      // leaving "low" or "full" takes 1/4 more than the threshold
+	// hysteresis prevents flapping. A disk stays "low" or "full" until its free space exceeds the
+	// threshold by one quarter.
+	hysteresis = 4
 )
 
 // NewSpace returns a Space for the disk that contains dir. The low function returns the free bytes
@@ -168,7 +172,7 @@ func (s *Space) refusedNow() bool {
 	return s.Refused != nil && time.Since(s.Refused()) < refusedFor
 }
 
-// SpaceStatus is the disk's part of a node's status.
+// SpaceStatus describes the disk usage in a node's status report.
 type SpaceStatus struct {
 	Directory string `json:"directory"`
 	Free      uint64 `json:"freeBytes"`

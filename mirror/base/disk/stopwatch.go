@@ -11,7 +11,8 @@ import (
 const SlowWrite = 3 * time.Second
 
 const (
-	// Storing an artifact takes several writes, so all that take at least longWrite are summed.
+	// longWrite is the duration at which a write counts as long. Storing an artifact takes several
+	// writes, so the durations of long writes are added up to decide whether the disk is slow.
 	longWrite = time.Second
 	slowFor   = 30 * time.Second // how long a disk counts as slow after its last long write
 )
@@ -19,9 +20,9 @@ const (
 // Stopwatch measures the writes to one disk. The zero Stopwatch is ready.
 type Stopwatch struct {
 	mu    sync.Mutex
-	begun []time.Time   // guarded by mu; start times of the running writes, oldest first
-	took  time.Duration // guarded by mu; total of the recent long writes
-	ended time.Time     // guarded by mu; when the last of them ended
+	begun []time.Time   // guarded by mu; start times of the writes in progress, oldest first
+	took  time.Duration // guarded by mu; total duration of recent writes that took at least longWrite
+	ended time.Time     // guarded by mu; when the most recent long write finished
 }
 
 // Time calls write and records how long it takes.

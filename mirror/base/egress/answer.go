@@ -16,8 +16,10 @@ import (
 type Error struct {
 	Host   string // the host that the request was for
 	Status int    // the status of the proxy's answer; 0 if there was none
-	Page   bool   // the proxy saw the full URL, so it may be blocking only this path
-	Err    error  // why there was no answer
+	// Page is true if the proxy responded with its own error page rather than refusing a tunnel. It
+	// then saw the full URL, so it may be blocking only this path.
+	Page bool
+	Err  error // the connection error, if the proxy could not be reached
 }
 
 // Error returns what the proxy did, and the remedy.
@@ -29,7 +31,7 @@ func (e *Error) Error() string {
 		e.Status, http.StatusText(e.Status), e.Host, e.Remedy())
 }
 
-// Unwrap returns why there was no answer, or nil.
+// Unwrap returns the connection error if the proxy could not be reached, and nil otherwise.
 func (e *Error) Unwrap() error { return e.Err }
 
 // Remedy says what the operator can do. It names no host.
@@ -56,7 +58,8 @@ func Of(err error) *Error {
 	return e
 }
 
-// IsRefusal reports whether err lasts until an operator changes the proxy or its variables.
+// IsRefusal reports whether err is a proxy error that retrying cannot fix. An operator has to
+// reconfigure the proxy or correct the proxy environment variables.
 func IsRefusal(err error) bool {
 	e := Of(err)
 	return e != nil && !e.isTransient() || errors.Is(err, ErrMalformed)

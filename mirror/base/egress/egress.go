@@ -27,10 +27,12 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// Rules say which proxy to use for each URL.
+// Rules determines which HTTP proxy to use for a URL.
 type Rules struct {
-	proxies map[string]string                // the proxy for each scheme
-	applies func(*url.URL) (*url.URL, error) // returns nil for loopback and the hosts of NO_PROXY
+	proxies map[string]string // the proxy for each scheme
+	// applies returns a nil URL if a request should bypass the proxy, because its host is a
+	// loopback address or matches NO_PROXY.
+	applies func(*url.URL) (*url.URL, error)
 }
 
 // NewRules reads the proxy settings from an environment. HTTP_PROXY and HTTPS_PROXY take precedence

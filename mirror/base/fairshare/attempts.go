@@ -15,8 +15,9 @@ type Attempts struct {
 	burst int
 	every time.Duration
 
-	mu       sync.Mutex
-	refilled map[string]time.Time // guarded by mu; when each key's bucket is full again
+	mu sync.Mutex
+	// refilled maps each key to the time when its token bucket will be full again. Guarded by mu.
+	refilled map[string]time.Time
 }
 
 // NewAttempts allows each key a burst of attempts, and then one in every interval.

@@ -41,16 +41,19 @@ type Conns struct {
 // client holds the connections of one address.
 type client struct {
 	open    int
-	waiting list.List // its idle connections, the longest idle first
+	waiting list.List // the client's idle connections, starting with the one idle longest
 }
 
 type connection struct {
 	net.Conn
-	addr    netip.Addr
-	waiting *list.Element // the element in client.waiting; nil while a request is answered
+	addr netip.Addr
+	// waiting is this connection's element in the client's list of idle connections. It is nil
+	// while a request is being served.
+	waiting *list.Element
 }
 
-// NewConns bounds the connections of ln. The server must report the state of each to [Conns.State].
+// NewConns wraps ln to limit the number of open connections. The caller must install [Conns.State]
+// as the HTTP server's ConnState hook.
 func NewConns(ln net.Listener, max, perClient int, reg prometheus.Registerer) *Conns {
 	c := &Conns{
 		Listener:  ln,
@@ -190,7 +193,8 @@ func (c *Conns) State(conn net.Conn, s http.ConnState) {
 	}
 
 	switch s {
-	case http.StateActive: // the header of a request is complete
+	case http.StateActive:
+		// The server has received a complete request header, so the connection is no longer idle.
 		c.endHeader(entry)
 		if entry.waiting != nil {
 			c.clients[entry.addr].waiting.Remove(entry.waiting)

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// Each calls f for 0 to n-1, up to limit at a time, and waits for all calls. It reuses its
-// goroutines, because growing a new stack can cost more than a short call. If f panics, Each
-// panics in the caller's goroutine, where a request can recover.
+// Each calls f(i) for every i from 0 to n-1, with at most limit calls running at once, and waits
+// for them all. It reuses goroutines, because growing a new stack can cost more than a short call.
+// If f panics, Each panics in the caller's goroutine, where the request handler can recover.
 func Each(n, limit int, f func(i int)) {
 	var next atomic.Int64
 	var panicked atomic.Value

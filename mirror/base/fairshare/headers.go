@@ -13,16 +13,20 @@ import (
 // does not limit the number of fields. So Conns limits the bytes received for incomplete headers.
 // It cannot count the fields themselves, because the connection may be encrypted.
 const (
-	freeHeader  = 4 << 10 // bytes allowed per connection; enough for TLS and a normal request
-	headerBytes = 2 << 20 // bytes beyond that allowance, shared by all connections
-	maxFields   = 200     // maximum number of header fields in a request
+	// freeHeader is how many header bytes every connection may send without being charged for them.
+	// It is enough for a TLS handshake and a normal request.
+	freeHeader = 4 << 10
+	// headerBytes is the budget, shared by all connections, for header bytes beyond freeHeader.
+	headerBytes = 2 << 20
+	maxFields   = 200 // maximum number of header fields in a request
 )
 
-// meteredConn reports long headers to Conns.
+// meteredConn counts the bytes of an incoming request header, so that Conns can close connections
+// whose headers use too much memory.
 type meteredConn struct {
 	net.Conn
 	conns  *Conns
-	active atomic.Bool  // a request is being answered
+	active atomic.Bool  // true while the server is handling a request on this connection
 	read   atomic.Int64 // bytes received for the next request so far
 }
 

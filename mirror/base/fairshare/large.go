@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// LargeSize is the size in bytes above which a file in memory needs a slot of [Large]. Nearly all
-// real lists, infos and go.mod files are smaller.
+// LargeSize is the size in bytes above which a task must acquire a slot from [Large] to hold a file
+// in memory. Nearly all real version lists, .info files and go.mod files are smaller.
 const LargeSize = 128 << 10
 
 // Large limits how many tasks hold a large file in memory at once. A file's size is only known deep
@@ -20,12 +20,15 @@ func NewLarge(n int) *Large { return &Large{make(chan struct{}, n)} }
 
 type largeKey struct{}
 
-// largeTask takes at most one slot, however many large files it reads.
+// largeTask tracks whether one task has acquired a slot from [Large]. A task needs only one slot,
+// no matter how many large files it reads.
 type largeTask struct {
-	slots   chan struct{}
-	settle  sync.Once     // ensures that the channel below is closed only once
-	settled chan struct{} // closed when the task has a slot or has ended
-	held    bool          // whether the task holds a slot; written only inside settle.Do
+	slots  chan struct{}
+	settle sync.Once // ensures that the channel below is closed only once
+	// settled is closed once the task has acquired its slot or has finished. From then on, Reserve
+	// returns without waiting.
+	settled chan struct{}
+	held    bool // whether the task holds a slot; written only inside settle.Do
 }
 
 // Task returns the context of a task that may call [Reserve]. The caller must call end once.

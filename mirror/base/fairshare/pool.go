@@ -33,13 +33,16 @@ func Client(ctx context.Context) string {
 
 // Pool divides slots among clients, as the package doc describes. It is safe for concurrent use.
 type Pool struct {
-	size  int // the number of slots
-	share int // how many of a client's slots count against other clients
+	size int // the number of slots
+	// share is each client's fair share of the slots. Slots that a client holds beyond its share do
+	// not prevent other clients from getting theirs.
+	share int
 
-	mu      sync.Mutex     // guards the fields below
-	held    map[string]int // the slots in use, by client
-	total   int            // the slots in use
-	counted int            // the part of total that counts against other clients
+	mu    sync.Mutex     // guards the fields below
+	held  map[string]int // the slots in use, by client
+	total int            // the slots in use
+	// counted is the number of slots in use, excluding those that clients hold beyond their share.
+	counted int
 	waiting []*waiter
 }
 

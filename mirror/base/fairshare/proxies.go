@@ -46,7 +46,8 @@ func (p Proxies) TrustsConn(r *http.Request) bool {
 	return err == nil && p.Trusts(from.Addr())
 }
 
-// Handler sets the [Client] of each request to the address behind the proxies, and calls next.
+// Handler wraps next. If a request comes through a trusted proxy, it sets the request's [Client] to
+// the original client address from X-Forwarded-For.
 func (p Proxies) Handler(next http.Handler) http.Handler {
 	if len(p) == 0 {
 		return next
@@ -80,7 +81,9 @@ func (p Proxies) forwardedClient(headers []string) (client netip.Addr, ok bool) 
 		for {
 			i := strings.LastIndexByte(h, ',')
 			a, err := parseForwarded(h[i+1:])
-			if err != nil { // the proxy did not know its client, so the rest is untrusted
+			// An invalid entry means that a proxy could not identify its client. Stop here, because
+			// the entries to its left cannot be trusted.
+			if err != nil {
 				return client, ok
 			}
 

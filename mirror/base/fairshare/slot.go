@@ -12,11 +12,11 @@ type Taker interface {
 	Take(ctx context.Context) (leave func(), err error)
 }
 
-// Slot is the slot of a running task. Before a long wait, the task can leave it, and retake it
-// later.
+// Slot represents a running task's claim on a concurrency limit. The task can release it before a
+// long wait, and acquire it again afterward.
 type Slot struct {
 	of   Taker
-	free func() // nil while the slot is not held
+	free func() // releases the slot; nil while the slot is not held
 }
 
 type slotKey struct{}
@@ -39,7 +39,7 @@ func Held(ctx context.Context) *Slot {
 	return &Slot{of: make(task.Semaphore, 1)}
 }
 
-// Take waits for the slot, unless it is held.
+// Take acquires the slot, blocking if necessary. It does nothing if the task already holds it.
 func (p *Slot) Take(ctx context.Context) (err error) {
 	if p.free == nil {
 		p.free, err = p.of.Take(ctx)

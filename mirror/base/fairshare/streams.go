@@ -8,9 +8,12 @@ import (
 // A single HTTP/2 connection can carry 250 concurrent requests, so limiting connections with
 // [Conns] is not enough to bound memory use.
 const (
-	maxStreams  = 4096               // open requests of all clients
-	busyStreams = maxStreams / 4 * 3 // the rest is reserved for clients with few open requests
-	fewStreams  = 64                 // a client with fewer open requests may use that reserve
+	// maxStreams is the maximum number of open HTTP/2 requests across all clients.
+	maxStreams = 4096
+	// Once busyStreams requests are open, the remaining capacity is reserved for clients that have
+	// fewer than fewStreams open requests.
+	busyStreams = maxStreams / 4 * 3
+	fewStreams  = 64
 )
 
 // streams counts the open HTTP/2 requests.

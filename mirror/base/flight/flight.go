@@ -23,41 +23,48 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Limits bound the flights of a Group. A zero field means its default.
+// Limits holds the timeouts and concurrency limits of a Group. Zero fields get default values.
 type Limits struct {
 	ClientWait  time.Duration // how long a client waits for a flight; default 5m
 	ZipBudget   time.Duration // timeout for fetching and checking a zip; default 10m
 	FetchBudget time.Duration // timeout for fetching a .info, go.mod or query; default 2m30s
 
-	MaxFetches    int // concurrent fetches of infos, go.mod files, lists and queries; default 64
-	MaxZipFetches int // concurrent fetches of zips; default 64, as a download is a cheap stream
+	MaxFetches int // concurrent fetches of infos, go.mod files, lists and queries; default 64
+	// MaxZipFetches limits concurrent zip downloads. The default is as high as 64 because downloads
+	// are streamed, which makes them cheap.
+	MaxZipFetches int
 	MaxChecks     int // concurrent checks of zips; default: the number of processors, at least 2
-	MaxQueue      int // flights that run or wait for a slot; default 1024
+	MaxQueue      int // maximum number of running and queued flights; default 1024
 }
 
 // Group runs a node's flights, and holds the concurrency limits that several packages share.
 type Group struct {
 	Limits
-	Queue   *fairshare.Pool // a slot for each flight
-	Lagging *fairshare.Pool // slots held instead of a fetch slot while the checksum database lags
-	Small   *fairshare.Pool // slots for all fetches from the upstream except zips
-	Zips    *fairshare.Pool // slots for fetches of zips
-	Checks  *fairshare.Pool // slots for checks of zips, each of which keeps a processor busy
-	Asks    task.Semaphore  // slots for requests to peers
+	Queue *fairshare.Pool // limits the total number of running and queued flights
+	// Lagging limits how many fetches may wait for the checksum database to catch up. A waiting
+	// fetch holds one of these slots instead of its regular one.
+	Lagging *fairshare.Pool
+	Small   *fairshare.Pool // limits concurrent upstream fetches of everything except zips
+	Zips    *fairshare.Pool // limits concurrent zip downloads
+	Checks  *fairshare.Pool // limits concurrent zip verifications, which are CPU-bound
+	Asks    task.Semaphore  // limits concurrent requests to peers
 
 	// Epoch optionally returns a generation number. A caller only joins a flight that started with
 	// the same number. Set it before the first use.
 	Epoch func() uint64
 
 	shared singleflight.Group
-	large  *fairshare.Large // limits the flights with a large list, info or go.mod in memory
+	// large limits how many flights may hold a large version list, .info or go.mod file in memory.
+	large *fairshare.Large
 
 	base        context.Context // the parent context of all flights; Close cancels it
 	cancel      context.CancelFunc
 	waiting     context.Context // cancelled when Close times out, which releases waiting clients
 	stopWaiting context.CancelFunc
 
-	mu      sync.Mutex // guards closed, and orders running.Add before running.Wait
+	// mu guards closed. It also ensures that running.Add is not called once Close has begun to
+	// wait.
+	mu      sync.Mutex
 	closed  bool
 	running sync.WaitGroup
 }
@@ -69,7 +76,8 @@ func NewGroup(l Limits) *Group {
 	l.FetchBudget = cmp.Or(max(l.FetchBudget, 0), 150*time.Second)
 	l.MaxFetches = cmp.Or(max(l.MaxFetches, 0), 64)
 	l.MaxZipFetches = cmp.Or(max(l.MaxZipFetches, 0), 64)
-	// Default to at least two checks, because refilling the store may occupy one of them.
+	// Allow at least two concurrent zip checks by default, because a node that is refilling its
+	// blob store may keep one of them busy.
 	l.MaxChecks = cmp.Or(max(l.MaxChecks, 0), max(2, runtime.GOMAXPROCS(0)))
 	l.MaxQueue = cmp.Or(max(l.MaxQueue, 0), 1024)
 
@@ -182,7 +190,8 @@ func run[T any](j Job, client string, work func(context.Context) (T, error)) (v 
 	return v, err
 }
 
-// Run runs work as a flight that no other request can join. Its slots are charged to the client.
+// Run calls the work function as a flight that no other request can join. The slots that it uses
+// count toward the given client's fair share.
 func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	work func(context.Context) error) (err error) {
 	ctx := fairshare.For(g.base, client)
@@ -215,7 +224,8 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	return err
 }
 
-// enter takes a place in the queue for a new flight, and makes Close wait until leave is called.
+// enter registers a new flight, and fails if the queue is full or the Group is closed. The caller
+// must call leave when the flight ends, because Close waits for that.
 func (g *Group) enter(ctx context.Context) (leave func(), err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

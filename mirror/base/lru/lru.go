@@ -18,7 +18,9 @@ type Cache[K comparable, V any] struct {
 
 	mu    sync.Mutex // guards the fields below and the links of the entries
 	byKey map[K]*entry[K, V]
-	root  entry[K, V] // the head of a ring: root.next was used last, root.prev is evicted next
+	// root is the sentinel of a circular list. root.next is the most recently used entry, and
+	// root.prev is the next to be evicted.
+	root  entry[K, V]
 	bytes int64
 }
 
@@ -138,7 +140,8 @@ func (c *Cache[K, V]) Bytes() int64 {
 	return bytes
 }
 
-// expire removes expired entries from the least recently used end. The root never expires.
+// expire removes expired entries from the least recently used end of the list. The sentinel c.root
+// never expires, so the loop stops when the list is empty.
 func (c *Cache[K, V]) expire() {
 	for c.root.prev.expired() {
 		c.remove(c.root.prev)

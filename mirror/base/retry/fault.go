@@ -34,22 +34,27 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// Fault marks an error as a transient fault of another host. It changes neither the text nor
-// the class of the error. A Fault is never changed after it was returned.
+// Fault wraps an error to mark it as a transient failure of a remote host, which is worth retrying.
+// It preserves the error's message and class. A Fault is immutable once it has been returned.
 type Fault struct {
-	Err       error
-	Since     time.Time // start of the consecutive failures; zero if this one may be isolated
-	NotBefore time.Time // end of the host's Retry-After; zero if it sent none
+	Err error
+	// Since is when the host's current run of failures began. It is zero if this may be an isolated
+	// failure.
+	Since time.Time
+	// NotBefore is the earliest time to retry according to the host's Retry-After header, or zero.
+	NotBefore time.Time
 
-	status  int  // the HTTP status; 0 if there was no answer
-	counted bool // a Host has counted the failure already, here or on another node
+	status int // the HTTP status; 0 if there was no answer
+	// counted is true if a [Host] on this or another node has already recorded the failure, so that
+	// it is not counted twice.
+	counted bool
 	unsent  bool // the request was never sent, because [Host.Admit] rejected it
 }
 
 func (f *Fault) Error() string { return f.Err.Error() }
 func (f *Fault) Unwrap() error { return f.Err }
 
-// RetryIn returns how long the host has asked to wait, or 0.
+// RetryIn returns the time left until the host's Retry-After expires, or 0.
 func (f *Fault) RetryIn() time.Duration { return max(0, time.Until(f.NotBefore)) }
 
 // Of returns the Fault in err, or nil. It also returns nil if a caller has wrapped the Fault in a
@@ -203,7 +208,8 @@ func (f *Fault) withErr(err error) *Fault {
 // fault in seconds, and not a start time, because clocks differ.
 const AgeHeader = "Modmirror-Fault-Age"
 
-// In returns how long a client should wait after err. That is the result of its method RetryIn, or 0.
+// In returns how long a client should wait before retrying after err. It calls the error's RetryIn
+// method, and returns 0 if there is no such method.
 func In(err error) time.Duration {
 	var e interface{ RetryIn() time.Duration }
 	if !errors.As(err, &e) {
@@ -212,8 +218,8 @@ func In(err error) time.Duration {
 	return e.RetryIn()
 }
 
-// SetHeaders sets Retry-After and [AgeHeader] for the answer to a client whose request failed with
-// err. Retry-After is the wait that err asks for, up to an hour, or else 5 seconds.
+// SetHeaders sets Retry-After and [AgeHeader] on the response to a request that failed with err.
+// Retry-After is the delay that [In] returns, capped at one hour. It defaults to 5 seconds.
 func SetHeaders(h http.Header, err error) {
 	wait := 5 * time.Second
 	if in := In(err); in > 0 {
@@ -224,7 +230,8 @@ func SetHeaders(h http.Header, err error) {
 	SetAge(h, err)
 }
 
-// SetAge sets AgeHeader for the answer to a request that failed with err, if err is marked.
+// SetAge sets [AgeHeader], which tells the client how long the remote host has been failing. It
+// does nothing unless err is a [Fault].
 func SetAge(h http.Header, err error) {
 	f := Of(err)
 	if f == nil {
@@ -246,7 +253,8 @@ func MarkAged(err error, h http.Header) error {
 	return err
 }
 
-// parseAge returns the start of the fault in [AgeHeader]. For an age of 0, since is zero.
+// parseAge converts the age in [AgeHeader] to the time when the failures began. An age of 0 stands
+// for an isolated failure, and yields the zero time.
 func parseAge(h http.Header) (since time.Time, ok bool) {
 	seconds, err := strconv.ParseUint(h.Get(AgeHeader), 10, 31)
 	if err != nil || seconds == 0 {

@@ -15,9 +15,11 @@ import (
 
 const (
 	// A trial is a request that tests whether a failing host works again. One runs at a time.
-	trialEvery = time.Second     // the average interval between trials
-	trialWait  = time.Second     // how long other requests wait for the result of a trial
-	trialLimit = 5 * time.Second // after this long, a new trial may replace an unanswered one
+	trialEvery = time.Second // average interval between trial requests
+	// trialWait is how long other requests wait to see whether a trial request succeeds.
+	trialWait = time.Second
+	// trialLimit is how long a trial request may go unanswered before another one may replace it.
+	trialLimit = 5 * time.Second
 
 	maxFiles = 1024 // the number of failing files that a Host remembers
 )
@@ -38,23 +40,33 @@ const (
 type Host struct {
 	window time.Duration
 
-	mu        sync.Mutex         // guards the fields below
-	all       streak             // the failures of the whole host
-	firstKey  string             // the first file that failed; it cannot fail the whole host by itself
+	mu  sync.Mutex // guards the fields below
+	all streak     // the host's consecutive failures, across all files
+	// firstKey identifies the file that started the current run of failures. Repeated failures of
+	// this file alone do not mark the whole host as failing.
+	firstKey  string
 	files     map[string]*streak // the failures of each file, by key
 	heldUntil time.Time          // when the Retry-After of a 429 response expires
-	cause     string             // why the last request failed; shown to all clients, so names no module
-	inBody    bool               // a header has arrived since the last complete answer
+	// cause describes why the last request failed. Any client may see it, so it must not contain a
+	// module name.
+	cause string
+	// inBody is true if response headers have arrived but no response has completed since. Further
+	// headers then do not reset the failure count; see noteHeader.
+	inBody bool
 
-	trial      chan struct{} // closed when the running trial ends; nil if none runs
+	// trial is non-nil while a request is testing whether the host has recovered. It is closed when
+	// that test ends.
+	trial      chan struct{}
 	trialBegan time.Time
 
 	silence
 }
 
-// NewHost returns a Host, or nil if window is 0. probe sends a request that a live host answers at
-// once, and returns the error of its transport. If probe is nil, the host never counts as silent.
-// Otherwise the caller must call Close.
+// NewHost returns a Host with the given retry window, or nil if the window is 0.
+//
+// The probe function checks whether the host is reachable. It must send a request that a working
+// host answers immediately, and return any transport error. If probe is nil, the host is never
+// considered unresponsive. Otherwise the caller must call Close.
 func NewHost(window time.Duration, probe func(context.Context) error) *Host {
 	if window <= 0 {
 		return nil
@@ -156,7 +168,8 @@ func (h *Host) HasFailed(key string) bool {
 	return h.fileStreak(key, time.Now()) != nil
 }
 
-// notBefore returns the end of the Retry-After that applies to a file. The caller holds h.mu.
+// notBefore returns the earliest time at which the host's Retry-After headers allow a file to be
+// requested again. The caller holds h.mu.
 func (h *Host) notBefore(file *streak) time.Time {
 	t := h.heldUntil
 	if file != nil && file.notBefore.After(t) {
@@ -195,7 +208,8 @@ func (h *Host) beginTrial(now time.Time) {
 	h.trial, h.trialBegan = make(chan struct{}), now
 }
 
-// endTrial wakes the requests that wait for the trial. The caller holds h.mu.
+// endTrial wakes the requests that are waiting to learn whether the host has recovered. The caller
+// holds h.mu.
 func (h *Host) endTrial() {
 	if h.trial != nil {
 		close(h.trial)
@@ -218,7 +232,8 @@ func (h *Host) Note(key string, err error) error {
 	case f != nil && !f.counted:
 		return h.noteFailure(key, f.withErr(err))
 	case f != nil && f.status == 0:
-	// Admit refused the request, or Send has counted its failure.
+	// There is nothing to record. Either Admit rejected the request before it was sent, or Send has
+	// already counted this failure.
 	case f != nil, !artifact.IsFailure(err), artifact.IsRefusal(err):
 		// The host has responded, so it is healthy. This holds even if it is a mirror that reports
 		// a failure of its own upstream.
@@ -271,14 +286,14 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 
 	f.Since = h.failingSince(file, now)
 	f.counted = true
-	// Clear the status. If f is passed to Note again, a counted fault with a status would look like
-	// a response from a healthy host.
+	// Clear the status in case f is passed to Note again. Note would mistake an already counted
+	// fault with an HTTP status for a healthy mirror's report about its own upstream.
 	f.status = 0
 	return f
 }
 
-// Alive records that bytes of a body have arrived. The host is then not silent, even if its
-// downloads leave no bandwidth for a probe.
+// Alive records that part of a response body has arrived. This keeps the host from being considered
+// unresponsive when downloads leave no bandwidth for health probes.
 func (h *Host) Alive() {
 	if h == nil {
 		return
@@ -304,7 +319,8 @@ func (h *Host) noteHeader() {
 	h.endTrial()
 }
 
-// noteAnswer makes the host healthy. The caller holds h.mu.
+// noteAnswer records a complete response, which resets the host's failure count. The caller holds
+// h.mu.
 func (h *Host) noteAnswer() {
 	h.all, h.inBody = streak{}, false
 	h.noteAlive(time.Now())

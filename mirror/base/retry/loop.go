@@ -30,15 +30,16 @@ const (
 	minSingleAttempts = 6
 )
 
-// Loop repeats work that fails with a [Fault]. The zero value repeats nothing.
+// Loop retries an operation that fails with a [Fault]. The zero value never retries.
 type Loop struct {
-	Window time.Duration // how long failing work is repeated
+	Window time.Duration // how long to keep retrying
 
 	// Limit bounds the time of all attempts together, but never interrupts the first. 0 means no
 	// limit.
 	Limit time.Duration
 
-	// Judge, if not nil, replaces [Of]. Work is repeated only if it returns a Fault for the error.
+	// Judge decides whether an error is retried. It returns a Fault to retry, or nil to give up.
+	// The default is [Of].
 	Judge func(error) *Fault
 
 	// Waits, if not nil, is called before each pause, with the error and the number of attempts so
@@ -113,8 +114,9 @@ func backoff(attempts int) time.Duration {
 	return d - rand.N(d/2)
 }
 
-// givenUp returns err as a Fault that began no later than the loop's first failure. An outer retry
-// loop, such as an edge's, then deducts the time spent here from its own window.
+// givenUp returns the final error of a loop that has stopped retrying. It backdates the Fault to
+// the loop's first failure if that is earlier. An outer retry loop, such as one on an edge, can
+// then deduct the time spent here from its own retry window.
 func givenUp(err error, f *Fault, firstFailure time.Time) error {
 	f = f.withErr(err)
 	if f.Since.IsZero() || firstFailure.Before(f.Since) {
@@ -134,8 +136,8 @@ func (l Loop) IsPaused(err error) (paused, sent bool) {
 	return f.RetryIn() > 0 && f.RetryIn() < l.Window, !f.unsent
 }
 
-// briefWait is the longest Retry-After that Briefly waits for, and the time after which it begins
-// no further attempt.
+// briefWait is the time limit for [Briefly], which stops retrying once this much time has passed.
+// It also does not wait for a Retry-After that is longer than this.
 const briefWait = 2 * time.Second
 
 // Briefly is like [Loop.Do], but for a caller that can fall back on an older answer. It retries

@@ -8,8 +8,11 @@ import (
 )
 
 const (
-	firstCopyAfter = 10 * time.Second       // the wait before a request is sent again; it then doubles
-	checkEvery     = 500 * time.Millisecond // how often Send checks a request without an answer
+	// firstCopyAfter is how long Send waits for a response before it sends a duplicate request. The
+	// delay doubles for each further duplicate.
+	firstCopyAfter = 10 * time.Second
+	// checkEvery is how often Send checks on the host while it waits for a response.
+	checkEvery = 500 * time.Millisecond
 )
 
 // Ask makes one request by calling [Host.Admit], [Send] and [Host.Note] in turn. The result must be
@@ -87,7 +90,9 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 type copies[T any] struct {
 	send    func(context.Context) (T, error)
 	results chan result[T]
-	cancels []context.CancelFunc // nil for a call whose result was taken
+	// cancels holds each call's cancel function. The take method sets an element to nil when it
+	// hands that function to its caller.
+	cancels []context.CancelFunc
 }
 
 type result[T any] struct {

@@ -13,9 +13,12 @@ import (
 // new version (go.dev/issue/70042). So the request stays open while we send a probe, a request that
 // a live host answers immediately. A host that does not even answer the probe is called silent.
 const (
-	suspectAfter = 2 * time.Second // probe a host that has sent nothing for this long
+	// suspectAfter is how long a host may send nothing before we probe it.
+	suspectAfter = 2 * time.Second
 	silentAfter  = 3 * time.Second // a host is silent if a probe goes unanswered for this long
-	probeEvery   = 5 * time.Second // interval between probes; earlier ones stay open, for slow hosts
+	// probeEvery is the interval between probes. Earlier probes are not cancelled, so that a slow
+	// host still has time to answer them.
+	probeEvery   = 5 * time.Second
 	probeTimeout = 15 * time.Second
 
 	// silentTrialEvery is how often a real request is let through to a silent host, in case the
@@ -30,12 +33,15 @@ type silence struct {
 
 	alive       time.Time // when the host last sent anything
 	probed      time.Time // when the last probe began
-	silentSince time.Time // when the silence began; zero if the host is not silent
-	confirmed   time.Time // when a probe was last found unanswered
-	nextTrial   time.Time
+	silentSince time.Time // when the host stopped responding, or zero if it is responsive
+	// confirmed is the last time that an unanswered probe showed the host to be unresponsive.
+	confirmed time.Time
+	nextTrial time.Time
 
-	probes     sync.WaitGroup
-	probing    context.Context // the context of the probes; nil if none was sent since Close
+	probes sync.WaitGroup
+	// probing is the parent context of all probes. The first probe creates it, and Close cancels it
+	// and resets it to nil.
+	probing    context.Context
 	stopProbes context.CancelFunc
 }
 
@@ -115,7 +121,8 @@ func (h *Host) startProbe(now time.Time) {
 	})
 }
 
-// noteUnanswered makes the host silent, unless it has sent anything since the probe began.
+// noteUnanswered records that the probe sent at the given time got no response. It marks the host
+// as unresponsive, unless other data has arrived from it since then.
 func (h *Host) noteUnanswered(probed time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

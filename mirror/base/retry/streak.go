@@ -9,20 +9,26 @@ import (
 const (
 	failingAfter = 3 // a host or file is failing after this many failures in a row
 
-	freshFor    = 10 * time.Second // how long a failure counts as evidence of an ongoing outage
-	downFor     = 10 * time.Minute // how long to remember that a host is down if no request is sent
-	longestHold = 5 * time.Minute  // caps Retry-After, so that a wrong header cannot stop a node for long
+	freshFor = 10 * time.Second // how long a failure counts as evidence of an ongoing outage
+	// downFor is how long a host is still assumed to be down when no further requests are sent to
+	// it.
+	downFor = 10 * time.Minute
+	// longestHold caps Retry-After, so that a bogus header cannot block a node's requests for long.
+	longestHold = 5 * time.Minute
 )
 
 // streak tracks the consecutive failures of a host, or of one file on that host.
 type streak struct {
 	failures    int
 	since, last time.Time // the times of the first and the last failure
-	asked       time.Time // start of the first request after the last failure; zero if none
-	notBefore   time.Time // when the last failure's Retry-After expires
-	doubted     bool      // the host may have recovered during a long gap before the last failure
-	trials      *rate.Limiter
-	err         error // the last failure
+	// asked is when the first request after the latest failure was sent, or zero if none has been.
+	asked     time.Time
+	notBefore time.Time // when the last failure's Retry-After expires
+	// doubted is true if the latest failure followed a long period without requests. The host may
+	// have recovered in between, so the failures do not prove one continuous outage.
+	doubted bool
+	trials  *rate.Limiter
+	err     error // the last failure
 }
 
 func (s *streak) isFailing() bool { return s != nil && s.failures >= failingAfter }
@@ -69,9 +75,9 @@ func (s *streak) add(f *Fault, now time.Time) {
 		s.trials = rate.NewLimiter(rate.Every(trialEvery), 2)
 	}
 
-	// After a long idle gap, one failure does not prove that the outage lasted throughout. Setting
-	// doubted causes another attempt. Skip that if this attempt was slow, as it would take too
-	// long.
+	// After a long period without requests, one failure does not prove that the outage lasted
+	// throughout. We set s.doubted so that the request gets another attempt, unless this attempt
+	// was so slow that a second one would take too long.
 	slow := !s.asked.IsZero() && now.Sub(s.asked) > briefWait
 	s.doubted = s.isFailing() && s.pause(now) > freshFor && !slow && f.RetryIn() == 0
 

@@ -7,7 +7,8 @@ import (
 	"runtime/debug"
 )
 
-// Semaphore has one slot per unit of the channel's capacity. Its length is the slots in use.
+// Semaphore is a counting semaphore. The channel's capacity is the number of slots, and its length
+// is the number in use.
 //
 // With one slot it is a lock. Unlike waiting for a [sync.Mutex], waiting for a Semaphore can be
 // cancelled, and does not stop the fake clock of testing/synctest.
@@ -45,8 +46,8 @@ func (s Semaphore) Take(ctx context.Context) (leave func(), err error) {
 	return s.Release, nil
 }
 
-// Signal wakes the one goroutine that receives from it. Notifications that arrive while the
-// goroutine is busy wake it once.
+// Signal wakes a single goroutine that receives from it. Notifications that arrive while the
+// goroutine is busy are coalesced into one.
 type Signal chan struct{}
 
 // NewSignal returns a Signal with no pending notification.

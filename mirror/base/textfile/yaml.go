@@ -10,7 +10,7 @@ import (
 
 var yamlLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^line (\d+): `) })
 
-// yamlCause is a usual cause of a syntax error.
+// yamlCause describes a common YAML syntax mistake and how to fix it.
 type yamlCause struct {
 	line *regexp.Regexp // matches a line with the mistake
 	hint string

@@ -47,8 +47,10 @@ var durationUnits = func() map[string]time.Duration {
 }()
 
 var (
-	term     = regexp.MustCompile(`^(\d+\.?\d*|\.\d+)[\s\pZ]*([\pL/]*)[\s\pZ]*`)
-	clockish = regexp.MustCompile(`(?i)\d\s*[hs]`) // next to hours or seconds, M does not mean months
+	term = regexp.MustCompile(`^(\d+\.?\d*|\.\d+)[\s\pZ]*([\pL/]*)[\s\pZ]*`)
+	// clockish matches a duration that includes hours or seconds. In such a duration, the otherwise
+	// ambiguous unit "M" is read as minutes rather than months.
+	clockish = regexp.MustCompile(`(?i)\d\s*[hs]`)
 
 	errDuration = errors.New("want a duration such as 30s, 5m, 12h or 7d")
 	errComma    = errors.New("a comma can mean decimals or thousands; write numbers like 1.5 and 1500")
@@ -118,8 +120,8 @@ func multiply(number string, unit time.Duration) (time.Duration, bool) {
 	return d * (unit / base), err == nil && d <= math.MaxInt64/(unit/base)
 }
 
-// FormatDuration returns whole days like 90d, and other durations as Go prints them. Every release
-// reads these forms in policies and queries.
+// FormatDuration formats a whole number of days as, for example, "90d", and other durations with
+// [time.Duration.String]. Every modmirror release can parse both forms in policies and queries.
 func FormatDuration(d time.Duration) string {
 	switch {
 	case d == 0:

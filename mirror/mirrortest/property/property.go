@@ -1,5 +1,5 @@
-// Package property runs property tests with the same cases in each run. RAPID_SEED=7 or
-// -rapid.seed=7 takes other cases, and 0 takes random ones.
+// Package property runs property tests with a fixed seed, so that every run tests the same cases.
+// To choose another seed, set RAPID_SEED or pass -rapid.seed. A seed of 0 means random.
 package property
 
 import (

@@ -30,15 +30,15 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// List is the content of any number of files. The zero List is empty.
+// List collects the module versions found in one or more input files. The zero List is empty.
 type List struct {
 	Versions   map[module.Version]*Entry
 	Mains      []*modfile.File  // go.mod files
-	Roots      []module.Version // path@query lines
+	Roots      []module.Version // modules listed as path@query, such as example.com/tool@latest
 	Toolchains []string         // such as go1.26.1
 
-	// Skip gets the error of an unreadable file or line, and reading continues. If Skip is nil,
-	// reading stops at the error.
+	// Skip is called with the error for each unreadable file or line, after which reading
+	// continues. If Skip is nil, reading stops at the first error.
 	Skip func(error)
 }
 
@@ -55,7 +55,7 @@ type Entry struct {
 type Pin struct {
 	Kind  artifact.Kind // Mod or Zip
 	Sum   string
-	Where string // file:line of the hash's first occurrence
+	Where string // where the hash first appears, as "file:line"
 }
 
 // Sorted returns the keys of Versions in order.
@@ -134,7 +134,9 @@ func (l *List) Parse(name string, data []byte) error {
 // no conflict. Lines of the other side are blank, so line numbers stay the same.
 func splitConflicts(lines []string) [][]string {
 	ours, theirs := make([]string, len(lines)), make([]string, len(lines))
-	section := byte('>') // the last conflict marker; '>' means outside of a conflict
+	// section is the first character of the most recent conflict marker. It starts as '>', which
+	// ends a conflict, because the file begins outside of one.
+	section := byte('>')
 	for i, line := range lines {
 		switch marker := line[:min(len(line), 7)]; marker {
 		case "<<<<<<<", "|||||||", "=======", ">>>>>>>":

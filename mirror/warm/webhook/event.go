@@ -36,7 +36,9 @@ type event struct {
 	Push struct { // Bitbucket Cloud
 		Changes []struct{ New struct{ Type, Name string } }
 	}
-	Changes json.RawMessage // Bitbucket Data Center; other hosts have an object with this name
+	// Changes is an array of updated refs in events from Bitbucket Data Center. It is decoded
+	// later, because other hosts send an object under the same key.
+	Changes json.RawMessage
 }
 
 // parseEvent returns the module path of the repository's root and the tags that were pushed. By

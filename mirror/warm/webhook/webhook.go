@@ -34,10 +34,12 @@ import (
 )
 
 const (
-	maxBody     = 4 << 20
-	maxBodies   = 32 << 20 // total bytes buffered for all requests, which are read before authentication
-	smallBody   = 32 << 10 // bytes per request exempt from maxBodies, so large events cannot block small ones
-	maxWaiting  = 1024     // maximum number of tags waiting to be fetched
+	maxBody   = 4 << 20
+	maxBodies = 32 << 20 // total bytes buffered for all requests, which are read before authentication
+	// The first smallBody bytes of each request do not count toward maxBodies, so that large events
+	// cannot block small ones.
+	smallBody   = 32 << 10
+	maxWaiting  = 1024 // maximum number of tags waiting to be fetched
 	bodyTimeout = 10 * time.Second
 )
 

@@ -14,7 +14,7 @@ import (
 
 const (
 	maxConstantText  = 64 << 10
-	maxConstantBits  = 1024 // the compiler accepts 512
+	maxConstantBits  = 1024 // twice the Go compiler's limit for integer constants
 	maxConstantDepth = 5000
 	maxTypeChain     = 20
 )
@@ -121,7 +121,9 @@ func (e *Exports) valueOf(c *constDecl) constValue {
 	if c.value != nil {
 		return *c.value
 	}
-	c.value = &unknownValue // stops the recursion if c depends on itself
+	// Store a placeholder first, so that a constant defined in terms of itself cannot recurse
+	// forever.
+	c.value = &unknownValue
 
 	v := e.eval(c, c.expr)
 	if c.typ != nil {
@@ -140,7 +142,7 @@ func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
 	e.depth++
 	defer func() {
 		e.depth--
-		// Package constant panics for invalid operations, such as 1/0.
+		// Recover here, because go/constant panics on invalid operations such as 1/0.
 		if recover() != nil || !e.spend(len(v.text)) || len(v.text) > maxConstantText {
 			v = unknownValue
 		}

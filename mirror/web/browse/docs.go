@@ -15,7 +15,8 @@ import (
 const (
 	maxMarkup     = 28 << 20 // page size in bytes after which declarations are omitted
 	maxRenderTime = 15 * time.Second
-	maxOutline    = 2000 // with more functions and types than this, the outline omits them
+	// If a package has more than maxOutline functions and types, the page's outline omits them.
+	maxOutline = 2000
 )
 
 // Docs is the documentation of a package for one platform. Its anchors are those of pkg.go.dev.
@@ -25,8 +26,8 @@ type Docs struct {
 	Platform   Platform
 	Platforms  []Platform // the platforms that the user can select; empty if all have the same files
 	Files      []string   // names of the Go files for all platforms, without tests
-	Imports    []string   // the imports of the files for Platform
-	Problems   []string   // messages for the user about anything that was omitted
+	Imports    []string   // the packages imported by the files that are built on Platform
+	Problems   []string   // tells the user what was left out of the documentation
 
 	Linked  []string // import paths that Body links to; the caller supplies their URLs in [Links]
 	Outline Markup   // list items that link to the parts of Body

@@ -14,11 +14,14 @@ import (
 
 // Limits for the test files of one package.
 const (
-	maxTestFile       = 1 << 20
-	maxTestBytes      = 16 << 20
-	maxExampleTokens  = 300_000
-	maxExampleDecls   = 1000 // declarations per file; go/doc takes time quadratic in their number
-	maxExampleImports = 200  // imports per file; go/doc copies them for each example
+	maxTestFile      = 1 << 20
+	maxTestBytes     = 16 << 20
+	maxExampleTokens = 300_000
+	// maxExampleDecls limits the declarations per file, because go/doc takes quadratic time in
+	// them.
+	maxExampleDecls = 1000
+	// maxExampleImports limits the imports per file, because go/doc copies them for each example.
+	maxExampleImports = 200
 )
 
 // parseExamples returns the test files of p that have examples. It skips those that exceed a limit

@@ -25,7 +25,7 @@ type Exports struct {
 	ctx    context.Context
 	scopes map[string]*scope // keyed by directory; the value is nil if the package is unreadable
 	names  map[string]string // package names by directory
-	left   int               // the unused part of constantBudget
+	left   int               // remaining budget for evaluating constants; starts at constantBudget
 	depth  int               // the current depth of calls to eval
 }
 
@@ -38,9 +38,10 @@ type scope struct {
 // constDecl is the declaration of one constant. Within a const group, its type and expression may
 // be inherited from an earlier line.
 type constDecl struct {
-	scope     *scope
-	imports   map[string][]string // the imports of the declaring file; see Exports.ownImports
-	typ, expr ast.Expr            // typ may be nil
+	scope *scope
+	// imports maps the package names in the constant's file to directories within this module.
+	imports   map[string][]string
+	typ, expr ast.Expr // typ may be nil
 	iota      int
 	value     *constValue // the cached value, or nil if it has not been computed yet
 }

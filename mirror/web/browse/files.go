@@ -26,8 +26,8 @@ var ErrTooLarge = errors.New("the file is too large")
 // Limits on a zip's central directory. Reading the largest allowed directory takes 200 MB of
 // memory, and the result still fits in a node's cache.
 const (
-	maxDirectory = 32 << 20 // bytes
-	maxFileName  = 4096     // bytes; the go command cannot unpack a longer name
+	maxDirectory = 32 << 20 // in bytes
+	maxFileName  = 4096     // in bytes; the go command cannot extract a file with a longer name
 )
 
 // ErrDirectory indicates that a zip's central directory exceeds a limit.
@@ -75,7 +75,9 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 	if err != nil {
 		return nil, 0, err
 	}
-	limited.left = math.MaxInt64 // lift the limit, which is not meant for the reads by DataOffset below
+	// The limit applies only to the central directory. Lift it now, because the DataOffset calls
+	// below read through the same reader.
+	limited.left = math.MaxInt64
 
 	files = make([]File, 0, len(z.File))
 	prefix := mv.String() + "/"

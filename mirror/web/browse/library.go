@@ -24,9 +24,10 @@ import (
 
 // Library caches results that are computed from zips. It is safe for concurrent use.
 type Library struct {
-	cache   *lru.Cache[string, any]
-	shared  singleflight.Group
-	parsing task.Semaphore // lock; held while a large package is parsed, which can take 300 MB
+	cache  *lru.Cache[string, any]
+	shared singleflight.Group
+	// parsing ensures that only one large package is parsed at a time, since each can take 300 MB.
+	parsing task.Semaphore
 }
 
 // NewLibrary returns a Library that caches at most maxBytes.

@@ -15,14 +15,17 @@ import (
 // the reader, so one cached Markup serves all readers. [Markup.Write] fills them in.
 type Markup string
 
-// These marks delimit the placeholders. Escaped text never contains them.
+// These control characters delimit the placeholders in a Markup. Escaped text never contains them.
 const (
-	linkMark   = "\x00" // encloses a link, written as "IMPORTPATH\x01#ANCHOR\x01HTML"
-	partMark   = "\x01"
-	sourceMark = linkMark + linkMark // stands for Links.Source
+	// linkMark appears before and after a link placeholder. Inside the placeholder, partMark
+	// separates the import path, the "#anchor" and the link's HTML label.
+	linkMark = "\x00"
+	partMark = "\x01"
+	// sourceMark is an empty placeholder, which is replaced by the URL in [Links.Source].
+	sourceMark = linkMark + linkMark
 )
 
-// Links are the URLs that complete a [Markup].
+// Links holds the URLs that replace the placeholders in a [Markup].
 type Links struct {
 	Source   string            // URL of the package's source directory, with a final slash
 	Packages map[string]string // URLs by import path; a package without one is not linked

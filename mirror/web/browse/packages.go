@@ -46,7 +46,8 @@ func platformsOf(name string, header []byte) (set platformSet) {
 	c := build.Context{Compiler: "gc", CgoEnabled: true, ReleaseTags: build.Default.ReleaseTags,
 		OpenFile: func(string) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(header)), nil }}
 	if !bytes.Contains(header, []byte("go:build")) && !bytes.Contains(header, []byte("+build")) {
-		header = []byte("package p") // no build constraints, so only the file name matters
+		// Without build constraints, only the file name matters, so a minimal header will do.
+		header = []byte("package p")
 	}
 
 	for i, p := range platforms {
@@ -60,9 +61,11 @@ func platformsOf(name string, header []byte) (set platformSet) {
 
 // Package is a directory with Go files.
 type Package struct {
-	Dir      string // relative to the module's root
-	Path     string // import path
-	Name     string // "main" for a command; "" if the listing reached its limit
+	Dir  string // relative to the module's root
+	Path string // import path
+	// Name is the package name. It is empty if the listing hit its limit before reading this
+	// package.
+	Name     string
 	Synopsis string // the first sentence of the documentation
 }
 

@@ -20,12 +20,15 @@ import (
 
 // Limits for one package.
 const (
-	maxGoFile   = 32 << 20
-	maxGoBytes  = 64 << 20
-	maxGoFiles  = 5000
-	maxKept     = 16 << 20  // source size in bytes, excluding function bodies and long values
-	maxTokens   = 1_200_000 // number of tokens, excluding function bodies and long values
-	maxPromoted = 300_000   // work to collect promoted methods; see embeddingIsBounded
+	maxGoFile  = 32 << 20
+	maxGoBytes = 64 << 20
+	maxGoFiles = 5000
+	// maxKept and maxTokens limit the bytes and tokens of source that are passed to the parser,
+	// after function bodies and long values have been stripped.
+	maxKept   = 16 << 20
+	maxTokens = 1_200_000
+	// maxPromoted limits the work of collecting methods that are promoted from embedded types.
+	maxPromoted = 300_000
 	maxProblems = 10
 
 	largePackage = 1 << 20 // packages of at least this many bytes are parsed one at a time
@@ -34,7 +37,7 @@ const (
 // ErrSyntax indicates source code that this program's Go parser cannot handle.
 var ErrSyntax = errors.New("unsupported syntax")
 
-// parsed is the syntax of one package for one platform.
+// parsed holds the syntax trees of the files that a package builds on one platform.
 type parsed struct {
 	Package
 	fset      *token.FileSet
@@ -53,7 +56,8 @@ func (p *parsed) problem(format string, args ...any) {
 	}
 }
 
-// reserve lets only one large package be parsed at a time. The caller must call release.
+// reserve ensures that only one large package is parsed at a time. If the package in dir is large,
+// it blocks until no other is being parsed. The caller must call release afterward.
 func (m *Module) reserve(dir string) (release func()) {
 	var size int64
 	for _, f := range m.goFiles(dir, false) {
@@ -165,11 +169,12 @@ func (m *Module) selectPlatform(p *parsed, files []File, goos string) (selected 
 	return selected, nil
 }
 
-// budget is the unused part of maxGoBytes, maxKept and maxTokens.
+// budget tracks how much more of a package's source may be processed. Its fields count down from
+// maxGoBytes, maxKept and maxTokens.
 type budget struct{ read, kept, tokens int }
 
-// parseFile adds f to p. If f exceeds a limit or has syntax errors, it notes that in p.problems and
-// returns nil.
+// parseFile parses a file and adds it to the package p. An exceeded limit or a syntax error is
+// recorded in p.problems instead of being returned.
 func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 	name := path.Base(f.Name)
 	if f.Size > int64(min(maxGoFile, left.read)) {
@@ -195,7 +200,8 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 	left.tokens -= tokens
 
 	mode := parser.ParseComments | parser.SkipObjectResolution
-	if tokens < 50_000 { // without AllErrors, the parser gives up after ten errors
+	// The parser normally gives up after ten errors. Let it continue unless the file is large.
+	if tokens < 50_000 {
 		mode |= parser.AllErrors
 	}
 	file, err := parser.ParseFile(p.fset, name, src, mode)
@@ -214,7 +220,7 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 // selectName picks the package name if the files disagree, and drops the files of other packages.
 // It prefers the name of the directory, and otherwise the name that most files use.
 func (p *parsed) selectName() {
-	// go/build ignores the files of a package named "documentation".
+	// Rank the name "documentation" last, because go/build ignores files with that package name.
 	votes := map[string]int{path.Base(p.Path): maxGoFiles, "documentation": -maxGoFiles}
 	for _, f := range p.files {
 		votes[f.Name.Name]++

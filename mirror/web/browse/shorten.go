@@ -49,7 +49,7 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 	s.scanner.Init(s.file, src, nil, scanner.ScanComments)
 
 	var decl token.Token // the keyword of the current declaration
-	var open []int       // for each open bracket, the nesting inside it
+	var open []int       // stack of the nesting depth at each unclosed bracket
 	nesting := 0
 	for s.next(); s.tok != token.EOF; s.next() {
 		declaresValues := decl == token.VAR || decl == token.CONST
@@ -70,7 +70,9 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 		nesting++
 		switch depthChange(s.tok) {
 		case 1:
-			nesting += 10 // brackets cost extra, because the printer indents each level
+			// A bracket counts more toward the nesting limit, because go/printer indents each
+			// level.
+			nesting += 10
 			open = append(open, nesting)
 		case -1:
 			if last := len(open) - 1; last >= 0 {

@@ -28,7 +28,7 @@ type Source struct {
 	Binary      bool
 	First, Last int      // line numbers; Last < First if the page is empty
 	More        bool     // there is a next page
-	Hidden      bool     // the page has invisible or bidirectional control characters
+	Hidden      bool     // whether the text contains invisible or bidirectional control characters
 	Notes       []string // messages about how the displayed text differs from the raw file
 	Lines       Markup   // the HTML, with one element per line; line 12 has the ID "L12"
 }

@@ -67,7 +67,7 @@ func isRoot(s string) bool {
 
 	for name := range strings.SplitSeq(s[1:], "/") {
 		if strings.Trim(name, ".") == "" {
-			return false // empty, "." or ".."
+			return false // reject path elements such as "", "." and ".."
 		}
 		for _, c := range []byte(name) {
 			if !isAlphanumeric(c) && !strings.ContainsRune("-._~", rune(c)) {

@@ -25,7 +25,7 @@ const AssetsPrefix = "/assets/"
 // forever, and a cached page never gets the style sheet of another release.
 type asset struct {
 	Path      string
-	Integrity string // W3C Subresource Integrity
+	Integrity string // hash for the HTML integrity attribute (W3C Subresource Integrity)
 	bytes     []byte
 }
 
@@ -45,7 +45,7 @@ type Templates struct {
 // registered lists all Templates. It is modified only during package initialization.
 var registered []*Templates
 
-// shared contains only this package's own templates and assets.
+// shared holds the templates and assets that are common to all pages.
 var shared = NewTemplates(embed.FS{}, nil)
 
 // NewTemplates returns the templates in assets/*.html of the given file system, with funcs
@@ -53,7 +53,8 @@ var shared = NewTemplates(embed.FS{}, nil)
 // may be called only during package initialization.
 func NewTemplates(own embed.FS, funcs template.FuncMap) *Templates {
 	t := &Templates{assets: sync.OnceValue(func() []asset { return append(loadAssets(files), loadAssets(own)...) })}
-	t.parsed = sync.OnceValue(func() *template.Template { // the files are embedded, so an error is a bug
+	// Using template.Must is safe: the templates are embedded, so a parse error can only be a bug.
+	t.parsed = sync.OnceValue(func() *template.Template {
 		set := template.New("").Funcs(sharedFuncs).Funcs(template.FuncMap{"assets": t.withSuffix}).Funcs(funcs)
 		template.Must(set.ParseFS(files, "assets/*.html"))
 		if names, _ := fs.Glob(own, "assets/*.html"); len(names) > 0 {

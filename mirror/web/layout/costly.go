@@ -10,19 +10,23 @@ import (
 // Per-node limits for costly pages: those that read a zip, parse code or search.
 const (
 	maxWaiting    = 32               // maximum number of requests that are running or queued
-	maxPerClient  = 8                // the same limit for a single client address
+	maxPerClient  = 8                // maximum number of running or queued requests per client address
 	maxWait       = 10 * time.Second // how long a request may wait for a rendering slot
 	costlyTimeout = 20 * time.Second // timeout for the work done in a rendering slot
-	restFactor    = 9                // during downloads, a slot stays idle this many times as long as it was used
-	refusalDelay  = time.Second      // delays a refusal, so that a crawler does not retry in a tight loop
-	maxRest       = 3 * time.Second
+	// restFactor leaves CPU time for module downloads. While clients are downloading, a rendering
+	// slot stays idle after each page for this multiple of the time that the page took.
+	restFactor   = 9
+	refusalDelay = time.Second // delays a refusal, so that a crawler does not retry in a tight loop
+	maxRest      = 3 * time.Second
 )
 
 // costly limits how many expensive pages are rendered at once, so that a crawler cannot slow down
 // module downloads.
 type costly struct {
 	waiting *Slots
-	workers chan time.Time // the free rendering slots; each value is the time when the slot may be used again
+	// workers is a semaphore with one element for each free rendering slot. The element is the
+	// earliest time at which that slot may be used again.
+	workers chan time.Time
 }
 
 func newCostly(s *Site) *costly {
@@ -78,7 +82,8 @@ func (s *Site) Turns(r *http.Request) func() (done func(), err error) {
 	}
 }
 
-// await acquires a rendering slot, and waits until the slot's idle period is over.
+// await blocks until an expensive page may be rendered. It takes a free slot from c.workers, and
+// then waits out any cooldown left from the slot's previous use.
 func (c *costly) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()

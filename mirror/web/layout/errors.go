@@ -18,10 +18,10 @@ type Error struct {
 	Link   string // optional path of a helpful page on this site, without [Address.Root]
 	Label  string // the text of Link
 
-	// The error page also offers these next steps. Each may be empty.
+	// The remaining fields are optional suggestions that the error page offers to the user.
 	Fetch   module.Version // a module or package that the page offers to fetch
-	Search  string         // a text to search for
-	Outside string         // a URL of pkg.go.dev
+	Search  string         // a suggested search query
+	Outside string         // a link to the corresponding page on pkg.go.dev
 }
 
 // Error returns e.Text.

@@ -49,7 +49,7 @@ type Config struct {
 type Visitor struct {
 	Name    string // empty for an anonymous user
 	Admin   bool
-	Session bool // the visitor has signed in, and can sign out
+	Session bool // whether the visitor has a browser session, and so can sign out
 }
 
 // Site renders the pages of one node. Make one with New.
@@ -73,14 +73,14 @@ func New(c Config) *Site {
 	return s
 }
 
-// Frame is the data of the header and footer of every page.
+// Frame holds the template data for the header and footer of every page.
 type Frame struct {
 	Title, Host, Version string
 	Root                 string // prefix of every link; see Address
 	Here                 string // path and query of this page, without Root
 	Query                string // the text in the search field
 	Visitor              Visitor
-	SignIn               bool // see Config
+	SignIn               bool // whether users can sign in at /signin
 	Now                  time.Time
 }
 

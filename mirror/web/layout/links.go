@@ -106,7 +106,7 @@ func unescape(s string) string {
 
 // ModuleHeader is the data for the "moduleHeader" template: the name, status and tabs of a version.
 type ModuleHeader struct {
-	Root   string // a copy of Frame.Root
+	Root   string // the site's URL prefix, which every link starts with
 	Module module.Version
 	Tab    string  // the current tab: Overview, Docs, Source, Changes, Dependents or Versions
 	Badges []Badge // the status of the version

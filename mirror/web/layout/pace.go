@@ -23,14 +23,18 @@ import (
 
 const (
 	pauseFactor = 200
-	pageCost    = 400 * time.Microsecond // estimated processor time of a page, without its work in [Site.Costly]
-	kibCost     = 10 * time.Microsecond  // estimated processor time per KiB of response
-	maxPause    = 8 * time.Second        // the maximum debt that a single charge can add
-	pauseCredit = 2 * time.Minute        // the debt that a reader may have without waiting
+	// pageCost is the estimated base CPU time of a page. Work done under [Site.Costly] is charged
+	// separately.
+	pageCost = 400 * time.Microsecond
+	kibCost  = 10 * time.Microsecond // estimated processor time per KiB of response
+	// maxPause caps the throttling delay that a single piece of work can add to a reader's debt.
+	maxPause = 8 * time.Second
+	// pauseCredit is how much delay a reader may accumulate before requests actually have to wait.
+	pauseCredit = 2 * time.Minute
 	maxDebt     = pauseCredit + time.Minute
 
-	// If the node cannot tell addresses apart, all anonymous readers share one debt. Their pages
-	// wait at most sharedWait, and are not refused.
+	// If the node cannot distinguish client addresses, all anonymous users are throttled as one. In
+	// that case their requests wait for at most sharedWait, and are never rejected.
 	sharedWait = time.Second
 
 	// A node counts as busy for busyFor after it has reached busyRate downloads per second.
@@ -52,13 +56,15 @@ func (s *Site) readerOf(r *http.Request) reader {
 	return reader{address: s.config.Client(r)}
 }
 
-// pacer tracks whether the node is busy, and the debt of each reader.
+// pacer throttles page requests while the node is busy with downloads. It tracks the download rate
+// and each reader's debt, which is the delay accumulated by requesting pages.
 type pacer struct {
 	mu        sync.Mutex // guards the fields below
-	downloads uint64     // the number of downloads at the time countedAt
+	downloads uint64     // value of the node's download counter, sampled at countedAt
 	countedAt time.Time
 	busyUntil time.Time
-	paidAt    *lru.Cache[reader, time.Time] // when the debt of each reader reaches zero
+	// paidAt holds, for each reader, the time at which the accumulated throttling delay runs out.
+	paidAt *lru.Cache[reader, time.Time]
 }
 
 // isBusy reports whether the node is busy, given the number of downloads so far.
@@ -92,7 +98,7 @@ func (p *pacer) admit(who reader) time.Duration {
 	return 0
 }
 
-// debt returns the current debt of a reader. The caller holds mu.
+// debt returns how much throttling delay a reader has accumulated. The caller holds mu.
 func (p *pacer) debt(who reader) time.Duration {
 	paidAt, _ := p.paidAt.Get(who)
 	return max(time.Until(paidAt), 0)

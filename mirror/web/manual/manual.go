@@ -35,8 +35,10 @@ type view struct {
 	Name string // the name of the current page
 
 	markdown.Document
-	From  string // the old page name from which the user was redirected, if any
-	Moves []move // new locations for the old sections of that page, or else of this one
+	From string // the old page name from which the user was redirected, if any
+	// Moves tells manual.js where sections from earlier releases are now. It covers the old page
+	// named by From, or the current page if From is empty.
+	Moves []move
 
 	Hits  []hit
 	Total int // total number of matching sections

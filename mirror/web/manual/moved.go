@@ -14,7 +14,7 @@ var movedText string
 // list of moves, and manual.js follows the one that applies.
 type move struct {
 	Anchor string // the old anchor, or "" for the whole page
-	To     string // "page" or "page#anchor"
+	To     string // the new location, as "page" or "page#anchor"
 }
 
 // moves returns the entries of moved.txt, keyed by the old page name.

@@ -15,7 +15,7 @@ type section struct {
 	Link          string // relative to /manual/
 
 	passages []string // its paragraphs, list items, table rows and code blocks, without markup
-	folded   string   // the titles and the passages, in lower case
+	folded   string   // the section's titles and text in lower case, for searching
 }
 
 // sections returns the sections of all pages, in the order of the menu.

@@ -23,14 +23,15 @@ import (
 // Options controls how a document is embedded in the surrounding page.
 type Options struct {
 	IDPrefix string // prefix for heading IDs, also applied to the links to them
-	Demote   bool   // headings are one level lower, because the page has its own h1
+	// Demote lowers each heading by one level, for use in a page that already has an <h1>.
+	Demote bool
 
 	// Link and Image return the URL on this site for a relative reference, or "" if there is none.
 	// A nil function is like one that always returns "".
 	Link, Image func(ref *url.URL) string
 }
 
-// Document is a rendered text.
+// Document is the result of rendering a text as HTML.
 type Document struct {
 	HTML     template.HTML
 	Headings []Heading
@@ -46,12 +47,14 @@ type Heading struct {
 // Limits for one document. Some inputs make goldmark use quadratic time or memory, and it does not
 // support cancellation.
 const (
-	maxEmphasis = 15_000  // runs of the characters * _ ~
-	maxCells    = 200_000 // columns of the widest table, times lines
-	maxLabels   = 10_000  // link reference definitions
-	maxNesting  = 50      // block quotes and lists opened on a single line
-	maxHTML     = 4 << 20 // size of the output in bytes
-	maxTime     = 2 * time.Second
+	maxEmphasis = 15_000 // maximum number of emphasis delimiters (runs of *, _ or ~)
+	// maxCells limits the number of table cells, estimated as the widest table's column count times
+	// the number of lines.
+	maxCells   = 200_000
+	maxLabels  = 10_000  // maximum number of link reference definitions
+	maxNesting = 50      // maximum number of block quotes and lists opened on one line
+	maxHTML    = 4 << 20 // maximum size of the output, in bytes
+	maxTime    = 2 * time.Second
 )
 
 var converter = sync.OnceValue(func() goldmark.Markdown {

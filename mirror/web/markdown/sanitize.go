@@ -68,7 +68,9 @@ type sanitizer struct {
 	ids      map[string]int  // how often each anchor is used
 	headings []Heading
 
-	headingAt   int // offset in out for the open heading's id attribute; 0 outside a heading
+	// headingAt is the offset in s.out at which the current heading's id attribute will be
+	// inserted, once its text is known. It is 0 outside a heading.
+	headingAt   int
 	headingText strings.Builder
 }
 

@@ -30,9 +30,10 @@ const (
 	changesPageFiles = 100
 	changesPageLines = 5000    // total number of diff lines shown per page
 	changesPageBytes = 8 << 20 // total size of the files compared per page
-	maxChoices       = 500     // limit on the stored and on the upstream versions in the selector
-	maxRefused       = 50      // how many refused versions findFrom skips before it gives up
-	maxListed        = 200     // maximum number of unchecked files listed
+	// The version selector offers up to maxChoices stored versions, and as many from the upstream.
+	maxChoices       = 500
+	maxRefused       = 50  // how many refused versions findFrom skips before it gives up
+	maxListed        = 200 // maximum number of unchecked files listed
 	reportCacheBytes = 16 << 20
 
 	// incompleteReportTTL is how long a report that hit a limit is cached. It is short because
@@ -73,14 +74,16 @@ type comparison struct {
 	Header         layout.ModuleHeader
 	Path, From, To string
 	Choices        []string
-	Problem        *layout.Error // why there is no report
+	Problem        *layout.Error // the error to display if the versions could not be compared
 	Missing        []string      // versions that are not stored, which the page offers to fetch
 	Refused        []string      // refused versions, whose contents only an admin may see
 
 	*diff.Report
-	New, Known       []diff.ImportGroup // new sensitive imports; Known if the module had them elsewhere
+	// New and Known list the sensitive imports, such as os/exec, that were added to files. Known
+	// holds those that the old version already used elsewhere in the module.
+	New, Known       []diff.ImportGroup
 	NewModules       []diff.Requirement
-	Packages         []diff.Package // Report.API in reading order
+	Packages         []diff.Package // the API changes, with potentially breaking ones first
 	MoreImports      int            // number of imports that do not fit on the page
 	UncheckedFiles   []string
 	Shown            []changedFile
@@ -148,7 +151,7 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if layout.WantsJSON(r) {
 		return layout.SendJSON(w, r, struct {
 			Module string `json:"module"`
-			From   string `json:"from"` // "": no earlier version is stored
+			From   string `json:"from"` // empty if no earlier version is stored
 			To     string `json:"to"`
 			*diff.Report
 		}{data.Path, data.From, data.To, data.Report})
@@ -248,13 +251,14 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 		z, err := p.stored.Zip(r, v.Module, p.site.Turns(r))
 		if err != nil {
 			if !isMissing(v) {
-				data.Missing = nil // a fetch would not help
+				// The error is not caused by a missing zip, so don't offer to fetch anything.
+				data.Missing = nil
 			}
 			return err
 		}
 		defer z.Close()
-		// We acquire one rendering slot below for all remaining work, so the zip must not try to
-		// acquire another.
+		// The call to Costly below acquires one rendering slot for all remaining work. Clear z.Turn
+		// so that operations on the zip do not try to acquire a second one.
 		z.Turn = nil
 		zips[i] = z.Module
 	}

@@ -35,15 +35,17 @@ const (
 type contents struct {
 	GoMod        goMod
 	Readme       *textFile
-	Licence      string // the names of the licences
+	Licence      string // comma-separated names of the module's licences
 	Licences     []textFile
 	Packages     []browse.Package
 	MorePackages int
 }
 
 type contentsKey struct {
-	module  module.Version
-	root    string // the URL prefix, which the README's links contain
+	module module.Version
+	// root is the site's URL prefix. It is part of the cache key because the README's links contain
+	// it.
+	root    string
 	withZip bool
 }
 
@@ -71,8 +73,8 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 			return nil, err
 		}
 		defer z.Close()
-		// We acquire one rendering slot below for all remaining work, so the zip must not try to
-		// acquire another.
+		// The call to Costly below acquires one rendering slot for all remaining work. Clear z.Turn
+		// so that operations on the zip do not try to acquire a second one.
 		z.Turn = nil
 	}
 

@@ -29,13 +29,14 @@ type dependents struct {
 	Header       layout.ModuleHeader `json:"-"`
 
 	Module string `json:"module"`
-	Latest string `json:"latest,omitempty"`  // its latest stored version
+	Latest string `json:"latest,omitempty"`  // the latest stored version of Module
 	Only   string `json:"version,omitempty"` // if set, only dependents on this version are listed
 	paging
-	Private    int         `json:"private"`
-	Behind     int         `json:"behind"`
-	List       []dependent `json:"dependents"`
-	Incomplete []string    `json:"incomplete,omitempty"` // why dependents may be missing
+	Private int         `json:"private"`
+	Behind  int         `json:"behind"`
+	List    []dependent `json:"dependents"`
+	// Incomplete holds messages that tell the user why the list may be missing some dependents.
+	Incomplete []string `json:"incomplete,omitempty"`
 
 	Clients *clients `json:"clients,omitempty"` // who downloaded the module; nil if the user must log in first
 }

@@ -18,9 +18,11 @@ import (
 type docsPage struct {
 	codeView
 	*browse.Docs
-	Outline    template.HTML
-	Imported   []link   // the imports; each URL includes Root, or is empty
-	Files      []string // the part of Docs.Files that fits on the page
+	Outline template.HTML
+	// Imported links to the imported packages. The URLs need no further prefix. A URL is empty if
+	// there is no page to link to.
+	Imported   []link
+	Files      []string // the package's file names, limited to as many as fit on the page
 	Below      []browse.Package
 	Unlisted   int64 // number of packages that do not fit into Below
 	ModuleInfo moduleInfo

@@ -90,7 +90,8 @@ func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version
 func (s *overviewHandler) hasDirectory(r *http.Request, mv module.Version, dir string) bool {
 	zip, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
 	if err != nil {
-		return true // assume it does; the package's page will then report the error
+		// Assume that the directory exists. The package's page will then report the error.
+		return true
 	}
 	defer zip.Close()
 

@@ -12,8 +12,8 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// packageURLs returns the URLs of the packages that this reader may see, by import path.
-// The standard library is in no module, so its links lead to pkg.go.dev.
+// packageURLs maps import paths to documentation URLs, omitting packages that the user may not see.
+// Standard library packages link to pkg.go.dev, because they are not part of any stored module.
 func (p *codeHandler) packageURLs(r *http.Request, zip *stored.Zip, importPaths []string) map[string]string {
 	root := layout.AddressOf(r).Root
 	l := linker{modules: p.modules, request: r, from: zip.Version.Path, required: requirements(zip),
@@ -38,7 +38,7 @@ type linker struct {
 	modules  *stored.Modules
 	request  *http.Request
 	from     string                     // path of the module being displayed
-	required map[string]string          // the versions that its go.mod requires, by module path
+	required map[string]string          // maps module paths to the versions that the displayed module requires
 	found    map[string]*module.Version // cached results of lookUp, by module path
 }
 

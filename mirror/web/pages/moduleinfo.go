@@ -17,9 +17,11 @@ const maxNested = 50 // maximum number of nested modules listed on a page
 
 // moduleInfo describes a module on its overview and in its documentation. See assets/moduleinfo.html.
 type moduleInfo struct {
-	Root, Path string // Path is the module or package that the page shows
+	// Root is the site's URL prefix, and Path is the module or package that the page shows.
+	Root, Path string
 	Date       dated
-	Repository link // its URL is absolute, or empty
+	// Repository links to the source repository. The URL is empty unless it uses HTTP or HTTPS.
+	Repository link
 	NewerMajor string
 	Nested     []string
 	MoreNested bool

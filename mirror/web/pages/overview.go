@@ -53,7 +53,7 @@ type Holder struct {
 	Node, Zone string
 	Holds      bool
 	Known      bool // false if the node did not respond, in which case Holds is meaningless
-	Cache      bool // the node keeps only recently used zips
+	Cache      bool // whether the node's disk is a cache that keeps only recently used zips
 }
 
 type overviewHandler struct {
@@ -107,7 +107,7 @@ func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	return s.serveOverview(w, r, v)
 }
 
-// versionRow is the data of the templates about one version.
+// versionRow is the template data for displaying a single version.
 type versionRow struct {
 	layout.Frame
 	*stored.Version

@@ -26,7 +26,7 @@ type statusJSON struct {
 	Refusal    *refusalJSON      `json:"refusal,omitempty"`
 	Advisories []stored.Advisory `json:"advisories,omitempty"`
 	Retracted  bool              `json:"retracted,omitempty"`
-	Retraction string            `json:"retraction,omitempty"` // the author's reason
+	Retraction string            `json:"retraction,omitempty"` // the author's reason for retracting the version
 	Deprecated string            `json:"deprecated,omitempty"`
 	Record     *recordJSON       `json:"record,omitempty"`
 }

@@ -35,7 +35,8 @@ type SearchConfig struct {
 	Index  *index.Index
 	// Wait is how long a page waits for the index. After that, the page says that it is incomplete.
 	Wait time.Duration
-	// Who answers the ledger query of a request, as /who does.
+	// Who looks up in the ledger which clients have downloaded a module. It accepts the same
+	// requests as the /who page.
 	Who func(*http.Request) (ledger.Answer, error)
 }
 
@@ -99,9 +100,12 @@ type searchResults struct {
 	layout.Frame `json:"-"`
 	Hits         []searchHit `json:"hits"`
 	paging
-	Incomplete []string `json:"incomplete,omitempty"` // why hits may be missing
+	// Incomplete holds messages that tell the user why some search results may be missing.
+	Incomplete []string `json:"incomplete,omitempty"`
 
-	Fetch   module.Version `json:"-"` // offered for fetching if the query is a path that is not stored
+	// Fetch is set if the query is the path of a module or package that is not stored. The page
+	// then offers to fetch it.
+	Fetch   module.Version `json:"-"`
 	Outside link           `json:"-"` // external link, if the query is a standard library package
 }
 

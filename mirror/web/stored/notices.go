@@ -79,9 +79,11 @@ func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.D
 // 250 times the file's size in memory, and copies a block's comment for each line in the block. So
 // we extract messages only from files within these limits.
 const (
-	maxCommented    = 128 << 10 // file size in bytes
-	maxCommentLines = 32 << 20  // total size of the comments, multiplied by the number of lines
-	maxMessage      = 500       // messages are truncated to this many bytes
+	maxCommented = 128 << 10 // maximum size of the go.mod, in bytes
+	// maxCommentLines limits the total size of the comments multiplied by the number of lines,
+	// which is the most that modfile could copy.
+	maxCommentLines = 32 << 20
+	maxMessage      = 500 // messages are truncated to this many bytes
 )
 
 func parseNotices(data []byte) *Notices {

@@ -36,7 +36,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// Viewer has the methods of [mirror.Viewer], which tests replace with a fake.
+// Viewer is the interface of [mirror.Viewer]. It exists so that tests can substitute a fake.
 type Viewer interface {
 	MayRead(r *http.Request, path string) error
 	Shows(r *http.Request, mv module.Version) bool

@@ -25,13 +25,14 @@ type Advisory struct {
 	Fixed string `json:"fixed,omitempty"` // the first fixed version, if known
 }
 
-// The states of a version. Clients can download only the last three.
+// These are the results of [Version.State]. Clients can download a version only if its state is
+// NotStored, ModOnly or Verified.
 const (
-	Removed   = "removed"    // an operator has removed it
-	Blocked   = "blocked"    // the upstream blocks it as malware
-	Held      = "held"       // it is too new for the policy
-	Refused   = "refused"    // another rule refuses it
-	NotStored = "not stored" // nothing is verified yet
+	Removed   = "removed"    // an operator has removed the version
+	Blocked   = "blocked"    // the upstream blocks the version as malware
+	Held      = "held"       // the policy refuses the version until it is old enough
+	Refused   = "refused"    // the version is refused for any other reason
+	NotStored = "not stored" // the mirror has not fetched and verified the version yet
 	ModOnly   = "go.mod only"
 	Verified  = "verified"
 )

@@ -45,9 +45,11 @@ func Limit(name string, n int64) int64 {
 
 // rule is one line of the MODMIRROR_FAULTS file, such as "blob.rename 1 kill".
 type rule struct {
-	name    Name
-	first   int  // the number of the hit that triggers the rule
-	repeats bool // later hits trigger it too
+	name Name
+	// first says when the rule triggers: 3 means the third time that the failpoint is reached.
+	first int
+	// repeats makes the rule also trigger every time after that.
+	repeats bool
 	action  string
 	delay   time.Duration
 	err     error
@@ -55,7 +57,7 @@ type rule struct {
 
 var control struct {
 	mu    sync.Mutex
-	text  string       // guarded by mu; the file's contents at the last hit
+	text  string       // guarded by mu; the contents of the rules file when it was last read
 	rules []rule       // guarded by mu; parsed from text
 	hits  map[Name]int // guarded by mu; counted since text last changed
 }
@@ -78,7 +80,8 @@ func hit(n Name) error {
 	case r.delay > 0:
 		time.Sleep(r.delay)
 	case r.action == "stop":
-		_ = syscall.Kill(os.Getpid(), syscall.SIGSTOP) // a process may stop itself
+		// Ignore the error, since a process is always allowed to signal itself.
+		_ = syscall.Kill(os.Getpid(), syscall.SIGSTOP)
 	default:
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {} // wait for the signal to arrive

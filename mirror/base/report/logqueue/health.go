@@ -17,7 +17,7 @@ const (
 // Health watches the writes to a log. The zero value is ready to use.
 type Health struct {
 	mu        sync.Mutex // guards the fields below
-	began     time.Time  // when the running write began; zero if none runs
+	began     time.Time  // start time of the write in progress, or zero if there is none
 	err       error      // the error of the last write
 	dropped   int64
 	droppedAt time.Time

@@ -19,11 +19,13 @@ import (
 )
 
 const (
-	maxQueued  = 1 << 20                // the size of the queue, in bytes
-	maxWait    = 100 * time.Millisecond // the longest wait of one Write
-	waitShare  = 10                     // writers wait for at most 1/waitShare of the time
-	retryEvery = time.Second            // the pause after a failed write
-	closeWait  = 2 * time.Second        // how long Close waits for the last lines
+	maxQueued = 1 << 20                // the size of the queue, in bytes
+	maxWait   = 100 * time.Millisecond // maximum time that one call to Write may block
+	// waitShare limits the total time that Write calls block to one tenth of the elapsed time.
+	waitShare  = 10
+	retryEvery = time.Second // the pause after a failed write
+	// closeWait is how long Close waits for the queued lines to be written.
+	closeWait = 2 * time.Second
 )
 
 // A Queue writes lines to a log in the background. Each call of Write is one line.
@@ -48,8 +50,10 @@ type Queue struct {
 // line is a queued log line, or a placeholder for a run of dropped lines.
 type line struct {
 	text    []byte
-	dropped int           // guarded by Queue.mu; for a placeholder, the number of lines dropped
-	written chan struct{} // closed when the line is written; nil if no writer waits
+	dropped int // guarded by Queue.mu; for a placeholder, the number of lines dropped
+	// written is closed once the line has been written to the log. It is nil if no Write call is
+	// waiting for that.
+	written chan struct{}
 }
 
 // New returns a queue that writes to out. The notice function, if not nil, formats the message that

@@ -58,7 +58,7 @@ func (h *Host) Download(ctx context.Context, key string, open func(context.Conte
 // errors, such as disk errors, stay unmarked.
 type watchedBody struct {
 	ctx    context.Context
-	watch  *bounded.Watchdog // cancels ctx
+	watch  *bounded.Watchdog // cancels ctx if the download stalls
 	body   io.Reader
 	health *retry.Host
 }

@@ -3,11 +3,12 @@
 //
 // # Promises
 //
-//   - A host that has never answered costs no wait, because its address is probably mistyped.
-//   - An outage costs one retry window in all, not one for each request. If the host is a mirror,
-//     the time that it has waited for its own source counts towards the window.
-//   - A request fails only after it was sent, unless the host has forbidden that with Retry-After.
-//   - The user gets one line about a wait, and none about a single failure.
+//   - The command does not wait for a host that has never responded, because the address is
+//     probably mistyped.
+//   - An outage delays the command by one retry window in total, not one per request. If the host
+//     is a mirror, the time that it has waited for its own upstream counts toward the window.
+//   - Every request is sent at least once, unless the host has forbidden that with Retry-After.
+//   - The user sees one message when the command has to wait, and none for an isolated failure.
 package outlast
 
 import (
@@ -22,10 +23,11 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Config says how a command waits. The zero value repeats nothing.
+// Config controls how a command retries failed requests. The zero value disables retries.
 type Config struct {
-	Window time.Duration     // how long a failing request is retried
-	Say    func(line string) // tells the user about a wait, from any goroutine; may be nil
+	Window time.Duration // how long a failing request is retried
+	// Say, if not nil, tells the user why the command is waiting. Any goroutine may call it.
+	Say func(line string)
 }
 
 // A failure that does not justify the full retry window (see isWorthWaiting) may still be a
@@ -39,17 +41,18 @@ const (
 // the value that nodes send by default.
 const quietPause = 5 * time.Second
 
-// Host repeats the requests to one host. It is safe for concurrent use. A nil Host sends each
-// request once.
+// Host retries failed requests to one remote host. It is safe for concurrent use. A nil Host sends
+// each request only once.
 type Host struct {
 	config Config
 	name   string
 	health *retry.Host
 
-	mu      sync.Mutex        // guards the fields below
-	reached bool              // whether the host has ever responded
-	said    time.Time         // when the user was last told about a wait
-	givenUp map[int]time.Time // for each HTTP status, when retrying it was last abandoned
+	mu      sync.Mutex // guards the fields below
+	reached bool       // whether the host has ever responded
+	said    time.Time  // when we last told the user that we are waiting for the host
+	// givenUp maps an HTTP status to the last time we gave up on a request that failed with it.
+	givenUp map[int]time.Time
 }
 
 // Host returns a new Host, or nil if the retry window is 0. The name appears in messages, as in
@@ -159,8 +162,8 @@ func (r *request) attempt(ctx context.Context) error {
 	return health.Note(r.key, r.last)
 }
 
-// heldBack returns the error for an attempt that [retry.Host] did not admit. It reuses the message
-// of the previous attempt, if there was one.
+// heldBack returns the error for an attempt that the circuit breaker rejected without sending it.
+// It reuses the error message from the previous attempt, if there was one.
 func (r *request) heldBack(refusal error) error {
 	if r.last == nil {
 		return refusal
@@ -184,7 +187,8 @@ func (r *request) judge(err error) *retry.Fault {
 	return nil
 }
 
-// waits runs before each pause, and tells the user unless the fault is brief.
+// waits is called before each pause between attempts. It tells the user about the delay if the
+// request has been failing for a while, or if the host has asked for a long pause.
 func (r *request) waits(err error, _ int) {
 	if r.firstFailed.IsZero() {
 		r.firstFailed = time.Now()

@@ -22,16 +22,18 @@ const (
 	maxProblems       = 10
 )
 
-// Package is a package whose exported names differ.
+// Package describes how a package's exported API differs between the two versions.
 type Package struct {
-	Path    string   `json:"path"`
-	Change  Change   `json:"change"`
-	Names   Counts   `json:"names,omitzero"`
-	Symbols []Symbol `json:"symbols,omitempty"` // only for a changed package; in the order removed, changed, added
-	More    int      `json:"more,omitempty"`    // number of symbols omitted from Symbols
+	Path   string `json:"path"`
+	Change Change `json:"change"`
+	Names  Counts `json:"names,omitzero"`
+	// Symbols lists the removed, changed and added identifiers, in that order. It is empty if the
+	// whole package was added or removed.
+	Symbols []Symbol `json:"symbols,omitempty"`
+	More    int      `json:"more,omitempty"` // number of symbols omitted from Symbols
 }
 
-// Symbol is an exported name with its declarations.
+// Symbol describes a change to an exported identifier, with its old and new declarations.
 type Symbol struct {
 	Name   string `json:"name"`
 	Change Change `json:"change"`
@@ -39,7 +41,7 @@ type Symbol struct {
 	To     string `json:"to,omitempty"`
 }
 
-// apiComparison is the state of the step that compares the APIs.
+// apiComparison holds the working state of [Report.compareAPI].
 type apiComparison struct {
 	*Report
 	from, to *browse.Exports
@@ -217,7 +219,8 @@ func changeOf(before, after bool) Change {
 	return Changed
 }
 
-// compareMaps returns an element for each key whose values differ, sorted by key.
+// compareMaps calls the element function for each key whose value differs between the two maps, and
+// returns the results in key order.
 func compareMaps[T any](from, to map[string]string, element func(key string, c Change, from, to string) T) []T {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
 	slices.Sort(keys)

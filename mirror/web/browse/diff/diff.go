@@ -21,7 +21,7 @@ import (
 // stepTime is the time limit for each step of a comparison, such as files, imports or API.
 const stepTime = 4 * time.Second
 
-// Change says what has happened to a file, a name or a requirement.
+// Change describes how a file, identifier or requirement differs between two versions.
 type Change string
 
 // The kinds of change.
@@ -32,7 +32,7 @@ const (
 	Uncompared Change = "not compared" // size and checksum are equal, and no time was left to compare the bytes
 )
 
-// File is a file that differs.
+// File describes a file that differs between the two versions.
 type File struct {
 	Name   string `json:"name"`
 	Change Change `json:"change"`

@@ -16,7 +16,7 @@ import (
 
 const maxRequirements = 2000 // maximum number of requirements listed in a report
 
-// Requirement is a line of the go.mod that differs.
+// Requirement describes a go.mod requirement that differs between the two versions.
 type Requirement struct {
 	Path     string `json:"path"` // a module, or "go" or "toolchain"
 	Change   Change `json:"change"`

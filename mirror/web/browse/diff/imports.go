@@ -30,14 +30,14 @@ const (
 
 // Import is a sensitive import that a file did not have before.
 type Import struct {
-	Path string `json:"import"` // "C" is cgo
+	Path string `json:"import"` // the import path; "C" means that the file uses cgo
 	File string `json:"file"`
 	Line int    `json:"line"`
 	// Known is true if the package already imported this path in the old version.
 	Known bool `json:"knownInPackage"`
 	// KnownInModule is true if some package of the module imported this path in the old version.
 	KnownInModule bool `json:"knownInModule"`
-	Generated     bool `json:"generated,omitempty"` // see [File]
+	Generated     bool `json:"generated,omitempty"` // whether the importing file is marked as generated
 
 	inCommand bool
 }
@@ -180,16 +180,18 @@ func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[u
 
 // header is the start of a Go file, up to the first declaration after the imports.
 type header struct {
-	imports   []Import // only the imports for which isSensitive is true
-	preamble  []byte   // the text before the package clause
-	ignored   bool     // a build constraint mentions "ignore", as is common in generators
-	excluded  bool     // the constraint is exactly "//go:build ignore", so the file is not built
-	generated bool     // the file is marked as generated (go.dev/s/generatedcode)
-	command   bool     // the file belongs to package main
+	imports  []Import // only the imports for which isSensitive is true
+	preamble []byte   // the text before the package clause
+	// ignored is true if a build constraint mentions the "ignore" tag, as code generators often do.
+	ignored   bool
+	excluded  bool // the constraint is exactly "//go:build ignore", so the file is not built
+	generated bool // the file is marked as generated (go.dev/s/generatedcode)
+	command   bool // the file belongs to package main
 	complete  bool
 }
 
-// reachesFurther reports whether a dependent may now build a file that it could not build before.
+// reachesFurther reports whether a file that importers of the module never compiled may now be
+// compiled by them. That happens if it may have lost its "ignore" tag, or has left package main.
 func (h *header) reachesFurther(old header) bool {
 	mayHaveLostTag := old.ignored && !bytes.Equal(h.preamble, old.preamble)
 	return !h.excluded && (mayHaveLostTag || old.command && !h.command)

@@ -20,13 +20,13 @@ const (
 	contextLines = 3
 )
 
-// Limits are the limits of [Lines] for one file.
+// Limits bounds the input and output of one call to [Lines].
 type Limits struct {
 	Bytes int64 // maximum size of each version of the file
 	Lines int   // maximum number of lines in the result
 }
 
-// Text is the difference between two versions of a file.
+// Text is a line-by-line diff between two versions of a file.
 type Text struct {
 	Hunks            [][]Line
 	Added, Removed   int   // total line counts, even if Hunks is truncated
@@ -179,7 +179,8 @@ func editsOf(a, b []string) (edits []lcs.Diff) {
 // pair holds the indexes of the same line in the old and the new file.
 type pair struct{ a, b int }
 
-// anchorsOf returns a longest sequence of lines that occur once in each file, in the same order.
+// anchorsOf returns the lines on which to align two files. It considers lines that occur exactly
+// once in each file, and picks the longest sequence that is in the same order in both.
 func anchorsOf(a, b []string) []pair {
 	type seen struct{ inA, inB, indexB int32 }
 	counts := make(map[string]seen, len(a))
@@ -194,7 +195,7 @@ func anchorsOf(a, b []string) []pair {
 
 	// Find a longest increasing subsequence. The elements of ends and previous are indexes in unique.
 	var unique []pair
-	var ends []int     // ends[n] is the last line of the best sequence of length n+1
+	var ends []int     // ends[n] is the last element of the best subsequence of length n+1 so far
 	var previous []int // previous[k] is the line before unique[k] in its sequence, or -1
 	for i, line := range a {
 		c := counts[line]

@@ -13,7 +13,7 @@ type Summary struct {
 	Generated    int    `json:"generatedFiles"`
 	Tests        int    `json:"testFiles"` // number of test files, excluding generated ones
 	Packages     Counts `json:"packages"`
-	Names        Counts `json:"names"` // exported names of the changed packages
+	Names        Counts `json:"names"` // counts the changes to exported identifiers
 	Requirements Counts `json:"requirements"`
 }
 
@@ -123,13 +123,14 @@ type ImportGroup struct {
 	Imports   []Import
 	Generated int  // number of imports that are in generated files
 	Packages  int  // number of packages that did not have the import before
-	Notable   bool // isNotable is true for one of Imports
+	Notable   bool // whether any of the imports deserves a reviewer's attention; see isNotable
 }
 
 // GroupImports groups imports by path, preserving their order. The first result holds the imports
 // that are new to the module, and the second those that it already had elsewhere.
 func GroupImports(imports []Import) (fresh, known []ImportGroup) {
-	counted := map[[2]string]bool{} // by path and directory
+	// Remember each pair of import path and directory, so that a package is counted only once.
+	counted := map[[2]string]bool{}
 	for _, imp := range imports {
 		groups := &fresh
 		if imp.KnownInModule {

@@ -26,7 +26,7 @@ const (
 
 // graph is the reverse dependency graph of all stored versions.
 type graph struct {
-	requirers map[string]*requirers // keyed by the path of the required module
+	requirers map[string]*requirers // maps a module path to the versions that require it
 	wanted    []string              // interned version strings from require lines
 	wantedIDs map[string]uint32
 	votes     map[*entry]vote // each private module's requirements, used to rank search results
@@ -38,8 +38,10 @@ type graph struct {
 
 // edge is one require line in a go.mod.
 type edge struct {
-	from   uint32 // the requiring version, as an index into state.versions
-	wanted uint32 // the required version, as an index into graph.wanted << 1; the low bit means indirect
+	from uint32 // the requiring version, as an index into state.versions
+	// wanted encodes the required version. The lowest bit is set for an indirect requirement, and
+	// the remaining bits are an index into graph.wanted.
+	wanted uint32
 }
 
 func (e edge) wantedID() uint32 { return e.wanted / 2 }
@@ -110,7 +112,9 @@ type Dependent struct {
 	Path    string `json:"path"`
 	Private bool   `json:"private"`
 	Requirement
-	Newest string `json:"newest"` // its newest stored version, which may not have the requirement
+	// Newest is the dependent's newest stored version, which may no longer require the queried
+	// module.
+	Newest string `json:"newest"`
 
 	last int32
 }
@@ -126,8 +130,9 @@ type Dependents struct {
 	edges    []edge
 	previous []int32 // links each edge to the previous one from the same module; 1-based, 0 means none
 	buffer   []edge  // scratch space for the chain method
-	// groups holds the results in display order: private modules that still have the requirement in
-	// their newest version, private ones that dropped it, and then the same for public modules.
+	// groups holds the dependents in display order. First come private modules whose newest version
+	// still requires the queried module, then private modules that no longer require it, and then
+	// the same two groups of public modules.
 	groups [4][]found
 }
 
@@ -226,7 +231,8 @@ func (d *Dependents) chain(last int32) []edge {
 	return d.buffer
 }
 
-// newestShown returns the edge of the newest version that the reader may see.
+// newestShown searches one dependent's linked list of requirements, which starts at last. It
+// returns the requirement from the newest version that the reader may see.
 func (d *Dependents) newestShown(last int32) (edge, bool) {
 	for _, e := range d.chain(last) {
 		if shows(d.reader, d.versions[e.from]) {

@@ -16,8 +16,11 @@ import (
 // again after a restart. The format is gzipped JSON lines, and gzip's checksum detects corruption.
 // The file is only an optimization, so errors are ignored.
 const (
-	fileFormat = "modmirror-search-1" // the comment in the gzip header
-	saveAfter  = 100                  // the file is written after this many zips were read from the disk
+	// fileFormat identifies the cache file's format. It is stored as the comment in the gzip
+	// header.
+	fileFormat = "modmirror-search-1"
+	// saveAfter is how many zips must have been indexed before rewriting the file is worthwhile.
+	saveAfter = 100
 )
 
 // saved is one line of the cache file: a zip's shortDigest and its package list.

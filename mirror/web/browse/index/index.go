@@ -56,7 +56,7 @@ type Catalog interface {
 	IsPrivate(man artifact.Manifest) bool
 	// PrivateEpoch returns a number that changes when the results of IsPrivate may change.
 	PrivateEpoch() uint64
-	// Served returns the manifest of a version. It is zero if the version is refused.
+	// Served returns a version's manifest, or the zero Manifest if the mirror refuses that version.
 	Served(ctx context.Context, mv module.Version) (artifact.Manifest, error)
 	// Open opens an artifact on this node's disk. The error may be [ErrInBucket].
 	Open(ctx context.Context, ref artifact.Ref) (File, error)
@@ -93,17 +93,25 @@ type Index struct {
 // state holds the contents of the index. It is discarded if the catalog is replaced. Its slices are
 // append-only, so a query can copy a slice header under the lock and read the elements without it.
 type state struct {
-	seq          int64     // number of changes that were read
-	at           time.Time // time of the last change that was read
-	epoch        uint64    // Catalog.Epoch when the removals were read
-	privateEpoch uint64    // Catalog.PrivateEpoch for which entry.private is valid
-	synced       bool      // the last update reached the end of the catalog without an error
+	seq int64     // number of catalog changes indexed so far
+	at  time.Time // timestamp of the last indexed change
+	// epoch is the value of [Catalog.Epoch] when the removed versions were last loaded. If the
+	// catalog's value differs, they must be loaded again.
+	epoch uint64
+	// privateEpoch is the value of [Catalog.PrivateEpoch] when this state was created. If that
+	// changes, other modules may now be private, so the whole index is rebuilt.
+	privateEpoch uint64
+	synced       bool // the last update reached the end of the catalog without an error
 	removed      map[module.Version]bool
 
-	byPath   map[string]*entry
-	entries  []*entry
-	sorted   int                         // number of entries when they were last sorted by path
-	byName   map[module.Version]*version // each module's versions beyond the first maxScanned
+	byPath  map[string]*entry
+	entries []*entry
+	// sorted is the length of entries at the last sort. If the slice has grown, it needs sorting
+	// again.
+	sorted int
+	// byName speeds up lookups in modules with many versions. It omits each module's first
+	// maxScanned versions, which are found by a linear search.
+	byName   map[module.Version]*version
 	versions []*version
 
 	graph
@@ -114,8 +122,10 @@ type state struct {
 type contents struct {
 	privateNames, publicNames shelf
 
-	pending        map[*entry]int  // modules to reindex; the value is incremented on each invalidation
-	inBucket       map[*entry]bool // modules skipped because the zip is only in the bucket; true if requested
+	pending map[*entry]int // modules to reindex; the value is incremented on each invalidation
+	// inBucket holds the modules that were not indexed because their zip is in the bucket but not
+	// on this node's disk. The value is true if a search has asked for the zip to be downloaded.
+	inBucket       map[*entry]bool
 	retracted      map[*entry]gomod.Retractions
 	publicZipBytes int64
 }
@@ -129,11 +139,16 @@ type entry struct {
 	newest      atomic.Pointer[version] // nil if all versions have been removed
 	names       atomic.Pointer[names]
 	requirers   atomic.Pointer[requirers] // the versions that require this module, or nil
-	zips        atomic.Int32              // number of public versions whose zip was stored
+	// zips counts the versions of a public module whose zip was stored, as a measure of popularity.
+	zips atomic.Int32
 
-	newestGoMod *version // the version whose retractions apply; see noteGoMod
-	recheck     bool     // whether to revisit the module periodically; see recheckAfter
-	versions    []*version
+	// newestGoMod is the newest version with a real go.mod, which determines the module's
+	// retractions.
+	newestGoMod *version
+	// recheck is true if the module must be reindexed periodically, because the version to index
+	// may change without notice. See recheckAfter.
+	recheck  bool
+	versions []*version
 }
 
 // version is a stored version.
@@ -148,7 +163,8 @@ type version struct {
 
 func (v *version) module() module.Version { return module.Version{Path: v.entry.path, Version: v.name} }
 
-// newestFirst orders versions as @latest prefers them.
+// newestFirst orders versions the way @latest chooses them: releases, then prereleases, then
+// pseudo-versions, each from newest to oldest.
 func newestFirst(a, b *version) int {
 	if a.rank != b.rank {
 		return int(b.rank) - int(a.rank)
@@ -234,7 +250,8 @@ func (x *Index) hasChange(ctx context.Context, seq int64, at time.Time) bool {
 // byPathLocked returns all modules, sorted by path.
 func (s *state) byPathLocked() []*entry {
 	if s.sorted < len(s.entries) {
-		s.entries = slices.Clone(s.entries) // queries still read the old slice
+		// Sort a copy, because running queries may still be reading the old slice.
+		s.entries = slices.Clone(s.entries)
 		s.sorted = len(s.entries)
 		slices.SortFunc(s.entries, func(a, b *entry) int { return strings.Compare(a.path, b.path) })
 	}

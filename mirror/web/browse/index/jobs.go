@@ -77,7 +77,7 @@ func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *
 	}
 }
 
-// age returns how long the job in slot has run, or 0.
+// age returns how long the job in *slot has been running, or 0 if there is no such job.
 func (j *jobs) age(slot **job) time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -88,14 +88,15 @@ func (j *jobs) age(slot **job) time.Duration {
 	return time.Since((*slot).start)
 }
 
-// pace slows a job down while clients download.
+// pace throttles a background indexing job while clients are downloading modules.
 type pace struct {
 	downloads func() uint64
 	seen      uint64
 	since     time.Time
 }
 
-// rest sleeps if there were downloads since the last check. It returns ctx.Err().
+// rest pauses the indexing job if clients have downloaded modules since the last check. It returns
+// ctx.Err().
 func (p *pace) rest(ctx context.Context) error {
 	if worked := time.Since(p.since); worked >= workSlice {
 		now := p.downloads()

@@ -115,7 +115,8 @@ func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip Fi
 
 		var exported symbols
 		row := lineOf(found)
-		size := len(row) * 9 / 8 // the n.capitals bitmap adds one bit per byte
+		// Each byte of text costs one extra bit, which records whether it was a capital letter.
+		size := len(row) * 9 / 8
 		if private && size <= limit {
 			exported = symbolsOf(m, found)
 			size += exported.size()

@@ -15,7 +15,7 @@ const maxWords = 8
 // How well a hit matches, from best to worst.
 const (
 	wholePath = iota
-	exactName // the name of a package, or the last elements of a path
+	exactName // the query equals a package name, or the last elements of a path
 	exactSymbol
 	inPath
 	inSymbol

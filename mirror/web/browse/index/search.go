@@ -8,7 +8,7 @@ import (
 
 const maxSymbols = 8 // maximum number of symbols listed per hit
 
-// Hit is a module or a package.
+// Hit is one search result, which is either a module or a package.
 type Hit struct {
 	Module   string   `json:"module"`
 	Private  bool     `json:"private"`
@@ -18,7 +18,7 @@ type Hit struct {
 	Symbols  []string `json:"symbols,omitempty"` // the best matches, such as "Client.Do"
 }
 
-// Results is a page of hits.
+// Results is one page of search results.
 type Results struct {
 	Hits     []Hit
 	Total    int // number of hits on all pages
@@ -29,11 +29,13 @@ type Results struct {
 
 // match is a compact form of Hit. Only the matches on the requested page become hits.
 type match struct {
-	entry      *entry
-	names      *names // the module's package list; nil if the hit has no package
-	line, at   int32  // line number and byte offset of the package in that list
-	rank       int32
-	pathAlone  bool // the module path matches by itself, regardless of the packages
+	entry    *entry
+	names    *names // the module's package list; nil if the hit has no package
+	line, at int32  // line number and byte offset of the package in that list
+	rank     int32
+	// pathAlone is true if the module's path matches the query. The module is then a result even if
+	// its packages cannot be shown.
+	pathAlone  bool
 	privateUse int32
 	publicUse  int32
 }
@@ -73,7 +75,9 @@ func rankOf(quality int, private bool, dir string) int32 {
 type best struct {
 	size    int
 	matches []match
-	isFull  bool // matches[:size] is sorted, so anything worse than matches[size-1] can be dropped
+	// isFull is true once the first b.size matches have been sorted. From then on, a new match that
+	// ranks below the last of them is discarded immediately.
+	isFull bool
 }
 
 func (b *best) add(m match) {

@@ -7,10 +7,12 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// symbols are the exported names of a package.
+// symbols holds a package's exported identifiers in a form that is fast to search.
 type symbols struct {
-	pkg        string // the name of the package
-	all, lower string // the names, as in "\nClient\nClient.Do\n", and a lower-case copy of equal length
+	pkg string // the name of the package
+	// all contains the identifiers delimited by newlines, as in "\nClient\nClient.Do\n". lower is a
+	// lower-case copy with the same byte offsets.
+	all, lower string
 }
 
 func symbolsOf(m *browse.Module, p browse.Package) symbols {
@@ -27,7 +29,8 @@ func symbolsOf(m *browse.Module, p browse.Package) symbols {
 
 func (s symbols) size() int { return 64 + 2*len(s.all) }
 
-// match returns how well the best name matches a word.
+// match reports how well a search word matches the package's exported identifiers: exactly, as a
+// substring, or not at all.
 func (s symbols) match(word string) int {
 	name := s.unqualified(word)
 	switch {

@@ -12,7 +12,7 @@ import (
 // Each of them costs an access check per query.
 const maxVoters = 300
 
-// requirers are the versions that require one module path.
+// requirers lists the stored versions whose go.mod requires a particular module.
 type requirers struct {
 	edges  []edge
 	public atomic.Int32 // number of edges that come from public modules

@@ -22,7 +22,8 @@ import (
 // public ones is downloaded. The rest wait in state.inBucket until a query mentions them by name.
 
 const (
-	// maxRefused limits how many of a module's newest versions are tried to find one that is served.
+	// maxRefused limits how many of a module's versions we try, newest first, when looking for one
+	// that clients are allowed to download.
 	maxRefused = 20
 
 	// recheckAfter is the minimum interval between revisits of the modules that have entry.recheck
@@ -48,12 +49,16 @@ type shelf struct {
 
 	rechecked time.Time // when the last periodic recheck started; guarded by Index.mu
 
-	// The remaining fields are used only by the shelf's job, and need no lock.
-	bytes      int              // memory used by the package lists
-	fromBucket int64            // bytes that were read from the bucket
-	saved      map[uint64]saved // rows of the cache file by zip digest; dropped after the first run
-	isLoaded   bool
-	unsaved    int // zips read since the cache file was written; bucket downloads count extra
+	// The remaining fields need no lock, because only one indexing goroutine uses them.
+	bytes      int   // memory used by the package lists
+	fromBucket int64 // total size of the zips downloaded from the bucket for indexing
+	// saved holds the package lists loaded from the cache file, keyed by zip digest. It is released
+	// once the first indexing run has finished.
+	saved    map[uint64]saved
+	isLoaded bool
+	// unsaved counts the zips indexed since the cache file was last written. A download from the
+	// bucket adds saveAfter, so that its result is always saved.
+	unsaved int
 }
 
 // UpdateNames starts indexing the zips of changed modules in preparation for the query in text. If
@@ -112,7 +117,8 @@ func (x *Index) isShown(r Reader, e *entry) bool {
 	return r.MayRead(e.path) && x.newestFor(r, e) != nil
 }
 
-// pendingOn returns the modules in sh that need reindexing. The caller must hold Index.mu.
+// pendingOn returns the private or the public modules, depending on sh, that need reindexing. The
+// caller must hold Index.mu.
 func (s *state) pendingOn(sh *shelf) (list []*entry) {
 	for e := range s.pending {
 		if e.private.Load() == sh.private {
@@ -224,7 +230,8 @@ func (s *state) noteRead(e *entry, changes int, err error) {
 	case err == nil:
 		delete(s.inBucket, e)
 	case errors.Is(err, ErrInBucket):
-		// Clear the download request, unless a query may have made it while we were indexing.
+		// The zip is still only in the bucket. Forget any request to download it, unless a search
+		// may have made that request after this attempt began.
 		s.inBucket[e] = s.inBucket[e] && s.pending[e] != changes
 	default:
 		s.pending[e]++

@@ -44,7 +44,7 @@ type Version struct {
 	Advisories []stored.Advisory
 	Upstream   bool          // the version is not stored yet, but can be fetched
 	Branch     string        // a branch name that resolves to this version
-	Age        time.Duration // how long before [Released] it was released
+	Age        time.Duration // subtracted from [Released] to give this version's release time
 }
 
 // New returns a Fake without modules.
