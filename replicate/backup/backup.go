@@ -193,13 +193,18 @@ type Report struct {
 	Manifest    Manifest `json:"manifest"`
 	NewBlobs    int      `json:"newBlobs"`
 	NewBytes    int64    `json:"newBytes"`
-	Healed      []string `json:"healed,omitempty"` // one line for each damaged or missing file
-	Removed     []string `json:"removed,omitempty"`
-	Unchanged   bool     `json:"unchanged,omitempty"` // no new generation: the source has nothing newer
-	Stale       string   `json:"stale,omitempty"`     // see [Source]
-	Fallback    string   `json:"fallback,omitempty"`  // see [Source]
-	Warning     string   `json:"warning,omitempty"`
-	Seconds     float64  `json:"seconds"`
+	// Healed contains one message for each damaged or missing file that the backup encountered.
+	Healed  []string `json:"healed,omitempty"`
+	Removed []string `json:"removed,omitempty"`
+	// Unchanged is true if the latest backup was already up to date, so no new one was added.
+	Unchanged bool `json:"unchanged,omitempty"`
+	// Stale, if not empty, explains why the backup may be missing committed changes.
+	Stale string `json:"stale,omitempty"`
+	// Fallback, if not empty, explains why the catalog was copied from a node other than the chosen
+	// one.
+	Fallback string  `json:"fallback,omitempty"`
+	Warning  string  `json:"warning,omitempty"`
+	Seconds  float64 `json:"seconds"`
 }
 
 // Print writes the report in human-readable form.

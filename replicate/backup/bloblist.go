@@ -40,9 +40,12 @@ func blobsOf(m artifact.Manifest) []blobUse {
 
 // listedBlob is one digest in a [blobList].
 type listedBlob struct {
-	blobUse           // same as uses[0]; identifies the blob in messages
-	uses    []blobUse // all artifacts with this digest, since versions can share a go.mod
-	index   int       // position in the list: the sum of len(uses) over all preceding blobs
+	// The embedded blobUse is a copy of uses[0]. It identifies the blob in messages.
+	blobUse
+	uses []blobUse // all artifacts with this digest, since versions can share a go.mod
+	// index is the blob's position in the list. Each preceding blob takes up one position per
+	// artifact that uses it, so indexes may have gaps.
+	index int
 }
 
 // blobList lists blobs, each once, in the order of their digests. The caller adds all versions,

@@ -55,7 +55,9 @@ func HasCatalog(dir string) error {
 // checkedCatalog is the catalog of a backup, after all its rows have passed their checks.
 type checkedCatalog struct {
 	*replicate.Catalog
-	manifest Manifest  // computed from the catalog; only [Make] sets Made, Version and Node
+	// manifest describes the backup and is computed from the catalog. Its Made, Version and Node
+	// fields are set only by [Make].
+	manifest Manifest
 	blobs    *blobList // all blobs that the catalog refers to
 }
 

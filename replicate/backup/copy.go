@@ -30,9 +30,9 @@ type copier struct {
 
 	mu       sync.Mutex // guards the fields below
 	done     int        // number of blobs processed
-	newBlobs int        // how many of them had to be copied
+	newBlobs int        // number of blobs that had to be copied
 	newBytes int64
-	healed   []string // see [Report]
+	healed   []string // messages about damaged or missing files, for [Report.Healed]
 }
 
 // fetch reads a blob from the first source with an intact copy. The caller commits or discards the

@@ -251,8 +251,9 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, making string, c *chec
 	return err
 }
 
-// damagedCatalogs finds and reports the generations with a damaged catalog. Old catalogs cannot be
-// repaired. The newest can be copied again, as a new generation.
+// damagedCatalogs reports the existing backups whose catalog file is damaged and returns their
+// names. An old catalog cannot be repaired, but the latest one can be replaced by making a new
+// backup.
 func (m *maker) damagedCatalogs(ctx context.Context, d files, all []generation) (map[string]bool, error) {
 	found := map[string]bool{}
 	for _, g := range all {

@@ -54,19 +54,24 @@ type drill struct {
 
 // DrillReport is the result of [Drill].
 type DrillReport struct {
-	Restore   RestoreReport `json:"restore"`
-	Ready     float64       `json:"readySeconds"` // from the start of the mirror until it is ready
-	Asked     int           `json:"askedVersions"`
-	Artifacts int           `json:"artifacts"`
-	Lookups   int           `json:"lookups"`
-	Bytes     int64         `json:"bytes"`
-	Ask       float64       `json:"askSeconds"`
-	Seconds   float64       `json:"seconds"` // from the start of the restore until the mirror is ready
+	Restore RestoreReport `json:"restore"`
+	// Ready is how long the restored mirror took to start, in seconds.
+	Ready     float64 `json:"readySeconds"`
+	Asked     int     `json:"askedVersions"`
+	Artifacts int     `json:"artifacts"`
+	Lookups   int     `json:"lookups"`
+	Bytes     int64   `json:"bytes"`
+	Ask       float64 `json:"askSeconds"`
+	// Seconds is the total time needed to restore the backup and start the mirror.
+	Seconds float64 `json:"seconds"`
 
-	Rules     Rules    `json:"rules"`
-	Continues []string `json:"continues,omitempty"` // own checksum databases that could resume after a restore
-	Current   bool     `json:"current"`             // the backed-up cluster is running on this machine
-	Warnings  []string `json:"warnings,omitempty"`
+	Rules Rules `json:"rules"`
+	// Continues lists the cluster's own checksum databases that could keep operating after a
+	// restore.
+	Continues []string `json:"continues,omitempty"`
+	// Current is true if the cluster that was backed up is running on this machine.
+	Current  bool     `json:"current"`
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Print writes the report in human-readable form.
@@ -169,7 +174,9 @@ func (d *drill) ask(ctx context.Context, ms []artifact.Manifest) error {
 		}
 		d.report.Asked++
 
-		if man.Record.IsOwn() { // needs no lookup; the own log was checked with the catalog
+		// Records in the cluster's own log were already verified as part of the catalog, so they
+		// need no lookup.
+		if man.Record.IsOwn() {
 			continue
 		}
 		if err := clients[man.Record.Database].check(man); err != nil {

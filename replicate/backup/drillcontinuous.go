@@ -61,7 +61,7 @@ func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []a
 	if err != nil {
 		return err
 	}
-	defer c.Close() // read only
+	defer c.Close() // opened read-only, so the error can be ignored
 	blobs, err := store.Open(dir)
 	if err != nil {
 		return err

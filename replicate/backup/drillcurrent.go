@@ -19,10 +19,12 @@ import (
 // Running describes a running cluster, so that [Drill] can check whether a backup belongs to it.
 type Running struct {
 	Cluster  string
-	Bucket   string          // the address of its continuous backup, if any
-	Fenced   bool            // the cluster has stopped writing to Bucket
-	Problems []string        // the problems of its continuous backup
-	Audit    []catalog.Audit // its audit log, which shows the clusters it was restored or recovered from
+	Bucket   string   // the address of its continuous backup, if any
+	Fenced   bool     // the cluster has stopped writing to Bucket
+	Problems []string // the problems of its continuous backup
+	// Audit is the cluster's audit log. It shows which clusters this one was restored or recovered
+	// from.
+	Audit []catalog.Audit
 }
 
 func (r Running) descendsFrom(cluster string) bool {
@@ -122,7 +124,9 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 			return fmt.Errorf("%w; see modmirror status on the leader", err)
 		case isSourceBucket || ctx.Err() != nil:
 			return err
-		default: // only warn: secondary backups are often checked without access to the cluster's bucket
+		default:
+			// This is only a warning, because secondary backups are often checked without access to the
+			// cluster's bucket.
 			d.warn("not checked: the records of the own checksum database %s, which a restore needs: %v", n.Name, err)
 		}
 	}
@@ -175,7 +179,7 @@ func (d *drill) checkCatalog(ctx context.Context, src restoreSource) error {
 	if err != nil {
 		return err
 	}
-	defer c.Close() // read only
+	defer c.Close() // opened read-only, so the error can be ignored
 
 	if err := d.checkCurrent(ctx, src); err != nil {
 		return err

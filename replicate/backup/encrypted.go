@@ -36,17 +36,20 @@ const (
 // original.
 var packSize int64 = 1 << 30
 
-// encryptedIndex is index.json. It is plain text, because the next backup needs it and has no key.
+// encryptedIndex is the content of index.json. The file itself is not encrypted, because the next
+// backup must read it without the private key.
 type encryptedIndex struct {
 	Format     int    `json:"format"`
 	Recipients string `json:"recipients"` // SHA-256 of the list of keys
-	// the newest catalog state that has been backed up, even partly
+	// Point is the most recent catalog state for which any data has been backed up, even if that
+	// backup did not finish.
 	Point       catalog.Point         `json:"point"`
 	Packs       []pack                `json:"packs"`
 	Generations []encryptedGeneration `json:"generations"`
 }
 
-// pack is a file with the blobs and tiles of the versions last changed at From <= seq < Through.
+// A pack is an encrypted archive of blobs and tiles. It covers the module versions whose latest
+// catalog change has a seq in the range [From, Through).
 type pack struct {
 	Name    string           `json:"name"`
 	From    int64            `json:"from"`
@@ -166,7 +169,7 @@ func readIndex(ctx context.Context, d files) (x encryptedIndex, err error) {
 // maxIndex limits the size of index.json. A pack or a generation takes about 400 bytes.
 const maxIndex = 64 << 20
 
-// save writes the index. This commits the files that it lists.
+// save writes index.json. A file becomes part of the backup only once it is listed there.
 func (s *encryptedDir) save(ctx context.Context) error {
 	if err := beforeChange(); err != nil {
 		return err
@@ -250,7 +253,9 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 			m.reportDamage("generation %s cannot be restored, and is removed: %v", g.Name, damage)
 			continue
 		}
-		if damage != nil { // the file may be intact, so keep it
+		// Any other read error does not prove that the file is damaged, so report it but keep the
+		// file.
+		if damage != nil {
 			m.reportDamage("generation %s cannot be read: %v", g.Name, damage)
 		}
 

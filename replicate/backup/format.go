@@ -36,14 +36,16 @@ const (
 //	{ … }
 //	sha256 <64 digits>
 type Manifest struct {
-	Format    int           `json:"format"`
-	Made      time.Time     `json:"made"`
-	Version   string        `json:"version"` // the version of the program that made the backup
-	Node      string        `json:"node"`    // id of the node that was backed up
-	Point     catalog.Point `json:"point"`
-	Catalog   Sum           `json:"catalog"`
-	Blobs     Sum           `json:"blobs"` // the SHA-256 is of the sorted lines "<digest> <size>\n"
-	Databases []Database    `json:"databases"`
+	Format  int           `json:"format"`
+	Made    time.Time     `json:"made"`
+	Version string        `json:"version"` // the version of the program that made the backup
+	Node    string        `json:"node"`    // id of the node that was backed up
+	Point   catalog.Point `json:"point"`
+	Catalog Sum           `json:"catalog"`
+	// Blobs summarizes all blobs. Its SHA-256 is computed over a sorted list with one "<digest>
+	// <size>\n" line per blob.
+	Blobs     Sum        `json:"blobs"`
+	Databases []Database `json:"databases"`
 }
 
 // Sum holds the count, total size and checksum of a set of files.

@@ -118,8 +118,8 @@ func (s *bucketTiles) Get(ctx context.Context, path string, _ int64) ([]byte, er
 	return b, err
 }
 
-// read returns the hashes of a tile. The object has the widest known form of the tile, so a
-// narrower tile is a prefix of it.
+// read returns the hashes in a tile. The bucket stores only the most complete version of each tile,
+// so a request for a partial tile is answered with a prefix of that object.
 func (s *bucketTiles) read(ctx context.Context, path string) ([]byte, error) {
 	t, err := tlog.ParseTilePath(strings.TrimPrefix(path, "/"))
 	if err != nil {

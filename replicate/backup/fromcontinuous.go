@@ -32,7 +32,7 @@ func (s *continuousSource) Close() error { return nil }
 
 func (s *continuousSource) closeLast() {
 	if s.last != nil {
-		_ = s.last.Close() // read only
+		_ = s.last.Close() // opened read-only, so the error can be ignored
 	}
 }
 
@@ -47,7 +47,8 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 			formatMoment(s.span.Last), next, artifact.ErrRefused)
 	}
 
-	// accept the first time as printed, without fractional seconds
+	// The earliest restore point is printed without fractional seconds. Accept that value for --at,
+	// even though it may be slightly too early.
 	if s.at.Equal(s.span.First.Truncate(time.Second)) {
 		s.at = s.span.First
 	}
@@ -93,18 +94,28 @@ func (s *continuousSource) fill(_ context.Context, _ *copier, _ *store.Store, _ 
 
 // ContinuousReport is the part of a [RestoreReport] about a continuous backup.
 type ContinuousReport struct {
-	Bucket      string          `json:"bucket"`
-	Moment      time.Time       `json:"moment"`
-	Span        continuous.Span `json:"span"`
-	Earlier     bool            `json:"earlier,omitempty"` // the restore point is not the latest one
-	Unread      string          `json:"unread,omitempty"`  // why the latest catalog could not be read
-	Unconfirmed int             `json:"unconfirmed"`       // blobs whose upload the old cluster had not verified
-	Trashed     int             `json:"trashed,omitempty"` // blobs that the node will take out of the trash
-	Rescued     int             `json:"rescued,omitempty"` // blobs that only the replaced mirror had
-	Missing     []string        `json:"missing,omitempty"` // artifacts that the bucket should have, and lacks
-	Erased      []string        `json:"erased,omitempty"`  // artifacts that were removed or dropped later
-	Untiled     int             `json:"untiled,omitempty"` // records whose lookup needs a missing tile
-	NoHead      []string        `json:"noHead,omitempty"`  // databases that lack tiles of their newest head
+	Bucket string          `json:"bucket"`
+	Moment time.Time       `json:"moment"`
+	Span   continuous.Span `json:"span"`
+	// Earlier is true if the backup was restored to a point before its latest state.
+	Earlier bool   `json:"earlier,omitempty"`
+	Unread  string `json:"unread,omitempty"` // why the latest catalog could not be read
+	// Unconfirmed is the number of blobs whose upload the old cluster had not yet verified.
+	Unconfirmed int `json:"unconfirmed"`
+	// Trashed is the number of blobs found only in the bucket's trash. The restored node will move
+	// them back.
+	Trashed int `json:"trashed,omitempty"`
+	// Rescued is the number of blobs that were missing from the bucket and were copied from the old
+	// data directory instead.
+	Rescued int `json:"rescued,omitempty"`
+	// Missing lists the artifacts that should be in the bucket but are not.
+	Missing []string `json:"missing,omitempty"`
+	// Erased lists the artifacts that were deliberately deleted after the restore point.
+	Erased []string `json:"erased,omitempty"`
+	// Untiled is the number of checksum records that cannot be verified because a tile is missing.
+	Untiled int `json:"untiled,omitempty"`
+	// NoHead lists the checksum databases for which tiles of the latest tree head are missing.
+	NoHead []string `json:"noHead,omitempty"`
 
 	absent map[artifact.Digest]bool // digests of the blobs listed in Missing and Erased
 }
@@ -159,8 +170,8 @@ func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store
 	return s.findBlobs(ctx, c, rep, func(use blobUse) bool { return r.rescue(ctx, f, use) })
 }
 
-// rescue copies a blob from the replaced mirror, whose copy may be the last one. It reports
-// whether the restored directory has the blob now.
+// rescue tries to copy a blob from the data directory that the restore is replacing, which may hold
+// the only remaining copy. It reports whether it succeeded.
 func (r *restore) rescue(ctx context.Context, f *checker, use blobUse) bool {
 	if r.report.Replaced == "" {
 		return false

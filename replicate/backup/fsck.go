@@ -23,14 +23,15 @@ import (
 
 // FsckReport is the result of [Fsck].
 type FsckReport struct {
-	Manifests int      `json:"manifests"`
-	Records   int      `json:"records"`
-	Blobs     int      `json:"blobs"`
-	Unproven  int      `json:"unproven,omitempty"` // always 0
-	Bytes     int64    `json:"bytes"`
-	InBucket  int      `json:"inBucket,omitempty"` // zips that a node with --cache-size does not store
-	Root      string   `json:"root"`
-	Problems  []string `json:"problems"`
+	Manifests int `json:"manifests"`
+	Records   int `json:"records"`
+	Blobs     int `json:"blobs"`
+	// Unproven is unused and always 0.
+	Unproven int      `json:"unproven,omitempty"`
+	Bytes    int64    `json:"bytes"`
+	InBucket int      `json:"inBucket,omitempty"` // zips that a node with --cache-size does not store
+	Root     string   `json:"root"`
+	Problems []string `json:"problems"`
 }
 
 // Print writes the report in human-readable form.
@@ -87,8 +88,10 @@ type checker struct {
 	report   FsckReport
 	mu       sync.Mutex // guards report while checkCopied runs
 
-	blobs     map[artifact.Digest]blobState // checked blobs, which versions may share
-	databases map[string]*fsckDatabase      // by name; nil for a database that could not be opened
+	// blobs remembers the blobs checked so far, so that one shared by several versions is counted
+	// only once.
+	blobs     map[artifact.Digest]blobState
+	databases map[string]*fsckDatabase // by name; nil for a database that could not be opened
 }
 
 type fsckDatabase struct {
@@ -107,7 +110,7 @@ func newChecker(dir string, c *replicate.Catalog, store *store.Store, progress *
 func (f *checker) close() {
 	for _, db := range f.databases {
 		if db != nil {
-			_ = db.tiles.Close() // read only
+			_ = db.tiles.Close() // opened read-only, so the error can be ignored
 		}
 	}
 }
@@ -117,7 +120,8 @@ func (f *checker) problem(format string, args ...any) {
 }
 
 func (f *checker) run(ctx context.Context) error {
-	f.report.Problems = append([]string{}, f.report.Problems...) // in JSON, at least an empty list
+	// Make the slice non-nil, so that it is encoded in JSON as [] rather than null.
+	f.report.Problems = append([]string{}, f.report.Problems...)
 
 	f.progress.Stage("catalog", -1)
 	for err := range f.catalog.Check(ctx, func(done, _ int) { f.progress.Set(done) }) {
@@ -147,7 +151,9 @@ func (f *checker) checkTiles(ctx context.Context, databases []string) error {
 	for _, name := range databases {
 		db, err := f.database(ctx, name)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errReported) {
-			continue // it has no head, or checkRecord has reported it
+			// Either the database has no tree head yet, or checkRecord has already reported the
+			// error.
+			continue
 		}
 		if err != nil {
 			f.problem("checksum database %s: %v", name, err)
@@ -220,8 +226,8 @@ type blobCheck struct {
 	err error
 }
 
-// checkBlobs checks the stored artifacts of some versions on all processors, and reports in the
-// order of the versions. The catalog checks the inline artifacts.
+// checkBlobs verifies the blobs of the given versions in parallel and adds the results to the
+// report in order. Artifacts stored inside the catalog are verified by the catalog's own check.
 func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest) {
 	var checks []*blobCheck
 	var g errgroup.Group
@@ -261,7 +267,8 @@ func (f *checker) checkCopied(ctx context.Context, b listedBlob) {
 	}
 }
 
-// blobState says how a blob appears in the report so far.
+// blobState tracks whether a blob has already been counted or reported, to avoid duplicates in the
+// report.
 type blobState struct {
 	counted bool
 	lost    bool // already reported as missing or damaged

@@ -12,10 +12,12 @@ import (
 // restore or recovery. If the new cluster kept signing under that name, it could fork the log,
 // unless it learns the last signed head from witnesses or a bucket.
 type InheritedName struct {
-	Name      string `json:"name"`
-	Signed    int64  `json:"signed"` // number of records in its last signed head
-	Witnessed bool   `json:"witnessed"`
-	Bucket    string `json:"bucket,omitempty"` // the address of the bucket that has its records
+	Name string `json:"name"`
+	// Signed is the size of the last tree head that was signed under this name.
+	Signed    int64 `json:"signed"`
+	Witnessed bool  `json:"witnessed"`
+	// Bucket is the address of the bucket in which the database's records are saved, if any.
+	Bucket string `json:"bucket,omitempty"`
 }
 
 // Inherited lists the names of the own checksum database that a new cluster has inherited.

@@ -17,7 +17,8 @@ import (
 // A backup has only the public key, so it cannot read existing packs. It relies on the unencrypted
 // index to know what they cover, and rebuilds a damaged pack from the mirror.
 
-// addPacks adds the blobs and tiles that the packs of s lack, and saves the index after each pack.
+// addPacks writes new archives until all of the catalog's blobs and tiles are backed up. It saves
+// the index after each archive, so that an interrupted backup can resume.
 func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
 	for {
 		var from int64
@@ -43,10 +44,12 @@ func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *c
 	}
 }
 
-// repairPacks rebuilds missing or damaged packs. It must run after addPacks. A rebuilt pack omits
-// the versions that changed since, and older generations then need them from a newer pack.
+// repairPacks rebuilds any missing or damaged archives of blobs and tiles. It must run after
+// addPacks: a rebuilt archive omits versions that have changed since the original was written, so
+// older backups rely on finding those versions in a newer archive.
 func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
-	var trees map[string]int64 // the tree sizes of the previous pack
+	// trees holds the size of each checksum database when the previous archive was written.
+	var trees map[string]int64
 	for i, p := range s.index.Packs {
 		damage, err := m.checkFile(ctx, s, p.file(), p.File)
 		if err != nil {
@@ -62,7 +65,9 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 			if err != nil {
 				return err
 			}
-			again.Trees = p.Trees // keep the old sizes, which determined the next pack's tiles
+			// Keep the original tree sizes, because they determined which tiles went into the next
+			// archive.
+			again.Trees = p.Trees
 			s.index.Packs[i] = again
 			s.index.Point = c.manifest.Point
 			if err := s.saveAndSweep(ctx); err != nil {
@@ -74,8 +79,9 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 	return nil
 }
 
-// makePack writes a pack for the changes in [from, through), stopping early if the pack is full.
-// The last argument is the previous pack's Trees field.
+// makePack writes an encrypted archive of the blobs and tiles for the catalog changes in [from,
+// through), stopping early if the archive is full. The last argument gives the size of each
+// checksum database when the previous archive was written.
 func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog,
 	from, through int64, trees map[string]int64) (p pack, err error) {
 	p = pack{From: from, Through: through, Trees: map[string]int64{}}
@@ -173,7 +179,8 @@ const (
 	tileBits   = 8 // a tile has 2^8 hashes
 )
 
-// needs reports whether the given record is the first one seen under some partial tile.
+// needs reports whether the record with the given ID is covered by a partial tile for which no
+// record has been selected yet. If so, it marks that tile as handled.
 func (e *partialTiles) needs(id int64) (needs bool) {
 	for level := range tileLevels {
 		shift := tileBits * (level + 1)

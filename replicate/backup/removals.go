@@ -47,9 +47,9 @@ func (r RestoreReport) printRemovals(w io.Writer) {
 	}
 }
 
-// warnOfDrops warns about generations that rebuilding the damaged pack p may not repair. The
-// rebuilt pack omits zips that the mirror has since dropped, and an older generation may need them.
-// Without the private key we cannot read its catalog to be sure.
+// warnOfDrops warns about older backups that may remain incomplete even after the damaged archive p
+// is rebuilt. They may need zips that the mirror has since deleted and can no longer supply. We
+// cannot be sure, because reading their catalogs requires the private key.
 func (m *maker) warnOfDrops(ctx context.Context, s *encryptedDir, c *checkedCatalog, p pack) error {
 	var last int64
 	for z, err := range c.Retention().Dropped(ctx) {

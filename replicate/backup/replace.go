@@ -54,7 +54,8 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 		return note, nil
 	}
 
-	empty, err := isEmptyDir(r.Dir, func(name string) bool { // ignore files that a crash leaves
+	// Files left behind by a crash do not count when deciding whether the directory is empty.
+	empty, err := isEmptyDir(r.Dir, func(name string) bool {
 		return isKept(name) || strings.HasPrefix(name, replicate.RestoringName+".")
 	})
 	if err != nil || empty {
@@ -106,7 +107,7 @@ func (r *restore) isMovedAside() (bool, error) {
 
 	rel, err := filepath.Rel(dir, path)
 	if err != nil || !filepath.IsLocal(rel) {
-		return false, nil // on another volume, or outside
+		return false, nil // the backup is outside the data directory
 	}
 	first, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
 	return !isKept(first), nil
@@ -137,7 +138,8 @@ func (r *restore) unmarkDir() error {
 	return errors.Join(os.Remove(filepath.Join(r.Dir, replicate.RestoringName)), disk.SyncDir(r.Dir))
 }
 
-// workDir makes a temporary directory in Dir, and removes those of interrupted restores.
+// workDir creates a temporary directory inside the data directory. It first removes any temporary
+// directories left behind by interrupted restores.
 func (r *restore) workDir() (string, error) {
 	if err := removeMatches(filepath.Join(r.Dir, workPrefix+"*")); err != nil {
 		return "", err

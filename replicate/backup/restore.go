@@ -32,15 +32,18 @@ type RestoreOptions struct {
 	Dir        string       // the data directory to create
 	Databases  []sumdb.Spec // the checksum databases that the operator trusts
 	Replace    bool         // move an existing mirror in Dir aside
-	Reason     string       // the operator's reason for rolling back a tree head; refused if empty
-	Log        io.Writer    // gets the list of problems, and progress if it is a terminal
-	Identities Identities   // keys for an encrypted backup
+	// Reason is the operator's justification for going back to an older tree head. If it is empty,
+	// such a restore is refused.
+	Reason string
+	// Log receives any problems that are found. If it is a terminal, it also shows progress.
+	Log        io.Writer
+	Identities Identities // keys for an encrypted backup
 
 	// Audit creates an entry for the new cluster's audit log, with the operator as its actor.
 	Audit func(action, reason string) catalog.Audit
 
-	// Only [Drill] uses these, and both may be nil.
-	OpenBucket continuous.Opener               // opens the bucket that has the records of the own checksum database
+	// The remaining fields are optional and are used only by [Drill].
+	OpenBucket continuous.Opener               // opens the bucket that stores the cluster's own checksum database
 	Running    func(context.Context) []Running // returns the clusters that run on this machine
 }
 
@@ -89,22 +92,27 @@ type RestoreReport struct {
 	Cluster  string   `json:"cluster"`
 	Manifest Manifest `json:"manifest"`
 	Replaced string   `json:"replaced,omitempty"` // directory with the files of the replaced mirror
-	// descriptions of the tree heads that were rolled back
-	Older     []string        `json:"older,omitempty"`
-	Tokens    []RestoredToken `json:"tokens,omitempty"`    // tokens that are valid again
-	Allowed   []string        `json:"allowed,omitempty"`   // removed versions that are served again
-	Unblocked []string        `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
-	// version of the policy that this restore undoes, or 0 if none
+	// Older describes the tree heads that the restore rolled back.
+	Older []string `json:"older,omitempty"`
+	// Tokens lists the tokens that the restore makes valid again, so that the operator can review
+	// them.
+	Tokens []RestoredToken `json:"tokens,omitempty"`
+	// Allowed lists the versions that were removed after the backup and will now be served again.
+	Allowed   []string `json:"allowed,omitempty"`
+	Unblocked []string `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
+	// Policy is the version of a newer policy that the restore undoes, or 0 if there is none.
 	Policy int64 `json:"policy,omitzero"`
-	// the old cluster's --bucket, when restoring from another backup
+	// LiveBucket is the address of the old cluster's continuous backup (--bucket). It is set only
+	// when restoring from a different backup.
 	LiveBucket string            `json:"liveBucket,omitempty"`
 	OwnSumDB   Inherited         `json:"ownSumDB,omitempty"`
 	Continuous *ContinuousReport `json:"continuous,omitempty"`
 	Checked    FsckReport        `json:"checked"`
-	Copy       float64           `json:"copySeconds"` // includes the checks of catalog and blobs
-	Verify     float64           `json:"checkSeconds"`
-	Seconds    float64           `json:"seconds"` // total
-	audit      []catalog.Audit   // entries to add to the new cluster's audit log
+	// Copy is the time spent copying, in seconds. It includes verifying the catalog and the blobs.
+	Copy    float64         `json:"copySeconds"`
+	Verify  float64         `json:"checkSeconds"`
+	Seconds float64         `json:"seconds"` // duration of the whole restore
+	audit   []catalog.Audit // entries to add to the new cluster's audit log
 }
 
 // Print writes the report in human-readable form.
@@ -262,7 +270,8 @@ func (r *restore) open(ctx context.Context, src restoreSource, path string, note
 	return c, nil
 }
 
-// accept returns an error if c must not be restored into Dir.
+// accept checks whether the backup's catalog may be restored. It verifies the checksum database
+// keys and the manifest, guards against a rollback, and checks the free disk space.
 func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
 	if err := cmp.Or(r.checkKeys(c), src.matches(c.manifest)); err != nil {
 		return err
@@ -275,7 +284,8 @@ func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatal
 		return err
 	}
 
-	if _, ok := src.(*continuousSource); ok { // its blobs stay in the bucket
+	// Restoring a continuous backup leaves the blobs in the bucket, so skip the disk space check.
+	if _, ok := src.(*continuousSource); ok {
 		return nil
 	}
 	return r.checkSpace(c)
@@ -293,8 +303,8 @@ func (r *restore) checkKeys(c *checkedCatalog) error {
 	return nil
 }
 
-// checkSpace returns an error if the backup does not fit on the disk. It accepts a resumed restore,
-// which may have copied most blobs already.
+// checkSpace returns an error if the backup does not fit on the disk. The check is skipped when
+// resuming an interrupted restore, which may have copied most blobs already.
 func (r *restore) checkSpace(c *checkedCatalog) error {
 	if isResumed := !r.marked && r.hasNote(); isResumed {
 		return nil
@@ -309,7 +319,8 @@ func (r *restore) checkSpace(c *checkedCatalog) error {
 	return nil
 }
 
-// fill copies the blobs and tiles, and checks them as fsck does.
+// fill copies the backup's blobs and tiles into the data directory and runs the same checks on them
+// as [Fsck].
 func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *checkedCatalog,
 	began time.Time) (err error) {
 	store, err := store.OpenToFill(r.Dir)

@@ -125,11 +125,13 @@ func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 // packUnpacker copies the files of packs into a data directory.
 type packUnpacker struct{ tarUnpacker }
 
-// files copies the wanted files of a pack.
+// files extracts the blobs and tiles that the restore needs from the current archive.
 func (in *packUnpacker) files() error {
 	for {
 		h, err := in.tar.Next()
-		if err == io.EOF { // age has authenticated the end of the stream
+		// EOF cannot be the result of truncation here, because the decryption (package age)
+		// authenticates the end of the stream.
+		if err == io.EOF {
 			return nil
 		}
 		if h, err = plainFile(h, err); err != nil {

@@ -51,7 +51,8 @@ func (s *tarSource) next() (*tar.Header, error) {
 	return plainFile(h, err)
 }
 
-// plainFile passes on the result of [tar.Reader.Next] if it is an ordinary file.
+// plainFile takes the results of [tar.Reader.Next] and returns an error unless the entry is a
+// regular file.
 func plainFile(h *tar.Header, err error) (*tar.Header, error) {
 	if errors.Is(err, artifact.ErrUnavailable) { // a bucket outage does not mean that the tar is damaged
 		return nil, err
@@ -94,8 +95,8 @@ func (s *tarSource) catalog(ctx context.Context, path string) error {
 	return nil
 }
 
-// matches accepts every manifest. The manifest of a tar is its last file, so fill compares it
-// later.
+// matches always returns nil, because the manifest is the last file in a tar and has not been read
+// yet. [tarSource.fill] does the comparison later.
 func (s *tarSource) matches(Manifest) error { return nil }
 
 func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
@@ -114,11 +115,13 @@ func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, wo
 // tarUnpacker copies the files of a tar into a data directory.
 type tarUnpacker struct {
 	*tarSource
-	ctx     context.Context
-	to      *copier
-	store   *store.Store
-	c       *checkedCatalog
-	commits *errgroup.Group             // stores and checks blobs while the next ones are read
+	ctx   context.Context
+	to    *copier
+	store *store.Store
+	c     *checkedCatalog
+	// commits runs the goroutines that store and verify blobs while the rest of the tar is being
+	// read.
+	commits *errgroup.Group
 	blobs   int                         // number of blobs read so far
 	taken   []bool                      // which blobs have been read, indexed by listedBlob.index
 	due     int                         // index of the blob that must come next
@@ -194,7 +197,8 @@ func (in *tarUnpacker) blob(h *tar.Header) error {
 	return in.commit(h, b)
 }
 
-// findBlob returns the blob that a file is named after, if the catalog has it.
+// findBlob parses the digest from a tar entry's name and looks it up among the blobs that the
+// catalog refers to.
 func (in *tarUnpacker) findBlob(h *tar.Header) (b listedBlob, found bool, err error) {
 	d, err := parseBlobFile(h.Name)
 	if err != nil {
@@ -203,7 +207,8 @@ func (in *tarUnpacker) findBlob(h *tar.Header) (b listedBlob, found bool, err er
 	return in.c.blobs.find(d)
 }
 
-// commit checks the current file against the digest of b, and starts to add it to the store.
+// commit reads the current tar entry, verifies it against b's digest, and adds it to the blob store
+// in the background.
 func (in *tarUnpacker) commit(h *tar.Header, b listedBlob) error {
 	draft, err := newDraft(in.store, b.ref, in.tar, artifact.ErrRefused)
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// refuseRollback returns an error if the backup has an older tree head than the replaced mirror,
-// or lacks one of its forks. A reason from the operator overrides this, and goes into the audit.
+// refuseRollback returns an error if the restore would go back to an older tree head or lose
+// evidence of a fork. The operator can override this by giving a reason, which is recorded in the
+// audit log.
 func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note restoreNote) error {
 	var older []string
 	if note.ReadError != "" {

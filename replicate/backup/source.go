@@ -22,10 +22,11 @@ type Source struct {
 	Stale    string // if not empty, why the catalog may lack committed changes
 	Fallback string // if not empty, why the catalog comes from a node other than the chosen one
 
-	name    string                                       // describes the source in messages
-	node    string                                       // id of the node
-	catalog func(ctx context.Context, path string) error // receives the catalog as a file at path
-	blobs   []blobSource                                 // in order of preference
+	name string // describes the source in messages
+	node string // id of the node
+	// catalog writes a copy of the node's catalog to the given path.
+	catalog func(ctx context.Context, path string) error
+	blobs   []blobSource // in order of preference
 	tiles   func(database string) ([]sumdb.Source, error)
 	closers []func() error
 	bucket  blobSource // fallback for blobs that are only in the bucket; nil for a stopped node
@@ -175,8 +176,8 @@ func (s storeBlobs) Blob(_ context.Context, ref artifact.Ref) (io.ReadCloser, er
 	return f, nil
 }
 
-// orUnproven adds a hint to the error for a missing blob, if an earlier release left unchecked
-// blobs in unproven/.
+// orUnproven adds a hint to a "not found" error if the blob may be in the unproven/ directory,
+// where earlier releases kept blobs that had not been verified.
 func orUnproven(s *store.Store, err error) error {
 	if errors.Is(err, fs.ErrNotExist) && s.HasUnproven() {
 		return fmt.Errorf("%w; it may be in unproven/: start the mirror, which checks these blobs first", err)

@@ -42,7 +42,8 @@ func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog,
 // tileTimeout is how long a backup waits for tiles that the nodes may still be fetching.
 const tileTimeout = time.Minute
 
-const tileBatch = 256 // records whose tiles are collected together
+// tileBatch is the number of checksum records for which tiles are collected at a time.
+const tileBatch = 256
 
 func everyRecord(artifact.Record) bool { return true }
 
@@ -126,7 +127,9 @@ const maxOlderHeads = 100
 // is the newest one in the catalog.
 func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, name string,
 	source sumdb.Source) (newest bool, err error) {
-	isFinal := func(err error) bool { // all other errors concern a missing or damaged tile
+	// isFinal reports whether an error should abort the copy. Any other error indicates a missing
+	// or damaged tile, which is tolerated.
+	isFinal := func(err error) bool {
 		return ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused)
 	}
 

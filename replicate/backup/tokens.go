@@ -37,7 +37,7 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 	if note.Aside != "" {
 		// Ignore an unreadable catalog, since its damage may be the very reason for the restore.
 		if replaced, err := OpenCatalog(r.report.Replaced); err == nil {
-			defer replaced.Close() // read only
+			defer replaced.Close() // opened read-only, so the error can be ignored
 			ahead, same := compareStates(ctx, replaced, cmp.Or(later, c.Catalog))
 			if !isContinuous || ahead {
 				later = replaced

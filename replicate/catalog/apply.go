@@ -16,15 +16,21 @@ import (
 
 // Result is the outcome of one command, for the proposer. Every node computes the same one.
 type Result struct {
-	Err       error             // nil, or why the command was refused
-	Manifest  artifact.Manifest // the manifest after a publication, or before a removal
-	Listed    string            // the module path whose listing changed, if any
-	Forked    bool              // evidence of a fork is stored, by this or an earlier command
-	Peers     bool              // the node table changed
-	Tokens    bool              // a CI token was added, or a token lost rights
-	Retention bool              // a zip was dropped, or removals, policy, blocks or ownership changed
-	Names     bool              // a name under which the cluster signs its own log changed
-	Index     uint64            // the index of the command's entry, or 0 if it needed none
+	Err      error             // nil, or why the command was refused
+	Manifest artifact.Manifest // the manifest after a publication, or before a removal
+	Listed   string            // the module path whose listing changed, if any
+	// Forked is true if the command revealed a fork of a checksum database. The evidence has been
+	// stored, either now or by an earlier command.
+	Forked    bool
+	Peers     bool // the node table changed
+	Tokens    bool // a CI token was added, or a token lost rights
+	Retention bool // a zip was dropped, or removals, policy, blocks or ownership changed
+	// Names is true if the state of one of the cluster's own checksum databases changed (see
+	// [Own.Names]).
+	Names bool
+	// Index is the Raft index at which the command was committed, or 0 if nothing had to be
+	// committed.
+	Index uint64
 }
 
 func refused(format string, args ...any) Result {
@@ -356,7 +362,8 @@ func checkAdvance(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) err
 	return nil
 }
 
-// maxForks bounds the unacknowledged forks that are kept per database. One is enough to freeze it.
+// maxForks limits how many unacknowledged forks are stored per checksum database. A single one is
+// enough to stop new records from being accepted.
 const maxForks = 4
 
 func (s checksums) applyFork(f artifact.Fork) (Result, error) {
@@ -411,8 +418,9 @@ func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
 	return s.tx.bucket(bucketForks).Put(key, v)
 }
 
-// acknowledged reports whether one of the trees is committed, and the other is in an acknowledged
-// fork.
+// acknowledged reports whether an operator has already dealt with the conflict between trees a and
+// b. That is the case if one tree is committed and the other appears in a fork that the operator
+// has acknowledged.
 func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
 	other, ok, err := s.otherHistory(db, a, b)
 	if err != nil || !ok {

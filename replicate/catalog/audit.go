@@ -17,11 +17,14 @@ import (
 // Audit is an entry in the audit log. It records an action, such as a recovery or a removal, along
 // with who performed it and why.
 type Audit struct {
-	Number int64     `json:"number"` // rows count from 1; 0 if the row is not in the catalog yet
+	// Number is the entry's position in the audit log, starting at 1. It is 0 until the entry is
+	// stored.
+	Number int64     `json:"number"`
 	Time   time.Time `json:"time"`   // according to the actor's clock
 	Actor  string    `json:"actor"`  // such as root@host1
 	Action string    `json:"action"` // such as recover
-	Reason string    `json:"reason"` // the actor's reason, and possibly the subject
+	// Reason explains why the action was taken. It may also identify what the action applied to.
+	Reason string `json:"reason"`
 }
 
 // Once the audit log exceeds maxAudits rows, the oldest are deleted. Rows are never renumbered.
@@ -119,7 +122,8 @@ func parseAudit(k, v []byte) (Audit, error) {
 // audits returns the entries of the audit log, oldest first.
 func (s Tx) audits() ([]Audit, error) { return configRows(s.rows, auditPrefix, parseAudit) }
 
-// applyAudit adds a row, unless an identical one exists, because commands may be repeated.
+// applyAudit appends an entry to the audit log. It does nothing if an identical entry exists,
+// because the same command may be submitted more than once.
 func (s Tx) applyAudit(a Audit) (Result, error) {
 	a.Number = 0
 	if err := a.Check(); err != nil {
@@ -160,8 +164,9 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 // isSelfService reports whether the entry records an action that any signed-in user can trigger.
 func isSelfService(a Audit) bool { return a.Action == actionRevokeOwn || a.Action == actionShrink }
 
-// pruneSelfService makes room for a new self-service row by deleting only self-service rows, so
-// that they cannot displace the rows of operators. It returns the remaining rows.
+// pruneSelfService limits the number of audit entries that ordinary users can trigger, so that they
+// cannot push operators' entries out of the log. At the limit, it deletes the oldest such entry. It
+// returns the remaining entries.
 func (s Tx) pruneSelfService(all []Audit) ([]Audit, error) {
 	n := 0
 	for _, a := range all {
@@ -186,7 +191,7 @@ func (AuditCommand) kind() byte { return kindAudit }
 
 func (c AuditCommand) encode(b []byte) ([]byte, error) { return appendAudit(b, c.Audit) }
 
-// Audits returns the last 1000 rows of the audit, oldest first.
+// Audits returns the last 1000 entries of the audit log, oldest first.
 func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		all, err = s.audits()

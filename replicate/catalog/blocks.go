@@ -67,7 +67,8 @@ func checkBlock(b artifact.Block) error {
 	return module.Check(m.Path, m.Version)
 }
 
-// blocks applies the commands of blockLevel: malware blocks, and the ownership of public versions.
+// blocks applies the commands that block malware, and those that decide the ownership of public
+// versions. Both require the feature level blockLevel.
 type blocks struct{ tx Tx }
 
 func (s blocks) apply(c BlockCommand) (Result, error) {

@@ -28,9 +28,13 @@ const (
 // BucketProgress says which blobs are confirmed in the object store of --bucket: the leader has
 // read them back with the right SHA-256. The zero value confirms nothing.
 type BucketProgress struct {
-	Address string  // s3://NAME/PREFIX
-	Seq     int64   // the blobs of all changes before Seq are confirmed, except for Missing
-	Missing []int64 // the exceptions: unconfirmed changes below Seq, in ascending order
+	Address string // s3://NAME/PREFIX
+	// Seq is the next catalog change to upload. The blobs of all earlier changes have been uploaded
+	// and verified, unless the change is listed in Missing.
+	Seq int64
+	// Missing lists the changes before Seq whose blobs still need to be uploaded, in ascending
+	// order.
+	Missing []int64
 }
 
 // Confirmed reports whether a manifest's blobs are known to be in the bucket. The uploader skips
@@ -88,11 +92,14 @@ func decodeSeqs(d *artifact.Decoder) (seqs []int64) {
 // entries, it is truncated, and Seq is moved back to the first entry that was cut. That way a
 // missing blob never counts as confirmed.
 type BucketCommand struct {
-	Address  string  // the bucket; must match the stored address unless Begin is set
-	Begin    bool    // discard the stored progress, and start again at 0
-	From, To int64   // if To is above From, Seq must be From and moves to To
-	Missing  []int64 // changes to add to the exceptions
-	Found    []int64 // changes to remove from the exceptions
+	Address string // the bucket; must match the stored address unless Begin is set
+	// Begin discards the stored progress, so that uploading restarts at the first change.
+	Begin bool
+	// If To is greater than From, the command advances [BucketProgress.Seq] to To. It is refused
+	// unless the current value equals From.
+	From, To int64
+	Missing  []int64 // seqs to add to [BucketProgress.Missing]
+	Found    []int64 // seqs to remove from [BucketProgress.Missing]
 }
 
 func (BucketCommand) kind() byte { return kindBucket }
@@ -206,8 +213,9 @@ func (s Tx) addPredecessor(cluster string) error {
 	return s.bucket(bucketConfig).Put([]byte(afterPrefix+cluster), []byte{rowFormat})
 }
 
-// AddPredecessor lets a cluster that is restored from this catalog take over the bucket of another
-// cluster. It is for a copy of the catalog, and not for a running node.
+// AddPredecessor records the given cluster as a predecessor, which allows a cluster restored from
+// this catalog to take over its bucket. Call it only on a copy of the catalog, never on a running
+// node.
 func (c *DB) AddPredecessor(cluster string) error {
 	return c.Update(func(s Tx) error { return s.addPredecessor(cluster) })
 }
@@ -232,8 +240,8 @@ func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
 	return all, err
 }
 
-// Succeeds reports whether this cluster was restored or recovered from the cluster with that id,
-// directly or in several steps.
+// Succeeds reports whether this cluster descends from the given one through one or more restores or
+// recoveries.
 func (c *Reader) Succeeds(ctx context.Context, cluster string) (ok bool, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		ok = s.get(bucketConfig, []byte(afterPrefix+cluster)) != nil

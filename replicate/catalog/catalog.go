@@ -32,58 +32,72 @@ const LockWait = 200 * time.Millisecond
 // sort numerically. A stamp is the byte 0 and eight bytes of microseconds since 1970.
 var (
 	bucketManifests = []byte("m") // path@version → uvarint seq of its newest leaf, manifest
-	bucketInline    = []byte("b") // digest → byte encoding (0: raw), uvarint seq of the leaf that added it, bytes
-	bucketLeaves    = []byte("s") // seq → 32 bytes leaf hash, path@version, stamp (from level 4 on)
+	// bucketInline stores small .info and go.mod files by digest. A value consists of an encoding
+	// byte (0 for raw), the uvarint seq of the change that added the file, and the file's content.
+	bucketInline = []byte("b")
+	// bucketLeaves stores the leaves of the catalog's Merkle tree by seq. A value consists of the
+	// 32-byte leaf hash, path@version and, from feature level 4 on, a timestamp.
+	bucketLeaves    = []byte("s")
 	bucketConflicts = []byte("c") // path@version \0 hash → committed manifest, refused manifest
 	bucketHeads     = []byte("t") // database \0 size → 32 bytes root hash, stamp (from level 5 on), signed note
 	bucketKeys      = []byte("k") // database → verifier key
-	bucketForks     = []byte("f") // database \0 hash → byte acknowledged, evidence
-	bucketListings  = []byte("l") // path → listing
-	bucketConfig    = []byte("cfg")
+	// bucketForks stores evidence of forks under the key "database \0 hash". The first byte of a
+	// value records whether an operator has acknowledged the fork.
+	bucketForks    = []byte("f")
+	bucketListings = []byte("l") // path → listing
+	bucketConfig   = []byte("cfg")
 
 	buckets = [][]byte{
 		bucketManifests, bucketInline, bucketLeaves, bucketConflicts, bucketHeads,
 		bucketKeys, bucketForks, bucketListings, bucketConfig,
 	}
 
-	// From privateLevel on.
+	// These buckets are created when the cluster reaches privateLevel.
 	bucketLog    = []byte("o") // id → logRow; keyLogEnd → logEnd
 	bucketTokens = []byte("a") // id → token
 
-	// From retentionLevel on.
+	// These buckets are created when the cluster reaches retentionLevel.
 	bucketRemovals = []byte("r") // path@version → removal
 	bucketDrops    = []byte("d") // path@version → dropRow
-	bucketRequests = []byte("u") // path@version → 8 bytes of microseconds since 1970: the last request of its zip
+	// bucketRequests maps path@version to the time its zip was last requested, as 8 bytes of
+	// microseconds since 1970.
+	bucketRequests = []byte("u")
 	bucketPolicies = []byte("p") // version → policy
 
-	// From signedLevel on.
-	bucketIndex = []byte("i") // hash of path@version, id → checksum
-	bucketNames = []byte("n") // number → byte retired, head, checksum
+	// These buckets are created when the cluster reaches signedLevel. The first is an index for
+	// looking up versions in the cluster's own log. The second lists the checksum database names
+	// under which that log is signed.
+	bucketIndex = []byte("i") // hash of path@version, record ID → checksum
+	bucketNames = []byte("n") // sequence number → "retired" flag byte, signed tree head, checksum
 
-	// From blockLevel on.
+	// These buckets are created when the cluster reaches blockLevel.
 	bucketBlocks    = []byte("x") // path@version → block
 	bucketOwnership = []byte("w") // path@version → byte ownership, path@version
 
-	// From peopleLevel on.
-	bucketOwned   = []byte("e") // id → personal token, session or rotated token
-	bucketOwners  = []byte("g") // owner \0 id → byte kind; owner \0 → time of the owner's revocation
+	// These buckets are created when the cluster reaches peopleLevel.
+	bucketOwned = []byte("e") // id → personal token, session or rotated token
+	// bucketOwners indexes tokens by owner. The key "owner \0 id" holds the token's kind as one
+	// byte, and "owner \0" holds the time at which all of the owner's tokens were revoked.
+	bucketOwners  = []byte("g")
 	bucketWaivers = []byte("q") // id → request for a waiver
 
-	// From siteLevel on.
+	// This bucket is created when the cluster reaches siteLevel.
 	bucketSites = []byte("v") // keySigning → signing key; keyAdopted → adopted rules
 )
 
-// Keys of bucket cfg.
+// Keys in bucketConfig. The comments describe the stored values.
 var (
 	keyFormat    = []byte("format")    // byte 1
-	keyApplied   = []byte("applied")   // index, term of the last entry that is in the catalog
-	keyMembers   = []byte("members")   // index of the last configuration entry, its data
+	keyApplied   = []byte("applied")   // index and term of the last applied Raft entry
+	keyMembers   = []byte("members")   // log index and content of the latest Raft configuration
 	keyMerkle    = []byte("merkle")    // the right edge of the Merkle tree; see compactTree.encode
 	keyManifests = []byte("manifests") // uvarint count
 	keyConflicts = []byte("conflicts") // uvarint count
 	keyCluster   = []byte("cluster")   // the cluster's id
-	keyLevel     = []byte("level")     // uvarint; absent: 1
-	keyClock     = []byte("time")      // uvarint microseconds since 1970; absent: no change has a time.
+	keyLevel     = []byte("level")     // feature level as a uvarint; defaults to 1
+	// keyClock holds the catalog's clock as a uvarint, in microseconds since 1970. If it is absent,
+	// no change has a timestamp yet.
+	keyClock = []byte("time")
 	// More keys: see nodePrefix, auditPrefix, wasPrefix and keyRebalance.
 )
 
@@ -98,8 +112,9 @@ var mapSize int64 = 64 << 30
 type Reader struct {
 	path string
 
-	// Readers hold mu shared during a transaction. Writers hold only writing, so that a hanging
-	// write does not block readers. Replacing or closing db needs both, writing first.
+	// Read transactions hold a read lock on mu. Write transactions hold only the writing mutex, so
+	// that a stalled write does not block readers. To replace or close db, lock the writing mutex
+	// first and then mu.
 	writing sync.Mutex
 	mu      sync.RWMutex
 	db      *bbolt.DB // nil once closed
@@ -144,8 +159,8 @@ func (c *DB) Open(readOnly bool) (err error) {
 	return err
 }
 
-// CheckVersion returns an error that matches ErrNewer if a later release wrote the catalog. It
-// leaves all other faults to [DB.Fsck].
+// CheckVersion returns an error matching [ErrNewer] if the catalog was written by a newer release.
+// It ignores all other problems, which [DB.Fsck] reports.
 func (c *DB) CheckVersion() error {
 	err := Safely(true, func() error {
 		return c.db.View(func(tx *bbolt.Tx) error { return newTx(tx).CheckConfig() })
@@ -242,7 +257,8 @@ var ErrNoChange = errors.New("nothing to write")
 func (c *DB) Update(f func(s Tx) error) error {
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	db := c.db // stable while writing is held
+	// c.db cannot change while the c.writing mutex is held, so there is no need to lock c.mu.
+	db := c.db
 	if db == nil {
 		return errClosed
 	}
@@ -287,7 +303,9 @@ func Create(path string) error {
 		if err != nil {
 			return err
 		}
-		db.NoSync = true // disk.Create syncs the file before moving it into place
+		// bbolt does not need to fsync, because disk.Create does so before moving the file into
+		// place.
+		db.NoSync = true
 
 		err = db.Update(func(tx *bbolt.Tx) error {
 			for _, name := range buckets {

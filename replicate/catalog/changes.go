@@ -73,14 +73,18 @@ func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ erro
 
 		change, ok, err := s.changeAt(next, k, v)
 		if ok && foreign[change.Manifest.Record.Database] != "" {
-			continue // this node does not accept the version's checksum database, so it needs no blobs
+			// Skip versions from a checksum database that this node does not accept. The node never
+			// serves them, so it does not need their blobs.
+			continue
 		}
 		if ok || err != nil {
 			page.changes = append(page.changes, change)
 			page.errs = append(page.errs, err)
 		}
 		if k == nil {
-			return page, nil // one error covers all missing rows at the end
+			// All remaining rows are missing. Stop here rather than report an error for each of
+			// them.
+			return page, nil
 		}
 	}
 
@@ -109,8 +113,8 @@ func (c *Reader) Change(ctx context.Context, seq int64) (change artifact.Change,
 	return change, current, err
 }
 
-// changeAt returns the change of leaf seq. ok is false if a later leaf supersedes it. k and v are
-// the first row of bucketLeaves at or after seq, or nil.
+// changeAt returns the change with the given seq. ok is false if the same version has changed again
+// since. k and v must be the first row of bucketLeaves at or after seq, or nil if there is none.
 func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err error) {
 	c.Seq = seq
 	if !bytes.Equal(k, bigEndian(seq)) {

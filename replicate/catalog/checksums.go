@@ -41,8 +41,8 @@ func (s checksums) verifier(db string) (note.Verifier, error) {
 	return v, nil
 }
 
-// trusted is like verifier, but also returns a refusal as its second result if the database is not
-// trusted.
+// trusted returns the signature verifier for a checksum database. If the cluster does not trust the
+// database, v is nil and the second result explains that.
 func (s checksums) trusted(db string) (v note.Verifier, bad, err error) {
 	v, err = s.verifier(db)
 	if err == nil && v == nil {
@@ -77,7 +77,9 @@ func parseHeadRow(k, v []byte) (h headRow, err error) {
 	return h, nil
 }
 
-// checked returns h if err is nil and h matches its note. It does not verify the signature again.
+// checked returns h after confirming that its size and root hash agree with its signed note. A
+// mismatch or a non-nil err is reported as catalog damage. The signature itself is not verified
+// again.
 func (h headRow) checked(err error, db string) (headRow, bool, error) {
 	var said tlog.Tree
 	if err == nil {
@@ -103,8 +105,8 @@ func (s checksums) head(db string, n int64) (h headRow, ok bool, err error) {
 	return h.checked(err, db)
 }
 
-// KnowsHead reports whether msg, a signed tree head of database db, is committed. If msg is
-// invalid, the second result says why.
+// KnowsHead reports whether the catalog already contains msg, a signed tree head of checksum
+// database db. If msg is invalid, the second result explains why.
 func (s Tx) KnowsHead(db string, msg []byte) (known bool, bad, err error) {
 	v, bad, err := s.checksums().trusted(db)
 	if v == nil {
@@ -195,7 +197,8 @@ func (s Tx) AllForks() (map[string]artifact.Fork, error) {
 	return all, errors.Join(err, bad)
 }
 
-// frozen returns the first fork that is not acknowledged.
+// frozen looks for a fork of the checksum database that no operator has acknowledged yet. As long
+// as there is one, no new records are accepted from that database.
 func (s checksums) frozen(db string) (fork artifact.Fork, ok bool, err error) {
 	err = s.forks(db, func(_ []byte, row forkRow) error {
 		if !row.acked && !ok {

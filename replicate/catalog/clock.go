@@ -57,8 +57,8 @@ func (s Tx) applyClock(c ClockCommand) (Result, error) {
 	return Result{}, s.setClock(c.At)
 }
 
-// NeedsClock reports whether an entry with the encoded command cmd must begin with a ClockCommand. A
-// LevelCommand needs one for the tree heads that follow it.
+// NeedsClock reports whether the encoded command must be preceded by a [ClockCommand] in its Raft
+// entry. This includes [LevelCommand], because the tree heads that follow it may need timestamps.
 func (s Tx) NeedsClock(cmd []byte) bool {
 	switch cmd[0] {
 	case kindLevel, kindRemoval, kindDrop, kindRequested, kindPolicy, kindOwnHead, kindRetire, kindDecide:
@@ -81,7 +81,9 @@ func (s Tx) EncodeClock(now time.Time) (cmd []byte, err error) {
 // will be after it.
 func (s Tx) clock() (int64, error) {
 	v := s.bucket(bucketConfig).Get(keyClock)
-	if v == nil { // no change has a time yet
+	// The clock has never been set. Changes without a timestamp use their seq as their time, so
+	// return the latest seq.
+	if v == nil {
 		tree, err := s.merkle()
 		return tree.size - 1, err
 	}
@@ -117,10 +119,13 @@ func (s Tx) stamp() ([]byte, error) {
 
 // leaf is a row of bucketLeaves: one change of a manifest.
 type leaf struct {
-	seq   int64
-	hash  tlog.Hash
-	key   []byte // key and stamp are valid in the transaction only
-	stamp []byte // byte 0 and eight bytes of microseconds since 1970; empty for a change of level 1
+	seq  int64
+	hash tlog.Hash
+	// key is the manifest's path@version. Like stamp, it is only valid during the transaction.
+	key []byte
+	// stamp is the time of the change, encoded as a zero byte followed by eight bytes of
+	// microseconds since 1970. It is empty for changes made at feature level 1.
+	stamp []byte
 }
 
 const stampLen = 1 + 8
@@ -193,7 +198,8 @@ func (c *Reader) TimeAt(ctx context.Context, seq int64) (t time.Time, err error)
 	return t, err
 }
 
-// SeqAt returns the seq of the first leaf at or after t, or the number of leaves if there is none.
+// SeqAt returns the seq of the first change made at or after time t. If there is none, it returns
+// the seq that the next change will get.
 func (c *Reader) SeqAt(ctx context.Context, t time.Time) (seq int64, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		tree, err := s.merkle()

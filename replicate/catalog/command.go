@@ -101,7 +101,8 @@ type (
 	// the database.
 	ForkCommand struct{ artifact.Fork }
 
-	// AckForkCommand ends the freeze of a checksum database.
+	// AckForkCommand records that an operator has acknowledged a checksum database's forks, so that
+	// new records are accepted from it again.
 	AckForkCommand struct{ Database string }
 
 	// ClusterCommand sets the ID of the cluster, which cannot change afterwards.
@@ -276,14 +277,16 @@ func IsPublication(cmd []byte) bool {
 	return cmd[0] == kindPublish || cmd[0] == kindLogged || cmd[0] == kindRepublish
 }
 
-// ParseEntry decodes an entry of the log, strictly.
+// ParseEntry decodes a Raft log entry. It rejects any encoding other than the canonical one.
 func ParseEntry(data []byte) ([]Command, error) {
 	d := artifact.Decoder{Rest: data}
 	if f := d.Byte(); f != EntryFormat {
 		return nil, UnknownFormat("the entry", f, EntryFormat)
 	}
 
-	again := []byte{EntryFormat} // the commands encoded again, to check the canonical form
+	// Re-encode the commands while parsing them. The entry is canonical only if the result is
+	// identical to the input.
+	again := []byte{EntryFormat}
 	var cmds []Command
 	for len(d.Rest) > 0 && d.Err == nil {
 		kind, body := d.Byte(), d.Bytes()

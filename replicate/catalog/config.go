@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// configRows parses all rows of bucket cfg whose keys begin with prefix.
+// configRows parses all rows in bucketConfig whose keys begin with prefix.
 func configRows[T any](s rows, prefix string, parse func(k, v []byte) (T, error)) (all []T, err error) {
 	for k, v := range withPrefix(s.bucket(bucketConfig), []byte(prefix)) {
 		row, err := parse(k, v)
@@ -32,8 +32,8 @@ func (s rows) increment(key []byte) error {
 	return s.bucket(bucketConfig).Put(key, binary.AppendUvarint(nil, uint64(s.counter(key)+1)))
 }
 
-// CheckConfig checks the rows of bucket cfg. A malformed applied index must not pass for an absent
-// one, or the log would be applied again from its first entry.
+// CheckConfig validates the rows in bucketConfig. In particular, a corrupt applied index must not
+// be mistaken for a missing one, or the whole Raft log would be applied again.
 func (s Tx) CheckConfig() error {
 	if err := s.bucket(bucketConfig).ForEach(checkConfigRow); err != nil {
 		return err
@@ -89,7 +89,8 @@ func checkConfigRow(k, v []byte) error {
 	return nil
 }
 
-// checkTableRow checks a row of one of the tables in bucket cfg. known is false for other rows.
+// checkTableRow validates a bucketConfig row whose type is identified by its key prefix, such as a
+// node or an audit entry. The first result is false if the prefix is not recognized.
 func checkTableRow(k, v []byte) (known bool, err error) {
 	switch key := string(k); {
 	case strings.HasPrefix(key, nodePrefix):

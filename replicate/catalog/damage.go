@@ -21,17 +21,18 @@ func inlineDamaged(d artifact.Digest, format string, args ...any) error {
 	return fmt.Errorf("inline bytes %v: %s: %w", d, fmt.Sprintf(format, args...), errInlineDamaged)
 }
 
-// damageLog logs damage. It remembers the first damage that cannot be repaired until the process
-// ends.
+// damageLog logs corruption found in the catalog. It also remembers the first unrepairable error
+// for the lifetime of the process.
 type damageLog struct {
-	log *slog.Logger // nil: nothing is logged
+	log *slog.Logger // may be nil
 
 	mu     sync.Mutex
 	first  error     // guarded by mu
 	logged time.Time // guarded by mu; time of the last log line
 }
 
-// damageLogInterval rate-limits logging, since many requests may hit the same damage.
+// damageLogInterval is the minimum time between log messages about corruption, since many requests
+// may read the same corrupt row.
 const damageLogInterval = 10 * time.Second
 
 func (d *damageLog) found(err error) {
@@ -63,7 +64,7 @@ func (d *damageLog) err() error {
 	return d.first
 }
 
-// quotedError is an error with an escaped text.
+// quotedError wraps an error and escapes the unprintable characters in its message.
 type quotedError struct {
 	error
 	text string

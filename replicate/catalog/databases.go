@@ -10,7 +10,8 @@ type Databases map[string]bool
 // started with. It matches [artifact.ErrRefused].
 var ErrForeignDatabase error = permanentRefusal("this node was never started with this checksum database, so its records do not count here: name it in --sumdb of every node, or of none")
 
-// Accept limits the served records to these databases. Call it before the first read.
+// Accept restricts this node to serving records from the given checksum databases. It must be
+// called before the first read.
 func (c *DB) Accept(own Databases) { c.accepted = own }
 
 // Trusted returns the verifier keys of the checksum databases that the cluster knows.

@@ -14,7 +14,8 @@ func (c *Reader) ModuleEpoch(path string) uint64 {
 	return c.modules.of(path).Load() + 2*c.generation.Load()
 }
 
-// moduleEpochs counts the changes of modules.
+// moduleEpochs holds the counters that tell caches when a module has changed. See
+// [Reader.ModuleEpoch].
 type moduleEpochs struct {
 	byHash   [1024]atomic.Uint64
 	changing []*atomic.Uint64 // counters that the current transaction has made odd; guarded by Reader.writing
@@ -26,8 +27,8 @@ func (e *moduleEpochs) of(path string) *atomic.Uint64 {
 	return &e.byHash[maphash.String(pathSeed, path)%uint64(len(e.byHash))]
 }
 
-// begin marks a module as being changed by the current write transaction. The receiver is nil if
-// the catalog file has no readers to notify.
+// begin makes a module's counter odd, to signal that the current write transaction is changing the
+// module. It does nothing on a nil receiver, which is used when there are no readers to notify.
 func (e *moduleEpochs) begin(path string) {
 	if e == nil {
 		return
@@ -39,7 +40,7 @@ func (e *moduleEpochs) begin(path string) {
 	}
 }
 
-// end notes that the write transaction is committed or rolled back.
+// end makes the counters even again after the write transaction has been committed or rolled back.
 func (e *moduleEpochs) end() {
 	for _, epoch := range e.changing {
 		epoch.Add(1)

@@ -14,10 +14,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Fsck verifies the whole catalog in one transaction, and yields every problem in printable form.
-// It checks pages, encodings, manifests, proofs, inline bytes, the Merkle tree, signatures and
-// evidence. progress, if not nil, receives row counts now and then. If ctx ends, its error is
-// yielded last.
+// Fsck verifies the whole catalog in one transaction and yields every problem in printable form. It
+// checks bbolt pages, encodings, manifests, proofs, stored files, the Merkle tree, signatures, and
+// evidence of forks and conflicts. The optional progress function is called periodically with row
+// counts. If ctx is canceled, its error is yielded last.
 //
 // If checkFiles is not nil, it runs last in the same transaction, to check other files against the
 // catalog. It reports each problem through its callback, and must return any error that the
@@ -55,7 +55,8 @@ type checker struct {
 
 	// each iterates over a bucket, passing every key and value to the callback.
 	each func(bucket []byte, row func(key, value []byte) error) error
-	// inlineOf, if not nil, replaces the lookup of a manifest's inline bytes.
+	// inlineOf, if not nil, is called for each manifest instead of the default check of its .info
+	// and go.mod files.
 	inlineOf func(m artifact.Manifest) error
 
 	progress    func(done, total int)
@@ -77,7 +78,8 @@ type check struct {
 	row    func(key, value []byte) error
 }
 
-// levelChecks returns the checks of the buckets that feature levels have added.
+// levelChecks returns the checks for the bbolt buckets that exist only at higher feature levels, up
+// to the catalog's current level.
 func (k *checker) levelChecks() (all []check) {
 	if k.tx.Level() >= privateLevel {
 		all = append(all, check{bucketLog, k.logRow}, check{bucketTokens, k.tokenRow})
@@ -136,7 +138,7 @@ func (k *checker) run(inline func(key, value []byte) error) error {
 	return k.tree()
 }
 
-// config checks bucket cfg and the names of the own log.
+// config validates bucketConfig and the list of the cluster's own checksum databases.
 func (k *checker) config() error {
 	err := k.tx.bucket(bucketConfig).ForEach(func(key, value []byte) error {
 		if err := checkConfigRow(key, value); err != nil {
@@ -167,7 +169,7 @@ func (k *checker) rows(name []byte, row func(key, value []byte) error) error {
 	})
 }
 
-// step counts a row. Now and then it reports progress, and checks the context.
+// step is called once per row. It periodically reports progress and checks for cancellation.
 func (k *checker) step() error {
 	k.done++
 	if k.done%1024 == 0 || k.done == k.total {
@@ -244,7 +246,9 @@ func (k *checker) manifestRow(key, value []byte) error {
 
 	published := m
 	if d, err := k.tx.retention().drop(key); err == nil && m.Zip.IsZero() {
-		published.Zip = d.zip // the dropped zip may have been the only artifact
+		// A valid manifest needs at least one artifact. The dropped zip may have been the only one,
+		// so put it back for this check.
+		published.Zip = d.zip
 	}
 	if err := checkManifest(published); err != nil {
 		return k.bad("manifest of %s: %w", m.Module, err)
@@ -313,7 +317,8 @@ func (k *checker) parts(m artifact.Manifest) error {
 	return nil
 }
 
-// inlineRow checks that bytes match their digest, and belong to the manifest that added them.
+// inlineRow checks that a file stored in the catalog matches its digest, and that the manifest
+// which added it still refers to it.
 func (k *checker) inlineRow(key, value []byte) error {
 	row, err := parseInlineRow(value)
 	if err != nil || len(key) != len(artifact.Digest{}) {

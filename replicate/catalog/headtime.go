@@ -22,8 +22,9 @@ func (s checksums) headAfter(db string, n int64) (h headRow, ok bool, err error)
 	return h.checked(err, db)
 }
 
-// headStamp returns the time for a new head of n records. If a larger head is committed, it
-// returns that head's time, so that times never decrease with size.
+// headStamp returns the timestamp to store with a new tree head of size n. If a larger head is
+// already committed, its timestamp is reused, so that a smaller tree never appears newer than a
+// larger one.
 func (s checksums) headStamp(db string, n int64) ([]byte, error) {
 	if s.tx.Level() < privateLevel || s.tx.bucket(bucketConfig).Get(keyClock) == nil {
 		return nil, nil
@@ -34,7 +35,8 @@ func (s checksums) headStamp(db string, n int64) ([]byte, error) {
 	return s.tx.stamp()
 }
 
-// at returns when h was committed; the zero time if that was before privateLevel.
+// at returns the time at which h was committed. It returns the zero time for heads committed before
+// the cluster reached privateLevel.
 func (h headRow) at() time.Time {
 	if len(h.stamp) == 0 {
 		return time.Time{}

@@ -108,7 +108,9 @@ func NeededLevel(c Command) int {
 // LevelCommand raises the level of the cluster.
 type LevelCommand struct {
 	Level int64
-	By    string // ID of the proposing node, which supports Level even if it has not registered
+	// By is the ID of the node that proposed the command. That node is assumed to support Level,
+	// even if it has not registered yet.
+	By string
 }
 
 func (LevelCommand) kind() byte { return kindLevel }
@@ -139,7 +141,7 @@ func (s nodeTable) setLevel(level int) error {
 	return s.bucket(bucketConfig).Put(keyLevel, binary.AppendUvarint(nil, uint64(level)))
 }
 
-// bucketsAt returns the names of the buckets that a catalog has at a level.
+// bucketsAt returns the names of the bbolt buckets that exist at the given feature level.
 func bucketsAt(level int) [][]byte {
 	added := [newestLevel + 1][][]byte{
 		firstLevel:     buckets,
@@ -169,7 +171,7 @@ func checkLevelRow(v []byte) error {
 func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 	have := s.Level()
 	if c.Level <= int64(have) {
-		return Result{}, nil // the level never falls
+		return Result{}, nil // the feature level is never lowered
 	}
 
 	waits, err := s.LevelWaits(int(min(c.Level, 1<<30)), c.By)
@@ -216,7 +218,8 @@ func (s nodeTable) LevelWaits(level int, by string) (waits []string, err error) 
 	return waits, nil
 }
 
-// levelMark separates version and supported level in the node table. Level 1 is not written.
+// levelMark is used to append a node's highest supported feature level to its stored version
+// string, as in "<version>;level=12". The suffix is omitted for level 1.
 const levelMark = ";level="
 
 func (p Peer) markedVersion() string {

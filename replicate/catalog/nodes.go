@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Peer is a row of the node table, which has every node that has registered.
+// Peer describes a node that has registered with the cluster.
 type Peer struct {
 	ID      string `json:"id"`   // permanent; created with the data directory
 	Name    string `json:"name"` // for display; unique in the cluster
@@ -20,18 +20,23 @@ type Peer struct {
 	Zone    string `json:"zone"`
 	Role    string `json:"role"` // RoleVoter or RoleReplica
 	Version string `json:"version"`
-	Boot    string `json:"boot"`            // random ID of the current boot
-	Starts  uint64 `json:"starts"`          // number of times its data directory was opened
-	Held    bool   `json:"held"`            // demoted; gets no vote until an operator promotes it
-	Level   int    `json:"level,omitempty"` // the highest feature level that it supports; 0 means 1
+	Boot    string `json:"boot"` // random ID of the current boot
+	// Starts is incremented each time the node starts. It helps detect a node that runs on an
+	// outdated copy of a data directory.
+	Starts uint64 `json:"starts"`
+	// Held is true if the node was demoted and must remain a non-voter until an operator promotes
+	// it.
+	Held  bool `json:"held"`
+	Level int  `json:"level,omitempty"` // the highest feature level that it supports; 0 means 1
 
-	// EarlierBoots has the IDs of the previous boots, joined by commas, or "" if they are unknown.
-	// It is not stored.
+	// EarlierBoots is a comma-separated list of the node's previous Boot values, or "" if they are
+	// unknown. It is not stored in the catalog.
 	EarlierBoots string `json:"-"`
 
 	Member bool `json:"member"` // the node is in the Raft configuration
 	Voter  bool `json:"voter"`
-	Leader bool `json:"leader"` // as far as this node knows
+	// Leader is true if the local node believes this peer to be the Raft leader.
+	Leader bool `json:"leader"`
 }
 
 // Roles of a node.
@@ -180,8 +185,8 @@ func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
 	return nil, nil
 }
 
-// applyRegister writes the row of a node that has booted. The latest boot of a data directory
-// wins.
+// applyRegister adds or updates a node's entry when the node starts. If the same data directory
+// registers more than once, the most recent start takes precedence.
 func (s nodeTable) applyRegister(p Peer) (Result, error) {
 	bad, err := s.CheckPeer(p)
 	if bad != nil || err != nil {
@@ -210,7 +215,8 @@ func (s nodeTable) applyForget(id string) (Result, error) {
 func (s nodeTable) applyHold(c HoldCommand) (Result, error) {
 	p, ok, err := s.Peer(c.ID)
 	if err != nil || !ok || p.Held == c.Held {
-		return Result{}, err // an unregistered node is never promoted anyway
+		// An unregistered node can be ignored, because it is never promoted to voter anyway.
+		return Result{}, err
 	}
 	p.Held = c.Held
 	return Result{Peers: true}, s.bucket(bucketConfig).Put([]byte(nodePrefix+c.ID), appendPeer(nil, p))
@@ -247,7 +253,8 @@ func (p Peer) follows(old Peer) bool {
 	return slices.Contains(named, old.Boot) || old.Starts+uint64(len(named)) < p.Starts
 }
 
-// keyRebalance is the row of bucket cfg with the node ID of a pending [RebalanceCommand].
+// keyRebalance is the key in bucketConfig that stores the node ID from a pending
+// [RebalanceCommand].
 var keyRebalance = []byte("rebalance")
 
 // RebalanceCommand records which node is to become a voter while voters are rebalanced across

@@ -33,8 +33,9 @@ type (
 	// segment.
 	OwnReleaseCommand OwnBindCommand
 
-	// AdoptCommand appends consecutive records that the earlier cluster wrote to a bucket. The
-	// proposer has checked their signature, and that they continue this log.
+	// AdoptCommand is used after a restore to append consecutive records that the previous cluster
+	// saved to a bucket. The proposing node has already verified that they are signed and that they
+	// extend the cluster's own log.
 	AdoptCommand struct{ Records []artifact.Logged }
 )
 
@@ -145,7 +146,8 @@ func checkBinding(last artifact.OwnName, h artifact.OwnHead) error {
 	return stale("the head of %s is not in the bucket of that name", last.Name).Err
 }
 
-// checkAppend refuses a new record while a restored cluster has yet to adopt records from a bucket.
+// checkAppend refuses to add a record to the cluster's own log if the cluster was restored and has
+// yet to recover its predecessor's records from a bucket.
 func (s ownDB) checkAppend() (Result, error) {
 	if s.tx.Level() < bucketLevel {
 		return Result{}, nil

@@ -51,9 +51,9 @@ func (s ownDB) checkRow(key, value []byte) error {
 	return s.checkVouched(row)
 }
 
-// checkVouched compares a record with the rest of the catalog. It cannot check the proof of a
-// version that was only looked up. That proof is not stored, because it is four times as large as
-// the record.
+// checkVouched checks that a record in the cluster's own log is consistent with the rest of the
+// catalog. For a version that was looked up but never published, the inclusion proof cannot be
+// checked. It is not stored, because it would be four times the size of the record.
 func (s ownDB) checkVouched(row logRow) error {
 	l := row.Logged
 	m, published, err := s.tx.manifest(moduleKey(l.Module))

@@ -24,7 +24,9 @@ const (
 	CI       TokenKind = iota // a named token created by an operator
 	Personal                  // created by its owner; the secret starts with mmt_p_
 	Session                   // a browser cookie; the secret starts with mmt_s_
-	Rotated                   // a CI token's previous secret, during the grace period after a rotation
+	// Rotated is the old secret of a CI token that has been given a new one. It remains valid for a
+	// grace period.
+	Rotated
 )
 
 func (k TokenKind) String() string { return [...]string{"ci", "personal", "session", "rotated"}[k] }

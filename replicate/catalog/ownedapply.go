@@ -35,21 +35,26 @@ type (
 		// FromHash is the requesting token's hash. The ID alone is not enough, because a CI token
 		// keeps its ID when it is rotated.
 		FromHash [sha256.Size]byte
-		// Began is when the sign-in started. It fails if the owner's tokens were revoked since.
+		// Began is when the sign-in started. The command is refused if the owner's tokens have been
+		// revoked since then.
 		Began time.Time
 	}
 
 	// RevokeOwnedCommand removes a token and all tokens that were made with it.
 	RevokeOwnedCommand struct {
 		Owner string
-		ID    string    // "" revokes all tokens of the owner, and sign-ins in progress
-		At    time.Time // according to the proposer's clock
-		By    string
+		// ID identifies the token to revoke. If it is empty, all of the owner's tokens are revoked,
+		// and any sign-in that is in progress will fail.
+		ID string
+		At time.Time // according to the proposer's clock
+		By string
 	}
 
 	// RotateCommand gives a CI token a new secret and expiry.
 	RotateCommand struct {
-		Token   Token // the new secret's hash and expiry; the rights are ignored
+		// Token supplies the hash and expiry of the new secret. Its permissions are ignored, and
+		// the existing ones are kept.
+		Token   Token
 		Overlap int64 // seconds for which the former secret stays valid
 	}
 
@@ -198,7 +203,9 @@ func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	parent := from
 	if from.Kind == Session {
 		if from.Parent == "" {
-			return t, t.Kind == Personal, nil // otherwise sessions could be renewed forever
+			// A session that comes from a sign-in may create only personal tokens. If it could
+			// create another session, it could be renewed forever.
+			return t, t.Kind == Personal, nil
 		}
 		parent, ok, err = tokens(s).anyToken(from.Parent)
 		if err != nil || !ok {
@@ -330,7 +337,9 @@ func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 	audits, err := s.tx.audits()
 	same := func(b Audit) bool { return b.Time.Equal(a.Time) && b.Reason == a.Reason }
 	if err != nil || slices.ContainsFunc(audits, same) {
-		return Result{}, err // the command was repeated
+		// A matching audit entry means that this is a retry of a revocation that was already
+		// applied.
+		return Result{}, err
 	}
 
 	all, err := s.of(c.Owner)
@@ -378,7 +387,8 @@ func (s owned) applyRotate(c RotateCommand) (Result, error) {
 		return Result{}, err
 	case !ok:
 		return denied("there is no token %.100q; see modmirror token list", t.Name), nil
-	case old.Hash == t.Hash: // the command was repeated
+	case old.Hash == t.Hash:
+		// The token already has the new secret, so this command is a retry.
 		return Result{}, nil
 	}
 
@@ -438,7 +448,8 @@ func (s owned) keepFormer(former, t Token) (Result, error) {
 // the next sweep.
 const sweepAfter = 7 * 24 * time.Hour
 
-// sweepable returns the tokens that a sweep removes, and the keys of old revocations.
+// sweepable returns the expired tokens and the keys of the revocation records that are old enough
+// to be deleted.
 func (s owned) sweepable(now time.Time) (expired []Token, revocations [][]byte, err error) {
 	cutoff := now.Add(-sweepAfter)
 	err = tokens(s).each(true, func(t Token) {

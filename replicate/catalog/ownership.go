@@ -13,8 +13,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// OwnershipCommand adopts or disowns public versions of one module whose path has become private.
-// It adds a row to the audit, and changes no manifest or record.
+// OwnershipCommand applies to a module whose path used to be public and is now private. It records
+// whether the operator accepts (adopts) or rejects (disowns) the listed public versions. The
+// decision is added to the audit log. Manifests and records are left unchanged.
 type OwnershipCommand struct {
 	Path      string
 	Versions  []string // at most MaxOwnership
@@ -88,8 +89,8 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 	return Result{Retention: true, Listed: c.Path}, nil
 }
 
-// parseOwnership parses a row of bucketOwnership. The value repeats the key, so that a damaged key
-// cannot adopt another version.
+// parseOwnership parses a row of bucketOwnership. The value includes a copy of the key, so that a
+// corrupt key cannot make the decision apply to a different version.
 func parseOwnership(key, value []byte) (artifact.Ownership, error) {
 	if len(value) > 0 && bytes.Equal(value[1:], key) {
 		if o := artifact.Ownership(value[0]); o == artifact.Adopted || o == artifact.Disowned {

@@ -63,7 +63,8 @@ func (s ownDB) checkLogged(r artifact.Record) (Result, error) {
 // logName returns the database name of this cluster's private records.
 func (s ownDB) logName() string { return artifact.OwnLog + s.tx.Cluster() }
 
-// applyLogged applies a publication whose record is not in a log yet.
+// applyLogged publishes a private version, adding its checksum record to the cluster's own log if
+// necessary.
 func (s ownDB) applyLogged(p artifact.Publication) (Result, error) {
 	if s.tx.Level() < privateLevel || s.tx.Cluster() == "" {
 		return Result{Err: fmt.Errorf("publish %s: the cluster has no log of its own before feature level %d: upgrade every node: %w",

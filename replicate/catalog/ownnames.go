@@ -208,7 +208,8 @@ func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
 		return Result{}, err
 	}
 	next := artifact.OwnName{OwnHead: h, Saved: h.Bucket != ""}
-	if last.Name == "" { // the name is new
+	// The first head signed for a checksum database also registers that database.
+	if last.Name == "" {
 		if res, err := s.audit("node "+h.By, "sumdb add", h.Key); err != nil || res.Err != nil {
 			return res, err
 		}

@@ -10,9 +10,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A client has one GOSUMDB, so a signed log must also contain the public versions. They are not
-// appended when they are published: that would write several more pages with each commit. A lookup
-// appends its record at once, and the leader appends all others in batches.
+// A client can use only one GOSUMDB, so the cluster's own checksum database must include public
+// versions as well. Appending them at publication time would add several page writes to every
+// commit. Instead, a record is appended as soon as a client looks it up, and the leader appends the
+// rest in batches.
 
 // ownDB reads and changes the cluster's own log in a transaction.
 type ownDB struct{ tx Tx }
@@ -86,7 +87,9 @@ func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if ok { // prefer the published sums, which match the files that clients download
+	// If the version is already published, use its stored sums, since they match the files that
+	// clients download.
+	if ok {
 		return Result{}, s.logPublic(published.Manifest)
 	}
 
@@ -96,7 +99,8 @@ func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
 	return Result{}, s.logPublic(m)
 }
 
-// logPublic appends the proven record of m, unless the log has the version.
+// logPublic appends a public version's record to the cluster's own log, unless it is already there.
+// The record must have been verified.
 func (s ownDB) logPublic(m artifact.Manifest) error {
 	if _, known, err := s.tx.ownTree().indexed(m.Module); err != nil || known || m.Record.IsOwn() {
 		return err

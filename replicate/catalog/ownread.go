@@ -98,7 +98,8 @@ func (o Own) Hashes(ctx context.Context) tlog.HashReader {
 	})
 }
 
-// readTree calls f if the log has at least size records.
+// readTree calls f in a read transaction. If the cluster's own log is smaller than the given size,
+// it instead returns an error matching [fs.ErrNotExist].
 func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) error {
 	return o.c.Read(ctx, func(s Tx) error {
 		if e, err := s.ownTree().end(); err != nil || e.size < size {
@@ -109,8 +110,9 @@ func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) er
 	})
 }
 
-// NextCatchUp returns the command that appends the next batch of public versions. It reads their
-// rows first, because a damaged row in Apply would stop all writes of the node.
+// NextCatchUp returns a command that appends the next batch of public versions to the cluster's own
+// log. It reads the affected rows in advance, because hitting a corrupt row while applying the
+// command would stop all writes on this node.
 func (o Own) NextCatchUp(ctx context.Context) (c CatchUpCommand, err error) {
 	err = o.c.Read(ctx, func(s Tx) error {
 		c.To, err = s.ownDB().search(math.MaxInt64, func(m artifact.Manifest) error {

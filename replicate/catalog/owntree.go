@@ -43,10 +43,11 @@ func checksummed(key, value []byte) artifact.Decoder {
 	return artifact.Decoder{Rest: value[:n]}
 }
 
-// keyLogEnd sorts after all records, so that an append writes one page.
+// keyLogEnd is the key of the log's metadata. It sorts right after the newest record, so appending
+// a record and updating the metadata touch the same bbolt page.
 var keyLogEnd = []byte{0xff}
 
-// logEnd is the log's metadata, stored under keyLogEnd.
+// logEnd holds the size and other metadata of the cluster's own log. It is stored under keyLogEnd.
 type logEnd struct {
 	size      int64
 	searched  int64 // seq of the first catalog change not yet scanned for public versions
@@ -82,15 +83,20 @@ func (s ownTree) changeEnd(change func(*logEnd)) error {
 	change(&e)
 
 	b := s.bucket(bucketLog)
-	b.FillPercent = 1 // rows are only appended
+	// Rows are only ever appended, so bbolt does not need to leave room in its pages for
+	// insertions.
+	b.FillPercent = 1
 	return b.Put(keyLogEnd, appendChecksum(keyLogEnd, appendInts(nil, e.size, e.searched, e.refounded)))
 }
 
-// logRow is a record, and the roots of the subtrees of 2, 4, 8, … records that end with it.
+// logRow is a stored record of the cluster's own log. It includes the hashes of the Merkle subtrees
+// (of size 2, 4, 8 and so on) that this record completes.
 type logRow struct {
 	artifact.Logged
 	subtrees []tlog.Hash
-	adopted  bool // the record came from a bucket, so the catalog may lack its manifest or tree head
+	// adopted is true if the record was recovered from a bucket after a restore. Its manifest or
+	// tree head may then be missing from the catalog.
+	adopted bool
 }
 
 func (r logRow) encode() (b []byte, err error) {

@@ -34,8 +34,8 @@ import (
 // number, each uint64. Root page 0 means that the page follows inside the value.
 func CheckPages(path string) error { return walkPages(path, true) }
 
-// checkBranches is like [CheckPages], but skips the leaf pages of large buckets. It is fast enough
-// to run at every start, even with a million leaves.
+// checkBranches is like [CheckPages], but skips the leaf pages of large bbolt buckets. This makes
+// it fast enough to run at every startup, even on a very large catalog.
 func checkBranches(path string) error { return walkPages(path, false) }
 
 func walkPages(path string, leaves bool) error {
@@ -56,7 +56,7 @@ func walkPages(path string, leaves bool) error {
 	}
 
 	w.seen = make([]uint64, w.pages/64+1)
-	w.mark(0, 2) // the two headers
+	w.mark(0, 2) // pages 0 and 1 are bbolt's meta pages
 	if _, err := w.page(m.root, 0, nil, nil); err != nil {
 		return err
 	}
@@ -89,7 +89,9 @@ const (
 	leafPage    = 2
 	freePage    = 16
 	maxDepth    = 64
-	noFreeList  = math.MaxUint64 // the list is not kept in the file
+	// noFreeList is the page number that bbolt uses to indicate that the file contains no free
+	// list.
+	noFreeList = math.MaxUint64
 )
 
 var errTruncated = errors.New("the file is cut short")
@@ -107,7 +109,7 @@ func (w *pageWalk) readInto(buf []byte, off, n int64) ([]byte, error) {
 	return b, err
 }
 
-// meta has the relevant fields of one of the file's two headers.
+// meta holds the fields that we need from a bbolt meta page. Every file starts with two such pages.
 type meta struct{ pageSize, root, freeList, pages, txid uint64 }
 
 func (w *pageWalk) meta(off int64) (m meta, ok bool) {
@@ -134,7 +136,7 @@ func (w *pageWalk) meta(off int64) (m meta, ok bool) {
 	return m, m.pageSize >= 512 && m.pageSize <= 1<<24
 }
 
-// header finds the newest header.
+// header reads both of bbolt's meta pages and returns the most recent valid one.
 func (w *pageWalk) header() (meta, error) {
 	first, firstOK := w.meta(0)
 	second, secondOK := first, false
@@ -246,7 +248,7 @@ func (w *pageWalk) free(id uint64) error {
 	return nil
 }
 
-// elements is the content of one page.
+// elements holds the state for checking the entries of one bbolt branch or leaf page.
 type elements struct {
 	walk      *pageWalk
 	id        uint64
@@ -255,7 +257,8 @@ type elements struct {
 	count     int
 	depth     int
 	low, high []byte
-	buf       []byte // start of the page; values can be large, and are not read
+	// buf holds the beginning of the page. Values can be large, so they are not read in full.
+	buf []byte
 }
 
 // check checks that the elements lie inside the page and are in order. It then checks the pages
@@ -378,7 +381,7 @@ func (p *elements) bucket(v []byte, at int64) error {
 		return err
 	}
 
-	// A small bucket has its only page inside the value.
+	// A root of 0 indicates a small bucket, whose single page bbolt stores inline in the value.
 	if len(v) < 2*pageHeader || p.depth > maxDepth {
 		return errors.New("malformed bucket")
 	}
@@ -411,7 +414,8 @@ func LookInto(path string, opt bbolt.Options, look func(tx *bbolt.Tx) error) err
 func OpenBolt(path string, opt bbolt.Options) (db *bbolt.DB, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return nil, err // bbolt would create it
+		// Fail here, because bbolt.Open would create a missing file.
+		return nil, err
 	}
 	if !info.Mode().IsRegular() {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: syscall.EISDIR}
@@ -427,7 +431,7 @@ func OpenBolt(path string, opt bbolt.Options) (db *bbolt.DB, err error) {
 		})
 	}
 	err = open()
-	// the address space may be limited; retry with a small map
+	// The process may have a limited address space, so retry with a smaller memory map.
 	if errors.Is(err, syscall.ENOMEM) && opt.InitialMmapSize > 0 {
 		opt.InitialMmapSize = 0
 		err = open()

@@ -50,7 +50,8 @@ func decodePolicy(d *artifact.Decoder) PolicyCommand {
 
 func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 	last, err := s.policy(0)
-	if err != nil || last.Text == c.Text && last.Version == c.Version { // the command was repeated
+	// If this policy is already installed, the command is a retry and there is nothing to do.
+	if err != nil || last.Text == c.Text && last.Version == c.Version {
 		return Result{}, err
 	}
 	if c.Version != last.Version+1 {
@@ -138,7 +139,7 @@ type Policies struct{ c *Reader }
 // Policies returns the reader of the policy.
 func (c *Reader) Policies() Policies { return Policies{c} }
 
-// Epoch returns a number that rises after each new policy.
+// Epoch returns a counter that increases whenever the policy changes.
 func (r Policies) Epoch() uint64 { return r.c.Retention().Epoch() }
 
 // LastDrop is shorthand for [Retention.LastDrop].

@@ -58,8 +58,8 @@ func (c *Reader) Manifest(ctx context.Context, m module.Version) (artifact.Manif
 	return row.Manifest, err
 }
 
-// Knows returns the committed manifest, and reports whether it has all parts of p. It returns an
-// error if Apply would refuse p, but does not check the record.
+// Knows reports whether every artifact in p is already published, and returns the version's current
+// manifest. It returns an error if p is invalid, but does not verify p's checksum record.
 func (c *DB) Knows(ctx context.Context, p artifact.Publication) (have artifact.Manifest, known bool, err error) {
 	if err := checkManifest(p.Manifest); err != nil {
 		return artifact.Manifest{}, false, err
@@ -85,8 +85,8 @@ func (c *DB) Knows(ctx context.Context, p artifact.Publication) (have artifact.M
 	return have, false, errors.Join(bad, err)
 }
 
-// Inline returns the bytes of an info or go.mod. An error matches [fs.ErrNotExist] if they are a
-// blob, or not published.
+// Inline returns the content of a .info or go.mod file that is stored in the catalog itself. If the
+// file is unknown or is stored as a blob, the error matches [fs.ErrNotExist].
 func (c *Reader) Inline(ctx context.Context, d artifact.Digest) (data []byte, err error) {
 	err = c.Read(ctx, func(s Tx) error {
 		row, ok, err := s.inline(d)
@@ -119,8 +119,9 @@ func (c *Reader) FirstVersion(ctx context.Context, path string) (string, error) 
 
 func anyVersion(string, []byte) bool { return true }
 
-// Held returns the versions whose go.mod and zip are committed. It omits those for which skip, if
-// not nil, returns true. Skipping a row is ten times faster than reading it.
+// Held returns the versions of a module for which both the go.mod and the zip are stored. The
+// optional skip function excludes versions before their rows are decoded, which is ten times faster
+// than reading them.
 func (c *Reader) Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error) {
 	return c.versions(ctx, path, math.MaxInt, func(version string, row []byte) bool {
 		if skip != nil && skip(version) {
@@ -176,7 +177,8 @@ func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, 
 func (c *Reader) HasLongListing(ctx context.Context, path string) (long bool) {
 	const numbers = 5 * binary.MaxVarintLen64 // maximum overhead of two timestamps and three lengths
 
-	_ = c.Read(ctx, func(s Tx) error { // Listing reports the error
+	// A read error is ignored here and left for [Reader.Listing] to report.
+	_ = c.Read(ctx, func(s Tx) error {
 		long = len(s.bucket(bucketListings).Get([]byte(path))) > len(path)+numbers
 		return nil
 	})
@@ -240,14 +242,17 @@ func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []b
 	return note, err
 }
 
-// signedHeads caches the verified rows of tree heads. Every lookup reads a head, and verifying its
-// signature takes ten times as long as the rest. A row with a flipped bit misses the cache.
+// signedHeads caches the tree heads whose signatures have been verified. Every lookup reads a head,
+// and verifying it takes ten times as long as the rest of the lookup. A row that is corrupted later
+// no longer matches its cached copy, so it is verified again.
 type signedHeads struct {
 	mu   sync.Mutex
-	rows map[string]string // guarded by mu; values by key
+	rows map[string]string // verified rows of bucketHeads; guarded by mu
 }
 
-const maxSignedHeads = 256 // ample: each database has only three heads in regular use
+// maxSignedHeads limits the cache of verified tree heads. The limit is generous, since only three
+// heads per checksum database are in regular use.
+const maxSignedHeads = 256
 
 func (s *signedHeads) has(key, value []byte) bool {
 	s.mu.Lock()
@@ -265,8 +270,8 @@ func (s *signedHeads) add(key, value []byte) {
 	s.rows[string(key)] = string(value)
 }
 
-// checkSignature verifies a committed head again. Otherwise a client would blame the database for
-// a bit that flipped on this node's disk.
+// checkSignature verifies the signature of a stored tree head. Without this check, corruption on
+// this node's disk would look to clients like misbehavior by the checksum database.
 func (s checksums) checkSignature(db string, h headRow) error {
 	v, err := s.verifier(db)
 	if err != nil {
@@ -330,8 +335,9 @@ func (c *Reader) Forks(ctx context.Context, acked bool) (all []artifact.Fork, er
 // pageSize is how many rows are read in one transaction of an iteration.
 const pageSize = 256
 
-// Manifests iterates over all manifests, by path and version. It reads page by page, so the loop's
-// body may block, and concurrent publications may be missed. The first error ends it.
+// Manifests iterates over all manifests, ordered by path and version, and stops at the first error.
+// It reads in batches, so the loop body may block, but versions published concurrently may be
+// missed.
 func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, error] {
 	return func(yield func(artifact.Manifest, error) bool) {
 		var after []byte
@@ -447,11 +453,12 @@ type Summary struct {
 	Point
 	Level     int // the feature level of the cluster
 	Conflicts int64
-	Clock     time.Time // the catalog contains every change up to this time
-	Bytes     int64     // the size of the file
-	Databases []string  // trusted checksum databases
-	Frozen    []string  // databases with an unacknowledged fork
-	OwnLog    *OwnLog   // nil if the cluster's own log is empty
+	// Clock is the catalog's current time. All future changes will have later timestamps.
+	Clock     time.Time
+	Bytes     int64    // the size of the file
+	Databases []string // trusted checksum databases
+	Frozen    []string // databases with an unacknowledged fork
+	OwnLog    *OwnLog  // nil if the cluster's own log is empty
 }
 
 // Summary returns the summary, even if the catalog has diverged.
@@ -470,7 +477,7 @@ func (c *DB) Summary(ctx context.Context) (all Summary, err error) {
 		all.Level = s.Level()
 		all.Conflicts = s.counter(keyConflicts)
 		all.Bytes = s.bolt.Size()
-		// on error, leave it to reads that need the clock to report the damage
+		// A corrupt clock does not fail the summary. It is reported by the reads that depend on it.
 		if at, err := s.clock(); err == nil {
 			all.Clock = time.UnixMicro(max(at, 0)).UTC()
 		}

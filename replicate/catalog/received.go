@@ -56,14 +56,17 @@ func (c *DB) checkReplacement(got Tx, want uint64) error {
 	})
 }
 
-// receivedChecker checks the rows of a received catalog as fsck does, but faster: the node waits
-// for it, and the file may exceed memory. It reads each bucket once, in order. Instead of looking
-// up inline bytes, it collects their digests from the manifests first.
+// receivedChecker runs fsck's row checks on a catalog received from another node. Speed matters,
+// because the node is waiting and the file may not fit in memory, so it reads each bbolt bucket
+// once, in order. Rather than look up each manifest's files, it collects their digests and checks
+// them in one pass.
 type receivedChecker struct {
 	*checker
-	seed   maphash.Seed
-	wanted []wantedBytes // sorted by digest, like bucketInline, before that bucket is read
-	next   int           // index of the first element of wanted that has not been found yet
+	seed maphash.Seed
+	// wanted lists the files that the manifests expect to find in bucketInline. It is sorted by
+	// digest before that bucket is read, so the two can be compared in one pass.
+	wanted []wantedBytes
+	next   int // index of the first element of wanted that has not been found yet
 }
 
 // wantedBytes describes an info or go.mod that a manifest refers to, and that must therefore be in
@@ -73,7 +76,8 @@ type wantedBytes struct {
 	// a collision that makes nodes refuse the catalog.
 	digest [16]byte
 	size   uint32
-	info   uint32 // 0 for a go.mod; for an info, the hash of its version
+	// info is a hash of the version that a .info file must contain. It is 0 for a go.mod file.
+	info uint32
 }
 
 // checkRows returns the first problem of a received catalog.
@@ -111,7 +115,8 @@ func (r *receivedChecker) hash(version string) uint32 {
 	return max(uint32(maphash.String(r.seed, version)), 1)
 }
 
-// inlineRow checks bytes against their digest, and infos against the manifests that name them.
+// inlineRow checks a file stored in the catalog against its digest and against the manifests that
+// refer to it.
 func (r *receivedChecker) inlineRow(key, value []byte) error {
 	if r.next == 0 {
 		slices.SortFunc(r.wanted, func(a, b wantedBytes) int { return bytes.Compare(a.digest[:], b.digest[:]) })
@@ -167,13 +172,14 @@ func notContained(format string, args ...any) error {
 		fmt.Sprintf(format, args...), advice, artifact.ErrRefused)
 }
 
-// checkContainsRows is the part of checkContains for rows that are never deleted.
+// checkContainsRows checks that the received catalog s includes all of this node's keys, tree
+// heads, forks and own log records. Such rows are never deleted.
 func checkContainsRows(s, have Tx) error {
 	own := &checker{tx: have, yield: func(error) bool { return false }}
 	permanent := []struct {
 		name  []byte
 		what  string
-		value bool // the values must be equal too
+		value bool // whether to compare values as well as keys
 		check func(k, v []byte) error
 	}{
 		{bucketKeys, "key of the checksum database", true, own.key},
@@ -191,7 +197,8 @@ func checkContainsRows(s, have Tx) error {
 		for k, v := c.First(); k != nil; k, v = c.Next() {
 			got := s.get(b.name, k)
 			known := got != nil && (!b.value || bytes.Equal(got, v))
-			if !known && b.check(k, v) == nil { // a row that is damaged on this node may differ
+			// A difference is an error only if our own copy of the row is intact.
+			if !known && b.check(k, v) == nil {
 				return notContained("%s %.200q", b.what, k)
 			}
 		}
@@ -199,14 +206,17 @@ func checkContainsRows(s, have Tx) error {
 	return nil
 }
 
-// checkContainsChanges is the part of checkContains for the Merkle tree and the manifests.
+// checkContainsChanges checks that the received catalog s includes all of this node's changes and
+// does not contradict any of its manifests.
 func checkContainsChanges(s, have Tx) error {
 	root, err := have.merkle()
 	if err != nil {
-		return nil // the local tree is damaged, and installing s will repair it
+		// Our own Merkle tree is corrupt, so there is nothing to compare with. Installing the
+		// received catalog will repair it.
+		return nil
 	}
 
-	// The first leaves of s must be those of this node.
+	// This node's Merkle tree must be a prefix of the received one.
 	var tree compactTree
 	c := s.bucket(bucketLeaves).Cursor()
 	k, v := c.First()
@@ -229,7 +239,7 @@ func checkContainsChanges(s, have Tx) error {
 		}
 		old, known, err := have.manifest(l.key)
 		if err != nil || !known {
-			continue // the row is new, or damaged on this node
+			continue // this node has no intact manifest to compare with
 		}
 		now, _, err := s.manifest(l.key)
 		if err != nil {

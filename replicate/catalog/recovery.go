@@ -25,7 +25,8 @@ import (
 //	was/<cluster>  byte 1, uvarint index, uvarint seconds since 1970
 const wasPrefix = "was/"
 
-// formerCluster describes a cluster from which this one was recovered. See wasPrefix.
+// formerCluster describes a cluster from which this one was recovered. It is stored under a key
+// starting with wasPrefix.
 type formerCluster struct {
 	cluster string
 	index   uint64 // log index of the recovery
@@ -76,21 +77,23 @@ func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
 	return at, ok
 }
 
-// JustRecovered reports whether nothing was applied since a recovery.
+// JustRecovered reports whether the cluster was recovered and has not applied any Raft entries
+// since.
 func (s Tx) JustRecovered() (bool, error) {
 	index, _ := s.Applied()
 	_, begun, err := recoveryAt(s, index)
 	return begun, err
 }
 
-// RecoveredAt returns the time of the last recovery, or zero if the members have changed since.
+// RecoveredAt returns when the cluster was last recovered. It returns the zero time if there was no
+// recovery or the membership has changed since.
 func (s Tx) RecoveredAt() (at time.Time, err error) {
 	_, index := s.Members()
 	w, _, err := recoveryAt(s, index)
 	return w.at, err
 }
 
-// recoveryAt returns the recovery that took place at the given log index, if any.
+// recoveryAt returns the cluster that was replaced by a recovery at the given Raft index, if any.
 func recoveryAt(s Tx, index uint64) (w formerCluster, ok bool, err error) {
 	all, err := configRows(s.rows, wasPrefix, parseFormerCluster)
 	for _, w := range all {

@@ -82,7 +82,9 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 	}
 	key := moduleKey(c.Module)
 	removals := s.tx.bucket(bucketRemovals)
-	if c.Undo && removals.Get(key) == nil { // the command was repeated
+	// There is nothing to undo if the version is not removed, for example when the command is
+	// retried.
+	if c.Undo && removals.Get(key) == nil {
 		return Result{}, nil
 	}
 
@@ -237,7 +239,8 @@ func (s retention) used(row manifestRow) (time.Time, error) {
 	return time.UnixMicro(at).UTC(), nil
 }
 
-// drop returns the last drop of a version. It is zero if there was none.
+// drop returns details of the last time a version's zip was dropped from the catalog, or the zero
+// value if it never was.
 func (s retention) drop(key []byte) (dropRow, error) {
 	v := s.tx.get(bucketDrops, key)
 	if v == nil {
@@ -250,7 +253,8 @@ func (k *checker) removalRow(key, value []byte) error {
 	if _, err := parseRemoval(key, value); err != nil {
 		return k.bad("%w", err)
 	}
-	if row, _, _ := k.tx.manifest(key); !row.Zip.IsZero() { // checker.manifestRow reports a damaged manifest
+	// The error is ignored, because [checker.manifestRow] already reports corrupt manifests.
+	if row, _, _ := k.tx.manifest(key); !row.Zip.IsZero() {
 		return k.bad("%q is removed, and its manifest has a zip", key)
 	}
 	return nil

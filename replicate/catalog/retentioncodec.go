@@ -12,7 +12,8 @@ import (
 )
 
 type (
-	// RemovalCommand removes a version, or undoes its removal. It adds a row to the audit.
+	// RemovalCommand removes a version or undoes its removal, and records the action in the audit
+	// log.
 	RemovalCommand struct {
 		artifact.Removal
 		Undo bool
@@ -30,13 +31,14 @@ type (
 	// RepublishCommand is like [PublishCommand], but for a zip that was dropped earlier.
 	RepublishCommand struct {
 		artifact.Publication
-		// Drop is the seq of the change that dropped the zip. The publisher must have collected all
-		// acks after committing the [ReclaimCommand] for that drop.
+		// Drop is the seq of the change that dropped the zip. The publisher must commit the
+		// corresponding [ReclaimCommand] before asking nodes to confirm that they have stored the
+		// zip.
 		Drop int64
 	}
 
-	// RequestedCommand says that clients have just requested the zips of at most MaxRequested
-	// versions.
+	// RequestedCommand records that clients have recently requested the zips of the listed
+	// versions. It may list at most [MaxRequested] versions.
 	RequestedCommand struct{ Modules []module.Version }
 )
 
@@ -106,8 +108,8 @@ func decodeRemoval(d *artifact.Decoder) artifact.Removal {
 	return artifact.Removal{Module: decodeModule(d), Time: time.Unix(0, d.Int()).UTC(), By: d.Text(), Reason: d.Text()}
 }
 
-// parseRemoval parses a row of bucketRemovals. The value repeats the key, so that a damaged key
-// cannot undo a removal unnoticed.
+// parseRemoval parses a row of bucketRemovals. The value includes a copy of the key, so that a
+// corrupt key is detected instead of silently making a removed version available again.
 func parseRemoval(key, value []byte) (artifact.Removal, error) {
 	d := artifact.Decoder{Rest: value}
 	r := decodeRemoval(&d)

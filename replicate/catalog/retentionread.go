@@ -19,8 +19,9 @@ type Retention struct{ c *Reader }
 // Retention returns the reader of retention data and policies.
 func (c *Reader) Retention() Retention { return Retention{c} }
 
-// Epoch returns a number that rises after each removal, undo, drop, policy, block and
-// decision about ownership. It costs two atomic loads.
+// Epoch returns a counter that increases whenever a version is removed or reinstated, a zip is
+// dropped, or the policy, a malware block or an ownership decision changes. It costs only two
+// atomic loads.
 func (r Retention) Epoch() uint64 { return r.c.retention.Load() + r.c.generation.Load() }
 
 // Removals returns all removed versions, by path and version.
@@ -104,8 +105,9 @@ func collect[T any](items iter.Seq2[T, error]) (all []T, err error) {
 	return all, nil
 }
 
-// walk iterates over the rows of a bucket that parse accepts. It reads page by page, so the loop's
-// body may block. The first error ends it.
+// walk parses and yields the rows of a bbolt bucket, skipping those for which the parse function
+// returns false. Rows are read in batches, so the loop body may block without holding a transaction
+// open. Iteration stops at the first error.
 func walk[T any](ctx context.Context, c *Reader, bucket []byte,
 	parse func(s Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
 	return walkPrefix(ctx, c, bucket, nil, parse)

@@ -11,16 +11,19 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// scrub checks the catalog of a running node once, row by row, which would take too long at
-// startup. A flipped bit can hide rows, and their versions would seem not to exist. So it looks up
-// the manifest of every leaf as a request would, and recomputes the root.
+// A scrub checks every row of the catalog while the node is running, since doing so at startup
+// would take too long. Corruption can make a row unreachable, so that its version appears not to
+// exist. To detect this, the scrub looks up the manifest for every Merkle leaf just as a request
+// would, and recomputes the root.
 //
-// It uses short transactions and rests between them, so it takes at most a quarter of one core. It
-// may skip rows that are committed meanwhile, since this process has just written them.
+// It uses short transactions and sleeps between them, so it takes at most a quarter of one core. It
+// may skip rows that are committed in the meantime, since this process has just written them.
 type scrub struct {
 	*checker
 	catalog *Reader
-	began   uint64 // the catalog's generation when the scrub began
+	// began is the value of catalog.generation at the start of the scrub. If that changes, the file
+	// has been replaced and the scrub must start over.
+	began uint64
 }
 
 const (
@@ -39,7 +42,8 @@ func (c *Reader) scrub(ctx context.Context) error {
 		s.checker = &checker{ctx: ctx, each: s.rows, yield: func(err error) bool {
 			problems++
 			if !errors.Is(err, errInlineDamaged) {
-				// %v, so that the error matches only ErrDamaged
+				// Format the cause with %v rather than %w, so that the result matches only
+				// ErrDamaged.
 				err = fmt.Errorf("%v: %w", err, artifact.ErrDamaged)
 			}
 			c.damage.found(err)
@@ -141,8 +145,8 @@ func (s rows) scan(bucket, after []byte, n int, row func(key, value []byte) erro
 // errEndScan ends a scan early.
 var errEndScan = errors.New("end of the scan")
 
-// leaves builds the Merkle tree of the first n leaves. It checks each against its manifest and the
-// previous leaf.
+// leaves rebuilds the Merkle tree from its first n leaves. It checks that each leaf has a manifest
+// and that the timestamps are in order.
 func (k *checker) leaves(n int64) (tree compactTree, last leaf, err error) {
 	err = k.each(bucketLeaves, func(key, value []byte) error {
 		seq := tree.size

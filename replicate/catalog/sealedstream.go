@@ -38,9 +38,11 @@ func sealStream(w io.Writer, file io.WriterTo) error {
 // Unsealer strips the format byte and trailing SHA-256 from a received catalog. The file must not
 // be used until Check returns nil.
 type Unsealer struct {
-	To   io.Writer // receives the file
-	sum  hash.Hash // hash of the format byte and the bytes written to To; nil at first
-	tail []byte    // the last bytes received, held back because they may be the SHA-256
+	To io.Writer // receives the file
+	// sum is the running hash of everything received, except for the bytes in tail. It is nil until
+	// the first byte arrives.
+	sum  hash.Hash
+	tail []byte // the last bytes received, held back because they may be the SHA-256
 }
 
 // Write implements [io.Writer].

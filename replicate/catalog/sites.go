@@ -28,12 +28,14 @@ var (
 // SigningKey is the key pair that a cluster uses to sign data for other sites. Both keys are
 // encoded as in package [note].
 type SigningKey struct {
-	Signer   string // secret; no error or log may contain it
+	// Signer is the private key. It must never appear in errors or logs.
+	Signer   string
 	Verifier string
 }
 
-// Adopted holds the signed rules that this cluster has taken over from another one. Apply treats
-// both fields as opaque, because nodes running different releases must compute the same state.
+// Adopted holds the signed rules that this cluster has accepted from another one. [DB.Apply] stores
+// both fields without parsing them, so that nodes running different releases compute the same
+// state.
 type Adopted struct{ Statement, Body []byte }
 
 // MaxAdopted limits the total size of an [Adopted] in bytes, so that it fits in a Raft log entry.
@@ -48,7 +50,7 @@ func (a Adopted) ID() (id [sha256.Size]byte) {
 }
 
 type (
-	// SigningKeyCommand sets the signing key, and adds a row to the audit.
+	// SigningKeyCommand sets the cluster's signing key and records the change in the audit log.
 	SigningKeyCommand struct {
 		SigningKey
 		Replaces string // must equal the current verifier key, or be "" if there is none
@@ -133,7 +135,8 @@ func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
 	}
 
 	old, err := s.key()
-	if err != nil || old == c.SigningKey { // the command was repeated
+	// If this key is already installed, the command is a retry and there is nothing to do.
+	if err != nil || old == c.SigningKey {
 		return Result{}, err
 	}
 	if old.Verifier != c.Replaces {
@@ -159,7 +162,8 @@ func (s sites) applyRules(c AdoptRulesCommand) (Result, error) {
 	}
 
 	old, err := s.adopted()
-	if err != nil || old.ID() == c.ID() { // the command was repeated
+	// If these rules are already stored, the command is a retry and there is nothing to do.
+	if err != nil || old.ID() == c.ID() {
 		return Result{}, err
 	}
 	if old.ID() != c.Replaces {
@@ -222,8 +226,8 @@ type Sites struct{ c *Reader }
 // Sites returns the reader of the signing key and the adopted rules.
 func (c *Reader) Sites() Sites { return Sites{c} }
 
-// Epoch returns a number that rises after each change of the signing key, the adopted rules, and
-// [Decisions]. It is [Retention.Epoch].
+// Epoch returns a counter that increases whenever the signing key, the adopted rules or the
+// [Decisions] change. It is the same counter as [Retention.Epoch].
 func (r Sites) Epoch() uint64 { return r.c.Retention().Epoch() }
 
 // SigningKey returns the signing key, which is zero if the cluster has none, and the cluster's id
@@ -293,7 +297,8 @@ func (r Sites) Decisions(ctx context.Context) (d Decisions, at Position, err err
 	return d, at, err
 }
 
-// eachRow calls f for the rows of a bucket that may not exist at the current feature level.
+// eachRow calls f for each row in a bbolt bucket. It does nothing if the bucket does not exist at
+// the current feature level.
 func (s rows) eachRow(bucket []byte, f func(k, v []byte) error) error {
 	if b := s.bucket(bucket); b != nil {
 		return b.ForEach(f)

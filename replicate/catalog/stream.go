@@ -80,9 +80,9 @@ func (c *DB) EndStreams() {
 	}
 }
 
-// Replace renames the durable and checked catalog at path over this one. A crash or an error
-// leaves the old or the new one. Readers and streams continue in the old file meanwhile, and do
-// not wait for the disk.
+// Replace atomically replaces the catalog with the file at path, which must already be verified and
+// synced to disk. After a crash or an error, either the old or the new catalog is in place. Reads
+// and transfers keep using the old file in the meantime, so they do not wait for the disk.
 func (c *DB) Replace(path string) error {
 	db, err := OpenBolt(path, *catalogOptions(false))
 	if err != nil {
@@ -100,7 +100,9 @@ func (c *DB) Replace(path string) error {
 	}
 
 	old, err := c.swap(db)
-	c.EndStreams() // they still read the old file
+	// Abort any snapshot transfers before closing the old file, because they are still reading from
+	// it.
+	c.EndStreams()
 	return errors.Join(err, old.Close())
 }
 

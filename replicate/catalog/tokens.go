@@ -25,20 +25,26 @@ import (
 // The middle part is the ID, which is the key of the row. It is a hash of the name, so names are
 // unique. That is a token of kind [CI]. The other kinds have an owner and no name; see [TokenKind].
 type Token struct {
-	Name    string            // such as "ci"
-	Hash    [sha256.Size]byte // the SHA-256 of the secret
-	Read    []string          // GOPRIVATE patterns of the modules that it may read
-	Admin   bool              // grants access to all operator routes on the client port
-	Edge    bool              // marks an edge's token, which cannot be Admin or create other tokens
-	Created time.Time         // according to the clock of the node that created it
-	Expires time.Time         // in whole seconds; zero if the token never expires
-	By      string            // the operator who created it
-	Used    time.Time         // day of last use; zero if never used
+	Name  string            // such as "ci"
+	Hash  [sha256.Size]byte // the SHA-256 of the secret
+	Read  []string          // GOPRIVATE patterns of the modules that it may read
+	Admin bool              // grants access to all operator routes on the client port
+	// Edge is true if the token belongs to an edge cache. Such a token cannot have admin rights or
+	// create other tokens.
+	Edge    bool
+	Created time.Time // according to the clock of the node that created it
+	Expires time.Time // in whole seconds; zero if the token never expires
+	By      string    // the operator who created it
+	Used    time.Time // day of last use; zero if never used
 
-	Kind   TokenKind
-	Owner  string // "person alice@example.com", or "token ci" if it comes from that CI token
-	Label  string // the owner's note, such as the name of a laptop
-	Parent string // ID of the token this one derives from and cannot outlive; "" for a sign-in
+	Kind TokenKind
+	// Owner identifies who the token belongs to, such as "person alice@example.com". A token
+	// derived from the CI token named ci has the owner "token ci".
+	Owner string
+	Label string // the owner's note, such as the name of a laptop
+	// Parent is the ID of the token from which this one was derived. A token cannot outlive its
+	// parent. Tokens that come from a sign-in have none.
+	Parent string
 	Claims string // the identity provider's claims at the owner's last sign-in; "" if unknown
 }
 
@@ -127,7 +133,7 @@ func arePlainPatterns(patterns []string) bool {
 const (
 	roleReader byte = iota
 	roleAdmin
-	roleEdge // from siteLevel on
+	roleEdge // requires the feature level siteLevel
 )
 
 func (t Token) role() byte {
@@ -309,7 +315,8 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	switch {
 	case err != nil:
 		return Result{}, err
-	case ok && old.Hash == t.Hash: // the command was repeated
+	case ok && old.Hash == t.Hash:
+		// This exact token already exists, so the command is a retry.
 		return Result{}, nil
 	case ok && !old.Expired(t.Created):
 		return denied("there is a token %s already; choose another name, or revoke it first", old.Name), nil
@@ -363,7 +370,7 @@ func (t Token) expiry() string {
 	return "expires " + t.Expires.UTC().Format(time.RFC3339)
 }
 
-// applyRevoke removes a token. It recognises a repeated command by its audit row.
+// applyRevoke removes a token. It recognizes a retried command by its entry in the audit log.
 func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 	if s.tx.Level() < privateLevel {
 		return refused("tokens need feature level %d", privateLevel), nil

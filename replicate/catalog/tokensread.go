@@ -23,7 +23,8 @@ func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error
 
 	hash := sha256.Sum256([]byte(secret))
 	err = c.Read(ctx, func(s Tx) error {
-		// A CI token has its ID in the secret. The ID of any other token comes from the hash.
+		// Try both possible IDs. A CI token's ID is embedded in its secret, while other tokens
+		// derive their ID from the secret's hash.
 		for _, id := range []string{id, HashID(hash)} {
 			found, ok, err := tokens{s}.anyToken(id)
 			if err != nil || ok && subtle.ConstantTimeCompare(hash[:], found.Hash[:]) == 1 {

@@ -41,7 +41,8 @@ func damaged(cause error, format string, args ...any) error {
 
 func (s rows) bucket(name []byte) *bbolt.Bucket { return s.bolt.Bucket(name) }
 
-// get reads a row of a bucket that may not exist at the current feature level.
+// get reads a row from a bbolt bucket. It returns nil if the row is missing or the bucket does not
+// exist at the current feature level.
 func (s rows) get(bucket, key []byte) []byte {
 	if b := s.bucket(bucket); b != nil {
 		return b.Get(key)
@@ -64,14 +65,14 @@ const maxKey = 2 << 10
 
 func moduleKey(m module.Version) []byte { return []byte(m.Path + "@" + m.Version) }
 
-// manifestRow is a manifest, and the seq of its newest leaf.
+// manifestRow is a stored manifest together with the seq of its most recent change.
 type manifestRow struct {
 	artifact.Manifest
 	seq int64
 }
 
-// manifest returns a manifest after checking it against its leaf, so that a flipped bit is never
-// served or merged.
+// manifest reads a manifest and verifies it against its hash in the Merkle tree, so that corrupt
+// data is never served or merged into an update.
 func (s Tx) manifest(key []byte) (row manifestRow, ok bool, err error) {
 	v := s.bucket(bucketManifests).Get(key)
 	if v == nil {
@@ -88,7 +89,7 @@ func (s Tx) manifest(key []byte) (row manifestRow, ok bool, err error) {
 	return row, true, nil
 }
 
-// isLeaf reports whether leaf seq matches key and the encoded manifest enc.
+// isLeaf reports whether the Merkle leaf at the given seq matches a manifest's key and encoding.
 func (s Tx) isLeaf(seq int64, key, enc []byte) bool {
 	k := bigEndian(seq)
 	l, err := parseLeaf(k, s.bucket(bucketLeaves).Get(k))
@@ -155,7 +156,7 @@ func (s Tx) setMerkle(c compactTree) error { return s.bucket(bucketConfig).Put(k
 // inlineRow is an info or go.mod stored in the catalog, with the seq of the change that added it.
 type inlineRow struct {
 	seq  int64
-	data []byte // valid in the transaction only
+	data []byte // only valid during the transaction
 }
 
 func parseInlineRow(v []byte) (row inlineRow, err error) {

@@ -17,23 +17,28 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Limits of the requests for waivers.
+// Limits on waiver requests.
 const (
 	MaxWaiverReason = 500 // bytes
-	MaxWaiverRules  = 50  // rules in one request
+	MaxWaiverRules  = 50  // maximum number of rules per request
 
 	maxOpenPerOwner = 10
 	maxOpenWaivers  = 500
-	maxWaivers      = 2000 // above this, decided requests are deleted early
+	// Once maxWaivers requests are stored, approved and declined ones are deleted early to make
+	// room.
+	maxWaivers      = 2000
 	waiverRetention = 30 * 24 * time.Hour
 )
 
-// Waiver is a request to allow a refused version, with the decision on it. It allows nothing by
-// itself: an approval also commits a policy that has the waiver.
+// Waiver is a request to allow a version that the policy refuses, together with the admin's
+// decision. It has no effect by itself. Approving it commits a new policy that includes the
+// exception.
 type Waiver struct {
 	ID     string // 8 hexadecimal digits
 	Module module.Version
-	Rules  []string // the rules that refused the version, named as in a waiver's key "rule"
+	// Rules lists the policy rules that refused the version, using the same names as the "rule" key
+	// of a waiver in the policy.
+	Rules  []string
 	Owner  string
 	Reason string
 	Asked  time.Time
@@ -41,10 +46,12 @@ type Waiver struct {
 	Decision // zero while the request is open
 }
 
-// Decision is an admin's answer to a [Waiver]. Like Waiver.Asked, its times are whole seconds.
+// Decision is an admin's response to a waiver request. Its times, like [Waiver.Asked], have a
+// resolution of one second.
 type Decision struct {
-	By      string
-	Answer  string // the admin's reason; required to decline
+	By string
+	// Answer is the admin's explanation. It is required when a request is declined.
+	Answer  string
 	Decided time.Time
 	Until   time.Time // when the waiver expires; zero if the request was declined
 }
@@ -83,12 +90,12 @@ func (w Waiver) Check() error {
 // reader with a token can trigger it.
 type AskCommand struct{ Waiver }
 
-// DecideCommand closes a request, and adds a row to the audit. An approval applies Policy in the
-// same step, or fails as a whole.
+// DecideCommand approves or declines a waiver request and records the decision in the audit log. An
+// approval also installs Policy. If that fails, the whole command has no effect.
 type DecideCommand struct {
 	ID string
 	Decision
-	Policy PolicyCommand // zero to decline
+	Policy PolicyCommand // the updated policy; unset if the request is declined
 }
 
 func (AskCommand) kind() byte    { return kindAsk }
@@ -217,11 +224,14 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 	var open, own int
 	for _, w := range all {
 		switch {
-		case w.ID == c.ID: // the command was repeated
+		case w.ID == c.ID:
+			// This request is already stored, so the command is a retry.
 			return Result{}, nil
 		case !c.Asked.Before(w.keptUntil()), !w.IsOpen() && len(all)-len(gone) >= maxWaivers:
 			gone = append(gone, w.ID)
-		case w.IsOpen() && w.Owner == c.Owner && w.Module == c.Module: // the form was sent twice
+		case w.IsOpen() && w.Owner == c.Owner && w.Module == c.Module:
+			// The user already has an open request for this version, for example after submitting the
+			// form twice.
 			return Result{}, nil
 		case w.IsOpen():
 			open++
@@ -252,7 +262,8 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 		return refused("there is no request %.20q", c.ID), nil
 	}
 	w, err := parseWaiver([]byte(c.ID), row)
-	if err != nil || w.Decision == c.Decision { // the command was repeated
+	// If this decision is already stored, the command is a retry and there is nothing to do.
+	if err != nil || w.Decision == c.Decision {
 		return res, err
 	}
 	if !w.IsOpen() {
@@ -277,7 +288,8 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 			return res, err
 		}
 	}
-	if _, err := s.tx.applyAudit(act); err != nil { // act is valid, so it is not refused
+	// The Result can be ignored, because the audit entry was validated above and cannot be refused.
+	if _, err := s.tx.applyAudit(act); err != nil {
 		return res, err
 	}
 	return res, s.put(w)

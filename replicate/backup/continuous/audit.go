@@ -30,7 +30,8 @@ func (c Cluster) audit(ctx context.Context, action, reason string) error {
 // openLoss returns the audit entry for a recent loss of objects, unless an operator has checked the
 // bucket since.
 func (c Cluster) openLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
-	all, _ := c.Replica.Catalog.Audits(ctx) // the catalog logs any damage itself
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	all, _ := c.Replica.Catalog.Audits(ctx)
 	for _, a := range slices.Backward(all) {
 		if a.Action == actionLoss || a.Action == actionCheck {
 			return a, a.Action == actionLoss && time.Since(a.Time) < lossShownFor

@@ -28,7 +28,9 @@ const (
 	minBaseAge = time.Hour
 	maxBaseAge = 24 * time.Hour
 
-	baseRetry = 10 * time.Minute // the pause after a failed upload, while the old base still works
+	// baseRetry is how long to wait before retrying a failed snapshot upload, as long as the
+	// previous snapshot is still usable.
+	baseRetry = 10 * time.Minute
 )
 
 // A baseUpload uploads a catalog snapshot in the background. This can take minutes, during which
@@ -70,7 +72,7 @@ func (s *shipper) dropUpload() {
 	}
 }
 
-// planBase begins the upload of a base if one is due.
+// planBase starts uploading a new catalog snapshot if one is due.
 func (s *shipper) planBase(ctx context.Context) {
 	t := s.tip.intact
 	maxAge := min(max(s.w.config.Keep, minBaseAge), maxBaseAge)
@@ -87,7 +89,8 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 	if u == nil {
 		return b, false
 	}
-	if u.replaces != s.chainBase().Name { // the current base has changed since the upload began
+	// Discard the upload if the backup has switched to a different snapshot since it started.
+	if u.replaces != s.chainBase().Name {
 		s.dropUpload()
 		return b, false
 	}
@@ -154,7 +157,8 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 
 	b = base{Name: fmt.Sprintf("%s%0*d-%s", basePrefix, numberWidth, after, rand.Text()), After: after}
 	sum, packed := sha256.New(), &countingWriter{to: f}
-	zip, _ := gzip.NewWriterLevel(io.MultiWriter(packed, sum), gzip.BestSpeed) // the level is valid
+	// NewWriterLevel fails only if the compression level is invalid.
+	zip, _ := gzip.NewWriterLevel(io.MultiWriter(packed, sum), gzip.BestSpeed)
 	plain := &countingWriter{to: zip}
 	b.Index, err = w.config.Replica.Catalog.Copy(ctx, plain)
 	if err := errors.Join(err, zip.Close()); err != nil {

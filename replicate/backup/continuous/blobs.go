@@ -19,7 +19,9 @@ import (
 const (
 	parallelRequests = 4
 	parallelUploads  = 48
-	uploadingBytes   = 8 << 20 // total size of uploads in flight; one blob counts for at most a quarter
+	// uploadingBytes limits the total size of concurrent uploads. No blob counts for more than a
+	// quarter of the limit, so four large blobs can still be uploaded in parallel.
+	uploadingBytes = 8 << 20
 )
 
 const (
@@ -30,18 +32,21 @@ const (
 	lastBlobRetry  = 10 * time.Minute
 )
 
-// errNoLocalCopy means that a blob is neither in the bucket nor intact on this node. The node's syncer
-// pulls it, if any source has it.
+// errNoLocalCopy means that a blob cannot be uploaded because this node's copy is missing or
+// damaged. The node will download a new copy in the background if one is available.
 var errNoLocalCopy = errors.New("the leader has no intact copy")
 
 // A blobUploader uploads blobs in the order of the catalog's changes, and commits its progress as a
 // [catalog.BucketProgress]. A change whose upload fails is added to that record's Missing list and
 // retried later. It is not safe for concurrent use.
 type blobUploader struct {
-	w       *Writer
-	retries map[int64]retry // retry state for each change in the Missing list, keyed by seq
-	ahead   int64           // next seq to upload while the Missing list is full
-	failing bool            // the bucket failed during the last batch, so concurrency is reduced
+	w *Writer
+	// retries records when to retry each failed upload, keyed by the seq of its catalog change.
+	retries map[int64]retry
+	// ahead is the seq of the next change to upload. It is used only while the catalog's list of
+	// failed uploads is full, because the stored progress cannot advance then.
+	ahead   int64
+	failing bool // the bucket failed during the last batch, so concurrency is reduced
 }
 
 type retry struct {
@@ -149,9 +154,11 @@ func (u *blobUploader) postpone(seq int64, why error) {
 	u.retries[seq] = r
 }
 
-// uploadAll uploads the changes in seqs, and returns a result for each one that it has begun. It
-// stops early after batchTime, or when the bucket fails. The changes in seqs[:retried] have failed
-// before. Their errors may concern one object only, so they must not stop the other uploads.
+// uploadAll uploads the blobs of the given catalog changes and returns one result per upload that
+// it started. It stops early after batchTime or if the bucket returns an error.
+//
+// The changes in seqs[:retried] are retries. Their errors may be specific to one object, so they
+// stop the other uploads only if the bucket is unreachable.
 func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int) (results []error, fault error) {
 	var g errgroup.Group
 	var failed atomic.Bool
@@ -192,12 +199,13 @@ func (u *blobUploader) weightOf(ctx context.Context, seq int64) int64 {
 		return most
 	}
 
-	change, _, _ := u.w.config.Replica.Catalog.Change(ctx, seq) // uploadChange will report any error
+	// The error is ignored because uploadChange repeats this lookup and reports it.
+	change, _, _ := u.w.config.Replica.Catalog.Change(ctx, seq)
 	return min(max(change.Manifest.Zip.Size, least), most)
 }
 
-// uploadChange makes sure that the bucket has the blobs of a change. It skips a change that a later
-// one supersedes, because its zip may be dropped or removed.
+// uploadChange ensures that the blobs of a catalog change are in the bucket. It does nothing if the
+// same version has changed again since, because the zip may have been deleted on purpose.
 func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 	change, current, err := u.w.config.Replica.Catalog.Change(ctx, seq)
 	if errors.Is(err, artifact.ErrDamaged) { // do not pass err on: it may reveal a private module path
@@ -237,7 +245,8 @@ func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind
 
 	err = Upload(ctx, c.Bucket, ref, f)
 	if errors.Is(err, artifact.ErrDamaged) {
-		c.Blobs.Doubt(ref.Digest) // the disk may be at fault
+		// The corruption may have come from our own disk, so have the store verify its copy again.
+		c.Blobs.Doubt(ref.Digest)
 	}
 	return err
 }

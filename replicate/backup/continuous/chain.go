@@ -9,7 +9,8 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// numbers yields the numbers of the segments after a given one. It skips other objects.
+// numbers lists the log segments in the bucket and yields the segment numbers greater than the
+// given one. Objects that are not segments are skipped.
 func numbers(ctx context.Context, store bucket.Store, after int64) iter.Seq2[int64, error] {
 	return func(yield func(int64, error) bool) {
 		for o, err := range store.List(ctx, logPrefix, segmentName(after)) {

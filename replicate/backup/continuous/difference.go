@@ -27,10 +27,12 @@ import (
 // Difference lists the changes that are in the bucket's catalog but not in the cluster's. It may
 // contain private module paths.
 type Difference struct {
-	Bucket  string    `json:"bucket"`
-	Owner   string    `json:"owner"`             // id of the cluster that wrote last
-	Moment  time.Time `json:"moment,omitzero"`   // the time of the last change in the bucket
-	Unknown string    `json:"unknown,omitempty"` // why the catalog cannot be read; the lists are then empty
+	Bucket string    `json:"bucket"`
+	Owner  string    `json:"owner"`           // id of the cluster that wrote last
+	Moment time.Time `json:"moment,omitzero"` // the time of the last change in the bucket
+	// Unknown, if not empty, explains why the catalog in the bucket could not be read. In that
+	// case, the lists below are empty.
+	Unknown string `json:"unknown,omitempty"`
 
 	Revoked  []string `json:"revoked,omitempty"` // names or owners of revoked tokens
 	Removed  []string `json:"removed,omitempty"`
@@ -42,7 +44,9 @@ type Difference struct {
 	Forked   bool     `json:"forked,omitempty"` // the two clusters' own logs have diverged
 
 	related bool // the two clusters have a common ancestor
-	younger bool // related, and this cluster was restored or recovered more recently than Owner
+	// younger is true if the clusters have a common ancestor and this one was restored or recovered
+	// more recently than the bucket's owner.
+	younger bool
 	revoked []catalog.Token
 	removed []artifact.Removal
 	blocked []artifact.Block
@@ -95,7 +99,7 @@ func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 	if err != nil {
 		return d, err
 	}
-	defer theirs.Close() // read only
+	defer theirs.Close() // opened read-only, so the error can be ignored
 
 	d.Moment = moment.Time
 	ours := c.Replica.Catalog.Reader
@@ -187,7 +191,8 @@ func isCurtailed(ours, theirs catalog.Token) bool {
 	return rotated || ours.Admin && !theirs.Admin || !slices.Equal(ours.Read, theirs.Read)
 }
 
-// addRefusals adds the removals, the malware blocks and the policy.
+// addRefusals records in d the version removals, malware blocks and policy update that are in the
+// bucket's catalog but not in ours.
 func (d *Difference) addRefusals(ctx context.Context, ours, theirs *catalog.Reader) error {
 	removals, errRemovals := theirs.Retention().Removals(ctx)
 	blocks, errBlocks := theirs.Blocks().All(ctx)
@@ -247,7 +252,8 @@ func (d *Difference) addVersions(ctx context.Context, ours, theirs *catalog.Read
 	return nil
 }
 
-// takeRestrictions commits the revocations, removals, blocks and policy of d.
+// takeRestrictions applies the token revocations, version removals, malware blocks and policy
+// listed in d to this cluster.
 func (w *Writer) takeRestrictions(ctx context.Context, d Difference) error {
 	replica, by := w.config.Replica, "the backup in the bucket"
 	for _, t := range d.revoked {

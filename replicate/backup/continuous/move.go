@@ -51,7 +51,8 @@ func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
 		}
 	}
 
-	last, _ := c.Replica.Catalog.BucketAddress(ctx) // the catalog logs any damage itself
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	last, _ := c.Replica.Catalog.BucketAddress(ctx)
 	add(last)
 	rows, _ := c.Replica.Catalog.Audits(ctx)
 	for _, a := range slices.Backward(rows) {
@@ -88,7 +89,8 @@ func (w *Writer) noteMove(ctx context.Context) error {
 		return err
 	}
 
-	if err := w.learnFromLastPrefix(ctx, maxRetryWait); err != nil { // the old bucket may be gone for good
+	// A failure is only a warning, because the old bucket may no longer exist.
+	if err := w.learnFromLastPrefix(ctx, maxRetryWait); err != nil {
 		c.Log.Warn("the old prefix cannot be read: if this cluster started from older data, "+
 			"repeat the later revocations and removals", "old", last, "err", err)
 	}

@@ -77,7 +77,9 @@ func (w *Writer) answerClaims(ctx context.Context) {
 
 		looking, cancel := context.WithTimeout(ctx, shipEvery)
 		for o, err := range w.config.Bucket.List(looking, claimNote, "") {
-			if err != nil { // the shipper reports bucket errors
+			// There is no need to report the error. The job that uploads the Raft log reports
+			// bucket failures.
+			if err != nil {
 				break
 			}
 			if cluster := strings.TrimPrefix(o.Name, claimNote); cluster != w.config.Replica.Cluster() {

@@ -30,15 +30,16 @@ var (
 // blobs, so it cannot share a prefix with a continuous one.
 const backupMark = "modmirror-backup"
 
-// Cluster is a node's access to its cluster.
+// Cluster lets the backup code read and update the cluster's replicated state through the local
+// node.
 type Cluster struct {
 	Replica *replicate.Node
 	Sync    func(context.Context) error // waits until the node has applied all earlier commits
 }
 
-// Owner asks the bucket which cluster wrote the newest segment, and returns nil if it is c. Otherwise
-// the error matches [ErrForeign] or [ErrUnclaimed], or is a fault of the bucket. It works on every
-// node, and makes three requests.
+// Owner returns nil if c owns the backup in the bucket, meaning that it wrote the newest log
+// segment. Otherwise it returns an error matching [ErrForeign] or [ErrUnclaimed], or the error from
+// a failed bucket request. It can be called on any node and makes three requests.
 func Owner(ctx context.Context, store bucket.Store, c Cluster) error {
 	t, err := findTip(ctx, store, c)
 	if err == nil && t.owner != c.Replica.Cluster() {
@@ -47,8 +48,8 @@ func Owner(ctx context.Context, store bucket.Store, c Cluster) error {
 	return err
 }
 
-// WrittenBy reports whether c or a copy of its data directory wrote the newest segment. It reports
-// false if the bucket fails.
+// WrittenBy reports whether the newest log segment in the bucket was written by c or by a copy of
+// its data directory. It returns false if the bucket cannot be read.
 func WrittenBy(ctx context.Context, store bucket.Store, c Cluster) bool {
 	t, _ := findTip(ctx, store, c)
 	return t.owner == c.Replica.Cluster()
@@ -56,9 +57,11 @@ func WrittenBy(ctx context.Context, store bucket.Store, c Cluster) bool {
 
 // A tip describes the newest segment in the bucket.
 type tip struct {
-	number int64    // 0 if there are no segments
-	owner  string   // the id of the cluster that wrote last
-	marked int64    // the segment number stored in the marker object
+	number int64  // 0 if there are no segments
+	owner  string // the id of the cluster that wrote last
+	// marked is the segment number stored in the bucket's marker object, which is updated only
+	// periodically and may lag behind.
+	marked int64
 	intact *segment // the newest segment that can be read; may be nil
 }
 
@@ -104,8 +107,9 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		store, t.owner, ErrForeign)
 }
 
-// checkHistory returns an error if c has written s, but lacks its entries. The bucket then has
-// commits, such as revocations, that the cluster has lost.
+// checkHistory returns an error if log segment s was written by this cluster but contains entries
+// that the cluster no longer has. That means the cluster has lost commits, such as token
+// revocations.
 func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment) error {
 	if s == nil || s.Cluster != c.Replica.Cluster() {
 		return nil
@@ -123,7 +127,9 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 	}
 
 	e, err := c.Replica.Bucket.Entry(s.Last)
-	reached := p.Index >= s.Last || err == nil && len(e.Data) == 0 // empty entries may not advance p.Index
+	// Applying an empty Raft entry does not always advance p.Index, so it is enough to find such an
+	// entry in the log.
+	reached := p.Index >= s.Last || err == nil && len(e.Data) == 0
 	sameEntry := err != nil || s.LastSum == "" || entrySum(e) == s.LastSum
 	sameRoot := s.Point == nil || p.Seq > s.Point.Seq || p.Root == s.Point.Root
 	// If the entry is no longer in the Raft log and the catalog has grown since, recompute the

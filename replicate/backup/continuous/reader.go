@@ -32,7 +32,9 @@ func Is(ctx context.Context, store bucket.Store) (bool, error) {
 // Span is the time range that a continuous backup covers.
 type Span struct {
 	First time.Time `json:"first"`
-	Last  time.Time `json:"last"` // may be long ago if the cluster is idle
+	// Last is the time of the latest restore point. It can be far in the past if the cluster is
+	// idle.
+	Last time.Time `json:"last"`
 }
 
 // Moments returns the first and the last moment that [WriteCatalog] accepts. It reads a few
@@ -88,7 +90,8 @@ func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
 
 // Moment describes a catalog that was read from a bucket.
 type Moment struct {
-	Time  time.Time     `json:"time"` // the catalog has no later commit
+	// Time is the point in time that was restored. Later commits are not included.
+	Time  time.Time     `json:"time"`
 	Point catalog.Point `json:"point"`
 }
 
@@ -178,8 +181,8 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 		} else if err != nil {
 			return m, c.explain(ctx, err, target.Base, s.Number+1)
 		}
-		// This segment should have been chosen as the target, so the search must have failed to
-		// read it.
+		// If this segment is not newer than the requested time, the earlier search should have
+		// picked it. It must have been temporarily unreadable then.
 		if at.IsZero() || !next.Time.After(at) {
 			return m, fmt.Errorf("%s/%s was unreadable a moment ago, so the bucket is unreliable; try again: %w",
 				c.store, segmentName(next.Number), artifact.ErrUnavailable)
@@ -216,9 +219,9 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 	return m, err
 }
 
-// explain extends an error about a missing or damaged object with the latest time that can still be
-// restored. The last argument is the number of the first segment that cannot be restored from base
-// b.
+// explain adds advice to an error about a missing or damaged object: the latest time to which the
+// backup can still be restored. The last argument is the number of the first log segment that
+// cannot be replayed on top of snapshot b.
 func (c chain) explain(ctx context.Context, lost error, b base, bad int64) error {
 	if !isLost(lost) {
 		return lost

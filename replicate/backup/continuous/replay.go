@@ -9,7 +9,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// readAhead is the number of segments that are read at once. They share one transaction.
+// readAhead is the number of log segments that are downloaded together and then applied in a single
+// transaction.
 const readAhead = 16
 
 // A replayer applies log segments to a catalog snapshot.

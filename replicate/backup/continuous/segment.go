@@ -53,11 +53,12 @@ type segment struct {
 
 // A base is a copy of the whole catalog.
 type base struct {
-	Name  string    `json:"name"`
-	Time  time.Time `json:"time"`
-	Size  int64     `json:"size"`  // the size before compression
-	Index uint64    `json:"index"` // the Raft index of its last entry
-	After int64     `json:"after"` // replay on top of this base starts with segment After+1
+	Name string    `json:"name"`
+	Time time.Time `json:"time"`
+	Size int64     `json:"size"` // the size before compression
+	// Index is the index of the last Raft entry included in the snapshot.
+	Index uint64 `json:"index"`
+	After int64  `json:"after"` // replay on top of this base starts with segment After+1
 }
 
 // A mark is the content of the marker object, which points to a recent segment. It saves readers

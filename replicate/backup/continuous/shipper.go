@@ -22,10 +22,16 @@ import (
 // checks that 42 is still the tip, and then creates 43 with a conditional write.
 
 const (
-	shipEvery  = 4 * time.Second  // the time between two segments
-	lookAfter  = 6 * time.Second  // when idle, check for foreign segments and claims after this long
-	checkEvery = 30 * time.Second // how often to update the marker object, or recheck a foreign prefix
-	probeEvery = time.Minute      // how often the leader checks that the base and a random tile exist
+	shipEvery = 4 * time.Second // the time between two segments
+	// lookAfter is how often an idle leader checks whether another cluster has written to the
+	// bucket or asked to take it over.
+	lookAfter = 6 * time.Second
+	// checkEvery is how often the leader updates the marker object. If another cluster owns the
+	// bucket prefix, it is how often the leader checks whether that has changed.
+	checkEvery = 30 * time.Second
+	// probeEvery is how often the leader checks that the current catalog snapshot and a randomly
+	// chosen tile are still in the bucket.
+	probeEvery = time.Minute
 
 	// A new catalog snapshot is due once the segments written since the last one are larger in
 	// total than both that snapshot and minBaseWeight. Each segment counts as at least minWeight,
@@ -34,7 +40,8 @@ const (
 	minBaseWeight = 64 << 20
 )
 
-// errMoved means that the newest segment in the bucket is not the one that the shipper expected.
+// errMoved means that the newest log segment in the bucket is no longer the one that this node saw
+// last.
 var errMoved = fmt.Errorf("the chain of segments has changed meanwhile: %w", artifact.ErrUnavailable)
 
 // A shipper writes committed Raft log entries to the bucket. It is not safe for concurrent use.
@@ -42,12 +49,16 @@ type shipper struct {
 	w        *Writer
 	stopping bool // the node is about to stop
 
-	tip        *tip          // nil if unknown; reset after any error
-	checked    time.Time     // when tip was last compared with the bucket
-	marked     time.Time     // when the marker object was last written
-	probed     time.Time     // when probeBase last ran
-	upload     *baseUpload   // the pending upload of a catalog snapshot, or nil
-	nextUpload time.Time     // planBase begins no upload before this time
+	// tip describes the newest log segment in the bucket. It is reset to nil after any error, which
+	// forces a fresh lookup.
+	tip *tip
+	// checked is when the bucket was last checked for segments from another writer.
+	checked time.Time
+	marked  time.Time   // when the marker object was last written
+	probed  time.Time   // when probeBase last ran
+	upload  *baseUpload // the pending upload of a catalog snapshot, or nil
+	// nextUpload is the earliest time at which a failed snapshot upload may be retried.
+	nextUpload time.Time
 	minWait    time.Duration // minimum delay before retrying, if the current attempt fails
 
 	foreign error // the ErrForeign from the last ownership check, if any
@@ -93,7 +104,8 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 // Any new audit entry triggers a check, because that is how the leader notices a takeover that an
 // operator ran on another node.
 func (s *shipper) stillForeign(ctx context.Context) error {
-	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader) // the catalog logs any damage itself
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader)
 	if last.Number != s.audited || time.Since(s.checked) >= checkEvery {
 		s.foreign, s.audited = nil, last.Number
 	}
@@ -170,7 +182,9 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 			next.Base, next.Weight = b, 0
 		}
 		err := s.fill(ctx, next)
-		if next.Base.Index > next.Last { // the new base is ahead of this segment, so keep the old one
+		// If the new snapshot includes entries beyond the end of this segment, the segment must
+		// keep referring to the old snapshot.
+		if next.Base.Index > next.Last {
 			next.Base, next.Weight = prev.Base, prev.Weight
 		}
 
@@ -187,7 +201,8 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 	return s.begin(ctx)
 }
 
-// begin returns a segment with a new base, which depends on no earlier segment.
+// begin uploads a fresh catalog snapshot and returns a log segment that builds on it. That segment
+// can be restored without any earlier ones.
 func (s *shipper) begin(ctx context.Context) (*segment, error) {
 	b, err := s.awaitBase(ctx)
 	if err != nil {
@@ -201,10 +216,13 @@ func (s *shipper) begin(ctx context.Context) (*segment, error) {
 	return next, nil
 }
 
-// fill adds the entries after next.Prev. The error matches [fs.ErrNotExist] if the log lacks one.
+// fill copies the Raft entries after index next.Prev into the segment. If an entry is no longer in
+// the Raft log, the error matches [fs.ErrNotExist].
 func (s *shipper) fill(ctx context.Context, next *segment) error {
 	replica := s.w.config.Replica
-	audit, err := lastAudit(ctx, replica.Catalog.Reader) // read before p, so that it cannot be newer than p
+	// Read the latest audit entry first, so that it cannot be newer than the catalog state read
+	// below.
+	audit, err := lastAudit(ctx, replica.Catalog.Reader)
 	if err != nil {
 		return err
 	}
@@ -306,7 +324,8 @@ func (s *shipper) checkTip(ctx context.Context) error {
 	return nil
 }
 
-// answer refuses the claims of other clusters. If that fails, the next checkTip finds them again.
+// answer rejects other clusters' requests to take over the bucket. Errors are ignored, because the
+// next call to checkTip will find the requests again.
 func (s *shipper) answer(ctx context.Context, claims []string) {
 	c := s.w.config
 	for _, cluster := range claims {

@@ -48,8 +48,10 @@ type health struct {
 }
 
 type termState struct {
-	began    time.Time // when this node became the leader; zero if it is not the leader
-	current  time.Time // the bucket has all commits before this time; initially equal to began
+	began time.Time // when this node became the leader; zero if it is not the leader
+	// current is the time up to which all commits have been backed up. It starts out as the time at
+	// which this node became the leader.
+	current  time.Time
 	failures [len(jobFaults)]failure
 	oldest   retry // the upload that has been failing for the longest time
 }
@@ -101,15 +103,20 @@ func (h *health) report(j job, err error) {
 
 // Status is the state of a continuous backup, as one node knows it.
 type Status struct {
-	Address     string    `json:"address"`
-	Unconfirmed int64     `json:"unconfirmed"`      // changes whose blobs are not confirmed in the bucket
-	Current     time.Time `json:"current,omitzero"` // commits before this time are backed up; leader only
+	Address string `json:"address"`
+	// Unconfirmed is the number of catalog changes whose blobs have yet to be uploaded and
+	// verified.
+	Unconfirmed int64 `json:"unconfirmed"`
+	// Current is the time up to which all commits have been backed up. It is set only on the
+	// leader.
+	Current time.Time `json:"current,omitzero"`
 }
 
 // Status returns the state of the backup without contacting the bucket.
 func (w *Writer) Status(ctx context.Context) Status {
 	st := Status{Address: w.config.Bucket.String()}
-	p, _ := w.config.Replica.Bucket.Progress(ctx, st.Address) // the catalog logs any damage itself
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	p, _ := w.config.Replica.Bucket.Progress(ctx, st.Address)
 	end, _ := w.config.Replica.Catalog.Root()
 	st.Unconfirmed = max(end-p.Seq, 0) + int64(len(p.Missing))
 	if s := w.health.read(); !s.began.IsZero() && s.current.After(s.began) {
@@ -137,7 +144,9 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 	for j, f := range s.failures {
 		if f.err != nil && time.Since(f.since) >= failingLimit {
 			add("bucket", "%s: %v", jobFaults[j], f.err)
-			return // other problems are either caused by this one, or reported once it is fixed
+			// Report only this failure. Any other problem is either a consequence of it or will be
+			// reported once it is fixed.
+			return
 		}
 	}
 	if time.Since(s.current) >= catalogLimit {

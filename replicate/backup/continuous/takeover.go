@@ -27,9 +27,11 @@ const (
 	// bucket prefix to object to a takeover. The owner checks for claims about every 2*shipEvery.
 	ClaimWait = 3 * shipEvery
 
-	// These timeouts limit how long CatchUp delays the start of a node.
-	startTipTimeout     = 3 * time.Second  // for finding the newest segment
-	startCompareTimeout = 30 * time.Second // for comparing the catalogs
+	// These timeouts limit how long CatchUp can delay a node's startup. The first applies to
+	// finding the newest log segment in the bucket, and the second to comparing the bucket's
+	// catalog with ours.
+	startTipTimeout     = 3 * time.Second
+	startCompareTimeout = 30 * time.Second
 
 	takeOverTries = 3
 )
@@ -40,12 +42,16 @@ var errClaiming = errors.New("the owner of the prefix may still answer")
 // A succession tracks the takeover of a bucket prefix from another cluster. It is guarded by
 // Writer.running.
 type succession struct {
-	owner   string     // the other cluster's ID; "" until the catalogs have been compared
-	number  int64      // the newest segment number at the time of the comparison
-	missed  Difference // the result of the comparison; see Writer.learn for what is applied from it
-	claimed time.Time  // when this cluster wrote its claimNote; zero if it has not
-	noted   time.Time  // when this cluster last wrote its displacedNote
-	wrote   bool       // whether this process has ever written the backup as the owner
+	owner  string // the other cluster's ID; "" until the catalogs have been compared
+	number int64  // the newest segment number at the time of the comparison
+	// missed lists the changes that are in the bucket but not in this cluster. [Writer.learn]
+	// decides which of them to apply.
+	missed  Difference
+	claimed time.Time // when this cluster wrote its claimNote; zero if it has not
+	// noted is when this cluster last recorded in the bucket that it is still running despite
+	// having lost ownership (see displacedNote).
+	noted time.Time
+	wrote bool // whether this process has ever written the backup as the owner
 }
 
 // CatchUp commits the revocations, removals, blocks and policy that are in the bucket but missing
@@ -112,7 +118,8 @@ func (w *Writer) learnFromChain(ctx context.Context, timeout time.Duration) erro
 
 // isNew reports whether the cluster has neither a predecessor nor an earlier backup in a bucket.
 func (w *Writer) isNew(ctx context.Context) bool {
-	used, _ := w.config.Replica.Catalog.BucketAddress(ctx) // the catalog logs any damage itself
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	used, _ := w.config.Replica.Catalog.BucketAddress(ctx)
 	st, _ := w.config.Replica.Own.State(ctx)
 	return used == "" && st.Refounded.IsZero()
 }
@@ -132,13 +139,15 @@ func (w *Writer) admit(ctx context.Context, t tip, found error) (err error) {
 	}
 
 	if err != nil && !errors.Is(err, errClaiming) && !errors.Is(err, ErrForeign) {
-		// The same failure may have kept the owner from seeing our claim, so restart the wait.
+		// The same failure may have prevented the current owner from seeing our takeover request,
+		// so restart the waiting period.
 		w.succession.claimed = time.Time{}
 	}
 	return err
 }
 
-// inherit returns nil if the cluster may take over its predecessor's prefix without an operator.
+// inherit returns nil if this cluster may automatically take over the bucket prefix from the
+// cluster that it was restored or recovered from.
 func (w *Writer) inherit(ctx context.Context, t tip) error {
 	store, cluster, h := w.config.Bucket, w.config.Replica.Cluster(), &w.succession
 
@@ -204,11 +213,12 @@ func (w *Writer) olderError(missed string) error {
 		w.config.Bucket, missed, ErrForeign)
 }
 
-// learn compares the cluster's catalog with the bucket's, once per owner, and commits the
-// revocations, removals, blocks and policy that the cluster has missed. It commits nothing if the
-// owner is the newer cluster, which may be a test copy, or has taken the prefix from this process.
+// learn compares this cluster's catalog with the one in the bucket and commits any revocations,
+// removals, blocks and policy changes that the cluster has missed. It does so only once for each
+// bucket owner. Nothing is committed if the owner is newer than this cluster, since it may be a
+// test copy, or if the owner took the bucket over from this process.
 //
-// isHeir means that this cluster was restored or recovered from the owner. If complete is true, the
+// isHeir is true if this cluster was restored or recovered from the owner. If complete is true, the
 // comparison is skipped.
 func (w *Writer) learn(ctx context.Context, t tip, isHeir, complete bool) (err error) {
 	h := &w.succession
@@ -260,7 +270,8 @@ func (w *Writer) contains(ctx context.Context, t tip) (bool, error) {
 	return root == s.Point.Root, err
 }
 
-// explainForeign returns the error for a cluster that cannot take the prefix over by itself.
+// explainForeign returns an error that tells the operator why this cluster cannot take over the
+// bucket prefix automatically, and what to do about it.
 func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error {
 	c, h := w.config, &w.succession
 	if w.isNew(ctx) && t.owner != c.Replica.Cluster() {
@@ -285,7 +296,7 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 	}
 
 	// This process has been running since it last wrote the backup, so it cannot have lost commits.
-	// The unknown ones must come from a copy with the same cluster ID.
+	// The extra commits in the bucket must come from a copy of the cluster with the same ID.
 	if t.owner == c.Replica.Cluster() && h.wrote {
 		return fmt.Errorf("%s has commits from a copy of this cluster's data directory, so %w; if that copy is a trial, "+
 			"stop it and run modmirror bucket take-over; if this machine was reset to a snapshot, stop all nodes and run "+
@@ -298,15 +309,18 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 		"modmirror bucket take-over; if it replaces this one, stop this one", c.Bucket, t.owner, ErrForeign)
 }
 
-// endDisplacement deletes this cluster's displacedNote, if it wrote one.
+// endDisplacement deletes the object with which this cluster announced that it had lost ownership
+// of the bucket, if it wrote one.
 func (w *Writer) endDisplacement(ctx context.Context) {
 	if !w.succession.noted.IsZero() {
 		w.succession.noted = time.Time{}
-		_ = w.config.Bucket.Delete(ctx, displacedNote+w.config.Replica.Cluster()) // on failure, it simply expires
+		// The error can be ignored, because the announcement expires unless it is renewed.
+		_ = w.config.Bucket.Delete(ctx, displacedNote+w.config.Replica.Cluster())
 	}
 }
 
-// ErrOwned means that there is nothing to take over.
+// ErrOwned means that a takeover is unnecessary, because this cluster can already write its backup
+// to the bucket.
 var ErrOwned = errors.New("no other history is in the way of this cluster's backup")
 
 // TakeOver makes this cluster the owner of the prefix, on behalf of the named operator. It returns

@@ -16,25 +16,28 @@ import (
 )
 
 const (
-	tilePrefix  = "sumdb/"
-	tilesEvery  = 4 * time.Second
-	tilesFollow = time.Minute      // how long after a commit the node may still fetch its tiles
+	tilePrefix = "sumdb/"
+	tilesEvery = 4 * time.Second
+	// tilesFollow is how long to keep scanning for new tiles after a commit, since the node may
+	// still be downloading them.
+	tilesFollow = time.Minute
 	tilesIdle   = 10 * time.Minute // how often the directory is searched while there are no commits
 	tilesRelist = 24 * time.Hour   // how often the bucket is listed, to find lost tiles
 
 	maxTileFailures = 8 // uploadAll gives up after this many failed uploads
 )
 
-// A tileUploader uploads the tiles of the data directory that the bucket lacks. A tile only grows,
-// so its size tells whether it has changed. One goroutine uses it.
+// A tileUploader copies new and changed tiles from the data directory to the bucket. Tiles only
+// ever grow, so comparing sizes is enough to detect a change. It is not safe for concurrent use.
 type tileUploader struct {
-	w       *Writer
-	sizes   map[string]int64 // the size of each tile in the bucket, by name
-	applied uint64           // the catalog's Raft index at the last check
-	changed time.Time        // when that index last changed
-	listed  time.Time        // when the bucket was last listed
-	walked  time.Time        // when the last successful search of the directory began
-	probed  time.Time        // when isOneLost last asked the bucket
+	w     *Writer
+	sizes map[string]int64 // the size of each tile in the bucket, by name
+	// applied is the catalog's Raft index as of the previous run. It is used to detect new commits.
+	applied uint64
+	changed time.Time // when a new commit was last detected
+	listed  time.Time // when the bucket was last listed
+	walked  time.Time // when the last successful scan for local tiles started
+	probed  time.Time // when the bucket was last spot-checked for a missing tile
 }
 
 func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
@@ -61,7 +64,8 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 
 	begin, dir := time.Now(), os.DirFS(u.w.config.Blobs.Dir())
 	names, err := u.search(ctx, dir)
-	wait := max(tilesEvery, 50*time.Since(begin)) // searching takes at most 2 % of a processor
+	// Wait long enough that scanning the directory uses at most 2% of one CPU.
+	wait := max(tilesEvery, 50*time.Since(begin))
 	if err == nil {
 		err = u.uploadAll(ctx, dir, names)
 	}
@@ -141,7 +145,8 @@ func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string)
 				_, _, err = sumdb.ParseTileFile(name[strings.LastIndex(name, "/tile/")+1:], data)
 			}
 			if err != nil {
-				return nil // the scrub of this node repairs and reports the file
+				// Skip an unreadable or corrupt tile. This node's scrub will report and repair it.
+				return nil
 			}
 
 			if err := uploadBytes(ctx, u.w.config.Bucket, name, data); err != nil {

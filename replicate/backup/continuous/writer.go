@@ -23,7 +23,8 @@ type Config struct {
 	Keep   time.Duration // how far back a restore can go
 	Blobs  *store.Store  // its directory also holds the tiles and temporary catalog snapshots
 	Space  *disk.Space
-	// Damaged tells the node to repair its copy of a blob.
+	// Damaged is called when the local copy of a blob turns out to be corrupt, so that the node can
+	// repair it.
 	Damaged func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error)
 	Log     *slog.Logger
 }
@@ -35,13 +36,17 @@ type Writer struct {
 	health     health
 	succession succession
 	owned      atomic.Bool // the last check confirmed that this cluster wrote the newest segment
-	holds      atomic.Bool // same as the owned field, but not cleared by transient errors
-	rebase     atomic.Bool // requests a new catalog snapshot, for example after an object was lost
-	relist     atomic.Bool // requests a new listing of the bucket's tiles, which may have been lost
+	// holds is true while this cluster is believed to own the bucket prefix. Unlike the field
+	// above, it stays true after a transient error.
+	holds  atomic.Bool
+	rebase atomic.Bool // requests a new catalog snapshot, for example after an object was lost
+	relist atomic.Bool // requests a new listing of the bucket's tiles, which may have been lost
 
 	stopOnce sync.Once
-	stop     chan struct{}  // closed by Flush
-	running  task.Semaphore // a mutex, held by Writer.lead and Writer.Flush
+	stop     chan struct{} // closed by Flush
+	// running is used as a mutex to keep [Writer.lead] and [Writer.Flush] from running at the same
+	// time.
+	running task.Semaphore
 }
 
 // NewWriter returns a Writer. It does not contact the bucket.
@@ -84,8 +89,8 @@ func (w *Writer) pause(ctx context.Context) bool {
 	return false
 }
 
-// lead runs the jobs until this node no longer leads. Each has its own goroutine, so that a backlog
-// of blobs does not delay the catalog.
+// lead runs the backup jobs for as long as this node is the leader. Each job has its own goroutine,
+// so that a backlog of blob uploads does not delay the backup of the catalog.
 func (w *Writer) lead(ctx context.Context) {
 	if !w.running.TryAcquire() { // Flush has the lock
 		return

@@ -23,7 +23,8 @@ type Erasure struct {
 	Until    time.Time `json:"until,omitzero"`    // when the copies in the trash expire
 	Versions int       `json:"versions"`          // number of old copies kept by bucket versioning
 	Unknown  bool      `json:"unknown,omitempty"` // the server cannot list versions, so Versions is unknown
-	Objects  []string  `json:"objects"`           // names of the zip in blobs/
+	// Objects lists the object names under which the removed zips were stored.
+	Objects []string `json:"objects"`
 }
 
 // erasureWait is the timeout for [Maintainer.AwaitErasure].
@@ -83,7 +84,8 @@ func (mt *Maintainer) awaitGone(ctx context.Context, name string) error {
 	}
 }
 
-// findRemains adds the trash copy and the object versions of an erased zip to e.
+// findRemains looks for copies of a deleted zip that still exist, either in the trash or as old
+// object versions kept by the bucket. It records what it finds in e.
 func (mt *Maintainer) findRemains(ctx context.Context, d artifact.Digest, e *Erasure) error {
 	versions := 0
 	switch o, err := mt.config.Bucket.Stat(ctx, trashName(d)); {

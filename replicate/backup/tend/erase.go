@@ -13,7 +13,9 @@ import (
 )
 
 const (
-	batchSize  = 1 << 14     // the number of zips that share one pass over all manifests
+	// batchSize is the number of zips processed together. Each batch requires a scan of all
+	// manifests to see which zips are still in use.
+	batchSize  = 1 << 14
 	lateUpload = time.Minute // time allowed for a previous leader's uploads to finish
 	sweepEvery = time.Hour
 	// lossSweep is how long to wait after a blob is lost before looking for it in the trash. By
@@ -31,17 +33,26 @@ const (
 type eraser struct {
 	*Maintainer
 	erasure, sweep schedule
-	thorough       bool // the next sweep also looks at the zips that have not expired
-	missing        int  // the number of changes with missing blobs, when watchLosses last ran
+	// thorough makes the next trash cleanup examine all zips, not just the expired ones.
+	thorough bool
+	// missing is the number of catalog changes whose blobs were missing from the bucket at the
+	// previous check. An increase triggers an early search of the trash.
+	missing int
 
-	state   *state    // saved progress; not loaded until the catalog has a dropped zip
-	epoch   uint64    // the last seen value of Retention.Epoch
-	looked  int64     // the drops before this seq have had their first pass
-	again   int64     // the drops before this seq get their second pass at againAt
-	againAt time.Time // when the second pass is due; zero if none is pending
+	state *state // saved progress; not loaded until the catalog has a dropped zip
+	epoch uint64 // the last seen value of Retention.Epoch
+	// looked tracks the progress of erasing. Every zip that the catalog dropped before this seq has
+	// been erased from the bucket at least once.
+	looked int64
+	// again is the seq up to which dropped zips will be erased a second time, in case a late upload
+	// has recreated them.
+	again int64
+	// againAt is when the second erasure is due, or zero if none is scheduled.
+	againAt time.Time
 }
 
-// lead erases and sweeps until this node no longer leads.
+// lead moves dropped zips to the trash and cleans up the trash for as long as this node is the
+// leader.
 func (e *eraser) lead(ctx context.Context) {
 	defer e.report(jobErase, nil)
 	defer e.report(jobSweep, nil)
@@ -72,7 +83,8 @@ func (e *eraser) lead(ctx context.Context) {
 // watchLosses schedules an early sweep when more blobs go missing from the bucket, because the
 // trash may still have copies.
 func (e *eraser) watchLosses(ctx context.Context) {
-	p, _ := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String()) // the catalog logs any damage itself
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	p, _ := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String())
 	if soon := time.Now().Add(lossSweep); len(p.Missing) > e.missing && soon.Before(e.sweep.at) {
 		e.sweep.at = soon
 	}
@@ -95,8 +107,9 @@ func (e *eraser) nextLook() time.Duration {
 	return lateUpload
 }
 
-// eraseDue makes the first pass over new drops, and the second pass over older ones if it is due.
-// It makes no request while the catalog has no drops.
+// eraseDue erases the zips that were recently dropped from the catalog. After a delay, it erases
+// them a second time, in case a late upload has recreated them. It does not contact the bucket if
+// the catalog lists no dropped zips.
 func (e *eraser) eraseDue(ctx context.Context) error {
 	c := e.config
 	leftover := e.leftover.Swap(nil)
@@ -150,8 +163,8 @@ func (e *eraser) loadState(ctx context.Context) error {
 	return nil
 }
 
-// eraseRange erases the zips whose drop has a seq in [from, to). It returns one past the highest
-// seq that it saw.
+// eraseRange erases the zips that were dropped by the catalog changes in [from, to). It returns the
+// seq that follows the last such change.
 func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, failed error) {
 	var batch []artifact.DroppedZip
 	next = from
@@ -228,7 +241,8 @@ func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *referen
 	// The zip may have been published again just before the delete. Check even after an error,
 	// because the delete may still have taken effect.
 	if free, _ := refs.isFree(ctx, z); !free {
-		e.sweep.at = time.Time{} // sweep now, to restore the zip from the trash
+		// Process the trash right away, so that the zip is restored from it.
+		e.sweep.at = time.Time{}
 		e.thorough = true
 	}
 

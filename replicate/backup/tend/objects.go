@@ -72,8 +72,8 @@ func isLost(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged)
 }
 
-// copy copies an object that should have the digest d, and reads the copy back. A damaged object is
-// copied too, but only if a second read returns the same bytes.
+// copy copies an object within the bucket and verifies the copy. If the source does not match
+// digest d, it is read again to rule out a transfer error, and is copied only if both reads agree.
 func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Digest) error {
 	f, err := os.CreateTemp(mt.config.TempDir, "bucket-copy-")
 	if err != nil {
@@ -96,7 +96,7 @@ func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Dige
 	return mt.verify(ctx, to, got.Digest)
 }
 
-// errKept means that an object exists after a successful delete.
+// errKept means that an object still exists even though the bucket reported deleting it.
 var errKept = errors.New("the bucket reported the delete as done, and still has the object")
 
 // delete deletes an object if this cluster owns the prefix, and checks that it is gone.
@@ -118,12 +118,16 @@ func (mt *Maintainer) delete(ctx context.Context, name string) error {
 // state is the progress of the eraser or the scrub. It is saved in the bucket so that the next
 // leader can resume.
 type state struct {
-	Format  int       `json:"format"`
-	Cluster string    `json:"cluster"`
-	Erased  int64     `json:"erased,omitzero"` // the zips of all drops before this seq are erased
-	Done    time.Time `json:"done,omitzero"`   // when the last scrub finished
-	Listed  string    `json:"listed,omitzero"` // the last object name checked by an unfinished scrub
-	Sample  int64     `json:"sample,omitzero"` // the seq at which readSample continues
+	Format  int    `json:"format"`
+	Cluster string `json:"cluster"`
+	// Erased is the seq up to which all dropped zips have been erased from the bucket.
+	Erased int64     `json:"erased,omitzero"`
+	Done   time.Time `json:"done,omitzero"` // when the last scrub finished
+	// Listed is the object name after which an unfinished scrub resumes listing the bucket.
+	Listed string `json:"listed,omitzero"`
+	// Sample is the seq of the catalog change at which the next scrub resumes downloading and
+	// verifying blobs.
+	Sample int64 `json:"sample,omitzero"`
 }
 
 func (mt *Maintainer) load(ctx context.Context, name string) (s state, err error) {

@@ -13,8 +13,11 @@ const pauseForEach = 4096
 // references tracks which blobs of a batch are still in use by a manifest.
 type references struct {
 	*Maintainer
-	live map[artifact.Digest]bool // whether each blob of the batch is in use
-	next int64                    // seq of the first change not yet reflected in the map
+	// live has an entry for each blob being checked. The value is true if a manifest refers to the
+	// blob.
+	live map[artifact.Digest]bool
+	// next is the seq of the first catalog change that has not been scanned yet.
+	next int64
 }
 
 func (mt *Maintainer) newReferences() *references {
@@ -44,7 +47,8 @@ func (r *references) read(ctx context.Context) error {
 	return r.catchUp(ctx)
 }
 
-// catchUp reads the changes up to the cluster's last commit. It fails unless this node leads.
+// catchUp updates r.live with the catalog changes committed since the last scan. It fails if this
+// node is no longer the leader.
 func (r *references) catchUp(ctx context.Context) error {
 	if !r.config.Replica.IsActiveLeader() {
 		return errInterrupted

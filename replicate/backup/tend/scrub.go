@@ -29,8 +29,8 @@ const (
 	maxPause    = 20 * time.Second // the longest pause between two requests of a scheduled scrub
 )
 
-// namesInPart is how many names a scrub compares in one pass over the catalog. Each takes 8 bytes
-// of memory.
+// namesInPart is the number of objects that a scrub lists before comparing them with the catalog.
+// Each one takes 8 bytes of memory.
 const namesInPart = 1 << 18
 
 // AskScrub starts a full-speed scrub on this node, unless one is already running. If start is
@@ -44,11 +44,13 @@ func (mt *Maintainer) AskScrub(start bool) {
 	}
 }
 
-// runScrubs runs the scrubs that operators ask for, and on the leader those that are due.
+// runScrubs runs a scrub whenever an operator requests one. On the leader, it also runs the
+// scheduled scrubs.
 func (mt *Maintainer) runScrubs(ctx context.Context) {
 	due := schedule{at: time.Now().Add(firstScrub)}
 	probe := schedule{at: time.Now().Add(probeEvery)}
-	early := false // a probe has found a loss, and no scrub has succeeded since
+	// early is set when a spot check finds a blob missing, and stays set until a scrub succeeds.
+	early := false
 
 	for artifact.Sleep(ctx, tick) {
 		if probe.isDue() && mt.config.ScrubEvery > 0 && mt.config.Replica.IsActiveLeader() {
@@ -178,10 +180,12 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// wait pauses between two requests. It fails if the scrub must end.
+// wait pauses between bucket requests. It returns errInterrupted if the scrub should stop.
 func (s *scrub) wait(ctx context.Context) error {
 	for left := s.pause; ; left -= tick {
-		isOverruled := s.asked != s.Maintainer.asked.Load() // an operator has stopped this scrub, or wants a fast one
+		// The two flags differ if an operator has canceled this scrub, or has requested a
+		// full-speed scrub while a scheduled one is running.
+		isOverruled := s.asked != s.Maintainer.asked.Load()
 		lostLeadership := !s.asked && !s.config.Replica.IsActiveLeader()
 		if isOverruled || lostLeadership || ctx.Err() != nil {
 			return errInterrupted
@@ -193,8 +197,8 @@ func (s *scrub) wait(ctx context.Context) error {
 	}
 }
 
-// comparePart lists the next part of the bucket, and compares it with the catalog. It sets
-// s.state.Listed to the last name of the part, or to "" after the last part.
+// comparePart lists the next batch of objects in the bucket and compares it with the catalog. It
+// sets s.state.Listed to the name after which to resume, or to "" if the listing is complete.
 func (s *scrub) comparePart(ctx context.Context) error {
 	c := s.config
 	// Read the progress before listing. A blob uploaded during the listing may not appear in it,
@@ -289,7 +293,8 @@ func (s *scrub) list(ctx context.Context) (*listing, error) {
 	return l, nil
 }
 
-// readSample reads the next confirmed blobs in full. After the newest, it continues with the oldest.
+// readSample downloads and verifies a limited number of uploaded blobs. It resumes where the
+// previous scrub stopped, and wraps around to the oldest blob after reaching the newest.
 func (s *scrub) readSample(ctx context.Context) error {
 	c := s.config
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
@@ -344,7 +349,9 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 	}
 
 	if _, current, err := s.config.Replica.Catalog.Change(ctx, seq); err != nil || !current {
-		return err // the version has changed since, so its zip may have been erased on purpose
+		// If the version has changed in the meantime, its zip may have been deleted on purpose, so
+		// do not report it as lost.
+		return err
 	}
 	return s.reportLost(ctx, seq)
 }

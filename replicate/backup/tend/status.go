@@ -14,14 +14,16 @@ import (
 
 // Status describes the running or last scrub of the bucket on one node.
 type Status struct {
-	Asked      bool      `json:"asked"`          // a scrub requested by an operator is still running
-	Complete   bool      `json:"complete"`       // the scrub finished, so the counts are final
-	Done       time.Time `json:"done,omitzero"`  // when the last scrub known to this node finished
-	Listed     int       `json:"listed"`         // blobs that were listed
-	Read       int       `json:"read"`           // blobs that were read in full
-	Found      int       `json:"found"`          // versions with a lost or damaged blob
-	Unrepaired int64     `json:"unrepaired"`     // changes awaiting re-upload, whether or not counted in Found
-	Error      string    `json:"error,omitzero"` // why a scrub requested by an operator failed
+	Asked    bool      `json:"asked"`         // a scrub requested by an operator is still running
+	Complete bool      `json:"complete"`      // the scrub finished, so the counts are final
+	Done     time.Time `json:"done,omitzero"` // when the last scrub known to this node finished
+	Listed   int       `json:"listed"`        // number of blobs found by listing the bucket
+	Read     int       `json:"read"`          // number of blobs downloaded for verification
+	Found    int       `json:"found"`         // number of versions with a missing or damaged blob
+	// Unrepaired is the number of catalog changes whose blobs still need to be uploaded again. It
+	// includes losses that this scrub did not discover.
+	Unrepaired int64  `json:"unrepaired"`
+	Error      string `json:"error,omitzero"` // why a scrub requested by an operator failed
 }
 
 // Status returns the state of the scrub without contacting the bucket.
@@ -31,8 +33,10 @@ func (mt *Maintainer) Status(ctx context.Context) *Status {
 	st.Asked = mt.asked.Load()
 	mt.mu.Unlock()
 
-	p, _ := mt.config.Replica.Bucket.Progress(ctx, mt.config.Bucket.String()) // the catalog logs any damage itself
-	// When p.Missing overflows, p.Seq is moved back instead, so count that range too.
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	p, _ := mt.config.Replica.Bucket.Progress(ctx, mt.config.Bucket.String())
+	// When too many blobs are lost to list in p.Missing, the catalog rewinds the upload position
+	// p.Seq instead. Count the rewound changes as unrepaired too.
 	st.Unrepaired = int64(len(p.Missing)) + max(lostTo-p.Seq, 0)
 	return &st
 }

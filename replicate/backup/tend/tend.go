@@ -53,10 +53,13 @@ import (
 // Config configures a [Maintainer]. All fields but Metrics are required.
 type Config struct {
 	continuous.Cluster
-	// Settle waits until the catalog has all commits. It fails if the catalog cannot be trusted.
-	Settle     func(context.Context) error
-	Bucket     bucket.Store
-	TempDir    string        // holds one zip at a time; the node empties it when it starts
+	// Settle waits until the local catalog has caught up with the cluster. It returns an error if
+	// the catalog cannot be trusted.
+	Settle func(context.Context) error
+	Bucket bucket.Store
+	// TempDir is where a zip is stored temporarily while it is being copied. The node empties this
+	// directory at startup.
+	TempDir    string
 	ScrubEvery time.Duration // if 0, scrub only on request
 	TrashKeep  time.Duration
 	Log        *slog.Logger
@@ -65,22 +68,28 @@ type Config struct {
 
 // A Maintainer scrubs the bucket and erases zips in it. Each node has one. It is safe for concurrent use.
 type Maintainer struct {
-	config   Config
-	metrics  metrics
-	reports  chan module.Version
-	leftover atomic.Pointer[int64] // lowest drop seq whose zip a scrub still found in blobs/
-	asked    atomic.Bool           // an operator has requested a scrub
+	config  Config
+	metrics metrics
+	reports chan module.Version
+	// leftover is set when a scrub finds zips that should already have been erased. It holds the
+	// seq of the earliest change that dropped one of them, and erasing restarts from there.
+	leftover atomic.Pointer[int64]
+	asked    atomic.Bool // an operator has requested a scrub
 
 	mu       sync.Mutex
-	scrubbed Status                  // guarded by mu
-	lostTo   int64                   // one past the highest seq marked as lost; guarded by mu
+	scrubbed Status // guarded by mu
+	// lostTo is the seq following the latest catalog change whose blobs were reported lost. It is
+	// guarded by mu.
+	lostTo   int64
 	failures [len(jobFaults)]failure // guarded by mu
 }
 
 const (
 	tick         = time.Second
 	maxRetryWait = 5 * time.Minute
-	maxReports   = 1024 // further reports are dropped; the next scrub or reader finds those losses again
+	// maxReports limits the queue of reports about lost blobs. Further reports can be discarded,
+	// because the next scrub or download will discover the loss again.
+	maxReports = 1024
 )
 
 // New returns a Maintainer. It does not contact the bucket.
@@ -113,7 +122,8 @@ func (mt *Maintainer) Report(mv module.Version) {
 	}
 }
 
-// commitReports commits the reports in batches, and keeps them while there is no quorum.
+// commitReports records the losses passed to [Maintainer.Report] in the catalog, in batches. If a
+// commit fails, for example because there is no quorum, it is retried.
 func (mt *Maintainer) commitReports(ctx context.Context) {
 	var seqs []int64
 	for artifact.Sleep(ctx, tick) {
@@ -184,5 +194,6 @@ func (s *schedule) next(wait time.Duration, err error) {
 	s.at = time.Now().Add(wait)
 }
 
-// errInterrupted ends a job when the node no longer leads, or the job is canceled.
+// errInterrupted means that a job stopped because it was canceled or this node is no longer the
+// leader.
 var errInterrupted = errors.New("it was interrupted")

@@ -16,7 +16,9 @@ func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
 		return err
 	}
 
-	all := e.thorough || len(p.Missing) > 0 // the trash may have a missing zip
+	// If blobs are missing from the bucket, examine the whole trash, since it may contain copies of
+	// them.
+	all := e.thorough || len(p.Missing) > 0
 	batch := map[artifact.Digest]time.Time{}
 	for o, err := range e.config.Bucket.List(ctx, trashPrefix, "") {
 		if err != nil {
@@ -38,7 +40,8 @@ func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
 	return failed
 }
 
-// sweepBatch sweeps a batch of zips. The map gives the time at which each was moved to the trash.
+// sweepBatch processes a batch of zips in the trash, restoring those that are needed again and
+// deleting expired ones. The map gives the time at which each zip was moved to the trash.
 func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]time.Time) (kept error) {
 	if len(written) == 0 {
 		return nil

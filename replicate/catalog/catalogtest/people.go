@@ -19,7 +19,7 @@ type Tokens interface {
 	RevokeOwned(ctx context.Context, owner, id, by string) error
 }
 
-// Waivers commits requests for waivers.
+// Waivers is the interface through which [AddPeople] submits a waiver request.
 type Waivers interface {
 	Ask(context.Context, catalog.Waiver) error
 }
@@ -33,7 +33,9 @@ type Catalog interface {
 
 // People describes test rows: a personal token, a session, a revoked person and a waiver request.
 type People struct {
-	began   time.Time // the start of all sign-ins, which is before the revocation
+	// began is the start time used for all test sign-ins. It predates the revocation of the
+	// person's tokens.
+	began   time.Time
 	secrets []string
 }
 
