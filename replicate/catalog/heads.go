@@ -1,0 +1,231 @@
+package catalog
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+func (s checksums) applyTrust(key string) (Result, error) {
+	name, err := DatabaseOf(key)
+	if err != nil {
+		return Result{Err: err}, nil
+	}
+	if own, _, err := s.tx.ownDB().name(name); err != nil || own.Name != "" {
+		return refused("%s is the cluster's own checksum database: remove it from --sumdb", name), err
+	}
+
+	b := s.tx.bucket(bucketKeys)
+	if have := b.Get([]byte(name)); have != nil {
+		if string(have) == key {
+			return Result{}, nil
+		}
+		return refused("checksum database %s is trusted by the key %s, not by %s", name, have, key), nil
+	}
+	return Result{}, b.Put([]byte(name), []byte(key))
+}
+
+func (s checksums) applyHead(c HeadCommand) (Result, error) {
+	v, bad, err := s.trusted(c.Database)
+	if v == nil {
+		return Result{Err: bad}, err
+	}
+	tree, err := artifact.OpenTreeHead(v, c.Note)
+	if err != nil {
+		return Result{Err: err}, nil
+	}
+
+	known, ok, err := s.head(c.Database, tree.N)
+	if err != nil {
+		return Result{}, err
+	}
+	if ok && known.Hash == tree.Hash {
+		return Result{}, nil
+	}
+	if ok { // two heads of the same size have different roots
+		f := artifact.Fork{Database: c.Database, A: bytes.Clone(known.note), B: c.Note}
+		res := Result{Err: fmt.Errorf("%v: %w", f, artifact.ErrRefused), Forked: true}
+		return res, s.putFork(f, known.Tree, tree)
+	}
+
+	if _, isFrozen, err := s.frozen(c.Database); err != nil || isFrozen {
+		return frozen(c.Database), err
+	}
+	last, ok, err := s.last(c.Database)
+	if err != nil {
+		return Result{}, err
+	}
+	if err := checkAdvance(c, tree, last, ok); err != nil {
+		return Result{Err: err}, nil
+	}
+
+	stamp, err := s.headStamp(c.Database, tree.N)
+	if err != nil {
+		return Result{}, err
+	}
+	return Result{}, s.putHead(c.Database, headRow{tree, stamp, c.Note})
+}
+
+// checkAdvance returns an error unless the new tree is consistent with last, the newest head.
+func checkAdvance(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) error {
+	if tree.N == 0 {
+		return fmt.Errorf("tree head of %s without any record: %w", c.Database, artifact.ErrRefused)
+	}
+
+	if !hasLast {
+		if c.Base != 0 {
+			return fmt.Errorf("tree head of %s builds on %d records, but none is committed: %w",
+				c.Database, c.Base, artifact.ErrStale)
+		}
+		if len(c.Proof) != 0 {
+			return fmt.Errorf("first tree head of %s must not have a consistency proof: %w",
+				c.Database, artifact.ErrRefused)
+		}
+		return nil
+	}
+
+	if c.Base != last.N {
+		return fmt.Errorf("tree head of %s builds on %d records, but the newest committed one has %d: %w",
+			c.Database, c.Base, last.N, artifact.ErrStale)
+	}
+	older, newer := last.Tree, tree
+	if tree.N < last.N {
+		older, newer = tree, last.Tree
+	}
+	if err := tlog.CheckTree(c.Proof, newer.N, newer.Hash, older.N, older.Hash); err != nil {
+		return fmt.Errorf("tree head of %s with %d records and root %v is not proven consistent with the committed one with %d records and root %v: %v: %w",
+			c.Database, tree.N, tree.Hash, last.N, last.Hash, err, artifact.ErrRefused)
+	}
+	return nil
+}
+
+// maxForks limits how many unacknowledged forks are stored per checksum database. A single one is
+// enough to stop new records from being accepted.
+const maxForks = 4
+
+func (s checksums) applyFork(f artifact.Fork) (Result, error) {
+	v, bad, err := s.trusted(f.Database)
+	if v == nil {
+		return Result{Err: bad}, err
+	}
+	if err := f.Check(v); err != nil {
+		return Result{Err: err}, nil
+	}
+
+	a, errA := artifact.OpenTreeHead(v, f.A)
+	b, errB := artifact.OpenTreeHead(v, f.B)
+	if err := errors.Join(errA, errB); err != nil {
+		return Result{Err: err}, nil
+	}
+	return Result{Forked: true}, s.putFork(f, a, b)
+}
+
+// putFork stores f as evidence that trees a and b contradict each other, which freezes the checksum
+// database. It does nothing if an operator has already acknowledged a fork with the same
+// uncommitted head, even one that involved a different committed head. A new head from the forked
+// history does freeze the database again.
+func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
+	if a.N == b.N && bytes.Compare(a.Hash[:], b.Hash[:]) > 0 {
+		a, b = b, a
+	}
+	sum := sha256.Sum256(append(tlog.FormatTree(a), tlog.FormatTree(b)...))
+	key := append(headPrefix(f.Database), sum[:]...)
+	if s.tx.bucket(bucketForks).Get(key) != nil {
+		return nil
+	}
+	if known, err := s.acknowledged(f.Database, a, b); err != nil || known {
+		return err
+	}
+
+	open := 0
+	err := s.forks(f.Database, func(_ []byte, row forkRow) error {
+		if !row.acked {
+			open++
+		}
+		return nil
+	})
+	if err != nil || open >= maxForks {
+		return err
+	}
+
+	v, err := appendFork([]byte{0}, f)
+	if err != nil {
+		return err
+	}
+	return s.tx.bucket(bucketForks).Put(key, v)
+}
+
+// acknowledged reports whether an operator has already dealt with the conflict between trees a and
+// b. That is the case if one tree is committed and the other appears in a fork that the operator
+// has acknowledged.
+func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
+	other, ok, err := s.otherHistory(db, a, b)
+	if err != nil || !ok {
+		return false, err
+	}
+	v, err := s.verifier(db)
+	if err != nil {
+		return false, err
+	}
+
+	known := false
+	err = s.forks(db, func(_ []byte, row forkRow) error {
+		for _, msg := range [][]byte{row.A, row.B} {
+			tree, err := artifact.OpenTreeHead(v, msg)
+			if err != nil {
+				return fmt.Errorf("evidence of a fork of %s: %w", db, err)
+			}
+			if row.acked && tree == other {
+				known = true
+			}
+		}
+		return nil
+	})
+	return known, err
+}
+
+// otherHistory returns whichever of the two trees has no committed head. ok is false if both or
+// neither are committed.
+func (s checksums) otherHistory(db string, a, b tlog.Tree) (other tlog.Tree, ok bool, err error) {
+	headA, okA, errA := s.head(db, a.N)
+	headB, okB, errB := s.head(db, b.N)
+	committedA := okA && headA.Tree == a
+	committedB := okB && headB.Tree == b
+
+	other = a
+	if committedA {
+		other = b
+	}
+	return other, committedA != committedB, errors.Join(errA, errB)
+}
+
+func (s checksums) applyAckFork(db string) (Result, error) {
+	acks := map[string][]byte{}
+	err := s.forks(db, func(k []byte, row forkRow) error {
+		if row.acked {
+			return nil
+		}
+		v, err := appendFork([]byte{1}, row.Fork)
+		acks[string(k)] = v
+		return err
+	})
+	if err != nil {
+		return Result{}, err
+	}
+	if len(acks) == 0 {
+		return Result{Err: fmt.Errorf("fork of %q: %w", db, fs.ErrNotExist)}, nil
+	}
+
+	for k, v := range acks {
+		if err := s.tx.bucket(bucketForks).Put([]byte(k), v); err != nil {
+			return Result{}, err
+		}
+	}
+	return Result{}, nil
+}
