@@ -24,7 +24,8 @@ import (
 // --allow-stale.
 
 const (
-	confirmTimeout = 5 * time.Second // how long one node may take to confirm that it is current
+	// confirmTimeout is how long a node may take to confirm that it has all committed changes.
+	confirmTimeout = 5 * time.Second
 	confirmPause   = 500 * time.Millisecond
 )
 
@@ -54,8 +55,9 @@ func staleError(reason, advice string) error {
 		reason, advice)
 }
 
-// runningSource returns the source for a backup of the dialed node. dir is its data directory, if
-// that is on this machine. If the node is not current, the catalog comes from another node.
+// runningSource returns the source for a backup of the node that k is connected to. If that node
+// runs on this machine, dir is its data directory. If the node may lack committed changes and
+// allowStale is false, the catalog is taken from another node.
 func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale bool) (*backup.Source, error) {
 	dialed := sourceNode{k, k.Node}
 	view, err := dialed.view(ctx)
@@ -64,10 +66,11 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 	}
 
 	source := dialed
-	var reason error // why the dialed node is not current
+	// If the dialed node cannot confirm that it has all committed changes, reason explains why.
+	var reason error
 	switch {
 	case isOnlyVoter(view, k.Node.ID):
-		// A sole voter applies each change before acknowledging it, so it is always current.
+		// A sole voter applies each change before acknowledging it, so it is always up to date.
 	case allowStale:
 		reason = dialed.confirm(ctx)
 	default:
@@ -80,7 +83,8 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 	}
 
 	nodes := []backup.Node{source}
-	if source != dialed { // a current node has a more recent view of the cluster
+	// If we switched to another node, use its view of the cluster, which is more recent.
+	if source != dialed {
 		if view, err = source.view(ctx); err != nil {
 			return nil, err
 		}
@@ -161,7 +165,7 @@ func anyCurrent(ctx context.Context, nodes []sourceNode) (n sourceNode, found bo
 	return n, found
 }
 
-// sourceNode is a node that a backup is made from ([backup.Node]).
+// sourceNode is a running node from which a backup reads its data. It implements [backup.Node].
 type sourceNode struct {
 	*client.Conn
 	member peer.Member
@@ -202,7 +206,8 @@ func (n sourceNode) others(v cluster.View, aliveOnly bool) (all []sourceNode) {
 	return all
 }
 
-// confirm returns nil once the node's catalog has everything that was committed before the call.
+// confirm asks the node to confirm that its catalog contains every change that was committed before
+// the call. It returns an error if the node cannot do so in time.
 func (n sourceNode) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()

@@ -28,7 +28,8 @@ func (v ClusterView) Print(w io.Writer) error {
 	}
 
 	for _, p := range v.Problems {
-		if p == q { // printed above
+		// Do not repeat the quorum status, which was printed above.
+		if p == q {
 			continue
 		}
 		fmt.Fprintf(w, "! %s\n", p)

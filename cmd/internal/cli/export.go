@@ -128,7 +128,9 @@ func (c *exportRun) readSince() error {
 	return nil
 }
 
-// loadBuilds reads the builds that args name. With --since, --all or --with-rules, there may be none.
+// loadBuilds sets c.Builds to the module versions to export, taken from the go.sum files,
+// directories and versions in args. The list may be empty only if --since, --all or --with-rules is
+// set.
 func (c *exportRun) loadBuilds(cmd *cobra.Command, args []string) (skipped []error, err error) {
 	if len(args) > 0 {
 		if c.Builds, skipped, err = loadBuilds(cmd, args); !errors.Is(err, errNoBuilds) {

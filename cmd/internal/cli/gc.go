@@ -17,7 +17,7 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// garbageLine returns the garbage row of modmirror status.
+// garbageLine summarizes the state of garbage collection for "modmirror status".
 func garbageLine(s api.Garbage) string {
 	var parts []string
 	if s.Time.IsZero() {

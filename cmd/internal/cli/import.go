@@ -65,7 +65,8 @@ type importRun struct {
 	out        *output
 	bar        *progress.Bar
 
-	exporterKey string // for bundles
+	// exporterKey is the value of --exporter-key, which is used only when importing bundles.
+	exporterKey string
 	sumDBs      []string
 }
 
@@ -207,7 +208,8 @@ func (c *importRun) openWithWork(ctx context.Context, from, work string, ids bac
 func (c *importRun) isPrivate(ctx context.Context, mv module.Version) (bool, error) {
 	s, err := c.Target.State(ctx, mv)
 	if importer.IsRefused(err) {
-		// Ignore the refusal here. It is reported when the version is imported.
+		// The mirror refuses to serve this version. That is reported later, when we try to import
+		// it.
 		return false, nil
 	}
 	return s.Private, err
@@ -236,7 +238,8 @@ func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 	return err
 }
 
-// problemsTo returns a function that prints a problem, or with --json, appends it to all.
+// problemsTo returns a callback that prints each import problem. With --json, the callback appends
+// the problem to the given slice instead.
 func (c *importRun) problemsTo(cmd *cobra.Command, all *[]importer.Problem) func(importer.Problem) {
 	return func(p importer.Problem) {
 		if c.out.asJSON {

@@ -17,7 +17,8 @@ import (
 	"modmirror/replicate/backup"
 )
 
-// areBundles reports whether the arguments are bundles. Only bundles can be imported together.
+// areBundles reports whether all arguments are bundle files. It fails if there are several
+// arguments and one is not a bundle, because other sources must be imported one at a time.
 func areBundles(args []string, ids backup.Identities) (bool, error) {
 	for _, name := range args {
 		is, err := bundle.IsFile(name, ids)
@@ -33,15 +34,17 @@ func areBundles(args []string, ids backup.Identities) (bool, error) {
 	return true, nil
 }
 
-// readExporterKey returns the verifier key of --exporter-key. value is the key, or the name of a file.
-// The file may have the whole line that an export has printed.
+// readExporterKey returns the verifier key given with --exporter-key. The flag's value is either
+// the key itself or the name of a file. The file may contain just the key, or the whole line that
+// "modmirror export" printed.
 func readExporterKey(value string) (string, error) {
 	if _, err := note.NewVerifier(value); err == nil || value == "" {
 		return value, nil
 	}
 
 	data, err := os.ReadFile(value)
-	text, _ := textfile.Decode(data) // a binary file fails the check below
+	// A decoding error can be ignored, because a binary file is rejected below as a malformed key.
+	text, _ := textfile.Decode(data)
 	if _, rest, ok := strings.Cut(text, "--exporter-key "); ok {
 		text = rest
 	}

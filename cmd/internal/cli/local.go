@@ -131,7 +131,9 @@ func (l *localCluster) command(ctx, kill context.Context, self string, i int) *e
 		context.AfterFunc(kill, func() { _ = cmd.Process.Kill() }) // the process may have exited
 		return cmd.Process.Signal(syscall.SIGTERM)
 	}
-	cmd.WaitDelay = 2 * time.Minute     // more than any sensible --drain-timeout for a trial
+	// Give the node time to shut down. Two minutes exceeds any sensible --drain-timeout for a trial
+	// cluster.
+	cmd.WaitDelay = 2 * time.Minute
 	cmd.SysProcAttr = ownProcessGroup() // otherwise the node would get Ctrl-C twice
 
 	w := &prefixWriter{lines: l.out, prefix: l.name(i) + " | "}

@@ -123,7 +123,9 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 	report := &loginReport{URL: l.URL}
 	// Keep a copy of the new login, because renew may put the old token back into l.
 	issued := *l
-	var spare *login.Login // the token that is no longer needed
+	// If the user was already logged in to this mirror, there are now two tokens. The spare one
+	// will be revoked.
+	var spare *login.Login
 	if old := state.Find(l.URL); old != nil {
 		spare = report.renew(ctx, l, *old)
 	}
@@ -156,7 +158,8 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 	return report, nil
 }
 
-// abandon revokes the token of a login that the machine cannot use, and reports why.
+// abandon revokes a newly issued token after the go command could not be configured to use it. The
+// returned report gives the reason.
 func abandon(ctx context.Context, l login.Login, why error) *loginReport {
 	r := &loginReport{URL: l.URL, Changes: []login.Change{}, Problems: []string{login.Printable(why.Error())},
 		Refused: true}
@@ -200,7 +203,8 @@ func (r *loginReport) check(ctx context.Context, goCommand login.Go, stored stri
 	switch err := goCommand.Download(ctx, cmp.Or(stored, anyPublicModule)); {
 	case err == nil:
 		r.Checked = cmp.Or(stored, anyPublicModule)
-	case stored == "" && strings.Contains(err.Error(), "404 Not Found"): // the go command reports errors only as text
+	case stored == "" && strings.Contains(err.Error(), "404 Not Found"):
+		// We have to match the message, because the go command reports errors only as text.
 		r.Notes = append(r.Notes, "The go command reaches the mirror, which has no module to download yet.")
 	default:
 		r.Problems = append(r.Problems, fmt.Sprintf("the download as a check failed: %v", err))

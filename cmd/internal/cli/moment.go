@@ -15,7 +15,8 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 	case !ok || t.IsZero():
 		return t, config.Errorf("--at %q: want a time such as 2026-03-01T14:30:00Z, '2026-03-01 14:30', "+
 			"'14:30 UTC' or '2h ago'", text)
-	case t.After(now.Add(time.Minute)): // the cluster's clock may be ahead
+	case t.After(now.Add(time.Minute)):
+		// Up to a minute in the future is tolerated, because the cluster's clock may be ahead of ours.
 		return t, config.Errorf("--at %q is in the future (%s): check the time zone, or leave --at out for the last moment",
 			text, t.UTC().Format(time.RFC3339))
 	}

@@ -110,7 +110,7 @@ func sameFile(a, b string) bool {
 	return errX == nil && errY == nil && os.SameFile(x, y)
 }
 
-// String says where the settings of n come from.
+// String describes the origin of the node's settings, for use in messages.
 func (n *localNode) String() string {
 	from := "its flags and variables"
 	if n.started.Config != "" {
@@ -148,8 +148,10 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 
 	for name, value := range map[string]string{"config": s.Config, "data-dir": n.DataDir} {
 		if f := fs.Lookup(name); f != nil && f.Changed && value != "" {
-			f.Changed = false       // avoids the warning about a repeated flag
-			_ = fs.Set(name, value) // use the node's path, which is valid in its working directory
+			// Replace the user's path with the node's, which is valid in the node's working
+			// directory. Clear Changed first to avoid a warning that the flag was given twice.
+			f.Changed = false
+			_ = fs.Set(name, value)
 		}
 	}
 
@@ -280,7 +282,8 @@ func loadNodeDatabases(cmd *cobra.Command) error {
 	} else if !fs.Changed("config") {
 		err = config.SystemUnit.Load(all, new(config.Node).Flags)
 	}
-	if err != nil { // broken settings must not prevent a restore
+	// Only print a warning, because broken node settings must not prevent a restore.
+	if err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --sumdb has its default, because that of the node is unknown: %v\n",
 			err)
 		return nil

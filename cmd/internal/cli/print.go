@@ -101,7 +101,8 @@ func printJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// printUnconfirmed warns of the nodes that do not have a change of the rules yet.
+// printUnconfirmed prints a warning for each node that has not yet confirmed a rule change, and may
+// therefore still enforce the old rules.
 func printUnconfirmed(w io.Writer, nodes []cluster.Unconfirmed) {
 	for _, n := range nodes {
 		why := "it does not answer. If it runs, it keeps its old rules until it hears the cluster again: stop it, or take it out of the load balancer"
@@ -132,7 +133,8 @@ type rowFunc func(name, format string, args ...any)
 
 func newTable(w io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) }
 
-// waitWith returns the retry settings of a long command. Messages about waits appear above bar.
+// waitWith returns the retry settings for a long-running command. While the command waits to retry,
+// it prints messages above the progress bar.
 func waitWith(bar *progress.Bar) outlast.Config {
 	say := func(line string) { bar.Println(config.HideCredentials(line)) }
 	return outlast.Config{Window: retry.DefaultWindow, Say: say}

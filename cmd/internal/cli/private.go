@@ -192,7 +192,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	return nil
 }
 
-// explainSource adds advice to the error of a source.
+// explainSource adds troubleshooting advice to an error from fetching a private module.
 func explainSource(path string, err error) error {
 	switch {
 	case artifact.IsAbsent(err):

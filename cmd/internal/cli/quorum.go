@@ -15,7 +15,7 @@ type memberChange struct {
 	after  cluster.Quorum
 }
 
-// changeOf computes the effect of a change on the quorum.
+// changeOf computes how a membership change would affect the quorum.
 func changeOf(v cluster.View, verb string, m cluster.MemberView) memberChange {
 	c := memberChange{verb: verb, member: m, before: v.Quorum()}
 	c.after = c.before
@@ -39,7 +39,7 @@ func changeOf(v cluster.View, verb string, m cluster.MemberView) memberChange {
 	return c
 }
 
-// refusal returns an error if the change must not be made.
+// refusal returns an error if the membership change must not be made.
 func (c memberChange) refusal() error {
 	switch {
 	case c.verb == "promote" && c.member.Voter:

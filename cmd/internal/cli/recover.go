@@ -176,8 +176,8 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 	}
 	defer store.Close()
 
-	// Count unproven blobs as present, because the node moves them into the store when it next
-	// starts.
+	// Count the blobs in the unproven/ directory as present, because the node moves them into the
+	// store when it next starts.
 	unproven, err := store.Unproven()
 	if err != nil {
 		return rem, err

@@ -90,7 +90,8 @@ func watchHangups(ctx context.Context) (_ context.Context, reloads <-chan struct
 
 			select {
 			case asked <- struct{}{}:
-			default: // a reload is already waiting
+			default:
+				// A reload request is already pending, so there is no need to queue another.
 			}
 		}
 	}()

@@ -127,8 +127,9 @@ func blobsIn(dir string) (string, error) {
 	return fmt.Sprintf("%d blobs of %s", count, disk.Size(bytes)), nil
 }
 
-// tileCursors returns the cursor files of the tile stores, relative to dir. They refer to the old
-// catalog, so the new node must start without them.
+// tileCursors returns the paths, relative to dir, of the files that record how far each checksum
+// database's tiles have caught up with the catalog. They refer to the old catalog, so the new node
+// must start without them.
 func tileCursors(dir string) (names []string, err error) {
 	err = filepath.WalkDir(filepath.Join(dir, "sumdb"), func(path string, d fs.DirEntry, err error) error {
 		switch {

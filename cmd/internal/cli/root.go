@@ -6,10 +6,10 @@
 //
 // Its subpackages are:
 //
-//	doctor  the checks of modmirror doctor
-//	setup   modmirror init and install: the files of a new mirror, and their place on each machine
-//	help    the layout of help texts
-//	dist    man pages, completions and the SBOM of a package
+//	doctor  runs the checks of "modmirror doctor"
+//	setup   generates the files for a new mirror and installs them on each machine
+//	help    formats the help texts
+//	dist    generates the man pages, shell completions and SBOM for packaging
 package cli
 
 import (

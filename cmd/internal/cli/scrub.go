@@ -79,9 +79,10 @@ URL of one node, not that of a load balancer.`,
 
 const (
 	scrubPoll        = time.Second
-	scrubPrintEvery  = 10 * time.Second // time between two lines of progress
+	scrubPrintEvery  = 10 * time.Second // interval between progress messages
 	scrubRestartWait = 5 * time.Minute  // how long to wait for a node that does not answer
-	scrubRepairWait  = 5 * time.Minute  // how long to wait for the last repairs
+	// scrubRepairWait is how long to wait for outstanding repairs after the scrub has finished.
+	scrubRepairWait = 5 * time.Minute
 )
 
 // watchScrub prints the progress of a scrub until it has ended and the node has tried every repair.

@@ -18,8 +18,8 @@ import (
 // bucketRepairWait is how long the command keeps waiting if bucket repairs make no progress.
 const bucketRepairWait = time.Minute
 
-// watchBucketScrub prints the progress of the bucket's scrub until it has ended, and the repairs have
-// ended or stalled. The result is nil if the node has no bucket.
+// watchBucketScrub prints progress while the node scrubs its bucket. It returns once the scrub is
+// over and any repairs have finished or stalled. The result is nil if the node has no bucket.
 func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend.Status, error) {
 	var last tend.Status
 	lastChange, lastLine := time.Now(), time.Now()
@@ -71,7 +71,8 @@ func printScrubReport(w io.Writer, r api.ScrubReport) error {
 	return err
 }
 
-// printBucketScrub prints a row if this node has scrubbed the bucket, or knows when the leader did.
+// printBucketScrub prints the progress of an unfinished bucket scrub, or else the time of the last
+// completed one, if known.
 func printBucketScrub(st *tend.Status, row rowFunc) {
 	switch {
 	case st == nil:

@@ -27,7 +27,8 @@ type setting struct {
 	Entries []privateEntry `json:"entries,omitempty"` // only the setting "private" has entries
 }
 
-// privateEntry says how an entry of the setting "private" relates to the others.
+// privateEntry describes one entry of the "private" setting for display: its pattern, its effect,
+// and the other entries that it overrides.
 type privateEntry struct {
 	Match     string   `json:"match"`
 	Effect    string   `json:"effect"`

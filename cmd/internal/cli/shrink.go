@@ -112,10 +112,10 @@ type finalError struct{ error }
 
 func isFinal(err error) bool {
 	return errors.Is(err, config.ErrUsage) || errors.Is(err, client.ErrNoMirror) ||
-		errors.As(err, new(finalError)) || errors.As(err, new(*fs.PathError)) // the credentials cannot be read
+		errors.As(err, new(finalError)) || errors.As(err, new(*fs.PathError)) // a credential file is unreadable
 }
 
-// step makes the next change, or reports that none is left.
+// step makes the next membership change, or reports that there is nothing left to do.
 func (c *shrinker) step(ctx context.Context, t statefulSet, out io.Writer) (done bool, err error) {
 	v, err := c.view(ctx)
 	if err != nil {
@@ -174,7 +174,8 @@ func (t statefulSet) next(v cluster.View) (verb string, m cluster.MemberView, er
 	case slices.ContainsFunc(leave, func(m cluster.MemberView) bool { return m.ID == v.From }):
 		return "", m, finalError{fmt.Errorf("%s would remove itself; run the command on %s-0",
 			v.NameOf(v.From), t.name)}
-	case v.Leader == "": // the list of members may be outdated
+	case v.Leader == "":
+		// Without a leader the member list may be outdated, so do not act on it.
 		return "", m, errors.New("the cluster has no leader")
 	case len(leave) == 0:
 		return "", m, nil

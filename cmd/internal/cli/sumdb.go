@@ -76,7 +76,8 @@ catalog.`,
 	return cmd
 }
 
-// ackForkIn acknowledges a fork in the data of a stopped mirror.
+// ackForkIn acknowledges a checksum database fork while the mirror is stopped, by opening its data
+// directory directly.
 func ackForkIn(ctx context.Context, dir, database string) (evidence []byte, err error) {
 	n, err := replicate.Open(ctx, replicate.Config{Dir: dir})
 	if err != nil {

@@ -96,8 +96,8 @@ func waiverDeclineCommand() *cobra.Command {
 	return cmd
 }
 
-// waiverSender adds the common flags to cmd. The returned function posts a body, and prints the
-// waiver request from the answer.
+// waiverSender declares the flags that the waiver commands share. It returns a function that posts
+// a request body to path and prints the resulting state of the waiver request.
 func waiverSender(cmd *cobra.Command, path string) func(body any) error {
 	a, out := adminFlags(cmd), outputFlag(cmd)
 	return func(body any) error {

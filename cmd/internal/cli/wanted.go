@@ -64,8 +64,9 @@ type wantedLine struct {
 	Clients []string  `json:"clients"`
 }
 
-// wantedLines turns ledger rows into the lines of the list. To find the package a.com/b/c, the go
-// command also asks for the modules a.com/b and a.com. Only the longest of these paths gets a line.
+// wantedLines converts ledger rows to the output lines of "modmirror wanted". When the go command
+// looks for the package a.com/b/c, it also requests the modules a.com/b and a.com. Only the longest
+// of these paths is listed.
 func wantedLines(rows []ledger.Row) []wantedLine {
 	isModule, isPrefix := map[module.Version]bool{}, map[module.Version]bool{}
 	for _, r := range rows {

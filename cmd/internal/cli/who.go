@@ -167,7 +167,8 @@ func cellsOf(r ledger.Row) []string {
 		r.Last.Format(time.RFC3339), strconv.FormatInt(r.Count, 10)}
 }
 
-// print writes the answer in the chosen format, and returns its warnings as an error.
+// print writes the query result as JSON, CSV or a table. If there are warnings, the result may be
+// incomplete, so print returns them as an error.
 func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings []string) error {
 	table = withoutEmptyEdges(table)
 	if q.admin.Server.URL != "" {

@@ -1,8 +1,9 @@
-// Package client connects commands to a mirror. [Client] uses the internal port of a running
-// node, and [Server] its client port. [Client.Stopped] opens the data directory of a stopped node.
-// Without flags, each finds the node on this machine. [Target] chooses between the two ports.
+// Package client connects commands to a mirror. [Client] talks to the internal port of a running
+// node, [Server] talks to its client port, and [Target] chooses between the two. [Client.Stopped]
+// opens the data directory of a stopped node. If no flags select a mirror, they look for the node
+// on this machine.
 //
-// Package login, below it, stores a developer's token and sets up the go command.
+// The subpackage login stores a developer's token and configures the go command.
 package client
 
 import (
@@ -38,8 +39,10 @@ type Client struct {
 	DataDir    string
 	TokenFile  string
 	TLS        runfile.TLSFiles
-	cmd        *cobra.Command // nil unless flags configure the client
-	eitherPort bool           // the command can also use the client port
+	// cmd is the command whose flags configure this client. It may be nil.
+	cmd *cobra.Command
+	// eitherPort is true if the command works over the client port as well as the internal port.
+	eitherPort bool
 }
 
 // Flags declares the flags of a command that needs the internal port, and returns the client that
@@ -189,7 +192,8 @@ func (c *Client) Token() (peer.Token, error) {
 	return token, OrSudo(err)
 }
 
-// OrSudo adds advice to a permission error.
+// OrSudo adds a suggestion to use sudo if err is a permission error. It returns other errors
+// unchanged.
 func OrSudo(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w; run this command as root (sudo), or as the user of the mirror", err)
@@ -197,7 +201,7 @@ func OrSudo(err error) error {
 	return err
 }
 
-// Call sends one request to the node, and returns the body of the answer.
+// Call sends one request to the node and returns the response body.
 func (c *Client) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
 	k, err := c.Dial(ctx)
 	if err != nil {
@@ -212,11 +216,11 @@ func (c *Client) Ask(ctx context.Context, method, path string, request, response
 	return Ask(ctx, c.Call, method, path, request, response)
 }
 
-// CallFunc sends one request, and returns the body of the answer.
+// CallFunc sends one request and returns the response body.
 type CallFunc func(ctx context.Context, method, path string, body []byte) ([]byte, error)
 
-// Ask sends request as JSON, and decodes the answer into response. Both may be nil. A response of
-// type *[]byte gets the body as it is. If ctx has no deadline, [Timeout] applies.
+// Ask sends the request as JSON and decodes the reply into response. Either may be nil. If response
+// is a *[]byte, it receives the raw body. If ctx has no deadline, [Timeout] applies.
 func Ask(ctx context.Context, call CallFunc, method, path string, request, response any) (err error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -255,7 +259,8 @@ var ErrNoNode = errors.New("no node answers")
 // ErrNoCluster means that a node has neither created nor joined a cluster.
 var ErrNoCluster = errors.New("has no cluster yet")
 
-// Dial connects to the node, which must have a cluster. The caller closes the connection.
+// Dial connects to the node. It fails if the node has not yet created or joined a cluster. The
+// caller must close the connection.
 func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	if err := c.Locate(); err != nil {
 		return nil, err

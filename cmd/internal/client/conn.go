@@ -17,7 +17,7 @@ import (
 // Conn is an open link to the nodes of one cluster.
 type Conn struct {
 	*peer.Link
-	Node peer.Member   // the node that was dialed
+	Node peer.Member   // the node that this connection was opened to
 	Host *outlast.Host // retries requests for long-running commands; may be nil
 }
 
@@ -45,7 +45,7 @@ func (k *Conn) Send(ctx context.Context, q peer.Request) (*http.Response, error)
 	return resp, retry.MarkTransport(err)
 }
 
-// Call sends one request to the node that was dialed.
+// Call sends one request to the connected node.
 func (k *Conn) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
 	resp, err := k.Send(ctx,
 		peer.Request{Method: method, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))})
@@ -55,13 +55,15 @@ func (k *Conn) Call(ctx context.Context, method, path string, body []byte) ([]by
 	return ReadAnswer(resp)
 }
 
-// ReadAnswer reads and closes the answer of a node. A temporary error is a [retry.Fault].
+// ReadAnswer reads and closes the body of a node's response. Temporary errors are returned as a
+// [retry.Fault].
 func ReadAnswer(resp *http.Response) ([]byte, error) {
 	b, answered, err := cluster.ReadAnswer(resp)
 	switch {
 	case err == nil:
 		return b, nil
-	case !answered && resp.StatusCode == http.StatusOK: // the body is incomplete
+	case !answered && resp.StatusCode == http.StatusOK:
+		// The request succeeded but the response body is incomplete, so it is worth retrying.
 		return nil, retry.Mark(err)
 	case !answered:
 		return nil, outlast.MarkStatus(err, resp.StatusCode, resp.Header)
@@ -73,7 +75,7 @@ func ReadAnswer(resp *http.Response) ([]byte, error) {
 	return nil, err
 }
 
-// IsTemporary reports whether the class of err says that the same request may succeed later.
+// IsTemporary reports whether a request that failed with err may succeed if it is retried.
 func IsTemporary(err error) bool {
 	return errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrStale) ||
 		errors.Is(err, context.DeadlineExceeded)

@@ -32,10 +32,11 @@ type Server struct {
 	listen     string // the node's --listen setting
 	listenCert string // the node's --listen-cert setting
 	DataDir    string
-	located    bool           // Locate has run
-	isLocal    bool           // the mirror was found on this machine
-	node       runfile.Node   // the run file of that mirror, if it is on this machine
-	cmd        *cobra.Command // nil unless flags configure the client
+	located    bool         // whether Locate has been called
+	isLocal    bool         // whether the mirror was found running on this machine
+	node       runfile.Node // the mirror's run file; valid only if isLocal is true
+	// cmd is the command whose flags configure this client. It may be nil.
+	cmd *cobra.Command
 
 	TokenFile string // if empty, the token saved by modmirror login is used
 }
@@ -56,7 +57,9 @@ func ServerFlags(cmd *cobra.Command) *Server {
 	return s
 }
 
-// preferCommandLine ignores MODMIRROR_SERVER and its token if the command line names a node.
+// preferCommandLine lets command-line flags such as --peer and --data-dir override
+// MODMIRROR_SERVER. When they do, it also discards the token file, unless that was given on the
+// command line.
 func (s *Server) preferCommandLine() {
 	named := isOnCommandLine(s.cmd, "peer") || isOnCommandLine(s.cmd, "data-dir") ||
 		isOnCommandLine(s.cmd, "cluster-token-file")
@@ -122,8 +125,8 @@ func (s *Server) Locate() (others string, err error) {
 	return others, nil
 }
 
-// Get fetches a small document. If a mirror on this machine demands a login and there is no token
-// file, Get asks its internal port with the cluster token.
+// Get fetches a small document from the client port. If a mirror on this machine requires a login
+// and no token file is set, Get retries on the internal port with the cluster token.
 func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -133,7 +136,8 @@ func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 		return body, err
 	}
 
-	// This grants no extra rights: the holder of the cluster token could create any login.
+	// Retry on the internal port with the cluster token. This grants no extra rights, because
+	// anyone who has that token could create any login.
 	node := Client{Peer: s.node.Peer, DataDir: s.node.DataDir, TokenFile: s.node.TokenFile, TLS: s.node.TLS}
 	if _, err := node.Credentials("command"); err != nil {
 		return nil, fmt.Errorf("%s needs a login (--token-file), or the cluster token: %w", s.URL, err)
@@ -228,7 +232,8 @@ func (s *Server) base() string {
 	if strings.Contains(s.URL, "://") {
 		return s.URL
 	}
-	l, _ := loginFor(s.URL) // s.token reports the error
+	// The error can be ignored here, because s.token makes the same call and reports it.
+	l, _ := loginFor(s.URL)
 	return cmp.Or(l.URL, "http://"+s.URL)
 }
 

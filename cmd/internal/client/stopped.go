@@ -74,7 +74,8 @@ func StoppedDir(dir, advice string) (string, error) {
 	return rest, nil
 }
 
-// RunningError says that a mirror runs on dir, although the command needs it stopped.
+// RunningError returns the error for a command that needs a stopped mirror but finds one running in
+// dir.
 func RunningError(dir, advice string) error {
 	return fmt.Errorf("a mirror is running on %s: %s", dir, advice)
 }

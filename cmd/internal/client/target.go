@@ -27,7 +27,8 @@ func TargetFlags(cmd *cobra.Command) *Target {
 	return t
 }
 
-// usesPeer reports whether the flags choose the internal port. --server wins over --peer.
+// usesPeer reports whether --peer selects the internal port. If --server is also set, it takes
+// precedence.
 func (t *Target) usesPeer() bool {
 	t.Server.preferCommandLine()
 	t.Node.DataDir = cmp.Or(t.Node.DataDir, t.Server.DataDir) // --data-dir applies to both clients
@@ -43,9 +44,11 @@ func (t *Target) UsesServer() (bool, error) {
 	case s.URL != "" || s.TokenFile != "":
 		_, err := s.Locate()
 		return true, err
-	case n.DataDir != "" || n.peerListen != "" || s.listen != "": // the settings name a node on this machine
+	case n.DataDir != "" || n.peerListen != "" || s.listen != "":
+		// These settings refer to a node on this machine, so use its internal port.
 		return false, nil
-	case n.TokenFile != "" || !n.TLS.IsZero(): // the credentials are for the internal port
+	case n.TokenFile != "" || !n.TLS.IsZero():
+		// A cluster token or a peer certificate works only on the internal port.
 		return false, nil
 	}
 

@@ -21,7 +21,8 @@ const Service = "modmirror"
 // uses the Account to check what the node will be able to read.
 type Account struct {
 	runfile.User
-	InUnit bool // the node runs in the sandbox of the systemd unit
+	// InUnit is true if the node runs inside the systemd unit's sandbox.
+	InUnit bool
 }
 
 // ServiceAccount returns the account of the systemd unit, or nil if its user does not exist.
@@ -32,7 +33,9 @@ func ServiceAccount() *Account {
 	}
 
 	number := func(id string) int {
-		n, _ := strconv.Atoi(id) // ids are numbers wherever systemd runs
+		// This cannot fail, because user and group ids are numeric on every system that runs
+		// systemd.
+		n, _ := strconv.Atoi(id)
 		return n
 	}
 	a := &Account{User: runfile.User{UID: number(u.Uid), GID: number(u.Gid)}, InUnit: true}
@@ -78,7 +81,8 @@ func (a *Account) Unreadable(ctx context.Context, files ...string) (all []Unread
 type access int
 
 const (
-	canFind access = iota // traverse the directories that lead to the file
+	// canFind is the permission to traverse the directories that lead to the file.
+	canFind access = iota
 	canRead
 )
 
@@ -96,7 +100,7 @@ func (a *Account) groupName() string {
 	return strconv.Itoa(a.GID)
 }
 
-// hiddenBy maps directories to the setting of the unit that hides them.
+// hiddenBy maps each directory to the systemd sandbox option that hides it from the service.
 var hiddenBy = map[string]string{
 	"/home/": "ProtectHome", "/root/": "ProtectHome", "/run/user/": "ProtectHome",
 	"/tmp/": "PrivateTmp", "/var/tmp/": "PrivateTmp",
@@ -105,7 +109,8 @@ var hiddenBy = map[string]string{
 // isHiddenByUnit reports whether the systemd sandbox hides a file from the node. It queries
 // systemd, because the operator may have changed the unit.
 func isHiddenByUnit(ctx context.Context, file string) bool {
-	target, _ := filepath.EvalSymlinks(file) // for a broken link, only its own path counts
+	// If the file is a broken symlink, target is empty and only the link's own path is checked.
+	target, _ := filepath.EvalSymlinks(file)
 	for dir, setting := range hiddenBy {
 		if strings.HasPrefix(file, dir) || strings.HasPrefix(target, dir) {
 			return ServiceProperty(ctx, setting) == "yes"

@@ -9,8 +9,9 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 )
 
-// isDenied reports whether u lacks this access to a file. It asks the kernel, so ACLs and links
-// count too. Unless this process runs as root, the result is always false.
+// isDenied reports whether the user u is denied the given access to a file. It tries to open the
+// file as that user, so ACLs and symlinks are taken into account. Unless this process runs as root,
+// the result is always false.
 func isDenied(u runfile.User, file string, want access) bool {
 	flags := unix.O_PATH
 	if want == canRead {

@@ -11,14 +11,17 @@ import (
 	"modmirror/mirror/store/bucket/s3"
 )
 
-// Bucket has the settings of a node's bucket.
+// Bucket holds the settings for a node's S3 bucket.
 type Bucket struct {
-	URL       string        // empty if there is no bucket
-	Keep      time.Duration // how far back a restore can go
-	CacheSize Size          // disk space for local zips; 0 means keep all
-	OwnSumDB  bool          // back up own checksum database records before serving their tree head
-	ReadOnly  bool          // read zips from the bucket, but never write to it
-	S3        S3
+	URL string // s3://NAME/PREFIX, or empty if no bucket is configured
+	// Keep is how long backup history is retained, and thus how far back in time a restore can go.
+	Keep      time.Duration
+	CacheSize Size // disk space for local zips; 0 means keep all
+	// If OwnSumDB is true, the mirror's own checksum database serves a tree head only after the
+	// records that it covers have been backed up to the bucket.
+	OwnSumDB bool
+	ReadOnly bool // read zips from the bucket, but never write to it
+	S3       S3
 }
 
 func (c *Bucket) flags(fs *pflag.FlagSet) {
@@ -54,10 +57,11 @@ func (c *Bucket) validate(isEdge bool) error {
 	return nil
 }
 
-// IsBucket reports whether an argument of a command names a bucket.
+// IsBucket reports whether a command-line argument is an s3:// address.
 func IsBucket(arg string) bool { return strings.HasPrefix(arg, s3.Scheme) }
 
-// S3 says how to reach a bucket. A node and the commands that take an s3:// address share it.
+// S3 holds the settings for connecting to a bucket. They are used both by nodes and by commands
+// that take an s3:// address.
 type S3 struct {
 	Endpoint      string
 	Region        string

@@ -19,14 +19,19 @@ import (
 
 // The values of --role.
 const (
-	RoleVoter   = "voter"   // may become a voter
-	RoleReplica = "replica" // receives everything, but never votes
+	// RoleVoter makes the node eligible to become a Raft voter.
+	RoleVoter = "voter"
+	// RoleReplica makes the node replicate all data without ever voting.
+	RoleReplica = "replica"
 )
 
-// The values of --on-quorum-loss: how to answer with a verified artifact that cannot be committed.
+// These are the values of --on-quorum-loss. It decides what a node does when it has verified an
+// artifact but cannot commit it because there is no quorum.
 const (
-	LossPassThrough = "passthrough" // serve it, marked as uncommitted, and commit it later
-	LossFail        = "fail"        // answer 503
+	// LossPassThrough serves the artifact, marked as uncommitted, and commits it later.
+	LossPassThrough = "passthrough"
+	// LossFail fails the request with status 503.
+	LossFail = "fail"
 )
 
 var raftProfiles = []string{replicate.ProfileAuto, replicate.ProfileLAN, replicate.ProfileWAN}
@@ -34,8 +39,11 @@ var raftProfiles = []string{replicate.ProfileAuto, replicate.ProfileLAN, replica
 // Cluster holds the cluster settings. They can be identical on all nodes of a zone, and need not
 // change after the first start.
 type Cluster struct {
-	Expect     int      // number of founding nodes; if 0 and Join is empty, the node runs alone
-	Join       []string // host:port, dns:host:port, srv:name
+	// Expect is the number of nodes that create the cluster together. If it is 0 and Join is empty,
+	// the node runs alone.
+	Expect int
+	// Join lists the addresses of other nodes, in the form host:port, dns:host:port or srv:name.
+	Join       []string
 	TokenFile  string
 	NodeName   string // defaults to a prefix of the node's id
 	PeerListen string // see PeerAddress for the default
@@ -43,8 +51,9 @@ type Cluster struct {
 	Zone       string
 	Role       string
 	Voters     int
-	Profile    string // Raft timeouts
-	Priority   int    // the voter with the highest priority leads
+	// Profile selects the Raft timeouts. It is one of raftProfiles.
+	Profile    string
+	Priority   int // the voter with the highest priority becomes the leader
 	TLS        runfile.TLSFiles
 	OnLoss     string
 	PullLimit  Rate
@@ -56,7 +65,8 @@ type Cluster struct {
 
 const maxPriority = 1000
 
-// The defaults of --peer-listen. A node without cluster settings can be joined from this machine.
+// These are the defaults for --peer-listen. A node without cluster settings listens on loopback, so
+// only nodes on the same machine can join it.
 const (
 	alonePeerListen   = DefaultPeer
 	ClusterPeerListen = ":3001"
@@ -111,11 +121,13 @@ func (c *Cluster) Clustered() bool {
 	return hasPeers || hasCredentials || hasAddress
 }
 
-// IgnoreEmptyToken drops an empty --cluster-token-file if the node runs alone or has certificates.
-// The systemd unit passes an empty file if no token is installed.
+// IgnoreEmptyToken unsets --cluster-token-file if the file is empty, which is what the systemd unit
+// passes when no token is installed. It returns an error instead if the node has cluster settings
+// but no certificates, and therefore needs a token.
 func (c *Cluster) IgnoreEmptyToken() error {
 	if b, err := os.ReadFile(c.TokenFile); err != nil || len(bytes.TrimSpace(b)) > 0 {
-		return nil // the node reports an unreadable file when it needs the token
+		// An unreadable file is reported later, when the node needs the token.
+		return nil
 	}
 
 	alone := *c
@@ -128,7 +140,7 @@ func (c *Cluster) IgnoreEmptyToken() error {
 	return nil
 }
 
-// PeerAddress is where the internal port listens.
+// PeerAddress returns the listen address of the internal port.
 func (c *Cluster) PeerAddress() string {
 	switch {
 	case c.PeerListen != "":
@@ -191,7 +203,8 @@ func (c *Cluster) validate() error {
 	return nil
 }
 
-// validateTrust requires credentials as soon as other machines can reach the internal port.
+// validateTrust checks the credentials for the internal port. A cluster token or certificates are
+// required if the node joins a cluster, or if other machines can reach the port.
 func (c *Cluster) validateTrust() error {
 	t := c.TLS
 	isComplete := t.CA != "" && t.Cert != "" && t.Key != ""

@@ -30,10 +30,11 @@ var SystemUnit = Unit{
 // backups, and the second tests restoring them.
 var TimerJobs = [2]string{"modmirror-backup", "modmirror-drill"}
 
-// TimerState is a directory with a file JOB.failed for each of [TimerJobs] whose last run failed.
+// TimerState is the directory that records failures of the [TimerJobs]. It contains a file named
+// JOB.failed if the job's last run failed.
 const TimerState = "/var/lib/modmirror-timers"
 
-// Unit has the paths that a systemd unit passes to modmirror serve.
+// Unit holds the paths that a systemd unit passes to "modmirror serve".
 type Unit struct {
 	// Running is a path that exists only under systemd. The configuration file alone proves
 	// nothing, because a container may have it too, but start the node with other flags.

@@ -38,7 +38,7 @@ func (c *Garbage) validate() error {
 // --scrub-every, and leaves the disk fast enough for clients.
 const defaultScrubLimit = 20e6
 
-// Retention has the settings that limit the disk space of zips.
+// Retention holds the settings that limit how much disk space zips may use.
 type Retention struct {
 	MaxSize    Size // 0 means no limit
 	KeepRecent time.Duration

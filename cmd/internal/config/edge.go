@@ -11,14 +11,17 @@ import (
 // Edge holds the settings of an edge: a node that gets its modules and access rules from another
 // mirror, called the centre.
 type Edge struct {
-	URL           string // address of the centre
-	KeepAll       bool   // copy all modules in advance, and never evict them
-	Obey          bool   // like KeepAll, but the centre's URL comes from --follow
+	URL     string // address of the centre
+	KeepAll bool   // copy all modules in advance, and never evict them
+	// Obey makes the node an edge of the mirror given with --follow. As with KeepAll, the node
+	// keeps a full copy of that mirror.
+	Obey          bool
 	TokenFile     string
 	OfflineTokens Period
 }
 
-// edgePeerListen is the internal port of an edge. Only commands on its machine use it.
+// edgePeerListen is the listen address of an edge's internal port, which is used only by commands
+// on the same machine.
 const edgePeerListen = "localhost:0"
 
 // minEdgeCache is the smallest --cache-size of an edge. A smaller value probably has the wrong
@@ -52,7 +55,7 @@ func (c *Node) Centre() (url, flag string) {
 	return c.Edge.URL, "--edge"
 }
 
-// PeerAddress returns where the internal port listens.
+// PeerAddress returns the listen address of the internal port.
 func (c *Node) PeerAddress() string {
 	if c.IsCache() && c.Cluster.PeerListen == "" {
 		return edgePeerListen
@@ -101,7 +104,8 @@ func (c *Node) validateEdge() error {
 	return nil
 }
 
-// centreConflicts returns the settings that an edge must leave to its centre.
+// centreConflicts lists the settings that are not allowed on an edge because its centre controls
+// them.
 func (c *Node) centreConflicts() []conflict {
 	const source = "fetches from its centre only"
 	return []conflict{

@@ -33,10 +33,12 @@ func (b Build) Upstream(ctx context.Context, setting string) (list, source strin
 	return "", "", Errorf("no upstream: this binary was built without make, $GOPROXY is empty and there is no go command to ask; set --upstream to a GOPROXY list, or --offline")
 }
 
-// Build has the values that the linker has put into the program.
+// Build holds information about this binary, such as the values set at link time.
 type Build struct {
-	Version         string
-	DefaultUpstream string // the Go toolchain's GOPROXY; empty if built without make
+	Version string
+	// DefaultUpstream is the GOPROXY value of the Go toolchain that built this binary. It is empty
+	// if the binary was built without make.
+	DefaultUpstream string
 
 	// CloudMetadata lets the S3 client get credentials from a cloud's instance metadata service.
 	// Only the real program sets it, so tests that run a command in-process never contact that

@@ -7,13 +7,14 @@ import (
 	"modmirror/mirror/remote/feed"
 )
 
-// Follow has the settings for following another mirror.
+// Follow holds the settings for continuously copying the modules of another mirror.
 type Follow struct {
 	URL      string
 	Parallel int
 	Limit    Rate
 
-	Once func(feed.Status, error) // set by --once; called with the result when copying ends
+	// Once is called with the result when copying has finished. It is nil unless --once was given.
+	Once func(feed.Status, error)
 }
 
 const maxFollowParallel = 256

@@ -23,7 +23,7 @@ func Group(fs *pflag.FlagSet, title string, declare func(*pflag.FlagSet)) {
 	})
 }
 
-// Section is the flags of one group.
+// Section is a group of flags that the help text lists under one title.
 type Section struct {
 	Title string
 	Flags []*pflag.Flag

@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/guard/ledger"
 )
 
-// Ledger has the settings of the ledger and of advisories.
+// Ledger holds the settings for the download ledger and for vulnerability advisories.
 type Ledger struct {
 	Keep       Period // retention period; 0 disables the ledger
 	Size       Size
@@ -96,5 +96,5 @@ func (k *keepFlag) Set(text string) error {
 	return k.Period.Set(strings.ToLower(text))
 }
 
-// Warnings returns the warnings about the last value.
+// Warnings returns any warnings from the most recent call to Set.
 func (k *keepFlag) Warnings() []string { return k.warnings }

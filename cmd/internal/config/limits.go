@@ -11,14 +11,14 @@ import (
 // Limits bound the resources that clients and upstreams can use. docs/reference.md lists them,
 // along with the fixed limits.
 type Limits struct {
-	Connections int // client connections in total
-	PerClient   int // client connections from one address
-	Fetches     int // concurrent fetches; zips and other files each have this limit
-	Waiting     int // running and queued fetches
-	PerHost     int // requests to one upstream host at a time
+	Connections int // maximum number of client connections
+	PerClient   int // maximum number of connections from one client address
+	Fetches     int // maximum number of concurrent fetches; zips are counted separately
+	Waiting     int // maximum number of running and queued fetches combined
+	PerHost     int // maximum number of concurrent requests to one upstream host
 	CacheMiB    int // size of the memory cache for .info files, go.mod files and small zips
 
-	RetryFor   time.Duration // how long a request is retried while another host fails
+	RetryFor   time.Duration // how long to keep retrying a failed request to another host
 	ClientWait time.Duration // how long a client waits for a fetch
 	Fetch      time.Duration // timeout for fetching anything but a zip
 	Zip        time.Duration // timeout for fetching a zip
@@ -56,7 +56,8 @@ func (l *Limits) PerAddress() bool { return l.PerClient < l.Connections }
 // HotBytes returns the size of the memory cache for artifacts.
 func (l *Limits) HotBytes() int64 { return int64(l.CacheMiB) << 20 }
 
-// ListBytes returns the size of each of the caches for lists, @latest and queries.
+// ListBytes returns the size limit for each of the caches that hold version lists, @latest
+// responses and version queries.
 func (l *Limits) ListBytes() int64 { return min(l.HotBytes()/2, 32<<20) }
 
 func (l *Limits) validate() error {

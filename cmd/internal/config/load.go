@@ -1,15 +1,16 @@
-// Package config turns flags, environment variables and the YAML configuration file into values.
-// [Node] has all settings of modmirror serve.
+// Package config parses flags, environment variables and the YAML configuration file. [Node] holds
+// all settings of "modmirror serve".
 //
-// Each setting is a flag, such as --data-dir. The variable MODMIRROR_DATA_DIR and the file's key
-// data-dir set it too. A flag overrides the environment, which overrides the file. A mistake in the
-// file is an error with its line, even if the setting is overridden:
+// Each setting is a flag, such as --data-dir. It can also be set with the variable
+// MODMIRROR_DATA_DIR, or with the key data-dir in the file. A flag overrides the environment, which
+// overrides the file. A mistake in the file is reported with its line number, even if the setting
+// is overridden:
 //
 //	config file modmirror.yaml:3: unknown setting "upstraem" (did you mean upstream?)
 //
-// [Private] and [Issuers] are structured settings: in the file, their entries are mappings.
+// [Private] and [Issuers] are structured settings, whose entries are written as YAML mappings.
 //
-// Package runfile, below it, is the file by which commands find a running node on this machine.
+// The subpackage runfile lets commands find a node that is running on this machine.
 package config
 
 import (
@@ -66,7 +67,8 @@ func Load(fs *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 	return FromYAML(fs, all, f.Value.String(), data)
 }
 
-// Variable is the environment variable of a flag: data-dir is MODMIRROR_DATA_DIR.
+// Variable returns the name of the environment variable for a flag, such as MODMIRROR_DATA_DIR for
+// data-dir.
 func Variable(flag string) string {
 	return "MODMIRROR_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
@@ -214,7 +216,8 @@ func parseFile(file, text string) (*yaml.Node, error) {
 	return top, nil
 }
 
-// hasMappings reports whether value is a list with entries that only the file can express.
+// hasMappings reports whether value is a YAML list that contains a mapping. Such a value cannot be
+// expressed with a flag or an environment variable.
 func hasMappings(value *yaml.Node) bool {
 	return value.Kind == yaml.SequenceNode && slices.ContainsFunc(value.Content, func(n *yaml.Node) bool {
 		return n.Kind == yaml.MappingNode

@@ -89,7 +89,7 @@ func Redact(name, value string) string {
 	return strings.Join(parts, "://")
 }
 
-// AccessLog has the settings of the access log.
+// AccessLog holds the settings for the access log.
 type AccessLog struct {
 	File    string // empty if the access log is disabled
 	Private bool

@@ -12,10 +12,12 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-// Node has the settings of modmirror serve. Each field but Build and Origin is set by flags.
+// Node holds the settings of "modmirror serve". All fields except Build and Origin are set by
+// flags.
 type Node struct {
-	Build  Build
-	Origin *Origin // where the settings came from; nil if they cannot be reloaded
+	Build Build
+	// Origin records where the settings came from. If it is nil, they cannot be reloaded.
+	Origin *Origin
 
 	Listen      string
 	ListenCert  string
@@ -205,7 +207,7 @@ func (c *Node) Scheme() string {
 // Access holds the settings for client authentication.
 type Access struct {
 	RequireLogin bool
-	Trusted      []string // networks of proxies
+	Trusted      []string // address ranges of trusted reverse proxies
 	OIDC         Issuers
 
 	PersonalMax Period // the longest lifetime of a personal token

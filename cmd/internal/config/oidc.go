@@ -121,7 +121,8 @@ func readClaims(claims *yaml.Node, prefix string, into map[string][]string) (err
 			err = errorAt(key, "oidc: the claim %s appears twice: write a list of its patterns", name)
 		case value.Kind != yaml.MappingNode:
 			into[name], err = textsOf(value)
-		case len(value.Content) == 0 || value.Content[1].Tag == nullTag: // YAML reads {1234} as a mapping
+		case len(value.Content) == 0 || value.Content[1].Tag == nullTag:
+			// YAML parses an unquoted value such as {1234} as a mapping whose key has no value.
 			err = errorAt(key, "oidc: the claim %s has no pattern: put a value with braces in quotes", name)
 		default:
 			err = readClaims(value, name+".", into)

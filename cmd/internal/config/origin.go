@@ -21,17 +21,22 @@ import (
 // that [Origin.Read] copies.
 var Reloadable = []string{"private", "oidc", "own-sumdb-key-file", "own-sumdb-witness", "log-level"}
 
-// readAtStart has the settings whose files a node reads only when it starts.
+// readAtStart lists the settings that refer to files which a node reads only at startup. Changing
+// such a file requires a restart.
 var readAtStart = []string{"cluster-token-file", "bucket-ca-file"}
 
-// Origin is where the settings of a running node came from, so that the node can read them again.
+// Origin records where a running node's settings came from, so that the node can reload them.
 type Origin struct {
 	Level   slog.LevelVar   // level of the node's log
-	Log     *logqueue.Queue // queue for the lines to standard error; may be nil
+	Log     *logqueue.Queue // buffers log output to standard error; may be nil
 	Signals <-chan struct{} // receives a value after each SIGHUP; may be nil
 
-	fixed   []runfile.Setting // flags and variables, which do not change while a process runs
-	started map[string]string // the result of [fingerprints] at the node's start
+	// fixed holds the settings from flags and environment variables. Unlike the configuration file,
+	// they cannot change while the process runs.
+	fixed []runfile.Setting
+	// started holds the [fingerprints] of the settings at startup. A reload compares against them
+	// to find the changes that require a restart.
+	started map[string]string
 }
 
 // NewOrigin records the settings of modmirror serve for later reloads. Call it after [Load].
@@ -72,7 +77,8 @@ func fingerprints(fs *pflag.FlagSet) map[string]string {
 	})
 
 	for _, name := range readAtStart {
-		if info, err := os.Stat(all[name]); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
+		// Hash only regular files. Reading a pipe would consume the data that the node needs.
+		if info, err := os.Stat(all[name]); err == nil && info.Mode().IsRegular() {
 			data, _ := os.ReadFile(all[name]) // the node reports an unreadable file when it starts
 			all[name] += fmt.Sprintf(" %x", sha256.Sum256(data))
 		}
@@ -109,7 +115,9 @@ func Apply(fs *pflag.FlagSet, settings []runfile.Setting, note string) error {
 
 // Reread is the result of reloading a running node's settings.
 type Reread struct {
-	Node    Node       // the running settings, with the new values of [Reloadable]
+	// Node is a copy of the running node's settings in which only the [Reloadable] ones are
+	// updated.
+	Node    Node
 	Level   slog.Level // Node.LogLevel, parsed
 	Restart []string   // sorted names of the changed settings that need a restart
 
@@ -188,7 +196,8 @@ func (o *Origin) Started() *runfile.Started {
 
 	s := &runfile.Started{User: &runfile.User{UID: os.Geteuid(), GID: os.Getegid()}}
 	s.User.Groups, _ = os.Getgroups() // not supported on Windows
-	s.Dir, _ = os.Getwd()             // empty on error, which commands ignore
+	// If Getwd fails, Dir stays empty and commands ignore it.
+	s.Dir, _ = os.Getwd()
 
 	for _, setting := range o.fixed {
 		if setting.Name != "config" {

@@ -11,7 +11,8 @@ import (
 	"modmirror/mirror/auth/private"
 )
 
-// wasAccepted matches the faulty patterns that earlier releases accepted: globs, but not URLs.
+// wasAccepted matches the invalid module patterns that earlier releases accepted. They contain *, +
+// or a backslash, and do not look like URLs.
 var wasAccepted = lazyRegexp(`^[^@:]*[*+\\][^@]*$`)
 
 // readPattern validates and normalizes a module pattern from the configuration.

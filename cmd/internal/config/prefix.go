@@ -14,7 +14,8 @@ import (
 // The longest prefix is first. Each has a leading slash and no trailing one.
 type Prefixes []string
 
-// endpoints are the first path elements in the route table. A test checks that none is missing.
+// endpoints lists the first path element of each of the mirror's HTTP routes. A test checks that
+// the list is complete.
 var endpoints = strings.Fields(`account admin assets cached-only dependents device diff events health healthz index
 	manual metrics modules pkg prove raw readyz refused search signin signout src status sumdb uncompressed v1
 	vulndb warm webhook who`)

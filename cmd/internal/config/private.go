@@ -21,25 +21,30 @@ import (
 // privateEntry is one entry of the setting "private": a pattern, its source and its credential.
 type privateEntry struct {
 	private.Entry
-	upstream   string // URL of a module proxy, if any
-	git        string // repository URL; if both URLs are empty, discovered as go get does
+	upstream string // URL of a module proxy, if any
+	// git is the repository's URL. If both git and upstream are empty, the repository is discovered
+	// in the same way as by "go get".
+	git        string
 	directory  string // subdirectory of the repository that contains the modules
 	plainHTTP  bool
 	credential credential.Files
 	ssh        git.SSH
-	app        struct{ ID, Key string } // a GitHub App
+	app        struct{ ID, Key string } // credentials for authenticating as a GitHub App
 	old        oldProxy
-	line       int    // line in the configuration file; 0 for a plain pattern
-	typed      string // the original pattern, if [readPattern] has repaired it
+	line       int // line in the configuration file; 0 for a plain pattern
+	// typed is the pattern as the operator wrote it. It is set only if [readPattern] had to correct
+	// it.
+	typed string
 }
 
-// oldProxy is the module proxy that is asked before the git repositories of an entry.
+// oldProxy is a module proxy that is tried first for a private module, before falling back to its
+// git repository.
 type oldProxy struct {
 	url        string // empty if there is no such proxy
 	credential credential.Files
 }
 
-// read reads a URL, or a mapping with a URL and a credential.
+// read parses a YAML value that is either a URL, or a mapping with a URL and a credential.
 func (o *oldProxy) read(n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode {
 		return textTo(&o.url)(n)
@@ -228,7 +233,8 @@ func (p Private) Only(match string) Private {
 	return slices.DeleteFunc(slices.Clone(p), func(e privateEntry) bool { return e.Match != match })
 }
 
-// Open returns the sources of the entries that have one.
+// Open opens the source from which each entry's modules are fetched. It skips entries that have no
+// source.
 func (p Private) Open(c upstream.Config) (sources []*upstream.Private, err error) {
 	return p.OpenWith(c, sync.OnceValues(func() (*git.Clones, error) { return git.Open(c.Git) }))
 }
@@ -363,8 +369,8 @@ func (p Private) Patterns() (all []string) {
 	return slices.Compact(all)
 }
 
-// Rights returns a line for each entry, sorted, to compare the entries of two nodes. The lines have
-// no credentials, because each node may have its own.
+// Rights returns a sorted summary of the entries, which is used to check that two nodes are
+// configured alike. It omits credentials, because each node may have its own.
 func (p Private) Rights() (all []string) {
 	for _, e := range p {
 		all = append(all, e.rights())
@@ -373,8 +379,8 @@ func (p Private) Rights() (all []string) {
 	return slices.Compact(all)
 }
 
-// rights formats the entry for [Private.Rights]. The format must not change, because nodes of
-// earlier releases compare it too.
+// rights formats the entry for [Private.Rights]. The format must not change, because the result is
+// compared with that of nodes running earlier releases.
 func (e privateEntry) rights() string {
 	line := fmt.Sprintln(strings.ToLower(e.Match), e.Public, e.Served, e.Anyone,
 		Redact("", e.upstream), Redact("", e.git))
@@ -384,7 +390,8 @@ func (e privateEntry) rights() string {
 // UsesGit reports whether the modules of the entry come from git repositories.
 func (e privateEntry) UsesGit() bool { return e.Served && e.upstream == "" }
 
-// Files returns the names of the credential files of all entries. Unused ones are "".
+// Files returns the paths of all entries' credential files. The result includes an empty string for
+// each file that is not configured.
 func (p Private) Files() (names []string) {
 	for _, e := range p {
 		names = append(names, e.credential.Token, e.credential.Password, e.credential.Netrc,

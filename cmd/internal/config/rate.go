@@ -35,10 +35,12 @@ func (r *Rate) Type() string { return "bytes" }
 // String returns the shortest text that round-trips through Set.
 func (r *Rate) String() string { return units.FormatSize(int64(*r)) }
 
-// Bandwidth is a flag for a rate between zones: at least [MinBandwidth], or 0 for no limit.
+// Bandwidth is a flag value that limits the traffic between zones, in bytes per second. It must be
+// at least [MinBandwidth], or 0 for no limit.
 type Bandwidth int64
 
-// MinBandwidth is the lowest limit, in bytes per second. With less, large zips time out.
+// MinBandwidth is the lowest bandwidth limit allowed, in bytes per second. At lower rates,
+// transfers of large zips would time out.
 const MinBandwidth = 64 << 10
 
 // Set implements pflag.Value.

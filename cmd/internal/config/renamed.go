@@ -2,15 +2,16 @@ package config
 
 import "github.com/spf13/pflag"
 
-// newNames maps the names that earlier releases gave to settings to today's names.
+// newNames maps the old name of each renamed setting to its current name.
 var newNames = map[string]string{"tls-ca": "peer-ca", "tls-cert": "peer-cert", "tls-key": "peer-key"}
 
 // NotForHTTPS is a hint that is appended to errors about --peer-ca, --peer-cert and --peer-key.
 const NotForHTTPS = "--peer-cert (or --tls-cert) is for the internal port between nodes; " +
 	"for HTTPS, set --listen-cert and --listen-key"
 
-// addOldNames declares a hidden flag for each old name of a flag in fs. Both flags share their
-// value and its source. So a flag overrides the environment and the file, whichever names they use.
+// addOldNames declares a hidden alias under the old name of each renamed flag in fs. The alias
+// shares the flag's value and [Source], so the command line overrides the environment and the
+// configuration file regardless of which name each uses.
 func addOldNames(fs *pflag.FlagSet) {
 	for oldName, name := range newNames {
 		f := fs.Lookup(name)

@@ -23,7 +23,7 @@ func ValueError(f *pflag.Flag, err error) error {
 	return err
 }
 
-// Names returns the names of the visible flags of fs, each with a prefix.
+// Names returns the names of the visible flags in fs, with prefix prepended to each.
 func Names(fs *pflag.FlagSet, prefix string) (names []string) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {

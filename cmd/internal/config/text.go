@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// Unquote removes the space and one pair of quotes around a pasted value.
+// Unquote strips surrounding whitespace and one pair of quotes from a pasted value.
 func Unquote(s string) string {
 	s = strings.TrimSpace(s)
 	if m := inQuotes().FindStringSubmatch(s); m != nil {
@@ -32,9 +32,9 @@ func MeansNo(s string) bool {
 
 var homePrefix = lazyRegexp(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
 
-// ReadPath reads a path as a shell would. It removes quotes and space around it, and expands ~,
-// ~user and $HOME. If the path exists as it is written, ReadPath returns it unchanged, because a
-// node of an earlier release may keep its data there.
+// ReadPath interprets a path as a shell would. It strips surrounding quotes and whitespace, and
+// expands ~, ~user and $HOME. If the literal path exists, it is returned unchanged, because an
+// earlier release may have stored its data there.
 func ReadPath(written string) string {
 	path := Unquote(written)
 	if m := homePrefix().FindStringSubmatch(path); m != nil {

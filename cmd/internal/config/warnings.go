@@ -16,12 +16,14 @@ type warner interface {
 	Warnings() []string
 }
 
-// needs maps a setting to another one, without which it has no effect.
+// needs records dependencies between settings. The setting in each key has no effect unless the
+// setting in the value is also given.
 var needs = map[string]string{"keep-recent": "max-size", "follow-limit": "follow"}
 
 // trap describes values of a setting that are valid, but usually a mistake.
 type trap struct {
-	form   func() *regexp.Regexp // matches the value as the flag prints it
+	// form matches the suspicious values. It is applied to the output of the flag's String method.
+	form   func() *regexp.Regexp
 	remark string
 }
 
@@ -78,8 +80,8 @@ var (
 	secondURL  = lazyRegexp(`://.*[, ][a-z+]+://`)
 )
 
-// textWarnings returns remarks about likely mistakes in a text. They do not quote the text, which
-// can be a URL with a password.
+// textWarnings returns warnings about likely mistakes in a setting's value. The warnings never
+// quote the value, because it may be a URL that contains a password.
 func textWarnings(text string) []string {
 	switch {
 	case unexpanded().MatchString(text):

@@ -17,18 +17,20 @@ import (
 	"modmirror/mirror/fetch"
 )
 
-// Limits of batches.
+// These limits bound the memory that batched requests can use.
 const (
-	maxBatch      = 256 // requests in one batch
+	maxBatch      = 256 // maximum number of requests in one batch
 	maxBatchBytes = 4 << 20
-	maxBatches    = 4 // batches of uploads that a node holds in memory
+	maxBatches    = 4 // maximum number of upload batches that a node holds in memory
 )
 
-// reply is the answer to one request of a batch.
+// reply is the node's response to one request in a batch.
 type reply struct {
-	Body  json.RawMessage `json:"body,omitempty"`
-	Class string          `json:"class,omitempty"` // see [artifact.ErrorClass]; "": success
-	Error string          `json:"error,omitempty"`
+	Body json.RawMessage `json:"body,omitempty"`
+	// Class is the kind of error, as returned by [artifact.ErrorClass]. It is empty if the request
+	// succeeded.
+	Class string `json:"class,omitempty"`
+	Error string `json:"error,omitempty"`
 }
 
 func replyOf(err error) (r reply) {
@@ -60,7 +62,8 @@ func (s *Server) States(r api.Request) (any, error) {
 
 // ImportBatch is the batch form of [Server.Import].
 func (s *Server) ImportBatch(r api.Request) (any, error) {
-	// Do not wait for a slot: an unread body would hold up the other requests of its connection.
+	// If too many batches are running, fail instead of waiting. Leaving the body unread would block
+	// other requests on the same connection.
 	if !s.batches.TryAcquire() {
 		return nil, fmt.Errorf("%d batches are already running; send it again: %w", maxBatches, artifact.ErrUnavailable)
 	}
@@ -92,7 +95,9 @@ func (s *Server) ImportBatch(r api.Request) (any, error) {
 	return replies, nil
 }
 
-// readBatch calls f with the query of each request in r. f must take that request's body from rest.
+// readBatch splits the body of r into individual requests, and calls f with the query parameters of
+// each. The callback must consume that request's body from the buffer, so that the next request can
+// be read.
 func readBatch(r *http.Request, f func(q url.Values, rest *bytes.Buffer) error) error {
 	if r.ContentLength < 0 || r.ContentLength > maxBatchBytes {
 		return artifact.BadRequest("a batch needs a Content-Length of at most %d bytes", maxBatchBytes)

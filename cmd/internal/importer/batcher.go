@@ -18,31 +18,41 @@ import (
 // it commits the other.
 const maxSending = 2
 
-// batcher joins concurrent requests for one route. A request waits only while another batch is
-// under way, so batches grow when the node is slower than the source.
+// batcher combines concurrent requests to one endpoint into batches. A request is delayed only
+// while an earlier batch is in flight, so batches grow when the node is slower than the source.
 type batcher struct {
-	send    func(ctx context.Context, body []byte) ([]byte, error)
-	unknown atomic.Bool // the node does not have the route
+	send func(ctx context.Context, body []byte) ([]byte, error)
+	// unknown is set once the node turns out to be too old to support batches. All later requests
+	// are sent individually.
+	unknown atomic.Bool
 
-	mu      sync.Mutex // guards the fields below
-	queue   []*batch   // not sent yet; all but the last are full
+	mu sync.Mutex // guards the fields below
+	// queue holds the batches that are waiting to be sent. New requests are added to the last one,
+	// because the others are full.
+	queue   []*batch
 	sending int
 }
 
-// batch is a group of requests that travel together.
+// batch is a group of requests that are sent to the node in a single HTTP request.
 type batch struct {
-	ctx   context.Context // the context of the first request
-	parts []io.Reader     // a query and a body for each request
+	// ctx is used to send the batch. It is taken from the first request that was added.
+	ctx context.Context
+	// parts holds the encoded requests. Each consists of a query string on one line, followed by
+	// the body.
+	parts []io.Reader
 	size  int64
 
-	done    chan struct{} // closed when replies is set
-	replies []reply       // nil if the batch as a whole has failed
+	done chan struct{} // closed when replies is set
+	// replies holds one reply per request, or is nil if the whole batch failed.
+	replies []reply
 }
 
-// ask sends a request in a batch. It frees the job slot of ctx, so that another version can begin.
+// ask sends a request as part of a batch and waits for the reply. Before waiting, it releases the
+// caller's slot in the semaphore that enforces Config.Jobs, so that work on another version can
+// begin.
 //
-// If ok is false, the caller must send the request alone. That is also the case after a temporary
-// fault, because only single requests are retried.
+// If ok is false, the caller must send the request individually. This includes temporary errors,
+// because batches are never retried.
 func (b *batcher) ask(ctx context.Context, r request) (_ reply, ok bool) {
 	if b.unknown.Load() {
 		return reply{}, false
@@ -58,7 +68,8 @@ func (b *batcher) ask(ctx context.Context, r request) (_ reply, ok bool) {
 	return in.replies[i], !client.IsTemporary(in.replies[i].err())
 }
 
-// add queues r, and returns its batch and its index there.
+// add queues a request. It returns the batch that the request was added to, and its index in that
+// batch.
 func (b *batcher) add(ctx context.Context, r request) (*batch, int) {
 	line := r.query.Encode() + "\n"
 	part, size := io.Reader(strings.NewReader(line)), int64(len(line))+r.size
@@ -84,7 +95,8 @@ func (in *batch) fits(size int64) bool {
 	return len(in.parts) < maxBatch && in.size+size <= maxBatchBytes
 }
 
-// dispatch starts the next batch if it is full, or if none is under way. The caller holds b.mu.
+// dispatch starts sending the oldest queued batch if that batch is full or no other is in flight.
+// The caller must hold b.mu.
 func (b *batcher) dispatch() {
 	if len(b.queue) == 0 || b.sending == maxSending {
 		return
@@ -108,8 +120,8 @@ func (b *batcher) dispatch() {
 	}()
 }
 
-// exchange sends a batch, and returns its replies. After an error it returns nil: the requests are
-// then sent alone, and report their own errors.
+// exchange sends a batch and returns its replies, or nil on error. The error can be discarded,
+// because each request is then sent individually and reports its own.
 func (b *batcher) exchange(in *batch) (replies []reply) {
 	body := make([]byte, in.size)
 	if _, err := io.ReadFull(io.MultiReader(in.parts...), body); err != nil {

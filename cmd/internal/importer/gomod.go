@@ -8,7 +8,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// importGoMod imports a private version of which the source has the go.mod, and the hash of the zip.
+// importGoMod imports only the go.mod file of a private version. It is used when the source
+// provides the zip's hash but not the zip itself.
 func (r *run) importGoMod(ctx context.Context, v source.Version, s State) (outcome, error) {
 	out := outcome{private: true, stored: s.Mod}
 	var f files

@@ -1,42 +1,46 @@
-// Package importer copies the versions of another store into a running mirror. Package source,
-// below it, reads those stores.
+// Package importer copies module versions from another store into a running mirror. The subpackage
+// source reads those stores.
 //
-// The command reads the source, so the node needs no access to it. For each version it sends up to
-// three requests to the internal port:
+// The import command reads the source itself, so the node needs no access to it. For each version,
+// the command sends up to three requests to the node's internal port:
 //
-//	GET  /v1/import?module=M&version=V          which files are stored, as a [State]
-//	POST /v1/import/prepare?module=M&version=V  look up the record, so that no large upload waits
+//	GET  /v1/import?module=M&version=V
+//	POST /v1/import/prepare?module=M&version=V
 //	POST /v1/import?module=M&version=V&info=50&mod=25&zip=9
-//	                                            the body has these files, with these sizes, in order
 //
-// With "database=NAME&record=400", the body begins with the answer to the version's lookup, which
-// the node proves with its stored tiles. That is how the versions of a bundle arrive.
+// The first asks which files are already stored, and returns a [State]. The second makes the node
+// look up the version's record in advance, so that a large upload does not have to wait for it. The
+// third uploads the files, concatenated in the order shown, with their sizes in the query.
+//
+// Uploads from a bundle add "database=NAME&record=400". The body then begins with the checksum
+// database's lookup response, which the node verifies against its stored tiles.
 //
 // # Batches
 //
-// Concurrent requests of the first kind travel together, and so do the uploads of small versions:
+// Concurrent state queries are combined into batches, and so are uploads of small versions:
 //
 //	POST /v1/import/states
 //	POST /v1/import/batch?jobs=16
 //
-// The body has a line with the query of each request, followed by that request's body. The answer
-// has an element for each: [{},{"class":"refused","error":"…"}]. After a fault that may pass, or if
-// the node lacks these routes, each request is sent alone.
+// For each request, the batch contains one line with the query string, followed by the request's
+// body. The response has one element per request: [{},{"class":"refused","error":"…"}]. After a
+// temporary error, or if the node lacks these routes, the requests are sent individually.
 //
-// # Promises
+// # Guarantees
 //
-//   - The node verifies each file in its gate, and commits the files of a version atomically.
+//   - The node verifies each file with package gate, and commits a version's files atomically.
 //   - A version in a batch passes the same checks. Its failure does not affect the others.
-//   - A stored version never changes. A private version with other content in the source is reported.
-//   - The first content of a private version is permanent. So the version is not imported if it is
-//     incomplete, or matches none of its go.sum lines.
-//   - A module that is private in the mirror, in a backup, or by Config.NoLookup is not looked up in
-//     a checksum database.
-//   - The source and the target each repeat their own requests after a temporary fault.
+//   - A stored version never changes. If the source has different content for a private version,
+//     the import reports that.
+//   - The first content stored for a private version is permanent, so the version is not imported
+//     if it is incomplete or matches none of its go.sum lines.
+//   - A module is never looked up in a checksum database if the mirror, a backup or Config.NoLookup
+//     marks it as private.
+//   - The source and the target each retry their own requests after a temporary error.
 //   - A dry run stores nothing, and sends no module name to a checksum database.
 //
-// The catalog is the only state of an import. After a crash or a full disk, the same command skips
-// the stored versions.
+// An import keeps no state outside the catalog. After a crash or a full disk, running the same
+// command again skips the versions that are already stored.
 package importer
 
 import (
@@ -60,21 +64,24 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// Target is the mirror. See [modmirror/mirror/fetch.Importer] for the errors.
+// Target is the mirror into which versions are imported. Its methods return the errors documented
+// on [modmirror/mirror/fetch.Importer].
 type Target interface {
 	State(ctx context.Context, mv module.Version) (State, error)
 	Prepare(ctx context.Context, mv module.Version) error
 	Import(ctx context.Context, o gate.Offer) error
 }
 
-// State describes the stored files of a version.
+// State describes which files of a version the mirror already stores.
 type State struct {
-	Private bool   `json:"private"`
-	Info    bool   `json:"info"`
-	Mod     bool   `json:"mod"`
-	Zip     bool   `json:"zip"`
-	ModSum  string `json:"modSum"` // "": there is no record
-	ZipSum  string `json:"zipSum"`
+	Private bool `json:"private"`
+	Info    bool `json:"info"`
+	Mod     bool `json:"mod"`
+	Zip     bool `json:"zip"`
+	// ModSum and ZipSum are the version's go.sum hashes. They are empty if the mirror has no record
+	// of the version.
+	ModSum string `json:"modSum"`
+	ZipSum string `json:"zipSum"`
 }
 
 // Config describes an import. All fields are required. The callbacks are called one at a time.
@@ -83,27 +90,35 @@ type Config struct {
 	Target   Target
 	Sums     *modlist.List
 	NoLookup string // GONOSUMDB patterns of modules that must not be looked up
-	Jobs     int    // versions at a time, apart from those that wait in a batch
+	// Jobs is the number of versions to process concurrently. Versions that are waiting for the
+	// reply to a batch do not count.
+	Jobs     int
 	DryRun   bool
 	Problem  func(Problem)
 	Progress func(done int)
 }
 
-// maxFailing is how many modules in a row may be unavailable before the import stops.
+// maxFailing is the number of consecutive modules that must fail with temporary errors for the
+// import to give up.
 const maxFailing = 20
 
-// errNoNode ends an import.
+// errNoNode means that the node cannot be reached. It aborts the whole import.
 var errNoNode = errors.New("the mirror does not answer")
 
 // run is the state of one import.
 type run struct {
 	Config
-	open sync.Map // maps each module.Version under way to a channel that is closed when it is done
+	// open maps each module.Version that is being imported to a channel that is closed when its
+	// import finishes.
+	open sync.Map
 
-	mu      sync.Mutex // guards all below
-	report  Report
-	seen    map[module.Version]bool // versions in Sums that the source has
-	failing map[string]bool         // modules that failed in a row with temporary errors
+	mu     sync.Mutex // guards the fields below
+	report Report
+	// seen records which of the versions listed in the go.sum files were found in the source.
+	seen map[module.Version]bool
+	// failing holds the module paths in the current streak of temporary errors. Any other outcome
+	// clears it.
+	failing map[string]bool
 }
 
 // Run imports all versions. An error means that it stopped early. The report is valid in both cases.
@@ -155,7 +170,9 @@ func (r *run) importAll(parent context.Context) error {
 				return context.Cause(ctx)
 			}
 			if err := r.count(v.Module, out, err); err != nil {
-				return err // keep the job slot, so that no further version begins
+				// The import must stop. Do not release the semaphore, or another version would
+				// start in our place.
+				return err
 			}
 
 			job.Leave()
@@ -165,8 +182,8 @@ func (r *run) importAll(parent context.Context) error {
 	return cmp.Or(g.Wait(), listErr, context.Cause(parent))
 }
 
-// begin marks mv as under way, after any earlier import of mv has ended. A source may have a version
-// twice, and the second copy must be compared with the stored one.
+// begin waits for any earlier import of mv to finish, and then marks mv as in progress. A source
+// may contain a version twice, and the second copy must be compared with the stored one.
 func (r *run) begin(mv module.Version) (end func()) {
 	if earlier, ok := r.open.Load(mv); ok {
 		<-earlier.(chan struct{})
@@ -180,7 +197,8 @@ func (r *run) begin(mv module.Version) (end func()) {
 	}
 }
 
-// count adds the outcome of a version to the report. It returns an error if the import must stop.
+// count records the result of importing one version in the report. It returns an error if the whole
+// import must stop.
 func (r *run) count(mv module.Version, out outcome, err error) error {
 	switch {
 	case errors.Is(err, artifact.ErrNoSpace):
@@ -215,7 +233,7 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 	return nil
 }
 
-// problem reports a problem of mv for each reason.
+// problem reports one [Problem] with mv for each of the given reasons.
 func (r *run) problem(kind Kind, mv module.Version, reasons ...string) {
 	for _, reason := range reasons {
 		r.report.Counts[kind]++
@@ -224,7 +242,9 @@ func (r *run) problem(kind Kind, mv module.Version, reasons ...string) {
 	}
 }
 
-// checkUnseen checks the private versions of the go.sum files that the source does not have.
+// checkUnseen examines the private versions that appear in the go.sum files but were not found in
+// the source. It reports a problem if the mirror lacks such a version too, or has different hashes
+// for it.
 func (r *run) checkUnseen(ctx context.Context) error {
 	for _, mv := range r.Sums.Sorted() {
 		if r.seen[mv] {
@@ -232,7 +252,8 @@ func (r *run) checkUnseen(ctx context.Context) error {
 		}
 
 		switch s, err := r.Target.State(ctx, mv); {
-		case IsRefused(err): // clients do not get this module from the mirror
+		case IsRefused(err):
+			// The mirror does not serve this module, so there is nothing to check.
 		case err != nil:
 			return err
 		case !s.Private:
@@ -251,7 +272,8 @@ func IsRefused(err error) bool {
 	return errors.Is(err, artifact.ErrPolicy) || errors.Is(err, artifact.ErrBadRequest)
 }
 
-// classify returns the kind of problem for err, and its text without the sentinel's suffix.
+// classify returns the kind of problem that err represents, and a message for the report. It strips
+// the generic text of a wrapped sentinel error from the end of the message.
 func classify(err error) (Kind, string) {
 	if e, ok := errors.AsType[*KindError](err); ok {
 		return e.Kind, e.Reason

@@ -22,7 +22,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Remote is a node that is reached at its internal port. It implements [Target].
+// Remote implements [Target] by sending requests to a node's internal port.
 type Remote struct {
 	conn            *client.Conn
 	states, imports *batcher
@@ -44,19 +44,22 @@ func (n *Remote) newBatcher(path string) *batcher {
 	}}
 }
 
-// request is a request about one version.
+// request describes a call to the node's import API for a single module version.
 type request struct {
 	method, path string
 	query        url.Values
-	body         func() io.Reader // nil: none
-	size         int64            // of the body
-	batcher      *batcher         // nil: the request travels alone
+	// body returns a fresh reader for each attempt. It is nil if the request has no body.
+	body    func() io.Reader
+	size    int64    // length of the body in bytes
+	batcher *batcher // nil if the request must not be batched
 }
 
-// errOldNode ends an import.
+// errOldNode means that the node's release lacks the requested endpoint. Unless only batching is
+// unsupported, it aborts the whole import.
 var errOldNode = errors.New("the node runs a version of modmirror without imports; upgrade it")
 
-// callTimeout is longer than the default time limit of a node for one zip.
+// callTimeout is the timeout for one request to the node. It is longer than the node's own default
+// timeout for a zip.
 const callTimeout = 15 * time.Minute
 
 // State implements [Target].
@@ -66,7 +69,8 @@ func (n *Remote) State(ctx context.Context, mv module.Version) (s State, err err
 		err = json.Unmarshal(b, &s)
 	}
 
-	// A batch frees the caller's job slot. The caller needs it again to read the source.
+	// Waiting for a batch releases the caller's slot in the semaphore that enforces Config.Jobs.
+	// Reacquire it, because the caller goes on to read from the source.
 	return s, cmp.Or(fairshare.Held(ctx).Take(ctx), err)
 }
 
@@ -124,7 +128,8 @@ func queryOf(mv module.Version) url.Values {
 	return url.Values{"module": {mv.Path}, "version": {mv.Version}}
 }
 
-// call sends a request, in a batch if possible. It retries after a temporary fault.
+// call sends a request to the node, as part of a batch if possible. It retries after temporary
+// errors.
 func (n *Remote) call(ctx context.Context, q request) (b []byte, err error) {
 	if q.batcher != nil {
 		if answer, ok := q.batcher.ask(ctx, q); ok {

@@ -12,18 +12,26 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// Kind is a kind of problem.
+// Kind classifies a [Problem] found during an import.
 type Kind string
 
-// The kinds of problems.
 const (
-	Differs    Kind = "differs"    // go.sum, source and mirror disagree on a private version
-	Missing    Kind = "missing"    // a private version in a go.sum is in neither source nor mirror
-	Incomplete Kind = "incomplete" // a file is absent or cut short
-	Invalid    Kind = "invalid"    // a file failed verification
-	Unknown    Kind = "unknown"    // the checksum database has no record
-	Refused    Kind = "refused"    // the mirror or the source does not serve the version
-	Failed     Kind = "failed"     // an outage, or a file that cannot be read
+	// Differs means that the go.sum files, the source and the mirror disagree about the content of
+	// a private version.
+	Differs Kind = "differs"
+	// Missing means that a go.sum file lists a private version that neither the source nor the
+	// mirror has.
+	Missing Kind = "missing"
+	// Incomplete means that one of the version's files is missing or truncated.
+	Incomplete Kind = "incomplete"
+	// Invalid means that a file failed verification.
+	Invalid Kind = "invalid"
+	// Unknown means that the checksum database has no record of the version.
+	Unknown Kind = "unknown"
+	// Refused means that the mirror or the source refuses to serve the version.
+	Refused Kind = "refused"
+	// Failed covers all other errors, such as an outage or an unreadable file.
+	Failed Kind = "failed"
 )
 
 const fetchedLater = "the mirror fetches these versions on request, so first repair or delete private ones in the old proxy"
@@ -38,7 +46,7 @@ var advice = map[Kind]string{
 	Failed:     "run the same command again",
 }
 
-// Problem is a version that was not imported, or a difference between two hashes.
+// Problem describes why a version was not imported, or a hash mismatch that was found for it.
 type Problem struct {
 	Kind    Kind   `json:"kind"`
 	Module  string `json:"module"`
@@ -50,7 +58,7 @@ func (p Problem) String() string {
 	return fmt.Sprintf("%-10s %s: %s", p.Kind, module.Version{Path: p.Module, Version: p.Version}, p.Reason)
 }
 
-// KindError is an error of a source or a target that knows its kind of problem.
+// KindError is an error that lets a source or target choose the [Kind] under which it is reported.
 type KindError struct {
 	Kind   Kind
 	Reason string
@@ -60,18 +68,23 @@ func (e *KindError) Error() string { return e.Reason }
 
 // Report is the result of an import. In a dry run, Imported counts the versions that an import would send.
 type Report struct {
-	DryRun   bool           `json:"dryRun"`
-	Complete bool           `json:"complete"` // the whole source was read
-	Versions int            `json:"versions"`
-	Imported int            `json:"imported"`
-	Private  int            `json:"private"` // imported versions that are private
-	Pinned   int            `json:"pinned"`  // private versions that a go.sum confirms
-	NoZip    int            `json:"noZip"`   // imported versions without a zip
-	Stored   int            `json:"alreadyStored"`
-	Bytes    int64          `json:"bytes"`
-	Seconds  float64        `json:"seconds"`
-	Counts   map[Kind]int   `json:"problemCounts"`
-	Public   map[string]int `json:"publicPrefixes,omitempty"` // dry run: versions to look up, by host or organisation
+	DryRun   bool `json:"dryRun"`
+	Complete bool `json:"complete"` // false if the import stopped early
+	Versions int  `json:"versions"`
+	Imported int  `json:"imported"`
+	// Private counts the imported versions that are private.
+	Private int `json:"private"`
+	// Pinned counts the imported private versions whose zip hash matches a line in a go.sum file.
+	Pinned int `json:"pinned"`
+	// NoZip counts the versions that were imported with a go.mod file but no zip.
+	NoZip   int          `json:"noZip"`
+	Stored  int          `json:"alreadyStored"`
+	Bytes   int64        `json:"bytes"`
+	Seconds float64      `json:"seconds"`
+	Counts  map[Kind]int `json:"problemCounts"`
+	// Public counts the versions that would be looked up in a checksum database, grouped by host or
+	// organisation. It is filled in only during a dry run.
+	Public map[string]int `json:"publicPrefixes,omitempty"`
 }
 
 func (r *Report) add(mv module.Version, out outcome, err error) {
@@ -98,7 +111,8 @@ func (r *Report) add(mv module.Version, out outcome, err error) {
 	}
 }
 
-// owner returns the host of a module path, with the organisation on shared hosts.
+// owner returns the host part of a module path. For public hosting services it includes the
+// organisation, as in "github.com/acme".
 func owner(path string) string {
 	elems := strings.Split(path, "/")
 	if len(elems) > 1 && slices.Contains([]string{"github.com", "gitlab.com", "bitbucket.org", "dev.azure.com"}, elems[0]) {

@@ -16,22 +16,22 @@ import (
 
 var errIncomplete = errors.New("incomplete")
 
-// outcome is the result for one version. A version that is neither imported nor already stored has
-// an error or a difference.
+// outcome is the result of importing one version. If neither imported nor stored is set, the
+// version was skipped because of an error or a hash mismatch.
 type outcome struct {
 	imported    bool
-	stored      bool // the mirror had it before this import
+	stored      bool // whether the mirror already had the version
 	private     bool
-	pinned      bool // a go.sum line has the hash of its zip
+	pinned      bool // whether the zip's hash matches a line in a go.sum file
 	noZip       bool
 	bytes       int64
 	differences []string
 }
 
-// files are the files of a version in the source.
+// files holds a version's files, as read from the source, until they are uploaded.
 type files struct {
 	gate.Offer
-	zip *source.Zip // nil: none
+	zip *source.Zip // nil if no zip was opened
 }
 
 func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome, err error) {
@@ -45,8 +45,8 @@ func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome,
 	s, err := r.Target.State(ctx, v.Module)
 	switch {
 	case v.ZipSum != "" && (s.Private || IsRefused(err)):
-		// The source has no zip. Try even if the version is refused, because the mirror still
-		// serves the go.mod of a removed version.
+		// The source has no zip, so import only the go.mod file. Try this even if the mirror
+		// refuses the version, because it still serves the go.mod file of a removed version.
 		return r.importGoMod(ctx, v, s)
 	case err != nil:
 		return out, err
@@ -90,8 +90,9 @@ func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outc
 // SmallVersion is the size in bytes of the largest version that is sent in a batch.
 const SmallVersion = 128 << 10
 
-// openPublic opens the files of v. It asks for the record before a download or a large upload,
-// which would be wasted on an unknown version.
+// openPublic opens the files of a public version. Before a download or a large upload, it has the
+// mirror look up the version in the checksum database, because the transfer would be wasted if the
+// version is unknown there.
 func (r *run) openPublic(ctx context.Context, v source.Version, f *files) error {
 	if !v.IsInDir() {
 		if err := r.Target.Prepare(ctx, v.Module); err != nil {
@@ -119,14 +120,18 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (out
 	defer f.close()
 
 	modSum, zipSum, err := f.sums(ctx)
-	if err == nil && !v.Private && !pins.Has(artifact.Mod, modSum) { // neither a record nor a go.sum confirms the go.mod
+	// If neither the source's own record nor a go.sum file vouches for the go.mod file, check it
+	// against the copy inside the zip.
+	if err == nil && !v.Private && !pins.Has(artifact.Mod, modSum) {
 		err = f.checkMod()
 	}
 
 	if out.stored {
 		out.differences, _ = pins.Compare("the mirror", s.ModSum, s.ZipSum)
 		if errors.Is(err, errIncomplete) || artifact.IsRefusal(err) {
-			return out, nil // the mirror does not need the broken copy
+			// The source's copy is broken, but that does not matter because the mirror already has
+			// the version.
+			return out, nil
 		}
 		if err == nil && (modSum != s.ModSum || zipSum != s.ZipSum) {
 			out.differences = append(out.differences,
@@ -148,7 +153,8 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (out
 	return out, r.Target.Import(ctx, f.Offer)
 }
 
-// open reads the files from the source. It omits a broken info, which the mirror does not need.
+// open reads a version's files from the source. It ignores a malformed .info file, because the
+// mirror can do without it.
 func (f *files) open(ctx context.Context, v source.Version) error {
 	f.Module = v.Module
 	info, err := v.Read(ctx, artifact.Info)
@@ -180,7 +186,9 @@ func (f *files) open(ctx context.Context, v source.Version) error {
 
 func (f *files) close() {
 	if f.zip != nil {
-		_ = f.zip.Close() // read only; the download directory is removed at the end
+		// The error can be ignored. The zip was only read, and the download directory is removed
+		// when the import ends.
+		_ = f.zip.Close()
 	}
 }
 
@@ -202,8 +210,9 @@ func (f *files) sums(ctx context.Context) (modSum, zipSum string, err error) {
 	return artifact.ModSum(f.Mod), sums.H1, nil
 }
 
-// checkMod compares the go.mod with the one in the zip. A half-written go.mod may still parse. A
-// cache may also have one file from before a tag was moved, and the other from after.
+// checkMod verifies that the go.mod file matches the copy inside the zip. This catches a
+// half-written go.mod file that still parses. It also catches a cache that fetched one file before
+// a git tag was moved and the other afterward.
 func (f *files) checkMod() error {
 	err := gate.CompareMod(f.zip, f.ZipSize, f.Module, f.Mod)
 	switch {

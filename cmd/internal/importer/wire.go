@@ -24,18 +24,18 @@ const (
 	batchPath   = "/v1/import/batch"
 )
 
-// Server has the handlers of an import on the internal port.
+// Server handles the import requests that arrive on a node's internal port.
 type Server struct {
 	mirror  *fetch.Importer
 	large   *fairshare.Large
 	prove   Prover
-	batches task.Semaphore // a slot for each batch in memory
+	batches task.Semaphore // limits the number of batches held in memory
 }
 
 // Prover verifies a checksum database's lookup response for mv, and returns the record in it.
 type Prover func(ctx context.Context, database string, mv module.Version, lookup []byte) (artifact.Record, error)
 
-// MaxLookup bounds the answer to a lookup, in bytes.
+// MaxLookup is the maximum size in bytes of a checksum database's lookup response.
 const MaxLookup = artifact.MaxRecord + artifact.MaxTreeHead + 32
 
 // NewServer returns a Server that imports into m.
@@ -55,7 +55,7 @@ func (s *Server) state(ctx context.Context, mv module.Version) (State, error) {
 		Zip: has(artifact.Zip), ModSum: man.ModSum, ZipSum: man.ZipSum}, err
 }
 
-// Prepare looks up the record of a version.
+// Prepare looks up a version in the checksum database before its files are uploaded.
 func (s *Server) Prepare(r api.Request) (any, error) {
 	return []byte{}, s.mirror.Prepare(r.Context(), moduleOf(r.URL.Query()))
 }
@@ -88,7 +88,8 @@ func (s *Server) readUpload(ctx context.Context, q url.Values, body io.Reader) (
 	return u, err
 }
 
-// readLookup returns the answer to a lookup at the start of the body, or nil if there is none.
+// readLookup reads the checksum database's lookup response from the start of an upload's body. It
+// returns nil if the upload does not include one.
 func readLookup(q url.Values, body io.Reader) ([]byte, error) {
 	text := q.Get("record")
 	if text == "" {
@@ -111,7 +112,8 @@ func moduleOf(q url.Values) module.Version {
 	return module.Version{Path: q.Get("module"), Version: q.Get("version")}
 }
 
-// readOffer reads the info and the go.mod from body. The rest of body becomes the offer's zip.
+// readOffer reads the uploaded .info and go.mod files from body. The zip follows them, and is left
+// for the caller to read through the offer's Zip field.
 func readOffer(ctx context.Context, q url.Values, body io.Reader) (gate.Offer, error) {
 	o := gate.Offer{Module: moduleOf(q), ZipSum: q.Get("zipsum")}
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {

@@ -63,7 +63,7 @@ func manPage(cmd *cobra.Command) string {
 	return p.String()
 }
 
-// page is roff source. Its methods take plain text.
+// page builds the roff source of a man page. Its methods take plain text.
 type page struct{ strings.Builder }
 
 // section writes a heading and paragraphs. Indented lines keep their layout.

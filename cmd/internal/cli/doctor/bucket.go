@@ -136,7 +136,7 @@ func (p *bucketProbe) get(ctx context.Context) error {
 	return err
 }
 
-// gone returns nil if the server says that the object does not exist.
+// gone checks that the test object no longer exists in the bucket.
 func (p *bucketProbe) gone(ctx context.Context) error {
 	_, err := p.store.Stat(ctx, p.name)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -28,10 +28,11 @@ import (
 
 // Config holds the settings of the node to check. The caller has validated them.
 type Config struct {
-	Upstream  string // GOPROXY list, or empty if the node has no upstream access
-	Direct    bool   // whether public modules may also be fetched using git
-	Follow    string // URL of the mirror that the node follows, if any
-	Module    string // path of a public module to ask upstreams for
+	Upstream string // GOPROXY list, or empty if the node has no upstream access
+	Direct   bool   // whether public modules may also be fetched using git
+	Follow   string // URL of the mirror that the node follows, if any
+	// Module is the path of the public module that is requested to test each upstream.
+	Module    string
 	Databases []sumdb.Spec
 	Private   config.Private
 	Network   upstream.Config // Network.Git.Dir is set by Run
@@ -39,7 +40,9 @@ type Config struct {
 	Centre          string // URL of the central mirror whose rules the node enforces, if any
 	CentreTokenFile string
 
-	KeyFiles  []string // signing keys of the own checksum database
+	// KeyFiles lists the files that contain the signing keys for the mirror's own checksum
+	// database.
+	KeyFiles  []string
 	Witnesses []witness.Spec
 
 	Bucket         func() (*s3.Store, error) // opens the bucket; nil if none is configured

@@ -93,7 +93,8 @@ func timeWrite(dir string) (time.Duration, error) {
 	return took, errors.Join(err, f.Close(), os.Remove(f.Name()))
 }
 
-// node checks the certificates, and that the node is ready or could open its ports.
+// node checks the node's certificates. It then checks that a running node is ready, or that a
+// stopped node's ports are free.
 func (c *checker) node(ctx context.Context) {
 	c.readable()
 	c.certificate("--listen-cert", c.ListenCert, c.ListenKey)

@@ -68,7 +68,9 @@ func (c *checker) signingKey(key *own.Key) {
 
 	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/checksum-database.md"
 	switch {
-	case len(c.Witnesses) > 0, c.OwnSumDBBucket: // witnesses or the bucket will detect a rollback
+	case len(c.Witnesses) > 0, c.OwnSumDBBucket:
+		// The key's location does not matter here, because the witnesses or the bucket will detect a
+		// rollback of the data directory.
 	case isBelow(dir, c.DataDir):
 		c.add(Warn, "own-sumdb", advice,
 			"%s is in the data directory, so a copy or rollback of that could fork the database", key.File)

@@ -94,7 +94,8 @@ func isOwn(ctx context.Context, addr, listen string) bool {
 		return false
 	}
 
-	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // the later dial reports a DNS failure
+	// A DNS failure can be ignored here, because it is reported when the address is dialed.
+	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host)
 	if bound, err := net.ResolveTCPAddr("tcp", listen); err == nil && bound.IP != nil && !bound.IP.IsUnspecified() {
 		return slices.ContainsFunc(ips, bound.IP.Equal)
 	}

@@ -23,7 +23,8 @@ func (c *checker) blameProxy(s Status, check string, err error) bool {
 	return true
 }
 
-// isBlocked reports whether the HTTP proxy refuses a private source. If so, it records a finding.
+// isBlocked reports whether the HTTP proxy blocks access to a source of private modules. If so, it
+// records a finding.
 func (c *checker) isBlocked(ctx context.Context, source *upstream.Private) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()

@@ -87,7 +87,8 @@ func (c *checker) proxy(ctx context.Context, site *upstream.Endpoint) {
 	}
 }
 
-// checkDateHeader compares the clock with the Date header of a site, if it sends one.
+// checkDateHeader compares the local clock with the Date header of a server's response, if there is
+// one.
 func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Endpoint, path string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -102,7 +103,7 @@ func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Endpoint, 
 	}
 }
 
-// followed asks the followed mirror for the start of its feed.
+// followed checks that the mirror given with --follow serves its list of versions.
 func (c *checker) followed(ctx context.Context) {
 	site, err := upstream.NewEndpoint(c.Follow, c.Network)
 	if err == nil {
@@ -116,8 +117,9 @@ func (c *checker) followed(ctx context.Context) {
 	c.ok("upstream", "%s serves its feed", site)
 }
 
-// database looks for a signed tree head as the node does. It uses the URL of spec if there is one.
-// Otherwise it tries the proxies, and then the database itself.
+// database checks that a checksum database serves a signed tree head. Like the node, it uses
+// spec.URL if that is set. Otherwise it tries each upstream proxy before contacting the database
+// directly.
 func (c *checker) database(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
 	if spec.URL == "" {
 		for _, entry := range list.Entries() {
@@ -137,7 +139,8 @@ func (c *checker) database(ctx context.Context, list *upstream.List, spec sumdb.
 	c.checkTreeHead(ctx, site, spec)
 }
 
-// checkTreeHead reports whether site has a tree head that is signed with the key of spec.
+// checkTreeHead reports whether the server provides a tree head that is signed with the checksum
+// database's key.
 func (c *checker) checkTreeHead(ctx context.Context, site *upstream.Endpoint, spec sumdb.Spec) bool {
 	signed, err := c.get(ctx, site, "/latest")
 	if err != nil {

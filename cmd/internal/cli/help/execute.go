@@ -16,7 +16,8 @@ import (
 // [config.ErrUsage] for an unknown command or flag, or a wrong number of arguments. An unknown
 // command is an error even with --help.
 func Execute(ctx context.Context, root *cobra.Command) error {
-	var unknown error // cobra's help function cannot return an error
+	// Cobra's help function cannot return an error, so it stores one in this variable.
+	var unknown error
 	root.SilenceUsage, root.SilenceErrors = true, true
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
 		unknown = unknownCommand(cmd, cmd.Flags().Args())

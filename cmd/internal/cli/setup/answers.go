@@ -30,7 +30,7 @@ type Answers struct {
 	given map[string]bool // the flags that the operator has set, even if to "none"
 }
 
-// Private says where private modules come from.
+// Private holds the operator's answers about where to fetch private modules.
 type Private struct {
 	GitHosts, TokenFiles        []string
 	OldProxy, OldProxyTokenFile string

@@ -82,7 +82,7 @@ func checkFile(name string) error {
 	return err
 }
 
-// labelled matches a secret that was pasted with the name of its variable or header.
+// labelled matches a secret that was pasted together with its variable name or HTTP header name.
 var labelled = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(export )?[A-Z_]*(TOKEN|SECRET|KEY|PASSWORD)[A-Z_]*=[^=]|^(?i:bearer|[\w-]+:) `)
 })

@@ -17,8 +17,9 @@ import (
 	"modmirror/sumdb/own"
 )
 
-// createCluster creates the cluster in the data directory, unless that has one already. It adds the
-// cluster's id and signing keys to d. It reports whether it has committed the first policy.
+// createCluster creates a cluster in the data directory if none exists there yet. It saves the
+// cluster's id and signing keys in the setup directory d, and reports whether it committed the
+// initial policy.
 func (m *Machine) createCluster(ctx context.Context, d *directory, others []string) (policy bool, err error) {
 	if i := slices.IndexFunc(others, func(address string) bool { return m.Answers(ctx, address) }); i >= 0 {
 		return false, fmt.Errorf("%s has no cluster yet, but a node runs at %s, and nothing is changed. "+
@@ -71,14 +72,16 @@ func (m *Machine) openCluster(ctx context.Context, d *directory) (id string, pol
 	return n.Cluster(), true, n.Policies.Apply(ctx, first)
 }
 
-// createKeys creates the missing signing keys, for the cluster with this id.
+// createKeys creates any signing keys that the setup directory lacks. Each key is bound to the
+// given cluster id.
 func (d *directory) createKeys(cluster string) error {
 	for _, name := range d.keys {
 		if err := os.MkdirAll(d.file(keyDir), 0o700); err != nil {
 			return err
 		}
 		key, err := own.CreateKey(strings.TrimSuffix(path.Base(name), ".key"), d.file(name), cluster)
-		if errors.Is(err, fs.ErrExist) { // an earlier run was interrupted
+		// Reuse a key left behind by an interrupted installation.
+		if errors.Is(err, fs.ErrExist) {
 			key, err = own.ReadKey(d.file(name))
 		}
 		if err != nil {
@@ -131,8 +134,9 @@ func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) 
 		strings.Join(d.config.Cluster.Join, ", "), m.DataDir)
 }
 
-// storedCluster returns the id of the cluster in the data directory, or "". isHeir reports whether
-// that cluster was restored or recovered from ancestor.
+// storedCluster returns the id of the cluster stored in the data directory, or "" if there is none.
+// It also reports whether that cluster was restored or recovered from the cluster whose id is
+// ancestor.
 func (m *Machine) storedCluster(ctx context.Context, ancestor string) (id string, isHeir bool, err error) {
 	stored, err := replicate.OpenCatalog(m.DataDir)
 	if errors.Is(err, fs.ErrNotExist) {

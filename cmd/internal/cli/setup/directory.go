@@ -28,7 +28,9 @@ const (
 	settingsName = "modmirror.yaml"
 	policyName   = "policy.yaml"
 	clusterName  = "cluster-id"
-	keyDir       = "sumdb" // the only directory below etc that the service can write
+	// keyDir holds the signing keys. It is the only directory under /etc/modmirror that the service
+	// can write to.
+	keyDir = "sumdb"
 
 	maxFile = 1 << 20
 )
@@ -45,8 +47,8 @@ type directory struct {
 
 	// During an installation, config.Cluster.Join grows to three consecutive parts: the addresses
 	// in the settings file, those known to this machine, and those given with --join.
-	listed int // index at which the second part begins
-	known  int // index at which the third part begins
+	listed int // index of the first address that is not from the settings file
+	known  int // index of the first address that comes only from --join
 }
 
 func readDirectory(dir string) (*directory, error) {
@@ -90,7 +92,7 @@ func (d *directory) checkDataDir() error {
 	return nil
 }
 
-// inHome matches a setting whose file is below ~ or $HOME.
+// inHome matches a line of the settings file that refers to a file under ~ or $HOME.
 var inHome = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?m)^[^#\n]*?([a-z-]+-(?:file|cert|key|ca)): *["'\[]*(?:~|\$\{?HOME)`)
 })
@@ -135,7 +137,7 @@ func (d *directory) readSettings() error {
 	return nil
 }
 
-// settings is a valid configuration file.
+// settings holds a parsed and validated configuration file, along with any warnings about it.
 type settings struct {
 	config.Node
 	warnings []string

@@ -92,11 +92,15 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 
 	for _, name := range missing {
 		file := m.path(name)
-		place := os.Link // unlike a rename, a link fails if the file has appeared meanwhile
+		// Put the file in place with a hard link. Unlike a rename, a link cannot overwrite a file
+		// that someone has created in the meantime.
+		place := os.Link
 		switch {
 		case name == settingsName:
 			place = os.Rename
-		case isUnit(name): // a link could fail: the unit directory may be on another file system
+		case isUnit(name):
+			// Write unit files directly. A hard link could fail, because the unit directory may be on
+			// another file system.
 			place = func(_, file string) error {
 				return errors.Join(disk.Replace(file, []byte(d.files[name])), m.setOwner(file, name))
 			}
@@ -117,7 +121,8 @@ func (m *Machine) setOwner(file, name string) error {
 		gid, mode = os.Getegid(), 0o600
 	case isUnit(name):
 		gid, mode = os.Getegid(), 0o644
-	case name == keyDir: // the service writes its last signed tree head there
+	case name == keyDir:
+		// The service must own this directory, because it saves its last signed tree head there.
 		uid, mode = m.UID, 0o700
 	case path.Dir(name) == keyDir:
 		uid, mode = m.UID, 0o600

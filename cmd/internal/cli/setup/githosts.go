@@ -32,7 +32,8 @@ func checkGitHost(s string) error {
 	return nil
 }
 
-// checkTokenFiles requires a file for each prefix. One is enough if all prefixes have the same host.
+// checkTokenFiles checks that there is one valid token file, or "none", for each prefix in
+// p.GitHosts. A single file is enough if all prefixes are on the same host.
 func (p *Private) checkTokenFiles(files []string) error {
 	hosts := map[string]bool{}
 	for _, prefix := range p.GitHosts {
@@ -64,8 +65,8 @@ type Entry struct {
 	TokenName string // name of that file's copy in the setup directory
 }
 
-// Entries returns an entry for each prefix, for the template of the settings. The answers must be
-// valid.
+// Entries returns the entries of the "private" setting, one for each prefix in p.GitHosts. It is
+// used by the settings file template, and assumes that p has been validated.
 func (p Private) Entries() (all []Entry) {
 	for i, prefix := range p.GitHosts {
 		e := Entry{Match: prefix, TokenName: "git-token"}

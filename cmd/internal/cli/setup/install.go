@@ -23,11 +23,13 @@ import (
 
 // Machine is the machine on which a node is installed. [ThisMachine] returns the real one.
 type Machine struct {
-	*config.Account // the user of the service
+	*config.Account // the account that the service runs as
 
 	Etc, Units, DataDir string
-	Template            string // the package's modmirror.yaml, which Install may replace
-	Actor               string // the operator's name, for the audit log
+	// Template is the modmirror.yaml that ships with the package. Install may replace that file as
+	// long as it is unedited.
+	Template string
+	Actor    string // the operator's name, for the audit log
 
 	IsRunning func(context.Context) bool
 	Start     func(context.Context) error                    // enables the service, and waits until it serves
@@ -45,15 +47,19 @@ type Cluster struct {
 
 // Installed is the result of [Machine.Install].
 type Installed struct {
-	Node    string   `json:"node"`
-	Cluster string   `json:"cluster"`           // the cluster id recorded in the setup directory
-	First   bool     `json:"first"`             // whether this run recorded the cluster id
-	Policy  bool     `json:"policy"`            // whether this run committed the first policy
+	Node    string `json:"node"`
+	Cluster string `json:"cluster"` // the cluster id recorded in the setup directory
+	// First is true if this installation wrote the cluster id to the setup directory.
+	First bool `json:"first"`
+	// Policy is true if this installation committed the cluster's initial policy.
+	Policy  bool     `json:"policy"`
 	GOSUMDB []string `json:"gosumdb,omitempty"` // one value for each signing key
 	Files   []string `json:"files"`             // the files that this run has written
-	Others  []string `json:"others,omitempty"`  // the other machines
+	Others  []string `json:"others,omitempty"`  // the cluster's other machines
 
-	Added    []string `json:"added,omitempty"`  // the machines that this run has added to "join" in the directory
+	// Added lists the machines that this installation added to the setup directory's "join"
+	// setting.
+	Added    []string `json:"added,omitempty"`
 	Timers   []string `json:"timers,omitempty"` // the enabled systemd timers
 	Warnings []string `json:"warnings,omitempty"`
 }
@@ -127,7 +133,8 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 // these addresses and this node's name to the settings in d.
 func (m *Machine) identify(ctx context.Context, d *directory, host string, members []string,
 	done *Installed) (self string, others []string, err error) {
-	text, _ := readText(m.path(settingsName)) // missingFiles reports a problem with this file
+	// The error can be ignored here, because missingFiles reports any problem with this file.
+	text, _ := readText(m.path(settingsName))
 	installed, _ := parseSettings(settingsName, text)
 
 	self, err = d.findAddress(ctx, host)

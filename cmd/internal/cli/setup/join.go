@@ -31,7 +31,8 @@ func withJoin(text string, addresses []string) string {
 		return text
 	}
 
-	// Keep the comments above the next setting.
+	// Find the line where the "join" list ends. Any comments after it belong to the next setting
+	// and must be kept.
 	end := len(lines)
 	if at+2 < len(top) {
 		end = top[at+2].Line - 1
@@ -76,7 +77,7 @@ func (d *directory) dropUnconfirmed() {
 	}
 }
 
-// added returns the hosts that this run has added to "join".
+// added returns the hosts that this installation has added to the "join" setting.
 func (d *directory) added() (hosts []string) {
 	for _, address := range d.config.Cluster.Join[d.listed:] {
 		hosts = append(hosts, hostOf(address))

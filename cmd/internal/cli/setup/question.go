@@ -23,9 +23,11 @@ type question struct {
 	fallback string  // the default answer
 	yes, no  string  // the values to store if the operator answers "yes" or "no"
 
-	list    *[]string
-	split   func(string) []string // splits an answer into list items
-	keepsNo bool                  // if true, "none" is kept as an item for checkAll to validate
+	list  *[]string
+	split func(string) []string // splits an answer into list items
+	// If keepsNo is true, an answer such as "none" stays in the list instead of being dropped, so
+	// that checkAll can validate it.
+	keepsNo bool
 
 	isPath   bool                 // the answer names a file on this machine
 	check    func(string) error   // validates the value, or each item; may be nil
@@ -46,7 +48,8 @@ func (q question) reset() {
 	}
 }
 
-// setAnswer stores an answer of the operator. It sets the value, or adds items to the list.
+// setAnswer stores the operator's answer. If the question takes a list, the new items are appended
+// to it.
 func (q question) setAnswer(text string) {
 	if q.value != nil {
 		*q.value = q.meaning(text)
@@ -73,7 +76,8 @@ func (q question) meaning(text string) string {
 	return word
 }
 
-// items returns the list, or the value unless it is empty.
+// items returns the answer as a list, even if the question takes a single value. An empty answer
+// gives an empty list.
 func (q question) items() []string {
 	switch {
 	case q.value == nil:
@@ -143,7 +147,7 @@ func splitList(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) })
 }
 
-// splitFiles splits at commas, unless s is the name of a file.
+// splitFiles splits a comma-separated list of files, unless the whole string is the name of a file.
 func splitFiles(s string) []string {
 	if _, err := os.Stat(config.ReadPath(s)); err == nil {
 		return []string{s}

@@ -54,8 +54,8 @@ func isServiceRunning(ctx context.Context) bool {
 	return state != "inactive" && state != "failed"
 }
 
-// startService starts the service, and waits until the node serves. systemctl returns earlier,
-// while the node may still be looking for its cluster.
+// startService starts the service and waits until the node is serving. It has to poll, because
+// systemctl may return while the node is still looking for its cluster.
 func startService(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()

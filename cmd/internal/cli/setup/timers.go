@@ -30,8 +30,8 @@ func (a *Answers) jobs() []job {
 
 	place := backupPlace(a.Backup)
 	backup, drill := config.TimerJobs[0], config.TimerJobs[1]
-	// Several machines may back up to the same disk, each adding one generation per night. Allow
-	// for at least three, since a single machine may later grow into a cluster.
+	// Several machines may share the backup disk, and each adds one backup per night. Allow for at
+	// least three machines, since a single one may later grow into a cluster.
 	keep := keptNights * max(3, len(a.Nodes))
 	return []job{
 		{Name: backup, Description: "Nightly backup of modmirror", Calendar: "01:00", Place: place,
@@ -79,7 +79,8 @@ func checkBackup(s string) error {
 
 func isUnit(name string) bool { return path.Ext(name) == ".service" || path.Ext(name) == ".timer" }
 
-// readTimers reads the units of each job whose timer is in the directory.
+// readTimers loads the systemd .timer and .service files from the setup directory. It skips jobs
+// that have no .timer file.
 func (d *directory) readTimers() error {
 	for _, job := range config.TimerJobs {
 		if _, err := os.Lstat(d.file(job + ".timer")); errors.Is(err, fs.ErrNotExist) {

@@ -67,7 +67,8 @@ func Write(dir string, a *Answers) (names []string, err error) {
 	if err := disk.SyncDir(draft); err != nil {
 		return nil, err
 	}
-	if err := os.Rename(draft, dir); err != nil { // it fails if dir has appeared meanwhile
+	// The rename fails if someone has created dir in the meantime.
+	if err := os.Rename(draft, dir); err != nil {
 		return nil, err
 	}
 	return slices.Sorted(maps.Keys(files)), disk.SyncDir(filepath.Dir(dir))
@@ -78,7 +79,8 @@ func (a *Answers) files() (map[string]string, error) {
 	files := map[string]string{config.TokenName: peer.NewToken().String() + "\n"}
 	templates, err := template.New("").Funcs(template.FuncMap{
 		"quote": strconv.Quote, "list": listYAML, "join": strings.Join, "contains": strings.Contains,
-		// secret adds a copy of a file, and returns its path on the machines.
+		// secret copies a file into the setup directory, and returns the path at which it will be
+		// installed.
 		"secret": func(name, source string) (path string, err error) {
 			files[name], err = readText(source)
 			return etc + name, err
@@ -135,7 +137,8 @@ func (a *Answers) checkCertificate(cert, key string) error {
 	if end := pair.Leaf.NotAfter; time.Now().After(end) {
 		return config.Errorf("--listen-cert %s expired on %s: renew it", a.Cert, end.Format(time.DateOnly))
 	}
-	// Behind a load balancer, clients may see another certificate.
+	// Tolerate a name mismatch behind a load balancer, which may present its own certificate to
+	// clients.
 	if err := pair.Leaf.VerifyHostname(a.Name); err != nil && len(a.TrustedProxies) == 0 {
 		return config.Errorf("--listen-cert %s does not fit --name: %v", a.Cert, err)
 	}

@@ -88,7 +88,8 @@ func (l *Login) privateElsewhere(file map[string]string, getenv func(string) str
 	})
 }
 
-// otherSources returns the entries of a GOPROXY list, except "off" and the mirrors with a login.
+// otherSources returns the entries of a GOPROXY list, omitting "off" and any mirror that the user
+// is logged in to or is logging in to.
 func (s *State) otherSources(l *Login, list string) (sources []string) {
 	for _, proxy := range proxiesOf(list) {
 		proxy = withoutUser(proxy)

@@ -49,8 +49,8 @@ func FindGo(ctx context.Context) (Go, error) {
 	return g, nil
 }
 
-// runGo runs the go command outside any module, and without the environment variables that would
-// override its file of settings.
+// runGo runs the go command outside any module. It unsets environment variables such as GOPROXY,
+// which would override the values saved by "go env -w".
 func runGo(ctx context.Context, env []string, args ...string) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "modmirror-")
 	if err != nil {
@@ -132,7 +132,7 @@ func (g Go) Download(ctx context.Context, moduleVersion string) error {
 	return err
 }
 
-// Helper returns the entry of GOAUTH that runs this program.
+// Helper returns the GOAUTH entry that runs this program as a credential helper.
 func Helper() (string, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -21,10 +21,10 @@ func split(list, separator string) (elements []string) {
 	return elements
 }
 
-// union returns a, followed by the elements that only b has.
+// union returns the elements of a, followed by the elements of b that are not in a.
 func union(a, b []string) []string { return slices.Concat(a, without(b, a)) }
 
-// without returns the elements of a that b lacks.
+// without returns the elements of a that are not in b.
 func without(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(e string) bool { return slices.Contains(b, e) })
 }
@@ -65,10 +65,10 @@ func (l *Login) overlaps(pattern string) bool {
 	})
 }
 
-// proxiesOf returns the entries of a value of GOPROXY.
+// proxiesOf splits a GOPROXY list into its entries.
 func proxiesOf(list string) []string { return split(strings.ReplaceAll(list, "|", ","), ",") }
 
-// isEntry reports whether an entry of GOPROXY is the mirror.
+// isEntry reports whether a GOPROXY entry refers to this login's mirror.
 func (l *Login) isEntry(proxy string) bool {
 	address, err := ParseURL(proxy)
 	return err == nil && strings.TrimSuffix(address, "/uncompressed") == l.URL
@@ -81,7 +81,7 @@ func (l *Login) isIn(list string) bool { return slices.ContainsFunc(proxiesOf(li
 // does not count, because the go command would send that in place of the token.
 func (l *Login) isFirstIn(list string) bool { return slices.IndexFunc(proxiesOf(list), l.isEntry) == 0 }
 
-// withoutUser returns an entry of GOPROXY without its credential.
+// withoutUser strips the user name and password from a GOPROXY entry.
 func withoutUser(proxy string) string {
 	u, err := url.Parse(proxy)
 	if err != nil || u.Host == "" {

@@ -33,34 +33,42 @@ import (
 
 // Login is a personal token for one mirror, and the settings that this mirror needs.
 type Login struct {
-	URL     string   `json:"url"` // as ParseURL returns it
-	Token   string   `json:"token"`
-	Netrc   bool     `json:"netrc,omitzero"`    // the go command reads the token from netrc
-	Admin   bool     `json:"admin,omitzero"`    // the login asks for the admin role
+	URL   string `json:"url"` // the mirror's URL, normalized by ParseURL
+	Token string `json:"token"`
+	// Netrc is true if the go command reads the token from a netrc file.
+	Netrc bool `json:"netrc,omitzero"`
+	// Admin is true if the user requested the admin role when logging in.
+	Admin   bool     `json:"admin,omitzero"`
 	GOSUMDB string   `json:"gosumdb,omitempty"` // key of the mirror's own checksum database
 	Private []string `json:"private,omitempty"` // patterns of the mirror's private modules
-	Served  []string `json:"served,omitempty"`  // the private patterns that it serves completely
+	// Served lists the private patterns for which the mirror serves every matching module.
+	Served []string `json:"served,omitempty"`
 
-	NetrcFile string `json:"netrcFile,omitempty"` // file with the token; defaults to [NetrcFile]
+	// NetrcFile is the netrc file in which the token is stored. If it is empty, the file returned
+	// by [NetrcFile] is used.
+	NetrcFile string `json:"netrcFile,omitempty"`
 }
 
 // State is the content of logins.json.
 type State struct {
-	Logins   []Login           `json:"logins"`   // the last one is current
-	Original map[string]string `json:"original"` // the go command's settings without any login
-	Written  map[string]string `json:"written"`  // its settings after the last login or logout
+	// Logins holds one login per mirror. The go command is configured to use the last one.
+	Logins []Login `json:"logins"`
+	// Original holds the go command's settings as they would be without any login.
+	Original map[string]string `json:"original"`
+	// Written holds the go command's settings as the last login or logout left them.
+	Written map[string]string `json:"written"`
 
 	// Inherited accumulates the patterns seen in the GOPRIVATE environment variable at each login.
 	// They are saved because a later login may run in a shell where the variable is not set.
 	Inherited []string `json:"inherited,omitempty"`
-	// Direct has the patterns of private modules that came from their repositories before the
-	// login, through the entry "direct" of GOPROXY.
+	// Direct lists the patterns of private modules that, before the login, were fetched straight
+	// from their repositories through the "direct" entry in GOPROXY.
 	Direct []string `json:"direct,omitempty"`
-	// Created has the netrc files that did not exist before a login.
+	// Created lists the netrc files that a login had to create.
 	Created []string `json:"created,omitempty"`
 }
 
-// File returns the name of the file with the state.
+// File returns the path of the user's logins.json.
 func File() (string, error) {
 	dir, err := os.UserConfigDir()
 	return filepath.Join(dir, "modmirror", "logins.json"), err
@@ -90,7 +98,7 @@ func Load() (*State, error) {
 	return s, nil
 }
 
-// Save writes the state. Without logins, it deletes the file.
+// Save writes the state to logins.json, or deletes that file if no logins remain.
 func (s *State) Save() error {
 	file, err := File()
 	if err != nil {
@@ -130,7 +138,8 @@ func writePrivate(file string, data []byte) error {
 	return os.Rename(f.Name(), file)
 }
 
-// Find returns the login for a mirror, or nil. An empty address stands for the current login.
+// Find returns the login for the mirror at the given address, or nil. If the address is empty, it
+// returns the current login.
 func (s *State) Find(address string) *Login {
 	want, err := ParseURL(address)
 	for i, l := range slices.Backward(s.Logins) {
@@ -141,7 +150,7 @@ func (s *State) Find(address string) *Login {
 	return nil
 }
 
-// Remove forgets the login for a mirror, and returns it, or nil.
+// Remove deletes the login for a mirror and returns it. It returns nil if there is no such login.
 func (s *State) Remove(url string) *Login {
 	i := slices.IndexFunc(s.Logins, func(l Login) bool { return l.URL == url })
 	if i < 0 {
@@ -175,8 +184,8 @@ func ParseURL(address string) (string, error) {
 	return strings.TrimRight(u.String(), "/"), nil
 }
 
-// WriteCredentials prints the tokens in the format of GOAUTH. It includes expired ones, because the
-// mirror's answer then tells the user to log in again.
+// WriteCredentials prints the tokens in the format that the go command expects from a GOAUTH
+// helper. Expired tokens are included, so that the mirror can tell the user to log in again.
 func (s *State) WriteCredentials(w io.Writer) error {
 	var b strings.Builder
 	for _, l := range s.Logins {

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// Machine is the user's go command and environment.
+// Machine gives access to the user's go command and environment variables.
 type Machine struct {
 	Go
 	Helper string // the GOAUTH entry that runs this program; empty if GOAUTH cannot be used

@@ -94,7 +94,8 @@ func editNetrc(file string, edit func(text string) string) error {
 
 	old, err := textfile.Decode(b)
 	if err != nil {
-		old = string(b) // another encoding, such as Latin-1: keep the bytes as they are
+		// The file uses an unsupported encoding, such as Latin-1, so edit its raw bytes.
+		old = string(b)
 	}
 
 	if text := edit(old); text != old {
@@ -103,16 +104,16 @@ func editNetrc(file string, edit func(text string) string) error {
 	return nil
 }
 
-// netrcElement matches a comment, a macro, an entry, or any other word. An entry may span lines,
-// and the capture group contains its fields. Those include non-standard ones, such as port, which
-// some programs write.
+// netrcElement matches one element of a netrc file: a comment, a macro, a "machine" entry, or any
+// other word. An entry may span lines. The capture group contains its fields, including
+// non-standard ones such as "port", which some programs write.
 var netrcElement = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`#.*|macdef\s(?s:.*?)(?:\n\r?\n|\z)|` +
 		`[ \t]*machine\s+\S+((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +
 		`(?:login|password|account)\s+\S+|\S+`)
 })
 
-// withoutPassword returns text without the entries that have this password.
+// withoutPassword removes the entries with the given password from the text of a netrc file.
 func withoutPassword(text, password string) string {
 	return netrcElement().ReplaceAllStringFunc(text, func(element string) string {
 		m := netrcElement().FindStringSubmatch(element)

@@ -136,7 +136,9 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 		}
 	}
 
-	if l.GOSUMDB == "" { // the public checksum database does not know the mirror's private modules
+	// If the mirror has no checksum database of its own, exempt its private modules from
+	// verification, because the public database does not know them.
+	if l.GOSUMDB == "" {
 		unchecked = union(unchecked, l.Private)
 	}
 

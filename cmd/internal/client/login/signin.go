@@ -15,11 +15,12 @@ import (
 	"time"
 )
 
-// SignIn describes how [Login.SignIn] asks the user.
+// SignIn holds the options for [Login.SignIn].
 type SignIn struct {
-	Lifetime time.Duration          // lifetime of the token; 0 means the mirror's default
-	Browser  func(url string) error // opens a page locally; if nil, the user types a code
-	Out      io.Writer              // gets the instructions for the user
+	Lifetime time.Duration // lifetime of the token; 0 means the mirror's default
+	// Browser opens a URL in the user's browser. If it is nil, the user has to type a code instead.
+	Browser func(url string) error
+	Out     io.Writer // where instructions for the user are printed
 }
 
 // SignIn obtains a new personal token using the mirror's device authorization flow. It blocks until
@@ -118,8 +119,9 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 	}
 }
 
-// receiveProofs serves the loopback page to which the mirror redirects the browser, until the
-// caller calls stop.
+// receiveProofs serves the local page to which the mirror redirects the user's browser. It sends
+// the secret in the redirect's "proof" parameter to the channel. The server runs until stop is
+// called.
 func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 	server := &http.Server{ReadHeaderTimeout: 10 * time.Second}
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -12,7 +12,7 @@ import (
 // IsOwn always reports false on this system.
 func IsOwn(fs.FileInfo) bool { return false }
 
-// On this system, commands cannot find running nodes, and need flags.
+// Run files are not supported on this platform, so the user must select a node with flags.
 
 func isTrustedFile(fs.FileInfo) bool             { return false }
 func sameOwner(a, b fs.FileInfo) bool            { return false }

@@ -16,7 +16,7 @@ func IsOwn(info fs.FileInfo) bool {
 	return ok && int(st.Uid) == os.Geteuid()
 }
 
-// isTrustedFile reports whether only root and the user of this process can have written the file.
+// isTrustedFile reports whether the file could have been written only by root or the current user.
 func isTrustedFile(info fs.FileInfo) bool {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	return ok && (st.Uid == 0 || int(st.Uid) == os.Geteuid()) && info.Mode().Perm()&0o002 == 0

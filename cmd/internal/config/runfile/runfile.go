@@ -22,7 +22,8 @@ import (
 	"unicode"
 )
 
-// Node has the addresses of a running node, and the paths of its credentials.
+// Node is the content of a run file. It holds a running node's addresses and the paths of its
+// credentials.
 type Node struct {
 	DataDir   string   `json:"dataDir"`
 	Server    string   `json:"server"`              // URL of the client port
@@ -33,7 +34,7 @@ type Node struct {
 	Started *Started `json:"started,omitempty"` // see [Node.ReadStarted]
 }
 
-// TLSFiles is an operator's own certificate for the internal port.
+// TLSFiles holds the paths of the operator-supplied CA, certificate and key for the internal port.
 type TLSFiles struct{ CA, Cert, Key string }
 
 // IsZero reports whether no file is set.
@@ -58,10 +59,10 @@ type Place struct {
 var Places = func() []Place {
 	own := fmt.Sprintf("modmirror-%d", os.Geteuid())
 	return []Place{
-		{"/run/modmirror", true}, // the directory of the systemd unit
+		{"/run/modmirror", true}, // the systemd unit's runtime directory
 		{filepath.Join(os.TempDir(), own), false},
 		{filepath.Join(os.TempDir(), "modmirror-0"), false}, // root's directory
-		{SystemDataDir, true},                               // for a systemd unit without a directory in /run
+		{SystemDataDir, true},                               // fallback in case the unit has no runtime directory
 	}
 }
 
@@ -144,7 +145,8 @@ func (a *lockedFiles) writeShared(n Node, id string) error {
 
 		for _, path := range files(p.Dir) {
 			if _, err := read(path, p.Trusted); errors.Is(err, errNotRunning) {
-				_ = os.Remove(path) // left by a crash; harmless if it stays
+				// This run file was left behind by a crash. Failing to remove it is harmless.
+				_ = os.Remove(path)
 			}
 		}
 		return a.write(n, filepath.Join(p.Dir, "running-"+id+".json"))
@@ -158,7 +160,8 @@ func (a *lockedFiles) write(n Node, path string) error {
 		return err
 	}
 
-	f, err := os.CreateTemp(filepath.Dir(path), FileName+".tmp-") // after a crash, the next start removes it
+	// If a crash leaves this temporary file behind, the node removes it at its next start.
+	f, err := os.CreateTemp(filepath.Dir(path), FileName+".tmp-")
 	if err != nil {
 		return err
 	}
@@ -286,7 +289,7 @@ func CheckAddressFree(dir string, hasAddress func(Node) bool) error {
 	return nil
 }
 
-// Several returns a text that lists the nodes, and tells the operator how to choose one.
+// Several returns a message that lists the running nodes and tells the operator how to choose one.
 func Several(all []Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d mirrors run on this machine; choose one with --data-dir:", len(all))

@@ -10,18 +10,19 @@ import (
 // no credentials. It is still left out of the shared run file, because the patterns of private
 // modules can be confidential.
 type Started struct {
-	Dir       string    `json:"dir"`              // the working directory
-	Config    string    `json:"config,omitempty"` // absolute path of the configuration file, if any
-	Settings  []Setting `json:"settings"`         // the flags and MODMIRROR_ variables
-	Variables []Setting `json:"variables"`        // other relevant variables, such as HTTPS_PROXY
-	User      *User     `json:"user,omitempty"`   // nil if the node runs an older release
+	Dir    string `json:"dir"`              // the working directory
+	Config string `json:"config,omitempty"` // absolute path of the configuration file, if any
+	// Settings holds the values that were set by flags and MODMIRROR_ environment variables.
+	Settings  []Setting `json:"settings"`
+	Variables []Setting `json:"variables"`      // other relevant variables, such as HTTPS_PROXY
+	User      *User     `json:"user,omitempty"` // nil if the node runs an older release
 
 	// OtherUser is set by [Node.ReadStarted] if the node runs neither as root nor as the current
 	// user.
 	OtherUser bool `json:"-"`
 }
 
-// User has the ids with which a process opens files.
+// User holds the user and group ids that determine which files a process can access.
 type User struct {
 	UID    int   `json:"uid"`
 	GID    int   `json:"gid"`
@@ -31,9 +32,11 @@ type User struct {
 // Setting is the value of a flag or of an environment variable.
 type Setting struct {
 	Name   string   `json:"name"`
-	Values []string `json:"values"`           // a single value, unless the flag is repeatable
-	Source string   `json:"source,omitempty"` // "flag", or the name of a variable
-	Hidden bool     `json:"hidden,omitempty"` // whether a credential was removed from Values
+	Values []string `json:"values"` // a single value, unless the flag is repeatable
+	// Source is "flag" if the value came from the command line, or the name of the environment
+	// variable that set it.
+	Source string `json:"source,omitempty"`
+	Hidden bool   `json:"hidden,omitempty"` // whether a credential was removed from Values
 }
 
 // ReadStarted returns how the node was started. It returns nil for a node of an older release.
@@ -51,7 +54,7 @@ func (n Node) ReadStarted() (*Started, error) {
 	return r.Started, nil
 }
 
-// IsTrusted reports whether only root and the user of this process can have written a file.
+// IsTrusted reports whether a file could have been written only by root or the current user.
 func IsTrusted(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && isTrustedFile(info)

@@ -37,7 +37,8 @@ func visibleToken(file string) string {
 	return file
 }
 
-// socketName is the name of the client port in the file descriptor store of systemd.
+// socketName is the name under which the client port's listening socket is kept in systemd's file
+// descriptor store.
 const socketName = "client-port"
 
 // StoreSocket asks systemd to keep ln open until the service is stopped, and to pass it to the next
@@ -76,12 +77,14 @@ func TakeSocket() *net.TCPListener {
 	// FileListener duplicates the descriptor. Close the original, or git would inherit it.
 	defer f.Close()
 
-	ln, _ := net.FileListener(f) // after an error, the node opens a new socket
+	// If this fails, we return nil and the node opens a new socket instead.
+	ln, _ := net.FileListener(f)
 	tcp, _ := ln.(*net.TCPListener)
 	return tcp
 }
 
-// notify sends a message and its control data to systemd, and reports whether that has worked.
+// notify sends a message, with optional socket control data, to systemd. It reports whether the
+// message was sent.
 func notify(message string, control []byte) bool {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {

@@ -19,8 +19,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Open opens a backup, or a zip or tar of a store. It detects the format from the content. work is
-// an empty directory for temporary files.
+// Open opens a modmirror backup, or a zip or tar archive of a module store. It detects the format
+// from the content. Temporary files go into the work directory, which must be empty.
 func Open(ctx context.Context, name, work string, ids backup.Identities) (Source, error) {
 	if fi, err := os.Stat(name); err != nil || !fi.Mode().IsRegular() {
 		return OpenBackup(ctx, name, work, ids)
@@ -65,13 +65,16 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 	defer f.Close()
 
 	in := bufio.NewReader(f)
-	head, _ := in.Peek(tarHeader) // a shorter file is no tar
+	// Ignore a short read. A file smaller than a tar header may still be in another format.
+	head, _ := in.Peek(tarHeader)
 	begins := func(magic string) bool { return bytes.HasPrefix(head, []byte(magic)) }
 
 	var plain io.Reader
 	switch {
 	case isTar(head):
-		if begins(catalog.Name + "\x00") { // a backup
+		// A tar file whose first entry is the catalog is a modmirror backup, which the caller opens
+		// with OpenBackup instead.
+		if begins(catalog.Name + "\x00") {
 			return errNoArchive
 		}
 		plain = in
@@ -83,7 +86,9 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 		}
 	case begins("BZh"):
 		plain = bzip2.NewReader(in)
-	case begins("\x28\xb5\x2f\xfd"), begins("\x50\x2a\x4d\x18"): // pzstd begins with a skippable frame
+	case begins("\x28\xb5\x2f\xfd"), begins("\x50\x2a\x4d\x18"):
+		// Both magic numbers indicate zstd. The second is the skippable frame that pzstd writes at the
+		// start of a file.
 		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1))
 		if err != nil {
 			return err
@@ -98,7 +103,7 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 	return u.readTar(ctx, plain)
 }
 
-const tarHeader = 512 // bytes
+const tarHeader = 512 // size of a tar header in bytes
 
 func isTar(head []byte) bool {
 	return len(head) == tarHeader && bytes.HasPrefix(head[257:], []byte("ustar"))
@@ -148,7 +153,9 @@ func (u *unpacker) readZip(ctx context.Context, f *os.File) error {
 		return damagedArchive(err)
 	}
 
-	const encrypted = 1 // APPNOTE.TXT, 4.4.4
+	// Bit 0 of an entry's flags indicates encryption. See section 4.4.4 of the zip specification,
+	// APPNOTE.TXT.
+	const encrypted = 1
 	for _, e := range z.File {
 		if e.Flags&encrypted != 0 || e.Method != zip.Store && e.Method != zip.Deflate {
 			return fmt.Errorf("the zip is encrypted, or its compression is not supported; %w", errUnpack)

@@ -10,13 +10,14 @@ import (
 	"modmirror/replicate/backup"
 )
 
-// backupSource is a backup of another mirror.
+// backupSource is a [Source] that reads from a backup of another mirror.
 type backupSource struct {
 	*backup.Contents
 	versions int
 }
 
-// OpenBackup opens a backup. work is an empty directory for temporary files.
+// OpenBackup opens a modmirror backup. Temporary files go into the work directory, which must be
+// empty.
 func OpenBackup(ctx context.Context, path, work string, ids backup.Identities) (Source, error) {
 	c, err := backup.OpenContents(ctx, path, work, ids)
 	if err != nil {
@@ -24,7 +25,8 @@ func OpenBackup(ctx context.Context, path, work string, ids backup.Identities) (
 	}
 
 	b := &backupSource{Contents: c}
-	// Only count here. Errors are reported when the import iterates again.
+	// This loop only counts the versions. Any errors are reported when the import iterates over
+	// them again.
 	for range b.Versions(ctx) {
 		b.versions++
 	}

@@ -25,14 +25,16 @@ type Objects interface {
 	String() string
 }
 
-// bucketSource is the bucket of another proxy. The layout is recognised for each object.
+// bucketSource is a [Source] that reads from another proxy's bucket. The layout is detected
+// separately for each object.
 type bucketSource struct {
 	objects Objects
 	work    string
 	host    *outlast.Host
 }
 
-// OpenBucket returns the versions in a bucket. work is a directory for downloads.
+// OpenBucket returns a Source that reads from a bucket. Zips are downloaded into the work
+// directory.
 func OpenBucket(objects Objects, work string, wait outlast.Config) Source {
 	return &bucketSource{objects, work, wait.Host(objects.String(), nil)}
 }
@@ -91,7 +93,8 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	}
 }
 
-// names yields the names of all objects. After a temporary fault, it continues at the last name.
+// names yields the names of all objects in the bucket. After a temporary error, it resumes the
+// listing where it left off.
 func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		after, done := "", false
@@ -127,7 +130,8 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 	}
 }
 
-// get calls use with the body of an object, and again after a temporary fault.
+// get downloads an object and passes its body to the callback. After a temporary error it retries,
+// so the callback may run more than once.
 func (b *bucketSource) get(ctx context.Context, name string, use func(io.Reader) error) error {
 	return b.host.Download(ctx, name, func(ctx context.Context) (io.ReadCloser, error) {
 		body, _, err := b.objects.Get(ctx, name)
@@ -135,7 +139,7 @@ func (b *bucketSource) get(ctx context.Context, name string, use func(io.Reader)
 	}, use)
 }
 
-// markBucket marks an error of a bucket for a retry, if it is temporary.
+// markBucket marks a temporary bucket error as retryable. It returns other errors unchanged.
 func markBucket(err error) error {
 	if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrPermission) {
 		return err
@@ -148,7 +152,7 @@ func markBucket(err error) error {
 	return retry.MarkTransport(err)
 }
 
-// bucketFiles are the object names of a version.
+// bucketFiles implements [Files] for a version stored in a bucket.
 type bucketFiles struct {
 	from           *bucketSource
 	module         module.Version
@@ -156,7 +160,8 @@ type bucketFiles struct {
 	hasMod         bool
 }
 
-// filesOf returns the version to which an object belongs. ok is false unless it is a go.mod or a zip.
+// filesOf derives a module version and the names of all its files from the name of one object. It
+// returns false if the object is neither a go.mod file nor a module zip.
 func (b *bucketSource) filesOf(name string) (f bucketFiles, ok bool) {
 	dir, file := path.Split(name)
 	version := path.Base(dir)

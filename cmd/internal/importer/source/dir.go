@@ -19,7 +19,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// dir is a store in a directory. The layout is recognised for each module, so a directory may mix them.
+// dir is a [Source] that reads from a directory. The layout is detected separately for each module,
+// so one directory may mix several layouts.
 type dir struct {
 	root     string
 	layout   string
@@ -87,7 +88,8 @@ func (d *dir) Versions(ctx context.Context) iter.Seq2[Version, error] {
 
 const athensZip = "source.zip"
 
-// walk yields the versions below rel, and reports whether to continue.
+// walk yields the versions found under the subdirectory rel. It returns false if the walk should
+// stop.
 func (d *dir) walk(ctx context.Context, rel string, yield func(Version) bool) bool {
 	at := filepath.Join(d.root, rel)
 	entries, err := os.ReadDir(at)
@@ -121,7 +123,9 @@ func (d *dir) walk(ctx context.Context, rel string, yield func(Version) bool) bo
 			if stem, ext, ok := cutFileName(name); ok && (ext == ".zip" || !has(stem+".zip")) {
 				more = found(stem, stem+".mod", stem+".zip")
 			}
-		case name[0] == '.', strings.Index(name, "@") > 0: // a hidden file, or an unpacked module
+		case name[0] == '.', strings.Index(name, "@") > 0:
+			// Skip hidden files, and the MODULE@VERSION directories into which the go command unpacks
+			// modules.
 		case rel == "" && (name == "sumdb" || name == "lost+found"):
 		case e.IsDir():
 			more = d.walk(ctx, path.Join(rel, name), yield)
@@ -146,14 +150,17 @@ func modulePath(rel string) string {
 	return strings.Join(elems[max(host, 0):], "/")
 }
 
-// nameInZip returns the module version in the first file name of a zip, if it differs from mv only in
-// capitals or in leading elements. Otherwise it returns mv. A file system that ignores case merges
-// directories such as Azure and azure, and an operator may name a directory above or below the root
-// of a store.
+// nameInZip corrects mv, which was derived from directory names, using the name of the zip's first
+// entry. It returns mv unchanged unless the two differ only in case or in leading path elements.
+//
+// Directory names can be wrong in both ways. A case-insensitive file system merges directories such
+// as Azure and azure, and the operator may have specified a directory above or below the store's
+// root.
 func nameInZip(file string, mv module.Version) module.Version {
 	f, _, err := openRegular(file)
 	if err != nil {
-		return mv // the import reports the error
+		// The error is reported later, when the import opens the zip again.
+		return mv
 	}
 	defer f.Close()
 
@@ -176,7 +183,7 @@ func nameInZip(file string, mv module.Version) module.Version {
 	return mv
 }
 
-// dirFiles are the file names of a version.
+// dirFiles implements [Files] for a version stored in a directory. Its fields are file paths.
 type dirFiles struct{ info, mod, zip string }
 
 func (d dirFiles) Read(_ context.Context, k artifact.Kind) ([]byte, error) {

@@ -20,15 +20,18 @@ import (
 // is "". The GOPROXY protocol has no such request, so each product has its own.
 type listing func(ctx context.Context, token string) (page []Version, next string, err error)
 
-const maxPage = 32 << 20 // bytes of one page of a listing
+// maxPage is the maximum size in bytes of one page of a proxy's module listing.
+const maxPage = 32 << 20
 
 var (
 	nexusURL     = regexp.MustCompile(`^(.*)/repository/([^/]+)$`)
 	errNoListing = fmt.Errorf("the answer is not a listing: %w", artifact.ErrMalformed)
 )
 
-// findListing detects the kind of proxy from its first page. An outage is an error, because
-// falling back to the go.sum files would silently import less.
+// findListing determines how to list the proxy's modules, and tests that by requesting the first
+// page. If the proxy offers no listing, the import falls back to the versions in the go.sum files.
+// An outage is returned as an error instead, because that fallback would silently import fewer
+// versions.
 func (p *proxy) findListing(ctx context.Context) error {
 	p.layout, p.listing = "an Athens server", p.athensPage
 	if nexusURL.MatchString(p.base) {
@@ -101,8 +104,9 @@ func (p *proxy) athensPage(ctx context.Context, token string) (page []Version, n
 		Next    string
 	}
 	err = p.getJSON(ctx, p.base+"/catalog?pagesize=1000&token="+url.QueryEscape(token), &answer)
-	// Athens with disk storage has tokens of the form MODULE|VERSION. Its later pages omit all
-	// versions up to VERSION, even those of other modules. So only a single page is complete.
+	// Pagination is broken in Athens with disk storage, whose page tokens have the form
+	// MODULE|VERSION. Later pages omit all versions up to VERSION, even for other modules. Work
+	// around this by requesting everything in a single page.
 	if err == nil && token == "" && strings.Contains(answer.Next, "|") {
 		answer.Next = ""
 		err = p.getJSON(ctx, p.base+"/catalog?pagesize=1000000", &answer)
@@ -114,8 +118,9 @@ func (p *proxy) athensPage(ctx context.Context, token string) (page []Version, n
 	return page, answer.Next, err
 }
 
-// nexusPage lists only the versions with a zip. The assets of one version may be on different
-// pages, so it cannot tell that a go.mod has no zip.
+// nexusPage returns one page of the versions in a Nexus repository. It lists only versions that
+// have a zip. A version's files may be spread over several pages, so one page cannot show that a
+// version has only a go.mod file.
 func (p *proxy) nexusPage(ctx context.Context, token string) (page []Version, next string, err error) {
 	var answer struct {
 		Items             []struct{ Path string }
@@ -136,8 +141,9 @@ func (p *proxy) nexusPage(ctx context.Context, token string) (page []Version, ne
 	return page, answer.ContinuationToken, err
 }
 
-// wanted yields the versions of ProxyConfig.Wanted. For private modules it adds all other
-// versions, because older commits may pin them.
+// wanted yields the versions listed in ProxyConfig.Wanted. For a private module it also yields
+// every other version that the proxy has, because older commits of the user's projects may depend
+// on them.
 func (p *proxy) wanted(ctx context.Context) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
 		path, private := "", false
@@ -164,7 +170,8 @@ func (p *proxy) wanted(ctx context.Context) iter.Seq2[Version, error] {
 	}
 }
 
-// unpinned returns the listed versions of a module that are not in ProxyConfig.Wanted.
+// unpinned asks the proxy for a module's versions, and returns the ones that are not in
+// ProxyConfig.Wanted.
 func (p *proxy) unpinned(ctx context.Context, path string) (versions []Version) {
 	b, err := p.getPage(ctx, p.base+artifact.Request{Op: artifact.OpList, Module: module.Version{Path: path}}.Path())
 	if err != nil && !artifact.IsAbsent(err) {

@@ -24,28 +24,28 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// ProxyConfig says how a module proxy is read.
+// ProxyConfig configures an import from a module proxy.
 type ProxyConfig struct {
 	URL   string
-	Login credential.Files // zero: none
+	Login credential.Files // credentials for the proxy, if it needs any
 	Work  string           // directory for downloads
 	Wait  outlast.Config
 
-	// Wanted is used if the proxy cannot list its contents. Then only these versions are read, and
-	// all other versions of the private modules among them.
+	// Wanted lists the versions to import if the proxy cannot list its contents. For the private
+	// modules in this list, all other versions are imported too.
 	Wanted    *modlist.List
 	IsPrivate func(ctx context.Context, mv module.Version) (bool, error)
 }
 
-// proxy is a module proxy that is read over HTTP.
+// proxy is a [Source] that reads from a module proxy over HTTP.
 type proxy struct {
 	config  ProxyConfig
 	base    string
-	login   *credential.File // nil: none
+	login   *credential.File // nil if no credential is configured
 	client  *http.Client
 	host    *outlast.Host
 	layout  string
-	listing listing // nil: none
+	listing listing // nil if the proxy cannot list its contents
 }
 
 // Timeouts for downloading one file, including retries.
@@ -86,7 +86,8 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 
 var errRedirect = errors.New("more than 5 redirects, or one from https to http")
 
-// checkRedirect sends the credential only to its own scheme, host and port.
+// checkRedirect limits the number of redirects and rejects a downgrade from HTTPS. It removes the
+// credential if a redirect leads to a different scheme, host or port.
 func checkRedirect(r *http.Request, via []*http.Request) error {
 	first := via[0].URL
 	if len(via) > 5 || first.Scheme == "https" && r.URL.Scheme != "https" {
@@ -106,7 +107,7 @@ func (p *proxy) Close() error {
 	return nil
 }
 
-// probe sends a request that a live proxy answers at once.
+// probe checks that the proxy is reachable, using a HEAD request that it can answer immediately.
 func (p *proxy) probe(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, p.base+"/", nil)
 	if err != nil {
@@ -120,8 +121,9 @@ func (p *proxy) probe(ctx context.Context) error {
 	return resp.Body.Close()
 }
 
-// get calls use with the body at a URL, and again after a temporary fault. If a later import may
-// succeed, the error matches artifact.ErrUnavailable.
+// get downloads a URL and passes the body to the callback. After a temporary error it retries, so
+// the callback may run more than once. The returned error matches artifact.ErrUnavailable if
+// running the import again may succeed.
 func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use func(io.Reader) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
 		fmt.Errorf("download %s: not complete after %v: %w", url, timeout, artifact.ErrUnavailable))
@@ -140,7 +142,8 @@ func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use 
 	})
 }
 
-// open sends one request, and returns the body of a 200.
+// open sends a single GET request and returns the response body. Any status other than 200 is an
+// error.
 func (p *proxy) open(ctx context.Context, url string) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {

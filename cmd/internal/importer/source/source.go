@@ -1,16 +1,18 @@
-// Package source reads the module versions of another store, for an import. It changes nothing
-// there, and verifies nothing. It reads:
+// Package source reads the module versions of another store so that they can be imported. It
+// neither modifies nor verifies them. It supports:
 //
-//   - MODULE/VERSION/{go.mod,source.zip,VERSION.info}: Athens on a disk or in Minio.
-//   - MODULE/@v/VERSION.{info,mod,zip}: Athens in a bucket, goproxy, a module cache, or an export
-//     of Artifactory.
-//   - A bucket in one of these layouts, in place.
-//   - A zip of such a directory, or a tar that may be compressed.
-//   - A backup of modmirror in any format.
-//   - A module proxy over HTTP, listed by the Athens catalog, the Nexus assets, or go.sum files.
+//   - A directory with the layout MODULE/VERSION/{go.mod,source.zip,VERSION.info}, as used by
+//     Athens on a disk or in Minio.
+//   - A directory with the layout MODULE/@v/VERSION.{info,mod,zip}, as used by Athens in a bucket,
+//     goproxy, the module cache, and Artifactory exports.
+//   - A bucket in either layout, which is read directly.
+//   - A zip or tar archive of such a directory. The tar file may be compressed.
+//   - A modmirror backup in any format.
+//   - A module proxy over HTTP. Its versions are listed using the Athens catalog, the Nexus assets
+//     API, or go.sum files.
 //
-// Capitals in file names may be escaped ("!a") or not. Versions are yielded one by one, so memory
-// does not grow with a directory or a paged listing.
+// Uppercase letters in file names may or may not be escaped, as in "!a". Versions are yielded one
+// at a time, so memory use does not grow with the size of a directory or a paginated listing.
 package source
 
 import (
@@ -31,9 +33,9 @@ import (
 	"modmirror/mirror/base/bounded"
 )
 
-// Source is a store of module versions.
+// Source is a store from which module versions can be imported.
 type Source interface {
-	// Versions yields each version. An error is the last element.
+	// Versions yields each version in the store. The sequence ends after the first error.
 	Versions(ctx context.Context) iter.Seq2[Version, error]
 	// Describe returns the kind of store and its number of versions, or -1 if that is unknown.
 	Describe() (layout string, versions int)
@@ -42,21 +44,30 @@ type Source interface {
 
 // Version is one module version of a Source.
 type Version struct {
-	Module   module.Version
-	Mod, Zip bool   // the source has this file, or may have it
-	Private  bool   // the source knows that the module is private
-	ZipSum   string // the signed go.sum hash of the zip, if a private version comes without it
-	Err      error  // this part is unreadable; Module.Path may then be a file name
+	Module module.Version
+	// Mod and Zip indicate whether the source is expected to have the go.mod file and the zip.
+	// Either may still turn out to be missing when it is read.
+	Mod, Zip bool
+	// Private is true if the source itself records the module as private.
+	Private bool
+	// ZipSum is the signed go.sum hash of the zip. It is set only for a private version whose zip
+	// is not included in the source.
+	ZipSum string
+	// Err is set if part of the source could not be read. In that case Module.Path may be the name
+	// of the unreadable file instead of a module path.
+	Err error
 	Files
 }
 
 // Files reads the files of one version. The error for a missing file matches [io/fs.ErrNotExist].
 type Files interface {
-	Read(ctx context.Context, k artifact.Kind) ([]byte, error) // the info or the go.mod
+	// Read returns the contents of the .info or go.mod file, depending on k.
+	Read(ctx context.Context, k artifact.Kind) ([]byte, error)
 	OpenZip(ctx context.Context) (*Zip, error)
 }
 
-// ErrLogin means that a module proxy wants another credential.
+// ErrLogin means that a module proxy rejected a request because the credential was missing or
+// invalid.
 var ErrLogin = errors.New("give a valid credential with --from-token-file, or --from-user and --from-password-file")
 
 // Zip is an open zip file.
@@ -66,19 +77,20 @@ type Zip struct {
 	temporary bool
 }
 
-// File has the bytes of a [Zip].
+// File provides the contents of a [Zip], from disk or from memory.
 type File interface {
 	artifact.ZipFile
 	io.ReadCloser
 }
 
-// heldFile is a File in memory.
+// heldFile is an in-memory implementation of [File].
 type heldFile struct{ *bytes.Reader }
 
 func (heldFile) Name() string { return "" }
 func (heldFile) Close() error { return nil }
 
-// HoldZip reads a zip of size bytes into memory. It has no file, so [artifact.CheckZip] cannot check it.
+// HoldZip reads a zip of the given size into memory. The result cannot be passed to
+// [artifact.CheckZip], which needs a file on disk.
 func HoldZip(r io.Reader, size int64) (*Zip, error) {
 	held := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 	if _, err := held.ReadFrom(r); err != nil {
@@ -96,7 +108,7 @@ func (z *Zip) Close() error {
 	return err
 }
 
-// CopyZip returns the bytes of r as a temporary file in dir.
+// CopyZip copies a zip from r to a temporary file in dir, and returns the open file.
 func CopyZip(dir string, r io.Reader) (*Zip, error) {
 	return downloadZip(dir, func(save func(io.Reader) error) error { return save(r) })
 }
@@ -132,7 +144,7 @@ func downloadZip(dir string, get func(save func(io.Reader) error) error) (*Zip, 
 	return z, nil
 }
 
-// readSmall reads an info or a go.mod.
+// readSmall reads a .info or go.mod file, and fails if it exceeds the size limit for its kind.
 func readSmall(r io.Reader, k artifact.Kind) ([]byte, error) {
 	b, err := bounded.ReadAll(r, k.Limit())
 	if bounded.IsTooLarge(err) {
@@ -162,7 +174,8 @@ func unescape(s string) string {
 
 func isVersion(s string) bool { return s != "" && module.CanonicalVersion(s) == s }
 
-// cutFileName splits the name of a go.mod or zip in a directory @v.
+// cutFileName splits a file name such as "v1.2.3.zip" into its version and extension. It reports
+// whether the name has the form VERSION.mod or VERSION.zip.
 func cutFileName(name string) (stem, ext string, ok bool) {
 	ext = path.Ext(name)
 	stem = strings.TrimSuffix(name, ext)

@@ -15,19 +15,22 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// unpacker writes the infos, go.mod files and zips of an archive into a directory. It creates no
-// symbolic link, and nothing outside the directory.
+// unpacker extracts the .info, go.mod and zip files from an archive into a directory. It never
+// creates symbolic links or writes outside that directory.
 type unpacker struct{ root *os.Root }
 
 var (
-	// unpackedModule matches a file of a module that the go command has unpacked. These are most of
-	// a module cache, and their test data can look like a store.
+	// unpackedModule matches paths inside a module that the go command has unpacked. Such files are
+	// skipped: they make up most of a module cache, and their test data could be mistaken for
+	// modules to import.
 	unpackedModule = regexp.MustCompile(`[^/]@v\d+\.\d+\.\d+[^/]*/`)
-	// inModuleCache finds the downloads of a module cache, at any depth.
+	// inModuleCache matches paths inside a module cache's download directory, wherever that is in
+	// the archive.
 	inModuleCache = regexp.MustCompile(`(?:^|/)(cache/download/[^/]*\.[^/]*/.*)`)
 )
 
-// localName returns the name of an entry in the directory, or "" if the import does not read it.
+// localName returns the relative path to which an archive entry is extracted, or "" if the entry
+// should be skipped.
 func localName(name string) string {
 	name = path.Clean("/" + strings.ReplaceAll(name, `\`, "/"))[1:] // like tar, drop a leading "/" and "../"
 	if unpackedModule.MatchString(name) || strings.HasPrefix(name, "__MACOSX/") {
@@ -44,7 +47,7 @@ func isArtifact(name string) bool {
 	return (dir == "@v" || isVersion(dir)) && slices.Contains([]string{".info", ".mod", ".zip"}, path.Ext(name))
 }
 
-// add unpacks an entry if the import reads it.
+// add extracts an archive entry if it is a version's .info, go.mod or zip file.
 func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadCloser, error)) error {
 	name := localName(entry)
 	isLink := mode&fs.ModeSymlink != 0
@@ -75,7 +78,9 @@ func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadClose
 	if path.Ext(name) != ".zip" {
 		limit = artifact.Mod.Limit()
 	}
-	_, err = io.Copy(f, io.LimitReader(r, limit+1)) // the extra byte makes the import report the file as too large
+	// Copy one byte more than the limit, so that the import later reports an oversized file as too
+	// large.
+	_, err = io.Copy(f, io.LimitReader(r, limit+1))
 	err = errors.Join(err, f.Close())
 
 	var inFile *fs.PathError
@@ -88,7 +93,8 @@ func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadClose
 	return damagedArchive(fmt.Errorf("%q: %w", entry, err))
 }
 
-// addHardLink unpacks an entry that has the content of an earlier one, as in a deduplicated store.
+// addHardLink extracts a tar entry that is a hard link to an earlier entry. Such links occur in
+// archives of deduplicated stores.
 func (u *unpacker) addHardLink(entry, target string) error {
 	name, from := localName(entry), localName(target)
 	switch {
