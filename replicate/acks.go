@@ -17,7 +17,8 @@ import (
 // caller should collect more acks and publish again. It wraps [artifact.ErrUnavailable].
 var ErrTooFewAcks = fmt.Errorf("too few voters have stored the blob: %w", artifact.ErrUnavailable)
 
-// maxAckAge is the age limit of an ack. Nodes keep an acked blob for much longer than that.
+// maxAckAge is the age at which an ack stops counting towards the quorum. Nodes keep an
+// acknowledged blob for much longer than that.
 const maxAckAge = time.Hour
 
 // blobs returns the parts of a manifest that are stored outside the catalog.
@@ -71,8 +72,8 @@ func (c ackChecker) check(ctx context.Context, p artifact.Publication, acks []ar
 	return nil
 }
 
-// voterStarts maps each voter in the latest configuration to its start number in the node table.
-// For this node it uses the number of the running boot, even if that is not registered yet.
+// voterStarts maps each current voter to the number of times it has been started, according to the
+// catalog. For this node it uses the in-memory count, which may not be in the catalog yet.
 func (c ackChecker) voterStarts() (map[string]uint64, error) {
 	starts := map[string]uint64{}
 	err := c.catalog.View(func(s catalog.Tx) error {
@@ -93,7 +94,8 @@ func (c ackChecker) voterStarts() (map[string]uint64, error) {
 }
 
 // checkBlob returns an error unless a quorum of the voters has sent valid acks for ref. The starts
-// map contains the current start number of each voter.
+// map contains the number of times that each voter has been started, which is used to reject acks
+// from before a restart.
 func checkBlob(ref artifact.Ref, acks []artifact.Ack, starts map[string]uint64) error {
 	holders := map[string]bool{}
 	var why []string

@@ -51,8 +51,9 @@ func (b Bucket) Entry(index uint64) (catalog.Entry, error) {
 	var l raft.Log
 	err := store.GetLog(index, &l)
 
-	// If a snapshot from the leader was installed, the log may still contain uncommitted entries up
-	// to the snapshot's index. Treat that whole range as missing.
+	// Installing a snapshot from the leader can leave uncommitted entries in the log at or below
+	// the snapshot's index. Since those entries cannot be trusted, report the whole range as
+	// missing.
 	if installed, _ := store.GetUint64(keyInstalled); index <= installed || errors.Is(err, raft.ErrLogNotFound) {
 		err = fs.ErrNotExist
 	}

@@ -110,9 +110,9 @@ func (r Retention) Requested(ctx context.Context, modules []module.Version) erro
 	return nil
 }
 
-// Reclaim cancels the pending erasure of a version's zip, if the zip has been dropped. It returns
-// the value that later acks must carry in [artifact.Ack.Drop]. If the version has been removed, the
-// error matches [artifact.ErrPolicy].
+// Reclaim prepares for storing an evicted zip again, by canceling its pending deletion. It returns
+// a value that identifies the last eviction, which later acks must carry in [artifact.Ack.Drop]. If
+// the version has been removed, the error matches [artifact.ErrPolicy].
 func (r Retention) Reclaim(ctx context.Context, m module.Version) (drop int64, err error) {
 	if err := r.CheckRemoved(ctx, m); err != nil {
 		return 0, err
@@ -137,8 +137,8 @@ func (p Policies) Apply(ctx context.Context, c catalog.PolicyCommand) error {
 	return p.proposer.commit(ctx, c)
 }
 
-// Ask commits a request for a waiver. It changes nothing if the owner has an open request for the
-// version.
+// Ask commits a request for a waiver. It has no effect if the same requester already has an open
+// request for that version.
 func (p Policies) Ask(ctx context.Context, w catalog.Waiver) error {
 	return p.proposer.commit(ctx, catalog.AskCommand{Waiver: w})
 }
@@ -157,10 +157,10 @@ type Blocks struct {
 	proposer *Proposer
 }
 
-// Supported reports whether the cluster's feature level is high enough for blocks.
+// Supported reports whether the cluster's feature level is high enough for blocking versions.
 func (b Blocks) Supported() bool { return b.proposer.levels.allowed(catalog.BlockCommand{}) == nil }
 
-// Block commits a block. If the version is already blocked, the first block stays.
+// Block marks a version as blocked. If it is already blocked, the existing block is kept.
 func (b Blocks) Block(ctx context.Context, block artifact.Block) error {
 	return b.proposer.commit(ctx, catalog.BlockCommand{Block: block})
 }
@@ -170,7 +170,8 @@ func (b Blocks) Lift(ctx context.Context, lift artifact.Block) error {
 	return b.proposer.commit(ctx, catalog.BlockCommand{Block: lift, Lift: true})
 }
 
-// Decide adopts or disowns the public versions of a module whose path has become private.
+// Decide commits the decision to keep or reject the versions that a module had published publicly
+// before it was configured as private.
 func (b Blocks) Decide(ctx context.Context, c catalog.OwnershipCommand) error {
 	return b.proposer.commit(ctx, c)
 }
@@ -189,7 +190,8 @@ func (o Own) Append(ctx context.Context, m artifact.Manifest) error {
 	return o.proposer.commit(ctx, catalog.AppendRecordCommand{Manifest: m})
 }
 
-// CatchUp appends the records of the next batch of published versions.
+// CatchUp appends the next batch of already published versions to the cluster's own checksum
+// database.
 func (o Own) CatchUp(ctx context.Context) error {
 	c, err := o.NextCatchUp(ctx)
 	if err != nil {
@@ -207,14 +209,15 @@ func (o Own) CommitHead(ctx context.Context, h artifact.OwnHead) error {
 // CanBind reports whether the feature level of the cluster allows Bind.
 func (o Own) CanBind() bool { return o.proposer.levels.allowed(catalog.OwnBindCommand{}) == nil }
 
-// Bind ties the database with this name to a bucket. From then on, a tree head is accepted only if
-// it is in the bucket. segment is the number of the newest segment there.
+// Bind ties the named checksum database to a storage bucket. From then on, a tree head is accepted
+// only if it has been written to the bucket. The bucket stores the log as numbered segments, and
+// the last argument is the number of the newest one.
 func (o Own) Bind(ctx context.Context, name, bucket string, segment int64) error {
 	return o.proposer.commit(ctx, catalog.OwnBindCommand{Name: name, Bucket: bucket, Segment: segment})
 }
 
-// Release undoes Bind. segment is the number of the final segment, which the caller has already
-// written to the bucket.
+// Release detaches the named checksum database from its bucket, undoing [Own.Bind]. The caller must
+// already have written a final log segment to the bucket, and passes its number.
 func (o Own) Release(ctx context.Context, name, bucket string, segment int64) error {
 	return o.proposer.commit(ctx, catalog.OwnReleaseCommand{Name: name, Bucket: bucket, Segment: segment})
 }

@@ -50,12 +50,12 @@ type Config struct {
 	// round trips are unknown.
 	Monitor Monitor
 
-	// Self has the name, address, zone, role and version that the node registers. The default
-	// name is the first 8 characters of the id. The default role is [catalog.RoleVoter].
+	// Self contains the name, address, zone, role and version under which the node registers. The
+	// default name is the first 8 characters of the id. The default role is [catalog.RoleVoter].
 	Self catalog.Peer
 
-	// OnCounted is called by Open with the node's description, after the new start number is saved
-	// and before raft dials any peer. It is not called if the disk is full; see
+	// OnCounted is called by Open with the node's description, after the incremented start count is
+	// saved and before raft dials any peer. It is not called if the disk is full; see
 	// [Registration.Counted].
 	OnCounted func(self catalog.Peer)
 
@@ -123,11 +123,11 @@ type Monitor interface {
 	// a quorum, proposals fail early.
 	Silent(id string) bool
 
-	// OneWay reports whether a peer reaches this node, although this node has not reached the peer
-	// for several seconds. If that peer leads, a proposal fails at once.
+	// OneWay reports whether a peer can reach this node, although this node has been unable to
+	// reach the peer for several seconds. If that peer is the leader, proposals fail immediately.
 	OneWay(id string) bool
 
-	// Trip returns the current round trip to a peer. ok is false if it is unknown.
+	// Trip returns the current round-trip time to a peer. ok is false if it is unknown.
 	Trip(id string) (trip time.Duration, ok bool)
 
 	// LeaderPinned reports whether an operator has chosen the leader, which overrides priorities.
@@ -178,7 +178,7 @@ func (c *Config) setDefaults() {
 // Founding is the first configuration of a cluster with several voters.
 type Founding struct {
 	Cluster string   // permanent id of the cluster
-	Servers []Member // its voters
+	Servers []Member // the initial voters
 }
 
 // raftConfig returns raft's initial settings. startRaft later applies the profile's timeouts.

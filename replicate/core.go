@@ -28,18 +28,22 @@ type raftCore struct {
 	liveness  liveness
 	futures   futures
 
-	store   *sealedLog                // set before raft starts
-	raft    *raft.Raft                // set when raft has started
-	started atomic.Pointer[raft.Raft] // same as raft, for goroutines that may run before it is set
+	store *sealedLog // set before raft starts
+	raft  *raft.Raft // set when raft has started
+	// started holds the same pointer as the raft field. Goroutines that may run before raft has
+	// started must use it instead.
+	started atomic.Pointer[raft.Raft]
 
-	activeLeader atomic.Bool // this node leads, and has applied all entries of earlier terms
+	// activeLeader is true while this node is the leader and has applied all entries from earlier
+	// terms.
+	activeLeader atomic.Bool
 
 	// maybeDeposed is the last time at which another node may have become the leader without this
 	// node noticing. It is stored as a time.Time to preserve the monotonic clock reading.
 	maybeDeposed atomic.Pointer[time.Time]
 
 	transferBlocked task.Signal   // signaled when raft refuses a write because of a leadership transfer
-	ended           chan struct{} // closed when raft was told to shut down
+	ended           chan struct{} // closed once raft has been told to shut down
 	closing         chan struct{} // closed by Node.Close
 }
 
@@ -53,7 +57,8 @@ func newRaftCore(c *Config, id string, guard *diskGuard, refusal *refusal) *raft
 	return core
 }
 
-// isolate replaces the transport by one that reaches no peer. raft must not have started.
+// isolate replaces the transport with one that cannot reach any peer. It must be called before raft
+// starts.
 func (c *raftCore) isolate() error {
 	old := c.transport
 	_, c.transport = raft.NewInmemTransport(old.LocalAddr())
@@ -171,7 +176,8 @@ func (c *raftCore) barrier(ctx context.Context) error {
 	return c.wait(ctx, func() raft.Future { return c.raft.Barrier(0) })
 }
 
-// noteBlocked wakes [Handover.watch] if err is raft's refusal of a write during a transfer.
+// noteBlocked wakes [Handover.watch] if err means that raft rejected a write because a leadership
+// transfer is in progress.
 func (c *raftCore) noteBlocked(err error) {
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		c.transferBlocked.Notify()

@@ -38,8 +38,12 @@ type databaseFilter struct {
 	log       *slog.Logger
 	onForeign func(database, key string) // may be nil
 
-	accepted catalog.Databases // constant after load; nil accepts all
-	warned   map[string]bool   // foreign keys already reported; used only by warnOfForeign
+	// accepted is the set of trusted database keys, or nil to accept every database. It does not
+	// change after load returns.
+	accepted catalog.Databases
+	// warned is the set of untrusted keys that have already been logged. Only warnOfForeign
+	// accesses it.
+	warned map[string]bool
 }
 
 // load adds the configured keys to those of earlier boots, and saves the result.
@@ -79,7 +83,8 @@ func (f *databaseFilter) load(dir string, configured []string) error {
 	return err
 }
 
-// warnOfForeign reports each key in the catalog that this node does not accept, once.
+// warnOfForeign logs an error for each checksum database key in the catalog that this node does not
+// trust. Each key is reported only once.
 func (f *databaseFilter) warnOfForeign() {
 	if f.accepted == nil {
 		return
@@ -105,7 +110,8 @@ func (f *databaseFilter) warnOfForeign() {
 	}
 }
 
-// check keeps a leader from proposing a command whose data it would refuse to serve.
+// check returns an error if the command refers to a checksum database that this node does not
+// accept. This keeps a leader from committing data that it would refuse to serve.
 func (f *databaseFilter) check(c catalog.Command, leader string) error {
 	if f.accepted == nil {
 		return nil

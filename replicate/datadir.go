@@ -21,13 +21,14 @@ import (
 type dataDir struct {
 	path    string
 	lock    io.Closer
-	id      identity // constant once the files are open
+	id      identity // contents of node.json; not modified after startup
 	store   *sealedLog
 	catalog *catalog.DB
 	cluster atomic.Pointer[string] // cache of clusterID
 }
 
-// lockDataDir locks the directory of c and reads node.json. It creates both for a new node.
+// lockDataDir locks c.Dir and reads node.json. For a new node, it first creates the directory and
+// the file.
 func lockDataDir(c *Config) (*dataDir, error) {
 	if err := errors.Join(makeDir(c.Dir), makeDir(logDir(c.Dir))); err != nil {
 		return nil, err
@@ -82,8 +83,8 @@ func (d *dataDir) close() error {
 	return err
 }
 
-// createLog creates the log of a new node. An old node that has lost its log must not get a new
-// one, because it could vote twice in one term.
+// createLog creates the Raft log for a new node. It fails for an existing node that has lost its
+// log, because with an empty log that node could vote twice in one term.
 func (d *dataDir) createLog(c *Config, t raft.Transport) error {
 	if d.id.State != stateNew {
 		return fmt.Errorf("there is no raft log, although node.json says that there was one; %s", restoreAdvice)
@@ -123,7 +124,8 @@ func (d *dataDir) chooseCluster(c *Config) error {
 	return disk.ReplaceJSON(identityPath(d.path), d.id)
 }
 
-// founders returns the first configuration of a new cluster. It is empty if the node joins one.
+// founders returns the initial Raft members of a new cluster. The result is empty if the node is
+// joining an existing cluster.
 func (d *dataDir) founders(f *Founding, addr raft.ServerAddress) (servers []raft.Server, err error) {
 	if f == nil {
 		if d.id.Cluster != "" {

@@ -77,8 +77,9 @@ func (g *diskGuard) fail(err error) {
 	_ = g.Fail(fmt.Errorf("this node stopped writing after a disk fault: %w: %w", err, artifact.ErrUnavailable))
 }
 
-// write runs one write, unless there was a fault. A failure counts as a fault, except for errors
-// that match errFull. A write that hangs triggers [Handover.beginHang].
+// write calls the given function, unless a disk fault has already stopped all writes. Any failure
+// is treated as a disk fault, except for errors that match errFull. A write that hangs triggers
+// [Handover.beginHang].
 func (g *diskGuard) write(what string, write func() error) error {
 	if err := g.Failed(); err != nil {
 		return err

@@ -18,16 +18,23 @@ import (
 type fsm struct {
 	catalog *catalog.DB
 	stable  raft.StableStore // the key-value part of the log file
-	entries raft.LogStore    // nil in tests without a log
+	entries raft.LogStore    // the Raft log; may be nil in tests
 	guard   *diskGuard
 	log     *slog.Logger
 	metrics *metrics
-	ended   <-chan struct{}  // closed when raft was told to shut down; may be nil
-	changed func(peers bool) // called after each batch
-	forked  func()           // called if the catalog may have a new fork
-	listed  func(string)     // Config.OnListing
-	stopped error            // why Apply has stopped; owned by raft's goroutine
-	done    atomic.Uint64    // index of the last entry that was applied in this process
+	ended   <-chan struct{} // closed once raft has been told to shut down; may be nil
+	// changed is called after each batch of entries is applied. Its argument is true if the set of
+	// registered nodes may have changed.
+	changed func(peers bool)
+	// forked is called when a checksum database fork may have been committed.
+	forked func()
+	// listed is called with the module path whenever a version list changes. See
+	// [Config.OnListing].
+	listed func(string)
+	// stopped is the error that ended the applying of entries, if any. Only raft's state machine
+	// goroutine accesses it.
+	stopped error
+	done    atomic.Uint64 // index of the last entry that was applied in this process
 }
 
 var _ raft.BatchingFSM = (*fsm)(nil)
@@ -92,8 +99,8 @@ func (f *fsm) applyPart(logs []*raft.Log, out []any) {
 	f.changed(peers)
 }
 
-// report updates metrics, calls the callbacks and logs refusals. It returns whether the node
-// table changed.
+// report handles the results of one applied entry: it updates the metrics, invokes the callbacks
+// and logs rejected commands. It reports whether the table of registered nodes changed.
 func (f *fsm) report(response any) (peers bool) {
 	results, _ := response.([]catalog.Result)
 	for _, r := range results {
@@ -118,7 +125,8 @@ func (f *fsm) report(response any) (peers bool) {
 	return peers
 }
 
-// Snapshot returns at once: the catalog itself is the snapshot, there is nothing to copy.
+// Snapshot returns immediately. The catalog file itself serves as the snapshot, so there is nothing
+// to copy.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.guard.Failed(); err != nil {
 		return nil, err
@@ -129,7 +137,8 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 // liveSnapshot is a placeholder without data, because the catalog file serves as the snapshot.
 type liveSnapshot struct{}
 
-// Persist marks the sink as local, and writes no bytes.
+// Persist writes no data. It only tells the sink that the snapshot was taken by this node, rather
+// than received from the leader.
 func (liveSnapshot) Persist(k raft.SnapshotSink) error {
 	k.(*sink).local = true
 	return nil
@@ -137,7 +146,7 @@ func (liveSnapshot) Persist(k raft.SnapshotSink) error {
 
 func (liveSnapshot) Release() {}
 
-// Restore replaces the catalog by a received snapshot.
+// Restore replaces the catalog with a snapshot received from the leader.
 func (f *fsm) Restore(r io.ReadCloser) error {
 	for {
 		w, ok := r.(raft.ReadCloserWrapper)
@@ -154,7 +163,8 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err := f.guard.Failed(); err != nil {
 		return err
 	}
-	// This must come before the catalog is replaced; see keyInstalled.
+	// Record the snapshot's index before replacing the catalog. Otherwise, after a crash, the
+	// startup check would find the catalog ahead of the log and refuse to start.
 	if err := f.stable.SetUint64(keyInstalled, in.meta.Index); err != nil {
 		return err
 	}

@@ -32,18 +32,21 @@ type Handover struct {
 	log  *slog.Logger
 	lock task.Semaphore // held during a handover
 
-	triedTerm, triedIndex uint64 // the term and last log index after the previous transfer; guarded by lock
+	// triedTerm and triedIndex are the term and the last log index at the end of the previous
+	// transfer attempt. They are guarded by lock.
+	triedTerm, triedIndex uint64
 
-	wonTerm atomic.Uint64 // the last term in which this node led
+	wonTerm atomic.Uint64 // the last term in which this node was the leader
 
 	mu     sync.Mutex
-	closed bool           // guarded by mu
-	calls  sync.WaitGroup // requests to other nodes, which cannot be cancelled
+	closed bool // guarded by mu
+	// calls tracks requests to other nodes. They cannot be canceled, so close waits for them.
+	calls sync.WaitGroup
 }
 
-// Transfer hands the leadership to the voter id. If id is empty, it takes the first voter that
-// confirms the whole log. If the voter is silent or lags behind, Transfer fails without
-// interrupting writes. It also works on a full disk.
+// Transfer hands the leadership to the voter with the given id. If id is empty, it picks the first
+// voter to confirm that its log is up to date. If the voter is unresponsive or lagging, Transfer
+// fails without interrupting writes. It works even if the disk is full.
 func (h *Handover) Transfer(ctx context.Context, id string) error {
 	if err := h.core.checkLeader(); err != nil {
 		return err
@@ -151,14 +154,15 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	}
 }
 
-// probe returns a request without entries. A follower accepts it only if its log has this node's
-// last entry.
+// probe builds an empty AppendEntries request for testing whether a follower is up to date. The
+// follower accepts it only if its log contains this node's last entry.
 func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 	c := h.core
 	term, won := h.term()
 	var last raft.Log
 	err := c.store.GetLog(c.raft.LastIndex(), &last)
-	// The request claims to come from the leader of this term, so that must be true.
+	// Followers treat the sender of this request as the leader, so build it only if this node won
+	// the election for the current term.
 	if !won || c.raft.CurrentTerm() != term {
 		return nil, raft.ErrNotLeader
 	}
@@ -198,7 +202,8 @@ func (h *Handover) confirm(ctx context.Context, s raft.Server, probe *raft.Appen
 	}
 }
 
-// watch makes another voter take over if a transfer hangs. It runs while this node leads.
+// watch asks another voter to take over if a leadership transfer gets stuck and blocks writes. It
+// runs for as long as this node is the leader.
 func (h *Handover) watch(ctx context.Context) {
 	// Called for its side effect: it records that this node won the term, which stepDown checks.
 	h.term()
@@ -221,8 +226,8 @@ func (h *Handover) watch(ctx context.Context) {
 	}
 }
 
-// callElection asks a voter with the whole log to start an election at once. Unlike a transfer, it
-// needs no help from this node's raft, which may be blocked or may have stepped down.
+// callElection asks a voter whose log is up to date to start an election immediately. Unlike a
+// leadership transfer, it works even if the local raft instance is blocked or has stepped down.
 func (h *Handover) callElection(ctx context.Context) error {
 	asked := make(chan error, 1)
 	// Use a separate goroutine, because choosing a successor reads the log and the disk may hang.
@@ -242,8 +247,8 @@ func (h *Handover) callElection(ctx context.Context) error {
 	}
 }
 
-// stuck reports whether raft keeps refusing writes for three election timeouts because of a
-// leadership transfer. A normal transfer ends within two.
+// stuck reports whether a leadership transfer blocks writes for the next three election timeouts. A
+// normal transfer finishes within two.
 func (h *Handover) stuck(ctx context.Context) bool {
 	for range 3 {
 		if !artifact.Sleep(ctx, h.core.timing.heartbeat()) {
@@ -273,9 +278,10 @@ func (h *Handover) close() {
 	h.calls.Wait()
 }
 
-// timeoutNow tells a voter to start an election at once, as the last step of raft's transfer does.
+// timeoutNow tells a voter to start an election immediately. raft sends the same request as the
+// last step of a leadership transfer.
 func (h *Handover) timeoutNow(id raft.ServerID, addr raft.ServerAddress) error {
-	h.core.maybeDeposed.Store(new(time.Now())) // from now on another node may lead
+	h.core.maybeDeposed.Store(new(time.Now())) // another node may become the leader at any moment
 	req := &raft.TimeoutNowRequest{RPCHeader: h.core.rpcHeader()}
 	return h.core.transport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{})
 }
@@ -320,8 +326,8 @@ func (h *Handover) endHang() {
 func (h *Handover) stepDown() {
 	ctx, cancel := context.WithTimeout(context.Background(), h.core.timing.heartbeat())
 	defer cancel()
-	// A concurrent handover could choose a different voter, and two candidates would split the
-	// vote.
+	// Take the lock, because a concurrent handover could choose a different voter, and two
+	// candidates would split the vote.
 	if !h.lock.Acquire(ctx) {
 		return
 	}

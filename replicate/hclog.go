@@ -46,10 +46,11 @@ type repeat struct {
 	missed int
 }
 
-// repeatAfter is the minimum interval between two equal messages.
+// repeatAfter is the minimum interval between identical log messages.
 const repeatAfter = 10 * time.Second
 
-// due reports whether to log msg now, and how often it was suppressed since the last time.
+// due reports whether to log msg now, and how many times it has been suppressed since it was last
+// logged.
 func (r *repeats) due(msg string) (missed int, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,7 +103,8 @@ func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 			return slog.LevelDebug
 		}
 	case "failed to send snapshot to", "failed to install snapshot", "failed to copy snapshot":
-		// This is worth more than a debug message, because a long transfer has to start over.
+		// Log this disconnect at info level, because it forces a long snapshot transfer to start
+		// over.
 		if isDisconnect(err) {
 			return slog.LevelInfo
 		}

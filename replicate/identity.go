@@ -20,8 +20,8 @@ type identity struct {
 	Format  int    `json:"format,omitempty"`  // file format version; 1 if absent
 	Node    string `json:"node"`              // the node id, which never changes
 	Cluster string `json:"cluster,omitempty"` // the cluster id; empty until the node founds or joins one
-	State   string `json:"state"`             // stateNew, or stateFounded once log and catalog are created
-	Starts  uint64 `json:"starts,omitempty"`  // how often the directory was opened
+	State   string `json:"state"`             // stateNew until the log and catalog exist, then stateFounded
+	Starts  uint64 `json:"starts,omitempty"`  // number of times the node has been started
 
 	Boots []string `json:"boots,omitempty"` // random ids of the most recent boots; see [boot]
 }

@@ -28,9 +28,13 @@ type inbox struct {
 	start      func() // starts the run goroutine; idempotent
 	stop       func() // stops the run goroutine; idempotent
 
-	raft   atomic.Pointer[raft.Raft]  // nil until raft has started; heartbeats wait until then
-	missed *raft.AppendEntriesRequest // newest heartbeat not yet passed to raft; used only by [inbox.run]
-	heard  atomic.Pointer[heartbeat]  // the last heartbeat that the inbox answered itself
+	// raft is nil until raft has started. Until then, the inbox does not answer any heartbeats
+	// itself.
+	raft atomic.Pointer[raft.Raft]
+	// missed is the newest heartbeat that the inbox answered while raft was busy, and has yet to
+	// pass on to raft. Only the [inbox.run] goroutine accesses it.
+	missed *raft.AppendEntriesRequest
+	heard  atomic.Pointer[heartbeat] // the last heartbeat that the inbox answered itself
 }
 
 // heartbeat is a leader's heartbeat request together with its arrival time.
@@ -48,7 +52,8 @@ func newInbox(requests <-chan raft.RPC) *inbox {
 	return in
 }
 
-// receiveHeartbeat is called on the goroutine of a connection.
+// receiveHeartbeat hands a heartbeat to the inbox's goroutine. The transport calls it from the
+// goroutine that reads the connection.
 func (in *inbox) receiveHeartbeat(rpc raft.RPC) {
 	select {
 	case in.heartbeats <- rpc:

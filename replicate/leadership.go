@@ -12,8 +12,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Leader returns the id of the known leader, or "". It also returns how often the leader has
-// changed since Open, and a channel that is closed at the next possible change.
+// Leader returns the id of the known leader, or "". It also returns the number of leader changes
+// since Open, and a channel that is closed when the leader may have changed again.
 func (n *Node) Leader() (id string, changes int64, moved <-chan struct{}) {
 	c := n.core
 	// Subscribe before reading the leader, so that a change in between is not missed.
@@ -71,8 +71,8 @@ func (n *Node) IsActiveLeader() bool {
 		return false
 	}
 
-	// After a hung write or a call for an election, raft needs up to one lease to notice that another
-	// node leads.
+	// Another node may have been elected while a disk write hung, or after this node asked for an
+	// election. raft can take a full leader lease to notice, so report false until then.
 	away := c.maybeDeposed.Load()
 	return away == nil || time.Since(*away) >= n.Lease()
 }
@@ -168,13 +168,16 @@ func (n *Node) manageCluster(ctx context.Context) {
 
 // liveness collects raft's observations about the leader and the followers.
 type liveness struct {
-	moved   broadcast    // woken when the leader or this node's role may have changed
-	changes atomic.Int64 // how often the leader was replaced
+	// moved notifies waiters whenever the leader or this node's role may have changed.
+	moved   broadcast
+	changes atomic.Int64 // number of leader changes
 
-	mu         sync.Mutex           // guards the fields below
-	leaderless time.Time            // when the leader was lost; zero while there is one
-	failed     map[string]time.Time // last failed heartbeat of each silent follower, in this term
-	lastLeader string               // id of the most recent leader; empty if none was seen yet
+	mu         sync.Mutex // guards the fields below
+	leaderless time.Time  // when the leader was lost; zero while there is one
+	// failed maps each unresponsive follower to the time of its last failed heartbeat in the
+	// current term.
+	failed     map[string]time.Time
+	lastLeader string // id of the most recent leader; empty if none was seen yet
 }
 
 // silentFor is how long a follower counts as unresponsive after a failed heartbeat. The state
@@ -183,7 +186,8 @@ type liveness struct {
 // each, and the pause between attempts is shorter than that.
 const silentFor = 3 * rpcTimeout
 
-// noteLeader records whether a leader is known. It returns when the leader was lost, or zero.
+// noteLeader records whether a leader is currently known. It returns the time since which there has
+// been no leader, or the zero time if there is one.
 func (l *liveness) noteLeader(known bool) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,10 +15,13 @@ import (
 
 // Level is the feature level of a cluster.
 type Level struct {
-	Now    int      `json:"now"`
-	Newest int      `json:"newest"`          // highest level that this binary supports
-	Waits  []string `json:"waits,omitempty"` // reasons why Now is below Newest
-	Rising bool     `json:"-"`               // Now is below Newest, but no node is known to be too old
+	Now    int `json:"now"`
+	Newest int `json:"newest"` // highest level that this binary supports
+	// Waits lists the reasons why the cluster cannot move to the newest level yet.
+	Waits []string `json:"waits,omitempty"`
+	// Rising is true if the level is expected to be raised soon, because no node is known to be too
+	// old for the newest one.
+	Rising bool `json:"-"`
 }
 
 // Levels tracks the cluster's feature level. The leader raises it when all nodes support a higher

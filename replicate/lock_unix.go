@@ -32,7 +32,8 @@ func Lock(dir string) (io.Closer, error) {
 		}
 
 		if !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR) {
-			// The file system lacks flock. If it has no locks at all, bbolt reports that.
+			// The file system does not support flock, so continue without it. If it supports no
+			// locking at all, bbolt reports an error later.
 			f.Close()
 			return io.NopCloser(nil), nil
 		}

@@ -29,7 +29,9 @@ type logState struct {
 	term        uint64 // the current term, or 0 if none is stored
 	installed   uint64 // index of the last installed snapshot, or 0
 	node        string // id of the node that wrote the log
-	entryTerm   uint64 // term of the catalog's last entry; 0 if the log lacks that entry
+	// entryTerm is the term that the log records for the last entry applied to the catalog. It is 0
+	// if the log does not contain that entry.
+	entryTerm uint64
 }
 
 // readLogState reads the log's metadata. The applied argument is the index of the last entry that

@@ -107,11 +107,15 @@ type logBackend interface {
 type logStore struct {
 	logBackend
 	guard *diskGuard
-	ended <-chan struct{} // closed when raft was told to shut down; may be nil
+	ended <-chan struct{} // closed once raft has been told to shut down; may be nil
 
-	running   atomic.Bool // raft has started
-	truncated atomic.Bool // entries were deleted at the end, and none were written since
-	voteTerm  uint64      // term of the vote being written; owned by raft's main goroutine
+	running atomic.Bool // raft has started
+	// truncated is true if entries were deleted from the end of the log and none have been appended
+	// since.
+	truncated atomic.Bool
+	// voteTerm holds the term of a vote until [logStore.Set] writes it to disk. Only raft's main
+	// goroutine accesses it.
+	voteTerm uint64
 }
 
 // GetLog reads an entry. A damaged entry stops the node's writes, because it can be neither applied
@@ -202,7 +206,9 @@ func (s *logStore) Set(k, v []byte) error {
 // An unchanged term is not rewritten, so that the node can start on a full disk.
 func (s *logStore) SetUint64(k []byte, v uint64) error {
 	if bytes.Equal(k, keyVoteTerm) {
-		s.voteTerm = v // held back until [logStore.Set] has written the candidate
+		// Do not write the vote's term yet. For crash safety, [logStore.Set] writes it after the
+		// candidate.
+		s.voteTerm = v
 		return s.guard.Failed()
 	}
 

@@ -22,10 +22,10 @@ type Membership struct {
 	catalog  *catalog.DB
 	table    *NodeTable
 	proposer *Proposer
-	interval time.Duration  // the time between two checks of the members
+	interval time.Duration  // how often to check whether the members have caught up
 	changing task.Semaphore // serializes changes, so that each is checked against the previous result
 	monitor  Monitor
-	complete func(id string) (seq int64, ok bool) // may be nil
+	complete func(id string) (seq int64, ok bool) // see Config.Complete; may be nil
 }
 
 // Join adds a node as a nonvoter. An existing member keeps its vote and gets the new address. The

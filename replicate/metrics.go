@@ -51,7 +51,8 @@ func (m *metrics) proposed(commands, bytes int) {
 	m.batchBytes.Observe(float64(bytes))
 }
 
-// declareStatus adds the gauges of a node's status. Register m only after read works.
+// declareStatus adds gauges for the node's status. Every scrape calls the read function, so m must
+// not be registered until that function is safe to call.
 func (m *metrics) declareStatus(read func(context.Context) (Status, error)) {
 	status := metric.OnScrape(&m.Set, func() (Status, bool) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)

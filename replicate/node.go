@@ -49,8 +49,8 @@ type Node struct {
 	preference *preference
 	metrics    *metrics
 
-	ready        chan struct{}         // closed when beginTerm first succeeds
-	beginTermErr atomic.Pointer[error] // the last error of beginTerm
+	ready        chan struct{}         // closed when this node first becomes the active leader
+	beginTermErr atomic.Pointer[error] // the last error returned by beginTerm
 
 	closeOnce  sync.Once
 	closeErr   error
@@ -265,8 +265,9 @@ func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
 	return nil
 }
 
-// awaitReady returns at once unless this node is the only voter. Then it waits until the node leads
-// and has applied its log, or until its disk or a refusal prevents that.
+// awaitReady blocks until this node is the leader and has applied its log, if it is the only voter.
+// Otherwise it returns immediately. It stops waiting if the disk cannot be written or the cluster
+// has rejected the node.
 func (n *Node) awaitReady(ctx context.Context) error {
 	c := n.core
 	if !c.onlyVoter() {
@@ -303,10 +304,10 @@ func (n *Node) catalogChanged(peers bool) {
 	n.Catalog.applied.wake()
 }
 
-// followCatalog does the follow-up work for applied entries in the background, so that Apply does
-// not wait for it.
+// followCatalog reacts to catalog changes, for example by reloading the peers' addresses. It runs
+// in its own goroutine, so that it does not delay the applying of entries.
 func (n *Node) followCatalog() {
-	seen := uint64(math.MaxUint64) // the last generation of the node table that was handled
+	seen := uint64(math.MaxUint64) // value of the node table's change counter when last checked
 	leaving := false
 	for {
 		next := n.Catalog.Wake()
@@ -348,7 +349,8 @@ func (n *Node) ID() string { return n.core.id }
 // change while the node is open.
 func (n *Node) Cluster() string { return n.dir.clusterID() }
 
-// Wake is [Reader.Wake]. Tasks that run only on the leader use it together with [Node.IsActiveLeader].
+// Wake returns a channel that is closed the next time log entries are applied. Tasks that run only
+// on the leader use it together with [Node.IsActiveLeader].
 func (n *Node) Wake() <-chan struct{} { return n.Catalog.Wake() }
 
 // RaftEnded returns a channel that is closed when raft shuts down, for example after a disk fault.

@@ -65,7 +65,7 @@ func (t *NodeTable) Peers(ctx context.Context) ([]catalog.Peer, error) {
 
 // rows returns the registered nodes. They are cached, because every client request needs them.
 func (t *NodeTable) rows(ctx context.Context) ([]catalog.Peer, error) {
-	// Load the generation before the rows, so that stale rows are never cached as current.
+	// Read the change counter before the rows, so that stale rows are never cached as current.
 	generation := t.generation.Load()
 	c := t.cache.Load()
 	current := c != nil && c.generation == generation
@@ -101,7 +101,8 @@ type addressBook struct {
 	found sync.Map                          // maps a node id to its foundAddress
 }
 
-// foundAddress overrides one registered address.
+// foundAddress records that a node was discovered at a new address. It applies only while the node
+// is still registered under the address that it replaces.
 type foundAddress struct{ replaces, addr string }
 
 // lookup returns the address of a node, or "" if it is unknown.

@@ -21,11 +21,13 @@ import (
 type Catalog struct {
 	*catalog.Reader
 	catalog *catalog.DB
-	dir     string // the data directory; "" after OpenCatalogFile
+	dir     string // the data directory; empty if opened with OpenCatalogFile
 	id      identity
-	idErr   error     // the error from reading node.json, if any
-	log     *bbolt.DB // kept open so that its lock stops a node from starting; nil if unreadable
-	logErr  error     // the error from opening the log, if any
+	idErr   error // the error from reading node.json, if any
+	// log is the Raft log, or nil if it is unreadable. It is kept open because its file lock
+	// prevents the node from starting.
+	log    *bbolt.DB
+	logErr error // the error from opening the log, if any
 }
 
 // OpenCatalog opens the catalog in the data directory of a stopped node. The error matches
@@ -94,9 +96,9 @@ func missing(what string, err error) error {
 	return fmt.Errorf("%s: %w", what, err)
 }
 
-// OpenCatalogFile opens a catalog without node.json and log. The file may come from anywhere, so
-// trust its content only after Check has passed. A catalog of a later release is refused as
-// newer, not as damaged.
+// OpenCatalogFile opens a standalone catalog file, without node.json or a Raft log. The file may
+// come from anywhere, so trust its contents only after Check has passed. If a later release wrote
+// the file, the error says so instead of reporting corruption.
 func OpenCatalogFile(path string) (*Catalog, error) {
 	c := newOffline(path)
 	if err := c.catalog.Open(true); err != nil {

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Bounds of the backoff between two handover attempts. It doubles when attempts follow closely.
+// These constants bound the delay between attempts to hand over the leadership. The delay doubles
+// when attempts occur in quick succession.
 const (
 	minPreferWait = 5 * time.Minute
 	maxPreferWait = time.Hour
@@ -27,7 +28,9 @@ type preference struct {
 	log      *slog.Logger
 	priority func(id string) (int, bool) // if nil, all nodes have the same priority
 	monitor  Monitor
-	stable   time.Duration // how long a voter must have been eligible
+	// stable is how long a voter must have been healthy and up to date before it is made the
+	// leader.
+	stable time.Duration
 
 	lastSeq int64                // the catalog's seq at the last check; -1 before the first
 	since   map[string]time.Time // when each voter became eligible, in this term
@@ -35,7 +38,7 @@ type preference struct {
 	wait    time.Duration        // minimum time between the last attempt and the next
 }
 
-// beginTerm forgets the observations of earlier terms.
+// beginTerm discards what this node observed about the voters during earlier terms as leader.
 func (p *preference) beginTerm() { p.since, p.lastSeq = nil, -1 }
 
 // check hands the leadership over if a voter of higher priority has been eligible for long enough.

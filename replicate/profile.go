@@ -16,12 +16,13 @@ import (
 // A profile is a set of Raft timeouts that suits a type of network.
 const (
 	ProfileAuto = "auto" // selects lan or wan from the round-trip times to the other voters
-	ProfileLAN  = "lan"  // a lost leader is noticed in 1 to 2 s
+	ProfileLAN  = "lan"  // detects a failed leader within 1 to 2 seconds
 	ProfileWAN  = "wan"  // timeouts are wanFactor times as long, for distant voters
 )
 
-// wanFactor lengthens the timeouts between datacenters. Resending a lost heartbeat takes at least
-// a round trip there, and should not cause an election.
+// wanFactor is the multiplier for Raft timeouts when voters are in different datacenters.
+// Retransmitting a lost heartbeat takes at least one long round trip, which should not trigger an
+// election.
 const wanFactor = 5
 
 // Thresholds of ProfileAuto. While the round trips are between the two limits, the profile does not
@@ -88,7 +89,7 @@ type profileRecord struct {
 	Profile string `json:"profile"`
 }
 
-// readProfile returns the saved choice, or "" if there is none.
+// readProfile returns the name of the timeout profile saved in dir, or "" if there is none.
 func readProfile(dir string) (string, error) {
 	var r profileRecord
 	found, err := disk.ReadJSON(filepath.Join(dir, profileFile), &r)
@@ -157,8 +158,8 @@ func (c *Config) leaseOf(profile string) time.Duration {
 // Nodes may have different profiles, because raft is safe with any timing. A follower with a
 // shorter timeout cannot depose the leader either: nodes that hear the leader reject its pre-vote.
 type timing struct {
-	base  time.Duration // Config.HeartbeatTimeout
-	lease time.Duration // constant during a boot
+	base  time.Duration // the heartbeat timeout under the lan profile
+	lease time.Duration // the leader lease, which is fixed at startup
 
 	timeout atomic.Int64 // the heartbeat timeout, as a time.Duration
 	wan     atomic.Bool
@@ -177,7 +178,8 @@ func (t *timing) profile() string { return profileOf(t.wan.Load()) }
 // heartbeat returns how long a follower waits for the leader before it starts an election.
 func (t *timing) heartbeat() time.Duration { return time.Duration(t.timeout.Load()) }
 
-// slack is added to raft's timeouts, so that electNow can shorten them.
+// slack is added to raft's timeouts so that [tuner.electNow] can trigger an election by removing it
+// again.
 const slack = time.Millisecond
 
 // tuner changes raft's settings at run time.

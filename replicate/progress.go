@@ -14,11 +14,12 @@ import (
 // Reader reads the catalog of a running node.
 type Reader struct {
 	*catalog.Reader
-	db      *catalog.DB
-	applied *broadcast // woken after entries or a snapshot were applied
+	db *catalog.DB
+	// applied notifies waiters whenever log entries or a snapshot have been applied to the catalog.
+	applied *broadcast
 }
 
-// Applied returns the index of the last entry in the catalog.
+// Applied returns the index of the last log entry that was applied to the catalog.
 func (r Reader) Applied(ctx context.Context) (index uint64, err error) {
 	err = r.db.Read(ctx, func(s catalog.Tx) error { index, _ = s.Applied(); return nil })
 	return index, err
@@ -128,7 +129,9 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	// the same moment.
 	ctx, cancel := context.WithTimeout(ctx, 3*p.core.timing.heartbeat())
 	defer cancel()
-	if !p.core.activeLeader.Load() { // a new leader does not know the commit index yet
+	// A newly elected leader does not know the commit index until it has committed an entry of its
+	// own, which SettledIndex does.
+	if !p.core.activeLeader.Load() {
 		return p.SettledIndex(ctx)
 	}
 

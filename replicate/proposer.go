@@ -129,7 +129,8 @@ func (p *Proposer) leader() Member {
 	return Member{ID: string(id), Address: cmp.Or(p.core.addresses.lookup(string(id)), string(addr)), Voter: id != ""}
 }
 
-// proposeViaMembers sends c to each other member in turn, until one leads or knows the leader.
+// proposeViaMembers sends c to each of the other members in turn, until it finds one that is the
+// leader or knows who is.
 func (p *Proposer) proposeViaMembers(ctx context.Context, c catalog.Command) error {
 	if p.network == nil {
 		return errMoved
@@ -211,8 +212,8 @@ func (p *Proposer) Accept(ctx context.Context, body []byte) ([]byte, error) {
 	r, err := p.submit(ctx, c, req)
 	r.Err = err
 
-	// If this node cannot write or is stopping, another one will lead soon, and the peer should
-	// retry.
+	// If this node cannot write or is shutting down, another node will soon become the leader.
+	// Respond with a redirect, so that the peer retries.
 	core := p.core
 	cannotWrite := err != nil && (errors.Is(err, errFull) || core.guard.Paused() != nil) && !core.onlyVoter()
 	if errors.Is(err, errMoved) || cannotWrite || core.stopping() {

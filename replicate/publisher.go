@@ -54,9 +54,9 @@ func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifac
 }
 
 // command builds the command for a publication, and returns it with the acks that are still valid.
-// If the zip was dropped earlier, acks from before the drop are discarded, because those nodes may
-// have erased the zip since. This node's own ack is always valid, because blobs stay reserved while
-// they are being published.
+// If the zip was evicted earlier, acks from before the eviction are discarded, because those nodes
+// may have deleted the zip since. This node's own ack is always valid, because a blob is protected
+// from deletion while it is being published.
 func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog.Command, []artifact.Ack, error) {
 	var drop int64
 	if !p.Manifest.Zip.IsZero() {
@@ -93,8 +93,8 @@ func (m Publisher) heal(ctx context.Context, have artifact.Manifest, p artifact.
 	return m.healPart(ctx, have, artifact.Mod, p.Mod)
 }
 
-// healPart stores data if it matches the artifact's committed digest, and the catalog's copy is
-// missing or damaged.
+// healPart repairs the catalog's copy of a .info or go.mod file if it is missing or damaged. It
+// does nothing unless data matches the committed digest.
 func (m Publisher) healPart(ctx context.Context, have artifact.Manifest, kind artifact.Kind, data []byte) error {
 	ref := have.Ref(kind)
 	if data == nil || artifact.RefOf(data) != ref || ref.Size > artifact.MaxInline {

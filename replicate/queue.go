@@ -22,8 +22,10 @@ const maxQueue = 1024
 // Size limits for a log entry. raft recommends at most 512 KiB (SuggestedMaxDataSize), and sends up
 // to 64 entries in one RPC.
 const (
-	maxBatch   = 256 << 10 // commands are batched into one entry up to this size
-	maxCommand = 512 << 10 // limit for a single command; one above maxBatch is not batched
+	maxBatch = 256 << 10 // commands are batched into one entry up to this size
+	// maxCommand is the maximum size of one command. A command larger than maxBatch gets an entry
+	// to itself.
+	maxCommand = 512 << 10
 )
 
 // proposal is a command that waits in the leader's queue.
@@ -32,8 +34,12 @@ type proposal struct {
 	cmd    []byte              // the command, encoded by catalog.AppendCommand
 	result chan catalog.Result // buffered, so that sending the result never blocks
 
-	members []raft.Server // the configuration under which the acks were counted
-	recount func() error  // recounts the acks under the current members; nil if none are needed
+	// members is the Raft configuration at the time the command's acks were checked. If it changes
+	// while the command is queued, they are checked again.
+	members []raft.Server
+	// recount checks that a quorum of the current voters has stored the command's blobs. It is nil
+	// for commands that publish nothing.
+	recount func() error
 }
 
 func (p *proposal) done(r catalog.Result) { p.result <- r }
@@ -100,8 +106,8 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 			if context.Cause(writing) != guard.Failed() {
 				return p.resultOr(fmt.Errorf("%w, the outcome is not known", context.Cause(writing)))
 			}
-			// This is a disk fault, not a pause. Keep waiting, because raft will either answer the
-			// pending proposals or shut down.
+			// Writes have stopped permanently because of a disk fault. Keep waiting, because raft
+			// will either complete the pending proposals or shut down.
 			paused = nil
 		case <-p.ctx.Done():
 			return catalog.Result{}, fmt.Errorf("wait for the log: %w", p.ctx.Err())
@@ -109,8 +115,8 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 	}
 }
 
-// run passes entries to raft, one at a time. Proposals that arrive meanwhile share the next
-// entry, because an entry costs one fsync whether it has one command or two hundred.
+// run submits log entries to raft, one at a time. Proposals that arrive in the meantime are batched
+// into the next entry, because an entry costs one fsync no matter how many commands it contains.
 func (q *proposalQueue) run() {
 	defer close(q.done)
 
@@ -163,7 +169,7 @@ func (q *proposalQueue) recheck(p *proposal) error {
 	return p.recount()
 }
 
-// flush commits the batch as one entry and answers its proposals.
+// flush commits the batch as one log entry, and delivers a result to each of its proposals.
 func (q *proposalQueue) flush(batch []*proposal) {
 	clock, err := q.clockCommand(batch)
 	entry := append([]byte{catalog.EntryFormat}, clock...)
@@ -276,8 +282,8 @@ type announcer struct {
 }
 
 // announce sends the commit index to all followers in the background. This node must have proposed
-// and committed the entry at that index. The request claims to come from the leader of the entry's
-// term, which then remains true even if this node is deposed.
+// and committed the entry at that index. The request carries that entry's term, in which this node
+// was the leader, so it is valid even if the node has since lost the leadership.
 func (a *announcer) announce(index uint64) {
 	others := a.core.otherServers()
 	if len(others) == 0 {
@@ -286,7 +292,9 @@ func (a *announcer) announce(index uint64) {
 
 	var entry raft.Log
 	if err := a.core.store.GetLog(index, &entry); err != nil {
-		return // the followers will learn of the commit from raft, only later
+		// Skipping the announcement only causes a delay, since raft also tells the followers about
+		// the commit.
+		return
 	}
 	req := &raft.AppendEntriesRequest{
 		RPCHeader: a.core.rpcHeader(),

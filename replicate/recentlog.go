@@ -12,8 +12,12 @@ import (
 // 1.9 GB on a follower that replays an import.
 
 const (
-	maxBacklog       = 16 << 20 // a follower stops appending while more bytes than this wait for Apply
-	maxRecentBytes   = 16 << 20 // size of the cache of the newest entries, for Apply and followers
+	// maxBacklog is the total size of unapplied entries above which a follower stops appending to
+	// its log.
+	maxBacklog = 16 << 20
+	// maxRecentBytes limits the cache of recent log entries, which raft reads in order to apply
+	// them and send them to followers.
+	maxRecentBytes   = 16 << 20
 	maxRecentEntries = 512
 	maxApplying      = 4 << 20 // maximum total size of the entries applied in one transaction
 )
@@ -22,16 +26,22 @@ const (
 // behind.
 type recentLog struct {
 	raft.LogStore
-	limit     int             // backlog size in bytes above which appends block; normally maxBacklog
-	committed func() uint64   // the commit index; 0 on the leader
-	done      func() uint64   // index of the last applied entry
-	applied   *broadcast      // woken when entries were applied
-	ended     <-chan struct{} // closed when raft was told to shut down
+	limit int // backlog size in bytes above which appends block; normally maxBacklog
+	// committed returns the commit index on a follower. On the leader it returns 0, so that appends
+	// there never block.
+	committed func() uint64
+	done      func() uint64 // index of the last applied entry
+	// applied signals that more entries have been applied, so that a blocked append can check the
+	// backlog again.
+	applied *broadcast
+	ended   <-chan struct{} // closed once raft has been told to shut down
 
-	mu      sync.Mutex
-	recent  []*raft.Log // the cached entries, contiguous and oldest first; guarded by mu
-	bytes   int         // total size of the cached entries; guarded by mu
-	waiting []entrySize // guarded by mu; entries that may not be applied yet, the oldest first
+	mu     sync.Mutex
+	recent []*raft.Log // the cached entries, contiguous and oldest first; guarded by mu
+	bytes  int         // total size of the cached entries; guarded by mu
+	// waiting holds the sizes of the entries that may not have been applied yet, oldest first. It
+	// is guarded by mu.
+	waiting []entrySize
 }
 
 type entrySize struct {

@@ -18,13 +18,16 @@ import (
 type reconciler struct {
 	members *Membership
 	log     *slog.Logger
-	voters  int           // the desired number of voters
-	steady  time.Duration // how long nextChange must keep choosing a non-urgent change before it is made
+	voters  int // the desired number of voters
+	// steady is how long a non-urgent membership change must remain desirable before it is made.
+	steady time.Duration
 
 	lastSeq   int64         // the catalog's seq at the last step; -1 before the first
 	servers   []raft.Server // the configuration at the last step
 	changeSeq int64         // the catalog's seq just after the last configuration change; see measureChange
-	measuring bool          // the configuration changed, and changeSeq is not updated yet
+	// measuring is true if the Raft configuration has changed and changeSeq still needs to be
+	// updated.
+	measuring bool
 	next      stability
 }
 
@@ -46,7 +49,8 @@ func (s *stability) lasts(change voteChange, now time.Time, d time.Duration) boo
 	return now.Sub(s.since) >= d
 }
 
-// step makes at most one change.
+// step decides whether a node should be promoted, demoted or removed, and makes at most one such
+// change.
 func (r *reconciler) step(ctx context.Context) error {
 	m := r.members
 	if err := r.measureChange(ctx); err != nil {

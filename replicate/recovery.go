@@ -107,8 +107,9 @@ func (v *Survivor) open() (err error) {
 // Close releases the directory.
 func (v *Survivor) Close() error { return v.close() }
 
-// Remains describes the data of a survivor, so that an operator can choose the best one. That is the
-// one with the highest Term, and then the highest Index.
+// Remains describes the data on a node that has survived the loss of its cluster's quorum. It helps
+// an operator choose which node to recover from: the one with the highest Term, and then the
+// highest Index.
 type Remains struct {
 	Node    catalog.Peer   `json:"node"`
 	Cluster string         `json:"cluster"`
@@ -116,18 +117,20 @@ type Remains struct {
 	Index   uint64         `json:"index"`   // index of the last entry
 	Applied uint64         `json:"applied"` // index of the last entry applied to the catalog
 	Seq     int64          `json:"seq"`     // number of leaves in the catalog's Merkle tree
-	Root    tlog.Hash      `json:"root"`    // root hash of that tree
-	Members []catalog.Peer `json:"members"` // the newest configuration, including this node
-	Known   []catalog.Peer `json:"known"`   // other nodes that the catalog knows
+	Root    tlog.Hash      `json:"root"`    // root hash of the catalog's Merkle tree
+	Members []catalog.Peer `json:"members"` // the latest Raft members, including this node
+	Known   []catalog.Peer `json:"known"`   // registered nodes that are not Raft members
 
 	// Tail lists the publications that are in the log but not yet applied. It is unknown whether
 	// they were committed.
 	Tail []artifact.Manifest `json:"tail"`
 
-	Recovered time.Time `json:"recovered,omitzero"` // time of the last recovery, if nothing has changed since
+	// Recovered is when the cluster was last recovered. It is zero if it never was, or if its
+	// membership has changed since.
+	Recovered time.Time `json:"recovered,omitzero"`
 }
 
-// Remains reads the survivor's catalog and the rest of its log.
+// Remains summarizes the node's catalog and the log entries that have not been applied to it yet.
 func (v *Survivor) Remains() (r Remains, err error) {
 	var conf raft.Configuration
 	err = v.catalog.View(func(s catalog.Tx) (err error) {
@@ -225,7 +228,7 @@ func (r *Remains) setNodes(s catalog.Tx, self string, conf raft.Configuration) e
 	return nil
 }
 
-// Others returns all members except the survivor.
+// Others returns all members except the node being recovered.
 func (r Remains) Others() []catalog.Peer {
 	return slices.DeleteFunc(slices.Clone(r.Members), func(p catalog.Peer) bool { return p.ID == r.Node.ID })
 }

@@ -13,15 +13,15 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// refusal records that the cluster has rejected this node. The node then ends raft, but still
+// refusal records that the cluster has rejected this node. The node then shuts raft down, but still
 // serves reads.
 //
-// A data directory that was refused as a copy must stay refused, because it lacks the votes and
-// acks of the other copy. After a restart its start number is higher, so nodes that were down in
-// the meantime would accept it. Together they could elect a leader that lacks committed entries.
-// The refusal is therefore saved in a file until [Reset]:
+// A data directory that was rejected as a copy must stay rejected, because it lacks the votes and
+// acks of the original. Each restart increments its start count, so nodes that were down in the
+// meantime would take it for the newer of the two and accept it. Together they could elect a leader
+// that lacks committed entries. The rejection is therefore saved in a file until [Reset] is called:
 //
-//	refused.json  {"node":"…","cluster":"…","reason":"…"}
+//	refused.json   {"node":"…","cluster":"…","reason":"…"}
 //
 // The file applies only to that node in that cluster. Reset changes the node id, and a recovery
 // changes the cluster id.
@@ -64,7 +64,7 @@ func (r *refusal) set(reason error) {
 	}
 }
 
-// err returns nil unless the node is refused.
+// err returns an error if the cluster has rejected this node.
 func (r *refusal) err() error {
 	if err := r.reason.Load(); err != nil {
 		return fmt.Errorf("this node does not take part in its cluster: %w: %w", *err, artifact.ErrUnavailable)
@@ -85,7 +85,8 @@ func (r *refusal) save(reason error) {
 	}
 }
 
-// load restores a saved refusal, and reports whether there was one.
+// load reads refused.json and reports whether the cluster rejected this node in an earlier run. If
+// so, the rejection takes effect again.
 func (r *refusal) load() (refused bool, err error) {
 	path := filepath.Join(r.dir.path, refusedName)
 	var note refusedNote

@@ -28,15 +28,16 @@ import (
 // than the last registration, because the catalog of a peer may be behind.
 type boot struct {
 	id   string
-	self catalog.Peer // the constant part of the node's description
+	self catalog.Peer // the fields of Self's result that never change
 
-	starts    atomic.Uint64
-	uncounted atomic.Bool            // true if a full disk has kept the start number from being incremented
+	starts atomic.Uint64
+	// uncounted is true while a full disk prevents this start from being recorded in node.json.
+	uncounted atomic.Bool
 	earlier   atomic.Pointer[string] // ids of the previous boots, joined by commas
 }
 
-// maxBoots is how many boot ids node.json keeps. If a node restarts more often than this without
-// registering, only its start number is checked.
+// maxBoots is the number of boot ids kept in node.json. If a node restarts more times than this
+// without registering, peers can check only its start count to detect a copied data directory.
 const maxBoots = 16
 
 func newBoot(c *Config, id identity) *boot {
@@ -95,8 +96,8 @@ type Registration struct {
 	enabled  bool // false for a node without a network, which does not register
 }
 
-// run registers as soon as there is a leader. It gives up when the node closes, is refused, or
-// has a disk fault.
+// run registers this node with the cluster as soon as there is a leader. It gives up if the node is
+// closed, is rejected by the cluster, or has a disk fault.
 func (r *Registration) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
@@ -169,8 +170,9 @@ func (r *Registration) Await(ctx context.Context) error {
 	const waiting = "this start of the node is not registered yet"
 	return r.progress.awaitCatalog(ctx, waiting, func(s catalog.Tx) (bool, error) {
 		p, _, err := s.Peer(r.core.id)
-		// Compare start numbers, not boot ids. If a full disk has kept this boot from being saved,
-		// its acks carry the previous start number, which may already be registered.
+		// Compare start counts rather than boot ids. If a full disk prevented this start from being
+		// recorded, the node's acks still carry the previous count, and are valid if that count is
+		// registered.
 		return p.Starts == r.starts.Load(), err
 	})
 }

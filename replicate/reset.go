@@ -13,7 +13,7 @@ import (
 // ErrAlone means that a reset would discard the only catalog of a cluster.
 var ErrAlone = errors.New("this node is the only member of its cluster, so no other node has its catalog")
 
-// ErrNothingToReset means that there is neither log nor catalog.
+// ErrNothingToReset means that the directory contains neither a Raft log nor a catalog.
 var ErrNothingToReset = errors.New("there is no node in this directory")
 
 // Reset prepares a stopped node's data directory for use by a new node. Blobs and tiles stay,

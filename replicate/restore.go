@@ -101,8 +101,8 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 	return Identity{Node: id.Node, Cluster: id.Cluster}, syncDir(dir)
 }
 
-// createRestoredLog creates a log without entries that continues at the catalog's index, as after
-// an installed snapshot.
+// createRestoredLog creates an empty Raft log for a restored catalog. The log looks as if a
+// snapshot had just been installed at the given index, so raft continues from there.
 func createRestoredLog(path string, id identity, index, term uint64) error {
 	store, err := newLog(path, false)
 	if err != nil {

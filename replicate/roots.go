@@ -52,7 +52,8 @@ func (r *Roots) Compare(id string, seq int64, root tlog.Hash) {
 	r.compareAll()
 }
 
-// compareAll looks for a seq at which a quorum of the voters contradicts this node.
+// compareAll checks whether a quorum of the voters has reported a Merkle root that differs from
+// this node's at the same seq. If so, it marks the catalog as diverged.
 func (r *Roots) compareAll() {
 	r.mu.Lock()
 	if len(r.reports) == 0 {
@@ -75,7 +76,8 @@ func (r *Roots) compareAll() {
 
 	r.update()
 	for rep, count := range votes {
-		// The cheap test comes first: this loop sees about a hundred reports for each applied entry.
+		// Check the count before looking up this node's root, which is more expensive. The loop
+		// runs about a hundred times for each applied entry.
 		if count <= len(voters)/2 {
 			continue
 		}

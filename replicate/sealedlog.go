@@ -49,7 +49,8 @@ func checksum(l *raft.Log, extensions []byte) uint32 {
 	return crc32.Update(sum, castagnoli, l.Data)
 }
 
-// unseal verifies and removes the seal of l, which must be the entry at index.
+// unseal verifies and removes the checksum of a log entry. It also checks that the entry has the
+// given index.
 func unseal(l *raft.Log, index uint64) error {
 	if len(l.Extensions) < sealSize || l.Extensions[0] != sealFormat {
 		return fmt.Errorf("it has no checksum: %w", artifact.ErrDamaged)
@@ -71,7 +72,8 @@ func unseal(l *raft.Log, index uint64) error {
 
 func (s *sealedLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs seals and writes copies of the entries, because raft owns the originals.
+// StoreLogs adds a checksum to each entry and writes it. It works on copies, because raft owns the
+// originals.
 func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
 	sealed, out := make([]raft.Log, len(logs)), make([]*raft.Log, len(logs))
 	for i, l := range logs {

@@ -25,7 +25,7 @@ import (
 type snapshots struct {
 	catalog *catalog.DB
 	guard   *diskGuard
-	sends   task.Semaphore // holds one token per snapshot that is being sent
+	sends   task.Semaphore // limits the number of snapshots being sent at once
 
 	fsync func(*os.File) error // set by tests
 
@@ -59,8 +59,9 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 	return out, err
 }
 
-// Open returns the catalog as a stream. Its metadata, size included, comes from the same
-// transaction. For installID it returns the received file, for Restore.
+// Open returns a snapshot and its metadata. If id is installID, that is the file received from the
+// leader, which raft passes to [fsm.Restore]. Otherwise it is a stream of the current catalog, read
+// in the same transaction as the metadata so that the two match.
 func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == installID {
 		s.mu.Lock()
@@ -101,7 +102,7 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64,
 type sink struct {
 	store *snapshots
 	meta  raft.SnapshotMeta
-	local bool             // set by liveSnapshot.Persist
+	local bool             // true if the snapshot was taken here, not received from the leader
 	file  *os.File         // temporary file for a received snapshot; created on the first Write
 	in    catalog.Unsealer // strips the stream's checksum and writes the data to the file
 	done  bool
@@ -226,11 +227,12 @@ func (s *snapshots) recordLocal(meta raft.SnapshotMeta) error {
 	})
 }
 
-// installed is a received and checked catalog file that waits for Restore.
+// installed is a catalog file that was received from the leader and verified, and is ready for
+// [fsm.Restore].
 type installed struct {
 	path string
 	meta raft.SnapshotMeta
-	took time.Duration // how long the check took
+	took time.Duration // time spent verifying the file
 }
 
 // Read is never called, because Restore renames the file.

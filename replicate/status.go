@@ -14,37 +14,47 @@ import (
 
 // Status is the state of one node.
 type Status struct {
-	ID            string    `json:"id"`      // the id of this node
-	Cluster       string    `json:"cluster"` // "" while unknown
-	Role          string    `json:"role"`    // leader, follower, candidate, shutdown; stopped for a Catalog
-	Leader        string    `json:"leader"`  // the leader's id; "" while there is none
-	Term          uint64    `json:"term"`    // the current Raft term
-	Applied       uint64    `json:"applied"` // index of the last entry that is in the catalog
-	Seq           int64     `json:"seq"`     // number of leaves in the catalog's Merkle tree
-	Root          tlog.Hash `json:"root"`    // root hash of that tree
-	Manifests     int64     `json:"manifests"`
-	Conflicts     int64     `json:"conflicts"`
-	Clock         time.Time `json:"clock"` // the catalog contains all changes up to this time
-	CatalogBytes  int64     `json:"catalogBytes"`
-	LogBytes      int64     `json:"logBytes"`
-	Databases     []string  `json:"databases"` // trusted checksum databases
-	Frozen        []string  `json:"frozen"`    // databases with an unacknowledged fork
-	Fault         string    `json:"fault"`     // why this node cannot write; "" if it can
-	Full          bool      `json:"full"`      // true if Fault is only due to a full disk
-	Damage        string    `json:"damage"`    // known damage, which may hide rows of the catalog
-	LeaderAddress string    `json:"leaderAddress"`
-	Name          string    `json:"name"`
-	Zone          string    `json:"zone"`
-	NodeRole      string    `json:"nodeRole"` // RoleVoter or RoleReplica
-	Version       string    `json:"version"`
-	Boot          string    `json:"boot"`        // random id of this boot
-	Starts        uint64    `json:"starts"`      // how many times the data directory has been opened
-	LastIndex     uint64    `json:"lastIndex"`   // index of the last entry in the log
-	CommitIndex   uint64    `json:"commitIndex"` // highest index that this node knows to be committed
-	Refused       string    `json:"refused"`     // why the cluster has refused this node
-	Level         int       `json:"level"`       // feature level of the cluster
-	Profile       string    `json:"profile"`     // lan or wan; "" for a Catalog
-	Diverged      string    `json:"diverged"`    // evidence that the catalog differs from the quorum's
+	ID      string `json:"id"`      // the id of this node
+	Cluster string `json:"cluster"` // "" while unknown
+	// Role is the Raft state: "leader", "follower", "candidate" or "shutdown". It is "stopped" if
+	// the status was read from the files of a node that is not running.
+	Role      string    `json:"role"`
+	Leader    string    `json:"leader"`  // the leader's id; "" while there is none
+	Term      uint64    `json:"term"`    // the current Raft term
+	Applied   uint64    `json:"applied"` // index of the last entry that is in the catalog
+	Seq       int64     `json:"seq"`     // number of leaves in the catalog's Merkle tree
+	Root      tlog.Hash `json:"root"`    // root hash of the catalog's Merkle tree
+	Manifests int64     `json:"manifests"`
+	Conflicts int64     `json:"conflicts"`
+	// Clock is the catalog's newest timestamp. The catalog contains every change made up to that
+	// time.
+	Clock        time.Time `json:"clock"`
+	CatalogBytes int64     `json:"catalogBytes"`
+	LogBytes     int64     `json:"logBytes"`
+	Databases    []string  `json:"databases"` // trusted checksum databases
+	// Frozen lists the checksum databases that have forked. They accept no new records until an
+	// operator acknowledges the fork.
+	Frozen []string `json:"frozen"`
+	Fault  string   `json:"fault"` // why this node cannot write; "" if it can
+	Full   bool     `json:"full"`  // true if Fault is only due to a full disk
+	// Damage describes any corruption that was found in the catalog. If it is set, some rows may
+	// appear to be missing.
+	Damage        string `json:"damage"`
+	LeaderAddress string `json:"leaderAddress"`
+	Name          string `json:"name"`
+	Zone          string `json:"zone"`
+	NodeRole      string `json:"nodeRole"` // RoleVoter or RoleReplica
+	Version       string `json:"version"`
+	Boot          string `json:"boot"`        // random id of this boot
+	Starts        uint64 `json:"starts"`      // number of times the node has been started
+	LastIndex     uint64 `json:"lastIndex"`   // index of the last entry in the log
+	CommitIndex   uint64 `json:"commitIndex"` // highest index that this node knows to be committed
+	Refused       string `json:"refused"`     // why the cluster has refused this node
+	Level         int    `json:"level"`       // feature level of the cluster
+	Profile       string `json:"profile"`     // Raft timeouts: "lan" or "wan"; empty for a stopped node
+	// Diverged is an error message if this node's catalog was found to differ from that of the
+	// quorum.
+	Diverged string `json:"diverged"`
 
 	OwnLog *catalog.OwnLog `json:"ownLog,omitempty"` // the log of private versions; nil if there are none
 }
@@ -102,7 +112,8 @@ func (n *Node) Failed() error { return n.core.guard.Failed() }
 // entries.
 func (n *Node) WritesPaused() error { return n.core.guard.Paused() }
 
-// Slow is [disk.Stopwatch.Slow] for the writes to the log and the catalog.
+// Slow returns the total duration of recent slow writes to the log and the catalog, or 0 if the
+// disk is not slow. See [disk.Stopwatch.Slow].
 func (n *Node) Slow() time.Duration { return n.core.guard.Slow() }
 
 // fill sets the fields that come from the catalog.

@@ -18,12 +18,13 @@ type SumDBs struct {
 	proposer *Proposer
 }
 
-// TrustDatabase commits a note verifier key, so that its tree heads and records can be committed.
-// Each node still applies its own Config.Databases.
+// TrustDatabase commits the verifier key of a checksum database, so that the database's tree heads
+// and records can be committed. Each node still accepts only the databases allowed by its own
+// [Config.Databases].
 //
-// If the cluster has another key for that name, the error matches [artifact.ErrRefused]. If it
-// also matches [artifact.ErrUnavailable], a retry may succeed: the leader does not accept the
-// database, or this node is refused.
+// If the cluster already has a different key for that database name, the error matches
+// [artifact.ErrRefused]. If an error also matches [artifact.ErrUnavailable], a retry may succeed:
+// either the leader is not configured for the database, or the cluster has rejected this node.
 func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 	name, err := catalog.DatabaseOf(key)
 	if err != nil {
@@ -81,8 +82,9 @@ func (d SumDBs) CommitFork(ctx context.Context, f artifact.Fork) error {
 	return d.proposer.commit(ctx, catalog.ForkCommand{Fork: f})
 }
 
-// AckFork ends the freeze of db; the evidence is kept. An error matches [fs.ErrNotExist] if db is
-// not frozen.
+// AckFork acknowledges a fork of the checksum database, so that new records are accepted from it
+// again. The evidence of the fork is kept. The error matches [fs.ErrNotExist] if there is no fork
+// to acknowledge.
 func (d SumDBs) AckFork(ctx context.Context, db string) error {
 	return d.proposer.commit(ctx, catalog.AckForkCommand{Database: db})
 }

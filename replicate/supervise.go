@@ -119,7 +119,9 @@ func (n *Node) observe(o raft.Observation) {
 		if d == raft.Leader {
 			c.liveness.forgetHeartbeats()
 		}
-		if d == raft.Shutdown && !c.stopping() { // raft shuts down if removed while leader
+		// raft shuts itself down when the leader is removed from the cluster, so treat an
+		// unexpected shutdown as a removal.
+		if d == raft.Shutdown && !c.stopping() {
 			c.refusal.refuse(catalog.ErrRemoved)
 		}
 	}
@@ -128,8 +130,8 @@ func (n *Node) observe(o raft.Observation) {
 	c.liveness.moved.wake()
 }
 
-// minTrailing is how many entries the log keeps whatever its size, so that a restarted follower
-// needs no snapshot.
+// minTrailing is the minimum number of entries kept when the log is trimmed to its size budget. It
+// lets a restarted follower catch up without a snapshot.
 const minTrailing = 1024
 
 // trimLog keeps the log within Config.LogBudget. TrailingLogs alone is not enough, because it

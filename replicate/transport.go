@@ -31,7 +31,7 @@ type Network interface {
 	// Forward passes body to [Proposer.Accept] of the leader, and returns its answer.
 	Forward(ctx context.Context, leader Member, body []byte) (answer []byte, err error)
 
-	// Running reports whether the boot that p describes still answers at its address.
+	// Running reports whether the process that registered as p is still responding at its address.
 	Running(ctx context.Context, p catalog.Peer) bool
 }
 
@@ -146,7 +146,8 @@ func (t *netTransport) Consumer() <-chan raft.RPC {
 	return t.inbox.toRaft
 }
 
-// SetHeartbeatHandler implements raft.Transport. raft's handler is never called, see [inbox].
+// SetHeartbeatHandler implements raft.Transport. It ignores the given handler and routes heartbeats
+// through the [inbox] instead.
 func (t *netTransport) SetHeartbeatHandler(func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(t.inbox.receiveHeartbeat)
 }

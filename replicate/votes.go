@@ -37,9 +37,11 @@ import (
 
 // voteChange is one step towards the desired set of voters.
 type voteChange struct {
-	act    act
-	node   string
-	steady bool // if true, act only once the same change has been chosen for Config.steady
+	act  act
+	node string
+	// steady delays the change until [nextChange] has kept choosing it for the duration
+	// Config.steady.
+	steady bool
 }
 
 type act int
@@ -49,15 +51,19 @@ const (
 	drop               // take a removed node out of the configuration
 	promote            // make a nonvoter a voter
 	demote             // make a voter a nonvoter, to balance the zones
-	move               // start rebalancing towards a node, or finish if the node id is empty
+	// move records which node will be promoted to balance the zones. With an empty node id, it
+	// marks the balancing as finished.
+	move
 )
 
 // clusterView is the input of nextChange.
 type clusterView struct {
-	nodes      nodeStates
-	self       string
-	wanted     int    // how many voters there should be
-	goal       int64  // a candidate must hold every blob up to this seq; -1 prevents voter changes
+	nodes  nodeStates
+	self   string
+	wanted int // how many voters there should be
+	// goal is the seq up to which a node must store every blob in order to be promoted. If it is
+	// -1, no node is promoted or demoted.
+	goal       int64
 	changeSeq  int64  // the catalog's seq just after the last configuration change
 	rebalance  bool   // whether the feature level allows rebalancing voters between zones
 	moveTarget string // id of the node being promoted to rebalance the zones, or ""
@@ -66,10 +72,11 @@ type clusterView struct {
 // nodeState is a node as the leader sees it.
 type nodeState struct {
 	catalog.Peer
-	gone    bool  // the node has been removed from the cluster
-	answers bool  // the node is responding; always true for the leader itself
-	unfit   bool  // not known to be able to vote and lead; see Monitor
-	holds   int64 // the node holds every blob up to this seq; -1 if unknown
+	gone    bool // the node has been removed from the cluster
+	answers bool // the node is responding; always true for the leader itself
+	unfit   bool // the node may not be healthy enough to vote; see Monitor.Fit
+	// holds is the seq up to which the node stores every blob, or -1 if that is unknown.
+	holds int64
 }
 
 type nodeStates []nodeState
@@ -77,7 +84,8 @@ type nodeStates []nodeState
 func nextChange(v clusterView) voteChange {
 	for _, p := range v.nodes {
 		if p.gone && p.Member && p.ID != v.self {
-			return voteChange{act: drop, node: p.ID} // completes a removal
+			// The catalog lists the node as removed, but it is still in raft's configuration.
+			return voteChange{act: drop, node: p.ID}
 		}
 	}
 	if v.goal < 0 {
@@ -105,7 +113,7 @@ func nextChange(v clusterView) voteChange {
 	return voteChange{}
 }
 
-// hasQuorumWith reports whether enough voters would answer after a promotion of p.
+// hasQuorumWith reports whether a quorum of the voters would be responsive if p were promoted.
 func (v clusterView) hasQuorumWith(p nodeState) bool {
 	return v.nodes.quorum(p.ID, true).check("") == nil
 }
@@ -124,7 +132,9 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 	endMove := voteChange{act: move}
 	i := slices.IndexFunc(v.nodes, func(p nodeState) bool { return p.ID == v.moveTarget })
 	switch {
-	case i < 0: // the target was removed, or is a node from before a restore
+	case i < 0:
+		// The node to be promoted no longer exists. It was removed, or the cluster has since been
+		// restored from a backup.
 		return endMove
 	case !v.nodes[i].Voter:
 		p, ok := v.nextVoter(v.nodes[i:i+1], zones)
@@ -137,7 +147,7 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 		return endMove
 	}
 
-	// The target has been promoted, so another voter must be demoted.
+	// The node in the smaller zone has been promoted, so there is now one voter too many.
 	from, ok := v.surplus(zones)
 	var silent []string // the other voters that do not answer
 	for _, p := range v.nodes {
@@ -257,7 +267,8 @@ func (s nodeStates) quorum(id string, voter bool) (q Quorum) {
 	return q
 }
 
-// Quorum counts the voters, those needed for a commit, and those that answer.
+// Quorum holds the total number of voters, the number needed for a commit, and the number that are
+// responding.
 type Quorum struct{ Voters, Needed, Alive int }
 
 // QuorumError reports that a membership change would leave too few responding voters for a quorum.
@@ -290,8 +301,8 @@ type IncompleteError struct {
 	What  string // description of the refused change
 	Node  string // the node that lacks blobs
 	Known bool   // false if the node does not answer
-	Holds int64  // the node holds every blob up to this seq
-	Wants int64  // the catalog's seq, which the node must reach
+	Holds int64  // seq up to which the node stores every blob
+	Wants int64  // seq that the node must reach
 }
 
 func (e *IncompleteError) Error() string {

@@ -17,11 +17,15 @@ import (
 // with raft.ErrRaftShutdown.
 type futures struct {
 	mu    sync.Mutex
-	open  int           // guarded by mu
-	ended bool          // guarded by mu; new futures are refused
-	idle  chan struct{} // guarded by mu; created by drain, closed when no futures are left
+	open  int  // guarded by mu
+	ended bool // guarded by mu; set by drain to reject new operations
+	// idle is created by drain, and closed when the last pending future completes. It is guarded by
+	// mu.
+	idle chan struct{}
 
-	abandoned chan struct{} // created with the first future; closed if drain times out
+	// abandoned is closed if drain times out, which makes all pending futures fail. It is created
+	// on first use.
+	abandoned chan struct{}
 }
 
 // track calls f and returns its future, with a channel that receives the future's error. After
@@ -77,8 +81,8 @@ func (fs *futures) end() {
 	}
 }
 
-// drain refuses new futures, and reports whether the open ones were answered in time. Call it
-// only once.
+// drain rejects new raft operations and waits for the pending ones. It reports whether they
+// completed within the timeout. It must be called only once.
 func (fs *futures) drain(timeout time.Duration) bool {
 	fs.mu.Lock()
 	fs.ended = true
@@ -104,7 +108,8 @@ func (fs *futures) drain(timeout time.Duration) bool {
 // broadcast wakes all goroutines that wait for the next event. The zero value is ready.
 type broadcast struct {
 	mu sync.Mutex
-	ch chan struct{} // guarded by mu; closed by the next event; nil without waiters
+	// ch is closed by the next call to wake, and is nil if nobody is waiting. It is guarded by mu.
+	ch chan struct{}
 }
 
 func (b *broadcast) wait() <-chan struct{} {

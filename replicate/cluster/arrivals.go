@@ -15,12 +15,14 @@ type arrivals struct {
 	all map[artifact.Digest]*arrival // guarded by mu
 }
 
-// arrival is the running transfer of one blob to this node.
+// arrival represents a blob that this node is currently receiving.
 type arrival struct {
-	of         *arrivals
-	digest     artifact.Digest
-	background *artifact.Background // nil if the transfer is urgent: a client or a commit waits for it
-	done       chan struct{}        // closed after success or failure
+	of     *arrivals
+	digest artifact.Digest
+	// background lets a caller lift the transfer's rate limit. It is nil if the transfer was never
+	// limited, because a client or a commit is waiting for it.
+	background *artifact.Background
+	done       chan struct{} // closed after success or failure
 }
 
 // begin registers a new transfer and returns it with true. The caller must then call [arrival.end].

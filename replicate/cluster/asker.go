@@ -31,9 +31,10 @@ type Asker struct {
 	replica    Replica
 	level      func(context.Context) (replicate.Level, error)
 	noUpstream bool
-	missed     func(id string, err error)   // reports that a peer did not answer
-	isPrivate  func(modulePath string) bool // if nil, all modules are public
-	log        *slog.Logger
+	// missed is called when a peer fails to respond, so that the peer is marked as unhealthy.
+	missed    func(id string, err error)
+	isPrivate func(modulePath string) bool // if nil, all modules are public
+	log       *slog.Logger
 
 	badAnswers atomic.Int64 // counts answers that were malformed, or did not match the request
 }
@@ -62,13 +63,15 @@ func (NoUpstream) Query(context.Context, string, string) ([]byte, error) { retur
 
 // request is the JSON body of a request to an owner.
 type request struct {
-	Module   string `json:"module,omitempty"`
-	Version  string `json:"version,omitempty"`
-	Kind     uint8  `json:"kind,omitempty"` // an artifact.Kind
-	Op       uint8  `json:"op,omitempty"`   // an artifact.Op
-	Query    string `json:"query,omitempty"`
-	Database string `json:"database,omitempty"` // a checksum database; Query is then a path in it
-	Private  bool   `json:"private,omitempty"`  // whether the requesting node considers the module private
+	Module  string `json:"module,omitempty"`
+	Version string `json:"version,omitempty"`
+	Kind    uint8  `json:"kind,omitempty"` // an artifact.Kind
+	Op      uint8  `json:"op,omitempty"`   // an artifact.Op
+	Query   string `json:"query,omitempty"`
+	// Database is set only in requests for a checksum database. Query then holds the URL path to
+	// fetch from that database.
+	Database string `json:"database,omitempty"`
+	Private  bool   `json:"private,omitempty"` // whether the requesting node considers the module private
 }
 
 // queryAnswer is the JSON form of [artifact.Answer].
@@ -86,8 +89,9 @@ type question[T any] struct {
 	parse func(from peer.Member, answer []byte) (T, error)
 }
 
-// reply is the answer of a peer. If ok is false, no peer had one, and the caller must ask the
-// upstream itself. Then err is the last error that a peer sent, if any.
+// reply is the result of asking other nodes. If ok is false, none of them gave a definitive
+// response, and the caller must ask the upstream itself. In that case err is the last error that a
+// peer sent, if any.
 type reply[T any] struct {
 	value T
 	ok    bool
@@ -118,8 +122,8 @@ func (a *Asker) Resolve(ctx context.Context, mv module.Version,
 	return r.value, r.ok, r.err
 }
 
-// Ask asks the owner for a list, @latest or a query. If ok is false, the caller must ask the
-// upstream.
+// Ask asks the module's owner node for a version list, @latest or the result of a version query. If
+// ok is false, the caller must ask the upstream itself.
 func (a *Asker) Ask(ctx context.Context, op artifact.Op, path, query string) (t artifact.Answer, ok bool, err error) {
 	r := askOwners(ctx, a, queryQuestion(op, path, query), a.owners.Of(path))
 	return r.value, r.ok, r.err
@@ -173,7 +177,8 @@ func askOwners[T any](ctx context.Context, a *Asker, q question[T], t Ranking) r
 // forbidden request many times.
 const maxNodeSpecific = 2
 
-// joinNodeSpecific combines the errors of several nodes into a final one.
+// joinNodeSpecific merges the errors from several nodes into one error, which the caller returns
+// without trying further nodes.
 func joinNodeSpecific(errs []error) error {
 	class := artifact.ErrPolicy
 	if last := errs[len(errs)-1]; !errors.Is(last, class) {

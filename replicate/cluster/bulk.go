@@ -86,7 +86,7 @@ type bulkFetch struct {
 	refs    []artifact.Ref
 	take    func([]int, io.Reader, string) artifact.BulkResult
 	sources [][]peer.Member
-	asked   bool // whether there was at least one node to ask
+	asked   bool // true if at least one blob had a peer to request it from
 
 	mu   sync.Mutex
 	left []int // guarded by mu; indexes to retry in the next round
@@ -172,8 +172,9 @@ func (b *bulkFetch) retryLater(part []int) {
 	b.left = append(b.left, part...)
 }
 
-// beginArrivals registers the blobs as arriving, and returns those that were not arriving already.
-// If a client begins to wait for one of them, the WAN limit is lifted for all.
+// beginArrivals registers an incoming transfer for each of the given blobs, and returns the indexes
+// of those that were not already being transferred. If a client starts waiting for any of them, the
+// rate limit is lifted for all of them.
 func (b *bulkFetch) beginArrivals(part []int, background *artifact.Background) (mine []int, done func()) {
 	var all []*arrival
 	for _, i := range part {
@@ -208,7 +209,9 @@ func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
 	case err == nil:
 	case !out.begun:
 		SendError(w, err)
-	default: // abort, so that the peer does not take the response as complete
+	default:
+		// Part of the response has already been sent. Abort it, so that the peer does not mistake it
+		// for a complete one.
 		s.puller.log.Info("a bulk transfer to a node broke off", "node", peer.From(r).Name, "err", err)
 		panic(http.ErrAbortHandler)
 	}

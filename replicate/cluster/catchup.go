@@ -24,8 +24,8 @@ func (c *Cluster) CheckCaughtUp() error {
 	return errBehind
 }
 
-// catchUp blocks until the node has caught up. It gives up if no leader answers, because this node
-// may be the only one that clients reach.
+// catchUp blocks until the node has caught up with the leader. It gives up if no leader responds,
+// because this may be the only node that clients can reach.
 func (c *Cluster) catchUp(ctx context.Context) {
 	defer c.caughtUp.Store(true)
 

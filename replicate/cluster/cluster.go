@@ -25,21 +25,23 @@ type Config struct {
 	WANLimit   func(now time.Time) int64 // rate limit between zones in bytes per second; 0 means none
 
 	Status       func(context.Context) Status // the status of this node
-	OnStatus     func(*Status)                // receives each status of a peer
+	OnStatus     func(*Status)                // called whenever a peer's status arrives
 	Draining     func() bool                  // whether this node is shutting down
-	Writable     func() error                 // why this node accepts no new artifacts, or nil
+	Writable     func() error                 // returns an error if this node cannot accept new artifacts
 	SlowestWrite func() time.Duration         // duration of the slowest recent disk write, or 0 if none was slow
 
 	// Fetches reports whether this node has upstream access and accepts new artifacts.
 	Fetches func() bool
-	// Silent returns an error if the upstream of the given private entry is not responding. An
-	// empty entry stands for the public upstream.
+	// Silent returns an error if an upstream is not responding. The argument is the pattern of a
+	// configured group of private modules, or "" for the public upstream.
 	Silent func(entry string) error
 
 	IsPrivate func(modulePath string) bool
-	// Entry returns the pattern of a module's private entry, or "" for a public module.
+	// Entry returns the configured pattern that makes a module private, or "" if the module is
+	// public.
 	Entry func(modulePath string) string
-	// Repository returns the repository of a private module, or "" if it has none.
+	// Repository returns the repository of a private module, or "" if it has none. The first
+	// argument is the pattern that Entry returned for the module.
 	Repository func(entry, modulePath string) string
 }
 
@@ -48,7 +50,7 @@ type Config struct {
 // builds other components in between, which depend on the earlier steps.
 type Cluster struct {
 	Raft      *RaftLog
-	Table     *peer.Table // requests the statuses of the peers
+	Table     *peer.Table // polls the peers for their status
 	Owners    *Owners
 	Speed     *Speed
 	Freshness *Freshness
@@ -104,7 +106,7 @@ func New(cfg Config) *Cluster {
 	return c
 }
 
-// parse parses the status of a peer, and passes it to the parts that must react at once.
+// parse decodes a peer's status, and passes it to the components that must react to it immediately.
 func (c *Cluster) parse(status json.RawMessage) any {
 	parsed := ParseStatus(status)
 	if s, ok := parsed.(*Status); ok {
@@ -121,7 +123,7 @@ type Peers struct {
 	*Spreader
 }
 
-// NewPeers builds the parts that need this node's store.
+// NewPeers builds the components that need this node's blob store.
 func (c *Cluster) NewPeers(store Store) Peers {
 	cfg := c.config
 	return Peers{

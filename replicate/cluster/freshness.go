@@ -27,8 +27,8 @@ type Rule int
 // The kinds of rules.
 const (
 	NewTokens     Rule = iota
-	RevokedTokens      // every token check depends on these
-	VersionRules       // policy, removals, and all other audited changes
+	RevokedTokens      // tokens that were revoked, rotated or restricted
+	VersionRules       // the policy, version removals, and all other audited changes
 )
 
 var ruleNames = [...]string{"a new token", "the revocation of a token", "a change of the policy or the removals"}
@@ -84,16 +84,22 @@ type Freshness struct {
 	members *Members
 	catalog Audited
 
-	epoch   atomic.Uint64
-	settled atomic.Bool // all peers were asked for their status, and none has newer rules
+	epoch atomic.Uint64
+	// settled is true if the initial status polls are over and no peer has reported newer access
+	// rules. Check can then return without locking.
+	settled atomic.Bool
 
-	mu      sync.Mutex
-	applied uint64                // guarded by mu; the log index at which the next two fields were cached
+	mu sync.Mutex
+	// applied is the Raft log index at which the own and rows fields were read from the catalog.
+	// They are read again when the index changes. It is guarded by mu.
+	applied uint64
 	own     Rules                 // guarded by mu; this node's rules
 	rows    int64                 // guarded by mu; the number of this node's last audit row
 	ahead   map[string]newerRules // guarded by mu; peers with newer rules, by node id
-	began   time.Time             // guarded by mu; time of the first request
-	asked   bool                  // guarded by mu; whether the wait for the initial status polls is over
+	// began is when a client request first had to wait for the initial status polls. It is guarded
+	// by mu.
+	began time.Time
+	asked bool // guarded by mu; whether the wait for the initial status polls is over
 }
 
 // Audited gives access to the audit log in this node's catalog. A replicate.Reader implements it.
@@ -103,11 +109,13 @@ type Audited interface {
 	Wake() <-chan struct{}
 }
 
-// newerRules is the report of a peer that has newer rules.
+// newerRules records that a peer has applied changes to the access rules that this node has not.
 type newerRules struct {
 	rules Rules
 	heard time.Time
-	first int64     // the peer's last audit row when this node fell behind
+	// first is the audit row number of the latest rule change that the peer had applied when this
+	// node fell behind.
+	first int64
 	since time.Time // when this node fell behind
 }
 
@@ -118,9 +126,9 @@ func (f *Freshness) Rules() Rules {
 	return own
 }
 
-// read returns this node's rules and the number of its last audit row of any kind. Peers' reports
-// are compared with that number and not with the rules, because a peer on another release may count
-// more kinds of rows as rule changes.
+// read returns the latest rule changes that this node has applied, and the number of the last row
+// in its audit log. Use the row number to decide whether a peer is ahead. Comparing the rules would
+// be wrong, because a peer on another release may count more kinds of rows as rule changes.
 func (f *Freshness) read() (Rules, int64) {
 	ctx := context.Background()
 	applied, err := f.catalog.Applied(ctx)
@@ -148,7 +156,8 @@ func (f *Freshness) read() (Rules, int64) {
 	return f.own, f.rows
 }
 
-// observe records the rules in a peer's status.
+// observe checks whether a peer's status shows newer access rules than this node has, and records
+// them if so.
 func (f *Freshness) observe(s *Status) {
 	_, own := f.read()
 

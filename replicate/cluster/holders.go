@@ -37,7 +37,8 @@ type Holders struct {
 // Published is this node's catalog of module versions. A replicate.Reader implements it.
 type Published interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
-	SeqOf(ctx context.Context, m module.Version) (int64, error) // seq of the version's last change
+	// SeqOf returns the seq of the last catalog change that affected the version.
+	SeqOf(ctx context.Context, m module.Version) (int64, error)
 }
 
 // Holder says whether a member holds a module version.
@@ -94,7 +95,8 @@ func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Ho
 	return out, nil
 }
 
-// published returns the seq and the blobs of a version.
+// published looks up a version in the catalog, and returns its blobs and the seq of its last
+// change.
 func (h *Holders) published(ctx context.Context, mod module.Version) (v holderSearch, err error) {
 	man, err := h.catalog.Manifest(ctx, mod)
 	if err != nil {
@@ -113,7 +115,8 @@ func (h *Holders) published(ctx context.Context, mod module.Version) (v holderSe
 	return v, nil
 }
 
-// fromStatuses fills in the holders from the statuses. For this node, it checks the store.
+// fromStatuses uses each member's last status to determine whether it stores the version. For this
+// node, it checks the blob store instead.
 func (h *holderSearch) fromStatuses(members []MemberView, self string, has func(artifact.Ref) bool) {
 	for _, m := range members {
 		o := Holder{ID: m.ID, Name: m.Name, Zone: m.Zone, Holds: true, Known: true, Cache: m.CacheSize > 0}
@@ -124,7 +127,9 @@ func (h *holderSearch) fromStatuses(members []MemberView, self string, has func(
 			}
 		case m.Seen.IsZero():
 			o.Holds, o.Known = false, false
-		case m.Seq <= h.seq: // an unreachable member may have advanced since its last status
+		case m.Seq <= h.seq:
+			// The member's catalog did not include the change when it last reported. If the member is
+			// unreachable, it may have caught up since, so the result is unknown.
 			o.Holds, o.Known = false, m.Alive
 		case (m.Blobs <= h.seq || m.CacheSize > 0) && len(h.blobs) > 0:
 			o.Holds, o.Known = false, false
@@ -133,7 +138,8 @@ func (h *holderSearch) fromStatuses(members []MemberView, self string, has func(
 	}
 }
 
-// unknownFor returns the versions whose state on member i is unknown, as many as fit one request.
+// unknownFor returns the versions for which it is still unknown whether member i stores them. It
+// returns only as many as fit in one request.
 func unknownFor(all []holderSearch, i int) (open []*holderSearch) {
 	blobs := 0
 	for k := range all {

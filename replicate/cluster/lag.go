@@ -21,8 +21,8 @@ type Mark struct {
 	At  time.Time
 }
 
-// mark derives a Mark from the status, given the time at which the status was requested. It returns
-// the zero Mark if the status is not from an active leader.
+// mark returns how far the leader's catalog had advanced, and by what time, given when its status
+// was requested. It returns the zero [Mark] if the status is not from an active leader.
 func (s Status) mark(asked time.Time) Mark {
 	if !s.ActiveLeader || s.Lease <= 0 {
 		return Mark{}
@@ -61,7 +61,8 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 	v.Problems = append(v.Problems, problems(*v)...)
 }
 
-// done returns the seq below which a member has all manifests and their blobs.
+// done returns the number of catalog changes, counting from the first, for which the member has
+// both the manifest and the blobs.
 func (m MemberView) done() int64 { return min(m.Seq, m.Blobs) }
 
 // completeAt returns the time up to which a node has all committed artifacts, or zero if that is

@@ -21,7 +21,8 @@ func (m *Members) PinLeader() {
 	m.pinnedUntil.Store(&until)
 }
 
-// PinnedFor returns the remaining time of this node's pin, for [Status.KeepLeader].
+// PinnedFor returns how much longer leader priorities stay suspended after the last call to
+// [Members.PinLeader]. The result is sent to peers in [Status.KeepLeader].
 func (m *Members) PinnedFor(now time.Time) time.Duration {
 	if until := m.pinnedUntil.Load(); until != nil {
 		return max(until.Sub(now), 0)
@@ -29,8 +30,9 @@ func (m *Members) PinnedFor(now time.Time) time.Duration {
 	return 0
 }
 
-// LeaderPinned reports whether an operator's choice of the leader is still in force on any node. A
-// peer's remaining time counts from its last status, even if the peer is unreachable now.
+// LeaderPinned reports whether an operator has recently chosen the leader by hand, according to
+// this node or any peer. A peer's report stays valid for the duration given in its last status,
+// even if the peer has become unreachable.
 func (m *Members) LeaderPinned() bool {
 	now := time.Now()
 	if m.PinnedFor(now) > 0 {
@@ -88,7 +90,8 @@ func (c *Cluster) checkFitToLead() error {
 	if err := cmp.Or(c.config.Writable(), replica.WritesPaused()); err != nil {
 		return err
 	}
-	if d := replica.Slow(); d > 0 { // a slow log on the leader delays every new artifact
+	// Slow log writes on the leader delay every new artifact in the cluster.
+	if d := replica.Slow(); d > 0 {
 		return fmt.Errorf("writes to its log took %v", d.Round(time.Second))
 	}
 	if c.links.unreachedByMost(time.Now()) {

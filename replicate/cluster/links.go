@@ -23,10 +23,14 @@ type links struct {
 	members *Members
 	log     *slog.Logger
 
-	mu        sync.Mutex
-	disputed  map[string]time.Time // guarded by mu; when each member became reachable only for other nodes
-	unreached time.Time            // guarded by mu; when this node became unreachable for most others
-	logged    map[string]bool      // guarded by mu; members already logged as unresponsive
+	mu sync.Mutex
+	// disputed contains the members that other nodes can reach but this node cannot, with the time
+	// at which that began. It is guarded by mu.
+	disputed map[string]time.Time
+	// unreached is when most other members began to report that they cannot reach this node, or
+	// zero if they can. It is guarded by mu.
+	unreached time.Time
+	logged    map[string]bool // guarded by mu; members already logged as unresponsive
 }
 
 // Unreached returns the IDs of the members that do not answer, for [Status.Unreached].
@@ -120,8 +124,9 @@ func (l *links) problem(now time.Time) string {
 		"name resolution and --advertise; modmirror cluster status on this node has the error", strings.Join(names, ", "))
 }
 
-// unreachedByMost reports whether most other members have been unable to reach this node for a
-// while. If this node leads, they can commit nothing, and Raft does not notice.
+// unreachedByMost reports whether most other members have been unable to connect to this node for a
+// while. If this node is the leader, they cannot forward their writes to it, and Raft does not
+// detect the problem.
 func (l *links) unreachedByMost(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -22,7 +22,7 @@ type Members struct {
 
 	nodes       atomic.Pointer[Nodes]
 	table       atomic.Pointer[Table]
-	pinnedUntil atomic.Pointer[time.Time] // expiry of the last PinLeader call; nil if there was none
+	pinnedUntil atomic.Pointer[time.Time] // when an operator's choice of leader expires; may be nil
 }
 
 // Nodes lists the registered nodes, and says which are voters and which is the leader. See
@@ -39,7 +39,7 @@ type Table interface {
 	All() []peer.Seen
 }
 
-// Open sets the node table.
+// Open supplies the table of registered nodes. Until it is called, m reports no members.
 func (m *Members) Open(n Nodes) { m.nodes.Store(&n) }
 
 func (m *Members) listen(t Table) { m.table.Store(&t) }
@@ -77,8 +77,8 @@ func (m *Members) Others() (out []peer.Member) {
 	return out
 }
 
-// Leader returns the member that leads. ok is false if none is known, or if it has not registered
-// its address yet.
+// Leader returns the current leader. ok is false if none is known, or if it has not registered its
+// address yet.
 func (m *Members) Leader() (leader peer.Member, ok bool) {
 	for _, p := range m.peers() {
 		if p.Leader {
@@ -139,7 +139,7 @@ func (m *Members) Nearest() []peer.Member {
 	return others
 }
 
-// Seen returns the state of the status requests to another member.
+// Seen returns the results of polling another member, such as its health and round-trip time.
 func (m *Members) Seen(id string) (peer.Seen, bool) {
 	t := m.table.Load()
 	if t == nil {
@@ -206,7 +206,7 @@ func (m *Members) Fit(id string) bool {
 	return ok && seen.Healthy && s.canLead()
 }
 
-// Silent reports whether another member was asked for its status and does not answer.
+// Silent reports whether another member has been polled and is not responding.
 func (m *Members) Silent(id string) bool {
 	s, ok := m.Seen(id)
 	return ok && s.Asked && !s.Healthy
@@ -218,7 +218,7 @@ func (m *Members) OneWay(id string) bool {
 	return s.OneWay
 }
 
-// Trip returns the round trip to another member, if it is reachable.
+// Trip returns the round-trip time to another member, if it is reachable.
 func (m *Members) Trip(id string) (time.Duration, bool) {
 	s, ok := m.Seen(id)
 	return s.Trip, ok && s.Trip > 0 && s.Healthy

@@ -35,8 +35,8 @@ type Replica interface {
 	Lease() time.Duration
 }
 
-// poll records the current leader's [Mark], and returns the newest one seen so far. Call it every
-// few seconds, so that a recent Mark is still available if the leader goes away.
+// poll samples how far the leader's catalog has advanced, and returns the newest sample so far.
+// Call it every few seconds, so that a recent sample is still available if the leader goes away.
 func (o *Observer) poll(ctx context.Context) Mark {
 	now := o.markNow(ctx)
 
@@ -48,8 +48,8 @@ func (o *Observer) poll(ctx context.Context) Mark {
 	return o.newest
 }
 
-// markNow returns the current leader's mark. It is zero without a leader, or just after an
-// election.
+// markNow returns how far the current leader's catalog has advanced, and by what time. It returns
+// the zero [Mark] if there is no leader, or just after an election.
 func (o *Observer) markNow(ctx context.Context) Mark {
 	at := time.Now()
 
@@ -126,7 +126,7 @@ func (o *Observer) View(ctx context.Context) View {
 	return v
 }
 
-// viewOf combines a member's row in the node table with its last status.
+// viewOf describes a member by combining its registration in the catalog with its last status.
 func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 	var m MemberView
 	s, entry, ok := o.members.LastStatus(p.ID)

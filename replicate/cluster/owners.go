@@ -10,8 +10,11 @@ import (
 
 // Ranking describes where this node stands among the candidate owners of one key. See [Owners].
 type Ranking struct {
-	Ahead    []peer.Member // the nodes to ask before this one, in order; the first is the owner
-	Eligible bool          // this node is a candidate too
+	// Ahead lists the nodes to ask, in order, before this node contacts the upstream itself. The
+	// first of them is the key's owner.
+	Ahead []peer.Member
+	// Eligible is true if this node is itself one of the candidates.
+	Eligible bool
 }
 
 type candidate struct {
@@ -46,7 +49,7 @@ type Owners struct {
 	repository func(entry, modulePath string) string
 }
 
-// Of returns the ranking for key.
+// Of ranks the nodes that could contact the upstream for key, such as a module version.
 func (t *Owners) Of(key string) Ranking {
 	private := ""
 	if t.entry != nil {

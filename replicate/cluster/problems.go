@@ -79,7 +79,7 @@ func clockProblem(catalog, now time.Time) string {
 		catalog.Format(time.RFC3339), ahead)
 }
 
-// problems returns the messages for the operator.
+// problems returns a message for the operator about each problem that the view shows.
 func problems(v View) (out []string) {
 	if v.Leader == "" {
 		out = append(out, "there is no leader: nothing new is committed")

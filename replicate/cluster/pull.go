@@ -38,7 +38,7 @@ type Puller struct {
 	FromBucket func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error)
 
 	arrivals arrivals
-	pulled   atomic.Int64 // blobs pulled from other zones
+	pulled   atomic.Int64 // number of blobs pulled from other zones
 	spread   atomic.Int64 // blobs that peers in other zones sent here before publishing them
 }
 
@@ -59,7 +59,7 @@ func (f *Puller) holds(ctx context.Context, ref artifact.Ref) bool {
 // FromOtherZones returns how many blobs this node has received from other zones since its boot.
 func (f *Puller) FromOtherZones() (pulled, spread int64) { return f.pulled.Load(), f.spread.Load() }
 
-// Arriving returns the number of running transfers from other zones or from a [Spreader].
+// Arriving returns the number of blobs that are being pulled from other zones or uploaded by peers.
 func (f *Puller) Arriving() int { return f.arrivals.count() }
 
 // Fetch pulls a blob from a peer and passes the body to the accept callback. If the peer or the
@@ -76,7 +76,7 @@ type pull struct {
 	*Puller
 	want    artifact.Want
 	accept  func(body io.Reader, size int64, source string) error
-	lacking bool // all peers so far answered that they lack the blob
+	lacking bool // true as long as every peer asked has responded with "not found"
 	errs    []error
 }
 
@@ -84,8 +84,9 @@ func (f *pull) run(ctx context.Context, r Route) error {
 	steps := []func(context.Context, Route) (bool, error){f.fromSiblings, f.fromRelays, f.fromFar}
 	switch f.want.Reach {
 	case artifact.ZonePeers:
-		// The relay step is skipped, and Siblings excludes the first relay. Add it, since it may
-		// already have the blob.
+		// Only peers in this zone may be asked, and none is told to download the blob from another
+		// zone. The node that would normally do that, r.Relays[0], is missing from r.Siblings. Add
+		// it, since it may already have the blob.
 		if len(r.Relays) > 0 && !f.want.Relayed {
 			r.Siblings = append(r.Siblings, r.Relays[0])
 		}
@@ -108,7 +109,7 @@ func (f *pull) run(ctx context.Context, r Route) error {
 	return f.failed()
 }
 
-// failed returns the error of a pull that no peer could serve.
+// failed builds the error to return when no peer could provide the blob.
 func (f *pull) failed() error {
 	if f.lacking {
 		return fmt.Errorf("no other node has %v: %w", f.want.Ref, fs.ErrNotExist)
@@ -133,8 +134,9 @@ func (f *pull) recordError(err error) {
 func (f *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error) {
 	siblings := r.Siblings
 	if f.want.Relayed && len(r.Relays) > 0 {
-		// A peer has asked this node to act as the relay, but this node would have chosen another.
-		// That node may already have the blob, so try it first.
+		// A peer has asked this node to download the blob from another zone, but this node would
+		// have given that job to a different node. That node may already have the blob, so try it
+		// first.
 		siblings = append([]peer.Member{r.Relays[0]}, siblings...)
 	}
 
@@ -151,7 +153,8 @@ func (f *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error)
 	return false, nil
 }
 
-// fromRelays asks a relay to pull the blob into the zone, and then pulls it from the relay.
+// fromRelays asks another node in this zone to download the blob from a remote zone, and then pulls
+// it from that node.
 func (f *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
 	if f.want.Relayed {
 		return false, nil
@@ -204,8 +207,8 @@ func (f *pull) fromFar(ctx context.Context, r Route) (done bool, err error) {
 	return f.fromEach(ctx, r.Far)
 }
 
-// join waits for a concurrent transfer of the same blob. If a client starts waiting for this pull,
-// join promotes that transfer too, which lifts its rate limit.
+// join waits for a concurrent transfer of the same blob. If a client starts waiting for the blob in
+// the meantime, join lifts the rate limit on that transfer.
 func (f *pull) join(ctx context.Context, a *arrival) error {
 	hurried := f.want.Background.Promoted()
 	for {
@@ -269,15 +272,17 @@ func BlobPath(ref artifact.Ref) string {
 // not on its disk. Backups use it.
 func BlobPathOrBucket(ref artifact.Ref) string { return BlobPath(ref) + "&bucket=1" }
 
-// wanBody applies the WAN limit to a blob from another zone. It implements transfer.Slowed.
+// wanBody rate limits the download of a blob from another zone. It implements transfer.Slowed.
 type wanBody struct {
 	io.Reader
-	limit      *WANLimit
-	background *artifact.Background // nil if the transfer is urgent: a client or a commit waits for it
+	limit *WANLimit
+	// background signals when a client starts waiting for the blob, which lifts the rate limit. It
+	// is nil if a client or a commit was waiting from the start.
+	background *artifact.Background
 }
 
-// Background returns the transfer's background state. Promoting it lifts the rate limit, which is
-// done when a client is waiting for the body.
+// Background returns the handle for lifting this transfer's rate limit when a client starts waiting
+// for the blob.
 func (b *wanBody) Background() *artifact.Background { return b.background }
 
 // Pace counts n bytes that were read, and blocks until more may be read.

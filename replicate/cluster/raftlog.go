@@ -17,7 +17,8 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// RaftLog compares this node's position in the Raft log with that of its peers.
+// RaftLog sends and serves the requests between nodes that depend on the Raft log, such as asking
+// the leader for its commit index.
 type RaftLog struct {
 	Members *Members
 	Link    *peer.Link
@@ -146,7 +147,7 @@ const confirmWait = 3 * time.Second
 // Unconfirmed is a node that may not have applied a change.
 type Unconfirmed struct {
 	Name    string `json:"name"`
-	Answers bool   `json:"answers"` // true if the node is reachable but lagging
+	Answers bool   `json:"answers"` // true if the node is lagging, false if it is unreachable
 }
 
 // Confirm waits briefly until the other members have applied the log as far as this node, and

@@ -21,10 +21,11 @@ import (
 // pulls the blob and responds once it is stored. A then downloads it from B with an ordinary
 // request.
 
-// Timeouts for a relay: a base time, plus the time to transfer the blob at a minimum rate in bytes
+// These constants limit how long a node waits for a peer to download a blob from another zone. The
+// limit is the base timeout plus the time needed to transfer the blob at the minimum rate, in bytes
 // per second.
 const (
-	urgentTimeout     = 2 * time.Minute // if a client or a commit waits for the blob
+	urgentTimeout     = 2 * time.Minute // applies if a client or a commit is waiting for the blob
 	urgentMinRate     = 1 << 20
 	backgroundTimeout = 10 * time.Minute // for background pulls, which yield bandwidth to client traffic
 	backgroundMinRate = 8 << 10
@@ -33,22 +34,28 @@ const (
 // Older releases do not set [relayRequest.Wait], and time out after 20 seconds. If Wait is not set,
 // the relay therefore responds within relayHold, and the peer polls until the blob is there.
 const (
-	relayHold       = 5 * time.Second
-	relayQuick      = time.Second // a negative answer faster than this suggests that the relay is stuck
-	maxQuickAnswers = 12          // the peer gives up after this many fast answers in a row
+	relayHold = 5 * time.Second
+	// relayQuick is the response time below which a "not here yet" response suggests that the relay
+	// is not making progress.
+	relayQuick = time.Second
+	// maxQuickAnswers is the number of consecutive responses faster than relayQuick after which the
+	// requesting node gives up.
+	maxQuickAnswers = 12
 )
 
 // relayRequest is the body of POST /v1/relay. It asks a node of the same zone to pull a blob into
 // the zone, or to wait for a blob that is arriving.
 type relayRequest struct {
-	Module     string `json:"module"`
-	Version    string `json:"version"`
-	Kind       uint8  `json:"kind"`
-	Digest     string `json:"digest"`
-	Size       int64  `json:"size"`
-	Bring      bool   `json:"bring,omitempty"`      // pull from another zone; if false, only await a running transfer
-	Background bool   `json:"background,omitempty"` // no client or commit is waiting for the blob
-	Wait       bool   `json:"wait,omitempty"`       // answer only when the blob is stored, without a time limit
+	Module  string `json:"module"`
+	Version string `json:"version"`
+	Kind    uint8  `json:"kind"`
+	Digest  string `json:"digest"`
+	Size    int64  `json:"size"`
+	// Bring asks the receiver to pull the blob from another zone. If it is false, the receiver only
+	// waits for a transfer that is already in progress.
+	Bring      bool `json:"bring,omitempty"`
+	Background bool `json:"background,omitempty"` // no client or commit is waiting for the blob
+	Wait       bool `json:"wait,omitempty"`       // answer only when the blob is stored, without a time limit
 }
 
 // relayAnswer says whether the relay stores the blob. If not, the peer may ask again.
@@ -81,7 +88,8 @@ func (f *pull) await(ctx context.Context, m peer.Member, bring bool) error {
 	return f.askRelay(ctx, m, bring, false)
 }
 
-// askRelay repeats the request until m has the blob, or makes no progress.
+// askRelay asks m to respond once it has the blob. It repeats the request until m has the blob or
+// appears to be making no progress.
 func (f *pull) askRelay(ctx context.Context, m peer.Member, bring, background bool) error {
 	b, err := json.Marshal(relayRequest{
 		Module:     f.want.Module.Path,
@@ -167,7 +175,8 @@ func (s *server) relay(r *http.Request) (any, error) {
 	return relayAnswer{Here: err == nil}, err
 }
 
-// awaitArrival blocks until an arriving blob is stored.
+// awaitArrival waits for a transfer of the blob that is already in progress. It fails if there is
+// none.
 func (f *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background bool) error {
 	a := f.arrivals.get(ref.Digest)
 	if a == nil {
@@ -191,7 +200,8 @@ func (f *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 // pullForPeer pulls a blob into the zone on a peer's behalf. The applied argument is the value of
 // the request's appliedHeader.
 func (s *server) pullForPeer(ctx context.Context, applied string, w artifact.Want) error {
-	if err := s.puller.writable(); err != nil { // the peer then asks the next relay
+	// Fail early if this node cannot store the blob, so that the peer asks another node.
+	if err := s.puller.writable(); err != nil {
 		return err
 	}
 	if err := s.puller.raft.await(ctx, applied); err != nil {

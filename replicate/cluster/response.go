@@ -56,7 +56,7 @@ func Answering(f func(r *http.Request) (any, error)) http.Handler {
 	})
 }
 
-// SendError answers with an error.
+// SendError writes err as an HTTP response that [ReadAnswer] can decode.
 func SendError(w http.ResponseWriter, err error) {
 	class, text := artifact.ErrorClass(err)
 	w.Header().Set(classHeader, class)

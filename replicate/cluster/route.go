@@ -20,7 +20,7 @@ import (
 //
 // If two nodes disagree on the order, both pull from another zone. Neither waits for the other.
 type Route struct {
-	Siblings []peer.Member // does not include the first relay
+	Siblings []peer.Member // excludes Relays[0]
 	Relays   []peer.Member
 	Far      []peer.Member
 }
@@ -76,7 +76,7 @@ func (m *Members) neighbours() []neighbour {
 
 // routeAmong implements [Neighbours.Route]. The other members must be sorted nearest first.
 func routeAmong(d artifact.Digest, self neighbour, others []neighbour) (r Route) {
-	var candidates []peer.Member // the nodes that can be a relay
+	var candidates []peer.Member // nodes that could pull the blob into this zone
 	if self.takesBlobs {
 		candidates = append(candidates, self.Member)
 	}

@@ -27,7 +27,8 @@ type Mirror interface {
 	// FetchForPeer fetches an artifact from the upstream for a peer that chose this node as its
 	// owner.
 	FetchForPeer(ctx context.Context, mv module.Version, k artifact.Kind) (artifact.Manifest, error)
-	// QueryForPeer asks the upstream for a list, @latest or a query.
+	// QueryForPeer asks the upstream for a version list, @latest or the result of a version query,
+	// on behalf of a peer.
 	QueryForPeer(ctx context.Context, op artifact.Op, path, query string) (artifact.Answer, error)
 	// Admit verifies a blob that a peer is about to publish, and stores it durably.
 	Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.Reader, source string) error
@@ -36,7 +37,8 @@ type Mirror interface {
 	// OpenBlob opens a blob for a peer. If the blob is missing, the error matches
 	// [io/fs.ErrNotExist].
 	OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, error)
-	// GiveBulk writes many blobs for a peer, in the format of package artifact.
+	// GiveBulk writes the given blobs to w for a peer, using the bulk format defined in package
+	// artifact.
 	GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer) error
 	// Draining reports whether this node is about to stop.
 	Draining() bool
@@ -225,7 +227,8 @@ func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
 		SendError(w, err)
 		return
 	}
-	// A node's start number is at least 1, so 0 identifies a command-line tool such as backup.
+	// Every node reports that it has been started at least once, so a count of 0 identifies a
+	// command-line tool such as backup.
 	if peer.From(r).Starts == 0 {
 		s.onBackupRead()
 		defer s.onBackupRead()

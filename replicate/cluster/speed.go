@@ -40,7 +40,7 @@ func (s *Speed) poll(ctx context.Context) {
 	s.behind.update(have, leader.Applied, time.Now())
 }
 
-// Slow returns why this node is slow, or nil.
+// Slow returns an error explaining why this node is slow, or nil if it is not.
 func (s *Speed) Slow() error {
 	if err := s.replica.Leaderless(); err != nil {
 		return err
@@ -60,9 +60,9 @@ func (s *Speed) Slow() error {
 // lagTimer measures how long this node has been behind the leader.
 type lagTimer struct {
 	mu    sync.Mutex
-	want  uint64    // guarded by mu; the target, a recent sample of the leader's applied index
-	since time.Time // guarded by mu; when the target was set
-	lacks bool      // guarded by mu; true while this node has not reached the target
+	want  uint64    // guarded by mu; a recent sample of the leader's applied index
+	since time.Time // guarded by mu; when the leader's index was sampled
+	lacks bool      // guarded by mu; true until this node has applied the sampled index
 }
 
 func (b *lagTimer) update(have, leader uint64, now time.Time) {
@@ -92,7 +92,8 @@ const (
 	tripIsSlow = time.Second
 )
 
-// countLate returns how many other members answer late or not at all, and their total number.
+// countLate returns the number of other members that are slow or unresponsive, and the total number
+// of other members.
 func (m *Members) countLate() (late, all int) {
 	others := m.Others()
 	for _, o := range others {
@@ -113,7 +114,7 @@ func isStarting(s peer.Seen) bool {
 	return ok && e.Code == http.StatusNotFound
 }
 
-// slowness returns why a peer counts as slow, or "".
+// slowness returns the reason why a peer is considered slow, or "" if it is not.
 func slowness(status Status, seen peer.Seen) string {
 	quiet := time.Since(seen.At)
 	switch {

@@ -87,8 +87,8 @@ func (m *Members) successor() (peer.Member, bool) {
 			continue
 		}
 
-		// Readiness rules out a node that has fallen behind because its catalog has no room to
-		// grow.
+		// Require the node to be ready. This excludes one that has fallen behind because its
+		// catalog has no room to grow.
 		ready := s.Ready == "" || s.Ready == "ok"
 		if ready && s.NoBlobs == "" && slowness(s, entry) == "" {
 			return o, true
@@ -97,7 +97,8 @@ func (m *Members) successor() (peer.Member, bool) {
 	return peer.Member{}, false
 }
 
-// Spreading is a blob that is being sent to other voters. Call either Wait or Cancel, once.
+// Spreading tracks the upload of a blob to other voters. The caller must call either Wait or Cancel
+// exactly once.
 type Spreading struct {
 	cancel context.CancelFunc
 	acks   []artifact.Ack
@@ -105,16 +106,16 @@ type Spreading struct {
 	err    error
 }
 
-// If the sends take longer than slowSpread plus one second per slowRate bytes, the blob is also
-// sent to the next voter.
+// These constants determine when an upload is considered slow: after slowSpread, plus one second
+// for every slowRate bytes. The blob is then sent to an additional voter.
 const (
 	slowSpread = 3 * time.Second
 	slowRate   = 16 << 20
 )
 
-// maxDetour is the size limit for preferring a voter in another zone because a client there is
-// waiting for the blob. Larger blobs go to the nearest voter, since a longer transfer delays the
-// commit.
+// maxDetour is the largest blob, in bytes, that is sent to a voter in another zone just because a
+// client there is waiting for it. Larger blobs go to the nearest voter, since a longer transfer
+// delays the commit.
 const maxDetour = 1 << 20
 
 // sendFunc sends a blob to one voter, and returns its ack.

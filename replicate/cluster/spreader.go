@@ -23,9 +23,13 @@ import (
 type Spreader struct {
 	raft *RaftLog
 
-	mu      sync.Mutex
-	proven  map[module.Version]bool      // guarded by mu; versions whose tiles a quorum stores
-	waiting map[awaitedArtifact][]string // guarded by mu; IDs of the peers that wait for a fetch
+	mu sync.Mutex
+	// proven is the set of versions whose proof tiles are already stored on a quorum, and need not
+	// be sent again. It is guarded by mu.
+	proven map[module.Version]bool
+	// waiting maps each artifact that this node is fetching for peers to the IDs of those peers. It
+	// is guarded by mu.
+	waiting map[awaitedArtifact][]string
 }
 
 // awaitedArtifact is an artifact that peers wait for.
@@ -89,7 +93,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	})
 }
 
-// notSpread is the [artifact.Spreading] of a blob that is not sent.
+// notSpread is a no-op [artifact.Spreading], used when a blob is not sent to any voter.
 type notSpread struct{ err error }
 
 func (s notSpread) Wait(context.Context) ([]artifact.Ack, error) { return nil, s.err }

@@ -14,49 +14,62 @@ import (
 // Status is the report that a node sends to its peers every second or two.
 type Status struct {
 	MemberView
-	Root       string `json:"root"`     // root hash of the catalog's Merkle tree at Seq
-	Proves     int64  `json:"proves"`   // the node stores the proof tiles for all changes below this seq
-	Starts     uint64 `json:"starts"`   // how many times the node's data directory has been opened
-	Fetches    bool   `json:"fetches"`  // the node's upstream responds, and it accepts new artifacts
-	Draining   bool   `json:"draining"` // the node is shutting down
-	NoBlobs    string `json:"noBlobs"`  // why the node refuses blobs from peers; empty if it accepts them
-	Slow       string `json:"slow"`     // why the node is slow; empty if it is not, or runs an older release
-	LastResort bool   `json:"last"`     // the node is slow, and fetches only if no better node can
+	Root string `json:"root"` // root hash of the catalog's Merkle tree at Seq
+	// Proves is the number of catalog changes, counting from the first, for which the node stores
+	// the checksum database tiles needed to verify them.
+	Proves   int64  `json:"proves"`
+	Starts   uint64 `json:"starts"`   // number of times the node has been started
+	Fetches  bool   `json:"fetches"`  // the node's upstream responds, and it accepts new artifacts
+	Draining bool   `json:"draining"` // the node is shutting down
+	NoBlobs  string `json:"noBlobs"`  // why the node refuses blobs from peers; empty if it accepts them
+	Slow     string `json:"slow"`     // why the node is slow; empty if it is not, or runs an older release
+	// LastResort is true if the node is slow, and should be asked to fetch only if no healthy node
+	// is available.
+	LastResort bool `json:"last"`
 
-	// Private has a key for each private entry for which the node has an upstream. The value is
-	// true if that upstream is not responding. Older releases omit the field.
+	// Private is keyed by the private module patterns for which the node has an upstream
+	// configured. A value is true if that upstream is not responding. Older releases omit the
+	// field.
 	Private map[string]bool `json:"private,omitempty"`
 
 	Now time.Time `json:"now,omitzero"` // the current time according to the sender's clock
 
 	ActiveLeader bool `json:"inOffice"` // see [replicate.Node.IsActiveLeader]
 
-	Lease      time.Duration `json:"lease,omitempty"`      // how long a deposed leader may think it leads, in ns
-	Priority   int           `json:"priority,omitempty"`   // the value of --leader-priority
-	KeepLeader time.Duration `json:"keepLeader,omitempty"` // see [Members.PinnedFor], in ns
+	// Lease is how long the node may still consider itself the leader after another has been
+	// elected.
+	Lease    time.Duration `json:"lease,omitempty"`
+	Priority int           `json:"priority,omitempty"` // the value of --leader-priority
+	// KeepLeader is how much longer an operator's choice of leader overrides --leader-priority. See
+	// [Members.PinnedFor].
+	KeepLeader time.Duration `json:"keepLeader,omitempty"`
 
 	// Rules identifies the latest token and policy changes that the node has applied. Older
 	// releases omit this field and the next four.
 	Rules *Rules `json:"rules,omitempty"`
 	// Settings maps each flag that must be the same on all nodes to a digest of its value.
 	Settings map[string]string `json:"settings,omitempty"`
-	// Entries lists the patterns of all private entries. Public exceptions begin with "!".
+	// Entries lists the node's configured patterns for private modules. A pattern that begins with
+	// "!" is an exception, and matches public modules.
 	Entries []string `json:"entries,omitempty"`
-	// Signs lists the names of the cluster's own checksum database for which the node has a usable
-	// signing key.
+	// Signs lists the database names for which the node has a usable key to sign the cluster's own
+	// checksum database.
 	Signs []string `json:"signs,omitempty"`
 	// LostHeads holds signed tree heads that are missing from the node's copy of the cluster's own
 	// log, keyed by database name.
 	LostHeads map[string]tlog.Tree `json:"lostHeads,omitempty"`
 
-	// Covered is the result of [replicate.Progress.Covered]. It is set only if it exceeds Applied.
+	// Covered is the log index up to which the node's catalog is current, counting entries that do
+	// not affect the catalog. It is set only if it exceeds Applied. See
+	// [replicate.Progress.Covered].
 	Covered uint64 `json:"covered,omitempty"`
 	// Unreached lists the IDs of the members that the node cannot reach. It is nil only if the node
 	// runs an older release.
 	Unreached []string `json:"unreached,omitzero"`
 
-	Follows bool            `json:"follows,omitempty"` // the node runs with --follow
-	Feed    json.RawMessage `json:"feed,omitempty"`    // the progress of --follow; see package feed
+	Follows bool `json:"follows,omitempty"` // the node runs with --follow
+	// Feed describes the node's progress in copying versions from another mirror. See package feed.
+	Feed json.RawMessage `json:"feed,omitempty"`
 }
 
 // canLead reports whether the node is healthy enough to vote and lead.
@@ -64,9 +77,9 @@ func (s Status) canLead() bool {
 	return s.Ready == "ok" && s.Writes == "ok" && !s.Draining && s.NoBlobs == "" && s.Slow == ""
 }
 
-// fetches reports whether the node can fetch the modules of a private entry, either normally or as
-// a last resort. An empty entry stands for public modules. The answer depends on the entry because
-// each upstream can fail independently.
+// fetches reports whether the node can fetch a group of modules, either normally or as a last
+// resort. The argument is a private module pattern, or "" for public modules. The result depends on
+// the group because each upstream can fail independently.
 func (s Status) fetches(entry string) (normally, lastResort bool) {
 	lastResort = s.Fetches || s.Silent != "" || s.LastResort
 	if entry == "" {
@@ -114,8 +127,8 @@ type ownStatus struct {
 
 	mu       sync.Mutex
 	at       time.Time // guarded by mu; when the cached status was built
-	draining bool      // guarded by mu; whether the node was draining at that time
-	rules    Rules     // guarded by mu; the node's rules at that time
+	draining bool      // guarded by mu; result of isDraining when the status was built
+	rules    Rules     // guarded by mu; result of currentRules when the status was built
 	body     json.RawMessage
 }
 
@@ -133,11 +146,12 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	s := o.self(ctx)
 	s.Rules = &rules
 	s.Now = now.UTC().Truncate(time.Second)
-	// Peers assume that a leader's status is at most one lease older than their request. Caching
-	// can make it older by statusTTL, so report a longer lease.
+	// Peers subtract the leader's lease from the time of their request to find a time at which the
+	// status was certainly current. Caching can make the status older by statusTTL, so add that to
+	// the lease.
 	s.Lease += statusTTL
 	if ctx.Err() != nil {
-		return nil // the status may be incomplete
+		return nil // the cancellation may have left the status incomplete
 	}
 
 	b, err := json.Marshal(s)

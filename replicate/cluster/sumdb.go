@@ -23,13 +23,16 @@ import (
 type SumDB struct {
 	asker    *Asker
 	database string
-	first    string // name of the node that is asked first; empty if that depends on the path
+	// first is the name of the node that is asked first, for use in messages. It is empty if the
+	// node depends on the requested path.
+	first string
 }
 
-// SumDB returns a source for database.
+// SumDB returns a client that queries the named checksum database through other nodes.
 func (a *Asker) SumDB(database string) SumDB { return SumDB{asker: a, database: database} }
 
-// SumOwner returns a source for the record of m. ok is false if this node is the owner.
+// SumOwner returns a client that looks up m in the named checksum database through the version's
+// owner. ok is false if this node should do the lookup itself.
 func (a *Asker) SumOwner(database string, m module.Version) (s SumDB, ok bool) {
 	t := a.owners.Of(m.String())
 	if len(t.Ahead) == 0 {
@@ -95,7 +98,7 @@ type Tiles struct {
 	Database string
 }
 
-// Tiles returns a source for each reachable peer, the nearest first.
+// Tiles returns one tile source for each reachable peer, nearest first.
 func (c *Cluster) Tiles(database string) (out []Tiles) {
 	l, m := c.config.Link, c.config.Members
 	for _, o := range m.Nearest() {

@@ -41,51 +41,61 @@ type MemberView struct {
 	Held    bool   `json:"held"`  // the member was demoted, and only an operator can promote it
 	Leader  bool   `json:"leader"`
 
-	Alive    bool          `json:"alive"`              // the member responded recently, or is the observing node
-	Seen     time.Time     `json:"seen,omitzero"`      // time of its last answer
-	RTT      time.Duration `json:"rtt,omitempty"`      // round trip of a status request, in ns
-	Version  string        `json:"version"`            // modmirror version
-	Term     uint64        `json:"term"`               // Raft term
-	Applied  uint64        `json:"applied"`            // index of the last entry in its catalog
-	Seq      int64         `json:"seq"`                // number of changes in its catalog
-	Blobs    int64         `json:"blobs"`              // it stores the blobs of all changes below this seq
-	Missing  int           `json:"missing"`            // number of blobs known to be missing
-	Unproven int           `json:"unproven,omitempty"` // older releases only: stored blobs not verified yet
-	Free     uint64        `json:"freeBytes"`          // free disk space in bytes
-	Heads    []Head        `json:"heads,omitempty"`    // its newest tree head of each checksum database
-	Ready    string        `json:"ready"`              // "ok", or why it is not ready
-	Writes   string        `json:"writes,omitempty"`   // "ok", or why it takes no new artifacts
-	Error    string        `json:"error,omitempty"`    // why it does not answer
+	Alive   bool          `json:"alive"`         // the member responded recently, or is the observing node
+	Seen    time.Time     `json:"seen,omitzero"` // when the member last responded
+	RTT     time.Duration `json:"rtt,omitempty"` // round trip of a status request, in ns
+	Version string        `json:"version"`       // modmirror version
+	Term    uint64        `json:"term"`          // Raft term
+	Applied uint64        `json:"applied"`       // index of the last log entry that the member has applied
+	Seq     int64         `json:"seq"`           // number of changes in the member's catalog
+	// Blobs is the number of catalog changes, counting from the first, whose blobs the member
+	// stores.
+	Blobs   int64 `json:"blobs"`
+	Missing int   `json:"missing"` // number of blobs known to be missing
+	// Unproven is the number of stored blobs that have not been verified yet. Only older releases
+	// report it.
+	Unproven int    `json:"unproven,omitempty"`
+	Free     uint64 `json:"freeBytes"`        // free disk space in bytes
+	Heads    []Head `json:"heads,omitempty"`  // the newest tree head for each checksum database
+	Ready    string `json:"ready"`            // "ok", or the reason the member is not ready
+	Writes   string `json:"writes,omitempty"` // "ok", or the reason the member rejects new artifacts
+	Error    string `json:"error,omitempty"`  // the error from contacting the member, if any
 
-	Problems []Problem `json:"problems,omitempty"` // other faults that the member has detected
+	Problems []Problem `json:"problems,omitempty"` // faults that the member has detected itself
 
 	// In the following fields, nil, "" and the zero time mean that no value was reported.
-	MissingBytes  *int64         `json:"missingBytes,omitempty"`  // size of the missing blobs
-	MissingFor    *time.Duration `json:"missingFor,omitempty"`    // age of the oldest missing blob in ns, or 0
-	Looked        *int64         `json:"looked,omitempty"`        // the node has counted missing blobs up to this seq
-	Unhealed      *int           `json:"unhealed,omitempty"`      // lost or damaged blobs not repaired yet
-	Total         uint64         `json:"totalBytes,omitempty"`    // disk size in bytes; 0 if unknown
-	Disk          string         `json:"disk,omitempty"`          // "ok", "low" or "full"
-	Silent        string         `json:"silent,omitempty"`        // the error, if its upstream is not responding
-	Scrubbed      time.Time      `json:"scrubbed,omitzero"`       // every blob has been verified since this time
-	Profile       string         `json:"raftProfile,omitempty"`   // Raft timeout profile: lan or wan
-	LeaderChanges *int64         `json:"leaderChanges,omitempty"` // leader changes that it has seen since its boot
-	WAN           []Traffic      `json:"wan,omitempty"`           // bytes received from other zones since its boot
+	MissingBytes *int64         `json:"missingBytes,omitempty"` // size of the missing blobs
+	MissingFor   *time.Duration `json:"missingFor,omitempty"`   // age of the oldest missing blob in ns, or 0
+	// Looked is the seq up to which the member has scanned its catalog for missing blobs.
+	Looked   *int64 `json:"looked,omitempty"`
+	Unhealed *int   `json:"unhealed,omitempty"`   // number of lost or damaged blobs awaiting repair
+	Total    uint64 `json:"totalBytes,omitempty"` // disk size in bytes; 0 if unknown
+	Disk     string `json:"disk,omitempty"`       // "ok", "low" or "full"
+	// Silent is an error message if the member's upstream is not responding.
+	Silent string `json:"silent,omitempty"`
+	// Scrubbed is a time since which the member has checked every stored blob against its digest.
+	Scrubbed      time.Time `json:"scrubbed,omitzero"`
+	Profile       string    `json:"raftProfile,omitempty"`   // Raft timeout profile: lan or wan
+	LeaderChanges *int64    `json:"leaderChanges,omitempty"` // number of leader changes since the member started
+	WAN           []Traffic `json:"wan,omitempty"`           // bytes received from other zones since the member started
 
-	// With --cache-size, Blobs and Missing leave out the zips that are confirmed in the bucket.
-	CacheSize int64 `json:"cacheSize,omitempty"` // in bytes; 0 if the member stores all zips
+	// CacheSize is the value of --cache-size in bytes, or 0 if the member stores all zips. If it is
+	// set, Blobs and Missing ignore zips that are known to be in the bucket.
+	CacheSize int64 `json:"cacheSize,omitempty"`
 
-	// The observing node computes these.
-	Lag      *int64    `json:"lag,omitempty"`     // number of changes behind the leader; nil if unknown
-	Complete time.Time `json:"complete,omitzero"` // it has all artifacts committed up to this time; zero if unknown
-	Roots    string    `json:"roots,omitempty"`   // [RootsAgree], [RootsDiffer], or empty if unknown
+	// The remaining fields are computed by the node that builds the view, not reported by the
+	// member.
+	Lag *int64 `json:"lag,omitempty"` // number of changes behind the leader; nil if unknown
+	// Complete is the time up to which the member has every committed artifact, or zero if unknown.
+	Complete time.Time `json:"complete,omitzero"`
+	Roots    string    `json:"roots,omitempty"` // [RootsAgree], [RootsDiffer], or empty if unknown
 }
 
 // Head describes a node's newest tree head for one checksum database.
 type Head struct {
 	Database string    `json:"database"`
 	Size     int64     `json:"treeSize"`
-	Checked  time.Time `json:"checked,omitzero"` // when a source last confirmed the head; zero if unknown
+	Checked  time.Time `json:"checked,omitzero"` // when the tree head was last confirmed; zero if unknown
 }
 
 // Quorum counts the voters, and those of them that are reachable.
@@ -172,9 +182,9 @@ type Health int
 
 // The values of Health, from the worst to the best.
 const (
-	Unreachable Health = iota // it does not answer; MemberView.Error has the reason
-	NotReady                  // it should get no requests; MemberView.Ready has the reason
-	ReadOnly                  // it takes no new artifacts; MemberView.Writes has the reason
+	Unreachable Health = iota // the member is not responding; see MemberView.Error
+	NotReady                  // the member should not receive requests; see MemberView.Ready
+	ReadOnly                  // the member rejects new artifacts; see MemberView.Writes
 	Working
 )
 

@@ -18,17 +18,25 @@ import (
 type WANLimit struct {
 	limit func(now time.Time) int64 // returns the rate in bytes a second, or 0 for no limit
 
-	mu     sync.Mutex // guards the fields below
-	tokens float64    // bytes that background pulls may read now; negative if they must wait
-	debt   float64    // urgent bytes not yet charged against the limit
-	rate   int64      // the limit in bytes per second at the last refill
-	filled time.Time  // the time of the last refill
+	mu sync.Mutex // guards the fields below
+	// tokens is the number of bytes that background pulls may read now. They must wait while it is
+	// negative.
+	tokens float64
+	// debt is the number of bytes that urgent transfers have read in excess of the limit.
+	// Background pulls are slowed down until it is paid off.
+	debt   float64
+	rate   int64     // the limit in bytes per second at the last refill
+	filled time.Time // the time of the last refill
 }
 
 const (
-	wanBurst   = 256 << 10        // capacity of the token bucket in bytes
-	wanDebt    = 10 * time.Second // the debt is capped at this duration times the rate
-	wanFloor   = 0.1              // fraction of the rate left to background pulls while in debt
+	wanBurst = 256 << 10 // capacity of the token bucket in bytes
+	// wanDebt caps how much urgent traffic background pulls must make up for, expressed as transfer
+	// time at the full rate.
+	wanDebt = 10 * time.Second
+	// wanFloor is the fraction of the rate that background pulls keep while they are making up for
+	// urgent traffic.
+	wanFloor   = 0.1
 	wanRecheck = time.Second
 )
 
@@ -38,7 +46,8 @@ func NewWANLimit(limit func(now time.Time) int64) *WANLimit {
 	return &WANLimit{limit: limit, tokens: wanBurst}
 }
 
-// take counts n background bytes, and returns how long the caller must wait before it reads more.
+// take charges n bytes of a background transfer against the limit, and returns how long the caller
+// must wait before reading more.
 func (l *WANLimit) take(now time.Time, n int) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -47,14 +56,15 @@ func (l *WANLimit) take(now time.Time, n int) time.Duration {
 	}
 	l.tokens -= float64(n)
 
-	// While there is a debt, tokens arrive at only wanFloor of the rate. Afterwards they arrive at
-	// the full rate.
+	// Until the excess from urgent transfers (l.debt) is paid off, the token bucket refills at only
+	// the fraction wanFloor of the rate. After that it refills at the full rate.
 	missing := max(-l.tokens, 0)
-	slow := min(missing, l.debt*wanFloor/(1-wanFloor)) // tokens that arrive until the debt is paid
+	slow := min(missing, l.debt*wanFloor/(1-wanFloor)) // tokens added at the reduced rate
 	return time.Duration((slow/wanFloor + missing - slow) / float64(l.rate) * float64(time.Second))
 }
 
-// Note charges n bytes of an urgent transfer against the limit, without blocking.
+// Note charges n bytes against the limit without blocking. It is used for transfers that a client
+// or a commit is waiting for.
 func (l *WANLimit) Note(n int) {
 	now := time.Now()
 	l.mu.Lock()

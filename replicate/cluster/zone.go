@@ -21,14 +21,17 @@ type ZoneView struct {
 	// Complete is the time up to which the zone has all committed artifacts. It is taken from the
 	// most up-to-date reachable member, because that member can serve the zone's clients and the
 	// other members pull from it.
-	Complete     time.Time `json:"complete,omitzero"`      // zero if unknown
-	CompleteNode string    `json:"completeNode"`           // name of that member; empty if unknown
-	Lag          *int64    `json:"lag,omitempty"`          // smallest lag of a reachable member; nil if unknown
-	Least        time.Time `json:"leastComplete,omitzero"` // earliest Complete time of any member, reachable or not
-	LeastNode    string    `json:"leastNode"`
+	Complete time.Time `json:"complete,omitzero"` // zero if unknown
+	// CompleteNode is the name of the member that Complete was taken from, or empty if unknown.
+	CompleteNode string `json:"completeNode"`
+	Lag          *int64 `json:"lag,omitempty"` // smallest lag of a reachable member; nil if unknown
+	// Least is the earliest [MemberView.Complete] time in the zone, including unreachable members.
+	// LeastNode is the name of that member.
+	Least     time.Time `json:"leastComplete,omitzero"`
+	LeastNode string    `json:"leastNode"`
 
-	Lacks Bound     `json:"lacks"`         // blobs that no member of the zone holds
-	WAN   []Traffic `json:"wan,omitempty"` // bytes that its members received from other zones since their boots
+	Lacks Bound     `json:"lacks"`         // number of blobs that no member of the zone stores
+	WAN   []Traffic `json:"wan,omitempty"` // bytes received from other zones since the members started
 }
 
 // Bound gives a lower and an upper bound for a number of missing blobs. The exact number is not
@@ -56,8 +59,8 @@ func (b Bound) String() string {
 // UnderReplicated counts blobs with too few copies. For unreachable members, the last known status
 // is used.
 type UnderReplicated struct {
-	Members Bound `json:"members"` // missing on at least one member
-	Zones   Bound `json:"zones"`   // missing on all members of at least one zone
+	Members Bound `json:"members"` // blobs that at least one member lacks
+	Zones   Bound `json:"zones"`   // blobs that at least one entire zone lacks
 }
 
 // Traffic counts the bytes that one zone received from another, including TLS overhead. Bytes are
@@ -65,9 +68,9 @@ type UnderReplicated struct {
 type Traffic struct {
 	From    string `json:"from"`
 	To      string `json:"to"`
-	Raft    int64  `json:"raft"`    // the log, snapshots, elections
-	Control int64  `json:"control"` // requests, proposals, tiles
-	Blobs   int64  `json:"blobs"`   // bulk transfers
+	Raft    int64  `json:"raft"`    // bytes for log entries, snapshots and elections
+	Control int64  `json:"control"` // bytes for small requests, proposals and tiles
+	Blobs   int64  `json:"blobs"`   // bytes for blob transfers
 }
 
 // Values of [MemberView.Roots], which says whether a member and the observing node have the same
@@ -120,7 +123,8 @@ func zoneOf(name string, members []MemberView) ZoneView {
 	return z
 }
 
-// sumWAN adds up the traffic between the same two zones.
+// sumWAN merges the entries that have the same source and destination zone, adding up their byte
+// counts.
 func sumWAN(all []Traffic) (out []Traffic) {
 	for _, w := range all {
 		i := slices.IndexFunc(out, func(o Traffic) bool { return o.From == w.From && o.To == w.To })
@@ -144,7 +148,9 @@ const blobsOfLeaf = 2
 // unscanned returns an upper bound on the blobs that a member may be missing from catalog changes
 // that it has not checked yet.
 func (v *View) unscanned(m MemberView) int64 {
-	looked := m.Blobs // a lower bound, for older releases that do not report Looked
+	// Older releases do not report how far they have scanned the catalog (m.Looked), but it is at
+	// least as far as m.Blobs.
+	looked := m.Blobs
 	if m.Looked != nil {
 		looked = *m.Looked
 	}

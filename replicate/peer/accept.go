@@ -33,7 +33,8 @@ func (l *Link) acceptAll() {
 		if errors.Is(err, net.ErrClosed) || err != nil && l.ctx.Err() != nil {
 			return
 		}
-		if err != nil { // most likely too many open files
+		// The process has most likely run out of file descriptors, so back off and retry.
+		if err != nil {
 			if l.logged.allow("accept", time.Now()) {
 				l.log.Warn("cannot accept a connection from another node", "err", err)
 			}

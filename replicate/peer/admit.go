@@ -12,15 +12,16 @@ type access uint8
 
 const (
 	asMember access = iota // both nodes must be in the same cluster
-	asFresh                // one or both may have no cluster yet
-	asProbe                // like asFresh, but skips checkDuplicate
+	asFresh                // nodes that have not joined a cluster are also allowed
+	asProbe                // like asFresh, but without the check for a duplicate node id
 )
 
 // admit checks a caller's hello, and returns a refusal or nil. The "to" argument is the id of the
 // node that the caller meant to reach, or empty if any node will do.
 func (l *Link) admit(ctx context.Context, h Hello, to string, level access) *Refusal {
 	self := l.Self()
-	// A retired node refuses other nodes but still serves CLI commands, whose hello has no role.
+	// After [Link.Retire], refuse other nodes but keep serving CLI commands. Those can be
+	// recognized by their empty role.
 	if r := l.retiredRefusal(); r != nil && h.Role != "" {
 		return r
 	}
@@ -122,7 +123,7 @@ func (l *Link) remember(h Hello) {
 	l.known[h.Node] = h
 }
 
-// Probe returns the hello of the node at addr.
+// Probe contacts the node at addr and returns its identity.
 func (l *Link) Probe(ctx context.Context, addr string) (Hello, error) {
 	resp, err := l.Do(ctx, Request{Addr: addr, Path: "/v1/hello"})
 	if err != nil {

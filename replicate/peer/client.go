@@ -27,7 +27,9 @@ type Request struct {
 	Size   int64     // the length of Body; may be 0 if unknown or if Body is a *bytes.Reader
 	Bulk   bool      // for large bodies: use http/1.1 and a separate pool
 
-	poll bool // a status poll by a Table; sent even if the node is considered unreachable
+	// poll marks a status poll from a [Table]. Polls are sent even if the node is considered
+	// unreachable.
+	poll bool
 }
 
 func (l *Link) newTransports() (control, bulk *http.Transport) {

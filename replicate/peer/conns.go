@@ -16,10 +16,13 @@ type conn struct {
 	stall time.Duration // how long a bulk transfer may make no progress; 0 means no limit
 	once  sync.Once
 
-	uncounted atomic.Int64                 // bytes received but not yet attributed to a zone
-	counter   atomic.Pointer[atomic.Int64] // traffic counter of the sender's zone; nil until that is known
+	// uncounted is the number of bytes received before the sender's zone was known.
+	uncounted atomic.Int64
+	// counter points to the total of bytes received from the sender's zone. It is nil until the
+	// sender has identified itself.
+	counter atomic.Pointer[atomic.Int64]
 
-	peer string      // guarded by connTable.mu; key in perPeer
+	peer string      // "certificate name@host"; guarded by connTable.mu
 	node string      // guarded by connTable.mu
 	busy atomic.Bool // the connection exceeds maxPerPeer, so its requests are refused
 }
@@ -53,7 +56,7 @@ type connTable struct {
 	mu      sync.Mutex // guards all fields
 	stopped bool
 	all     map[*conn]struct{}
-	pending []*conn        // accepted and still in the handshake, oldest first
+	pending []*conn        // incoming connections still in the handshake, oldest first
 	perPeer map[string]int // the number of connections, by certificate name and host
 }
 
@@ -114,7 +117,7 @@ func (t *connTable) countPeer(c *conn, name string) (busy bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, ok := t.all[c]; !ok {
-		return true // closed in the meantime
+		return true // the connection has already been closed
 	}
 
 	c.peer = name + "@" + host

@@ -30,12 +30,12 @@ type Credentials interface {
 	Name() string
 }
 
-// Lifetimes of a leaf certificate. They tolerate a peer whose clock is up to leafPast behind, or up
-// to leafLife-leafFresh ahead.
+// These durations control the validity of a node's certificate. A peer accepts the certificate even
+// if its clock is up to leafPast behind, or up to leafLife-leafFresh ahead.
 const (
 	leafPast  = 6 * time.Hour  // how far NotBefore is backdated
 	leafLife  = 24 * time.Hour // time from creation until expiry
-	leafFresh = 8 * time.Hour  // age at which it is replaced
+	leafFresh = 8 * time.Hour  // age at which the certificate is renewed
 )
 
 const (

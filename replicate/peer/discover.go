@@ -23,7 +23,7 @@ type Seeds struct{ list []seed }
 
 type seed struct {
 	kind string // "host", "dns" or "srv"
-	name string // host, or the full name of SRV records
+	name string // the host name, or the DNS name to query for SRV records
 	port string // empty for the kind "srv"
 }
 

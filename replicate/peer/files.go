@@ -23,8 +23,9 @@ type fileCredentials struct {
 	now           func() time.Time
 	log           *slog.Logger
 
-	mu      sync.Mutex
-	last    time.Time // when the files were last read; mu guards this and the fields below
+	mu sync.Mutex
+	// last is when the files were last read. It and the fields below are guarded by mu.
+	last    time.Time
 	loaded  [3][]byte
 	leaf    *tls.Certificate
 	roots   *x509.CertPool
@@ -33,8 +34,8 @@ type fileCredentials struct {
 
 const rereadInterval = time.Second
 
-// FromFiles returns the credentials in three PEM files: the authority, this node's certificate and
-// its key. The authority must sign only this cluster's nodes. log may be nil.
+// FromFiles loads credentials from three PEM files: the CA certificate, this node's certificate and
+// its key. The CA must sign certificates only for this cluster's nodes. log may be nil.
 func FromFiles(ca, cert, key string, log *slog.Logger) (Credentials, error) {
 	return fromFiles(ca, cert, key, log, time.Now)
 }

@@ -35,9 +35,11 @@ import (
 
 // FormConfig configures how a new node creates a cluster or discovers an existing one.
 type FormConfig struct {
-	Expect   int      // number of founding nodes, which must be odd; 0 to only join an existing cluster
-	Join     []string // see ParseSeeds
-	File     string   // stores the accepted proposal; its directory must exist
+	Expect int      // number of founding nodes, which must be odd; 0 to only join an existing cluster
+	Join   []string // addresses of other nodes, in the format of ParseSeeds
+	// File is the path at which the node saves the cluster proposal that it has accepted. The
+	// directory must exist.
+	File     string
 	Link     *Link
 	Resolver Resolver     // defaults to net.DefaultResolver
 	Log      *slog.Logger // if nil, nothing is logged
@@ -95,10 +97,12 @@ type former struct {
 	*forming
 	config       FormConfig
 	seeds        *Seeds
-	maxAddresses int            // the most addresses that the seeds ever resolved to
+	maxAddresses int            // largest number of addresses that --join has resolved to
 	addressCount map[string]int // for each node id, how many addresses reached that node in the last poll
-	missed       int            // how often this node's proposal went unanswered by some founder
-	logged       logLimiter
+	// missed counts the attempts to send this node's proposal in which at least one node did not
+	// respond.
+	missed int
+	logged logLimiter
 }
 
 func newFormer(c FormConfig) (*former, error) {
@@ -241,7 +245,7 @@ func (n *former) possibleNodes() int {
 		count -= a - 1 // a node with several addresses counts once
 	}
 	if n.addressCount[n.link.Self().Node] == 0 {
-		count++ // add this node, which is not listed in its own --join
+		count++ // this node is not listed in --join, so count it separately
 	}
 	return count
 }
@@ -256,7 +260,8 @@ func (n *former) askOne(ctx context.Context, addr string) (st formState, err err
 	return parseFormState(b)
 }
 
-// existing returns the cluster that other nodes are in, if there is exactly one.
+// existing returns the id of the cluster that the polled nodes belong to, and the members to ask
+// for admission. The id is empty if they belong to no cluster, or to different ones.
 func (n *former) existing(seen map[string]formState) (cluster string, ask []Member) {
 	for _, st := range seen {
 		c := st.Hello.Cluster
@@ -304,7 +309,7 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 	for id, st := range seen {
 		switch {
 		case st.Hello.Cluster != "" || st.Formed:
-			return p, false // a cluster exists
+			return p, false // another node already belongs to a cluster
 		case !st.Ready || st.Proposal != nil || st.Expect == 0:
 		case st.Expect != n.expect:
 			n.warn("another node expects another number of nodes: start all with the same --bootstrap-expect",
@@ -327,7 +332,8 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 func (n *former) follow(ctx context.Context, have record, seen map[string]formState) (*Formation, error) {
 	p := have.Proposal
 	for _, st := range seen {
-		// The cluster exists if a founder is in it, or knows that all have accepted.
+		// The proposed cluster has been created if another node already belongs to it, or reports
+		// that all founding nodes have accepted the proposal.
 		if st.Hello.Cluster == p.Cluster || st.Formed && st.Proposal.Cluster == p.Cluster {
 			return n.finish(p)
 		}

@@ -18,10 +18,12 @@ type forming struct {
 	file   string
 	expect int
 
-	mu     sync.Mutex // guards the fields below; held across the fsync, so only one proposal is accepted
-	have   *record    // the accepted proposal, as saved in the file; nil if there is none
-	joined string     // id of the existing cluster that this node has decided to join, if any
-	sees   []string   // ids of the nodes that answered the last poll
+	// mu guards the fields below. It is held while a proposal is written to disk, so that two
+	// proposals cannot both be accepted.
+	mu     sync.Mutex
+	have   *record  // the accepted proposal, as saved in the file; nil if there is none
+	joined string   // id of the existing cluster that this node has decided to join, if any
+	sees   []string // ids of the nodes that answered the last poll
 }
 
 // formState is the answer to GET /v1/form.
@@ -196,8 +198,9 @@ func (f *forming) release(cluster, proposer, step string) error {
 	return f.after(step)
 }
 
-// propose accepts this node's own proposal before it is sent. It returns false if the node has
-// accepted another or is joining a cluster.
+// propose saves this node's own proposal as accepted, which must happen before it is sent to
+// others. It returns false if the node has already accepted another proposal or is joining a
+// cluster.
 func (f *forming) propose(p Proposal) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

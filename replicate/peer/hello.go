@@ -18,16 +18,16 @@ type Hello struct {
 	Node    string `json:"node"`              // random node id, created with the data directory
 	Name    string `json:"name,omitempty"`    // the name that operators see
 	Boot    string `json:"boot"`              // random id of this run of the process
-	Starts  uint64 `json:"starts,omitempty"`  // how many times the data directory has been opened
+	Starts  uint64 `json:"starts,omitempty"`  // number of times the node has been started
 	Earlier string `json:"earlier,omitempty"` // comma-separated ids of the previous boots; empty if unknown
-	Address string `json:"address,omitempty"` // its advertised host:port
+	Address string `json:"address,omitempty"` // the node's advertised host:port
 	Zone    string `json:"zone,omitempty"`
 	Role    string `json:"role,omitempty"` // "voter" or "replica"
 	Version string `json:"version,omitempty"`
 	Level   int    `json:"level,omitempty"` // highest feature level that the node supports; 0 means 1
 }
 
-// String names the node in messages.
+// String describes the node for use in log and error messages.
 func (h Hello) String() string {
 	s := "node " + short(h.Node)
 	if h.Name != "" && h.Name != short(h.Node) {
@@ -47,7 +47,7 @@ func (h Hello) Member() Member {
 	return Member{ID: h.Node, Name: h.Name, Address: h.Address, Zone: h.Zone}
 }
 
-// Member is a node of a cluster or of a proposal.
+// Member identifies a node in an existing or proposed cluster.
 type Member struct {
 	ID      string `json:"id"`
 	Name    string `json:"name,omitempty"`

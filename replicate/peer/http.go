@@ -29,7 +29,8 @@ const (
 // CommandPrefix is the prefix of [Hello.Node] when the sender is a CLI command rather than a node.
 const CommandPrefix = "cli-"
 
-// From returns the hello of the node that sent a request. It works only in a Link's handlers.
+// From returns the identity of the node that sent a request. It works only in handlers registered
+// with a Link.
 func From(r *http.Request) Hello {
 	h, _ := r.Context().Value(helloKey).(Hello)
 	return h
@@ -64,7 +65,7 @@ func (l *Link) newServer() *http.Server {
 func http2Config() *http.HTTP2Config {
 	return &http.HTTP2Config{
 		MaxConcurrentStreams: 512,
-		SendPingTimeout:      10 * time.Second, // a peer that vanishes is noticed after 20 s
+		SendPingTimeout:      10 * time.Second, // with PingTimeout, detects a dead peer within 20s
 		PingTimeout:          10 * time.Second,
 		WriteByteTimeout:     stallTime,
 	}

@@ -95,7 +95,7 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 	}
 }
 
-// joinOnce asks m, and follows up to two redirects to the leader.
+// joinOnce sends a join request to m, and follows up to two redirects to the leader.
 func (l *Link) joinOnce(ctx context.Context, cluster string, m Member) error {
 	for hop := 0; ; hop++ {
 		next, err := l.askToJoin(ctx, cluster, m)

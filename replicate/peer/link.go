@@ -24,8 +24,9 @@ type Config struct {
 	Listen      string      // host:port
 	Advertise   string      // host:port for other nodes; defaults to Listen, which must then include a host
 	Credentials Credentials // required
-	// Self returns this node's current identity, for each handshake. Node and Boot are required,
-	// and Cluster as soon as the node has one. An empty Address is filled in. Required.
+	// Self returns this node's current identity. It is called for each handshake and must not be
+	// nil. The result must include Node and Boot, and also Cluster once the node has joined one.
+	// Address defaults to the advertised address.
 	Self func() Hello
 	// Check, if set, returns an error if a node must be refused according to the catalog,
 	// preferably a *Refusal. It is called for each stream and request, so it must be fast.
@@ -48,7 +49,7 @@ type Config struct {
 
 	now       func() time.Time
 	handshake time.Duration
-	pause     time.Duration      // cap on the average delay between attempts to form or join a cluster
+	pause     time.Duration      // maximum average delay between attempts to form or join a cluster
 	step      func(string) error // test hook, called after each step of Form is saved to disk
 }
 
@@ -57,8 +58,8 @@ const (
 	maxHandshakes = 64   // concurrent handshakes; beyond this, the oldest is aborted
 	maxPerPeer    = 64   // connections per certificate name and remote host
 	maxConns      = 1024 // connections in total
-	maxKnown      = 4096 // nodes whose last hello is kept
-	maxParsed     = 256  // cached hello headers
+	maxKnown      = 4096 // entries in Link.known
+	maxParsed     = 256  // entries in Link.parsed
 	handshakeTime = 5 * time.Second
 	maxRequests   = 4096             // concurrent requests from all nodes
 	minRate       = 1 << 10          // minimum transfer rate in bytes per second
@@ -67,7 +68,7 @@ const (
 	idleTime      = 2 * time.Minute
 )
 
-// Link is a node's end of the connections to other nodes. The caller must close it.
+// Link manages a node's connections to and from other nodes. The caller must close it.
 type Link struct {
 	config  Config
 	log     *slog.Logger
@@ -85,20 +86,24 @@ type Link struct {
 	logged  logLimiter
 	wan     wan
 
-	refusals logLimiter // separate, so that unauthenticated callers cannot crowd out other log messages
+	// refusals rate limits the log messages about refused callers. It is a separate limiter so that
+	// unauthenticated callers cannot crowd out other messages.
+	refusals logLimiter
 
-	inFlight atomic.Int64            // number of incoming requests being served
-	retired  atomic.Bool             // see Retire
-	forming  atomic.Pointer[forming] // nil until Form has loaded its saved state
-	table    atomic.Pointer[Table]   // nil until NewTable
-	noRoute  sync.Map                // set of addresses whose hosts are unreachable; see [Link.dial]
+	inFlight atomic.Int64 // number of incoming requests being served
+	retired  atomic.Bool  // set by Retire to stop all traffic with other nodes
+	// forming is the state of the protocol for creating a cluster. It is nil until [Form] has
+	// loaded it from disk.
+	forming atomic.Pointer[forming]
+	table   atomic.Pointer[Table] // nil until NewTable
+	noRoute sync.Map              // set of addresses whose hosts are unreachable; see [Link.dial]
 
 	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	mu     sync.Mutex       // guards the fields below
-	known  map[string]Hello // the last admitted hello, by node
+	known  map[string]Hello // the last Hello accepted from each node, keyed by node id
 	parsed map[string]Hello // parsed hellos, by header value
 	open   map[string]bool  // route patterns that a node without a cluster may use
 }
@@ -177,7 +182,7 @@ func (l *Link) start() error {
 // Addr returns the address of the listener.
 func (l *Link) Addr() net.Addr { return l.ln.Addr() }
 
-// Self returns this node's current hello.
+// Self returns the identity that this node currently presents in handshakes.
 func (l *Link) Self() Hello {
 	h := l.config.Self()
 	if h.Address == "" {
@@ -200,7 +205,8 @@ func (l *Link) reportRefusal(err error) bool {
 // while the original is restarting.
 func (l *Link) Retire() { l.retired.Store(true) }
 
-// retiredRefusal returns nil unless the link is retired.
+// retiredRefusal returns the error for traffic with other nodes after [Link.Retire] has been
+// called, and nil before.
 func (l *Link) retiredRefusal() *Refusal {
 	if !l.retired.Load() {
 		return nil

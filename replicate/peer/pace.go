@@ -14,9 +14,11 @@ type pacedBody struct {
 	rc *http.ResponseController
 	pace
 
-	mu      sync.Mutex
-	ended   bool          // guarded by mu; the handler has returned
-	reading chan struct{} // guarded by mu; closed when the current Read returns; nil between reads
+	mu    sync.Mutex
+	ended bool // guarded by mu; true once the handler has returned
+	// reading is closed when the Read in progress returns, and is nil if there is none. It is
+	// guarded by mu.
+	reading chan struct{}
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
@@ -68,7 +70,8 @@ func (b *pacedBody) end() {
 		return
 	}
 	<-reading
-	// Closing the body makes net/http close the connection instead of draining the rest.
+	// Close the body, so that net/http closes the connection instead of reading the rest of the
+	// request.
 	b.ReadCloser.Close()
 }
 

@@ -59,7 +59,7 @@ type record struct {
 }
 
 const (
-	stateAccepted = "accepted" // no other proposal is accepted until this one is withdrawn
+	stateAccepted = "accepted" // the node is bound to the proposal until it is withdrawn
 	stateFormed   = "formed"   // all founders have accepted the proposal; this state is final
 )
 

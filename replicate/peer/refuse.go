@@ -24,11 +24,11 @@ const (
 	Fresh              Class = "no-cluster-yet"      // one of the two nodes has not joined a cluster yet
 	Clone              Class = "clone"               // the node's data directory is a copy or an old image
 	Twice              Class = "same-id-twice"       // another process with the same node id is running
-	NameTaken          Class = "name-taken"          // the name belongs to another data directory
+	NameTaken          Class = "name-taken"          // another node already uses this name
 	Removed            Class = "removed"             // the node was removed from the cluster
 	TooOld             Class = "too-old"             // the node does not support the cluster's feature level
-	OtherNode          Class = "other-node"          // not the node that the dialer expects
-	Starting           Class = "starting"            // the node has not saved its start number; its disk may be full
+	OtherNode          Class = "other-node"          // a different node than expected is at this address
+	Starting           Class = "starting"            // the node has not recorded its start; its disk may be full
 	Busy               Class = "busy"                // too many connections
 	Refused            Class = "refused"             // any other reason
 )
@@ -117,8 +117,8 @@ func RefuseClone(h, known Hello) *Refusal {
 		h, h.Starts, known.Starts, known.Address)
 }
 
-// RefuseStarting returns the refusal for a node that has not saved its start number yet. Without
-// that number, it cannot be distinguished from a copy.
+// RefuseStarting returns the refusal for a node that has not yet saved its incremented start count.
+// Without that count, peers cannot tell whether it runs on a copy of a data directory.
 func RefuseStarting(h Hello) *Refusal {
 	return Refuse(Starting, "%v has not recorded its start in its data directory yet; if this persists, check for a full disk", h)
 }

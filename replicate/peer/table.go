@@ -33,7 +33,8 @@ type TableConfig struct {
 	// nil.
 	OwnStatus func(ctx context.Context) json.RawMessage
 
-	// Parse decodes a status once for all readers of [Seen.Parsed]. It may be nil.
+	// Parse, if set, decodes each incoming status. The result is stored in [Seen.Parsed], so that
+	// readers need not decode it again.
 	Parse func(status json.RawMessage) any
 }
 
@@ -43,16 +44,20 @@ type Seen struct {
 	Status  json.RawMessage // the member's last status; nil if there is none yet
 	Parsed  any             // the result of Parse; must not be changed
 	At      time.Time       // when the status arrived
-	Sent    time.Time       // the earliest time at which the status can have been sent
+	Sent    time.Time       // lower bound on when the member sent the status
 	RTT     time.Duration   // smoothed duration of a poll
 	Last    time.Duration   // duration of the last poll
 	Trip    time.Duration   // fastest recent poll, an estimate of network latency; 0 if unknown
 	Healthy bool            // the member answered recently
 	Asked   bool            // at least one poll has finished, successfully or not
 	Err     error           // why the member is not healthy
-	Since   time.Time       // when Healthy last changed, or the first poll ended
-	OneWay  bool            // the member's polls reach this node, but this node's polls fail
-	NoRoute bool            // polls fail, and the member's host neither accepts nor refuses connections
+	// Since is when the member last became healthy or unhealthy. It is zero until the first poll
+	// has finished.
+	Since  time.Time
+	OneWay bool // the member's polls reach this node, but this node's polls fail
+	// NoRoute is true if polls are failing and the member's host does not respond to connection
+	// attempts at all.
+	NoRoute bool
 }
 
 // Table polls the status of each other member. The caller must call Run.
@@ -68,23 +73,28 @@ type Table struct {
 	slots  task.Semaphore
 	kick   task.Signal // makes Run recompute when the next poll is due
 
-	mu    sync.Mutex
-	rows  map[string]*row // guarded by mu
-	stale bool            // guarded by mu; an unknown node has polled, so reload the members now
+	mu   sync.Mutex
+	rows map[string]*row // guarded by mu
+	// stale is set when a poll arrives from an unknown node, and makes Run reload the member list
+	// immediately. It is guarded by mu.
+	stale bool
 }
 
 // row is the state that a Table keeps for one member.
 type row struct {
 	Seen
-	polling bool                       // a poll to the member is in progress
-	heard   time.Time                  // when the member last sent its status with a poll
-	misses  int                        // consecutive failed polls to the member
-	calls   int                        // polls from the member that have arrived while it was not healthy
-	due     time.Time                  // when to poll the member next
-	times   [tripSamples]time.Duration // ring buffer of recent poll durations
-	next    int                        // next position to write in the ring buffer
+	polling bool      // a poll to the member is in progress
+	heard   time.Time // when the member last sent its status with a poll
+	misses  int       // consecutive failed polls to the member
+	// calls counts the polls received from the member while it was considered unhealthy.
+	calls int
+	due   time.Time                  // when to poll the member next
+	times [tripSamples]time.Duration // ring buffer of recent poll durations
+	next  int                        // next position to write in the ring buffer
 
-	reachable context.Context         // is canceled while polls to the member time out
+	// reachable is canceled when polls to the member keep timing out, which makes other requests to
+	// it fail immediately.
+	reachable context.Context
 	giveUp    context.CancelCauseFunc // cancels the context above
 }
 
@@ -96,8 +106,12 @@ const (
 	tripSamples         = 8 // Seen.Trip is the minimum over this many polls
 	maxPolls            = 16
 	maxStatus           = 64 << 10
-	maxMisses           = 2 // one lost answer does not make a member unhealthy
-	giveUpMisses        = 3 // failed polls after which other requests no longer wait for the member
+	// maxMisses is the number of consecutive failed polls after which a member is unhealthy. It is
+	// more than one so that a single lost response is tolerated.
+	maxMisses = 2
+	// giveUpMisses is the number of consecutive failed polls after which other requests stop
+	// waiting for the member.
+	giveUpMisses = 3
 
 	// oneWayCalls is how many polls must arrive from an unhealthy member before connectivity is
 	// considered one-way. A member that is merely starting up sends fewer before it becomes
@@ -163,7 +177,7 @@ func (t *Table) Run(ctx context.Context) error {
 
 		for _, m := range t.due(time.Now()) {
 			if !t.slots.TryAcquire() {
-				t.postpone(m) // maxPolls polls are already waiting for a response
+				t.postpone(m) // too many polls are in flight
 				continue
 			}
 			wg.Go(func() {
@@ -304,8 +318,9 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		r.OneWay = min(calls, r.calls) >= oneWayCalls
 		_, r.NoRoute = t.config.Link.noRoute.Load(m.Address)
 
-		// Only timeouts make a member unreachable. A quick failure delays no request, and a restarted
-		// member should get requests at once.
+		// Mark the member as unreachable only if the polls are timing out. Requests that fail
+		// quickly delay nobody, and letting them through means that a restarted member is used
+		// again right away.
 		r.setReachable(r.misses < giveUpMisses || now.Sub(begin) < timeout/2)
 		return
 	}
@@ -381,7 +396,8 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 		return
 	}
 	r.Status, r.Parsed, r.At = status, parsed, now
-	// The time of sending is unknown, but a poll that was any older than this would have timed out.
+	// We do not know when the member sent its status, so assume the earliest possible time. Had it
+	// been sent any earlier, the request would have timed out.
 	r.Sent = now.Add(-farPollTimeout)
 	r.due = now.Add(t.interval(r))
 }
@@ -432,9 +448,9 @@ func (t *Table) Get(id string) (Seen, bool) {
 	return r.Seen, true
 }
 
-// Missed marks a member unhealthy because it did not answer a request other than a poll. Other
-// members are then asked first, until it answers again. A refusal or an error response is an answer,
-// and must not be reported here.
+// Missed marks a member as unhealthy after it has failed to respond to an ordinary request. Callers
+// then prefer other members until a poll succeeds. Do not call Missed if the member responded with
+// an error or a refusal.
 func (t *Table) Missed(id string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -82,11 +82,11 @@ func refuseToken(theirs, ours string) *Refusal {
 		describeCredentials(theirs), describeCredentials(ours), sameToken)
 }
 
-// clientOffer is what a client offered at the start of a TLS handshake.
+// clientOffer summarizes a client's TLS ClientHello, to help explain a failed handshake.
 type clientOffer struct {
 	name          string // the client's Credentials.Name
-	oldTLS        bool   // does not speak TLS 1.3
-	wrongProtocol bool   // offers none of our protocols
+	oldTLS        bool   // the client does not support TLS 1.3
+	wrongProtocol bool   // the client offered none of our ALPN protocols
 }
 
 // refusedAccept converts the error from an incoming TLS handshake into a refusal. It returns nil if

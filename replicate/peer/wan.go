@@ -50,7 +50,7 @@ func kindOf(proto string) kind {
 // wan counts received bytes by zone and kind. The zero value is ready.
 type wan struct {
 	mu    sync.Mutex
-	zones map[string]*[numKinds]atomic.Int64 // guarded by mu, except for the values
+	zones map[string]*[numKinds]atomic.Int64 // the map is guarded by mu; the counters are atomic
 	same  atomic.Int64                       // dummy counter for traffic within this node's zone; never read
 }
 

@@ -142,7 +142,7 @@ type Module struct {
 	Info, Mod []byte
 	Zip       artifact.Ref
 	ZipSum    string
-	ID        int64 // the number of its record in the database
+	ID        int64 // the module's record number in the checksum database
 }
 
 // AddModule creates a fake module version with the given go.mod, and appends its record.

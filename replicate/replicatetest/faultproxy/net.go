@@ -45,7 +45,7 @@ type Net struct {
 	done sync.WaitGroup
 
 	mu      sync.Mutex
-	links   map[[2]string]Link // guarded by mu; by sender and receiver
+	links   map[[2]string]Link // guarded by mu; keyed by sender and receiver
 	changed chan struct{}      // guarded by mu; closed when links changes
 }
 
@@ -142,7 +142,8 @@ func (n *Net) carry(c *net.TCPConn, name, target string) {
 	defer p.end()
 	defer c.Close()
 
-	if p.pass(p.client, p.server) != nil || p.pass(p.server, p.client) != nil { // a stall also delays SYN and SYN-ACK
+	// Wait until neither direction is stalled, as a real TCP handshake would have to.
+	if p.pass(p.client, p.server) != nil || p.pass(p.server, p.client) != nil {
 		reset(c)
 		return
 	}
@@ -167,7 +168,8 @@ func reset(c *net.TCPConn) {
 	_ = c.Close()
 }
 
-// watch resets the connection when its link is cut, and closes both ends when it is over.
+// watch resets the connection if [Link.Cut] is set in either direction. It closes both sockets when
+// the connection ends.
 func (p *pipe) watch() {
 	for {
 		there, changed := p.n.link(p.client, p.server)
@@ -245,7 +247,8 @@ func (p *pipe) pump(dst, src *net.TCPConn, from, to string) {
 		}
 	}
 
-	if p.pass(from, to) != nil || dst.CloseWrite() != nil { // a stall also delays the FIN
+	// Forward the end of the stream. Like data, it is held back while the link is stalled.
+	if p.pass(from, to) != nil || dst.CloseWrite() != nil {
 		p.end()
 	}
 }

@@ -51,7 +51,8 @@ func (f *flow) send(b []byte) {
 	}
 }
 
-// arrive delivers a packet. If the device refuses it, it counts as dropped by a full queue.
+// arrive delivers a packet to its destination host. If the write fails, the packet is counted as
+// dropped because of a full queue.
 func (f *flow) arrive(b []byte) {
 	if f.deliver(b) != nil {
 		f.count(full, b)

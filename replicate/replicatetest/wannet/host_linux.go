@@ -22,7 +22,7 @@ type Host struct {
 	ns         *os.File // the host's network namespace; nil until it is created
 	tun        *os.File // the user-space end of the host's TUN device
 
-	to map[netip.Addr]*flow // guarded by the Net's mu
+	to map[netip.Addr]*flow // outgoing traffic by destination; guarded by Net.mu
 }
 
 // The MTU of the path to hosts of the same zone, and to all others.
@@ -110,7 +110,9 @@ func (h *Host) inside(f func() error) error {
 // Dial connects from the host to an address, which must be an IP address and a port.
 func (h *Host) Dial(ctx context.Context, network, address string) (c net.Conn, err error) {
 	if _, err := netip.ParseAddrPort(address); err != nil {
-		return nil, err // a name would be resolved on other threads, outside the namespace
+		// Reject host names, because they would be resolved on other threads, outside the host's
+		// network namespace.
+		return nil, err
 	}
 	err = h.inside(func() (err error) {
 		c, err = (&net.Dialer{}).DialContext(ctx, network, address)

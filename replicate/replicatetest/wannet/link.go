@@ -16,11 +16,13 @@ import (
 type link struct {
 	wake task.Signal // tells [link.run] that the earliest delivery time has changed
 
-	mu       sync.Mutex
-	policy   Policy     // mu guards this and the fields below
-	random   *rand.Rand // drawn from exactly twice per packet, so that runs are repeatable
-	emptyAt  time.Time  // when the queue will be empty
-	held     int64      // bytes in flight
+	mu     sync.Mutex
+	policy Policy // mu guards this and the fields below
+	// random decides packet loss and jitter. Every packet consumes exactly two values, so that runs
+	// are repeatable.
+	random   *rand.Rand
+	emptyAt  time.Time // when the queue will be empty
+	held     int64     // bytes in flight
 	seq      uint64
 	inFlight packets
 }
@@ -125,7 +127,7 @@ func (l *link) run(ctx context.Context, deliver func(*flow, []byte)) {
 			ready[i] = packet{}
 		}
 		if len(ready) > 0 {
-			continue // more may be due by now
+			continue // more packets may have become due during delivery
 		}
 
 		timer.Reset(next)

@@ -20,10 +20,12 @@ type Net struct {
 	done sync.WaitGroup
 
 	mu    sync.RWMutex
-	hosts map[string]*Host    // mu guards this and the fields below
-	zones map[string]int      // the third byte of the addresses in each zone
-	sizes map[string]int      // number of hosts in each zone
-	links map[[2]string]*link // by sender and receiver: two zones, or two hosts with their own policy
+	hosts map[string]*Host // mu guards this and the fields below
+	zones map[string]int   // maps a zone to the x in its subnet, 10.77.x.0/24
+	sizes map[string]int   // number of hosts in each zone
+	// links is keyed by sender and receiver. Those are either two zones, or two hosts that have
+	// their own policy.
+	links map[[2]string]*link
 }
 
 // New returns a network without hosts. It first removes namespaces left behind by killed test
@@ -81,7 +83,8 @@ func (n *Net) Host(name, zone string) (*Host, error) {
 	return h, nil
 }
 
-// connect makes the flows between a new host and the others. The caller holds n.mu.
+// connect sets up packet forwarding in both directions between a new host and every existing one.
+// The caller must hold n.mu.
 func (n *Net) connect(h *Host) {
 	for _, o := range n.hosts {
 		for _, pair := range [][2]*Host{{h, o}, {o, h}} {
