@@ -39,7 +39,8 @@ type Handler func(Request) (any, error)
 // Request is an HTTP request that has already been authorized.
 type Request struct {
 	*http.Request
-	Caller *auth.Reader // on the internal port, an admin without a name
+	// Caller identifies the sender. On the internal port, it is an unnamed admin.
+	Caller *auth.Reader
 }
 
 // decode reads the JSON body, of at most limit bytes, into v.
@@ -50,17 +51,18 @@ func (r Request) decode(limit int64, v any) error {
 	return nil
 }
 
-// actor returns the name for the audit log. Only on the internal port may the request claim one.
+// actor returns the name to record in the audit log. This is the authenticated caller's name or, on
+// the internal port where callers have none, the name claimed in the request.
 func (r Request) actor(claimed string) string { return cmp.Or(r.Caller.Name, claimed) }
 
 func badRequest(err error) error { return fmt.Errorf("%v: %w", err, artifact.ErrBadRequest) }
 
-// Change is the answer to a change of the rules.
+// Change is implemented by the responses to requests that modify the cluster's rules.
 type Change interface {
 	SetUnconfirmed([]cluster.Unconfirmed)
 }
 
-// Confirmation is the part of a [Change] that names the nodes that have not applied the change yet.
+// Confirmation is embedded in a [Change] to list the nodes that have not applied the change yet.
 type Confirmation struct {
 	Unconfirmed []cluster.Unconfirmed `json:"unconfirmed,omitempty"`
 }
@@ -68,14 +70,16 @@ type Confirmation struct {
 // SetUnconfirmed implements [Change].
 func (c *Confirmation) SetUnconfirmed(nodes []cluster.Unconfirmed) { c.Unconfirmed = nodes }
 
-// Rules has the handlers for tokens and removals.
+// Rules provides the API handlers that manage tokens and remove module versions.
 type Rules struct {
 	Log     *cluster.RaftLog
 	Catalog Catalog
 	People  *tokens.Tokens
 	Expiry  *tokens.Expiry
 	Private *private.List
-	Bucket  *tend.Maintainer // nil: no --bucket
-	Site    *sites.Site      // may forbid an undo
-	Centre  *sites.Centre    // has the verifier key that the token of an edge includes
+	Bucket  *tend.Maintainer // nil unless --bucket is set
+	// Site decides whether this mirror is allowed to undo a removal.
+	Site *sites.Site
+	// Centre provides the cluster's public key, which is included in tokens issued for edges.
+	Centre *sites.Centre
 }

@@ -36,26 +36,33 @@ type BlocksRequest struct {
 // The states of a [Block].
 const (
 	Blocked = "blocked"
-	Pending = "pending" // refused by this node, and not committed
-	Suspect = "suspect" // still served, see [malware.MaxModules]
+	// Pending means that this node refuses the version, but has not yet committed the block for the
+	// rest of the cluster.
+	Pending = "pending"
+	// Suspect means that the version is still served, because the upstream reported more than
+	// [malware.MaxModules] stored modules as malware at once.
+	Suspect = "suspect"
 )
 
 // Block is a version that the upstream has blocked as malware.
 type Block struct {
-	Module   string    `json:"module"`
-	Version  string    `json:"version"`
-	State    string    `json:"state"`
-	Time     time.Time `json:"time"`
-	Stored   bool      `json:"stored"` // clients may have the zip
-	Upstream string    `json:"upstream"`
-	Reason   string    `json:"reason"`
+	Module  string    `json:"module"`
+	Version string    `json:"version"`
+	State   string    `json:"state"`
+	Time    time.Time `json:"time"`
+	// Stored is true if the mirror had stored the zip, so clients may already have downloaded it.
+	Stored   bool   `json:"stored"`
+	Upstream string `json:"upstream"`
+	Reason   string `json:"reason"`
 }
 
-// BlocksReport is the answer of /v1/blocks.
+// BlocksReport is the response body of /v1/blocks.
 type BlocksReport struct {
-	Blocks   []Block  `json:"blocks"`
-	Checked  int      `json:"checked,omitzero"`   // versions that a recheck has asked about
-	Warnings []string `json:"warnings,omitempty"` // why the list may be incomplete
+	Blocks []Block `json:"blocks"`
+	// Checked is the number of versions that were checked against the upstream for this request.
+	Checked int `json:"checked,omitzero"`
+	// Warnings explains to the user why Blocks may be incomplete.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 var errBlocksOff = fmt.Errorf("this node runs with --no-malware-blocks: %w", artifact.ErrPolicy)
@@ -100,7 +107,7 @@ func syncWarnings(ctx context.Context, log *cluster.RaftLog) []string {
 	return nil
 }
 
-// Change answers a [BlocksRequest] with the resulting blocks.
+// Change handles a [BlocksRequest] and returns the updated list of blocks.
 func (s *Blocks) Change(r Request) (_ any, err error) {
 	if s.blocks == nil {
 		return nil, errBlocksOff
@@ -169,7 +176,8 @@ func parseModule(text string) (module.Version, error) {
 // alarmFor is how long a new block of a stored version is reported as a problem.
 const alarmFor = 24 * time.Hour
 
-// Problems calls add for each lasting alarm of this node. The texts name no module.
+// Problems calls add for each ongoing problem with malware or shadowed versions. The messages never
+// contain module names.
 func (s *Blocks) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
 	if n := s.Shadowed.Undecided(); n > 0 {
 		add("shadowed", "public versions under a private entry, which may be a stranger's code: %d; see modmirror private shadowed", n)
@@ -212,20 +220,20 @@ type BlocksConfig struct {
 	DataDir  string
 	Log      *cluster.RaftLog
 	Owners   *cluster.Owners
-	Upstream *upstream.List // nil: this node has no upstream access
+	Upstream *upstream.List // nil if this node has no upstream access
 	Private  *private.List
 	Recorder *Recorder
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 }
 
-// Blocks has the malware blocks of one node, and the public versions under its private entries.
+// Blocks manages the versions that a node blocks as malware. It also tracks [Shadowed] versions.
 type Blocks struct {
 	Shadowed *shadow.Finder
 
 	config  BlocksConfig
-	blocks  *malware.Blocks  // nil: switched off
-	checker *malware.Checker // nil: switched off, or no upstream access
+	blocks  *malware.Blocks  // nil if malware blocking is disabled
+	checker *malware.Checker // nil if blocking is disabled or there is no upstream access
 }
 
 // NewBlocks returns the Blocks of a node. Call it before the upstream is used, and then run [Blocks.Run].
@@ -279,7 +287,8 @@ func (s *Blocks) Run(ctx context.Context) {
 	g.Wait()
 }
 
-// requests returns the last request of each version from the ledgers of all nodes that answer.
+// requests returns the time at which each version was last requested, according to the ledgers of
+// all reachable nodes.
 func (s *Blocks) requests(ctx context.Context, since time.Time) (map[module.Version]time.Time, error) {
 	a, err := s.config.Recorder.who(ctx, ledger.Query{Since: since}, nil, nil)
 	last := map[module.Version]time.Time{}
@@ -300,7 +309,7 @@ func (s *Blocks) All(ctx context.Context) ([]artifact.Block, error) {
 	return state.Blocks, err
 }
 
-// ForGuard returns the blocks as the guard reads them; nil if they are switched off.
+// ForGuard adapts s to [guard.Blocks]. It returns nil if malware blocking is disabled.
 func (s *Blocks) ForGuard() guard.Blocks {
 	if s.blocks == nil {
 		return nil

@@ -21,7 +21,7 @@ import (
 type ClientPort struct {
 	Access  *auth.Access
 	Proxies fairshare.Proxies // trusted load balancers
-	Mirror  *mirror.Mirror    // sends the errors
+	Mirror  *mirror.Mirror    // used to write error responses
 
 	handlers map[string]map[string]Handler // by path and method
 	own      map[string]bool               // paths that do not require the admin role
@@ -48,7 +48,8 @@ func (p *ClientPort) HandleOwn(method, path string, h Handler) {
 }
 
 func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second)) // not every writer has deadlines
+	// The error is ignored, because not every ResponseWriter supports deadlines.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second))
 	answer, err := p.answer(r)
 	if err != nil {
 		p.Mirror.SendError(w, r, err)
@@ -59,7 +60,8 @@ func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
-	_ = enc.Encode(answer) // the client notices truncated JSON
+	// A write error needs no handling, because the client will detect the truncated JSON.
+	_ = enc.Encode(answer)
 }
 
 func (p *ClientPort) answer(r *http.Request) (any, error) {

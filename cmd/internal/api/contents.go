@@ -15,22 +15,25 @@ import (
 // same repository. Removing example.com/m@v1.2.3 must cover all of them, so this file finds the
 // stored versions that are equivalent to a given one.
 
-// Catalog has the stored versions.
+// Catalog provides read access to the metadata of stored versions.
 type Catalog interface {
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
 	Versions(ctx context.Context, path string) ([]string, error)
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
-	// ReadAs returns [Origin.ReadAs] of a stored info, as the guard reads it.
+	// ReadAs derives [Origin.ReadAs] from a version's .info file, in the same way as the guard.
 	ReadAs(path string, info artifact.RevInfo) string
 	// Twins returns the other canonical paths under which the private entries serve a module.
 	Twins(path string) []string
 }
 
-// Origin identifies the content of a version. A field is "" if no stored info has it.
+// Origin describes where the code of a version came from. Fields are empty if unknown, for example
+// because the .info file is not stored.
 type Origin struct {
 	Commit string
-	ReadAs string // the module's path in the repository that it was really read from
+	// ReadAs is the module path that corresponds to the repository the code was actually fetched
+	// from.
+	ReadAs string
 }
 
 // originsOf returns the origin of each stored version of a path.
@@ -59,19 +62,24 @@ func originOf(ctx context.Context, c Catalog, mv module.Version) (Origin, error)
 		return Origin{}, err
 	}
 
-	info, _ := artifact.ParseInfo(body)           // without an info, the origin is unknown
-	rev, _ := module.PseudoVersionRev(mv.Version) // "" for a tag
+	// The error is ignored: without a valid .info file, the origin simply stays unknown.
+	info, _ := artifact.ParseInfo(body)
+	rev, _ := module.PseudoVersionRev(mv.Version) // rev is empty unless this is a pseudo-version
 	return Origin{cmp.Or(rev, info.Commit()), c.ReadAs(mv.Path, info)}, nil
 }
 
 // content is a set of stored versions that contain the same code under different names.
 type content struct {
-	keys    map[module.Version]bool // names.Key of the version, and of the others with its commit
+	// keys contains the [names.Key] of the requested version and of every equivalent version.
+	keys    map[module.Version]bool
 	commits map[string]bool
-	stored  []module.Version // the stored versions that have one of the keys
-	paths   map[string]bool  // canonical paths of the module, and of its source repositories
-	known   bool             // any version of the module is stored
-	parent  module.Version   // the same version of a module above the path; zero: none is stored
+	// stored lists the equivalent versions that are present in the catalog.
+	stored []module.Version
+	paths  map[string]bool // canonical paths of the module, and of its source repositories
+	known  bool            // true if any version of the module is stored
+	// parent is a stored module with the same version number whose path is a prefix of the
+	// requested one, if any. It suggests that the user named a package instead of a module.
+	parent module.Version
 }
 
 // contentOf finds the stored versions that are equivalent to mv, because they differ only in
@@ -91,7 +99,8 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 		return found, err
 	}
 
-	// Find the other paths of the module: its real repository, and those of the private entries.
+	// Collect the module's other paths: that of the repository it was fetched from, and any others
+	// under which the private module configuration serves it.
 	for other, o := range all {
 		if o.ReadAs != "" && (found.commits[o.Commit] || names.VersionKey(other.Version) == key.Version) {
 			found.paths[names.Canonical(o.ReadAs)] = true
@@ -104,7 +113,8 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 		}
 	}
 
-	// Add the versions under these paths, and the versions that were read from them.
+	// Add the versions stored under those other paths, and any aliases that were fetched from the
+	// same repositories.
 	for path := range found.paths {
 		if path == key.Path {
 			continue
@@ -123,7 +133,7 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 		}
 	}
 
-	// Select the versions that have the number of mv, or one of its commits.
+	// Select the versions that share mv's version number or commit.
 	for other, o := range all {
 		if o.Commit != "" && names.VersionKey(other.Version) == key.Version {
 			found.commits[o.Commit] = true
@@ -153,7 +163,7 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 
 func (c content) has(mv module.Version) bool {
 	key := names.Key(mv)
-	rev, _ := module.PseudoVersionRev(mv.Version) // "" for a tag
+	rev, _ := module.PseudoVersionRev(mv.Version) // rev is empty unless this is a pseudo-version
 	return c.keys[key] || c.paths[key.Path] && c.commits[rev]
 }
 
@@ -178,7 +188,8 @@ func addSpellings(ctx context.Context, c Catalog, canonical string,
 	return above, nil
 }
 
-// pathsOf returns the stored spellings of a canonical path, and the stored modules above it.
+// pathsOf returns the stored module paths that normalize to canonical, and those that normalize to
+// one of its parent directories.
 func pathsOf(ctx context.Context, c Catalog, canonical string) (spellings, above []string, err error) {
 	for after := ""; ; {
 		page, err := c.Modules(ctx, "", after, 0)

@@ -31,17 +31,23 @@ import (
 // LedgerConfig configures a [Ledger]. Only Recorder is required.
 type LedgerConfig struct {
 	Recorder *Recorder
-	Mirror   *mirror.Mirror // nil: the right to a private path shows all its versions; required offline
-	Catalog  Catalog        // nil: a version has no other names
-	Private  *private.List
-	Blocks   *Blocks
-	Edges    *edges.Server
+	// Mirror checks access to individual private versions. If it is nil, anyone who may read a
+	// module path sees all of its versions. Offline nodes must set it.
+	Mirror *mirror.Mirror
+	// Catalog is used to find a version's aliases, such as a tag for the same commit. If it is nil,
+	// aliases are ignored.
+	Catalog Catalog
+	Private *private.List
+	Blocks  *Blocks
+	Edges   *edges.Server
 }
 
-// Ledger answers which client got which version, and which advisories are about these versions.
+// Ledger handles queries about which clients downloaded which versions, and which advisories affect
+// those versions.
 //
-// A query asks all nodes, and its answer names those that did not respond. On the client port, a
-// query needs a token. It sees the public modules, and the private ones that the token may read.
+// A query is sent to all nodes, and the result lists any that did not respond. On the client port,
+// a query requires a token, and covers only public modules and the private ones that the token may
+// read.
 type Ledger struct {
 	*Recorder
 
@@ -50,7 +56,9 @@ type Ledger struct {
 	entries *private.List
 	blocks  *Blocks
 	edges   *edges.Server
-	answers task.Semaphore // limits the answers to non-admins; held until the answer is sent
+	// answers limits concurrent responses to non-admins. A slot is held until the response has been
+	// sent.
+	answers task.Semaphore
 }
 
 // NewLedger returns a Ledger.
@@ -62,11 +70,13 @@ func NewLedger(c LedgerConfig) *Ledger {
 // hasBlocks reports whether malware blocks are switched on.
 func (s *Ledger) hasBlocks() bool { return s.blocks != nil && !s.blocks.config.Off }
 
-// blockAdvisory stands for the upstream's malware blocks in the answers of affected.
+// blockAdvisory is a synthetic advisory that represents malware blocks in the output of "modmirror
+// affected".
 var blockAdvisory = &advisory.Advisory{ID: policy.BlockRule,
 	Summary: "the upstream has blocked this version as malware", Malicious: true}
 
-// blockedVersions returns the blocked versions, as [names.Key] spells them.
+// blockedVersions returns the set of versions that are blocked as malware, normalized with
+// [names.Key].
 func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, error) {
 	if !s.hasBlocks() {
 		return nil, nil
@@ -89,18 +99,19 @@ func (s *Ledger) advisoriesOf(m module.Version, blocked map[module.Version]bool)
 	return all
 }
 
-// The paths of queries, on both ports.
+// URL paths for ledger queries. They are the same on the client port and the internal port.
 const (
 	WhoPath      = "/v1/who"
 	AffectedPath = "/v1/affected"
 )
 
-// Affected is the answer at AffectedPath.
+// Affected is the response body of [AffectedPath].
 type Affected struct {
 	ledger.Answer
-	Versions   map[string][]string           `json:"versions"`           // ids of advisories, by module@version
-	Advisories map[string]*advisory.Advisory `json:"advisories"`         // by id
-	Selected   string                        `json:"selected,omitempty"` // the id that the query named; older releases leave it out
+	Versions   map[string][]string           `json:"versions"`   // ids of advisories, by module@version
+	Advisories map[string]*advisory.Advisory `json:"advisories"` // by id
+	// Selected is the advisory ID that the query asked about, if any. Older releases omit it.
+	Selected string `json:"selected,omitempty"`
 }
 
 var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
@@ -132,11 +143,13 @@ func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(a) // the client notices truncated JSON
+	// A write error needs no handling, because the client will detect the truncated JSON.
+	_ = json.NewEncoder(w).Encode(a)
 	return nil
 }
 
-// Page answers the query of the page /who. Without a pattern it only checks the token.
+// Page runs the query for the /who web page. If the request has no module pattern, it only checks
+// the token.
 func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) {
 	reader, err := s.config.Access.Reader(r)
 	if err != nil {
@@ -167,7 +180,7 @@ func queryOf(r *http.Request) (ledger.Query, error) {
 	return q, nil
 }
 
-// Query answers WhoPath and AffectedPath, within the rights of the caller.
+// Query handles [WhoPath] and [AffectedPath]. It returns only what the caller is allowed to see.
 func (s *Ledger) Query(r Request) (any, error) {
 	q, err := queryOf(r.Request)
 	if err != nil {
@@ -195,8 +208,9 @@ func (s *Ledger) shows(ctx context.Context, reader *auth.Reader, m module.Versio
 	return reader.MayRead(m.Path) && (s.mirror == nil || s.mirror.Guard().Shows(ctx, m, reader.MayRead))
 }
 
-// whoFor returns the rows that match q and that a reader may see. An admin sees all rows, because it
-// could grant itself any right. The filter keep gets a version and all its names, and may be nil.
+// whoFor returns the ledger rows that match q and that the reader may see. Admins see all rows,
+// since they could grant themselves any right. The optional keep filter is called with each version
+// and all of its aliases.
 func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query,
 	keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
 	selector, err := q.Selector()
@@ -228,7 +242,8 @@ func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query
 		isOtherSubject := err != nil && r.Client != reader.Name && !catalog.IsHolder(r.Client)
 		if isOtherSubject {
 			if q.Client != "" {
-				// Returning a row for a query by client would confirm a guessed subject.
+				// The query filters by client, so even a redacted row would confirm that the caller
+				// had guessed the JWT subject.
 				continue
 			}
 			r.Client = "(OIDC)"
@@ -254,7 +269,9 @@ func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Que
 	}
 
 	found := map[module.Version][]*advisory.Advisory{}
-	used := map[string][]string{} // to find versions that the advisory may miss
+	// used collects the downloaded versions by module, in order to warn about any that the advisory
+	// may fail to match.
+	used := map[string][]string{}
 	q.Kind = ledger.Fetched
 	a.Answer, err = s.whoFor(ctx, reader, q, func(m module.Version, spellings []module.Version) bool {
 		if a.Selected != "" && reader.Admin { // admins only, because a warning names the module

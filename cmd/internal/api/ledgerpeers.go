@@ -35,9 +35,10 @@ const (
 // nodeQuery asks one node about its own ledger.
 type nodeQuery struct {
 	ledger.Query
-	Now      time.Time        `json:"now"`                // the sender's clock, to correct Since for skew
-	Versions bool             `json:"versions,omitempty"` // return versions instead of rows
-	Only     []module.Version `json:"only"`               // nil: all
+	Now      time.Time `json:"now"`                // the sender's clock, to correct Since for skew
+	Versions bool      `json:"versions,omitempty"` // return versions instead of rows
+	// Only restricts the result to these versions. If it is nil, all versions are included.
+	Only []module.Version `json:"only"`
 }
 
 type nodeAnswer struct {

@@ -98,8 +98,9 @@ func (s *Recorder) Announce(r ledger.Refusal) {
 	}
 }
 
-// refusalOfCentre returns the version and the reason if this node is an edge, and has passed on a
-// refusal of its centre, such as a hold. The centre itself makes no row for it.
+// refusalOfCentre checks whether err is a refusal that this edge relayed from its centre, and if so
+// returns the version and the reason. The edge must record such refusals, because the centre does
+// not.
 func refusalOfCentre(r *http.Request, err error) (m module.Version, reason string) {
 	e, ok := errors.AsType[*upstream.Error](err)
 	if !ok || e.Verbatim() == "" {
@@ -113,8 +114,8 @@ func refusalOfCentre(r *http.Request, err error) (m module.Version, reason strin
 	return req.Module, e.Reason
 }
 
-// edgeMark is the prefix of an edge's name. The requests of an edge make no rows, because the edge
-// reports those of its own clients.
+// edgeMark is prepended to a client's name to show that the client is an edge. Requests from edges
+// are not recorded in the ledger, because each edge reports its own clients' downloads.
 const edgeMark = "\x00"
 
 func isEdge(client string) bool { return strings.HasPrefix(client, edgeMark) }
@@ -130,10 +131,11 @@ type clientNames struct {
 	queue   chan pendingRecord
 }
 
-// identity is a cached name. It grants no right, so a seeded hash of the credential is enough.
+// identity caches the client name for a credential. It is never used to grant access, so a
+// non-cryptographic seeded hash of the credential is a sufficient key.
 type identity struct {
 	hash  uint64
-	name  string // "": the credential is not valid
+	name  string // empty if the credential is invalid
 	until time.Time
 }
 

@@ -14,16 +14,19 @@ import (
 	"modmirror/mirror/auth"
 )
 
-// search matches the versions of all ledgers against the patterns of one query. It runs on the node
-// that was asked, because a node of an older release reads patterns differently.
+// search matches versions from all nodes' ledgers against the patterns of one query. All matching
+// happens on the node that received the query, because peers that run an older release interpret
+// patterns differently.
 type search struct {
 	ledger   *Ledger
 	selector names.Selector
 	paths    map[string]bool // the canonical paths of the versions that the reader may see
 	reader   *auth.Reader
-	origins  map[string]map[string]Origin        // by path and version; read when needed
-	tags     map[module.Version][]module.Version // the tags in origins, by path@commit
-	failed   bool                                // the catalog could not be read
+	// origins caches catalog lookups. It is keyed by module path and then by version.
+	origins map[string]map[string]Origin
+	// tags maps a module path and commit hash to the tagged versions of that commit.
+	tags   map[module.Version][]module.Version
+	failed bool // true if the catalog could not be read
 }
 
 func (s *search) selects(ctx context.Context, m module.Version) bool {
@@ -60,7 +63,7 @@ func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version
 		}
 	}
 	if pseudo {
-		rev, _ := module.PseudoVersionRev(m.Version) // it is well-formed
+		rev, _ := module.PseudoVersionRev(m.Version) // cannot fail for a pseudo-version
 		all = append(all, s.tags[module.Version{Path: m.Path, Version: rev}]...)
 	}
 
@@ -73,7 +76,7 @@ func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version
 	return all
 }
 
-// warnings returns why the answer may lack rows that the reader has asked for.
+// warnings returns messages that tell the user why the search results may be incomplete.
 func (s *search) warnings() (all []string) {
 	if s.failed {
 		all = append(all, "the catalog cannot be read, so other names of the selected versions may be missing")
@@ -102,7 +105,8 @@ func suggestModule(p names.Pattern, paths []string) (meant string) {
 	prefix := p.Prefix()
 	for _, path := range paths {
 		if path == prefix || names.IsInside(prefix, path) {
-			meant = path // the last one is the longest
+			// The paths are sorted, so the last match is the longest.
+			meant = path
 		}
 		for _, rest, ok := strings.Cut(path, "/"); ok; _, rest, ok = strings.Cut(rest, "/") {
 			if p.Match(rest) {

@@ -11,14 +11,15 @@ import (
 
 // Me is the answer to GET /v1/me: the caller's credential.
 type Me struct {
-	Name    string    `json:"name"`             // as in the audit and the ledger
+	// Name is the caller's name as it appears in the audit log and the ledger.
+	Name    string    `json:"name"`
 	Person  string    `json:"person,omitempty"` // absent if the credential comes from a CI token
-	Kind    string    `json:"kind"`             // as in Token, or jwt
+	Kind    string    `json:"kind"`             // "jwt", or one of the values of Token.Kind
 	ID      string    `json:"id,omitempty"`
 	Label   string    `json:"label,omitempty"`
 	Read    []string  `json:"read"`
 	Admin   bool      `json:"admin"`
-	Expires time.Time `json:"expires,omitzero"` // zero: never
+	Expires time.Time `json:"expires,omitzero"` // zero if the credential never expires
 }
 
 // Me describes the caller.

@@ -31,7 +31,7 @@ type MemberChange struct {
 
 // ScrubRequest is the body of POST /v1/scrub.
 type ScrubRequest struct {
-	Speed int64 `json:"speed"` // bytes per second; 0: no limit
+	Speed int64 `json:"speed"` // in bytes per second; 0 means unlimited
 	Stop  bool  `json:"stop"`
 }
 
@@ -43,7 +43,7 @@ type ScrubStarted struct {
 // ScrubReport is the answer to GET /v1/scrub.
 type ScrubReport struct {
 	upkeep.ScrubReport
-	Bucket *tend.Status `json:"bucket,omitempty"` // nil: no --bucket
+	Bucket *tend.Status `json:"bucket,omitempty"` // nil unless --bucket is set
 }
 
 // AckForkRequest is the body of POST /v1/ack-fork.
@@ -65,16 +65,19 @@ func AckFork(ctx context.Context, n *replicate.Node, database string) (evidence 
 
 // RetireRequest asks to retire one of the names of the cluster's own checksum database.
 type RetireRequest struct {
-	Name   string `json:"name"`
-	By     string `json:"by"`
-	Force  bool   `json:"force"` // even if no other name is active
-	DryRun bool   `json:"dryRun"`
+	Name string `json:"name"`
+	By   string `json:"by"`
+	// Force retires the name even if it is the last active one.
+	Force  bool `json:"force"`
+	DryRun bool `json:"dryRun"`
 }
 
 // Retirement describes the effect of a RetireRequest on clients.
 type Retirement struct {
-	Name own.NameStatus `json:"name"` // before the request
-	Next string         `json:"next"` // the GOSUMDB value that remains; "": none
+	// Name is the status that the database name had before it was retired.
+	Name own.NameStatus `json:"name"`
+	// Next is the GOSUMDB value for clients to use instead. It is empty if no active name remains.
+	Next string `json:"next"`
 }
 
 // TakeOverRequest asks to make this cluster the owner of its configured bucket prefix.
@@ -83,20 +86,24 @@ type TakeOverRequest struct {
 	DryRun bool   `json:"dryRun"`
 }
 
-// TakeOver lists the changes that a TakeOverRequest undoes.
+// TakeOver is the response to a [TakeOverRequest]. It lists the changes that taking over the bucket
+// prefix undoes.
 type TakeOver struct {
 	continuous.Difference
-	Owned bool `json:"owned"` // there was nothing to take over
+	// Owned is true if this cluster already owned the prefix, so there was nothing to do.
+	Owned bool `json:"owned"`
 }
 
-// UnbindRequest frees the names of the own checksum database from a lost bucket.
+// UnbindRequest asks to detach the cluster's own checksum database from a bucket that has been
+// lost.
 type UnbindRequest TakeOverRequest
 
-// Unbound is a name that an UnbindRequest frees.
+// Unbound describes a checksum database name that an [UnbindRequest] detaches from its bucket.
 type Unbound struct {
-	Name      string `json:"name"`
-	Bucket    string `json:"bucket"`
-	Inherited bool   `json:"inherited"` // it is from before a restore or recovery
+	Name   string `json:"name"`
+	Bucket string `json:"bucket"`
+	// Inherited is true if the name was in use before the cluster was restored or recovered.
+	Inherited bool `json:"inherited"`
 }
 
 // NodePrefix is the prefix of /status and /prove on the internal port, where they need no login.
@@ -115,16 +122,18 @@ type Garbage struct {
 	ErrorAt  time.Time `json:"errorTime,omitzero"`
 }
 
-// Status is the answer of /status.
+// Status is the response body of /status.
 type Status struct {
-	Version   string           `json:"version"`
-	Started   time.Time        `json:"started"`
-	Ready     string           `json:"ready"`    // "ok", or why not
-	Writes    string           `json:"writes"`   // "ok", or why new artifacts are not stored
-	Problems  []string         `json:"problems"` // of the whole cluster, as in modmirror cluster status
-	Offline   bool             `json:"offline"`
-	Upstream  []string         `json:"upstream"`
-	Private   map[string]bool  `json:"private,omitempty"` // by private pattern; true: its source does not answer
+	Version string    `json:"version"`
+	Started time.Time `json:"started"`
+	Ready   string    `json:"ready"`  // "ok", or the reason the node is not ready
+	Writes  string    `json:"writes"` // "ok", or the reason new artifacts cannot be stored
+	// Problems covers the whole cluster, like the output of "modmirror cluster status".
+	Problems []string `json:"problems"`
+	Offline  bool     `json:"offline"`
+	Upstream []string `json:"upstream"`
+	// Private maps each private module pattern to whether its source is currently unreachable.
+	Private   map[string]bool  `json:"private,omitempty"`
 	Node      replicate.Status `json:"node"`
 	Disk      disk.SpaceStatus `json:"disk"`
 	Garbage   Garbage          `json:"garbage"`
@@ -132,32 +141,37 @@ type Status struct {
 	OwnSumDB  *own.Status      `json:"ownSumDB,omitempty"`
 
 	Scrub  upkeep.ScrubReport  `json:"scrub"`
-	Cache  *upkeep.CacheStatus `json:"cache,omitempty"`  // nil: no --cache-size
-	Follow *feed.Status        `json:"follow,omitempty"` // nil: no other mirror is followed
-	Bucket *continuous.Status  `json:"bucket,omitempty"` // nil: no --bucket
+	Cache  *upkeep.CacheStatus `json:"cache,omitempty"`  // nil unless --cache-size is set
+	Follow *feed.Status        `json:"follow,omitempty"` // nil unless following another mirror
+	Bucket *continuous.Status  `json:"bucket,omitempty"` // nil unless --bucket is set
 
-	Centre *edge.Status `json:"centre,omitempty"` // nil: the node obeys no centre
+	Centre *edge.Status `json:"centre,omitempty"` // nil unless this node is an edge
 
-	BucketScrub *tend.Status `json:"bucketScrub,omitempty"` // nil: no --bucket
+	BucketScrub *tend.Status `json:"bucketScrub,omitempty"` // nil unless --bucket is set
 
-	Edges []edges.Edge `json:"edges,omitempty"` // of the whole cluster
+	// Edges lists all edges of the cluster, whichever node they poll.
+	Edges []edges.Edge `json:"edges,omitempty"`
 
-	Member *cluster.MemberView `json:"member,omitempty"` // this node's progress; nil: not a member, or unknown
-	Zones  []cluster.ZoneView  `json:"zones"`            // each zone's progress, as this node sees it
+	// Member is this node's replication progress. It is nil if the node is not a member, or its
+	// progress is unknown.
+	Member *cluster.MemberView `json:"member,omitempty"`
+	Zones  []cluster.ZoneView  `json:"zones"` // each zone's progress, as this node sees it
 }
 
 // Database is the state of a checksum database on a node.
 type Database struct {
-	Name     string    `json:"name"`
-	Key      string    `json:"key"`
-	Size     int64     `json:"treeSize"`
-	Root     tlog.Hash `json:"root"`
-	Anchors  []int64   `json:"anchors"`          // sizes of the older heads that lookups are answered with
-	Checked  time.Time `json:"checked,omitzero"` // when a source last confirmed the head
-	Forked   bool      `json:"forked"`
-	Fork     string    `json:"fork,omitempty"` // the evidence
-	Evidence []string  `json:"evidence"`       // files with the evidence of all forks so far
-	Sources  []Source  `json:"sources"`
+	Name string    `json:"name"`
+	Key  string    `json:"key"`
+	Size int64     `json:"treeSize"`
+	Root tlog.Hash `json:"root"`
+	// Anchors lists the sizes of the older tree heads that are included in lookup responses.
+	Anchors []int64   `json:"anchors"`
+	Checked time.Time `json:"checked,omitzero"` // when a source last confirmed the head
+	Forked  bool      `json:"forked"`
+	// Fork contains the evidence of the current fork, if there is one.
+	Fork     string   `json:"fork,omitempty"`
+	Evidence []string `json:"evidence"` // files with the evidence of all forks so far
+	Sources  []Source `json:"sources"`
 }
 
 // Source is a source of a checksum database's records.
@@ -190,8 +204,10 @@ func NewDatabase(st sumdb.Status) Database {
 
 // Reloaded is the answer to POST /v1/node/reload.
 type Reloaded struct {
-	Error    string   `json:"error,omitempty"` // why nothing was changed; "": the reload has worked
-	Changed  []string `json:"changed"`         // the settings whose new values are in force
-	Restart  []string `json:"restart"`         // changed settings that need a restart
+	// Error explains why the reload failed, in which case no setting was changed. It is empty on
+	// success.
+	Error    string   `json:"error,omitempty"`
+	Changed  []string `json:"changed"` // the settings whose new values are in force
+	Restart  []string `json:"restart"` // changed settings that need a restart
 	Warnings []string `json:"warnings,omitempty"`
 }

@@ -27,31 +27,39 @@ import (
 
 // PolicyRequest is the body of POST /v1/policy.
 type PolicyRequest struct {
-	Text          string `json:"text"`
-	By            string `json:"by"` // on the client port, the node uses the token's name
+	Text string `json:"text"`
+	// By is the name for the audit log. On the client port, the token's name is used instead.
+	By            string `json:"by"`
 	Test          bool   `json:"test,omitzero"`
 	SkipFeedCheck bool   `json:"skipFeedCheck,omitzero"`
-	Replaces      *int64 `json:"replaces,omitempty"` // refuse unless this version is in force; nil: any
+	// Replaces, if set, makes the request fail unless the current policy has this version number.
+	Replaces *int64 `json:"replaces,omitempty"`
 }
 
 // Policy is a version of the policy. Version 0 means that none was ever applied.
 type Policy struct {
-	Version   int64             `json:"version"`
-	Time      time.Time         `json:"time,omitzero"`
-	By        string            `json:"by,omitempty"`
-	Text      string            `json:"text"`
-	Unchanged bool              `json:"unchanged,omitzero"` // the applied text was already in force
-	Feeds     []advisory.Status `json:"feeds,omitempty"`    // on the node that answers
-	Warnings  []string          `json:"warnings,omitempty"`
+	Version   int64     `json:"version"`
+	Time      time.Time `json:"time,omitzero"`
+	By        string    `json:"by,omitempty"`
+	Text      string    `json:"text"`
+	Unchanged bool      `json:"unchanged,omitzero"` // the applied text was already in force
+	// Feeds is the status of the advisory feeds on the node that handled the request.
+	Feeds    []advisory.Status `json:"feeds,omitempty"`
+	Warnings []string          `json:"warnings,omitempty"`
 
 	Confirmation
 }
 
-// PolicyReport is the result of a test.
+// PolicyReport is the result of testing a policy without applying it.
 type PolicyReport struct {
-	Refused  []ledger.Row `json:"refused"`            // each with the rule that would refuse it
-	Warnings []string     `json:"warnings,omitempty"` // why the list may be incomplete
-	Notes    []string     `json:"notes,omitempty"`    // modules with no allowed version, and doubtful advisories
+	// Refused lists the recent downloads that the policy would refuse, each with the responsible
+	// rule.
+	Refused []ledger.Row `json:"refused"`
+	// Warnings explains to the user why Refused may be incomplete.
+	Warnings []string `json:"warnings,omitempty"`
+	// Notes points out side effects, such as modules left without an allowed version, and
+	// advisories that may fail to match a stored module.
+	Notes []string `json:"notes,omitempty"`
 }
 
 const testPeriod = 30 * 24 * time.Hour
@@ -76,18 +84,20 @@ func NewEnforcer(
 	return e
 }
 
-// Policies has the handlers that show, test and change the cluster's policy.
+// Policies provides the API handlers that show, test and change the cluster's policy.
 type Policies struct {
 	*policy.Enforcer
 
-	guard     *guard.Guard // for dry runs
-	site      *sites.Site  // may forbid changes
+	guard     *guard.Guard // used to evaluate a policy without applying it
+	site      *sites.Site  // decides whether this mirror may change its own policy
 	log       *cluster.RaftLog
 	retention replicate.Retention
 	feeds     *advisory.Feeds
 	ledger    *Ledger
 
-	parsing sync.Mutex // held while the YAML of a request is parsed, which can take many times its size
+	// parsing allows only one policy to be parsed at a time, because parsing YAML can use many
+	// times more memory than the input.
+	parsing sync.Mutex
 }
 
 // NewPolicies returns the Policies of a node.
@@ -96,7 +106,7 @@ func NewPolicies(log *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site 
 		feeds: l.Feeds, ledger: l}
 }
 
-// Apply answers a [PolicyRequest].
+// Apply handles a [PolicyRequest], which either applies or tests a policy.
 func (s *Policies) Apply(r Request) (any, error) {
 	ctx := r.Context()
 	var q PolicyRequest

@@ -19,15 +19,20 @@ import (
 )
 
 const (
-	askFor   = 10 * time.Second // after this time, a review asks only the catalog
-	readFor  = 15 * time.Second // timeout for all notes
-	maxNotes = 50               // the most notes of each kind
+	// askFor is how long a review may query other hosts. After that, it uses only the local
+	// catalog.
+	askFor = 10 * time.Second
+	// readFor is the overall timeout for [review.notes].
+	readFor  = 15 * time.Second
+	maxNotes = 50 // maximum number of notes of each kind
 )
 
 // review finds the effects of a policy on the stored modules. It is not safe for concurrent use.
 type review struct {
-	rules     *policy.Policy
-	feeds     map[string]*advisory.Index // by source; nil: there is no copy
+	rules *policy.Policy
+	// feeds holds the advisory feeds by source. A value is nil if this node has no copy of the
+	// feed.
+	feeds     map[string]*advisory.Index
 	facts     policy.Facts
 	trial     guard.Trial
 	retention replicate.Retention
@@ -42,7 +47,8 @@ func (s *Policies) newReview(rules *policy.Policy, feeds map[string]*advisory.In
 
 func (r *review) mayAsk() bool { return time.Now().Before(r.askUntil) }
 
-// notes names stored modules with no allowed version left, and advisories that may miss a module.
+// notes returns warnings about stored modules that the policy leaves without any allowed version,
+// and about advisories that may fail to match a stored module.
 func (r *review) notes(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, readFor)
 	defer cancel()

@@ -24,17 +24,19 @@ type RecorderConfig struct {
 	Node       string // name of this node
 	NoUpstream bool
 	Offline    bool              // also record the requests that the node cannot answer
-	Transport  http.RoundTripper // for feeds and webhooks; nil: the default
+	Transport  http.RoundTripper // for feeds and webhooks; nil means the default
 	Link       Link
 	Members    Members
 	Access     *auth.Access
 	Proxies    fairshare.Proxies
 	Log        *slog.Logger
 
-	Private    func(modulePath string) bool
-	CheckSpace func(need int64) error // an error forbids writing to the disk
+	Private func(modulePath string) bool
+	// CheckSpace is called before writing to disk. If it returns an error, nothing is written.
+	CheckSpace func(need int64) error
 	Alarm      func(format string, args ...any)
-	ToCentre   func(ledger.Refusal) // gets each refusal, and must not block; may be nil
+	// ToCentre, if set, is called to forward each refusal to the centre. It must not block.
+	ToCentre func(ledger.Refusal)
 }
 
 // Members lists the other nodes of the cluster.
@@ -42,7 +44,7 @@ type Members interface {
 	Others() []peer.Member
 }
 
-// Link is the internal port.
+// Link sends requests to the internal port of other nodes.
 type Link interface {
 	Do(context.Context, peer.Request) (*http.Response, error)
 }
@@ -52,9 +54,11 @@ type Link interface {
 type Recorder struct {
 	Feeds *advisory.Feeds
 
-	config    RecorderConfig
-	ledger    *ledger.Ledger // nil: switched off
-	wanted    *ledger.Ledger // nil: switched off, or not offline
+	config RecorderConfig
+	ledger *ledger.Ledger // nil if the ledger is disabled
+	// wanted records the requests that an offline node could not serve. It is nil on other nodes,
+	// and if the ledger is disabled.
+	wanted    *ledger.Ledger
 	notifiers []*ledger.Notifier
 	clients   *clientNames
 	queries   chan struct{} // semaphore for running queries
@@ -110,7 +114,7 @@ func (s *Recorder) Failing() bool { return s.ledger != nil && s.ledger.Stats().F
 // Own returns the ledger of this node, or nil if it is switched off.
 func (s *Recorder) Own() *ledger.Ledger { return s.ledger }
 
-// recorderStats has the numbers behind the metrics of a Recorder.
+// recorderStats holds the values that a Recorder exports as metrics.
 type recorderStats struct {
 	ledger.Stats
 	unsent, advisories, failingFeeds int64

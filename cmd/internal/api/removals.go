@@ -21,21 +21,30 @@ import (
 	"modmirror/replicate/sites"
 )
 
-// Removal is a removal in requests and answers.
+// Removal describes the removal of a module version. It is used for both requests and responses.
 type Removal struct {
-	Module  string    `json:"module"`
-	Version string    `json:"version"`
-	Reason  string    `json:"reason"`
-	By      string    `json:"by"`             // on the client port, the node sets it to the token's name
-	Time    time.Time `json:"time,omitzero"`  // set by the node
-	Undo    bool      `json:"undo,omitzero"`  // in a POST
-	Bytes   int64     `json:"bytes,omitzero"` // in the answer: the size of the stored zips
-	Again   bool      `json:"again,omitzero"` // in the answer: the version was removed before
+	Module  string `json:"module"`
+	Version string `json:"version"`
+	Reason  string `json:"reason"`
+	// By is the name for the audit log. On the client port, the token's name is used instead.
+	By   string    `json:"by"`
+	Time time.Time `json:"time,omitzero"` // set by the node
+	// Undo requests that an earlier removal be reverted.
+	Undo bool `json:"undo,omitzero"`
+	// Bytes is the total size of the removed zips. It and the fields below are set only in
+	// responses.
+	Bytes int64 `json:"bytes,omitzero"`
+	// Again is true if the version had already been removed.
+	Again bool `json:"again,omitzero"`
 
-	Also    []string `json:"also,omitempty"`    // in the answer: other names of the same content
-	Warning string   `json:"warning,omitempty"` // in the answer: the request may have missed its target, or is incomplete
+	// Also lists the other versions that were affected because they contain the same code.
+	Also []string `json:"also,omitempty"`
+	// Warning is set if the request may have named the wrong module, or the removal is incomplete.
+	Warning string `json:"warning,omitempty"`
 
-	Bucket *tend.Erasure `json:"bucket,omitempty"` // in the answer, if the node has a bucket and the version had a zip
+	// Bucket reports on deleting the zip from the bucket. It is nil if there is no bucket or no
+	// zip.
+	Bucket *tend.Erasure `json:"bucket,omitempty"`
 
 	Confirmation
 }
@@ -51,7 +60,8 @@ func (q Removal) Check() error {
 	return err
 }
 
-// parse returns the removal that q asks for, with the version as the policy reads it.
+// parse validates q and converts it to an [artifact.Removal]. It normalizes the version in the same
+// way as the policy does.
 func (q Removal) parse() (artifact.Removal, error) {
 	r := q.removal()
 	mv, err := names.ParseVersion(q.Module + "@" + q.Version)
@@ -185,7 +195,8 @@ func (s Rules) Removals(r Request) (any, error) {
 	return out, err
 }
 
-// undo lifts all removals of the content, because each of them refuses it under every name.
+// undo reverts the removal of a version and of all its aliases. If one of those removals remained,
+// it would keep blocking the code under every name.
 func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site *sites.Site, r artifact.Removal,
 	found content) error {
 	all, err := retention.Removals(ctx)

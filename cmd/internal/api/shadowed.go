@@ -21,25 +21,29 @@ type Decision struct {
 	// that was disowned.
 	Match     string `json:"match"`
 	Ownership string `json:"ownership"` // "adopted" or "disowned"
-	By        string `json:"by"`        // on the client port, the node uses the token's name
+	// By is the name for the audit log. On the client port, the token's name is used instead.
+	By string `json:"by"`
 }
 
-// Shadowed is a public version under a private entry.
+// Shadowed is a version that was stored from a public source, but whose path matches a private
+// module pattern. It may contain a stranger's code.
 type Shadowed struct {
 	Module    string `json:"module"`
 	Version   string `json:"version"`
 	Ownership string `json:"ownership"` // "undecided", "adopted" or "disowned"
 }
 
-// ShadowedReport is the answer at /v1/shadowed. After a POST, it has the decided versions.
+// ShadowedReport is the response body of /v1/shadowed. For a POST, it lists only the versions that
+// the decision applied to.
 type ShadowedReport struct {
 	Versions []Shadowed `json:"versions"`
-	Warnings []string   `json:"warnings,omitempty"` // why the list may be incomplete
+	// Warnings explains to the user why Versions may be incomplete.
+	Warnings []string `json:"warnings,omitempty"`
 
 	Confirmation
 }
 
-// ListShadowed returns the public versions under private entries.
+// ListShadowed returns the stored public versions whose paths match a private module pattern.
 func (s *Blocks) ListShadowed(r Request) (any, error) {
 	ctx := r.Context()
 	warnings := syncWarnings(ctx, s.config.Log)
@@ -47,7 +51,7 @@ func (s *Blocks) ListShadowed(r Request) (any, error) {
 	return shadowedReport(all, warnings), err
 }
 
-// Decide answers a [Decision] with the versions that it covers.
+// Decide handles a [Decision] and returns the versions that it applied to.
 func (s *Blocks) Decide(r Request) (any, error) {
 	ctx := r.Context()
 	warnings := syncWarnings(ctx, s.config.Log)
@@ -70,7 +74,8 @@ func shadowedReport(all []shadow.Version, warnings []string) *ShadowedReport {
 	return report
 }
 
-// decide commits a decision, and returns the versions that it covers. all is sorted by path.
+// decide commits a decision and returns the versions that it applied to. The given versions must be
+// sorted by module path.
 func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) ([]shadow.Version, error) {
 	ownership := map[string]artifact.Ownership{"adopted": artifact.Adopted, "disowned": artifact.Disowned}[q.Ownership]
 	if ownership == artifact.Undecided || strings.TrimSpace(q.Match) == "" || q.By == "" {
@@ -94,7 +99,8 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 		return nil, err
 	}
 
-	// One command takes versions of one module, up to a limit.
+	// Commit in batches, because each Raft command covers a single module and at most
+	// catalog.MaxOwnership versions.
 	c := catalog.OwnershipCommand{Ownership: ownership, Time: time.Now().UTC().Round(0), By: q.By}
 	for i, v := range chosen {
 		chosen[i].Ownership = ownership

@@ -8,13 +8,14 @@ const SigningKeyPath = "/v1/signing-key"
 
 // SigningKeyRequest is the body of a request to [SigningKeyPath].
 type SigningKeyRequest struct {
-	Replace bool   `json:"replace,omitzero"`
-	By      string `json:"by"` // on the client port, the node uses the token's name
+	Replace bool `json:"replace,omitzero"`
+	// By is the name for the audit log. On the client port, the token's name is used instead.
+	By string `json:"by"`
 }
 
-// SigningKey is the answer at [SigningKeyPath].
+// SigningKey is the response body of [SigningKeyPath].
 type SigningKey struct {
-	Key string `json:"key"` // the verifier key, which is no secret
+	Key string `json:"key"` // the public key that verifies signatures
 
 	Confirmation
 }

@@ -25,30 +25,37 @@ type TokenRequest struct {
 	Read     []string `json:"read"`
 	Admin    bool     `json:"admin"`
 	Edge     bool     `json:"edge,omitempty"`
-	Lifetime int64    `json:"lifetime"` // in seconds; 0: the token does not expire
-	By       string   `json:"by"`       // on the client port, the node uses the token's name
+	Lifetime int64    `json:"lifetime"` // in seconds; 0 means the token never expires
+	// By is the name for the audit log. On the client port, the token's name is used instead.
+	By string `json:"by"`
 }
 
 // Rotation is the body of POST /v1/tokens/rotate.
 type Rotation struct {
-	Name     string `json:"name"`
-	Hash     string `json:"hash"`     // of the new secret
-	Lifetime *int64 `json:"lifetime"` // as in TokenRequest; null: same lifetime as the former secret
-	Overlap  int64  `json:"overlap"`  // seconds for which the former secret stays valid
+	Name string `json:"name"`
+	Hash string `json:"hash"` // hex-encoded SHA-256 of the new secret
+	// Lifetime is in seconds, and 0 means no expiry. If it is nil, the new secret gets the same
+	// lifetime as the old one.
+	Lifetime *int64 `json:"lifetime"`
+	Overlap  int64  `json:"overlap"` // seconds for which the former secret stays valid
 	By       string `json:"by"`
 }
 
 // Revocation is the body of POST /v1/tokens/revoke and /v1/me/tokens/revoke.
 type Revocation struct {
-	Token  string `json:"token"`            // name or id
-	Person string `json:"person,omitempty"` // in place of Token; the answer is a PersonRevoked
+	Token string `json:"token"` // name or id
+	// Person can be set instead of Token to revoke all of a person's tokens. The response is then a
+	// [PersonRevoked].
+	Person string `json:"person,omitempty"`
 	By     string `json:"by"`
 }
 
-// Token is a token as commands show it.
+// Token is the API representation of a token. It never includes the secret.
 type Token struct {
-	ID      string    `json:"id"`
-	Name    string    `json:"name"` // a CI token's name; else the owner, without "person " or "token "
+	ID string `json:"id"`
+	// Name is the name of a CI token. For other kinds, it is the owner without the "person " or
+	// "token " prefix.
+	Name    string    `json:"name"`
 	Kind    string    `json:"kind"` // ci, personal, session or rotated
 	Owner   string    `json:"owner,omitempty"`
 	Person  string    `json:"person,omitempty"`
@@ -59,17 +66,19 @@ type Token struct {
 	Edge    bool      `json:"edge,omitempty"`
 	Created time.Time `json:"created"`
 	By      string    `json:"by"`
-	Expires time.Time `json:"expires,omitzero"` // zero: never
+	Expires time.Time `json:"expires,omitzero"` // zero if the token never expires
 	Expired bool      `json:"expired"`
-	Used    time.Time `json:"used,omitzero"`     // the last day of its use; zero: not used yet
+	Used    time.Time `json:"used,omitzero"`     // day of last use; zero if never used
 	Current bool      `json:"current,omitempty"` // this request was made with the token
 
-	Warnings []string `json:"warnings,omitempty"` // about a new token
-	Key      string   `json:"key,omitempty"`      // with a new secret for an edge: the verifier key of the cluster
+	Warnings []string `json:"warnings,omitempty"` // set only when a token is created
+	// Key is the cluster's public key. It is set only when an edge's token is created or rotated.
+	Key string `json:"key,omitempty"`
 	Confirmation
 }
 
-// WithKey returns the token for the holder of a new secret. An edge also needs the key.
+// WithKey returns the token string to hand to the user. This is the secret itself or, for an edge,
+// the secret combined with the cluster's public key.
 func (t Token) WithKey(secret string) string {
 	if t.Key == "" {
 		return secret
@@ -81,7 +90,9 @@ func (t Token) WithKey(secret string) string {
 type PersonRevoked struct {
 	Person  string   `json:"person"`
 	Revoked []*Token `json:"revoked"`
-	Made    []string `json:"made"` // the CI tokens whose secrets the person may have; they stay valid
+	// Made lists the CI tokens that the person created or rotated. They remain valid, although the
+	// person may know their secrets.
+	Made []string `json:"made"`
 
 	Confirmation
 }
@@ -99,7 +110,9 @@ func (r Request) tokenOf(t catalog.Token) *Token {
 func (s Rules) tokensOf(r Request, stored []catalog.Token) []*Token {
 	all := []*Token{}
 	for _, t := range stored {
-		t, _ = s.People.Current(t) // a token that no rule admits is listed without rights
+		// The error is ignored, so that a token that no longer matches any access rule is still
+		// listed, with no rights.
+		t, _ = s.People.Current(t)
 		all = append(all, r.tokenOf(t))
 	}
 	return all
@@ -138,7 +151,8 @@ func (s Rules) Tokens(r Request) (any, error) {
 	return s.tokensOf(r, found), err
 }
 
-// personOf accepts the name of a person as lists show it, or as the provider writes it.
+// personOf normalizes a person's name, which may be written as in token listings or as the identity
+// provider reports it.
 func personOf(text string) string {
 	text = strings.TrimPrefix(text, catalog.OwnerOf(""))
 	if catalog.IsPersonName(text) {
@@ -147,7 +161,7 @@ func personOf(text string) string {
 	return catalog.PersonName(text)
 }
 
-// AddToken answers a [TokenRequest].
+// AddToken creates the token that a [TokenRequest] describes.
 func (s Rules) AddToken(r Request) (any, error) {
 	var q TokenRequest
 	if err := r.decode(8<<10, &q); err != nil {
@@ -175,7 +189,8 @@ func (s Rules) AddToken(r Request) (any, error) {
 	return made, s.Log.Replica.Tokens.AddToken(r.Context(), t)
 }
 
-// withKey returns the answer for a token that gets a new secret. For an edge, it adds the cluster's key.
+// withKey builds the response for a created or rotated token. If the token is for an edge, the
+// response includes the cluster's public key.
 func (s Rules) withKey(r Request, t catalog.Token) (made *Token, err error) {
 	made = r.tokenOf(t)
 	if t.Edge {
@@ -202,7 +217,7 @@ func (s Rules) checkMaker(r Request, t catalog.Token) error {
 	return err
 }
 
-// RotateToken answers a [Rotation] with the token.
+// RotateToken handles a [Rotation] and returns the updated token.
 func (s Rules) RotateToken(r Request) (any, error) {
 	var q Rotation
 	if err := r.decode(4<<10, &q); err != nil {
@@ -213,7 +228,8 @@ func (s Rules) RotateToken(r Request) (any, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case old.Kind != catalog.CI || old.Name != q.Name: // the new secret is made from the name
+	case old.Kind != catalog.CI || old.Name != q.Name:
+		// An ID is not accepted, because the client needs the token's name to generate the new secret.
 		return nil, artifact.BadRequest("give the name of a CI token, not an id")
 	case q.Overlap < 0 || q.Overlap > int64(MaxTokenLifetime/time.Second):
 		return nil, artifact.BadRequest("the overlap is %d seconds; want 0 to 100 years", q.Overlap)
@@ -241,7 +257,7 @@ func (s Rules) RotateToken(r Request) (any, error) {
 	return made, s.Log.Replica.Tokens.Rotate(r.Context(), catalog.RotateCommand{Token: t, Overlap: q.Overlap})
 }
 
-// findToken returns the token with a name or an id.
+// findToken looks up a token by name or ID.
 func (s Rules) findToken(r Request, nameOrID string) (catalog.Token, error) {
 	for _, id := range []string{catalog.TokenID(nameOrID), nameOrID} {
 		if t, err := s.Log.Replica.Catalog.TokenByID(r.Context(), id); !errors.Is(err, fs.ErrNotExist) {
@@ -256,7 +272,8 @@ func (s Rules) findToken(r Request, nameOrID string) (catalog.Token, error) {
 	return catalog.Token{}, fmt.Errorf("there is no token %.100q; %s: %w", nameOrID, hint, artifact.ErrPolicy)
 }
 
-// RevokeToken answers a [Revocation] with the revoked token, or a [PersonRevoked].
+// RevokeToken handles a [Revocation]. It returns the revoked token, or a [PersonRevoked] if the
+// request names a person.
 func (s Rules) RevokeToken(r Request) (any, error) {
 	var q Revocation
 	if err := r.decode(4<<10, &q); err != nil {

@@ -28,28 +28,34 @@ type WaiverRequest struct {
 	Module  string `json:"module"`
 	Version string `json:"version"`
 	Reason  string `json:"reason"`
-	By      string `json:"by"` // on the client port, the node uses the token's name
+	// By is the requester's name. On the client port, the token's name is used instead.
+	By string `json:"by"`
 }
 
 // WaiverDecision is the body of POST /v1/waivers/approve and /v1/waivers/decline.
 type WaiverDecision struct {
-	ID     string `json:"id"`
-	Until  string `json:"until,omitempty"`  // to approve: the last day in UTC, an RFC 3339 time, or a duration
+	ID string `json:"id"`
+	// Until is when an approved waiver expires. It can be a date (the last valid day, in UTC), an
+	// RFC 3339 time, or a duration.
+	Until  string `json:"until,omitempty"`
 	Reason string `json:"reason,omitempty"` // required to decline
 	By     string `json:"by"`
 }
 
 // The states of a request for a waiver.
 const (
-	WaiverOpen      = "open"
-	WaiverApproved  = "approved"
-	WaiverDeclined  = "declined"
-	WaiverEnded     = "ended"
-	WaiverWithdrawn = "withdrawn" // a later policy lacks the waiver
-	WaiverOverruled = "overruled" // another rule, a malware block or a removal refuses the version
+	WaiverOpen     = "open"
+	WaiverApproved = "approved"
+	WaiverDeclined = "declined"
+	WaiverEnded    = "ended"
+	// WaiverWithdrawn means that the waiver was approved, but a later policy no longer contains it.
+	WaiverWithdrawn = "withdrawn"
+	// WaiverOverruled means that the waiver was approved, but the version is still refused by
+	// another rule, a malware block or a removal.
+	WaiverOverruled = "overruled"
 )
 
-// Waiver is a request for a waiver, as commands show it.
+// Waiver is the API representation of a waiver request.
 type Waiver struct {
 	ID      string    `json:"id"`
 	State   string    `json:"state"`
@@ -60,12 +66,14 @@ type Waiver struct {
 	Reason  string    `json:"reason"`
 	Asked   time.Time `json:"asked"`
 
-	By       string    `json:"by,omitempty"` // the admin
-	Answer   string    `json:"answer,omitempty"`
-	Decided  time.Time `json:"decided,omitzero"`
-	Until    time.Time `json:"until,omitzero"`
-	Policy   int64     `json:"policy,omitzero"` // in the answer to an approval: the new version
-	Warnings []string  `json:"warnings,omitempty"`
+	By      string    `json:"by,omitempty"` // the admin who approved or declined the request
+	Answer  string    `json:"answer,omitempty"`
+	Decided time.Time `json:"decided,omitzero"`
+	Until   time.Time `json:"until,omitzero"`
+	// Policy is the number of the policy version that an approval created. It is set only in the
+	// response to that approval.
+	Policy   int64    `json:"policy,omitzero"`
+	Warnings []string `json:"warnings,omitempty"`
 
 	Confirmation
 }
@@ -75,10 +83,11 @@ const (
 	approveTries  = 10 // an approval is retried if the policy changed meanwhile
 )
 
-// Waivers has the handlers for requests for waivers.
+// Waivers provides the API handlers for requesting, approving and declining waivers.
 type Waivers struct {
 	Policies *Policies
-	Mirror   *mirror.Mirror // checks the right to a path and its repository
+	// Mirror is used to check that the caller may read a module and its source repository.
+	Mirror *mirror.Mirror
 }
 
 // List returns the requests, newest first. Only admins see those of other owners.
@@ -127,8 +136,8 @@ func (s Waivers) checkInForce(ctx context.Context, v *Waiver) error {
 	refusals, err := s.Policies.guard.Refusals(ctx, module.Version{Path: v.Module, Version: v.Version}, false)
 	certain := len(refusals)
 	if errors.Is(err, guard.ErrUndated) {
-		// The version's age is unknown, so one refusal is a hold that may have expired. Do not
-		// count it.
+		// The version's age is unknown, so the list includes a refusal for being too new that may
+		// no longer apply. Do not count that one.
 		certain, err = certain-1, nil
 	}
 
@@ -198,7 +207,7 @@ func oneLine(text string) string { return strings.Join(strings.Fields(text), " "
 
 func (s Waivers) now() time.Time { return s.Policies.Now().UTC().Truncate(time.Second) }
 
-// refusing returns the rules that refuse a version, as waivers name them.
+// refusing returns the [policy.WaiverKey] of each rule that refuses the version.
 func (s Waivers) refusing(ctx context.Context, mv module.Version) (keys []string, err error) {
 	refusals, err := s.Policies.guard.Refusals(ctx, mv, true)
 	if guard.IsRefusal(err) {
@@ -219,7 +228,8 @@ func (s Waivers) find(ctx context.Context, match func(catalog.Waiver) bool) (cat
 		fmt.Errorf("there is no such request; see modmirror waiver list: %w", artifact.ErrPolicy))
 }
 
-// decision returns the open request that a [WaiverDecision] names, with the decision filled in.
+// decision decodes a [WaiverDecision] from r, and returns the pending waiver request with that
+// decision filled in. It commits nothing.
 func (s Waivers) decision(r Request, approve bool) (w catalog.Waiver, err error) {
 	var q WaiverDecision
 	if err := r.decode(16<<10, &q); err != nil {
@@ -265,7 +275,7 @@ func ParseWaiverEnd(text string, now time.Time) (time.Time, error) {
 	return end, nil
 }
 
-// Decline answers a [WaiverDecision].
+// Decline rejects the waiver request that a [WaiverDecision] identifies.
 func (s Waivers) Decline(r Request) (any, error) {
 	w, err := s.decision(r, false)
 	if err == nil {
@@ -357,7 +367,9 @@ func (s *Policies) droppedWaivers(ctx context.Context, next *policy.Policy) (war
 		}
 
 		if !next.Waives(w.Module, w.Rules, now) {
-			a, _ := s.approvalOf(ctx, w) // the line is useful without the alias
+			// On error, the suggested policy line just lacks the module's alias, and is still
+			// useful.
+			a, _ := s.approvalOf(ctx, w)
 			for _, line := range a.Lines() {
 				warnings = append(warnings, fmt.Sprintf("this file withdraws the waiver for %s that %s approved; "+
 					"to keep it, add under waivers: - %s", w.Module, w.By, line))
@@ -370,8 +382,8 @@ func (s *Policies) droppedWaivers(ctx context.Context, next *policy.Policy) (war
 	return limitNotes(warnings, "approved waivers are withdrawn")
 }
 
-// notify tells the receivers of --refusals-to. It sends no reason, because people may name private
-// modules in it.
+// notify sends a waiver event to the --refusals-to receivers. It omits the free-text reason, which
+// may mention private modules.
 func (s Waivers) notify(event string, w catalog.Waiver) {
 	l := s.Policies.ledger
 	e := ledger.Refusal{Time: s.now(), Node: l.config.Node, Client: w.Owner, Module: "(private)",

@@ -18,7 +18,9 @@ import (
 // of the rule.
 const (
 	wantedKeep = 30 * 24 * time.Hour
-	wantedSize = 64_000_000 // refusals get an eighth of it: about 20,000 versions
+	// wantedSize is the ledger's size limit in bytes. A ledger allots an eighth of its size to
+	// refusals, so this is enough for about 20,000 versions.
+	wantedSize = 64_000_000
 )
 
 // openWanted returns the ledger of unanswered requests, or nil if this node keeps none.
@@ -37,7 +39,8 @@ func (s *Recorder) Missed(r *http.Request, m module.Version, need mirror.Need, a
 	}
 }
 
-// ledgerFor returns the ledger that answers q, and the query for it. If there is none, it says why.
+// ledgerFor selects the ledger for q, and adapts the query to it. If this node keeps no such
+// ledger, it returns nil and an explanation.
 func (s *Recorder) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, why string) {
 	switch {
 	case s.ledger == nil:

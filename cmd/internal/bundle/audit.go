@@ -17,7 +17,7 @@ import (
 //	export   bundle 20300131T180000.250000Z-5f3a9c with 212 versions, tree sum.golang.org=66385784
 //	import   bundle 20300131T180000.250000Z-5f3a9c part 1 of 2
 
-// Actions in the audit.
+// Action names used in audit log entries.
 const (
 	ActionExport = "export"
 	ActionImport = "import"
@@ -40,7 +40,8 @@ func ExportReason(id ID, versions int, databases []Database, private []string) s
 
 var exportedTree = regexp.MustCompile(`, tree (\S+)=([0-9]{1,18})`)
 
-// ExportedTrees returns the trees of the exports in the audit, the oldest first.
+// ExportedTrees returns the checksum database tree sizes of all exports recorded in the audit log,
+// oldest first.
 func ExportedTrees(audit []catalog.Audit) Trees {
 	trees := Trees{}
 	for _, a := range audit {

@@ -27,10 +27,11 @@
 //
 // # Promises
 //
-//   - No name in a bundle becomes the name of a file. Entries are read in place.
-//   - An entry that is no regular file, repeats, or is not listed with its size refuses the bundle.
-//   - No file is read to its end without an error, unless it has the listed SHA-256.
-//   - A bundle that is cut short keeps its complete files, and its signature.
+//   - Entries are read in place, so a name in a bundle is never used as a file system path.
+//   - A bundle is rejected if an entry is not a regular file, appears twice, or is not listed in
+//     CONTENTS with the correct size.
+//   - Reading a file to its end fails unless it matches the listed SHA-256.
+//   - If a bundle is truncated, its signature and its complete files remain usable.
 package bundle
 
 import (
@@ -60,7 +61,7 @@ const (
 	MaxParts    = 9999
 )
 
-// maxHeader bounds the header of CONTENTS, and each later line, in bytes.
+// maxHeader is the maximum size in bytes of the CONTENTS header, and of each line after it.
 const maxHeader = 8 << 10
 
 const magic = "modmirror bundle "
@@ -69,8 +70,8 @@ const magic = "modmirror bundle "
 type Contents struct {
 	ID          ID
 	Created     time.Time // UTC, whole seconds
-	Part, Parts int       // the first part has the number 1
-	Since       ID        // the bundle that this one continues; "": none
+	Part, Parts int       // parts are numbered from 1
+	Since       ID        // the preceding bundle, if this is an incremental export
 	Databases   []Database
 }
 
@@ -82,7 +83,7 @@ type Database struct {
 	Size int64
 }
 
-// File is a line of the list of contents.
+// File describes one file in a bundle, as listed in CONTENTS.
 type File struct {
 	Name string
 	artifact.Ref
@@ -111,7 +112,7 @@ func (id ID) Through() (time.Time, error) {
 	return time.Parse(idTime, string(id[:len(idTime)]))
 }
 
-// Text returns the start of the file CONTENTS. The line of each file follows it.
+// Text formats the header of the CONTENTS file, which precedes the lines produced by [File.Line].
 func (c Contents) Text() []byte {
 	b := fmt.Appendf(nil, "%s1\nid %s\ncreated %s\npart %d of %d\n",
 		magic, c.ID, c.Created.UTC().Format(time.RFC3339), c.Part, c.Parts)
@@ -124,7 +125,7 @@ func (c Contents) Text() []byte {
 	return append(b, '\n')
 }
 
-// Line returns the line of f in CONTENTS.
+// Line formats f as a line of the CONTENTS file.
 func (f File) Line() []byte { return fmt.Appendf(nil, "%s %d %s\n", f.Digest, f.Size, f.Name) }
 
 var header = regexp.MustCompile(`^` + magic + `1\nid (\S+)\ncreated (\S+)\npart ([0-9]{1,4}) of ([0-9]{1,4})\n` +
@@ -142,7 +143,7 @@ func parseContents(text io.Reader, files Index) (c Contents, err error) {
 	if err != nil {
 		return c, err
 	}
-	_, _ = in.Discard(len(start) - len(rest)) // these bytes are in the buffer
+	_, _ = in.Discard(len(start) - len(rest)) // cannot fail: the bytes are already buffered
 
 	for {
 		line, err := in.ReadSlice('\n')
@@ -150,7 +151,9 @@ func parseContents(text io.Reader, files Index) (c Contents, err error) {
 			return c, files.Err()
 		}
 
-		f, err := c.parseFile(line) // if the read has failed, the line lacks its newline and is refused
+		// A read error needs no separate check. It leaves the line without a newline, which
+		// parseFile rejects.
+		f, err := c.parseFile(line)
 		if _, seen := files.Find(f.Name); err == nil && seen {
 			err = errors.New("it is listed twice")
 		}

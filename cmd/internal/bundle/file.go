@@ -43,7 +43,9 @@ func IsFile(name string, keys []age.Identity) (bool, error) {
 	}
 	f, err := os.Open(name)
 	if err != nil {
-		return false, nil // the caller then opens it as a store, and reports the error
+		// Leave the error to the caller, which will next try to open the file as another kind of
+		// import source.
+		return false, nil
 	}
 	defer f.Close()
 
@@ -59,7 +61,7 @@ func IsFile(name string, keys []age.Identity) (bool, error) {
 	return begins(head), nil
 }
 
-// ReadHeader returns the list of contents of a bundle, without its files.
+// ReadHeader reads only the header of a bundle's CONTENTS file.
 func ReadHeader(name string, keys []age.Identity) (c Contents, err error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -89,7 +91,8 @@ func OpenFile(ctx context.Context, name string, keys []age.Identity, work string
 	if err != nil {
 		return nil, nil, err
 	}
-	data, close := f, func() { _ = f.Close() } // it was only read
+	// The file is read-only, so an error from Close does not matter.
+	data, close := f, func() { _ = f.Close() }
 
 	in, encrypted, err := plaintext(f, keys)
 	var cut error

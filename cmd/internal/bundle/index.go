@@ -7,7 +7,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Entry is a file, and the offset of its bytes in a larger file.
+// Entry locates a [File] within an archive or temporary file.
 type Entry struct {
 	File
 	Offset int64

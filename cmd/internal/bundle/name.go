@@ -17,18 +17,18 @@ import (
 // Role is the kind of a file in a bundle.
 type Role int
 
-// The roles, with the fields of a [Place] that each uses.
+// The kinds of files in a bundle. Each comment lists the [Place] fields that identify such a file.
 const (
-	Artifact  Role = iota + 1 // Module, Kind
-	List                      // Module.Path
-	Latest                    // Module.Path
-	Supported                 // Database; empty, for the go command
-	Head                      // Database
-	Lookup                    // Database, Module
-	Tile                      // Database, Tile
+	Artifact  Role = iota + 1 // a .info, go.mod or zip (Module, Kind)
+	List                      // a version list (Module.Path)
+	Latest                    // an @latest response (Module.Path)
+	Supported                 // an empty file that the go command probes for (Database)
+	Head                      // a signed tree head (Database)
+	Lookup                    // a checksum lookup response (Database, Module)
+	Tile                      // a Merkle tree tile (Database, Tile)
 	Rules
 	RulesSignature
-	Feed // Digest
+	Feed // an advisory feed (Digest)
 )
 
 // Place is the parsed form of a file name in a bundle. Role determines which other fields are set.

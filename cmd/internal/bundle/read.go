@@ -19,13 +19,19 @@ import (
 // Bundle is safe for concurrent use.
 type Bundle struct {
 	Contents
-	Cut error // why the archive ends early, or nil
+	// Cut is non-nil if the archive is truncated or damaged. Files before that point are still
+	// readable.
+	Cut error
 
 	data      io.ReaderAt
 	digest    [sha256.Size]byte // the SHA-256 of CONTENTS
 	signature []byte
-	entries   Index // has each listed file; its offset is 0 if the archive lacks it
-	listEnd   int64 // the entries up to this position are the lines of CONTENTS
+	// entries indexes every file listed in CONTENTS. An offset of 0 means that the file is missing
+	// from the archive.
+	entries Index
+	// listEnd is the position in entries at which the rows parsed from CONTENTS end. Later rows
+	// repeat those files with their offsets.
+	listEnd int64
 }
 
 // ErrMissing means that a file is listed, but not in the archive.
@@ -105,7 +111,8 @@ func readEntry(t *tar.Reader, name string, limit int64, read func() error) error
 	return errRead
 }
 
-// locate notes the offset of a tar entry in the index, unless the archive ends within the entry.
+// locate checks a tar entry against CONTENTS and records its offset in the index. A truncated entry
+// is not recorded, so it counts as missing.
 func (b *Bundle) locate(h *tar.Header, offset, end int64) error {
 	e, listed := b.entries.Find(h.Name)
 	switch {
@@ -123,7 +130,7 @@ func (b *Bundle) locate(h *tar.Header, offset, end int64) error {
 	return nil
 }
 
-// Verify returns an error unless the key has signed the list of contents.
+// Verify checks that the bundle's CONTENTS file was signed with the given key.
 func (b *Bundle) Verify(key note.Verifier) error {
 	st, err := rules.Open(b.signature, key, rules.KindBundle)
 	if err == nil && st.Digest != b.digest {

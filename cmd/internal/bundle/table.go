@@ -15,7 +15,9 @@ import (
 const (
 	buckets   = 1 << 18 // about 4 rows per hash bucket at a million rows
 	rowHeader = 32
-	maxTail   = 256 << 10 // size of the write buffer; a smaller table needs no file
+	// maxTail is the size of the in-memory write buffer. A table that fits in it never creates a
+	// file.
+	maxTail = 256 << 10
 )
 
 // link locates a row in the table's file. The zero value marks the end of a hash chain.
@@ -37,7 +39,8 @@ type Table struct {
 	seed   maphash.Seed
 	chains []link
 
-	file    *os.File // nil until the tail is full
+	// file is created when the in-memory buffer first fills up. Until then, it is nil.
+	file    *os.File
 	written int64
 	tail    []byte // rows that have not been written to the file yet
 	err     atomic.Pointer[error]
@@ -51,7 +54,8 @@ func NewTable(dir string) *Table {
 // Close removes the file.
 func (t *Table) Close() {
 	if t.file != nil {
-		_, _ = t.file.Close(), os.Remove(t.file.Name()) // its bytes are no longer needed
+		// Errors are ignored, because the file's contents are no longer needed.
+		_, _ = t.file.Close(), os.Remove(t.file.Name())
 	}
 }
 

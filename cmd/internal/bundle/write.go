@@ -14,12 +14,12 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Signed is a signed list of contents.
+// Signed is a CONTENTS file together with its signature.
 type Signed struct {
 	Created   time.Time
-	Text      *io.SectionReader // the file CONTENTS
+	Text      *io.SectionReader // the CONTENTS file
 	Signature []byte
-	Files     iter.Seq[Entry] // those that Text lists
+	Files     iter.Seq[Entry] // the files listed in Text
 }
 
 // Write writes a bundle. It calls open for each file of c in order, and reads exactly the listed
@@ -59,7 +59,8 @@ func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
 	return err
 }
 
-// Units of a tar, in bytes. "tar --delete" damages an archive that ends within a record.
+// The tar block and record sizes, in bytes. Bundles are padded to a whole record, because "tar
+// --delete" corrupts an archive that is not.
 const (
 	block  = 512
 	record = 20 * block

@@ -72,7 +72,8 @@ func (v centreVerifier) changes() uint64 { return v.link.Load().Changes() }
 // recorded at most once a day.
 const usesEvery = 5 * time.Minute
 
-// recordTokenUses commits which tokens clients have used until ctx is done.
+// recordTokenUses periodically writes the last-used date of tokens to the catalog. It runs until
+// ctx is done.
 func recordTokenUses(ctx context.Context, a *auth.Access, tokens replicate.Tokens, log *slog.Logger) {
 	commit := func(ids []string) error { return tokens.TokensUsed(ctx, time.Now(), ids) }
 	for artifact.Sleep(ctx, usesEvery) {

@@ -35,7 +35,9 @@ func (n *Node) openAccounts() *accounts {
 }
 
 const (
-	signInTimeout   = 12 * time.Second // a peer may have to commit a token
+	// signInTimeout limits sign-in requests to peers. It allows time for a peer to commit a new
+	// token.
+	signInTimeout   = 12 * time.Second
 	maxSignInPacket = 256 << 10
 )
 
@@ -59,7 +61,8 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 			errs[i] = err
 			if err == nil && strings.TrimSpace(string(b)) != "null" {
 				answers[i] = b
-				cancel() // do not wait for a node that is down
+				// One answer is enough, so stop waiting for the other nodes, which may be down.
+				cancel()
 			}
 		})
 	}
@@ -117,8 +120,9 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 	return mirror.SendJSON(w, r, setup)
 }
 
-// smallModule returns a small stored version below prefix that the sender of r may download, or "".
-// It looks at a few modules only.
+// smallModule picks a version for the client's test download. It samples a few stored modules with
+// the given path prefix, and returns the smallest one that the client may download, or "" if there
+// is none.
 func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 	smallest := int64(16 << 20)
 

@@ -18,13 +18,17 @@ import (
 
 // agreement compares the settings that must be equal on all nodes of a cluster.
 type agreement struct {
-	mu      sync.Mutex              // guards the fields below
-	digests map[string]string       // this node's digest of each setting, by flag; replaced, never changed
-	entries []string                // this node's private entries; see [cluster.Status.Entries]
-	others  map[string]otherEntries // the entries of the other nodes, by node id
+	mu sync.Mutex // guards the fields below
+	// digests maps each flag name to a hash of its value on this node. The map is shared with
+	// callers, so it is replaced rather than modified.
+	digests map[string]string
+	// entries lists this node's private module patterns; see [cluster.Status.Entries].
+	entries []string
+	// others holds the private module patterns of the other nodes, by node ID.
+	others map[string]otherEntries
 }
 
-// otherEntries are the private entries of another node.
+// otherEntries holds another node's private module patterns, both as text and compiled.
 type otherEntries struct {
 	patterns []string
 	list     *private.List
@@ -40,7 +44,7 @@ func newAgreement(c config.Node) *agreement {
 	return a
 }
 
-// own returns the digests and the private entries of this node.
+// own returns the hashes of this node's settings, and its private module patterns.
 func (a *agreement) own() (digests map[string]string, entries []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -82,7 +86,7 @@ func (a *agreement) set(c config.Node) {
 	defer a.mu.Unlock()
 	a.digests, a.entries = map[string]string{}, c.Private.Patterns()
 	for flag, value := range values {
-		text, _ := json.Marshal(value) // these values cannot fail
+		text, _ := json.Marshal(value) // marshaling these types cannot fail
 		a.digests[flag] = fmt.Sprintf("%.6x", sha256.Sum256(text))
 	}
 	if len(strings.Join(a.entries, ",")) > maxEntriesText {
@@ -90,7 +94,8 @@ func (a *agreement) set(c config.Node) {
 	}
 }
 
-// record stores the private entries of another node. They are kept while that node is down.
+// record saves the private module patterns from another node's status. They are remembered even
+// while that node is down.
 func (a *agreement) record(s *cluster.Status) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -103,12 +108,13 @@ func (a *agreement) record(s *cluster.Status) {
 		match, public := strings.CutPrefix(pattern, "!")
 		entries = append(entries, private.Entry{Match: match, Public: public})
 	}
-	list, _ := private.New(entries...) // the other node has checked them
+	// The error is ignored, because the other node has already validated its patterns.
+	list, _ := private.New(entries...)
 	a.others[s.ID] = otherEntries{s.Entries, list}
 }
 
-// hiddenBy returns the ids of the nodes that keep path secret and whose private entries differ from
-// this node's.
+// hiddenBy returns the IDs of the nodes that treat path as private. It considers only nodes whose
+// private patterns differ from this node's.
 func (a *agreement) hiddenBy(path string) (ids []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

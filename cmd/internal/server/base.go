@@ -26,7 +26,7 @@ import (
 // baseLayer holds the parts of a node that need neither the data directory nor another host.
 type baseLayer struct {
 	config  config.Node                 // the settings at startup
-	running atomic.Pointer[config.Node] // the settings after the last reload
+	running atomic.Pointer[config.Node] // the current settings, including reloads
 	modules *private.List               // decides which modules are private
 	env     environment
 	started time.Time
@@ -43,8 +43,10 @@ type baseLayer struct {
 	members   cluster.Members // this node's view of the other nodes
 	agreement *agreement      // compares the settings of the nodes
 
-	disk      *disk.Space
-	health    *disk.Health // faults and hangs, shared by all parts that write
+	disk *disk.Space
+	// health tracks disk failures and hangs. It is shared by every component that writes to the
+	// disk.
+	health    *disk.Health
 	diskWatch diskWatch
 }
 
@@ -60,23 +62,24 @@ type later struct {
 	reporter   atomic.Pointer[reporter]
 }
 
-// clientPort answers clients. While the node opens, it tells them what the node waits for.
+// clientPort serves client requests. During startup, it responds with what the node is waiting for.
 type clientPort struct {
 	listener.Port
 
 	// Serve sets these before the node opens.
 	addr        net.Addr              // nil if the node has no listener
-	certificate *listener.Certificate // nil: plain HTTP
+	certificate *listener.Certificate // nil when serving plain HTTP
 }
 
-// environment lets the simulation replace a node's surroundings. A nil field means the real one.
+// environment lets simulation tests replace a node's network, disk and other dependencies. A nil
+// field selects the real implementation.
 type environment struct {
 	network  peer.Network
-	upstream http.RoundTripper // to upstreams and checksum databases
+	upstream http.RoundTripper // transport for upstreams and checksum databases
 	bucket   func(address string) bucket.Store
 	disk     func(root *os.Root) disk.Disk
-	catalog  func(*replicate.Config) // edits the configuration before use
-	mirror   func(*mirror.Config)    // edits the configuration before use
+	catalog  func(*replicate.Config) // hook to adjust the catalog's configuration
+	mirror   func(*mirror.Config)    // hook to adjust the mirror's configuration
 }
 
 func newBaseLayer(c config.Node, log *slog.Logger) *baseLayer {

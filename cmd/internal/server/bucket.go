@@ -68,7 +68,9 @@ func newBackupWriter(n *storeLayer) *continuous.Writer {
 		Blobs:   n.store,
 		Space:   n.disk,
 		Damaged: func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error) {
-			_ = n.later.mirror.Load().Fetcher().Syncer.Unreadable(ctx, m, k, why) // the next upload reports it again
+			// The error is ignored, because the next upload attempt will report the damaged blob
+			// again.
+			_ = n.later.mirror.Load().Fetcher().Syncer.Unreadable(ctx, m, k, why)
 		},
 		Log: n.log,
 	})

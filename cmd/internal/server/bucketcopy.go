@@ -65,7 +65,8 @@ func originalRuns(ctx context.Context, n *clusterLayer) bool {
 // differs between any two running nodes.
 func placeOf(dir string) string {
 	host, _ := os.Hostname()
-	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // only Linux has it
+	// This file exists only on Linux. Elsewhere, the boot ID stays empty.
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	path, _ := filepath.Abs(dir)
 	return fmt.Sprintf("%s\n%s\n%s", host, path, boot)
 }

@@ -28,7 +28,9 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 
 	address, _ := n.replica.Catalog.BucketAddress(ctx) // catalog damage is reported elsewhere
 	if in, _ := n.replica.Bucket.Progress(ctx, address); in.Confirmed(p.Watermark) {
-		return // the blob is in the bucket, which is unreachable or not configured
+		// The blob is not lost. It is in the bucket, which is currently unreachable or not
+		// configured.
+		return
 	}
 
 	l.add("damage", "no node, bucket or upstream delivers some published blobs, and until then new nodes get no vote; "+

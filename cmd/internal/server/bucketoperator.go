@@ -29,7 +29,8 @@ func (o operator) takeOver(r api.Request) (any, error) {
 	}
 	if err == nil && !q.DryRun {
 		o.n.log.Warn("an operator has taken the bucket over", "owner", left.Owner, "by", q.By, "from", r.RemoteAddr)
-		o.n.backup.maintainer.AskScrub(true) // the other cluster may have erased zips
+		// Check the bucket's contents, because its previous owner may have deleted zips.
+		o.n.backup.maintainer.AskScrub(true)
 	}
 	return api.TakeOver{Difference: left}, err
 }
@@ -75,7 +76,8 @@ func (o operator) unbind(r api.Request) (any, error) {
 	return unbound, nil
 }
 
-// checkUnbind returns an error if there are signs that clients have tree heads that this cluster lacks.
+// checkUnbind refuses to detach a checksum database from its bucket if clients may have seen signed
+// tree heads that this cluster does not have.
 func (o operator) checkUnbind(r api.Request, name artifact.OwnName) error {
 	n := o.n
 	if name.Retired {

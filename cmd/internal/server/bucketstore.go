@@ -7,7 +7,7 @@ import (
 	"modmirror/mirror/store/bucket/s3"
 )
 
-// bucketAddress returns --bucket in the form in which nodes compare it.
+// bucketAddress normalizes the value of --bucket, so that it can be compared between nodes.
 func bucketAddress(url string) string {
 	if address, err := s3.ParseAddress(url); err == nil {
 		return address.String()
@@ -15,14 +15,14 @@ func bucketAddress(url string) string {
 	return url
 }
 
-// buckets opens the bucket of --bucket, and those that the cluster used before. It makes no request,
-// so that a node starts while the bucket is down.
+// buckets opens the configured bucket, and any that the cluster used previously. Opening makes no
+// network requests, so a node can start while the bucket is down.
 type buckets struct {
 	n      *baseLayer
 	others sync.Map // address → bucket.Store
 }
 
-// openCurrent returns the bucket of --bucket, or nil if the node has none.
+// openCurrent opens the bucket given by --bucket. It returns nil if the flag is not set.
 func (b *buckets) openCurrent() (bucket.Store, error) {
 	c := &b.n.config.Bucket
 	if c.URL == "" {

@@ -25,8 +25,9 @@ func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
 	return upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}, err
 }
 
-// Has reports whether the bucket has a zip, so that the cache may drop it. The syncer must have seen
-// the confirmation too. Otherwise it would not pull the zip again if the bucket loses it.
+// Has reports whether a zip is safely stored in the bucket, so that the local cache may evict it.
+// The syncer must also know that the zip was uploaded. Otherwise it would not restore the local
+// copy if the bucket later loses the zip.
 func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool {
 	seq, confirmed := o.confirmedAt(ctx, mv)
 	if !confirmed || o.n.later.mirror.Load().Fetcher().Syncer.Placement().Wants(seq, artifact.Zip) {

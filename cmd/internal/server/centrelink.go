@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/sites"
 )
 
-// newCentre returns the part that signs the rules of this cluster for other sites.
+// newCentre returns the component that signs this cluster's rules for edges and other mirrors.
 func newCentre(n *mirrorLayer) *sites.Centre {
 	return sites.NewCentre(sites.CentreConfig{
 		Host: centreHost{n}, Replica: n.replica, Feeds: n.recorder.Feeds, Private: n.modules,
@@ -32,11 +32,13 @@ func (h centreHost) CheckCurrent(ctx context.Context) error {
 }
 
 func (h centreHost) AliasOf(ctx context.Context, m module.Version) string {
-	alias, _ := h.n.mirror.Guard().AliasOf(ctx, m) // an unreadable info must not stop all other rules
+	// Ignore the error, so that one unreadable .info file does not keep all the other rules from
+	// being sent.
+	alias, _ := h.n.mirror.Guard().AliasOf(ctx, m)
 	return alias.Path
 }
 
-// openEdges opens the centre's end of the link to edges.
+// openEdges sets up the server that handles requests from this mirror's edges.
 func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
 	s := edges.New(edges.Config{
 		Centre: centre, Mirror: n.mirror, Private: n.modules, Journal: &n.changed, Recorder: n.recorder,

@@ -74,11 +74,13 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 		Draining:     func() bool { return n.later.mirror.Load().Draining() },
 		Writable:     writable,
 		SlowestWrite: func() time.Duration { return n.later.store.Load().slowestWrite() },
-		Fetches:      func() bool { return n.upstream != nil && writable() == nil }, // even if the upstream is down
-		Silent:       n.sources.Silent,
-		IsPrivate:    n.modules.IsPrivate,
-		Entry:        n.entryOf,
-		Repository:   n.repository,
+		// A node counts as able to fetch even while its upstream is down. Silent reports such
+		// outages separately.
+		Fetches:    func() bool { return n.upstream != nil && writable() == nil },
+		Silent:     n.sources.Silent,
+		IsPrivate:  n.modules.IsPrivate,
+		Entry:      n.entryOf,
+		Repository: n.repository,
 	})
 }
 
@@ -106,7 +108,8 @@ func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*rep
 	return replica, nil
 }
 
-// relisted is called when the catalog's listing of a path has changed.
+// relisted is called when a module's version list changes in the catalog. It notifies the resolver
+// and the edges.
 func (n *clusterLayer) relisted(path string) {
 	if m := n.later.mirror.Load(); m != nil {
 		m.Resolver().Relisted(path)

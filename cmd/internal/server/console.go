@@ -15,7 +15,8 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// console returns the pages for admins, and the page about a refused version.
+// console returns the admin web interface, which also serves the page that explains a refused
+// version.
 func (n *Node) console() *console.Console {
 	return console.New(console.Config{Site: n.site, Stored: n.stored, Call: n.callAPI,
 		Guard: n.mirror.Guard(), Access: n.access, Replica: n.replica, Freshness: n.cluster.Freshness})
@@ -64,7 +65,8 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	return json.Unmarshal(data, answer)
 }
 
-// refusalLink returns the URL at which the client of r finds the page about a refused version.
+// refusalLink returns the URL of the page that explains why a version is refused. It uses the
+// address at which the client reached the mirror.
 func refusalLink(r *http.Request, mv module.Version) string {
 	return layout.AddressOf(r).String() + layout.RefusedURL(mv.Path, mv.Version)
 }

@@ -17,11 +17,14 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Extra time that an exiting process waits for parts that hang in a disk call.
+// These timeouts let the process exit even if a component is stuck in a disk operation.
 const (
-	handOverWait = 10 * time.Second // for the transfer of the leadership
-	HungWait     = 5 * time.Second  // for background work and requests
-	closeWait    = 10 * time.Second // for Close; skipping Close is as safe as a crash
+	// handOverWait is how long to wait for Raft leadership to move to another node.
+	handOverWait = 10 * time.Second
+	// HungWait is the extra time allowed for background work and requests to finish.
+	HungWait = 5 * time.Second
+	// closeWait is how long to wait for the node to close. Giving up is no worse than a crash.
+	closeWait = 10 * time.Second
 )
 
 // diskWatch reports a disk that fails or hangs, and lets the process exit in spite of it.
@@ -40,7 +43,7 @@ func (d diskWatch) onFault(err error) {
 	d.activity.Alarm("the disk failed, nothing new is stored: %v", err)
 }
 
-// watchHangs logs when the disk begins to hang and when it recovers until ctx is done.
+// watchHangs logs a message whenever the disk hangs or recovers. It runs until ctx is done.
 func (d diskWatch) watchHangs(ctx context.Context) {
 	for hung := false; artifact.Sleep(ctx, 2*time.Second); {
 		err := d.health.Hanging()
@@ -132,7 +135,7 @@ func (d diskWatch) close(closeParts func() error) error {
 }
 
 // makeDataDir creates dir and checks that it is writable, so that the operator gets one clear
-// error. A full disk is no error, because stored modules can still be served.
+// error. A full disk is not an error, because stored modules can still be served.
 func makeDataDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return fmt.Errorf("--data-dir: %w", err)

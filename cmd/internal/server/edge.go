@@ -21,16 +21,16 @@ import (
 	"modmirror/sumdb/relay"
 )
 
-// edgeFeature connects an edge to its centre. Other nodes have none. An edge with --keep-all has no
-// size limit, and also reads the feed of the centre (follow.go).
+// edgeFeature connects an edge to its centre. It exists only on edges. With --keep-all, an edge has
+// no size limit, and also copies all versions in the centre's feed (see follow.go).
 //
-//	edge.go          the source and the link
-//	edgecache.go     the size limit
-//	edgefindings.go  the centre's knowledge of the stored modules
-//	edgerights.go    which private modules the node may serve and hold
-//	edgeroutes.go    the routes that only the centre answers
-//	edgestatus.go    problems and metrics
-//	edgesumdb.go     the copy of the centre's own checksum database
+//	edge.go          connecting to the centre, and using it as the upstream
+//	edgecache.go     enforcing the cache size limit
+//	edgefindings.go  applying what the centre knows about the stored modules
+//	edgerights.go    deciding which private modules the edge may serve and store
+//	edgeroutes.go    referring clients to the centre for routes that only it can serve
+//	edgestatus.go    reporting problems and metrics
+//	edgesumdb.go     keeping a copy of the centre's own checksum database
 type edgeFeature struct {
 	n      *ruleLayer
 	centre string // the centre's URL, without a trailing slash
@@ -42,7 +42,7 @@ type edgeFeature struct {
 
 // obeyedCentre is the centre from which an edge fetches its modules.
 type obeyedCentre struct {
-	upstream *upstream.List // the centre is its only entry
+	upstream *upstream.List // an upstream list that contains only the centre
 	token    *credential.File
 }
 
@@ -63,7 +63,8 @@ func (n *sourceLayer) openCentre() error {
 
 	url, flag := n.config.Centre()
 	bearer := func() string {
-		secret, _, _ := edge.ParseToken(token.Login().Secret()) // the link reports a malformed token
+		// The error is ignored, because edge.Client already reports a malformed token.
+		secret, _, _ := edge.ParseToken(token.Login().Secret())
 		return secret
 	}
 	if n.upstream, n.sources, err = upstream.OpenCentre(url, bearer, n.modules, n.upstreamConfig()); err != nil {
@@ -78,7 +79,7 @@ func (n *sourceLayer) openCentre() error {
 	return nil
 }
 
-// openEdgeFeature returns nil if the node obeys no centre.
+// openEdgeFeature sets up the connection to the centre. It returns nil if this node is not an edge.
 func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
 	if n.obeyed == nil {
 		return nil, nil
@@ -116,7 +117,8 @@ func openCentreLink(n *ruleLayer, url string) (*edge.Client, error) {
 	})
 }
 
-// configureMirror connects the link and the cache to the mirror.
+// configureMirror makes the mirror rely on the centre for private checksums and access rights, and
+// applies the cache's size limit.
 func (o *edgeFeature) configureMirror(c *mirror.Config) {
 	c.OwnSumDB, c.Sums = o.sumDB, o.link.Sums
 	c.Access, c.CentreRequiresLogin = edgeAccess{o.n.access, o.rights}, o.rights.requireLogin
@@ -127,14 +129,17 @@ func (o *edgeFeature) configureMirror(c *mirror.Config) {
 	}
 }
 
-// run has nothing left to do: the work of an edge begins in start, before the node serves.
+// run does nothing, because [edgeFeature.start] has already launched the edge's background work
+// before the node began serving.
 func (o *edgeFeature) run(context.Context) error { return nil }
 
-// firstAnswerWait is how long a node with stored rules waits for newer ones before it serves.
+// firstAnswerWait is how long a restarting edge waits for current rules from its centre before it
+// starts serving with the rules saved on disk.
 const firstAnswerWait = 700 * time.Millisecond
 
-// start starts the link and the cache, and blocks until the node has rules. Both run until the node
-// is closed, so that the ledger rows of the last requests are sent.
+// start launches the connection to the centre and the cache, and blocks until the edge has the
+// centre's rules. Both keep running until the node is closed, so that even the last downloads are
+// reported to the centre.
 func (o *edgeFeature) start(ctx context.Context) error {
 	n := o.n
 	n.adopter.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})

@@ -15,12 +15,14 @@ import (
 
 // These constants limit the disk space that an edge uses for files other than module zips.
 const (
-	edgeOtherBytes      = 1e9  // this much is not counted towards --cache-size
+	// edgeOtherBytes is how much space such files may use before they count against --cache-size.
+	edgeOtherBytes      = 1e9
 	edgeQuarantineBytes = 64e6 // total size of files that failed verification
-	edgeRepackedPart    = 4    // repacked zips get a quarter of --cache-size
+	// edgeRepackedPart limits the uncompressed copies of zips to a quarter of --cache-size.
+	edgeRepackedPart = 4
 )
 
-// openCache limits the zips of an edge to --cache-size.
+// openCache creates the cache that keeps an edge's stored zips within --cache-size.
 func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 	n := o.n
 	n.store.LimitQuarantine(edgeQuarantineBytes)
@@ -38,8 +40,9 @@ func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 	})
 }
 
-// configureCache connects the cache to the mirror. The centre has all zips, so the syncer pulls none,
-// and a dropped zip keeps its manifest.
+// configureCache makes the mirror treat its zips as a cache. Any zip can be fetched from the centre
+// again, so missing zips are not restored in the background, and evicting a zip leaves its manifest
+// in the catalog.
 func (o *edgeFeature) configureCache(c *mirror.Config) {
 	n := o.n
 	c.Room, c.Requested, c.Origin = o.cache, o.cache.Requested, o.centre
@@ -69,13 +72,16 @@ func (o *edgeFeature) mayHold(mv module.Version) bool {
 	return o.rights.mayHold(mv.Path) && guard.Shows(context.Background(), mv, o.rights.current.Load().mayRead)
 }
 
-// runCache runs the cache until the node is closed. The node must have rules.
+// runCache starts the cache's background work, which continues until the node is closed. The edge
+// must already have the centre's rules.
 func (o *edgeFeature) runCache(ctx context.Context) {
 	if o.cache == nil {
 		return
 	}
 	if o.n.later.mirror.Load().Repacked().Bytes() > 0 {
-		_ = o.cache.SetAside(o.repackedLimit()) // it cannot fail before the first download
+		// Reserve space for the uncompressed zips that are already on disk. This cannot fail,
+		// because no download has started yet.
+		_ = o.cache.SetAside(o.repackedLimit())
 	}
 
 	o.n.parts.start(ctx, o.cache.Run)
@@ -88,7 +94,8 @@ func (o *edgeFeature) runCache(ctx context.Context) {
 	})
 }
 
-// eraseRepacked deletes the repacked zips that the edge may not hold, and reports whether all are gone.
+// eraseRepacked deletes the uncompressed copies of private zips that the edge is no longer allowed
+// to store. It reports whether all of them are gone.
 func (o *edgeFeature) eraseRepacked(ctx context.Context) bool {
 	repacked := o.n.later.mirror.Load().Repacked()
 	// A repack that is still running may add a file after this pass, so the caller must try again.

@@ -40,7 +40,8 @@ func (s *briefedSite) Modules(ctx context.Context, prefix string) ([]string, err
 
 func (s *briefedSite) Grown(ctx context.Context) (paths []string, _ error) {
 	for c, err := range s.n.replica.Catalog.Changes(ctx, s.next) {
-		if err != nil { // the caller starts again with all modules
+		// After an error, the caller rescans all modules, so the remaining changes can be skipped.
+		if err != nil {
 			s.next, _ = s.n.replica.Catalog.Root()
 			return nil, err
 		}

@@ -25,10 +25,12 @@ const (
 	loginTimeout = 45 * time.Second
 )
 
-// forwardLogin passes a request on with the client's own credential, never with that of this node.
+// forwardLogin proxies a login request to the centre. It sends the client's credential, never the
+// edge's token.
 func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 	deadline, conn := time.Now().Add(loginTimeout), http.NewResponseController(w)
-	_ = conn.SetReadDeadline(deadline) // not every writer has deadlines
+	// Errors are ignored, because not every ResponseWriter supports deadlines.
+	_ = conn.SetReadDeadline(deadline)
 	_ = conn.SetWriteDeadline(deadline.Add(time.Second))
 
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLoginBody))
@@ -38,13 +40,14 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var login struct{ Admin bool }
-	_ = json.Unmarshal(body, &login) // the centre refuses a malformed body
+	// The error is ignored, because the centre will reject a malformed body.
+	_ = json.Unmarshal(body, &login)
 	if login.Admin {
 		http.Error(w, "an admin token must not pass through this node; run modmirror login "+o.centre+" --admin", http.StatusForbidden)
 		return
 	}
 
-	centre, _ := url.Parse(o.centre) // openCentre has checked it
+	centre, _ := url.Parse(o.centre) // cannot fail: openCentre has validated the URL
 	proxy := httputil.ReverseProxy{
 		Transport: o.n.env.upstream,
 		ErrorLog:  slog.NewLogLogger(o.n.log.Handler(), slog.LevelDebug),

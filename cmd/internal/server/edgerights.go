@@ -22,7 +22,7 @@ import (
 // token may read. A client gets a private module only if both its token and the edge's allow it.
 type edgeRights struct {
 	modules *private.List // the node's private entries, updated from the centre's rules
-	link    *edge.Client  // knows whether the centre refuses the node's token
+	link    *edge.Client  // reports whether the edge's token has been revoked
 	centre  string
 
 	current atomic.Pointer[grant] // nil if the node has no rules yet
@@ -30,7 +30,8 @@ type edgeRights struct {
 	mu      sync.Mutex            // held while modules is replaced
 }
 
-// grant is the part of the centre's rules that concerns rights.
+// grant holds the access settings from the centre's rules: which modules are private, which of them
+// the edge may read, and whether clients must log in.
 type grant struct {
 	entries      *private.List
 	read         []names.Pattern
@@ -52,7 +53,8 @@ func (s *edgeRights) adopt(r *rules.Rules) {
 	}
 
 	g := &grant{readsAll: slices.Contains(r.Read, private.All), requireLogin: r.RequireLogin}
-	g.entries, _ = private.New(r.Private...) // rules.Decode has checked them
+	// This cannot fail, because rules.Decode has already validated the patterns.
+	g.entries, _ = private.New(r.Private...)
 	for text := range strings.SplitSeq(strings.Join(r.Read, ","), ",") {
 		if p, err := names.Compile(text); err == nil {
 			g.read = append(g.read, p)
@@ -76,11 +78,13 @@ func (s *edgeRights) replaceEntries(g *grant) {
 			entries[i].Anyone = false
 		}
 	}
-	list, _ := private.New(entries...) // the patterns are unchanged
+	// This cannot fail, because the patterns come unchanged from a valid list.
+	list, _ := private.New(entries...)
 	s.modules.Replace(list)
 }
 
-// watchRevocation keeps the entries in step with the state of the node's token until ctx is done.
+// watchRevocation calls replaceEntries once a second, so that private modules become unavailable
+// soon after the edge's token is revoked. It runs until ctx is done.
 func (s *edgeRights) watchRevocation(ctx context.Context) {
 	for artifact.Sleep(ctx, time.Second) {
 		s.mu.Lock()
@@ -105,7 +109,8 @@ func (g *grant) mayRead(modulePath string) bool {
 	return slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.Matches(path) })
 }
 
-// edgeAccess is the access check of a node that obeys a centre.
+// edgeAccess authorizes requests on an edge. Both the client and the edge itself must be allowed to
+// read the module.
 type edgeAccess struct {
 	clients *auth.Access
 	rights  *edgeRights
@@ -152,8 +157,8 @@ func (e beyondEdge) Verbatim() string {
 	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this right"
 }
 
-// aboveEdge is like beyondEdge, but for a parent path of modules that the edge may read. See
-// guard.AsAbsent.
+// aboveEdge is the variant of [beyondEdge] for a parent of a readable path, such as example.com/a
+// when the edge may read only example.com/a/b. See guard.AsAbsent.
 type aboveEdge struct{ beyondEdge }
 
 func (aboveEdge) AboveRight() {}

@@ -14,8 +14,9 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// edgeRoutes are the routes that an edge answers itself, besides those of the GOPROXY protocol. Any
-// other would show incomplete data, or change rules that the centre overwrites.
+// edgeRoutes lists the routes that a caching edge handles locally, in addition to the GOPROXY
+// protocol. The remaining routes would either show incomplete data, or make changes that the
+// centre's rules would overwrite.
 var edgeRoutes = []string{
 	"/sumdb/", "/cached-only/sumdb/", "POST /warm", "/healthz", "/readyz", "/metrics", "/status", "/robots.txt",
 	"/vulndb", "/vulndb/", "/v1/setup", "GET /v1/policy", "GET /v1/removals", "GET /v1/blocks",
@@ -24,8 +25,8 @@ var edgeRoutes = []string{
 	"GET /v1/debug/{part}", "/v1/program/",
 }
 
-// centrePaths are the prefixes of the paths that an edge with --keep-all leaves to its centre:
-// people, tokens, waivers and the ledger.
+// centrePaths lists the URL prefixes that even an edge with --keep-all does not handle itself. They
+// concern accounts, tokens, waivers and the ledger, which the centre manages.
 var centrePaths = []string{
 	"/signin", "/signout", "/account", "/device", "/admin", "/refused/", "/who", "/webhook",
 	"/v1/tokens", "/v1/waivers", "/v1/who", "/v1/affected", "/v1/edge",
@@ -44,7 +45,8 @@ func (o *edgeFeature) isLocal(route Route) bool {
 	return !changesRules && !isForCentre
 }
 
-// routes returns the route table of an edge. Routes that only the centre can answer refer to the centre.
+// routes adapts the route table for an edge. Routes that only the centre can serve are replaced by
+// handlers that send the client there.
 func (o *edgeFeature) routes(table []Route) []Route {
 	var narrowed []Route
 	for _, route := range table {
@@ -87,8 +89,8 @@ func (o *edgeFeature) pointToCentre(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, o.referralText(), http.StatusForbidden)
 }
 
-// serveHome answers "/" on an edge. It works without the centre, and tells GOAUTH whether a token is
-// valid.
+// serveHome serves the edge's home page. It works even if the centre is down. The GOAUTH helper
+// also requests it to find out whether a token is valid.
 func (o *edgeFeature) serveHome(w http.ResponseWriter, r *http.Request) error {
 	link := "The link to it works."
 	if !o.link.Status().Current {

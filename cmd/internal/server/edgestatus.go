@@ -15,13 +15,13 @@ import (
 	"modmirror/sumdb"
 )
 
-// describe adds the link and the cache to the status of the node.
+// describe adds the state of the cache, and of the connection to the centre, to the node's status.
 func (o *edgeFeature) describe(_ context.Context, s *api.Status) {
 	s.Centre = new(o.link.Status())
 	s.Cache = cmp.Or(o.cache.Status(), s.Cache)
 }
 
-// writable returns why the node cannot get new artifacts now.
+// writable returns an error if the edge currently cannot fetch or store new artifacts.
 func (o *edgeFeature) writable() error {
 	if st := o.link.Status(); st.Error != "" {
 		return fmt.Errorf("the link to the centre fails; stored modules are served: %s", st.Error)
@@ -29,7 +29,7 @@ func (o *edgeFeature) writable() error {
 	return o.cache.Err()
 }
 
-// problems adds the problems of the link and of the cache.
+// problems reports any problems with the cache or the connection to the centre.
 func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 	switch st := o.link.Status(); {
 	case st.Revoked:
@@ -55,7 +55,8 @@ func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 // public modules.
 func (o *edgeFeature) missingDatabases() (missing []string) {
 	rules := o.n.adopter.Current()
-	if rules == nil { // other nodes ask for the status while this one waits for its first rules
+	// Peers can request this node's status before it has received any rules from the centre.
+	if rules == nil {
 		return nil
 	}
 

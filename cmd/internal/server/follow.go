@@ -22,7 +22,8 @@ type followFeature struct {
 	settings config.Follow
 }
 
-// openFollower returns nil if the node follows no other mirror.
+// openFollower sets up the copying of modules from another mirror. It returns nil if none is
+// configured.
 func openFollower(n *mirrorLayer) (*followFeature, error) {
 	site, err := openFollowed(n.sourceLayer)
 	if site == nil {
@@ -69,7 +70,8 @@ func openFollowed(n *sourceLayer) (*upstream.Endpoint, error) {
 	return site, nil
 }
 
-// run follows until ctx is done or, with --once, until all modules are copied.
+// run copies modules from the other mirror until ctx is done. With --once, it returns when all have
+// been copied.
 func (f *followFeature) run(ctx context.Context) error {
 	err := f.Run(ctx)
 	if f.settings.Once != nil && ctx.Err() == nil {
@@ -83,7 +85,8 @@ func (f *followFeature) describe(_ context.Context, s *api.Status) { s.Follow = 
 
 func (f *followFeature) problems(_ context.Context, l *problemList) {
 	st := f.Status()
-	if st.State == feed.StateFailing { // the reason can name a private module
+	// Leave the error out of this public message, because it may contain a private module's name.
+	if st.State == feed.StateFailing {
 		l.add("follow", "the feed of --follow cannot be followed; modmirror status on this node has the reason")
 	}
 	if st.Refused+st.Failed > 0 {
@@ -92,7 +95,7 @@ func (f *followFeature) problems(_ context.Context, l *problemList) {
 	}
 }
 
-// feedCatalog is the catalog behind /index.
+// feedCatalog adapts the catalog for the handler that serves /index.
 type feedCatalog struct {
 	replicate.Reader
 	n *ruleLayer
@@ -147,7 +150,7 @@ func marshalClaim(c *feed.Claim) json.RawMessage {
 	}
 	b, err := json.Marshal(c)
 	if err != nil {
-		panic(err) // a claim has only strings and times
+		panic(err) // unreachable: the struct contains only strings and times
 	}
 	return b
 }
@@ -167,7 +170,7 @@ type acquirer struct{ n *mirrorLayer }
 // ErrPolicy. An invalid version becomes ErrPolicy, since no client could request it. A refusal by
 // the source or the checksum database becomes ErrUnavailable, so that the follower retries.
 func (a acquirer) Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error {
-	// With --max-size, a dropped zip must not be fetched again.
+	// Do not fetch a zip again that was evicted to stay within --max-size.
 	if k == artifact.Zip && a.n.config.Retention.MaxSize > 0 {
 		if _, dropped, err := a.n.replica.Retention.LastDrop(ctx, mv); err != nil || dropped {
 			return err

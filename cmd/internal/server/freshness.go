@@ -11,8 +11,9 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-// currentRemovals reads the catalog's removals, but fails if this node lacks a newer removal or
-// policy. Every decision about a version reads the removals, so clients then get 503.
+// currentRemovals reads the list of removed versions, but fails if this node is known to have
+// missed a removal or policy change. Every decision to serve a version consults this list, so an
+// outdated node returns 503 rather than apply old rules.
 type currentRemovals struct {
 	replicate.Retention
 	freshness *cluster.Freshness

@@ -49,7 +49,7 @@ func (i *issuers) Verify(ctx context.Context, credential string) (auth.Reader, e
 	return auth.Reader{}, fs.ErrNotExist
 }
 
-// providers returns the issuers with which people sign in.
+// providers returns the OIDC issuers that are configured for browser sign-in.
 func (i *issuers) providers() []*oidc.Provider {
 	if v := i.current.Load(); v != nil {
 		return v.Providers()

@@ -10,7 +10,7 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// logHealth watches the logs of a node.
+// logHealth tracks write errors and dropped lines in the node's main log and access log.
 type logHealth struct {
 	own    *logqueue.Health // the node's log on standard error
 	access logqueue.Health

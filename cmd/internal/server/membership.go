@@ -39,12 +39,17 @@ type membership struct {
 
 	boot          string // random id of this process
 	link          *peer.Link
-	identityProof peer.Credentials             // for the internal port
-	joinVia       []peer.Member                // nodes to ask for membership; nil: already a member
-	counted       atomic.Pointer[catalog.Peer] // this node's registration, once this start is counted
+	identityProof peer.Credentials // authenticates this node on the internal port
+	// joinVia lists the nodes to send a join request to. It is nil if this node does not need to
+	// join.
+	joinVia []peer.Member
+	// counted is this node's catalog entry. It is set once the current start has been added to the
+	// node's persistent start counter.
+	counted atomic.Pointer[catalog.Peer]
 
-	mu      sync.Mutex
-	refused error // guarded by mu; why the cluster refuses this node
+	mu sync.Mutex
+	// refused is the error with which the cluster rejected this node, if any. It is guarded by mu.
+	refused error
 }
 
 // openMembership opens the internal port.
@@ -154,7 +159,9 @@ func (m *membership) resume(ctx context.Context) error {
 	}
 
 	m.port.Waiting("it is looking for the cluster that it was about to join when it was stopped")
-	f, err := m.findCluster(ctx, 0) // a node with a log must not found a cluster
+	// Pass 0 to allow only joining, because a node that already has a Raft log must not create a
+	// new cluster.
+	f, err := m.findCluster(ctx, 0)
 	m.joinVia = f.Ask
 	return err
 }
@@ -194,7 +201,9 @@ func (m *membership) hello() peer.Hello {
 	h := peer.Hello{Cluster: id.Cluster, Node: id.Node, Name: cmp.Or(c.NodeName, cluster.ShortID(id.Node)),
 		Boot: m.boot, Zone: c.Zone, Role: c.Role, Version: m.config.Build.Version, Level: catalog.NewestLevel}
 
-	if self := m.counted.Load(); self != nil { // Raft connects before replicate.Open returns
+	// Raft makes its first connections before replicate.Open returns, when m.later.replica is still
+	// nil.
+	if self := m.counted.Load(); self != nil {
 		h.Boot, h.Starts, h.Earlier = self.Boot, self.Starts, self.EarlierBoots
 	}
 	if r := m.later.replica.Load(); r != nil {
@@ -206,9 +215,9 @@ func (m *membership) hello() peer.Hello {
 	return h
 }
 
-// announcedStarts returns the start count to report to other nodes, or 0 if a full disk prevented
-// this start from being counted. Given the stale count, the cluster would mistake the node for a
-// copy of itself, and tell the operator to discard its data.
+// announcedStarts returns the number of times this node has started, for reporting to other nodes.
+// It returns 0 if a full disk prevented the counter from being updated. A stale count would make
+// the cluster mistake the node for a clone, and tell the operator to discard its data.
 func announcedStarts(starts uint64, counted bool) uint64 {
 	if !counted {
 		return 0
@@ -352,7 +361,8 @@ func (m *membership) confirmMembership(ctx context.Context) {
 func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
 	m.port.Waiting("it has joined the cluster and is receiving the catalog")
 	for try := 0; ; try++ {
-		asking, cancel := context.WithTimeout(ctx, 10*time.Second) // the leader may change meanwhile
+		// Limit each attempt, because the leader may change while this node is waiting.
+		asking, cancel := context.WithTimeout(ctx, 10*time.Second)
 		err := raft.Sync(asking)
 		cancel()
 		if err == nil {
@@ -373,7 +383,8 @@ func (m *membership) handOver(ctx context.Context) {
 	if m.checkLeader() != nil {
 		return
 	}
-	if _, need := m.members.SpreadTargets(); need == 0 { // this is the only node
+	// A single node has no peer to transfer the leadership to.
+	if _, need := m.members.SpreadTargets(); need == 0 {
 		return
 	}
 
@@ -384,7 +395,8 @@ func (m *membership) handOver(ctx context.Context) {
 	}
 }
 
-// enter starts to accept joins, and blocks until this node is a member.
+// enter starts handling join requests from other nodes, and blocks until this node is itself a
+// member of the cluster.
 func (m *membership) enter(ctx context.Context, c *cluster.Cluster) error {
 	m.parts.onRun(m.confirmMembership, m.checkSeeds, func(ctx context.Context) { m.watchRefusals(ctx, c.Table) })
 
@@ -403,7 +415,7 @@ func (m *membership) enter(ctx context.Context, c *cluster.Cluster) error {
 func (m *membership) checkSeeds(ctx context.Context) {
 	seeds, err := peer.ParseSeeds(m.config.Cluster.Join)
 	if err != nil {
-		return // Validate has checked them
+		return // unreachable: --join was validated at startup
 	}
 
 	addrs, _ := seeds.Resolve(ctx, net.DefaultResolver)
@@ -441,7 +453,7 @@ func (m *membership) Join(ctx context.Context, h peer.Hello) error {
 	return err
 }
 
-// checkLeader returns a *peer.NotLeader if this node does not lead.
+// checkLeader returns a *peer.NotLeader error if this node is not the leader.
 func (m *membership) checkLeader() error {
 	lead, ok := m.members.Leader()
 	if ok && lead.ID == m.later.replica.Load().ID() {

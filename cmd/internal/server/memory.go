@@ -11,12 +11,12 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// An idle mirror has a live heap of 3 MB. By default, the runtime collects when the garbage equals
-// the live heap, or at 4 MB. Under load that is every 20 ms, and each collection delays all
-// requests. So a small heap may have more garbage. A large heap keeps the default.
+// An idle mirror has a live heap of 3 MB. By default, the runtime collects garbage when the heap
+// doubles, or reaches 4 MB. Under load, that happens every 20 ms, and each collection delays all
+// requests. So GOGC is raised while the heap is small, and left at the default when it is large.
 const (
-	minGarbage   = 16 << 20 // bytes
-	maxGCPercent = 400      // the most garbage, in percent of the live heap
+	minGarbage   = 16 << 20 // bytes to allocate between collections, if maxGCPercent allows
+	maxGCPercent = 400      // upper bound for GOGC
 	gcInterval   = time.Second
 )
 
@@ -35,8 +35,9 @@ func memoryLimit(live uint64) int64 {
 	return max(usualMemory, int64(min(live, math.MaxInt64/2))/3*4)
 }
 
-// tuneGC adjusts the collector, and returns memory to the system after a burst until ctx is done. If
-// GOGC is set, it does nothing. If GOMEMLIMIT is set, it leaves the memory limit alone.
+// tuneGC adapts the garbage collector to the heap size, and returns memory to the OS after each
+// burst of activity. It runs until ctx is done. If GOGC is set, it does nothing. If GOMEMLIMIT is
+// set, it leaves the memory limit alone.
 func tuneGC(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -69,18 +70,21 @@ func tuneGC(ctx context.Context) {
 	}
 }
 
-// burst detects the end of a busy period. An idle process collects only every two minutes, and even
-// then keeps the memory of its garbage.
+// burst detects the end of a period of heavy allocation, so that memory can be released promptly.
+// Left alone, an idle process collects garbage only every two minutes, and even then holds on to
+// the freed memory.
 type burst struct {
 	last    uint64 // total bytes allocated as of the previous call
 	size    uint64 // bytes allocated in the busy intervals of this burst
-	wait    int    // quiet intervals left until the burst has ended
+	wait    int    // idle intervals remaining before the burst counts as over
 	started bool   // whether the initial burst at startup is over
 }
 
 const (
-	quietBytes = 1 << 20 // an interval with fewer allocated bytes is quiet
-	burstBytes = 4 << 20 // a smaller burst is not worth a collection
+	// quietBytes is the allocation per gcInterval below which the process counts as idle.
+	quietBytes = 1 << 20
+	// burstBytes is the minimum that a burst must allocate to justify a forced collection.
+	burstBytes = 4 << 20
 	// burstPause is how many quiet intervals may occur within one burst. Releasing memory too early
 	// is costly: getting it back takes 4% of one second's throughput.
 	burstPause = 5
@@ -97,7 +101,9 @@ func (b *burst) ended(allocated, live uint64) bool {
 		b.size, b.wait = size+added, burstPause
 		return false
 	}
-	if b.started && b.wait > 0 { // the burst at startup ends with the first quiet interval
+	// Wait for several idle intervals, except after startup, when memory is released at the first
+	// one.
+	if b.started && b.wait > 0 {
 		b.wait--
 		return false
 	}

@@ -22,13 +22,14 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// mirrorLayer holds the mirror, the features that it uses, and the parts that delete its zips.
+// mirrorLayer holds the module proxy itself, its optional features, and the components that evict
+// and erase zips.
 type mirrorLayer struct {
 	*ruleLayer
 
 	backup *bucketFeature // nil without --bucket
 	own    *ownFeature
-	edge   *edgeFeature // nil if the node obeys no centre
+	edge   *edgeFeature // nil unless this node is an edge
 
 	mirror  *mirror.Mirror
 	evictor *upkeep.Evictor
@@ -67,7 +68,8 @@ func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
 	n.parts.onRun(n.evictor.Run, n.eraser.Run, m.Repacked().Run, f.CommitPending)
 	n.parts.onClose(func() {
 		ctx, cancel := context.WithCancel(context.Background())
-		cancel() // drain has already waited for the fetches
+		// Close without waiting, because drain has already given running fetches time to finish.
+		cancel()
 		_ = m.Close(ctx)
 	})
 	return n, nil
@@ -145,17 +147,20 @@ func upkeepConfig(n *storeLayer) fetch.Upkeep {
 			Names:     garbageCatalog{n.replica.Catalog, n.clusterLayer},
 			Every:     n.config.Garbage.Every,
 			TrashKeep: n.config.Garbage.TrashKeep,
-			DiskLow:   func() bool { return n.disk.State() != "" }, // the trash must be emptied early
+			// When disk space is low, the collector empties the trash without waiting for
+			// TrashKeep.
+			DiskLow: func() bool { return n.disk.State() != "" },
 		},
 		PullLimit:    int64(n.config.Cluster.PullLimit),
 		AcquireLimit: int64(n.config.Follow.Limit),
 	}
 }
 
-// repackedDir is the folder of the data directory for repacked zips.
+// repackedDir is the subdirectory of the data directory that holds uncompressed copies of zips.
 const repackedDir = "uncompressed"
 
-// repackMargin is the free space that repacked zips leave above the level of --low-disk.
+// repackMargin is a safety margin in bytes. Uncompressed copies of zips must leave this much space
+// free, in addition to the --low-disk threshold.
 const repackMargin = 200 << 20
 
 // repackSettings limits the repacked zips so that they never push free space below --low-disk.
@@ -174,7 +179,8 @@ func repackSettings(n *storeLayer) repack.Settings {
 		Spare: spare, Writable: n.checkWritable}
 }
 
-// requested is called for each zip that a client gets.
+// requested marks a zip as recently used, for the purpose of eviction. It is called on every
+// download.
 func (n *mirrorLayer) requested(mv module.Version) {
 	n.evictor.Requested(mv)
 	if n.backup.hasCache() {
@@ -182,7 +188,8 @@ func (n *mirrorLayer) requested(mv module.Version) {
 	}
 }
 
-// gosumdb returns the GOSUMDB for new clients of n, or "".
+// gosumdb returns the GOSUMDB value that new clients should use, or "" if the mirror has no
+// checksum database of its own.
 func (n *mirrorLayer) gosumdb(ctx context.Context) string {
 	if n.edge != nil {
 		return n.edge.sumDB.GOSUMDB(ctx)
@@ -190,7 +197,8 @@ func (n *mirrorLayer) gosumdb(ctx context.Context) string {
 	return n.own.db.GOSUMDB(ctx)
 }
 
-// onEvent adds an event of the mirror to the activity. Events never name private modules.
+// onEvent adds a mirror event to the activity feed shown on the web pages. Events never name
+// private modules.
 func (n *baseLayer) onEvent(e gate.Event) {
 	h := web.Event{Label: string(e.What), Module: e.Module.Path, Version: e.Module.Version, Bytes: e.Bytes,
 		From: e.Source, Reason: e.Reason}

@@ -57,7 +57,7 @@ type Node struct {
 	edges    *edges.Server
 	ledger   *api.Ledger
 	policy   *api.Policies
-	follower *followFeature // nil: no other mirror is followed
+	follower *followFeature // nil unless following another mirror
 
 	reloader *reloader
 	reporter *reporter
@@ -87,7 +87,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 		n.backup.catchUp(ctx)
 	}
 
-	// Start answering other nodes. Clients are served only after openRoutes.
+	// Start handling requests from other nodes. Client requests are not served until openRoutes is
+	// called below.
 	n.cluster.Serve(n.peers, n.mirror, n.sumDBs, n.eraser.BackupReads)
 	n.metrics.MustRegister(n.cluster.Observer.Metrics(), n.peers.Metrics(), nodeMetrics(n), linkMetrics(n.edge))
 
@@ -153,7 +154,8 @@ func (n *Node) openServices() (err error) {
 
 // Close closes all parts, in the reverse order of opening.
 func (n *Node) Close() error {
-	if n.reloader != nil { // first, because a reload replaces parts
+	// Stop reloads first, so that none can replace a component while it is being closed.
+	if n.reloader != nil {
 		n.reloader.close()
 	}
 	return n.parts.close()

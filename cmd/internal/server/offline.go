@@ -23,7 +23,8 @@ func StartOffline(ctx context.Context, build config.Build, dir string,
 	c := config.Node{Build: build}
 	c.Flags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	c.DataDir, c.SumDB, c.Offline = dir, sumdbs, true
-	c.Cluster.PeerListen = "127.0.0.1:0" // another mirror may have the default port
+	// Pick a free port, because another mirror may be using the default one.
+	c.Cluster.PeerListen = "127.0.0.1:0"
 	c.Private = config.Private{{Entry: private.Entry{Match: "*", Public: true}}}
 
 	n := newNode(c, slog.New(slog.DiscardHandler))
@@ -38,7 +39,8 @@ func StartOffline(ctx context.Context, build config.Build, dir string,
 	}
 	secret := "/" + rand.Text()
 	server := &http.Server{Handler: http.StripPrefix(secret, &n.port), ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(ln) }() // ends with stop
+	// Serve returns when the caller's stop function closes the server.
+	go func() { _ = server.Serve(ln) }()
 
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	ended := make(chan error, 1)
@@ -51,5 +53,6 @@ func StartOffline(ctx context.Context, build config.Build, dir string,
 	}, nil
 }
 
-// withoutRules switches off all refusals, so that a drill can verify every stored version.
+// withoutRules disables all rules that refuse versions, so that a restore drill can verify every
+// stored version.
 func withoutRules(c *mirror.Config) { c.Policy, c.Removals, c.Blocks, c.Shadowed = nil, nil, nil, nil }

@@ -24,7 +24,7 @@ import (
 	"modmirror/sumdb/own"
 )
 
-// operator holds the handlers of the operator routes that need several parts of a node.
+// operator implements the operator API routes that involve several components of a node.
 type operator struct{ n *Node }
 
 func serveHealth(w http.ResponseWriter, r *http.Request) error {
@@ -213,7 +213,8 @@ func (o operator) retire(r api.Request) (any, error) {
 	return plan, o.n.replica.Own.Retire(ctx, q.Name, q.By)
 }
 
-// changeMembers applies the change if this node leads, and forwards it to the leader otherwise.
+// changeMembers handles a request to change the cluster's membership. If this node is not the
+// leader, it forwards the request.
 func (o operator) changeMembers(r api.Request) (any, error) {
 	b, err := cluster.ReadBody(r.Request, 4<<10)
 	if err != nil {
@@ -251,8 +252,9 @@ func (o operator) changeMembers(r api.Request) (any, error) {
 	return []byte("done\n"), err
 }
 
-// forward sends a change to the leader. If this node leads, done is false. While no leader answers,
-// it retries for as long as an election may take.
+// forward sends a membership change to the leader. If this node is the leader, it returns with done
+// set to false, and the caller must apply the change. If no leader responds, it retries long enough
+// for an election to finish.
 func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, err error) {
 	ctx, cancel := context.WithTimeout(r.Context(), client.Timeout/2)
 	defer cancel()

@@ -21,12 +21,12 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// ownFeature is the cluster's own checksum database. Every node has it, because a node without a key
-// serves the heads that others sign.
+// ownFeature runs the cluster's own checksum database. It exists on every node, because even a node
+// without a signing key serves the tree heads that other nodes sign.
 type ownFeature struct {
 	n       *storeLayer
 	db      *own.DB
-	monitor own.Monitor // status and metrics of db
+	monitor own.Monitor // reports the status and metrics of db
 	signers signers
 }
 
@@ -66,7 +66,8 @@ func (o *ownFeature) alarm(format string, args ...any) {
 	o.n.activity.Alarm("%s", o.signers.hideFiles(fmt.Sprintf(format, args...)))
 }
 
-// publicStatus returns the status of the database in a form that every client may read.
+// publicStatus returns the database's status with sensitive details removed, so that it can be
+// shown to any client.
 func (o *ownFeature) publicStatus(ctx context.Context) (*own.Status, error) {
 	st, err := o.db.Status(ctx)
 	if st != nil {
@@ -119,7 +120,7 @@ func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
 		kind = "own-sumdb-fork"
 	}
 
-	// Older releases do not report their keys.
+	// Older releases do not report which signing keys they hold, so assume that they have this one.
 	mayHaveKey := func(s cluster.Status) bool { return s.Rules == nil || slices.Contains(s.Signs, name.Name) }
 	hasSigner := name.HasKey || slices.ContainsFunc(others, mayHaveKey)
 
@@ -146,9 +147,12 @@ func (o *ownFeature) signingNames(ctx context.Context) (names []string) {
 	return names
 }
 
-// signingKeys are the keys and witnesses of a configuration.
+// signingKeys holds the signing keys and witnesses that are configured for the cluster's own
+// checksum database.
 type signingKeys struct {
-	db        own.Config // has the keys and the names of the public databases
+	// db is a partial configuration that contains the signing keys and the names of the public
+	// databases.
+	db        own.Config
 	witnesses []witness.Spec
 }
 
@@ -174,8 +178,10 @@ func readSigningKeys(c *config.Node) (k signingKeys, err error) {
 // signers holds the parts of the own checksum database that a reload replaces.
 type signers struct {
 	witnesses *witness.Group
-	files     map[string]bool // every key file used so far; errors may still mention a replaced one
-	hider     atomic.Pointer[strings.Replacer]
+	// files lists every key file used so far. Replaced files are kept, because error messages may
+	// still mention them.
+	files map[string]bool
+	hider atomic.Pointer[strings.Replacer]
 }
 
 // open creates the witness clients, without contacting them, and records the key files that
@@ -192,7 +198,9 @@ func (s *signers) open(n *baseLayer, k signingKeys) {
 	}
 
 	var pairs []string
-	for _, file := range slices.Backward(slices.Sorted(maps.Keys(s.files))) { // "key2" must match before "key"
+	// Use reverse order, so that a path such as "key2" is replaced before its prefix "key" can
+	// match.
+	for _, file := range slices.Backward(slices.Sorted(maps.Keys(s.files))) {
 		pairs = append(pairs, file, "(key file)")
 	}
 	s.hider.Store(strings.NewReplacer(pairs...))

@@ -26,7 +26,7 @@ type pageGuard struct {
 // them.
 var crossOrigin = http.NewCrossOriginProtection()
 
-// handler returns the handler of a page, or of its form.
+// handler wraps a page's handler with session and access checks. isForm is true for POST routes.
 func (g pageGuard) handler(route Route, isForm bool) http.Handler {
 	o := route.handler.options
 	o.NoLogin, o.OwnLogin, o.Form = route.right == anyone, route.right >= loggedIn, isForm

@@ -14,7 +14,7 @@ import (
 
 // website holds the parts that all pages share, and the pages of package web.
 type website struct {
-	site   *layout.Site // the frame of all pages
+	site   *layout.Site // the layout shared by all pages
 	stored *stored.Modules
 	pages  *web.Page
 }
@@ -37,7 +37,7 @@ func openWebsite(n *mirrorLayer, ledger *api.Ledger, source web.Source) (*websit
 	return &website{site, modules, pages}, nil
 }
 
-// visitor returns the owner of the credential of r, for the menu.
+// visitor returns the signed-in user, for display in the navigation menu.
 func (c *credentials) visitor(r *http.Request) layout.Visitor {
 	reader, err := c.access.Reader(r)
 	if err != nil {

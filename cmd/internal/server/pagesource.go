@@ -105,7 +105,8 @@ func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
 	c.State, c.Label, c.Detail = healthOf(m)
 	if c.Unreachable {
 		c.Seen = m.Seen
-		c.Complete, c.Current = m.Complete.Truncate(time.Second), false // a silent node may lack newer changes
+		// Never show an unreachable node as up to date, because it may have missed recent changes.
+		c.Complete, c.Current = m.Complete.Truncate(time.Second), false
 	} else {
 		c.RTT = m.RTT.Round(max(m.RTT/4, time.Millisecond))
 	}

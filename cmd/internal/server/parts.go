@@ -17,14 +17,14 @@ type part struct {
 	close func() error
 }
 
-// feature is a part that the operator switches on: a bucket, an own checksum database, a centre to
-// obey, or a mirror to follow.
+// feature is an optional component of a node: bucket backup, the cluster's own checksum database,
+// edge mode, or following another mirror.
 type feature interface {
 	// run does the background work until ctx is done. An error stops the node.
 	run(ctx context.Context) error
 	// describe adds the feature's state to s. Clients can read it, so it must name no private module.
 	describe(ctx context.Context, s *api.Status)
-	// problems adds the feature's lasting faults to l. It must ask no other node.
+	// problems adds the feature's ongoing problems to l. It must not contact other nodes.
 	problems(ctx context.Context, l *problemList)
 }
 
@@ -47,7 +47,7 @@ func (p *parts) onClose(f func()) {
 	p.add(part{close: func() error { f(); return nil }})
 }
 
-// start runs f from now until the node is closed.
+// start runs f in a new goroutine. Closing the node cancels its context and waits for it to return.
 func (p *parts) start(ctx context.Context, f func(context.Context)) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var g sync.WaitGroup

@@ -16,7 +16,8 @@ func (n *baseLayer) isPrivate(modulePath string) bool {
 	return resolve.IsPrivate(n.modules, n.later.replica.Load().Catalog, modulePath)
 }
 
-// entryOf returns the pattern of a module's private entry, or "" if the module is public.
+// entryOf returns the configured private pattern that matches a module, or "" if the module is
+// public.
 func (n *baseLayer) entryOf(modulePath string) string {
 	if e := n.modules.Of(modulePath); e != nil && !e.Public {
 		return e.Match
@@ -29,8 +30,8 @@ func (n *baseLayer) repository(match, modulePath string) string {
 	return n.running.Load().Private.Repository(match, modulePath)
 }
 
-// checkPublic returns an error if this node's entries would send a module path to a public host,
-// although the cluster knows the path as private.
+// checkPublic keeps private module paths from leaking to public hosts. It returns an error if the
+// path is public according to this node's configuration, but private elsewhere in the cluster.
 func (n *baseLayer) checkPublic(path string) error {
 	if n.modules.IsHidden(path) {
 		return nil
@@ -50,7 +51,9 @@ func (n *baseLayer) checkPublic(path string) error {
 		return nil
 	}
 
-	for prefix := path; ; { // the go command also asks for each package below a module
+	// Check every parent path too, because the go command also requests the paths of packages
+	// inside a module.
+	for prefix := path; ; {
 		if n.isPrivate(prefix) {
 			return fmt.Errorf("%s: not found: %w", path, fs.ErrNotExist)
 		}

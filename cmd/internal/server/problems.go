@@ -19,15 +19,16 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// problemList collects the lasting faults of this node. It is part of the status that nodes send
-// each other. From there it reaches the status commands, doctor, the page and the alerts. Separate
-// fields of the status say why a node is not ready or stores nothing new.
+// problemList collects this node's ongoing problems. Nodes exchange it as part of their status, and
+// it appears in the status and doctor commands, on the web pages, and in alerts. The reasons for a
+// node being unready or read-only are reported in separate status fields.
 type problemList []cluster.Problem
 
 // These limits keep the status of a node small.
 const (
-	maxProblems    = 20
-	maxProblemText = 800 // bytes; the advice may quote the key of a checksum database
+	maxProblems = 20
+	// maxProblemText is in bytes. It leaves room for a message that quotes a checksum database key.
+	maxProblemText = 800
 )
 
 // add adds a problem. Every client may read it, so it must name no private module.
@@ -38,7 +39,7 @@ func (l *problemList) add(kind, format string, args ...any) {
 	}
 }
 
-// problems returns the problems of this node, the worst first. It asks no other node.
+// problems returns this node's problems, most severe first. It does not contact other nodes.
 func (r *reporter) problems(ctx context.Context) problemList {
 	var l problemList
 	for _, check := range r.checks {
@@ -117,7 +118,8 @@ func (r *reporter) checkCertificates(_ context.Context, l *problemList) {
 		}
 	}
 
-	// A certificate that cannot be read shows up as failed connections.
+	// An unreadable certificate is not reported here, because it already shows up as connection
+	// failures.
 	if cert, err := r.n.membership.identityProof.Certificate(); err == nil {
 		if err := listener.Expiry(cert.Leaf, "internal port", time.Now()); err != nil {
 			l.add("certificate", "%v", err)
@@ -163,7 +165,8 @@ func (r *reporter) checkTimers(_ context.Context, l *problemList) {
 	}
 }
 
-// publicProblems returns the problems of a view without the addresses of nodes.
+// publicProblems returns the cluster's problems with node addresses removed, so that they can be
+// shown to any client.
 func publicProblems(v cluster.View) []string {
 	all := []string{}
 	for _, p := range v.Problems {
@@ -193,11 +196,13 @@ type delays struct {
 
 const (
 	delaysEvery = 10 * time.Second // the time between two refreshes
-	maxLag      = 1000             // changes that a node may be behind the leader
-	maxHeadAge  = 2 * time.Hour    // nodes check a tree head every hour
+	// maxLag is how many catalog changes a node may trail the leader by before it counts as behind.
+	maxLag = 1000
+	// maxHeadAge is how long a tree head may go unconfirmed. Nodes normally check it every hour.
+	maxHeadAge = 2 * time.Hour
 )
 
-// refresh replaces the delays with the result of find, at most once in delaysEvery.
+// refresh calls find to update the list of delayed work, at most once per delaysEvery.
 func (d *delays) refresh(find func() []delay) {
 	if time.Since(d.refreshed) < delaysEvery {
 		return

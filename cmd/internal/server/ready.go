@@ -16,9 +16,9 @@ import (
 // private module.
 const damagedCatalog = "the catalog is damaged: see this node's log, check the disk, then run modmirror fsck"
 
-// ready returns why this node should get no requests. If writes is true, it also returns why the
-// node cannot store new artifacts. A running node is ready unless it cannot trust its catalog, or
-// knows that other nodes give better answers.
+// ready returns an error if this node should not receive requests. If writes is true, the node must
+// also be able to store new artifacts. A running node is ready unless it cannot trust its catalog,
+// or knows that other nodes would serve clients better.
 func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	st, err := n.replica.Status(ctx)
 	if err != nil {
@@ -54,7 +54,7 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	return n.readyToWrite(ctx, st)
 }
 
-// readyToWrite returns why a node that is ready cannot store new artifacts.
+// readyToWrite returns an error if an otherwise ready node cannot store new artifacts.
 func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) error {
 	if err := n.store.Err(); err != nil {
 		return err
@@ -65,7 +65,9 @@ func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) err
 		}
 	}
 	for _, db := range n.databases {
-		if err := db.Frozen(ctx); err != nil { // includes forks that are not committed yet
+		// Ask the database itself, because it also knows of forks that are not committed to the
+		// catalog yet.
+		if err := db.Frozen(ctx); err != nil {
 			return err
 		}
 	}

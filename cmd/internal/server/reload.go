@@ -17,11 +17,11 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// reloader applies the settings of [config.Reloadable] to a running node. baseLayer.config keeps
-// the values of the start.
+// reloader applies changes to the [config.Reloadable] settings to a running node. It does not
+// modify baseLayer.config, which keeps the values from startup.
 //
-// A reload has two steps. The first reads the file and opens everything that it names, and can
-// fail. The second switches to the new parts, and cannot fail.
+// A reload has two steps. The first reads the configuration file and opens everything that it
+// refers to, and can fail. The second switches to the new components, and cannot fail.
 type reloader struct {
 	n       *mirrorLayer
 	restart atomic.Pointer[[]string] // changed settings that take effect only after a restart
@@ -57,7 +57,7 @@ func (r *reloader) run(ctx context.Context) {
 	}
 }
 
-// compareTime bounds the wait for the settings of the other nodes.
+// compareTime is how long a reload waits for other nodes to report their current settings.
 const compareTime = 5 * time.Second
 
 // serve answers POST /v1/node/reload.
@@ -90,7 +90,7 @@ func (r *reloader) differences(ctx context.Context) []string {
 	}
 }
 
-// reload reads the settings again, and tells the log and systemd the result.
+// reload rereads and applies the configuration. It logs the result and reports it to systemd.
 func (r *reloader) reload() api.Reloaded {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,7 +162,9 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	if changed("private", !old.Private.Equal(next.Private)) {
 		n.usePrivate(next.Private, sources)
 	} else {
-		for _, s := range sources { // they were opened only to check their files
+		// The private settings are unchanged, so the new sources are not needed. Opening them only
+		// served to validate their files.
+		for _, s := range sources {
 			s.Discard()
 		}
 	}
@@ -189,7 +191,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 // checkKeysTime bounds the check of new signing keys, which may read the bucket.
 const checkKeysTime = 10 * time.Second
 
-// checkKeys returns an error if a key could not sign after the reload.
+// checkKeys returns an error if any of the newly loaded keys would be unusable for signing.
 func (r *reloader) checkKeys(k signingKeys) error {
 	ctx, cancel := context.WithTimeout(context.Background(), checkKeysTime)
 	defer cancel()
@@ -200,9 +202,10 @@ func (r *reloader) checkKeys(k signingKeys) error {
 	return nil
 }
 
-// problems adds the differences between the configuration file and the running node.
+// problems reports a failed reload, and any changed settings that are waiting for a restart.
 func (r *reloader) problems(_ context.Context, l *problemList) {
-	if r.failed.Load() { // the error can name a private module
+	// Leave the error out of this public message, because it may contain a private module's name.
+	if r.failed.Load() {
 		l.add("settings", "the last reload failed, so the node runs with its earlier settings; run modmirror reload on it to see why")
 	}
 	if restart := *r.restart.Load(); len(restart) > 0 {

@@ -14,8 +14,8 @@ import (
 	"modmirror/replicate"
 )
 
-// newEraser returns the part that deletes removed versions, also from git clones and caches. m must
-// not serve yet.
+// newEraser returns the component that deletes the data of removed versions, including copies in
+// git clones and caches. It must be called before m starts serving.
 func newEraser(n *clusterLayer, m *mirror.Mirror) (*upkeep.Eraser, error) {
 	git := n.gitConfig()
 	private, direct := n.sources.Erasers(git.Dir)
@@ -23,7 +23,7 @@ func newEraser(n *clusterLayer, m *mirror.Mirror) (*upkeep.Eraser, error) {
 	return upkeep.NewEraser(m.Fetcher().Garbage, n.replica.Retention, copies)
 }
 
-// newEvictor returns the part that keeps the zips within --max-size.
+// newEvictor returns the component that evicts zips to stay within --max-size.
 func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
 	return upkeep.NewEvictor(upkeep.EvictorConfig{
 		MaxSize:    int64(n.config.Retention.MaxSize),
@@ -54,7 +54,7 @@ func (s storedOrigins) ReadAs(path string, info artifact.RevInfo) string {
 
 func (s storedOrigins) Twins(path string) []string { return s.entries.Twins(path) }
 
-// garbageCatalog is the catalog for the garbage collector.
+// garbageCatalog adapts the catalog for the garbage collector that deletes unused blobs.
 type garbageCatalog struct {
 	replicate.Reader
 	n *clusterLayer

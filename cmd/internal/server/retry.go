@@ -20,9 +20,11 @@ type clientRetries struct {
 	n        *storeLayer
 	repeated prometheus.Counter
 
-	mu          sync.Mutex // guards the fields below
-	seq         int64      // the catalog's seq when the cluster began to fail
-	since, last time.Time  // the first and the last failure at that seq
+	mu sync.Mutex // guards the fields below
+	// seq is the catalog's sequence number when the current series of cluster failures began.
+	seq int64
+	// since and last are the times of the first and the most recent failure in that series.
+	since, last time.Time
 }
 
 // newRetryLoop returns the loop that retries client requests after temporary failures.

@@ -53,11 +53,17 @@ const (
 type right int
 
 const (
-	anyone       right = iota // no login, even with --require-login
-	anyClient                 // a login with --require-login; the guard checks each private module
-	loggedIn                  // any valid token; the handler limits its answer to the token's rights
-	adminToken                // an admin token, over HTTPS or loopback
-	clusterToken              // the route is not offered on the client port
+	// anyone requires no login, even if --require-login is set.
+	anyone right = iota
+	// anyClient requires a login only if --require-login is set. Access to private modules is
+	// checked separately.
+	anyClient
+	// loggedIn requires a valid token. The handler must limit its response to the token's rights.
+	loggedIn
+	// adminToken requires an admin token, sent over HTTPS or loopback.
+	adminToken
+	// clusterToken marks a route that is available only on the internal port.
+	clusterToken
 )
 
 // handler answers a route. Exactly one of complete, api, get and page is set.
@@ -106,9 +112,9 @@ func (n *clusterLayer) aboutRules(h api.Handler, timeout time.Duration) handler 
 // router dispatches the requests of the client port.
 type router struct {
 	table   []Route
-	byPath  map[string]http.Handler // routes with a method
+	byPath  map[string]http.Handler // routes whose pattern specifies an HTTP method
 	pages   []pageRoute
-	forms   []pageRoute // POST of pages
+	forms   []pageRoute // POST handlers for the forms on web pages
 	modules http.Handler
 }
 

@@ -46,7 +46,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	debugParts := debug.Node{Status: n.reporter.status, Cluster: n.cluster.Observer, Metrics: n.metrics,
 		Settings: &n.running, Private: n.modules}
 
-	diagnosis := mirror.Options{AfterStop: true} // also answered by a node that serves no modules
+	// Routes with these options stay available after the node has stopped serving modules.
+	diagnosis := mirror.Options{AfterStop: true}
 	modulePages := page(mirror.Options{AfterStop: true, NamesModule: true},
 		pages.NewOverview(pages.OverviewConfig{Site: n.site, Modules: n.stored, Copies: pageSource{n}.copies}))
 	accounts := n.openAccounts()
@@ -68,7 +69,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/uncompressed", ClientPort, anyClient, uncompressed},
 		{"/uncompressed/", ClientPort, anyClient, uncompressed},
 
-		// Other routes for programs.
+		// Other machine-readable endpoints.
 		{"/index", ClientPort, anyClient, complete(m.Feed(feedCatalog{n.replica.Catalog, n.ruleLayer}))},
 		{"/prove/", ClientPort, anyClient, complete(m.Proofs(n.prove))},
 		{"/vulndb", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
@@ -76,7 +77,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/v1/who", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
 		{"/v1/affected", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
 		{"POST /warm", ClientPort, loggedIn, complete(warmer)},
-		{"POST /webhook", ClientPort, anyone, complete(hook)}, // the event must be signed
+		{"POST /webhook", ClientPort, anyone, complete(hook)}, // authenticated by the event's signature
 
 		// Routes that edges call. The handler accepts only edge tokens.
 		{"POST /v1/edge/poll", ClientPort, loggedIn, complete(n.edges)},
@@ -93,7 +94,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"/metrics", ClientPort, anyone, page(diagnosis, metrics)},
 		{"/status", ClientPort, anyClient, get(diagnosis, operator.serveStatus)},
 
-		// Pages for people.
+		// Web pages.
 		{"/", ClientPort, anyClient, page(diagnosis, n.pages)},
 		{"/assets/", ClientPort, anyone, page(diagnosis, n.pages)},
 		{"/search", ClientPort, anyClient, page(diagnosis, searchPages)},
@@ -144,7 +145,8 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"GET /v1/me/tokens", ClientPort, loggedIn, operatorAPI(rules.OwnTokens)},
 		{"POST /v1/me/tokens/revoke", ClientPort, loggedIn, n.aboutRules(rules.RevokeOwn, 30*time.Second)},
 
-		// The rules of the cluster. The timeouts are shorter than the minute that a command waits.
+		// Routes that manage the cluster's rules. Their timeouts are shorter than the CLI's
+		// one-minute timeout.
 		{"GET /v1/tokens", bothPorts, adminToken, n.aboutRules(rules.Tokens, 30*time.Second)},
 		{"POST /v1/tokens", bothPorts, adminToken, n.aboutRules(rules.AddToken, 30*time.Second)},
 		{"POST /v1/tokens/rotate", bothPorts, adminToken, n.aboutRules(rules.RotateToken, 30*time.Second)},
@@ -159,14 +161,16 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 		{"POST /v1/shadowed", bothPorts, adminToken, n.aboutRules(n.blocks.Decide, 50*time.Second)},
 		{"POST /v1/signing-key", bothPorts, adminToken, n.aboutRules(api.SigningKeyHandler(n.centre), 30*time.Second)},
 
-		// The state and upkeep of this node. These routes also work when the node is cut off.
+		// Status and maintenance of this node. These routes work even if it cannot reach the rest
+		// of the cluster.
 		{"GET /v1/cluster", bothPorts, adminToken, operatorAPI(operator.cluster)},
 		{"GET /v1/audit", bothPorts, adminToken, operatorAPI(operator.audit)},
 		{"GET /v1/scrub", bothPorts, adminToken, operatorAPI(operator.scrubReport)},
 		{"POST /v1/scrub", bothPorts, adminToken, operatorAPI(operator.scrub)},
 		{"POST /v1/gc", bothPorts, adminToken, operatorAPI(operator.collectGarbage)},
 
-		// Other operator commands. Some can damage or copy the cluster.
+		// Other operator commands. They are restricted to the internal port, and some can damage
+		// the cluster or copy its data.
 		{"POST /v1/members", InternalPort, clusterToken, operatorAPI(operator.changeMembers)},
 		{"POST /v1/ack-fork", InternalPort, clusterToken, operatorAPI(operator.ackFork)},
 		{"POST /v1/retire", InternalPort, clusterToken, operatorAPI(operator.retire)},

@@ -17,7 +17,7 @@ type ruleLayer struct {
 	*storeLayer
 	*credentials
 
-	recorder *api.Recorder // also has the advisory feeds
+	recorder *api.Recorder // records downloads, and maintains the advisory feeds
 	blocks   *api.Blocks
 	adopter  *sites.Site // applies the rules received from a centre
 	enforcer *policy.Enforcer
@@ -85,8 +85,11 @@ func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {
 		Recorder: recorder, Logger: n.log, Metrics: n.metrics})
 }
 
-// policyVersion returns the version of the newest policy that this node can load.
+// policyVersion returns the version number of the latest policy that this node has loaded
+// successfully.
 func (n *ruleLayer) policyVersion(ctx context.Context) int64 {
-	_, _ = n.enforcer.Current(ctx) // loads a new policy; requests report its error
+	// Load the policy if it has changed. A load error is ignored here, because client requests
+	// report it.
+	_, _ = n.enforcer.Current(ctx)
 	return n.enforcer.Version()
 }

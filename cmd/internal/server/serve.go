@@ -27,7 +27,8 @@ const startupWait = 2 * time.Second
 
 // Serve opens a node, serves until ctx is done, drains, and closes the node.
 func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
-	socket, err := listener.Listen(ctx, c.Listen) // first, so that a wrong address creates no files
+	// Listen first, so that an invalid address fails before any files are created.
+	socket, err := listener.Listen(ctx, c.Listen)
 	if err != nil {
 		return err
 	}
@@ -35,7 +36,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 
 	n := newNode(c, log)
 	defer func() { err = errors.Join(err, n.diskWatch.close(n.Close)) }()
-	n.parts.start(ctx, tuneGC) // early, so that opening needs no garbage collection
+	// Tune the garbage collector early, so that no collection is needed during startup.
+	n.parts.start(ctx, tuneGC)
 
 	cert, err := openCertificate(n.baseLayer)
 	if err != nil {
@@ -49,7 +51,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	srv := newServer(n.baseLayer, socket, cert, log)
 	srv.Failed = func(err error) { g.Go(func() error { return fmt.Errorf("serve %s: %w", c.Listen, err) }) }
 
-	start := sync.OnceFunc(srv.Start) // until then, clients wait in the listen queue
+	// Until start is called, clients wait in the socket's listen queue.
+	start := sync.OnceFunc(srv.Start)
 	if socket.Inherited {
 		// Clients on an inherited socket have no other node to try, and their TLS handshakes would
 		// time out in the listen queue. So accept them now, and hold their requests.
@@ -61,7 +64,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	start()
 	if err != nil {
 		errs := errors.Join(srv.Close(), g.Wait())
-		if ctx.Err() != nil && errors.Is(err, ctx.Err()) { // stopped while opening
+		// Being told to shut down during startup is not an error.
+		if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 			return errs
 		}
 		return errors.Join(err, errs)
@@ -101,7 +105,9 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	if err := n.diskWatch.unlessHung(work, stopTime, "the work of this mirror", g.Wait); err != nil {
 		return err
 	}
-	if err := n.health.Err(); err != nil { // the operator must check the disk before a restart
+	// Exit with an error after a disk failure, because the operator must check the disk before
+	// restarting.
+	if err := n.health.Err(); err != nil {
 		return fmt.Errorf("the disk failed while this process ran: %w", err)
 	}
 	return nil
@@ -120,7 +126,7 @@ func newServer(n *baseLayer, socket *listener.Socket, cert *listener.Certificate
 	bounded := fairshare.NewConns(ln, listener.MaxConnections(c.Limits.Connections, log), c.Limits.PerClient, n.metrics)
 	bounded.Proxies = c.Access.Proxies()
 
-	prefixes, _ := config.ParsePrefixes(c.PathPrefix) // Validate has checked them
+	prefixes, _ := config.ParsePrefixes(c.PathPrefix) // cannot fail: validated at startup
 	handler := fairshare.LimitStreams(listener.StripPrefixes(prefixes, &n.port))
 	handler = fairshare.LimitFields(bounded.Proxies.Handler(handler))
 
@@ -152,10 +158,10 @@ type clientServer interface {
 const lastFetchWait = time.Second
 
 // drain stops the server within --drain-delay and --drain-timeout. It cancels unfinished fetches
-// shortly before it closes connections, so that their clients are told to retry. An answer that is
-// cut off is no error: the client sees a short body, never a wrong one.
+// shortly before it closes connections, so that their clients are told to retry. Cutting off a
+// response is not an error, because the client sees a truncated body, never a wrong one.
 //
-// handOver is [listener.Server.HandOver] if the next process gets the port, and otherwise nil.
+// handOver is [listener.Server.HandOver] if the next process inherits the port, and nil otherwise.
 func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOver func(context.Context) error,
 	log *slog.Logger) error {
 	n.mirror.Drain()
@@ -223,7 +229,7 @@ func forConn(ctx context.Context, conn net.Conn) context.Context {
 	return fairshare.ForConn(mirror.WithConn(ctx, fairshare.Accepted(conn)), conn)
 }
 
-// SignalError is the cause of a context that a signal has cancelled.
+// SignalError is the cancellation cause of a context that was canceled by an OS signal.
 type SignalError struct{ os.Signal }
 
 func (e SignalError) Error() string { return "received " + e.String() }

@@ -165,7 +165,8 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Profile = st.Profile
 	s.Term, s.Applied, s.Seq, s.Root = st.Term, st.Applied, st.Seq, st.Root.String()
 	s.ActiveLeader, s.Lease = r.n.replica.IsActiveLeader(), r.n.replica.Lease()
-	if covered, _ := r.n.replica.Progress.Covered(ctx); covered > s.Applied { // an error leaves 0
+	// On error, covered is 0, so the field is simply left unset.
+	if covered, _ := r.n.replica.Progress.Covered(ctx); covered > s.Applied {
 		s.Covered = covered
 	}
 
@@ -200,7 +201,8 @@ func (r *reporter) describeStorage(m *cluster.MemberView) {
 	}
 }
 
-// poll refreshes the view of the other nodes and the delays of this one until ctx is done.
+// poll periodically refreshes the status of the other nodes, and checks whether this node's
+// background work is falling behind. It runs until ctx is done.
 func (r *reporter) poll(ctx context.Context) {
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()

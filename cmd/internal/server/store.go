@@ -25,10 +25,11 @@ type storeLayer struct {
 	peers cluster.Peers
 	retry retry.Loop // repeats a client's request after a temporary fault
 
-	databases       []*sumdb.DB
-	tiles           []*sumdb.TileStore
-	sumDBs          *sumdb.Set
-	unusedDatabases atomic.Int32 // entries of --sumdb that the cluster has not accepted
+	databases []*sumdb.DB
+	tiles     []*sumdb.TileStore
+	sumDBs    *sumdb.Set
+	// unusedDatabases counts the databases in --sumdb whose keys the cluster has not accepted yet.
+	unusedDatabases atomic.Int32
 }
 
 func openStoreLayer(ctx context.Context, cluster *clusterLayer) (_ *storeLayer, err error) {
@@ -90,7 +91,8 @@ func (n *storeLayer) slowestWrite() time.Duration {
 	return took
 }
 
-// provenSeq returns the seq of the catalog up to which all checksum databases have fetched their tiles.
+// provenSeq returns the catalog sequence number up to which this node has fetched the tiles that
+// prove each record, for all checksum databases.
 func (n *storeLayer) provenSeq(ctx context.Context) int64 {
 	least := int64(math.MaxInt64)
 	for _, db := range n.databases {

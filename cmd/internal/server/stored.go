@@ -19,7 +19,7 @@ import (
 // libraryBytes is the size of the cache for the data that pages compute from zips.
 const libraryBytes = 64 << 20
 
-// storedModules returns the stored modules as the pages may see them.
+// storedModules returns the view of the stored modules that the web pages use.
 func storedModules(n *mirrorLayer) *stored.Modules {
 	s := &storedNode{n: n}
 	return stored.New(stored.Config{Viewer: n.mirror.Viewer(), Library: browse.NewLibrary(libraryBytes),
@@ -106,7 +106,7 @@ func (s *storedNode) advisoriesOf(mv module.Version) (list []stored.Advisory) {
 	return list
 }
 
-// adminName returns the name of the sender of r, or "" if that is no admin.
+// adminName returns the caller's name if the caller is an admin, and "" otherwise.
 func (s *storedNode) adminName(r *http.Request) string {
 	if reader, err := s.n.access.Reader(r); err == nil && reader.Admin {
 		return reader.Name

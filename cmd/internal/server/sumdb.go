@@ -55,7 +55,9 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		return out
 	}
 	c.Changes, c.Sync = sumChanges{n.replica.Catalog}, n.cluster.Raft.Sync
-	if n.upstream != nil { // otherwise, addSources sends all requests to other nodes
+	// A node without upstream access does not need this, because addSources already routes all of
+	// its requests to other nodes.
+	if n.upstream != nil {
 		c.Owner = func(m module.Version) sumdb.Source {
 			if s, ok := n.peers.SumOwner(spec.Name, m); ok {
 				return s
@@ -161,7 +163,7 @@ type forkEvidence struct {
 	activity *web.Activity
 
 	mu    sync.Mutex
-	files map[string][]string // guarded by mu; by database
+	files map[string][]string // file paths by database name; guarded by mu
 }
 
 // keep writes the evidence of a fork to a file and, the first time, raises an alarm. It is called
@@ -190,7 +192,8 @@ func (e *forkEvidence) filesOf(database string) []string {
 	return append([]string{}, e.files[database]...)
 }
 
-// prove returns the proof of a stored version for a client that may read it.
+// prove returns the checksum database proof for a stored version. The caller must already have
+// checked that the client may read it.
 func (n *clusterLayer) prove(ctx context.Context, m module.Version) (any, error) {
 	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.modules, man) {
 		// Use the same message as for a missing version, so as not to reveal that this one exists.
@@ -199,7 +202,7 @@ func (n *clusterLayer) prove(ctx context.Context, m module.Version) (any, error)
 	return sumdb.FullProofOf(ctx, n.replica.Catalog, n.replica.Own, m)
 }
 
-// sumChanges gives the checksum databases the catalog's changes.
+// sumChanges adapts the catalog's change log to the interface that [sumdb.Config.Changes] expects.
 type sumChanges struct{ replicate.Reader }
 
 func (c sumChanges) Records(ctx context.Context, _ string, from int64) iter.Seq2[artifact.Change, error] {

@@ -25,7 +25,7 @@ type sourceLayer struct {
 	specs    []sumdb.Spec     // the public checksum databases
 	upstream *upstream.List   // for public modules; nil without upstream access
 	sources  *upstream.Router // for all modules; nil without upstream access
-	obeyed   *obeyedCentre    // nil if the node obeys no centre
+	obeyed   *obeyedCentre    // nil unless this node is an edge
 	bucket   bucket.Store     // nil without --bucket
 	buckets  *buckets
 }
@@ -79,7 +79,8 @@ func (n *sourceLayer) openUpstream(ctx context.Context) error {
 		saidBy = "--follow"
 	}
 
-	if len(n.modules.Served()) > 0 || strings.Contains(n.config.Upstream, "direct") { // git clones need the directory
+	// Git clones are stored in the data directory, so create it now if any source may use git.
+	if len(n.modules.Served()) > 0 || strings.Contains(n.config.Upstream, "direct") {
 		if err := makeDataDir(n.config.DataDir); err != nil {
 			return err
 		}
@@ -99,7 +100,8 @@ func (n *sourceLayer) openUpstream(ctx context.Context) error {
 	return err
 }
 
-// openPrivateSources opens the sources of entries. A node without upstream access has none.
+// openPrivateSources opens the configured source of each private module pattern. It returns nil if
+// the node has no upstream access.
 func (n *sourceLayer) openPrivateSources(entries config.Private) ([]*upstream.Private, error) {
 	if n.sources == nil {
 		return nil, nil
@@ -144,7 +146,8 @@ func (n *baseLayer) gitConfig() git.Config {
 		if err != nil {
 			return nil
 		}
-		info, _ := n.later.replica.Load().Catalog.Inline(ctx, man.Info.Digest) // a version may have none
+		// The error is ignored, because not every version has a stored .info file.
+		info, _ := n.later.replica.Load().Catalog.Inline(ctx, man.Info.Digest)
 		return info
 	}
 	c.Recorded = func(ctx context.Context, modulePath string) ([]string, error) {
@@ -159,7 +162,8 @@ func (n *baseLayer) gitConfig() git.Config {
 		e := n.modules.Of(modulePath)
 		return e != nil && !e.Public && !e.Served
 	}
-	c.Moved = func(_, _, _, _ string) { // no details: all clients can read alarms
+	// The alarm omits the module and tag, because any client can read alarms.
+	c.Moved = func(_, _, _, _ string) {
 		n.activity.Alarm("a tag of a private repository was moved; the log of this node has the tag and both commits. " +
 			"A stored version keeps its content: publish the new commit as a new version")
 	}

@@ -9,9 +9,9 @@ import (
 	"modmirror/mirror/guard/advisory"
 )
 
-// serveVulnDB answers /vulndb. govulncheck and gopls can send a token only in the URL, which they
-// print. So the Go project's advisories about public modules need no login, also with
-// --require-login. An advisory about a private module always needs the right to that module.
+// serveVulnDB serves /vulndb. govulncheck and gopls can send a token only as part of the URL, which
+// they print in their output. So the Go project's advisories about public modules need no login,
+// even with --require-login. Advisories about a private module always require read access to it.
 func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
 	guard := n.mirror.Guard()
 	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
@@ -26,7 +26,8 @@ func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error 
 
 	hides := func(modulePath string) bool {
 		entry := n.modules.Of(modulePath)
-		// A stored private module stays private even if no entry matches it any more.
+		// A module that was stored as private stays private, even if it no longer matches a
+		// configured pattern.
 		isOpen := !n.isPrivate(modulePath)
 		if entry != nil {
 			isOpen = entry.Public || entry.Anyone && (noLogin == nil || !needsLogin)

@@ -18,22 +18,28 @@ import (
 )
 
 const (
-	maxSurveys = 16              // briefings that are prepared at a time, for all edges together
-	lookUpTime = 3 * time.Second // how long the briefings of one request may ask other hosts
+	// maxSurveys limits how many [edge.Briefing] values are computed concurrently, across all
+	// edges.
+	maxSurveys = 16
+	// lookUpTime limits how long one request for briefings may spend querying other hosts.
+	lookUpTime = 3 * time.Second
 
 	// Briefings are cached, because all edges ask about the same modules after a change of the rules.
 	briefingsBytes = 32 << 20
 	briefingTTL    = 25 * time.Second
 )
 
-// cachedBriefing is a briefing about a public module.
+// cachedBriefing is a cache entry for an [edge.Briefing]. Only public modules are cached.
 type cachedBriefing struct {
 	edge.Briefing
-	epoch uint64 // the guard's epoch when the briefing began
+	// epoch is the guard's change counter from before the briefing was computed. The entry is stale
+	// once the counter advances.
+	epoch uint64
 	began time.Time
 }
 
-// briefings answers [edge.Modules].
+// briefings handles an [edge.Modules] request. It returns a summary ([edge.Briefing]) of each
+// module for which the edge's copy is out of date.
 func (s *Server) briefings(r request) (any, error) {
 	var q edge.Modules
 	if err := r.decode(&q); err != nil {
@@ -112,7 +118,9 @@ type tail struct {
 	mu      sync.Mutex // guards all fields
 	started bool
 	next    int64
-	entries uint64 // the epoch of the private entries
+	// entries is the last seen change counter of the private module list. When it advances, the
+	// journal is reset.
+	entries uint64
 }
 
 // noteChanges adds the modules with new files to the journal.
@@ -141,7 +149,8 @@ func (s *Server) noteChanges(ctx context.Context) {
 	}
 }
 
-// addChanges tells an edge which of the modules that it may read have changed since a time.
+// addChanges adds to news the modules that have changed since the given time. It omits those that
+// the edge is not allowed to read.
 func (s *Server) addChanges(r request, since time.Time, news *edge.News) {
 	paths, ok := s.config.Journal.after(since)
 	news.AllChanged = !ok
@@ -150,7 +159,8 @@ func (s *Server) addChanges(r request, since time.Time, news *edge.News) {
 		if err != nil {
 			return true
 		}
-		// A stored module stays private when no entry matches it any more.
+		// A module that was stored as private must stay hidden, even if it no longer matches a
+		// configured private pattern.
 		return audience == guard.Public && resolve.IsPrivate(s.config.Private, s.config.Replica.Catalog, path)
 	})
 }

@@ -42,10 +42,12 @@ import (
 
 // Config configures a Server.
 type Config struct {
-	Centre   *sites.Centre
-	Mirror   *mirror.Mirror
-	Private  *private.List
-	Journal  *Journal // the caller notes the changes of listings
+	Centre  *sites.Centre
+	Mirror  *mirror.Mirror
+	Private *private.List
+	// Journal tracks recently changed modules. The caller must record changes to version lists in
+	// it. The server itself records only newly stored files.
+	Journal  *Journal
 	Recorder Recorder
 	Log      *slog.Logger
 
@@ -62,7 +64,7 @@ type Config struct {
 	Requested func(module.Version)
 }
 
-// Recorder takes the reports of edges about their clients.
+// Recorder receives the downloads and refusals that edges report.
 type Recorder interface {
 	// Own returns the ledger of this node, or nil if it is switched off.
 	Own() *ledger.Ledger
@@ -70,7 +72,8 @@ type Recorder interface {
 	Announce(ledger.Refusal)
 }
 
-// Issuers has the OIDC issuers of this node, which a reload can replace.
+// Issuers provides this node's current OIDC issuers, which can change when the configuration is
+// reloaded.
 type Issuers interface {
 	// Delegations returns the issuers whose JWTs this node accepts.
 	Delegations() []oidc.Delegation
@@ -132,12 +135,13 @@ const (
 	feedTime = 30 * time.Minute
 )
 
-// ServeHTTP answers the routes /v1/edge/.
+// ServeHTTP handles all routes under /v1/edge/.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(edge.CentreHeader, "1")
 	w.Header().Set("Cache-Control", "no-store")
 	deadlines := http.NewResponseController(w)
-	_ = deadlines.SetReadDeadline(time.Now().Add(readTime)) // not every writer has deadlines
+	// The error is ignored, because not every ResponseWriter supports deadlines.
+	_ = deadlines.SetReadDeadline(time.Now().Add(readTime))
 
 	if err := s.serve(w, r); err != nil && r.Context().Err() == nil {
 		if mirror.StatusOf(err) == http.StatusInternalServerError {
@@ -210,7 +214,8 @@ func (s *Server) sendSigned(w http.ResponseWriter, q request, v any) error {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTime))
-	_, _ = w.Write(body) // the edge notices a short body
+	// A write error needs no handling, because the edge will detect the truncated body.
+	_, _ = w.Write(body)
 	return nil
 }
 
@@ -225,13 +230,15 @@ func (s *Server) sendFeed(w http.ResponseWriter, r request) error {
 
 	feed, size, err := s.config.Centre.OpenFeed(q.Digest)
 	if err != nil {
-		return artifact.NotAbsent(err) // another node may have it
+		// Do not report "not found", because another node may have the feed.
+		return artifact.NotAbsent(err)
 	}
 	defer feed.Close()
 
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTime))
-	_, _ = io.Copy(w, feed) // the edge notices a short body
+	// A copy error needs no handling, because the edge will detect the truncated body.
+	_, _ = io.Copy(w, feed)
 	return nil
 }

@@ -9,19 +9,22 @@ import (
 
 const (
 	maxJournal = 20_000 // maximum number of changes to remember
-	maxChanged = 2000   // paths in the answer to a poll
+	maxChanged = 2000   // maximum number of module paths in a poll response
 )
 
 // Journal remembers which modules have changed recently on this node. An edge asks for the changes
 // of the last N milliseconds, so it can ask any node, and the clocks need not agree. The zero Journal
 // records nothing until the first edge polls.
 type Journal struct {
-	mu      sync.Mutex // guards all fields
-	since   time.Time  // all later changes are known
-	changes []change   // the oldest first
+	mu sync.Mutex // guards all fields
+	// since is the time after which the journal is complete. Earlier changes may be missing.
+	since   time.Time
+	changes []change // the oldest first
 
-	at    map[string]time.Time // the last change of a path
-	below map[string]time.Time // the last change below a path
+	// at maps a module path to the time of its most recent change.
+	at map[string]time.Time
+	// below maps a path to the time of the most recent change to any module nested under it.
+	below map[string]time.Time
 }
 
 type change struct {
@@ -29,7 +32,8 @@ type change struct {
 	at   time.Time
 }
 
-// Note records a change of a module's files or listing. With "", any module may have changed.
+// Note records that a module's files or version list have changed. An empty path means that any
+// module may have changed.
 func (j *Journal) Note(modulePath string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

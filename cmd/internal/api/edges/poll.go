@@ -21,22 +21,30 @@ import (
 // waits briefly to catch up, and fails the request rather than return older data.
 
 const (
-	maxWait    = 25 * time.Second       // balancers often cut a request after 30 seconds
-	watchEvery = 200 * time.Millisecond // how often Run looks for new tokens, new rules and a drain
-	markAge    = time.Second            // how long a mark is cached
-	markWait   = time.Second            // how long to wait for a change that an edge has seen at another node
+	maxWait = 25 * time.Second // balancers often cut a request after 30 seconds
+	// watchEvery is how often Run checks whether tokens or rules have changed, or shutdown has
+	// begun.
+	watchEvery = 200 * time.Millisecond
+	// markAge is how long this node's position in the audit log is cached.
+	markAge = time.Second
+	// markWait is how long a request waits for this node to apply a change that the edge has
+	// already seen on another node.
+	markWait = time.Second
 )
 
-// marks caches the [edge.Mark] of this node, and wakes the open polls.
+// marks caches this node's position in the audit log (an [edge.Mark]), and notifies waiting long
+// polls of changes.
 type marks struct {
 	polled   chan struct{} // closed by the first poll
 	onPolled func()
 
-	mu      sync.Mutex
-	last    edge.Mark     // guarded by mu
-	read    time.Time     // guarded by mu; when the cached mark was loaded
-	changes uint64        // guarded by mu; the catalog's count of token changes at that time
-	news    chan struct{} // guarded by mu; closed when the open polls must look again
+	mu   sync.Mutex
+	last edge.Mark // guarded by mu
+	read time.Time // guarded by mu; when the cached mark was loaded
+	// changes is the catalog's token change counter when the cache was filled. It is guarded by mu.
+	changes uint64
+	// news is closed and replaced to wake all waiting long polls. It is guarded by mu.
+	news chan struct{}
 }
 
 func (m *marks) init() {
@@ -65,7 +73,8 @@ func (s *Server) Run(ctx context.Context) {
 	}
 }
 
-// rulesState changes whenever any edge may have news.
+// rulesState is a fingerprint of the tokens and rules. When it changes, waiting edges must be
+// notified.
 type rulesState struct {
 	tokens uint64
 	rules  [sha256.Size]byte
@@ -84,8 +93,9 @@ func (m *marks) wakeAll() {
 	m.news = make(chan struct{})
 }
 
-// mark returns a mark that is not newer than the tokens of this node, and a channel that is closed
-// when there may be news. maxAge bounds the age of a cached mark.
+// mark returns this node's position in the audit log, which is never ahead of the token changes
+// that the node has applied. The position may come from a cache that is up to maxAge old. The
+// returned channel is closed when tokens or rules may have changed.
 func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-chan struct{}, error) {
 	m := &s.marks
 	m.mu.Lock()
@@ -104,8 +114,8 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 	return m.last, m.news, nil
 }
 
-// awaitMark is like [Server.mark], but waits briefly for this node to reach the mark that the edge
-// has seen.
+// awaitMark is like [Server.mark], but if the edge has seen a later audit entry than this node has,
+// it waits briefly for the node to catch up. It fails if the node is still behind.
 func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-chan struct{}, error) {
 	mark, woken, err := s.mark(ctx, markAge)
 	for limit := time.Now().Add(markWait); err == nil && mark.Before(seen); {
@@ -175,12 +185,12 @@ func (s *Server) poll(r request) (any, error) {
 	return news, artifact.NotAbsent(err)
 }
 
-// awaitNews returns when the rules or the tokens have changed, or the edge's wait is over.
+// awaitNews blocks until the rules or tokens change, or the timeout requested by the edge expires.
 func (s *Server) awaitNews(r request, q edge.Poll, have [sha256.Size]byte) error {
 	mark, woken, err := s.awaitMark(r.Context(), q.Mark)
 	hasMark := err == nil && mark == q.Mark
 	if hasMark && q.Wait > 0 && !s.config.Mirror.Draining() {
-		// The caller reads the rules again, and reports an error.
+		// An error can be ignored here, because the caller reads the rules again and reports it.
 		if current, err := s.config.Centre.Rules(r.Context(), r.edge.Read); err == nil && current.Digest == have {
 			select {
 			case <-woken:

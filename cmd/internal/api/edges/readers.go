@@ -28,7 +28,8 @@ func (s *Server) readers(r request) (any, error) {
 	}
 
 	ctx := r.Context()
-	// Read the mark before the tokens, so that the results are at least as recent as the mark.
+	// Read the audit log position before the tokens, so that the results are at least as recent as
+	// the position that is reported with them.
 	mark, _, err := s.awaitMark(ctx, q.Mark)
 	if err != nil {
 		return nil, err
@@ -68,7 +69,8 @@ func (s *Server) jwtReader(ctx context.Context, jwt string) (edge.Reader, error)
 	}
 }
 
-// tokenReader returns the reader of a token. mayBeNew is false for a token that the edge has seen before.
+// tokenReader returns the identity and rights of a token. If the token is unknown and mayBeNew is
+// true, it waits for this node to catch up with the cluster and tries again.
 func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bool) (edge.Reader, error) {
 	t, err := s.findToken(ctx, c)
 	if errors.Is(err, fs.ErrNotExist) && mayBeNew {
@@ -126,7 +128,7 @@ func (s *Server) findToken(ctx context.Context, c edge.Credential) (catalog.Toke
 	return catalog.Token{}, fs.ErrNotExist
 }
 
-// catchUp waits until this node has a token that another one may just have issued.
+// catchUp waits for recently issued tokens to be replicated to this node.
 func (s *Server) catchUp(ctx context.Context, prefix string) error {
 	if !catalog.IsOwnedSecret(prefix) {
 		return s.config.Freshness.Check(ctx, cluster.NewTokens)

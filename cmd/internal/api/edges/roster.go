@@ -15,9 +15,12 @@ import (
 )
 
 const (
-	silentAfter  = time.Minute // an edge polls at least every 30 seconds
-	forgetAfter  = time.Hour   // a silent instance is then forgotten, if its token has a newer one
-	maxInstances = 1000        // the most instances of one token
+	silentAfter = time.Minute // an edge polls at least every 30 seconds
+	// forgetAfter is how long an instance is remembered after its last poll. The most recently seen
+	// instance of each token is kept indefinitely.
+	forgetAfter = time.Hour
+	// maxInstances limits how many edge instances are tracked per token.
+	maxInstances = 1000
 
 	gatherEvery = time.Second
 	gatherTime  = time.Second
@@ -35,11 +38,12 @@ type sighting struct {
 // persisted, because running edges poll again within seconds.
 type roster struct {
 	started   time.Time
-	gathering task.Semaphore // lock; guards gathered
+	gathering task.Semaphore // used as a cancelable mutex that guards gathered
 	gathered  time.Time
 
-	mu     sync.Mutex
-	byName map[string]map[string]sighting // guarded by mu; by the token's name and the instance
+	mu sync.Mutex
+	// byName is keyed by token name and then by instance ID. It is guarded by mu.
+	byName map[string]map[string]sighting
 }
 
 func (r *roster) init() {
@@ -105,7 +109,8 @@ func (r *roster) of(name string) (all []sighting) {
 	return all
 }
 
-// Sightings answers another node's question about the edges.
+// Sightings returns the latest known poll of each edge instance. Other nodes request it to complete
+// their view of the edges.
 func (s *Server) Sightings(ctx context.Context) (any, error) {
 	tokens, err := s.edgeTokens(ctx)
 	all := []sighting{}
@@ -115,7 +120,8 @@ func (s *Server) Sightings(ctx context.Context) (any, error) {
 	return all, err
 }
 
-// gather adds the sightings of the other nodes, at most once in gatherEvery.
+// gather asks the other nodes which edges have polled them, and merges the results into the roster.
+// It does so at most once per gatherEvery.
 func (s *Server) gather(ctx context.Context) {
 	r := &s.roster
 	if !r.gathering.Acquire(ctx) {

@@ -15,25 +15,38 @@ import (
 // The states of an [Edge].
 const (
 	Current = "current"
-	Behind  = "behind"  // it polls, but cannot adopt the rules or send its ledger
-	Silent  = "silent"  // it has not polled for a minute, and may be serving by old rules
-	Stopped = "stopped" // all its instances have said that they stop
-	Unused  = "unused"  // no edge has used the token yet
+	// Behind means that the edge is polling, but is late in applying new rules or uploading its
+	// ledger.
+	Behind = "behind"
+	// Silent means that the edge has not polled for a minute, so it may be enforcing outdated
+	// rules.
+	Silent = "silent"
+	// Stopped means that the edge's instances have reported a shutdown.
+	Stopped = "stopped"
+	// Unused means that no edge has used the token yet.
+	Unused = "unused"
 )
 
 // Edge is the state of all edges that share a token. Every client may read it.
 type Edge struct {
-	Name     string    `json:"name"`
-	State    string    `json:"state"`
-	Running  int       `json:"running"`       // instances that poll
-	Silent   int       `json:"silent"`        // instances that went silent within the last hour
-	Seen     time.Time `json:"seen,omitzero"` // the last poll; zero: none since the nodes started
-	Lag      int64     `json:"lag"`           // seconds for which it may have lacked newer rules
-	Backlog  int64     `json:"backlog"`       // seconds for which its ledger has not arrived
-	Hits     int64     `json:"hits"`          // requests that the instances have answered themselves since their start
-	Misses   int64     `json:"misses"`
-	Versions []string  `json:"versions"`          // the releases of the running instances
-	Outdated int       `json:"outdated,omitzero"` // running instances with an older protocol, which may decide otherwise
+	Name    string `json:"name"`
+	State   string `json:"state"`
+	Running int    `json:"running"` // number of instances that are actively polling
+	Silent  int    `json:"silent"`  // number of instances that stopped polling in the last hour
+	// Seen is the time of the last poll. It is zero if the edge has not polled since the nodes
+	// started.
+	Seen time.Time `json:"seen,omitzero"`
+	// Lag is how long the edge's rules may have been out of date, in seconds.
+	Lag int64 `json:"lag"`
+	// Backlog is how far the edge is behind in uploading its ledger, in seconds.
+	Backlog int64 `json:"backlog"`
+	// Hits counts the requests that the instances have served locally since they started.
+	Hits     int64    `json:"hits"`
+	Misses   int64    `json:"misses"`
+	Versions []string `json:"versions"` // the releases of the running instances
+	// Outdated counts the running instances that speak an older protocol, and so may not allow and
+	// refuse the same versions as the centre.
+	Outdated int `json:"outdated,omitzero"`
 }
 
 // HitRate returns the share of requests that e has answered itself, as text.
@@ -88,7 +101,8 @@ func (s *Server) edgeTokens(ctx context.Context) ([]catalog.Token, error) {
 
 // List returns the edges of the whole cluster. It waits up to a second for the other nodes.
 func (s *Server) List(ctx context.Context) (all []Edge) {
-	tokens, _ := s.edgeTokens(ctx) // the catalog reports its own damage
+	// The error is ignored, because a damaged catalog raises its own alarm.
+	tokens, _ := s.edgeTokens(ctx)
 	if len(tokens) > 0 {
 		s.gather(ctx)
 	}
@@ -100,10 +114,13 @@ func (s *Server) List(ctx context.Context) (all []Edge) {
 
 const (
 	maxVersions = 4
-	grace       = 10 // seconds that rules and rows may take before an edge counts as behind
+	// grace is how many seconds an edge may lag in applying rules or uploading its ledger before it
+	// is reported as behind.
+	grace = 10
 )
 
-// summarize returns the state of the edges with a token. uptime is that of this node.
+// summarize returns the combined state of all edge instances that use token t. The uptime argument
+// is how long this node has been running.
 func summarize(t catalog.Token, instances []sighting, uptime time.Duration) Edge {
 	e := Edge{Name: t.Name, State: Current, Versions: []string{}}
 	if len(instances) == 0 {
@@ -146,7 +163,7 @@ func summarize(t catalog.Token, instances []sighting, uptime time.Duration) Edge
 	return e
 }
 
-// Warnings returns why the ledgers of the nodes may lack rows from edges.
+// Warnings returns a message for each edge whose recent downloads may be missing from the ledger.
 func (s *Server) Warnings(ctx context.Context) []string { return warningsOf(s.List(ctx)) }
 
 func warningsOf(edges []Edge) (all []string) {

@@ -12,7 +12,8 @@ import (
 	"modmirror/mirror/remote/edge"
 )
 
-// sums answers with the record of a version. The edge needs the right to its go.mod.
+// sums returns the go.sum hashes and the .info file of a version. The edge must be allowed to read
+// the version's go.mod.
 func (s *Server) sums(r request) (any, error) {
 	var mv module.Version
 	if err := r.decode(&mv); err != nil {
@@ -50,12 +51,13 @@ func (s *Server) sums(r request) (any, error) {
 
 const (
 	maxSkew = time.Minute
-	// maxUseAge is the age up to which a row counts as a use of its zip. An edge sends all its
-	// rows again after a restart.
+	// maxUseAge is the maximum age at which a reported download still marks its zip as recently
+	// used. The limit is needed because an edge resends its whole ledger after a restart.
 	maxUseAge = 7 * 24 * time.Hour
 )
 
-// receive answers an [edge.Batch]. It drops the rows about modules that the edge may not read.
+// receive stores a batch of ledger rows from an edge. It discards rows for modules that the edge
+// may not read.
 func (s *Server) receive(r request) (any, error) {
 	var q edge.Batch
 	if err := r.decode(&q); err != nil {
@@ -85,7 +87,8 @@ func (s *Server) receive(r request) (any, error) {
 
 		_, err := s.config.Mirror.Guard().MayRead(r.Request, mv.Path)
 		if errors.Is(err, artifact.ErrLogin) || errors.Is(err, artifact.ErrUnavailable) {
-			return nil, err // the edge must keep the rows
+			// Fail the whole batch, so that the edge keeps the rows and sends them again.
+			return nil, err
 		}
 		if err != nil {
 			continue

@@ -28,43 +28,50 @@ import (
 // fetches any missing files, and returns one [answer] for each. An answer contains the record,
 // go.mod and info, but only the size and digest of the zip, which is streamed later.
 
-// question asks a node to describe versions.
+// question is the request body of [Server.Describe].
 type question struct {
 	Wants   []want   `json:"wants"`
 	Private []string `json:"private"` // patterns of the private modules that may be exported
 	Jobs    int      `json:"jobs"`
 }
 
-// want asks for a version, or for the list of a module if Module.Version is empty. The node fetches
-// missing files.
+// want requests one module version, or the module's version list if Module.Version is empty. The
+// node fetches any files that it is missing.
 type want struct {
 	Module module.Version `json:"module"`
 	Zip    bool           `json:"zip,omitzero"`
-	Info   bool           `json:"info,omitzero"`  // fetch the info if it is not stored
-	Fresh  bool           `json:"fresh,omitzero"` // take the list from the upstream, if that answers
-	NoZip  bool           `json:"noZip,omitzero"` // leave out the zip even of a private version
+	// Info makes the node fetch the .info file if it is not stored yet.
+	Info bool `json:"info,omitzero"`
+	// Fresh makes the node refresh the version list from the upstream, if it is reachable.
+	Fresh bool `json:"fresh,omitzero"`
+	// NoZip omits the zip of a private version, which is otherwise included by default.
+	NoZip bool `json:"noZip,omitzero"`
 }
 
 // answer is the node's response to question.Wants[Index]. It contains the small files that the
 // guard allows.
 type answer struct {
-	Index    int    `json:"index"`
-	Status   int    `json:"status,omitzero"` // the HTTP status that a client gets for the first missing file
-	Reason   string `json:"reason,omitzero"`
-	FaultAge string `json:"faultAge,omitzero"` // the value of retry.AgeHeader for that request
+	Index int `json:"index"`
+	// Status is 0 on success. If a file could not be obtained, it is the HTTP status that a client
+	// would get for that file.
+	Status int    `json:"status,omitzero"`
+	Reason string `json:"reason,omitzero"`
+	// FaultAge is the value of [retry.AgeHeader] that would accompany that error response.
+	FaultAge string `json:"faultAge,omitzero"`
 	// Private is true for a private module. The other fields are then filled in only if the module
 	// matches a pattern in question.Private.
 	Private bool `json:"private,omitzero"`
 
-	Database string       `json:"database,omitzero"`
-	ID       int64        `json:"id,omitzero"`
-	Record   []byte       `json:"record,omitzero"`
-	ModSum   string       `json:"modSum,omitzero"`
-	ZipSum   string       `json:"zipSum,omitzero"`
-	Mod      []byte       `json:"mod,omitzero"`
-	Info     []byte       `json:"info,omitzero"` // for a list, the answer to @latest
-	Zip      artifact.Ref `json:"zip,omitzero"`
-	List     []byte       `json:"list,omitzero"`
+	Database string `json:"database,omitzero"`
+	ID       int64  `json:"id,omitzero"`
+	Record   []byte `json:"record,omitzero"`
+	ModSum   string `json:"modSum,omitzero"`
+	ZipSum   string `json:"zipSum,omitzero"`
+	Mod      []byte `json:"mod,omitzero"`
+	// Info is the .info file, or the @latest response if a version list was requested.
+	Info []byte       `json:"info,omitzero"`
+	Zip  artifact.Ref `json:"zip,omitzero"`
+	List []byte       `json:"list,omitzero"`
 }
 
 func (a *answer) setError(err error) {
@@ -100,7 +107,8 @@ func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 
-	_ = g.Wait() // the command notices missing answers
+	// A write error needs no handling, because the export command detects missing answers.
+	_ = g.Wait()
 }
 
 func (s *Server) describe(ctx context.Context, w want, private []names.Pattern) (a answer) {
@@ -171,8 +179,9 @@ func (s *Server) zipOf(ctx context.Context, mv module.Version) (artifact.Ref, er
 	return zip.Manifest.Zip, nil
 }
 
-// describeGoMod completes the answer for a private version without its zip. It adds the stored info
-// despite a refusal, because the info names the repository that decides who may read the version.
+// describeGoMod completes the answer for a private version that is exported without its zip. It
+// includes the .info file even if the version is refused, because access checks depend on the
+// source repository recorded there.
 func (s *Server) describeGoMod(ctx context.Context, man artifact.Manifest, a *answer) error {
 	info := artifact.RevInfo{Version: man.Module.Version}
 	if !man.Info.IsZero() {
@@ -216,15 +225,16 @@ func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]by
 	return io.ReadAll(c)
 }
 
-// readInfo returns the stored info of mv, or nil. It omits a generated info, because the inner mirror
-// can generate its own.
+// readInfo returns the stored .info file of mv, or nil. It omits a synthesized one, because the
+// importing mirror can synthesize its own.
 func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error) {
 	c, err := s.Mirror.Open(ctx, auth.OperatorRequest(ctx), mv, artifact.Info)
 	if artifact.IsFailure(err) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, nil // it does not exist, or the guard refuses it
+		// The .info file does not exist or is refused, so export the version without it.
+		return nil, nil
 	}
 
 	defer c.Close()

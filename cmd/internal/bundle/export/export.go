@@ -1,20 +1,23 @@
 // Package export writes bundles from a running mirror.
 //
-// The command works in three steps, over the internal port:
+// The export command talks to a node's internal port, and works in three steps:
 //
-//  1. It finds the versions, and has the node describe them. The node fetches missing files. The
-//     small files go to a temporary file, and of a zip only the size and SHA-256 are kept.
-//  2. It gets one head of each checksum database, and the tiles for the records. It adds the tiles
-//     that connect this head to those of earlier exports.
-//  3. It divides the files into parts. For each, it has the node sign the list of contents, and
-//     streams the zips into the archive.
+//  1. It selects the versions and asks the node to describe them, which makes the node fetch any
+//     missing files. Small files are saved in a temporary file. For zips, only the size and
+//     SHA-256 are kept.
+//  2. It downloads a tree head of each checksum database, and the tiles that prove the records. It
+//     also downloads the tiles that prove this head consistent with those of earlier exports.
+//  3. It divides the files into parts. For each part, it asks the node to sign the CONTENTS file,
+//     and streams the zips into the archive.
 //
 // # Promises
 //
-//   - Every file passes the guard, like a client's download. A zip passes it again in step 3.
-//   - No file of a private module leaves unless a pattern asks for it.
-//   - A bundle gets its name only when it is complete, durable and in the audit.
-//   - After a temporary fault, such as a restart of the node, each step goes on where it was.
+//   - Every file is subject to the same rules as a client's download. Zips are checked again in
+//     step 3.
+//   - A private module is exported only if it matches a pattern given by the operator.
+//   - A bundle is renamed to its final name only after it is complete, synced to disk and recorded
+//     in the audit log.
+//   - After a temporary failure, such as a node restart, each step resumes where it left off.
 package export
 
 import (
@@ -41,18 +44,19 @@ import (
 // Config describes an export.
 type Config struct {
 	Conn *client.Conn
-	File string // must not exist
+	File string // the output file, which must not exist yet
 
 	Builds    *modlist.List // may be empty
-	Platforms []string      // of toolchains
-	Since     bundle.ID     // adds the versions that were stored after this export; "": none
-	All       bool          // adds all stored versions
-	Private   []string      // patterns of the private modules to include
-	Rules     bool          // adds the rules, and their advisories
+	Platforms []string      // the platforms for which to export Go toolchains
+	// Since, if set, identifies an earlier export. All versions stored after it are included.
+	Since   bundle.ID
+	All     bool     // whether to include all stored versions
+	Private []string // patterns of the private modules to include
+	Rules   bool     // whether to include the rules and advisory feeds
 
 	InnerTrees []int64            // extra tree sizes to include consistency proofs for
-	Split      int64              // the largest size of a part, in bytes; 0: no limit
-	Recipients *backup.Recipients // nil: no encryption
+	Split      int64              // maximum size of a part in bytes; 0 means unlimited
+	Recipients *backup.Recipients // if nil, the bundle is not encrypted
 	TempDir    string
 	Jobs       int
 	Progress   func(done, total int)
@@ -60,14 +64,17 @@ type Config struct {
 
 // Report is the result of an export.
 type Report struct {
-	ID         bundle.ID      `json:"id"`
-	Files      []string       `json:"files"`
-	Key        string         `json:"key"`
-	Versions   int            `json:"versions"`
-	NoZip      int            `json:"noZip"`
-	Private    int            `json:"private"`
-	Withheld   int            `json:"withheld"` // stored versions that are private, and match no pattern
-	Refused    int            `json:"refused"`  // stored versions that the rules refuse
+	ID       bundle.ID `json:"id"`
+	Files    []string  `json:"files"`
+	Key      string    `json:"key"`
+	Versions int       `json:"versions"`
+	NoZip    int       `json:"noZip"`
+	Private  int       `json:"private"`
+	// Withheld counts the private versions that were skipped because they do not match
+	// --with-private.
+	Withheld int `json:"withheld"`
+	// Refused counts the zips that were skipped because the mirror refuses to serve them.
+	Refused    int            `json:"refused"`
 	Toolchains []string       `json:"toolchains"`
 	Bytes      int64          `json:"bytes"`
 	Seconds    float64        `json:"seconds"`
@@ -118,10 +125,10 @@ type run struct {
 	report    Report
 	selection *selection
 	proofs    map[string]*proofs // by checksum database
-	tiles     bundle.Index       // of all databases
+	tiles     bundle.Index       // the tiles downloaded so far, for all checksum databases
 }
 
-// Run writes a bundle. After an error, it has written nothing.
+// Run writes a bundle. If it fails, it leaves no partially written file behind.
 func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
 	f, err := os.CreateTemp(c.TempDir, "modmirror-export-")

@@ -14,12 +14,14 @@ import (
 )
 
 const (
-	maxSurveys = 8                // modules that are surveyed at a time
-	lookUpTime = 10 * time.Minute // how long the surveys of one export may ask other hosts
+	maxSurveys = 8 // maximum number of concurrent Mirror.Survey calls
+	// lookUpTime limits how long those calls may spend querying other hosts during one export.
+	lookUpTime = 10 * time.Minute
 )
 
-// findings returns the findings about all stored modules, because the inner mirror may have any of
-// them from an earlier bundle. It also counts the modules whose findings are incomplete.
+// findings returns the [guard.Findings] that the importing mirror needs to apply the rules offline.
+// It covers all stored modules, because that mirror may have received any of them in an earlier
+// bundle. It also counts the modules whose results are incomplete.
 func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, partial int, _ error) {
 	paths, err := s.Catalog.AllModules(ctx, "")
 	if err != nil {

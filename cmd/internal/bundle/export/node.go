@@ -26,9 +26,10 @@ const (
 	// silence is the idle timeout for a response. It exceeds the node's own timeout for fetching a
 	// zip.
 	silence = 15 * time.Minute
-	longest = 7 * 24 * time.Hour // the time limit for one answer
+	// longest is the overall timeout for one request, including reading its response.
+	longest = 7 * 24 * time.Hour
 
-	questionSize = 512 // versions or lists in one request
+	questionSize = 512 // maximum number of items per request
 )
 
 var errOldNode = errors.New("the node runs a version of modmirror without exports; upgrade it")
@@ -117,7 +118,7 @@ func (n node) callOnce(ctx context.Context, method, path string, body []byte) ([
 	return n.exchange(ctx, method, path, bytes.NewReader(body))
 }
 
-// sign returns the node's signature of a list of contents.
+// sign asks the node to sign a CONTENTS file, and returns the signature.
 func (n node) sign(ctx context.Context, text *io.SectionReader) (signature []byte, err error) {
 	err = n.conn.Host.Do(ctx, "/sign", func(ctx context.Context) error {
 		signature, err = n.exchange(ctx, http.MethodPost, "/sign", io.NewSectionReader(text, 0, text.Size()))
@@ -199,7 +200,8 @@ func (d *description) complete(ctx context.Context) error {
 	}
 
 	for i, a := range d.pending {
-		if a == nil { // Host.Do has given up without sending this request
+		// Host.Do gave up before this item was ever requested, so there is no answer to deliver.
+		if a == nil {
 			return err
 		}
 		if err := d.deliver(i, *a); err != nil {

@@ -21,9 +21,11 @@ type layout struct {
 	common    []file
 	limit     int64 // maximum size of a part, in bytes
 
-	files        bundle.Index // the files of all parts, in order; Find sees only those of the last part
-	parts        []int64      // the position in files at which each part begins
-	size, listed int64        // current sizes of the last part and its CONTENTS, in bytes
+	// files holds the files of all parts, in order. Lookups by name are reset for each new part, so
+	// Find searches only the current one.
+	files        bundle.Index
+	parts        []int64 // the position in files at which each part begins
+	size, listed int64   // current sizes of the last part and its CONTENTS, in bytes
 }
 
 // headroom is the space reserved in each part for the CONTENTS header, the encryption header, the
@@ -108,7 +110,8 @@ func (l *layout) filesOf(i int) iter.Seq[file] {
 	return l.files.Entries(l.parts[i], l.files.End())
 }
 
-// lacking returns the files of a group that are not in the last part, each once.
+// lacking returns the files in group that the current part does not contain yet, without
+// duplicates.
 func (l *layout) lacking(group []file) (files []file) {
 	for _, f := range group {
 		if _, has := l.files.Find(f.Name); !has && !slices.Contains(files, f) {
@@ -118,7 +121,7 @@ func (l *layout) lacking(group []file) (files []file) {
 	return files
 }
 
-// place adds a group of files to the last part, or to a new one.
+// place adds a group of files to the current part, or starts a new part if they do not fit.
 func (l *layout) place(what string, group []file) error {
 	files := l.lacking(group)
 	if _, fits := l.fits(files); !fits {

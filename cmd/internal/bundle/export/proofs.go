@@ -25,7 +25,7 @@ import (
 // proof takes up to 32 KiB.
 const maxEarlier = 256
 
-// proofs are the head and tiles of one checksum database.
+// proofs collects the tree head and tiles that a bundle needs from one checksum database.
 type proofs struct {
 	head   []byte
 	size   int64
@@ -37,7 +37,7 @@ type proofs struct {
 	newest   version        // the version with the highest record number
 }
 
-// leafRecords is how many records a tile of the lowest level has.
+// leafRecords is the number of records covered by one level-0 tile.
 const leafRecords = 256
 
 func (r *run) proofsOf(database string) *proofs {
@@ -47,7 +47,7 @@ func (r *run) proofsOf(database string) *proofs {
 	return r.proofs[database]
 }
 
-// need notes that the bundle must prove v.
+// need records that the bundle must contain an inclusion proof for v.
 func (p *proofs) need(v version) {
 	p.leaves[v.ID/leafRecords] = true
 	if v.ID >= p.newest.ID {
@@ -59,9 +59,10 @@ func (p *proofs) placeOf(t tlog.Tile) bundle.Place {
 	return bundle.Place{Role: bundle.Tile, Database: p.database, Tile: t}
 }
 
-// addProofs gets the newest head of a database, and the tiles that prove the bundle's records. An inner
-// mirror accepts that head only with a proof that it extends the mirror's own tree. So addProofs also
-// gets the tiles of the new tree that lead to the last record of each earlier tree.
+// addProofs downloads a database's latest tree head, and the tiles that prove the bundle's records.
+// The importing mirror accepts that head only with a proof that it extends the tree the mirror
+// already has. So addProofs also downloads the tiles that lead to the last record of each
+// previously exported tree.
 func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (*proofs, error) {
 	p := r.proofs[database]
 	place := bundle.Place{Role: bundle.Head, Database: database}
@@ -69,7 +70,8 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 	if p.head, err = r.node.call(ctx, http.MethodGet, filePath("/"+place.Name()), nil); err != nil {
 		return nil, err
 	}
-	tree, err := tlog.ParseTree(p.head) // the inner mirror checks the signature
+	// The signature is not checked here. The importing mirror verifies it.
+	tree, err := tlog.ParseTree(p.head)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +119,7 @@ func (r *run) addRecordTiles(ctx context.Context, p *proofs) error {
 	return nil
 }
 
-// addTiles gets those tiles that p lacks.
+// addTiles downloads the given tiles, skipping any that p already has.
 func (r *run) addTiles(ctx context.Context, p *proofs, tiles []tlog.Tile) error {
 	missing := map[tlog.Tile]bool{}
 	for _, t := range tiles {
@@ -148,7 +150,8 @@ func (r *run) addTiles(ctx context.Context, p *proofs, tiles []tlog.Tile) error 
 
 func (p *proofs) filesOf(tiles []tlog.Tile) (files []file) {
 	for _, t := range tiles {
-		f, _ := p.tiles.Find(p.placeOf(t).Name()) // addTiles has added it
+		// The lookup succeeds, because addTiles has already downloaded the tile.
+		f, _ := p.tiles.Find(p.placeOf(t).Name())
 		files = append(files, f)
 	}
 	return files

@@ -19,20 +19,23 @@ import (
 )
 
 type signedRules struct {
-	Body    []byte `json:"body"`
-	Signed  []byte `json:"signed"`
-	Partial int    `json:"partial,omitzero"` // modules with incomplete findings
+	Body   []byte `json:"body"`
+	Signed []byte `json:"signed"`
+	// Partial counts the modules that could not be fully evaluated because their source did not
+	// respond.
+	Partial int `json:"partial,omitzero"`
 }
 
-// Rules returns all rules with their signature. Those about private modules are always included,
-// because the inner mirror may have such modules from another bundle.
+// Rules returns all rules with their signature. Rules about private modules are always included,
+// because the importing mirror may have received such modules in another bundle.
 func (s *Server) Rules(r api.Request) (any, error) {
 	all, err := s.Centre.Rules(r.Context(), []string{private.All})
 	if err != nil {
 		return nil, err
 	}
 
-	// The inner mirror has its own private entries and log, so the bundle need not reveal these names.
+	// The importing mirror configures its own private patterns and checksum database, so there is
+	// no need to reveal ours.
 	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
 	var partial int
 	if all.Rules.Findings, partial, err = s.findings(r.Context()); err != nil {
@@ -55,10 +58,12 @@ func (s *Server) Feed(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer body.Close()
-	_, _ = io.Copy(w, body) // the command checks the digest
+	// A copy error needs no handling, because the export command verifies the digest.
+	_, _ = io.Copy(w, body)
 }
 
-// addRules returns the files of the rules, and those of the advisory feeds that they name.
+// addRules downloads the signed rules and the advisory feeds that they refer to, and returns the
+// resulting bundle files.
 func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 	if !r.Rules {
 		return nil, nil, nil

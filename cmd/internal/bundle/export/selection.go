@@ -13,11 +13,11 @@ import (
 	"modmirror/cmd/internal/bundle"
 )
 
-// version is a version of the bundle.
+// version is a module version that has been selected for export.
 type version struct {
 	Module   module.Version
-	Files    []file // a zip is the last one
-	Database string // "": it is private
+	Files    []file // the zip, if included, comes last
+	Database string // the checksum database; empty for a private module
 	ID       int64
 	Record   []byte
 }
@@ -32,7 +32,7 @@ type selection struct {
 	*bundle.Table
 	modules map[string]selected // by path
 	asked   int                 // number of versions that the node has described
-	err     error               // the first error of encoding or decoding a row
+	err     error               // the first JSON encoding or decoding error
 }
 
 // selected describes the versions of one module.

@@ -37,7 +37,8 @@ type Catalog interface {
 	AllModules(ctx context.Context, prefix string) ([]string, error)
 }
 
-// Server has the handlers of an export on the internal port. All fields are required.
+// Server provides the handlers that the export command calls on the internal port. All fields are
+// required.
 type Server struct {
 	Mirror  *mirror.Mirror
 	SumDBs  http.Handler // answers /sumdb/
@@ -49,12 +50,13 @@ type Server struct {
 
 // state is the information that the command needs to start an export.
 type state struct {
-	Key     string       `json:"key"`     // verifies the signature
+	Key     string       `json:"key"`     // the public key that verifies the bundle's signature
 	Through time.Time    `json:"through"` // the catalog has every change up to this time
 	Earlier bundle.Trees `json:"earlier"`
 }
 
-// State returns the facts that an export begins with. It fails without a quorum.
+// State returns the information that the command needs to start an export. It fails if the cluster
+// has no quorum.
 func (s *Server) State(r api.Request) (any, error) {
 	ctx := r.Context()
 	if err := s.Raft.Sync(ctx); err != nil {
@@ -73,12 +75,13 @@ func (s *Server) State(r api.Request) (any, error) {
 // changes is a page of the versions that were published after a time.
 type changes struct {
 	Wants []want    `json:"wants"`
-	Last  time.Time `json:"last"` // when the last of them was published
+	Last  time.Time `json:"last"` // publication time of the last version in Wants
 }
 
 const changesPage = 5000
 
-// Changes returns the next versions after the time in the parameter "after".
+// Changes returns one page of the versions that were published after the time in the "after" query
+// parameter.
 func (s *Server) Changes(r api.Request) (any, error) {
 	after, err := time.Parse(time.RFC3339Nano, r.URL.Query().Get("after"))
 	if err != nil {
@@ -124,11 +127,13 @@ func (s *Server) File(w http.ResponseWriter, r *http.Request) {
 	defer c.Close()
 
 	w.Header().Set("Content-Length", strconv.FormatInt(c.Size, 10))
-	_, _ = io.Copy(w, c) // the command notices a short body
+	// A copy error needs no handling, because the export command will detect the truncated body.
+	_, _ = io.Copy(w, c)
 }
 
-// Zips sends the zips of the versions in the body, each after an empty line. If the mirror no longer
-// serves one, the answer ends with two lines: the reason, and an [answer] with the status.
+// Zips streams the zips of the versions listed in the request body, each preceded by an empty line.
+// If a zip can no longer be served, the response ends with two lines instead: the reason, and a
+// JSON [answer] that carries the status.
 func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 	var versions []module.Version
 	if err := cluster.ReadJSON(r, bundle.MaxContents, &versions); err != nil {
@@ -143,7 +148,8 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 			var a answer
 			a.setError(err)
 			fmt.Fprintln(w, artifact.PlainLine(a.Reason))
-			_ = json.NewEncoder(w).Encode(a) // the command may be gone
+			// If this write fails, the client has disconnected and cannot be told anything.
+			_ = json.NewEncoder(w).Encode(a)
 			return
 		}
 
@@ -151,12 +157,13 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 		_, err = io.CopyBuffer(struct{ io.Writer }{w}, io.NewSectionReader(c, 0, c.Size), buffer)
 		c.Close()
 		if err != nil {
-			return // the command notices a short zip
+			// The export command will detect that the zip is truncated.
+			return
 		}
 	}
 }
 
-// Sign signs the list of contents in the body.
+// Sign signs the CONTENTS file in the request body.
 func (s *Server) Sign(r api.Request) (any, error) {
 	sum := sha256.New()
 	switch n, err := io.Copy(sum, io.LimitReader(r.Body, bundle.MaxContents+1)); {

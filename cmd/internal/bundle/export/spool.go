@@ -18,7 +18,8 @@ type file = bundle.Entry
 // spooled.
 const onNode = -1
 
-// spool keeps the small files on disk until their list of contents is signed.
+// spool is a temporary file that holds a bundle's small files until CONTENTS has been signed and
+// the archive can be written.
 type spool struct {
 	file *os.File
 	size int64
@@ -32,11 +33,11 @@ func (s *spool) add(files []file, p bundle.Place, data []byte) []file {
 		return files
 	}
 	files = append(files, file{File: bundle.File{Name: p.Name(), Ref: artifact.RefOf(data)}, Offset: s.size})
-	_, _ = s.Write(data) // s.err has the error
+	_, _ = s.Write(data) // Write records any error in s.err
 	return files
 }
 
-// addContents stores a list of contents.
+// addContents writes a CONTENTS file for the given files to the spool.
 func (s *spool) addContents(c bundle.Contents, files iter.Seq[file]) (file, error) {
 	text, w := file{Offset: s.size}, bufio.NewWriter(s)
 	_, _ = w.Write(c.Text()) // Flush returns the error

@@ -25,7 +25,9 @@ const toolchain = "golang.org/toolchain"
 // request is a [want] that also records whether the operator asked for it explicitly.
 type request struct {
 	want
-	named bool // the operator has asked for it, so a refusal is reported as a problem
+	// named is true if the operator asked for this version, in which case a refusal is reported as
+	// a problem.
+	named bool
 }
 
 // addBuilds adds the versions that the operator's files and arguments need.
@@ -98,7 +100,8 @@ func (r *run) addVersions(ctx context.Context, requests []request) error {
 	})
 }
 
-// accept reports whether the files of an answer belong in the bundle, and notes why some are missing.
+// accept reports whether the version in the node's answer should be exported. It also records in
+// the report why any files were left out.
 func (r *run) accept(req request, a answer) bool {
 	withheld := a.Private && a.Status == 0 && a.Mod == nil
 	switch {

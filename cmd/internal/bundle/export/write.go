@@ -20,7 +20,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// partName returns the file of a part: out.tar becomes out-01of12.tar.
+// partName returns the file name for one part of a bundle. For example, out.tar becomes
+// out-01of12.tar.
 func partName(name string, part, parts int) string {
 	if parts == 1 {
 		return name
@@ -64,7 +65,8 @@ func (r *run) write(ctx context.Context, l *layout) error {
 
 		c.Part, temporary[i] = i+1, f.Name()
 		err = r.writePart(ctx, f, c, l.filesOf(i))
-		size, _ := f.Seek(0, io.SeekCurrent) // only for the report
+		// The error is ignored, because the size is used only in the report.
+		size, _ := f.Seek(0, io.SeekCurrent)
 		if err := errors.Join(err, l.files.Err(), f.Close()); err != nil {
 			return fmt.Errorf("write %s: %w", name, err)
 		}
@@ -110,7 +112,7 @@ func (r *run) writePart(ctx context.Context, f *os.File, c bundle.Contents, file
 	})
 }
 
-// writeDurably calls write with a buffered writer of f that encrypts if necessary.
+// writeDurably calls write to fill f, encrypting the data if requested, and then syncs f to disk.
 func (r *run) writeDurably(f *os.File, write func(io.Writer) error) error {
 	buffered := bufio.NewWriterSize(f, 1<<20)
 	if err := r.writeEncrypted(buffered, write); err != nil {
@@ -123,7 +125,8 @@ func (r *run) writeDurably(f *os.File, write func(io.Writer) error) error {
 	return f.Sync()
 }
 
-// writeEncrypted calls write with a writer that encrypts to w. Without recipients, that is w itself.
+// writeEncrypted calls write with a writer that encrypts to w. If no recipients are configured, it
+// passes w unchanged.
 func (r *run) writeEncrypted(w io.Writer, write func(io.Writer) error) error {
 	if r.Recipients == nil {
 		return write(w)

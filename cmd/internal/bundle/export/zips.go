@@ -20,19 +20,22 @@ import (
 // remaining zips again and skips the bytes it has already read. This is safe because a stored zip
 // never changes, and the caller checks its digest.
 type zipStream struct {
-	ctx      context.Context
-	node     node
-	versions []module.Version                // the current zip, and those after it in its group
-	more     func() ([]module.Version, bool) // returns the next group
-	begun    bool                            // next was called
+	ctx  context.Context
+	node node
+	// versions lists the unfinished zips of the current batch, starting with the one being read.
+	versions []module.Version
+	more     func() ([]module.Version, bool) // returns the next batch
+	begun    bool                            // true once next has been called
 	offset   int64                           // bytes of the current zip that were read
 
-	body   io.Closer // nil: no answer is open
-	in     *bufio.Reader
-	inside bool // the reader is past the zip's header line, and positioned at offset
+	body io.Closer // the current response body, or nil
+	in   *bufio.Reader
+	// inside is true if the reader is past the zip's header line and positioned at offset.
+	inside bool
 }
 
-// zipGroups yields the versions of the zips among files, in groups for one request.
+// zipGroups yields the module versions of all zips in files, in batches small enough for one
+// request.
 func zipGroups(files iter.Seq[file]) iter.Seq[[]module.Version] {
 	return func(yield func([]module.Version) bool) {
 		var group []module.Version

@@ -89,7 +89,8 @@ func (c *checker) takeProofs(_ context.Context, p *part, database string) error 
 
 func (c *checker) target(p *part) importer.Target { return checkedPart{c, p} }
 
-// checkedPart verifies public versions. Package importer has checked the private ones.
+// checkedPart is the [importer.Target] for a dry run. It verifies only public versions, because
+// package importer has already checked the private ones.
 type checkedPart struct {
 	*checker
 	part *part

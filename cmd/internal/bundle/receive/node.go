@@ -160,7 +160,8 @@ func (n *node) others(ctx context.Context) (all []*node) {
 	return all
 }
 
-// readTiles returns an offer of the tiles that can be read, and the errors of the others.
+// readTiles reads tiles from the bundle into a request for the node. It skips unreadable tiles and
+// returns their errors.
 func (p *part) readTiles(database string, tiles []tlog.Tile) (offer tileOffer, bad []error) {
 	offer = tileOffer{Database: database, Tiles: map[string][]byte{}}
 	for _, t := range tiles {
@@ -175,7 +176,8 @@ func (p *part) readTiles(database string, tiles []tlog.Tile) (offer tileOffer, b
 
 func (n *node) target(p *part) importer.Target { return target{importer.NewRemote(n.conn, p.Jobs), p} }
 
-// target sends the record of a public version with its files.
+// target wraps [importer.Remote] so that each public version is sent together with its checksum
+// database record.
 type target struct {
 	*importer.Remote
 	part *part

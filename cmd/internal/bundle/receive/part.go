@@ -19,23 +19,27 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// part is the import of one file.
+// part holds the state for importing one bundle file.
 type part struct {
 	*run
 	file   string
 	bundle *bundle.Bundle
-	signed bool // the operator's key has signed the list of contents
+	// signed is true if CONTENTS was verified with the exporter key that the operator supplied.
+	signed bool
 
-	tiles map[string][]tlog.Tile // by checksum database; each comes after its parent
+	// tiles lists the tiles of each checksum database, with parents before their children.
+	tiles map[string][]tlog.Tile
 	feeds []bundle.Place
 
 	// The names table has a key PATH for each version list, and PATH@VERSION for each version. For
 	// a public version, the value is the name of its checksum database.
-	names                  *bundle.Table
-	versions, lists, infos int // how many the bundle has
+	names *bundle.Table
+	// These fields count the versions, version lists and .info files in the bundle.
+	versions, lists, infos int
 }
 
-// newPart notes the versions and lists of b in an empty table.
+// newPart prepares b for import. It indexes the bundle's versions and version lists in names, which
+// must be empty.
 func newPart(r *run, file string, b *bundle.Bundle, names *bundle.Table) *part {
 	p := &part{run: r, file: file, bundle: b, signed: r.key != nil, tiles: map[string][]tlog.Tile{}, names: names}
 	for place := range b.Places {
@@ -79,7 +83,8 @@ func (p *part) note(mv module.Version) {
 	p.versions++
 }
 
-// noted yields each name in p.names. A list has an empty Version.
+// noted yields every entry of p.names. An entry with an empty Version stands for a module's version
+// list.
 func (p *part) noted(yield func(module.Version) bool) {
 	for name := range p.names.Range(0, p.names.End()) {
 		path, version, _ := strings.Cut(name, "@")

@@ -40,11 +40,11 @@ import (
 type Config struct {
 	Files      []string
 	Identities []age.Identity
-	Key        string        // the exporter's verifier key; "": none
-	Conn       *client.Conn  // nil: a dry run
-	Databases  []sumdb.Spec  // those that a dry run trusts
+	Key        string        // the exporter's public key; may be empty
+	Conn       *client.Conn  // nil for a dry run
+	Databases  []sumdb.Spec  // the checksum databases to trust in a dry run
 	Sums       *modlist.List // go.sum lines that private versions must match
-	Work       string        // an empty directory
+	Work       string        // an empty directory for temporary files
 	Jobs       int
 
 	Begin    func(file string, c bundle.Contents)
@@ -52,9 +52,11 @@ type Config struct {
 	Progress func(done, total int)
 }
 
-// destination is a mirror, or the checks of a dry run.
+// destination receives the contents of a bundle. It is either a running mirror or, in a dry run, a
+// [checker] that only verifies them.
 type destination interface {
-	// state returns the bundles and trees that the destination has.
+	// state returns the bundle parts that were already imported, and the size of each checksum
+	// database's tree.
 	state(ctx context.Context) (state, error)
 	// takeRules imports the rules and the part's advisory feeds. It returns a value for
 	// Report.Rules.
@@ -62,17 +64,17 @@ type destination interface {
 	// takeProofs imports the tree head and tiles of a checksum database. An error aborts the
 	// import.
 	takeProofs(ctx context.Context, p *part, database string) error
-	// target returns the receiver of the versions of p.
+	// target returns the [importer.Target] to which the module versions in p are sent.
 	target(p *part) importer.Target
 	takeList(ctx context.Context, l listing) error
-	// record notes that a part is complete.
+	// record marks a part as fully imported.
 	record(ctx context.Context, p bundle.Part) error
 }
 
 type run struct {
 	Config
 	to  destination
-	key note.Verifier // nil: none
+	key note.Verifier // nil if no exporter key was given
 
 	mu     sync.Mutex // guards report.Counts and the callbacks
 	report Report
@@ -93,7 +95,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	return r.report, err
 }
 
-// header is the start of a file's list of contents.
+// header pairs the name of a bundle file with its CONTENTS header.
 type header struct {
 	file string
 	bundle.Contents
@@ -157,18 +159,21 @@ func (r *run) importFile(ctx context.Context, file string) error {
 	}
 
 	if r.losses() > before {
-		return nil // the audit records only complete parts
+		// Some files were not imported, so do not record the part as complete in the audit log.
+		return nil
 	}
 	return r.to.record(ctx, id)
 }
 
-// losses counts the problems that another copy of a bundle, or a later attempt, can repair.
+// losses counts the problems that could be fixed by retrying the import or using an intact copy of
+// the bundle.
 func (r *run) losses() int {
 	n := r.report.Counts
 	return n[Gap] + n[importer.Incomplete] + n[importer.Invalid] + n[importer.Failed]
 }
 
-// findGaps reports the missing parts of the given bundles, and of the bundles that they continue.
+// findGaps reports the parts of the given bundles that have not been imported. For an incremental
+// bundle, it also checks the preceding bundle.
 func (r *run) findGaps(given []header, have []bundle.Part) {
 	if r.key != nil {
 		have = slices.DeleteFunc(have, func(p bundle.Part) bool { return p.Unsigned })

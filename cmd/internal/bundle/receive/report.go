@@ -14,10 +14,10 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// The kinds of problems that only bundles have.
+// Kinds of import problems that are specific to bundles.
 const (
 	Gap      importer.Kind = "gap"      // an earlier bundle, a part or a tile is missing
-	Unsigned importer.Kind = "unsigned" // it needs the exporter's key
+	Unsigned importer.Kind = "unsigned" // files were skipped because no exporter key was given
 )
 
 var advice = map[importer.Kind]string{

@@ -23,8 +23,8 @@ import (
 	"modmirror/sumdb"
 )
 
-// Server has the handlers for bundles on the internal port. The versions arrive at the routes of
-// package importer. All fields are required.
+// Server provides the handlers for importing bundles on the internal port. The module versions
+// themselves are uploaded through package importer's routes. All fields are required.
 type Server struct {
 	Databases []*sumdb.DB
 	Importer  *fetch.Importer
@@ -38,7 +38,8 @@ type state struct {
 	Parts []bundle.Part    `json:"parts"`
 }
 
-// State returns the mirror's trees, and the bundles that it has imported. It fails without a quorum.
+// State returns the size of each checksum database's tree, and the bundle parts imported so far. It
+// fails if the cluster has no quorum.
 func (s *Server) State(r api.Request) (_ any, err error) {
 	ctx, st := r.Context(), state{Trees: map[string]int64{}}
 	if err := s.Raft.Sync(ctx); err != nil {
@@ -75,7 +76,8 @@ func (s *Server) database(name string) (*sumdb.DB, error) {
 	return s.Databases[i], nil
 }
 
-// tileOffer is a batch of tiles, by path. The first batch of a bundle has its head.
+// tileOffer is the request body of [Server.Tiles]. It carries a batch of tiles, keyed by path. The
+// first batch for a database also includes the signed tree head.
 type tileOffer struct {
 	Database string            `json:"database"`
 	Head     []byte            `json:"head,omitempty"`
@@ -119,7 +121,8 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 	return tileAnswer{}, err
 }
 
-// Prove is an [importer.Prover]. A missing tile is an [artifact.ErrUnrecorded].
+// Prove implements [importer.Prover]. It returns [artifact.ErrUnrecorded] if a required tile is
+// missing.
 func (s *Server) Prove(ctx context.Context, database string, mv module.Version, lookup []byte) (artifact.Record, error) {
 	db, err := s.database(database)
 	if err != nil {
@@ -132,7 +135,7 @@ func (s *Server) Prove(ctx context.Context, database string, mv module.Version, 
 	return r, err
 }
 
-// listing is the list and @latest of a module. Either may be nil.
+// listing holds a module's version list and its @latest response. Either may be nil.
 type listing struct {
 	Path   string    `json:"path"`
 	List   []byte    `json:"list"`
@@ -149,7 +152,8 @@ func (s *Server) List(r api.Request) (any, error) {
 	return []byte{}, s.Importer.ImportListing(r.Context(), l.Path, l.List, l.Latest, l.At)
 }
 
-// ruleOffer has signed rules, and the key that the operator trusts.
+// ruleOffer is the request body of [Server.Rules]. It carries signed rules, and the
+// operator-supplied key with which to verify them.
 type ruleOffer struct {
 	Key    string `json:"key"`
 	Signed []byte `json:"signed"`
@@ -157,7 +161,8 @@ type ruleOffer struct {
 }
 
 type ruleAnswer struct {
-	Older bool `json:"older"` // the mirror keeps its newer rules
+	// Older is true if the offered rules were ignored because the mirror already has newer ones.
+	Older bool `json:"older"`
 }
 
 // Rules passes the signed rules in the request to [sites.Site.Adopt].

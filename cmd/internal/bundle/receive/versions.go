@@ -58,18 +58,20 @@ func (p *part) database(mv module.Version) string {
 	return string(name)
 }
 
-// hasInfo reports whether the import uses an info of mv.
+// hasInfo reports whether the bundle lists a usable .info file for mv. Such files are trusted only
+// if the bundle's signature was verified.
 func (p *part) hasInfo(mv module.Version) bool {
 	return p.signed && p.bundle.Lists(artifactAt(mv, artifact.Info))
 }
 
-// lookup returns the answer of the checksum database for a public version.
+// lookup reads the checksum database's lookup response for a public version from the bundle.
 func (p *part) lookup(database string, mv module.Version) ([]byte, error) {
 	b, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Lookup, Database: database, Module: mv})
 	return b, withKind(err)
 }
 
-// pins returns the operator's go.sum lines for the versions of p. Others may be in another part.
+// pins returns the operator-supplied go.sum entries for the versions in this part. It drops the
+// other entries, because their versions may be in a different part.
 func (p *part) pins() *modlist.List {
 	l := &modlist.List{Versions: map[module.Version]*modlist.Entry{}}
 	for mv, e := range p.Sums.Versions {

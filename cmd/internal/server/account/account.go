@@ -1,16 +1,16 @@
-// Package account has the pages with which a person signs in, approves "modmirror login", and
-// manages personal tokens.
+// Package account implements the web pages for signing in, approving "modmirror login", and
+// managing personal tokens.
 //
-//	/signin, /signin/callback  sign-in with an OIDC provider, or with a pasted token
-//	/signout                   a form that ends the session
-//	/device, /v1/device…       the approval of a login; see logins.go
-//	/account                   rights, tokens and sessions
-//	/v1/setup                  the settings that the go command needs
-//	/v1/program/…              modmirror itself; see programs.go
+//	/signin, /signin/callback   sign in with an OIDC provider, or with a pasted token
+//	/signout                    end the session
+//	/device, /v1/device…        approve a login; see logins.go
+//	/account                    show the user's rights, tokens and sessions
+//	/v1/setup                   get the settings that the go command needs
+//	/v1/program/…               download the modmirror binary; see programs.go
 //
-// Each step may reach another node. The router turns the session cookie into the credential of a
-// request, and refuses forms of other sites. No GET changes a token or approves a login, except the
-// provider's callback, which is bound to the browser that began the sign-in.
+// Successive requests may reach different nodes. The router authenticates requests by their session
+// cookie, and rejects cross-site form submissions. A GET never changes a token or approves a login,
+// except for the provider's callback, which is bound to the browser that began the sign-in.
 package account
 
 import (
@@ -34,7 +34,7 @@ var files embed.FS
 
 var templates = layout.NewTemplates(files, nil)
 
-const maxForm = 32 << 10 // bytes of a form or of JSON
+const maxForm = 32 << 10 // maximum size of a form or JSON body, in bytes
 
 // Config configures Pages. All fields must be set.
 type Config struct {
@@ -54,17 +54,20 @@ type Config struct {
 
 // Pages serves the routes of this package. It starts no goroutine.
 type Pages struct {
-	config    Config
-	logins    *deviceLogins
-	finished  finishedStates
-	failures  *lru.Cache[string, failure]
-	sealKey   []byte        // random for each boot
-	callbacks *layout.Slots // limits the calls to the provider, which any client can cause
-	downloads *layout.Slots // limits the downloads of programs, which need no login
+	config   Config
+	logins   *deviceLogins
+	finished finishedStates
+	failures *lru.Cache[string, failure]
+	sealKey  []byte // HMAC key, generated anew on each start
+	// callbacks limits concurrent calls to the identity provider, because any client can trigger
+	// them.
+	callbacks *layout.Slots
+	// downloads limits concurrent downloads of the modmirror binary, which require no login.
+	downloads *layout.Slots
 	routes    map[string]func(http.ResponseWriter, *http.Request) error
 }
 
-// New returns Pages.
+// New returns the account pages for the given configuration.
 func New(c Config) *Pages {
 	p := &Pages{config: c, sealKey: []byte(rand.Text()), callbacks: c.Site.NewSlots(128, 32, "sign-ins")}
 	p.failures = lru.New[string, failure](maxFailures)
@@ -116,12 +119,16 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 // PeerMessage is the body of POST /v1/signin on the internal port. One of its fields is set.
 type PeerMessage struct {
 	Device *deviceMessage `json:"device,omitempty"`
-	State  string         `json:"state,omitempty"`  // asks whether the node has finished this sign-in
-	Seal   *Seal          `json:"seal,omitempty"`   // asks whether the node has made this seal
-	Failed string         `json:"failed,omitempty"` // asks why this callback failed at the node
+	// State asks whether the node has already completed the sign-in with this OAuth state.
+	State string `json:"state,omitempty"`
+	// Seal asks the node to verify the MAC on a sign-in's start time with its own key.
+	Seal *Seal `json:"seal,omitempty"`
+	// Failed asks for the error that the node saved under this key when a sign-in callback failed.
+	Failed string `json:"failed,omitempty"`
 }
 
-// AnswerPeer answers another node. The answer is nil if this node knows nothing of the subject.
+// AnswerPeer handles a message from another node. It returns nil if this node does not know the
+// sign-in or login in question.
 func (p *Pages) AnswerPeer(ctx context.Context, m PeerMessage) any {
 	if m.Device != nil {
 		return p.logins.Answer(ctx, *m.Device)

@@ -21,7 +21,7 @@ import (
 type attempt struct {
 	oidc.Attempt
 	Issuer string
-	Next   string // the page after the sign-in
+	Next   string // the page to redirect to after signing in
 	Began  time.Time
 	MAC    []byte // the MAC of the attempt's [Seal]
 }
@@ -29,7 +29,8 @@ type attempt struct {
 // Seal authenticates the start time of a sign-in with a MAC. Only the node that started the sign-in
 // has the key.
 type Seal struct {
-	Nonce string `json:"nonce"` // also in the ID token, which binds the seal to one sign-in
+	// Nonce also appears in the ID token, so the MAC cannot be reused for a different sign-in.
+	Nonce string `json:"nonce"`
 	Began int64  `json:"began"` // nanoseconds since 1970
 	MAC   []byte `json:"mac"`
 }
@@ -59,8 +60,10 @@ const (
 	// several tabs can sign in at once.
 	attemptCookie = "modmirror-signin-"
 	attemptTime   = 15 * time.Minute
-	maxAttempts   = 4       // cookies per browser; load balancers limit the size of headers
-	maxNext       = 1 << 10 // maximum length of attempt.Next
+	// maxAttempts limits the number of sign-in cookies per browser, because load balancers limit
+	// the size of headers.
+	maxAttempts = 4
+	maxNext     = 1 << 10 // maximum length of attempt.Next
 )
 
 func (a attempt) save(w http.ResponseWriter, r *http.Request) {

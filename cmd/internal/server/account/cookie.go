@@ -52,7 +52,8 @@ func setCookie(w http.ResponseWriter, r *http.Request, name, value string, lasts
 	http.SetCookie(w, c)
 }
 
-// cookieNames returns the names of the cookies of r that begin with prefix, as [cookieValue] takes them.
+// cookieNames returns the names of the request's cookies that begin with prefix. It strips
+// "__Host-", so the names can be passed to [cookieValue].
 func cookieNames(r *http.Request, prefix string) (names []string) {
 	for _, c := range r.Cookies() {
 		if rest, ok := strings.CutPrefix(c.Name, fullCookieName(r, prefix)); ok {

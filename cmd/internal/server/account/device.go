@@ -89,19 +89,22 @@ func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s Dev
 // devicePage is the data of the templates "code", "approve" and "decided".
 type devicePage struct {
 	layout.Frame
-	Reader  *auth.Reader // the person, with the rights that the token gets
+	// Reader is the approving user, restricted to the rights that the new token will get.
+	Reader  *auth.Reader
 	Key     deviceKey
 	Request deviceRequest
 	Browser netip.Addr
-	Until   time.Time // the latest expiry of the token
+	Until   time.Time // upper bound on the new token's expiry time
 	Problem string
 
 	Remote       bool // see [deviceRequest.IsRemote]
-	MustConfirm  bool // an approval needs the typed confirmation
+	MustConfirm  bool // the user must type a confirmation phrase to approve
 	WithheldRole bool // the admin role was requested, but will not be granted
 
 	Approved bool
-	Deliver  string // the loopback URL to which the browser sends the proof
+	// Deliver is the loopback URL through which the browser passes its one-time secret to
+	// "modmirror login".
+	Deliver string
 }
 
 // Confirmation returns the words that the person must type to approve a risky login.

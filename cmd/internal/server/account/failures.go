@@ -10,7 +10,8 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// maxFailures bounds the memory for failed callbacks, in bytes. Any client can cause one.
+// maxFailures is the size in bytes of the cache of failed sign-in callbacks. It must be bounded,
+// because any client can make a callback fail.
 const maxFailures = 1 << 20
 
 // failure is the saved response to a sign-in callback that failed with a server error.
@@ -19,9 +20,10 @@ type failure struct {
 	Text   string `json:"text"`
 }
 
-// firstCause returns the error to show for a callback that failed with err. After a 5xx, a balancer
-// repeats the callback, at this node or another. The provider then refuses the used code, and that
-// refusal would hide the outage.
+// firstCause returns the error to show for a sign-in callback that failed with err. A load balancer
+// may retry a callback after a 5xx, possibly on another node. The retry then fails because the
+// authorization code is already spent, which would hide the real outage. So the original error is
+// saved and shown instead.
 func (p *Pages) firstCause(ctx context.Context, a attempt, err error) error {
 	// The key includes the PKCE verifier, so only the browser that began the sign-in can retrieve
 	// the saved error.

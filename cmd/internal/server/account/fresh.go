@@ -16,16 +16,16 @@ import (
 // two nodes.
 const freshCookie = "modmirror-fresh"
 
-// markFresh exempts the browser once from the redirect in askProviderAgain, if it is on its way to
-// approve a login.
+// markFresh sets freshCookie if the next page is the login approval page, so that the user is not
+// immediately sent back to the identity provider.
 func markFresh(w http.ResponseWriter, r *http.Request, next string) {
 	if strings.HasPrefix(next, "/device") {
 		setCookie(w, r, freshCookie, "yes", time.Minute)
 	}
 }
 
-// askProviderAgain leads a browser with an older session through the provider and back, so that a
-// login gets the person's current rights. It reports whether it has answered r.
+// askProviderAgain redirects the browser to the identity provider to renew its session, so that an
+// approved login gets the user's current rights. It reports whether it has written a response.
 func (p *Pages) askProviderAgain(w http.ResponseWriter, r *http.Request) (answered bool, _ error) {
 	if cookieValue(r, freshCookie) == "yes" {
 		setCookie(w, r, freshCookie, "no", time.Minute)

@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/auth"
 )
 
-// deviceMessage asks a node about one of its own logins. It has a Poll or a Key.
+// deviceMessage asks a node about a login that was started on it. Either Poll or Key is set.
 type deviceMessage struct {
 	Poll     *DevicePoll  `json:"poll,omitempty"`
 	Key      deviceKey    `json:"key,omitzero"`
@@ -16,12 +16,15 @@ type deviceMessage struct {
 	Deny     bool         `json:"deny,omitempty"`
 }
 
-// deviceAnswer is the answer of the node that has the login.
+// deviceAnswer is the response to a [deviceMessage] from the node that started the login.
 type deviceAnswer struct {
-	Request *deviceRequest `json:"request,omitempty"` // for a Key; nil: the login is already decided
+	// Request describes the login that the message's Key identifies. It is nil if that login was
+	// already approved or denied.
+	Request *deviceRequest `json:"request,omitempty"`
 	Polled  DevicePolled   `json:"polled,omitzero"`
 
-	Problem   string `json:"problem,omitempty"` // why the token was not made
+	// Problem is the error message if the token could not be issued.
+	Problem   string `json:"problem,omitempty"`
 	Temporary bool   `json:"temporary,omitempty"`
 }
 

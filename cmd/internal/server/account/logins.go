@@ -18,10 +18,15 @@ const loginLifetime = 10 * time.Minute
 
 // DeviceStart is the body of POST /v1/device.
 type DeviceStart struct {
-	Label    string `json:"label"`           // the host name, as the caller claims it
-	Lifetime int64  `json:"lifetime"`        // the token's lifetime in seconds; 0: the default
-	Port     uint16 `json:"port,omitempty"`  // loopback port that receives the proof; 0 disables the link
-	Admin    bool   `json:"admin,omitempty"` // asks for the approver's admin role
+	// Label is the client's self-reported host name.
+	Label string `json:"label"`
+	// Lifetime is the token's lifetime in seconds. Zero selects the default.
+	Lifetime int64 `json:"lifetime"`
+	// Port is the loopback port on which the client waits for the browser's one-time secret. If it
+	// is 0, the login can be approved only by typing the code.
+	Port uint16 `json:"port,omitempty"`
+	// Admin requests that the token get the admin role, if the approver has it.
+	Admin bool `json:"admin,omitempty"`
 }
 
 // DeviceStarted is the answer to a [DeviceStart].
@@ -68,12 +73,14 @@ type DeviceToken struct {
 	Expires time.Time `json:"expires"`
 }
 
-// deviceRequest is a login as the person sees it.
+// deviceRequest holds the details of a login that are shown on the approval page.
 type deviceRequest struct {
 	DeviceStart
-	From  netip.Addr `json:"from"`
-	At    time.Time  `json:"at"`
-	Proof string     `json:"proof,omitempty"` // only in the answer to an approval by link
+	From netip.Addr `json:"from"`
+	At   time.Time  `json:"at"`
+	// Proof is a one-time secret that the browser must pass to the waiting command. It is set only
+	// when a login is approved through its link.
+	Proof string `json:"proof,omitempty"`
 }
 
 // IsRemote reports whether nothing ties the login to the browser's machine, so that a stranger may
@@ -84,7 +91,7 @@ func (q deviceRequest) IsRemote(key deviceKey, browser netip.Addr) bool {
 
 // deviceKey identifies the login that a person decides on. One of its fields is set.
 type deviceKey struct {
-	UserCode string `json:"userCode,omitempty"` // as typed
+	UserCode string `json:"userCode,omitempty"` // exactly as the user typed it
 	Link     string `json:"link,omitempty"`
 }
 
@@ -103,28 +110,30 @@ type loginsConfig struct {
 	Ask func(ctx context.Context, m deviceMessage) (json.RawMessage, error)
 }
 
-// deviceLogins has the pending logins of "modmirror login". It starts no goroutine. The flow
-// follows RFC 8628, but the mirror runs it, so it works with any provider.
+// deviceLogins manages pending "modmirror login" requests. It starts no goroutines. The flow
+// follows RFC 8628, but the mirror implements it itself, so it works with any identity provider.
 //
 //	POST /v1/device       {"label":"laptop","port":54321}
-//	                      {"deviceCode":"…","userCode":"BCDF-GHJK","url":"…/device","urlComplete":"…/device?link=…"}
+//	    {"deviceCode":"…","userCode":"BCDF-GHJK","url":"…/device","urlComplete":"…/device?link=…"}
 //	POST /v1/device/poll  {"deviceCode":"…","proof":"…"}
-//	                      {"state":"approved","token":"mmt_…"}
+//	    {"state":"approved","token":"mmt_…"}
 //
-// A signed-in person approves a login in one of two ways:
+// A signed-in user approves a login in one of two ways:
 //
-//   - The person types the user code. That proves nothing about the machine (RFC 8628, section 5.4);
-//     see [deviceRequest.IsRemote].
-//   - The person opens the link. The browser then takes a proof to the port on its own machine, and
-//     the poll needs that proof. So a stranger who sends the link gets nothing.
+//   - By typing the user code. This does not prove which machine is logging in (RFC 8628, section
+//     5.4); see [deviceRequest.IsRemote].
+//   - By opening the link. The browser then passes a one-time secret, the proof, to a port on its
+//     own machine, and the command must present it when polling. An attacker who sends the link to
+//     a victim therefore gains nothing.
 //
-// A login is in the memory of the node that started it, so anonymous callers write nothing to the
-// Raft log. The other nodes ask that node. The token is made by the poll, and is delivered once.
+// A login exists only in the memory of the node that started it, so anonymous callers cannot write
+// to the Raft log. Other nodes forward requests to that node. The token is created when the command
+// polls after approval, and is delivered only once.
 type deviceLogins struct {
 	config     loginsConfig
 	table      loginTable
-	wrongCodes *fairshare.Attempts // by reader
-	wrongPolls *fairshare.Attempts // by address
+	wrongCodes *fairshare.Attempts // rate-limits wrong user codes, per user
+	wrongPolls *fairshare.Attempts // rate-limits polls for unknown logins, per address
 }
 
 func newDeviceLogins(c loginsConfig) *deviceLogins {
@@ -149,7 +158,7 @@ func (l *deviceLogins) Start(s DeviceStart, from netip.Addr, client, page string
 	return started, nil
 }
 
-// Look returns the login that a reader is about to decide on.
+// Look returns the details of a pending login without approving or denying it.
 func (l *deviceLogins) Look(ctx context.Context, r *auth.Reader, key deviceKey) (deviceRequest, error) {
 	return l.decide(ctx, r, deviceMessage{Key: key})
 }

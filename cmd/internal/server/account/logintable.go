@@ -12,25 +12,31 @@ import (
 )
 
 const (
-	maxLogins    = 2048 // on one node
-	maxPerClient = 32   // pending logins per address, which a whole office may share
+	maxLogins = 2048 // maximum number of logins that one node tracks
+	// maxPerClient limits the pending logins per address. It allows for a whole office sharing one
+	// address.
+	maxPerClient = 32
 )
 
 // codeLetters is the alphabet of user codes. It omits vowels so that codes do not spell words (RFC
 // 8628, section 6.1). A code has 34 bits of entropy.
 const codeLetters = "BCDFGHJKLMNPQRSTVWXZ"
 
-// pendingLogin is a login that this node has started, and that has not reached its time limit.
+// pendingLogin is an unexpired login that was started on this node.
 type pendingLogin struct {
 	deviceRequest
 	client                     string
 	deviceCode, userCode, link string
 
-	// The fields below are guarded by loginTable.mu. They do not change during a delivery.
-	state      DeviceState
-	approver   *auth.Reader
-	proof      string // the secret that the poll must send; "": none
-	delivering bool   // a poll is making the token
+	// The fields below are guarded by loginTable.mu. They do not change while the token is being
+	// issued.
+	state    DeviceState
+	approver *auth.Reader
+	// proof, if not empty, is a secret that the polling client must present to receive the token.
+	proof string
+	// delivering is true while a poll request is issuing the token, so that a concurrent poll
+	// cannot issue a second one.
+	delivering bool
 }
 
 func newPendingLogin(q deviceRequest, client string) *pendingLogin {
@@ -43,7 +49,7 @@ func newPendingLogin(q deviceRequest, client string) *pendingLogin {
 	return e
 }
 
-// loginTable has the logins of this node.
+// loginTable stores the logins that were started on this node.
 type loginTable struct {
 	mu      sync.Mutex
 	entries []*pendingLogin // guarded by mu; oldest first
@@ -134,8 +140,8 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 	return &deviceAnswer{Request: &q}
 }
 
-// poll returns the login and its state for the caller. If that is Approved, the caller makes the
-// token, and must call endDelivery.
+// poll returns the login and the state to report to the client. If the state is Approved, the
+// caller must issue the token and then call endDelivery.
 func (t *loginTable) poll(p DevicePoll) (*pendingLogin, DeviceState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

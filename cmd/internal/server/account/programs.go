@@ -16,19 +16,20 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Programs are the builds of modmirror that a node hands out. A laptop needs one before it has a
-// login, so any client gets them:
+// Programs locates the modmirror binaries that a node offers for download. Users need the binary in
+// order to log in, so these routes require no authentication:
 //
-//	GET /v1/program/                          their names, one in a line
-//	GET /v1/program/modmirror_linux_amd64     by its name in a release
-//	GET /v1/program/modmirror_Linux_x86_64    the same, in the words of uname
+//	GET /v1/program/                        lists the file names, one per line
+//	GET /v1/program/modmirror_linux_amd64   downloads a binary by its release name
+//	GET /v1/program/modmirror_Linux_x86_64  does the same, using the output of uname
 type Programs struct {
 	Dir string // directory with the builds for other platforms; may be empty
 }
 
 const (
 	programPath = "/v1/program/"
-	programTime = 20 * time.Minute // for one download, which is enough at 40 kB/s
+	// programTime is the timeout for downloading a binary. It is sufficient even at 40 kB/s.
+	programTime = 20 * time.Minute
 )
 
 // platform is a GOOS and a GOARCH.
@@ -40,7 +41,8 @@ var (
 	unameArchs  = strings.NewReplacer("x86_64", "amd64", "aarch64", "arm64")
 )
 
-// platforms returns the platforms that a client can ask for. No other file of the directory is opened.
+// platforms returns the platforms that a client can request. It acts as an allowlist, so no other
+// file in the directory is ever served.
 func platforms() []platform {
 	all := []platform{ownPlatform}
 	for _, system := range []string{"linux", "darwin", "windows"} {
@@ -85,7 +87,7 @@ func (p Programs) locate(target platform) (string, error) {
 	return file, err
 }
 
-// available returns the platforms for which there is a program.
+// available returns the platforms for which a binary can be downloaded.
 func (p Programs) available() []platform {
 	return slices.DeleteFunc(platforms(), func(target platform) bool {
 		_, err := p.locate(target)
@@ -121,7 +123,8 @@ func (p Programs) open(name string) (*os.File, error) {
 	return f, nil
 }
 
-// ServeProgram answers GET /v1/program/ and the paths below. After an error, it has sent nothing.
+// ServeProgram handles GET requests under /v1/program/. If it returns an error, it has not written
+// a response.
 func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 	name := unameArchs.Replace(strings.ToLower(strings.TrimPrefix(r.URL.Path, programPath)))
 	if name == "" {
@@ -149,14 +152,16 @@ func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Content-Disposition", "attachment; filename="+name)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(programTime)) // not every writer has deadlines
+	// The error is ignored, because not every ResponseWriter supports deadlines.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(programTime))
 	http.ServeContent(w, r, "", time.Time{}, f)
 	return nil
 }
 
-// These commands install the program. They replace it only after a complete download, because the
-// go command runs it for each token. They fail at a redirect, such as to a gateway's login page.
-// The address of a mirror needs no quoting. On Windows, the directory is already in the PATH.
+// These shell commands install the modmirror binary. They replace an existing one only after the
+// download is complete, because the go command runs it whenever it needs a token. They refuse
+// redirects, which could lead to a gateway's login page. The mirror's address needs no quoting. On
+// Windows, the target directory is already in the PATH.
 const (
 	installSh = `(f="$HOME/.local/bin/modmirror"; curl -fsSL --max-redirs 0 --create-dirs -o "$f.new" ` +
 		`"%smodmirror_$(uname -s)_$(uname -m)" && chmod +x "$f.new" && mv "$f.new" "$f") && PATH="$HOME/.local/bin:$PATH"`
@@ -167,8 +172,11 @@ const (
 
 // installation is the data of the template "install".
 type installation struct {
-	Systems        string // the systems for which there is a program
-	Sh, PowerShell string // the lines that install it; "": there is no program for that shell
+	// Systems is a human-readable list of the platforms for which a binary is available.
+	Systems string
+	// Sh and PowerShell are the install commands for Unix and Windows. Each is empty if no matching
+	// binary is available.
+	Sh, PowerShell string
 }
 
 func (p Programs) installation(mirrorURL string) installation {

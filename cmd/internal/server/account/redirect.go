@@ -7,9 +7,9 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// LeadToSignIn returns the writer for the answer to r. If r comes from a browser without a
-// credential, the writer turns a 401 into a redirect to the sign-in page. Where a session cannot
-// work, the 401 stays, and the browser asks for a token.
+// LeadToSignIn wraps w so that a 401 response to an unauthenticated browser becomes a redirect to
+// the sign-in page. If session cookies would not work, it leaves the 401 alone, and the browser
+// prompts for a token.
 func LeadToSignIn(w http.ResponseWriter, r *http.Request) http.ResponseWriter {
 	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
 	if !isBrowser || r.Header["Authorization"] != nil {

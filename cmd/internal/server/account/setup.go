@@ -9,24 +9,31 @@ import (
 
 // Setup is the answer to GET /v1/setup: the settings that the go command needs for this mirror.
 type Setup struct {
-	GOSUMDB string   `json:"gosumdb"` // the key of the own checksum database; "": there is none
+	// GOSUMDB is the key of the mirror's own checksum database, or empty if it has none.
+	GOSUMDB string   `json:"gosumdb"`
 	Private []string `json:"private"` // patterns of the private modules that the mirror serves
-	SignIn  bool     `json:"signIn"`  // there is a provider; without one, a pasted token signs in
-	Check   string   `json:"check"`   // a MODULE@VERSION that the caller can download; "": none is known
+	// SignIn is true if an OIDC provider is configured. Otherwise users sign in by pasting a token.
+	SignIn bool `json:"signIn"`
+	// Check is a MODULE@VERSION that the caller can download to test its setup, or empty if none
+	// was found.
+	Check string `json:"check"`
 
-	// Served lists the parts of Private in which no module is refused. It is sent only to
-	// authenticated callers.
+	// Served narrows Private to the patterns under which the mirror refuses no module. It is sent
+	// only to authenticated callers.
 	Served []string `json:"served,omitempty"`
 }
 
-// goEnv returns the commands that set up the go command. They keep the user's GOPRIVATE and GONOSUMDB,
-// which may protect names that this mirror does not serve. ifUnset runs a command if GONOSUMDB is empty.
+// goEnv returns shell commands that configure the go command. They do not overwrite the user's
+// GOPRIVATE and GONOSUMDB, which may protect modules that this mirror does not serve. The ifUnset
+// argument is a shell template that runs COMMAND only if GONOSUMDB is empty.
 func (s Setup) goEnv(a layout.Address, quote func(string) string, ifUnset string) string {
 	line := "go env -w " + quote("GOPROXY="+a.String())
 	switch {
 	case s.GOSUMDB != "":
 		return line + " " + quote("GOSUMDB="+s.GOSUMDB)
-	case len(s.Private) > 0: // no public checksum database knows private modules
+	case len(s.Private) > 0:
+		// Private modules are not in any public checksum database, so they must be exempted from the
+		// lookup.
 		set := "go env -w " + quote("GONOSUMDB="+strings.Join(s.Private, ","))
 		return line + "\n" + strings.Replace(ifUnset, "COMMAND", set, 1)
 	}

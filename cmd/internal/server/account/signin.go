@@ -22,8 +22,8 @@ type signInPage struct {
 	Next      string
 	Problem   string
 	SignedOut bool
-	Outage    bool // no session can be made now
-	Pasted    bool // the problem is about a pasted token
+	Outage    bool // true if signing in is temporarily unavailable
+	Pasted    bool // true if the user tried to sign in by pasting a token
 }
 
 type providerLink struct{ Issuer, Host string }
@@ -36,7 +36,7 @@ func nextOf(next string) string {
 	return layout.LocalPath(next)
 }
 
-// sendSignIn sends the sign-in page, with the reason of err if that is not nil.
+// sendSignIn renders the sign-in page. If err is not nil, the page displays its message.
 func (p *Pages) sendSignIn(w http.ResponseWriter, r *http.Request, page signInPage, err error) error {
 	page.Frame = p.config.Site.Frame(r, "Sign in")
 	for _, provider := range p.config.Providers() {
@@ -52,7 +52,7 @@ func (p *Pages) sendSignIn(w http.ResponseWriter, r *http.Request, page signInPa
 	return templates.Render(w, r, status, "signin", page)
 }
 
-// explain returns the status and the text of an error, for a page with a form.
+// explain converts an error to an HTTP status and a message to display above a form.
 func explain(err error) (status int, text string) {
 	e := layout.ErrorOf(err)
 	if e.Status == http.StatusUnauthorized {

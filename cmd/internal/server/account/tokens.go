@@ -19,7 +19,7 @@ type accountPage struct {
 	layout.Frame
 	Reader           *auth.Reader
 	URL              string // the mirror's URL
-	Issuer           string // the provider's URL; "": there is none
+	Issuer           string // the OIDC provider's URL, if one is configured
 	Tokens, Sessions []catalog.Token
 	Days, MaxDays    int // the default and the longest lifetime of a new token
 	Problem          string
@@ -39,7 +39,7 @@ func (p *Pages) showAccount(w http.ResponseWriter, r *http.Request) error {
 	return p.sendAccount(w, r, nil)
 }
 
-// sendAccount sends the account page, with the reason of problem if that is not nil.
+// sendAccount renders the account page. If problem is not nil, the page displays its message.
 func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem error) error {
 	reader, err := p.config.Access.Reader(r)
 	if err != nil {
@@ -78,7 +78,7 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 // days returns d in days, rounded up.
 func days(d time.Duration) int { return int((d + day - 1) / day) }
 
-// changeAccount revokes a token, or makes one.
+// changeAccount handles the forms that create or revoke a personal token.
 func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 	reader, err := p.config.Access.Reader(r)
 	if err != nil {

@@ -1,9 +1,10 @@
-// Package console has the pages on which admins run the mirror, and the page about a refused
-// version, on which developers ask for a waiver.
+// Package console implements the admin web interface. It also serves the page that explains why a
+// version is refused, where developers can request a waiver.
 //
-// The pages change nothing themselves. Each form calls a route of the operator API (package api)
-// in the name of the visitor, so it has the checks and the audit row of the command. A GET calls
-// only GET routes. The route table checks the admin role and the origin of a form.
+// The pages never modify state directly. Each form calls the operator API (package api) with the
+// user's credentials, so it gets the same checks and audit log entry as the equivalent CLI command.
+// GET requests call only GET routes. The router enforces the admin role and rejects cross-site form
+// submissions.
 package console
 
 import (
@@ -45,8 +46,9 @@ type Config struct {
 	Replica   *replicate.Node
 	Freshness *cluster.Freshness
 
-	// Call calls a route of the operator API, such as "GET /v1/tokens?kind=all", for the sender of r.
-	// It must check the route's right. Body and answer are as for package encoding/json.
+	// Call invokes an operator API route, such as "GET /v1/tokens?kind=all", on behalf of the user
+	// who sent r. It must check that the user is authorized. It marshals body to JSON, and
+	// unmarshals the response into answer.
 	Call func(r *http.Request, route string, body, answer any) error
 }
 
@@ -58,18 +60,20 @@ func New(c Config) *Console { return &Console{c} }
 
 const (
 	maxForm = 4 * artifact.MaxPolicyText // in bytes; URL encoding can triple the size of a policy
-	maxRows = 500                        // the most rows in a table
+	maxRows = 500                        // maximum number of table rows shown on a page
 )
 
-// visit is one request, and the data of the template that answers it.
+// visit holds the state of one page request. It is also the data passed to the page's template.
 type visit struct {
 	layout.Frame
-	Tab     string     // the name of the current tab
-	Open    int        // requests for waivers that wait for a decision
-	Notices []notice   // the messages at the top of the page
-	Form    url.Values // the query, or the fields of a form that must be corrected
-	Secret  string     // the secret of a new token
-	Data    any        // the page's own data; nil: it could not be read
+	Tab     string   // the name of the current tab
+	Open    int      // number of waiver requests awaiting a decision
+	Notices []notice // the messages at the top of the page
+	// Form holds the query parameters or submitted fields. It is kept after an error, so that the
+	// user can correct the form.
+	Form   url.Values
+	Secret string // the secret of a new token
+	Data   any    // page-specific data; nil if loading it failed
 
 	config   Config
 	r        *http.Request
@@ -82,11 +86,11 @@ type notice struct {
 	Text  string
 }
 
-// tab is a page below /admin/.
+// tab is one of the pages under /admin/.
 type tab struct {
 	Name, Title string
 	show        func(*visit) error
-	forms       map[string]func(*visit) error // by the last element of their path
+	forms       map[string]func(*visit) error // POST handlers, keyed by the last URL path element
 }
 
 var tabs = []tab{
@@ -99,7 +103,7 @@ var tabs = []tab{
 	{"audit", "Audit", showAudit, nil},
 }
 
-// Tabs returns the pages of the administration.
+// Tabs returns the admin pages, for use in templates.
 func (*visit) Tabs() []tab { return tabs }
 
 func (c *Console) newVisit(w http.ResponseWriter, r *http.Request, title string) (v *visit, err error) {
@@ -169,7 +173,8 @@ func (v *visit) warn(texts []string) {
 	}
 }
 
-// fail shows an error above the page, so that the visitor keeps the text of the form. It ignores nil.
+// fail displays err at the top of the current page rather than on an error page, so that the user's
+// input is not lost. It does nothing if err is nil.
 func (v *visit) fail(err error) {
 	if err != nil {
 		e := layout.ErrorOf(err)
@@ -184,7 +189,8 @@ func (v *visit) done(c api.Confirmation, format string, args ...any) {
 	v.report(layout.OK, c, format, args...)
 }
 
-// report is like done, for a form that may have changed nothing, or less than the visitor wanted.
+// report is like done, but lets the caller choose the severity, for requests that had no effect or
+// only partly succeeded.
 func (v *visit) report(s layout.State, c api.Confirmation, format string, args ...any) {
 	v.Form = nil
 	v.say(s, format, args...)
@@ -201,7 +207,8 @@ func (v *visit) report(s layout.State, c api.Confirmation, format string, args .
 // question is the data of the template "confirm".
 type question struct{ Title, Effect, Button string }
 
-// confirmed reports whether the visitor has confirmed the form. If not, it makes the page ask q.
+// confirmed reports whether the user has confirmed the action. If not, it switches to a
+// confirmation page that displays the given question.
 func (v *visit) confirmed(q question) bool {
 	if v.Form.Has("confirmed") {
 		return true
@@ -224,7 +231,7 @@ func (v *visit) matches(texts ...string) bool {
 	return strings.Contains(strings.ToLower(strings.Join(texts, " ")), strings.ToLower(v.field("q")))
 }
 
-// query returns the named fields of the form as the query of a URL.
+// query encodes the named form fields as a URL query string.
 func (v *visit) query(names ...string) string {
 	q := url.Values{}
 	for _, name := range names {
@@ -233,7 +240,7 @@ func (v *visit) query(names ...string) string {
 	return "?" + q.Encode()
 }
 
-// actor returns the name of the visitor in the audit, or "".
+// actor returns the user's name as it appears in the audit log, or "" if the user is not signed in.
 func (v *visit) actor() string {
 	if reader, err := v.config.Access.Reader(v.r); err == nil {
 		return reader.Name

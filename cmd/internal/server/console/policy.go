@@ -16,13 +16,18 @@ import (
 
 // policyPage is the data of the templates "policy" and "policyTest".
 type policyPage struct {
-	api.Policy              // the policy in force, or the version that the query names
-	Editing    bool         // Policy is in force
-	Draft      string       // the text in the editor
-	From       int64        // the older version of Diff
-	Diff       []diffLine   // the changes that led to Policy; after a test, those from Policy to Draft
-	History    []api.Policy // all kept versions, without their texts
-	Report     api.PolicyReport
+	api.Policy // the current policy, or the version selected in the URL
+	// Editing is true if the page shows the editor for the current policy, rather than a version
+	// from the history.
+	Editing bool
+	Draft   string // the text in the editor
+	// From is the policy version that Diff compares against.
+	From int64
+	// Diff normally shows the changes from version From to Policy. When a draft is tested, it shows
+	// the changes from Policy to Draft.
+	Diff    []diffLine
+	History []api.Policy // all kept versions, without their texts
+	Report  api.PolicyReport
 }
 
 type diffLine struct{ Class, Text string }
@@ -56,8 +61,9 @@ func (v *visit) number(name string, otherwise int64) (int64, error) {
 	return n, nil
 }
 
-// showPolicy shows the editor, or with ?version=N[&from=M] a version and its changes. After a form
-// has failed, the editor keeps the draft, and shows what others have changed since it was opened.
+// showPolicy renders the policy editor. Given ?version=N[&from=M], it instead renders version N and
+// its diff. After a failed submission, the editor keeps the user's draft, and shows any changes
+// that others made in the meantime.
 func showPolicy(v *visit) error {
 	d := &policyPage{Draft: unixLines(v.Form.Get("text")), Editing: v.field("version") == ""}
 	if v.Form.Has("text") {

@@ -24,22 +24,25 @@ const (
 
 // refusal is the data of the template "refused".
 type refusal struct {
-	Module  module.Version
-	Rules   []*artifact.RefusedError
-	Final   string // why no waiver can allow the version; empty if one can
-	Undated bool   // the version's age is unknown, so a hold in Rules may have expired
+	Module module.Version
+	Rules  []*artifact.RefusedError
+	// Final is the reason for a refusal that no waiver can override. It is empty otherwise.
+	Final string
+	// Undated is true if the version's age is unknown, so a refusal for being too new may no longer
+	// apply.
+	Undated bool
 
-	Allowed []string // newest first
+	Allowed []string // alternative versions to suggest, newest first
 	Unknown []string // versions of unknown age, which are allowed unless they are too new
 	Newest  string   // the version in Allowed that @latest would choose
 
 	Requests []api.Waiver
-	Waiting  bool // the visitor has an open request
+	Waiting  bool // true if this user already has a pending waiver request
 }
 
-// Refused returns the handler of /refused/MODULE@VERSION. A GET asks no other host. A POST with the
-// field "check" may ask the checksum database and the source, as the go command's request does. Any
-// other POST asks for a waiver.
+// Refused returns the handler for /refused/MODULE@VERSION. A GET uses only local data. A POST with
+// a "check" field may also contact the checksum database and the module's source, just as a
+// download would. Any other POST requests a waiver.
 func (c *Console) Refused() http.Handler { return c.config.Site.Handler(c.serveRefused) }
 
 func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
@@ -48,7 +51,8 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 		err = layout.BadRequest("name a module and an exact version, such as /refused/example.com/m@v1.2.3")
 	}
 	if err == nil {
-		_, err = c.config.Stored.Status(r, mv) // checks the visitor's rights
+		// The status is not needed. The call only checks that the user may see this version.
+		_, err = c.config.Stored.Status(r, mv)
 	}
 	if err != nil {
 		return err

@@ -120,7 +120,8 @@ func revoke(v *visit) error {
 		return nil
 	}
 
-	var answer api.PersonRevoked // for a single token, only its Confirmation is set
+	// When a single token is revoked, only the Confirmation field of the response is used.
+	var answer api.PersonRevoked
 	if err := v.call("POST /v1/tokens/revoke", q, &answer); err != nil {
 		return err
 	}

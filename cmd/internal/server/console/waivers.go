@@ -10,7 +10,8 @@ import (
 
 // waivers returns the matching waiver requests that the visitor may see, or none if the call fails.
 func (v *visit) waivers(match func(api.Waiver) bool) (all []api.Waiver) {
-	_ = v.call("GET /v1/waivers", nil, &all) // the page is useful without the requests
+	// The error is ignored, because the page is still useful without the list of waiver requests.
+	_ = v.call("GET /v1/waivers", nil, &all)
 	return slices.DeleteFunc(all, func(w api.Waiver) bool { return !match(w) })
 }
 

@@ -17,12 +17,14 @@ import (
 // partWait is the timeout for collecting one file, not counting the duration of a CPU profile.
 const partWait = 20 * time.Second
 
-// Archive is the diagnostic data of a node. Its JSON is the file contents.json.
+// Archive holds the diagnostic data collected from a node. Its exported fields are saved in the
+// archive as contents.json.
 type Archive struct {
-	Time    time.Time         `json:"time"`
-	Seconds int               `json:"seconds"` // the length of the CPU profile
-	Parts   []string          `json:"parts"`
-	Failed  map[string]string `json:"failed"` // the reason, by part
+	Time    time.Time `json:"time"`
+	Seconds int       `json:"seconds"` // the length of the CPU profile
+	Parts   []string  `json:"parts"`
+	// Failed maps the name of each file that could not be collected to the error message.
+	Failed map[string]string `json:"failed"`
 
 	files map[string][]byte
 }

@@ -53,7 +53,8 @@ func (c concealer) text(s string) string {
 	})
 }
 
-// placeholder numbers the patterns, so that the operator can tell which entry a message is about.
+// placeholder returns the replacement for a private name. Configured patterns are numbered, so that
+// the operator can still tell which one a message refers to.
 func (c concealer) placeholder(name string) string {
 	if i := slices.IndexFunc(c.entries.Entries(), func(e private.Entry) bool { return e.Match == name }); i >= 0 {
 		return fmt.Sprintf("(private entry %d)", i+1)
@@ -69,8 +70,8 @@ func (c concealer) json(v any) ([]byte, error) {
 	b, err := json.MarshalIndent(v, "", "\t")
 	return append(jsonString.ReplaceAllFunc(b, func(quoted []byte) []byte {
 		var s string
-		_ = json.Unmarshal(quoted, &s)      // it was just encoded
-		quoted, _ = json.Marshal(c.text(s)) // a string always encodes
+		_ = json.Unmarshal(quoted, &s)      // cannot fail: the input was just marshaled
+		quoted, _ = json.Marshal(c.text(s)) // marshaling a string cannot fail
 		return quoted
 	}), '\n'), err
 }
@@ -86,7 +87,9 @@ func settingsOf(running config.Node) (all []setting) {
 	var c config.Node
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	c.Flags(fs)
-	c = running // the flags point into c
+	// The flags are bound to the fields of c, so after this assignment they report the running
+	// values.
+	c = running
 
 	fs.VisitAll(func(f *pflag.Flag) {
 		value := f.Value.String()

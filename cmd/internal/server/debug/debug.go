@@ -1,13 +1,13 @@
-// Package debug makes the archive of modmirror debug. A node answers
+// Package debug creates the diagnostic archive for "modmirror debug". A node serves routes such as
 //
 //	GET /v1/debug/status.json
 //	GET /v1/debug/cpu.pprof?seconds=10
 //
-// on its internal port, and the command asks for each part separately. So a part that fails or
-// hangs does not take the others with it.
+// on its internal port. The command requests each file separately, so that one that fails or hangs
+// does not affect the others.
 //
-// The archive is meant to be passed on. The node removes credentials and private names before a
-// part leaves it. Profiles have only function names and numbers, and no contents of memory.
+// The archive is meant to be shared, so the node redacts credentials and private module names
+// before sending a file. Profiles contain only function names and counters, not memory contents.
 package debug
 
 import (
@@ -34,7 +34,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// The parts, by their names in the archive.
+// Names of the files in the debug archive.
 const (
 	goroutines = "goroutines.txt"
 	heap       = "heap.pprof"
@@ -54,13 +54,14 @@ type Node struct {
 	Status   func(context.Context) api.Status
 	Cluster  *cluster.Observer
 	Metrics  prometheus.Gatherer
-	Settings *atomic.Pointer[config.Node] // a reload replaces them
+	Settings *atomic.Pointer[config.Node] // the current settings, replaced on reload
 	Private  *private.List
 
-	Starting bool // the node is still opening its parts, so it has no status, cluster or metrics
+	// Starting is true during startup, when Status, Cluster and Metrics are not available yet.
+	Starting bool
 }
 
-// Answer is the [api.Handler] of /v1/debug/{part}.
+// Answer handles /v1/debug/{part}, and returns the contents of that file of the archive.
 func (n Node) Answer(r api.Request) (any, error) {
 	hide := concealer{n.Private}
 	part := r.PathValue("part")
@@ -99,8 +100,8 @@ func (n Node) Answer(r api.Request) (any, error) {
 // a secret key.
 var arguments = regexp.MustCompile(`(?m)\([^()\n]+\)$`)
 
-// stacks returns all goroutines with their waiting times. If they are too many for an answer, it
-// returns each distinct stack once, with its count.
+// stacks returns a dump of all goroutines, including how long each has been waiting. If there are
+// too many, it lists each distinct stack once, with a count.
 func stacks() []byte {
 	var b bytes.Buffer
 	form := 2
@@ -111,7 +112,8 @@ func stacks() []byte {
 	return arguments.ReplaceAll(b.Bytes(), []byte("(...)"))
 }
 
-// profileCPU returns a CPU profile. Meanwhile it samples contended locks, for the part mutex.pprof.
+// profileCPU records a CPU profile. During that time it also enables the lock contention sampling
+// that mutex.pprof needs.
 func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 	var b bytes.Buffer
 	if err := pprof.StartCPUProfile(&b); err != nil {

@@ -12,11 +12,14 @@ import (
 	"modmirror/mirror/base/fairshare"
 )
 
-// The HTTP/2 server writes the header, each TLS record of the body, and the end of an answer one by
-// one. Each write is a system call that also wakes the client, and costs more than the encryption.
+// The HTTP/2 server makes separate writes for a response's header, each TLS record of its body, and
+// its end. Each write is a system call that also wakes the client, which costs more than the
+// encryption does. This file therefore combines the writes into batches.
 const (
-	batchSize  = 8*(16<<10) + 4<<10 // eight TLS records with their framing
-	maxBatches = 256                // the limit for all connections together; further ones write directly
+	batchSize = 8*(16<<10) + 4<<10 // eight TLS records with their framing
+	// maxBatches limits the number of batch buffers across all connections. When all are in use,
+	// other connections write without batching.
+	maxBatches = 256
 )
 
 const (
@@ -31,15 +34,19 @@ var (
 	batchesInUse atomic.Int32
 )
 
-// batchConn joins writes that follow each other closely. It sends a batch when that is full, or as
-// soon as no goroutine adds to it. An idle connection has no buffer and no goroutine.
+// batchConn coalesces writes that occur in quick succession. It flushes its buffer when the buffer
+// is full, or as soon as the writes stop. An idle connection holds neither a buffer nor a
+// goroutine.
 type batchConn struct {
 	net.Conn
-	on      atomic.Bool
-	pending atomic.Bool // batch is not nil
+	on atomic.Bool
+	// pending mirrors batch != nil, but can be read without holding mu.
+	pending atomic.Bool
 
-	mu      sync.Mutex // guards the fields below, and is held while a batch is sent
-	batch   []byte     // accepted, and not sent yet; not nil while sendSoon runs
+	mu sync.Mutex // guards the fields below, and is held while a batch is sent
+	// batch holds the bytes that were passed to Write but have not been sent yet. It is non-nil
+	// while sendSoon is running.
+	batch   []byte
 	sendErr error
 }
 
@@ -75,7 +82,8 @@ func (c *batchConn) Write(p []byte) (int, error) {
 // writeNow writes p to the client. The caller holds mu.
 func (c *batchConn) writeNow(p []byte) (int, error) {
 	if c.on.Load() {
-		_ = c.Conn.SetWriteDeadline(time.Now().Add(stallTime)) // if it fails, the write does too
+		// The error is ignored, because the write below would fail too.
+		_ = c.Conn.SetWriteDeadline(time.Now().Add(stallTime))
 	}
 	return c.Conn.Write(p)
 }
@@ -94,7 +102,8 @@ func (c *batchConn) begin() bool {
 	return true
 }
 
-// sendSoon yields the processor until the batch stops growing, and then ends it.
+// sendSoon yields to other goroutines until the batch stops growing. It then flushes the batch and
+// returns the buffer to the pool.
 func (c *batchConn) sendSoon(buffer *[batchSize]byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -152,7 +161,9 @@ func (c *batchConn) Close() error {
 	}
 
 	go func() {
-		_ = c.SetWriteDeadline(time.Now().Add(closeTime)) // Close has returned, so no caller gets an error
+		// Setting the deadline flushes the batch. Errors are dropped, because Close has already
+		// returned.
+		_ = c.SetWriteDeadline(time.Now().Add(closeTime))
 		_ = c.Conn.Close()
 	}()
 	return nil

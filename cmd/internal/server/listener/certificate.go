@@ -37,15 +37,19 @@ type CertificateConfig struct {
 type Certificate struct {
 	config  CertificateConfig
 	current atomic.Pointer[tls.Certificate]
-	stuck   atomic.Bool // the files have a new certificate that cannot be used
+	// stuck is true if the files on disk have changed but cannot be loaded, so the old certificate
+	// is still in use.
+	stuck atomic.Bool
 
 	// Only reload uses these fields.
 	cert, key []byte // the PEM data of the current certificate
 	failed    string // the error of the last load, or ""
-	reported  string // the error of the last alarm
+	// reported is the last error that raised an alarm. It prevents duplicate alarms.
+	reported string
 }
 
-// OpenCertificate reads the files. It fails if they do not make a pair.
+// OpenCertificate loads the certificate and key files. It fails if the key does not match the
+// certificate.
 func OpenCertificate(c CertificateConfig) (*Certificate, error) {
 	p := &Certificate{config: c}
 	if err := p.load(); err != nil {
@@ -64,7 +68,7 @@ func OpenCertificate(c CertificateConfig) (*Certificate, error) {
 	return p, nil
 }
 
-// TLS returns the configuration of a server. It offers HTTP/2.
+// TLS returns a server configuration that uses the current certificate and supports HTTP/2.
 func (p *Certificate) TLS() *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS12,
@@ -77,7 +81,8 @@ func (p *Certificate) TLS() *tls.Config {
 	}
 }
 
-// Err returns an error if the operator must renew or correct the certificate. It names no file.
+// Err returns an error if the operator must renew or fix the certificate. The message contains no
+// file names.
 func (p *Certificate) Err(now time.Time) error {
 	leaf := p.current.Load().Leaf
 	if p.stuck.Load() && !now.After(leaf.NotAfter) {
@@ -101,7 +106,7 @@ func Expiry(leaf *x509.Certificate, port string, now time.Time) error {
 	return nil
 }
 
-// Run reloads the files until ctx ends.
+// Run periodically reloads the certificate and key until ctx is done.
 func (p *Certificate) Run(ctx context.Context) {
 	for artifact.Sleep(ctx, reloadEvery) {
 		p.reload()

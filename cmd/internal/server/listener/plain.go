@@ -25,11 +25,11 @@ func (l explained) Accept() (net.Conn, error) {
 	return &conn{batchConn: batchConn{Conn: c}}, nil
 }
 
-// conn checks the first byte from a client. TLS begins with 22 (RFC 8446, section 5.1), and plain
-// HTTP with the capital letter of a method.
+// conn detects plain HTTP on a TLS port by the first byte received. TLS starts with the byte 22
+// (RFC 8446, section 5.1), whereas an HTTP method starts with a capital letter.
 type conn struct {
 	batchConn
-	begun bool // used only by Read
+	begun bool // true once Read has inspected the first byte
 }
 
 func (c *conn) Read(b []byte) (int, error) {
@@ -43,7 +43,8 @@ func (c *conn) Read(b []byte) (int, error) {
 		return n, err
 	}
 
-	_ = c.SetDeadline(time.Now().Add(plainWait)) // a client that has gone needs no answer
+	// An error means that the connection is gone, so there is nobody to answer.
+	_ = c.SetDeadline(time.Now().Add(plainWait))
 	if _, err := io.WriteString(c.Conn, plainAnswer); err == nil {
 		// Closing with unread bytes resets the connection, which may lose the answer.
 		_, _ = io.Copy(io.Discard, io.LimitReader(c.Conn, 64<<10))

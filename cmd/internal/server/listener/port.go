@@ -1,5 +1,5 @@
-// Package listener is the client port of a node: its socket and server, TLS, path prefixes, and its
-// answers while the node starts. The route table is in package server.
+// Package listener implements a node's client port: the socket, the HTTP server, TLS, path
+// prefixes, and the responses sent during startup. The route table is in package server.
 package listener
 
 import (
@@ -21,8 +21,9 @@ type Port struct {
 	waitsFor  atomic.Pointer[string]
 	lastError atomic.Pointer[string]
 
-	hold   time.Duration
-	opened chan struct{} // closed by Open; nil: requests do not wait
+	hold time.Duration
+	// opened is closed by Open to release waiting requests. It is nil unless Hold was called.
+	opened chan struct{}
 }
 
 // Hold makes requests wait up to d for [Port.Open]. Health, status and metrics requests never wait.
@@ -39,7 +40,7 @@ func (p *Port) Open(h http.Handler) {
 // IsOpen reports whether Open was called.
 func (p *Port) IsOpen() bool { return p.handler.Load() != nil }
 
-// Waiting tells clients and systemd that the node waits for other nodes, and why.
+// Waiting tells clients and systemd what the node is waiting for during startup.
 func (p *Port) Waiting(format string, args ...any) {
 	s := fmt.Sprintf(format, args...)
 	runfile.NotifyStarted("not ready: " + s)
@@ -47,13 +48,15 @@ func (p *Port) Waiting(format string, args ...any) {
 	p.lastError.Store(nil)
 }
 
-// SetLastError tells clients why the current wait has not ended.
+// SetLastError records the latest error that is delaying startup. It is included in the 503
+// responses to clients.
 func (p *Port) SetLastError(err error) {
 	s := err.Error()
 	p.lastError.Store(&s)
 }
 
-// Starting returns the reason why the node waits, or "" if Open was called.
+// Starting describes what the node is waiting for during startup. It returns "" once Open has been
+// called.
 func (p *Port) Starting() string {
 	if p.IsOpen() {
 		return ""
@@ -94,7 +97,9 @@ func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
-	if r.URL.Path == "/healthz" { // a supervisor must not restart a node that waits
+	// Report the node as healthy, so that a supervisor does not restart it while it is waiting to
+	// finish startup.
+	if r.URL.Path == "/healthz" {
 		fmt.Fprintln(w, "ok")
 		return
 	}

@@ -19,18 +19,26 @@ const (
 	// command abandons a TLS handshake after 10 s.
 	pauseTime = 3 * time.Second
 
-	firstRequestWait = 1500 * time.Millisecond // for a client that has just connected
-	queueTime        = 500 * time.Millisecond  // the least time between two pauses
+	// firstRequestWait is how long shutdown waits for a new connection to complete its first
+	// request.
+	firstRequestWait = 1500 * time.Millisecond
+	// queueTime is the minimum time for which HandOver accepts queued connections before it pauses
+	// again.
+	queueTime = 500 * time.Millisecond
 )
 
 // Server serves HTTP on a Socket.
 type Server struct {
 	Socket   *Socket
-	Listener net.Listener        // wraps Socket
-	New      func() *http.Server // its ConnState must be set; with a TLSConfig, it serves TLS
-	Failed   func(error)         // called if Accept fails permanently
+	Listener net.Listener // wraps Socket
+	// New creates an HTTP server, whose ConnState hook must be set. If its TLSConfig is set, it
+	// serves TLS.
+	New    func() *http.Server
+	Failed func(error) // called if Accept fails permanently
 
-	all []*generation // the last one accepts, unless it is paused
+	// all lists the HTTP servers started so far. Only the last one may still be accepting
+	// connections.
+	all []*generation
 }
 
 // generation is one of the successive HTTP servers on the socket. Only Shutdown closes HTTP/2
@@ -38,10 +46,12 @@ type Server struct {
 // a new one.
 type generation struct {
 	*http.Server
-	paused chan struct{} // closed when it accepts no more connections
+	paused chan struct{} // closed when this server stops accepting connections
 
-	mu    sync.Mutex
-	fresh map[net.Conn]http.ConnState // guarded by mu; connections that have had no answer yet
+	mu sync.Mutex
+	// fresh holds the connections that have not completed their first request yet. It is guarded by
+	// mu.
+	fresh map[net.Conn]http.ConnState
 }
 
 // Start begins to accept connections. The methods of s must not be called concurrently.
@@ -87,7 +97,8 @@ func (g *generation) hasFresh() bool {
 	return len(g.fresh) > 0
 }
 
-// finish ends the connections of a paused generation, each after its running requests.
+// finish gracefully shuts down a server that has stopped accepting. Each connection is closed once
+// its requests are complete.
 func (g *generation) finish(ctx context.Context) error {
 	// Give new connections time to complete their first request. Shutdown would drop it, and
 	// clients retry automatically only on a connection that they have used before.
@@ -97,7 +108,8 @@ func (g *generation) finish(ctx context.Context) error {
 		}
 	}
 
-	g.closeUnused() // Shutdown would wait 5 s for them
+	// Close connections that never sent a request. Otherwise Shutdown would wait 5 s for them.
+	g.closeUnused()
 	return g.Shutdown(ctx)
 }
 
@@ -113,11 +125,11 @@ func (g *generation) closeUnused() {
 	}
 }
 
-// HandOver serves until no connection is left, or ctx ends. After it has returned nil, new
-// connections wait in the queue of the socket, for the next process.
+// HandOver drains all connections but leaves the port open for the next process. It gives up when
+// ctx is done. Once it returns nil, new connections wait in the socket's listen queue.
 //
-// It pauses, and gives the running requests a short time. If they need longer, it serves new
-// connections until these requests have ended, and then pauses again.
+// It stops accepting, and waits briefly for running requests to finish. If they take longer, it
+// resumes accepting until they are done, and then tries again.
 func (s *Server) HandOver(ctx context.Context) error {
 	for {
 		g := s.all[len(s.all)-1]
@@ -153,7 +165,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Close closes the port like Shutdown, and all connections.
+// Close is like Shutdown, but closes all connections immediately.
 func (s *Server) Close() error {
 	s.Socket.Release()
 

@@ -16,7 +16,7 @@ import (
 // Socket is the listening socket of the client port. It can outlast a server, and under systemd
 // also the process. Meanwhile, new connections wait in its queue.
 type Socket struct {
-	// Inherited reports whether the socket is that of the service's previous process.
+	// Inherited is true if systemd passed the socket on from the previous process.
 	Inherited bool
 
 	tcp *net.TCPListener
@@ -53,7 +53,7 @@ func Listen(ctx context.Context, addr string) (*Socket, error) {
 	}
 }
 
-// listensOn reports whether a new socket for addr would have the address of ln.
+// listensOn reports whether ln is already bound to the address that addr resolves to.
 func listensOn(ln *net.TCPListener, addr string) bool {
 	want, err := net.ResolveTCPAddr("tcp", addr)
 	have := ln.Addr().(*net.TCPAddr)
@@ -83,14 +83,16 @@ func (s *Socket) Accept() (net.Conn, error) {
 
 // Close makes Accept return [net.ErrClosed] until Reopen is called. The port stays open.
 func (s *Socket) Close() error {
-	_ = s.tcp.SetDeadline(time.Unix(1, 0)) // after Release, Accept fails anyway
+	// A deadline in the past interrupts Accept. Setting it fails if the socket was released, but
+	// then Accept fails anyway.
+	_ = s.tcp.SetDeadline(time.Unix(1, 0))
 	return nil
 }
 
 // Reopen undoes Close.
 func (s *Socket) Reopen() { _ = s.tcp.SetDeadline(time.Time{}) }
 
-// Release closes the port, unless systemd keeps it.
+// Release closes this process's socket. The port stays open if systemd holds a copy.
 func (s *Socket) Release() { _ = s.tcp.Close() }
 
 // Keep tells systemd whether to keep the port open for the next process. It returns false if keep
