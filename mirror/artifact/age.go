@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// An answer about a missing version or a branch lags at most 5 seconds behind the git repository.
-// The source may cache it for SourceLag, and the mirror for another MirrorLag.
+// SourceLag and MirrorLag limit how long a "version not found" result or the commit of a branch is
+// cached, first by the git source and then by the mirror. Together they ensure that clients see a
+// push within 5 seconds.
 const (
 	SourceLag = 4 * time.Second
 	MirrorLag = time.Second
@@ -28,7 +29,8 @@ func WithAge(ctx context.Context) (_ context.Context, trueAt func() time.Time) {
 	}
 }
 
-// NoteAge lets a source with a cache tell its caller when the answer was current.
+// NoteAge records the time at which a cached answer was known to be current. The caller that
+// created ctx with [WithAge] can then read that time.
 func NoteAge(ctx context.Context, at time.Time) {
 	if noted, ok := ctx.Value(ageKey{}).(*atomic.Pointer[time.Time]); ok {
 		noted.Store(&at)

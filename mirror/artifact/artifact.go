@@ -48,7 +48,8 @@ func (k Kind) String() string {
 	return fmt.Sprintf("Kind(%d)", uint8(k))
 }
 
-// Size limits in bytes. Those for zip and go.mod are the go command's (golang.org/x/mod/zip).
+// These are size limits in bytes. The limits for zip and go.mod files are the same as in the go
+// command (golang.org/x/mod/zip).
 const (
 	MaxInfo   = 1 << 20   // maximum size of a .info file
 	MaxMod    = 16 << 20  // maximum size of a go.mod file

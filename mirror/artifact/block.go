@@ -10,11 +10,13 @@ import (
 type Block struct {
 	Module module.Version
 	Time   time.Time // when this mirror first got the refusal
-	Source string    // the upstream, without credentials; only it can lift the block
-	Reason string    // the upstream's explanation
+	// Source identifies the upstream that reported the malware, without credentials. Only that
+	// upstream can lift the block.
+	Source string
+	Reason string // the upstream's explanation
 
-	// Stored reports whether the mirror has or had the zip, so that clients may have it too. The
-	// catalog sets it when the block is read.
+	// Stored reports whether the mirror ever stored the zip, in which case clients may have
+	// downloaded it. The catalog fills in this field when the block is read.
 	Stored bool
 }
 
@@ -24,18 +26,21 @@ const MaxBlockText = 300
 // Fetched is a public version whose zip is stored, or was stored once.
 type Fetched struct {
 	Module  module.Version
-	Changed time.Time // the last change of its manifest
+	Changed time.Time // when the version's manifest last changed
 }
 
-// Ownership is an operator's decision about a version that was stored as a public one before a
-// private entry covered its path.
+// Ownership is an operator's decision about who published a version. It is needed when the mirror
+// stored the version as a public one, and its module path was later configured as private.
 type Ownership byte
 
 // The values are stored in the catalog.
 const (
 	Undecided Ownership = iota
-	Adopted             // the company published the version, and made the repository private later
-	Disowned            // a stranger published the version
+	// Adopted means that the company itself published the version, and later made the repository
+	// private.
+	Adopted
+	// Disowned means that a third party published the version under the company's module path.
+	Disowned
 )
 
 // String returns the word that commands print.

@@ -25,7 +25,7 @@ const MaxBulk = 512
 // bulkRef is the number of bytes for each blob in a request.
 const bulkRef = len(Digest{}) + 8
 
-// The first byte of a part in an answer.
+// In a bulk response, each requested blob is introduced by one of these status bytes.
 const (
 	BulkAbsent = 0
 	bulkHere   = 1
@@ -115,7 +115,8 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent e
 	return nil
 }
 
-// cutShort returns the error for an answer that ends within the part with the given index.
+// cutShort returns the error for a bulk response that was truncated. The part argument is the index
+// of the blob that was being read.
 func cutShort(part, parts int, err error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF

@@ -84,9 +84,9 @@ func Cosigners(msg []byte, witnesses []string) []string {
 	return keys
 }
 
-// NewWitnessVerifier returns a verifier of Ed25519 cosignatures (c2sp.org/tlog-cosignature). It
-// accepts only the spelling of [FormatWitnessKey], so callers can compare keys as strings. The
-// verifier reads no clock.
+// NewWitnessVerifier returns a verifier for Ed25519 cosignatures (c2sp.org/tlog-cosignature). The
+// key must be formatted exactly as by [FormatWitnessKey], so that callers can compare keys as
+// strings. Verification does not depend on the current time.
 func NewWitnessVerifier(key string) (note.Verifier, error) {
 	v, err := parseWitnessKey(key)
 	if err != nil {

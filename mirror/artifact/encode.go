@@ -116,8 +116,8 @@ func (m *Manifest) UnmarshalBinary(data []byte) error {
 	return nil
 }
 
-// IsHeld is [Manifest.IsHeld] for an encoded manifest. It skips the other fields without decoding
-// them, because a module may have 10,000 versions.
+// IsHeld is like [Manifest.IsHeld], but takes an encoded manifest. For speed it skips the fields
+// that it does not need, since a module may have 10,000 versions.
 func IsHeld(manifest []byte) bool {
 	d := Decoder{Rest: manifest}
 	d.Take(1) // format

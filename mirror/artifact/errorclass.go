@@ -40,7 +40,8 @@ var classes = []struct {
 	{"late", context.DeadlineExceeded},
 	{"late", os.ErrDeadlineExceeded},
 	{"stale", ErrStale},
-	{"unrecorded", ErrUnrecorded}, // older releases read it as "unavailable"
+	// Older releases do not know the name "unrecorded" and treat it as "unavailable".
+	{"unrecorded", ErrUnrecorded},
 	{"unavailable", ErrUnavailable},
 	{"unavailable", ErrDamaged},
 	{"unavailable", context.Canceled},
@@ -52,7 +53,8 @@ var classes = []struct {
 // "unavailable".
 const silentClass = "silent"
 
-// The forms of ErrPolicy and ErrMalformed that may affect only one node.
+// These errors wrap ErrPolicy and ErrMalformed for failures that another node might not have, such
+// as missing credentials or a captive portal. See [IsNodeSpecific].
 var (
 	errDenied = fmt.Errorf("%w, of one node perhaps", ErrPolicy)
 	errAstray = fmt.Errorf("%w, to one node perhaps", ErrMalformed)
@@ -107,7 +109,8 @@ func classOf(err error) string {
 	return "internal"
 }
 
-// ClassError is the inverse of ErrorClass. The error has only that class, whatever its text says.
+// ClassError rebuilds an error from the class name and message that [ErrorClass] returned. The
+// class name alone determines which sentinel error the result matches.
 func ClassError(class, text string) error {
 	text = Truncate(text, maxWireError)
 

@@ -26,20 +26,22 @@ var (
 	// or a checksum database is frozen after a fork.
 	ErrUnavailable = errors.New("unavailable")
 
-	// ErrNoQuorum is an ErrUnavailable: nothing can be committed now. Reads still work.
+	// ErrNoQuorum means that no change can be committed right now, although reads still work. It
+	// matches ErrUnavailable.
 	ErrNoQuorum = fmt.Errorf("no majority of the voters can be reached: %w", ErrUnavailable)
 
-	// ErrNoSpace is an ErrUnavailable: this node's disk is full. Another node may have space.
+	// ErrNoSpace means that this node's disk is full, although another node may have space. It
+	// matches ErrUnavailable.
 	ErrNoSpace error = &classError{"no space", ErrUnavailable}
 
 	// ErrPolicy means that this mirror is configured not to serve the module.
 	ErrPolicy = errors.New("refused by policy")
 
-	// ErrLogin is an ErrPolicy: the client must show a valid credential first.
+	// ErrLogin means that the client must present a valid credential. It matches ErrPolicy.
 	ErrLogin error = &classError{"no valid login", ErrPolicy}
 
-	// ErrDamaged means that stored bytes are unreadable, or have the wrong size or digest. It is
-	// never a 404: a peer or the upstream has the right bytes.
+	// ErrDamaged means that stored data is unreadable, or has the wrong size or digest. It is never
+	// reported as a 404, because a peer or the upstream can supply an intact copy.
 	ErrDamaged = errors.New("stored bytes are damaged")
 
 	// ErrStale means that a compare-and-set failed because of a concurrent update. The caller
@@ -56,15 +58,18 @@ type classError struct {
 func (e *classError) Error() string { return e.text }
 func (e *classError) Unwrap() error { return e.class }
 
-// IsRefusal reports whether err is a failed check, which the operator must see.
+// IsRefusal reports whether err means that data was rejected because it failed verification,
+// conflicts with committed data, or is malformed. Such errors must be reported to the operator.
 func IsRefusal(err error) bool {
 	return errors.Is(err, ErrRefused) || errors.Is(err, ErrConflict) || errors.Is(err, ErrMalformed)
 }
 
-// IsAbsent reports whether err means "not found", and has no other cause.
+// IsAbsent reports whether err means "not found" and matches none of the other sentinel errors,
+// such as [ErrUnavailable].
 func IsAbsent(err error) bool { return err != nil && classOf(err) == "absent" }
 
-// IsUnknown reports whether err has no class: it comes from a connection, a disk or a bug.
+// IsUnknown reports whether err matches none of the known sentinel errors. Such an error comes from
+// a connection, a disk or a bug.
 func IsUnknown(err error) bool { return err != nil && classOf(err) == "internal" }
 
 // NotAbsent turns a "not found" into an [ErrUnavailable], so that a missing file is not a 404.
@@ -128,6 +133,6 @@ func (noZipError) Unwrap() error { return fs.ErrNotExist }
 // caches and peers preserve only the text of a "not found" error.
 func IsNoZip(err error) bool { return IsAbsent(err) && strings.Contains(err.Error(), ErrNoZip.Error()) }
 
-// NoZipSum is the zip's sum in the record of a version with [ErrNoZip]. It is the hash of an empty
-// file list.
+// NoZipSum is the checksum recorded for the zip of a version that cannot have one (see [ErrNoZip]).
+// It is the hash of an empty file list.
 const NoZipSum = "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="

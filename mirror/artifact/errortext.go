@@ -26,7 +26,7 @@ var redactions = []struct {
 	// from a request's path.
 	{regexp.MustCompile(`\b([a-z]*(?:open|read|write|stat|sync|link|name|mkdir|remove|close|seek|truncate|lock|chmod)[a-z]*) /[^\s":]+( /[^\s":]+)?`), "$1 (file)"},
 	{regexp.MustCompile(`(the upstream: ){2,}`), "the upstream: "},
-	// Words that only repeat the HTTP status.
+	// Strip trailing phrases such as ": unavailable", which only repeat the HTTP status.
 	{regexp.MustCompile(`(: (` + strings.Join([]string{fs.ErrNotExist.Error(), ErrUnavailable.Error(), ErrMalformed.Error(), ErrPolicy.Error(),
 		context.DeadlineExceeded.Error(), "bad request"}, "|") + `))+$`), ""},
 }
@@ -86,5 +86,5 @@ func Count[N int | int64 | uint64](n N, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// PlainLine is [PlainText] for a text that may have several lines. It joins them with spaces.
+// PlainLine is like [PlainText], but first joins multiple lines with spaces.
 func PlainLine(s string) string { return PlainText(strings.Join(strings.Fields(s), " ")) }

@@ -120,8 +120,8 @@ func parseOrigin(b json.RawMessage) json.RawMessage {
 	return out.Bytes()
 }
 
-// parseObject parses b as one JSON object and returns its fields of the given names, spelled in any
-// case.
+// parseObject parses b as a JSON object and returns the named fields. Names are matched
+// case-insensitively.
 func parseObject(b []byte, names ...string) (map[string]json.RawMessage, error) {
 	if !json.Valid(b) {
 		return nil, fmt.Errorf("not JSON")

@@ -128,7 +128,7 @@ type Listing struct {
 	Path     string
 	Versions []string  // the answer to /@v/list: canonical, sorted, without pseudo-versions
 	Listed   time.Time // when the upstream sent Versions; UTC, whole seconds
-	Latest   []byte    // the answer to /@latest: a canonical info
+	Latest   []byte    // the response to /@latest, as canonical .info JSON
 	Latested time.Time // when the upstream sent Latest; UTC, whole seconds
 }
 
@@ -147,5 +147,7 @@ type Change struct {
 	Seq      int64
 	At       time.Time
 	Manifest Manifest
-	Refused  bool // set in a feed if the mirror serves only the go.mod of the version
+	// Refused is only set in the feed that other mirrors copy. It means that this mirror refuses
+	// the version and serves only its go.mod.
+	Refused bool
 }

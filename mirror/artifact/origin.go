@@ -39,8 +39,8 @@ func (i RevInfo) ReadAs() string { return i.origin().ReadAs }
 // operator or the author. An example is a go-import page whose repository declares that path.
 func (i RevInfo) Vanity() bool { return i.origin().Vanity }
 
-// Spelling returns the path of a private module in the letter case of its go.mod. It is "" if the
-// request already had that case.
+// Spelling returns the path of a private module as it is capitalized in its go.mod. It returns ""
+// if the request used the same capitalization.
 func (i RevInfo) Spelling() string { return i.origin().Spelling }
 
 // Repository returns the URL from which the version was requested, and the module's directory in

@@ -12,7 +12,7 @@ type Outcome uint8
 const (
 	OutcomeHit     Outcome = iota // answered from stored data
 	OutcomeFetched                // this request caused the fetch
-	OutcomeJoined                 // another request caused the fetch
+	OutcomeJoined                 // shared a fetch started by another request
 	OutcomeStale                  // an older answer, because no newer one was available
 	OutcomeMiss                   // not found
 	OutcomeRefused                // a failed check, a refusal or a bad request
@@ -32,8 +32,9 @@ const MaxReason = 420
 // ErrOffline means that a version is not stored, and the mirror has no upstream to fetch it from.
 var ErrOffline = NotExist("not stored; this mirror runs offline")
 
-// IsFailure reports whether err leaves a request unanswered, which is a 5xx status for a client.
-// "Not found", a refusal and a failed verification are answers.
+// IsFailure reports whether err means that the mirror could not determine a result, so that the
+// client gets a 5xx status. It is false for definite results: "not found", a bad request, a refusal
+// and a failed verification.
 func IsFailure(err error) bool {
 	return err != nil && !IsAbsent(err) && !errors.Is(err, ErrBadRequest) && !errors.Is(err, ErrPolicy) &&
 		!errors.Is(err, ErrRefused) && !errors.Is(err, ErrConflict)

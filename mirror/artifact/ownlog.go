@@ -64,16 +64,22 @@ func (l Logged) Text() []byte {
 	return fmt.Appendf(text, "%s %d %d\n", l.Source.Database, l.Source.ID, l.Source.TreeSize)
 }
 
-// OwnHead is a tree of the cluster's own log, signed with one key.
+// OwnHead is a signed tree head of the cluster's own transparency log.
 type OwnHead struct {
-	Key        string   // the verifier key, which is the clients' GOSUMDB
-	Cluster    string   // the id of the cluster that signed
-	By         string   // the id of the node that signed
-	Note       []byte   // the signed tree head for the go command
-	Checkpoint []byte   // the same tree as a checkpoint (c2sp.org/tlog-checkpoint), with cosignatures
-	Witnesses  []string // the sorted keys of the witnesses; a majority must cosign this head and the next
-	Bucket     string   // the address of the bucket that has the tree's records, or ""
-	Segment    int64    // the number of the segment in Bucket that ends with the tree's last record
+	Key        string // the verifier key, which clients set as GOSUMDB
+	Cluster    string // the ID of the cluster that signed the tree head
+	By         string // the ID of the node that signed the tree head
+	Note       []byte // the signed tree head for the go command
+	Checkpoint []byte // the same tree as a checkpoint (c2sp.org/tlog-checkpoint), with cosignatures
+	// Witnesses lists the keys of the witness servers in sorted order. A majority of them must
+	// cosign both this tree head and the next one.
+	Witnesses []string
+	// Bucket is the address of the object storage bucket where the log's records are saved, or ""
+	// if there is none.
+	Bucket string
+	// Segment identifies the file in Bucket that ends with the last record of this tree. The
+	// records are saved in numbered files called segments.
+	Segment int64
 }
 
 // OwnName is a checksum database name under which the cluster serves its own log, together with the
@@ -85,9 +91,9 @@ type OwnName struct {
 	Retired   bool // an operator has retired the name
 	Inherited bool // the name comes from the cluster that this one was restored or recovered from
 
-	// Saved reports whether the bucket contains all records covered by the tree head. If it is
-	// false although Bucket is set, the bucket was assigned after the head was signed. Segment is
-	// then the segment that was newest at the time of that assignment.
+	// Saved reports whether the bucket contains all records covered by the tree head. It can be
+	// false while Bucket is set, if the bucket was assigned after the head was signed. In that
+	// case, Segment is the number of the bucket's newest record file at the time of the assignment.
 	Saved bool
 }
 
@@ -107,10 +113,13 @@ func (n OwnName) IsActive() bool { return !n.Retired && !n.Inherited }
 
 // OwnState is the progress of the cluster's own log.
 type OwnState struct {
-	Cluster   string
-	Size      int64     // the number of records, signed or not
-	Behind    int64     // the number of catalog changes not yet searched for public versions
-	Refounded time.Time // the time of the last restore or recovery; zero if there was none
+	Cluster string
+	Size    int64 // the number of records, signed or not
+	// Behind is the number of catalog changes that have not yet been scanned for public versions to
+	// append to the log.
+	Behind int64
+	// Refounded is when the cluster was last restored or recovered, or zero if it never was.
+	Refounded time.Time
 }
 
 // IsMajority reports whether cosigners contains most of the witnesses. Without witnesses it is true.

@@ -24,18 +24,20 @@ type RuleStart struct {
 	Since time.Time
 }
 
-// Limits of a [Policy], so that it fits into one entry of the log.
+// These limits ensure that a [Policy] fits into a single Raft log entry.
 const (
 	MaxPolicyText  = 256 << 10
 	MaxPolicyRules = 10000
 )
 
-// RefusedError is the refusal of a version by a rule of the policy. It matches [ErrPolicy].
+// RefusedError reports that a policy rule refuses a module version. It matches [ErrPolicy].
 type RefusedError struct {
-	Module  module.Version
-	Policy  int64  // the version of the policy; 0 if none is in force
-	Rule    string // the rule, such as "deny example.com/m <v1.2.0" or "advisory MAL-2026-1"
-	Waiver  string // the "rule" value that waives only this rule; if empty, use the rule's kind
+	Module module.Version
+	Policy int64  // the version of the policy; 0 if none is in force
+	Rule   string // the rule, such as "deny example.com/m <v1.2.0" or "advisory MAL-2026-1"
+	// Waiver is the value to put in a waiver's "rule" field to override only this rule. If it is
+	// empty, the waiver must give the kind of rule instead, such as "hold".
+	Waiver  string
 	Reason  string
 	Contact string
 	Since   time.Time

@@ -17,9 +17,9 @@ type Op uint8
 // The requests of the GOPROXY protocol (go.dev/ref/mod#goproxy-protocol).
 const (
 	OpList     Op = iota + 1 // /@v/list: the versions of a module
-	OpLatest                 // /@latest: the info of the version to use if none is listed
-	OpArtifact               // /@v/V.info, .mod or .zip of a canonical version V: immutable
-	OpQuery                  // /@v/Q.info of a query such as a branch: the info of its version
+	OpLatest                 // /@latest: the version to use if the list is empty
+	OpArtifact               // /@v/V.info, .mod or .zip: an immutable file of canonical version V
+	OpQuery                  // /@v/Q.info: resolves a query Q, such as a branch, to a version
 )
 
 // Request is a request of the GOPROXY protocol.
@@ -33,9 +33,13 @@ type Request struct {
 
 // Answer is the upstream's answer to a list, @latest or query, as one node passes it to another.
 type Answer struct {
-	Body []byte        // the response body; a list omits versions that only the mirror has
-	Age  time.Duration // time since the upstream answered; relative, to tolerate clock skew
-	From string        // the name of the peer, for messages; QueryForPeer leaves it empty
+	// Body is the response body. If it is a version list, it does not include stored versions that
+	// the upstream did not list.
+	Body []byte
+	// Age is the time since the upstream responded. It is a duration so that clock skew between
+	// nodes does not matter.
+	Age  time.Duration
+	From string // the name of the peer, for messages; QueryForPeer leaves it empty
 }
 
 // maxPath is the maximum length of a request path in bytes.

@@ -19,8 +19,8 @@ type Removal struct {
 // error.
 const MaxRemovalReason = 300
 
-// RemovedError refuses a removed version. It matches [ErrPolicy]. Its text is for clients, so it
-// does not name the operator.
+// RemovedError reports that an operator has removed a version. It matches [ErrPolicy]. The message
+// is sent to clients, so it does not identify the operator.
 type RemovedError struct{ Removal }
 
 func (e *RemovedError) Error() string {
@@ -37,7 +37,8 @@ type StoredZip struct {
 	Private bool      // whether the version's record is in the cluster's own log
 }
 
-// DroppedZip is a zip that was taken out of its manifest, and that every node must erase.
+// DroppedZip is a zip that was evicted, or removed by an operator. Its manifest no longer refers to
+// it, and every node must delete its copy.
 type DroppedZip struct {
 	Module  module.Version
 	Ref     Ref

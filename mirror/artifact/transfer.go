@@ -14,8 +14,12 @@ type Want struct {
 	Kind   Kind
 	Ref    Ref
 
-	Relayed    bool        // the pull is on behalf of a peer in this zone; do not relay it again
-	Background *Background // marks the pull as low priority; nil if a client or commit waits for it
+	// Relayed is true if this node pulls the blob on behalf of a peer in the same zone. Such a
+	// request must not be relayed again.
+	Relayed bool
+	// Background gives the pull low priority. It is nil if a client or a commit is waiting for the
+	// blob.
+	Background *Background
 	Reach      Reach
 }
 
@@ -90,13 +94,16 @@ func (b *Background) Throttle(ctx context.Context, wait func(context.Context) er
 // Ack is a node's statement that a blob was durable on its disk at a given time. It is valid only
 // until the node restarts, so an ack from a wiped or restored disk does not count.
 type Ack struct {
-	Node   string
-	Starts uint64 // the number of times the node's data directory had been opened
+	Node string
+	// Starts identifies the run of the node that sent the ack. It is a counter that increases each
+	// time the node opens its data directory.
+	Starts uint64
 	Ref    Ref
 	At     time.Time
 
-	// Drop is the sequence number of the last catalog change that dropped the blob before this ack,
-	// or 0 if there was none. Only the publishing node reads it.
+	// Drop is the sequence number of the catalog change that last evicted or removed the blob
+	// before this ack, or 0 if there was none. Only the node that publishes the blob reads this
+	// field.
 	Drop int64
 }
 

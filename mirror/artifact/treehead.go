@@ -43,7 +43,7 @@ func OpenTreeHead(v note.Verifier, msg []byte) (tlog.Tree, error) {
 type Fork struct {
 	Database string
 	A, B     []byte         // the two signed tree heads, in order of tree size
-	Derived  tlog.Hash      // the root hash of tree B, truncated to the size of tree A
+	Derived  tlog.Hash      // the root hash that tree B had when it was the size of tree A
 	Proof    tlog.TreeProof // consistency proof for Derived; empty if the sizes are equal
 }
 

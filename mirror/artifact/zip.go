@@ -206,7 +206,8 @@ func sumNames(names iter.Seq[string]) (sum [sha256.Size]byte) {
 	return sum
 }
 
-// checkEntries applies the rules for entries that x/mod lacks, and returns the unpacked size.
+// checkEntries runs the checks on zip entries that golang.org/x/mod/zip does not perform. It
+// returns the total uncompressed size.
 func checkEntries(files []*zip.File) (raw int64, err error) {
 	for _, f := range files {
 		// The h1 hash is computed over one line per file, so a newline could fake a second file.
@@ -255,7 +256,8 @@ func (h *hasher) run(ctx context.Context, raw int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	// Largest first, so that no worker ends up alone with the largest file.
+	// Hash the largest files first, so that one worker is not still busy with a large file after
+	// the others have finished.
 	order := indexes(len(h.files))
 	slices.SortStableFunc(order, func(a, b int) int {
 		return cmp.Compare(h.files[b].UncompressedSize64, h.files[a].UncompressedSize64)
@@ -477,7 +479,7 @@ func recovered[T any](f func() (T, error)) (out T, err error) {
 	return f()
 }
 
-// quote returns an untrusted name for a message: quoted, and short.
+// quote truncates and quotes an untrusted name for use in an error message.
 func quote(s string) string {
 	if len(s) > 200 {
 		return fmt.Sprintf("%+q…", s[:200])
@@ -485,7 +487,8 @@ func quote(s string) string {
 	return fmt.Sprintf("%+q", s)
 }
 
-// Clip returns an untrusted text for a message, on one line and of at most n bytes.
+// Clip prepares untrusted text for use in an error message. It replaces control characters with
+// spaces and truncates the text after n bytes.
 func Clip(s string, n int) string {
 	s = strings.Map(func(r rune) rune {
 		isControl := r < ' ' || r == 0x7f

@@ -33,8 +33,8 @@ const (
 
 	descriptorMagic = 0x08074b50
 
-	localLen     = 30 // without name and extra
-	directoryLen = 46 // without name, extra and comment
+	localLen     = 30 // excluding the file name and extra fields
+	directoryLen = 46 // excluding the file name, extra fields and comment
 	end64Len     = 56 // without extensible data, which no known program writes
 	locator64Len = 20
 	endLen       = 22 // without the comment
@@ -286,7 +286,8 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 	return next, nil
 }
 
-// hasDescriptor is the flag of an entry whose checksum and sizes follow its data.
+// hasDescriptor is the header flag that is set if an entry's checksum and sizes are stored after
+// its data.
 const hasDescriptor = 8
 
 // checkLocalSizes compares the local header h and its extra fields with the directory. The fields

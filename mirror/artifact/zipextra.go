@@ -13,8 +13,10 @@ import (
 // 4.6.9). Programs differ in which copy they trust: Info-ZIP's unzip uses the Unicode path, and
 // archive/zip ignores it. The go command writes neither field.
 const (
-	zip64Field       = 0x0001
-	unicodePathField = 0x7075 // a version (byte), the CRC-32 of the header's name (4 bytes), and a name
+	zip64Field = 0x0001
+	// unicodePathField identifies a field that holds a version byte, the CRC-32 of the name in the
+	// header, and an alternative name.
+	unicodePathField = 0x7075
 )
 
 // checkExtra validates the extra fields of a zip entry. They must not be truncated, give the entry

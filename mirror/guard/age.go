@@ -10,7 +10,8 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// ErrUndated means that a check needs the age of a version, and only the checksum database knows it.
+// ErrUndated means that the policy requires a minimum age, but the version's age cannot be
+// determined without querying the checksum database.
 var ErrUndated = fmt.Errorf("the policy needs the age of the version, and its record is not stored: %w",
 	artifact.ErrUnavailable)
 
@@ -38,7 +39,7 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 		return nil
 	}
 
-	// A zip that was stored and then evicted has passed the hold too.
+	// The minimum age also does not apply to a zip that was stored earlier and then evicted.
 	if dropped, _, err := c.Policy.Catalog.LastDrop(ctx, mv); err != nil || dropped > 0 {
 		return err
 	}

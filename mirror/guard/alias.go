@@ -19,7 +19,7 @@ import (
 // alias.
 type Alias struct {
 	Path   string
-	vanity bool // see [artifact.RevInfo.Vanity]
+	vanity bool // the module path is an intentional alias; see [artifact.RevInfo.Vanity]
 }
 
 // AliasIn returns the alias recorded in the .info file of a private module.

@@ -32,18 +32,24 @@ import (
 // and the search is repeated later.
 
 const (
-	maxTagLookups = 32          // one check asks the source about at most this many tags
-	retryAfter    = time.Minute // how long a stored artifact is served without asking a failing source again
+	// maxTagLookups limits how many tags a single check resolves through the upstream.
+	maxTagLookups = 32
+	// retryAfter is how long to wait before repeating a check that could not reach the upstream.
+	// Stored artifacts are served in the meantime.
+	retryAfter = time.Minute
 )
 
 // origin is the commit and the repository recorded in a stored .info file.
 type origin struct {
-	commit  string
-	alias   Alias
-	entries uint64 // the epoch of the private module configuration that this was derived from
+	commit string
+	alias  Alias
+	// entries is the value of Config.Private.Epoch when this origin was computed. A cached origin
+	// is stale once the private module configuration changes.
+	entries uint64
 }
 
-// originOf returns the origin of a version. It is zero if no info is stored.
+// originOf returns the commit and repository recorded in a version's .info file, or the zero value
+// if that file is not stored.
 func (g *Guard) originOf(ctx context.Context, mv module.Version) (origin, error) {
 	entries := g.config.Private.Epoch()
 	if o, ok := g.origins.Get(mv); ok && o.entries == entries {
@@ -65,8 +71,11 @@ func (g *Guard) originOf(ctx context.Context, mv module.Version) (origin, error)
 // clearance is the cached result of a search that found no reason to refuse a version.
 type clearance struct {
 	epoch uint64
-	until time.Time // when the search must be repeated; zero if the result does not expire
-	zip   bool      // whether a result that expires also applies to zip requests
+	// until is when the cached result expires, or zero if it does not.
+	until time.Time
+	// zip is true if the result is valid for zip requests as well as for metadata requests. It is
+	// ignored if the result does not expire.
+	zip bool
 }
 
 // covers reports whether the cached result is still valid for q. The caller must check the epoch.
@@ -77,7 +86,8 @@ func (c clearance) covers(q Question) bool {
 	return (c.zip || !q.Zip) && time.Now().Before(c.until)
 }
 
-// checkCommit returns the refusal that a version inherits from another version of its commit.
+// checkCommit returns an error if the requested version is refused because it is the same commit as
+// another refused version. If lasting is false, the result must not be cached.
 func (m Module) checkCommit(ctx context.Context, q Question) (lasting bool, err error) {
 	if len(m.removed)+len(m.blocked) == 0 && len(m.pinned) == 0 && !m.mayInherit(q.Version) {
 		return true, nil
@@ -118,21 +128,31 @@ func (m Module) isSelective() bool {
 	return m.rules != nil && (selective(m.name) || slices.ContainsFunc(m.twins, selective))
 }
 
-// search looks for a refused version that has the commit of the version in question.
+// search holds the state of a search for refused versions that point to the same commit as the
+// requested version.
 type search struct {
 	Module
 	Question
-	asking  context.Context // limits requests to the source, but not catalog reads
-	lookups int             // the number of tags that the source was asked about
-	commit  string          // the commit of the version in question
+	// asking is the context for upstream requests. It may have a shorter deadline than the one used
+	// for catalog reads.
+	asking  context.Context
+	lookups int    // the number of tags resolved through the upstream so far
+	commit  string // the commit hash of the requested version
 
-	stored  bool  // the artifact can be served during an outage; only set if LookUp is true
-	partial bool  // the source was not asked about a commit, or did not answer
-	waived  bool  // another version of the commit may become refused later
-	outage  error // the first temporary failure of the source
+	// stored is true if the request can be answered from stored data, so an upstream outage need
+	// not fail it. It is only set if LookUp is true.
+	stored bool
+	// partial is true if an upstream lookup was skipped or failed, so the search may have missed a
+	// refused version.
+	partial bool
+	// waived is true if another version of the commit is allowed now but may be refused later, for
+	// example when a waiver expires. The result is then not cached.
+	waived bool
+	outage error // the first temporary failure of the source
 }
 
-// searchCommit returns the refusal that a version inherits, or an error if it cannot decide.
+// searchCommit looks for a refused version with the same commit as the requested one, and returns
+// that refusal as the error. It also fails if an outage prevents a decision.
 func (m Module) searchCommit(ctx context.Context, q Question) (*search, error) {
 	c := &m.guard.config
 	s := &search{Module: m, Question: q, asking: ctx}
@@ -194,7 +214,7 @@ func (s *search) run(ctx context.Context) error {
 	return s.compare(ctx, commit, better)
 }
 
-// candidates returns the versions that may have the commit in question.
+// candidates returns the module's versions that may point to s.commit.
 func (s *search) candidates(ctx context.Context) (all []string, err error) {
 	for version, commit := range s.findings().Commits {
 		if commit == s.commit {
@@ -229,8 +249,11 @@ func (s *search) candidates(ctx context.Context) (all []string, err error) {
 
 // commitIndex groups the stored versions of a module path by their commits.
 type commitIndex struct {
-	versions   map[string][]string // versions by commit; tags with an unknown commit are under ""
-	unreadable []string            // tags with a damaged info; a search fails only if one of them is refused
+	// versions maps each commit to its versions. Tags whose commit is unknown are listed under "".
+	versions map[string][]string
+	// unreadable lists the tags whose stored .info file cannot be read. They cause an error only if
+	// one of them is refused.
+	unreadable []string
 }
 
 func (m Module) storedCommits(ctx context.Context, path string) (commitIndex, error) {
@@ -254,10 +277,11 @@ func (m Module) storedCommits(ctx context.Context, path string) (commitIndex, er
 	})
 }
 
-// resolvedTags returns the listed tags whose commits an earlier search has asked the source about.
-// Without them, @latest could offer a version whose zip is refused.
+// resolvedTags returns the tags in the module's version list whose commits are cached from earlier
+// upstream lookups. If these were ignored, @latest could offer a version whose zip is refused.
 func (s *search) resolvedTags(ctx context.Context) (tags []string) {
-	listed, _ := s.guard.config.Catalog.Listed(ctx, s.path) // best effort: the search is already marked as partial
+	// Ignore the error, because the search result is already marked as incomplete.
+	listed, _ := s.guard.config.Catalog.Listed(ctx, s.path)
 	for _, v := range listed {
 		if _, ok := s.guard.tagged.Get(s.At(v)); ok {
 			tags = append(tags, v)
@@ -291,8 +315,8 @@ func (s *search) named() (all []module.Version) {
 	return all
 }
 
-// outranks reports whether a version is a tag, or a higher pseudo-version than the one in
-// question.
+// outranks reports whether a refusal of the given version would extend to the requested
+// pseudo-version of the same commit. That is true for tags and for higher pseudo-versions.
 func (s *search) outranks(version string) bool {
 	return !module.IsPseudoVersion(version) || semver.Compare(version, s.Version) > 0
 }
@@ -347,7 +371,9 @@ func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (
 		return commit, nil
 	}
 
-	own := s.At(mv.Version) // the source is asked only about the path that the client has sent
+	// Upstream lookups always use the module path that the client requested, even if mv spells it
+	// differently.
+	own := s.At(mv.Version)
 	for _, path := range s.spellings(mv.Path) {
 		o, err := s.guard.originOf(ctx, module.Version{Path: path, Version: mv.Version})
 		if err != nil || o.commit != "" {
@@ -405,8 +431,8 @@ func (s *search) resolve(query string) (info artifact.RevInfo, ok bool) {
 	return info, err == nil
 }
 
-// noteOutage records a temporary failure of the source, which delays the decision. It ignores a
-// refusal, because the source would refuse again.
+// noteOutage marks the search as incomplete if err is a temporary upstream failure. Other errors
+// are ignored, because asking again would give the same result.
 func (s *search) noteOutage(err error) {
 	if isOutage(err) {
 		s.partial, s.outage = true, cmp.Or(s.outage, err)

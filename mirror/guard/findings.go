@@ -18,14 +18,15 @@ import (
 // findings, for each module. This file applies them at the site; survey.go collects them at the
 // centre.
 
-// Findings are the facts about one module that a site needs, besides the rules, to decide as its
-// centre does. The centre makes them with [Guard.Survey]. The keys of all maps are versions.
+// Findings holds what a central mirror (the centre) has learned about one module. A dependent site
+// needs these facts, in addition to the rules, to reach the same decisions. The centre collects
+// them with [Guard.Survey]. All maps are keyed by version.
 type Findings struct {
 	// Fixes maps each version that fixes a vulnerability to the time when its hold expires. The
 	// time is zero if the version is not on hold.
 	Fixes map[string]time.Time `json:"fixes,omitempty"`
-	// Commits maps versions to commits, for commits shared by a refused version and another
-	// version.
+	// Commits maps versions to commit hashes. It only covers commits that a refused version shares
+	// with another version.
 	Commits map[string]string `json:"commits,omitempty"`
 	// Refused contains the refusals that a site cannot work out itself: those caused by holds or by
 	// rules for other paths. It includes the key [Latest] if every candidate for @latest is
@@ -68,14 +69,15 @@ type Verdict struct {
 // Centre is the mirror whose rules a site obeys. Every request calls its methods, so they must not
 // block.
 type Centre interface {
-	// Epoch returns a number that rises after findings have changed.
+	// Epoch returns a counter that increases whenever the results of Findings change.
 	Epoch() uint64
 	// Findings returns the findings about a module, or nil. An error means that this node cannot
 	// enforce the rules of the centre.
 	Findings(path string) (*Findings, error)
 	// IsSource reports whether the centre is also the [Source], as on an edge.
 	IsSource() bool
-	// Briefs reports whether the centre is the [Source] and runs a release that sends findings.
+	// Briefs reports whether this node fetches its modules from the centre, and the centre's
+	// release is new enough to send [Findings].
 	Briefs() bool
 }
 
@@ -93,7 +95,8 @@ func (m Module) findings() Findings {
 	return *m.fromCentre
 }
 
-// IsRetracted reports whether the centre leaves an allowed version out of its list.
+// IsRetracted reports whether the central mirror has marked the version as retracted. Such a
+// version is allowed, but omitted from version lists.
 func (m Module) IsRetracted(version string) bool {
 	return m.fromCentre != nil && slices.Contains(m.fromCentre.Retracted, version)
 }
@@ -106,11 +109,12 @@ func (m Module) CentreRetracts(newest string) bool {
 	return centre != nil && centre.Briefs() && (removed == nil || removed.By == ByCentre)
 }
 
-// CheckLatest returns the centre's refusal of @latest. Without this check, a site would answer with
-// an older @latest.
+// CheckLatest returns an error if the central mirror refuses every candidate for @latest. Without
+// this check, a dependent site would respond with an outdated @latest result.
 func (m Module) CheckLatest() error { return m.checkVerdict(Latest) }
 
-// checkVerdict returns the centre's refusal of a version, if it is still in force.
+// checkVerdict returns an error if the central mirror has refused the version and that refusal has
+// not expired.
 func (m Module) checkVerdict(version string) error {
 	v, ok := m.findings().Refused[version]
 	switch enforcer := m.guard.config.Policy; {
@@ -147,8 +151,8 @@ func (s *fixSearch) askCentre(listed []string) error {
 	return nil
 }
 
-// MayHaveFindings reports whether [Guard.Survey] could find anything for the module other than
-// versions on hold.
+// MayHaveFindings reports whether [Guard.Survey] could return any [Findings] for the module.
+// Versions that are only refused for being too new do not count.
 func (g *Guard) MayHaveFindings(ctx context.Context, path string) bool {
 	m, err := g.Module(ctx, path)
 	return err != nil || m.fromCentre != nil || len(m.removed)+len(m.blocked) > 0 || m.isSelective() ||

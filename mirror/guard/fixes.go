@@ -26,8 +26,11 @@ import (
 //     there is a still higher fix. So this mode never refuses the last version of a module.
 
 const (
-	maxFixLookups = 8               // one check looks up the age of at most this many fixes
-	unfixedFor    = 5 * time.Second // how long a version is served without looking for a fix again
+	// maxFixLookups limits how many fixed versions a single check looks up in the checksum database
+	// to learn their age.
+	maxFixLookups = 8
+	// unfixedFor is how long to cache the result that a vulnerable version has no allowed fix.
+	unfixedFor = 5 * time.Second
 )
 
 // versions returns the published and listed versions of the module, in ascending order. Requests
@@ -52,8 +55,9 @@ func ascending(versions []string) []string {
 	return slices.Compact(versions)
 }
 
-// checkFlaws returns a refusal if one of the flaws of a version has an allowed fix. While the
-// upstream is down, a stored artifact stays available unless the catalog knows such a fix.
+// checkFlaws refuses a vulnerable version if clients can upgrade to an allowed version that fixes
+// one of its vulnerabilities. While the upstream is down, a stored artifact stays available unless
+// the catalog already lists such a version.
 func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw) error {
 	if len(flaws) == 0 {
 		return nil
@@ -109,18 +113,20 @@ func (m Module) isKnownUnfixed(q Question) bool {
 	return (last.zip || !q.Zip) && m.guard.config.Policy.Now().Before(last.until)
 }
 
-// fixSearch looks for an allowed version that fixes a flaw of one version.
+// fixSearch holds the state of a search for an allowed upgrade that fixes one of a version's
+// vulnerabilities.
 type fixSearch struct {
 	Module
 	version string
 	flaws   []policy.Flaw
 
 	asking  context.Context // the context for remote lookups; nil disables them
-	lookups int             // the number of ages that were looked up
-	outage  error           // the first temporary failure of another host
+	lookups int             // checksum database lookups so far; see maxFixLookups
+	outage  error           // the first temporary error from a remote lookup
 }
 
-// findRemotely is like find, but it also asks other hosts for tags and ages.
+// findRemotely is like find, but also fetches the upstream's version list and looks up the age of
+// candidate versions in the checksum database.
 func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored bool) error {
 	c := &s.guard.config
 	if c.Source == nil {

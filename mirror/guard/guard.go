@@ -52,14 +52,14 @@ type Catalog interface {
 	// Manifest returns the manifest of a version. If the version is not published, the manifest
 	// lists no artifacts.
 	Manifest(ctx context.Context, mv module.Version) (artifact.Manifest, error)
-	// Info returns the published info of a version, or nil.
+	// Info returns the stored .info file of a version, or nil if there is none.
 	Info(ctx context.Context, mv module.Version) ([]byte, error)
 	// Versions returns the versions of a module with any published artifact.
 	Versions(ctx context.Context, path string) ([]string, error)
 	// Listed returns the module's version list as last fetched from the source, or nil.
 	Listed(ctx context.Context, path string) ([]string, error)
-	// ModuleEpoch returns a number that rises after each change of a module's versions or list. It
-	// must not block.
+	// ModuleEpoch returns a counter that increases whenever a module's stored versions or version
+	// list change. It must not block.
 	ModuleEpoch(path string) uint64
 	// IsUnlisted reports whether a module is private even though this node's private module
 	// configuration does not cover it.
@@ -71,7 +71,7 @@ type Catalog interface {
 type Source interface {
 	// Record returns the record of a public version in its checksum database.
 	Record(ctx context.Context, mv module.Version) (artifact.Record, error)
-	// Resolve returns the info of a version or a commit.
+	// Resolve returns the .info file for a version or commit.
 	Resolve(ctx context.Context, mv module.Version) ([]byte, error)
 	// Tags returns the list of a module's versions.
 	Tags(ctx context.Context, path string) ([]string, error)
@@ -79,16 +79,20 @@ type Source interface {
 
 // Config configures a Guard. Only Catalog is required.
 type Config struct {
-	Private  *private.List    // nil: all modules are public
-	Access   Access           // nil: no client can log in
-	Removals Removals         // nil: no version is removed
-	Blocks   Blocks           // nil: no version is blocked
-	Policy   *policy.Enforcer // nil: there are no rules
-	Shadowed *shadow.Finder   // nil: no public version is stored under a private entry
-	Centre   Centre           // nil: the node takes no rules from another mirror; otherwise Policy is required
-	Catalog  Catalog
-	Source   Source        // nil: this node asks no other host
-	Wait     time.Duration // the timeout for Source lookups when the artifact is already stored
+	Private  *private.List    // if nil, all modules are public
+	Access   Access           // if nil, no client can log in
+	Removals Removals         // if nil, no version counts as removed
+	Blocks   Blocks           // if nil, no version is blocked as malware
+	Policy   *policy.Enforcer // if nil, there are no rules
+	// Shadowed finds stored public versions whose module path is now configured as private. If it
+	// is nil, that check is skipped.
+	Shadowed *shadow.Finder
+	// Centre is the mirror from which this node takes its rules, or nil if there is none. If it is
+	// set, Policy must be set too.
+	Centre  Centre
+	Catalog Catalog
+	Source  Source        // if nil, the Guard makes no remote lookups
+	Wait    time.Duration // the timeout for Source lookups when the artifact is already stored
 }
 
 // Guard makes the access decisions for one node. It is safe for concurrent use.
@@ -98,16 +102,23 @@ type Guard struct {
 	removed byPath[*artifact.RemovedError]
 	blocked byPath[*Block]
 
-	entered memo[time.Time] // when a version's record entered the checksum database
-	origins memo[origin]    // the commits and aliases in stored infos
-	tagged  memo[origin]    // the commit that the source reported for each tag
-	hasTag  memo[struct{}]  // the set of commits known to have a tag, keyed by path@commit
-	cleared memo[clearance] // versions that share no commit with a refused one
-	unfixed memo[clearance] // versions whose flaws had no allowed fix
-	silent  atomic.Bool     // the last lookup in the checksum database timed out
+	// entered caches when each version was added to the checksum database.
+	entered memo[time.Time]
+	// origins caches the commit and repository from each version's stored .info file.
+	origins memo[origin]
+	// tagged caches the commit that the upstream reported for each tag.
+	tagged memo[origin]
+	// hasTag is the set of commits that are known to be tagged, keyed by path@commit.
+	hasTag memo[struct{}]
+	// cleared caches the versions that were found not to share a commit with a refused version.
+	cleared memo[clearance]
+	// unfixed caches the vulnerable versions for which no allowed fix was found.
+	unfixed memo[clearance]
+	// silent is true if the last checksum database lookup timed out.
+	silent atomic.Bool
 
 	commits moduleMemo[commitIndex]
-	known   moduleMemo[[]string] // see Module.versions
+	known   moduleMemo[[]string] // caches the results of Module.versions
 
 	watches watches
 }
@@ -139,7 +150,8 @@ func (g *Guard) Epoch() uint64 {
 	return g.RulesEpoch() + g.config.Centre.Epoch()
 }
 
-// RulesEpoch is like [Guard.Epoch], but ignores changes to the centre's findings.
+// RulesEpoch is like [Guard.Epoch], but does not increase when the central mirror sends new
+// [Findings].
 func (g *Guard) RulesEpoch() uint64 {
 	epoch := g.config.Policy.Epoch() + g.config.Private.Epoch()
 	if g.config.Removals != nil {

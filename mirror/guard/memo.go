@@ -27,7 +27,8 @@ type moduleMemo[V any] struct {
 	*lru.Cache[string, moduleValue[V]]
 }
 
-// moduleValue is a cached value, with the guard and module epochs read before it was computed.
+// moduleValue is a cached value. It records [Guard.Epoch] and [Catalog.ModuleEpoch] from before the
+// value was computed, so that stale entries can be detected.
 type moduleValue[V any] struct {
 	value              V
 	epoch, moduleEpoch uint64
@@ -41,7 +42,7 @@ func newModuleMemo[V any]() moduleMemo[V] {
 // the cached value is missing or older than the snapshot m. A request thus reads the versions only
 // once, even while an import keeps adding more.
 func (c moduleMemo[V]) get(m Module, path string, read func() (v V, versions int, err error)) (V, error) {
-	const versionCost = 128 // approximate bytes
+	const versionCost = 128 // estimated memory per version, in bytes
 
 	moduleEpoch := m.moduleEpoch
 	if path != m.path {

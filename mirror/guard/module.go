@@ -17,19 +17,25 @@ import (
 
 // Module is a snapshot of the removals, malware blocks and policy rules for one module path.
 type Module struct {
-	guard      *Guard
-	epoch      uint64
-	path       string   // the module path as the client spelled it
-	name       string   // the path that the rules are matched against: path, or its alias
-	twins      []string // other paths for the same repository; their deny rules and advisories apply too
-	removed    map[string]*artifact.RemovedError
-	blocked    map[string]*Block
-	shadowed   map[string]*shadow.Error // by exact version
-	rules      *policy.Policy           // nil if there is no policy
-	facts      *policy.Facts            // the clock and the advisories that the rules use
-	pinned     []string                 // the versions that deny rules name exactly
-	fromCentre *Findings                // the centre's findings, if any
-	survey     *Survey                  // collects findings during [Guard.Survey]; otherwise nil
+	guard *Guard
+	epoch uint64
+	path  string // the module path as the client spelled it
+	// name is the module path that the rules are matched against. It equals path, unless
+	// [Guard.ModuleAs] was given an alias.
+	name string
+	// twins lists other module paths for the same repository. Deny rules and advisories for those
+	// paths apply to this module too.
+	twins   []string
+	removed map[string]*artifact.RemovedError
+	blocked map[string]*Block
+	// shadowed holds the errors for public versions that are refused because the path is now
+	// private. It is keyed by the exact version.
+	shadowed   map[string]*shadow.Error
+	rules      *policy.Policy // nil if there is no policy
+	facts      *policy.Facts  // gives the rules access to the current time and the advisories
+	pinned     []string       // versions that deny rules list individually, not as a range
+	fromCentre *Findings      // what the central mirror reported about the module; may be nil
+	survey     *Survey        // collects findings during [Guard.Survey]; otherwise nil
 
 	moduleEpoch uint64 // the result of Catalog.ModuleEpoch; only set if there is a policy
 }
@@ -102,21 +108,25 @@ func (m Module) At(version string) module.Version {
 // the version's age or commit.
 type Ruling struct {
 	Refusal error // nil if the version is not refused
-	Named   bool  // the refusal names this exact path, so the path is a module
+	// Named is true if the refusal targets exactly this path, as opposed to a wildcard or a parent.
+	// That shows that the path is a module.
+	Named bool
 
 	hold   policy.Hold
 	flaws  []policy.Flaw
 	waived bool
 }
 
-// MayHold reports whether the age of the version matters.
+// MayHold reports whether a hold rule applies, so that the version may be refused for being too
+// new.
 func (r Ruling) MayHold() bool { return r.hold.For() > 0 }
 
-// mayChange reports whether the version may become refused later: a waiver ends, or a fix becomes
-// allowed.
+// mayChange reports whether the version may be refused later under the same rules. That happens
+// when a waiver expires, or when a fix for one of its vulnerabilities becomes available.
 func (r Ruling) mayChange() bool { return r.waived || len(r.flaws) > 0 }
 
-// Rule returns the ruling on a canonical version. It reads neither the catalog nor a source.
+// Rule returns the preliminary decision for a canonical version. It does not read the catalog or
+// contact the upstream.
 func (m Module) Rule(version string) Ruling { return m.rule(version, version) }
 
 // rule returns the ruling on version. The asked argument is the version that the client requested,
@@ -173,7 +183,8 @@ type Question struct {
 	LookUp  bool             // whether the check may contact remote hosts
 }
 
-// isStoredIn reports whether a manifest has enough to answer q without the source.
+// isStoredIn reports whether the request can be answered from stored data, given the version's
+// manifest.
 func (q Question) isStoredIn(man artifact.Manifest) bool {
 	return !man.Zip.IsZero() || !q.Zip && !man.Record.IsZero()
 }

@@ -16,12 +16,12 @@ import (
 // maxRefusals limits how many refusals [Guard.Refusals] returns, since each takes a separate check.
 const maxRefusals = 50
 
-// Refusals returns all refusals of a version's zip that waivers can lift, one for each
-// [policy.WaiverKey]. The first is the one that clients see. It does not check rights. If no waiver
-// can lift a refusal, that refusal is the error.
+// Refusals returns every refusal that must be waived before a version's zip can be served, one per
+// [policy.WaiverKey]. The first is the one that clients see. A refusal that cannot be waived is
+// returned as the error instead. Access rights are not checked.
 //
 // If lookUp is false, only local data is used. If the version's age is then unknown, the result
-// includes the hold that may apply, and the error is [ErrUndated].
+// includes the hold rule that may apply, and the error is [ErrUndated].
 func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (all []*artifact.RefusedError, err error) {
 	alias, err := g.AliasOf(ctx, mv)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 
 // Removals is the part of the catalog that says which versions operators have removed.
 type Removals interface {
-	// Epoch returns a number that rises after each removal, undo and evicted zip. Every request
-	// calls it, so it must not block.
+	// Epoch returns a counter that increases whenever a version is removed, a removal is undone, or
+	// a zip is evicted. It is called on every request, so it must not block.
 	Epoch() uint64
 	Removals(ctx context.Context) ([]artifact.Removal, error)
 }
@@ -30,10 +30,11 @@ type Block struct {
 	Since  time.Time
 }
 
-// Blocks is the part of the catalog that has the upstream's malware blocks.
+// Blocks is the part of the catalog that lists the versions that the upstream has flagged as
+// malware.
 type Blocks interface {
-	// Epoch returns a number that rises after each change. Like [Removals.Epoch], it must not
-	// block.
+	// Epoch returns a counter that increases whenever the list changes. Like [Removals.Epoch], it
+	// must not block.
 	Epoch() uint64
 	Blocks(ctx context.Context) ([]Block, error)
 }
@@ -60,7 +61,8 @@ func (b *byPath[V]) at(epoch uint64, path, kind string, fill func(*pathTable[V])
 	t := b.known.Load()
 	if t == nil || t.epoch != epoch {
 		t = &pathTable[V]{epoch, map[string]map[string]V{}}
-		if err := fill(t); errors.Is(err, artifact.ErrDamaged) { // do not wrap: it may mention a private module
+		// Do not wrap this error, because it may mention a private module.
+		if err := fill(t); errors.Is(err, artifact.ErrDamaged) {
 			return nil, fmt.Errorf("the list of %s versions cannot be read, see the log of this node: %w",
 				kind, artifact.ErrDamaged)
 		} else if err != nil {

@@ -37,11 +37,10 @@ func (e *AccessError) Unwrap() error { return e.Err }
 // Audience says which clients may read a module.
 type Audience uint8
 
-// The audiences of modules that are served.
 const (
-	Public  Audience = iota // all clients
-	Anyone                  // all clients, although the module is private
-	Readers                 // only clients that have been granted access
+	Public  Audience = iota // a public module, readable by all clients
+	Anyone                  // a private module that all clients may read
+	Readers                 // a private module, readable only by authorized clients
 )
 
 // AudienceOf returns the audience of a module path. If no client may read the path, it returns the
@@ -73,9 +72,10 @@ func (g *Guard) MayRead(r *http.Request, modulePath string) (Audience, error) {
 	return audience, err
 }
 
-// AsAbsent turns a refusal by MayRead into "not found" if the client may read paths below
-// modulePath. The go command asks for every prefix of a package path, and would report the 403 of a
-// prefix in place of a mistyped name. The result does not depend on which modules exist.
+// AsAbsent converts an error from MayRead to "not found" if the client may read paths below
+// modulePath. The go command requests every prefix of a package path. If a user mistyped a name, it
+// would otherwise report a confusing 403 for one of the prefixes. The result does not depend on
+// which modules exist.
 func (g *Guard) AsAbsent(r *http.Request, modulePath string, refusal error) error {
 	right := refusal
 	if errors.Is(refusal, ErrPrivate) && g.config.Private.ServesBelow(modulePath) {

@@ -22,7 +22,7 @@ type Survey struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-// ExpireBy lowers Expires to t, unless t is zero.
+// ExpireBy ensures that s expires no later than t. It does nothing if t is zero.
 func (s *Survey) ExpireBy(t time.Time) {
 	if !t.IsZero() && (s.Expires.IsZero() || t.Before(s.Expires)) {
 		s.Expires = t.UTC()
@@ -163,9 +163,9 @@ func (s *Survey) notePartial(partial bool) {
 	}
 }
 
-// noteHold makes the survey expire when a hold does, since version lists change at that time too.
-// That time is unknown until the leader has timestamped a tree head containing the version's
-// record. Until then, the survey expires after a minute.
+// noteHold makes s expire when a version that is too new becomes allowed, because the module's
+// version list changes then. That time is unknown until the leader has timestamped a tree head
+// containing the version's record. In that case s expires after a minute.
 func (s *Survey) noteHold(e *artifact.RefusedError) {
 	if s != nil {
 		s.ExpireBy(cmp.Or(e.Until, time.Now().Add(time.Minute)))

@@ -21,8 +21,8 @@ func (g *Guard) Trial(rules *policy.Policy, facts policy.Facts) Trial {
 	return Trial{New(c)}
 }
 
-// Rule returns the rule that would refuse a stored zip, or "". If lookUp is true, it asks remote
-// hosts whether the version has a fix.
+// Rule returns the name of the rule that would refuse a stored zip, or "" if there is none. If
+// lookUp is true, it queries remote hosts for versions that fix the zip's vulnerabilities.
 func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string, error) {
 	o, err := t.guard.originOf(ctx, mv)
 	for _, name := range slices.Compact([]string{mv.Path, cmp.Or(o.alias.Path, mv.Path)}) {

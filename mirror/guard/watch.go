@@ -23,25 +23,28 @@ type Stopper interface {
 // Watch aborts a request when its credential is revoked or expires. Embed it in the request's state
 // to avoid an allocation. The zero value is inactive.
 type Watch struct {
-	list      *watches
-	ctx       context.Context // the request's context
-	login     []string        // the Authorization header; only the handler may use the request itself
+	list *watches
+	ctx  context.Context // the request's context
+	// login holds the request's Authorization header. It is kept separately because only the
+	// handler's goroutine may access the request.
+	login     []string
 	stopper   Stopper
 	revoked   atomic.Pointer[error]
-	mayExpire atomic.Bool // see AllowExpiry
-	expired   atomic.Bool // the credential has expired, and the request may finish
+	mayExpire atomic.Bool // set by AllowExpiry
+	expired   atomic.Bool // the credential has expired, but AllowExpiry lets the request finish
 
 	prev, next *Watch // guarded by list.mu
 	open       bool   // guarded by list.mu
 }
 
-// watches is the list of open requests. Its timer runs only while the list is not empty.
+// watches is a linked list of the requests whose credentials are being monitored. Its timer runs
+// only while the list is not empty.
 type watches struct {
 	guard *Guard
 
 	mu      sync.Mutex
 	first   *Watch // guarded by mu
-	ticking bool   // guarded by mu; a check is scheduled or running
+	ticking bool   // whether the check method is scheduled or running; guarded by mu
 }
 
 // Watch starts monitoring the credential of an authenticated request. It does nothing if w is
@@ -72,7 +75,7 @@ func (g *Guard) Watch(w *Watch, r *http.Request, stopper Stopper) {
 // Downloads need this, because a CI job's JWT may be valid for only a few minutes.
 func (w *Watch) AllowExpiry() { w.mayExpire.Store(true) }
 
-// End ends the watch. Afterwards, the Stopper is not called.
+// End stops monitoring the request. The Stopper is not called after End returns.
 func (w *Watch) End() {
 	l := w.list
 	if l == nil {

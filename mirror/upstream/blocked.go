@@ -18,12 +18,20 @@ import (
 // whole source blocked only if a reference module is blocked too. The reference is the last module
 // fetched successfully or, if there is none, the last one requested.
 type blockage struct {
-	mu     sync.Mutex    // guards the fields below
-	answer *egress.Error // the HTTP proxy's last answer; nil if the host itself has answered since
-	whole  bool          // whether the block applies to all modules
-	list   request       // asks for the version list of the reference module
-	served bool          // whether any request has ever succeeded
-	at     time.Time     // when the last result for the reference module arrived
+	mu sync.Mutex // guards the fields below
+	// answer is the last error from the HTTP proxy. It is reset to nil when a request gets through
+	// to the host.
+	answer *egress.Error
+	// whole is true if the HTTP proxy blocks the entire source and not just one module.
+	whole bool
+	// list is the request that tests whether the source is still blocked. It fetches the reference
+	// module's version list.
+	list request
+	// served is true once any request has succeeded.
+	served bool
+	// at is when a request for the reference module last completed. It determines when the next
+	// test is due.
+	at time.Time
 }
 
 // note records the result of a request for a module.
@@ -112,8 +120,8 @@ func withoutAddresses(e *egress.Error) error {
 	return &egress.Error{Host: "the host", Status: e.Status}
 }
 
-// Doubt returns the [egress.BlockHint] for the source of a private entry, or "" if there is no such
-// entry.
+// Doubt returns a hint that an HTTP proxy may be blocking the private source with the given
+// pattern; see [egress.BlockHint]. It returns "" if there is no such source or it uses no proxy.
 func (r *Router) Doubt(match string) string {
 	if p := r.entry(match); p != nil {
 		return egress.BlockHint(p.String())

@@ -84,5 +84,6 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 	return e
 }
 
-// Verbatim returns the whole text of a centre's refusal, or "" for any other error.
+// Verbatim returns the full message with which the central mirror refused a request, or "" for any
+// other error.
 func (e *Error) Verbatim() string { return e.verbatim }

@@ -58,11 +58,11 @@ func (l *List) addDirect(c Config) error {
 // direct implements the "direct" keyword of GOPROXY by fetching from public git repositories.
 type direct struct {
 	repositories
-	alone bool // whether "direct" is the only entry in the list
+	alone bool // whether "direct" is the only upstream, with no proxy before it
 	retry retry.Loop
 
 	mu      sync.Mutex
-	modules map[string]bool // guarded by mu; escaped paths that this source has served
+	modules map[string]bool // the escaped module paths fetched successfully; guarded by mu
 }
 
 // errSkipped means that "direct" cannot reach a host. The result of the proxies is then returned,

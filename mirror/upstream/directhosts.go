@@ -39,8 +39,11 @@ type checkedHosts struct {
 	running  context.Context // cancelled by the close method
 	end      context.CancelFunc
 	attempts errgroup.Group
-	reached  atomic.Bool // some host has accepted a connection
-	waited   atomic.Bool // some request has given up waiting for an attempt
+	// reached is true once a connection to any host has succeeded.
+	reached atomic.Bool
+	// waited is true once any request has timed out waiting for a connection. If no host was ever
+	// reached, later requests assume a firewall and do not wait.
+	waited atomic.Bool
 
 	mu    sync.Mutex
 	hosts map[string]*hostState // guarded by mu, as are the hostState values
@@ -51,7 +54,7 @@ type hostState struct {
 	began   time.Time     // when the last attempt began
 	done    chan struct{} // closed when the last attempt has ended
 	err     error         // the result of the last completed attempt
-	reached bool          // some attempt has succeeded
+	reached bool          // whether the host has ever accepted a connection
 }
 
 func newCheckedHosts(n git.Network) *checkedHosts {
@@ -154,8 +157,9 @@ func (c *checkedHosts) state(host string) hostState {
 	return *h
 }
 
-// connect opens a TLS connection on the route that requests take. It does not wait for a response,
-// because a slow host is still reachable.
+// connect tests whether host is reachable by opening a TLS connection to it, using the same
+// transport and proxy as real requests. It does not wait for a response, because a slow host is
+// still reachable.
 func (c *checkedHosts) connect(host string) error {
 	ctx, cancel := context.WithTimeout(c.running, connectTimeout)
 	defer cancel()

@@ -33,19 +33,21 @@ var errOff = fmt.Errorf("module lookup disabled by GOPROXY=off: %w", fs.ErrNotEx
 //
 // If the caller has canceled the request, it matches only [context.Canceled].
 type Error struct {
-	Source     string        // the entry's URL, without credentials
+	Source     string        // the upstream's base URL, without credentials
 	URL        string        // the requested URL, without credentials and query
 	Status     int           // 0 if there was no response
 	Reason     string        // first line of a plain-text body, or the sentence that reports malware
 	RetryAfter time.Duration // from the Retry-After header; 0 if there is none
 	Err        error         // the cause, if the status does not explain the error
 
-	class     error     // the sentinel error to match; if nil, it is derived from Status
-	verbatim  string    // see [Error.Verbatim]
-	malware   bool      // the upstream refuses the module as malware
-	portal    bool      // the response looks like that of a captive portal
-	otherHost bool      // the response is from another host, after a redirect
-	sentAt    time.Time // when the request left the per-host queue; zero if there is no queue
+	class     error  // the sentinel error to match; if nil, it is derived from Status
+	verbatim  string // the central mirror's full error message; see [Error.Verbatim]
+	malware   bool   // the upstream refuses the module as malware
+	portal    bool   // the response looks like that of a captive portal
+	otherHost bool   // the response is from another host, after a redirect
+	// sentAt is when the request was actually sent, after waiting for the host's concurrency limit.
+	// It is zero if the source has no such limit.
+	sentAt time.Time
 }
 
 // Error returns one line without secrets.
@@ -154,7 +156,8 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 	}
 
 	if login.AppearsIn(reason) {
-		return e // the upstream has echoed the credential
+		// Leave out the reason, because the upstream echoed our credential in it.
+		return e
 	}
 	e.Reason = reason
 	return e

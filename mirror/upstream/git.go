@@ -24,9 +24,10 @@ import (
 // Repositories describes the git repositories for a set of private modules, and how to authenticate
 // to them.
 type Repositories struct {
-	Match string           // the module path pattern
-	URL   string           // the URL template; see [git.ParseRule]
-	Login credential.Files // at most one of Login, App and SSH is set
+	Match string // the module path pattern
+	URL   string // the URL template; see [git.ParseRule]
+	// Login, App and SSH are alternative ways to authenticate. At most one of them is set.
+	Login credential.Files
 	App   struct{ ID, Key string }
 	SSH   git.SSH
 
@@ -34,9 +35,9 @@ type Repositories struct {
 	PlainHTTP bool   // allow http to a host that is not a loopback address
 }
 
-// OpenGit returns the source of an entry whose modules are in git repositories. The credential
-// goes only to the scheme, host and port of the URL. Unless r.PlainHTTP is set, it goes only over
-// https or to a loopback address.
+// OpenGit returns a source that fetches private modules from git repositories. The credential is
+// sent only to the scheme, host and port of the URL. Unless r.PlainHTTP is set, it is sent only
+// over https or to a loopback address.
 func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 	c = c.withDefaults()
 	c.Log = c.Log.With("private", r.Match)
@@ -97,7 +98,9 @@ func (r Repositories) check(u *url.URL) error {
 
 // openLogin opens the HTTP credential for the repositories at u. It returns nil if r has none.
 func (r Repositories) openLogin(u *url.URL, c Config) (git.Login, error) {
-	at := *u // the URL, with the entry's patterns in place of {path}
+	// Build the URL that the credential is for, by replacing {path} with the module pattern minus
+	// its host.
+	at := *u
 	_, below, _ := strings.Cut(r.Match, "/")
 	at.Path = strings.ReplaceAll(u.Path, "{path}", below)
 
@@ -127,8 +130,8 @@ func (r Repositories) openLogin(u *url.URL, c Config) (git.Login, error) {
 	return login, nil
 }
 
-// ownerOf returns the GitHub organisation or user that owns the repositories at u. If isWhole is
-// set, u ends with the name of a repository.
+// ownerOf returns the GitHub organization or user that owns the repositories at u. If isWhole is
+// true, u is a complete repository URL, so the owner is its second-to-last element.
 func ownerOf(u *url.URL, isWhole bool) (string, error) {
 	elems := strings.Split(strings.Trim(u.Path, "/"), "/")
 	owner := elems[0]

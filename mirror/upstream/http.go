@@ -18,10 +18,15 @@ import (
 
 // httpSource is a source that is reached over http or https.
 type httpSource struct {
-	base    *url.URL                // without userinfo
-	login   func() credential.Login // the credential for the origin of base; nil: none
-	private bool                    // module paths must not be leaked to other proxies
-	centre  bool                    // see [OpenCentre]
+	base *url.URL // the upstream's URL, without user name and password
+	// login returns the credential to send to the origin of base. It is nil if there is none.
+	login func() credential.Login
+	// private is true if the source serves private modules. Redirects that would reveal their paths
+	// to another proxy are then rejected.
+	private bool
+	// centre is true if this node is an edge and the source is its central mirror; see
+	// [OpenCentre].
+	centre  bool
 	c       Config
 	network *network
 	slots   *slots
@@ -138,7 +143,8 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	return nil, s.spared(q, err)
 }
 
-// spared wraps the error for a request that [retry.Host] throttled or aborted.
+// spared wraps err in a sparedError, to show that [retry.Host] throttled or aborted the request and
+// that it should not count against the host's health.
 func (s *httpSource) spared(q request, err error) error {
 	// retry.Host may repeat the previous error for the same file, which is already an *Error.
 	if _, ok := errors.AsType[*Error](err); !ok {
@@ -254,7 +260,9 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 		}
 		e := read(s.String(), asked, resp, b, login)
 		e.otherHost = resp.Request != nil && origin(resp.Request.URL) != origin(s.base)
-		if errors.Is(e, errNotCentre) { // probably a load balancer with no healthy backend, so retry
+		// The response probably came from a load balancer with no healthy backend, so allow a
+		// retry.
+		if errors.Is(e, errNotCentre) {
 			return nil, retry.Mark(e)
 		}
 		return nil, retry.MarkStatus(e, resp.StatusCode, resp.Header)
@@ -344,7 +352,7 @@ func (e *redirectError) Error() string { return e.err.Error() }
 func (s *httpSource) follow(ctx context.Context, target *url.URL, login credential.Login) (*http.Response, error) {
 	asked := strings.TrimPrefix(target.Path, strings.TrimSuffix(s.base.Path, "/"))
 	ceiling := public // the most internal class of address that a redirect may lead to
-	away := false     // a redirect has left the upstream's origin
+	away := false     // whether any redirect has left the upstream's origin
 	status := 0       // the status of the last redirect
 
 	for hop := 0; ; hop++ {

@@ -30,18 +30,26 @@ type List struct {
 	log     *slog.Logger
 	metrics *metrics
 	network *network
-	clones  *git.Clones   // the clones of "direct"; nil if the list has no such entry
-	hosts   *checkedHosts // tracks reachable hosts if "direct" comes after a proxy; otherwise nil
+	clones  *git.Clones // the git clones used for "direct"; nil if the list does not use it
+	// hosts tracks which git hosts this node can connect to. It is nil unless "direct" follows a
+	// proxy in the list.
+	hosts *checkedHosts
 
-	onMalware func(artifact.Block) // see [List.HeedMalware]; nil: malware is an ordinary refusal
-	explain   func(error) error    // rewrites the errors of a private entry; nil for other lists
+	// onMalware is called when an upstream reports malware; see [List.HeedMalware]. If it is nil,
+	// such a response is treated like any other 403.
+	onMalware func(artifact.Block)
+	// explain adds advice for the operator to authentication errors. It is only set for sources of
+	// private modules.
+	explain func(error) error
 }
 
 // Entry is one proxy of a list, or "direct".
 type Entry struct {
-	src      *watched
-	direct   bool
-	fallback bool // followed by "|": after any error, the next entry is asked
+	src    *watched
+	direct bool
+	// fallback is true if the entry is followed by "|", so that the next entry is tried after any
+	// error and not just after "not found".
+	fallback bool
 	metrics  *metrics
 }
 
@@ -86,7 +94,8 @@ func Parse(goproxy string, c Config) (*List, error) {
 	case direct && c.Direct:
 		if err := l.addDirect(c); err != nil && alone {
 			return nil, fmt.Errorf(`"direct": %w`, err)
-		} else if err != nil { // the proxies still work
+		} else if err != nil {
+			// The list also has proxies, so continue without "direct".
 			c.Log.Warn(`"direct" in the upstream list is skipped`, "upstream", l.String(), "err", err)
 		}
 	case direct && alone:
@@ -220,12 +229,12 @@ func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (
 	return b, err
 }
 
-// Error ranks, from least to most significant. If several entries fail, walk returns the error with
-// the highest rank. In a tie the last error wins, as in the go command. The exceptions are bad
-// content and [artifact.SearchFailed] errors, where the first one wins.
+// These constants rank errors from least to most significant. If several upstreams fail,
+// [List.walk] returns the error with the highest rank. Among equal ranks it prefers the last error,
+// as the go command does. For bad content and [artifact.SearchFailed] errors, it prefers the first.
 const (
-	absent  = iota // the entry has no such file
-	failed         // the entry has failed, or has refused the request
+	absent  = iota // the upstream does not have the file
+	failed         // the upstream failed or denied the request
 	invalid        // the answer is malformed
 	refused        // the content failed the caller's verification
 )
@@ -318,8 +327,9 @@ func shareOf(ctx context.Context, entries int) time.Duration {
 	return 0
 }
 
-// rankOf returns the rank of a source's error. If the caller has caused the error, it has no rank
-// and is returned as callerErr.
+// rankOf rates the significance of an upstream's error, so that walk can choose which one to
+// report. If the error is the caller's own and not the upstream's fault, it is returned as
+// callerErr instead.
 func rankOf(err error) (rank int, callerErr error) {
 	u, isUse := errors.AsType[*useError](err)
 	e, isSource := errors.AsType[*Error](err)
@@ -331,7 +341,8 @@ func rankOf(err error) (rank int, callerErr error) {
 	case errors.Is(err, artifact.ErrMalformed) && gotBody:
 		return invalid, nil
 	case isUse && errors.Is(u.error, fs.ErrNotExist):
-		// A missing local directory is not a missing module.
+		// The callback could not find a local file or directory. That must not be reported as a
+		// missing module.
 		return 0, fmt.Errorf("%v: %w", u.error, artifact.ErrUnavailable)
 	case isUse:
 		return 0, u.error

@@ -101,7 +101,8 @@ func hostReach(host string) reach {
 	return public
 }
 
-// isLoopbackHost reports whether host names this machine, without DNS.
+// isLoopbackHost reports whether host is a loopback address or a localhost name. It does not query
+// DNS.
 func isLoopbackHost(host string) bool {
 	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	a, err := netip.ParseAddr(host)

@@ -26,7 +26,8 @@ import (
 //	a list                     the versions of both
 //	@latest, a branch, a hash  git, and the old proxy if git has no such thing
 
-// AddOldProxy puts a module proxy in front of the repositories of p. The arguments are those of
+// AddOldProxy configures a module proxy from which p's modules are being migrated. Versions are
+// fetched from that proxy if it has them, and from git otherwise. The arguments are the same as for
 // [OpenPrivate].
 func (p *Private) AddOldProxy(rawURL string, login credential.Files, c Config) error {
 	old, err := OpenPrivate(p.match, rawURL, login, c)
@@ -40,7 +41,8 @@ func (p *Private) AddOldProxy(rawURL string, login credential.Files, c Config) e
 	return nil
 }
 
-// OldProxy returns the URL of the old proxy without secrets, or "".
+// OldProxy returns the URL passed to [Private.AddOldProxy], without secrets, or "" if there is
+// none.
 func (p *Private) OldProxy() string {
 	if p.old == nil {
 		return ""
@@ -66,8 +68,8 @@ func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 // choice records whether a version is fetched from the old proxy or from git.
 type choice struct {
 	list *List
-	// A context from [artifact.WithPin] remembers a single value, and the caller's is used for this
-	// choice. Package git needs its own to remember the commit.
+	// pin is a separate [artifact.WithPin] context in which package git can record the resolved
+	// commit. Such a context holds only one value, and the caller's already holds this choice.
 	pin context.Context
 }
 
@@ -186,8 +188,8 @@ func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 	return b, artifact.NotAbsent(oldErr)
 }
 
-// Silent returns an error if either git or the old proxy is unresponsive, since fetching a new
-// version needs both.
+// Silent returns an error if the source is unresponsive. If a proxy was added with
+// [Private.AddOldProxy], it must respond too, since fetching a new version needs both.
 func (p *Private) Silent() error {
 	if p.old == nil {
 		return p.List.Silent()

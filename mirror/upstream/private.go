@@ -16,22 +16,25 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
-// Private is the source of the modules of one private entry: a module proxy, or git repositories,
-// which can have an old proxy in front of them (oldproxy.go).
+// Private fetches the private modules that match one configured pattern, either from a module proxy
+// or from git repositories. With git, it can also consult a proxy from which the modules are being
+// migrated (see oldproxy.go).
 type Private struct {
 	*List // a list with this source as its only entry
 
 	match string // the module path pattern
-	entry string // the name of the entry in errors
+	entry string // how error messages refer to this source
 	spec  string // the serialized settings, used to detect configuration changes
 	file  string // the file with the credential; "" if there is none
 
 	git    *git.Source // nil for a module proxy
 	clones *git.Clones // shared by all entries; nil for a module proxy
-	old    *Private    // nil: there is no old proxy
+	old    *Private    // the proxy added by AddOldProxy, or nil
 
 	registry prometheus.Registerer // nil if metrics are disabled
-	gauge    *metric.Set           // registered while a Router uses the source
+	// gauge exports whether the source is unresponsive. It is registered only while a Router uses
+	// the source.
+	gauge *metric.Set
 }
 
 // Credential returns the name of the file with the credential, or "".
@@ -61,7 +64,7 @@ func (p *Private) Close() {
 	}
 }
 
-// Discard frees the idle connections and the caches of p. Running requests finish.
+// Discard releases p's idle connections and caches. Requests in flight can still finish.
 func (p *Private) Discard() {
 	p.List.Close()
 	if p.git != nil {
@@ -147,8 +150,9 @@ func (p *Private) unregister() {
 	}
 }
 
-// explainRefusal replaces the error for a refused credential by one that names the entry and the
-// file. It drops the upstream's text, which may quote part of the credential.
+// explainRefusal rewrites an authentication error so that it points the operator to the
+// configuration entry and the credential file. It omits the upstream's message, which may quote
+// part of the credential.
 func (p *Private) explainRefusal(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || !e.refusesLogin() {

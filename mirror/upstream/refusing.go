@@ -31,10 +31,16 @@ type refusals struct {
 	refusalMu sync.Mutex // guards the fields below
 	served    *request   // the last request that succeeded; nil if there was none
 	refused   request    // the last one that was refused
-	modules   []string   // module paths refused since the last success or 404; at most refusingAfter
-	status    int        // the status of the last refusal
-	confirmed bool       // whether a request that once succeeded is now refused
-	checked   time.Time  // when nextCheck last returned a request
+	// modules lists up to refusingAfter unrelated modules that the upstream has refused since the
+	// last success or 404.
+	modules []string
+	// status is the HTTP status of the last refusal.
+	status int
+	// confirmed is true if the upstream now refuses a request that succeeded earlier. It is then
+	// assumed to refuse all requests.
+	confirmed bool
+	// checked is when the last test request was issued. It limits how often they are sent.
+	checked time.Time
 }
 
 // refusalStatus returns the status if err says that the source refuses this node, or else 0.
@@ -82,7 +88,8 @@ func (r *refusals) noteRefusal(q request, err error) {
 	}
 }
 
-// refusing returns the status with which the source refuses everything, or 0.
+// refusing returns the HTTP status of the last refusal if the upstream appears to refuse all
+// requests. Otherwise it returns 0.
 func (r *refusals) refusing() int {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
@@ -92,8 +99,9 @@ func (r *refusals) refusing() int {
 	return 0
 }
 
-// nextCheck returns a request that tests whether the source refuses everything, and reports whether
-// it is time to send it.
+// nextCheck returns a test request that shows whether the upstream refuses all requests or only
+// some modules. If possible, it repeats one that succeeded earlier. If due is false, no test is
+// needed yet.
 func (r *refusals) nextCheck() (q request, due bool) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
@@ -125,8 +133,9 @@ func (r *refusals) noteCheck(err error) {
 	}
 }
 
-// checkRefusals asks each proxy that has refused a request whether it refuses everything. Private
-// entries and the centre of an edge report their refusals in their own ways.
+// checkRefusals sends a test request to each public proxy that recently refused a request, to find
+// out whether it refuses all of them. It skips private sources and an edge's centre, whose refusals
+// are reported separately.
 func (l *List) checkRefusals(ctx context.Context) {
 	for _, e := range l.entries {
 		if s, ok := e.src.source.(*httpSource); !ok || s.private {

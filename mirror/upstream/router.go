@@ -22,13 +22,15 @@ type Router struct {
 	// CheckPublic can refuse a path before it is sent to the public list. Set it before the first use.
 	CheckPublic func(path string) error
 
-	public  *List
-	centre  bool // whether private modules also use the public list; see [OpenCentre]
+	public *List
+	// centre is true on an edge, where the public field points to the central mirror and is used
+	// for private modules too. See [OpenCentre].
+	centre  bool
 	modules *private.List
 	private atomic.Pointer[sourceSet]
 
 	mu     sync.Mutex
-	clones *git.Clones // guarded by mu; nil until an entry needs git
+	clones *git.Clones // nil until a private source needs git; guarded by mu
 }
 
 // moduleSource answers the requests of the GOPROXY protocol.
@@ -69,7 +71,7 @@ func (r *Router) of(path string) (moduleSource, error) {
 	return nil, fmt.Errorf("%s is private, and no source is configured for it: %w", path, artifact.ErrPolicy)
 }
 
-// entry returns the source of a private entry, or nil.
+// entry returns the private source that is configured with the given pattern, or nil.
 func (r *Router) entry(match string) *Private {
 	for _, p := range r.sources() {
 		if p.match == match {

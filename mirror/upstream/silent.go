@@ -15,8 +15,10 @@ const (
 	// considered unresponsive ("silent"). A working upstream should answer at least one in three.
 	silentAfter = 3
 
-	silentMinWait    = 5 * time.Second // a request that timed out sooner does not count
-	silentCheckEvery = time.Second     // how often [List.Watch] checks
+	// silentMinWait is how long a request must have waited for its timeout to count against the
+	// upstream.
+	silentMinWait    = 5 * time.Second
+	silentCheckEvery = time.Second // how often [List.Watch] checks the upstreams' health
 	probeEvery       = 5 * time.Second
 )
 

@@ -25,19 +25,26 @@ import (
 
 // request describes one GET for a source.
 type request struct {
-	kind           string       // for metrics: list, latest, query, info, mod, zip, sumdb, index
-	path           string       // the path below the source's base, with a leading slash and not percent-encoded
-	query          string       // the encoded query of the URL
-	limit          int64        // the largest allowed body, in bytes
-	text           bool         // whether to reject a response that is an HTML page
-	header         *http.Header // if not nil, receives the header of a successful response
-	notFoundBefore bool         // all earlier entries have answered "not found"
-	lastResort     bool         // there is no fallback after a timeout, so wait until ctx is done
+	kind   string       // for metrics: list, latest, query, info, mod, zip, sumdb, index
+	path   string       // the path below the source's base, with a leading slash and not percent-encoded
+	query  string       // the encoded query of the URL
+	limit  int64        // the largest allowed body, in bytes
+	text   bool         // whether to reject a response that is an HTML page
+	header *http.Header // if not nil, receives the header of a successful response
+	// notFoundBefore is true if earlier upstreams in the list were tried and all responded with
+	// "not found".
+	notFoundBefore bool
+	// lastResort is true if no other upstream can take over after a timeout, so the request waits
+	// until its context is done.
+	lastResort bool
 
 	module module.Version // Version is set only for .info, go.mod and zip requests
 
-	share time.Duration // the time allotted to this source, or 0 for no limit; ignored if lastResort
-	until time.Time     // when the allotted time runs out
+	// share is how much of the remaining time this upstream may use, or 0 for no limit. It is
+	// ignored if lastResort is set.
+	share time.Duration
+	// until is when that time runs out.
+	until time.Time
 }
 
 // response is a successful response whose body is still unread.
@@ -74,7 +81,9 @@ func ask(ctx context.Context, src source, m *metrics, q request,
 		done(b.n, err)
 		err = src.hostFor(q).Note(q.path, err)
 		if ctx.Err() != nil && retry.Of(err) != nil && time.Since(start) > retry.DefaultWindow {
-			err = retry.MarkSince(err, start) // this attempt has used up the retry window
+			// This attempt alone took longer than the retry window, so date the failure from its
+			// start.
+			err = retry.MarkSince(err, start)
 		}
 	}()
 
@@ -104,7 +113,8 @@ func ask(ctx context.Context, src source, m *metrics, q request,
 	switch {
 	case err == nil:
 		return nil
-	case b.err != nil && a.header != nil: // only a response from the network has a header
+	case b.err != nil && a.header != nil:
+		// A failed read may be retried if it was from the network. Only such responses have a header.
 		return retry.MarkTransport(b.err)
 	case b.err != nil:
 		return b.err
@@ -269,7 +279,7 @@ func isEmpty(root *os.Root) bool {
 // between reads does not count.
 type idleBody struct {
 	io.ReadCloser
-	watch *bounded.Watchdog // cancels ctx
+	watch *bounded.Watchdog // cancels ctx when a read stalls
 	ctx   context.Context
 	done  func()
 

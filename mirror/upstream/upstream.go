@@ -49,10 +49,10 @@ import (
 type Config struct {
 	UserAgent string                // should include contact details. Default: "modmirror"
 	Log       *slog.Logger          // if nil, nothing is logged
-	Metrics   prometheus.Registerer // nil: no metrics
+	Metrics   prometheus.Registerer // if nil, no metrics are recorded
 
-	// IdleTimeout limits the wait for the next byte of a body. With RetryFor, the first attempt
-	// at a file waits half as long. Default: 30 s.
+	// IdleTimeout limits the wait for the next byte of a response body. If RetryFor is set, the
+	// first attempt to fetch a file waits only half as long. Default: 30 s.
 	IdleTimeout time.Duration
 
 	// RetryFor is how long failed requests are retried; see [retry.Host]. Zero disables retries.

@@ -2,5 +2,5 @@
 
 package upstream
 
-// withUserTimeout returns control. On this system, the default TCP timeouts apply.
+// withUserTimeout returns its argument unchanged. On this platform, the default TCP timeouts apply.
 func withUserTimeout(control dialControl) dialControl { return control }

@@ -20,14 +20,18 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// Limits of one file. The largest known files have about 100 KB and 1,500 requirements.
+// These limits apply to a single file. The largest known go.mod files are about 100 KB and list
+// 1,500 requirements.
 const (
 	// MaxRead is the size in bytes of the largest file that callers should parse.
 	MaxRead = 1 << 20
 
-	maxDirectives = 20_000  // number of requirements plus retractions
-	maxKept       = 2 << 20 // total size in bytes of the words that Parse copies
-	maxWords      = 50_000  // number of words that Shorten accepts
+	// maxDirectives limits the total number of requirements and retractions.
+	maxDirectives = 20_000
+	// maxKept limits how many bytes of directive arguments Parse copies from the input.
+	maxKept = 2 << 20
+	// maxWords limits the number of tokens in a file passed to Shorten.
+	maxWords = 50_000
 )
 
 // ErrTooLarge is matched by the error for a file that exceeds a limit.
@@ -106,11 +110,14 @@ type parser struct {
 	file      File
 	hasModule bool
 	inBlock   bool
-	verb      string // the verb of the open block; if empty, the block is ignored
-	kept      int    // total size in bytes of the words copied so far
+	// verb is the keyword of the current parenthesized block, such as "require". It is empty if the
+	// block is being skipped.
+	verb string
+	kept int // bytes of directive arguments copied so far; see maxKept
 }
 
-// statement handles a line that has words. The line opens a block, closes one, or is a directive.
+// statement parses a non-empty line, which either opens a block, closes one, or contains a
+// directive.
 func (p *parser) statement(l *line) error {
 	words := l.words()
 	switch {
@@ -137,7 +144,8 @@ func (p *parser) statement(l *line) error {
 	return nil
 }
 
-// verbOf returns word if the go command reads that directive in a dependency, else "".
+// verbOf returns word as a string if it is a directive that the go command reads in a dependency's
+// go.mod. Otherwise it returns "".
 func verbOf(word []byte) string {
 	for _, verb := range [...]string{"require", "retract", "module", "go", "ignore"} {
 		if string(word) == verb {
@@ -201,7 +209,8 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 	return err
 }
 
-// unquote returns the value of a word. Only a word in double quotes may contain quotes.
+// unquote removes the double quotes around a token, if any. It returns an error if any other token
+// contains a quote character.
 func unquote(word string) (string, error) {
 	if word[0] == '"' {
 		if s, err := strconv.Unquote(word); err == nil {

@@ -73,8 +73,9 @@ func Key(mv module.Version) module.Version {
 // VersionKey returns a version without "+incompatible", as in [Key].
 func VersionKey(version string) string { return strings.TrimSuffix(version, incompatible) }
 
-// ParseVersion parses one exact version as people write it, such as "example.com/Lib@1.2.3". The
-// result keeps the capitals of the path, and is valid for the go command.
+// ParseVersion parses a user-supplied module path and exact version, such as
+// "example.com/Lib@1.2.3". The result preserves the case of the path and is valid for the go
+// command.
 func ParseVersion(text string) (module.Version, error) {
 	p, v, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(text), "https://"), "@")
 	p = unescape(strings.TrimSuffix(p, "/"))

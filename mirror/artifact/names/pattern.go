@@ -120,7 +120,8 @@ func (p Pattern) Same(o Pattern) bool {
 	return len(p.elems) == len(o.elems) && p.within(o) && o.within(p)
 }
 
-// within reports whether o matches every path that p matches, if the path is long enough.
+// within reports whether o matches every path that p matches. It ignores the minimum path length
+// that trailing "*" elements in o require.
 func (p Pattern) within(o Pattern) bool {
 	for i, glob := range o.elems {
 		if strings.Trim(glob, "*") != "" && (i >= len(p.elems) || !covers(glob, p.elems[i])) {

@@ -12,8 +12,9 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// ParsePattern parses a pattern as people write it. It accepts escapes, and the endings "/...",
-// "/**" and "/". It refuses a pattern that matches no module or is [Misleading], and names the cause.
+// ParsePattern parses a user-supplied pattern. It accepts "!" escapes and the suffixes "/...",
+// "/**" and "/". It returns a descriptive error if the pattern cannot match any module or is
+// [Misleading].
 func ParsePattern(text string) (Pattern, error) {
 	s := normalize(text)
 	err := cmp.Or(checkPattern(s), Misleading(text))
@@ -37,7 +38,8 @@ func StoredPattern(text string) Pattern {
 	return p
 }
 
-// normalize removes escapes, and the endings that mean "and everything below".
+// normalize decodes "!" escapes and strips suffixes such as "/...". Those are redundant, because a
+// pattern always matches nested paths too.
 func normalize(text string) string {
 	for _, ending := range []string{"/", "/...", "/**"} {
 		text = strings.TrimSuffix(text, ending)
@@ -68,7 +70,8 @@ func checkPattern(s string) error {
 		}
 	}
 
-	// Prefer a cause that explains the whole pattern to the error of one element.
+	// If the whole pattern shows a common mistake, such as being a URL, report that instead of the
+	// error for a single element.
 	switch {
 	case err == nil:
 		return nil
@@ -126,7 +129,8 @@ func checkElement(elem string, isHost bool) error {
 	return nil
 }
 
-// Misleading returns an error if a pattern does not match the modules that it appears to match.
+// Misleading returns an error if a pattern uses syntax that does not work as users expect, such as
+// a leading "!" for negation or "**" in the middle.
 func Misleading(text string) error {
 	switch s := normalize(text); {
 	case strings.HasPrefix(text, "!"):

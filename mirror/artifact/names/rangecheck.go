@@ -10,15 +10,17 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// ParseRange parses a range as people write it. The empty string means all versions. It refuses a
-// range that does not select the versions that it appears to select.
+// ParseRange parses a user-supplied version range. The empty string means all versions. It rejects
+// likely mistakes, such as "v1.0.0-v1.2.0", which is a single prerelease and not an interval.
 func ParseRange(s string) (Range, error) {
 	r, err := StoredRange(s)
 	if err != nil {
 		return r, err
 	}
 
-	excluding := 0 // the number of alternatives that have only "!="
+	// Count the alternatives that consist only of "!=" comparisons. More than one is a mistake:
+	// "!=v1.0.0 || !=v1.0.1" excludes nothing.
+	excluding := 0
 	for _, all := range r.alternatives {
 		if !slices.ContainsFunc(all, func(c comparison) bool { return c.op != "!=" }) {
 			excluding++

@@ -18,7 +18,8 @@ type unreadable struct {
 	advisory *packed
 }
 
-// Doubt says that an advisory may affect a module, although Match does not find it.
+// Doubt describes an advisory that may affect a module even though [Index.Match] does not report
+// it.
 type Doubt struct {
 	Advisory *Advisory
 	Text     string
@@ -44,7 +45,8 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 		}
 	}
 
-	// Look for inexact paths. A Go vulnerability database has none, because its authors check them.
+	// Look for advisories that give a package path or omit the /vN suffix. Skip this for a Go
+	// vulnerability database, because its authors check the module paths.
 	if x.vulndb == nil {
 		for name, spans := range x.spans {
 			if m := moduleOf(name, used); m != "" && m != name {
@@ -78,8 +80,8 @@ func moduleOf(name string, used map[string][]string) string {
 	return ""
 }
 
-// missed returns the advisories whose spans contain one of the versions, although Match does not
-// report them for the module.
+// missed returns the advisories that [Index.Match] does not report for the module, even though one
+// of their version ranges in spans contains one of the given versions.
 func (x *Index) missed(spans []span, modulePath string, versions []string) (missed []*packed) {
 	for _, s := range spans {
 		isMissed := func(v string) bool {
@@ -92,7 +94,7 @@ func (x *Index) missed(spans []span, modulePath string, versions []string) (miss
 	return missed
 }
 
-// boundedIn returns the spans that begin or end in a major version.
+// boundedIn returns the version ranges whose lower or upper bound has the given major version.
 func boundedIn(spans []span, major string) []span {
 	return slices.DeleteFunc(slices.Clone(spans), func(s span) bool {
 		return semver.Major(s.from.version) != major && semver.Major(s.to.version) != major
@@ -111,7 +113,7 @@ func (x *Index) Unreadable() (ids []string) {
 	return slices.Compact(ids)
 }
 
-// Doubts is [Index.Doubts] for all feeds.
+// Doubts calls [Index.Doubts] on every feed and combines the results.
 func (s *Feeds) Doubts(used map[string][]string) (doubts []Doubt) {
 	for _, source := range s.sources() {
 		doubts = append(doubts, s.Index(source).Doubts(used)...)

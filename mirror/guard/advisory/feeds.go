@@ -25,7 +25,7 @@ import (
 
 // Config configures Feeds. Only Dir is required.
 type Config struct {
-	Dir        string                 // the directory for the last good copies; created when needed
+	Dir        string                 // where the last valid copy of each feed is saved; created on demand
 	VulnDB     string                 // the feed to serve at /vulndb, in addition to those passed to Set
 	NoUpstream bool                   // if true, feeds are not fetched from URLs
 	Transport  http.RoundTripper      // if nil, the default transport is used
@@ -47,30 +47,37 @@ type Feeds struct {
 	wake    task.Signal
 	parsing task.Semaphore // allows only one feed to be parsed at a time, to limit memory use
 
-	mu       sync.Mutex
-	known    map[string]*feed // guarded by mu; by key, including feeds that are no longer wanted
-	inPolicy []string         // guarded by mu; the sources that were given to Set
+	mu sync.Mutex
+	// known holds all feeds by their keyOf value, including those that are no longer in use. It is
+	// guarded by mu.
+	known    map[string]*feed
+	inPolicy []string // guarded by mu; the sources that were given to Set
 }
 
-// feed is this node's copy of one source.
+// feed is this node's copy of one advisory feed.
 type feed struct {
-	key    string                 // see keyOf
-	index  atomic.Pointer[Index]  // the copy in force; nil if there is none
-	status atomic.Pointer[Status] // nil before the first attempt
+	key    string                 // identifies the feed in file names and to peers; see keyOf
+	index  atomic.Pointer[Index]  // the parsed feed; nil if it has not been loaded
+	status atomic.Pointer[Status] // nil until the first refresh has been attempted
 	direct atomic.Bool            // whether the last refresh succeeded without falling back to a peer
-	tag    string                 // the ETag, or file size and time, of the copy; owned by the feed's goroutine
+	// tag is used to detect changes at the source. It is the ETag of the last download, or the size
+	// and time of a local file. Only the feed's refresh goroutine accesses it.
+	tag string
 
-	dropped time.Time // guarded by Feeds.mu; when the feed was last wanted
+	// dropped is when the feed was last in use. An unused feed is deleted after keepUnwanted. The
+	// field is guarded by Feeds.mu.
+	dropped time.Time
 
-	due        task.Signal // triggers an early refresh
-	installing sync.Mutex  // held while a signed copy is put in force
+	due task.Signal // triggers an early refresh
+	// installing is held while a copy from the central mirror is checked and installed.
+	installing sync.Mutex
 }
 
 func newFeed(key string) *feed { return &feed{key: key, due: task.NewSignal()} }
 
 // Status is the state of one feed on this node.
 type Status struct {
-	Source     string    `json:"source"` // see [Name]
+	Source     string    `json:"source"` // the feed's URL or file, without secrets; see [Name]
 	Advisories int       `json:"advisories"`
 	Checked    time.Time `json:"checked,omitzero"` // the last successful refresh in this process
 	Error      string    `json:"error,omitempty"`  // why the last refresh failed
@@ -148,7 +155,7 @@ func (s *Feeds) update() {
 // Changes returns a counter that increases whenever the results of [Feeds.Match] change.
 func (s *Feeds) Changes() uint64 { return s.changes.Load() }
 
-// Index returns the copy of source that is in force, or nil.
+// Index returns the current contents of the feed with the given source, or nil if it is not loaded.
 func (s *Feeds) Index(source string) *Index {
 	if f := (*s.wanted.Load())[source]; f != nil {
 		return f.index.Load()
@@ -228,7 +235,8 @@ const keepUnwanted = 24 * time.Hour
 
 // supervise runs one goroutine for each wanted feed, so that a slow feed delays no other.
 func (s *Feeds) supervise(ctx context.Context) {
-	running := map[string]func(){} // by source; each stops its goroutine and waits for it
+	// running maps each source to a function that stops its goroutine and waits for it to exit.
+	running := map[string]func(){}
 	for {
 		wanted := *s.wanted.Load()
 		stopping := ctx.Err() != nil

@@ -14,9 +14,14 @@ import (
 // Fix describes the version at which an advisory stops applying.
 type Fix struct {
 	Advisory *Advisory
-	From     string // the upper bound of the affected range; comparable with [names.Release]
-	Exact    bool   // true if From is the first fixed version, false if it is the last affected one
-	Unlisted string // the fixed version, if it is a pseudo-version or toolchain, which lists omit
+	// From is the version at which the affected range ends. It can be compared with the result of
+	// [names.Release].
+	From string
+	// Exact is true if From is the first fixed version, and false if it is the last affected one.
+	Exact bool
+	// Unlisted is the fixed module version if that is a pseudo-version or a toolchain, and
+	// otherwise empty. Such versions cannot be found in version lists.
+	Unlisted string
 }
 
 // Fixes returns a Fix for each affected range that contains the version and has an upper bound.
@@ -30,7 +35,9 @@ func (x *Index) Fixes(path, version string) (fixes []Fix) {
 
 		fix := Fix{Advisory: s.advisory.unpack(), From: s.to.version, Exact: !s.closed}
 		switch {
-		case s.closed || s.custom: // the advisory gives no fixed version that a proxy can serve
+		case s.closed || s.custom:
+			// Leave Unlisted empty. The advisory gives either no fixed version, or one that module
+			// proxies may not have.
 		case goRelease(path, version) != "" && semver.Prerelease(fix.From) == "":
 			fix.Unlisted = "v0.0.1-go" + fix.From[1:] + version[strings.LastIndexByte(version, '.'):]
 		case module.IsPseudoVersion(fix.From) && module.Check(path, fix.From) == nil:
@@ -59,12 +66,12 @@ func (x *Index) spansFor(path, version string) ([]span, point) {
 	return x.spans[names.Canonical(path)], pointOf(version)
 }
 
-// Fixes is [Index.Fixes] for one source.
+// Fixes calls [Index.Fixes] on the feed with the given source.
 func (s *Feeds) Fixes(source, path, version string) []Fix {
 	return s.Index(source).Fixes(path, version)
 }
 
-// IsFix is [Index.IsFix] for one source.
+// IsFix calls [Index.IsFix] on the feed with the given source.
 func (s *Feeds) IsFix(source, path, version string) bool { return s.Index(source).IsFix(path, version) }
 
 // FixedIn returns the version that fixes the given advisory for an affected version, or "" if none

@@ -41,11 +41,13 @@ type Advisory struct {
 
 // Index is one immutable copy of a feed. A nil Index is empty.
 type Index struct {
-	spans      map[string][]span // by canonical module path; the spans of one advisory are adjacent
-	points     map[point]*point  // interned versions; only used while the feed is parsed
-	all        []*packed         // the advisories that are not withdrawn
-	entries    int               // see [Index.Len]
-	size       int               // estimated memory use in bytes
+	// spans holds the affected version ranges, keyed by canonical module path. Ranges from the same
+	// advisory are adjacent.
+	spans      map[string][]span
+	points     map[point]*point // interned versions; only used while the feed is parsed
+	all        []*packed        // the advisories that are not withdrawn
+	entries    int              // number of entries about Go modules, including withdrawn ones
+	size       int              // estimated memory use in bytes
 	unreadable []unreadable
 	modified   time.Time // when the newest entry was modified
 	digest     string    // SHA-256 of the feed
@@ -56,7 +58,9 @@ type Index struct {
 type span struct {
 	from, to *point // the bounds; the zero point means no bound
 	closed   bool   // the upper bound itself is affected too
-	custom   bool   // the span is from custom_ranges, so its versions may be in no module proxy
+	// custom is true if the range comes from the advisory's custom_ranges field. Its versions may
+	// not exist in any module proxy.
+	custom   bool
 	advisory *packed
 }
 

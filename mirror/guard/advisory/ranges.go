@@ -163,10 +163,14 @@ func spansOf(events []event) (spans []span, exact bool) {
 	for i, s := range steps {
 		fixesNothing := s.kind == stepFixed && !open
 		switch {
-		case fixesNothing && !exact: // the guessed start of the interval lies after its end
+		case fixesNothing && !exact:
+			// A fix appears before its range has started. Rounding an invalid version can cause this,
+			// so give up on the range.
 			return nil, false
 		case fixesNothing && i+1 < len(steps) && steps[i+1] == step{s.at, stepIntroduced}:
-			steps[i+1].kind = stepFixed // introduced and fixed in one version, so the interval is empty
+			// The vulnerability was introduced and fixed in the same version, so no version is
+			// affected. Keep the next event from starting a range.
+			steps[i+1].kind = stepFixed
 		case s.kind == stepIntroduced && !open:
 			spans = append(spans, span{from: new(s.at)})
 			open = true

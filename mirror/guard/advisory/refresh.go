@@ -19,11 +19,14 @@ import (
 )
 
 const (
-	urlEvery     = 15 * time.Minute // how often a URL is fetched
-	localEvery   = 10 * time.Second // how often a file or another node is checked
-	earlyAfter   = time.Minute      // RefreshEarly skips feeds that were refreshed more recently
+	urlEvery   = 15 * time.Minute // how often a URL is fetched
+	localEvery = 10 * time.Second // how often a file or another node is checked
+	// earlyAfter is the minimum time since the last refresh for RefreshEarly to trigger another.
+	earlyAfter   = time.Minute
 	fetchTimeout = 10 * time.Minute
-	peerGrace    = 30 * time.Second // time for a peer to fetch a new feed before this node raises an alarm
+	// peerGrace delays the alarm on a node that cannot read a feed's source itself. It gives a peer
+	// time to download the feed first.
+	peerGrace = 30 * time.Second
 )
 
 // follow refreshes one feed until ctx ends.
@@ -164,7 +167,7 @@ func (s *Feeds) fromSource(ctx context.Context, source string, f *feed) error {
 	return nil
 }
 
-// install checks a new copy, saves it and puts it in force.
+// install validates a new copy of a feed, saves it to disk and starts using it.
 func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Reader, fromPeer bool) error {
 	return s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {
 		switch old := cmp.Or(f.index.Load(), &Index{}); {

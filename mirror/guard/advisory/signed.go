@@ -36,8 +36,11 @@ var errNotSent = errors.New("the centre's current copy has not arrived here, ove
 
 // Pins lists the feeds that the centre's signed rules require, with their expected digests.
 type Pins struct {
-	Digests map[string]string // hex SHA-256 by signed source; empty if the centre has no copy
-	VulnDB  string            // the signed source that the centre serves at /vulndb, or ""
+	// Digests maps each feed's [SignedSource] name to its SHA-256 in hex. The digest is empty if
+	// the centre has no copy of the feed.
+	Digests map[string]string
+	// VulnDB is the [SignedSource] name of the feed that the centre serves at /vulndb, if any.
+	VulnDB string
 
 	// Open downloads a feed from the centre. It is nil if the site has no connection to the centre.
 	Open func(ctx context.Context, digest string) (io.ReadCloser, error)
@@ -54,7 +57,7 @@ func (s *Feeds) Pin(p Pins) {
 	s.refreshSigned()
 }
 
-// refreshSigned wakes the goroutines of the signed feeds.
+// refreshSigned triggers a refresh of all feeds that come from the central mirror.
 func (s *Feeds) refreshSigned() {
 	for source, f := range *s.wanted.Load() {
 		if isSigned(source) {
@@ -97,7 +100,8 @@ func (s *Feeds) OpenDigest(digest string) (*os.File, error) {
 	return nil, fmt.Errorf("this node has no advisory feed with the SHA-256 %.64s: %w", digest, fs.ErrNotExist)
 }
 
-// fetchSigned gets the pinned copy of a feed: from this node, the centre or another node.
+// fetchSigned installs the copy of a feed whose digest is listed in the centre's signed rules. It
+// looks on this node first, then asks the centre, and then the peers.
 func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 	pins := s.pins.Load()
 	digest := pins.Digests[source]
@@ -118,7 +122,8 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 
 	failure := errNotSent
 	if digest != "" {
-		// If the centre has only changed the URL, this node has the copy under the old source.
+		// Look for the content locally first. If the centre only changed the feed's URL, this node
+		// already has the file under the feed's old name.
 		if install(s.OpenDigest(digest)) == nil {
 			return nil
 		}
@@ -176,7 +181,8 @@ func (s *Feeds) installSigned(ctx context.Context, source string, f *feed, body 
 		return nil
 	})
 
-	// The callback does not run if body equals the installed copy, so the digest is checked here too.
+	// If body is identical to the installed copy, receive skips the callback above and its digest
+	// check. Repeat the check here to cover that case.
 	if err == nil && f.digest() != s.pins.Load().Digests[source] {
 		return errOther
 	}

@@ -102,8 +102,8 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	return nil, "", fmt.Errorf("the server answers %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 }
 
-// checkRedirect keeps a feed's server from sending this node to plain HTTP services of the internal
-// network.
+// checkRedirect prevents a feed's server from redirecting this node to plain HTTP services on the
+// internal network.
 func checkRedirect(req *http.Request, via []*http.Request) error {
 	req.Header.Del("Referer") // it would leak the original URL's query string
 	if len(via) > 5 {

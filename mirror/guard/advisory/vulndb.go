@@ -56,7 +56,8 @@ func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string,
 	}
 
 	all, err := db.contents()
-	if err != nil { // not sent to the client, as it may mention a private advisory
+	// Do not send err to the client, because it may mention a private advisory.
+	if err != nil {
 		http.Error(w, "the vulnerability database has a malformed or oversized index; its operator must replace the zip",
 			http.StatusBadGateway)
 		return

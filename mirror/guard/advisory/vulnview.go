@@ -34,8 +34,10 @@ var goAdvisory = regexp.MustCompile(`^ID/GO-\d{4}-\d+\.json$`)
 type contents struct {
 	modules []moduleRow
 	vulns   []vulnRow
-	about   map[string][]string // module paths, by file
-	foreign map[string]bool     // whether a file's advisory URL is outside the Go project
+	// about maps each advisory's file name to the module paths that it affects.
+	about map[string][]string
+	// foreign is true for the advisory files whose URL points outside the Go project.
+	foreign map[string]bool
 }
 
 type moduleRow struct {
@@ -141,8 +143,8 @@ func (v vulnView) visible(rows []vulnRow) []vulnRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r vulnRow) bool { return v.hides(r.file()) })
 }
 
-// shortened returns an index without the hidden advisories. If ok is false, the stored file can be
-// sent unchanged.
+// shortened returns the contents of an index file, minus the advisories that this client may not
+// see. If ok is false, nothing was removed and the stored file can be sent unchanged.
 func (v vulnView) shortened(file string) (index any, ok bool) {
 	switch file {
 	case vulnsIndex:
@@ -187,8 +189,8 @@ func (v vulnView) writeGzip(w io.Writer, file string) error {
 	return cmp.Or(json.NewEncoder(z).Encode(index), z.Close())
 }
 
-// writeZip writes all visible files as a zip. It spends no CPU time on compression, because clients
-// without a login can ask for it.
+// writeZip writes a zip of all files that the client may see. The zip is not compressed, because
+// anonymous clients can request it and compression would cost CPU time.
 func (v vulnView) writeZip(w io.Writer) error {
 	z := zip.NewWriter(w)
 	u := new(unpacker)

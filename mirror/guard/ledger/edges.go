@@ -19,8 +19,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// edgeShare limits the rows of each edge to a quarter of [Config.Size], in addition to the node's
-// own rows.
+// edgeShare sets the memory limit for the rows received from each edge to a quarter of
+// [Config.Size]. That memory is in addition to the node's own limit.
 const edgeShare = 4
 
 // edgeLedgers holds the rows that edges have sent to this node. Each edge has a separate ledger, so
@@ -56,7 +56,8 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 	}
 
 	for _, r := range rows {
-		// Skip rows without a module: in the file, such a line marks lost rows.
+		// Skip rows with an empty module path. The ledger file reserves such lines for recording
+		// that data was lost.
 		if r.Count > 0 && r.Module != "" {
 			total := usage{first: seconds(r.First), last: seconds(r.Last), count: uint32(min(r.Count, 1<<32-1))}
 			s := subject{module.Version{Path: r.Module, Version: r.Version}, r.Refused}

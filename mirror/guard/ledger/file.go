@@ -21,17 +21,21 @@ import (
 )
 
 const (
-	saveAfter   = 5 * time.Second
-	retryAfter  = 15 * time.Second
-	expireEvery = time.Hour // rows are not expired at startup, when the clock may still be wrong
-	lineSize    = 150       // the estimated size of a line in bytes
+	saveAfter  = 5 * time.Second
+	retryAfter = 15 * time.Second
+	// expireEvery is how often old rows are deleted. They are not deleted at startup, when the
+	// clock may still be wrong.
+	expireEvery = time.Hour
+	lineSize    = 150 // the estimated size of a line in bytes
 )
 
-// writer is the goroutine that owns the file.
+// writer holds the state of the only goroutine that reads and writes the ledger file.
 type writer struct {
 	*Ledger
 	lines int64 // the number of lines in the file
-	stale bool  // the file has expired or damaged lines, or lacks rows that are marked as saved
+	// stale is true if the file must be rewritten, because it contains expired or damaged lines or
+	// because a write failed.
+	stale bool
 }
 
 func (w *writer) path() string { return filepath.Join(w.config.Dir, "rows") }
@@ -66,7 +70,9 @@ func (w *writer) run(ctx context.Context) {
 		artifact.Sleep(ctx, wait)
 
 		select {
-		case <-w.changed: // the following save includes these rows
+		case <-w.changed:
+			// Discard any signal that arrived during the sleep. The save below covers those changes
+			// too.
 		default:
 		}
 		w.save(ctx)
@@ -93,9 +99,9 @@ func (w *writer) expire() {
 	}
 }
 
-// save appends the unsaved rows, and then rewrites the file if needed. It appends first, because a
-// rewrite may take longer than a shutdown waits. A file that was not read completely is never
-// rewritten.
+// save appends the unsaved rows to the file, and then rewrites the file if needed. It appends first
+// because a rewrite may not finish before a shutdown times out. If the file could not be loaded
+// completely, it is never rewritten.
 func (w *writer) save(ctx context.Context) {
 	err := w.config.CheckSpace(0)
 	if err == nil {

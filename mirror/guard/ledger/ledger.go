@@ -33,7 +33,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Defaults of Config.
+// These are the defaults for [Config.Keep] and [Config.Size].
 const (
 	DefaultKeep = 90 * 24 * time.Hour
 	DefaultSize = 64_000_000
@@ -56,22 +56,25 @@ type Row struct {
 	First   time.Time `json:"first"`
 	Last    time.Time `json:"last"`
 	Count   int64     `json:"count"`
-	Refused string    `json:"refused,omitempty"` // the rule that refused the request; "": the client got the zip
+	// Refused is the name of the rule that refused the request. It is empty if the client received
+	// the zip.
+	Refused string `json:"refused,omitempty"`
 
-	Edge     string `json:"edge,omitempty"`     // the edge that served the client, if any
-	Instance string `json:"instance,omitempty"` // the id of that edge's process; [Merge] removes it
+	Edge string `json:"edge,omitempty"` // the edge that served the client, if any
+	// Instance identifies the edge process that reported the row. [Merge] clears it.
+	Instance string `json:"instance,omitempty"`
 }
 
-// Ledger is the ledger of one node.
+// Ledger records which clients fetched, or were refused, which module versions on one node.
 type Ledger struct {
 	config           Config
 	fetched, refused *table
 	edge             string // the edge that sent these rows; empty for the node's own ledger
 	edges            edgeLedgers
 
-	changed task.Signal   // there are unsaved rows
-	loaded  chan struct{} // closed when the file is read
-	done    chan struct{} // closed when the writer has ended
+	changed task.Signal   // wakes the writer goroutine when there are rows to save
+	loaded  chan struct{} // closed once the ledger file has been loaded
+	done    chan struct{} // closed when the writer goroutine exits
 	stop    context.CancelFunc
 
 	loadErr error // set before loaded is closed
@@ -150,7 +153,7 @@ func (l *Ledger) tables() []*table { return []*table{l.fetched, l.refused} }
 type Stats struct {
 	Rows, Bytes int64
 	Dropped     int64 // rows dropped since the start because the ledger was full
-	Failing     bool  // the file could not be read, or the last write failed
+	Failing     bool  // true if loading the ledger file or the last write to it failed
 }
 
 // Stats returns the current statistics. Rows and Bytes do not include rows received from edges.

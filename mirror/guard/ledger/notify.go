@@ -32,10 +32,13 @@ type Refusal struct {
 	Version string    `json:"version"`
 	Rule    string    `json:"rule"`
 	Reason  string    `json:"reason"`
-	Text    string    `json:"text"` // one sentence, which chat services display; set by the Notifier
+	// Text is a one-sentence summary for chat services to display. The Notifier fills it in.
+	Text string `json:"text"`
 
-	Event   string `json:"event,omitempty"`   // "waiver requested", "waiver approved" or "waiver declined"; "": a refusal
-	Request string `json:"request,omitempty"` // the id of the request for a waiver
+	// Event is empty for a refusal. Notifications about waivers set it to "waiver requested",
+	// "waiver approved" or "waiver declined".
+	Event   string `json:"event,omitempty"`
+	Request string `json:"request,omitempty"` // the ID of the waiver request, if any
 	Edge    string `json:"edge,omitempty"`    // the edge that refused the request, if any
 }
 
@@ -61,7 +64,7 @@ var syslogPorts = map[string]string{"syslog": "514", "syslog+udp": "514", "syslo
 type Notifier struct {
 	to     *url.URL
 	tls    *tls.Config // for syslog; nil except in tests
-	queued task.Signal // a refusal was queued
+	queued task.Signal // wakes Run when a refusal is queued
 	unsent atomic.Int64
 
 	mu    sync.Mutex

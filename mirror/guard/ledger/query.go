@@ -23,15 +23,21 @@ type Kind string
 const (
 	Fetched Kind = "fetched"
 	Refused Kind = "refused"
-	Wanted  Kind = "wanted" // requests that an offline mirror could not answer; a node keeps them in another Ledger
+	// Wanted selects the requests that an offline mirror could not serve. A node records those in a
+	// separate Ledger.
+	Wanted Kind = "wanted"
 )
 
 // Query selects rows. Fields left at their zero value match every row.
 type Query struct {
-	Match  string    `json:"match,omitempty"`  // see names.ParseSelector
-	Client string    `json:"client,omitempty"` // an address or a name; "token " or "person " may be left out
-	Kind   Kind      `json:"kind,omitempty"`
-	Since  time.Time `json:"since,omitzero"` // compared with the time of a row's last request
+	// Match selects modules and versions, in the syntax of names.ParseSelector.
+	Match string `json:"match,omitempty"`
+	// Client is an IP address or a client name. The "token " or "person " prefix of a name is
+	// optional.
+	Client string `json:"client,omitempty"`
+	Kind   Kind   `json:"kind,omitempty"`
+	// Since excludes the rows whose last request was before this time.
+	Since time.Time `json:"since,omitzero"`
 }
 
 // Check returns an error if q is malformed.
@@ -55,8 +61,10 @@ func (q Query) selectsClient(client string) bool {
 
 // Answer is the result of a query.
 type Answer struct {
-	Rows     []Row    `json:"rows"`
-	Warnings []string `json:"warnings,omitempty"` // why rows may be missing, or times wrong
+	Rows []Row `json:"rows"`
+	// Warnings are messages that tell the user why the result may be incomplete or its timestamps
+	// inaccurate.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // maxAnswer limits the total JSON size of the rows in an Answer, in bytes.
@@ -78,7 +86,7 @@ func (e entry) row() Row {
 // Rows returns the rows that match q, in no particular order. If keep is not nil, only versions for
 // which it returns true are included.
 func (l *Ledger) Rows(ctx context.Context, q Query, keep func(module.Version) bool) (a Answer, err error) {
-	sizes := map[string]int{} // by edge
+	sizes := map[string]int{} // the total size of the rows collected for each edge
 	a.Warnings, err = l.each(ctx, q, keep, func(r Row) {
 		// Go one row over the limit, so that truncate sees the overflow and adds a warning.
 		if sizes[r.Edge] <= maxAnswer {

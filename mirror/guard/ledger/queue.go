@@ -10,8 +10,8 @@ import (
 // therefore does not hold up other clients, or other rules for the same client.
 type lane struct {
 	name    string
-	size    int      // refusals in and below this lane
-	lanes   []*lane  // the children, in the order in which they will be served
+	size    int      // the number of refusals queued in this subtree
+	lanes   []*lane  // the child queues, in round-robin order
 	refusal *Refusal // set only in leaves
 }
 
@@ -61,8 +61,8 @@ func (l *lane) pop() *Refusal {
 	return r
 }
 
-// shed drops one refusal. At each level it picks the longest lane, or the last one in a tie. l must
-// not be empty.
+// shed discards one queued refusal to make room. At each level of the tree it descends into the
+// longest child queue, or the last such queue in a tie. The receiver must not be empty.
 func (l *lane) shed() {
 	l.size--
 	if l.refusal != nil {

@@ -16,8 +16,8 @@ func (l *Ledger) MarkUnsent(ctx context.Context) error {
 	return l.awaitLoaded(ctx)
 }
 
-// Send calls send with the totals of up to limit unsent rows. After an error, they stay unsent. It
-// reports whether there may be more.
+// Send passes batches of up to limit unsent rows, with their total counts, to the send function. If
+// that fails, the rows remain queued. Send reports whether more rows may be waiting.
 func (l *Ledger) Send(limit int, send func([]Row) error) (more bool, err error) {
 	for _, t := range l.tables() {
 		keys, rows := t.takeUnsent(limit)

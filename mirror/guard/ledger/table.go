@@ -30,7 +30,7 @@ func (s subject) size() int { return len(s.mod.Path) + len(s.mod.Version) + len(
 // usage holds the counters of a row. Times are in Unix seconds.
 type usage struct {
 	first, last uint32
-	count       uint32 // 0: the slot is free
+	count       uint32 // the number of requests; 0 marks an unused slot
 	saved       uint32 // how many of the counted requests have been written to the file
 }
 
@@ -58,7 +58,9 @@ type entry struct {
 }
 
 const (
-	pageSlots = 256 // a scan holds the lock for one page at a time
+	// pageSlots is the number of rows that are allocated together as a page. Table scans release
+	// the lock after each page.
+	pageSlots = 256
 	slotCost  = 52  // memory used by a slot and its index entry, in bytes
 	nameCost  = 200 // memory overhead of an interned value, in bytes
 	maxText   = 512
@@ -75,10 +77,14 @@ type table struct {
 	index    map[key]uint32
 	pages    []*[pageSlots]slot
 	free     []uint32
-	weight   int64  // the sum of the weights of all rows; see charge
-	lost     uint32 // rows up to this time may be missing
-	dropped  int64
-	unsent   map[key]bool // rows queued for [Ledger.Send]; nil until MarkUnsent is called
+	// weight is the total size charged to all clients for their rows. A client with more than a
+	// quarter of it has its rows evicted first.
+	weight int64
+	// lost is the Unix time up to which the table may be incomplete because rows were evicted or
+	// damaged. It is 0 if nothing was lost.
+	lost    uint32
+	dropped int64
+	unsent  map[key]bool // rows queued for [Ledger.Send]; nil until MarkUnsent is called
 }
 
 func newTable(kind Kind, limit int64) *table {
@@ -128,8 +134,8 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 	*t.slot(added) = slot{k, u}
 	t.charge(k, 1)
 
-	// Evict rows until the table fits. It fitted before, so the loop stops at the latest when the
-	// new row itself is evicted.
+	// Evict rows until the table is within its memory limit. It was within the limit before, so at
+	// worst the loop ends by evicting the new row.
 	for t.size() > t.limit {
 		victim := t.victim(t.slot(added))
 		t.lost = max(t.lost, victim.last)
@@ -141,7 +147,8 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 // clean returns a truncated copy of s that is safe to write to the ledger file or a terminal.
 func clean(s string) string { return strings.Clone(artifact.PlainText(artifact.Truncate(s, maxText))) }
 
-// charge adds or subtracts the weight of a row, which grows with the length of its subject.
+// charge updates the size accounting when a row is added (sign 1) or removed (sign -1). A row's
+// weight is the memory used by its module version and rule name.
 func (t *table) charge(k key, sign int64) {
 	w := sign * t.subjects.all[k.subject].size
 	t.weight += w
@@ -232,9 +239,11 @@ type nameTable[T comparable] struct {
 }
 
 type name[T any] struct {
-	value  T
-	size   int64
-	weight int64 // the sum of the weights of the rows that use the name
+	value T
+	size  int64
+	// weight is the total size charged for the rows that refer to this value. The value is freed
+	// when it reaches zero.
+	weight int64
 }
 
 func (n *nameTable[T]) intern(v T, textSize int) uint32 {

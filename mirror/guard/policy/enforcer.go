@@ -14,7 +14,7 @@ import (
 
 // Catalog is this node's copy of the replicated state. Its methods must not use the network.
 type Catalog interface {
-	// Epoch returns a number that rises after each new policy. It must not block.
+	// Epoch returns a counter that increases whenever the policy changes. It must not block.
 	Epoch() uint64
 	// Policy returns the given version of the policy, where 0 means the current one. It returns the
 	// zero value if there is no policy.
@@ -22,17 +22,20 @@ type Catalog interface {
 	// DatedHead returns the size and time of the first timestamped tree head of db that contains
 	// the given record. It returns zero values if there is none.
 	DatedHead(ctx context.Context, db string, id int64) (int64, time.Time, error)
-	// LastDrop returns the sequence number of the last catalog change that dropped the version's
-	// zip, or 0 if there is none.
+	// LastDrop returns the sequence number of the catalog change that last evicted or removed the
+	// version's zip, or 0 if that never happened.
 	LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error)
 }
 
 // Enforcer tracks the policy in force on this node. A nil Enforcer has no policy.
 type Enforcer struct {
 	Facts
-	Catalog     Catalog
-	SetFeeds    func(sources []string) // called with the feeds of each new policy; must not block
-	FeedChanges func() uint64          // rises after the results of Match have changed; must not block
+	Catalog Catalog
+	// SetFeeds is called with the advisory feeds of each newly loaded policy. It must not block.
+	SetFeeds func(sources []string)
+	// FeedChanges returns a counter that increases whenever the advisories returned by Match
+	// change. It must not block.
+	FeedChanges func() uint64
 
 	mu    sync.Mutex // held while a policy is loaded
 	known atomic.Pointer[loaded]
@@ -48,13 +51,15 @@ func (e *Enforcer) Trial(rules *Policy, facts Facts) *Enforcer {
 type loaded struct {
 	epoch   uint64
 	version int64
-	text    string // needed to detect changes: at a site, the text can change while the version does not
-	policy  *Policy
-	err     error
+	// text is compared to detect changes. On a mirror that takes its policy from a centre, the text
+	// can change while the version number stays the same.
+	text   string
+	policy *Policy
+	err    error
 }
 
-// Epoch returns a number that rises whenever an allowed version may have become refused. It does
-// not rise when a waiver expires.
+// Epoch returns a counter that increases whenever an allowed version may have become refused. It
+// does not increase when a waiver expires.
 func (e *Enforcer) Epoch() uint64 {
 	if e == nil {
 		return 0
@@ -109,7 +114,9 @@ func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
 	}
 
 	e.SetFeeds(p.Feeds())
-	if len(p.rules) == 0 && len(p.waivers) == 0 { // even without rules, a waiver can override an upstream block
+	// A policy that has only waivers is not empty, because a waiver can override an upstream
+	// malware block.
+	if len(p.rules) == 0 && len(p.waivers) == 0 {
 		return nil, nil
 	}
 	return p, nil

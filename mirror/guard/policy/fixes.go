@@ -28,7 +28,7 @@ func (p *Policy) NewForm() (form string, level int) {
 // HasFixable reports whether any rule uses "refuse: fixable".
 func (p *Policy) HasFixable() bool { return p.fixable }
 
-// Flaw is an advisory that affects a version, and does not affect some later ones.
+// Flaw is a vulnerability that affects a module version and is fixed in a later one.
 type Flaw struct {
 	advisory.Fix
 	policy *Policy
@@ -61,7 +61,7 @@ func (f Flaw) Refusal(mv module.Version, fixed string) *artifact.RefusedError {
 	return e
 }
 
-// isFix reports whether a feed of the policy names a version as the fix of an advisory.
+// isFix reports whether an advisory in one of the policy's feeds lists mv as a fixed version.
 func (p *Policy) isFix(mv module.Version, facts Facts) bool {
 	var room [8]entry
 	return slices.ContainsFunc(p.byPath.find(room[:0], names.Fold(mv.Path)), func(e entry) bool {

@@ -18,7 +18,8 @@ import (
 	"modmirror/mirror/guard/advisory"
 )
 
-// maxFeeds bounds the feeds of a policy: every node keeps each of them in memory.
+// maxFeeds limits the number of advisory feeds in a policy, because every node keeps all of them in
+// memory.
 const maxFeeds = 16
 
 // keysOf lists the YAML keys that each kind of rule accepts.
@@ -89,7 +90,9 @@ func document(text string) (root *yaml.Node, err error) {
 type parser struct {
 	*Policy
 	values
-	needsFeed *yaml.Node // a value that has no effect without an advisories rule
+	// needsFeed points to a "fixes: exempt" setting, if there is one. The parser reports an error
+	// there if the policy has no advisories rule.
+	needsFeed *yaml.Node
 }
 
 func (p *parser) file(root *yaml.Node) {

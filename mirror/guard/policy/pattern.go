@@ -6,11 +6,11 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// entry is one pattern of a rule.
+// entry pairs a rule with one of its module path patterns.
 type entry struct {
 	*rule
 	pattern string         // the pattern as written in the policy
-	glob    *names.Pattern // nil: the pattern has no wildcard
+	glob    *names.Pattern // the compiled pattern, or nil if it has no wildcard
 }
 
 // index groups patterns by their canonical path prefix before the first wildcard, so that lookups

@@ -1,6 +1,6 @@
 // Package policy decides which module versions a mirror refuses.
 //
-//	default: allow                    # deny: only versions that an allow rule names are served
+//	default: allow  # deny: only versions that an allow rule names are served
 //	contact: security@example.com
 //	rules:
 //	  - deny: github.com/example/lib
@@ -15,20 +15,21 @@
 //	waivers:
 //	  - {module: github.com/example/tool, versions: v1.2.0, rule: hold, owner: platform, reason: urgent fix, until: 2030-01-31}
 //
-// A waiver "opens" a rule: until the waiver ends, that rule does not apply to its versions.
+// A waiver exempts some versions from a rule until it expires. The code calls this "opening" the
+// rule.
 //
 // Promises:
 //
-//   - The order of rules changes no decision. A version is refused if any rule refuses it and no
-//     waiver opens that rule.
-//   - A file with a mistake is refused whole. A node that cannot read its policy answers 503, and
-//     does not serve without it.
-//   - The age of a version comes from the place of its record in the checksum database (age.go). No
-//     author or upstream can choose it.
-//   - A decision reads no disk and no network, and remembers nothing about the name.
+//   - The order of the rules does not affect any decision. A version is refused if any rule
+//     refuses it and no waiver exempts it from that rule.
+//   - A file with any mistake is rejected entirely. A node that cannot read its policy responds
+//     with 503 instead of serving without it.
+//   - The age of a version is derived from the position of its record in the checksum database
+//     (age.go), so neither the author nor an upstream can choose it.
+//   - Making a decision needs no disk or network access, and stores nothing about the module.
 //
-// The package keeps nothing on disk: the policy is a row of the catalog. Package guard applies the
-// decisions.
+// The package keeps nothing on disk, because the policy is stored in the catalog. Package guard
+// enforces the decisions.
 package policy
 
 import (
@@ -57,7 +58,7 @@ const (
 // rule is a rule or a waiver.
 type rule struct {
 	kind, reason, contact string
-	key                   string // see [Policy.Keys]
+	key                   string // a hash that identifies the rule; see [Policy.Keys]
 	line                  int
 	except                index
 	versions              names.Range
@@ -71,8 +72,10 @@ type rule struct {
 	source string // the URL or file of the feed
 	refuse string // which affected versions are refused: all, fixable, malicious or none
 
-	// These fields are only set for waivers.
-	opens string // what is waived: a kind of rule, an advisory ID, an exactKey, or "" for all
+	// The remaining fields are only set for waivers.
+	// opens selects the rules that are waived. It is a kind of rule such as "hold", an advisory ID,
+	// a result of exactKey, or "" for all rules.
+	opens string
 	until time.Time
 }
 
@@ -81,17 +84,22 @@ type Policy struct {
 	Text   string   // the UTF-8 text, normalized for storage in the catalog (see typed.go)
 	Doubts []string // warnings from [Parse] about likely mistakes, with line numbers
 
-	version   int64
-	contact   string
-	rules     []*rule
-	waivers   []*rule
-	byPath    index  // rules and waivers
-	byVersion index  // the rules that depend on the version, except holds
-	unlisted  *rule  // the "default: deny" rule, or nil if the default is to allow
-	fixable   bool   // a rule has "refuse: fixable"
-	newForm   string // see [Policy.NewForm]
+	version int64
+	contact string
+	rules   []*rule
+	waivers []*rule
+	// byPath indexes all rules and waivers by module path.
+	byPath index
+	// byVersion is like byPath, but contains only entries that are limited to a version range. Hold
+	// rules and their waivers are left out.
+	byVersion index
+	unlisted  *rule // the "default: deny" rule, or nil if the default is to allow
+	fixable   bool  // whether any rule uses "refuse: fixable"
+	// newForm and waiverForm describe syntax in this policy that older nodes cannot parse. They
+	// require feature level 8 and 9, respectively; see [Policy.NewForm].
+	newForm string
 
-	waiverForm string // describes any waiver syntax in use that requires feature level 9
+	waiverForm string
 }
 
 // Keys returns a short hash that identifies each rule. Moving a rule or editing its reason or
@@ -103,7 +111,7 @@ func (p *Policy) Keys() (keys []string) {
 	return keys
 }
 
-// Feeds returns the sources of the advisories, sorted.
+// Feeds returns the sorted URLs and files of the policy's advisory feeds.
 func (p *Policy) Feeds() (sources []string) {
 	for _, r := range p.rules {
 		if r.kind == kindAdvisories {
@@ -134,23 +142,38 @@ func (p *Policy) NextEnd(now time.Time) (next time.Time) {
 	return next
 }
 
-// Facts are the inputs of a decision besides the rules.
+// Facts provides the external data that rules depend on: the current time and the advisories.
 type Facts struct {
 	Now   func() time.Time
 	Match func(source, path, version string) []*advisory.Advisory
-	Names func(source, path string) bool                    // reports whether a feed mentions a module; may be nil
-	Fixes func(source, path, version string) []advisory.Fix // needed for "refuse: fixable"
-	IsFix func(source, path, version string) bool           // needed for "fixes: exempt"
+	// Names reports whether a feed has any advisory for a module. It may be nil.
+	Names func(source, path string) bool
+	// Fixes returns where each vulnerability of a version is fixed. It is required for rules with
+	// "refuse: fixable".
+	Fixes func(source, path, version string) []advisory.Fix
+	// IsFix reports whether a version fixes a vulnerability. It is required for rules with "fixes:
+	// exempt".
+	IsFix func(source, path, version string) bool
 }
 
-// Decision is the rules' verdict on a version whose age is not known yet.
+// Decision is the result of applying the rules to a version. It does not consider the version's
+// age, which the caller must check against Hold.
 type Decision struct {
-	Refusal  *artifact.RefusedError // if nil, Hold or Flaws may still refuse the version
-	Named    bool                   // the rule is for this exact path, so the path is known to be a module
-	Unlisted bool                   // the version is refused only because of "default: deny"
-	Hold     Hold                   // the longest hold that applies
-	Flaws    []Flaw                 // advisories that refuse the version if a fixed version is allowed
-	Waived   bool                   // a waiver was applied, so the decision expires with it
+	// Refusal is set if the version is refused. Even if it is nil, the version may still be refused
+	// because of Hold or Flaws.
+	Refusal *artifact.RefusedError
+	// Named is true if the refusing rule targets exactly this path, as opposed to a wildcard or a
+	// parent. That shows that the path is a module.
+	Named bool
+	// Unlisted is true if the version is refused only because of "default: deny".
+	Unlisted bool
+	// Hold is the applicable hold rule with the highest minimum age.
+	Hold Hold
+	// Flaws lists the vulnerabilities for which the version must be refused if clients can upgrade
+	// to a fixed version.
+	Flaws []Flaw
+	// Waived is true if a waiver was applied, so the decision may change when the waiver expires.
+	Waived bool
 }
 
 // Decide applies the rules to a canonical version.
@@ -238,18 +261,19 @@ func (p *Policy) matches(found []entry, path names.Path, release, asked string) 
 	})
 }
 
-// BlockRule is the name of the upstream's malware blocks in refusals and waivers.
+// BlockRule is the rule name reported when a version is refused because the upstream flagged it as
+// malware. A waiver can use this name to override such a refusal.
 const BlockRule = "upstream-block"
 
-// WaivesBlock reports whether a waiver overrides the upstream's malware block on mv. See
-// [Policy.DecideFor] for the asked argument.
+// WaivesBlock reports whether a waiver allows mv even though the upstream flagged it as malware.
+// The asked argument is the version that the client requested; see [Policy.DecideFor].
 func (p *Policy) WaivesBlock(mv module.Version, asked string, now time.Time) bool {
 	return slices.ContainsFunc(p.matches(nil, names.Fold(mv.Path), names.Release(mv), asked), func(w entry) bool {
 		return w.waives(BlockRule, nil) && now.Before(w.until)
 	})
 }
 
-// Contact returns the contact at the top of the file.
+// Contact returns the value of the policy's top-level "contact" field.
 func (p *Policy) Contact() string { return p.contact }
 
 // Pinned returns the versions of a module that deny rules list individually rather than by range.
@@ -306,8 +330,8 @@ func (p *Policy) refusal(mv module.Version, r *rule, name, reason string) *artif
 	}
 }
 
-// advisoryRefusal returns the refusal of mv by an advisory. It does not name the feed, whose URL
-// may hold a secret.
+// advisoryRefusal returns the error for a version that is refused because of an advisory. It does
+// not mention the feed, whose URL may contain a secret.
 func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisory) *artifact.RefusedError {
 	e := p.refusal(mv, r, advisoryName(a), cmp.Or(a.Summary, "see the advisory"))
 	if r.reason != "" && a.Summary != "" {

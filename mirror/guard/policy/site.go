@@ -10,14 +10,15 @@ import (
 	"modmirror/mirror/guard/advisory"
 )
 
-// ForSite converts a stored policy into the text that is sent to another site. The result differs
-// from the original as follows:
+// ForSite converts a stored policy into the text that is sent to a dependent site. It makes these
+// changes:
 //
-//   - It has only the patterns that the site may know, and only the rules and waivers with such a
-//     pattern.
-//   - It has no holds. The centre checks the age of versions, and sends none that a hold refuses.
-//   - Its feeds have signed sources, because a URL may contain a secret.
-//   - It has no comments, which may name anything.
+//   - Patterns that the site may not see are removed, as are rules and waivers that are left
+//     without a pattern.
+//   - Hold rules are removed. The centre checks the age of versions itself, and does not send
+//     those that are too new.
+//   - Feed URLs are replaced by their [advisory.SignedSource], because they may contain secrets.
+//   - Comments are removed, because they could reveal anything.
 func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
 	// Parsing first also rejects YAML aliases that would make bareCopy use too much memory.
 	if _, err := ParseStored(text); err != nil {

@@ -58,7 +58,8 @@ func (p *parser) encode(doc *yaml.Node) (err error) {
 	return nil
 }
 
-// doubt records a warning about a valid value. It ignores an empty remark.
+// doubt records a warning about a value that is valid but probably a mistake. It does nothing if
+// remark is empty.
 func (v *values) doubt(n *yaml.Node, remark string) {
 	if remark != "" && !v.stored && len(v.doubts) < 20 {
 		v.doubts = append(v.doubts, fmt.Sprintf("line %d: %s", n.Line, remark))
@@ -74,7 +75,8 @@ var (
 func (v *values) wait(n *yaml.Node) time.Duration {
 	return parsed(v, n, func(text string) (time.Duration, error) {
 		s := text
-		if v.stored { // in a stored policy, M has always meant minutes
+		// In a stored policy, an uppercase "M" must be read as minutes.
+		if v.stored {
 			s = strings.ToLower(strings.ReplaceAll(s, " ", ""))
 		}
 

@@ -18,12 +18,18 @@ const maxReason, maxContact, maxValue = 1000, 100, 8 << 10
 // values decodes YAML nodes and records the first error. A nil node stands for an omitted key. The
 // methods return default values for a nil node, and after an error.
 type values struct {
-	err  error
-	read int // total size of the values read, to limit the expansion of YAML aliases
+	err error
+	// read is the total size of the values decoded so far. It is used to limit the expansion of
+	// YAML aliases.
+	read int
 
-	stored    bool     // the text comes from the catalog
-	rewritten bool     // a node has changed, see [values.rewrite]
-	doubts    []string // see [Policy.Doubts]
+	// stored is true when parsing a policy from the catalog. Such a policy was already validated,
+	// so the stricter checks are skipped.
+	stored bool
+	// rewritten is true if [values.rewrite] has modified a YAML node, so the document must be
+	// serialized again.
+	rewritten bool
+	doubts    []string // warnings about likely mistakes; see [Policy.Doubts]
 }
 
 func (v *values) fail(n *yaml.Node, format string, args ...any) {

@@ -99,8 +99,8 @@ func (r *rule) opensKey(key string) bool {
 type Approval struct {
 	ID            string // the id of the request
 	Module        module.Version
-	Alias         string   // the path of the module's repository, if that path differs
-	Rules         []string // see [WaiverKey]
+	Alias         string   // the module's path in its actual repository, if that is different
+	Rules         []string // the rules to waive, as returned by [WaiverKey]
 	Owner, Reason string
 	Until         time.Time
 }
@@ -184,7 +184,8 @@ func waiversOf(text string) (doc, key, value *yaml.Node) {
 	return doc, nil, nil
 }
 
-// insertLines adds items at the top of the waivers. The result may be malformed.
+// insertLines inserts items at the top of the "waivers" list by editing the text. The result may be
+// invalid YAML, so the caller must parse it.
 func insertLines(text string, items []string) string {
 	newline := "\n"
 	if strings.Contains(text, "\r\n") {

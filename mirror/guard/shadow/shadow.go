@@ -27,8 +27,9 @@ import (
 
 // Catalog is this node's copy of the replicated state. Its methods must not use the network.
 type Catalog interface {
-	// PublicVersions returns the stored versions of path for which a public checksum database
-	// vouches, and whether the cluster's feature level allows decisions about them.
+	// PublicVersions returns the stored versions of path that were verified against a public
+	// checksum database. The decidable result reports whether the cluster's feature level is high
+	// enough to record an operator's decisions about them.
 	PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error)
 	// Modules returns one page of the sorted module paths that begin with prefix, starting after
 	// the given path.
@@ -41,8 +42,9 @@ type Catalog interface {
 	Wake() <-chan struct{}
 }
 
-// Error refuses a public version under a private entry. It matches [artifact.ErrPolicy]. Only
-// readers of the private module may see it.
+// Error reports that a version is refused because it came from the public upstream and its path is
+// now configured as private. It matches [artifact.ErrPolicy]. It must only be shown to clients with
+// access to the private module.
 type Error struct {
 	Module    module.Version
 	Ownership artifact.Ownership
@@ -67,14 +69,16 @@ type Finder struct {
 
 	counting  sync.Mutex // serializes Count, so that a stale result cannot overwrite a newer one
 	undecided atomic.Int64
-	scanned   atomic.Uint64 // the epoch of the private entries at the last scan, plus 1; 0 before the first
+	// scanned is private.Epoch()+1 as of the last catalog scan, or 0 before the first scan. A
+	// change to the private module configuration thus forces a new scan.
+	scanned atomic.Uint64
 
 	// Most private modules have no public versions. Tracking the few that do saves a catalog read
 	// on requests for all the others.
 	mu      sync.Mutex      // guards the fields below
-	paths   map[string]bool // the private paths that may have a public version
+	paths   map[string]bool // private module paths that may also have stored public versions
 	next    int64           // the sequence number of the next catalog change to process
-	changed <-chan struct{} // closed when the catalog may have unprocessed changes
+	changed <-chan struct{} // closed when the catalog changes, so that paths needs an update
 }
 
 // NewFinder returns the Finder of a node.
@@ -183,7 +187,8 @@ func (f *Finder) scan(ctx context.Context) error {
 			if !f.covers(path) {
 				continue
 			}
-			// A module with a damaged row is added to paths, so that only its own requests fail.
+			// If a module's versions cannot be read, add it to paths and continue. That way only
+			// requests for this module fail.
 			if all, _, err := f.catalog.PublicVersions(ctx, path); err != nil || len(all) > 0 {
 				paths[path] = true
 			}
@@ -202,8 +207,8 @@ type Version struct {
 	Ownership artifact.Ownership
 }
 
-// All returns the public versions under private entries, sorted. The first call reads the whole
-// catalog.
+// All returns, in sorted order, the stored public versions whose paths are now configured as
+// private. The first call scans the whole catalog.
 func (f *Finder) All(ctx context.Context) (found []Version, err error) {
 	if f == nil || len(f.private.Served()) == 0 {
 		return nil, nil

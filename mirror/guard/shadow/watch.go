@@ -19,8 +19,8 @@ func (f *Finder) Undecided() int {
 	return int(f.undecided.Load())
 }
 
-// Watch counts the undecided versions after each change of the catalog or the entries, until ctx
-// ends. It logs when their number rises.
+// Watch keeps [Finder.Undecided] up to date until ctx is done. It recounts whenever the catalog or
+// the private module configuration changes, and logs an error if the count increases.
 func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 	if f == nil {
 		return
@@ -51,7 +51,8 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-// Count updates [Finder.Undecided] now. After an error, the last count stays.
+// Count recomputes the number that [Finder.Undecided] returns. On error, the previous number is
+// kept.
 func (f *Finder) Count(ctx context.Context) error {
 	if f == nil {
 		return nil

@@ -14,8 +14,8 @@ type commitCache struct {
 }
 
 const (
-	maxCloneCache = 4 << 20  // the limit of one clone's cache, in bytes
-	maxAllCaches  = 48 << 20 // the limit of the cached commits and refs of all repositories, in bytes
+	maxCloneCache = 4 << 20  // the maximum size of one clone's cache, in bytes
+	maxAllCaches  = 48 << 20 // the maximum size of all cached commits and refs, in bytes
 	entryOverhead = 200      // the memory overhead of a cache entry, in bytes
 )
 

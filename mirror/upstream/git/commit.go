@@ -20,8 +20,10 @@ import (
 type commit struct {
 	hash string
 	time time.Time
-	ref  string   // the ref it was resolved from; HEAD for @latest; may be empty for a hash
-	tags []string // all its tags, sorted
+	// ref is the branch or tag through which the commit was found, or "HEAD" for @latest. It may be
+	// empty if the client asked for a hash.
+	ref  string
+	tags []string // the sorted tags that point to the commit
 }
 
 // short returns the abbreviated hash used in pseudo-versions.
@@ -192,7 +194,9 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	full := []string{"rev-list", "--ignore-missing", "--stdin"}
 	quick := slices.Concat(full, []string{"--max-count=1", hash})
 	v.repo.mu.Lock()
-	if v.repo.fetched.After(v.repo.listedAt) { // the branches of the clone are newer than v.refs
+	// If the history was fetched after the refs were listed, the clone's branches are newer than
+	// v.refs, so search from them too.
+	if v.repo.fetched.After(v.repo.listedAt) {
 		full = append(full, "--branches")
 		quick = append(quick, "--not", "--branches")
 	}

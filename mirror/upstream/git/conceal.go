@@ -47,7 +47,8 @@ func (r *repo) conceal(text string) string {
 	for i, word := range words {
 		file := strings.Trim(word, `'":,.`)
 		switch ssh := r.source.ssh; {
-		case file == ssh.Key, file == ssh.KnownHosts, harmless().MatchString(word): // keep it
+		case file == ssh.Key, file == ssh.KnownHosts, harmless().MatchString(word):
+			// These words reveal no repository name and can stay.
 		case strings.Contains(word, "/"), strings.Contains(strings.ToLower(word), "%2f"),
 			slices.ContainsFunc(element.FindAllString(word, -1), isName):
 			words[i] = "(name)"

@@ -23,11 +23,15 @@ import (
 //
 // The info is stored with the version, and every node applies the rules for both names.
 type detour struct {
-	readAs     string // the path of the module in that repository; "": there is no detour
-	redirected bool   // the host has redirected to another repository
+	// readAs is the module's path in the repository that was actually read. It is empty if that is
+	// the requested path.
+	readAs string
+	// redirected is true if an HTTP redirect led to the other repository.
+	redirected bool
 }
 
-// findDetour returns the detour of m, which is zero if the path names the repository that is read.
+// findDetour checks whether a redirect or go-import page led to a different repository than the
+// module path suggests. It returns the zero value if not.
 func (m *mod) findDetour() detour {
 	root := m.repo.realRoot(m.refs)
 	if root == "" {

@@ -34,7 +34,8 @@ func (e answeredError) Unwrap() error { return e.error }
 // Answered reports whether err proves that the host of a repository is reachable.
 func Answered(err error) bool { return errors.As(err, &answeredError{}) }
 
-// unlocatedError is a failure before the branches and tags of a repository were read.
+// unlocatedError wraps an error that occurred while locating a repository or listing its refs. See
+// [Unlocated].
 type unlocatedError struct{ error }
 
 func (e unlocatedError) Unwrap() error { return e.error }
@@ -81,7 +82,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 		return "", r.source.markTransport(failed, err)
 	}
 
-	// From here on, the host has answered.
+	// The host has responded, so mark all further errors as coming from a reachable host.
 	defer func() {
 		if err != nil {
 			err = answeredError{err}

@@ -24,18 +24,25 @@ import (
 // reaches the commit.
 type Eraser struct {
 	dir      string
-	clones   *Clones                   // nil: this process does not use the directory
+	clones   *Clones                   // nil if this process has not opened the directory
 	handled  map[artifact.Removal]bool // removals for which the affected clones are already known
 	toDelete map[string]bool           // the names of the clones to delete
 }
 
 // erasure is the per-clone state of an [Eraser].
 type erasure struct {
-	erased     time.Time // when the clone was last erased; older cached refs are stale
-	watched    time.Time // when the last check for removed commits began
-	watching   bool      // checkPurge is running
-	hasRemoved bool      // checkPurge found a removed commit that the repository still had
-	purged     bool      // checkPurge found a removed commit that the repository has dropped
+	// erased is when the Eraser last deleted the clone. Refs that were cached before then must be
+	// listed again.
+	erased time.Time
+	// watched is when the clone was last due to be checked for the commits of removed versions.
+	watched time.Time
+	// watching is true while checkPurge is performing that check.
+	watching bool
+	// hasRemoved is true if the last check found the commit of a removed version in the clone.
+	hasRemoved bool
+	// purged is true if the remote repository may no longer have such a commit, so the clone must
+	// be deleted.
+	purged bool
 }
 
 // eraseWait is how long an Eraser waits for a clone's readers to finish. New readers are blocked
@@ -241,7 +248,9 @@ func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 		if slices.Contains(tips, commit) {
 			continue
 		}
-		if r.isShallow() || len(tips) == 0 { // cloning again is cheaper than fetching the history to find out
+		// Assume that the commit is gone. Recreating the clone is cheaper than fetching the history
+		// to find out.
+		if r.isShallow() || len(tips) == 0 {
 			return true, nil
 		}
 

@@ -52,7 +52,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	now, listErr := r.cachedRefs(ctx, 0)
 	switch {
 	case listErr != nil:
-		return listErr // this error has the cause: an outage or a refusal
+		return listErr // explains the failure: the host is down or denies access
 	case err == nil || now.commits[ref] != commit:
 		return fmt.Errorf("%s: %s: %w", r.name, ref, errMoved)
 		// The clone is shallow, but the server no longer supports that. Report the clone as damaged so
@@ -89,16 +89,19 @@ func lacksShallow(err error) bool {
 // goroutine may access the fields.
 type wanted struct {
 	ref, commit string
-	lackedAt    int64 // the value of repo.fetchCount before the commit was found missing
-	deep        bool  // whether to include the commit's history
+	// lackedAt is the value of repo.fetchCount just before the clone was checked for the commit. If
+	// the count has changed since, the clone must be checked again.
+	lackedAt int64
+	deep     bool // whether to include the commit's history
 
-	shallow bool // result: a shallow fetch was attempted
-	arrived bool // result: the commit is known to be in the clone
+	shallow bool // set by fetchCommit if it attempted a shallow fetch
+	arrived bool // set by fetchCommit if the commit is known to be in the clone
 }
 
 // fetchCommit fetches a commit. The caller holds r.fetching.
 func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
-	if r.fetchCount.Load() != w.lackedAt { // another fetch ran while we waited, and may have got the commit
+	// If another fetch ran while we waited for the lock, it may already have downloaded the commit.
+	if r.fetchCount.Load() != w.lackedAt {
 		w.arrived, err = r.hasLocked(ctx, w.commit)
 		if w.arrived || err != nil {
 			return err
@@ -106,7 +109,8 @@ func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
 	}
 
 	packs, _ := os.ReadDir(r.packDir())
-	noHistory := len(packs) == 0 || r.isShallow() // --depth would truncate an existing history
+	// Use a shallow fetch only if the clone has no history yet, because --depth would truncate it.
+	noHistory := len(packs) == 0 || r.isShallow()
 	r.mu.Lock()
 	w.shallow = noHistory && !w.deep && !r.noShallow && r.historyOf == nil
 	r.mu.Unlock()
@@ -139,7 +143,8 @@ func (r *repo) ensureHistory(ctx context.Context, refs *refs) error {
 
 // ensureHistoryLocked is like ensureHistory, but the caller must hold r.fetching.
 func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) error {
-	if r.hasHistory(refs) { // fetched while the caller waited
+	// Another request may have fetched the history while the caller waited for the lock.
+	if r.hasHistory(refs) {
 		return nil
 	}
 
@@ -158,8 +163,9 @@ func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) erro
 // name with every tag on the server.
 const maxNamed = 1000
 
-// fetchHistory fetches all branches, and then only the tags whose commits are on no branch. git
-// writes a file for each fetched tag, which for many tags takes longer than the history.
+// fetchHistory fetches all branches, and then only the tags whose commits are still missing. Git
+// writes a file for each fetched tag, so fetching many tags can take longer than the history
+// itself.
 func (r *repo) fetchHistory(ctx context.Context, refs *refs, l lane) error {
 	const branches, tags = "refs/heads/*:refs/heads/*", "refs/tags/*:refs/tags/*"
 	fetch := func(refspecs ...string) error {
@@ -170,7 +176,8 @@ func (r *repo) fetchHistory(ctx context.Context, refs *refs, l lane) error {
 		return r.fetch(ctx, l, args, refspecs...)
 	}
 
-	if len(refs.commits) <= len(refs.tags)+1 { // the only refs may be tags and HEAD
+	// If the repository seems to have no branches, only tags and HEAD, fetch everything at once.
+	if len(refs.commits) <= len(refs.tags)+1 {
 		return fetch(branches, tags)
 	}
 	if err := fetch(branches); err != nil {
@@ -183,14 +190,17 @@ func (r *repo) fetchHistory(ctx context.Context, refs *refs, l lane) error {
 		return err
 	case len(refs.tags) == 0:
 		return nil
-	case r.isShallow() || len(missing) > maxNamed: // some servers deepen only the refs that are asked for
+	case r.isShallow() || len(missing) > maxNamed:
+		// Fetch all tags if there are too many to list, or if the clone is still shallow. Some servers
+		// send the full history only for the refs that were requested.
 		return fetch(tags)
 	case len(missing) == 0:
 		return nil
 	}
 
 	err = fetch(missing...)
-	if gitFailed(err) { // one of the tags may have been deleted
+	// One of the tags may have been deleted in the meantime, so fall back to fetching all tags.
+	if gitFailed(err) {
 		return fetch(tags)
 	}
 	return err
@@ -263,7 +273,8 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 	})
 }
 
-// firstSilence is the initial time that a server may send nothing before the fetch is restarted.
+// firstSilence is how long a fetch initially waits for data from the server before it counts as
+// stalled and is restarted. Retries wait longer; see allowedSilence.
 const firstSilence = 20 * time.Second
 
 // allowedSilence returns how long the next fetch waits for the server. A server can be quiet for

@@ -13,7 +13,7 @@ import (
 const (
 	maxFillTime  = time.Minute
 	maxFillBytes = 512 << 20
-	maxFills     = 3 // the maximum number of attempts per clone
+	maxFills     = 3 // the maximum number of prefetch attempts per clone
 )
 
 func (r *repo) stopFill() {

@@ -61,11 +61,20 @@ type Config struct {
 	// certificates.
 	Env []string
 
-	RefsTTL  time.Duration // how long branches and tags are cached. Default: 1 minute
-	PerHost  int           // concurrent git processes per host and kind of operation. Default: 8
-	MaxBytes int64         // the size limit of all clones; the one in use may exceed it. Default: 20 GiB
-	MaxClone int64         // the size of one clone at which its fetch is stopped. Default: 10 GiB
-	MaxStall time.Duration // how long a fetch may receive nothing. Default: 10 minutes
+	// RefsTTL is how long the list of branches and tags is cached. The default is 1 minute.
+	RefsTTL time.Duration
+	// PerHost limits the concurrent git processes for each host and kind of operation. The default
+	// is 8.
+	PerHost int
+	// MaxBytes limits the total size of all clones. A clone that is in use is not evicted, even if
+	// the limit is exceeded. The default is 20 GiB.
+	MaxBytes int64
+	// MaxClone limits the size of a single clone. A fetch that exceeds it is aborted. The default
+	// is 10 GiB.
+	MaxClone int64
+	// MaxStall is the longest that a fetch may go without receiving data. The default is 10
+	// minutes.
+	MaxStall time.Duration
 
 	// RetryFor is how long failed requests are retried; see [retry.Host]. If it is zero, there are
 	// no retries, and a stalled fetch is aborted only after MaxStall.
@@ -75,8 +84,9 @@ type Config struct {
 	// Zero disables prefetching.
 	FillAfter time.Duration
 
-	// QuickFetch lets this package fetch single commits without git fetch (quickfetch.go). This
-	// process must reach the hosts in the same way as git does with Env.
+	// QuickFetch enables fetching single commits over HTTP without running "git fetch" (see
+	// quickfetch.go). Set it only if this process connects to hosts in the same way as git does
+	// with Env.
 	QuickFetch bool
 
 	// Transport replaces the network for the requests that this package sends itself, for tests.
@@ -102,29 +112,36 @@ type Config struct {
 	// Refuses, if set, reports whether the mirror is configured not to serve a module path.
 	Refuses func(modulePath string) bool
 
-	firstSilence time.Duration // replaces the constant, for tests
+	firstSilence time.Duration // overrides the firstSilence constant in tests
 }
 
-// Clones keeps the clones of repositories in a directory.
+// Clones manages a directory of bare git clones.
 type Clones struct {
 	config  Config
-	program string // the path of git
+	program string // the path of the git executable
 
 	running context.Context // cancelled by Close
 	end     context.CancelFunc
-	fetches sync.WaitGroup // background fetches; only added to under mu, and never after Close
-	filling task.Semaphore // allows one history prefetch at a time
+	// fetches tracks the background fetches. New ones are started only while holding mu, and never
+	// after Close.
+	fetches sync.WaitGroup
+	// filling ensures that only one repository's history is prefetched at a time.
+	filling task.Semaphore
 
 	inputs inputs
-	grown  atomic.Int64 // bytes added to the caches of refs and commits since the last trim
+	// grown is the number of bytes added to the ref and commit caches since they were last trimmed.
+	grown atomic.Int64
 
-	mu          sync.Mutex                // guards the fields below
-	repos       map[string]*repo          // the repositories in memory, by source, URL and root
-	dirs        map[string]*cloneDir      // the clones of those repositories, by name
-	unusedSizes map[string]int64          // the sizes of the other clones on the disk, by name
-	hosts       map[string]task.Semaphore // limits concurrent git processes, by host and lane
-	sources     []*Source                 // the sources of all private entries
-	serial      int                       // the number of sources created so far
+	mu    sync.Mutex           // guards the fields below
+	repos map[string]*repo     // the repositories in memory, by source, URL and root
+	dirs  map[string]*cloneDir // the clones used by repos, keyed by directory name
+	// unusedSizes holds the sizes of the clones that are on disk but not in dirs, keyed by
+	// directory name.
+	unusedSizes map[string]int64
+	// hosts limits the concurrent git processes for each host and kind of operation.
+	hosts   map[string]task.Semaphore
+	sources []*Source // all open sources of private modules
+	serial  int       // the number of sources created so far
 }
 
 // ErrNoGit means that git is not installed.
@@ -200,7 +217,8 @@ func Open(c Config) (*Clones, error) {
 	if err != nil {
 		return nil, ErrNoGit
 	}
-	if err := checkVersion(program, 31); err != nil { // an older git ignores the variables that carry the credential
+	// Git before 2.31 ignores the environment variables that we use to pass the credential.
+	if err := checkVersion(program, 31); err != nil {
 		return nil, err
 	}
 

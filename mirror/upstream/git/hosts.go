@@ -17,7 +17,7 @@ import (
 // contains wildcards.
 type hosts struct {
 	mu    sync.Mutex
-	known map[string]*retry.Host // guarded by mu; by origin
+	known map[string]*retry.Host // keyed by scheme, host and port; guarded by mu
 }
 
 // maxHosts limits how many hosts are tracked, since clients can request public modules from
@@ -40,7 +40,9 @@ func (s *Source) host(origin string) *retry.Host {
 	}
 
 	var probe func(context.Context) error
-	if s.public == nil { // the mirror does not probe public hosts, because clients choose them
+	// Probe only the hosts of private modules. Public hosts are chosen by clients, not by the
+	// operator.
+	if s.public == nil {
 		probe = func(ctx context.Context) error { return s.probe(ctx, origin) }
 	}
 	h := retry.NewHost(s.clones.config.RetryFor, probe)

@@ -15,19 +15,27 @@ import (
 
 // Size limits, in bytes, for data controlled by a repository's host or author.
 const (
-	maxPage        = 1 << 20   // how much of a go-import page is read; the tags are in its <head>
-	maxTag         = 1 << 10   // a go-import tag, or the target of a redirect
-	maxRefLine     = 64 << 10  // a line of ls-remote; the protocol of git has the same limit
-	maxRefsBytes   = 40 << 20  // the branches and tags of a repository, in memory
-	maxRefsProcess = 256 << 20 // memory for git ls-remote, which loads all of the server's refs
-	maxDirectory   = 16 << 20  // the central directory of an archive
-	maxTree        = 128 << 20 // memory that git needs for all file paths in a commit
+	// maxPage is how much of a go-import page is read. Only its <head> is needed.
+	maxPage = 1 << 20
+	// maxTag limits the length of a go-import meta tag or a redirect URL.
+	maxTag = 1 << 10
+	// maxRefLine limits one line of "git ls-remote" output. The git protocol has the same limit.
+	maxRefLine = 64 << 10
+	// maxRefsBytes limits the memory used for the branches and tags of one repository.
+	maxRefsBytes = 40 << 20
+	// maxRefsProcess limits the memory of a "git ls-remote" process, which loads all of the
+	// server's refs.
+	maxRefsProcess = 256 << 20
+	// maxDirectory limits the central directory of a zip written by "git archive".
+	maxDirectory = 16 << 20
+	// maxTree limits the estimated memory that git needs to load all file paths of a commit.
+	maxTree = 128 << 20
 )
 
 // inputs holds the limits for each kind of input that is loaded into memory in full.
 type inputs struct {
 	pages, refs, archives input
-	tree                  int // see maxTree
+	tree                  int // the memory limit for a commit's file paths; see maxTree
 }
 
 func newInputs() inputs {
@@ -39,7 +47,8 @@ func newInputs() inputs {
 	}
 }
 
-// input bounds the memory for one kind of input. Small inputs never wait, and large ones queue.
+// input limits the memory used for one kind of untrusted data, such as ref listings. Small inputs
+// are read immediately, while large ones must wait for a semaphore.
 type input struct {
 	small int            // inputs up to this size bypass the semaphore
 	most  int            // the size limit of an input, in bytes
@@ -55,7 +64,7 @@ type meter struct {
 	input
 	ctx  context.Context
 	n    int  // bytes counted so far
-	held bool // whether the semaphore for large inputs was acquired
+	held bool // whether this meter holds the input.large semaphore
 }
 
 // add counts n more bytes. Above the limit, it returns errOutputLimit.

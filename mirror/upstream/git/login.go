@@ -21,8 +21,10 @@ type Login func(ctx context.Context) (credential.Login, error)
 // a token only as a basic-auth password, but Bitbucket Data Center accepts some only as bearer
 // tokens.
 type auth struct {
-	read     Login
-	swapped  atomic.Bool                // use the alternative scheme, even after the token is renewed
+	read Login
+	// swapped is true if the host accepted the token only after a switch between basic and bearer
+	// authentication. The choice is kept when the token is renewed.
+	swapped  atomic.Bool
 	accepted atomic.Pointer[acceptance] // the last successful authentication, or nil
 }
 
@@ -147,7 +149,8 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 	switch {
 	case egress.Of(err) != nil:
 		return retry.MarkTransport(fmt.Errorf("%s: %w: %w", modulePath, egress.Of(err), artifact.ErrUnavailable))
-	case err != nil || isOutage(resp.StatusCode): // omit err, which could name another private repository
+	case err != nil || isOutage(resp.StatusCode):
+		// Do not include err in the message, because it could reveal another private repository.
 		return retry.Mark(fmt.Errorf("the page of %s is 404, "+
 			"and the host does not answer whether the credential is valid: %w", modulePath, artifact.ErrUnavailable))
 	case resp.StatusCode == http.StatusUnauthorized:

@@ -104,7 +104,8 @@ func (r *repo) diagnoseFile(failed error) error {
 
 	marks := []string{repository + gitSuffix, filepath.Join(repository, gitSuffix), filepath.Join(repository, "objects")}
 	for _, mark := range marks {
-		if _, err := os.Stat(mark); !errors.Is(err, fs.ErrNotExist) { // the repository exists, but git cannot read it
+		// If any of these paths may exist, the repository is not missing; git just cannot read it.
+		if _, err := os.Stat(mark); !errors.Is(err, fs.ErrNotExist) {
 			return failed
 		}
 	}

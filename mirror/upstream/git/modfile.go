@@ -51,11 +51,13 @@ func (r *repo) readBlob(ctx context.Context, b blob) ([]byte, error) {
 // modFile is a parsed go.mod. It is immutable, and cached so that the file is read once.
 type modFile struct {
 	blob      blob
-	data      []byte // nil if the file is too large to keep
+	data      []byte // the file's contents, or nil if they are too large to cache
 	declared  string // the module path
 	goVersion string
 	retract   gomod.Retractions
-	overLimit error // set if the file exceeds a limit of the parser; goVersion and retract are then unknown
+	// overLimit is set if the file exceeds one of the parser's limits. In that case goVersion and
+	// retract are unknown.
+	overLimit error
 }
 
 // maxDeclared limits the length of the module path in a go.mod. A longer path is treated as

@@ -37,7 +37,7 @@ type origin struct {
 	Ref       string `json:",omitempty"`
 
 	// The remaining fields are set only for private modules. The go command ignores them.
-	ReadAs   string `json:",omitempty"` // see detour
+	ReadAs   string `json:",omitempty"` // the module's path in the repository that was actually read
 	Vanity   bool   `json:",omitempty"`
 	Spelling string `json:",omitempty"` // the module path in go.mod, if it differs only in case
 }
@@ -52,8 +52,10 @@ type info struct {
 // mod is a module in a repository.
 type mod struct {
 	view
-	path  string
-	dir   string // its directory, or "" for the root; the module may also be in the subdirectory v2, v3, …
+	path string
+	// dir is the module's directory in the repository, or "" for the root. A module with a major
+	// version suffix may instead be in a subdirectory of dir, such as v2.
+	dir   string
 	major string // the path's major version suffix: "/v2", or ".v2" for gopkg.in
 	root  string // the module path of the repository's root
 	isTop bool   // whether the module path is that of the repository root
@@ -73,7 +75,7 @@ func (v view) module(modulePath string, p Place) (*mod, error) {
 	if !m.isTop {
 		m.dir = strings.Trim(strings.TrimPrefix(prefix, root), "/")
 	}
-	m.dir = path.Join(m.dir, p.Dir) // the go command also puts p.Dir last
+	m.dir = path.Join(m.dir, p.Dir) // in the same order as the go command joins them
 	m.detour = m.findDetour()
 	return m, nil
 }
@@ -168,7 +170,7 @@ func (m *mod) rev(asked string) string {
 	return m.tagPrefix() + strings.TrimSuffix(asked, "+incompatible")
 }
 
-// stat returns the info for a version, tag, branch or commit.
+// stat resolves a version, tag, branch or commit and returns its .info data.
 func (m *mod) stat(ctx context.Context, asked string) (*info, error) {
 	c, err := m.find(ctx, m.rev(asked))
 	if err != nil {
@@ -214,8 +216,8 @@ func (m *mod) info(ctx context.Context, c *commit, asked string) (*info, error) 
 	return &info{version, c.time, o}, nil
 }
 
-// permanent returns a copy of the info without the fields that can change over time: the summary of
-// the tags, and the ref of a pseudo-version.
+// permanent returns a copy of i without the fields that can change over time. These are TagPrefix
+// and TagSum, and Ref for a pseudo-version.
 func (i *info) permanent() *info {
 	o := *i.Origin
 	o.TagPrefix, o.TagSum = "", ""
@@ -229,7 +231,8 @@ func (i *info) permanent() *info {
 func (i *info) JSON() []byte {
 	b, err := json.Marshal(i)
 	if err != nil {
-		panic(err) // timeOf has checked the year, and all other fields are strings
+		// This cannot happen: timeOf has validated the year, and no other field can fail to encode.
+		panic(err)
 	}
 	return b
 }
@@ -325,7 +328,8 @@ func (m *mod) base(ctx context.Context, c *commit, asked string, retracted func(
 	return highest, err
 }
 
-// ofTag returns the version of a tag, or "", and whether the tag spells it canonically.
+// ofTag returns the module version that a tag stands for, or "" if there is none. It also reports
+// whether the tag has that version in canonical form.
 func (m *mod) ofTag(tag string) (v string, canonical bool) {
 	name, ok := strings.CutPrefix(tag, m.tagPrefix())
 	if !ok || module.IsPseudoVersion(tag) {
@@ -589,13 +593,15 @@ func newestOf(versions []string, skip func(string) bool) (newest string) {
 
 // revision holds everything needed to produce the .info, go.mod and zip of a version.
 type revision struct {
-	info    *info
-	commit  *commit
-	dir     string    // the module's directory in the commit
-	since   time.Time // the branches and tags were read after this time
-	gomod   []byte
-	file    *modFile // the parsed go.mod; nil if the repository has none
-	noFiles error    // the error for go.mod and zip requests if, say, v2.0.0 resolves to v2.0.0+incompatible
+	info   *info
+	commit *commit
+	dir    string    // the module's directory in the commit
+	since  time.Time // the version was resolved using refs listed after this time
+	gomod  []byte
+	file   *modFile // the parsed go.mod; nil if the repository has none
+	// noFiles is the error to return for go.mod and zip requests if the requested version resolved
+	// to a different one, such as v2.0.0 to v2.0.0+incompatible.
+	noFiles error
 }
 
 // resolve returns the revision of a canonical version.

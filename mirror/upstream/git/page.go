@@ -33,16 +33,18 @@ type pages struct {
 	source *Source
 	client *http.Client
 	input  input
-	public bool // pages may lead to other hosts, which a Network checks
+	// public is true for public modules. Their pages may point to other hosts, subject to the
+	// checks of a [Network].
+	public bool
 
 	mu    sync.Mutex
-	known map[string]page // guarded by mu; by module path
+	known map[string]page // cached pages, keyed by module path; guarded by mu
 }
 
 // page is the cached result of fetching a go-import page.
 type page struct {
 	Place
-	err error     // set if the page names no repository
+	err error     // a "not found" error if the page does not point to a repository
 	at  time.Time // when the request started
 	// login is the credential used for the request. The result depends on it: GitLab shows only the
 	// group to a client that has no access to the repository.
@@ -113,7 +115,9 @@ func (p *pages) checkLost(ctx context.Context, modulePath string, wasNamed bool,
 	}
 
 	if recorded := p.source.clones.config.Recorded; !wasNamed && recorded != nil {
-		versions, _ := recorded(ctx, modulePath) // after an error, the module counts as unknown
+		// The module is also known to exist if the cluster has recorded any of its versions. If
+		// that lookup fails, treat the module as unknown.
+		versions, _ := recorded(ctx, modulePath)
 		wasNamed = len(versions) > 0
 	}
 	if !wasNamed {
@@ -145,10 +149,10 @@ func (p *pages) forgetBelow(root string) {
 	})
 }
 
-// isAbove reports whether a page that denied access or redirected is merely the host's home page or
-// a group page. "go get" requests these as prefixes of a package path, and a project's credential
-// may not be valid for them. We assume a group page if the same credential recently worked for a
-// repository below it.
+// isAbove reports whether a path whose go-import request was denied or redirected is just a parent
+// of repositories, such as the host's home page or a GitLab group. "go get" requests such prefixes
+// of a package path, and a project's credential may not be valid for them. A path counts as a group
+// if the same credential recently worked for a repository below it.
 func (p *pages) isAbove(modulePath string, status int, login credential.Login) bool {
 	const recent = 10 * time.Second
 	p.mu.Lock()

@@ -43,7 +43,8 @@ func (s *Clones) proxySettings(proxy *url.URL) map[string]string {
 	}
 	if via.User != nil {
 		password, _ := via.User.Password()
-		via.User = url.UserPassword(via.User.Username(), password) // otherwise git prompts if the password is missing
+		// Always include a password, even an empty one, or git would prompt for it.
+		via.User = url.UserPassword(via.User.Username(), password)
 	}
 
 	settings := map[string]string{"http.proxy": via.String(), "http.proxyAuthMethod": "basic"}

@@ -84,13 +84,15 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 			return err
 		}
 
-		// This fails if the commit has not arrived.
+		// Create a ref for the commit. This also verifies that the commit was received.
 		_, err = r.run(ctx, call{}, "update-ref", "refs/modmirror/"+commit, commit+"^{commit}")
 		return err
 	})
 	if err != nil {
 		if alone {
-			_ = replaceFile(shallowFile, shallow) // an extra line is harmless
+			// Undo the change to the list of shallow commits. If that fails, the extra entry is
+			// harmless.
+			_ = replaceFile(shallowFile, shallow)
 		}
 		clean(r.dir)
 
@@ -205,8 +207,8 @@ type packReader struct {
 	rest  []byte // the unread part of the last line
 }
 
-// next returns the next line, which is valid until the next call. At the closing 0000, it returns
-// io.EOF.
+// next returns the payload of the next pkt-line, which is valid until the following call. It
+// returns io.EOF at the flush packet ("0000") that ends the response.
 func (p *packReader) next() ([]byte, error) {
 	head, err := p.lines.Peek(4)
 	if err != nil {
@@ -222,7 +224,8 @@ func (p *packReader) next() ([]byte, error) {
 		return nil, io.EOF
 	}
 
-	line, err := p.lines.Peek(max(int(n), 4)) // the lengths 1 to 3 are separators
+	// Lengths 1 to 3 denote separator packets, which consist of only the 4-byte header.
+	line, err := p.lines.Peek(max(int(n), 4))
 	if err != nil {
 		return nil, io.ErrUnexpectedEOF
 	}

@@ -10,7 +10,7 @@ import (
 type refs struct {
 	commits map[string]string // commit hashes by ref: HEAD, refs/heads/… and refs/tags/…
 	tags    []string          // the sorted names of the tags, without refs/tags/
-	movedTo string            // the redirect target that the refs came from, if any
+	movedTo string            // the repository's new URL if the host redirected; otherwise empty
 	bytes   int64             // the approximate size in memory
 }
 
@@ -50,7 +50,9 @@ func addRef(commits map[string]string, line string) {
 	if name != "HEAD" && !strings.HasPrefix(name, "refs/heads/") && !strings.HasPrefix(name, "refs/tags/") {
 		return
 	}
-	if strings.ContainsAny(name, ":*^") { // invalid, and would change the meaning of a refspec
+	// Skip names with these characters. They are invalid, and would change the meaning of a
+	// refspec.
+	if strings.ContainsAny(name, ":*^") {
 		return
 	}
 

@@ -90,8 +90,9 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 		} else if !ok {
 			continue
 		}
-		// The requested root may be mapped to a subdirectory of the repository. The real root,
-		// which comes second, always refers to the top level.
+		// The first root is the module path that the client requested, which may map to a
+		// subdirectory of the repository. The second is the repository's own path, which always
+		// maps to the top level.
 		if i == 0 {
 			dir = path.Join(dir, v.repo.subdir)
 		}

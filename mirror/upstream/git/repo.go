@@ -35,28 +35,33 @@ var errDamaged = errors.New("the clone is damaged")
 type repo struct {
 	*cloneDir
 	clones *Clones
-	name   string // the module path of its root; logs hide it if it is private
+	name   string // the module path of the repository root; redacted in logs if private
 	subdir string // the subdirectory that contains the modules; see Place.Dir
-	url    string // the URL for the module's Origin, without secrets
+	url    string // the URL recorded in .info files; contains no secrets
 	scheme string // the scheme of url
 	origin string // scheme, host and port of url; "" for a file
 	source *Source
 	users  int // the reference count; guarded by clones.mu
 
-	listing task.Semaphore // lock; held while the refs are listed
+	listing task.Semaphore // ensures that only one request lists the refs at a time
 
-	// Guarded by mu:
+	// The remaining fields are guarded by mu.
 	currentURL string    // the URL in use: url, or the target of its redirect
 	refs       *refs     // nil before the first listing
 	listedAt   time.Time // when refs were listed
-	used       time.Time // when a request last needed the refs
+	used       time.Time // when the repository was last used; determines eviction order
 
-	pushed    time.Time // when the host last announced a push
-	absence   error     // the cached "no such repository" error, if any
-	absentAt  time.Time // when the request that returned that error started
-	lost      time.Time // when a previously readable repository first seemed missing; see missingUnlessLost
-	noShallow bool      // the server cannot send a commit without its history
-	noQuick   bool      // the server does not understand quickFetch
+	pushed   time.Time // when the mirror was last notified of a push
+	absence  error     // the cached "no such repository" error, if any
+	absentAt time.Time // when the request that produced the absence error started
+	// lost is when this repository, which used to be readable, first appeared to be missing. It is
+	// used to tell a deleted repository from an outage; see missingUnlessLost.
+	lost time.Time
+	// noShallow is true if the server does not support shallow fetches.
+	noShallow bool
+	// noQuick is true if the server does not support the request that quickFetch sends, so "git
+	// fetch" must be used.
+	noQuick bool
 }
 
 // cloneDir is a clone on disk, shared by URLs that differ only in case or a ".git" suffix. If the
@@ -70,17 +75,22 @@ type cloneDir struct {
 	// full weight (the exclusive constant).
 	clone *semaphore.Weighted
 
-	fetching   task.Semaphore // lock; held during a fetch, which does not block readers
+	fetching   task.Semaphore // allows one fetch at a time; does not block readers
 	fetchCount atomic.Int64   // the number of completed fetches, successful or not
 	fills      int            // attempts to prefetch the history; guarded by fetching
-	stalls     int            // stalled fetches since the last fast success; guarded by fetching
+	// stalls counts the fetches that have stalled since one last succeeded quickly. A higher count
+	// gives the next fetch a longer timeout. It is guarded by fetching.
+	stalls int
 
 	mu         sync.Mutex // guards the fields below
 	newest     *refs      // the latest refs listed by any repo that shares this clone
 	generation int        // incremented each time the clone is deleted
-	historyOf  *refs      // the refs whose full history the clone has, or nil
-	fetched    time.Time  // when the fetch of that history began
-	size       int64      // the size on disk, in bytes
+	// historyOf is the snapshot of branches and tags whose full history has been fetched into the
+	// clone, or nil if there is none.
+	historyOf *refs
+	// fetched is when the last successful fetch of the full history started.
+	fetched time.Time
+	size    int64 // the size on disk, in bytes
 	commitCache
 	erasure
 
@@ -206,7 +216,8 @@ func (r *repo) cachedRefs(ctx context.Context, maxAge time.Duration) (*refs, err
 // refsSince returns the branches and tags, and when they were listed. It uses the cached listing if
 // that is newer than the given time.
 func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time, error) {
-	cached := func() (*refs, time.Time, error) { // the time is zero if nothing fresh is cached
+	// Return a zero time if the cache is empty or out of date.
+	cached := func() (*refs, time.Time, error) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.used = time.Now()
@@ -224,7 +235,8 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 		return refs, at, err
 	}
 
-	if !r.listing.Acquire(ctx) { // concurrent callers share one listing
+	// Let one caller list the refs, so that concurrent callers can use its cached result.
+	if !r.listing.Acquire(ctx) {
 		return nil, time.Time{}, fmt.Errorf("%s: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
 	}
 	defer r.listing.Release()
@@ -457,7 +469,8 @@ func (r *repo) isDamaged(ctx context.Context) bool {
 	return gitFailed(err)
 }
 
-// attributes keep git archive from omitting files or expanding placeholders, as in the go command.
+// attributes is the content of each clone's info/attributes file. As in the go command, it prevents
+// "git archive" from omitting files or expanding placeholders.
 const attributes = "* -export-subst -export-ignore\n"
 
 // create makes an empty clone, unless there is one. The caller holds r.fetching.
@@ -475,7 +488,8 @@ func (r *repo) create(ctx context.Context, refs *refs) error {
 		return err
 	}
 
-	format := "--object-format=sha1" // the default depends on the version of git
+	// Always specify the hash algorithm, because the default depends on the git version.
+	format := "--object-format=sha1"
 	if refs.digits() == 64 {
 		format = "--object-format=sha256"
 	}
@@ -521,8 +535,9 @@ func (r *repo) retry(ctx context.Context, f func() error) error {
 	return f()
 }
 
-// removeDamaged deletes a damaged clone. If the generation has changed, another request has already
-// deleted it, and removeDamaged does nothing.
+// removeDamaged deletes a damaged clone. The generation argument is the value of r.generation
+// before the damage was found. If it has changed, another request has already deleted the clone,
+// and removeDamaged does nothing.
 func (r *repo) removeDamaged(ctx context.Context, generation int, cause error) error {
 	if err := r.hold(ctx, exclusive); err != nil {
 		return err

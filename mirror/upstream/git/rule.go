@@ -14,7 +14,7 @@ import (
 // Place is the location of a module: a repository, and the module path of its root.
 type Place struct {
 	URL  string // the repository's URL, without secrets
-	Root string // the module path that corresponds to Dir
+	Root string // the module path that maps to the directory Dir in the repository
 	Dir  string // the subdirectory that contains the modules; "" for the top level
 }
 
@@ -22,8 +22,8 @@ type Place struct {
 type Rule struct {
 	match    string // the module path pattern
 	elems    int    // number of path elements in the pattern
-	template string // the URL with {path}; "" if there is none
-	host     string // set if there is no template
+	template string // the repository URL, which may contain {path}; "" if not configured
+	host     string // the host name in the pattern; only set if template is empty
 	dir      string // the subdirectory that contains the modules; see [Rule.In]
 }
 

@@ -51,14 +51,16 @@ func gitFailed(err error) bool {
 // call holds the options for running git, other than its arguments. Commands that do not use the
 // network need only the standard input, if anything.
 type call struct {
-	stdin  string
-	input  io.Reader // an alternative to stdin
-	url    string    // the repository's URL
-	proxy  *url.URL  // the HTTP proxy for that URL; nil: none
-	login  credential.Login
-	config map[string]string // passed in the environment, which other users cannot read
+	stdin string
+	input io.Reader // an alternative to stdin
+	url   string    // the repository's URL
+	proxy *url.URL  // the HTTP proxy to use, or nil for a direct connection
+	login credential.Login
+	// config holds extra git settings. They are passed in the environment, which other users cannot
+	// read.
+	config map[string]string
 	env    []string
-	memory uint64 // bytes that the process may allocate; 0: no limit
+	memory uint64 // the process's memory limit in bytes, or 0 for no limit
 }
 
 // run runs git and returns its output. The error is a *runError, unless ctx is done.
@@ -113,11 +115,14 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 
 	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(stderr.b), "?")), " ")
 	if c.login.AppearsIn(text) {
-		text = "" // the server has echoed the credential
+		// Discard the message, because the server echoed our credential in it.
+		text = ""
 	}
 
 	command := args[0]
-	if c.proxy != nil { // git's message does not say whether the proxy or the host has answered
+	// Mention the proxy, because git's message does not say whether the error came from the proxy
+	// or the host.
+	if c.proxy != nil {
 		command += " through the HTTP proxy"
 	}
 	return &runError{command: command, text: r.conceal(text), raw: text, err: err}

@@ -21,16 +21,23 @@ import (
 type Source struct {
 	clones *Clones
 	entry  string
-	serial int // distinguishes this source from earlier ones of the same entry
+	// serial distinguishes this Source from earlier ones that were created for the same
+	// configuration entry.
+	serial int
 	rule   Rule
 	login  auth
 	ssh    SSH
-	pages  *pages               // the go-import pages; unused if the rule says where repositories are
-	public Network              // nil: the modules are private
+	// pages looks up repositories through go-import pages. No lookups are needed if the rule
+	// determines the URL.
+	pages *pages
+	// public restricts the hosts that may be contacted for public modules. It is nil for a source
+	// of private modules.
+	public Network
 	failed atomic.Pointer[repo] // the repository that was most recently unavailable, or nil
 
-	hosts    hosts
-	answered atomic.Pointer[time.Time] // when a repository last listed its refs
+	hosts hosts
+	// answered is when the refs of any repository of this source were last listed successfully.
+	answered atomic.Pointer[time.Time]
 }
 
 // Source returns a Source for a private entry. Sources with the same entry name share their clones.
@@ -141,7 +148,7 @@ func (s *Source) resolve(ctx context.Context, mv module.Version) (*revision, err
 	})
 }
 
-// Info returns the info of a version.
+// Info returns the .info file of a version.
 func (s *Source) Info(ctx context.Context, mv module.Version) ([]byte, error) {
 	rev, err := s.resolve(ctx, mv)
 	if err != nil {
@@ -192,8 +199,8 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 	return f, err
 }
 
-// Versions returns the tagged versions, one per line. If there are none, it fails unless HEAD has
-// the module.
+// Versions returns the module's tagged versions, one per line. If there are none, it returns an
+// empty list if the module exists on the default branch, and an error otherwise.
 func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err error) {
 	err = s.withModule(ctx, modulePath, s.clones.config.RefsTTL, func(m *mod) error {
 		list, err := m.versions(ctx)
@@ -203,8 +210,9 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 
 		if len(list) == 0 {
 			_, err = m.latest(ctx)
-			// The path leads to another repository. A version list cannot record that, so the mirror
-			// learns it from @latest. Make sure that @latest can be resolved.
+			// If the module was read from a different repository than its path suggests, check that
+			// @latest resolves. The mirror learns the actual repository from @latest, because a
+			// version list cannot carry that information.
 		} else if m.readAs != "" {
 			_, err = m.newest(ctx)
 		}
@@ -248,7 +256,8 @@ func (s *Source) Check(ctx context.Context) error {
 	return err
 }
 
-// newest returns the info of the highest unretracted version (releases first), or else of HEAD.
+// newest returns the .info data of the highest version that is not retracted, preferring releases
+// to prereleases. If there is none, it uses HEAD.
 func (m *mod) newest(ctx context.Context) (*info, error) {
 	list, err := m.versions(ctx)
 	if err != nil {

@@ -166,8 +166,8 @@ func (r *repo) packDir() string { return filepath.Join(r.dir, "objects", "pack")
 // process has to open them all.
 const maxPacks = 50
 
-// repack joins the packs of a clone that has too many. It does not block readers. The caller holds
-// r.fetching.
+// repack merges the clone's git packfiles if there are too many. It does not block readers. The
+// caller must hold r.fetching.
 func (r *repo) repack(ctx context.Context) {
 	entries, _ := os.ReadDir(r.packDir()) // a removed clone has no packs
 	packs := slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) != ".pack" })
@@ -203,9 +203,9 @@ func (r *repo) repack(ctx context.Context) {
 
 // watchLimits are the limits of a git process that writes to the clone.
 type watchLimits struct {
-	size      int64         // the largest size of the clone, in bytes
-	firstByte time.Duration // the longest wait until the clone first grows
-	stall     time.Duration // the longest time without growth afterwards
+	size      int64         // the maximum size of the clone, in bytes
+	firstByte time.Duration // how long to wait for the first data to be written to disk
+	stall     time.Duration // how long to wait for more data after that
 }
 
 // watch returns a context for a git process that writes to the clone. The context is cancelled if

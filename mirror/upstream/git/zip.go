@@ -33,7 +33,8 @@ const maxArchive = 4 << 30
 func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	c, dir, version := rev.commit, rev.dir, rev.info.Version
 	ok, err := m.repo.has(ctx, c.hash)
-	if err == nil && !ok { // the clone was removed meanwhile
+	// If the clone was deleted since the version was resolved, fetch the commit again.
+	if err == nil && !ok {
 		_, err = m.find(ctx, c.hash)
 	}
 	if err != nil {
@@ -219,7 +220,8 @@ func (s *Clones) temporary() (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
 	}
-	if err := os.Remove(f.Name()); err != nil { // some systems cannot unlink an open file; Open removes it later
+	// Some systems cannot unlink an open file. On those, [Open] removes it at the next startup.
+	if err := os.Remove(f.Name()); err != nil {
 		s.config.Log.Debug("a temporary file stays until the next start", "err", err)
 	}
 	return f, nil
@@ -251,7 +253,9 @@ func (l files) check(file *modFile) (modzip.CheckedFiles, error) {
 // goLine wraps a go.mod file so that reading it yields only the go directive.
 type goLine struct {
 	modzip.File
-	version string // "" if there is no go line; modzip treats the malformed result like a missing line
+	// version is empty if the go.mod has no go directive. The generated line is then malformed,
+	// which modzip treats like a missing one.
+	version string
 }
 
 func (f goLine) Open() (io.ReadCloser, error) {
@@ -267,7 +271,9 @@ func filesIn(archive *os.File, dir string, directory *meter) (list files, err er
 
 	metered := &meteredFile{archive, directory}
 	z, err := zip.NewReader(metered, size)
-	metered.meter = nil // only the zip's directory stays in memory, so stop counting
+	// Stop counting reads against the memory limit. Only the zip's central directory, which has now
+	// been read, stays in memory.
+	metered.meter = nil
 	if err != nil {
 		return nil, err
 	}

@@ -98,7 +98,9 @@ func (h *Host) Stop() {
 // Env returns environment variables that direct all HTTPS requests from git and Go programs to this
 // host.
 func (h *Host) Env() []string {
-	caDir := filepath.Dir(h.CAFile) // otherwise each git process also parses the system's certificates
+	// Point git to this certificate directory, so that each process does not parse the system's
+	// certificates too.
+	caDir := filepath.Dir(h.CAFile)
 	return []string{"PATH=" + os.Getenv("PATH"), "HTTPS_PROXY=" + h.Proxy, "NO_PROXY=", NoFsync,
 		"SSL_CERT_FILE=" + h.CAFile, "GIT_SSL_CAINFO=" + h.CAFile, "SSL_CERT_DIR=" + caDir, "GIT_SSL_CAPATH=" + caDir}
 }

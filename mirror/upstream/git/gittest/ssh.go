@@ -119,7 +119,8 @@ func (h *Host) uploadPack(ctx context.Context, channel ssh.Channel, repo string)
 	cmd := exec.CommandContext(ctx, "git", "upload-pack", filepath.Join(h.Dir, repo))
 	cmd.Env = h.env()
 	cmd.Stdout, cmd.Stderr = channel, channel.Stderr()
-	stdin, err := cmd.StdinPipe() // with cmd.Stdin, Run would wait for the client to close its side
+	// Use a pipe instead of setting cmd.Stdin, or Run would wait for the client to close its side.
+	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return err
 	}
