@@ -15,8 +15,8 @@ import (
 	"modmirror/mirror/remote/edge"
 )
 
-// Survey returns the findings about the stored versions of a module that the client of r may read.
-// It asks other hosts until the deadline.
+// Survey checks the stored versions of a module against the rules, and returns the results. It
+// covers only versions that the client may read. Any lookups on other hosts stop at the deadline.
 func (m *Mirror) Survey(r *http.Request, path string, deadline time.Time) (s guard.Survey, err error) {
 	versions, err := Viewer{m}.Versions(r, path, false)
 	if err != nil || len(versions) == 0 {
@@ -101,7 +101,8 @@ func (m *Mirror) Brief(r *http.Request, path string, below []string, deadline ti
 	return b, m.briefListing(r, path, &b)
 }
 
-// briefListing adds the list, @latest, and the version with the retractions.
+// briefListing adds the module's version list and @latest to the briefing. It also records the
+// newest listed version if its go.mod is stored, because that file declares the retractions.
 func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) error {
 	var errList, errLatest error
 	b.List, errList = m.lastAnswer(r, artifact.OpList, path)

@@ -29,7 +29,9 @@ func copyBody(w io.Writer, body io.Reader) (int64, error) {
 
 	buffer := copyBuffers.Get().(*[copySize]byte)
 	n, err := io.CopyBuffer(w, body, buffer[:])
-	if err == nil { // after an error, HTTP/2 may still read the buffer
+	// Reuse the buffer only on success. After an error, the HTTP/2 server may still be reading from
+	// it.
+	if err == nil {
 		copyBuffers.Put(buffer)
 	}
 	return n, err

@@ -33,7 +33,8 @@ func StatusOf(err error) int {
 		return http.StatusPreconditionFailed
 	case errors.Is(err, artifact.ErrBadRequest):
 		return http.StatusBadRequest
-	case errors.Is(err, artifact.ErrLogin) && retry.In(err) > 0: // after too many wrong credentials
+	case errors.Is(err, artifact.ErrLogin) && retry.In(err) > 0:
+		// The client has sent too many wrong credentials, and must wait before it tries again.
 		return http.StatusTooManyRequests
 	case errors.Is(err, artifact.ErrLogin):
 		return http.StatusUnauthorized
@@ -114,8 +115,8 @@ func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 	m.writeError(w, r, m.ids.of(r), err)
 }
 
-// reasonWithLink is [Reason] with the URL of the page about a refused or removed version, if the go
-// command can still print all of it.
+// reasonWithLink is like [Reason], but adds a link to the page about a refused or removed version.
+// It omits the link if the text would be too long for the go command to print.
 func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
 	// This size limit, in bytes, leaves space for the advice and the request id that follow.
 	const removalRoom = 540

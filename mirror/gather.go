@@ -8,8 +8,9 @@ import (
 	"sync"
 )
 
-// httpBuffer is the size of the write buffer of net/http. A longer answer takes two writes, and
-// each wakes the client. For a tile or a small zip, the second write is a large part of the cost.
+// httpBuffer is the size of the write buffer in net/http. A longer response needs two writes, each
+// of which wakes up the client. For a tile or a small zip, the second write accounts for much of
+// the cost.
 const httpBuffer = 4 << 10
 
 // GatherWrites returns a listener on whose connections a [Mirror] sends an answer from memory with
@@ -40,8 +41,9 @@ func WithConn(ctx context.Context, conn net.Conn) context.Context {
 // that sendfile keeps working. Only the goroutine that handles the request may access its fields.
 type gatherConn struct {
 	*net.TCPConn
-	buffer *[httpBuffer]byte // backing array of the held field; nil outside writeGathered
-	held   []byte            // data that Write has accepted but not yet sent
+	// buffer provides the storage for the held field. It is non-nil only during writeGathered.
+	buffer *[httpBuffer]byte
+	held   []byte // data that Write has accepted but not yet sent
 }
 
 // gatherBuffers are shared, so that idle connections have no buffer.

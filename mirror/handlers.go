@@ -18,10 +18,14 @@ import (
 
 // Options say how [Mirror.Wrap] treats the requests of one route.
 type Options struct {
-	NoLogin     bool // exempt from Config.RequireLogin: load balancers and Prometheus have no login
-	AfterStop   bool // the route is served even after StopServing
-	Stream      bool // the response lasts until the client disconnects or its credential expires
-	OwnLogin    bool // the handler authenticates by itself; revocation aborts the response
+	// NoLogin exempts the route from [Config.RequireLogin], for clients such as load balancers and
+	// Prometheus that cannot log in.
+	NoLogin   bool
+	AfterStop bool // the route is served even after StopServing
+	Stream    bool // the response lasts until the client disconnects or its credential expires
+	// OwnLogin means that the handler authenticates the request itself. The response is still
+	// aborted if the credential is revoked.
+	OwnLogin    bool
 	NamesModule bool // the path may name a private module, so it is not logged
 	Repeat      bool // the handler is retried after a transient failure; see [Config.Retry]
 	Form        bool // the route takes POST with a body, in place of GET and HEAD

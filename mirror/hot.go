@@ -17,13 +17,15 @@ const maxHot = 64 << 10
 type hotCache struct {
 	*lru.Cache[string, *hotAnswer]
 	guard     *guard.Guard
-	requested func(module.Version) // Config.Requested
+	requested func(module.Version) // called when a zip is served from the cache
 }
 
 type hotAnswer struct {
 	answer
 	class class
-	epoch uint64          // the entry is stale once the guard's epoch differs from this
+	// epoch identifies the rules under which the response was allowed. The entry is stale once they
+	// change.
+	epoch uint64
 	zip   *module.Version // the version, if the artifact is a zip
 }
 
@@ -58,7 +60,7 @@ func (c hotCache) put(key string, a *answer, of class, mv module.Version, epoch 
 	// Clone the strings, which could otherwise keep a long request line in memory.
 	if of == classZip {
 		hot.zip = &module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}
-		cost += 2 * int64(len(key)) // about the size of hot.zip
+		cost += 2 * int64(len(key)) // approximate memory use of the cloned strings
 	}
 
 	c.Put(key, hot, cost, 0)

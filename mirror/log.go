@@ -20,7 +20,7 @@ type Ledger interface {
 	Fetched(r *http.Request, m module.Version, at time.Time)
 	// Refused is called after a 403.
 	Refused(r *http.Request, err error, at time.Time)
-	// Missed is called after a 404 of an offline mirror.
+	// Missed is called after an offline mirror has responded with a 404.
 	Missed(r *http.Request, m module.Version, need Need, at time.Time)
 }
 
@@ -34,8 +34,8 @@ func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
 	case w.status == http.StatusNotFound && m.resolver.IsOffline():
 		m.recordMiss(r, at)
 	case w.status == http.StatusPartialContent && r.Header.Get("Range") == "bytes=0-0":
-		// This is not a download. "modmirror warm" requests only the first byte, which is the same
-		// in every zip.
+		// Do not record this as a download. "modmirror warm" requests only the first byte, which is
+		// the same in every zip.
 	case w.zip != nil && succeeded && r.Method == http.MethodGet:
 		m.config.Ledger.Fetched(r, *w.zip, at)
 	}

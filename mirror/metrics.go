@@ -149,7 +149,8 @@ func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, t
 	m.bytes[c].Add(float64(sent))
 	m.seconds[c][o].Observe(took.Seconds())
 
-	i := slices.Index(codes[:], status) // -1 if not listed, which selects counter 0
+	// An unlisted status yields -1, and so uses the counter at index 0.
+	i := slices.Index(codes[:], status)
 	p := &m.counters[c][o][i+1]
 	counter := p.Load()
 	if counter == nil {
@@ -163,7 +164,8 @@ func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, t
 	(*counter).Inc()
 }
 
-// Answered returns the number of requests of go commands so far. Probes and pages do not count.
+// Answered returns how many requests from go commands have been answered so far. Health checks and
+// web pages are not counted.
 func (m *Mirror) Answered() uint64 { return m.metrics.Answered() }
 
 // Hits returns how many artifacts were served from storage, and how many had to be fetched first.

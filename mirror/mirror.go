@@ -92,9 +92,11 @@ type Config struct {
 	fetch.Upkeep
 	fetch.Site
 
-	Index     resolve.Index
-	Store     *store.Store
-	Upstream  fetch.Upstream // nil: the mirror is offline, and unpublished artifacts are 404
+	Index resolve.Index
+	Store *store.Store
+	// If Upstream is nil, the mirror is offline and returns 404 for artifacts that it does not
+	// have.
+	Upstream  fetch.Upstream
 	Checksums gate.Checksums // required with Upstream
 	Peers     Peers          // nil if the node has no peers
 	Proofs    gate.Prover    // required with Peers
@@ -117,10 +119,12 @@ type Config struct {
 	CentreRequiresLogin func() bool
 
 	// LoginAdvice returns one line that says how to get a token, for each 401. It may be nil.
-	LoginAdvice  func(*http.Request) string
-	OnQuorumLoss string // "passthrough": send verified artifacts uncommitted; "fail" or "": 503
-	NoLookAhead  bool   // fetch an artifact only when a client asks for it
-	HotBytes     int64  // memory for infos, go.mod files and small zips; default 64 MiB
+	LoginAdvice func(*http.Request) string
+	// OnQuorumLoss says how to handle new artifacts while there is no quorum. With "passthrough",
+	// they are verified and sent without being committed. With "fail" or "", the client gets a 503.
+	OnQuorumLoss string
+	NoLookAhead  bool  // fetch an artifact only when a client asks for it
+	HotBytes     int64 // memory for infos, go.mod files and small zips; default 64 MiB
 
 	Uncompressed repack.Settings // configures the cache behind /uncompressed
 
@@ -137,7 +141,8 @@ type Config struct {
 	Ledger    Ledger
 	Requested func(module.Version)                             // called for each zip that a client gets
 	Answered  func(r *http.Request, id, class, outcome string) // called after each request
-	// RefusalLink returns the URL of the page about a refused version, for the client of r.
+	// RefusalLink returns the URL of the web page that explains why a version is refused, as the
+	// requesting client should see it.
 	RefusalLink func(r *http.Request, mv module.Version) string
 
 	OnEvent func(gate.Event)  // called for each event, not necessarily in order
@@ -290,7 +295,7 @@ func newGuard(c *Config, r *resolve.Resolver) *guard.Guard {
 	return guard.New(g)
 }
 
-// Guard returns the guard, for pages and commands.
+// Guard returns the mirror's access checker, for use by web pages and commands.
 func (m *Mirror) Guard() *guard.Guard { return m.guard }
 
 // Fetcher returns the fetcher, for background work. The fetcher does not check read permissions.

@@ -20,10 +20,14 @@ import (
 // Content is an artifact, list or info that has passed the access checks. The caller must close it.
 type Content struct {
 	File
-	Size        int64
-	Manifest    artifact.Manifest // lists no artifacts if the version is unpublished
-	Uncommitted bool              // verified, but there is no quorum; see [Config.OnQuorumLoss]
-	Outage      bool              // a list or @latest lacks newer versions that cannot be delivered now
+	Size     int64
+	Manifest artifact.Manifest // lists no artifacts if the version is unpublished
+	// Uncommitted is true if the artifact is verified, but could not be committed for lack of a
+	// quorum; see [Config.OnQuorumLoss].
+	Uncommitted bool
+	// Outage is true if newer versions were omitted from a list or @latest because they cannot be
+	// downloaded right now.
+	Outage bool
 }
 
 // File gives access to the data of a [Content].
@@ -40,7 +44,7 @@ func (m *Mirror) Open(ctx context.Context, reader *http.Request, mv module.Versi
 	return m.Get(ctx, reader, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k})
 }
 
-// Get is like Open for any request of the GOPROXY protocol.
+// Get is like [Mirror.Open], but accepts any request of the GOPROXY protocol.
 func (m *Mirror) Get(ctx context.Context, r *http.Request, req artifact.Request) (*Content, error) {
 	return m.get(ctx, &reader{request: r}, req)
 }
@@ -112,12 +116,17 @@ func (memoryFile) Close() error { return nil }
 
 // content is the answer to a request of the GOPROXY protocol.
 type content struct {
-	fetch.Artifact                 // has no Ref if answer is set
-	answer         *resolve.Answer // a list, @latest, query, or an info that is not published
-	reduced        bool            // an outage has removed versions from answer
-	lasting        bool            // caches may keep the artifact until the guard's epoch changes
-	epoch          uint64          // the guard's epoch when the checks began
-	etag           string          // the ETag of a repacked zip; "": use the digest in Ref
+	// Artifact is the requested file. Its Ref is zero if answer is set.
+	fetch.Artifact
+	// answer is the response to a list, @latest or query, or a fallback for an unpublished info.
+	answer  *resolve.Answer
+	reduced bool // whether versions were omitted from answer because of an outage
+	lasting bool // whether the artifact may be cached until the rules change
+	// epoch identifies the rules that were in effect when the checks began, so that a change during
+	// the request can be detected.
+	epoch uint64
+	// etag is set only for a repacked zip. Other artifacts use their digest as the ETag.
+	etag string
 }
 
 // open applies the rules and returns the requested content. It is shared by [Mirror.Get] and the
@@ -221,13 +230,15 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 		}
 	}
 
-	if err == nil && c.epoch != m.guard.Epoch() && req.Kind == artifact.Zip { // the rules changed meanwhile
+	// If the rules changed while we were fetching the zip, check it again.
+	if err == nil && c.epoch != m.guard.Epoch() && req.Kind == artifact.Zip {
 		_, err = m.filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
 	}
 	return c, err
 }
 
-// openInfo puts an info into c. In an outage, that may be the resolver's fallback.
+// openInfo reads the requested info into c. During an outage, it may use a substitute that is
+// derived from the catalog.
 func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request, c *content) (err error) {
 	read := func(ctx context.Context) (fetch.Artifact, error) { return m.read(ctx, req, rd.id) }
 	c.Artifact, c.answer, err = resolve.WithFallback(ctx, m.resolver, req, read)

@@ -12,23 +12,28 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// reader is the client of one request, with the results of the guard's checks so far.
+// reader represents the client that sent a request, and holds the results of its access checks.
 type reader struct {
 	request  *http.Request  // carries the credential
 	id       string         // the request id, for logs
 	audience guard.Audience // the clients that may read the requested module
-	entries  uint64         // the epoch of the private configuration when audience was set
-	personal bool           // the answer depends on the login, so no shared cache may keep it
-	hidden   bool           // the path must not be logged
-	looking  bool           // the request is a page view, which does not postpone eviction
-	watch    guard.Watch    // rechecks the credential while the response is in progress
-	stopper  guard.Stopper  // aborts the response when the credential becomes invalid
+	// entries is the version of the private configuration that the access check used. If it
+	// changes, the check must be repeated.
+	entries  uint64
+	personal bool // the answer depends on the login, so no shared cache may keep it
+	hidden   bool // the path must not be logged
+	// looking is true for a request from a web page. Unlike a download, it does not postpone the
+	// zip's eviction.
+	looking bool
+	watch   guard.Watch   // rechecks the credential while the response is in progress
+	stopper guard.Stopper // aborts the response when the credential becomes invalid
 
 	uncompressed bool // the request path starts with /uncompressed
 }
 
-// checkLogin returns an error if all requests need a login and this one has none. "HEAD /" with a
-// credential asks whether the credential is valid. The go command sends it with GOAUTH=git.
+// checkLogin returns an error if the mirror requires a login and the request has no valid
+// credential. It also validates a credential sent with "HEAD /", which is how the go command tests
+// one when GOAUTH=git.
 func (m *Mirror) checkLogin(rd *reader) error {
 	r := rd.request
 	isProbe := r.Method == http.MethodHead && r.URL.Path == "/" && r.Header["Authorization"] != nil
@@ -91,7 +96,8 @@ func (m *Mirror) mayReadAs(rd *reader, modulePath string, alias guard.Alias) err
 	return nil
 }
 
-// storedAlias returns the alias of the stored version mv, if the reader may read it.
+// storedAlias returns the path of the repository that hosts a stored version (its alias), after
+// checking that the client may read it.
 func (m *Mirror) storedAlias(ctx context.Context, rd *reader, mv module.Version) (alias guard.Alias, err error) {
 	if rd.audience == guard.Public {
 		return alias, nil
@@ -103,9 +109,9 @@ func (m *Mirror) storedAlias(ctx context.Context, rd *reader, mv module.Version)
 	return alias, m.mayReadAs(rd, mv.Path, alias)
 }
 
-// answerAlias returns the alias (see mayReadAs) for a list, @latest or query, after checking that
-// the client may read it. A list does not identify its repository, so the alias is taken from
-// @latest.
+// answerAlias returns the path of the repository from which a list, @latest or query result came,
+// after checking that the client may read it. A list does not identify its repository, so in that
+// case the path is taken from @latest.
 func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Request,
 	a *resolve.Answer) (alias guard.Alias, err error) {
 	if rd.audience == guard.Public || m.isListFromProxy(req) {

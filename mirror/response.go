@@ -32,25 +32,28 @@ var (
 	varyLogin   = []string{"Authorization"}
 )
 
-// response is the state of one HTTP request. It counts the bytes, and keeps sendfile working.
+// response wraps an [http.ResponseWriter] and holds the state of one request. It counts the bytes
+// sent, without preventing the use of sendfile.
 type response struct {
 	http.ResponseWriter
 	reader
 
-	// For the log, the metrics and the ledger.
-	status  int // 0: nothing is sent yet
+	// These fields are reported in the log, the metrics and the ledger.
+	status  int // 0 until the header is written
 	sent    int64
 	class   class
 	outcome artifact.Outcome
 	err     error
 	zip     *module.Version // the version whose zip is sent
 
-	fromGit    bool // the module comes from git, so a push can change any list, query or 404
+	// fromGit is true if the module comes from git. Its lists, queries and 404s must not be cached,
+	// because a push can change them at any time.
+	fromGit    bool
 	clientLost bool // a write to the client has failed
 	inContent  bool // http.ServeContent is running
-	unmet      bool // ServeContent has found an unmet precondition
+	unmet      bool // whether http.ServeContent found that a precondition failed
 
-	sending atomic.Bool                        // a successful answer has begun
+	sending atomic.Bool                        // whether a 2xx response has been started
 	cancel  atomic.Pointer[context.CancelFunc] // see untilStopped
 }
 

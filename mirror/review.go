@@ -11,7 +11,8 @@ import (
 	"modmirror/mirror/fetch"
 )
 
-// mayReview returns the manifest of mv, unless the reader lacks the right, or mv is removed.
+// mayReview returns the manifest of mv. It fails if the client may not read the version, or if an
+// operator has removed it.
 func (v Viewer) mayReview(r *http.Request, mv module.Version) (artifact.Manifest, error) {
 	man, alias, err := v.manifest(r, mv)
 	if err := cmp.Or(v.m.admit(&reader{request: r}, Options{}), err); err != nil {

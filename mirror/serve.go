@@ -19,7 +19,7 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// TaggedHeader in a request for @latest sets [artifact.Request.Tagged].
+// TaggedHeader is the request header that sets [artifact.Request.Tagged] for an @latest request.
 const TaggedHeader = "Modmirror-Tagged"
 
 // ServeHTTP answers a request of the GOPROXY protocol.
@@ -172,7 +172,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	w.fromGit = w.audience != guard.Public && m.config.Private.IsFromGit(req.Module.Path)
 	c, err := m.open(r.Context(), &w.reader, req)
 	if err != nil {
-		c.Close() // a refusal can come after the file was opened
+		c.Close() // the file may be open even though there is an error
 		return err
 	}
 	defer c.Close()
@@ -194,7 +194,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	return w.send(&a)
 }
 
-// fetchDisabled reports whether r has the header that forbids asking a source.
+// fetchDisabled reports whether the request's Disable-Module-Fetch header is true.
 func fetchDisabled(r *http.Request) bool {
 	v := r.Header["Disable-Module-Fetch"]
 	if len(v) == 0 {
@@ -252,8 +252,8 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 	return err
 }
 
-// sendUncommitted sends a verified artifact without a commit. A peer may still commit other bytes
-// with the same sum first.
+// sendUncommitted sends an artifact that is verified but not yet committed. The response must not
+// be cached, because a peer may still commit a different file with the same go.sum hash.
 func (m *Mirror) sendUncommitted(w *response, contentType []string, a fetch.Artifact) {
 	w.Header().Set("Modmirror-Committed", "false")
 	m.metrics.uncommitted.Inc()

@@ -152,7 +152,8 @@ func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) 
 	return w.send(a)
 }
 
-// ownHead answers /latest and /checkpoint. The answer to /supported is empty.
+// ownHead serves the signed tree head of the cluster's checksum database for /latest and
+// /checkpoint. For /supported, it returns an empty body.
 func (m *Mirror) ownHead(ctx context.Context, name, path string) (*answer, error) {
 	head, err := m.config.OwnSumDB.Head(ctx, name)
 	if err != nil {

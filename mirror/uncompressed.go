@@ -21,7 +21,8 @@ func newRepacked(c *Config, r *resolve.Resolver, f *fetch.Fetcher) *repack.Cache
 		Log:     c.Log, Metrics: c.Metrics})
 }
 
-// Repacked returns the cache of zips without compression. The caller runs it.
+// Repacked returns the cache of uncompressed zips. The caller is responsible for calling its Run
+// method.
 func (m *Mirror) Repacked() *repack.Cache { return m.repacked }
 
 // Uncompressed returns the handler for /uncompressed/. It serves the GOPROXY protocol, and passes
@@ -86,7 +87,7 @@ func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, or
 	if suspect || original.epoch != m.guard.Epoch() { // the rules may have changed during the repacking
 		again, err := m.open(ctx, &w.reader, req)
 		if err != nil {
-			again.Close() // a refusal can come after the file was opened
+			again.Close() // the file may be open even though there is an error
 			return err
 		}
 		defer again.Close()

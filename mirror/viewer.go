@@ -31,8 +31,8 @@ func (v Viewer) MayRead(r *http.Request, path string) error {
 	return err
 }
 
-// Shows reports whether a list may show a stored version to the reader. The result can be true for
-// a refused version.
+// Shows reports whether the client may see that a version is stored. That can be true even if the
+// policy forbids downloading it.
 func (v Viewer) Shows(r *http.Request, mv module.Version) bool {
 	man, _, err := v.manifest(r, mv)
 	return err == nil && !man.Record.IsZero() && v.m.guard.CheckShadowed(r.Context(), mv) == nil
@@ -78,7 +78,8 @@ func (v Viewer) Versions(r *http.Request, path string, held bool) (versions []st
 	}), nil
 }
 
-// Listed returns the versions in the source's last list of path. They need not be stored.
+// Listed returns the versions in the most recent list received from the module's source. They are
+// not necessarily stored.
 func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 	audience, err := v.m.guard.MayRead(r, path)
 	if err != nil {
@@ -102,9 +103,14 @@ func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 
 // Status holds the mirror's information about a version.
 type Status struct {
-	artifact.Manifest           // its Record is zero if nothing is stored
-	Released          time.Time // from the info or the pseudo-version; zero: unknown
-	Refusal           error     // why clients get no zip, or nil; see [guard.IsRefusal]
+	// Manifest has a zero Record if the version is not stored.
+	artifact.Manifest
+	// Released is the version's timestamp, taken from its info or its pseudo-version. It is zero if
+	// unknown.
+	Released time.Time
+	// Refusal is the reason why clients may not download the zip, or nil if they may; see
+	// [guard.IsRefusal].
+	Refusal error
 }
 
 // Status returns the status of a version, which need not be stored.

@@ -17,7 +17,8 @@ type Need string
 // The values of [Need].
 const (
 	NeedZip Need = "zip"
-	NeedMod Need = "go.mod" // includes checksum lookups, as the record is stored with the go.mod
+	// NeedMod also covers checksum lookups, because the record is stored together with the go.mod.
+	NeedMod Need = "go.mod"
 	// NeedAnswer is for lists, @latest, queries and infos. The go command asks for these with every
 	// prefix of a package path, so the path need not be a module. Lists have the version "latest".
 	NeedAnswer Need = "answer"

@@ -24,7 +24,8 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 		return err
 	}
 
-	// The other mirror and old peers may treat a private module as public.
+	// Check this here, because the mirror that we follow and peers that run an older release may
+	// treat a private module as public.
 	if f.config.Sums == nil && f.config.Private.IsServed(mv.Path) {
 		return fmt.Errorf("%s is private, and fetched when a client asks for it: %w", mv, artifact.ErrPolicy)
 	}
@@ -77,16 +78,18 @@ func (f *Fetcher) AcquireZips(most int) int {
 
 // priorities lifts the rate limit of a background fetch as soon as a client or a peer waits for it.
 type priorities struct {
-	mu      sync.Mutex                      // guards both maps, which are indexed by flight key
-	waiting map[string]int                  // number of waiting requests
-	paced   map[string]*artifact.Background // running flights with a rate limit
+	mu      sync.Mutex     // guards both maps, which are indexed by flight key
+	waiting map[string]int // number of waiting requests
+	// paced holds the rate-limited fetches that are currently running.
+	paced map[string]*artifact.Background
 }
 
 func newPriorities() *priorities {
 	return &priorities{waiting: map[string]int{}, paced: map[string]*artifact.Background{}}
 }
 
-// wait notes that a request waits for a flight, until done is called.
+// wait records that a request is waiting for the fetch with the given key, which lifts the fetch's
+// rate limit. The caller must call done when it stops waiting.
 func (p *priorities) wait(key string) (done func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -20,8 +20,9 @@ type Ahead struct {
 	Wanted func() bool
 }
 
-// FetchAhead fetches an artifact unless it is published. OutcomeFetched means that this call
-// fetched it. It returns bytes only for a go.mod that is small enough to parse.
+// FetchAhead fetches an artifact unless it is already published. The outcome is OutcomeFetched if
+// this call did the fetching. The contents are returned only for a go.mod that is small enough to
+// parse.
 func (f *Fetcher) FetchAhead(a Ahead) (goMod []byte, _ artifact.Outcome, _ error) {
 	mv, k, flights := a.Module, a.Kind, f.config.Flights
 	ctx, cancel := context.WithTimeout(flights.Context(), flights.Budget(k))
@@ -32,7 +33,8 @@ func (f *Fetcher) FetchAhead(a Ahead) (goMod []byte, _ artifact.Outcome, _ error
 		return nil, artifact.OutcomeHit, err
 	}
 	if stored, err := f.openStored(ctx, man, k); err == nil {
-		_ = stored.Load(gomod.MaxRead) // a later client request detects any damage
+		// The error can be ignored, because a later client request will detect any damage.
+		_ = stored.Load(gomod.MaxRead)
 		stored.Close()
 		return stored.Bytes, artifact.OutcomeHit, nil
 	}

@@ -64,12 +64,15 @@ type Peers interface {
 
 // Upkeep configures the background work on the store. All fields are optional.
 type Upkeep struct {
-	Changes      upkeep.Catalog         // the catalog changes that the syncer follows
-	Node         string                 // this node's id; sequence numbers in Changes are local to it
-	Databases    string                 // this node's checksum databases; Changes omits all others
+	Changes upkeep.Catalog // the catalog changes that the syncer follows
+	// Node is this node's id. The sequence numbers in Changes are valid only on this node.
+	Node string
+	// Databases identifies the checksum databases that this node uses. Changes omits versions whose
+	// record comes from any other database.
+	Databases    string
 	Scrub        upkeep.ScrubberConfig  // the caller sets only Every, Limit and Checks
 	Garbage      upkeep.CollectorConfig // New sets Store, Waits, Log and Metrics
-	Bucket       *transfer.Bucket       // one more source of published blobs
+	Bucket       *transfer.Bucket       // an additional source of published blobs
 	PullLimit    int64                  // rate limit of background pulls in bytes/s; 0 means none
 	AcquireLimit int64                  // rate limit of Acquire; if set, at least MinAcquireLimit
 
@@ -82,7 +85,7 @@ type Upkeep struct {
 type Load interface {
 	// Busy reports whether a request is being answered.
 	Busy() bool
-	// Answered returns how many requests of go commands were answered so far.
+	// Answered returns how many requests from go commands have been answered so far.
 	Answered() uint64
 }
 
@@ -92,11 +95,11 @@ type Config struct {
 	Site
 	Index     resolve.Index
 	Store     *store.Store
-	Upstream  gate.Upstream  // nil: the mirror is offline
+	Upstream  gate.Upstream  // nil if the mirror is offline
 	Checksums gate.Checksums // may be nil if Upstream is nil
 	Peers     Peers          // nil if the node has no peers
 	Proofs    gate.Prover    // may be nil if Peers is nil
-	Private   *private.List  // nil: all modules are public
+	Private   *private.List  // if nil, all modules are public
 	Resolver  *resolve.Resolver
 	Guard     *guard.Guard
 	Flights   *flight.Group

@@ -66,14 +66,15 @@ func (a *Artifact) Load(limit int64) error {
 	return nil
 }
 
-// fetched is the result of a flight: the manifest that names the artifact, and its bytes if they
-// are in memory.
+// fetched is the result of a fetch. It holds the updated manifest, and the artifact's contents if
+// they are in memory.
 type fetched struct {
 	man   artifact.Manifest
 	bytes []byte
 }
 
-// Lookup returns the manifest for Get. An unlisted version is "not found" ([resolve.IsUnlisted]).
+// Lookup returns the manifest to pass to [Fetcher.Get]. It reports "not found" for a private
+// version whose module is missing from this node's configuration; see [resolve.IsUnlisted].
 func (f *Fetcher) Lookup(ctx context.Context, req artifact.Request) (artifact.Manifest, error) {
 	man, err := f.catalog.Manifest(ctx, req.Module)
 	if resolve.IsUnlisted(f.config.Private, man) {
@@ -123,7 +124,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 	return a, err
 }
 
-// Ensure is Lookup and Get for a caller that does not need the bytes.
+// Ensure fetches an artifact if necessary, without returning its contents.
 func (f *Fetcher) Ensure(ctx context.Context, req artifact.Request, id string) error {
 	man, err := f.Lookup(ctx, req)
 	if err != nil {
@@ -194,7 +195,9 @@ func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k ar
 	switch {
 	case err != nil:
 		return Artifact{}, err
-	case with != k && got.man.Ref(k).IsZero(): // the zip fetch did not store the info
+	case with != k && got.man.Ref(k).IsZero():
+		// Fetching a private zip normally stores the info too. This time it did not, so fetch the info
+		// separately.
 		return f.fetchMissing(ctx, got.man, k, id)
 	case with == k && got.bytes != nil:
 		return Artifact{Ref: got.man.Ref(k), Bytes: got.bytes, Outcome: outcome}, nil

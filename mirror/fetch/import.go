@@ -25,20 +25,25 @@ const MaxImports = 64
 // Importing a version uses several milliseconds of CPU time, which delays client requests on a busy
 // node. Imports therefore pause while clients are active.
 const (
-	importPause     = 20 * time.Millisecond // length of one pause
-	importQuiet     = 2 * time.Second       // idle time after which imports run at full speed
-	busyRequests    = 20                    // this many requests during a pause cause another pause
-	maxImportPauses = 12                    // per version, so that imports finish under any load
+	importPause = 20 * time.Millisecond // length of one pause
+	importQuiet = 2 * time.Second       // idle time after which imports run at full speed
+	// If at least busyRequests requests are answered during a pause, imports pause again.
+	busyRequests = 20
+	// maxImportPauses limits the pauses per version, so that imports finish under any load.
+	maxImportPauses = 12
 )
 
-// Importer stores versions that no client has asked for: those of another store, and new tags.
+// Importer stores versions that no client has requested, such as versions copied from another
+// module store and newly pushed git tags.
 type Importer struct {
 	f     *Fetcher
 	slots task.Semaphore
 
-	lock     task.Semaphore // one slot; guards the fields below
-	requests uint64         // Load.Answered at the last yield
-	quietAt  time.Time      // when the pauses end, unless another request comes
+	lock task.Semaphore // one slot; guards the fields below
+	// requests is the number of client requests that had been answered when imports last paused.
+	requests uint64
+	// quietAt is when imports may return to full speed. New client requests postpone it.
+	quietAt time.Time
 }
 
 // NewImporter returns an Importer.
@@ -60,7 +65,7 @@ func (im *Importer) Stored(ctx context.Context, mv module.Version) (man artifact
 	return im.unlessRemoved(ctx, mv)
 }
 
-// unlessRemoved returns the manifest of mv, or the error of its removal.
+// unlessRemoved returns the manifest of mv, or an error if an operator has removed the version.
 func (im *Importer) unlessRemoved(ctx context.Context, mv module.Version) (man artifact.Manifest, _ error) {
 	if err := im.f.config.Guard.CheckRemoved(ctx, mv, false); err != nil {
 		return man, err
@@ -78,7 +83,7 @@ func (im *Importer) Lacks(ctx context.Context, man artifact.Manifest, k artifact
 	return im.f.Syncer.Wants(ctx, man.Module, k)
 }
 
-// restore stores the files of o that the node lacks although they are published.
+// restore uses the uploaded files to replace published blobs that are missing from this node.
 func (im *Importer) restore(ctx context.Context, have artifact.Manifest, o gate.Offer) error {
 	if o.Mod != nil && im.Lacks(ctx, have, artifact.Mod) {
 		if err := im.f.gate.Admit(ctx, have, artifact.Mod, have.Mod, bytes.NewReader(o.Mod), "import", nil); err != nil {
@@ -128,7 +133,8 @@ func (im *Importer) privateSuffix(path string) string {
 	return path
 }
 
-// Prepare looks up the record. That is the slow part of an import, and it needs no files.
+// Prepare looks up a version's checksum record in advance. This is the slow part of an import, and
+// it can be done before the files are uploaded.
 func (im *Importer) Prepare(ctx context.Context, mv module.Version) error {
 	return im.inFlight(ctx, func(ctx context.Context) error {
 		have, err := im.admit(ctx, Upload{Offer: gate.Offer{Module: mv}})
@@ -183,7 +189,8 @@ func (im *Importer) begin(ctx context.Context, u Upload) (artifact.Manifest, err
 	return artifact.NewManifest(u.Module, r)
 }
 
-// admit returns the manifest of u, if the rules and the disk allow the node to store u.
+// admit checks that the rules allow the upload and that the disk can store it. It returns the
+// version's manifest.
 func (im *Importer) admit(ctx context.Context, u Upload) (artifact.Manifest, error) {
 	c, mv := &im.f.config, u.Module
 	switch err := cmp.Or(im.checkName(mv), c.Store.Err(), c.CheckSpace(0)); {
@@ -228,7 +235,8 @@ func importFailure(err error) error {
 	return artifact.NotAbsent(err)
 }
 
-// yield pauses all imports after a recent request of a client, and longer while the node is busy.
+// yield briefly pauses all imports if a client request was answered recently. It pauses for longer
+// while the node is busy.
 func (im *Importer) yield(ctx context.Context) {
 	unlock, err := im.lock.Take(ctx)
 	if err != nil {

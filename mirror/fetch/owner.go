@@ -18,7 +18,7 @@ import (
 
 const (
 	catalogWait = 30 * time.Second      // how long to wait for a peer's commit to reach this node
-	catalogPoll = 50 * time.Millisecond // how often awaitCommit reads the catalog without a wake-up
+	catalogPoll = 50 * time.Millisecond // how often awaitCommit polls the catalog
 )
 
 // FetchForPeer is the server side of [Peers.Resolve]. It fetches an artifact from the upstream, or
@@ -59,13 +59,16 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 		return have, fmt.Errorf("%s %s: %w", mv, k, err)
 	}
 
-	if with != k && got.man.Ref(k).IsZero() { // the zip fetch did not store the info
+	// Fetching a private zip normally stores the info too. If it did not, fetch the info
+	// separately.
+	if with != k && got.man.Ref(k).IsZero() {
 		return f.FetchForPeer(ctx, mv, k)
 	}
 	return got.man, nil
 }
 
-// checkRequest returns an error if no client could get that artifact here.
+// checkRequest returns an error if the module path or version is invalid, or if this mirror does
+// not serve the module to anyone.
 func (f *Fetcher) checkRequest(mv module.Version, k artifact.Kind) error {
 	_, refused := f.config.Guard.AudienceOf(mv.Path)
 	return cmp.Or(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k}.Validate(), refused)
@@ -87,16 +90,17 @@ func (f *Fetcher) askOwnerOrUpstream(ctx context.Context, mv module.Version, k a
 	return got, retry.WithPeerError(err, ownerErr)
 }
 
-// askOwner asks the owner to fetch an artifact. If done is false, this node must fetch it. That
-// happens if this node is the owner. It also happens if this node may serve the artifact
-// uncommitted, and no commit can be made or arrive here.
+// askOwner asks the owner to fetch an artifact. If done is false, this node must fetch it instead,
+// for example because it is the owner itself. That also happens if there is no quorum and this node
+// is allowed to serve the artifact uncommitted.
 func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 	k artifact.Kind) (got fetched, done bool, err error) {
 	have, err := f.catalog.Manifest(ctx, mv)
 	if err != nil {
 		return got, true, err
 	}
-	if !have.Ref(k).IsZero() { // published since the caller looked
+	// The artifact may have been published since the caller read the catalog.
+	if !have.Ref(k).IsZero() {
 		got, err = f.awaitCommit(ctx, mv, k)
 		return got, true, err
 	}
@@ -161,7 +165,8 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 				return fetched{man: have}, nil
 			}
 			a, err := f.openPublished(ctx, have, k)
-			a.Close() // each client opens it again
+			// The waiting clients cannot share one file, so each opens its own.
+			a.Close()
 			return fetched{have, a.Bytes}, artifact.NotAbsent(err)
 		}
 

@@ -21,7 +21,9 @@ import (
 )
 
 const (
-	maxPending      = 1024 // beyond this, artifacts are served but not queued for a commit
+	// maxPending limits how many artifacts may wait for a quorum. Further ones are still served,
+	// but are not queued for a commit.
+	maxPending      = 1024
 	maxPendingBytes = 64 << 20
 
 	firstCommitRetry, lastCommitRetry = time.Second, 30 * time.Second
@@ -144,7 +146,8 @@ func (f *Fetcher) openUncommitted(v *gate.Verified) (a Artifact, err error) {
 
 	if a.File, err = f.config.Store.Open(v.Ref); err != nil {
 		if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrDamaged) {
-			f.pending.drop(v) // the next request fetches it again
+			// The blob is unusable. Forget it, so that the next request fetches it again.
+			f.pending.drop(v)
 		}
 		return Artifact{}, artifact.NotAbsent(fmt.Errorf("%s %s: %w", v.Manifest.Module, v.Kind, err))
 	}

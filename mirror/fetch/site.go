@@ -15,10 +15,13 @@ import (
 // Site configures a node at a remote site, which fetches only from a central mirror and applies
 // that mirror's rules. All other nodes use the zero value.
 type Site struct {
-	Sums gate.Sums         // the centre's sums of private versions
-	Room *upkeep.EdgeCache // nil: the node keeps all zips
+	// Sums gets the go.sum hashes of a private version from the centre.
+	Sums gate.Sums
+	// Room limits the disk space that zips may use. If it is nil, the node keeps all zips.
+	Room *upkeep.EdgeCache
 
-	// ForgetZip takes the zip out of a manifest. If it is nil, the bytes of a zip never change.
+	// ForgetZip removes the zip from a version's manifest, so that a different copy can be
+	// published. If it is nil, a published zip is never replaced.
 	ForgetZip func(context.Context, module.Version) error
 }
 

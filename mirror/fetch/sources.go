@@ -27,9 +27,9 @@ type Upstream interface {
 	resolve.Upstream
 }
 
-// Sources is an Upstream that watches the sources of private modules. A refusal by such a source
-// concerns the mirror's credentials, not the client's. So the client gets a 502, which is not
-// cached, and the operator gets an alarm.
+// Sources is an Upstream that monitors the sources of private modules. When such a source denies
+// access, the mirror's credentials are at fault rather than the client's. The client therefore gets
+// a 502, which is not cached, and the operator is alerted.
 type Sources struct {
 	// Repeated indicates that the caller retries failed requests, in which case an isolated failure
 	// raises no alarm. Set it before the first use.
@@ -40,10 +40,14 @@ type Sources struct {
 	events   *gate.Reporter
 	failures *prometheus.CounterVec
 
-	mu       sync.Mutex           // guards the fields below; the keys are the patterns of entries
-	alarmed  map[string]time.Time // time of the last alarm
-	refused  map[string]refusal   // the last refusal
-	followed uint64               // last epoch seen by followEntries, plus 1; 0 means none
+	// mu guards the fields below. Both maps are keyed by the module pattern with which a private
+	// source is configured.
+	mu      sync.Mutex
+	alarmed map[string]time.Time // when each source last caused an alarm
+	refused map[string]refusal   // the last request that each source denied
+	// followed identifies the version of the private configuration that followEntries last
+	// processed. It is the epoch plus 1, so that 0 means none.
+	followed uint64
 }
 
 type refusal struct {
@@ -56,7 +60,7 @@ const (
 	// path. Success for another path proves nothing, because a credential can lack access to a
 	// single repository.
 	refusalTTL    = 30 * time.Minute
-	alarmInterval = time.Minute // minimum time between alarms about the same entry
+	alarmInterval = time.Minute // minimum time between alarms about the same source
 )
 
 // NewSources wraps an upstream. If the upstream is nil, only [Sources.Refusing] may be called. The
@@ -92,7 +96,7 @@ func (s *Sources) followEntries() {
 	}
 }
 
-// Refusing returns the sorted patterns of the entries whose source refuses this node's
+// Refusing returns the sorted module patterns of the private sources that reject this node's
 // credentials.
 func (s *Sources) Refusing() (patterns []string) {
 	s.mu.Lock()
@@ -118,7 +122,9 @@ func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 		return rejected
 	})
 	if rejected != nil {
-		return err // the source has answered, and the gate has refused the bytes
+		// The source did respond, and it was we who rejected the download. That does not count as a
+		// failure of the source.
+		return err
 	}
 	return s.observe(ctx, m.Path, err)
 }

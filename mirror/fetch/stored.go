@@ -23,7 +23,8 @@ func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k ar
 	}
 
 	f.setAside(ctx, man, k, err)
-	if a, err := f.openStored(ctx, man, k); err == nil { // a transient fault, or repaired meanwhile
+	// Try again, in case the error was transient or the blob has just been repaired.
+	if a, err := f.openStored(ctx, man, k); err == nil {
 		return a, nil
 	}
 

@@ -38,14 +38,17 @@ const (
 // Damaged describes a blob that [Store.Condemn] has set aside. It is stored in
 // quarantine/damaged/<digest>.json.
 type Damaged struct {
-	Time    time.Time `json:"time"`
-	Damage  Damage    `json:"damage"`
-	Reason  string    `json:"reason"`
-	Digest  string    `json:"digest"`            // the expected digest, which is also the file name
-	Size    int64     `json:"size"`              // the size of the damaged file; -1 if unknown
-	Unnamed bool      `json:"unnamed,omitempty"` // the blob needs no repair; see [Store.MarkUnneeded]
+	Time   time.Time `json:"time"`
+	Damage Damage    `json:"damage"`
+	Reason string    `json:"reason"`
+	Digest string    `json:"digest"` // the expected digest, which is also the file name
+	Size   int64     `json:"size"`   // the size of the damaged file; -1 if unknown
+	// Unnamed is true if this node no longer needs the blob, so it will not be repaired; see
+	// [Store.MarkUnneeded].
+	Unnamed bool `json:"unnamed,omitempty"`
 
-	Replaced bool `json:"-"` // the store has an intact copy again
+	// Replaced is true if the store has an intact copy of the blob again.
+	Replaced bool `json:"-"`
 }
 
 // Condemn reads the blob d again and, if it is still damaged, moves it to quarantine/damaged. It
@@ -97,7 +100,8 @@ func (q *damagedShelf) inspect(ctx context.Context, d artifact.Digest) (Damage, 
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return Missing, fileID{}, nil
-	case errors.Is(err, artifact.ErrDamaged): // the file has changed since Lstat
+	case errors.Is(err, artifact.ErrDamaged):
+		// The file's size or type has changed since the Lstat call above.
 		return WrongBytes, fileIDOf(fi), nil
 	case err != nil:
 		return Intact, fileID{}, err
@@ -116,7 +120,7 @@ func (q *damagedShelf) inspect(ctx context.Context, d artifact.Digest) (Damage, 
 	return WrongBytes, fileIDOf(fi), nil
 }
 
-// Damaged returns the descriptions of the condemned blobs, oldest first.
+// Damaged returns the metadata of the damaged blobs in the quarantine, oldest first.
 func (s *Store) Damaged() ([]Damaged, error) {
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
@@ -164,7 +168,8 @@ func (q *damagedShelf) add(d artifact.Digest, id fileID, about Damaged) (Damage,
 	case errors.Is(err, fs.ErrNotExist):
 		return Missing, nil
 	case err == nil && fileIDOf(fi) != id:
-		return Intact, nil // it was replaced by a verified file
+		// A verified copy has replaced the damaged file since we read it.
+		return Intact, nil
 	}
 
 	q.s.verified.forget(d)
@@ -174,7 +179,8 @@ func (q *damagedShelf) add(d artifact.Digest, id fileID, about Damaged) (Damage,
 	return about.Damage, q.s.syncMove(damagedDir, path.Dir(name))
 }
 
-// list returns the descriptions, oldest first. A malformed one counts as the oldest.
+// list returns the metadata of the damaged files, oldest first. Files with malformed metadata sort
+// first.
 func (q *damagedShelf) list() ([]Damaged, error) {
 	digests, err := q.digests()
 	if err != nil {

@@ -56,8 +56,8 @@ func (d *directory) Fault(what string, err error) error {
 // could not be stored anyway.
 func (d *directory) Writing() context.Context { return d.latched.Writing() }
 
-// Full returns when a write last failed for lack of space, or zero. An exhausted quota shows only
-// here, not in the free space of the disk.
+// Full returns when a write last failed for lack of space, or the zero time. It reveals an
+// exhausted disk quota, which the amount of free space does not.
 func (d *directory) Full() time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()

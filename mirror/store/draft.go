@@ -34,13 +34,17 @@ import (
 //	// check d.Ref, and the bytes through d.ReadAt
 //	ref, err := d.Commit()
 type Draft struct {
-	s     *Store
-	name  string    // the name of the temporary file; "" if there is none to remove
-	f     disk.File // a *memory until a file is needed; nil once the draft has ended
+	s    *Store
+	name string // the name of the temporary file; "" if there is none to remove
+	// f holds the data, either in memory or in a temporary file. It is nil once the draft is
+	// closed.
+	f     disk.File
 	hash  hash.Hash
 	size  int64
 	limit int64
-	err   error      // the first failed write; a draft with a hole must not be committed
+	// err is the first write error. Once it is set, the draft is incomplete and must not be
+	// committed.
+	err   error
 	flush chan error // result of the fsync that Flush began; nil if none is pending
 }
 
@@ -107,7 +111,7 @@ func (d *Draft) ReadFrom(r io.Reader) (int64, error) {
 	}
 }
 
-// buffer is the piece of a blob that one system call reads or writes.
+// buffer holds the data for one read or write system call.
 type buffer [128 << 10]byte
 
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
@@ -246,7 +250,8 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 	errs := make([]error, len(drafts))
 	for _, d := range drafts {
 		defer d.Discard()
-		defer s.Reserve(d.Ref().Digest)() // keep an existing blob out of the trash meanwhile
+		// If the blob already exists, keep it from being moved to the trash during the commit.
+		defer s.Reserve(d.Ref().Digest)()
 	}
 
 	fairshare.Each(len(drafts), maxSyncs, func(i int) { errs[i] = drafts[i].install() })
@@ -268,7 +273,8 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 	return errs
 }
 
-// install fsyncs the draft and renames it to its blob. The caller must fsync the directory.
+// install fsyncs the temporary file and renames it to the blob's final name. The caller must fsync
+// the directory.
 func (d *Draft) install() error {
 	if d.f == nil {
 		return d.closed("commit")
@@ -325,7 +331,7 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 	return nil
 }
 
-// readBack checks that the file has the bytes that were written.
+// readBack rereads the file to check that it contains the data that was written.
 func (d *Draft) readBack() error {
 	ref := d.Ref()
 	got, err := digestAll(context.Background(), io.NewSectionReader(d.f, 0, ref.Size+1))
@@ -353,7 +359,7 @@ func (d *Draft) Discard() {
 	}
 }
 
-// closed returns the error for a draft that has ended.
+// closed returns the error for using a draft that was already committed, quarantined or discarded.
 func (d *Draft) closed(what string) error {
 	return fmt.Errorf("%s a draft that has ended: %w", what, errors.Join(fs.ErrClosed, artifact.ErrUnavailable))
 }

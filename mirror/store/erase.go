@@ -12,8 +12,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// EraseFilter reports whether a file must be erased. d is the digest in its name. mv is the version
-// whose zip it claims to be, or zero.
+// EraseFilter reports whether a file must be erased. It receives the digest from the file's name,
+// and the module version to which the file appears to belong, or zero if that is unknown.
 type EraseFilter func(d artifact.Digest, mv module.Version) bool
 
 // EraseStrays deletes the files that mustErase selects from the quarantine, the trash and
@@ -60,7 +60,9 @@ func (s *Store) EraseStrays(ctx context.Context, mustErase EraseFilter, confirm 
 		for ref, offset := range f.Blobs {
 			switch {
 			case !mustErase(ref.Digest, s.versionAt(f.name, offset)):
-			case len(f.Blobs) > 1: // may hold another blob's last copy; deleted when unproven/ is checked
+			case len(f.Blobs) > 1:
+				// This file contains several blobs, and may hold the last copy of one of the others. It
+				// is deleted later, when the files in unproven/ are verified.
 				left++
 			default:
 				count(true, f.Remove())

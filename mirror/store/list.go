@@ -61,7 +61,7 @@ func (s *Store) allIn(dir string, yield func(artifact.Ref, error) bool) bool {
 		fi, err := s.stat(d)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			continue // removed meanwhile
+			continue // the blob was deleted after the directory was read
 		case err != nil:
 			err = listError(err)
 		case !fi.Mode().IsRegular():

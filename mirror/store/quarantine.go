@@ -108,7 +108,8 @@ func (q *quarantineShelf) add(d *Draft, reason string) error {
 	return nil
 }
 
-// list returns the descriptions, oldest first. A malformed one counts as the oldest.
+// list returns the metadata of the quarantined files, oldest first. Files with malformed metadata
+// sort first.
 func (q *quarantineShelf) list() ([]Quarantined, error) {
 	digests, err := q.digests()
 	if err != nil {

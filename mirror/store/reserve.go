@@ -6,17 +6,20 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// reservations keep a blob in place between the check that it exists and the acknowledgement to
-// another node. Moving a blob to the trash, or deleting it there, needs exclusive access.
+// reservations keep a blob from being deleted after this node has found it and before it has
+// acknowledged it to a peer. Moving a blob to the trash, or deleting it from there, requires
+// exclusive access.
 type reservations struct {
 	mu sync.Mutex
 	of map[artifact.Digest]*reservation // guarded by mu
 }
 
-// reservation is either shared by its holders or exclusive.
+// reservation is a lock on one blob. It is either shared by the callers of [Store.Reserve], or held
+// exclusively in order to remove the blob.
 type reservation struct {
 	holders int
-	busy    chan struct{} // non-nil if exclusive; closed when that access ends
+	// busy is non-nil if the lock is held exclusively, and is closed when the lock is released.
+	busy chan struct{}
 }
 
 // Reserve keeps d from being moved to the trash or deleted there, until release is called. The
@@ -54,8 +57,8 @@ func (all *reservations) release(d artifact.Digest, r *reservation) {
 	}
 }
 
-// beginRemoval takes exclusive access to d until done is called. ok is false if d is reserved, and
-// also, with an error, if the store has stopped writing.
+// beginRemoval takes exclusive access to a blob until done is called. It returns false if the blob
+// is reserved. If the store no longer accepts writes, it returns false and an error.
 func (s *Store) beginRemoval(d artifact.Digest) (done func(), ok bool, err error) {
 	if err := s.Err(); err != nil {
 		return nil, false, err

@@ -23,8 +23,10 @@ type shard struct {
 	names  shardNames
 	root   atomic.Pointer[os.Root] // the cached directory handle, opened on first use
 
-	mu   disk.Mutex
-	made bool // guarded by mu; the directory exists durably
+	mu disk.Mutex
+	// made is true once the directory has been created and will survive a crash. It is guarded by
+	// mu.
+	made bool
 }
 
 func shardName(b byte) string { return blobDir + "/" + hex.EncodeToString([]byte{b}) }
@@ -68,7 +70,7 @@ func (sh *shard) open() *os.Root {
 	return sh.root.Load()
 }
 
-// add renames a file to the blob d. The caller must hold Store.renaming.
+// add moves a file into the shard as the blob with digest d. The caller must hold Store.renaming.
 func (sh *shard) add(file string, d artifact.Digest) error {
 	n := &sh.names
 	n.mu.Lock()
@@ -116,10 +118,12 @@ func (sh *shard) sync() error {
 // shardNames counts the renames into a shard, so that redundant fsyncs can be skipped. Directory
 // entries from an earlier process are assumed not to be durable.
 type shardNames struct {
-	mu      sync.Mutex // guards all fields
-	adding  int        // renames in progress
-	added   int        // finished renames
-	durable int        // 1 + the number of renames covered by an fsync; 0 before the first fsync
+	mu     sync.Mutex // guards all fields
+	adding int        // number of renames in progress
+	added  int        // number of completed renames
+	// durable is the number of renames that an fsync has made durable, plus 1. Zero means that this
+	// process has not fsynced the directory yet.
+	durable int
 }
 
 // state returns the number of finished renames, and whether all entries are durable. If they are

@@ -11,8 +11,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// shelf is a bounded directory of bad files. Each file is named by a digest, and is described by
-// <digest>.json. The directory may be missing.
+// shelf is a size-limited directory of rejected or damaged files. Each file is named after a
+// digest, and has its metadata in <digest>.json. The directory need not exist.
 type shelf struct {
 	s        *Store
 	dir      string
@@ -38,7 +38,8 @@ func (q *shelf) digests() (all []artifact.Digest, err error) {
 	return all, err
 }
 
-// describe writes or replaces a description. It is durable after the next fsync of the directory.
+// describe writes or replaces the .json metadata of a file. The change is durable after the next
+// fsync of the directory.
 func (q *shelf) describe(digest string, about any) error {
 	b, err := json.MarshalIndent(about, "", "\t")
 	if err != nil {
@@ -76,7 +77,7 @@ func readDescription[T any](q *shelf, digest string) (T, error) {
 // drop removes a file, and then its description.
 func (q *shelf) drop(digest string) error { return q.s.unlink(q.file(digest), q.file(digest)+".json") }
 
-// sweep removes the descriptions that a crash has left without a file.
+// sweep deletes orphaned .json files, which a crash can leave behind.
 func (q *shelf) sweep() error {
 	names, err := q.s.names(q.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

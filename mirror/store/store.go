@@ -62,7 +62,9 @@ type Store struct {
 	directory
 	Trash Trash
 
-	renaming disk.Mutex // held from the check that a blob is missing to the rename that adds it
+	// renaming makes it atomic to check that a blob is missing and then rename a file into its
+	// place.
+	renaming disk.Mutex
 	shards   [Shards]shard
 	verified verified
 	reserved reservations
@@ -173,7 +175,8 @@ func (s *Store) prepare() error {
 	return s.Sweep()
 }
 
-// Sweep removes all drafts, and descriptions without a file. No draft may be open. Open calls it.
+// Sweep deletes all temporary files, and any orphaned .json files in the quarantine. It must not be
+// called while a draft is open. [Open] calls it automatically.
 func (s *Store) Sweep() error {
 	if err := s.Err(); err != nil {
 		return err
@@ -234,7 +237,8 @@ func (s *Store) Hold(limit int64) (*Draft, error) {
 func (s *Store) create() (name string, f disk.File, err error) {
 	name = draftPrefix + strings.ToLower(rand.Text())
 	f, err = s.disk.Create(name)
-	if errors.Is(err, syscall.EROFS) || disk.IsFull(err) { // the kernel remounts a faulty disk read-only
+	// EROFS counts as a disk fault, because the kernel remounts a faulty disk read-only.
+	if errors.Is(err, syscall.EROFS) || disk.IsFull(err) {
 		return "", nil, s.writeError("create a draft", err)
 	}
 	if fault := s.Err(); err != nil && fault != nil {

@@ -129,7 +129,7 @@ func (s *Store) openRestored(ctx context.Context, r artifact.Ref) (*os.File, err
 		return f, missing
 	}
 	if _, err := s.root.Lstat(trashDir); errors.Is(err, fs.ErrNotExist) {
-		return nil, missing // nothing was ever collected
+		return nil, missing // there is no trash to restore the blob from
 	}
 
 	defer s.Reserve(r.Digest)()

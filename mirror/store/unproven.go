@@ -19,7 +19,7 @@ import (
 // This release writes nothing there. The caller checks the remaining files, and removes them.
 const unprovenDir = "unproven"
 
-// maxPacked is the size limit of a blob in a pack, in bytes.
+// maxPacked is the maximum size in bytes of one blob in a .pack file.
 const maxPacked = 1 << 20
 
 // UnprovenFile is a file in unproven/.
@@ -73,8 +73,8 @@ func (u UnprovenFile) find(name string) error {
 	return u.readPack(fi.Size())
 }
 
-// readPack adds the blobs in a pack file of the given size to u.Blobs. It stops at the first
-// malformed header.
+// readPack indexes a .pack file, which contains several blobs, and adds their offsets to u.Blobs.
+// The argument is the file's size. It stops at the first malformed header.
 func (u UnprovenFile) readPack(end int64) error {
 	f, err := u.s.root.Open(u.name)
 	if err != nil {
@@ -130,6 +130,6 @@ func (u UnprovenFile) Remove() error {
 	if err := u.s.unlink(u.name); err != nil {
 		return fmt.Errorf("remove %s: %v: %w", u.name, err, artifact.ErrUnavailable)
 	}
-	_ = u.s.disk.Remove(unprovenDir) // it fails while other files remain
+	_ = u.s.disk.Remove(unprovenDir) // fails harmlessly if the directory is not empty
 	return nil
 }

@@ -19,7 +19,7 @@ const maxVerified = 1 << 18
 type verified struct {
 	mu    sync.Mutex
 	blobs map[artifact.Digest]fileID   // guarded by mu
-	reads map[artifact.Digest]*reading // guarded by mu; the checks in progress
+	reads map[artifact.Digest]*reading // verifications in progress; guarded by mu
 	max   int
 }
 
@@ -122,7 +122,8 @@ func (s *Store) verify(ctx context.Context, f *os.File, r artifact.Ref) error {
 	return s.verifyFrom(ctx, f, s.content(f, r.Size), r)
 }
 
-// content returns a reader of size+1 bytes of f, so that a file that is too long fails its check.
+// content returns a reader for up to size+1 bytes of f. The extra byte makes verification fail if
+// the file is too long.
 func (s *Store) content(f *os.File, size int64) io.Reader {
 	return io.NewSectionReader(s.disk.Blob(f), 0, size+1)
 }

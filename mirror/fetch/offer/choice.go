@@ -35,10 +35,15 @@ const alwaysDated = 8
 type choice struct {
 	rules
 	cachedOnly bool
-	stored     []string        // allowed versions whose go.mod and zip are stored
-	asking     context.Context // has a shorter deadline, which applies to network requests only
-	fault      error           // the first failure to get an age or retractions
-	own        *choice         // when filtering by an alias: the filter for the real path, applied first
+	stored     []string // allowed versions whose go.mod and zip are stored
+	// asking is the context for network requests. Its deadline is shorter than that of the client's
+	// request.
+	asking context.Context
+	// fault is the first error that occurred while looking up a version's age or retractions.
+	fault error
+	// own is set when filtering by the rules of an alias (the path of the hosting repository). It
+	// applies the rules of the module's own path first.
+	own *choice
 }
 
 func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context.CancelFunc, error) {
@@ -78,12 +83,13 @@ func (r rules) held(ctx context.Context) ([]string, error) {
 	return allowed, nil
 }
 
-// isComplete reports whether no failure has affected the choice, so that other requests may reuse it.
+// isComplete reports whether the filtering finished without errors. Only then may its result be
+// cached for other requests.
 func (c *choice) isComplete(ctx context.Context) bool {
 	return c.fault == nil && ctx.Err() == nil && (c.own == nil || c.own.fault == nil)
 }
 
-// list returns a list without the refused versions.
+// list returns the given version list with the refused versions removed.
 func (r rules) list(ctx context.Context, all *resolve.Answer, cachedOnly bool) (*resolve.Answer, error) {
 	in := r.inputs(all.Body, cachedOnly)
 	if allowed, ok := r.allowedLists.get(in); ok {
@@ -137,7 +143,9 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	}
 	defer cancel()
 
-	if r.alias != "" { // a replacement must pass the rules for the alias and for the module's own path
+	// If we substitute another version, it must pass the rules for both the alias and the module's
+	// own path.
+	if r.alias != "" {
 		own := *c
 		if own.rules, err = r.rulesOf(ctx, r.path, guard.Alias{}); err != nil {
 			return nil, err
@@ -165,15 +173,16 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 // reserve waits until there is enough memory to filter a list, which takes about 15 times the
 // list's size. The caller must call end to release the reservation.
 func (c *choice) reserve(ctx context.Context, list []byte) (end func(), err error) {
-	if len(list) <= fairshare.LargeSize { // a short list needs no reservation
+	// Short lists use so little memory that they need not wait.
+	if len(list) <= fairshare.LargeSize {
 		return func() {}, nil
 	}
 	ctx, end = c.longLists.Task(ctx)
 	return end, fairshare.Reserve(ctx, int64(len(list)))
 }
 
-// datedVerdict returns the verdict on a version, after a lookup of its age if one is needed and
-// possible.
+// datedVerdict returns nil if a version may be offered. If that depends on the version's age and
+// the age is unknown, it looks the age up when possible.
 func (c *choice) datedVerdict(ctx context.Context, version string) error {
 	err := c.verdict(ctx, version, false)
 	if errors.Is(err, guard.ErrUndated) && !c.cachedOnly && c.fault == nil {
@@ -280,8 +289,8 @@ func (c *choice) choose(ctx context.Context, versions []string) ([]string, error
 	return kept, nil
 }
 
-// lookUp looks up the ages of versions concurrently, and the guard caches them. If a lookup fails,
-// datedVerdict gets the failure again.
+// lookUp looks up the ages of the versions concurrently, so that the guard has them cached. It
+// ignores errors, because datedVerdict encounters and reports them later.
 func (c *choice) lookUp(ctx context.Context, versions []string) {
 	var g sync.WaitGroup
 	for _, v := range versions {
@@ -296,8 +305,11 @@ func (c *choice) lookUp(ctx context.Context, versions []string) {
 // input must be sorted with the most preferred version first.
 func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 	young := map[string]bool{}
-	settled := map[string]bool{} // the major and minor versions in which an allowed version is found
-	used := map[string]bool{}    // the minor versions with a stored zip
+	// settled holds the series, such as "v1" and "v1.2", in which an allowed version has been
+	// found.
+	settled := map[string]bool{}
+	// used holds the minor series, such as "v1.2", for which a zip is stored.
+	used := map[string]bool{}
 	for _, v := range c.stored {
 		used[semver.MajorMinor(c.release(v))] = true
 	}
@@ -306,15 +318,20 @@ func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 	var releases int
 	var hidden bool
 	for _, v := range versions {
-		if release := c.release(v); release != last { // all platforms of a toolchain share one verdict
+		// Decide once per release, because all platforms of a Go toolchain are allowed or refused
+		// together.
+		if release := c.release(v); release != last {
 			major, minor := semver.Major(release), semver.MajorMinor(release)
 			mayBePicked := !settled[major] || used[minor] && !settled[minor] || semver.Compare(release, highest) > 0
 			isRecent := releases < alwaysDated
-			isToolchain := release != v // lookUp skips toolchains
+			// The ages of recent versions were looked up in advance, except for toolchains.
+			isToolchain := release != v
 
 			if mayBePicked || isRecent && isToolchain {
 				hidden = c.datedVerdict(ctx, v) != nil
-			} else { // a failed lookup of an older tag must not fail the list
+			} else {
+				// The go command will not pick this version, so use only what is already known. A
+				// failed lookup for an older tag must not make the whole list fail.
 				hidden = isRecent && guard.IsRefusal(c.verdict(ctx, v, false))
 			}
 
@@ -389,7 +406,8 @@ func (f *Filter) retractionsOf(ctx context.Context, mv module.Version, cachedOnl
 	if err != nil {
 		return nil, err
 	}
-	defer func() { goMod.Close() }() // a closure, because Load modifies goMod
+	// Use a closure, so that Close sees the changes that Load makes to goMod.
+	defer func() { goMod.Close() }()
 
 	leave, err := f.parsing.Take(ctx)
 	if err != nil {

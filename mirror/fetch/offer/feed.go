@@ -12,14 +12,15 @@ import (
 	"modmirror/mirror/remote/feed"
 )
 
-// Feed returns the changes of c that clients may see.
+// Feed returns a view of the catalog that contains only the changes that clients may see.
 //
-// For a refused version the feed offers only the go.mod, which builds behind a following mirror may
-// need. It omits:
-//   - versions without an artifact to offer, which a follower would take for complete ones,
-//   - private versions from another repository, unless the reader may read that too
+// For a refused version, the feed offers only the go.mod, which the clients of a downstream mirror
+// may need for their builds. It omits:
+//   - versions with no artifact to offer, which a downstream mirror would assume to be complete,
+//   - private versions hosted in another repository, unless the reader may read that one too
 //     ([WithAliasRight]),
-//   - unlisted versions, and refused public versions under a private entry.
+//   - private versions whose module is missing from this node's configuration, and
+//   - public versions that are refused because their path is configured as private.
 func (f *Filter) Feed(c feed.Catalog) feed.Catalog { return filteredFeed{c, f} }
 
 // AliasRight reports whether the reader of a feed may read the repository in which a module is

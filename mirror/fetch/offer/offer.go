@@ -36,8 +36,8 @@ type Signer interface {
 	GOSUMDB(ctx context.Context) string
 	// IsSigned reports whether an existing signed tree head already covers the version.
 	IsSigned(ctx context.Context, m module.Version) bool
-	// Signs reports whether new records get signed. To find out, it may try to sign m, as a lookup
-	// would.
+	// Signs reports whether the database can currently sign new records. To find out, it may try to
+	// sign the record of m, as a lookup would.
 	Signs(ctx context.Context, m module.Version, wait time.Duration,
 		prove func(context.Context) (artifact.Record, error)) bool
 }
@@ -47,7 +47,7 @@ type Config struct {
 	Guard      *guard.Guard
 	Resolver   *resolve.Resolver
 	Fetcher    *fetch.Fetcher
-	Private    *private.List // nil: all modules are public
+	Private    *private.List // if nil, all modules are public
 	OwnSumDB   Signer        // nil if the cluster runs no checksum database
 	Starved    func() error  // see [fetch.Config]
 	ClientWait time.Duration
@@ -61,7 +61,8 @@ type Filter struct {
 	failed    *lru.Cache[string, failedFetch]       // by module path
 	retracted *lru.Cache[string, gomod.Retractions] // by path@version
 	parsing   task.Semaphore                        // one slot; held while a go.mod is read and parsed
-	longLists *fairshare.Large                      // limits the long lists that are filtered at once
+	// longLists limits how many long version lists are filtered concurrently.
+	longLists *fairshare.Large
 
 	// Results that are reused for modules with many versions; see reuse.go.
 	allowedLists  results[*resolve.Answer]
@@ -88,7 +89,7 @@ func New(c Config) *Filter {
 	}
 }
 
-// rules are the rules for one module path, or for its alias, at one moment.
+// rules is a snapshot of the policy that applies to one module path, or to its alias.
 type rules struct {
 	*Filter
 	guard.Module
@@ -133,10 +134,11 @@ func (f *Filter) CheckShadowed(ctx context.Context, req artifact.Request) error 
 	return refusal
 }
 
-// CheckRequest refuses a request for an artifact before the artifact is opened or fetched. If
-// lasting is false, the answer must not stay in a cache.
+// CheckRequest returns an error if the rules refuse the requested artifact. It is called before the
+// artifact is opened or fetched. If lasting is false, the response must not be cached.
 //
-// Most infos are left to CheckInfo, because an info that does not exist must stay a 404.
+// Most info requests are checked later by CheckInfo, because a request for a version that does not
+// exist must get a 404 rather than a refusal.
 func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias guard.Alias,
 	id string) (lasting bool, err error) {
 	if req.Kind == artifact.Mod {
@@ -174,7 +176,8 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 	return lasting, nil
 }
 
-// CheckInfo is like CheckRequest for the version in the info that answers req.
+// CheckInfo is like [Filter.CheckRequest], but checks the version named in body, which is the info
+// that will be sent in response to req.
 func (f *Filter) CheckInfo(ctx context.Context, req artifact.Request, alias guard.Alias,
 	body []byte) (lasting bool, err error) {
 	r, err := f.rulesOf(ctx, req.Module.Path, alias)
@@ -208,7 +211,8 @@ func (f *Filter) Allowed(ctx context.Context, req artifact.Request, alias guard.
 	return r.latest(ctx, a, req.CachedOnly)
 }
 
-// NewestAlias returns the alias of the newest stored version, for a list from another proxy.
+// NewestAlias returns the alias (the path of the hosting repository) of the newest stored version.
+// It is used to check a version list that came from another proxy.
 func (f *Filter) NewestAlias(ctx context.Context, path string) (guard.Alias, error) {
 	in := inputs{key: path, state: f.stateOf(path)}
 	newest, ok := f.newestKnown.get(in)
@@ -225,7 +229,8 @@ func (f *Filter) NewestAlias(ctx context.Context, path string) (guard.Alias, err
 	return f.config.Guard.AliasOf(ctx, module.Version{Path: path, Version: newest})
 }
 
-// explain returns err for a client. It adds the newest allowed version to a refusal by the policy.
+// explain prepares an error for a client. If the policy refused the version, it adds the newest
+// allowed version as a suggestion.
 func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 	isUnlisted := r.config.Resolver.IsUnlisted
 	if removed, ok := errors.AsType[*artifact.RemovedError](err); ok && isUnlisted(removed.Module.Path) {
@@ -241,7 +246,8 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 	defer stop()
 	if c, cancel, err := r.newChoice(ctx, cachedOnly); err == nil {
 		defer cancel()
-		refusal.Newest, _ = c.newest(ctx) // on an error, the refusal names no newest version
+		// If this fails, the refusal simply does not suggest another version.
+		refusal.Newest, _ = c.newest(ctx)
 	}
 	return refusal
 }
@@ -251,7 +257,8 @@ func (f *Filter) LookupWait() time.Duration {
 	if f.config.Guard.DatabaseIsSilent() {
 		return f.staleWait
 	}
-	return 3 * f.staleWait // filtering can take several consecutive lookups
+	// Allow extra time, because filtering can take several consecutive lookups.
+	return 3 * f.staleWait
 }
 
 // only returns a new slice of the versions for which keep reports true.

@@ -27,16 +27,18 @@ import (
 
 // failedFetch is a client's request for an artifact that failed because of an outage.
 type failedFetch struct {
-	req    artifact.Request
-	at     time.Time
-	single bool // only one attempt has failed, so the source may answer the next one
+	req artifact.Request
+	at  time.Time
+	// single is true if only one attempt has failed so far, so the next one may well succeed.
+	single bool
 }
 
 // failedFetchTTL is how long a failed fetch is remembered if no client asks for the module's list.
 const failedFetchTTL = time.Hour
 
 // NoteFetch must be called with the result of each request for an artifact. It reports whether err
-// is an outage: a 503 or 504 that concerns more than this client or this version's record.
+// indicates an outage. That is a 503 or 504 whose cause is neither this particular client nor a
+// missing checksum record.
 func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
 	if req.CachedOnly || !isOutage(err) {
 		return false
@@ -137,7 +139,8 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	held, err := c.Resolver.Held(ctx, path, nil)
 	held = c.Fetcher.Cached(ctx, path, held)
 	if err != nil || len(held) == 0 || len(offered) == 0 {
-		return nil, nil // send the answer unchanged, even if the catalog failed
+		// Send the answer unchanged. A catalog error is no reason to fail the request.
+		return nil, nil
 	}
 
 	// Do not fall back on refused versions. Clients cannot download their zips, and other sites do
@@ -218,7 +221,8 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 		return f.config.Resolver.InfoOf(ctx, resolve.Newest(path, usable))
 	}
 
-	// The retractions of the newest version must still apply when it is left out.
+	// The go command reads retractions from the newest listed version. If we omit that version, we
+	// must apply its retractions ourselves.
 	if newest := resolve.Newest(path, offered); !slices.Contains(usable, newest.Version) {
 		usable = f.config.Resolver.UnretractedBy(ctx, newest, usable)
 	}
@@ -329,8 +333,9 @@ func (f *Filter) signsNewest(ctx context.Context, req artifact.Request, a *resol
 	return newest == "" || f.signs(ctx, module.Version{Path: path, Version: newest})
 }
 
-// signs reports whether the own checksum database signs new records. It tests this with the newest
-// version, which the go command is about to look up for its retractions.
+// signs reports whether the cluster's checksum database can currently sign new records. It tests
+// this with the newest version, which the go command is about to look up anyway to read its
+// retractions.
 func (f *Filter) signs(ctx context.Context, newest module.Version) bool {
 	record := func(ctx context.Context) (artifact.Record, error) {
 		return f.config.Fetcher.Record(ctx, newest, false, "")

@@ -19,10 +19,13 @@ const (
 	reuseFor     = 5 * time.Second
 )
 
-// state identifies the rules and the stored versions when the work on a result began.
+// state identifies the rules and the stored versions from which a result was computed. The cached
+// result is valid only while the state stays the same.
 type state struct {
 	epoch, moduleEpoch uint64
-	nextWaiverEnd      int64 // Unix time; only for results that depend on the rules
+	// nextWaiverEnd is the Unix time at which the next waiver expires. It is set only for results
+	// that depend on the rules.
+	nextWaiverEnd int64
 }
 
 func (f *Filter) stateOf(path string) state {
@@ -31,9 +34,10 @@ func (f *Filter) stateOf(path string) state {
 
 // inputs holds everything that a cached result depends on.
 type inputs struct {
-	key    string // the module path, and the options of the request
-	state  state
-	answer []byte // the upstream's list or @latest; nil if the result depends on neither
+	key   string // the module path, and the options of the request
+	state state
+	// answer is the upstream's list or @latest from which the result was computed, if any.
+	answer []byte
 }
 
 // results caches one kind of result. Requests share the values, so they must not change them.

@@ -11,8 +11,11 @@ import (
 )
 
 const (
-	usefulFor  = 10 * time.Minute // a file was useless if no client asks for it within this time
-	maxUnasked = 4096             // maximum length of demand.order; overflow counts as useless
+	// A prefetch counts as useless if no client requests the file within usefulFor.
+	usefulFor = 10 * time.Minute
+	// maxUnasked limits how many prefetches are tracked. Beyond it, the oldest are forgotten, and
+	// count as useless unless they were requested.
+	maxUnasked = 4096
 )
 
 // demand tracks recent client requests, and counts useful and useless prefetches.
@@ -22,8 +25,9 @@ type demand struct {
 
 	mu          sync.Mutex // guards the fields below
 	lastRequest time.Time
-	unasked     map[string]bool // prefetched and not requested yet
-	order       []prefetched    // all recent prefetches, requested or not, oldest first
+	// unasked holds the prefetched files that no client has requested yet.
+	unasked map[string]bool
+	order   []prefetched // all recent prefetches, requested or not, oldest first
 }
 
 type prefetched struct {

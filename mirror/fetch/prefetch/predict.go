@@ -53,13 +53,15 @@ type Run struct {
 	bytes    int
 
 	// The first three lists are in the order of the client's requests.
-	graph []*runVersion // versions whose go.mod was requested first
+	graph []*runVersion // versions whose go.mod was requested before their other files
 	infos []*runVersion // versions whose info was requested before their zip
 	zips  []*runVersion // versions whose zip was requested before their info
 	build []*runVersion // the highest version of each module in the graph, sorted by path
 
-	listsAll     bool // the client asked for the info of a requirement whose go.mod it did not load
-	modsAfterZip int  // number of go.mod files that were requested after their zip
+	// listsAll is true if the client seems to be walking the whole build list. We assume so once it
+	// requests the info of a dependency whose go.mod it has not loaded.
+	listsAll     bool
+	modsAfterZip int // number of go.mod files that were requested after their zip
 }
 
 // runVersion is the state of a module version in a Run.
@@ -67,9 +69,11 @@ type runVersion struct {
 	module.Version
 	asked, predicted kinds
 
-	loaded     bool // it is in Run.graph
-	selected   bool // it is in Run.build
-	transitive bool // an unpruned go.mod requires it, so the main module need not list it
+	loaded   bool // whether the version is in Run.graph
+	selected bool // whether the version is in Run.build
+	// transitive is true if the version is required through a go.mod without graph pruning. The
+	// main module's go.mod need not list such a version.
+	transitive bool
 }
 
 // kinds is a set of kinds of artifacts.
@@ -184,7 +188,8 @@ func (r *Run) version(mv module.Version) *runVersion {
 	return r.versions[mv]
 }
 
-// addToBuild puts v in the build list, unless that has a higher version of the module.
+// addToBuild adds v to the build list, unless the list already contains a higher version of the
+// same module.
 func (r *Run) addToBuild(v *runVersion) {
 	i, found := slices.BinarySearchFunc(r.build, v, func(a, b *runVersion) int { return strings.Compare(a.Path, b.Path) })
 	switch {
@@ -217,8 +222,8 @@ func ahead(list []*runVersion, v *runVersion, k artifact.Kind) []File {
 	return missing(rest[:min(len(rest), growth*asked, window)], k)
 }
 
-// missing returns the files of kind k in list that are neither asked for nor predicted, and marks
-// them as predicted.
+// missing returns the files of kind k in list that have not been requested or predicted yet, and
+// marks them as predicted.
 func missing(list []*runVersion, k artifact.Kind) (files []File) {
 	for _, v := range list {
 		if !v.asked.has(k) && !v.predicted.has(k) {

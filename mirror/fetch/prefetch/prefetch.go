@@ -36,19 +36,21 @@ import (
 )
 
 const (
-	maxFetches = 16               // concurrent fetches
-	maxQueued  = 2048             // files in the queue; more are dropped
+	maxFetches = 16               // maximum number of concurrent fetches
+	maxQueued  = 2048             // maximum number of queued files; more are dropped
 	idleAfter  = 10 * time.Second // the queue is dropped after this time without a client's request
 	namesBytes = 3 << 20          // size limit of the caches Prefetcher.seen and demand.requested
 	maxRuns    = 32               // maximum number of clients tracked at a time
-	maxParses  = 64               // go.mod files that are being parsed or wait; more are ignored
+	// maxParses limits how many go.mod files are being parsed or waiting to be parsed. Further
+	// files are ignored.
+	maxParses = 64
 )
 
 // Config configures a Prefetcher.
 type Config struct {
 	Fetch   func(fetch.Ahead) ([]byte, artifact.Outcome, error) // [fetch.Fetcher.FetchAhead]
 	Flights *flight.Group
-	Private *private.List         // nil: all modules are public
+	Private *private.List         // if nil, all modules are public
 	Metrics prometheus.Registerer // may be nil
 	Off     bool                  // fetch nothing
 }
@@ -58,12 +60,16 @@ type Prefetcher struct {
 	config  Config
 	demand  *demand
 	results *prometheus.CounterVec
-	slots   task.Semaphore           // required by Fetch; never blocks, because dispatch limits the fetches
-	seen    *lru.Cache[string, bool] // recently queued files
-	runs    *lru.Cache[string, *Run] // by client
+	// slots is passed to Config.Fetch, which requires a semaphore. It never blocks, because
+	// dispatch already limits the number of fetches.
+	slots task.Semaphore
+	seen  *lru.Cache[string, bool] // recently queued files
+	runs  *lru.Cache[string, *Run] // by client
 
-	parses  task.Semaphore // a slot for each go.mod that is being parsed or waits
-	parsing sync.Mutex     // limits parsing to one processor
+	// parses limits how many go.mod files are being parsed or waiting to be parsed.
+	parses task.Semaphore
+	// parsing is held while a go.mod is parsed, so that parsing uses at most one CPU core.
+	parsing sync.Mutex
 
 	mu      sync.Mutex // guards queue, active and running.Add
 	queue   []queued
@@ -76,7 +82,8 @@ type Prefetcher struct {
 
 type queued struct {
 	File
-	inGraph bool // a go.mod whose requirements the client will follow
+	// inGraph is true if the file is a go.mod whose requirements the client will load too.
+	inGraph bool
 }
 
 // New returns a Prefetcher. The caller must call Stop and then Wait.

@@ -7,12 +7,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// negativeBytes bounds the cache of absences. Clients can ask for any number of missing names, so
-// these have a small cache of their own and cannot displace other answers.
+// negativeBytes is the size limit of the cache of "not found" answers. Clients can request any
+// number of nonexistent modules, so these answers have their own small cache and cannot evict
+// others.
 const negativeBytes = 4 << 20
 
-// MaxNegativeTTL bounds how long this mirror and the caches in front of it together keep "not
-// found".
+// MaxNegativeTTL is the longest time for which a "not found" may be cached, by this mirror and any
+// downstream caches combined.
 const MaxNegativeTTL = time.Minute
 
 // absence is a cached "not found" error. It keeps only the message, because the original error
@@ -30,7 +31,7 @@ func (e *CacheableError) Unwrap() error { return e.error }
 // isCertain reports whether err is a "not found" that may be cached.
 func isCertain(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
 
-// Absent returns the cached "not found" of the flight with that key, or nil.
+// Absent returns the "not found" error that is cached under the given key, or nil if there is none.
 func (r *Resolver) Absent(key string) error {
 	if why, ok := r.absent.Get(key); ok {
 		return &CacheableError{why}
@@ -48,7 +49,7 @@ func (r *Resolver) NoteAbsent(key, path string, err error) error {
 	return &CacheableError{err}
 }
 
-// ForgetAbsent removes the cached "not found" of a flight.
+// ForgetAbsent removes the "not found" error that is cached under the given key.
 func (r *Resolver) ForgetAbsent(key string) { r.absent.Delete(key) }
 
 func (r *Resolver) putAbsent(key string, why error, ttl time.Duration) {

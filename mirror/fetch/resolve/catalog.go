@@ -46,7 +46,7 @@ type Index interface {
 	PublishListing(ctx context.Context, l artifact.Listing) error
 }
 
-// Catalog reads an Index.
+// Catalog provides helper methods for reading an [Index].
 type Catalog struct{ Index Index }
 
 // Manifest returns the manifest of mv. If mv is not published, only the Module field is set.
@@ -107,10 +107,12 @@ func (c Catalog) Inline(ctx context.Context, man artifact.Manifest, k artifact.K
 	return b, nil
 }
 
-// Unretracted applies the retractions of the newest listed version to the given stored versions,
-// unless the newest is among them. It removes retracted versions, provided that at least one
-// version remains. If the newest version retracts itself, Unretracted adds it instead. The go
-// command then reads the retractions from its go.mod, but does not select it.
+// Unretracted removes retracted versions from the given stored versions, unless none would remain.
+// It reads the retractions from the newest listed version, and does nothing if that version is
+// among the stored ones.
+//
+// If the newest version retracts itself, Unretracted adds it to the result instead. The go command
+// then reads the retractions from its go.mod, but does not select it.
 func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []string {
 	l, err := c.Index.Listing(ctx, path)
 	if err != nil || len(l.Versions) == 0 || len(held) == 0 {
@@ -122,7 +124,8 @@ func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []
 // UnretractedBy is like [Catalog.Unretracted], but the caller supplies the newest version.
 func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held []string) []string {
 	man, err := c.Manifest(ctx, newest)
-	offered := man.IsHeld() && slices.Contains(held, newest.Version) // an edge may have dropped its zip
+	// The manifest alone is not enough, because an edge may have evicted the zip.
+	offered := man.IsHeld() && slices.Contains(held, newest.Version)
 	hasInlineGoMod := !man.Mod.IsZero() && man.Mod.Size <= artifact.MaxInline
 	if err != nil || offered || !hasInlineGoMod {
 		return held
@@ -172,8 +175,8 @@ func (c Catalog) resolveLocally(ctx context.Context, mv module.Version) module.V
 	return mv
 }
 
-// heldManifest returns the manifest of mv if it is held. An empty version means the newest held
-// one.
+// heldManifest returns the manifest of mv, and reports whether its go.mod and zip are both stored.
+// An empty version selects the newest such version.
 func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.Manifest, bool) {
 	if mv.Version == "" {
 		held, err := c.Held(ctx, mv.Path, nil)
@@ -210,7 +213,9 @@ func CompareLatest(a, b string) int { return preferenceOf(a).compare(preferenceO
 type preference struct {
 	version string
 	rank    int
-	time    time.Time // the time in a pseudo-version; an invalid date is zero, and so the oldest
+	// time is the timestamp of a pseudo-version. It is zero if the date is invalid, which makes the
+	// version sort as the oldest.
+	time time.Time
 }
 
 // The ranks of versions.

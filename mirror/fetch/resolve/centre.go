@@ -36,7 +36,8 @@ func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, below []
 	return all
 }
 
-// near returns the missing versions of the paths above and below a module.
+// near returns the versions of a module's parent paths and subpaths for which the upstream
+// responded with a 404.
 func (n *noModules) near(modulePath string) (all []module.Version) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -48,7 +49,7 @@ func (n *noModules) near(modulePath string) (all []module.Version) {
 	return all
 }
 
-// AdoptAbsence stores a result of the centre's [Resolver.AbsencesNear].
+// AdoptAbsence records that the centre reported mv as "not found"; see [Resolver.AbsencesNear].
 func (r *Resolver) AdoptAbsence(ctx context.Context, mv module.Version) error {
 	if mv.Version != "" {
 		r.noModules.add(mv)

@@ -13,9 +13,10 @@ import (
 
 // GuardView implements the Catalog and the Source of package guard.
 type GuardView struct {
-	Catalog // the whole catalog, unlisted versions included
-	sums    gate.Checksums
-	r       *Resolver
+	// Catalog includes the private versions that are hidden from clients; see [IsUnlisted].
+	Catalog
+	sums gate.Checksums
+	r    *Resolver
 }
 
 // ForGuard returns the guard's view of the catalog, the upstream and the checksum database.
@@ -42,7 +43,7 @@ func (v GuardView) Versions(ctx context.Context, path string) ([]string, error) 
 // ModuleEpoch calls [Index.ModuleEpoch].
 func (v GuardView) ModuleEpoch(path string) uint64 { return v.Index.ModuleEpoch(path) }
 
-// Listed returns the versions in the source's last list of a module.
+// Listed returns the versions in the most recent list received from the module's source.
 func (v GuardView) Listed(ctx context.Context, path string) ([]string, error) {
 	l, err := v.r.Index.Listing(ctx, path)
 	return l.Versions, err

@@ -9,7 +9,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// latestSource is the source of @latest.
+// latestSource implements [source] for @latest requests.
 type latestSource struct{ *Resolver }
 
 func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
@@ -71,13 +71,14 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 	case err == nil:
 		return r.publish(ctx, path, info, len(held), time.Now()), nil
 	case artifact.IsAbsent(err):
-		return nil, absent // the caller answers with a held version
+		// The caller then falls back on a stored version.
+		return nil, absent
 	}
 	return nil, err
 }
 
-// last returns the catalog's @latest. Without one, it returns the newest held version, or else the
-// newest with any published artifact.
+// last returns the @latest that is saved in the catalog. If there is none, it falls back on the
+// newest version with a stored go.mod and zip, and then on the newest with any published artifact.
 func (r latestSource) last(ctx context.Context, path string) (*entry, error) {
 	l, err := r.Index.Listing(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// listSource is the source of version lists.
+// listSource implements [source] for version lists.
 type listSource struct{ *Resolver }
 
 func (r listSource) ask(ctx context.Context, path string) (*entry, error) {
@@ -98,9 +98,9 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 	}
 }
 
-// last returns the catalog's list. Without one, it lists the held versions, or else those with any
-// published artifact. So "go list -m -u all" works in an outage for a build list whose lists were
-// never requested.
+// last returns the version list that is saved in the catalog. If there is none, it falls back on
+// the versions with a stored go.mod and zip, and then on those with any published artifact. This
+// keeps "go list -m -u all" working during an outage, even if nobody has requested the list before.
 func (r listSource) last(ctx context.Context, path string) (*entry, error) {
 	l, err := r.Index.Listing(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {
@@ -147,9 +147,10 @@ func notAfterNow(at time.Time) time.Time {
 	return at
 }
 
-// merge lists the upstream's versions and the held ones, sorted. It leaves out a deleted version
-// with only a stored go.mod or info, because the go command could not download it. It also leaves
-// out pseudo-versions, because the go command would ask for the info of the newest.
+// merge returns the sorted union of the upstream's versions and the fully stored ones. If the
+// upstream has deleted a version and we have only its go.mod or info, it is omitted, because the go
+// command could not download it. Pseudo-versions are omitted too, because the go command would
+// request the info of the newest one.
 func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, bool, error) {
 	listed := make(map[string]bool, len(e.versions))
 	for _, v := range e.versions {
@@ -166,7 +167,8 @@ func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, b
 		if len(held) == 0 {
 			return &merged, true, nil
 		}
-		merged.absent, merged.versions = nil, []string{} // a version was published meanwhile
+		// A version has been stored since the "not found", so the module does exist.
+		merged.absent, merged.versions = nil, []string{}
 	}
 
 	held = slices.DeleteFunc(held, module.IsPseudoVersion)

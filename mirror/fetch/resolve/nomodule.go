@@ -12,12 +12,12 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// noModules keeps the "not found" answers that commands need in an outage.
+// noModules remembers the "not found" answers that the go command needs during an outage.
 //
-// To find the module of a package, the go command asks about every path above it.
-// "go install example.com/a/cmd/x@v1.0.0" fails unless example.com/a/cmd/x and example.com/a/cmd
-// get a 404. The catalog keeps such an answer as a listing without versions and without @latest.
-// While the upstream answers, its answer counts and replaces the listing.
+// To find the module of a package, the go command tries every prefix of the package path. "go
+// install example.com/a/cmd/x@v1.0.0" fails unless example.com/a/cmd/x and example.com/a/cmd get a
+// 404. The catalog stores such an answer as a listing with no versions and no @latest. While the
+// upstream is reachable, its answer takes precedence and replaces the listing.
 //
 // Clients can request arbitrary paths, so the catalog records only directories in a stored zip, and
 // parent paths of a stored module. The 404 often arrives just before the module is stored. It is
@@ -27,14 +27,18 @@ type noModules struct {
 	dirs   *directories
 	lists  *pathCache
 
-	mu      sync.Mutex                // guards the fields below
-	heard   map[module.Version]bool   // the upstream's 404s; an empty version stands for the whole path
+	mu sync.Mutex // guards the fields below
+	// heard holds the versions for which the upstream responded with a 404. An empty version means
+	// that the whole module was not found.
+	heard   map[module.Version]bool
 	todo    map[string]module.Version // the 404s that the workers have yet to confirm, by path
-	workers int                       // the number of goroutines that call confirm
+	workers int                       // number of running worker goroutines
 }
 
 const (
-	maxHeard   = 8192 // above this, random 404s are forgotten until a client asks again
+	// maxHeard limits how many 404s are kept in memory. Beyond it, random ones are forgotten until
+	// a client requests them again.
+	maxHeard   = 8192
 	maxTodo    = 1024
 	maxWorkers = 8
 )
@@ -61,12 +65,13 @@ func (c Catalog) isListedAsNoModule(ctx context.Context, path string) bool {
 	return err == nil && isNoModule(l)
 }
 
-// wasNoModule returns the error for the list or @latest of a path for which isNoModule is true.
+// wasNoModule returns the "not found" error for a path that the catalog records as not being a
+// module.
 func wasNoModule(path, name string) error {
 	return &CacheableError{artifact.NotExist("%s %s: the upstream had no such module when it was last asked", path, name)}
 }
 
-// add notes that the upstream said that mv does not exist.
+// add records that the upstream responded with a 404 for mv.
 func (n *noModules) add(mv module.Version) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -112,8 +117,9 @@ func isBelow(path, above string) bool {
 	return len(path) > len(above) && path[len(above)] == '/' && path[:len(above)] == above
 }
 
-// queue passes mv to a worker, which calls confirm. If the queue is full or the upstream is down, mv
-// stays in heard until it is queued again. The caller must hold mu.
+// queue hands a 404 to a background worker, which confirms it with the upstream. If the queue is
+// full or the upstream is down, the 404 stays in n.heard and may be queued again later. The caller
+// must hold n.mu.
 func (n *noModules) queue(mv module.Version) {
 	if len(n.todo) == maxTodo {
 		return
@@ -138,7 +144,8 @@ func (n *noModules) work() {
 	}
 }
 
-// next takes an item from todo. If there is none, the worker must end.
+// next dequeues a 404 for a worker to confirm. If it returns false, the queue is empty and the
+// worker must exit.
 func (n *noModules) next() (module.Version, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -177,7 +184,8 @@ func (n *noModules) publish(ctx context.Context, path string, list bool) error {
 	}
 
 	err := n.config.Index.PublishListing(ctx, l)
-	if err != nil { // this node still remembers the absence until it restarts
+	// Even if the write failed, this node remembers the 404 until it restarts.
+	if err != nil {
 		n.config.Log.Info("cannot store in the catalog that there is no such module", "module", path, "err", err)
 	}
 	return err

@@ -105,8 +105,9 @@ func (r *Resolver) hasAnswered(start time.Time) bool {
 	return last != nil && last.After(start)
 }
 
-// fallback answers a request for the info of mv that failed with err. There is an info if the
-// version is held, or if the upstream is down and its go.mod or zip is published.
+// fallback answers from the catalog after a request for the info of mv has failed with err. It
+// returns an info if the version's go.mod and zip are both stored. If the upstream is down, either
+// one is enough.
 func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (*Answer, error) {
 	down := artifact.IsFailure(err) || r.IsOffline()
 	man, merr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
@@ -144,8 +145,9 @@ func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 	return (heard || isNoModule(l)) && r.noModules.dirs.isAskedAbout(ctx, mv)
 }
 
-// IsDown reports whether the source does not answer for a module, after List or Latest has
-// returned a stale answer to req. It waits for the refresh until [Settings.StaleWait] after start.
+// IsDown reports whether a module's source is unreachable. Call it after List or Latest has
+// returned a stale answer to req. It waits for the refresh to finish, for up to
+// [Settings.StaleWait] measured from start.
 func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.Time) bool {
 	p, path := r.cacheOf(req.Op), req.Module.Path
 	e, _ := p.memory.Get(path)
@@ -167,8 +169,8 @@ func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.
 	return err != nil || !e.failed.IsZero()
 }
 
-// IsPaused reports whether the source has failed only once for req, and could not be asked again
-// because of its Retry-After.
+// IsPaused reports whether the refresh for req has failed only once, and was not retried because
+// the source sent a Retry-After header.
 func (r *Resolver) IsPaused(req artifact.Request) bool {
 	e, _ := r.cacheOf(req.Op).memory.Get(req.Module.Path)
 	return e != nil && !e.failed.IsZero() && e.paused

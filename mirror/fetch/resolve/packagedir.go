@@ -16,17 +16,19 @@ import (
 type directories struct {
 	Catalog
 	config *Config
-	memory *lru.Cache[string, map[string]bool] // by path@version, or by path for the newest version
+	// memory maps "path@version" to the set of directories in that zip. A key without a version
+	// stands for the newest version.
+	memory *lru.Cache[string, map[string]bool]
 }
 
 const (
-	dirsBytes = 8 << 20 // bounds directories.memory
+	dirsBytes = 8 << 20 // size limit of the cache of directory names
 	dirCost   = 32      // approximate memory overhead per directory, in bytes
 )
 
-// isAskedAbout reports whether the go command asks about mv because of a stored module. That is so
-// if the path of mv is a directory in the module's zip at the same version, or is above the
-// module.
+// isAskedAbout reports whether the go command may request mv while it searches for a package of a
+// stored module. This is the case if mv.Path is a parent path of that module, or a directory in its
+// zip at the same version.
 func (d *directories) isAskedAbout(ctx context.Context, mv module.Version) bool {
 	if d.isInStored(ctx, mv) {
 		return true
@@ -35,7 +37,7 @@ func (d *directories) isAskedAbout(ctx context.Context, mv module.Version) bool 
 	return err == nil && len(below) > 0
 }
 
-// isInStored reports whether the path of mv is a directory in a held module at the same version.
+// isInStored reports whether mv.Path is a directory inside a module that is stored at mv.Version.
 func (d *directories) isInStored(ctx context.Context, mv module.Version) bool {
 	for i := strings.LastIndexByte(mv.Path, '/'); i > 0; i = strings.LastIndexByte(mv.Path[:i], '/') {
 		if d.has(ctx, module.Version{Path: mv.Path[:i], Version: mv.Version}, mv.Path[i+1:]) {
@@ -45,8 +47,8 @@ func (d *directories) isInStored(ctx context.Context, mv module.Version) bool {
 	return false
 }
 
-// has reports whether the zip of a held version has a directory. An empty version means the
-// newest.
+// has reports whether the stored zip of mv contains the directory dir. An empty version selects the
+// newest stored version.
 func (d *directories) has(ctx context.Context, mv module.Version, dir string) bool {
 	mv = d.resolveLocally(ctx, mv)
 	key := mv.String()
@@ -61,7 +63,9 @@ func (d *directories) has(ctx context.Context, mv module.Version, dir string) bo
 
 	var ttl time.Duration // no expiry by default, because a zip never changes
 	if dirs == nil {
-		ttl = RetryWait // or until the version is published, which calls forget
+		// The zip is unavailable, so cache that only briefly. Publishing the version also clears
+		// the entry.
+		ttl = RetryWait
 	}
 	var cost int64
 	for dir := range dirs {
@@ -126,9 +130,9 @@ func (d *directories) forget(mv module.Version) {
 	d.memory.Delete(mv.String())
 }
 
-// EndsSearch reports whether a stored module is the one that the go command looks for when it asks
-// about mv. An empty version means the newest. For a package, the go command asks about every prefix
-// of its path. So mv may be the stored module, a directory in it, or a path above it.
+// EndsSearch reports whether a request for mv can be part of a package search that leads to a
+// stored module. The go command tries every prefix of a package path, so mv may be the stored
+// module itself, a directory in it, or a parent path. An empty version means the newest.
 func (r *Resolver) EndsSearch(ctx context.Context, mv module.Version) (bool, error) {
 	if r.noModules.dirs.isInStored(ctx, mv) {
 		return true, nil

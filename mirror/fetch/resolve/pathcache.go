@@ -38,16 +38,20 @@ import (
 type pathCache struct {
 	*Resolver
 	op     artifact.Op
-	name   string // the name of op in keys, errors and metrics
+	name   string // "list" or "latest", for use in keys, errors and metrics
 	source source
 	memory epochCache[*entry]
-	locks  [64]task.Semaphore // by hash of the path; never held while another host is asked
-	epochs [256]atomic.Uint64 // by hash of the path; raised when its listing in the catalog changes
+	// locks is indexed by a hash of the module path. No lock is held during a network request.
+	locks [64]task.Semaphore
+	// epochs is indexed by a hash of the module path. A counter is incremented when the path's
+	// listing changes in the catalog, so that its cached entry gets updated.
+	epochs [256]atomic.Uint64
 
-	refreshing sync.Map // by path: the time.Time at which its running refresh began
+	// refreshing maps each path that is being refreshed to the start time of that refresh.
+	refreshing sync.Map
 }
 
-// source is the part that differs between lists and @latest.
+// source provides the operations of a [pathCache] that differ between version lists and @latest.
 type source interface {
 	// ask returns the upstream's answer, after publishing it in the catalog.
 	ask(ctx context.Context, path string) (*entry, error)
@@ -56,26 +60,38 @@ type source interface {
 	// fromHeld makes an answer from the held versions. If there are none, the error is
 	// fs.ErrNotExist.
 	fromHeld(ctx context.Context, path string) (*entry, error)
-	// merge updates e with the held versions, and reports whether the result may be cached.
+	// merge combines e with the locally stored versions, and reports whether the result may be
+	// cached.
 	merge(ctx context.Context, path string, e *entry) (merged *entry, cacheable bool, err error)
 }
 
 // entry is an answer with its age. It never changes once it is cached.
 type entry struct {
-	answer   *Answer   // nil if absent is set, and for a list before merge
-	absent   error     // the "not found", if the module does not exist
-	versions []string  // for a list: the upstream's versions, without the held ones
-	counted  int       // the number of held versions when answer was made, or upstreamOnly
-	outdated bool      // for a list: answer may lack a version that is held now
-	at       time.Time // when the answer was valid
-	epoch    uint64    // the epoch of the path when the catalog was read
+	// answer is the response body. It is nil if the module does not exist, or if a list has not yet
+	// been merged with the stored versions.
+	answer *Answer
+	absent error // the "not found", if the module does not exist
+	// versions is the upstream's list, before the stored versions are added. It is nil for @latest.
+	versions []string
+	// counted is the number of stored versions from which the answer was built, or upstreamOnly.
+	counted int
+	// outdated is true if a version was stored after this list was built, and may be missing from
+	// it.
+	outdated bool
+	// at is when the answer was last known to be current.
+	at time.Time
+	// epoch is the path's counter in pathCache.epochs at the time the catalog was read.
+	epoch uint64
 
-	failed    time.Time // when a refresh last failed; zero: the last one succeeded
-	transient bool      // whether that failure is retryable according to package retry
-	paused    bool      // whether that failure was isolated and had a Retry-After header
+	// failed is when the last refresh failed, or zero if it succeeded.
+	failed    time.Time
+	transient bool // whether that failure is retryable according to package retry
+	// paused is true if the refresh failed only once, and a Retry-After header prevented a retry.
+	paused bool
 }
 
-// upstreamOnly marks an entry that does not depend on the held versions.
+// upstreamOnly is the value of entry.counted for an answer that does not depend on which versions
+// are stored.
 const upstreamOnly = -1
 
 // RetryWait is the time before a failed request to the upstream is repeated.
@@ -161,7 +177,7 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 	return e.answer, artifact.OutcomeHit, e.absent
 }
 
-// fromCatalog returns the merged answer that the catalog alone can give.
+// fromCatalog builds an answer from the catalog alone, without contacting the upstream.
 func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error) {
 	e, err := p.stored(ctx, path)
 	if err == nil {
@@ -173,8 +189,9 @@ func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error
 	return e, nil
 }
 
-// stored returns the catalog's answer before merge. An offline mirror offers only the held
-// versions if there are any, because clients cannot get the others.
+// stored returns the answer saved in the catalog, which the caller must still merge with the stored
+// versions. An offline mirror uses only the stored versions, if there are any, because clients
+// could not download the others.
 func (p *pathCache) stored(ctx context.Context, path string) (*entry, error) {
 	if p.IsOffline() {
 		if e, err := p.source.fromHeld(ctx, path); !artifact.IsAbsent(err) {
@@ -228,7 +245,8 @@ func (p *pathCache) put(path string, e *entry) {
 
 	p.absent.Delete(p.key(path))
 	p.noModules.drop(module.Version{Path: path})
-	p.memory.Put(path, e, e.cost(), 0) // no expiry: a stale answer is needed during an outage
+	// The entry never expires, because a stale answer is still needed during an outage.
+	p.memory.Put(path, e, e.cost(), 0)
 }
 
 // published updates the cache after mv was published. An empty version means that any number of the
@@ -244,18 +262,22 @@ func (p *pathCache) published(ctx context.Context, mv module.Version) {
 	}
 
 	switch {
-	case e.versions == nil: // the entry is an @latest, which must be recomputed
+	case e.versions == nil:
+		// This entry is an @latest answer, which the new version may have changed.
 		p.memory.Delete(path)
 	case module.IsPseudoVersion(mv.Version): // lists have no pseudo-versions
 	case !p.IsOffline() && slices.Contains(e.versions, mv.Version): // the list has the version already
-	default: // merge on the next request, because an import may publish thousands of versions
+	default:
+		// Rebuild the list on the next request rather than now, because an import may publish thousands
+		// of versions.
 		marked := *e
 		marked.outdated = true
 		p.put(path, &marked)
 	}
 }
 
-// mergeAgain adds the newly held versions to the cached list, and returns it or nil.
+// mergeAgain adds newly stored versions to the cached list and returns the result. It returns nil
+// if no list is cached or the update fails.
 func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
 	defer p.lock(path)()
 	e, ok := p.memory.Get(path)
@@ -302,7 +324,9 @@ func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 
 	merged.epoch = epoch
 	p.put(path, merged)
-	if merged.absent != nil { // a peer got a "not found", which put has cached
+	// The upstream told a peer that the module does not exist. The call above has cached that
+	// error, so there is no entry to return.
+	if merged.absent != nil {
 		return nil
 	}
 	return merged

@@ -66,7 +66,8 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 	}
 
 	root = names.Canonical(root)
-	isAffected := func(key string) bool { // a path, or "KIND PATH", or "KIND PATH@VERSION"
+	// A key has the form "PATH", "KIND PATH" or "KIND PATH@VERSION".
+	isAffected := func(key string) bool {
 		path, _, _ := strings.Cut(key[strings.IndexByte(key, ' ')+1:], "@")
 		return len(path) >= len(root) && strings.EqualFold(path[:len(root)], root) &&
 			strings.HasPrefix(names.Canonical(path)+"/", root+"/")
@@ -101,8 +102,8 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 	_ = g.Wait() // a failed refresh is repeated on the next request
 }
 
-// expire makes the answer for path too old to serve, except in an outage. It reports whether the
-// answer was fresh.
+// expire marks the cached answer for path as stale, so that it is served only during an outage. It
+// reports whether the answer was still fresh.
 func (p *pathCache) expire(path string) bool {
 	defer p.lock(path)()
 	e, ok := p.memory.Get(path)

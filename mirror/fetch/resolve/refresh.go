@@ -151,7 +151,8 @@ func (p *pathCache) unpublish(ctx context.Context, path string) {
 	if err != nil || isNoModule(known) || latestIsRemoved {
 		return
 	}
-	_ = p.noModules.publish(ctx, path, p.op == artifact.OpList) // on failure, retried at the next "not found"
+	// If this fails, it is retried the next time the upstream responds with "not found".
+	_ = p.noModules.publish(ctx, path, p.op == artifact.OpList)
 }
 
 // orAbsent calls read and marks the resulting entry as fresh. If read finds nothing, it returns a

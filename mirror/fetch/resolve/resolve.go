@@ -64,16 +64,18 @@ type Settings struct {
 	ListBudget  time.Duration // time limit for the upstream, which may search for a minute; default 75s
 	StaleWait   time.Duration // how long a client waits if there is an older answer; default 3s
 	NegativeTTL time.Duration // how long "not found" is cached; default 30s, at most MaxNegativeTTL
-	ListBytes   int64         // memory for each of lists, @latest and queries; default 32 MiB
+	// ListBytes is the size limit of each of the three caches: lists, @latest and queries. The
+	// default is 32 MiB.
+	ListBytes int64
 }
 
 // Config configures a Resolver. A field is required unless its comment says what nil means.
 type Config struct {
 	Settings
 	Index    Index
-	Upstream Upstream       // nil: the mirror is offline
+	Upstream Upstream       // nil if the mirror is offline
 	Peers    Peers          // nil if the node has no peers
-	Private  *private.List  // nil: all modules are public
+	Private  *private.List  // if nil, all modules are public
 	Shadowed *shadow.Finder // finds stored public versions of private paths; may be nil
 	Flights  *flight.Group
 	Retry    retry.Loop // used only with [retry.Briefly]; longer retries are up to the caller
@@ -137,7 +139,7 @@ func New(c Config) *Resolver {
 	return r
 }
 
-// Settings returns the settings with their defaults.
+// Settings returns the Resolver's settings, with the defaults filled in.
 func (r *Resolver) Settings() Settings { return r.config.Settings }
 
 // IsOffline reports whether there is no upstream.
@@ -184,7 +186,9 @@ func (r *Resolver) cacheOf(op artifact.Op) *pathCache {
 func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 	r.list.published(ctx, mv)
 	r.latest.published(ctx, mv)
-	if r.visible.hides(ctx, mv) { // the requests below would leak a private path to the upstream
+	// Stop here for a hidden private module. The requests below would leak its path to the
+	// upstream.
+	if r.visible.hides(ctx, mv) {
 		return
 	}
 
@@ -200,8 +204,9 @@ func (r *Resolver) UpdateLists(ctx context.Context, path string) {
 	r.latest.published(ctx, module.Version{Path: path})
 }
 
-// Relisted must be called after a log entry has changed the catalog's listing of path. An empty path
-// stands for all. The next request for the path reads the catalog again. Relisted does not block.
+// Relisted must be called after a Raft log entry has changed the listing of path in the catalog. It
+// makes the next request for that path reread the catalog. An empty path means all modules.
+// Relisted does not block.
 func (r *Resolver) Relisted(path string) {
 	for _, p := range []*pathCache{r.list, r.latest} {
 		if path != "" {

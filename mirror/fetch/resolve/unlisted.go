@@ -29,7 +29,8 @@ func IsPrivate(l *private.List, published interface {
 		return l.IsPrivate(modulePath)
 	}
 
-	ctx := context.Background() // the answer must not depend on a client's timeout
+	// Use a background context, so that the result cannot depend on a client's timeout.
+	ctx := context.Background()
 	first, err := published.FirstVersion(ctx, modulePath)
 	if err != nil || first == "" {
 		return false
@@ -39,20 +40,23 @@ func IsPrivate(l *private.List, published interface {
 	return err != nil || IsUnlisted(l, man) // if the manifest is unreadable, assume that it is private
 }
 
-// IsUnlisted reports whether a module is private although no entry of this node matches it.
+// IsUnlisted reports whether a module was stored as private, but is missing from this node's list
+// of private modules.
 func (r *Resolver) IsUnlisted(path string) bool {
 	return r.config.Private.Of(path) == nil && IsPrivate(r.config.Private, r.config.Index, path)
 }
 
-// visibleIndex is the catalog as clients may see it. Unlisted modules look as if they were never
-// published. Lists leave out the refused public versions of a private module.
+// visibleIndex is the catalog as clients may see it. It hides private modules that are missing from
+// this node's configuration (see [IsUnlisted]). Its version lists also omit public versions that
+// are refused because their path is now private.
 type visibleIndex struct {
 	Index
 	private  *private.List
 	shadowed *shadow.Finder
 }
 
-// hides reports whether mv is published and unlisted.
+// hides reports whether mv is a stored private version whose module is missing from this node's
+// configuration.
 func (x visibleIndex) hides(ctx context.Context, mv module.Version) bool {
 	if x.private.Of(mv.Path) != nil {
 		return false

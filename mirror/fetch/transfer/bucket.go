@@ -25,8 +25,8 @@ import (
 // BucketConfig configures a [Bucket]. All fields but Moving, RetryFor and Metrics are required.
 type BucketConfig struct {
 	Store bucket.Store
-	// Moving is used instead of Store for blobs whose upload is not confirmed. It may also search
-	// the prefixes under which the cluster stored blobs before.
+	// Moving is used instead of Store for blobs that the catalog does not yet record as uploaded.
+	// It may also search the bucket prefixes that the cluster used previously.
 	Moving bucket.Store
 	// Confirmed reports whether the catalog records that a version's blobs were uploaded. A missing
 	// blob is a fault only if they were.
@@ -43,14 +43,18 @@ type BucketConfig struct {
 type Bucket struct {
 	config BucketConfig
 	health *retry.Host
-	hangs  atomic.Int32              // number of consecutive requests that exceeded bucketWait
-	hung   atomic.Pointer[time.Time] // time of the last such timeout; nil until there are two
-	reads  *prometheus.CounterVec
-	bytes  prometheus.Counter
-	lines  *rate.Limiter // rate-limits logging, in case all objects are missing
+	hangs  atomic.Int32 // number of consecutive requests that exceeded bucketWait
+	// hung is when a request last exceeded bucketWait. It is set only after two consecutive
+	// timeouts, and makes later requests give up sooner.
+	hung  atomic.Pointer[time.Time]
+	reads *prometheus.CounterVec
+	bytes prometheus.Counter
+	lines *rate.Limiter // rate-limits logging, in case all objects are missing
 
-	mu                  sync.Mutex
-	firstFail, lastFail time.Time // the first and last failure since the last answer; guarded by mu
+	mu sync.Mutex
+	// firstFail and lastFail span the current run of failed requests. Both are reset when the
+	// bucket responds. They are guarded by mu.
+	firstFail, lastFail time.Time
 }
 
 // Timeouts for the start of a response. A build requests hundreds of zips, so the short timeout
@@ -92,7 +96,7 @@ func (b *Bucket) IsFailing() bool {
 	return b.lastFail.Sub(b.firstFail) >= failingAfter && time.Since(b.lastFail) < failingFor
 }
 
-// note records the result of a request.
+// note records whether the bucket responded to a request, for use by [Bucket.IsFailing].
 func (b *Bucket) note(answered bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -193,7 +197,8 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, acce
 	body, object, err := store.Get(ctx, bucket.BlobName(ref.Digest))
 	if err == nil {
 		defer body.Close()
-		defer cancel() // before Close, which may wait for a read that hangs
+		// Cancel the request before closing the body, because Close may block on a stalled read.
+		defer cancel()
 	}
 
 	if !timer.Stop() {

@@ -53,7 +53,9 @@ type Peers interface {
 // sender's timeout.
 type Slowed interface {
 	Pace(ctx context.Context, n int) error
-	Background() *artifact.Background // promoted when a client waits for the body; may be nil
+	// Background returns the transfer's priority, which is raised when a client starts waiting for
+	// the data. The result may be nil.
+	Background() *artifact.Background
 }
 
 // Config configures a Puller. A field is required unless its comment says what nil or 0 means.
@@ -66,7 +68,7 @@ type Config struct {
 	Flights    *flight.Group
 	CheckSpace func(need int64) error // see [gate.Config]
 	RetryFor   time.Duration          // how long failed pulls are retried ([retry.Host]); may be 0
-	Limit      int64                  // total rate of background pulls in bytes/s; 0: no limit
+	Limit      int64                  // total rate limit of background pulls in bytes/s, or 0 for none
 
 	Events  *gate.Reporter
 	Log     *slog.Logger
@@ -76,11 +78,13 @@ type Config struct {
 
 // Puller pulls blobs from peers. It is safe for concurrent use.
 type Puller struct {
-	config       Config
-	peerFaults   *retry.Host    // records how long pulls from peers have failed; it delays no request
-	slots        task.Semaphore // limits the pulls for clients
+	config Config
+	// peerFaults tracks how long pulls from peers have been failing. It is not used to delay
+	// requests.
+	peerFaults   *retry.Host
+	slots        task.Semaphore // limits concurrent pulls on behalf of clients
 	unstored     task.Semaphore // allows one call of pullUnstored at a time
-	urgent       atomic.Int64   // running pulls that a client waits for
+	urgent       atomic.Int64   // number of running pulls that clients are waiting for
 	limit        *rate.Limiter  // nil if Config.Limit is 0
 	done, failed prometheus.Counter
 }
@@ -106,8 +110,9 @@ func NewPuller(c Config) *Puller {
 // maxUnstored is the size limit for blobs that a node serves from memory when its disk is full.
 const maxUnstored = 16 << 20
 
-// Pull verifies and stores a published blob for a client, or joins a pull of it. If this node has
-// no disk space, Pull returns the verified bytes instead.
+// Pull downloads, verifies and stores a published blob that a client is waiting for. Concurrent
+// calls share one download. If the disk is full, Pull returns the verified contents instead of
+// storing them.
 func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kind) (unstored []byte, err error) {
 	if err := p.config.Store.Err(); err != nil {
 		return nil, err

@@ -101,8 +101,9 @@ type bulkPull struct {
 	*Puller
 	mans []artifact.Manifest
 
-	mu      sync.Mutex
-	results map[int]error // by index in mans; guarded by mu
+	mu sync.Mutex
+	// results maps an index in mans to the outcome for that zip. It is guarded by mu.
+	results map[int]error
 }
 
 func (b *bulkPull) finish(i int, err error) {
@@ -143,7 +144,8 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 
 		b.finish(asked[i], err)
 		if ctx.Err() != nil || b.config.Store.Err() != nil || errors.Is(err, artifact.ErrNoSpace) {
-			return err // nothing more can be received
+			// The remaining zips would fail too, so stop reading the response.
+			return err
 		}
 		return nil
 	})

@@ -16,7 +16,8 @@ const probeName = "conditional-write-probe"
 // CheckConditional returns nil if the server refuses a [Store.Create] of a name that is taken, and
 // [ErrUnconditional] if it does not.
 func CheckConditional(ctx context.Context, s Store) error {
-	for range 2 { // the first write may be the one that creates the object
+	// Write twice, because the first write succeeds if the object does not exist yet.
+	for range 2 {
 		switch err := s.Create(ctx, probeName, []byte("modmirror tests conditional writes on this object\n")); {
 		case errors.Is(err, ErrExists):
 			return nil

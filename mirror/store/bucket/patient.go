@@ -38,7 +38,7 @@ type patientBody struct {
 	store  Patient
 	name   string
 	object Object
-	body   io.ReadCloser // nil after a fault
+	body   io.ReadCloser // nil after a failed read, until the object is reopened
 	read   int64         // number of bytes returned so far
 }
 
@@ -56,7 +56,8 @@ func (b *patientBody) Read(p []byte) (n int, err error) {
 		}
 
 		_ = b.Close()
-		if n > 0 { // return these bytes; the next Read opens the object again
+		// Return the data that we did get. The next Read reopens the object.
+		if n > 0 {
 			return nil
 		}
 		return err
@@ -136,7 +137,8 @@ func (p Patient) List(ctx context.Context, prefix, after string) iter.Seq2[Objec
 			err := p.Loop.Do(ctx, func(ctx context.Context) error {
 				from := last
 				for o, err := range p.Store.List(ctx, prefix, from) {
-					// After progress, begin a new loop, so that each fault gets a whole retry window.
+					// If this attempt made progress, restart the retry loop so that the new failure
+					// gets the full retry window.
 					if retry.Of(err) != nil && last != from {
 						more = true
 						return nil

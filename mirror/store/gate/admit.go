@@ -60,7 +60,8 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	if err != nil {
 		return err
 	}
-	defer release() // after release, the collector keeps the blob for 24 more hours
+	// Even after the release, the garbage collector keeps the blob for another 24 hours.
+	defer release()
 
 	switch err := g.config.Store.DurableIntact(ctx, ref); {
 	case err == nil && a.known:
@@ -122,7 +123,7 @@ func (g *Gate) WhileWriting(ctx context.Context) (context.Context, context.Cance
 	return ctx, func() { stop(); cancel(context.Canceled) }
 }
 
-// admission is the state of one blob from a peer.
+// admission holds the state for receiving and verifying one blob from a peer or the bucket.
 type admission struct {
 	g      *Gate
 	mv     module.Version
@@ -130,8 +131,8 @@ type admission struct {
 	ref    artifact.Ref
 	source string
 	pace   Pacer
-	sums   artifact.Manifest // the proven record and its sums
-	known  bool              // the catalog already has ref for this version
+	sums   artifact.Manifest // the verified record with the expected go.sum hashes
+	known  bool              // whether the catalog already lists this blob for this version
 }
 
 // blob returns a manifest that refers only to the blob being admitted.
@@ -145,8 +146,8 @@ func (a *admission) blob() artifact.Manifest {
 	return man
 }
 
-// checkStored checks a stored blob that is not committed for this version. It may have been stored
-// for another module.
+// checkStored verifies that a blob that is already on disk belongs to this version. This is
+// necessary because it may have been stored for a different module.
 func (a *admission) checkStored(ctx context.Context) error {
 	leave, err := a.g.config.Checks.Take(ctx)
 	if err != nil {
@@ -170,7 +171,8 @@ func (a *admission) checkStored(ctx context.Context) error {
 	return compareSums(sums, a.sums)
 }
 
-// prove checks ref and the manifest, and sets a.sums and a.known.
+// prove validates the sender's manifest and the blob's size before the blob is read. It sets a.sums
+// and a.known.
 func (a *admission) prove(ctx context.Context, man artifact.Manifest) error {
 	blob := a.kind == artifact.Zip || a.kind == artifact.Mod && a.ref.Size > artifact.MaxInline
 	if !blob || a.ref.Size < 0 || a.ref.Size > a.kind.Limit() {
@@ -202,7 +204,7 @@ func (a *admission) prove(ctx context.Context, man artifact.Manifest) error {
 	return nil
 }
 
-// proven checks the record of man against the tree heads that this node has.
+// proven returns nil if a tree head known to this node includes the manifest's record.
 func (g *Gate) proven(ctx context.Context, man artifact.Manifest) error {
 	if g.config.Prover == nil {
 		return fmt.Errorf("this node cannot check records: %w", artifact.ErrUnavailable)
@@ -262,7 +264,9 @@ func (a *admission) refuse(d *store.Draft, err error) error {
 	}
 	err = fmt.Errorf("%s %s: from %s: %w", a.mv, a.kind, from, err)
 	if !artifact.IsRefusal(err) || errors.Is(err, artifact.ErrConflict) && a.sums.Record.IsOwn() {
-		return err // for a private version, the node that lost the race raises the alarm
+		// The sender is not at fault. If two nodes computed different hashes for a private version,
+		// the one whose commit fails reports that.
+		return err
 	}
 
 	e := Event{Module: a.mv, Kind: a.kind, Source: a.source, Bytes: a.ref.Size}

@@ -14,10 +14,10 @@ type Batch struct {
 	g          *Gate
 	source     string
 	drafts     []*store.Draft
-	admissions []*admission // one for each draft
+	admissions []*admission // admissions[i] describes drafts[i]
 }
 
-// NewBatch returns a Batch of blobs that source sends. The caller must call Commit.
+// NewBatch returns an empty Batch for blobs from the named peer. The caller must call Commit.
 func (g *Gate) NewBatch(source string) *Batch { return &Batch{g: g, source: source} }
 
 // Add verifies a blob against its manifest, and keeps it for Commit. The manifest is trusted, so it

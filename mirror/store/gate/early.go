@@ -22,11 +22,14 @@ import (
 // database is slow or has no record. So a normal zip costs one request. The probe asks for the zip
 // and not its info, because some proxies refuse only zips.
 type earlyFetch struct {
-	kind   artifact.Kind
-	needed context.Context // for the record lookup; canceled if the upstream fails
-	begin  func()          // starts the fetch, once
+	kind artifact.Kind
+	// needed is the context for looking up the record. It is canceled if the upstream fails,
+	// because the record is then no longer needed.
+	needed context.Context
+	begin  func() // starts the fetch; later calls do nothing
 	cancel context.CancelFunc
-	slow   *time.Timer   // calls begin; nil if there is no probe
+	// slow starts probing the upstream for a zip if the lookup takes too long. It may be nil.
+	slow   *time.Timer
 	done   chan struct{} // closed when the fields below are final
 	body   []byte
 	source string
@@ -39,8 +42,8 @@ const SlowRecord = time.Second
 // errNotEarly means that the body was too large or truncated, and must be fetched again.
 var errNotEarly = errors.New("not to be taken from memory")
 
-// askEarly prepares an early fetch, or returns nil if the record is known. The caller must call drop
-// on the result.
+// askEarly sets up a fetch that can run concurrently with the lookup of the record. It returns nil
+// if the record is already known. The caller must call drop on the result.
 func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind, have artifact.Manifest) *earlyFetch {
 	if !have.Record.IsZero() {
 		return nil
@@ -82,7 +85,8 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 	return e
 }
 
-// read keeps a body that is small and complete.
+// read reads the response body into memory. It returns errNotEarly if the body is a zip, is too
+// large or is truncated.
 func (e *earlyFetch) read(body io.Reader, size int64, source string) error {
 	if e.kind.IsBlob(size) {
 		return errNotEarly
@@ -97,7 +101,7 @@ func (e *earlyFetch) read(body io.Reader, size int64, source string) error {
 	return nil
 }
 
-// failure returns the upstream's error, or nil. The caller must wait for done first.
+// failure returns the upstream's error, or nil. It must not be called until e.done is closed.
 func (e *earlyFetch) failure() error {
 	if errors.Is(e.err, errNotEarly) {
 		return nil
@@ -114,7 +118,7 @@ const graceTime = 10 * time.Second
 func (e *earlyFetch) refused(late <-chan time.Time) error {
 	e.begin()
 	select {
-	case <-e.done: // closed soon after ctx ends
+	case <-e.done: // the fetch has finished or was canceled
 		return e.failure()
 	case <-late:
 		return nil
@@ -129,7 +133,8 @@ func (e *earlyFetch) admit(ctx context.Context, in *intake) (done bool, err erro
 		return false, nil
 	}
 
-	<-e.done // closed soon after ctx ends
+	// There is no need to select on ctx, because canceling it also ends the fetch.
+	<-e.done
 	if errors.Is(e.err, errNotEarly) {
 		return false, nil
 	}

@@ -16,8 +16,10 @@ type What string
 
 // The types of events.
 const (
-	Stored  What = "stored"  // verified and stored; also committed, if it came from an upstream
-	Refused What = "refused" // failed a check
+	// Stored means that an artifact was verified and stored. If it came from an upstream, it was
+	// also committed.
+	Stored  What = "stored"
+	Refused What = "refused" // an artifact failed verification
 	Damaged What = "damaged" // a stored blob has changed or is missing
 	Healed  What = "healed"  // a damaged blob was repaired
 	Failed  What = "failed"  // a source of private modules failed
@@ -25,8 +27,9 @@ const (
 
 // Event tells the health page what happened to an artifact on this node. Unknown fields are zero.
 type Event struct {
-	What   What
-	Module module.Version // may lack the version; zero for a private module
+	What What
+	// Module is zero for a private module. Otherwise its Version may be empty.
+	Module module.Version
 	Kind   artifact.Kind
 	Bytes  int64
 	Took   time.Duration
@@ -53,7 +56,7 @@ const (
 	FailSum      = "checksum" // the hash does not match the record
 	FailContent  = "content"  // the file is malformed or too large
 	FailRecord   = "record"   // the record is invalid, or lacks a sum
-	FailConflict = "conflict" // other bytes or sums were committed before
+	FailConflict = "conflict" // a different file or hash was committed first
 	FailPeer     = "peer"     // a peer sent wrong bytes or a wrong manifest
 	FailBucket   = "bucket"   // the bucket returned wrong bytes
 	FailOther    = "other"
@@ -61,10 +64,12 @@ const (
 
 // Reporter reports to operators through the log, a metric and events.
 type Reporter struct {
-	Log      *slog.Logger
-	Private  func(modulePath string) bool // events do not name such modules
-	OnEvent  func(Event)                  // must not block; nil: there are no events
-	Failures *prometheus.CounterVec       // by reason
+	Log *slog.Logger
+	// Private reports whether a module is private. Events omit the names of private modules.
+	Private func(modulePath string) bool
+	// OnEvent is called for each event, and must not block. It may be nil.
+	OnEvent  func(Event)
+	Failures *prometheus.CounterVec // counts verification failures by reason
 }
 
 // maxReason is the maximum length in bytes of an event's Reason and Source.
@@ -81,7 +86,8 @@ func (r *Reporter) Happened(e Event, err error) {
 		e.Reason = artifact.PublicText(err, maxReason)
 	}
 	if r.Private(e.Module.Path) {
-		e = Event{What: e.What, Kind: e.Kind} // the size and the source can identify the module, too
+		// Omit the size and the source too, because they could identify the module.
+		e = Event{What: e.What, Kind: e.Kind}
 	}
 	e.Source = artifact.Truncate(e.Source, maxReason)
 	r.OnEvent(e)

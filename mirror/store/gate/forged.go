@@ -40,10 +40,11 @@ func IsForged(err error) bool {
 	return errors.As(err, &f)
 }
 
-// forgeries caches the forged blobs that this process has found. A digest stays forged forever.
+// forgeries caches the blobs that were found not to belong to their version. Entries never expire,
+// because the contents for a given digest cannot change.
 type forgeries struct {
 	mu  sync.RWMutex
-	all map[forgery]error // guarded by mu; *forged
+	all map[forgery]error // guarded by mu; the values have type *forged
 }
 
 type forgery struct {
@@ -52,7 +53,7 @@ type forgery struct {
 	digest artifact.Digest
 }
 
-// maxForgeries bounds the cache. Further forged blobs are read again at each request.
+// maxForgeries limits the number of cached forgeries. Any others are checked again on each request.
 const maxForgeries = 1 << 12
 
 func (fs *forgeries) of(man artifact.Manifest, k artifact.Kind) error {

@@ -90,15 +90,17 @@ type Prover interface {
 type Config struct {
 	Catalog   Catalog
 	Store     *store.Store
-	Upstream  Upstream  // nil: Ingest must not be called
-	Checksums Checksums // nil: Ingest must not be called
-	Spreader  Spreader  // nil: there are no other nodes
-	Prover    Prover    // nil: Admit takes blobs of published versions only
+	Upstream  Upstream  // may be nil if Ingest is never called
+	Checksums Checksums // may be nil if Ingest is never called
+	Spreader  Spreader  // nil if there are no other nodes
+	// If Prover is nil, Admit accepts blobs only for versions that are already in the catalog.
+	Prover Prover
 
 	// Private lists the private modules. The cluster computes the checksums of those that it
 	// serves. If it is nil, all modules are public.
 	Private *private.List
-	// Sums is set if the upstream is a centre, which computes those checksums instead; see signed.go.
+	// Sums is set if the upstream is a centre. The checksums of private versions then come from the
+	// centre instead of being computed here; see signed.go.
 	Sums Sums
 	// If Replaces is true, a zip that the upstream has repacked since its publication raises no
 	// alarm. The caller gets [ErrOtherBytes], and must handle it.
@@ -117,13 +119,15 @@ type Config struct {
 	Forged func(man artifact.Manifest, k artifact.Kind)
 
 	Checks     fairshare.Taker // limits concurrent zip checks
-	Admissions int             // limits concurrent calls of Admit
-	Lagging    *fairshare.Pool // limits the versions that wait for their record
-	RecordWait time.Duration   // how long a version waits for its record
+	Admissions int             // maximum number of concurrent calls to Admit
+	// Lagging limits how many fetches may wait for a version to appear in the checksum database.
+	Lagging *fairshare.Pool
+	// RecordWait is how long a fetch waits for a version to appear in the checksum database.
+	RecordWait time.Duration
 
 	Reporter *Reporter
 	Log      *slog.Logger
-	Metrics  prometheus.Registerer // nil: none
+	Metrics  prometheus.Registerer // may be nil
 	Step     func(step string)     // called after each step, for tests; may be nil
 }
 

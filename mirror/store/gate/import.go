@@ -19,10 +19,13 @@ type Offer struct {
 	Info, Mod []byte
 	Zip       io.Reader
 	ZipSize   int64
-	ZipSum    string // the go.sum hash, only for a private version that comes without its zip
+	// ZipSum is the go.sum hash of the zip. It is set only if a private version is imported without
+	// its zip.
+	ZipSum string
 }
 
-// body returns the file of kind k, or nil.
+// body returns a reader for the file of kind k, and its size. The reader is nil if the offer does
+// not include that file.
 func (o Offer) body(k artifact.Kind) (io.Reader, int64) {
 	switch {
 	case k == artifact.Zip:
@@ -38,8 +41,8 @@ func (o Offer) body(k artifact.Kind) (io.Reader, int64) {
 // importSource names an import in logs and events.
 const importSource = "import"
 
-// ImportRecord is step 1 of an import. It returns a manifest that contains only the version's
-// record, which it looks up if necessary. A new private version has no record yet.
+// ImportRecord returns a manifest that contains only the version's record, which it looks up if
+// necessary. A new private version has no record yet.
 //
 // If the checksum database does not know a public version, ImportRecord returns
 // artifact.ErrUnrecorded at once. Imported versions are not fresh releases, so waiting for the

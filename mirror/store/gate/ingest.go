@@ -17,39 +17,49 @@ import (
 )
 
 // An ingest brings one artifact, such as the zip of example.com/m@v1.0.0, from an upstream into the
-// mirror. The comments refer to its six steps by number: (1) get the record, which holds the
-// expected go.sum hashes, (2) download to a temporary file, the draft, (3) check the draft against
-// the record, (4) store it, (5) spread it, that is, copy it to peers, and (6) publish the manifest.
-// The package comment explains what a crash leaves behind at each step.
+// mirror. It has six steps: (1) get the record, which holds the expected go.sum hashes, (2)
+// download to a temporary file, the draft, (3) check the draft against the record, (4) store it,
+// (5) spread it, that is, copy it to peers, and (6) publish the manifest. The package comment
+// explains what a crash leaves behind at each step.
 
 // ErrOtherBytes means that a zip has the right go.sum hash, but is not byte for byte the zip that
 // was published. See [Config.Replaces].
 var ErrOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrRefused)
 
-// intake is the state of one artifact from an upstream or an import.
+// intake holds the state for downloading, verifying and publishing one artifact from an upstream or
+// an import.
 type intake struct {
 	g    *Gate
 	kind artifact.Kind
-	man  artifact.Manifest // holds only the record and its sums
+	man  artifact.Manifest // the record and the expected go.sum hashes, without any artifacts
 	want artifact.Ref      // the expected ref if the artifact is already published, else zero
-	id   string            // identifies the request that asked first
-	pace Pacer             // limits the download; nil: no limit
-	mute bool              // raise no alarm: the artifact is imported, or fetched again after a refusal
+	id   string            // ID of the request that started the fetch
+	pace Pacer             // limits the download rate; may be nil
+	// mute suppresses the alarm if verification fails. It is set for imports, and for a download
+	// that will be repeated if it fails.
+	mute bool
 	// Setting local keeps accept from sending the unverified blob to peers, which would raise an
 	// alarm if it turned out to be bad.
 	local bool
 
-	staged bool // accept leaves the fsync of the directory to [Gate.PublishStaged]
+	// staged postpones the fsync of the blob's directory until [Gate.PublishStaged].
+	staged bool
 
-	modSum func(ctx context.Context) (string, error) // waits for the go.mod's sum; see private.go
-	with   []*intake                                 // other artifacts of the version to publish with this one
+	// modSum returns the go.sum hash of the go.mod, waiting for its download if necessary. It is
+	// needed to compute the record of a new private version.
+	modSum func(ctx context.Context) (string, error)
+	// with lists other artifacts of the same version that are published in the same commit.
+	with []*intake
 
-	ref    artifact.Ref // set by a successful accept, as are source and small
-	source string       // the sender
-	small  []byte       // the bytes of an info or go.mod
-	copies *copies      // nil unless the blob is being spread
+	// ref, source and small are set once accept has succeeded.
+	ref    artifact.Ref
+	source string  // where the artifact came from
+	small  []byte  // the bytes of an info or go.mod
+	copies *copies // the running transfer to peers, if any
 
-	release func() // ends the blob's reservation; nil if there is none
+	// release lets the garbage collector delete the blob again. It is nil unless the blob is
+	// reserved.
+	release func()
 }
 
 // Ingest fetches, verifies and publishes the artifact of kind k. It takes the version's current
@@ -126,7 +136,7 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 	return won, in.small, nil
 }
 
-// accept downloads, checks and stores a body (steps 2 to 4). Its error matches artifact.ErrRefused or
+// accept downloads, verifies and stores a response body. Its error matches artifact.ErrRefused or
 // ErrMalformed if the source is at fault.
 func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source string) (err error) {
 	if err := in.g.config.CheckSpace(max(size, 0)); size <= in.kind.Limit() && err != nil {
@@ -157,7 +167,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	}
 
 	if in.kind == artifact.Zip {
-		d.Flush() // the fsync runs during the check
+		d.Flush() // start the fsync now, so that it overlaps with verification
 	}
 	recorded := !in.man.Record.IsZero()
 	if recorded {
@@ -191,8 +201,8 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	start = in.g.stages.done(stageCheck, start)
 
 	if !recorded && in.kind == artifact.Zip {
-		// Peers need a record to verify their copy. A new private version has only just got one,
-		// from the check of its zip.
+		// Peers need the record to verify their copy. For a new private version, the record was
+		// only just computed from the zip, so the copying could not start earlier.
 		if err := in.spread(ctx, d); err != nil {
 			return err
 		}
@@ -214,8 +224,8 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	return nil
 }
 
-// check is step 3. It compares d with the record. A new private version has no record yet, so its
-// files only have to be valid.
+// check verifies the download against the version's record. A new private version has no record
+// yet, so its files only have to be well formed.
 func (in *intake) check(ctx context.Context, d *store.Draft) (err error) {
 	recorded := !in.man.Record.IsZero()
 	switch {
@@ -233,7 +243,8 @@ func (in *intake) check(ctx context.Context, d *store.Draft) (err error) {
 	return err
 }
 
-// keep moves d into the store (step 4). It replaces an existing file only if that is damaged.
+// keep moves the verified download into the store. An existing file is replaced only if it is
+// damaged.
 func (in *intake) keep(d *store.Draft) error {
 	if in.staged {
 		return d.Place()
@@ -246,7 +257,7 @@ func (in *intake) keep(d *store.Draft) error {
 	return err
 }
 
-// reserve keeps a blob from being collected until unreserve.
+// reserve protects a blob from garbage collection until unreserve is called.
 func (in *intake) reserve(d artifact.Digest) (err error) {
 	in.unreserve() // an attempt with an earlier source may have left a reservation
 	in.release, err = in.g.config.Reserve(d)
@@ -260,7 +271,8 @@ func (in *intake) unreserve() {
 	}
 }
 
-// refOf returns the ref of the bytes to be published: in.small, or those of d.
+// refOf returns the digest and size of the data to be published. That is in.small if it is set, and
+// otherwise the draft.
 func (in *intake) refOf(d *store.Draft) artifact.Ref {
 	if in.small != nil {
 		return artifact.RefOf(in.small)
@@ -268,8 +280,8 @@ func (in *intake) refOf(d *store.Draft) artifact.Ref {
 	return d.Ref()
 }
 
-// download is step 2. It streams body into d; size is -1 if unknown. A truncated body is an outage
-// and not a refusal, because the sender may have the right bytes.
+// download streams body into the draft. The size is -1 if unknown. A truncated body counts as an
+// outage rather than a verification failure, because the sender's own copy may be correct.
 func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error {
 	if size > k.Limit() {
 		return fmt.Errorf("%d bytes, more than the limit of %d: %w", size, k.Limit(), artifact.ErrRefused)
@@ -289,7 +301,8 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 	return nil
 }
 
-// checkZip is step 3 for a zip. The record of man must be proven.
+// checkZip checks that the draft is a valid module zip with the hash given in the manifest. The
+// caller must already have verified the manifest's record.
 func (g *Gate) checkZip(ctx context.Context, d *store.Draft, man artifact.Manifest) error {
 	sums, err := g.sumZip(ctx, d, man.Module)
 	if artifact.IsRefusal(err) {
@@ -314,8 +327,9 @@ func (g *Gate) sumZip(ctx context.Context, d *store.Draft, mv module.Version) (a
 	return artifact.CheckZip(ctx, d, d.Size(), mv)
 }
 
-// compareSums compares the h1 of a zip with that of man. It does not compare the zip's go.mod with
-// the .mod file, which has its own sum. They differ if .gitattributes has "* text eol=crlf".
+// compareSums checks a zip's h1 hash against the manifest. It does not compare the go.mod inside
+// the zip with the .mod file, which has its own hash. The two can legitimately differ, for example
+// if .gitattributes contains "* text eol=crlf".
 func compareSums(sums artifact.ZipSums, man artifact.Manifest) error {
 	if sums.H1 != man.ZipSum {
 		return &mismatch{got: sums.H1, want: man.ZipSum, line: "zip", by: logName(man)}
@@ -323,7 +337,8 @@ func compareSums(sums artifact.ZipSums, man artifact.Manifest) error {
 	return nil
 }
 
-// checkMod is step 3 for a go.mod. It returns the bytes of d, or nil if they are large.
+// checkMod checks a downloaded go.mod against the hash in the manifest. It returns the contents, or
+// nil if the file is large.
 func checkMod(d *store.Draft, man artifact.Manifest) ([]byte, error) {
 	if sum := artifact.ModSumOf(d.Ref().Digest); sum != man.ModSum {
 		return nil, &mismatch{got: sum, want: man.ModSum, line: "go.mod", by: logName(man)}
@@ -334,8 +349,8 @@ func checkMod(d *store.Draft, man artifact.Manifest) ([]byte, error) {
 	return readDraft(d)
 }
 
-// checkInfo is step 3 for an info. The record has no hash for an info, so only the version that it
-// names can be verified.
+// checkInfo validates a downloaded info. The record has no hash for an info, so only the version in
+// it can be verified.
 func (in *intake) checkInfo(d *store.Draft) error {
 	b, err := readDraft(d)
 	if err == nil {
@@ -352,11 +367,11 @@ func readDraft(d *store.Draft) ([]byte, error) {
 	return b, nil
 }
 
-// mismatch means that an artifact does not have the hash of its record. It holds the evidence.
+// mismatch is the error for an artifact whose hash differs from the one in its record.
 type mismatch struct {
 	got, want string // go.sum hashes
 	line      string // which line of the record: "zip" or "go.mod"
-	by        string // the log that holds the record
+	by        string // where the expected hash came from; see logName
 }
 
 // logName names the log that holds the record of man, for errors.
@@ -372,7 +387,7 @@ func (e *mismatch) Error() string {
 }
 func (e *mismatch) Unwrap() error { return artifact.ErrRefused }
 
-// reasonOf returns the reason for the metric of failed checks: FailSum or FailContent.
+// reasonOf returns the metric label for a verification failure: FailSum or FailContent.
 func reasonOf(err error) string {
 	if _, ok := errors.AsType[*mismatch](err); ok {
 		return FailSum
@@ -399,7 +414,7 @@ func (in *intake) reject(d *store.Draft, reason string, err error, source string
 	}
 }
 
-// stored reports the event of a successful ingest that began at start.
+// stored emits a [Stored] event for the artifact, with the time elapsed since start.
 func (in *intake) stored(start time.Time) {
 	in.g.config.Reporter.Happened(Event{What: Stored, Module: in.man.Module, Kind: in.kind,
 		Bytes: in.ref.Size, Took: time.Since(start), Source: in.source}, nil)

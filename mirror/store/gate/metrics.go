@@ -22,7 +22,7 @@ const (
 
 var stageNames = [numStage]string{"record", "download", "check", "store", "publish"}
 
-// stages measures how long the steps take.
+// stages holds one duration histogram for each stage.
 type stages [numStage]prometheus.Observer
 
 func (g *Gate) register(reg prometheus.Registerer) error {
@@ -37,7 +37,8 @@ func (g *Gate) register(reg prometheus.Registerer) error {
 	return set.Register(reg)
 }
 
-// done records the time of a stage that began at start, and returns the start of the next.
+// done records the duration of a stage. It returns the current time, for use as the start of the
+// next stage.
 func (s *stages) done(of stage, start time.Time) time.Time {
 	now := time.Now()
 	s[of].Observe(now.Sub(start).Seconds())

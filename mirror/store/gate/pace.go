@@ -8,7 +8,7 @@ import (
 // Pacer limits how fast a body is read. It blocks until n more bytes may be read.
 type Pacer func(ctx context.Context, n int) error
 
-// PaceStep is the size in bytes of the largest read with a Pacer.
+// PaceStep is the maximum number of bytes that are read between two calls to a [Pacer].
 const PaceStep = 32 << 10
 
 // Paced returns body, read no faster than pace allows. A nil pace sets no limit.

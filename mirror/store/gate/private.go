@@ -16,11 +16,12 @@ import (
 	"modmirror/mirror/store"
 )
 
-// The first node that fetches a private version computes its go.sum hashes. The command that
-// commits the version appends them to the cluster's own log. Every later fetch must match them.
+// The first node that fetches a private version computes its go.sum hashes. Committing the version
+// appends them to the cluster's own log, and every later fetch must match them.
 //
-// No record vouches for the first bytes, so they must at least be a valid module and not, say, a
-// login page. Invalid bytes are an artifact.ErrMalformed, because they contradict no sum.
+// There is no hash to check the first download against, so it must at least be a valid module and
+// not, say, a login page. An invalid file is reported as artifact.ErrMalformed rather than as a
+// checksum mismatch.
 
 func (g *Gate) isPrivate(modulePath string) bool {
 	return g.config.Private.IsServed(modulePath)
@@ -105,7 +106,9 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 		select {
 		case <-summed:
 			return artifact.ModSumOf(mod.ref.Digest), nil
-		case <-fetching.Done(): // the zip is not at fault
+		case <-fetching.Done():
+			// Report an outage, so that the zip is not rejected merely because the go.mod is
+			// unavailable.
 			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w",
 				context.Cause(fetching), artifact.ErrUnavailable)
 		}
@@ -120,7 +123,8 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 		if !artifact.IsAbsent(err) {
 			return err
 		}
-		// The source has no zip. Report the version as absent only if it has no go.mod either.
+		// The source has no zip. Wait for the go.mod fetch, and report "not found" only if the
+		// go.mod is missing too.
 		select {
 		case <-summed:
 			return fmt.Errorf("its source has the go.mod of this version, and no zip; the record needs both, so put the zip back there: %v: %w",
@@ -151,8 +155,8 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 	return noZip, err
 }
 
-// fetch gets the artifact from its source (steps 2 to 4). The second context covers only the
-// request to the source. Copying to peers continues until ctx is canceled.
+// fetch downloads, verifies and stores the artifact. The second context covers only the request to
+// the source. Copying to peers continues until ctx is canceled.
 func (in *intake) fetch(ctx, fetching context.Context) (err error) {
 	defer task.Recover(&err) // a bug must not end the process
 
@@ -164,8 +168,7 @@ func (in *intake) fetch(ctx, fetching context.Context) (err error) {
 	return err
 }
 
-// recordZip validates the zip of a new private version (step 3), and computes the version's record
-// from it, which takes the place of step 1.
+// recordZip validates the zip of a new private version, and computes the version's record from it.
 func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 	mv := in.man.Module
 	sums, err := in.g.sumZip(ctx, d, mv)
@@ -195,8 +198,8 @@ func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 	return nil
 }
 
-// checkWholeMod rejects a go.mod that is a truncated copy of the one in the zip d. Like the go
-// command, it allows other differences, which "ident" in .gitattributes can cause.
+// checkWholeMod rejects a go.mod that is a truncated copy of the one inside the zip. Like the go
+// command, it allows other differences, which the "ident" attribute in .gitattributes can cause.
 func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte) error {
 	done, err := in.g.config.Checks.Take(ctx)
 	if err != nil {
@@ -220,8 +223,9 @@ func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte)
 	}
 }
 
-// checkNewMod is step 3 for a go.mod without a record. Like the go command, it demands a module
-// line. That line may name another module, as in a fork that is used through a replace directive.
+// checkNewMod validates the go.mod of a new private version, which has no known hash yet. Like the
+// go command, it requires a module directive. The directive may name a different module, as in a
+// fork that is used through a replace directive.
 func checkNewMod(d *store.Draft) ([]byte, error) {
 	b, err := readDraft(d)
 	if err != nil {

@@ -11,12 +11,13 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// Verified is an artifact that is checked and stored (steps 1 to 4), but not committed.
+// Verified is an artifact that has been verified and stored, but not yet committed.
 type Verified struct {
 	Kind     artifact.Kind
 	Manifest artifact.Manifest // holds only the record and its sums
 	Ref      artifact.Ref
-	Small    []byte // the bytes; nil for a blob, which is in the store
+	// Small holds the artifact's contents. It is nil for a blob, which must be read from the store.
+	Small []byte
 }
 
 // UncommittedError means that a verified artifact is not committed, because there is no quorum.
@@ -39,7 +40,7 @@ func (in *intake) verified() *Verified {
 // ErrLost means that the blob of a verified artifact is no longer in the store.
 var ErrLost = errors.New("its bytes are lost")
 
-// Publish spreads and commits a verified artifact (steps 5 and 6). It returns the committed manifest.
+// Publish copies a verified artifact to peers and commits it. It returns the committed manifest.
 func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, error) {
 	in := &intake{g: g, kind: v.Kind, man: v.Manifest, ref: v.Ref, small: v.Small, id: "pending"}
 	defer in.endSpread()
@@ -61,7 +62,7 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 	return in.publish(ctx)
 }
 
-// publish waits for the acks of the peers, and commits the artifact (steps 5 and 6).
+// publish waits for the peers to acknowledge their copies, and then commits the artifact.
 func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 	start := time.Now()
 	p, err := in.publication(ctx)
@@ -71,8 +72,7 @@ func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 	return in.commit(ctx, p, start)
 }
 
-// publication completes step 5. It waits until peers have acknowledged all blobs, and returns the
-// publication to commit.
+// publication waits until peers have acknowledged all blobs, and returns the publication to commit.
 func (in *intake) publication(ctx context.Context) (artifact.Publication, error) {
 	p := artifact.Publication{Manifest: in.man}
 	for _, part := range append([]*intake{in}, in.with...) {
@@ -102,7 +102,8 @@ func (in *intake) withoutAcks(ctx context.Context, err error) (artifact.Manifest
 	return artifact.Manifest{}, err
 }
 
-// commit adds p to the catalog (step 6). start is when the wait for the acks began.
+// commit adds the publication to the catalog. The start time, which is used for metrics, is when
+// the wait for the peers began.
 func (in *intake) commit(ctx context.Context, p artifact.Publication, start time.Time) (artifact.Manifest, error) {
 	won, err := in.g.config.Catalog.Publish(ctx, p)
 	if err != nil {
@@ -133,15 +134,17 @@ func (in *intake) addTo(p *artifact.Publication) {
 	}
 }
 
-// conflict raises the alarm because the cluster has committed other bytes or sums.
+// conflict alerts the operator that the cluster has already committed a different file or different
+// hashes for this version.
 func (in *intake) conflict(err error) {
 	in.g.config.Reporter.Alarm(in.id, FailConflict, err, Event{Module: in.man.Module, Kind: in.kind, Source: in.source})
 }
 
-// republish republishes inline bytes that the catalog has lost. They can be served even if that fails.
+// republish restores an info or small go.mod whose contents are missing from the catalog. It only
+// logs a failure, because the downloaded copy can be served anyway.
 func (in *intake) republish(ctx context.Context) {
 	if in.kind.IsBlob(in.ref.Size) {
-		return // a blob is in the store, not in the catalog
+		return // the catalog does not hold the contents of blobs
 	}
 	if _, err := in.publish(ctx); err != nil {
 		in.g.log.Warn("cannot restore an artifact that the catalog has lost",

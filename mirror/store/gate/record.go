@@ -28,7 +28,8 @@ import (
 // The backoff between lookups of a version that the database does not know yet.
 const firstRetry, lastRetry = 3 * time.Second, 20 * time.Second
 
-// getRecord is step 1. It returns a manifest that contains the record of mv, but no artifacts.
+// getRecord returns a manifest that contains the record of mv, but no artifacts. It asks the
+// checksum database unless the record is already known.
 func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.Manifest, ahead *earlyFetch,
 	id string) (artifact.Manifest, error) {
 	start := time.Now()
@@ -63,7 +64,8 @@ func withoutParts(man artifact.Manifest) artifact.Manifest {
 	return man
 }
 
-// lookUp asks the checksum database for the record of mv. An invalid record raises the alarm.
+// lookUp asks the checksum database for the record of mv. It alerts the operator if the record is
+// invalid.
 func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man artifact.Manifest, err error) {
 	r, err := g.config.Checksums.Record(ctx, mv)
 	if err == nil {

@@ -31,7 +31,7 @@ func (g *Gate) Review(ctx context.Context, man artifact.Manifest, id string) (Te
 	return Temporary{}, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 }
 
-// checkedDraft downloads and checks a zip (steps 2 and 3).
+// checkedDraft downloads a zip to a temporary file and verifies it.
 func (in *intake) checkedDraft(ctx context.Context, body io.Reader, size int64, source string) (*store.Draft, error) {
 	if err := in.g.config.CheckSpace(max(size, 0)); size <= in.kind.Limit() && err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (in *intake) checkedDraft(ctx context.Context, body io.Reader, size int64, 
 	return nil, err
 }
 
-// Open opens the file for one more reader, which can go on reading after t is closed.
+// Open returns a new handle to the file, which stays readable after t is closed.
 func (t Temporary) Open() (*os.File, artifact.Ref, error) {
 	f, err := os.Open(t.draft.Name())
 	return f, t.draft.Ref(), err

@@ -17,10 +17,12 @@ type copies struct {
 	body      *os.File
 }
 
-// spread starts copying d to peers, while it is checked and stored here. It skips committed blobs,
-// which a majority already has, and inline artifacts, which travel in the Raft log.
+// spread starts copying the download to peers while this node verifies and stores it. It skips
+// blobs that are already committed, because a majority of nodes has them. It also skips small
+// artifacts, which are replicated through the Raft log.
 func (in *intake) spread(ctx context.Context, d *store.Draft) error {
-	in.endSpread() // an attempt with an earlier source may still be copying
+	// A download from a previous source may still be on its way to the peers, so cancel that first.
+	in.endSpread()
 	blob := in.kind == artifact.Zip || in.kind == artifact.Mod && d.Size() > artifact.MaxInline
 	if in.g.config.Spreader == nil || !blob || !in.want.IsZero() || in.local {
 		return nil
@@ -58,8 +60,9 @@ func (in *intake) endSpread() {
 	}
 }
 
-// awaitAcks waits for enough acks. An error matches artifact.ErrNoQuorum, unless peers refuse the
-// bytes or ctx ends. The blob then stays in the store for the next ingest.
+// awaitAcks waits until enough peers have acknowledged their copy of the blob. An error matches
+// artifact.ErrNoQuorum, unless the peers rejected the blob or ctx was canceled. After an error, the
+// blob stays in the store for the next attempt.
 func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 	c := in.copies
 	if c == nil {

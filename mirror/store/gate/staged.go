@@ -16,15 +16,23 @@ type Staged struct {
 	Err error // set by [Gate.PublishStaged]; nil if the version is committed
 
 	start time.Time
-	parts []*intake             // the last one carries the record
-	acked *artifact.Publication // nil if there is nothing to commit
+	// parts holds the version's imported files. The manifest of the last one contains the version's
+	// record.
+	parts []*intake
+	// acked is the publication to commit, once the peers have acknowledged its blobs. It is nil if
+	// there is nothing to commit.
+	acked *artifact.Publication
 }
 
 // The number of versions that one call of PublishStaged processes concurrently in each step.
 const (
-	maxSyncs   = 32  // concurrent fsyncs share one commit of the file system's journal
-	maxSpreads = 16  // low, so that peers can still accept the blobs that clients wait for
-	maxCommits = 128 // roughly as many as fit in one Raft log entry
+	// maxSyncs limits concurrent fsyncs, which the file system can combine into one journal commit.
+	maxSyncs = 32
+	// maxSpreads limits concurrent copies to peers. It is low, so that peers can still accept the
+	// blobs that clients are waiting for.
+	maxSpreads = 16
+	// maxCommits is roughly the number of versions that fit in one Raft log entry.
+	maxCommits = 128
 )
 
 // PublishStaged makes the blobs durable, copies them to peers, and commits the versions. All versions
@@ -74,7 +82,8 @@ func (s *Staged) blobs() (blobs []*intake) {
 	return blobs
 }
 
-// sync makes the blobs durable (step 4). The store skips a directory that another version has fsynced.
+// sync makes the blobs durable. The store skips directories that were already fsynced for another
+// version.
 func (s *Staged) sync(context.Context) error {
 	for _, in := range s.blobs() {
 		if err := in.g.config.Store.Durable(in.ref); err != nil {
@@ -85,7 +94,7 @@ func (s *Staged) sync(context.Context) error {
 	return nil
 }
 
-// spread copies the blobs to peers, and waits for their acks (step 5).
+// spread copies the blobs to peers, and waits for their acknowledgements.
 func (s *Staged) spread(ctx context.Context) error {
 	last := s.last()
 	last.with = s.parts[:len(s.parts)-1]
@@ -106,7 +115,7 @@ func (s *Staged) spread(ctx context.Context) error {
 	return nil
 }
 
-// commit adds the version to the catalog (step 6).
+// commit adds the version to the catalog.
 func (s *Staged) commit(ctx context.Context, start time.Time) error {
 	if s.acked == nil {
 		return nil

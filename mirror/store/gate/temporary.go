@@ -45,7 +45,7 @@ func CheckDigest(ctx context.Context, ref artifact.Ref, body io.Reader) error {
 	return copyChecked(ctx, io.Discard, body, ref)
 }
 
-// copyChecked copies the bytes of ref, and fails if they have another digest.
+// copyChecked copies body to the writer, and fails unless the data has the size and digest of ref.
 func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact.Ref) error {
 	timed := NewTimedBody(ctx, body, ref.Size)
 	defer timed.Close()

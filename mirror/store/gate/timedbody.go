@@ -11,8 +11,8 @@ import (
 
 // Time limits for a peer that sends a blob. Pauses of this node's own rate limit do not count.
 const (
-	TransferStall   = 15 * time.Second // the longest time without a byte
-	slowestTransfer = 64 << 10         // bytes a second, on average
+	TransferStall   = 15 * time.Second // how long the peer may send nothing
+	slowestTransfer = 64 << 10         // minimum average rate, in bytes per second
 )
 
 // TransferTime returns how long a peer may take to send size bytes.
@@ -27,9 +27,9 @@ type TimedBody struct {
 	chunks chan chunk
 	free   chan []byte
 	stop   chan struct{}
-	left   time.Duration // the sender's remaining time
+	left   time.Duration // how much longer we may wait for the sender in total
 	rest   []byte        // the unread part of buf
-	buf    []byte        // the last chunk
+	buf    []byte        // the most recently received chunk
 	err    error
 }
 
@@ -88,7 +88,7 @@ func (p *TimedBody) Read(to []byte) (int, error) {
 	return n, nil
 }
 
-// next waits for a chunk, and subtracts the wait from the sender's time.
+// next waits for the next chunk, and deducts the time spent waiting from p.left.
 func (p *TimedBody) next() {
 	start, wait := time.Now(), min(p.left, TransferStall)
 	timer := time.NewTimer(wait)

@@ -22,14 +22,16 @@ var errNoRoom = errors.New("the cache has no room for the zip")
 // directory keeps files within a size limit, and drops the least recently used ones.
 type directory struct {
 	Settings
-	listErr error        // the error from listing Dir; if set, no files are added
-	bytes   atomic.Int64 // total size of files and reservations; increased only under the lock below
+	listErr error // the error from listing Dir; if set, no files are added
+	// bytes is the total size of the cached files, plus the space reserved for files being written.
+	// It is increased only while the changing mutex is held.
+	bytes atomic.Int64
 
 	// The changing mutex is held while files are renamed or deleted. Readers do not take it, so a
 	// hanging write does not block them. It guards the next three fields.
 	changing    sync.Mutex
 	removals    []artifact.Removal // the removed versions last passed to erase
-	removed     map[uint64]bool    // the versionKey of each of them
+	removed     map[uint64]bool    // the same versions as a set, keyed by versionKey
 	undeletable map[string]int64   // names and sizes of files whose deletion must be retried
 
 	mu       sync.Mutex                        // guards the fields below
@@ -37,7 +39,8 @@ type directory struct {
 	recent   list.List                         // LRU list of *file, most recently used first
 }
 
-// openDirectory reads the files of earlier runs, and deletes unfinished and unknown ones.
+// openDirectory indexes the cached files left by earlier processes. It deletes any that are
+// incomplete or unrecognized.
 func openDirectory(s Settings) *directory {
 	d := &directory{Settings: s, byDigest: map[artifact.Digest]*list.Element{}, undeletable: map[string]int64{}}
 	entries, err := os.ReadDir(s.Dir)
@@ -158,7 +161,9 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 // reserve evicts files until the given number of bytes fits, and counts those bytes as used.
 func (d *directory) reserve(size int64) error {
 	limit := d.currentLimit()
-	if size > limit/2 || d.listErr != nil { // one zip must not evict all the others
+	// Refuse a zip that would take more than half of the cache, so that it cannot evict all the
+	// others.
+	if size > limit/2 || d.listErr != nil {
 		return errNoRoom
 	}
 

@@ -17,7 +17,8 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// recheckAfter is how long the check of an unmodified file is valid.
+// recheckAfter is how long a file that appears unmodified is trusted before its checksum is
+// verified again.
 const recheckAfter = time.Minute
 
 var (
@@ -28,7 +29,7 @@ var (
 // fileName is the parsed name of a cached file. The name encodes all metadata, so the cache needs
 // no index on disk. Files are not fsynced, because the checksum also detects data lost in a crash.
 type fileName struct {
-	version  uint64 // see versionKey
+	version  uint64 // hash of the module version; see versionKey
 	original artifact.Digest
 	sum      uint32 // CRC-32C of the file
 }
@@ -49,7 +50,8 @@ func parseFileName(s string) (n fileName, ok bool) {
 	if _, err := fmt.Sscanf(s, "%16x-%64s-%8x.zip", &n.version, &digest, &n.sum); err != nil {
 		return n, false
 	}
-	n.original, _ = artifact.ParseDigest(digest) // a malformed digest fails the comparison
+	// The error can be ignored, because a malformed digest makes the comparison below fail.
+	n.original, _ = artifact.ParseDigest(digest)
 	return n, n.String() == s
 }
 
@@ -58,9 +60,13 @@ type file struct {
 	fileName
 	size int64
 
-	mu       sync.Mutex // guards the fields below; held during a check, which other requests await
-	checked  time.Time  // the time of the last check; zero: none in this process
-	modified time.Time  // the file's modification time at that check
+	// mu guards the fields below. It is held while the checksum is verified, so concurrent requests
+	// wait for the result.
+	mu sync.Mutex
+	// checked is when this process last verified the checksum, or zero if it has not done so.
+	checked time.Time
+	// modified is the modification time that the file had when it was last verified.
+	modified time.Time
 }
 
 // etag returns the ETag. It includes the checksum, in case a later release writes other bytes.

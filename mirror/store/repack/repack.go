@@ -44,10 +44,11 @@ import (
 
 const (
 	clientWait = 10 * time.Second // after this wait, a client gets the original zip
-	budget     = 2 * time.Minute  // the timeout of one repacking, including its wait for a slot
-	maxFlights = 256              // limit on running and queued repack operations
-	maxAhead   = 1024             // limit on versions queued by Expect; more are dropped
-	retryAfter = time.Minute      // the wait after a repacking has failed
+	// budget is the timeout for repacking one zip, including the time spent in the queue.
+	budget     = 2 * time.Minute
+	maxFlights = 256         // limit on running and queued repack operations
+	maxAhead   = 1024        // limit on versions queued by Expect; more are dropped
+	retryAfter = time.Minute // delay before retrying a zip that failed to repack
 	trimEvery  = 2 * time.Second
 )
 
@@ -77,14 +78,18 @@ type Config struct {
 
 // Cache holds the repacked zips of one node. It is safe for concurrent use.
 type Cache struct {
-	config   Config
-	files    *directory
-	flights  *flight.Group
-	slots    *fairshare.Pool                    // limits concurrent repacking for clients; Run is not counted
-	ahead    chan module.Version                // the versions passed to Expect; read by Run
-	failures *lru.Cache[artifact.Digest, error] // by the original's digest; ErrUnchanged does not expire
+	config  Config
+	files   *directory
+	flights *flight.Group
+	// slots limits how many zips are repacked concurrently for clients. Background repacking by Run
+	// does not count.
+	slots *fairshare.Pool
+	ahead chan module.Version // the versions passed to Expect; read by Run
+	// failures remembers why a zip was not repacked, keyed by the original's digest. Entries expire
+	// after retryAfter, except for ErrUnchanged.
+	failures *lru.Cache[artifact.Digest, error]
 	results  *prometheus.CounterVec
-	running  atomic.Int32 // repackings that may still add a file
+	running  atomic.Int32 // number of zips currently being repacked
 }
 
 // New returns a Cache with the files of earlier runs. The caller must call Close.
@@ -268,5 +273,6 @@ func (c *Cache) Bytes() int64 { return c.files.bytes.Load() }
 func (c *Cache) Close() {
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = c.flights.Close(now, 2*time.Second) // the next start deletes an unfinished file
+	// A timeout is harmless, because incomplete files are deleted at the next startup.
+	_ = c.flights.Close(now, 2*time.Second)
 }

@@ -58,7 +58,9 @@ func newPlan(r io.ReaderAt, size int64) (*plan, error) {
 		p.size += end64Len
 	}
 
-	var all, compressed int64 // unpacked size of all entries, and of the compressed ones
+	// Add up the uncompressed sizes of all entries, and separately of the entries that are
+	// compressed.
+	var all, compressed int64
 	for _, f := range p.files {
 		n := int64(min(f.UncompressedSize64, artifact.MaxZip))
 		all += n

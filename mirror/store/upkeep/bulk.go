@@ -18,10 +18,12 @@ import (
 // zip that fails as part of a batch is later pulled individually.
 
 const (
-	bulkPulls = 3                // concurrent batches, so that hashing overlaps with disk I/O
+	// bulkPulls is the number of concurrent batches. Running several lets hashing overlap with disk
+	// I/O.
+	bulkPulls = 3
 	bulkBlobs = 256              // maximum number of blobs in a batch
 	bulkBytes = 32 << 20         // a batch is complete once it reaches this size
-	bulkAhead = 16 * bulkBlobs   // a batch is chosen among this many blobs
+	bulkAhead = 16 * bulkBlobs   // number of queued blobs to consider for a batch
 	bulkTries = 2                // bulk attempts before a blob is pulled individually
 	bulkRetry = 10 * time.Second // retry delay if no peer supports bulk requests
 )
@@ -111,8 +113,9 @@ func (b *missing) mayComeInBulk() bool {
 	return !b.lost && b.wait == 0 && b.bulk < bulkTries && b.kind == artifact.Zip
 }
 
-// notInBulk handles a blob that a bulk pull did not deliver. After a broken transfer, the blob may
-// join another batch.
+// notInBulk decides how to retry a blob that a bulk pull did not deliver. If the transfer merely
+// broke off, the blob may join another batch. If the blob was missing or invalid, it is pulled
+// individually.
 func (p *puller) notInBulk(b *missing, err error) {
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
@@ -146,7 +149,8 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 		switch {
 		case err != nil:
 			errs[i] = artifact.NotAbsent(err)
-		case man.Ref(b.kind) != b.ref: // the zip was dropped meanwhile
+		case man.Ref(b.kind) != b.ref:
+			// The zip has left the catalog since it was queued, so there is nothing to pull.
 		default:
 			// Skip the zip if a client's request has stored it in the meantime.
 			if err := p.checkStored(ctx, man, b.kind); err == nil || gate.IsForged(err) {

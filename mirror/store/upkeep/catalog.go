@@ -47,20 +47,24 @@ type refFilter struct {
 	names Names
 	seed  maphash.Seed
 	bits  []uint64
-	next  int64 // all changes before this seq are in the filter
+	// next is the sequence number of the first catalog change that is not in the filter yet.
+	next int64
 }
 
 const (
-	filterBitsPerChange = 32      // bits per change; a change references at most two blobs
-	minFilterWords      = 1 << 10 // the smallest filter, in 64-bit words
-	maxFilterWords      = 8 << 20 // the largest filter: 64 MiB
-	filterProbes        = 6       // bits that are set for a digest
-	manifestsPerPause   = 1024    // manifests that are read between two pauses
+	// filterBitsPerChange sizes the Bloom filter. Each catalog change refers to at most two blobs.
+	filterBitsPerChange = 32
+	minFilterWords      = 1 << 10 // minimum filter size, in 64-bit words
+	maxFilterWords      = 8 << 20 // maximum filter size, equal to 64 MiB
+	filterProbes        = 6       // number of bits set for each digest
+	manifestsPerPause   = 1024    // number of manifests to read before pausing
 )
 
 // readRefFilter builds the filter from the whole catalog, calling pause at regular intervals.
 func readRefFilter(ctx context.Context, names Names, pause func(context.Context) error) (*refFilter, error) {
-	next, err := names.Next(ctx) // read first, so that catchUp covers changes during the walk
+	// Read the position before the manifests, so that catchUp later adds any changes made while we
+	// read them.
+	next, err := names.Next(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +114,8 @@ func (s *refFilter) has(d artifact.Digest) bool {
 	return s.each(d, func(word *uint64, bit uint64) bool { return *word&bit != 0 })
 }
 
-// each calls f with the bits of d as long as it returns true, and reports whether it always did.
+// each calls f for each bit of the Bloom filter to which the digest hashes. It stops and returns
+// false as soon as f returns false.
 func (s *refFilter) each(d artifact.Digest, f func(word *uint64, bit uint64) bool) bool {
 	h := maphash.Bytes(s.seed, d[:])
 	step := h>>32 | 1

@@ -29,24 +29,33 @@ import (
 const Leftover = 24 * time.Hour
 
 const (
-	firstCollect  = 10 * time.Minute      // delay of the first pass; short in case of frequent restarts
-	retryCollect  = 10 * time.Minute      // the wait after a pass that failed, or freed too little space
-	collectPause  = 25 * time.Millisecond // pause after each moved or deleted blob; maximum per shard
+	// firstCollect is the delay before the first garbage collection. It is short, so that a node
+	// that restarts often still collects garbage.
+	firstCollect = 10 * time.Minute
+	// retryCollect is the delay after a collection that failed or freed too little space.
+	retryCollect = 10 * time.Minute
+	// collectPause is how long to sleep after moving or deleting a blob. It is also the longest
+	// sleep between shards.
+	collectPause  = 25 * time.Millisecond
 	diskLowEvery  = time.Minute
 	settleTimeout = 30 * time.Second
 )
 
-// Garbage is the result of one pass of a [Collector]. After a dry run, it says what would be done.
+// Garbage is the result of one garbage collection. After a dry run, it says what would have been
+// done.
 type Garbage struct {
 	Time      time.Time `json:"time"`
 	DryRun    bool      `json:"dryRun,omitempty"`
-	Blobs     int64     `json:"blobs"`     // the number of all blobs under blobs/
-	Leftovers Amount    `json:"leftovers"` // unreferenced, and too young to collect
-	Collected Amount    `json:"collected"` // moved to the trash
-	Trash     Amount    `json:"trash"`     // in the trash after the pass
-	Removed   Amount    `json:"removed"`   // deleted from the trash
-	Early     bool      `json:"early"`     // some were deleted early, because the disk was nearly full
-	Oldest    int64     `json:"oldest"`    // age of the oldest leftover that is kept, in seconds
+	Blobs     int64     `json:"blobs"`     // total number of stored blobs
+	Leftovers Amount    `json:"leftovers"` // unreferenced blobs that are too recent to collect
+	Collected Amount    `json:"collected"` // blobs moved to the trash
+	Trash     Amount    `json:"trash"`     // blobs remaining in the trash
+	Removed   Amount    `json:"removed"`   // blobs deleted from the trash
+	// Early is true if blobs were deleted from the trash ahead of time because the disk was nearly
+	// full.
+	Early bool `json:"early"`
+	// Oldest is the age in seconds of the oldest unreferenced blob that was kept.
+	Oldest int64 `json:"oldest"`
 }
 
 // Amount is a number of blobs and their total size.
@@ -62,32 +71,36 @@ func (a *Amount) add(bytes int64) {
 
 // CollectorConfig configures a [Collector]. Only Store is required.
 type CollectorConfig struct {
-	Store     *store.Store
-	Names     Names                      // the catalog; nil: no garbage is collected
-	Waits     func(artifact.Digest) bool // reports whether a blob is waiting to be published
-	Every     time.Duration              // the interval; 0: only when Collect is called
-	TrashKeep time.Duration              // time in the trash; 0: until the next pass
-	DiskLow   func() bool                // if it reports true, the trash is emptied early
-	Clock     func() time.Time           // used only to measure durations; default time.Now
-	Log       *slog.Logger               // if nil, nothing is logged
-	Metrics   prometheus.Registerer      // may be nil
+	Store *store.Store
+	Names Names                      // the catalog; if nil, no garbage is collected
+	Waits func(artifact.Digest) bool // reports whether a blob is waiting to be published
+	// Every is the interval between collections. If it is 0, garbage is collected only when Collect
+	// is called.
+	Every time.Duration
+	// TrashKeep is how long a blob stays in the trash. If it is 0, the next collection deletes the
+	// blob.
+	TrashKeep time.Duration
+	DiskLow   func() bool           // if it reports true, the trash is emptied early
+	Clock     func() time.Time      // used only to measure durations; default time.Now
+	Log       *slog.Logger          // if nil, nothing is logged
+	Metrics   prometheus.Registerer // may be nil
 }
 
 // Collector collects the garbage of one store. It is safe for concurrent use.
 type Collector struct {
 	config    CollectorConfig
-	leftovers *leftovers // nil: no garbage is collected
+	leftovers *leftovers // nil if garbage collection is disabled
 	metrics   garbageMetrics
 	pause     time.Duration // see collectPause
 
 	removals func(context.Context) ([]artifact.Removal, error) // set by NewEraser; may be nil
 
-	pass sync.Mutex // held during a pass
+	pass sync.Mutex // held while a collection is running
 
 	mu     sync.Mutex // guards the fields below
-	last   Garbage    // the result of the last successful pass
-	err    error      // the error of the last pass
-	failed time.Time  // the time of the last failure
+	last   Garbage    // result of the last successful collection
+	err    error      // error from the last collection, if it failed
+	failed time.Time  // when a collection last failed
 }
 
 // NewCollector returns a Collector. It starts no goroutines.
@@ -152,21 +165,22 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// Last returns the result of the last successful pass, or zero.
+// Last returns the result of the last successful garbage collection, or the zero value if there was
+// none.
 func (c *Collector) Last() Garbage {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.last
 }
 
-// Err returns the time and the error of the last pass, if it failed.
+// Err returns when and why the last garbage collection failed. The error is nil if it succeeded.
 func (c *Collector) Err() (since time.Time, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.failed, c.err
 }
 
-// Collect runs one pass now. A dry run changes nothing.
+// Collect runs a garbage collection now. A dry run changes nothing.
 func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
 	if c.leftovers == nil {
 		return Garbage{}, fmt.Errorf("this node has no data directory of its own: %w", ErrNoPass)
@@ -199,20 +213,22 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
 	return p.found, err
 }
 
-// pass is one walk over all blobs.
+// pass holds the state of one garbage collection.
 type pass struct {
 	c          *Collector
 	referenced *refFilter
 	found      Garbage
 
-	unnamed, trash []artifact.Digest // the unreferenced and the trashed blobs found so far
+	// unnamed lists the unreferenced blobs found so far, and trash the blobs found in the trash.
+	unnamed, trash []artifact.Digest
 }
 
 func (p *pass) run(ctx context.Context) error {
 	if err := p.c.config.Store.Err(); err != nil {
 		return fmt.Errorf("%w: %w", ErrNoPass, err)
 	}
-	if err := p.settle(ctx); err != nil { // fail before the expensive part
+	// If the catalog cannot be brought up to date, fail now rather than after reading all of it.
+	if err := p.settle(ctx); err != nil {
 		return err
 	}
 
@@ -261,7 +277,8 @@ func (p *pass) settle(ctx context.Context) error {
 	return nil
 }
 
-// shard collects the garbage and the trash of one shard.
+// shard collects the garbage in one blob directory, and deletes expired blobs from the
+// corresponding trash directory.
 func (p *pass) shard(ctx context.Context, shard byte) error {
 	all, err := p.c.config.Store.ShardDigests(shard)
 	if err != nil {
@@ -349,7 +366,8 @@ func (p *pass) collect(ctx context.Context, d artifact.Digest) error {
 	p.trash = append(p.trash, d)
 	p.found.Collected.add(size)
 	p.found.Trash.add(size)
-	return p.pause(ctx) // the move took two fsyncs
+	// Moving the blob took two fsyncs, so let other work use the disk.
+	return p.pause(ctx)
 }
 
 // remove deletes a blob from the trash once TrashKeep has passed. If a manifest now refers to the

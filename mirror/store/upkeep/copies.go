@@ -28,15 +28,19 @@ type Copies struct {
 	Removals func(ctx context.Context) ([]artifact.Removal, error)
 	Caches   []Cache
 
-	collector *Collector // set by NewEraser; nil: blobs/ is not searched
+	// collector is used to search blobs/ for removed versions. It is set by NewEraser. If it is
+	// nil, that search is skipped.
+	collector *Collector
 	left      atomic.Int64
 
 	// The fields below are accessed only by the goroutine that calls [Copies.run].
 	epoch   uint64
 	removed []artifact.Removal
 	due     time.Time // when to search the store next; zero means immediately
-	strays  int       // copies that the last search could not delete
-	swept   bool      // whether blobs/ is known to be free of the removed versions
+	strays  int       // number of copies that the last search failed to delete
+	// swept is true once blobs/ has been searched and no unreferenced zip of a removed version is
+	// left there.
+	swept bool
 }
 
 // strayRetry is the retry delay after a search that could not delete every copy.

@@ -14,10 +14,12 @@ import (
 
 // cursor is the contents of follow.json: {"next":123,"node":"…"}.
 type cursor struct {
-	Format int    `json:"format,omitempty"` // absent: 1
+	Format int    `json:"format,omitempty"` // a missing value means format 1
 	Next   int64  `json:"next"`
-	Node   string `json:"node,omitempty"`  // the node that wrote it
-	Doubt  bool   `json:"doubt,omitempty"` // the blobs were written by another node and must be rehashed
+	Node   string `json:"node,omitempty"` // the node that wrote it
+	// Doubt is true if another node wrote the stored blobs, so their digests must be verified
+	// again.
+	Doubt bool `json:"doubt,omitempty"`
 
 	// Databases is the value of [SyncerConfig.Databases]. If it changes, the catalog is read again
 	// from the start, because changes that were skipped may now be visible.
@@ -72,7 +74,9 @@ func (p *puller) load() {
 	// is stored locally.
 	p.checked = Placement{Elsewhere: c.Next}
 	if moved {
-		p.saved = -1 // force the next save, to record the new origin
+		// Make the next save write the file even if the position is unchanged, so that the new
+		// origin is recorded.
+		p.saved = -1
 	}
 	p.report()
 }

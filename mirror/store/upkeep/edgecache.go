@@ -24,10 +24,14 @@ import (
 
 // EdgeCacheConfig configures an [EdgeCache]. All fields but SetAsideDir and Metrics are required.
 type EdgeCacheConfig struct {
-	Store       *store.Store
-	Limit       int64  // the limit in bytes for stored zips and running downloads
-	Other       int64  // other files of the data directory count toward Limit only above this size
-	SetAsideDir string // a subdirectory that is accounted for by SetAside instead of being measured
+	Store *store.Store
+	Limit int64 // the limit in bytes for stored zips and running downloads
+	// Other is the allowance in bytes for files other than zips, such as the catalog. Only usage
+	// beyond it counts toward Limit.
+	Other int64
+	// SetAsideDir is a subdirectory whose size is not measured. Its space is reserved with
+	// [EdgeCache.SetAside] instead.
+	SetAsideDir string
 
 	// CheckSpace returns an error if the disk has no space for the given number of bytes.
 	CheckSpace func(need int64) error
@@ -52,13 +56,15 @@ type EdgeCache struct {
 	config  EdgeCacheConfig
 	zips    *zipList
 	dropped prometheus.Counter
-	excess  atomic.Int64   // bytes by which non-zip files exceed config.Other
-	aside   atomic.Int64   // bytes reserved by SetAside
-	listed  chan struct{}  // closed once the initial listing of the store is complete
-	queue   task.Semaphore // downloads wait here in order, so that small ones cannot starve a large one
+	// excess is the number of bytes by which files other than zips exceed their allowance. It
+	// reduces the space available for zips.
+	excess atomic.Int64
+	aside  atomic.Int64   // bytes reserved by SetAside
+	listed chan struct{}  // closed once the initial listing of the store is complete
+	queue  task.Semaphore // downloads wait here in order, so that small ones cannot starve a large one
 
 	mu      sync.Mutex // guards the fields below; also held to add or remove zips
-	pending int64      // the bytes that running downloads have reserved
+	pending int64      // number of bytes reserved by running downloads
 	oldest  []usedZip  // eviction candidates, least recently used first
 
 	pinMu  sync.Mutex
@@ -66,10 +72,13 @@ type EdgeCache struct {
 }
 
 const (
-	roomPoll   = 10 * time.Millisecond  // how often a waiting download tries to reserve its size
-	roomStep   = 1 << 20                // a download of unknown size reserves in steps of at most this size
-	roomMargin = 100 << 20              // at most this much disk space is kept free for the catalog
-	spaceLag   = 150 * time.Millisecond // how long CheckSpace may take to notice a deletion
+	roomPoll = 10 * time.Millisecond // how often a waiting download checks for space
+	// roomStep limits how much space a download of unknown size reserves at a time.
+	roomStep = 1 << 20
+	// roomMargin is the upper bound on the disk space that is kept free for the catalog.
+	roomMargin = 100 << 20
+	// spaceLag is how long it can take for CheckSpace to notice that files were deleted.
+	spaceLag = 150 * time.Millisecond
 )
 
 // NewEdgeCache returns an EdgeCache. Downloads block until the caller has started Run.
@@ -113,7 +122,7 @@ func (r *EdgeCache) isPinned(mv module.Version) bool {
 	return r.pinned[mv] != 0
 }
 
-// Status returns the state of the cache, or nil.
+// Status returns the state of the cache. It returns nil if the receiver is nil.
 func (r *EdgeCache) Status() *CacheStatus {
 	if r == nil {
 		return nil
@@ -219,7 +228,8 @@ func (r *EdgeCache) reserve(size int64) bool {
 	return true
 }
 
-// makeDiskSpace drops zips if the disk would fill up before the limit is reached.
+// makeDiskSpace evicts zips if the disk is too full for the running downloads, even though the
+// cache is within its size limit.
 func (r *EdgeCache) makeDiskSpace(ctx context.Context) {
 	r.mu.Lock()
 	pending := r.pending
@@ -283,12 +293,13 @@ func (r *EdgeCache) drop(z *cachedZip) (dropped bool) {
 	return true
 }
 
-// roomBody is the body of a download. It reserves more bytes if it is longer than expected.
+// roomBody wraps the body of a download, and reserves more cache space if the body is longer than
+// expected.
 type roomBody struct {
 	room           *EdgeCache
 	body           io.Reader
 	read, reserved int64
-	err            error // why no more bytes could be reserved
+	err            error // set if more space was needed but could not be reserved
 }
 
 // Read fails instead of waiting for space, because two growing downloads could wait for each other.
@@ -320,7 +331,8 @@ func (b *roomBody) grow(missing int64) {
 	}
 }
 
-// release ends the reservation, and counts the stored zip instead.
+// release frees the space reserved for the download. If the zip was stored, its actual size now
+// counts toward the limit instead.
 func (b *roomBody) release() {
 	b.room.mu.Lock()
 	defer b.room.mu.Unlock()
@@ -347,7 +359,8 @@ func (r *EdgeCache) Run(ctx context.Context) {
 	clean := r.sweep()
 
 	for listed := time.Now(); artifact.Sleep(ctx, cachePass); {
-		if time.Since(listed) >= cacheRelist { // other parts of the node remove blobs too
+		// Rescan the store periodically, because other parts of the node also delete blobs.
+		if time.Since(listed) >= cacheRelist {
 			r.relist(ctx, nil)
 			r.zips.save()
 			r.measureOther(ctx)
@@ -374,7 +387,9 @@ func (r *EdgeCache) sweep() (clean bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	clean = r.pending == 0 // a running download may still add a rejected zip
+	// A running download may still store a zip that MayHold rejects, in which case we must run
+	// again.
+	clean = r.pending == 0
 	for _, z := range r.zips.all() {
 		if !r.config.MayHold(z.module) && !r.drop(z.cachedZip) {
 			clean = false

@@ -26,7 +26,8 @@ type Drops interface {
 	LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error)
 }
 
-// Eraser deletes the zips that the cluster has dropped or removed. See the package doc.
+// Eraser deletes zips from this node's disk after the cluster has evicted them or an operator has
+// removed them. See the package documentation.
 type Eraser struct {
 	collector *Collector
 	drops     Drops
@@ -34,15 +35,20 @@ type Eraser struct {
 	copies    *Copies // may be nil
 	zipsLeft  atomic.Int64
 
-	mu        sync.Mutex
-	backupSeq int64     // guarded by mu; the latest backup covers the changes before this seq
-	backupAt  time.Time // guarded by mu; the time of that backup's last request
+	mu sync.Mutex
+	// backupSeq is the catalog position up to which the latest backup reads. It is guarded by mu.
+	backupSeq int64
+	// backupAt is when the latest backup last made a request. It is guarded by mu.
+	backupAt time.Time
 }
 
 const (
-	eraseTick   = time.Second
-	eraseRetry  = 10 * time.Minute // maximum retry delay after a pass that could not delete every zip
-	eraseAll    = time.Hour        // interval of full passes, which catch zips pulled after being dropped
+	eraseTick = time.Second
+	// eraseRetry is the maximum delay before retrying zips that could not be deleted.
+	eraseRetry = 10 * time.Minute
+	// eraseAll is how often all evicted and removed zips are checked again. This catches a zip
+	// whose download finished after it had left the catalog.
+	eraseAll    = time.Hour
 	backupQuiet = 10 * time.Minute // a backup that is idle for this long is considered finished
 )
 
@@ -77,10 +83,13 @@ func (e *Eraser) Run(ctx context.Context) {
 
 	var (
 		epoch uint64
-		from  int64     // the seq at which the next pass begins
-		due   time.Time // the time of the next pass, unless there is a new drop
-		full  time.Time // the time of the next pass from seq 0
-		wait  time.Duration
+		// from is the catalog position at which to resume looking for zips to delete.
+		from int64
+		// due is when to look again. If a zip leaves the catalog before then, we look immediately.
+		due time.Time
+		// full is when to start over from the beginning of the catalog.
+		full time.Time
+		wait time.Duration
 	)
 	for artifact.Sleep(ctx, eraseTick) {
 		start := time.Now()
@@ -105,7 +114,8 @@ func (e *Eraser) Run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			e.collector.config.Log.Info("dropped zips cannot be erased now", "retry", wait, "err", err)
 		}
-		artifact.Sleep(ctx, time.Since(start)) // pause, because a pass may read the whole catalog
+		// The search may have read the whole catalog, so pause for as long as it took.
+		artifact.Sleep(ctx, time.Since(start))
 	}
 }
 
@@ -147,7 +157,8 @@ func (e *Eraser) has(z artifact.DroppedZip) bool {
 	return s.BlobSize(z.Ref.Digest)+s.Trash.Size(z.Ref.Digest) > 0
 }
 
-// eraseOne deletes a zip, unless it is reclaimed, reserved, or named by another manifest.
+// eraseOne deletes a zip from the disk. It keeps the zip if the catalog no longer marks it for
+// deletion, if it is reserved, or if another manifest refers to it.
 func (e *Eraser) eraseOne(ctx context.Context, p *pass, z artifact.DroppedZip) (err error) {
 	c := e.collector.config
 	if p.referenced == nil {
@@ -166,8 +177,9 @@ func (e *Eraser) eraseOne(ctx context.Context, p *pass, z artifact.DroppedZip) (
 	return c.Store.Erase(z.Ref.Digest, confirm)
 }
 
-// BackupStarts records that a backup reads this node's catalog up to seq. Zips that are dropped
-// later stay until the backup ends, unless they are removed or disk space is low.
+// BackupStarts records that a backup is reading this node's catalog up to seq. Zips that are
+// evicted after that point stay on disk until the backup ends, unless an operator removes them or
+// disk space runs low.
 func (e *Eraser) BackupStarts(seq int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -181,8 +193,9 @@ func (e *Eraser) BackupReads() {
 	e.backupAt = e.collector.config.Clock()
 }
 
-// backupNeeds returns a sequence number. Zips dropped at or after it must be kept for a running
-// backup.
+// backupNeeds returns the catalog position of the running backup. Zips evicted at or after that
+// position must be kept for the backup. It returns math.MaxInt64 if no backup is running or disk
+// space is low.
 func (e *Eraser) backupNeeds() int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -41,13 +41,14 @@ type Zips interface {
 // EvictorConfig configures an [Evictor]. All fields but Metrics are required.
 type EvictorConfig struct {
 	MaxSize    int64         // limit on the total size of all zips; 0 disables eviction
-	KeepRecent time.Duration // a zip stays for at least this time after a request
+	KeepRecent time.Duration // minimum time to keep a zip after it was requested
 
-	Catalog  Zips
-	Settle   func(ctx context.Context) error // see [Names]
-	IsOwner  func() bool                     // whether this node drops zips for the cluster now
-	Upstream gate.Upstream                   // used only while IsOwner reports true
-	Budget   time.Duration                   // time limit for the download of one zip
+	Catalog Zips
+	Settle  func(ctx context.Context) error // see [Names]
+	// IsOwner reports whether this node is currently responsible for evicting the cluster's zips.
+	IsOwner  func() bool
+	Upstream gate.Upstream // used only while IsOwner reports true
+	Budget   time.Duration // time limit for the download of one zip
 	Private  *private.List
 	Log      *slog.Logger
 	Metrics  prometheus.Registerer // may be nil
@@ -56,11 +57,13 @@ type EvictorConfig struct {
 // Evictor keeps the cluster's zips below a total size. See the package doc.
 type Evictor struct {
 	config EvictorConfig
-	every  time.Duration // the time between two passes
+	every  time.Duration // how often to check the total size
 	grain  time.Duration // a zip's last-used time is updated at most this often
 
-	failed map[module.Version]failure // owned by the goroutine that calls pass
-	over   atomic.Bool                // whether the last pass failed to get below the limit
+	// failed records the zips that the upstream recently failed to deliver. Only the evicting
+	// goroutine accesses it.
+	failed map[module.Version]failure
+	over   atomic.Bool // whether the last eviction failed to get below the limit
 
 	size        prometheus.Gauge
 	drops, kept prometheus.Counter
@@ -76,11 +79,17 @@ type failure struct {
 }
 
 const (
-	maxCandidates = 4096            // maximum number of zips evicted in one pass
-	maxRequested  = 1 << 18         // maximum size of Evictor.requested
-	recheckGone   = 24 * time.Hour  // the wait before a zip that the upstream lacks is probed again
-	commitEvery   = 5 * time.Second // short, because other nodes see a zip as unused until the commit
-	scanRest      = 20              // after a catalog scan, pause for this many times its duration
+	maxCandidates = 4096    // maximum number of zips evicted in one pass
+	maxRequested  = 1 << 18 // maximum size of Evictor.requested
+	// recheckGone is how long to wait before asking the upstream again for a zip that it no longer
+	// serves.
+	recheckGone = 24 * time.Hour
+	// commitEvery is how often last-used times are committed. It is short, because until then other
+	// nodes consider a requested zip to be unused.
+	commitEvery = 5 * time.Second
+	// scanRest limits the load of scanning the catalog. The pause after a scan is at least this
+	// many times as long as the scan.
+	scanRest = 20
 )
 
 // NewEvictor returns an Evictor. It starts no goroutines.
@@ -144,7 +153,8 @@ func (l *Evictor) Run(ctx context.Context) {
 	}
 }
 
-// IsOver reports whether this node's last pass failed to get the zips below the limit.
+// IsOver reports whether this node's last attempt at eviction failed to get the zips below the
+// limit.
 func (l *Evictor) IsOver() bool { return l.over.Load() }
 
 // commitRequests updates the last-used times of recently requested zips in the catalog. After an
@@ -173,8 +183,8 @@ func (l *Evictor) commitRequests(ctx context.Context) error {
 
 var errNoCandidates = errors.New("the remaining zips are private, were requested within --keep-recent, or are not available upstream")
 
-// pass evicts zips until the rest fit. It returns how long scanning the catalog took, and an error
-// if the zips still exceed the limit.
+// pass evicts zips until their total size is within the limit. It returns how long scanning the
+// catalog took, and an error if it could not free enough space.
 func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
 	start := time.Now()
 	total, oldest, err := l.candidates(ctx)

@@ -31,7 +31,9 @@ type leftovers struct {
 	store *store.Store
 	clock func() time.Time
 
-	mu    disk.Mutex // also held during file changes, so that an ack waits for them
+	// mu guards the fields below. It is also held while the file is written or deleted, so that a
+	// blob is not acknowledged until that has finished.
+	mu    disk.Mutex
 	known leftoverAges
 	seen  time.Time // when the ages were last updated
 }
@@ -44,7 +46,9 @@ type leftoverAges struct {
 
 const (
 	leftoverFile = "leftovers.json"
-	maxLeftovers = 1 << 18  // entries per map; further blobs get an age in later passes
+	// maxLeftovers limits the number of entries in each map. Any further blobs start aging in a
+	// later collection.
+	maxLeftovers = 1 << 18
 	maxLeftFile  = 64 << 20 // bytes
 )
 
@@ -68,7 +72,8 @@ func openLeftovers(s *store.Store, clock func() time.Time, log *slog.Logger) *le
 	return l
 }
 
-// observe records the blobs that a pass found. Known blobs age by the time since the last pass.
+// observe records the unreferenced and trashed blobs that a garbage collection found. For blobs
+// that were already known, it adds the time since the previous collection to their age.
 func (l *leftovers) observe(unnamed, trash []artifact.Digest) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -114,8 +119,8 @@ func older(ages map[string]time.Duration, present []artifact.Digest, passed time
 	return next
 }
 
-// age returns how long d has been unreferenced, and how long in the trash. A value is negative if
-// the last pass did not find d there.
+// age returns how long a blob has been unreferenced, and how long it has been in the trash. A value
+// is negative if the last garbage collection did not find the blob in that state.
 func (l *leftovers) age(d artifact.Digest) (unnamed, trash time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,7 +133,8 @@ func (l *leftovers) age(d artifact.Digest) (unnamed, trash time.Duration) {
 	return of(l.known.Unnamed), of(l.known.Trash)
 }
 
-// forget durably resets the age of d. l may be nil.
+// forget durably resets the time for which a blob has been unreferenced, which postpones its
+// collection. It does nothing on a nil receiver.
 func (l *leftovers) forget(d artifact.Digest) error {
 	if l == nil {
 		return nil

@@ -23,7 +23,7 @@ const (
 	ByRead Finder = iota // a client's read
 	ByScrub
 	ByPeer  // a request from another node
-	ByStart // found by an earlier process
+	ByStart // found before the last restart
 	numFinder
 )
 
@@ -47,12 +47,14 @@ type losses struct {
 	mu     sync.Mutex // guards the maps and the overflow flag below
 	open   map[artifact.Digest]*loss
 	bad    [numFinder]map[store.Damage]int64
-	healed map[string]int64 // the number of repairs, by their source
+	healed map[string]int64 // number of repairs, keyed by where the good copy came from
 
-	ask     chan artifact.Digest // lost blobs whose version [Syncer.locate] must look up
-	more    bool                 // the channel overflowed, so all open losses must be checked
-	lossLog *rate.Limiter        // limits log lines about losses
-	pullLog *rate.Limiter        // limits log lines about failed pulls, including repairs
+	ask chan artifact.Digest // lost blobs whose version [Syncer.locate] must look up
+	// more is true if a digest did not fit into the ask channel. All unrepaired blobs must then be
+	// looked up.
+	more    bool
+	lossLog *rate.Limiter // limits log lines about losses
+	pullLog *rate.Limiter // limits log lines about failed pulls, including repairs
 }
 
 type loss struct {
@@ -68,10 +70,13 @@ type loss struct {
 }
 
 const (
-	maxLosses   = 1 << 16 // limit on tracked losses; the next scrub rediscovers any others
-	maxUnhealed = 100     // maximum length of Health.List
-	maxWhy      = 500     // maximum length of an error message in a status, in bytes
-	lossLines   = 20      // log burst before the limit of one line per second applies
+	// maxLosses limits how many damaged blobs are tracked. The next scrub rediscovers any others.
+	maxLosses   = 1 << 16
+	maxUnhealed = 100 // maximum length of Health.List
+	maxWhy      = 500 // maximum length of an error message in a status, in bytes
+	// lossLines is how many log lines may be written in a burst. After that, the limit is one per
+	// second.
+	lossLines = 20
 )
 
 const (
@@ -159,7 +164,7 @@ type Health struct {
 	Bad      int64      `json:"bad"`      // number of damaged blobs found since startup
 	Healed   int64      `json:"healed"`   // number repaired, including any found before startup
 	Unhealed int        `json:"unhealed"` // number still waiting for repair
-	Untried  int        `json:"untried"`  // how many of those have had no repair attempt yet
+	Untried  int        `json:"untried"`  // number for which no repair has been attempted yet
 	List     []Unhealed `json:"list"`     // the blobs that have waited longest for repair
 }
 

@@ -14,8 +14,12 @@ import (
 // node with a [ZipCache] may omit the zips that are safely stored in an [Origin], such as the
 // bucket.
 type Placement struct {
-	Elsewhere int64   // the origin has the zips of all changes before this sequence number
-	Except    []int64 // sorted sequence numbers below Elsewhere whose zips the origin lacks
+	// Elsewhere is a catalog sequence number. Zips published before it are safe in the [Origin], so
+	// this node need not store them.
+	Elsewhere int64
+	// Except lists, in order, the sequence numbers below Elsewhere whose zips are missing from the
+	// origin. This node must store those zips.
+	Except []int64
 }
 
 // Wants reports whether the node must store a blob, given its catalog sequence number and kind.
@@ -41,7 +45,7 @@ func (sy *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind)
 	return err == nil && sy.Placement().Wants(seq, k)
 }
 
-// placeRetry is the wait after the placement could not be read.
+// placeRetry is the retry delay after a failure to load the [Placement].
 const placeRetry = time.Second
 
 // place reloads the [Placement], and rewinds the scan if zips that were skipped are now required.
@@ -62,7 +66,8 @@ func (p *puller) place(ctx context.Context) bool {
 	return err == nil
 }
 
-// moveTo switches to a new placement, and queues the zips that the old one did not require.
+// moveTo switches to a new [Placement]. It arranges to pull the zips that this node must now store
+// but previously skipped.
 func (p *puller) moveTo(ctx context.Context, now Placement) error {
 	if now.Elsewhere < p.checked.Elsewhere {
 		p.next = min(p.next, now.Elsewhere)
@@ -79,11 +84,14 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 			continue
 		}
 		for c, err := range p.syncer.config.Catalog.Changes(ctx, seq) {
-			if err == nil && c.Seq == seq { // otherwise a later change has superseded it
+			// A different sequence number means that a later change has superseded this one.
+			if err == nil && c.Seq == seq {
 				err = p.queueMissing(ctx, c)
 			}
 			if err != nil {
-				p.checked.Except = nil // make the next attempt recheck every exception
+				// Forget which entries of Except were handled, so that the next attempt checks them
+				// all again.
+				p.checked.Except = nil
 				return err
 			}
 			break

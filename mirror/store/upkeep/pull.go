@@ -29,11 +29,13 @@ import (
 
 // Progress describes how far the local store has caught up with the catalog.
 type Progress struct {
-	Watermark int64     // all wanted blobs of the changes before this seq are stored
+	// Watermark is the sequence number up to which the store is complete. This node has every blob
+	// that it needs for earlier catalog changes.
+	Watermark int64
 	Looked    int64     // sequence number of the first change not yet read
 	Missing   int       // the number of blobs that are known to be missing
 	Bytes     int64     // total size of the missing blobs
-	Since     time.Time // when the oldest of them was found missing, or zero
+	Since     time.Time // when the oldest missing blob was noticed, or zero
 	Failing   bool      // whether an attempt to pull the oldest missing blob has failed
 }
 
@@ -46,7 +48,9 @@ const (
 	rescan        = 10 * time.Second
 	firstPullWait = time.Second
 	maxPullWait   = time.Minute
-	maxRepairWait = time.Hour      // replaces maxPullWait for repairs, which may be large downloads
+	// maxRepairWait is the longest retry delay for repairing a damaged blob. It exceeds maxPullWait
+	// because a repair may be a large download.
+	maxRepairWait = time.Hour
 	forgedRetry   = 24 * time.Hour // recheck interval for forged blobs, in case the manifest changes
 )
 
@@ -57,19 +61,23 @@ const Pulls = 4
 type puller struct {
 	syncer *Syncer
 
-	next    int64     // the seq of the first unread change
-	rehash  bool      // verify stored blobs, as another node wrote them; set only at startup
-	checked Placement // the placement that was applied to the changes read so far
+	next int64 // the seq of the first unread change
+	// rehash is true if stored blobs must be verified because another node wrote them. It is set
+	// only at startup.
+	rehash bool
+	// checked is the [Placement] that was used for the changes read so far. Comparing it with a new
+	// one shows which skipped zips are now needed.
+	checked Placement
 	queue   missingQueue
 	active  int           // number of running pulls
 	bulks   int           // how many of the running pulls are bulk pulls
 	ended   chan pulled   // results of finished pulls
 	found   chan *missing // lost blobs reported by other goroutines
-	saved   int64         // the watermark in follow.json
+	saved   int64         // the catalog position last written to follow.json
 	saveAt  time.Time     // earliest time to save the cursor again
 	scanAt  time.Time     // earliest time to scan again after an error
 	bulkAt  time.Time     // earliest time to start another bulk pull
-	waiting bool          // some blobs are held back until a bulk pull finishes
+	waiting bool          // whether any blobs are waiting for a bulk pull to finish
 
 	mu       sync.Mutex // guards the fields below
 	progress Progress
@@ -85,8 +93,8 @@ type pulled struct {
 	bulk bool
 }
 
-// seen returns the seq of the first unread change. It is 0 if the puller does not run, or does not
-// know its placement yet.
+// seen returns the sequence number of the first catalog change that the puller has not read. It
+// returns 0 if the puller is not running, or does not know yet which zips this node must store.
 func (p *puller) seen() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,7 +125,8 @@ func (p *puller) want(ctx context.Context, b *missing) {
 	}
 }
 
-// take queues a lost blob. The watermark moves back to its change.
+// take queues a damaged or missing blob for repair. This moves [Progress.Watermark] back to the
+// catalog change that refers to the blob.
 func (p *puller) take(b *missing) {
 	known := false
 	for _, o := range p.queue.of[b.ref] {
@@ -186,7 +195,7 @@ func (p *puller) run(ctx context.Context) {
 	p.report()
 }
 
-// scan reads new changes, and looks for their blobs.
+// scan reads new catalog changes, and queues the blobs that are missing from the store.
 func (p *puller) scan(ctx context.Context) {
 	if time.Now().Before(p.scanAt) || !p.place(ctx) || p.queue.count >= maxMissing {
 		return
@@ -214,7 +223,7 @@ func (p *puller) scan(ctx context.Context) {
 	}
 }
 
-// queueMissing queues the missing blobs of one change.
+// queueMissing queues the blobs that a catalog change refers to, if they are needed and not stored.
 func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
 		queued := slices.ContainsFunc(p.queue.of[ref], func(b *missing) bool { return b.seq == c.Seq && b.kind == k })
@@ -261,7 +270,7 @@ func (p *puller) start(ctx context.Context) {
 	p.startBulk(ctx)
 
 	now := time.Now()
-	var left []*missing // kept for the next bulk pull
+	var left []*missing // blobs to leave for the next bulk pull
 	for p.active-p.bulks < Pulls && len(left) < Pulls {
 		b := p.queue.take(now)
 		if b == nil {
@@ -273,7 +282,8 @@ func (p *puller) start(ctx context.Context) {
 		}
 
 		p.active++
-		lost := b.lost // the loop may change b.lost during the pull
+		// Copy the field, because the main loop may change it during the pull.
+		lost := b.lost
 		go func() { p.ended <- pulled{what: []*missing{b}, errs: []error{p.pull(ctx, b, lost)}} }()
 	}
 
@@ -298,10 +308,11 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 		return err
 	}
 	if man.Ref(b.kind) != b.ref {
-		return nil // the zip was dropped meanwhile
+		return nil // the zip has left the catalog since it was queued
 	}
 
-	if p.syncer.config.Store.DurableIntact(ctx, b.ref) == nil { // a client's request has stored it meanwhile
+	// A client's request may have fetched the blob since it was queued.
+	if p.syncer.config.Store.DurableIntact(ctx, b.ref) == nil {
 		if err := p.syncer.config.Gate.Genuine(ctx, man, b.kind); err != nil {
 			return err
 		}
@@ -319,7 +330,8 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 	return p.syncer.config.Gate.Genuine(ctx, man, b.kind)
 }
 
-// errNotNeeded means that the placement has changed since a blob was queued.
+// errNotNeeded means that this node no longer has to store a queued blob, because the [Placement]
+// has changed.
 var errNotNeeded = errors.New("this node need not store it")
 
 // errStoredAgain means that a lost blob is back, but [Syncer.Stored] has not been called yet.
@@ -337,9 +349,12 @@ func (p *puller) finish(r pulled) {
 
 func (p *puller) finishOne(b *missing, err error, bulk bool) {
 	switch {
-	case errors.Is(err, errNotNeeded) && p.needs(b, b.lost): // the placement has changed back
+	case errors.Is(err, errNotNeeded) && p.needs(b, b.lost):
+		// The blob was skipped as unnecessary, but has since become necessary again.
 		p.queue.putBack(b)
-	case errors.Is(err, errStoredAgain) && b.wait == 0: // give the concurrent fetch time to call Stored
+	case errors.Is(err, errStoredAgain) && b.wait == 0:
+		// A concurrent fetch has repaired the blob. Give it time to report that by calling
+		// Syncer.Stored.
 		b.wait = firstPullWait
 		b.at = time.Now().Add(b.wait)
 		p.queue.putBack(b)
@@ -404,7 +419,8 @@ func (p *puller) failed(b *missing, err error) {
 	}
 }
 
-// watermark returns the seq before which every blob is durable.
+// watermark returns the sequence number of the first catalog change that is unread or still has a
+// missing blob.
 func (p *puller) watermark() int64 {
 	if b := p.queue.first(); b != nil {
 		return b.seq
@@ -434,7 +450,8 @@ func (p *puller) report() {
 	now := Progress{Watermark: p.watermark(), Looked: p.next, Missing: p.queue.count, Bytes: p.queue.bytes}
 	if b := p.queue.first(); b != nil {
 		now.Failing = b.wait > 0
-		now.Since = b.since // blobs are queued in sequence order, so the first is the oldest
+		// Blobs are queued in catalog order, so the first one has been missing the longest.
+		now.Since = b.since
 	}
 
 	p.mu.Lock()

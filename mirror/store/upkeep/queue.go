@@ -12,24 +12,26 @@ import (
 
 // missing is a blob that the puller must get. Only the puller's loop touches it.
 type missing struct {
-	seq     int64 // sequence number of the change that refers to the blob
-	module  module.Version
-	kind    artifact.Kind
-	ref     artifact.Ref
-	since   time.Time
-	at      time.Time // earliest time of the next attempt
-	wait    time.Duration
-	bulk    int  // number of attempts to pull the blob in a batch
-	lost    bool // the blob was stored here before, so this is a repair
-	arrived bool // the entry is finished, and will be removed from bySeq lazily
+	seq    int64 // sequence number of the change that refers to the blob
+	module module.Version
+	kind   artifact.Kind
+	ref    artifact.Ref
+	since  time.Time
+	at     time.Time // earliest time of the next attempt
+	wait   time.Duration
+	bulk   int  // number of attempts to pull the blob in a batch
+	lost   bool // the blob was stored here before, so this is a repair
+	// arrived is true once the blob no longer needs pulling. Its entry is removed from the bySeq
+	// heap when it reaches the top.
+	arrived bool
 	forged  bool // the blob does not match its checksum record; see gate.IsForged
 }
 
 // missingQueue is the queue of missing blobs. It uses two heaps, because with 65,000 unavailable
 // blobs, a linear search after every pull would saturate a CPU core.
 type missingQueue struct {
-	bySeq  seqHeap                     // all blobs; the first gives the watermark
-	byTime timeHeap                    // the blobs that are not being pulled
+	bySeq  seqHeap                     // all blobs, in catalog order
+	byTime timeHeap                    // the blobs not being pulled, ordered by their next attempt
 	of     map[artifact.Ref][]*missing // entries by blob; several versions can share a go.mod
 	bytes  int64
 	count  int
@@ -65,7 +67,8 @@ func (w *missingQueue) due() (at time.Time, ok bool) {
 	return w.byTime.blobHeap[0].at, true
 }
 
-// take returns the next blob to try, nil if none is due. The caller must call putBack or done for it.
+// take removes and returns the next blob to pull, or nil if none is due. The caller must later pass
+// the blob to putBack or done.
 func (w *missingQueue) take(now time.Time) *missing {
 	if at, ok := w.due(); !ok || now.Before(at) {
 		return nil

@@ -52,7 +52,8 @@ func (sy *Syncer) foundByScrub(ctx context.Context, d artifact.Digest, why error
 	return err
 }
 
-// checkChange checks that the blobs of one change are stored, and records those that are lost.
+// checkChange checks that the blobs to which a catalog change refers are stored. It schedules a
+// repair for any that are damaged or have disappeared.
 func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
 		err := sy.config.Store.CheckEntry(ref)
@@ -67,7 +68,9 @@ func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 			err = sy.foundByScrub(ctx, ref.Digest, err)
 		case errors.Is(err, fs.ErrNotExist) && (!sy.Placement().Wants(c.Seq, k) || sy.isDropped(ctx, c.Manifest, k)):
 			continue
-		case errors.Is(err, fs.ErrNotExist) && c.Seq < sy.puller.seen() && sy.isNewLoss(ref): // it was stored before
+		case errors.Is(err, fs.ErrNotExist) && c.Seq < sy.puller.seen() && sy.isNewLoss(ref):
+			// The puller has already handled this change, so the blob was stored once and has since
+			// disappeared.
 			err = sy.lostAt(ctx, c, k, ref, ByScrub)
 		default:
 			continue
@@ -79,7 +82,7 @@ func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 	return nil
 }
 
-// spotEvery is the time between two checks of a random blob.
+// spotEvery is how often a random zip is checked for existence.
 const spotEvery = 30 * time.Second
 
 // spotCheck periodically checks that a random zip exists, and starts a scrub early if it does not.
@@ -126,14 +129,15 @@ func (sy *Syncer) isDropped(ctx context.Context, man artifact.Manifest, k artifa
 	return err == nil && now.Ref(k) != man.Ref(k)
 }
 
-// wasHere reports whether a blob that is now missing was in the store when the puller read its
-// change.
+// wasHere reports whether a missing blob used to be in the store, as opposed to not having been
+// pulled yet. The before argument is the puller's position in the catalog.
 func (sy *Syncer) wasHere(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest, before int64) bool {
 	if before == 0 || sy.puller.lacking(d) {
 		return false
 	}
 	seq, err := sy.config.Catalog.SeqOf(ctx, mv)
-	// Ignore Placement.Except: the cache may have dropped the zip before it was listed there.
+	// Ignore Placement.Except, because the cache may have evicted the zip before it was added to
+	// that list.
 	return err == nil && seq < before && Placement{Elsewhere: sy.Placement().Elsewhere}.Wants(seq, k)
 }
 
@@ -157,7 +161,8 @@ func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why
 	return damage, err
 }
 
-// lost records a loss, and queues the blob for [Syncer.locate].
+// lost records that a blob is damaged or gone. It then has [Syncer.locate] find the blob's version,
+// so that it can be repaired.
 func (sy *Syncer) lost(d artifact.Digest, l *loss) {
 	if sy.losses.add(d, l) {
 		sy.reportLoss(d, l)
@@ -184,7 +189,8 @@ func (sy *Syncer) overflowed() map[artifact.Digest]bool {
 	return wanted
 }
 
-// lostAt records a lost blob whose change is known, and waits until the puller accepts it.
+// lostAt is like [Syncer.lost], for a caller that already knows which catalog change refers to the
+// blob. It blocks until the puller has accepted the repair.
 func (sy *Syncer) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref, by Finder) error {
 	for sy.puller.full() {
 		if !artifact.Sleep(ctx, rescan) {
@@ -210,7 +216,8 @@ func (sy *Syncer) reportLoss(d artifact.Digest, l *loss) {
 	}
 
 	sy.losses.mu.Lock()
-	e := gate.Event{What: gate.Damaged, Module: l.module, Kind: l.kind} // both may still be unknown
+	// The module and kind are zero if the blob has not been found in the catalog yet.
+	e := gate.Event{What: gate.Damaged, Module: l.module, Kind: l.kind}
 	sy.losses.mu.Unlock()
 	sy.config.Reporter.Happened(e, errors.New(l.reason))
 

@@ -31,13 +31,17 @@ type ScrubCheck struct {
 // ScrubberConfig configures a [Scrubber]. Store, Changes, Named and Damaged are required.
 type ScrubberConfig struct {
 	Store   *store.Store
-	Changes Changes       // the catalog
-	Node    string        // this node's id; the scrub.json of another node is ignored
-	Every   time.Duration // the period; 0: only when Start is called
-	Limit   int64         // read rate in bytes per second; 0: no limit
-	Checks  []ScrubCheck  // run once per round
+	Changes Changes // the catalog
+	// Node is this node's id. Saved progress from a different node is ignored.
+	Node string
+	// Every is how often each blob is verified. If it is 0, the scrub runs only when Start is
+	// called.
+	Every  time.Duration
+	Limit  int64        // read rate in bytes per second, or 0 for no limit
+	Checks []ScrubCheck // additional checks to run once per scrub
 
-	// Named checks that the blobs of one change are stored. An error ends the walk of the catalog.
+	// Named checks that the blobs to which a catalog change refers are stored. If it returns an
+	// error, the scrub stops walking the catalog.
 	Named func(ctx context.Context, c artifact.Change) error
 	// Damaged quarantines a damaged blob. The error argument describes the damage.
 	Damaged func(ctx context.Context, d artifact.Digest, why error) error
@@ -65,7 +69,7 @@ type Scrubber struct {
 
 	wake   task.Signal // notified by Start and Stop
 	parts  []string
-	first  int // the index of the first directory in parts
+	first  int // index in parts at which the blob directories begin
 	limit  *rate.Limiter
 	saveAt time.Time
 	saved  []byte // the contents of scrub.json
@@ -88,15 +92,16 @@ const (
 	scrubPiece = 1 << 20
 	scrubYield = 100 * time.Millisecond
 	scrubSave  = 30 * time.Second
-	scrubRetry = 10 * time.Minute // retry delay for a failed part
-	scrubStuck = time.Minute      // a read that is this much overdue means that the disk hangs
+	scrubRetry = 10 * time.Minute // retry delay after a step of the scrub has failed
+	// If a read takes scrubStuck longer than expected, the disk is assumed to be hanging.
+	scrubStuck = time.Minute
 	scrubNap   = 10 * time.Minute // maximum time to sleep without saving the state
 	scrubSeek  = 64 << 10         // bytes charged to the rate limit for opening a file
 
 	scrubFormat = 2 // the format of scrub.json
 )
 
-// errRoundChanged interrupts a part because Start or Stop has changed the current round.
+// errRoundChanged means that the running scrub was interrupted by a call to Start or Stop.
 var errRoundChanged = errors.New("another scrub goes first")
 
 // Run scrubs until ctx is done, and then returns promptly even if the disk hangs. Call it once.
@@ -152,7 +157,7 @@ func NewScrubber(config ScrubberConfig) (*Scrubber, error) {
 	return s, s.metrics().Register(config.Metrics)
 }
 
-// failedPart is a failed part that waits for its retry.
+// failedPart records why a step of the scrub failed, and when to retry it.
 type failedPart struct {
 	until time.Time
 	err   error
@@ -169,8 +174,8 @@ func (s *Scrubber) sleep(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// scrubPart scrubs one part. The current part resumes at its saved position; a retried part starts
-// over.
+// scrubPart runs one step of the scrub: the catalog walk, a [ScrubCheck] or a blob directory. An
+// interrupted step resumes at its saved position, whereas a failed one starts over.
 func (s *Scrubber) scrubPart(ctx context.Context, r *scrubRound, part string) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // a bug must not stop the server
@@ -336,7 +341,8 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 	var bad error
 	for c, err := range s.config.Changes.Changes(ctx, from) {
 		if err != nil {
-			bad = err // the catalog's own check reports the details
+			// Do not log this here. The catalog's own integrity check reports the details.
+			bad = err
 			continue
 		}
 		if err := s.config.Named(ctx, c); err != nil {
@@ -363,8 +369,8 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 	return nil
 }
 
-// Found counts a damaged blob towards the round requested with [Scrubber.Start], if one is running.
-// The Named and Damaged callbacks call it for each new loss.
+// Found increments the number of damaged blobs found by the scrub that [Scrubber.Start] began, if
+// one is running. The Named and Damaged callbacks call it for each newly found blob.
 func (s *Scrubber) Found() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

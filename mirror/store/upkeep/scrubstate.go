@@ -26,15 +26,17 @@ import (
 
 // scrubState is the contents of scrub.json.
 type scrubState struct {
-	Format  int         `json:"format"`            // 2; a file of format 1 is ignored
+	Format  int         `json:"format"`            // currently 2; files in other formats are ignored
 	Node    string      `json:"node,omitempty"`    // the id of the node that wrote it
 	Began   time.Time   `json:"began"`             // when the first scrub of this store started
 	Round   scrubRound  `json:"cursor"`            // the current or next periodic round
 	Last    scrubRound  `json:"last"`              // the last complete round
-	Request *scrubRound `json:"request,omitempty"` // the requested round in progress, if any
+	Request *scrubRound `json:"request,omitempty"` // the running on-demand scrub, if any
 	Ended   time.Time   `json:"ended,omitzero"`    // when the last complete round finished
-	Done    time.Time   `json:"done,omitzero"`     // start time of the last completed requested round
-	Found   int64       `json:"found,omitempty"`   // number of damaged blobs found in that round
+	// Done is the start time of the last on-demand scrub that ran to completion.
+	Done time.Time `json:"done,omitzero"`
+	// Found is the number of damaged blobs that the last completed on-demand scrub found.
+	Found int64 `json:"found,omitempty"`
 }
 
 // scrubRound is one complete pass of the scrub. In a periodic round, each blob is scheduled between
@@ -43,14 +45,18 @@ type scrubRound struct {
 	Due   time.Time     `json:"due,omitzero"`
 	Span  time.Duration `json:"span,omitempty"`
 	Began time.Time     `json:"began,omitzero"`
-	Part  string        `json:"part,omitempty"`  // the part in progress; empty once all have been attempted
-	After string        `json:"after,omitempty"` // the digest or sequence number at which that part resumes
-	Again []string      `json:"again,omitempty"` // failed parts, to be retried
-	Blobs int64         `json:"blobs,omitempty"` // number of blobs read so far
-	Bytes int64         `json:"bytes,omitempty"`
+	// Part is the step in progress, such as the blob directory "3f". It is empty once all steps
+	// have been attempted.
+	Part string `json:"part,omitempty"`
+	// After is the digest or catalog sequence number at which the current step resumes.
+	After string `json:"after,omitempty"`
+	// Again lists the steps that failed and must be retried.
+	Again []string `json:"again,omitempty"`
+	Blobs int64    `json:"blobs,omitempty"` // number of blobs read so far
+	Bytes int64    `json:"bytes,omitempty"`
 
-	Speed int64 `json:"speed,omitempty"` // rate limit of a requested round in bytes/s; 0: no limit
-	Bad   int64 `json:"bad,omitempty"`   // number of damaged blobs that a requested round has found
+	Speed int64 `json:"speed,omitempty"` // rate limit of an on-demand scrub in bytes/s, or 0 for none
+	Bad   int64 `json:"bad,omitempty"`   // number of damaged blobs found by an on-demand scrub
 }
 
 // due returns the time at which the round should reach the given position, from 0 to 1.
@@ -61,7 +67,8 @@ func (s *Scrubber) position(r *scrubRound) float64 {
 	switch {
 	case r.Began.IsZero():
 		return 0
-	case r.Part == "": // only retries are left
+	case r.Part == "":
+		// Every step has been attempted, and only the failed ones remain.
 		return 1
 	}
 	return float64(max(slices.Index(s.parts, r.Part)-s.first, 0)) / store.Shards
@@ -106,7 +113,8 @@ func (s *Scrubber) valid(r *scrubRound, now time.Time) bool {
 	return !r.Began.After(now) && !hasUnknownPart
 }
 
-// span returns the length of a periodic round. The last tenth of the period absorbs interruptions.
+// span returns how long a periodic scrub is scheduled to take. It leaves a tenth of the period as
+// slack for interruptions.
 func (s *Scrubber) span() time.Duration { return s.config.Every / 10 * 9 }
 
 // save writes the state to scrub.json if it has changed. Writes are at least scrubSave apart,
@@ -136,7 +144,8 @@ func (s *Scrubber) save(now bool) {
 	s.saved = b
 }
 
-// round returns the current round. A requested one has priority. The caller must hold mu.
+// round returns the on-demand scrub if one is running, and otherwise the periodic one. The caller
+// must hold s.mu.
 func (s *Scrubber) round() *scrubRound {
 	if s.state.Request != nil {
 		return s.state.Request
@@ -144,7 +153,8 @@ func (s *Scrubber) round() *scrubRound {
 	return &s.state.Round
 }
 
-// next returns the next part and its round, or how long to wait for it.
+// next returns the current scrub and the step to run next. If no step is due, it returns how long
+// to wait instead.
 func (s *Scrubber) next(now time.Time) (r *scrubRound, part string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -179,12 +189,13 @@ func (s *Scrubber) next(now time.Time) (r *scrubRound, part string, wait time.Du
 	return r, "", wait
 }
 
-// end notes the outcome of a part, and ends the round after its last part. It reports whether err
-// differs from the previous error of the part.
+// end records the result of one step, and completes the scrub if no steps remain. It reports
+// whether the step failed with a different error than last time.
 func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fresh bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r != s.round() { // Start or Stop has changed the round
+	// Ignore the result if Start or Stop has switched to a different scrub.
+	if r != s.round() {
 		return false
 	}
 
@@ -226,7 +237,9 @@ func (s *Scrubber) endRound(r *scrubRound, now time.Time) {
 	}
 
 	due := r.Due.Add(s.span())
-	if late := now.Add(-s.span()); due.Before(late) { // far behind: make all blobs due at once
+	// If we are more than a whole scrub behind schedule, cap the backlog. All blobs are then due
+	// immediately.
+	if late := now.Add(-s.span()); due.Before(late) {
 		due = late
 	}
 	st.Round = scrubRound{Due: due, Span: s.span()}
@@ -272,26 +285,34 @@ func (s *Scrubber) began() time.Time {
 
 // ScrubStatus is the state of the scrub.
 type ScrubStatus struct {
-	Every     time.Duration `json:"every"`            // the scrub period; 0: only on request
-	Limit     int64         `json:"limit"`            // rate limit in bytes per second; 0: none
-	Asked     time.Time     `json:"asked,omitzero"`   // when the current requested round started
-	Done      time.Time     `json:"done,omitzero"`    // start time of the last completed requested round
-	Found     int64         `json:"found"`            // number of damaged blobs found in that round
-	Part      string        `json:"part,omitempty"`   // the current part
-	Oldest    time.Time     `json:"oldest,omitzero"`  // all blobs were read after this time; zero in round one
-	Ended     time.Time     `json:"ended,omitzero"`   // when the last round finished
-	Blobs     int64         `json:"blobs"`            // estimated number of stored blobs
-	Bytes     int64         `json:"bytes"`            // estimated total size of the stored blobs
-	Left      int64         `json:"left"`             // blobs left in this round
-	LeftBytes int64         `json:"leftBytes"`        // the size of those blobs
-	Read      int64         `json:"read"`             // blobs read since the process started
-	ReadBytes int64         `json:"readBytes"`        // bytes read since the process started
-	Speed     int64         `json:"speed"`            // average rate of this round, in bytes per second
-	ETA       time.Time     `json:"eta,omitzero"`     // when this round is expected to finish
-	Late      bool          `json:"late"`             // behind schedule: the limit is too low, or the node was down
-	Strays    int64         `json:"strays"`           // number of non-blob files seen since startup
-	Stuck     time.Time     `json:"stuck,omitzero"`   // start time of the current read, if it is hanging
-	Broken    string        `json:"broken,omitempty"` // a failed part, and its error
+	Every time.Duration `json:"every"` // the scrub period, or 0 if it runs only on demand
+	Limit int64         `json:"limit"` // rate limit in bytes per second, or 0 for none
+	// Asked is when the running on-demand scrub started, or zero if there is none.
+	Asked time.Time `json:"asked,omitzero"`
+	// Done is the start time of the last on-demand scrub that ran to completion.
+	Done time.Time `json:"done,omitzero"`
+	// Found is the number of damaged blobs that the last completed on-demand scrub found.
+	Found int64 `json:"found"`
+	// Part is the step in progress, such as the blob directory "3f".
+	Part string `json:"part,omitempty"`
+	// Oldest is a time since which every blob has been verified. It is zero until the first scrub
+	// has finished.
+	Oldest    time.Time `json:"oldest,omitzero"`
+	Ended     time.Time `json:"ended,omitzero"` // when the last round finished
+	Blobs     int64     `json:"blobs"`          // estimated number of stored blobs
+	Bytes     int64     `json:"bytes"`          // estimated total size of the stored blobs
+	Left      int64     `json:"left"`           // blobs left in this round
+	LeftBytes int64     `json:"leftBytes"`      // the size of those blobs
+	Read      int64     `json:"read"`           // blobs read since the process started
+	ReadBytes int64     `json:"readBytes"`      // bytes read since the process started
+	Speed     int64     `json:"speed"`          // average rate of this round, in bytes per second
+	ETA       time.Time `json:"eta,omitzero"`   // when this round is expected to finish
+	// Late is true if the scrub is behind schedule, because the rate limit is too low or the node
+	// was down.
+	Late   bool      `json:"late"`
+	Strays int64     `json:"strays"`           // number of non-blob files seen since startup
+	Stuck  time.Time `json:"stuck,omitzero"`   // start time of the current read, if it is hanging
+	Broken string    `json:"broken,omitempty"` // the name and error of a failed step, if any
 }
 
 // Status returns the state of the scrub.

@@ -16,11 +16,14 @@ import (
 
 // SyncerConfig configures a [Syncer]. Fields are required unless their comment gives a default.
 type SyncerConfig struct {
-	Store     *store.Store
-	Gate      *gate.Gate
-	Catalog   Catalog // nil: Run must not be called
-	Node      string  // this node's id; the cursor of another node is invalid here
-	Databases string  // this node's checksum databases; Catalog omits records of others
+	Store   *store.Store
+	Gate    *gate.Gate
+	Catalog Catalog // may be nil if Run is never called
+	// Node is this node's id. A catalog position saved by a different node is ignored.
+	Node string
+	// Databases identifies the checksum databases that this node uses. Catalog omits versions whose
+	// record comes from any other database.
+	Databases string
 
 	// Manifest returns the manifest of mv, which lists no artifacts if mv is not in the catalog.
 	Manifest func(ctx context.Context, mv module.Version) (artifact.Manifest, error)
@@ -31,10 +34,11 @@ type SyncerConfig struct {
 	// Pull fetches one blob of a manifest and stores it durably. The Syncer sets no timeout. The
 	// lost argument is true if the pull repairs a blob that was stored before.
 	Pull func(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error
-	// PullZips stores many zips, and returns one error per zip: [errors.ErrUnsupported] if no bulk
-	// pull is possible now. If it is nil, there are no bulk pulls.
+	// PullZips fetches and stores a batch of zips, and returns one error per zip. The error is
+	// [errors.ErrUnsupported] if bulk pulls are currently unavailable. If PullZips is nil, zips are
+	// pulled individually.
 	PullZips func(ctx context.Context, mans []artifact.Manifest) []error
-	// Read is called for each change that the Syncer has read.
+	// Read is called with the module version of each catalog change that the Syncer processes.
 	Read func(ctx context.Context, mv module.Version)
 
 	// Placement returns the blobs that this node must store now. If it is nil, the node stores all.
@@ -95,7 +99,8 @@ func (sy *Syncer) Run(ctx context.Context) error {
 
 	var others sync.WaitGroup
 	others.Go(func() { sy.locate(ctx) })
-	others.Go(func() { sy.unproven.Run(ctx) }) // may take minutes, and must not delay Progress
+	// Checking the files in unproven/ may take minutes, and must not hold up the puller.
+	others.Go(func() { sy.unproven.Run(ctx) })
 	others.Go(func() { sy.spotCheck(ctx) })
 	p.run(ctx)
 	others.Wait()

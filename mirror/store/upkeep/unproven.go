@@ -13,9 +13,11 @@ import (
 )
 
 const (
-	firstUnproven  = 10 * time.Second // the first wait between two passes; it doubles up to lastUnproven
+	// The delay between attempts to check unproven/ starts at firstUnproven, and doubles up to
+	// lastUnproven.
+	firstUnproven  = 10 * time.Second
 	lastUnproven   = time.Hour
-	unprovenSettle = 30 * time.Second // the timeout of Settle
+	unprovenSettle = 30 * time.Second // how long to wait for the catalog to catch up
 )
 
 // Unproven checks the files that an older release left in unproven/ ([store.Store.Unproven]). Blobs
@@ -98,7 +100,8 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 	return done, err
 }
 
-// admit verifies and stores the referenced blobs in f, and reports whether f can be deleted.
+// admit verifies and stores those blobs in the file to which the catalog refers. It reports whether
+// the file can now be deleted.
 func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[artifact.Digest]artifact.Want,
 	settled bool) (useless bool, err error) {
 	useless = true

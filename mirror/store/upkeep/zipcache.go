@@ -46,29 +46,36 @@ type ZipCacheConfig struct {
 // ZipCache keeps the total size of a node's zips below a limit. See the package documentation. The
 // methods of a nil ZipCache do nothing.
 type ZipCache struct {
-	config  ZipCacheConfig
-	zips    *zipList
-	over    atomic.Pointer[string] // why the last pass could not get below the limit, or nil
+	config ZipCacheConfig
+	zips   *zipList
+	// over explains why the last eviction could not get below the limit. It is nil if there was no
+	// obstacle.
+	over    atomic.Pointer[string]
 	dropped prometheus.Counter
 }
 
 // CacheStatus is the state of a [ZipCache] or an [EdgeCache].
 type CacheStatus struct {
-	Limit int64  `json:"limit"` // bytes
-	Bytes int64  `json:"bytes"`
-	Zips  int    `json:"zips"`
-	Over  string `json:"over,omitempty"` // why Bytes stays above Limit
-	Other int64  `json:"other,omitzero"` // on an edge, the part of Limit that other files take
+	Limit int64 `json:"limit"` // bytes
+	Bytes int64 `json:"bytes"`
+	Zips  int   `json:"zips"`
+	// Over explains why the cache is above its limit and cannot evict enough zips. It is empty
+	// otherwise.
+	Over string `json:"over,omitempty"`
+	// Other is how many bytes of the limit are used by files other than zips. It is set only on an
+	// edge.
+	Other int64 `json:"other,omitzero"`
 }
 
 const (
-	cachePass    = 2 * time.Second  // the time between two passes
+	cachePass    = 2 * time.Second  // how often to check for zips to evict
 	cacheRetry   = 20 * time.Second // retry delay after the origin was unavailable
 	cacheRecheck = time.Minute      // retry delay for a zip that could not be evicted
-	cacheRelist  = 10 * time.Minute // how often to relist the store and save the last-used times
-	cacheGrace   = 10 * time.Second // a zip stays this long after its arrival or use
-	cacheSlack   = 20               // a pass goes below the limit by limit/cacheSlack
-	cacheDrops   = 8                // concurrent calls of Verify
+	cacheRelist  = 10 * time.Minute // how often to rescan the store and save the last-used times
+	cacheGrace   = 10 * time.Second // minimum time to keep a zip after it was stored or used
+	// Eviction frees an extra 1/cacheSlack of the limit beyond what is necessary.
+	cacheSlack = 20
+	cacheDrops = 8 // maximum number of zips being evicted concurrently
 )
 
 // NewZipCache returns a ZipCache. It starts no goroutines.
@@ -79,7 +86,7 @@ func NewZipCache(config ZipCacheConfig) (*ZipCache, error) {
 	return c, err
 }
 
-// registerCache registers the metrics of a cache, and returns the counter of its drops.
+// registerCache registers the metrics of a cache, and returns the counter of evicted zips.
 func registerCache(metrics prometheus.Registerer, status func() *CacheStatus) (prometheus.Counter, error) {
 	var set metric.Set
 	dropped := set.Counter("modmirror_cache_dropped_total", "Zips that this node has dropped from its cache.")
@@ -102,7 +109,7 @@ func (c *ZipCache) Requested(mv module.Version) {
 	}
 }
 
-// Status returns the state of the cache, or nil.
+// Status returns the state of the cache. It returns nil if the receiver is nil.
 func (c *ZipCache) Status() *CacheStatus {
 	if c == nil {
 		return nil
@@ -115,7 +122,7 @@ func (c *ZipCache) Status() *CacheStatus {
 	return s
 }
 
-// Run drops zips until ctx is done. Call it once.
+// Run evicts zips as needed until ctx is done. Call it once.
 func (c *ZipCache) Run(ctx context.Context) {
 	if c == nil {
 		return
@@ -128,7 +135,8 @@ func (c *ZipCache) Run(ctx context.Context) {
 	defer c.zips.save()
 
 	for listed, wait := time.Now(), cachePass; artifact.Sleep(ctx, wait); {
-		if time.Since(listed) >= cacheRelist { // other parts of the node remove blobs too
+		// Rescan the store periodically, because other parts of the node also delete blobs.
+		if time.Since(listed) >= cacheRelist {
 			c.zips.list(ctx, nil)
 			c.zips.save()
 			listed = time.Now()
@@ -197,7 +205,8 @@ func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
 		large := z.ref.Size > limit
 		isRecent := now.Sub(time.Unix(0, z.at)).Abs() < cacheGrace
 		switch {
-		case isRecent || !large && fitting <= goal: // the zip stays
+		case isRecent || !large && fitting <= goal:
+			// Keep the zip, because it was just used or because enough space is already being freed.
 		case !now.Before(z.recheck) && c.config.Origin.Has(ctx, z.module, z.ref):
 			victims = append(victims, z)
 			if !large {

@@ -20,7 +20,9 @@ import (
 type zipList struct {
 	store *store.Store
 	log   *slog.Logger
-	saved int64 // sum of the last-used times at the last save, to detect changes
+	// saved is the sum of all last-used times when they were last written to disk. If the sum is
+	// unchanged, the next write is skipped.
+	saved int64
 
 	mu        sync.RWMutex // guards the fields below
 	byDigest  map[artifact.Digest]*cachedZip

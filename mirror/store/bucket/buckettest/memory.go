@@ -41,7 +41,7 @@ type Fault func(ctx context.Context, op Op, name string) error
 
 // Results of a [Fault].
 var (
-	// ErrDown is an outage.
+	// ErrDown simulates an outage of the bucket.
 	ErrDown = fmt.Errorf("the bucket is down: %w", artifact.ErrUnavailable)
 	// ErrDenied simulates an access denial, such as a read-only bucket or expired credentials.
 	ErrDenied = fmt.Errorf("access denied: %w: %w", fs.ErrPermission, artifact.ErrUnavailable)
@@ -56,7 +56,7 @@ var (
 // Memory is a [bucket.Store] in memory. The zero value is an empty bucket. Set the exported fields
 // before the first request.
 type Memory struct {
-	Address       string // "": s3://memory/test
+	Address       string // defaults to "s3://memory/test"
 	Unconditional bool   // if true, Create overwrites existing objects
 	Versioned     bool   // Versions also counts replaced and deleted objects
 
@@ -76,7 +76,7 @@ func (o object) describe(name string) bucket.Object {
 	return bucket.Object{Name: name, Size: int64(len(o.data)), Written: o.written}
 }
 
-// SetFault sets the fault of all later requests. nil means none.
+// SetFault installs a [Fault] for all later requests. Passing nil removes it.
 func (m *Memory) SetFault(f Fault) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -149,7 +149,7 @@ func (m *Memory) find(name string) (object, error) {
 	return o, nil
 }
 
-// begin counts a request, and returns its fault.
+// begin counts a request, and returns the error that the current [Fault] injects, if any.
 func (m *Memory) begin(ctx context.Context, op Op, name string) error {
 	m.mu.Lock()
 	if m.requests == nil {

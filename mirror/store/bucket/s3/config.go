@@ -18,12 +18,12 @@ import (
 // Config says how to reach a bucket. A field overrides the AWS_ variables, which override the
 // profile.
 type Config struct {
-	Endpoint   string // URL of the server; "": Amazon S3
-	Region     string // "": the region in the endpoint's name, or us-east-1
+	Endpoint   string // URL of the server; defaults to Amazon S3
+	Region     string // defaults to the region in the endpoint's host name, or else us-east-1
 	CAFile     string // a PEM file with CAs to trust in addition to those of the system
-	Addressing string // "path" or "host"; "" or "auto" chooses by provider
-	Encryption string // "sse-s3" or "sse-kms"; "": the bucket's default
-	KMSKey     string // the key for "sse-kms"; "": the default key
+	Addressing string // "path", "host" or "auto" (the default), which depends on the provider
+	Encryption string // "sse-s3", "sse-kms", or empty for the bucket's default
+	KMSKey     string // the key for "sse-kms", or empty for the default key
 
 	AccessKeyFile, SecretKeyFile string // set both or neither
 
@@ -34,8 +34,9 @@ type Config struct {
 	// roles. If it is false, only addresses given explicitly in Env are contacted.
 	CloudMetadata bool
 
-	Version string        // the program's version, for User-Agent
-	Stall   time.Duration // a request fails after this time without progress; 0: 30s
+	Version string // the program's version, for User-Agent
+	// Stall is how long a request may make no progress before it fails. The default is 30s.
+	Stall time.Duration
 }
 
 // server returns the endpoint and the region.

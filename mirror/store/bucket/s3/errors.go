@@ -24,7 +24,7 @@ import (
 type failure struct {
 	text    string
 	classes []error
-	answer  minio.ErrorResponse // zero: the server did not answer
+	answer  minio.ErrorResponse // zero if the server did not respond
 }
 
 func (f *failure) Error() string   { return f.text }

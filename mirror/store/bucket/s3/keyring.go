@@ -30,8 +30,9 @@ type keyring struct {
 
 	lock    task.Semaphore // guards the fields below, and is held while the source is asked
 	renewAt time.Time      // when the keys are next due for renewal
-	refused time.Time      // when a refusal last caused a renewal
-	err     error          // the result of the last fetch
+	// refused is when the keys were last renewed because the server rejected them.
+	refused time.Time
+	err     error // the result of the last fetch
 }
 
 // valid returns the current keys if they have not expired.

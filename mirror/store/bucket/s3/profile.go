@@ -24,7 +24,9 @@ import (
 type profile struct {
 	name     string
 	settings map[string]string
-	keysIn   string // the file that has the keys or names their source; "" if there is none
+	// keysIn is the path of the file that contains the access keys or says how to obtain them. It
+	// is empty if neither file does.
+	keysIn string
 }
 
 // readProfile reads the profile that AWS_PROFILE names, or the default one if it exists.
@@ -48,7 +50,9 @@ func (c *Config) readProfile() (profile, error) {
 		data, err := os.ReadFile(file)
 		if err != nil && c.Env[f.variable] != "" && !os.IsNotExist(err) {
 			return p, fmt.Errorf("%s: %v", f.variable, err)
-		} else if err != nil { // services often cannot read their home directory
+		} else if err != nil {
+			// Ignore an unreadable default file, because services often cannot read their home
+			// directory.
 			continue
 		}
 

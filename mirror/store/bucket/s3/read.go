@@ -112,7 +112,7 @@ func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket
 	}
 }
 
-// listAfter is one attempt of List.
+// listAfter makes a single attempt to list the objects whose names sort after the given name.
 func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(bucket.Object) bool) error {
 	options := minio.ListObjectsOptions{Prefix: s.address.Prefix + prefix, Recursive: true, FetchOwner: new(false)}
 	if after != "" {

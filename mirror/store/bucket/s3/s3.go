@@ -44,12 +44,13 @@ type Store struct {
 	region     string
 	client     *minio.Core
 	keys       *keyring
-	encryption encrypt.ServerSide // nil: the bucket's default
+	encryption encrypt.ServerSide // nil to use the bucket's default
 }
 
 var _ bucket.Store = (*Store)(nil)
 
-// Open checks c and the files that it names. It makes no request.
+// Open returns a Store, after validating the configuration and the files that it refers to. It does
+// not contact the server.
 func Open(address Address, c Config) (*Store, error) {
 	profile, err := c.readProfile()
 	if err != nil {
@@ -83,14 +84,16 @@ func Open(address Address, c Config) (*Store, error) {
 		Region:       region,
 		BucketLookup: lookup,
 		Transport:    &transport{network, cmp.Or(c.Stall, 30*time.Second), requests},
-		MaxRetries:   1, // minio-go must not repeat requests, because Create counts its attempts
+		// Disable retries in minio-go, because Create needs to know how many attempts were made.
+		MaxRetries: 1,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %v", endpoint, err)
 	}
 
 	s.client.SetAppInfo("modmirror", c.Version)
-	// Use dual-stack names only if the endpoint is one: the private DNS of a VPC often lacks them.
+	// Use dual-stack host names only if the configured endpoint is one, because the private DNS of
+	// a VPC often cannot resolve them.
 	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
 	return s, nil
 }

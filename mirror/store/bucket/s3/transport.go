@@ -25,7 +25,7 @@ var (
 
 const (
 	minProgress = 32 << 10 // minimum number of bytes to transfer per Config.Stall
-	maxDocument = 16 << 20 // the size limit of an answer that is not an object
+	maxDocument = 16 << 20 // size limit for responses other than object data
 )
 
 func newHTTPTransport(roots *x509.CertPool) *http.Transport {

@@ -19,9 +19,13 @@ import (
 )
 
 const (
-	maxSingle = 1 << 30 // the largest object that is sent in one request; twice the largest zip
-	partSize  = 8 << 20 // size of a multipart chunk, buffered in memory; larger above 80 GB
-	maxParts  = 10000
+	// maxSingle is the size limit for uploading an object in a single request. It is twice the size
+	// of the largest zip.
+	maxSingle = 1 << 30
+	// partSize is the size of each part of a multipart upload, which is buffered in memory. Objects
+	// above 80 GB use larger parts.
+	partSize = 8 << 20
+	maxParts = 10000
 )
 
 func (s *Store) putOptions() minio.PutObjectOptions {
@@ -77,7 +81,8 @@ func (s *Store) Create(ctx context.Context, name string, data []byte) error {
 
 	status := answerOf(err).StatusCode
 	if status == http.StatusNotImplemented {
-		// The server has no conditional writes. CheckConditional reports that.
+		// The server does not support conditional writes, so write unconditionally.
+		// bucket.CheckConditional detects such servers.
 		return s.Put(ctx, name, bytes.NewReader(data), size)
 	}
 	if status != http.StatusPreconditionFailed {
@@ -102,7 +107,9 @@ func (s *Store) Create(ctx context.Context, name string, data []byte) error {
 func (s *Store) Delete(ctx context.Context, name string) error {
 	return s.do(ctx, "delete", name, func(ctx context.Context) error {
 		err := s.client.RemoveObject(ctx, s.address.Bucket, s.address.Prefix+name, minio.RemoveObjectOptions{})
-		if answerOf(err).Code == minio.NoSuchKey { // Google Cloud Storage reports a missing object
+		// Google Cloud Storage returns an error if the object does not exist. Treat that as
+		// success.
+		if answerOf(err).Code == minio.NoSuchKey {
 			return nil
 		}
 		return err
@@ -207,8 +214,8 @@ func readError(name string, err error) error {
 // net/http may keep reading the body after the request has returned.
 type requestBody struct {
 	mu   sync.Mutex // guards the fields below
-	r    io.Reader  // nil after release
-	left int64      // bytes that are still to be sent
+	r    io.Reader  // nil once release has been called
+	left int64      // number of bytes left to send
 	err  error      // set if r has failed
 }
 
