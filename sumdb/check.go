@@ -115,7 +115,9 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 // heldTiles reads tiles only from a store.
 type heldTiles struct {
 	store *TileStore
-	err   error // the error of the last read; it distinguishes an unreadable tile from a wrong one
+	// err is the error from the last read. It lets callers tell a tile that could not be read from
+	// one that failed verification.
+	err error
 }
 
 func (h *heldTiles) tile(t tlog.Tile) ([]byte, error) {

@@ -17,7 +17,9 @@ import (
 type Collector struct {
 	Head  tlog.Tree
 	Store *TileStore // receives the tiles; tiles that it already has are not fetched
-	From  []Source   // tried in order; tiles that do not verify against Head are dropped
+	// From lists the sources to fetch tiles from, in order. Tiles that fail verification against
+	// Head are discarded.
+	From []Source
 }
 
 // Records collects the tiles that verify records. An error matches [artifact.ErrRefused] if the
@@ -70,14 +72,16 @@ func (c *Collector) read(ctx context.Context, indexes []int64) (hashes []tlog.Ha
 	return nil, errors.Join(errs...)
 }
 
-// collectReader is the tlog.TileReader of one attempt.
+// collectReader implements tlog.TileReader for one attempt by a [Collector] to read hashes.
 type collectReader struct {
 	c         *Collector
 	ctx       context.Context
 	from      []Source
 	skipStore bool
-	complete  bool  // all tiles were read, so a later error is about their content
-	err       error // the error of SaveTiles, which cannot return one
+	// complete is set once all tiles have been read. An error after that means that a tile is
+	// invalid rather than unavailable.
+	complete bool
+	err      error // set by SaveTiles, which has no error result
 }
 
 func (r *collectReader) names() string {

@@ -30,10 +30,13 @@ type lookupReply struct {
 	reply  reply
 	newest int64 // size of the newest committed head when the answer was made
 
-	uncommitted bool // the head is pending, so the answer is not cached
+	// uncommitted is set if the response uses a tree head that is not committed yet. Such a
+	// response is not cached.
+	uncommitted bool
 }
 
-// notCommitted is the value of the header Modmirror-Committed in an answer with a pending head.
+// notCommitted is the value of the Modmirror-Committed header in a response whose tree head is not
+// committed yet.
 var notCommitted = []string{"false"}
 
 // lookupReplyCost is the approximate size of a lookupReply without its body and names, in bytes.
@@ -47,8 +50,8 @@ func (c lookupReply) cost() int64 {
 // [records.find] or [records.findHeld].
 type recordFinder func(*records, context.Context, module.Version) (artifact.Record, error)
 
-// compose returns the answer for m: its record, and a head whose tiles are stored here. If
-// heldOnly is set, no source is asked.
+// compose builds the lookup response for m from its record and a tree head whose tiles are stored
+// on this node. If heldOnly is set, it uses only stored data.
 func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 	find recordFinder) (lookupReply, error) {
 	record, err := find(srv.records, ctx, m)

@@ -29,7 +29,9 @@ type cursor struct {
 }
 
 const (
-	cursorFile  = ".cursor" // cannot clash: no element of a database's name begins with a dot
+	// cursorFile begins with a dot so that it cannot collide with the directory of a nested
+	// database. No element of a database name may begin with a dot.
+	cursorFile  = ".cursor"
 	cursorTitle = "modmirror tiles 1"
 )
 

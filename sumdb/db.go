@@ -23,9 +23,9 @@ type Catalog interface {
 	// Record returns the committed record of m. An error matches [fs.ErrNotExist] if none is committed.
 	Record(ctx context.Context, db string, m module.Version) (artifact.Record, error)
 
-	// TreeHead returns the newest committed head (a signed note) of a tree of fewer than below
-	// records. math.MaxInt64 asks for the newest. An error matches [fs.ErrNotExist] if there is
-	// none.
+	// TreeHead returns the newest committed head (a signed note) whose tree is smaller than the
+	// given size. Pass math.MaxInt64 to get the newest head overall. The error matches
+	// [fs.ErrNotExist] if there is none.
 	TreeHead(ctx context.Context, db string, below int64) ([]byte, error)
 
 	// CommitTreeHead commits a head of n records. A known head is no error. For the first head,
@@ -39,11 +39,13 @@ type Catalog interface {
 	// the last case does it also match [artifact.ErrNoQuorum].
 	CommitTreeHead(ctx context.Context, db string, note []byte, base int64, proof tlog.TreeProof) error
 
-	// CommitFork commits the evidence of a fork, which freezes the database. The first evidence
-	// stays. Evidence against a head that an operator has acknowledged freezes nothing.
+	// CommitFork commits the evidence of a fork. This freezes the database, so that no new records
+	// are verified. If it is already frozen, the original evidence is kept. A fork that an operator
+	// has already acknowledged does not freeze it again.
 	CommitFork(ctx context.Context, f artifact.Fork) error
 
-	// Fork returns the evidence that froze db. An error matches [fs.ErrNotExist] unless it is frozen.
+	// Fork returns the evidence of the fork that has frozen the database. If the database is not
+	// frozen, the error matches [fs.ErrNotExist].
 	Fork(ctx context.Context, db string) (artifact.Fork, error)
 }
 
@@ -53,23 +55,29 @@ type Config struct {
 	Catalog Catalog    // stores the committed heads and records
 	Tiles   *TileStore // the caller closes it after the DB
 
-	Proxies []Source // asked in this order; each is used while it answers /supported
-	Direct  Source   // the database itself, used after the proxies; nil: never
+	// Proxies are tried in order. A proxy is used only while its /supported endpoint confirms that
+	// it serves this database.
+	Proxies []Source
+	// Direct is the checksum database itself, which is tried after the proxies. If it is nil, the
+	// database is never contacted directly.
+	Direct Source
 
 	// Peers, if not nil, returns the other nodes, which answer with [DB.ServePeer]. They are asked
 	// for tiles before all other sources, even if Offline is set, and for the heads of those tiles.
 	// Each peer's String must be unique, so it should include the address.
 	Peers func() []Source
 
-	// Owner returns the node that looks m up for the whole cluster, or nil if that is this node.
-	// The owner answers with [DB.ServeOwner]. Its answer is verified, and its 404 counts as the
-	// database's. After any other failure, this node asks the sources itself. Only lookups of
-	// clients go to the owner: a node that calls [DB.Record] is already the owner of the fetch.
-	// Nil: this node is always the owner.
+	// Owner returns the node that looks up m for the whole cluster, or nil if that is this node. If
+	// Owner itself is nil, this node does all of its own lookups.
+	//
+	// The owner responds through [DB.ServeOwner]. Its response is verified, and a 404 from it is
+	// treated like one from the database. After any other failure, this node queries the sources
+	// itself. Only client lookups are forwarded, because a node that calls [DB.Record] already owns
+	// the fetch.
 	Owner func(m module.Version) Source
 
-	// Changes lists the committed records, whose tiles [DB.Run] stores. Nil: this node stores only
-	// the tiles of its own lookups.
+	// Changes lists the committed records, so that [DB.Run] can store their tiles. If it is nil,
+	// this node stores only the tiles for its own lookups.
 	Changes Changes
 
 	// Sync blocks until Catalog has every commit that any node made before the call, or fails. The
@@ -82,22 +90,26 @@ type Config struct {
 	// unavailable.
 	Offline bool
 
-	// Private reports whether the name of a module must not leave the mirror. Nil: none is private.
+	// Private reports whether a module is private, in which case its name must not be sent outside
+	// the mirror. If Private is nil, all modules are public.
 	Private func(modulePath string) bool
 
-	// MayAsk returns an error if a module's name must not leave the mirror for another reason. It
-	// is only called for uncommitted records, so it may be slower than Private. Nil: no limit.
+	// MayAsk returns an error if there is any other reason not to send a module's name outside the
+	// mirror. It is called only for uncommitted records, so it may be slower than Private. It may
+	// be nil.
 	MayAsk func(modulePath string) error
 
 	// Retry controls how client requests are retried after a temporary fault. Requests from other
 	// nodes and calls to [DB.Record] are not retried.
 	Retry retry.Loop
 
-	LookupBudget time.Duration // timeout of one lookup, tiles and head included; 0: 120 s
-	HeadInterval time.Duration // how often to poll for a newer head; 0: an hour
+	// LookupBudget is the timeout for one lookup, including fetching its tiles and tree head. The
+	// default is two minutes.
+	LookupBudget time.Duration
+	HeadInterval time.Duration // how often to poll for a newer tree head; defaults to an hour
 
-	Log     *slog.Logger          // nil: discard
-	Metrics prometheus.Registerer // nil: none
+	Log     *slog.Logger          // if nil, nothing is logged
+	Metrics prometheus.Registerer // may be nil
 }
 
 // errPrivate marks errors that name a private module. Their text is not logged.
@@ -124,15 +136,15 @@ const (
 // DB verifies the records of one checksum database and serves them. It is safe for concurrent use.
 // Each of its parts uses only the parts listed before it.
 type DB struct {
-	*shared                   // configuration, metrics and shared operations
+	*shared                   // holds the configuration and metrics, and deduplicates work
 	sources   *sources        // sends requests to peers, proxies and the database
 	trees     *trees          // reads authenticated hashes from stored or fetched tiles
-	*history                  // committed heads, pending heads and forks
+	*history                  // tracks tree heads and forks
 	forkWatch *forkWatch      // checks uncommitted heads from sources for forks
-	advancer  *advancer       // moves the committed head
+	advancer  *advancer       // verifies and commits newer tree heads
 	records   *records        // finds the record of a module version
 	*server                   // answers clients and other nodes
-	progress  *followProgress // how far the tiles of committed records are stored
+	progress  *followProgress // tracks the background download of tiles
 }
 
 // Open returns the DB that c describes. It sends no request; [DB.Run] does the background work.

@@ -24,7 +24,7 @@ func (e *statusError) Error() string { return e.text }
 
 func badRequest(text string) error { return &statusError{http.StatusBadRequest, text} }
 
-// statusOf returns the HTTP status for err. Only a proven absence is 404.
+// statusOf returns the HTTP status for err. It returns 404 only if the item is known not to exist.
 func statusOf(err error) int {
 	var se *statusError
 	switch {
@@ -54,7 +54,9 @@ var advice = map[int]string{
 }
 
 const (
-	maxReason = 420     // maximum bytes of an error's first line, excluding advice; the go command shows 648
+	// maxReason limits the error text sent to a client, in bytes, not counting the appended advice.
+	// The go command shows at most 648 bytes.
+	maxReason = 420
 	maxLogged = 2 << 10 // maximum bytes of an error in the log
 )
 
@@ -105,7 +107,7 @@ func logError(log *slog.Logger, status int, id string, err error) {
 		maxLogged, err))
 }
 
-// isInvalid reports whether err is about an answer that is malformed or failed a check.
+// isInvalid reports whether err means that a response was malformed or failed verification.
 func isInvalid(err error) bool {
 	return errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrMalformed)
 }
@@ -137,7 +139,7 @@ func worse(a, b error) error {
 	return retry.Either(a, b)
 }
 
-// severity ranks an error for worse. A higher number is more serious.
+// severity ranks an error for comparison in [worse]. A higher number is more serious.
 func severity(err error) int {
 	worstFirst := []error{artifact.ErrRefused, artifact.ErrMalformed, context.DeadlineExceeded, artifact.ErrUnavailable}
 	for i, e := range worstFirst {

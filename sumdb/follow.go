@@ -28,9 +28,9 @@ import (
 
 // Changes is the feed of commits in this node's catalog.
 type Changes interface {
-	// Records yields the current changes with Seq >= from, in order, and ends after an error. It
-	// may include changes of other databases than db. The caller ends the iteration before slow
-	// work.
+	// Records yields the current catalog changes in order, starting at the given sequence number,
+	// and stops after an error. It may include changes for databases other than db. The caller must
+	// end the iteration before doing any slow work.
 	Records(ctx context.Context, db string, from int64) iter.Seq2[artifact.Change, error]
 
 	// Next returns the Seq of the next change. If it decreases, the catalog was replaced.
@@ -41,14 +41,14 @@ type Changes interface {
 }
 
 const (
-	followIdle  = 10 * time.Second       // longest time between two passes
-	followPause = 200 * time.Millisecond // shortest time between two passes
-	followRetry = time.Minute            // longest wait after a failure
-	followSave  = 5 * time.Second        // longest delay before a small move of the cursor is saved
+	followIdle  = 10 * time.Second       // maximum interval between checks for new records
+	followPause = 200 * time.Millisecond // minimum interval between checks for new records
+	followRetry = time.Minute            // maximum backoff after a failure
+	followSave  = 5 * time.Second        // how long saving the cursor may be put off if it has barely moved
 
-	followRead  = 512     // changes that are read at once
-	followBatch = 64      // records whose tiles are read, fetched and stored together
-	maxGaps     = 4 << 10 // maximum records, and maximum heads, waiting for a retry
+	followRead  = 512     // number of catalog changes to read at a time
+	followBatch = 64      // number of records whose tiles are fetched in one batch
+	maxGaps     = 4 << 10 // limit on failed records awaiting a retry, and likewise on heads
 )
 
 // follower stores the tiles that a new client needs for every committed record, and the edge of
@@ -65,15 +65,17 @@ type follower struct {
 	history  *history
 	progress *followProgress
 
-	next    int64     // the Seq of the next change to process
-	tree    tlog.Tree // the tree against which the stored tiles prove the records
+	next    int64     // sequence number of the next catalog change to process
+	tree    tlog.Tree // the tree for which the tiles have been stored so far
 	saved   cursor    // the content of the cursor file
 	savedAt time.Time // when the cursor was saved
 
-	recordGaps map[int64]artifact.Record // records whose tiles were unavailable, by Seq
-	headGaps   map[int64]head            // heads whose tiles were unavailable, by size
-	retryAt    time.Time                 // when to retry the gaps
-	wait       time.Duration             // the current pause between two retries
+	// recordGaps and headGaps hold the records and tree heads whose tiles could not be fetched.
+	// They are keyed by sequence number and by tree size, respectively.
+	recordGaps map[int64]artifact.Record
+	headGaps   map[int64]head
+	retryAt    time.Time     // when to try fetching those tiles again
+	wait       time.Duration // the current pause between two retries
 }
 
 // runFollower runs a follower until ctx is done.
@@ -118,7 +120,8 @@ func (db *DB) newFollower() *follower {
 	return f
 }
 
-// pass stores the tiles of all new heads and records.
+// pass fetches and stores the tiles for all tree heads and records that were committed since the
+// last call.
 func (f *follower) pass(ctx context.Context) error {
 	defer f.save(false)
 
@@ -134,7 +137,9 @@ func (f *follower) pass(ctx context.Context) error {
 		}
 
 		for batch := range slices.Chunk(changes, followBatch) {
-			if err := f.follow(ctx); err != nil { // a record may be newer than f.tree
+			// Advance to the newest head first, because the batch may contain records that were
+			// committed after f.tree.
+			if err := f.follow(ctx); err != nil {
 				return err
 			}
 			if err := f.holdBatch(ctx, batch); err != nil {
@@ -154,8 +159,8 @@ func (f *follower) pass(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// read reads up to followRead changes. It returns those of this database, and the Seq at which the
-// next read starts.
+// read reads up to followRead catalog changes, and returns the ones that belong to this database.
+// It also returns the sequence number at which to continue.
 func (f *follower) read(ctx context.Context) (changes []artifact.Change, next int64, err error) {
 	end, err := f.Changes.Next(ctx)
 	if err != nil {
@@ -342,11 +347,13 @@ func (f *follower) save(force bool) {
 
 // FollowStatus reports this node's progress in storing the tiles of committed records.
 type FollowStatus struct {
-	Next   int64 // the tiles of every change before this Seq are stored, except for gaps
-	Behind int64 // known changes whose tiles are not stored yet
-	Gaps   int   // records and heads that were skipped because their tiles were unavailable
-	Size   int64 // size of the tree against which the stored tiles prove the records
-	Err    error // why the last pass failed, or nil
+	// Next is the sequence number of the next catalog change to process. The tiles for all earlier
+	// changes are stored, except for those counted in Gaps.
+	Next   int64
+	Behind int64 // number of catalog changes whose tiles are not stored yet
+	Gaps   int   // number of records and heads whose tiles could not be fetched
+	Size   int64 // size of the tree for which the tiles are stored
+	Err    error // the error from the last attempt to fetch tiles, or nil
 }
 
 // followProgress publishes the follower's status to other goroutines.
@@ -372,7 +379,7 @@ func (p *followProgress) setEnd(end int64) {
 	p.end = end
 }
 
-// set records the position of f and the error of its last pass.
+// set publishes the follower's position and its most recent error.
 func (p *followProgress) set(f *follower, err error) {
 	p.mu.Lock()
 	p.next = f.next

@@ -81,8 +81,9 @@ func (w *forkWatch) watch(ctx context.Context) {
 	}
 }
 
-// check proves h consistent with the committed head, and commits it if it is a better anchor. The
-// outcome is a label for the metrics.
+// check verifies that h is consistent with the committed head. It also commits h if that gives
+// lookups a better older head to use (see "Anchors" in the package comment). The returned outcome
+// is a metric label.
 func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err error) {
 	if err := w.history.checkFrozen(ctx); err != nil {
 		return "frozen", err
@@ -113,8 +114,8 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 	return "anchor", nil
 }
 
-// checkNewer proves h, which is newer than the committed head, consistent with the newest known
-// one.
+// checkNewer is like check, for a head that is newer than the committed one. It verifies that h is
+// consistent with the newest head that this node knows, whether committed or not.
 func (w *forkWatch) checkNewer(ctx context.Context, h head) (outcome string, err error) {
 	known, err := w.history.newest(ctx)
 	if err != nil {
@@ -150,7 +151,7 @@ func (w *forkWatch) improves(ctx context.Context, h, now head) (bool, error) {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err
 		}
-		if h.N > old.N { // old is zero if there is none
+		if h.N > old.N { // old.N is 0 if there is no anchor yet
 			return true, nil
 		}
 	}

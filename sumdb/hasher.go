@@ -30,8 +30,8 @@ func newHasher() *hasher {
 
 // innerHashes is a tile with the hashes of all complete subtrees in it.
 type innerHashes struct {
-	tile   []byte                  // level 0
-	levels [tileHeight][]tlog.Hash // levels 1 to 8
+	tile   []byte                  // the tile's own hashes, which form level 0
+	levels [tileHeight][]tlog.Hash // levels[i] holds the computed hashes of level i+1
 }
 
 func newInnerHashes(tile []byte) *innerHashes {
@@ -66,7 +66,7 @@ func (n *hasher) of(t tlog.Tile, data []byte) *innerHashes {
 	return h
 }
 
-// errInconsistent means that the hashes in some tile are not those of the tree.
+// errInconsistent means that a tile's hashes do not match the tree's root hash.
 var errInconsistent = errors.New("inconsistent tile")
 
 // read returns the hashes at indexes of tree, from the tiles that r reads.
@@ -117,13 +117,13 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 
 // plan lists the tiles that a read needs.
 type plan struct {
-	size  int64 // records in the tree
+	size  int64 // number of records in the tree
 	tiles []tlog.Tile
 	edge  int // tiles[:edge] is the tree's right edge: the tiles that are not full
 	has   map[tileKey]bool
 }
 
-// planOf returns a plan with the right edge of the tree of size records.
+// planOf returns a plan that contains the partial tiles of a tree of the given size.
 func planOf(size int64) *plan {
 	p := &plan{size: size, has: make(map[tileKey]bool)}
 	for l := 0; size>>(l*tileHeight) > 0; l++ {
@@ -155,7 +155,7 @@ func (p *plan) need(t tlog.Tile) {
 // hashAt returns the nth hash on a level of the tree. The map must contain its tile.
 func hashAt(read map[tileKey]*innerHashes, level int, n int64) tlog.Hash {
 	inner := level % tileHeight
-	wide := tileWidth >> inner // hashes of this level in a full tile
+	wide := tileWidth >> inner // number of hashes that a full tile has at this level
 	return read[tileKey{level / tileHeight, n / int64(wide)}].at(inner, int(n%int64(wide)))
 }
 

@@ -26,23 +26,26 @@ import (
 //  4. Commits the new head with the proof. Without a quorum, the head stays in memory as a pending
 //     head; see pending.go.
 
-// maxAdvances limits the attempts to move the head while other nodes or lookups move it too.
+// maxAdvances limits the attempts to commit a newer tree head. An attempt fails if another node or
+// lookup commits one first.
 const maxAdvances = 8
 
-// advancer commits the first head and moves it forward. A head that it cannot commit stays
-// pending.
+// advancer commits the database's first tree head, and newer ones as they appear. If a verified
+// head cannot be committed yet, it is kept in memory until it can.
 type advancer struct {
 	*shared
 	sources   *sources
 	trees     *trees
 	history   *history
 	forkWatch *forkWatch
-	checked   atomic.Int64 // when a source last confirmed the head, Unix nanoseconds; 0: never
+	// checked is when a source last confirmed the committed head, in Unix nanoseconds. It is zero
+	// if none has yet.
+	checked atomic.Int64
 }
 
-// headFor returns a head that covers record id. It prefers the newest committed head, so that no
-// lookup moves the head needlessly. Otherwise it commits h, the head that came with the record.
-// Without a quorum it returns a pending head.
+// headFor returns a tree head that covers the record with the given id. It prefers the newest
+// committed head, to avoid unnecessary commits. Otherwise it commits h, the head that came with the
+// record. Without a quorum, it returns a head that is verified but not yet committed.
 func (adv *advancer) headFor(ctx context.Context, id int64, h head) (head, error) {
 	for range maxAdvances {
 		now, err := adv.history.committed(ctx)
@@ -103,8 +106,8 @@ func (adv *advancer) bootstrap(ctx context.Context) (head, error) {
 	return v.(head), nil
 }
 
-// commitFirst commits h as the first head, unless another node was faster. It returns the
-// committed head.
+// commitFirst commits h as the database's first tree head, unless another node has already
+// committed one. It returns whichever head is committed.
 func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 	if h.N == 0 {
 		return head{}, fmt.Errorf("%s is empty: %w", adv.name, artifact.ErrUnavailable)
@@ -119,7 +122,8 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 	}
 
 	view := adv.trees.stage(ctx, h)
-	if _, err := view.ReadHashes(nil); err != nil { // even an empty read fetches the right edge
+	// Reading no hashes still fetches the tree's partial tiles and verifies them against the root.
+	if _, err := view.ReadHashes(nil); err != nil {
 		return head{}, err
 	}
 	if err := view.save(adv.Tiles.Put); err != nil {

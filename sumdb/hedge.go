@@ -24,8 +24,9 @@ func classOf(path string) class {
 	return class(c)
 }
 
-// The hedge delay is how long a source may be silent before the next one is asked too. A database
-// needs some seconds for the first lookup of a version, but not for a tile or a head.
+// These delays determine how long to wait for a source before also trying the next one. A database
+// can take several seconds to look up a version for the first time, but serves tiles and heads
+// quickly.
 const (
 	lookupHedge = 10 * time.Second
 	fetchHedge  = 3 * time.Second
@@ -40,10 +41,12 @@ func (c class) hedgeDelay() time.Duration {
 
 // result is the answer of one source.
 type result[T any] struct {
-	source      *source
-	val         T
-	err         error
-	unsupported bool // the source is a proxy that does not serve this database; val and err are unset
+	source *source
+	val    T
+	err    error
+	// unsupported is set if the source is a proxy that does not serve this database. In that case
+	// val and err are unset.
+	unsupported bool
 }
 
 // ask calls f for one source after another, best first, and yields the results as they arrive. c
@@ -68,7 +71,7 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 		defer cancel()
 
 		results := make(chan result[T], len(order))
-		var newest *source           // the source that was asked last
+		var newest *source           // the most recently queried source
 		var silence <-chan time.Time // fires after that source's hedge delay; nil if no source is left
 		open := 0
 

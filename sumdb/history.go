@@ -161,10 +161,11 @@ func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog
 	return proof, nil
 }
 
-// errFrozen is matched by every error of a database that a fork froze.
+// errFrozen is matched by all errors that are returned because a fork has frozen the database.
 var errFrozen = fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
 
-// errOtherHistory marks a head that contradicts ours and that an operator has acknowledged.
+// errOtherHistory means that a tree head belongs to the other branch of a fork that an operator has
+// already acknowledged.
 var errOtherHistory = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrRefused)
 
 // checkFrozen retries the commit of unsaved evidence, and then returns the result of Frozen.
@@ -207,9 +208,10 @@ func otherHistory(name string, h head) error {
 		cmp.Or(h.from, "a source"), h.N, name, errOtherHistory)
 }
 
-// reportFork commits the evidence f against the foreign head h, and returns an error that matches
-// errFrozen. It returns other errors if f proves nothing, or if an operator has acknowledged h.
-// Only the catalog knows about acknowledgements, so it always tries to commit f.
+// reportFork commits f, the evidence that h contradicts our history, and returns an error that
+// matches errFrozen. It returns a different error if the evidence is invalid, or if an operator has
+// already acknowledged h. Only the catalog knows which heads are acknowledged, so the commit is
+// always attempted.
 func (hist *history) reportFork(ctx context.Context, h head, f artifact.Fork) error {
 	if err := f.Check(hist.verifier); err != nil {
 		return err

@@ -50,8 +50,8 @@ func parseLookup(msg []byte) (answer, error) {
 	return answer{id, bytes.Clone(text), bytes.Clone(rest)}, nil
 }
 
-// checkModule checks that a checksum database can know m. It is stricter than a database, so that
-// no other name is ever sent to one.
+// checkModule checks that m is a module version that could appear in a checksum database. It is
+// stricter than the databases themselves, so that nothing else is ever sent to them.
 func checkModule(m module.Version) error {
 	if err := module.Check(m.Path, m.Version); err != nil {
 		return err
@@ -154,7 +154,9 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version,
 
 	r, err = recs.verify(ctx, s, m, msg)
 	if isInvalid(err) {
-		err = fmt.Errorf("answer of %s: %w", s, err) // the cause may also be a tile of another source
+		// Attribute the error to s, although the actual cause may be a bad tile from another
+		// source.
+		err = fmt.Errorf("answer of %s: %w", s, err)
 		s.setError(err)
 	}
 	return r, notAbsent(err)
@@ -177,7 +179,9 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	var at head // the head that r is proven against
 	defer func() {
 		if at.Tree != h.Tree {
-			recs.forkWatch.enqueue(h) // even if the record is invalid, its head may reveal a fork
+			// Check the response's tree head in the background. It may reveal a fork even if the
+			// record is invalid.
+			recs.forkWatch.enqueue(h)
 		}
 	}()
 

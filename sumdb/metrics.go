@@ -36,7 +36,9 @@ type metrics struct {
 	behind       prometheus.Gauge
 	size         prometheus.Gauge
 
-	good map[string]prometheus.Counter // cached m.served counters for status 200, by class; read-only
+	// good caches the served counter for status 200 for each request class. The map is never
+	// modified after construction.
+	good map[string]prometheus.Counter
 }
 
 // newMetrics declares the metrics of a database. checked is nil if no source is ever asked.

@@ -28,9 +28,9 @@ func plausible(t tlog.Tile, n int64) bool {
 	return within(t, 2*n+1<<20)
 }
 
-// headWith returns a verified head whose tree contains t, looking for a newer one in the catalog,
-// at the peers and at the sources. A client may just have seen a newer head on another node. It
-// then uses that tree's tiles to check this node's older heads.
+// headWith returns a verified head whose tree contains t. If necessary, it looks for a newer head
+// in the catalog, then asks the peers, then the sources. This is needed because a client that has
+// seen a newer head on another node requests that tree's tiles to verify this node's older heads.
 func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head, error) {
 	// The first attempt asks no other node, because a pending head may already contain t.
 	finds := []func(context.Context) error{func(context.Context) error { return nil }}
@@ -76,7 +76,8 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 		for _, r := range heads {
 			learnErr := adv.learnOne(ctx, r.val)
 			if learnErr == nil {
-				return err // the remaining heads are smaller
+				// The heads are sorted largest first, so there is no need to try the rest.
+				return err
 			}
 
 			if isInvalid(learnErr) {
@@ -174,7 +175,9 @@ func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why 
 	}
 
 	fetch := func(ctx context.Context, s *source) ([]byte, error) {
-		if s.peer { // a peer has only proven tiles, and was already asked for its head
+		// Skip peers. They store only tiles that their own heads cover, and we have already asked
+		// them for those heads.
+		if s.peer {
 			return nil, fs.ErrNotExist
 		}
 		return srv.sources.tileAt(ctx, s, t)

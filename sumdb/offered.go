@@ -20,7 +20,8 @@ import (
 // operator imports. The importer offers them to the DB through the methods in this file, which
 // verify them just like responses from a source.
 
-// ErrGap means that a proof needs a tile that is neither stored nor offered.
+// ErrGap means that a proof needs a tile that is neither stored locally nor included in the
+// imported data.
 var ErrGap = errors.New("a tile is missing")
 
 // EdgeTiles returns the partial tiles (the right edge) of a tree of the given size. Every proof
@@ -64,7 +65,7 @@ func (o *offeredTiles) Get(_ context.Context, path string, _ int64) ([]byte, err
 // bundles are never merged.
 var offers atomic.Int32
 
-// withSource returns an advancer that also reads tiles from s.
+// withSource returns a copy of the DB's advancer that uses s as an additional source of tiles.
 func (db *DB) withSource(s *source) *advancer {
 	from := &sources{shared: db.shared, list: append([]*source{s}, db.sources.list...)}
 	t := &trees{shared: db.shared, sources: from, hasher: db.trees.hasher, ready: db.trees.ready}
@@ -146,8 +147,8 @@ func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offe
 	case err == nil, isInvalid(err), errors.Is(err, errFrozen), commitMustWait(err), !offered.missed.Load():
 		return err
 	case older:
-		// Tiles are missing to check an older head. That is harmless, because records are proven
-		// against the committed head.
+		// The imported head is older than ours, and the tiles needed to check it are missing. That
+		// is harmless, because records are verified against the committed head.
 		return nil
 	}
 	return fmt.Errorf("%w: %v", ErrGap, err)

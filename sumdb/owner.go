@@ -19,14 +19,16 @@ import (
 )
 
 const (
-	ownerTimeout = lookupHedge + 5*time.Second // leaves the owner time to fall back to its next source
-	maxOwners    = 64                          // maximum size of an ownerSet
+	// ownerTimeout limits a lookup that is delegated to another node. It is long enough for that
+	// node to try a second source if its first one hangs.
+	ownerTimeout = lookupHedge + 5*time.Second
+	maxOwners    = 64 // maximum size of an ownerSet
 )
 
 // ownerSet tracks the health of the nodes to which lookups are delegated; see [Config.Owner].
 type ownerSet struct {
 	mu    sync.Mutex
-	known map[string]*source // guarded by mu; by name
+	known map[string]*source // keyed by node name; guarded by mu
 }
 
 func (o *ownerSet) of(src Source) *source {
@@ -71,7 +73,9 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 	switch {
 	case localErr == nil:
 		return r, nil
-	case errors.Is(localErr, fs.ErrNotExist) && isInvalid(err): // a 404 must not hide a failed check
+	case errors.Is(localErr, fs.ErrNotExist) && isInvalid(err):
+		// The owner's response failed verification. Report that rather than hiding it behind our own
+		// 404.
 		return r, err
 	case errors.Is(localErr, fs.ErrNotExist):
 		return r, localErr

@@ -11,9 +11,10 @@ const (
 	maxPeers   = 16          // at most this many peers are asked
 )
 
-// ServePeer answers another node: /tile/… from the store, and /latest with the newest proven head,
-// which may be pending. It sends no request, so two nodes that lack a tile do not ask each other
-// in circles. The caller removes the prefix /sumdb/<name>.
+// ServePeer handles a request from another node. It serves tiles from the local store, and responds
+// to /latest with the newest verified head, even if that is not committed. It never makes requests
+// of its own, so two nodes that both lack a tile cannot keep asking each other for it. The caller
+// must strip the /sumdb/<name> prefix.
 func (srv *server) ServePeer(w http.ResponseWriter, r *http.Request) { srv.servePeer(w, r, r.URL.Path) }
 
 func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string) {

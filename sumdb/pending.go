@@ -28,7 +28,9 @@ type pendingHeads struct {
 
 type pendingHead struct {
 	head
-	used bool // whether a record's proof refers to it; if so, it must be committed even after newer heads
+	// used is set if a record's proof refers to this head. The head must then be committed, even if
+	// a newer one is committed first.
+	used bool
 }
 
 func newPendingHeads() pendingHeads { return pendingHeads{wake: task.NewSignal()} }
@@ -54,8 +56,8 @@ func (a *pendingHeads) above(n int64, use bool) (head, bool) {
 	return last.head, true
 }
 
-// add appends h if it is newer than the newest head. If that head is unused, h replaces it. The
-// caller has proven the two consistent.
+// add appends h if it is newer than the last head in the list. If no record depends on that head, h
+// replaces it. The caller must have verified that the two are consistent.
 func (a *pendingHeads) add(h head) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -122,9 +124,9 @@ func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
 	return nil
 }
 
-// headBeyond returns a head that covers record id, which is beyond the committed head. It commits a
-// pending head, or else h, the record's own head. If the commit must wait, it returns a pending
-// head.
+// headBeyond returns a tree head for a record that the committed head does not cover yet. It
+// commits a pending head that covers the record if there is one, and otherwise h, the head that
+// came with the record. If nothing can be committed right now, it returns an uncommitted head.
 func (adv *advancer) headBeyond(ctx context.Context, id int64, h head) (head, error) {
 	if waiting, ok := adv.history.pending.above(id, false); ok {
 		h = waiting
@@ -142,7 +144,8 @@ func (adv *advancer) headBeyond(ctx context.Context, id int64, h head) (head, er
 	return head{}, err
 }
 
-// commitMustWait reports whether only a missing quorum or this node's disk prevented a commit.
+// commitMustWait reports whether a commit failed only because there is no quorum or the local disk
+// cannot be written, so that it can be retried later.
 func commitMustWait(err error) bool {
 	return errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, artifact.ErrNoSpace) || errors.Is(err, errNotStored)
 }
@@ -196,11 +199,12 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 	return waits
 }
 
-// errUncommitted means that another node is expected to commit a head.
+// errUncommitted means that this node leaves a tree head for another node to commit, because no
+// local record depends on it.
 var errUncommitted = errors.New("is not committed yet")
 
-// resolveOne checks h against the committed head, commits it if a record needs it, and removes it
-// from the pending heads.
+// resolveOne verifies that h is consistent with the committed head, and removes it from the list of
+// uncommitted heads. If a record's proof refers to h, it commits h first.
 func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	now, err := adv.history.committed(ctx)
 	if err != nil {

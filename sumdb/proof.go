@@ -34,11 +34,15 @@ type Proof struct {
 	Zip      *proofRef   `json:"zip,omitempty"`
 	Database string      `json:"database"`
 	Record   proofRecord `json:"record"`
-	TreeHead string      `json:"treeHead"` // the signed note; "" for the cluster's own log
-	Path     []tlog.Hash `json:"path"`     // inclusion proof, from the record's leaf up
+	// TreeHead is the signed tree head. It is empty for a record in the cluster's own log, which
+	// uses Log instead.
+	TreeHead string      `json:"treeHead"`
+	Path     []tlog.Hash `json:"path"` // inclusion proof, from the record's leaf up
 	Log      *proofLog   `json:"log,omitempty"`
 
-	Own *signedProof `json:"ownSumDB,omitempty"` // checked by Verify
+	// Own is the evidence from the mirror's own checksum database, if it has one. Only
+	// [Proof.Verify] checks it.
+	Own *signedProof `json:"ownSumDB,omitempty"`
 }
 
 // proofLog is the root hash of the cluster's own log at a given size.
@@ -225,7 +229,8 @@ func (p Proof) Print(w io.Writer, key note.Verifier) error {
 	return printProven(w, key)
 }
 
-// printLines writes a title and an indented text. Both may come from a dishonest mirror.
+// printLines writes a title followed by indented text. It sanitizes both, because they may come
+// from a dishonest mirror.
 func printLines(w io.Writer, title, text string) {
 	fmt.Fprintln(w, artifact.PlainText(title))
 	for line := range strings.Lines(text) {

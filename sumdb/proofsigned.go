@@ -31,7 +31,7 @@ type signedProof struct {
 }
 
 type signedHead struct {
-	Key        string      `json:"key"` // the verifier key, according to the mirror
+	Key        string      `json:"key"` // the verifier key that the mirror claims to use; not trusted
 	TreeHead   string      `json:"treeHead"`
 	Checkpoint string      `json:"checkpoint"`
 	Witnesses  []string    `json:"witnesses,omitempty"`
@@ -76,8 +76,9 @@ func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Versio
 	return p, nil
 }
 
-// signedProofOf proves m against the head of each key that has signed it, and also returns the
-// log's entry for m. The proof is nil if the log has never been signed.
+// signedProofOf builds an inclusion proof for m in each of the mirror's own checksum databases that
+// covers it. It also returns the log entry for m. The proof is nil if the log has never been
+// signed.
 func signedProofOf(ctx context.Context, log signedLog,
 	m module.Version) (own *signedProof, l artifact.Logged, err error) {
 	names, err := log.Names(ctx)
@@ -111,24 +112,27 @@ func signedProofOf(ctx context.Context, log signedLog,
 	return own, l, nil
 }
 
-// against returns a copy of p that proves the version against h, a head of the mirror's own
-// checksum database.
+// against returns a copy of p whose record, tree head and inclusion proof are taken from the
+// mirror's own checksum database, using the head h.
 func (p Proof) against(h signedHead) Proof {
 	p.Database, p.Record, p.TreeHead, p.Path, p.Log = h.name(), p.Own.Record, h.TreeHead, h.Path, nil
 	return p
 }
 
-// Verdict is a verified proof. Its JSON is that of the proof.
+// Verdict is a [Proof] that has been verified. It has the same JSON encoding as the Proof.
 type Verdict struct {
 	Proof
 
-	public note.Verifier // nil: no public database vouches for the version
+	public note.Verifier // key of the public database that vouches for the version, or nil
 	head   *signedHead   // the head of the mirror's own database, or nil
-	pinned note.Verifier // the caller's key for that head; nil if only the mirror supplied one
+	// pinned is the caller's trusted key that verified head. It is nil if head was verified only
+	// with the key that the mirror supplied.
+	pinned note.Verifier
 }
 
-// Verify checks all parts of p for exactly m. If strict is true, one of the given keys must vouch
-// for the version. Otherwise the mirror's own log is enough.
+// Verify checks that all the evidence in p is valid and is for the version m. If strict is true,
+// the version must be signed with one of the given keys. Otherwise, inclusion in the mirror's own
+// log is enough.
 func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Verdict, err error) {
 	v.Proof = p
 	onlyOwn := false

@@ -16,7 +16,7 @@ var (
 type reply struct {
 	body        []byte
 	contentType []string
-	cacheFor    []string // Cache-Control
+	cacheFor    []string // the value of the Cache-Control header
 	length      []string
 }
 
@@ -36,6 +36,6 @@ func (a reply) send(w http.ResponseWriter, r *http.Request) {
 
 	w.WriteHeader(http.StatusOK)
 	if r.Method != http.MethodHead {
-		_, _ = w.Write(a.body) // the client detects a short body by its length
+		_, _ = w.Write(a.body) // on failure, the client sees a truncated body
 	}
 }

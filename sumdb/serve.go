@@ -17,9 +17,10 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// These Cache-Control values say how long clients and proxies may cache an answer. A tile never
-// changes. A lookup stays valid too, because the tiles of older heads stay served, but after an
-// hour there may be a better anchor. Callers of /latest want a current answer.
+// These are the Cache-Control values for each kind of response. Tiles never change. Lookup
+// responses also remain valid, because tiles for older heads are still served, but they expire
+// after an hour in case a more suitable head has become available. /latest expires quickly, because
+// its callers want current data.
 var (
 	cacheTile   = []string{"public, max-age=31536000, immutable"}
 	cacheLookup = []string{"public, max-age=3600"}
@@ -27,7 +28,7 @@ var (
 	cacheNever  = []string{"no-store"}
 )
 
-// maxPath bounds the path of a request, in bytes.
+// maxPath is the maximum length of a request path, in bytes.
 const maxPath = 2 << 10
 
 // server answers clients and other nodes over HTTP.
@@ -210,7 +211,9 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 
 	if c.uncommitted {
 		w.Header()["Modmirror-Committed"] = notCommitted
-	} else if !heldOnly { // a heldOnly response may not use the best head, so it is not cached
+	} else if !heldOnly {
+		// Responses restricted to stored data are not cached, because they may not use the best tree
+		// head.
 		srv.replies.Put(path, c, c.cost(), 0)
 	}
 	c.reply.send(w, r)

@@ -25,30 +25,33 @@ type Source interface {
 }
 
 const (
-	maxLookup = 1 << 20 // maximum size of a lookup response
+	maxLookup = 1 << 20 // maximum size of a lookup response, in bytes
 
-	supportedBudget = 10 * time.Second // timeout of /supported
-	latestBudget    = 10 * time.Second // timeout of /latest, if all sources are asked
-	fetchBudget     = 30 * time.Second // timeout of a tile or /latest
+	supportedBudget = 10 * time.Second // timeout for a /supported request
+	latestBudget    = 10 * time.Second // timeout for requesting /latest from all sources at once
+	fetchBudget     = 30 * time.Second // timeout for fetching a tile or /latest
 
-	supportedFor   = time.Minute     // how long an answer to /supported is cached
-	unsupportedFor = 5 * time.Second // the same, for a result other than 200 or 404
-	failingFor     = 2 * time.Second // how long a source is demoted after a failure
-	hangingFor     = time.Minute     // how long a source is demoted after it exceeded the hedge delay
+	supportedFor   = time.Minute     // how long a 200 or 404 from /supported is cached
+	unsupportedFor = 5 * time.Second // how long any other result from /supported is cached
+	failingFor     = 2 * time.Second // how long a source is tried last after a failure
+	hangingFor     = time.Minute     // how long a source is tried last after it was too slow to respond
 
 	maxFetches = 64 // maximum concurrent requests to one source
 )
 
-// source is a Source with its health. A demoted source is asked after the others.
+// source wraps a Source and tracks its health. A source that has recently failed is demoted,
+// meaning that it is tried after the others.
 type source struct {
 	Source
-	id      int            // distinguishes sources of the same name
-	proxy   bool           // the source is a proxy, so /supported is checked first
-	peer    bool           // the source is another node
-	fetches task.Semaphore // per source, so that a hanging one does not block the others
+	id    int  // distinguishes sources of the same name
+	proxy bool // the source is a proxy, so /supported is checked first
+	peer  bool // the source is another node
+	// fetches limits concurrent requests. Each source has its own limit, so that one that hangs
+	// cannot block requests to the others.
+	fetches task.Semaphore
 
 	mu      sync.Mutex
-	usable  bool                // guarded by mu; the answer to /supported
+	usable  bool                // whether /supported last succeeded; guarded by mu
 	until   time.Time           // guarded by mu; when the cached /supported answer expires
 	demoted map[class]time.Time // guarded by mu; when each demotion expires
 	// forked is set once the source has served a head from an acknowledged fork. It is then asked
@@ -104,12 +107,14 @@ func (s *source) setError(err error) {
 	s.lastErr, s.lastErrAt = err, time.Now()
 }
 
-// demoteSilent demotes s because a request of class c has no answer after d.
+// demoteSilent lowers the source's priority for one class of requests, because such a request has
+// gone unanswered for the given duration.
 func (s *source) demoteSilent(c class, d time.Duration) {
 	s.demote(c, fmt.Errorf("%s: no answer for %v: %w", s, d, context.DeadlineExceeded), hangingFor)
 }
 
-// demote records err, and demotes s for requests of class c for at least d.
+// demote records err, and makes s a last resort for one class of requests for at least the given
+// duration.
 func (s *source) demote(c class, err error, d time.Duration) {
 	s.setError(err)
 
@@ -148,7 +153,7 @@ func (s *source) observe(ctx context.Context, c class, err error) {
 	}
 }
 
-// hedgeDelay returns how long s may be silent before the next source is asked too.
+// hedgeDelay returns how long to wait for a response from s before also trying the next source.
 func (s *source) hedgeDelay(c class) time.Duration {
 	if s.peer {
 		return peerBudget

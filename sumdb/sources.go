@@ -20,7 +20,9 @@ type sources struct {
 	*shared
 	list  []*source // proxies and the database; never changed
 	known peerSet
-	late  *retry.Host // tracks how long tiles have been missing at the sources; never delays a request
+	// late tracks how long the sources have been returning 404 for tiles that should exist. It is
+	// used only to annotate errors for the retry logic, and never delays a request.
+	late *retry.Host
 }
 
 func newSources(all *shared) *sources {
@@ -41,7 +43,7 @@ func newSources(all *shared) *sources {
 // peerSet keeps the health of the peers between calls of Config.Peers.
 type peerSet struct {
 	mu     sync.Mutex
-	byName map[string]*source // guarded by mu; by name
+	byName map[string]*source // guarded by mu
 	next   int                // guarded by mu; counter for assigning peer ids
 }
 
@@ -175,8 +177,8 @@ func (from *sources) get(ctx context.Context, s *source, path string, limit int6
 	return b, nil
 }
 
-// noteBadTiles records that tiles of s were invalid. Only a peer is demoted for that: a proxy also
-// answers lookups, and must keep its position (see isDemoted).
+// noteBadTiles records that s served invalid tiles. If s is a peer, it is tried last for a while. A
+// proxy also serves lookups, so it must keep its place in the order; see isDemoted.
 func (from *sources) noteBadTiles(s *source, err error) {
 	s.mu.Lock()
 	s.refused++

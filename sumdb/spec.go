@@ -21,10 +21,10 @@ var aliases = map[string]string{
 
 // Spec is a parsed value of GOSUMDB.
 type Spec struct {
-	Name string // "sum.golang.org"; host[/path]
-	Key  string // verifier key, name+hash+key
-	// URL replaces https://<name>, and then proxies are not asked. It has no final slash, and may
-	// contain a password.
+	Name string // in the form host[/path], such as "sum.golang.org"
+	Key  string // the verifier key, in the form name+hash+key
+	// URL, if set, is used instead of https://<name>, and proxies are then bypassed. It has no
+	// trailing slash, and may contain a password.
 	URL string
 }
 

@@ -11,25 +11,31 @@ import (
 
 // Status is the state of a database, for operators.
 type Status struct {
-	Name, Key    string
-	Size         int64     // records in the newest committed head; 0: there is none
-	Root         tlog.Hash // the root hash of the newest committed head
-	Anchor, Deep int64     // sizes of the anchor and the deep anchor; 0: there is none
-	Checked      time.Time // when a source last confirmed the head, since Open; zero: never
-	Forked       bool      // frozen by a fork
-	Offline      bool      // no source is asked
-	Ahead        int64     // size of the newest pending head; 0: there is none
-	Follow       FollowStatus
-	Sources      []SourceStatus
-	Peers        []SourceStatus
+	Name, Key string
+	Size      int64     // size of the newest committed tree, or 0 if there is none
+	Root      tlog.Hash // the root hash of the newest committed head
+	// Anchor and Deep are the sizes of the two older heads that are preferred in lookup responses,
+	// or 0 if there is no such head. See "Anchors" in the package comment.
+	Anchor, Deep int64
+	// Checked is when a source last confirmed the committed head. It is zero if none has since the
+	// DB was opened.
+	Checked time.Time
+	Forked  bool  // whether a fork has stopped the verification of new records
+	Offline bool  // see [Config.Offline]
+	Ahead   int64 // size of the newest head that is not committed yet, or 0
+	Follow  FollowStatus
+	Sources []SourceStatus
+	Peers   []SourceStatus
 }
 
 // SourceStatus is the health of one source.
 type SourceStatus struct {
-	Name      string
-	Proxy     bool  // the source is a proxy, so it is asked for /supported
-	Usable    bool  // the database itself, or a proxy that recently confirmed /supported
-	LastError error // nil: none since Open
+	Name  string
+	Proxy bool // the source is a proxy, so it is asked for /supported
+	// Usable is false for a proxy that has not recently confirmed, through /supported, that it
+	// serves the database. It is true for all other sources.
+	Usable    bool
+	LastError error // nil if the source has not failed since the DB was opened
 	LastAt    time.Time
 	Refused   int64 // number of tile reads that failed verification
 }

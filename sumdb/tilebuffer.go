@@ -21,7 +21,9 @@ func (s *TileStore) PutOrBuffer(tiles []tlog.Tile, data [][]byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if len(s.buffered)+len(tiles) > maxBuffered { // dropped tiles are fetched again when needed
+	// If the buffer is full, discard its contents. Those tiles will be fetched again when they are
+	// needed.
+	if len(s.buffered)+len(tiles) > maxBuffered {
 		clear(s.buffered)
 	}
 	for i, t := range tiles {
@@ -32,7 +34,7 @@ func (s *TileStore) PutOrBuffer(tiles []tlog.Tile, data [][]byte) error {
 	return nil
 }
 
-// Flush writes the tiles that PutOrBuffer left in memory. Its errors are those of Put.
+// Flush writes the tiles that PutOrBuffer left in memory. It returns the same errors as Put.
 func (s *TileStore) Flush() error {
 	s.mu.Lock()
 	var tiles []tlog.Tile

@@ -29,14 +29,14 @@ import (
 )
 
 const (
-	tileHeight = 8                              // the only height in use
-	tileWidth  = 1 << tileHeight                // hashes in a full tile
+	tileHeight = 8                              // tree levels per tile; no other height is supported
+	tileWidth  = 1 << tileHeight                // number of hashes in a full tile
 	tileBytes  = tileWidth * tlog.HashSize      // size of a full tile
 	hotTiles   = 64 << 20                       // size of the in-memory tile cache
 	tileTemp   = ".tmp"                         // directory for temporary files
 	tileWrites = 8                              // maximum concurrent file writes per batch
-	maxTree    = artifact.MaxTreeSize           // records in the largest tree that is accepted
-	maxLevel   = (52 + tileHeight) / tileHeight // levels of a tree of maxTree records
+	maxTree    = artifact.MaxTreeSize           // maximum number of records in a tree
+	maxLevel   = (52 + tileHeight) / tileHeight // number of tile levels in a tree of that size
 )
 
 // TileStore is a directory of authenticated tiles:
@@ -50,19 +50,25 @@ const (
 // that was ever stored, and serves every narrower width. A TileStore is safe for concurrent use.
 // Only one process may use the directory.
 type TileStore struct {
-	root     *os.Root // nil: there is no directory, and no tile
+	root     *os.Root // nil for a read-only store whose directory does not exist
 	readOnly bool
-	hot      *lru.Cache[tileKey, []byte] // cache of durable tiles at their widest; values are immutable
-	hasher   *hasher                     // for the proofs of CheckOffline and Collector
-	names    atomic.Uint64               // counter for naming temporary files
-	sync     func(*os.File) error        // (*os.File).Sync, except in tests
-	latch    *disk.Latch                 // stops writes after the first fault, and while a write hangs
+	// hot caches the widest known version of tiles that are safely on disk. The cached slices must
+	// not be modified.
+	hot    *lru.Cache[tileKey, []byte]
+	hasher *hasher              // verifies tiles for CheckOffline and Collector
+	names  atomic.Uint64        // counter for naming temporary files
+	sync   func(*os.File) error // (*os.File).Sync, except in tests
+	latch  *disk.Latch          // stops writes after the first fault, and while a write hangs
 
-	mu       sync.Mutex
-	busy     map[tileKey]chan struct{} // guarded by mu; tiles being written; closed when done
-	unsynced map[tileKey]bool          // guarded by mu; tiles renamed into place but awaiting a directory fsync
-	dirs     map[string]bool           // guarded by mu; directories whose own entry is durable
-	buffered map[tileKey][]byte        // guarded by mu; see PutOrBuffer
+	mu sync.Mutex
+	// busy has a channel for each tile that is being written, which is closed when the write
+	// finishes. Guarded by mu.
+	busy     map[tileKey]chan struct{}
+	unsynced map[tileKey]bool // guarded by mu; tiles renamed into place but awaiting a directory fsync
+	// dirs is the set of directories that are known to survive a crash, because their parent has
+	// been fsynced. Guarded by mu.
+	dirs     map[string]bool
+	buffered map[tileKey][]byte // tiles that could not be written to disk yet; guarded by mu
 }
 
 // tileKey identifies a tile regardless of its width.
@@ -206,7 +212,7 @@ func (s *TileStore) Tile(t tlog.Tile) ([]byte, error) {
 	return b[:size:size], nil
 }
 
-// read reads the file of tile k. Its errors are those of Tile.
+// read reads a tile's file from disk. It returns the same errors as [TileStore.Tile].
 func (s *TileStore) read(k tileKey) ([]byte, error) {
 	if s.root == nil {
 		return nil, fs.ErrNotExist
@@ -260,7 +266,7 @@ func checkTile(t tlog.Tile) error {
 	return nil
 }
 
-// Err returns the disk fault or the hanging write that stops writes, or nil.
+// Err returns an error if the store has stopped writing because of a disk fault or a hung write.
 func (s *TileStore) Err() error { return s.latch.Err() }
 
 // Slow returns the total duration of recent slow writes, or 0 if the disk is not slow.
@@ -270,7 +276,7 @@ func (s *TileStore) Slow() time.Duration { return s.latch.Slow() }
 // use.
 func (s *TileStore) Share(f *disk.Health) { s.latch.Share(f) }
 
-// errNotStored is matched by every error of a tile that could not be written.
+// errNotStored is matched by all errors that result from failing to write a tile.
 var errNotStored = errors.New("store tiles")
 
 // Put stores authenticated tiles durably. An existing file is kept if it already contains the tile.
@@ -320,7 +326,7 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 	return nil
 }
 
-// write makes batch durable. The caller has locked its keys.
+// write writes and fsyncs a batch of tiles. The caller must have locked them.
 func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
 	if err := s.Err(); err != nil { // the disk may have failed while we waited for the locks
 		return err
@@ -346,7 +352,9 @@ func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
 		})
 	}
 	if err := g.Wait(); err != nil {
-		return err // files that were renamed stay in s.unsynced until a later Put
+		// Any files that were already renamed into place remain in s.unsynced until a later Put
+		// fsyncs their directory.
+		return err
 	}
 
 	if err := s.syncParents(keys); err != nil {
@@ -523,7 +531,9 @@ func (s *TileStore) lock(batch map[tileKey][]byte) (taken []tileKey, err error) 
 
 			select {
 			case <-other:
-			case <-s.latch.Writing().Done(): // the other writer may hang forever
+			case <-s.latch.Writing().Done():
+				// The store has stopped writing. Give up, because the writer that holds this tile may
+				// never finish.
 				return taken, s.Err()
 			}
 		}

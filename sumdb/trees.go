@@ -16,15 +16,19 @@ type trees struct {
 	*shared
 	sources *sources
 	hasher  *hasher
-	ready   *lru.Cache[[2]int64, bool] // contains {a, n} if the stored tiles connect the trees of those sizes
+	// ready caches pairs of tree sizes (older, newer) for which all the tiles needed for a
+	// consistency proof are stored.
+	ready *lru.Cache[[2]int64, bool]
 }
 
-// view returns a view of a proven tree that fetches and stores missing tiles.
+// view returns a hash reader for a tree that is already verified. The reader fetches and stores any
+// missing tiles.
 func (trees *trees) view(ctx context.Context, tree tlog.Tree) *view {
 	return &view{trees: trees, ctx: ctx, tree: tree, online: true}
 }
 
-// stage returns a view of a tree that is not yet proven consistent with the committed one.
+// stage returns a hash reader for a tree that is not yet known to be consistent with the committed
+// one. The reader keeps fetched tiles in memory until [view.save] is called.
 func (trees *trees) stage(ctx context.Context, h head) *view {
 	return &view{trees: trees, ctx: ctx, tree: h.Tree, online: true, staged: make(map[tlog.Tile][]byte)}
 }

@@ -17,8 +17,8 @@ type view struct {
 	trees  *trees
 	ctx    context.Context
 	tree   tlog.Tree
-	online bool    // fetch missing tiles
-	first  attempt // where the first read looks for tiles
+	online bool    // whether missing tiles may be fetched from the sources
+	first  attempt // where ReadHashes looks for tiles on its first attempt
 
 	// staged holds authenticated tiles in memory while the tree is not yet proven consistent with
 	// the committed one. If they were stored right away, tiles from a fork could overwrite good
@@ -108,31 +108,37 @@ func (v *view) readAt(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
 		return hashes, err
 	}
 
-	// The stored tiles may be the bad ones.
+	// The invalid tiles may be our own rather than the peer's, so try again without the local
+	// store.
 	if hashes, err := one.read(indexes, attempt{only: s, skipStore: true}); err == nil {
 		return hashes, nil
 	}
 	return nil, err
 }
 
-// attempt says where tiles are read from.
+// attempt selects the places to get tiles from during one attempt to read hashes.
 type attempt struct {
-	only      *source // the only source to ask; nil: any
+	only      *source // if not nil, no other source is used
 	skipStore bool
-	without   map[*source]bool     // sources to skip
-	peersLast bool                 // ask peers last, because they probably lack the tiles too
-	sent      map[tlog.Tile][]byte // from a peer, not authenticated yet; used if the store lacks them
+	without   map[*source]bool // sources to skip
+	peersLast bool             // ask peers last, because they probably lack the tiles too
+	// sent holds unverified tiles that a peer included in its request. They are used if the local
+	// store lacks them.
+	sent map[tlog.Tile][]byte
 }
 
-// read is one attempt of ReadHashes.
+// read makes one attempt to read the given hashes, using the sources that the attempt selects.
 func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 	r := &tileReader{view: v, attempt: a}
 	hashes, err := v.trees.hasher.read(v.tree, r, indexes)
 	badTiles := err != nil && r.complete
 	switch {
-	case r.err != nil: // a proof must not depend on tiles that could not be saved
+	case r.err != nil:
+		// Saving the tiles failed. Fail the read too, so that no proof depends on tiles that this node
+		// does not have.
 		return nil, r.err
-	case badTiles && a.only != nil && !r.fetched: // the source sent nothing, so it is not to blame
+	case badTiles && a.only != nil && !r.fetched:
+		// Nothing was fetched, so the invalid tiles must be local ones. Do not blame the source.
 		return nil, fmt.Errorf("tree of %d records of %s: tiles held here are bad: %v: %w",
 			v.tree.N, v.trees.name, err, artifact.ErrUnavailable)
 	case badTiles:
@@ -153,13 +159,15 @@ func (v *view) save(put func([]tlog.Tile, [][]byte) error) error {
 	return put(tiles, data)
 }
 
-// tileReader is the tlog.TileReader of one attempt.
+// tileReader implements tlog.TileReader for one call to [view.read].
 type tileReader struct {
 	*view
 	attempt
-	fetched  bool  // some tiles came from a source
-	complete bool  // all tiles were read, so a later error is about their content
-	err      error // the error of SaveTiles, which cannot return one
+	fetched bool // whether any tiles were fetched from a source
+	// complete is set once all tiles have been read. An error after that means that a tile is
+	// invalid rather than unavailable.
+	complete bool
+	err      error // set by SaveTiles, which has no error result
 }
 
 func (r *tileReader) Height() int { return tileHeight }
@@ -167,7 +175,9 @@ func (r *tileReader) Height() int { return tileHeight }
 func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	data := make([][]byte, len(tiles))
 	var missing []int
-	var why error // the worst reason for a missing tile: damaged is worse than not stored
+	// why is the error to return if the missing tiles cannot be fetched. A damaged tile takes
+	// precedence over one that is simply not stored.
+	var why error
 	for i, t := range tiles {
 		if !r.skipStore {
 			b, err := r.localTile(t)
@@ -187,7 +197,8 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	}
 
 	if len(missing) > 0 && (!r.online || !r.trees.sources.hasTileSource()) {
-		if why == nil { // the store was skipped, and there is no source
+		// No error has been recorded if this attempt bypassed the local store.
+		if why == nil {
 			why = fmt.Errorf("%s %w", tiles[missing[0]].Path(), errNotHeld)
 		}
 		return nil, why

@@ -42,14 +42,16 @@ import (
 
 // Reader is the owner of a credential, with its rights.
 type Reader struct {
-	Name    string            // the name shown in audit records and logs, such as "token ci"
-	Person  string            // the person's name; empty for a CI token and credentials made with one
-	Session bool              // the credential is the cookie of a browser; see [WithSession]
+	Name string // the name shown in audit records and logs, such as "token ci"
+	// Person is the name of the person who owns the credential. It is empty for a CI token, and for
+	// credentials derived from a CI token.
+	Person  string
+	Session bool              // whether the credential is a browser cookie; see [WithSession]
 	Read    []string          // GOPRIVATE patterns of the private modules that the reader may read
-	Admin   bool              // the reader may use all operator routes of the client port
-	Edge    bool              // the credential is an edge's token; mutually exclusive with Admin
+	Admin   bool              // whether the reader may use all operator routes on the client port
+	Edge    bool              // whether the credential is an edge's token; never set together with Admin
 	Expires time.Time         // when the credential expires; zero if it never does
-	Used    time.Time         // the day of the last recorded use
+	Used    time.Time         // the day on which the credential was last recorded as used
 	Token   string            // the id of a token that the cluster issued; empty for other credentials
 	Hash    [sha256.Size]byte // the SHA-256 of that token's secret
 
@@ -60,7 +62,7 @@ type Reader struct {
 	read []names.Pattern // compiled from Read
 }
 
-// MayRead reports whether the reader has the right to a module path.
+// MayRead reports whether the reader is allowed to read the given module.
 func (r *Reader) MayRead(modulePath string) bool {
 	path := names.Fold(modulePath)
 	return slices.ContainsFunc(r.read, func(p names.Pattern) bool { return p.Matches(path) })
@@ -79,8 +81,10 @@ type Verifier interface {
 
 // Config configures an Access.
 type Config struct {
-	Verifiers []Verifier    // tried in order until one recognizes the credential
-	Changes   func() uint64 // a new value invalidates all cached readers; may be nil
+	Verifiers []Verifier // tried in order until one recognizes the credential
+	// Changes returns a change counter. Whenever its value changes, all cached credentials are
+	// verified again on their next use. It may be nil.
+	Changes func() uint64
 
 	// CatchUp is called for an unknown credential that was never valid on this node. Another node
 	// may have just issued it, so this is a chance to catch up with the cluster. If CatchUp returns
@@ -134,7 +138,8 @@ func (a *Access) May(r *http.Request, modulePath string) error {
 	return err
 }
 
-// Reader returns the reader that sent r. The caller must not change it.
+// Reader authenticates the request and returns the client's identity and rights. The caller must
+// not modify the result.
 func (a *Access) Reader(r *http.Request) (*Reader, error) {
 	headers := r.Header["Authorization"]
 	if len(headers) != 1 {
@@ -146,7 +151,7 @@ func (a *Access) Reader(r *http.Request) (*Reader, error) {
 	return a.readerOf(r.Context(), headers[0])
 }
 
-// Verify returns the reader of a token that did not come in a header, such as a pasted one.
+// Verify authenticates a token that did not arrive in a header, such as one pasted into a form.
 func (a *Access) Verify(ctx context.Context, credential string) (*Reader, error) {
 	return a.readerOf(ctx, "Bearer "+credential)
 }
@@ -253,7 +258,8 @@ func (a *Access) verify(
 // maxReason is the maximum length in bytes of a Verifier's error text when shown to a client.
 const maxReason = 200
 
-// ask returns the reader of a credential from the first verifier that knows it.
+// ask passes the credential to each verifier in turn, and returns the result from the first one
+// that recognizes it.
 func (a *Access) ask(ctx context.Context, credential string) (Reader, error) {
 	for _, v := range a.config.Verifiers {
 		if reader, err := v.Verify(ctx, credential); !errors.Is(err, fs.ErrNotExist) {

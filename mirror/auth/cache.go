@@ -16,10 +16,12 @@ const (
 	sessionCacheTime = 500 * time.Millisecond
 )
 
-// cacheEntry is a credential that was valid when its verifier was asked.
+// cacheEntry caches the result of successfully verifying a credential.
 type cacheEntry struct {
-	reader  Reader
-	changes uint64       // the value of Config.Changes before the verifier was asked
+	reader Reader
+	// changes is the value that Config.Changes returned just before the credential was verified.
+	// The entry is stale once that value has changed.
+	changes uint64
 	until   time.Time    // when the entry expires
 	day     atomic.Int64 // the day on which the credential was last used; see dayOf
 }

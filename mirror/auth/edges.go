@@ -9,8 +9,8 @@ import (
 // noEdges is the context key that RefuseEdges sets.
 type noEdges struct{}
 
-// RefuseEdges wraps next so that edge tokens are rejected in its requests, whether they arrive in a
-// header or in a form.
+// RefuseEdges returns a handler that calls next, but makes authentication with an edge's token
+// fail. This applies whether the token arrives in a header or in a form.
 func RefuseEdges(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), noEdges{}, true)))

@@ -22,7 +22,7 @@ func WithSession(r *http.Request, secret string) *http.Request {
 	return r
 }
 
-// fromCookie reports whether [WithSession] made an Authorization header.
+// fromCookie reports whether the given Authorization header was created by [WithSession].
 func fromCookie(header string) bool { return strings.HasPrefix(header, sessionScheme) }
 
 // checkSession rejects a session secret that was sent as a token, and a token that was sent as a

@@ -12,13 +12,15 @@ const day = 24 * time.Hour
 // dayOf returns the number of whole days from 1970 to t.
 func dayOf(t time.Time) int64 { return t.Unix() / int64(day/time.Second) }
 
-// uses collects the tokens whose first use today is not recorded yet.
+// uses collects the IDs of tokens whose last-used date needs updating. [Access.RecordUses] drains
+// it.
 type uses struct {
 	mu  sync.Mutex
 	ids map[string]bool // guarded by mu
 }
 
-// note adds the token of k to u if this is its first use today.
+// note queues an update of the token's last-used date, unless the token has already been used
+// today.
 func (u *uses) note(k *cacheEntry, now time.Time) {
 	if k.reader.Token == "" {
 		return

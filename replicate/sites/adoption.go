@@ -19,8 +19,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// byCentre marks the policy, the removals and the blocks that a site has adopted. When the centre
-// withdraws a rule, the site undoes it only if it has this mark.
+// byCentre is recorded as the author of the policies, removals and blocks that a site copies from
+// its centre. When the centre withdraws a rule, the site undoes only entries with this author.
 const byCentre = guard.ByCentre
 
 // adoption is a set of rules received from a centre, with the statement that signs it. It is
@@ -31,7 +31,7 @@ type adoption struct {
 	rules *rules.Rules
 }
 
-// signedStatement is a statement with the note that it came in.
+// signedStatement pairs a parsed [rules.Statement] with its original signed text.
 type signedStatement struct {
 	rules.Statement
 	signed []byte
@@ -116,7 +116,8 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 		return stored, fmt.Errorf("the adopted rules: %w", err)
 	}
 
-	_ = s.enforceIfNewer(a, true) // it fails only if still newer rules have just arrived
+	// The only possible error is that even newer rules have just arrived, which is harmless.
+	_ = s.enforceIfNewer(a, true)
 	return stored, nil
 }
 

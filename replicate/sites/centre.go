@@ -126,7 +126,7 @@ func (c *Centre) Sign(ctx context.Context, kind, forWhom string, body []byte) ([
 	return c.sign(ctx, rules.Statement{Kind: kind, For: forWhom, Digest: sha256.Sum256(body)})
 }
 
-// SignRules returns a signed statement about r.Body, with the index at which it was collected.
+// SignRules signs a set of rules, together with the log index at which they were collected.
 func (c *Centre) SignRules(ctx context.Context, r Collected, forWhom string) ([]byte, error) {
 	return c.sign(ctx, rules.Statement{Kind: rules.KindRules, Index: r.Index, For: forWhom, Digest: r.Digest})
 }

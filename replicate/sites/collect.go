@@ -21,7 +21,9 @@ const (
 	// recollectAfter is how long collected rules are reused. Even unchanged rules need a recent log
 	// index, or a site that has asked another node would refuse them as older.
 	recollectAfter = 5 * time.Second
-	maxViews       = 256 // different sets of read patterns that are cached
+	// maxViews limits how many filtered copies of the rules are cached. There is one for each
+	// distinct set of read permissions.
+	maxViews = 256
 )
 
 // Collected holds the rules for one reader. Its contents are shared and must not be modified.
@@ -57,7 +59,7 @@ type collection struct {
 	epoch uint64
 	time  time.Time
 	index uint64
-	views map[string]Collected // by the joined read patterns
+	views map[string]Collected // filtered rules, keyed by the reader's comma-separated patterns
 }
 
 func (c *Centre) epoch() uint64 {
@@ -98,7 +100,8 @@ func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 	return v, nil
 }
 
-// collect replaces c.last. The caller holds c.mu.
+// collect takes a new snapshot of the cluster's rules and stores it in c.last. The caller must hold
+// c.mu.
 func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 	decisions, at, err := c.config.Replica.Sites.Decisions(ctx)
 	if err != nil {

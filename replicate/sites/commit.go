@@ -29,9 +29,13 @@ import (
 // undone.
 
 const (
-	commitTimeout = time.Minute // timeout of one commit; the next one resumes the work
-	maxAttempts   = 5           // an attempt fails if another node commits the same rules meanwhile
-	parallel      = 32          // commands that are proposed at once, so that they share a log entry
+	commitTimeout = time.Minute // timeout for one commit; unfinished work is left to the next commit
+	// maxAttempts limits the attempts at a commit that conflicts with another node committing the
+	// same rules.
+	maxAttempts = 5
+	// parallel is the number of commands to propose concurrently, so that they can be batched into
+	// one Raft log entry.
+	parallel = 32
 )
 
 // A step proposes one catalog command to the Raft log.
@@ -103,9 +107,9 @@ func (s *Site) commitOnce(ctx context.Context) error {
 
 // commitStatement commits the signed rules, unless the catalog already has them.
 //
-// If only the statement is newer, it is committed just for bundles, where it prevents the replay of
-// an older bundle. An edge does not need that log entry, because each poll's nonce prevents
-// replays.
+// Unchanged rules with a newer signature are committed only if they came from a bundle, to prevent
+// the replay of an older bundle. An edge does not need this, because the nonce in each poll already
+// prevents replays.
 func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRules) error {
 	sameRules := stored.Digest == a.Digest && a.hasSignerOf(stored.signedStatement)
 	if sameRules && (a.For != rules.ForBundle || !stored.isOlder(a.signedStatement)) {
@@ -169,7 +173,8 @@ func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
 
 	for _, b := range want {
 		steps = append(steps, func(ctx context.Context) error {
-			// A block concerns a public version, and not a private one with the same name.
+			// Malware blocks apply only to public versions. Do not block a private version that
+			// happens to have the same name.
 			if m, err := replica.Catalog.Manifest(ctx, b.Module); err == nil && m.Record.IsOwn() {
 				return nil
 			}
@@ -205,7 +210,7 @@ func (s *Site) ownershipSteps(a *adoption, have catalog.Decisions) (steps []step
 }
 
 // otherBytes is the reason recorded for the temporary removal in [Site.ForgetZip]. Removals with
-// this reason are hidden from the guard, so that it does not refuse the version meanwhile.
+// this reason are not enforced, so that clients are not refused while the zip is being replaced.
 const otherBytes = "the centre has other bytes with the same checksum; the edge fetches them"
 
 // ForgetZip deletes the zip from a version's manifest, so that a different zip with the same go.sum

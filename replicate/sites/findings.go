@@ -20,7 +20,9 @@ type bundled struct {
 	inForce func(policy string) bool
 }
 
-func (b bundled) Epoch() uint64  { return 0 } // new rules already advance the policy's epoch
+// Epoch is constant. The findings change only when new rules arrive, and that already advances the
+// policy's epoch.
+func (b bundled) Epoch() uint64  { return 0 }
 func (b bundled) IsSource() bool { return false }
 func (b bundled) Briefs() bool   { return false }
 

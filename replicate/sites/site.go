@@ -49,14 +49,14 @@ type Link struct {
 type Site struct {
 	config SiteConfig
 
-	link    atomic.Pointer[Link]     // nil: the site takes rules from bundles only
+	link    atomic.Pointer[Link]     // nil if the site gets its rules only from bundles
 	inForce atomic.Pointer[adoption] // the newest rules that this node knows; replaced under mu
 	pending atomic.Bool              // whether inForce may not be fully committed yet; set under mu
-	changes atomic.Uint64            // rises after inForce or pending has changed
-	failure atomic.Pointer[error]    // why the last attempt to commit failed, or nil
+	changes atomic.Uint64            // incremented when the rules change or finish being committed
+	failure atomic.Pointer[error]    // the error from the last attempt to load or commit the rules, or nil
 
 	mu         sync.Mutex
-	committing task.Semaphore // lock; held while commands are proposed
+	committing task.Semaphore // used as a lock, so that only one commit runs at a time
 	wake       task.Signal    // tells Run that there are new rules
 }
 
@@ -153,7 +153,9 @@ func (s *Site) enforceIfNewer(a *adoption, stored bool) error {
 		s.config.Log.Warn("the rules now come from another cluster or key; if the centre was restored, it may lack recent rules",
 			"cluster", a.Cluster, "former", old.Cluster)
 	case same && (stored || s.obeys()):
-		s.inForce.Store(a) // only the statement is new
+		// The rules are unchanged and have merely been signed again. Keep the newer signature;
+		// there is nothing new to enforce or commit.
+		s.inForce.Store(a)
 		return nil
 	}
 
@@ -243,7 +245,8 @@ func (s *Site) flush(ctx context.Context) {
 	}
 }
 
-// round loads the rules that other nodes have committed, and commits any missing parts.
+// round performs one iteration of Run. It loads any rules that other nodes have committed, and then
+// updates the catalog to match the current rules if necessary.
 func (s *Site) round(ctx context.Context) error {
 	_, err := s.load(ctx)
 	mustCommit := s.inForce.Load() != nil && (s.pending.Load() || s.obeys())

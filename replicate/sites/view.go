@@ -118,7 +118,7 @@ func (v view) mayMatchVisible(p names.Pattern) bool {
 	for _, e := range v.entries {
 		overridden := slices.ContainsFunc(covering, func(c entry) bool { return c.pattern.Narrower(e.pattern) })
 		if overridden || !e.pattern.MayOverlap(p) {
-			continue // e applies to no path that p matches
+			continue // this entry governs none of the paths that p matches
 		}
 
 		hasRight := slices.ContainsFunc(v.read, func(r names.Pattern) bool {
@@ -164,9 +164,9 @@ func (v view) entriesOf(f allRules) (all []private.Entry) {
 	return all
 }
 
-// removalsOf returns the removals for the reader. A private version can have several paths, see
-// [Host.AliasOf] and [private.List.Twins]. A removal applies to all of them. A site may not know
-// that they belong together, so it gets a removal for each path.
+// removalsOf returns the removed versions that the reader may see. A private version can be served
+// under several module paths (see [Host.AliasOf] and [private.List.Twins]), and a removal applies
+// to all of them. A site may not know that the paths are related, so each one is listed separately.
 func (v view) removalsOf(f allRules) (all []rules.Refusal) {
 	listed := map[string]bool{}
 	add := func(path string, r artifact.Removal) {

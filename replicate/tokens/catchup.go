@@ -34,14 +34,15 @@ func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 	return true, nil
 }
 
-// rounds lets concurrent callers share calls of sync.
+// rounds coalesces concurrent requests to catch up with the leader, so that they share one call to
+// sync.
 type rounds struct {
 	sync  func(context.Context) error
-	lock  task.Semaphore // held during a round, which is one call of sync
-	begun atomic.Uint64  // how many rounds have begun
+	lock  task.Semaphore // held for the duration of each call to sync
+	begun atomic.Uint64  // number of calls to sync started so far
 
-	err   error     // guarded by lock; the result of the last round
-	ended time.Time // guarded by lock; when the last round ended
+	err   error     // result of the last sync; guarded by lock
+	ended time.Time // when the last sync finished; guarded by lock
 }
 
 // await returns the result of a sync that started after await was called, running one if necessary.

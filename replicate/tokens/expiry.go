@@ -12,10 +12,14 @@ import (
 )
 
 const (
-	warnBefore = 7 * 24 * time.Hour  // how long before its expiry a token causes a warning
-	inUseFor   = 14 * 24 * time.Hour // how long a token counts as in use; this covers weekly jobs
+	warnBefore = 7 * 24 * time.Hour // how long before its expiry a token causes a warning
+	// inUseFor is how long after its last use a token is still considered active. It is long enough
+	// to cover jobs that run weekly.
+	inUseFor   = 14 * 24 * time.Hour
 	sweepEvery = time.Hour
-	countEvery = time.Minute // how long a count is reused if no token changes; counting reads all tokens
+	// countEvery is how long the token counts are cached if no token changes. Counting is expensive
+	// because it reads every token.
+	countEvery = time.Minute
 )
 
 // AllTokens lists tokens of every kind and deletes expired ones. A replicate.Tokens implements it.
@@ -25,7 +29,7 @@ type AllTokens interface {
 	Sweep(ctx context.Context, now time.Time) error
 }
 
-// Expiry warns before tokens in use expire, and removes expired ones.
+// Expiry warns about active tokens that are about to expire, and deletes expired tokens.
 type Expiry struct {
 	metric.Set // the numbers of valid and of expiring tokens
 
@@ -37,11 +41,11 @@ type Expiry struct {
 	last census // guarded by mu
 }
 
-// census is the result of reading all tokens.
+// census holds the statistics from one scan of all tokens.
 type census struct {
 	at      time.Time
 	changes uint64
-	valid   [catalog.Rotated + 1]int // by kind
+	valid   [catalog.Rotated + 1]int // number of unexpired tokens of each kind
 	soon    []catalog.Token          // tokens that expire within warnBefore
 }
 

@@ -34,7 +34,8 @@ const (
 	DefaultSession  = 12 * time.Hour
 )
 
-// commitTimeout bounds the wait for a leader, because a person waits for the answer.
+// commitTimeout limits how long a request waits for a leader. It is short because a person is
+// waiting for the response.
 const commitTimeout = 8 * time.Second
 
 // Catalog reads and commits tokens. A replicate.Tokens implements it.
@@ -49,9 +50,9 @@ type Catalog interface {
 type Config struct {
 	Catalog Catalog
 	Sync    func(context.Context) error // waits until Catalog has all committed entries
-	Max     time.Duration               // the longest lifetime of a personal token; 0: DefaultMax
-	Session time.Duration               // the lifetime of a session; 0: DefaultSession
-	Log     *slog.Logger                // nil discards
+	Max     time.Duration               // maximum lifetime of a personal token; defaults to DefaultMax
+	Session time.Duration               // lifetime of a session; defaults to DefaultSession
+	Log     *slog.Logger                // if nil, nothing is logged
 
 	// Limit reduces a person's rights to those that the current sign-in rules grant. It returns an
 	// error if the rules no longer admit the person. If Limit is nil, rights are not reduced.
@@ -74,7 +75,8 @@ func New(c Config) *Tokens {
 	return &Tokens{config: c, rounds: rounds{sync: c.Sync, lock: make(task.Semaphore, 1)}}
 }
 
-// Lifetimes returns the default and the longest lifetime of a personal token, and that of a session.
+// Lifetimes returns the default and maximum lifetimes of a personal token, and the lifetime of a
+// session.
 func (s *Tokens) Lifetimes() (standard, longest, session time.Duration) {
 	return min(DefaultLifetime, s.config.Max), s.config.Max, s.config.Session
 }
@@ -110,14 +112,15 @@ func (s *Tokens) Current(t catalog.Token) (catalog.Token, error) {
 
 // Identity is a person whom the identity provider has authenticated.
 type Identity struct {
-	Name   string // the claim that identifies the person, not escaped
+	Name   string // the person's unescaped name, such as an email address
 	Read   []string
 	Admin  bool
 	Claims string    // see [auth.Reader]
-	Began  time.Time // when the sign-in began; zero: now
+	Began  time.Time // when the sign-in began; defaults to the current time
 }
 
-// SignIn returns a new session. The person's older tokens lose the rights that id lacks.
+// SignIn creates a session for the given person. Any rights that the person no longer has are also
+// removed from their existing tokens.
 func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret string, t catalog.Token, err error) {
 	secret, hash := catalog.NewSessionSecret()
 	t = newToken(catalog.Session, hash, label, s.config.Session)
@@ -155,11 +158,11 @@ func (s *Tokens) Session(ctx context.Context, r *auth.Reader,
 	return secret, t, err
 }
 
-// Request asks for a personal token.
+// Request holds the parameters for a new personal token.
 type Request struct {
 	Hash     [sha256.Size]byte // from [catalog.NewPersonalSecret]
 	Label    string
-	Lifetime time.Duration // 0 means the default; capped at Config.Max
+	Lifetime time.Duration // zero means DefaultLifetime; capped at Config.Max
 }
 
 // Issue returns a new personal token with the rights of r. A repeated request returns the same
@@ -212,7 +215,7 @@ func refuse(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), artifact.ErrPolicy)
 }
 
-// explain adds the consequence to the error of a command that could not be committed.
+// explain prefixes a commit error with a description of what the failure means for the user.
 func explain(err error, consequence string) error {
 	switch {
 	case errors.Is(err, artifact.ErrNoQuorum), errors.Is(err, context.DeadlineExceeded):
@@ -225,7 +228,9 @@ func explain(err error, consequence string) error {
 
 // List returns the personal tokens and sessions of r's owner, oldest first.
 func (s *Tokens) List(ctx context.Context, r *auth.Reader) ([]catalog.Token, error) {
-	if r.Token == "" { // a JWT owns no tokens, whatever name its issuer gave it
+	// A client that authenticated with a JWT owns no tokens, even if its name matches that of a
+	// token's owner.
+	if r.Token == "" {
 		return nil, nil
 	}
 	all, err := s.config.Catalog.OwnedTokens(ctx, r.Name)

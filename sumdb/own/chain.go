@@ -195,7 +195,8 @@ func (c chain) readAndRepair(ctx context.Context, number int64) (segment, error)
 // concurrently, so the signer must reread both.
 var errChanged = errors.New("the name has changed")
 
-// create writes g, and reads it back. It returns [errChanged] if another segment has its number.
+// create writes a segment to the bucket, and reads it back to verify it. It returns [errChanged] if
+// a different segment with the same number was written first.
 func (c chain) create(ctx context.Context, g segment) error {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()

@@ -61,7 +61,8 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	case last == nil:
 		return s.checkNewName(ctx, st)
 	case last.Retired && last.Bucket != "" && !last.Inherited:
-		// The database is retired, but its key must still sign the final segment in the bucket.
+		// Accept the key even though the database is retired. It is still needed to sign the object
+		// that records the retirement in the bucket.
 		return nil
 	case last.Retired:
 		return refuse("its name is retired: remove it from --own-sumdb-key-file, or %s", adviceNewName)

@@ -47,7 +47,9 @@ type Catalog interface {
 // Node is this node's role in the cluster.
 type Node interface {
 	ID() string
-	IsActiveLeader() bool  // this node leads, and has applied all entries of earlier leaders
+	// IsActiveLeader reports whether this node is the leader and has applied all entries from
+	// earlier leaders.
+	IsActiveLeader() bool
 	Wake() <-chan struct{} // closed after the next entry is applied
 }
 
@@ -62,13 +64,15 @@ type Config struct {
 
 	// Sync returns when this node has applied all committed entries.
 	Sync func(context.Context) error
-	// Commit commits the head that proves a public record.
+	// Commit ensures that a record from a public checksum database is proven against a committed
+	// tree head, committing that head if necessary.
 	Commit func(context.Context, artifact.Record) (artifact.Record, error)
 	// Alarm alerts the operator that signing with a key keeps failing.
 	Alarm func(format string, args ...any)
 	Log   *slog.Logger
 
-	// CutOff returns an error while this node cannot receive Raft entries, so that clients need not wait.
+	// CutOff returns an error while this node cannot receive Raft entries. Requests that would wait
+	// for new entries can then fail immediately.
 	CutOff func() error
 	// Relay returns the result of [DB.Relayed] on a node that is ahead of this one.
 	Relay func(ctx context.Context, name, path string, private bool) ([]byte, error)
@@ -81,7 +85,8 @@ type Config struct {
 	// UseBucket binds each key's database to Bucket, so that records are saved there before they
 	// are signed.
 	UseBucket bool
-	// OthersUseBucket reports whether another node has, or may have, UseBucket set.
+	// OthersUseBucket reports whether UseBucket is set on any other node. When in doubt, it returns
+	// true.
 	OthersUseBucket func() bool
 	// OwnsBucket reports whether the continuous backup in Bucket belongs to this cluster. A
 	// restored cluster waits for that before it resumes signing. If OwnsBucket is nil, it does not
@@ -95,11 +100,15 @@ type Config struct {
 
 // DB is the cluster's own checksum database on one node.
 type DB struct {
-	config  Config
-	signing atomic.Pointer[signerSet] // the current keys and witnesses; config has only the initial ones
+	config Config
+	// signing holds the current keys and witnesses. The ones in config are only the initial values,
+	// and [DB.Replace] does not update them.
+	signing atomic.Pointer[signerSet]
 
-	cached  atomic.Pointer[names]
-	stalled atomic.Pointer[artifact.OwnName] // the newest head at the time when DB.Signs last gave up waiting
+	cached atomic.Pointer[names]
+	// stalled is the head that was current when [DB.Signs] last timed out waiting for a newer one.
+	// Until the head changes, Signs returns false without waiting again.
+	stalled atomic.Pointer[artifact.OwnName]
 	awaited atomic.Pointer[awaited]
 	records *lru.Cache[module.Version, record]
 	tiles   *lru.Cache[string, tile] // by path
@@ -132,7 +141,8 @@ func (db *DB) Run(ctx context.Context) {
 	g.Wait()
 }
 
-// batchTime is how long published versions are collected for one commit and one head.
+// batchTime is how long newly published versions are accumulated, so that they can share one commit
+// and one signed head.
 const batchTime = time.Second
 
 // appendPublished makes the leader append all published versions, so that their lookups need no
@@ -180,7 +190,8 @@ func (db *DB) behind(ctx context.Context) int64 {
 	if err != nil || all.current() == nil || slices.ContainsFunc(all.list, artifact.OwnName.IsResuming) {
 		return 0
 	}
-	st, _ := db.config.Catalog.State(ctx) // the catalog reports read errors itself
+	// The error can be ignored, because the catalog reports its own read errors.
+	st, _ := db.config.Catalog.State(ctx)
 	return st.Behind
 }
 
@@ -191,7 +202,7 @@ func await[T any](ctx context.Context, event <-chan T) {
 	}
 }
 
-// names is an immutable snapshot of [Catalog.Names].
+// names is an immutable snapshot of the checksum databases that [Catalog.Names] returns.
 type names struct {
 	epoch uint64
 	list  []artifact.OwnName

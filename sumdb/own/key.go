@@ -75,8 +75,8 @@ func checkName(name, verifier string) error {
 	return nil
 }
 
-// CreateKey writes a new key to a file that must not exist. If cluster is empty, the first cluster
-// that uses the key gets it.
+// CreateKey generates a signing key and writes it to a file, which must not exist yet. The key
+// belongs to the given cluster or, if that is empty, to the first cluster that uses it.
 func CreateKey(name, file, cluster string) (*Key, error) {
 	secret, verifier, err := note.GenerateKey(rand.Reader, name)
 	if err := cmp.Or(checkName(name, verifier), err); err != nil {
@@ -158,7 +158,9 @@ func (k *Key) parse(data []byte) error {
 		switch words := strings.Fields(line); {
 		case len(words) == 0 || words[0][0] == '#':
 		case len(words) == 2 && words[0] == "cluster":
-			k.Cluster = cmp.Or(k.Cluster, words[1]) // if two clusters append at the same time, the first line decides
+			// If two clusters claimed the key at the same time, the file has two such lines. The
+			// first one wins.
+			k.Cluster = cmp.Or(k.Cluster, words[1])
 		case len(words) == 2 && words[0] == "created":
 			if k.created, err = time.Parse(time.RFC3339, words[1]); err != nil {
 				err = errors.New("want a time such as 2026-05-06T07:08:09Z")
@@ -215,7 +217,7 @@ func (k *Key) claim(st artifact.OwnState) error {
 	return err
 }
 
-// checkOwner refuses a key that another cluster has used, or may have used.
+// checkOwner returns an error if another cluster has used the key, or may have used it.
 func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
 	// Another node may be claiming the key right now. It writes the cluster id and then its .head
 	// file, so read them in the opposite order. Otherwise the key could look used but unclaimed.

@@ -24,7 +24,8 @@ import (
 // It is outside the data directory, so that a rollback of the directory can be detected.
 func (s *signer) markFile() string { return s.key.markPrefix() + s.Node.ID() + ".head" }
 
-// marked returns the head in this node's mark. The error matches [fs.ErrNotExist] if there is none.
+// marked returns the tree head saved in this node's .head file. The error matches [fs.ErrNotExist]
+// if there is no such file.
 func (s *signer) marked() (tlog.Tree, error) { return readMark(s.markFile()) }
 
 func readMark(file string) (tlog.Tree, error) {
@@ -88,8 +89,8 @@ func (s *signer) checkAllMarks(ctx context.Context) error {
 	return nil
 }
 
-// mark records beside the key file that tree is signed, or about to be. It refuses if the log does
-// not contain the previously recorded tree.
+// mark saves a tree that has been or is about to be signed to this node's .head file, so that a
+// later rollback can be detected. It fails if the log does not contain the previously saved tree.
 func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 	if same, err := s.checkMark(ctx, tree); same || err != nil {
 		return err
@@ -123,8 +124,9 @@ func (s *signer) contains(ctx context.Context, tree tlog.Tree) bool {
 	return err != nil || root == tree.Hash
 }
 
-// checkLostHeads refuses if another node has seen a head that this node's log does not contain.
-// This node may have been down when that head was signed, so its own mark cannot show the rollback.
+// checkLostHeads returns an error if another node has seen a signed head that this node's log does
+// not contain, which indicates a rollback. This node's own .head file would not reveal that if the
+// node was down when the head was signed.
 func (s *signer) checkLostHeads(ctx context.Context) error {
 	if s.LostHeads == nil {
 		return nil

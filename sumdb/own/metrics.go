@@ -10,7 +10,8 @@ import (
 func (m *Monitor) Metrics() *metric.Set {
 	set := new(metric.Set)
 	status := metric.OnScrape(set, func() (*Status, bool) {
-		st, _ := m.Status(context.Background()) // the catalog reports read errors itself
+		// The error can be ignored, because the catalog reports its own read errors.
+		st, _ := m.Status(context.Background())
 		return st, st != nil
 	})
 
@@ -40,7 +41,8 @@ func (m *Monitor) Metrics() *metric.Set {
 	return set
 }
 
-// perName returns a function that emits one series for each name of the database.
+// perName returns a function that emits one metric series per database, labeled with the database's
+// name.
 func perName(value func(NameStatus) float64) func(*Status, metric.Emit) {
 	return func(st *Status, emit metric.Emit) {
 		for _, n := range st.Names {

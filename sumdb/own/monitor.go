@@ -12,17 +12,20 @@ import (
 type Monitor struct {
 	Read func(context.Context) (*Status, error) // returns the status without advice; see [DB.Status]
 
-	overdue atomic.Int64 // number of records that are older than stallTime
+	// overdue is the size of the log at least stallTime ago. That many records should be signed by
+	// now.
+	overdue atomic.Int64
 }
 
-// stallTime is how long a record may be unsigned. It is longer than an election takes.
+// stallTime is how long a record may remain unsigned before signing is considered stalled. It is
+// long enough to allow for a leader election.
 const stallTime = 5 * time.Second
 
 // Run samples the size of the log every stallTime, so that Status can tell which records should be
 // signed by now. It returns when ctx is done.
 func (m *Monitor) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		st, _ := m.Read(ctx) // Status reports the error
+		st, _ := m.Read(ctx) // errors are reported by Monitor.Status instead
 		await(ctx, time.After(stallTime))
 		if st != nil && ctx.Err() == nil {
 			m.overdue.Store(st.Records)
@@ -30,7 +33,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// Status returns the result of Read, with Stalled and Advice set for each name.
+// Status returns the result of Read, with Stalled and Advice filled in for each database.
 func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 	overdue := m.overdue.Load()
 	st, err := m.Read(ctx)

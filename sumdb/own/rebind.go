@@ -21,7 +21,9 @@ import (
 //   - If the bucket is lost, an operator can remove the binding (Unbind).
 
 const (
-	ownerWait  = 20 * time.Second // how long a takeover waits for the cluster to own its prefix in the bucket
+	// ownerWait is how long a restored cluster waits to become the owner of its bucket prefix,
+	// which it must be before it can resume signing.
+	ownerWait  = 20 * time.Second
 	ownerEvery = 500 * time.Millisecond
 	auditEvery = 5 * time.Minute // how often an idle signer checks its segments in the bucket
 )
@@ -59,14 +61,16 @@ func (s *signer) awaitOwner(ctx context.Context) error {
 	}
 }
 
-// mayTakeBack reports whether this cluster may resume signing although the bucket has segments that
-// it does not know. That is allowed once an operator has given the prefix back to this cluster.
+// mayTakeBack reports whether this cluster may resume signing even though the bucket contains newer
+// data than its catalog. That is allowed once an operator has reassigned the bucket prefix to this
+// cluster.
 func (s *signer) mayTakeBack(ctx context.Context, last *artifact.OwnName, newest segment) bool {
 	if s.OwnsBucket == nil || !isActiveInBucket(last) || newest.state != chainOpen {
 		return false
 	}
 
-	owns, _ := s.OwnsBucket(ctx) // after an error the caller refuses, and tries again later
+	// Treat an error as "not the owner". The caller then declines to sign, and tries again later.
+	owns, _ := s.OwnsBucket(ctx)
 	return owns
 }
 

@@ -13,11 +13,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A client that has used another node can know records and heads that this node has not applied,
-// for example because its disk is full. Then this node passes on the answer of a node that is
-// ahead. It neither checks nor keeps that answer: the client verifies it against the signed head.
+// This node can fall behind the others, for example because its disk is full. A client that has
+// used another node may then request records or tiles that this node does not have yet. Such
+// requests are forwarded to a node that is ahead. The response is neither verified nor cached here,
+// because the client verifies it against the signed head.
 
-// relayAfter is how long a client waits for this node's own log, before another node is asked.
+// relayAfter is how long a request waits for the local log before it is also forwarded to another
+// node.
 const relayAfter = time.Second
 
 // Relayed handles a request that another node has made through [Config.Relay]. It uses only the

@@ -56,8 +56,9 @@ func (s *signer) repairChain(ctx context.Context) error {
 	return nil
 }
 
-// fill rebuilds from the log the missing segments between two segment numbers. This cannot fork the
-// database: the later segment fixes the tree, and fill checks that the log matches it.
+// fill rewrites the segments that are missing between the two given segment numbers, using the
+// records in the local log. This cannot fork the database, because fill first checks the log
+// against the root hash in the later segment.
 func (s *signer) fill(ctx context.Context, before, after int64) error {
 	end, err := s.chain().readAndRepair(ctx, after)
 	if err != nil {

@@ -27,8 +27,10 @@ import (
 // A method that changes the catalog returns errChanged, which makes the signer start over.
 
 const (
-	refusalTime = 10 * time.Second // how long a refusal is cached before the bucket is read again
-	agreeTime   = 5 * time.Second  // how often an idle signer checks whether any node still has UseBucket
+	// refusalTime is how long an error that prevents signing is cached before the bucket is read
+	// again.
+	refusalTime = 10 * time.Second
+	agreeTime   = 5 * time.Second // how often an idle signer checks whether any node still has UseBucket
 )
 
 // adviceRetire is shown if signing cannot be resumed from the segments in the bucket.
@@ -38,21 +40,28 @@ const adviceRetire = "end the name (modmirror sumdb retire), " + adviceNewName
 type bucketState struct {
 	newest      segment // the newest segment that the signer has read or written
 	adopted     int64   // number of the last segment copied into the log during a takeover
-	conditional bool    // the bucket is known to honor conditional writes
-	noOpenChain bool    // the bucket has no segments from which to resume this database
-	waited      bool    // awaitOwner has timed out once, and does not wait again
+	conditional bool    // whether the bucket is known to honor conditional writes
+	// noOpenChain is set once the signer has found that the bucket holds no data from which this
+	// database could be resumed after a restore.
+	noOpenChain bool
+	// waited is set once awaitOwner has timed out. Later calls then return without waiting.
+	waited bool
 
-	audited time.Time // when auditChain last checked the bucket
+	audited time.Time // when the idle signer last checked its data in the bucket
 
-	refusal      error     // the cached reason why signer.save last refused
-	refusedAt    time.Time // when it occurred
-	refusedEpoch uint64    // the catalog's epoch at that time
+	// refusal caches the last error from [signer.save] that needs an operator's attention. It is
+	// reused until refusalTime has passed or the catalog's epoch changes.
+	refusal      error
+	refusedAt    time.Time // when that error occurred
+	refusedEpoch uint64    // the catalog's epoch when that error occurred
 
 	// behind is set if another cluster has written newer segments. New records must then wait,
 	// because they would conflict with those segments and make a takeover impossible.
-	behind     atomic.Bool
-	noTakeover atomic.Bool // a takeover is ruled out, so new records need not wait for one
-	saved      task.Signal // wakes runRepairs after a head was saved
+	behind atomic.Bool
+	// noTakeover is set once it is clear that no records will be recovered from the bucket. New
+	// records can then be appended without waiting for a recovery.
+	noTakeover atomic.Bool
+	saved      task.Signal // wakes runRepairs after records have been written to the bucket
 }
 
 func (s *signer) chain() chain { return chain{s.Bucket, s.key} }
@@ -99,10 +108,12 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 	}
 
 	if now, _, _ := s.read(ctx); now != nil && !sameBinding(last, now) {
-		return segment{}, errChanged // another signer of this cluster was faster
+		// Another node in this cluster has updated the database in the meantime, so start over with
+		// the new state.
+		return segment{}, errChanged
 	}
-	// A retired database normally gets a final segment. This cluster is not allowed to write one,
-	// so it just removes the binding.
+	// Retiring a database normally writes a final segment to the bucket. This cluster is not
+	// allowed to write one, so it only detaches the database from the bucket in the catalog.
 	if isBound(last) && last.Retired {
 		return segment{}, s.release(ctx, last, last.Segment)
 	}
@@ -114,8 +125,8 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 	return segment{}, err
 }
 
-// sameBinding reports whether two catalog rows for a database agree on its bucket, its segment
-// number and whether it is active. It returns false if old is nil.
+// sameBinding reports whether two versions of a database's catalog row have the same bucket,
+// segment number and active state. It returns false if old is nil.
 func sameBinding(old, now *artifact.OwnName) bool {
 	if old == nil {
 		return false
@@ -123,8 +134,9 @@ func sameBinding(old, now *artifact.OwnName) bool {
 	return now.Segment == old.Segment && now.Bucket == old.Bucket && now.IsActive() == old.IsActive()
 }
 
-// saveNow compares the bucket with the catalog and takes the next step. That is to take over the
-// database after a restore, to bind or release it, or to write new segments.
+// saveNow implements [signer.save]. It compares the bucket with the catalog and does whatever is
+// needed next: resuming the database after a restore, attaching it to or detaching it from the
+// bucket, or writing new records.
 func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
 	if s.isElsewhere(last) {
 		return segment{}, s.leave(ctx, last, st)
@@ -138,9 +150,10 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 		return s.takeOver(ctx, last, st, newest)
 	}
 
-	// If another cluster wrote the newest segment, it has normally taken over the database. The
-	// exception is if it did not leave the chain open. This cluster may then have inherited the
-	// database through its witnesses, and may bind it to the bucket again.
+	// If another cluster wrote the newest segment, it has normally taken over the database, and we
+	// must not sign. The exception is if that cluster stopped using the bucket or never finished
+	// copying its records there. We may then have resumed the database through its witnesses, and
+	// may start using the bucket again.
 	ended := newest.state == chainOff || newest.state == chainPartial
 	handedOver := ended && (last.Bucket == "" || newest.number == last.Segment)
 	if newest.number > 0 && newest.cluster != st.Cluster && !handedOver {
@@ -167,7 +180,8 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 	// The log must contain all records in the bucket, and every head that any node has seen.
 	err = s.checkPrefix(ctx, newest.to)
 	if errors.Is(err, errRefusal) && s.mayTakeBack(ctx, last, newest) {
-		return s.takeOver(ctx, last, st, newest) // the data was rolled back
+		// The local data was rolled back, so recover the missing records from the bucket.
+		return s.takeOver(ctx, last, st, newest)
 	}
 	if err != nil {
 		return segment{}, err
@@ -243,7 +257,9 @@ var ErrUnconditional = errors.New("--own-sumdb-bucket needs conditional writes (
 // checkPrefix returns an error unless the given tree, read from the bucket, is a prefix of the log.
 func (s *signer) checkPrefix(ctx context.Context, want tlog.Tree) error {
 	have, err := s.tree(ctx, want.N)
-	if errors.Is(err, fs.ErrNotExist) { // another signer may be ahead of this node
+	// The bucket has more records than our log. Another node may simply be ahead of this one, so
+	// catch up and check again.
+	if errors.Is(err, fs.ErrNotExist) {
 		if err := s.sync(ctx); err != nil {
 			return err
 		}
@@ -296,7 +312,9 @@ func (s *signer) endChain(ctx context.Context, last *artifact.OwnName, st artifa
 		return err
 	}
 
-	end.number = max(end.number, last.Segment+1) // the bucket may have lost segments
+	// The bucket may have lost its newest segments. Do not reuse a number that the catalog has
+	// already recorded.
+	end.number = max(end.number, last.Segment+1)
 	end.state = chainOff
 	if last.Retired {
 		end.state = chainRetired

@@ -40,8 +40,10 @@ import (
 // The header keeps clients and witnesses from mistaking a segment for a tree head. It is therefore
 // harmless to sign a segment that then loses the race for its number.
 type segment struct {
-	bucket   string // the bucket's address; a copy elsewhere is refused, as it may lack newer segments
-	number   int64  // starts at 1; the zero segment stands for an empty chain
+	// bucket is the address of the bucket that the segment was written to. A segment found at any
+	// other address is rejected, because a copy of the bucket may lack newer segments.
+	bucket   string
+	number   int64 // starts at 1; the zero segment stands for an empty chain
 	state    string
 	cluster  string // id of the cluster that wrote the segment
 	from, to tlog.Tree
@@ -51,9 +53,9 @@ type segment struct {
 // Values of segment.state. A restored cluster may resume signing from the bucket only if the newest
 // segment is open.
 const (
-	chainOpen    = "open"    // no client has a head beyond this segment
+	chainOpen    = "open"    // all signed records are in this segment or earlier ones
 	chainPartial = "partial" // some signed records have not been copied to the bucket yet
-	chainOff     = "off"     // later heads are signed without saving their records here
+	chainOff     = "off"     // the cluster has stopped saving records to this bucket
 	chainRetired = "retired" // the database is retired, and no more heads will be signed
 )
 
@@ -92,7 +94,8 @@ func (k *Key) openSegment(data []byte) (g segment, err error) {
 	}
 	signed, err := note.Open(data, note.VerifierList(verifier))
 	if err != nil {
-		return g, errors.New("it lacks the signature of the key") // err could quote private module paths
+		// Do not wrap err, because it could quote private module paths.
+		return g, errors.New("it lacks the signature of the key")
 	}
 
 	lines := strings.Split(strings.TrimSuffix(signed.Text, "\n"), "\n")

@@ -86,7 +86,8 @@ func (db *DB) awaitHead(ctx context.Context, name string, size int64) (*artifact
 	}
 }
 
-// awaited records when clients began waiting for a database's head to grow beyond a given size.
+// awaited records how long clients have been waiting for a database's next signed head. The size
+// field identifies the head that was current when they began waiting.
 type awaited struct {
 	name  string
 	size  int64
@@ -213,7 +214,8 @@ func (db *DB) record(ctx context.Context, m module.Version, private bool) (recor
 	return r, nil
 }
 
-// append adds m to the log. For a private version, the prove callback does that itself.
+// append adds m to the log. A private version is added as a side effect of the prove callback, so
+// only public versions are appended here.
 func (db *DB) append(ctx context.Context, m module.Version,
 	prove func(context.Context) (artifact.Record, error)) error {
 	if err := db.Resuming(ctx); err != nil {

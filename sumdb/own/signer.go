@@ -37,10 +37,10 @@ const (
 // adviceNewName is the advice to the operator if a fork cannot be ruled out.
 const adviceNewName = "create a key with a new name (modmirror sumdb key), and set the clients' GOSUMDB to its value"
 
-// errRefusal matches every refusal to sign that lasts until an operator acts.
+// errRefusal is matched by every error that prevents signing until an operator intervenes.
 var errRefusal = errors.New("the key must not sign")
 
-// refusal is an errRefusal whose text is only the reason.
+// refusal wraps an error so that it matches errRefusal without changing its message.
 type refusal struct{ error }
 
 func (refusal) Is(target error) bool { return target == errRefusal }
@@ -59,12 +59,20 @@ type signer struct {
 	key   *Key
 	bucketState
 
-	bound    bool                  // the signer has tried to write the cluster's id into the key file
-	noted    tlog.Tree             // the last committed head compared with the .head file
-	problem  atomic.Pointer[error] // why the last attempt failed
-	unmarked atomic.Bool           // the last write of the .head file failed
+	// bound is set once the signer has tried to write the cluster's id to the key file, so that it
+	// tries only once.
+	bound bool
+	// noted is the last committed tree head that was checked for a rollback, by comparing the log
+	// with this node's .head file. The check is repeated only when the head changes.
+	noted   tlog.Tree
+	problem atomic.Pointer[error] // the persistent error that prevents signing, or nil
+	// unmarked is set if the last write to the .head file failed, so that the warning is not
+	// repeated.
+	unmarked atomic.Bool
 
-	lost atomic.Pointer[tlog.Tree] // the head in the .head file if the log lacks it (a rollback); else nil
+	// lost is a signed head that this node has seen but that its log no longer contains, which
+	// means that the data was rolled back. It is normally nil.
+	lost atomic.Pointer[tlog.Tree]
 }
 
 // run signs heads until ctx ends, and raises an alarm if that keeps failing.
@@ -112,8 +120,8 @@ func (s *signer) step(ctx context.Context) error {
 		}
 		s.problem.Store(nil)
 
-		// No Raft entry announces the next audit, or that the other nodes have turned the bucket off.
-		// So a signer with a bucket waits only for a while.
+		// A signer that uses a bucket must wake up even if no Raft entry arrives. It has to check
+		// the bucket periodically, and to notice when the other nodes stop using it.
 		if last.Bucket != "" && s.Bucket != nil {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, agreeTime)
@@ -123,7 +131,8 @@ func (s *signer) step(ctx context.Context) error {
 		return nil
 	}
 
-	// A follower signs only if the leader leaves the records unsigned.
+	// Signing is normally the leader's job. A follower steps in only if the records remain
+	// unsigned.
 	if !s.Node.IsActiveLeader() {
 		waiting := st.Size
 		// Give the leader time to sign, unless this node signed the last head, which suggests that
@@ -186,7 +195,8 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 	// refuses to sign, and this node must detect the rollback too rather than sign in its place.
 	if last != nil && last.Tree != s.noted {
 		s.noted = last.Tree
-		_ = s.mark(ctx, last.Tree) // a refusal matters only when this node signs
+		// Ignore the error here. The check is repeated before this node signs anything.
+		_ = s.mark(ctx, last.Tree)
 		s.lost.Store(nil)
 		if marked, err := s.marked(); err == nil && !s.contains(ctx, marked) {
 			s.lost.Store(&marked)
@@ -221,7 +231,8 @@ func checkWitnesses(last *artifact.OwnName, keys []string) error {
 	return nil
 }
 
-// isDue reports whether the signer has work to do, given the last head and the log's current size.
+// isDue reports whether a new head must be signed or the bucket must be updated, given the last
+// head and the log's current size.
 func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
 	if last == nil {
 		return true
@@ -302,7 +313,9 @@ func (s *signer) signHead(ctx context.Context, h *artifact.OwnHead, tree tlog.Tr
 	if last != nil {
 		before = last.Witnesses
 	}
-	if len(before) > 0 && tree == last.Tree { // the witnesses change only with a larger head
+	// The set of witnesses may change only when the tree grows, so keep the previous set when
+	// signing the same tree again.
+	if len(before) > 0 && tree == last.Tree {
 		h.Witnesses = before
 	}
 
@@ -341,8 +354,9 @@ func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifac
 	return err
 }
 
-// cosign returns the checkpoint of h, cosigned by a majority of its witnesses and by a majority of
-// the previous ones. If all is set, no witness may be ahead.
+// cosign returns h's checkpoint, cosigned by a majority of its witnesses and by a majority of the
+// previous head's witnesses. If all is set, it also fails if any witness has seen a newer or
+// different tree.
 func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, before []string,
 	all bool) ([]byte, error) {
 	cosigned, err := s.Witnesses.Cosign(ctx, witness.Request{

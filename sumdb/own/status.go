@@ -5,19 +5,19 @@ import (
 	"sync/atomic"
 )
 
-// Status is a node's report on the own checksum database.
+// Status describes the cluster's own checksum database, as seen by one node.
 type Status struct {
 	GOSUMDB string       `json:"gosumdb"` // the setting for new clients; empty if no database is active
 	Records int64        `json:"records"`
-	Behind  int64        `json:"behind"` // changes of the catalog that wait to be appended
+	Behind  int64        `json:"behind"` // number of catalog changes not yet appended to the log
 	Names   []NameStatus `json:"names"`
 }
 
 // Values of [NameStatus.State].
 const (
-	Unused    = "new"       // this node has its key, but no head is committed
+	Unused    = "new"       // this node has a key for the database, but nothing is signed yet
 	Active    = "active"    // new heads are being signed
-	Inherited = "inherited" // signing has not resumed since a restore or recovery
+	Inherited = "inherited" // the cluster was restored or recovered, and has not resumed signing
 	Retired   = "retired"   // an operator has stopped signing permanently
 )
 
@@ -26,10 +26,10 @@ type NameStatus struct {
 	Name    string `json:"name"`
 	Key     string `json:"key"`
 	State   string `json:"state"`
-	Signed  int64  `json:"signed"` // records in its newest head
-	HasKey  bool   `json:"hasKey"` // this node has the signing key
+	Signed  int64  `json:"signed"` // number of records covered by the newest signed head
+	HasKey  bool   `json:"hasKey"` // whether this node has the signing key
 	Problem string `json:"problem,omitempty"`
-	Lookups int64  `json:"lookups"` // lookups at this node since its start
+	Lookups int64  `json:"lookups"` // number of lookups on this node since it started
 
 	// Lost is the size of a signed head that this node has seen but that the log does not contain.
 	// Clients with that head see a fork. It is 0 if there is none, or if the database is not
@@ -39,8 +39,8 @@ type NameStatus struct {
 	Witnesses []string `json:"witnesses,omitempty"`
 	InBucket  bool     `json:"inBucket,omitempty"` // records are saved to the bucket, so signing survives a restore
 
-	// Only a [Monitor] sets these.
-	Stalled bool   `json:"stalled,omitempty"` // the database is active, but records stay unsigned
+	// The remaining fields are set only by [Monitor.Status].
+	Stalled bool   `json:"stalled,omitempty"` // whether an active database is failing to sign new records
 	Advice  string `json:"advice,omitempty"`  // instructions for the operator and the clients
 }
 

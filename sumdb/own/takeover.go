@@ -25,12 +25,13 @@ import (
 //
 // Until then the database is "resuming", and no other records may be appended.
 
-// takeOver resumes a database from the bucket after a restore. If the database was created after
-// the backup, last is nil. It appends the missing records to the log, and writes a segment with
-// this cluster's id. From then on, the earlier cluster cannot write segments, and so signs nothing
-// new.
+// takeOver resumes a database from the bucket after a restore. It appends the missing records to
+// the log, and writes a segment with this cluster's id. That locks the original cluster out of the
+// bucket, so it can sign nothing new. The catalog row (last) is nil if the database was created
+// after the backup.
 //
-// It returns a zero segment if the database is not bound, and the bucket has no open chain for it.
+// It returns a zero segment if the database is not bound to the bucket and cannot be resumed from
+// the data there.
 func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifact.OwnState,
 	newest segment) (segment, error) {
 	var known artifact.OwnName
@@ -64,7 +65,9 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 	}
 
 	err := s.adopt(ctx, known.Segment, newest)
-	if errors.Is(err, errDamaged) && known.Segment > 1 { // a repair may have moved records to earlier segments
+	// Some records were not found. Rewriting lost segments can move records into lower-numbered
+	// ones, so search again from the beginning.
+	if errors.Is(err, errDamaged) && known.Segment > 1 {
 		err = s.adopt(ctx, 1, newest)
 	}
 	if errors.Is(err, errDamaged) {
@@ -114,7 +117,9 @@ func (s *signer) adopt(ctx context.Context, first int64, newest segment) error {
 		}
 	}
 
-	return s.adoptFrom(ctx, []segment{newest}) // fails if records are still missing
+	// Finish with the newest segment. This reports an error if any earlier records are still
+	// missing.
+	return s.adoptFrom(ctx, []segment{newest})
 }
 
 // readAll reads segments concurrently, and leaves out those without a valid copy.
@@ -163,8 +168,8 @@ func (s *signer) adoptFrom(ctx context.Context, segments []segment) error {
 	return nil
 }
 
-// mergeSegments joins the first segment with those that continue it, up to segmentBytes in all. n is
-// the number of segments that it has used.
+// mergeSegments merges contiguous segments from the start of the list, up to a total of
+// segmentBytes. It also returns the number of segments consumed.
 func mergeSegments(segments []segment) (merged segment, n int) {
 	merged = segments[0]
 	bytes := len(merged.text())
@@ -217,7 +222,8 @@ func (db *DB) Resuming(ctx context.Context) error {
 	return nil
 }
 
-// AwaitResumed is like [DB.Resuming], but first gives a restored cluster time for its takeover.
+// AwaitResumed is like [DB.Resuming], but first gives a restored cluster some time to recover its
+// records from the bucket.
 func (db *DB) AwaitResumed(ctx context.Context) error {
 	for _, s := range db.signers() {
 		if err := db.awaitTakeover(ctx, s.key.Name); err != nil {
@@ -231,7 +237,8 @@ func (db *DB) AwaitResumed(ctx context.Context) error {
 func (db *DB) isResuming(ctx context.Context, name string) bool {
 	all, err := db.names(ctx)
 	if err != nil {
-		return false // the catalog reports read errors itself
+		// The error can be dropped, because the catalog reports its own read errors.
+		return false
 	}
 
 	n, s := all.find(name), db.signer(name)

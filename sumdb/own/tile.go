@@ -74,8 +74,8 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	return t.data, head != nil, nil
 }
 
-// awaitTile reads a tile. It reports an absence only after this node has applied all committed
-// entries.
+// awaitTile reads a tile from the log. If the tile is missing, it catches up with the leader before
+// reporting that the tile does not exist.
 func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 	wait, cancel := context.WithTimeout(ctx, headWait)
 	defer cancel()

@@ -17,8 +17,8 @@ import (
 
 // answer is a verified lookup response.
 type answer struct {
-	body    []byte // the record and a head
-	private bool   // no public checksum database has the version
+	body    []byte // the response body: the record, followed by a signed tree head
+	private bool   // whether the record is for a private version
 	zip     string // the h1 sum of the zip
 	mod     string // the h1 sum of go.mod
 }

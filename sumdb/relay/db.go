@@ -37,7 +37,7 @@ type Catalog interface {
 // Config configures a DB.
 type Config struct {
 	Dir    string
-	Centre sumdb.Source // answers paths that begin with /sumdb/
+	Centre sumdb.Source // fetches /sumdb/... paths from the centre
 	Stored Catalog
 
 	// Names returns the centre's database keys, oldest first, or an error if they are not known
@@ -47,17 +47,17 @@ type Config struct {
 	Public []string
 
 	Health *disk.Health // shares disk faults with the node's other stores; may be nil
-	Log    *slog.Logger // nil: discard
+	Log    *slog.Logger // if nil, nothing is logged
 }
 
 // DB serves the centre's checksum database on one node. It performs no access control.
 type DB struct {
 	config   Config
-	requests task.Semaphore // has maxRequests slots
+	requests task.Semaphore // limits concurrent requests to the centre
 	behind   task.Signal    // wakes Run when a client turns out to have a newer head
 
 	mu     sync.Mutex
-	copies map[string]*logCopy // guarded by mu; by key; nil after Close
+	copies map[string]*logCopy // keyed by verifier key; nil after Close; guarded by mu
 }
 
 const (
@@ -78,7 +78,7 @@ func New(c Config) *DB {
 		copies: map[string]*logCopy{}}
 }
 
-// Close closes the copies. Run must have returned.
+// Close closes the local copies of the databases. Call it only after Run has returned.
 func (db *DB) Close() (err error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -89,7 +89,8 @@ func (db *DB) Close() (err error) {
 	return err
 }
 
-// copyOf returns the copy for a key, and opens it on first use.
+// copyOf returns the local copy of the database with the given verifier key, opening it on first
+// use.
 func (db *DB) copyOf(key string) (*logCopy, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -237,7 +238,9 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	case h != nil && size <= h.tree.N:
 		data, err = c.tile(ctx, h.tree, t)
 		return data, err == nil, err
-	default: // the client has a head from the centre or from another edge
+	default:
+		// The tile lies beyond our tree, so the client must have a newer head from the centre or
+		// another edge. Pass the tile through, and have Run catch up.
 		data, err = c.getTile(ctx, t)
 		if err == nil {
 			db.behind.Notify()
@@ -246,7 +249,8 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	return data, false, err
 }
 
-// IsSigned reports whether clients of the current database can verify m without the centre.
+// IsSigned reports whether the signed record for m is stored locally, so that clients of the
+// current database can verify m even while the centre is unreachable.
 func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	c, err := db.copyOf(db.GOSUMDB(ctx))
 	if err != nil {

@@ -19,24 +19,30 @@ import (
 )
 
 const (
-	pollEvery  = 10 * time.Second // interval of requests for the head while the node is idle
-	roundPause = time.Second      // pause between passes; the centre signs once a second
+	pollEvery = 10 * time.Second // how often an idle node asks the centre for a newer head
+	// roundPause is the minimum pause between updates of the local copies. It matches the centre,
+	// which signs a new head once a second.
+	roundPause = time.Second
 	headTime   = 10 * time.Second // timeout of a request for the head, with its proof
 
-	batchTiles   = 16  // tiles that are fetched at the same time
-	batchRecords = 256 // maximum records fetched in one pass
-	fetchRecords = 8   // records that are fetched at the same time
+	batchTiles   = 16  // number of tiles to fetch in one batch
+	batchRecords = 256 // maximum number of records to fetch in one update
+	fetchRecords = 8   // maximum number of concurrent record fetches
 )
 
 // progress tracks how much of the database has been copied. It is not persisted, so all stored
 // tiles and records are checked again after a restart. Only Run uses it, except for the faulty
 // field.
 type progress struct {
-	tiled   int64                              // number of records whose tiles are stored
-	next    int64                              // seq of the next catalog change to read
-	missing map[module.Version]artifact.Record // stored versions whose record is not stored
+	tiled int64 // the tiles for all records before this id are stored
+	next  int64 // seq of the next catalog change to read
+	// missing holds the versions that this node stores but whose lookup responses it has yet to
+	// copy from the centre.
+	missing map[module.Version]artifact.Record
 
-	faulty atomic.Bool // the last pass failed for a reason other than an outage or a fork
+	// faulty is set if the last update failed for a reason other than an outage or a fork.
+	// [DB.Problems] then reports the copy as incomplete.
+	faulty atomic.Bool
 }
 
 // Run keeps the local copies of the centre's databases up to date until ctx is done.
@@ -57,7 +63,8 @@ func (db *DB) Run(ctx context.Context) {
 	}
 }
 
-// round makes one pass over all copies, and reports whether another pass should follow soon.
+// round updates the local copy of each database once. It reports whether it should be called again
+// soon.
 func (db *DB) round(ctx context.Context) (more bool) {
 	names, _ := db.config.Names() // on error, treat the list as empty
 	for _, n := range names {
@@ -74,7 +81,9 @@ func (db *DB) round(ctx context.Context) (more bool) {
 			c.log.Warn("the copy of the centre's checksum database is incomplete; trying again", "err", err)
 		}
 
-		firstFailure := !wasStalled && c.stalled.Load() // it may be a single lost request, so retry soon
+		// A first failure may be just one lost request, so retry soon instead of waiting for the
+		// next poll.
+		firstFailure := !wasStalled && c.stalled.Load()
 		if full && err == nil || firstFailure {
 			more = true
 		}
@@ -82,7 +91,8 @@ func (db *DB) round(ctx context.Context) (more bool) {
 	return more
 }
 
-// complete fetches the head, the tiles and a batch of records. It reports whether the batch was full.
+// complete fetches the centre's newest head, its tiles, and one batch of missing records. It
+// reports whether the batch was full, in which case more records may be missing.
 func (c *logCopy) complete(ctx context.Context, stored Catalog) (full bool, err error) {
 	asking, cancel := context.WithTimeout(ctx, headTime)
 	defer cancel()
@@ -101,7 +111,8 @@ func (c *logCopy) complete(ctx context.Context, stored Catalog) (full bool, err 
 	return full, err
 }
 
-// fetchTiles stores all hash tiles. Reading one hash of each tile of level 0 also reads their parents.
+// fetchTiles downloads and stores all of the tree's hash tiles. It only needs to read one hash from
+// each bottom-level tile, because verifying a tile also fetches its ancestors.
 func (c *logCopy) fetchTiles(ctx context.Context) error {
 	tree := c.head.Load().tree
 	for c.tiled < tree.N {
@@ -143,7 +154,9 @@ func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
 		}
 
 		c.next = max(c.next, change.Seq+1)
-		if err != nil || change.Manifest.Record.IsZero() { // the catalog reports read errors itself
+		// Skip changes that have no record or cannot be read. The catalog reports its own read
+		// errors.
+		if err != nil || change.Manifest.Record.IsZero() {
 			continue
 		}
 		if _, err := c.readAnswer(ctx, change.Manifest.Module); err != nil {

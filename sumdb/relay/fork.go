@@ -20,7 +20,8 @@ var errFork = fmt.Errorf("has signed two histories that contradict each other, s
 func (c *logCopy) refuseFork(f artifact.Fork) error {
 	if !c.hasEvidence() && c.fork.CompareAndSwap(nil, &f) {
 		c.log.Error("the centre's checksum database has signed two histories", "evidence", f.String())
-		_ = c.saveFork() // Run tries again, and reports the error
+		// If this write fails, Run retries it and reports the error.
+		_ = c.saveFork()
 	}
 	return fmt.Errorf("checksum database %s %w", c.name, errFork)
 }
@@ -41,12 +42,14 @@ func (c *logCopy) saveFork() error {
 	return nil
 }
 
-// hasEvidence reports whether a fork was seen, and the operator has not deleted its file.
+// hasEvidence reports whether a fork has been detected and the operator has not yet deleted the
+// evidence file.
 func (c *logCopy) hasEvidence() bool {
 	if c.fork.Load() != nil {
 		return true
 	}
-	files, _ := os.ReadDir(filepath.Join(c.dir, "evidence")) // without a fork, there is no directory
+	// Ignore the error, because the directory does not exist until a fork is detected.
+	files, _ := os.ReadDir(filepath.Join(c.dir, "evidence"))
 	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return !strings.Contains(f.Name(), disk.TempMark) })
 }
 

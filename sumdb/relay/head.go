@@ -31,13 +31,15 @@ type logCopy struct {
 	tiles   *sumdb.TileStore
 	answers *lru.Cache[module.Version, answer] // verified lookup responses
 
-	lock    task.Semaphore       // held while the head is changed or saved
-	head    atomic.Pointer[head] // the newest proven head; nil if there is none yet
-	saved   *head                // guarded by lock; the head on disk
-	offered atomic.Pointer[head] // the newest head that any caller waiting for the lock wants to install
+	lock  task.Semaphore       // held while the head is changed or saved
+	head  atomic.Pointer[head] // the newest proven head; nil if there is none yet
+	saved *head                // guarded by lock; the head on disk
+	// offered is the newest head among the callers that are waiting for the lock. Whichever caller
+	// gets the lock first advances directly to that head.
+	offered atomic.Pointer[head]
 
 	fork    atomic.Pointer[artifact.Fork] // fork evidence waiting to be written to disk, or nil
-	stalled atomic.Bool                   // the last request for the newest head has failed
+	stalled atomic.Bool                   // whether the last attempt to fetch the centre's head failed
 
 	progress
 }
@@ -187,7 +189,9 @@ func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 		// Advancing the head costs a round trip and an fsync. Go straight to the newest head that
 		// any waiting caller has, so that the others need not advance it again.
 		if newest := c.offered.Swap(nil); newest != nil && newest.tree.N > h.tree.N {
-			_ = c.advance(ctx, newest) // on failure, that head's caller retries and gets the error
+			// Ignore the error. The caller that supplied this head will try it again and get the
+			// error itself.
+			_ = c.advance(ctx, newest)
 		}
 		return c.advance(ctx, h)
 	})
@@ -215,7 +219,8 @@ func (c *logCopy) advance(ctx context.Context, h *head) error {
 
 	r.saveStaged()
 	c.head.Store(&head{Note: h.Note, Checkpoint: now.Checkpoint, tree: h.tree})
-	_ = c.saveHead() // Run tries again, and reports the error
+	// If this write fails, Run retries it and reports the error.
+	_ = c.saveHead()
 	return nil
 }
 

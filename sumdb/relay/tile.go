@@ -13,9 +13,11 @@ import (
 )
 
 const (
-	tileHeight  = 8
-	tileWidth   = 1 << tileHeight
-	maxDataTile = 1 << 20 // bytes; 256 records of three lines
+	tileHeight = 8
+	tileWidth  = 1 << tileHeight
+	// maxDataTile is the size limit for a data tile, in bytes. Such a tile holds up to 256 records
+	// of at most three lines each.
+	maxDataTile = 1 << 20
 )
 
 // parseTile returns the tile at path, and the size of the smallest tree that contains it.
@@ -61,7 +63,7 @@ type origin bool
 
 const (
 	fromDisk   origin = false
-	fromCentre origin = true // tiles that are not stored are fetched
+	fromCentre origin = true // fetch missing tiles from the centre
 )
 
 var errNotStored = fmt.Errorf("a head or tile is not stored: %w", artifact.ErrUnavailable)
@@ -88,7 +90,9 @@ func (r *reader) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	hashes, err := tlog.TileHashReader(r.tree, r).ReadHashes(indexes)
 	badTiles := err != nil && r.err == nil
 	if badTiles && r.from == fromCentre && !r.skipStore {
-		r.skipStore = true // the stored tiles may belong to another history
+		// The stored tiles may be from the other side of a fork, so retry with fresh tiles from the
+		// centre.
+		r.skipStore = true
 		return r.ReadHashes(indexes)
 	}
 	if badTiles {
@@ -111,7 +115,8 @@ func (r *reader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 		}
 	}
 
-	r.err = sumdb.FetchMissing(r.ctx, tiles, data, -1, r.fetch) // logCopy.get limits the requests
+	// No concurrency limit is needed here, because logCopy.get already enforces one.
+	r.err = sumdb.FetchMissing(r.ctx, tiles, data, -1, r.fetch)
 	return data, r.err
 }
 
@@ -132,7 +137,8 @@ func (r *reader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 			r.staged[t] = data[i]
 		}
 	case r.from == fromCentre:
-		_ = r.copy.tiles.PutOrBuffer(tiles, data) // it fails only for a read-only store
+		// PutOrBuffer fails only for a read-only store, and this one is writable.
+		_ = r.copy.tiles.PutOrBuffer(tiles, data)
 	}
 }
 
@@ -149,7 +155,7 @@ func (r *reader) saveStaged() {
 	r.SaveTiles(tiles, data)
 }
 
-// isOutage reports whether err only says that the centre does not answer.
+// isOutage reports whether err merely means that the centre did not respond.
 func isOutage(err error) bool {
 	return errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
 		errors.Is(err, context.Canceled)

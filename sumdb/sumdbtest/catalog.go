@@ -29,8 +29,8 @@ type Catalog struct {
 	down    bool
 	stale   int
 	commits []int64
-	changes []module.Version // published versions, indexed by Seq
-	log     []func(*Catalog) // all commits, for replicas
+	changes []module.Version // published versions, indexed by sequence number
+	log     []func(*Catalog) // every commit so far, for replicas to replay
 }
 
 var errDown = fmt.Errorf("commit: %w: %w", artifact.ErrNoQuorum, artifact.ErrUnavailable)

@@ -1,5 +1,5 @@
-// Package sumdbtest has fakes for the client of a checksum database: an in-memory database that
-// can fork and lie, a source of recorded answers, and an in-memory catalog.
+// Package sumdbtest provides fakes for testing a checksum database client: an in-memory database
+// that can fork or misbehave, a source that replays recorded responses, and an in-memory catalog.
 package sumdbtest
 
 import (
@@ -22,16 +22,16 @@ type Database struct {
 	name   string
 	signer note.Signer
 	key    string
-	other  note.Signer // has the same name and an untrusted key
+	other  note.Signer // an untrusted key with the same name, used for Lies.WrongKey
 
 	mu      sync.Mutex
 	records [][]byte                 // this and all later fields are guarded by mu
-	hashes  hashes                   // stored hashes of records
+	hashes  hashes                   // the Merkle tree's hashes, in tlog's storage order
 	ids     map[module.Version]int64 // the id of each version's record
 	lies    Lies
 	counts  map[string]int
 	release chan struct{} // closed to unblock requests; nil unless Hang is in effect
-	as      *Database     // if not nil, this database answers instead
+	as      *Database     // if not nil, all requests are forwarded to it; see AnswerAs
 }
 
 type hashes []tlog.Hash
@@ -98,7 +98,7 @@ func (d *Database) Add(m module.Version, zipSum, modSum string) int64 {
 	return d.AddText(m, Text(m, zipSum, modSum))
 }
 
-// AddText logs any text as the record of m, for example that of another module.
+// AddText adds arbitrary text as the record for m, such as the go.sum lines of a different module.
 func (d *Database) AddText(m module.Version, text string) int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -20,11 +20,11 @@ type Replica struct {
 	mu      sync.Mutex
 	local   *Catalog
 	applied int           // guarded by mu; number of entries applied from main.log
-	wake    chan struct{} // guarded by mu; closed when something is applied
+	wake    chan struct{} // closed and replaced whenever entries are applied; guarded by mu
 	cut     bool          // guarded by mu; simulates a network partition
 }
 
-// NewReplica returns a node's copy of c, with nothing in it.
+// NewReplica returns a replica of c that has not applied any entries yet.
 func (c *Catalog) NewReplica() *Replica {
 	local := NewCatalog()
 	local.verifiers = c.verifiers
@@ -42,7 +42,7 @@ func (r *Replica) Cut(cut bool) {
 	r.cut = cut
 }
 
-// Apply applies up to n more entries, and returns how many are left then.
+// Apply applies up to n more entries, and returns the number that remain.
 func (r *Replica) Apply(n int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,25 +17,27 @@ import (
 
 // Lies says how a Database misbehaves. The zero value is honest.
 type Lies struct {
-	Down         bool   // every request fails with an error, over HTTP with 503
-	Unsupported  bool   // /supported is 404
-	NoLatest     bool   // /latest is 404
-	Missing      bool   // every lookup is 404, as just after a version was published
-	FrozenAt     int64  // if not 0: /latest is the tree of this many records
-	RollBack     int64  // if not 0: the database behaves as if it had only this many records
-	WrongKey     bool   // heads are signed by another key of the same name
-	Silent       string // if not "": requests of this class ("latest", "lookup", "tile") wait until their context is done
-	TilesDown    bool   // tile requests fail as if Down were set
-	TilesMissing bool   // tiles are 404
+	Down        bool  // fail every request (with status 503 over HTTP)
+	Unsupported bool  // return 404 for /supported
+	NoLatest    bool  // return 404 for /latest
+	Missing     bool  // return 404 for every lookup, as if the version were too new
+	FrozenAt    int64 // if nonzero, /latest never reports a tree larger than this
+	RollBack    int64 // if nonzero, pretend to have only this many records
+	WrongKey    bool  // sign heads with a different key that has the same name
+	// Silent selects one class of requests ("latest", "lookup" or "tile") that hang until their
+	// context is done.
+	Silent       string
+	TilesDown    bool // tile requests fail as if Down were set
+	TilesMissing bool // return 404 for all tiles
 
 	Records map[module.Version]string // forged record text to return for these versions
 	IDs     map[module.Version]string // forged record id to return for these versions
 	Tiles   map[string][]byte         // forged tile contents, by path ("tile/8/0/000")
 
-	HeadLines string // signed extra lines of each tree head
-	Between   string // inserted in lookups between record and tree head
-	Junk      string // appended to every tree head, unsigned
-	NoHead    bool   // lookups have no tree head
+	HeadLines string // extra lines to add to each tree head before signing it
+	Between   string // text to insert between a lookup's record and its tree head
+	Junk      string // text to append to each tree head after signing it
+	NoHead    bool   // omit the tree head from lookup responses
 	HugeBody  bool   // every response is 64 MiB long
 }
 
@@ -89,8 +91,9 @@ func (d *Database) ForgedTile(id int64, forged string) (path string, data []byte
 	return t.Path(), data
 }
 
-// ForgedPair returns ForgedTile's tile, which must be full, and its parent, by path. The two agree
-// with each other, but not with the signed head.
+// ForgedPair is like ForgedTile, but also forges the parent tile, and returns both keyed by path.
+// The two tiles agree with each other, but not with the signed head. The record's tile must be
+// full.
 func (d *Database) ForgedPair(id int64, forged string) map[string][]byte {
 	path, data := d.ForgedTile(id, forged)
 	d.mu.Lock()
@@ -116,8 +119,8 @@ func (d *Database) ForgedPair(id int64, forged string) map[string][]byte {
 	return map[string][]byte{path: data, t.Path(): parent}
 }
 
-// Count returns how many requests of a class there were: supported, latest, lookup, tile, or "" for
-// all.
+// Count returns the number of requests received in a class ("supported", "latest", "lookup" or
+// "tile"). An empty class counts all requests.
 func (d *Database) Count(class string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -17,8 +17,10 @@ import (
 )
 
 const (
-	timeout = 5 * time.Second       // limits one request, and also one call of Cosign
-	grace   = 20 * time.Millisecond // how long to wait for extra cosignatures once there are enough
+	timeout = 5 * time.Second // timeout for one request, and for a whole call to Cosign
+	// grace is how much longer Cosign waits for the remaining witnesses once it has enough
+	// cosignatures.
+	grace = 20 * time.Millisecond
 )
 
 // ErrAhead means that witnesses report a tree that is not a prefix of the checkpoint's. This is
@@ -31,7 +33,7 @@ var errClosed = fmt.Errorf("cosign: the node is stopping: %w", artifact.ErrUnava
 type Request struct {
 	Name       string // the name of the log
 	Size       int64  // the number of records in the checkpoint's tree
-	Checkpoint []byte // signed by the log; cosignatures on it are dropped
+	Checkpoint []byte // the log's signed checkpoint; existing cosignatures are removed
 
 	// Prove returns the consistency proof from old to Size records, where 0 < old < Size. It is
 	// called concurrently, and for slow witnesses even after Cosign has returned.
@@ -41,8 +43,8 @@ type Request struct {
 	// make it false.
 	Enough func(keys []string) bool
 
-	// All makes Cosign wait for every witness, and fail if a single one is ahead.
-	// A witness that does not answer is no failure if the others are enough.
+	// All makes Cosign wait for every witness, and fail if any of them reports a newer or different
+	// tree. An unresponsive witness is still tolerated if the others provide enough cosignatures.
 	All bool
 }
 
@@ -69,7 +71,7 @@ func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err e
 	t := tally{Request: req, members: g.members, answers: make([]answer, len(g.members))}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	limit := timeout // measured from start
+	limit := timeout // the total time to wait, measured from start
 	for range g.members {
 		if !req.All {
 			if t.isAhead() {
@@ -101,7 +103,9 @@ func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err e
 // withoutCosignatures returns a copy of the checkpoint that has the log's signatures only.
 func withoutCosignatures(req Request) ([]byte, error) {
 	header := fmt.Sprintf("%s\n%d\n", req.Name, req.Size)
-	_, err := note.Open(req.Checkpoint, nil) // without verifiers, the parsed note is in the error
+	// Parse the note without verifying it. Given no verifiers, note.Open always fails, but its
+	// error contains the parsed note.
+	_, err := note.Open(req.Checkpoint, nil)
 	if e, ok := errors.AsType[*note.UnverifiedNoteError](err); ok && strings.HasPrefix(e.Note.Text, header) {
 		// A witness could have the same name as the log, so also check the length: cosignatures are
 		// longer than plain signatures.
@@ -120,7 +124,7 @@ func withoutCosignatures(req Request) ([]byte, error) {
 type tally struct {
 	Request
 	members []member
-	answers []answer // by member
+	answers []answer // answers[i] is the response from members[i]
 }
 
 // keys returns the keys of the witnesses whose answer has the outcome o.
@@ -138,7 +142,8 @@ func (t *tally) keysFunc(match func(answer) bool) []string {
 	return keys
 }
 
-// isAhead reports whether the call fails with ErrAhead, whatever the pending witnesses answer.
+// isAhead reports whether Cosign must fail with [ErrAhead], no matter how the remaining witnesses
+// respond.
 func (t *tally) isAhead() bool {
 	if len(t.keys(ahead)) == 0 {
 		return false
@@ -167,7 +172,8 @@ func (t *tally) verdict() ([]byte, error) {
 		return nil, fmt.Errorf("too few cosignatures: %s: %w", t.describe(), artifact.ErrUnavailable)
 	}
 
-	msg := slices.Clone(t.Checkpoint) // workers still read the original
+	// Append to a copy, because requests to slower witnesses may still be reading the checkpoint.
+	msg := slices.Clone(t.Checkpoint)
 	for _, a := range t.answers {
 		msg = append(msg, a.line...)
 	}
@@ -180,7 +186,9 @@ func (t *tally) describe() string {
 		len(t.keys(signed)), len(t.members), t.Name, t.Size)}
 	for i, a := range t.answers {
 		if a.outcome == pending {
-			if t.isAhead() { // Cosign may have returned without waiting for this witness
+			// Cosign may have failed early without waiting for this witness, so do not report it as
+			// unresponsive.
+			if t.isAhead() {
 				continue
 			}
 			a.problem = silent

@@ -48,9 +48,9 @@ import (
 type Config struct {
 	Witnesses []Spec                // from ParseSpecs; may be empty
 	Transport http.RoundTripper     // if nil, the group creates its own
-	UserAgent string                // empty: none
-	Log       *slog.Logger          // nil: discard
-	Metrics   prometheus.Registerer // nil: none
+	UserAgent string                // if empty, no User-Agent header is sent
+	Log       *slog.Logger          // if nil, nothing is logged
+	Metrics   prometheus.Registerer // may be nil
 }
 
 // Group is a fixed set of witnesses. It is safe for concurrent use.

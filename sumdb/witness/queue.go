@@ -28,9 +28,11 @@ type queue struct {
 	queueID
 
 	// Guarded by Group.mu.
-	jobs     []*job
-	busy     bool          // whether a worker runs
-	expected time.Duration // latency of the last cosignature, or the full timeout if it failed
+	jobs []*job
+	busy bool // whether a worker goroutine is running
+	// expected estimates how long the witness will take to respond. It is the duration of the last
+	// request, or the full timeout if that request failed.
+	expected time.Duration
 
 	// Owned by the worker.
 	size int64   // the witness's tree size, as of its last response

@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Spec names a witness.
+// Spec identifies a witness by its key and URL.
 type Spec struct {
 	Key string // the verifier key; see [artifact.NewWitnessVerifier]
 	URL string // the submission prefix, without /add-checkpoint; it may contain a password

@@ -18,9 +18,13 @@ import (
 )
 
 const (
-	endpoint    = "/add-checkpoint"
-	maxAnswer   = 64 << 10 // bytes; an answer may also hold post-quantum signatures of some KiB each
-	maxAttempts = 4        // per checkpoint and witness; only a stale size causes another attempt
+	endpoint = "/add-checkpoint"
+	// maxAnswer limits the size of a witness's response, in bytes. It leaves room for post-quantum
+	// signatures, which take several KiB each.
+	maxAnswer = 64 << 10
+	// maxAttempts limits how many times a checkpoint is submitted to one witness. It is resubmitted
+	// only if the witness's tree size was not the one we assumed.
+	maxAttempts = 4
 )
 
 // outcome classifies a witness's response. It is also used as a metric label.
@@ -30,10 +34,10 @@ const (
 	pending     outcome = ""
 	signed      outcome = "cosigned"
 	stale       outcome = "stale"       // the proof did not start at the witness's current tree size
-	ahead       outcome = "ahead"       // it has a larger or contradicting tree
-	refused     outcome = "refused"     // it does not accept the log, its key or the request
-	invalid     outcome = "invalid"     // its answer violates the protocol
-	unavailable outcome = "unavailable" // no answer, or a temporary fault
+	ahead       outcome = "ahead"       // the witness has a larger or conflicting tree
+	refused     outcome = "refused"     // the witness rejects the log, the log's key or the request
+	invalid     outcome = "invalid"     // the response violates the protocol
+	unavailable outcome = "unavailable" // the witness did not respond, or failed temporarily
 )
 
 const silent = "has not answered (check that it runs and that this node can reach it)"
@@ -110,7 +114,9 @@ func (g *Group) post(ctx context.Context, target string, body []byte) (int, []by
 		return 0, nil, err
 	}
 	r.Header.Set("User-Agent", g.userAgent)
-	r.Header["Idempotency-Key"] = nil // not sent; lets net/http retry if the witness has closed an idle connection
+	// A nil Idempotency-Key is not sent, but it allows net/http to retry the POST if the witness
+	// has closed an idle connection.
+	r.Header["Idempotency-Key"] = nil
 
 	resp, err := g.client.Do(r)
 	if err != nil {

@@ -16,8 +16,9 @@ type Delegation struct {
 	Keys     json.RawMessage `json:"jwks,omitempty"` // the JWK set; nil if it was not fetched yet
 }
 
-// Delegations returns the issuers of JWTs, ordered by URL. It refreshes their keys in the
-// background, because the other site may be unable to reach the issuers.
+// Delegations returns the configuration of each JWT issuer, sorted by URL, for use by another site.
+// It also refreshes the issuers' keys in the background, because that site may be unable to reach
+// them.
 func (v *Verifier) Delegations() (all []Delegation) {
 	for _, url := range slices.Sorted(maps.Keys(v.issuers)) {
 		i := v.issuers[url]
@@ -26,7 +27,8 @@ func (v *Verifier) Delegations() (all []Delegation) {
 	return all
 }
 
-// share returns the JWK set for another site, and starts a refresh if it is old.
+// share returns the issuer's public keys as a JWK set, to be sent to another site. If the cached
+// keys are old, it also starts a background refresh.
 func (s *keySet) share(now time.Time) json.RawMessage {
 	_, age := s.cached(now)
 	if age > refreshAge {

@@ -53,8 +53,8 @@ func (e *WrongIssuerError) Advice() string {
 	return "write the issuer in the same way"
 }
 
-// Probe reads the discovery document and the keys of an issuer as a node does, and saves nothing.
-// transport may be nil.
+// Probe checks that an issuer's discovery document and keys can be fetched, in the same way that a
+// node fetches them. It saves nothing. The transport may be nil.
 func Probe(ctx context.Context, i Issuer, transport http.RoundTripper) error {
 	keys := &keySet{issuer: i.URL, client: newClient(i.URL, transport)}
 	if _, _, err := keys.fetch(ctx, time.Now()); err != nil || i.Client.ID == "" {
@@ -85,6 +85,6 @@ func isSecure(u *url.URL, issuer string) bool {
 	if u.Scheme != "http" || !strings.HasPrefix(issuer, "http://") {
 		return u.Scheme == "https"
 	}
-	addr, _ := netip.ParseAddr(u.Hostname()) // the zero address is not loopback
+	addr, _ := netip.ParseAddr(u.Hostname()) // on error, addr is zero, which is not a loopback address
 	return addr.IsLoopback() || u.Hostname() == "localhost"
 }

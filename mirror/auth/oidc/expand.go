@@ -25,7 +25,7 @@ func expand(pattern string, claims map[string]any) (patterns []string) {
 
 	endings := expand(pattern[at[1]:], claims)
 	for _, value := range valuesOf(claims, pattern[at[0]+1:at[1]-1]) {
-		text := strings.TrimPrefix(textOf(value), "/") // Keycloak writes /shop/backend
+		text := strings.TrimPrefix(textOf(value), "/") // Keycloak sends values such as "/shop/backend"
 		if !isPlainPath(text) {
 			continue
 		}

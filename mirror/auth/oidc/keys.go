@@ -45,7 +45,7 @@ type keySet struct {
 	keys     []jose.JSONWebKey // parsed from saved
 	tried    time.Time         // the time of the last fetch
 	problem  error             // the error of the last fetch
-	fetching chan struct{}     // closed when the current fetch finishes; nil if there is none
+	fetching chan struct{}     // closed when the current fetch finishes; nil if no fetch is running
 	closed   bool
 }
 
@@ -119,7 +119,9 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if age < maxKeyAge && s.problem == nil { // the last fetch worked, so the issuer really lacks the key
+	// If the last fetch succeeded and the keys have not expired, the issuer really does not publish
+	// the token's key. Report an invalid token rather than an outage.
+	if age < maxKeyAge && s.problem == nil {
 		return err
 	}
 	return fmt.Errorf("the keys of the issuer cannot be read: %w: %w",

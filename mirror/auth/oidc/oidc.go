@@ -1,18 +1,19 @@
-// Package oidc lets clients log in with a JWT of an OIDC issuer, such as the identity token of a
-// CI job (OpenID Connect Core 1.0, section 2, RFC 7519). Rules map its claims to private modules:
+// Package oidc lets clients log in with a JWT from an OIDC issuer, such as a CI job's identity
+// token (OpenID Connect Core 1.0, section 2, RFC 7519). Rules map the token's claims to private
+// modules:
 //
 //	{"iss":"https://gitlab.example.com","aud":"modmirror","project_path":"acme/shop",…}
-//	claims project_path: acme/*   ->   may read git.example.com/acme
+//	claims project_path: acme/*  ->  may read git.example.com/acme
 //
-// A valid token has the configured issuer and audience, has not expired, is signed by an
-// asymmetric key of the issuer, and matches a rule. Strangers can get tokens of a public issuer,
-// so each [Rule] must name the token's owner, unless [Issuer.Own] is set.
+// A valid token has the configured issuer and audience, has not expired, is signed with one of the
+// issuer's asymmetric keys, and matches a rule. Anyone can get tokens from a public issuer, so each
+// [Rule] must specify the token's owner, unless [Issuer.Own] is set.
 //
-// An issuer with a [Client] also signs people in, in a browser; see [Provider].
+// An issuer with a [Client] can also be used for browser sign-ins; see [Provider].
 //
 // Keys come from the issuer's discovery document (OpenID Connect Discovery 1.0, section 4). They
-// are saved in a file, and refreshed hourly. If the issuer is down, they stay valid for a week,
-// also across a restart. An unknown key or a wrong signature triggers a refresh, at most every 30
+// are saved in a file and refreshed hourly. If the issuer is down, they stay valid for a week, even
+// across a restart. An unknown key or a wrong signature triggers a refresh, at most every 30
 // seconds.
 //
 // Subpackage oidctest provides a fake issuer for tests.
@@ -39,8 +40,10 @@ import (
 
 // Issuer is an issuer whose tokens are accepted.
 type Issuer struct {
-	URL      string // the https URL, exactly as in the "iss" claim
-	Audience string // the "aud" claim required of a JWT sent as a token; if empty, none is accepted
+	URL string // the https URL, exactly as in the "iss" claim
+	// Audience is the "aud" claim required of JWTs that clients send as credentials. If it is
+	// empty, no such JWTs are accepted from this issuer.
+	Audience string
 	Rules    []Rule // a reader gets the rights of all matching rules
 
 	// Own declares that this issuer gives tokens only to the company's own people and jobs. Its
@@ -103,7 +106,7 @@ func New(c Config) (*Verifier, error) {
 	return v, nil
 }
 
-// Providers returns the issuers with which people sign in, in the order of the configuration.
+// Providers returns the issuers that support browser sign-in, in configuration order.
 func (v *Verifier) Providers() []*Provider { return v.providers }
 
 // Close waits for running key fetches to finish, and prevents new ones.
@@ -244,7 +247,8 @@ func displaySubject(c jwt.Claims) string {
 	return artifact.Truncate(artifact.PlainText(c.Subject), maxBytes)
 }
 
-// reader returns the reader with these claims. The caller has verified their signature.
+// reader validates a JWT's claims and returns the identity and rights that they grant. The caller
+// must have verified the signature.
 func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r auth.Reader, err error) {
 	if err := i.validate(known, i.Audience, now); err != nil {
 		return r, err

@@ -39,12 +39,14 @@ var subjectOwner = regexp.MustCompile(`^(` +
 	`system:serviceaccount:[\w.-]+:|` + // Kubernetes
 	`organization:[\w.-]+:|` + // Buildkite, Terraform
 	`(repository_owner|repository_owner_id|repository_id|project_id):[\w.-]+:|` + // custom subjects of GitHub and GitLab
-	`repo:[\w.-]+@|` + // GitHub, before the ID of the owner
+	`repo:[\w.-]+@|` + // GitHub, where the owner's numeric ID follows the "@"
 	`\{[\w-]+\}:` + // Bitbucket: the UUID of the repository
 	`)`)
 
-// namesOwner reports whether all tokens that match a pattern have the same owner. The owner is the
-// domain of an address, the start of a known form of subject, or the text before the first slash.
+// namesOwner reports whether the pattern restricts a claim to a single owner, such as one
+// organization. To do so, it must have no wildcard in the part that identifies the owner: the
+// domain of an email address, the prefix of a known subject format, or the text before the first
+// slash.
 func namesOwner(claim, pattern string) bool {
 	const wildcards = `*?[\`
 	switch {
@@ -85,7 +87,8 @@ func isShared(u *url.URL) bool {
 		forAll := []string{"", "common", "organizations", "consumers", "{tenantid}", personalAccounts}
 		return slices.Contains(forAll, first)
 	case "token.actions.githubusercontent.com", "oidc.circleci.com":
-		return first == "" // a path names one enterprise or organisation
+		// On these hosts, an issuer URL with a path belongs to a single enterprise or organization.
+		return first == ""
 	}
 	return slices.Contains(sharedHosts, host)
 }

@@ -20,7 +20,8 @@ import (
 	"modmirror/mirror/auth"
 )
 
-// person returns the reader of a person with these verified claims.
+// person returns the name and rights of a person who has signed in. The claims must already be
+// verified.
 func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 	name, err := i.personName(claims)
 	if err != nil {
@@ -48,8 +49,8 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 	return r, nil
 }
 
-// missingClaims returns the end of an error message that lists the claims that the rules need and the
-// provider did not send, or "".
+// missingClaims returns an error message suffix that lists the claims required by the rules but not
+// sent by the provider. It returns "" if none are missing.
 func (i *issuer) missingClaims(claims map[string]any) string {
 	names := slices.DeleteFunc(i.claimsInRules(), func(name string) bool { return lookUp(claims, name) != nil })
 	if len(names) == 0 {
@@ -58,11 +59,12 @@ func (i *issuer) missingClaims(claims map[string]any) string {
 	return ", for which the provider sent no claim " + strings.Join(names, " or ")
 }
 
-// maxPerson bounds the name of a person, in bytes.
+// maxPerson is the maximum length of a person's name, in bytes.
 const maxPerson = 128
 
-// personName returns the person's name, as used for tokens and in the audit. It refuses a name with
-// unsafe characters, because a cleaned name could be that of another person.
+// personName returns the name that identifies the person in tokens and in the audit log. A name
+// with unsafe characters is rejected rather than sanitized, because the sanitized name could belong
+// to someone else.
 func (i *issuer) personName(claims map[string]any) (string, error) {
 	claim := cmp.Or(i.Client.PersonClaim, "email")
 	name := textOf(lookUp(claims, claim))

@@ -34,8 +34,8 @@ type Client struct {
 	// always requested, and so is "email" if people are identified by that claim.
 	Scopes []string
 
-	// PersonClaim is the claim that names the person. The default is email, if the issuer has
-	// verified it.
+	// PersonClaim is the claim that identifies the person. It defaults to "email", in which case
+	// the issuer must have verified the address.
 	PersonClaim string
 }
 
@@ -73,9 +73,9 @@ type Provider struct {
 	needsUserInfo atomic.Bool
 
 	mu      sync.Mutex // guards the fields below
-	doc     discovery  // the result of the last discovery
-	problem error      // the error of the last discovery
-	asked   time.Time  // the time of the last discovery
+	doc     discovery  // the cached discovery document
+	problem error      // the error from the last attempt to fetch doc
+	asked   time.Time  // when that attempt finished
 }
 
 func newProvider(i *issuer) (p *Provider, err error) {
@@ -95,7 +95,7 @@ func (p *Provider) URL() string { return p.issuer.URL }
 // browser that started the sign-in.
 type Attempt struct {
 	State, Nonce, Verifier string
-	Callback               string // the mirror's URL to which the provider sends the browser
+	Callback               string // the URL on the mirror that the provider redirects the browser to
 }
 
 // NewAttempt returns an attempt with new random values.
@@ -177,7 +177,9 @@ func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
 			return doc, err
 		}
 
-		doc, err = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx)) // the client has a timeout
+		// Concurrent callers share this request, so none of them may cancel it. The HTTP client's
+		// timeout keeps it from hanging.
+		doc, err = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx))
 
 		p.mu.Lock()
 		defer p.mu.Unlock()

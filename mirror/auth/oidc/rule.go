@@ -34,8 +34,9 @@ type Rule struct {
 	Admin bool `json:",omitempty"`
 }
 
-// check validates the rule. If needsOwner is true, the issuer also serves strangers, so the rule
-// must be restricted to an owner (see namesOwner).
+// check validates the rule. If needsOwner is true, people outside the company may also get tokens
+// from the issuer, so the rule must be restricted to specific owners, such as a GitHub organization
+// (see namesOwner).
 func (r *Rule) check(needsOwner bool) error {
 	switch {
 	case len(r.Read) == 0 && !r.Admin:

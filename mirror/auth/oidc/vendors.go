@@ -19,7 +19,8 @@ func CanonicalIssuer(name string) string {
 
 const tenantAdvice = "write the ID of your tenant, as in https://login.microsoftonline.com/TENANT_ID/v2.0"
 
-// Warnings returns warnings about an entry that is valid, but does not do what it seems to.
+// Warnings describes issuer settings that are valid but probably do not do what the operator
+// intended.
 func (i *Issuer) Warnings() (doubts []string) {
 	if isAnyTenant(i.URL) {
 		doubts = append(doubts, fmt.Sprintf("no token has the issuer %s; %s", i.URL, tenantAdvice))
@@ -51,7 +52,8 @@ func isAnyTenant(issuer string) bool {
 	return slices.Contains([]string{"common", "organizations", "consumers", "{tenantid}"}, tenant)
 }
 
-// isCompanyAddress reports whether an address is outside Google's own domains.
+// isCompanyAddress reports whether an email address is outside Google's own domains, such as
+// gmail.com.
 func isCompanyAddress(address string) bool {
 	googleDomains := []string{"@gmail.com", "@googlemail.com", ".gserviceaccount.com"}
 	return !slices.ContainsFunc(googleDomains, func(domain string) bool {
@@ -59,8 +61,8 @@ func isCompanyAddress(address string) bool {
 	})
 }
 
-// isPrivateAccount reports whether a Google account has a company's address, but does not belong to
-// the company's Google Workspace.
+// isPrivateAccount reports whether the claims describe a personal Google account that uses a
+// company email address but is not part of the company's Google Workspace.
 func (i *issuer) isPrivateAccount(claims map[string]any) bool {
 	return i.URL == google && claims["hd"] == nil && isCompanyAddress(textOf(claims["email"]))
 }

@@ -22,10 +22,14 @@ import (
 type Entry struct {
 	Match  string // a pattern as in GOPRIVATE
 	Public bool   // the modules are public, and treated like those that match no entry
-	Served bool   // if false, the modules are refused, and no client learns the pattern
-	Anyone bool   // reading the modules needs no login
-	Git    bool   // the modules come from git repositories
-	Pages  bool   // the entry has no URL, so go-import pages locate the repositories
+	// Served reports whether the mirror serves the matching modules. If it is false, requests for
+	// them are refused, and the pattern is never revealed to clients.
+	Served bool
+	Anyone bool // reading the modules needs no login
+	Git    bool // the modules come from git repositories
+	// Pages is set if no repository URL is configured. Repositories are then discovered through
+	// go-import pages.
+	Pages  bool
 	Source string // opaque ID of the modules' source; when it changes, cached answers are dropped
 
 	Location Location `json:"-"` // where the repositories are; zero if the entry has no URL
@@ -261,7 +265,7 @@ func (l *List) IsServed(modulePath string) bool {
 	return e != nil && e.Served && !e.Public
 }
 
-// IsFromGit reports whether the entry of a module names a git repository as its source.
+// IsFromGit reports whether the module is configured to be fetched from a git repository.
 func (l *List) IsFromGit(modulePath string) bool {
 	e := l.Of(modulePath)
 	return e != nil && e.Git

@@ -6,12 +6,13 @@ import (
 	"strings"
 )
 
-// Review says how one entry relates to the others.
+// Review describes the effect of one entry in the private module list, and which other entries it
+// overrides.
 type Review struct {
 	Match     string
 	Effect    string   // "public", "refused", "read by anyone" or "needs a right"
 	Overrides []string // the entries over which this one takes precedence for some modules
-	Warning   string   // why the entry applies to no module, or ""
+	Warning   string   // set if the entry never applies to any module, to explain why
 }
 
 // effects maps each strictness level to its [Review.Effect].
@@ -22,8 +23,9 @@ var effects = [...]string{
 	levelRefused:    "refused",
 }
 
-// Review returns a Review of each entry. It tries example paths, so it takes quadratic time.
-// isHost reports whether clients can ask for the modules of a host.
+// Review describes the effect of each entry. It compares every pair of entries using example paths,
+// so it takes quadratic time. The isHost function reports whether clients may request modules from
+// a host.
 func (l *List) Review(isHost func(string) bool) (all []Review) {
 	s := l.load()
 	for i := range s.entries {
@@ -51,7 +53,9 @@ func (s *snapshot) whyUnused(e *entry, isHost func(string) bool) string {
 	for _, path := range e.pattern.Examples() {
 		host, _, _ := strings.Cut(path, "/")
 		if !e.pattern.IsGlob() {
-			path = e.Match + strings.TrimPrefix(path, e.pattern.Prefix()) // keeps the ".git" of the pattern
+			// Spell the example path as the operator wrote the pattern, so that a ".git" suffix is
+			// preserved.
+			path = e.Match + strings.TrimPrefix(path, e.pattern.Prefix())
 		}
 
 		switch winner := s.of(path); {

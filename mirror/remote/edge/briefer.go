@@ -16,29 +16,36 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Site is the part of an edge's mirror that the briefer uses.
+// Site is the edge's local mirror. The briefer uses it to list the stored modules and to save the
+// centre's information about each one (a [Briefing]).
 type Site interface {
 	// Modules returns the stored module paths that begin with prefix.
 	Modules(ctx context.Context, prefix string) ([]string, error)
 	// Grown returns the modules for which a new file has been stored since the last call.
 	Grown(ctx context.Context) ([]string, error)
-	// Rules returns a counter that rises when the rules change, and the version of the centre's policy.
+	// Rules returns a counter that increases whenever the rules change, and the version of the
+	// centre's policy.
 	Rules() (epoch uint64, policy int64)
 	// MayHaveFindings reports whether any rule could produce [guard.Findings] for a module. Hold
 	// rules, which delay new versions, do not count.
 	MayHaveFindings(ctx context.Context, path string) bool
-	// TakeBriefing stores a briefing, except for its findings.
+	// TakeBriefing stores the centre's information about a module. It does not store the findings,
+	// which the Client caches itself.
 	TakeBriefing(ctx context.Context, path string, b Briefing) error
 }
 
 const (
-	briefEvery  = 250 * time.Millisecond // how often the briefer checks locally for work
-	briefAgain  = 30 * time.Second       // pause before a failed or partial briefing is requested again
-	routinePace = time.Second            // mean pause between routine requests; it spreads the load of many edges
-	briefAll    = 24 * time.Hour         // how often all briefings are refreshed, in case a change was not reported
-	changeSlack = 2 * time.Second        // allowance for centre nodes that apply a change late
-	maxStoring  = 16                     // maximum number of briefings stored concurrently
-	maxQuestion = 128 << 10              // maximum total size of the module paths in a request
+	briefEvery = 250 * time.Millisecond // how often the briefer checks locally for work
+	briefAgain = 30 * time.Second       // pause before a failed or partial briefing is requested again
+	// routinePace is the average pause between low-priority requests. It spreads out the load that
+	// many edges put on the centre.
+	routinePace = time.Second
+	briefAll    = 24 * time.Hour // how often all briefings are refreshed, in case a change was not reported
+	// changeSlack extends the period for which a poll requests changed modules, because some of the
+	// centre's nodes may apply a change later than others.
+	changeSlack = 2 * time.Second
+	maxStoring  = 16        // maximum number of briefings stored concurrently
+	maxQuestion = 128 << 10 // maximum total size of the module paths in a request
 )
 
 // briefer keeps a current [Briefing] for each stored module. It asks the centre about a module when
@@ -55,16 +62,20 @@ type briefer struct {
 	mu    sync.Mutex
 	heard heardChanges // guarded by mu
 
-	// Owned by the goroutine of run:
-	digests   map[string]string // the digest of the last briefing, for each stored module
-	urgent    map[string]bool   // modules whose briefing has probably changed
-	routine   map[string]bool   // modules whose briefing may have changed
-	again     map[string]error  // modules to ask about at againAt, with the error of the last attempt
+	// The remaining fields are used only by the goroutine that calls run.
+	digests map[string]string // the digest of the last briefing, for each stored module
+	urgent  map[string]bool   // modules to request at once, because their briefing has probably changed
+	routine map[string]bool   // modules to request at a slower pace, in case their briefing has changed
+	// again holds the modules whose briefing failed or was incomplete, along with any error. They
+	// are retried at againAt.
+	again     map[string]error
 	againAt   time.Time
 	expires   map[string]time.Time // when each briefing expires
 	routineAt time.Time            // when the next routine request may be sent
-	allAt     time.Time            // when to ask about all modules
-	reviewed  rulesState           // the rules at the last call of review
+	allAt     time.Time            // when the briefings for all stored modules are next refreshed
+	// reviewed identifies the rules that were in effect when review was last called. When the rules
+	// change, the stored modules are reviewed again.
+	reviewed rulesState
 }
 
 // heardChanges collects the changes that polls have reported until the briefer handles them.
@@ -136,8 +147,9 @@ func (b *briefer) run(ctx context.Context) {
 	}
 }
 
-// report publishes err in the link's status once failures have lasted long enough for a retry to
-// fail too. The since argument is when the failures began, and the result is its updated value.
+// report adds err to the edge's status, but only once the failure has lasted long enough to rule
+// out a one-time error. It takes the time at which the failures began (zero if there were none),
+// and returns the value to pass to the next call.
 func (b *briefer) report(err error, since time.Time) time.Time {
 	switch {
 	case err == nil:
@@ -157,7 +169,9 @@ func (b *briefer) report(err error, since time.Time) time.Time {
 // step updates the queues, and sends one request if any module is due.
 func (b *briefer) step(ctx context.Context) error {
 	if err := b.plan(ctx); err != nil {
-		b.allAt = time.Time{} // plan has consumed the reported changes, so ask about all modules
+		// The failed call has discarded the list of changed modules. Refresh all modules next time,
+		// so that no change is missed.
+		b.allAt = time.Time{}
 		return err
 	}
 
@@ -188,7 +202,9 @@ func (b *briefer) plan(ctx context.Context) error {
 
 	rules := rulesState{stamp: heard.stamp}
 	rules.epoch, rules.policy = site.Rules()
-	all := heard.all || now.After(b.allAt) || rules.policy != b.reviewed.policy // a new policy may hold any module
+	// A policy change requires refreshing all modules, because the new policy may put a hold on any
+	// of them.
+	all := heard.all || now.After(b.allAt) || rules.policy != b.reviewed.policy
 	if all || rules != b.reviewed {
 		if err := b.review(ctx, all); err != nil {
 			return err
@@ -209,8 +225,8 @@ func (b *briefer) plan(ctx context.Context) error {
 	return b.addRelatives(ctx, heard.paths)
 }
 
-// review queues the modules that may have findings as urgent. If all is set, it queues the other
-// stored modules as routine.
+// review schedules an immediate refresh for each stored module that a rule may affect. If all is
+// set, it also schedules a low-priority refresh for the other stored modules.
 func (b *briefer) review(ctx context.Context, all bool) error {
 	stored, err := b.c.config.Site.Modules(ctx, "")
 	if err != nil {

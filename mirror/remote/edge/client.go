@@ -36,20 +36,24 @@ import (
 type Config struct {
 	URL       string            // the URL of the centre's client port
 	Token     func() string     // returns the edge's token; called for each request, so it can be rotated
-	Dir       string            // directory for the edge's id and token hashes; New creates it
-	Transport http.RoundTripper // nil: the client creates its own
+	Dir       string            // where the edge saves its id and cached token hashes; created by New
+	Transport http.RoundTripper // if nil, the client creates its own transport
 
-	// RetryFor is how long a request that a client waits for is retried; see [retry.Host]. It may be 0.
+	// RetryFor is how long to keep retrying a request to the centre while a client is waiting for
+	// it; see [retry.Host]. It may be 0.
 	RetryFor time.Duration
 
-	// OfflineTokens is how long remembered tokens work after the last contact with the centre.
+	// OfflineTokens is how long cached client tokens remain valid after the last contact with the
+	// centre.
 	OfflineTokens time.Duration
 
-	// Adopt applies the centre's rules. It is called at startup and whenever they change, never
-	// concurrently. The statement is fresh and signed with key. A failed call is retried.
+	// Adopt applies the centre's rules. It is called at startup and whenever they change, but never
+	// concurrently. The signature has already been verified with the given key, and is not a
+	// replay. A failed call is retried.
 	Adopt func(ctx context.Context, signed, body []byte, key note.Verifier) error
 
-	// Site gets the briefings about its modules. It may be nil.
+	// Site is the local mirror, which receives a [Briefing] from the centre for each module that it
+	// stores. If Site is nil, no briefings are requested.
 	Site Site
 	// CopiesAhead means that the edge copies files before clients ask for them. Polls are then
 	// shorter, so that version lists are updated soon after the files.
@@ -58,10 +62,10 @@ type Config struct {
 	Ledger   *ledger.Ledger              // the local ledger, whose rows are sent to the centre; may be nil
 	Counters func() (hits, misses int64) // returns the counts of requests since the start; may be nil
 	Version  string                      // the version of modmirror, which is reported to the centre
-	Log      *slog.Logger                // nil discards
+	Log      *slog.Logger                // if nil, nothing is logged
 }
 
-// Client is the link of one edge to its centre.
+// Client manages an edge's connection to its centre.
 type Client struct {
 	config   Config
 	instance string
@@ -72,15 +76,18 @@ type Client struct {
 	refusals chan ledger.Refusal // refusals waiting to be sent to the centre
 	health   *retry.Host
 	asking   *fairshare.Pool // limits the requests about unknown credentials, fairly among clients
-	offers   chan offer      // the newest rules that were not passed to Adopt yet
+	offers   chan offer      // holds the centre's newest rules until they are passed to Config.Adopt
 	tried    chan struct{}   // closed when the first poll has ended
-	sent     []sentBatch     // ledger batches to resend, oldest first; used by sendLedger, later by leave
+	// sent holds the ledger batches that are waiting to be sent a second time, oldest first. It
+	// needs no lock: only sendLedger uses it, and then leave during shutdown.
+	sent []sentBatch
 
 	mu   sync.Mutex
 	link linkState // guarded by mu
 }
 
-// New returns a Client with the tokens that it remembered in its last run. It sends no request.
+// New returns a Client, loading any cached tokens that a previous run saved to disk. It does not
+// contact the centre.
 func New(c Config) (*Client, error) {
 	_, key, err := ParseToken(c.Token())
 	if err != nil {
@@ -136,8 +143,8 @@ func loadInstance(dir string) (string, error) {
 	return id, disk.Replace(path, []byte(id+"\n"))
 }
 
-// Run maintains the link until ctx ends. Then it sends the last rows of the ledger, for at most
-// three seconds. Call it once.
+// Run keeps the edge in sync with the centre until ctx is done. It then spends up to three seconds
+// sending any remaining ledger rows. Call it only once.
 func (c *Client) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { c.runPolls(ctx) })
@@ -169,7 +176,7 @@ func (c *Client) Sums(ctx context.Context, mv module.Version) (zip, mod string, 
 	return s.Zip, s.Mod, s.Info, err
 }
 
-// probe asks whether the centre answers at all.
+// probe checks whether the centre is reachable.
 func (c *Client) probe(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.config.URL+"/healthz", nil)
 	if err != nil {
@@ -183,7 +190,8 @@ func (c *Client) probe(ctx context.Context) error {
 	return err
 }
 
-// OpenFeed returns an advisory feed of the centre. The caller must check its digest and bound its size.
+// OpenFeed downloads an advisory feed from the centre. The caller must verify its digest and limit
+// its size.
 func (c *Client) OpenFeed(ctx context.Context, digest string) (io.ReadCloser, error) {
 	resp, _, err := c.post(ctx, FeedPath, slowTimeout, Feed{digest})
 	if err != nil {
@@ -192,11 +200,12 @@ func (c *Client) OpenFeed(ctx context.Context, digest string) (io.ReadCloser, er
 	return resp.Body, nil
 }
 
-// ErrImpostor means that an answer lacks a valid signature of the centre.
+// ErrImpostor means that a response is not validly signed by the centre.
 var ErrImpostor = fmt.Errorf("the answer is not signed with the key in the edge's token; check the URL, "+
 	"or get a new token if the centre's key was replaced: %w", artifact.ErrUnavailable)
 
-// ErrRevoked means that the centre refuses the token of the edge. The clients are not at fault.
+// ErrRevoked means that the centre has rejected the edge's own token. It does not indicate a
+// problem with a client's credential.
 var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because it is revoked or has expired; "+
 	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
 
@@ -239,7 +248,8 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration, q
 		return p, retry.Mark(unavailable("the answer of the centre is cut short: %v", err))
 	}
 
-	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader)) // bad base64 fails in open
+	// A decoding error can be ignored, because the signature is verified below.
+	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader))
 	if _, err := p.open(signed, AnswerKind, body); err != nil {
 		return p, err
 	}
@@ -265,7 +275,7 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
 
 	nonce := rand.Text()
 	p := expectation{keyText: key, binding: Binding(sha256.Sum256([]byte(secret)), path, nonce, body)}
-	p.key, _ = note.NewVerifier(key) // ParseToken has checked it
+	p.key, _ = note.NewVerifier(key) // ParseToken has already validated the key
 
 	ctx, cancel := context.WithCancel(ctx)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.config.URL+path, bytes.NewReader(body))
@@ -274,10 +284,12 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
 		return nil, p, err
 	}
 	req.Header = http.Header{
-		"Authorization":   {"Bearer " + secret},
-		"Content-Type":    {"application/json"},
-		NonceHeader:       {nonce},
-		"Idempotency-Key": nil, // not sent; lets net/http retry on a closed connection
+		"Authorization": {"Bearer " + secret},
+		"Content-Type":  {"application/json"},
+		NonceHeader:     {nonce},
+		// A nil Idempotency-Key is not sent, but it allows net/http to retry the POST if the server
+		// has closed an idle connection.
+		"Idempotency-Key": nil,
 	}
 
 	silent := time.AfterFunc(timeout, cancel)

@@ -49,7 +49,7 @@ func loadFindings(c Config) *findings {
 // Findings returns the centre's findings about a stored module, or nil. It does not block.
 func (c *Client) Findings(path string) *guard.Findings { return (*c.findings.byPath.Load())[path] }
 
-// FindingsEpoch returns a number that rises after findings have changed.
+// FindingsEpoch returns a counter that increases whenever the cached findings change.
 func (c *Client) FindingsEpoch() uint64 { return c.findings.epoch.Load() }
 
 // IsBriefed reports whether the centre has sent briefings, in this run or an earlier one.
@@ -60,7 +60,9 @@ func (f *findings) drop() {
 	f.briefed.Store(false)
 	f.byPath.Store(&map[string]*guard.Findings{})
 	f.epoch.Add(1)
-	_ = os.Remove(f.path) // if this fails, the next run drops the findings again
+	// Ignore the error. If the file survives, its findings are loaded and discarded again after the
+	// next restart.
+	_ = os.Remove(f.path)
 }
 
 // adopt updates the cache with the findings in the given briefings.

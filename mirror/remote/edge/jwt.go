@@ -36,7 +36,8 @@ type jwtVerifier struct {
 	closing  sync.WaitGroup // waits for replaced verifiers to close
 }
 
-// get returns a verifier for issuers. The argument at is when the centre last confirmed them.
+// get returns a verifier for the given issuers, reusing the cached one if possible. The time
+// argument is when the centre last confirmed the list of issuers.
 func (j *jwtVerifier) get(c Config, issuers Issuers, at time.Time) *oidc.Verifier {
 	j.mu.Lock()
 	defer j.mu.Unlock()

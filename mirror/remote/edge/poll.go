@@ -40,38 +40,51 @@ const (
 
 // linkState is the state of the link to the centre, as observed by the polls so far.
 type linkState struct {
-	contact  time.Time     // when the last signed answer to a poll arrived
-	err      error         // the error of the last poll
-	logged   string        // the error that was last logged; cleared by a successful poll
-	failing  time.Time     // when the polls began to fail
-	proven   bool          // the centre has signed an answer, and no impostor has answered a poll since
-	slow     time.Duration // how far the last poll exceeded its requested wait
-	mark     Mark          // the latest audit log position that the centre has reported
-	oldSince time.Time     // when the centre began answering with protocol 1; zero if it uses a newer one
-	polled   time.Time     // the start of the last poll that was answered with protocol 2 or later
-	briefErr error         // set while fetching or storing briefings keeps failing
+	contact time.Time // when the last signed answer to a poll arrived
+	err     error     // the error of the last poll
+	logged  string    // the error that was last logged; cleared by a successful poll
+	failing time.Time // when the polls began to fail
+	// proven is set once the server has proven its identity by signing a poll response. It is
+	// cleared if a later poll response lacks a valid signature.
+	proven bool
+	// slow is how much longer the last poll took than the wait that it requested. It is used to
+	// extend the next poll's timeout.
+	slow     time.Duration
+	mark     Mark      // the latest audit log position that the centre has reported
+	oldSince time.Time // when the centre began answering with protocol 1; zero if it uses a newer one
+	// polled is the start time of the last poll that the centre answered using protocol 2 or later.
+	// The next poll asks which modules have changed since then.
+	polled   time.Time
+	briefErr error // set while fetching or storing briefings keeps failing
 
-	newest   rules.Statement // the statement about the newest rules that have arrived
-	digest   string          // the digest of the newest rules; if empty, the centre sends them again
-	behind   time.Time       // when rules began waiting for Adopt; zero if none are waiting
+	// newest is the signed metadata of the newest rules received. It is used to reject older rules.
+	newest rules.Statement
+	// digest is the hash of those rules, and is sent with each poll. Clearing it makes the centre
+	// send the rules again.
+	digest string
+	// behind is the time since which the edge has had rules that it has not applied yet. It is zero
+	// if the edge is up to date.
+	behind   time.Time
 	adoptErr error
 
 	backlog time.Time // when sending the ledger began to fail; zero while it works
 }
 
-// offer holds signed rules that wait for [Config.Adopt].
+// offer is a signed set of rules that has been received from the centre but not yet passed to
+// [Config.Adopt].
 type offer struct {
 	signed, body []byte
 	key          note.Verifier
 }
 
-// Status is the state of the link. Only its Read field can reveal module paths.
+// Status describes the edge's connection to the centre. Only the Read field can reveal module
+// paths.
 type Status struct {
 	Centre  string    `json:"centre"`           // the centre's URL
-	Name    string    `json:"name,omitempty"`   // the name of the edge's token; "": the centre has never answered
+	Name    string    `json:"name,omitempty"`   // the name of the edge's token; empty until the centre first responds
 	Read    []string  `json:"-"`                // the module patterns that the edge may read; kept across restarts
 	Contact time.Time `json:"contact,omitzero"` // when the centre last answered
-	Current bool      `json:"current"`          // the link works, and the newest rules are in force
+	Current bool      `json:"current"`          // whether the centre is reachable and its newest rules are applied
 	Revoked bool      `json:"revoked,omitempty"`
 	Error   string    `json:"error,omitempty"` // the reason why Current is false
 	Unsent  int       `json:"unsent"`          // ledger rows that are not sent yet
@@ -146,7 +159,9 @@ func (c *Client) runPolls(ctx context.Context) {
 		if err == nil {
 			pause = minPause
 		} else if t, ok := c.config.Transport.(*http.Transport); ok {
-			t.CloseIdleConnections() // a new connection may lead to another node
+			// Reconnect after a failure, because a new connection may reach a different node of the
+			// centre.
+			t.CloseIdleConnections()
 		}
 
 		// Add jitter, so that the edges do not all reconnect at once after an outage.
@@ -330,7 +345,9 @@ func (c *Client) adopt(ctx context.Context) {
 			}
 		})
 		if err != nil && artifact.Sleep(ctx, time.Second) {
-			c.update(func(s *linkState) { s.digest = "" }) // the next poll gets the rules again
+			// Clear the digest, so that the next poll downloads the rules again and Adopt is
+			// retried.
+			c.update(func(s *linkState) { s.digest = "" })
 		}
 	}
 }

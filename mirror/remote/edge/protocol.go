@@ -17,22 +17,22 @@ import (
 	"modmirror/mirror/guard/ledger"
 )
 
-// The routes of the centre. All take POST.
+// These are the centre's routes for edges. All of them use POST.
 const (
-	PollPath    = "/v1/edge/poll"    // [Poll], answered by [News]
-	ReadersPath = "/v1/edge/readers" // [Credentials], answered by [Readers]
-	SumsPath    = "/v1/edge/sums"    // a [module.Version], answered by [Sums]
-	LedgerPath  = "/v1/edge/ledger"  // [Batch], answered by an empty object
-	ModulesPath = "/v1/edge/modules" // [Modules], answered by [Briefings]; from protocol 2 on
-	FeedPath    = "/v1/edge/feed"    // [Feed], answered by the bytes of the feed, without a statement
+	PollPath    = "/v1/edge/poll"    // takes a [Poll] and returns [News]
+	ReadersPath = "/v1/edge/readers" // takes [Credentials] and returns [Readers]
+	SumsPath    = "/v1/edge/sums"    // takes a [module.Version] and returns [Sums]
+	LedgerPath  = "/v1/edge/ledger"  // takes a [Batch] and returns an empty object
+	ModulesPath = "/v1/edge/modules" // takes [Modules] and returns [Briefings]; added in protocol 2
+	FeedPath    = "/v1/edge/feed"    // takes a [Feed] and returns the feed's contents, unsigned
 )
 
-// The headers of the link.
+// These HTTP headers are used between an edge and its centre.
 const (
 	NonceHeader     = "Modmirror-Nonce"
 	StatementHeader = "Modmirror-Statement" // carries the signed statement, in base64
-	// CentreHeader is in every answer of a centre. It distinguishes the centre's refusals from those
-	// of a proxy or an older release.
+	// CentreHeader is set on every response from a centre. It distinguishes the centre's error
+	// responses from those of a proxy or an older release.
 	CentreHeader = "Modmirror-Centre"
 )
 
@@ -57,7 +57,7 @@ func Binding(secretHash [sha256.Size]byte, path, nonce string, question []byte) 
 // keySeparator divides the two parts of an edge's token. No secret contains it.
 const keySeparator = "~"
 
-// FormatToken returns the token of an edge.
+// FormatToken combines a secret and the centre's verifier key into an edge token.
 func FormatToken(secret, verifierKey string) string { return secret + keySeparator + verifierKey }
 
 // ParseToken splits an edge token into its two parts. Its errors never quote the token.
@@ -76,70 +76,88 @@ func ParseToken(token string) (secret, verifierKey string, err error) {
 // nodes number the rows identically, so a mark shows which revocations a node has applied.
 type Mark struct {
 	Cluster string `json:"cluster"` // changes when the centre is restored
-	Audit   int64  `json:"audit"`   // the number of the last row
+	Audit   int64  `json:"audit"`   // the number of the last row in the audit log
 }
 
-// Before reports whether m may lack a revocation that other has.
+// Before reports whether m is an earlier position than other in the same cluster's audit log. If
+// so, a node at m may have missed a token revocation.
 func (m Mark) Before(other Mark) bool { return m.Cluster == other.Cluster && m.Audit < other.Audit }
 
 // Poll is a long-poll request for [News]. The centre responds as soon as its rules differ from the
-// edge's, or its mark is newer.
+// edge's, or its audit log grows beyond the position in Mark.
 type Poll struct {
-	Wait   int    `json:"wait"`  // seconds after which the centre answers without news
-	Rules  string `json:"rules"` // SHA-256 of the rules that the edge has; "": none
+	Wait   int    `json:"wait"`  // how many seconds the centre should wait for a change
+	Rules  string `json:"rules"` // SHA-256 of the edge's current rules; empty if it has none
 	Mark   Mark   `json:"mark"`
 	Report Report `json:"report"`
 
-	Changes int64  `json:"changes,omitempty"` // how far back to report changed modules, in milliseconds
-	Issuers string `json:"issuers,omitempty"` // the Digest of the [Issuers] that the edge has
+	// Changes asks the centre to list the modules that have changed within the last Changes
+	// milliseconds.
+	Changes int64 `json:"changes,omitempty"`
+	// Issuers is the digest of the edge's current [Issuers]. The centre sends the issuers only if
+	// they differ.
+	Issuers string `json:"issuers,omitempty"`
 }
 
-// Report is the state of one running edge.
+// Report is the status that an edge sends to the centre with each poll.
 type Report struct {
 	Instance string `json:"instance"` // distinguishes the edges that share a token
 	Version  string `json:"version"`  // the version of modmirror
-	Hits     int64  `json:"hits"`     // requests that the edge has answered itself since its start
+	Hits     int64  `json:"hits"`     // number of requests served from the edge's cache since startup
 	Misses   int64  `json:"misses"`
-	Behind   int64  `json:"behind,omitempty"`   // seconds for which the newest rules have waited to be adopted
-	Backlog  int64  `json:"backlog,omitempty"`  // seconds for which sending the ledger has failed
-	Stopped  bool   `json:"stopped,omitempty"`  // the edge has sent its whole ledger, and is shutting down
-	Protocol int    `json:"protocol,omitempty"` // see [rules.Protocol]
+	// Behind is how long, in seconds, the edge has had new rules that it has not applied yet.
+	Behind int64 `json:"behind,omitempty"`
+	// Backlog is how long, in seconds, the edge has been unable to send its ledger to the centre.
+	Backlog  int64 `json:"backlog,omitempty"`
+	Stopped  bool  `json:"stopped,omitempty"`  // the edge has sent its whole ledger, and is shutting down
+	Protocol int   `json:"protocol,omitempty"` // see [rules.Protocol]
 }
 
-// News answers a [Poll].
+// News is the centre's response to a [Poll].
 type News struct {
 	Name   string   `json:"name"` // the name of the edge's token
 	Read   []string `json:"read"` // the module patterns that the edge may read
 	Mark   Mark     `json:"mark"`
 	Rules  []byte   `json:"rules,omitempty"`  // omitted if the edge has these rules already
-	Signed []byte   `json:"signed,omitempty"` // the statement about Rules
+	Signed []byte   `json:"signed,omitempty"` // the signed [rules.Statement] that authenticates Rules
 
 	Protocol int      `json:"protocol,omitempty"`
 	Issuers  *Issuers `json:"issuers,omitempty"` // omitted if the edge has these issuers already
 
-	// The following fields tell the edge which briefings may be out of date.
-	Stamp      string   `json:"stamp,omitempty"`      // changes when any rule does, even one hidden from the edge
-	Changed    []string `json:"changed,omitempty"`    // module paths; ancestors and descendants are affected too
+	// Stamp, Changed and AllChanged tell the edge which briefings may be out of date. Stamp changes
+	// whenever any of the centre's rules changes, even a rule that this edge may not see.
+	Stamp string `json:"stamp,omitempty"`
+	// Changed lists the paths of recently changed modules. A change also affects the modules above
+	// and below each path.
+	Changed    []string `json:"changed,omitempty"`
 	AllChanged bool     `json:"allChanged,omitempty"` // the centre cannot list the paths, so any may have changed
 }
 
 // Issuers lets an edge verify JWTs while the centre is unreachable.
 type Issuers struct {
-	Digest  string            `json:"digest"` // empty if there are no issuers
-	List    []oidc.Delegation `json:"list,omitempty"`
-	Partial bool              `json:"partial,omitempty"` // rules for modules that the edge may not read are omitted
+	Digest string            `json:"digest"` // empty if there are no issuers
+	List   []oidc.Delegation `json:"list,omitempty"`
+	// Partial is set if some of the issuers' rules were omitted because they concern modules that
+	// the edge may not read.
+	Partial bool `json:"partial,omitempty"`
 }
 
-// Modules asks for briefings.
+// Modules is a request for a [Briefing] on each of the listed modules.
 type Modules struct {
-	Mark Mark              `json:"mark"` // a node that has not reached this mark refuses to answer
-	Have map[string]string `json:"have"` // by module path: the Digest of the edge's last briefing, or ""
+	// Mark is the latest position in the centre's audit log that the edge has seen. A node that
+	// lags behind this position rejects the request.
+	Mark Mark `json:"mark"`
+	// Have maps each requested module path to the digest of the briefing that the edge already has,
+	// or to "" if it has none.
+	Have map[string]string `json:"have"`
 }
 
 // Briefings is the response to [Modules]. It omits briefings that the edge already has.
 type Briefings struct {
 	Modules map[string]Briefing `json:"modules"`
-	Failed  []string            `json:"failed,omitempty"` // the edge must ask about these again
+	// Failed lists the modules for which the centre could not produce a briefing. The edge must
+	// request them again.
+	Failed []string `json:"failed,omitempty"`
 }
 
 // Briefing is the information about a module that an edge needs to answer like the centre, even
@@ -150,7 +168,8 @@ type Briefing struct {
 
 	List   []byte `json:"list"` // the answer to /@v/list; nil if it is unknown
 	Latest []byte `json:"latest,omitempty"`
-	Newest string `json:"newest,omitempty"` // the stored version whose go.mod has the retractions
+	// Newest is the stored version whose go.mod determines which versions are retracted.
+	Newest string `json:"newest,omitempty"`
 
 	// Absent lists versions that are known not to exist at ancestors and descendants of the
 	// module's path. An empty version means that the path is not a module at all.
@@ -165,28 +184,34 @@ func DigestOf(message any) string {
 
 // Credentials is a request to check the credentials that clients have presented to the edge.
 type Credentials struct {
-	Mark Mark         `json:"mark"` // a node that has not reached this mark refuses to answer
+	// Mark is the latest position in the centre's audit log that the edge has seen. A node that
+	// lags behind this position rejects the request, because it may have missed a revocation.
+	Mark Mark         `json:"mark"`
 	List []Credential `json:"list"`
 }
 
-// Credential is a token without its secret, or a JWT.
+// Credential identifies a client's credential to the centre. A token is sent as a prefix and a
+// hash, without its secret. A JWT is sent in full.
 type Credential struct {
-	Prefix string `json:"prefix,omitempty"` // the start of a token, up to its last underscore
+	Prefix string `json:"prefix,omitempty"` // the non-secret part of a token, through its last underscore
 	Hash   string `json:"hash,omitempty"`   // SHA-256 of the whole token
 	JWT    string `json:"jwt,omitempty"`
 	Used   bool   `json:"used,omitempty"` // whether a client has presented it since the last check
 }
 
-// Readers answers [Credentials], in the same order.
+// Readers is the response to [Credentials]. It lists one result per credential, in the order of the
+// request.
 type Readers struct {
 	Mark Mark     `json:"mark"`
 	List []Reader `json:"list"`
 }
 
-// Reader is the owner of a credential. It is never an admin.
+// Reader describes the owner of a credential. Admin rights are never passed on to an edge.
 type Reader struct {
-	Name    string    `json:"name,omitempty"`    // "": the credential is not valid
-	Invalid string    `json:"invalid,omitempty"` // why the credential is not valid; "": the centre does not know it
+	Name string `json:"name,omitempty"` // empty if the credential is not valid
+	// Invalid explains why the credential was rejected. If both Name and Invalid are empty, the
+	// centre does not recognize the credential.
+	Invalid string    `json:"invalid,omitempty"`
 	Person  string    `json:"person,omitempty"`
 	Read    []string  `json:"read,omitempty"`
 	Expires time.Time `json:"expires,omitzero"`
@@ -195,21 +220,25 @@ type Reader struct {
 // Sums is the centre's record of a version.
 type Sums struct {
 	Module module.Version `json:"module"`
-	Zip    string         `json:"zip"` // the h1 hashes of go.sum
+	Zip    string         `json:"zip"` // Zip and Mod are h1 hashes, as in go.sum
 	Mod    string         `json:"mod"`
 	Info   []byte         `json:"info"` // the stored .info file, even if the policy refuses the version
 }
 
-// Batch carries ledger rows of one edge, with their totals so far.
+// Batch is a set of ledger rows that an edge sends to the centre. The counts in each row are
+// running totals, so sending a row twice is harmless.
 type Batch struct {
-	Instance string       `json:"instance"`
-	Now      time.Time    `json:"now"` // the edge's clock, to correct the times for skew
-	Rows     []ledger.Row `json:"rows"`
+	Instance string `json:"instance"`
+	// Now is the edge's current time. The centre uses it to correct the timestamps for clock skew.
+	Now  time.Time    `json:"now"`
+	Rows []ledger.Row `json:"rows"`
 
-	Refusals []ledger.Refusal `json:"refusals,omitempty"` // for --refusals-to; unlike rows, each is sent once
+	// Refusals lists requests that the edge has refused, for the centre to report to its
+	// --refusals-to destination. Unlike rows, they are not sent a second time.
+	Refusals []ledger.Refusal `json:"refusals,omitempty"`
 }
 
-// Feed asks for an advisory feed.
+// Feed is a request to download an advisory feed.
 type Feed struct {
-	Digest string `json:"digest"` // SHA-256, as in the rules
+	Digest string `json:"digest"` // the feed's SHA-256, as listed in the centre's rules
 }

@@ -32,8 +32,8 @@ type remembered struct {
 	Reader
 	Prefix string `json:"prefix,omitempty"` // see [Credential]; empty for a JWT
 
-	Asked time.Time `json:"asked"` // when the centre was first asked
-	used  bool      // a client has sent it since the centre was last asked
+	Asked time.Time `json:"asked"` // when the centre first verified the credential
+	used  bool      // whether a client has presented the credential since it was last checked
 }
 
 // identity is the name and the rights of this edge, as the centre last reported them.
@@ -46,8 +46,10 @@ type identity struct {
 
 // tokenFile is the content of tokens.json. It contains no secrets.
 type tokenFile struct {
-	Format int    `json:"format"`
-	Key    string `json:"key"` // the verifier key of the centre that gave the answers
+	Format int `json:"format"`
+	// Key is the centre's verifier key. If the edge starts with a different key, the file is
+	// ignored.
+	Key string `json:"key"`
 	identity
 	Tokens  map[string]*remembered `json:"tokens"` // by SHA-256 of the credential
 	Issuers Issuers                `json:"issuers,omitzero"`
@@ -64,14 +66,19 @@ type tokenCache struct {
 	dirty   task.Signal // wakes keepSaved
 
 	// These fields are atomic because every client request reads them.
-	epoch   atomic.Uint64 // rises when a credential loses a right
+	epoch   atomic.Uint64 // incremented when a credential is revoked or its rights change
 	until   atomic.Int64  // when all cached tokens expire, in Unix nanoseconds
 	revoked atomic.Bool
 
-	mu        sync.Mutex
-	file      tokenFile // guarded by mu
-	mark      Mark      // guarded by mu; the mark of the last poll; older answers are not remembered
-	checked   Mark      // guarded by mu; the mark at the last recheck of all tokens
+	mu   sync.Mutex
+	file tokenFile // guarded by mu
+	// mark is the audit log position that the centre reported in the last poll. Responses from an
+	// earlier position are not cached, because they may predate a revocation. Guarded by mu.
+	mark Mark
+	// checked is the centre's audit log position when all cached tokens were last revalidated. Once
+	// the log moves on, a token may have been revoked, so they are revalidated again. Guarded by
+	// mu.
+	checked   Mark
 	checkedAt time.Time // guarded by mu
 }
 
@@ -105,8 +112,9 @@ func loadTokenCache(c Config, key string) *tokenCache {
 
 func (m *tokenCache) lapsed(now time.Time) bool { return now.UnixNano() >= m.until.Load() }
 
-// changes returns a value that changes when a credential loses a right. Once the tokens have lapsed,
-// it also changes each second, so that callers cache no result for longer.
+// changes returns a value that changes whenever a credential is revoked or loses a permission. Once
+// the cached tokens have expired, it also changes every second, so that callers cannot cache a
+// result for longer than that.
 func (m *tokenCache) changes() uint64 {
 	if now := time.Now(); m.lapsed(now) {
 		return 1<<63 | m.epoch.Load()<<32 | uint64(uint32(now.Unix()))
@@ -183,9 +191,9 @@ func (m *tokenCache) forget(hash string) {
 	}
 }
 
-// due records the centre's mark. If the mark has changed or recheckEvery has passed, it returns all
-// cached tokens so that the centre can check them again. A JWT cannot be rechecked, because only
-// its hash is kept, so old JWTs are evicted instead.
+// due records the centre's audit log position. If that has changed or recheckEvery has passed, it
+// returns all cached tokens so that the centre can check them again. A JWT cannot be rechecked,
+// because only its hash is kept, so old JWTs are evicted instead.
 func (m *tokenCache) due(mark Mark) (list []Credential, recheck bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

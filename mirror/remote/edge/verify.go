@@ -20,10 +20,12 @@ const (
 	tokenMark = "mmt_" // prefix of every token that a cluster issues
 	maxPrefix = 32
 
-	maxAsking    = 16               // maximum concurrent requests about unknown credentials
-	askTimeout   = 10 * time.Second // how long a client waits for the centre to check its credential
-	firstWait    = 2 * time.Second  // how long to wait for the first poll before trusting saved tokens
-	recheckEvery = 5 * time.Minute  // interval of routine rechecks, which tell the centre which tokens are in use
+	maxAsking  = 16               // maximum concurrent requests about unknown credentials
+	askTimeout = 10 * time.Second // how long a client waits for the centre to check its credential
+	firstWait  = 2 * time.Second  // how long to wait for the first poll before trusting saved tokens
+	// recheckEvery is how often cached tokens are revalidated even if nothing was revoked. This
+	// also tells the centre which tokens are in use.
+	recheckEvery = 5 * time.Minute
 )
 
 // Verify implements [auth.Verifier] for the tokens and JWTs of the centre.
@@ -94,7 +96,7 @@ func (c *Client) awaitFirstPoll(ctx context.Context) {
 	}
 }
 
-// ask asks the centre about one credential, and remembers a valid one.
+// ask has the centre verify one credential, and caches the result if it is valid.
 func (c *Client) ask(ctx context.Context, q Credential) (Reader, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -162,8 +164,9 @@ func (c *Client) readers(ctx context.Context, list []Credential) (a Readers, err
 	return a, nil
 }
 
-// confirmTokens extends the validity of the remembered tokens after a poll. After a revocation it
-// first asks about all of them, so that no revoked token works during a later outage.
+// confirmTokens extends the validity of the cached tokens after a poll. If the centre may have
+// revoked a token, it first revalidates all of them, so that a revoked token cannot keep working
+// during a later outage.
 func (c *Client) confirmTokens(ctx context.Context, news News, key string) error {
 	due, recheck := c.tokens.due(news.Mark)
 	for list := range slices.Chunk(due, MaxCredentials) {

@@ -18,9 +18,9 @@ type Claim struct {
 }
 
 const (
-	maxClaimed     = 32               // maximum number of failed entries in a claim
-	claimedReason  = 100              // maximum length of a failure reason in a claim, in bytes
-	saveClaimEvery = 10 * time.Second // minimum interval between saves of a peer's claim
+	maxClaimed     = 32               // maximum number of failed entries in a [Claim]
+	claimedReason  = 100              // error messages in a [Claim] are truncated to this many bytes
+	saveClaimEvery = 10 * time.Second // minimum interval between saves of the leader's progress
 )
 
 // Claim returns this node's progress, or nil if it is not following the feed. A claim lists at most
@@ -39,7 +39,8 @@ func (f *Follower) Claim() *Claim {
 	retries := slices.Clone(s.Retries)
 	slices.SortFunc(retries, func(a, b FailedEntry) int { return a.At.Compare(b.At) })
 	if len(retries) > maxClaimed {
-		// Only move Since backward: a failed entry may lie ahead of the cursor.
+		// Rewind Since to the first failed entry that is omitted. If that entry is ahead of the
+		// cursor, leave Since alone, because moving it forward would skip other entries.
 		if first := retries[maxClaimed].At; first.Before(c.Since) {
 			c.Since = first
 		}
@@ -53,8 +54,8 @@ func (f *Follower) Claim() *Claim {
 	return &c
 }
 
-// adopt advances the cursor to the furthest claim for the same feed and cluster, merging in its
-// failed entries. It reports whether the cursor moved.
+// adopt advances the cursor to the furthest position that a peer has reported for the same feed and
+// cluster, and adds the reported failures to the retry list. It reports whether the cursor moved.
 func (s *state) adopt(claims []Claim) (further bool) {
 	for _, c := range claims {
 		sameFeed := c.Feed != "" && (s.Feed == "" || c.Feed == s.Feed)

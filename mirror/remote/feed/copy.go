@@ -32,7 +32,7 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 		next   int   // index of the next entry to start
 		low    int   // index of the first unfinished entry
 		active int   // entries in progress
-		stuck  error // once it is set, no further entry starts
+		stuck  error // the error that aborts the page; once set, no more entries are started
 	)
 	for {
 		mayStart := stuck == nil && ctx.Err() == nil
@@ -81,12 +81,14 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 	return stuck
 }
 
-// isFailure reports whether err may indicate an outage. A refusal concerns only its own entry.
+// isFailure reports whether err may indicate an outage, as opposed to a problem with just one
+// version.
 func isFailure(err error) bool {
 	return err != nil && !isRefusal(err) && !errors.Is(err, artifact.ErrPolicy)
 }
 
-// acquireInSlot waits until fewer than [Config.Parallel] entries are in progress, and acquires e.
+// acquireInSlot waits until fewer than [Config.Parallel] entries are being copied, and then copies
+// e.
 func (f *Follower) acquireInSlot(ctx context.Context, e Entry) error {
 	if !f.slots.Acquire(ctx) {
 		return context.Cause(ctx)
@@ -119,7 +121,8 @@ func (f *Follower) acquirePart(ctx context.Context, e Entry, k artifact.Kind) er
 	return f.config.Target.Acquire(ctx, e.Module(), k)
 }
 
-// advance moves the cursor to p.entries[low], the first unfinished entry, or to the end of p.
+// advance moves the cursor to the page's first unfinished entry, whose index is low. If all entries
+// are finished, it moves the cursor past the page.
 func (f *Follower) advance(p page, low int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -147,8 +150,8 @@ func (f *Follower) advance(p page, low int) {
 	}
 }
 
-// record counts the result for e. It reports whether the cursor may pass e, because e is done or in
-// the retry list.
+// record updates the statistics and the retry list with the result of copying e. It reports whether
+// the cursor may move past e, which requires that e is either finished or queued for a retry.
 func (f *Follower) record(e Entry, err error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

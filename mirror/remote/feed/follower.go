@@ -27,9 +27,10 @@ type Target interface {
 	Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error
 }
 
-// Cluster is the cluster of the [Target].
+// Cluster provides information about the cluster that the versions are copied into.
 type Cluster interface {
-	// ID returns the cluster's id. While it is "", nothing is followed.
+	// ID returns the cluster's id, or "" if it is not known yet. The follower does not start until
+	// it is known.
 	ID() string
 	// ShouldFollow reports whether this node should follow the feed on behalf of its cluster.
 	ShouldFollow() bool
@@ -44,15 +45,19 @@ type Config struct {
 	Source   Source
 	Target   Target
 	Cluster  Cluster
-	Dir      string        // the data directory, for feed.json
-	Parallel int           // maximum entries copied concurrently; default 16
-	Zips     int           // maximum concurrent zip downloads; defaults to Parallel
-	Private  bool          // also copy the private modules that Source lets this mirror read
-	Once     bool          // Run returns when every entry is copied or has failed
-	RetryFor time.Duration // with Once, how long an entry is retried after a temporary fault
+	Dir      string // the data directory, for feed.json
+	Parallel int    // maximum entries copied concurrently; default 16
+	Zips     int    // maximum concurrent zip downloads; defaults to Parallel
+	Private  bool   // also copy the private modules that Source lets this mirror read
+	// Once makes Run return after every entry has been copied or has failed, instead of waiting for
+	// new entries.
+	Once bool
+	// RetryFor is how long to keep retrying an entry after a temporary error. It applies only if
+	// Once is set.
+	RetryFor time.Duration
 
-	Log     *slog.Logger          // nil discards
-	Metrics prometheus.Registerer // nil: none
+	Log     *slog.Logger          // if nil, nothing is logged
+	Metrics prometheus.Registerer // may be nil
 }
 
 const (
@@ -62,12 +67,16 @@ const (
 	saveEvery    = time.Second
 	firstBackoff = time.Second
 	maxBackoff   = time.Minute
-	stuckAfter   = 8               // consecutive failures that stop the current page
-	shrinkGrace  = 5 * time.Minute // how long a source whose feed has shrunk counts as merely lagging
-	logEvery     = time.Minute     // interval of progress lines in the log
+	// stuckAfter is the number of consecutive failed entries after which the follower assumes an
+	// outage and abandons the current page.
+	stuckAfter = 8
+	// shrinkGrace is how long the source's feed may end before our cursor, as it does on a lagging
+	// node. After that, the source is assumed to have lost entries, and the cursor is rewound.
+	shrinkGrace  = 5 * time.Minute
+	logEvery     = time.Minute // interval of progress lines in the log
 	maxRetries   = 10_000
-	onceTries    = 3  // with Once, attempts for each failed version
-	onceFailures = 10 // with Once, consecutive failed requests before Run gives up
+	onceTries    = 3  // attempts per failed version, if Config.Once is set
+	onceFailures = 10 // consecutive failed requests before Run gives up, if Config.Once is set
 )
 
 // Follower keeps a target up to date with a feed. It reads one page at a time, and acquires
@@ -81,8 +90,8 @@ type Follower struct {
 	config  Config
 	log     *slog.Logger
 	metrics *metrics
-	slots   task.Semaphore // limits the entries in progress, including those of a recheck
-	zips    task.Semaphore // limits the zips in progress
+	slots   task.Semaphore // limits how many entries are copied at once, including by rereads
+	zips    task.Semaphore // limits concurrent zip downloads
 	root    *os.Root
 
 	failures   int           // consecutive failed entries; owned by the goroutine of follow
@@ -91,20 +100,24 @@ type Follower struct {
 
 	saving sync.Mutex // held while the state is written; follow and retry both save it
 
-	mu            sync.Mutex // guards all below
-	state         state
-	leading       bool // this node follows the feed, so state is current
-	failing       bool // the last attempt made no progress
-	dirty         bool // state is not saved
-	saved         time.Time
-	status        Status
-	recheck       recheckState
-	shrunkAt      time.Time // when the feed was first seen to end before the cursor, or zero
+	mu    sync.Mutex // guards all below
+	state state
+	// leading is true while this node is the one that follows the feed for the cluster. Otherwise
+	// the state field may be out of date.
+	leading bool
+	failing bool // whether the last attempt to copy a page made no progress
+	dirty   bool // whether state has unsaved changes
+	saved   time.Time
+	status  Status
+	recheck recheckState
+	// shrunkAt is when the source first reported that its feed ends before our cursor, or zero if
+	// it does not; see shrinkGrace.
+	shrunkAt      time.Time
 	loggedAt      time.Time // when the progress was last logged
 	loggedEntries int       // the value of status.Entries at loggedAt
 }
 
-// New returns a follower. It starts nothing.
+// New returns a Follower. It does no work until Run is called.
 func New(c Config) (*Follower, error) {
 	if c.Source == nil || c.Target == nil || c.Dir == "" || c.Cluster == nil {
 		return nil, errors.New("feed: Source, Target, Dir and Cluster are needed")
@@ -133,7 +146,7 @@ func New(c Config) (*Follower, error) {
 	return f, nil
 }
 
-// ErrIncomplete means that a follower with Once could not copy every version.
+// ErrIncomplete means that a run with [Config.Once] could not copy every version.
 var ErrIncomplete = errors.New("some versions of the source are missing here")
 
 // Run follows the feed until ctx ends. With Once, it returns at the end of the feed.
@@ -226,9 +239,9 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 		if err == nil {
 			f.sawPolicy(p)
 			err = f.copyPage(ctx, p)
-			// While the page was being copied, a recheck under a newer policy may have started
-			// without covering this page. Recording the page's policy again triggers another
-			// recheck if so.
+			// If the source's policy changed during the copy, a rescan of the feed may have started
+			// that does not include this page. Recording the page's older policy version again
+			// schedules another rescan in that case.
 			f.sawPolicy(p)
 		}
 		if ctx.Err() != nil {

@@ -23,8 +23,8 @@ type Catalog interface {
 	// Clock returns a time up to which this node's view is complete: any change that it has not
 	// seen yet has a later timestamp.
 	Clock(ctx context.Context) (time.Time, error)
-	// Cluster returns the cluster id, or "" while it is unknown. Catalogs with the same id never
-	// have different changes at one seq.
+	// Cluster returns the cluster id, or "" while it is unknown. Catalogs with the same id always
+	// agree on which change has a given sequence number.
 	Cluster() string
 	// PolicyVersion returns the version of the policy in force, or 0.
 	PolicyVersion(ctx context.Context) int64
@@ -33,14 +33,14 @@ type Catalog interface {
 }
 
 const (
-	maxPages = 16 // pages that are built concurrently
+	maxPages = 16 // maximum number of pages built concurrently
 
-	// MaxWaiting limits the clients that wait for an entry. Further ones get an empty page at
-	// once.
+	// MaxWaiting limits how many clients may long-poll for new entries. Additional clients get an
+	// empty page immediately.
 	MaxWaiting = 256
 )
 
-// Pages answers queries from a Catalog.
+// Pages serves pages of the feed from a Catalog.
 type Pages struct {
 	catalog  Catalog
 	private  func(modulePath string) bool
@@ -63,7 +63,9 @@ type Page struct {
 	through time.Time // the page is complete up to this time
 	behind  int64     // number of changes after this page
 	cluster string
-	policy  int64 // version of the policy that filtered the entries, or of an earlier one
+	// policy is the policy version, read before the entries were filtered. It may therefore be
+	// older than the policy that was actually applied.
+	policy int64
 }
 
 // SetHeader sets the Modmirror-Feed headers of p.
@@ -94,7 +96,8 @@ func (s *Pages) Page(ctx context.Context, q Query, may func(modulePath string) b
 	}
 }
 
-// await reports whether the catalog has changed before the client had to stop waiting.
+// await waits for the catalog to change, and reports whether it did. It returns false at the
+// deadline, on cancellation or shutdown, or if too many clients are already waiting.
 func (s *Pages) await(ctx context.Context, wake <-chan struct{}, end time.Time) bool {
 	if !s.waiting.TryAcquire() {
 		return false

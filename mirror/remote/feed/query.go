@@ -19,10 +19,10 @@ const (
 
 // Query holds the parameters of a request for a feed.
 type Query struct {
-	Since time.Time     // entries of this time or later; zero: all
-	Limit int           // maximum number of entries; 0: MaxLimit
+	Since time.Time     // earliest timestamp to return; zero means from the beginning
+	Limit int           // maximum number of entries; zero means MaxLimit
 	Wait  time.Duration // how long to wait if there is no entry
-	Parts bool          // list the parts of each entry
+	Parts bool          // whether to list each version's published files (info, mod, zip)
 
 	// Private adds the private modules that the client may read. Only a follower that adopts the
 	// source's rules sets it. Other followers would treat these modules as public, and leak their

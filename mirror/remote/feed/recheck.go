@@ -32,10 +32,13 @@ const (
 	urgentPerEntry = time.Millisecond
 )
 
-// recheckState says when the next recheck is due. It is not saved: a new process rechecks anyway.
+// recheckState tracks when the feed must next be reread. It is not persisted, because the feed is
+// always reread after a restart.
 type recheckState struct {
-	urgent       bool // the next recheck is urgent
-	running      bool // an urgent recheck has begun and not succeeded yet
+	// urgent is set if the feed must be reread as soon as possible, because a policy has changed or
+	// this node has just started following.
+	urgent       bool
+	running      bool // whether such a reread has started but not yet completed
 	sourcePolicy string
 	targetPolicy int64
 	ended        time.Time // when the last recheck ended, or when this node began to follow
@@ -80,7 +83,8 @@ func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	if targetPolicy != r.targetPolicy {
 		r.targetPolicy, r.urgent = targetPolicy, true
 	}
-	if f.status.State == StateWaiting || f.status.State == StateFailing { // the source has not answered
+	// Do not start rereading the feed until the source is known to be reachable.
+	if f.status.State == StateWaiting || f.status.State == StateFailing {
 		return false
 	}
 
@@ -99,7 +103,8 @@ func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	return true
 }
 
-// reread acquires the entries before the cursor again. It repeats a failed request until ctx ends.
+// reread reads the feed again from the beginning up to the cursor, and copies any files that are
+// missing. It retries failed page requests until ctx is done.
 func (f *Follower) reread(ctx context.Context) {
 	f.mu.Lock()
 	feed, end, givenUp := f.state.Feed, f.state.Since, f.state.GivenUp
@@ -138,8 +143,8 @@ func (f *Follower) reread(ctx context.Context) {
 	r.ended = time.Now()
 	r.entries = entries
 	f.status.Rechecked = r.ended
-	// The recheck has also retried the versions that were given up earlier. Replace their count
-	// with the number that failed this time and did not fit into the retry list.
+	// Rereading the feed has also retried the versions that we had given up on. Update their count
+	// to the number that failed this time and did not fit into the retry list.
 	if unlisted != givenUp {
 		f.state.GivenUp += unlisted - givenUp
 		f.dirty = true
@@ -169,8 +174,8 @@ func (f *Follower) rereadPage(ctx context.Context, since time.Time) (page, error
 	}
 }
 
-// acquireAgain acquires entries that the cursor has passed. It returns how many failed and did not
-// fit into the retry list.
+// acquireAgain copies any missing files for entries that the cursor has already passed. It returns
+// the number of entries that failed and did not fit into the retry list.
 func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted int) {
 	var all sync.WaitGroup
 	for _, e := range f.withoutRetries(entries) {
@@ -199,8 +204,9 @@ func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted 
 	return unlisted
 }
 
-// withoutRetries removes the entries that are in the retry list, which has its own schedule. Their
-// next retry asks for the parts that the source offers now.
+// withoutRetries filters out the entries that are already in the retry list, since those are
+// retried on their own schedule. If the source now lists different files for such an entry, its
+// retry is updated to fetch those.
 func (f *Follower) withoutRetries(entries []Entry) []Entry {
 	f.mu.Lock()
 	defer f.mu.Unlock()

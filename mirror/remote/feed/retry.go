@@ -21,7 +21,9 @@ const (
 	retryEvery     = 200 * time.Millisecond
 	maxReason      = 400
 	retryAtATime   = 2
-	hopelessTries  = 20 // attempts, about two hours, after which a failed version may be given up
+	// hopelessTries is the number of failed attempts (about two hours' worth) after which a version
+	// may be evicted from a full retry list.
+	hopelessTries = 20
 )
 
 // addRetry records a failure of e, and schedules a retry. It reports false if the list is full. The
@@ -62,7 +64,8 @@ func (f *Follower) addRetry(e Entry, err error, refused bool, now time.Time) boo
 	return true
 }
 
-// mayPass reports whether err is a temporary fault that has lasted for less than Config.RetryFor.
+// mayPass reports whether err is still worth retrying: it must be temporary, and must have lasted
+// for less than Config.RetryFor.
 func (f *Follower) mayPass(o *FailedEntry, err error, now time.Time) bool {
 	if o.processTries == 1 {
 		o.failingSince = now
@@ -93,8 +96,9 @@ func (f *Follower) canAddRetry() bool {
 
 func (o FailedEntry) isHopeless() bool { return o.Refused || o.Tries >= hopelessTries }
 
-// giveUp drops the oldest hopeless version, if any, so that a full list cannot block the feed
-// permanently. A client's request still fetches that version. The caller holds mu.
+// giveUp makes room in the retry list by evicting the oldest version that is unlikely ever to
+// succeed, and reports whether it found one. A full list would otherwise block the feed forever.
+// The evicted version is still fetched if a client requests it. The caller must hold mu.
 func (f *Follower) giveUp() bool {
 	i := slices.IndexFunc(f.state.Retries, FailedEntry.isHopeless)
 	if i < 0 {
@@ -109,8 +113,8 @@ func (f *Follower) giveUp() bool {
 	return true
 }
 
-// triedAll reports whether this process has tried each failed version onceTries times, and is not
-// waiting for a temporary fault to end.
+// triedAll reports whether a run with [Config.Once] can stop retrying. That requires onceTries
+// attempts at every failed version, and no temporary errors that are still worth retrying.
 func (f *Follower) triedAll() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -166,7 +170,8 @@ func (f *Follower) recordRetry(e Entry, err error, canceled bool) {
 	i := f.state.retryIndex(e.Module())
 	switch {
 	case i < 0: // a newer entry for this version has removed it from the list
-	case canceled && err != nil, !f.state.Retries[i].At.Equal(e.Timestamp): // canceled, or replaced by a newer entry
+	case canceled && err != nil, !f.state.Retries[i].At.Equal(e.Timestamp):
+		// Discard the result, because the retry was canceled or a newer entry has replaced this one.
 		f.state.Retries[i].trying = false
 	case err == nil:
 		f.removeRetry(e)

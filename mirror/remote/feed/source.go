@@ -24,10 +24,10 @@ const path = "/index"
 // from them are then unset.
 type page struct {
 	entries []Entry
-	id      string    // see HeaderID; "" if the source is not a mirror
-	through time.Time // see HeaderThrough
-	behind  int64     // see HeaderBehind; -1 if it is missing
-	policy  string    // see HeaderPolicy
+	id      string    // the source's cluster id; empty if the source is not a mirror
+	through time.Time // the page is complete up to this time
+	behind  int64     // number of changes after this page; -1 if unknown
+	policy  string    // version of the source's policy
 	full    bool      // the limit was reached, so more entries may follow
 }
 

@@ -20,7 +20,7 @@ const StateName = "feed.json"
 
 const (
 	stateFormat = 1
-	maxState    = 64 << 20 // bytes
+	maxState    = 64 << 20 // maximum size of the state file, in bytes
 )
 
 // state is the content of [StateName]:
@@ -36,31 +36,37 @@ type state struct {
 	Source  string        `json:"source"`            // the URL of the source
 	Feed    string        `json:"feed"`              // the source's cluster id; "" if it sends none
 	Cluster string        `json:"cluster"`           // the target's cluster id
-	Since   time.Time     `json:"since,omitzero"`    // the cursor
+	Since   time.Time     `json:"since,omitzero"`    // the cursor: the timestamp at which reading resumes
 	Retries []FailedEntry `json:"owed,omitempty"`    // failed entries that are retried
 	GivenUp int           `json:"givenUp,omitempty"` // failed versions that are no longer retried
-	Through time.Time     `json:"through,omitzero"`  // the copy is complete up to here, except for Retries
-	Changed string        `json:"changed,omitempty"` // why the cursor was last moved back
+	// Through is the time up to which all entries have been copied, except for those in Retries.
+	Through time.Time `json:"through,omitzero"`
+	// Changed describes the last change at the source, such as a restore, that forced the follower
+	// to rewind its cursor.
+	Changed string `json:"changed,omitempty"`
 }
 
-// FailedEntry is an entry that could not be copied. The cursor may pass it, and it is retried.
+// FailedEntry is a feed entry that could not be copied. It is retried separately, so that the
+// cursor can move past it.
 type FailedEntry struct {
 	Path    string    `json:"path"`
 	Version string    `json:"version"`
 	At      time.Time `json:"at"` // the timestamp of the entry
 	Parts   []string  `json:"parts,omitempty"`
-	Refused bool      `json:"refused"` // it failed a check, rather than a fetch
+	// Refused is set if the error is probably permanent, such as a failed verification, rather than
+	// a download failure.
+	Refused bool      `json:"refused"`
 	Reason  string    `json:"reason"`
 	First   time.Time `json:"first"` // time of the first attempt
 	Tries   int       `json:"tries"`
 
 	next         time.Time // earliest time of the next attempt
 	trying       bool
-	processTries int // attempts by this process
+	processTries int // number of attempts since this process started
 
-	// Only with Config.Once:
-	failingSince time.Time // when this process first saw the version or its host fail
-	mayPass      bool      // whether the last failure is temporary and still worth waiting out
+	// The remaining fields are used only if Config.Once is set.
+	failingSince time.Time // when fetches of this version, or from its host, began failing
+	mayPass      bool      // whether the last error is temporary and still worth retrying
 }
 
 func (o *FailedEntry) entry() Entry {

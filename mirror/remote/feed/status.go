@@ -20,22 +20,30 @@ const (
 
 // Status is the progress of a follower. Entries and Skipped count from the start of the process.
 type Status struct {
-	Source   string        `json:"source"`
-	FeedID   string        `json:"feed"`              // the source's cluster id; "" if it sends none
-	State    string        `json:"state"`             // one of the State constants, or the reason for a wait
-	Error    string        `json:"error,omitempty"`   // why it is failing
-	Through  time.Time     `json:"through,omitzero"`  // the copy is complete up to here, except for failed versions
-	Behind   int64         `json:"behind"`            // changes of the source after Through; -1 if unknown
-	LastRead time.Time     `json:"lastRead,omitzero"` // when the source last answered
-	Entries  int           `json:"entries"`           // processed entries
-	Skipped  int           `json:"skipped"`           // entries that the target's rules exclude
-	Refused  int           `json:"refused"`           // versions that failed a check, or were given up
-	Failed   int           `json:"failed"`            // versions that could not be fetched
-	Retries  []FailedEntry `json:"owed,omitempty"`    // up to maxShown versions, the refused ones first
-	Changed  string        `json:"changed,omitempty"` // why the cursor was last moved back
+	Source string `json:"source"`
+	FeedID string `json:"feed"`            // the source's cluster id; "" if it sends none
+	State  string `json:"state"`           // one of the State constants, or the reason for a wait
+	Error  string `json:"error,omitempty"` // the last error, if State is StateFailing
+	// Through is the time up to which all of the source's entries have been copied, except for
+	// those that failed.
+	Through time.Time `json:"through,omitzero"`
+	// Behind is the number of changes at the source that remain to be copied, or -1 if that is
+	// unknown.
+	Behind   int64     `json:"behind"`
+	LastRead time.Time `json:"lastRead,omitzero"` // when the source last answered
+	Entries  int       `json:"entries"`           // number of feed entries processed
+	Skipped  int       `json:"skipped"`           // entries that the target's rules exclude
+	Refused  int       `json:"refused"`           // versions that failed a check, or were given up
+	Failed   int       `json:"failed"`            // versions that could not be fetched
+	// Retries lists up to maxShown versions that could not be copied. Those with permanent errors
+	// come first.
+	Retries []FailedEntry `json:"owed,omitempty"`
+	// Changed describes the last change at the source, such as a restore, that forced the follower
+	// to reread part or all of the feed.
+	Changed string `json:"changed,omitempty"`
 
-	// Rechecking means that versions before Through may be missing, because the rules may have
-	// changed. Behind is at least 1 then.
+	// Rechecking is set while the feed needs to be reread because the rules may have changed. Until
+	// that is done, versions older than Through may be missing, and Behind is at least 1.
 	Rechecking bool      `json:"rechecking,omitempty"`
 	Rechecked  time.Time `json:"rechecked,omitzero"` // when the last recheck of the whole feed ended
 }

@@ -15,14 +15,15 @@ import (
 	"modmirror/mirror/guard"
 )
 
-// MaxBody bounds the encoded [Rules], in bytes.
+// MaxBody is the maximum size of the encoded [Rules], in bytes.
 const MaxBody = 16 << 20
 
 // Protocol is the version of the rules format and of the edge protocol. A peer that does not report
 // a version speaks version 1. Version 2 adds briefings, OIDC issuers and refusal events.
 const Protocol = 2
 
-// Rules are the decisions of a centre, limited to those that one reader may see.
+// Rules holds a centre's policy, removals and related settings, filtered to what one reader may
+// see.
 type Rules struct {
 	// Needs is the lowest [Protocol] that a site must support to enforce these rules. A release
 	// that adds a new kind of refusal must set Needs whenever the rules contain one. Otherwise an
@@ -74,7 +75,7 @@ type Policy struct {
 	Text    string `json:"text"`
 }
 
-// Refusal is the removal or the block of a version.
+// Refusal describes a version that has been removed or blocked.
 type Refusal struct {
 	Module  string    `json:"module"`
 	Version string    `json:"version"`
@@ -90,7 +91,7 @@ func (r Refusal) At() module.Version { return module.Version{Path: r.Module, Ver
 type Decision struct {
 	Module  string `json:"module"`
 	Version string `json:"version"`
-	Adopted bool   `json:"adopted"` // false: disowned
+	Adopted bool   `json:"adopted"` // true if the version was adopted, false if it was disowned
 }
 
 // OwnDatabase identifies a checksum database that the centre itself signs.

@@ -1,8 +1,8 @@
 // Package rules defines the signed format in which a centre sends its rules to other sites.
 //
-// A centre is a cluster with a signing key. A site is an edge, or a mirror
-// that imports bundles. The centre signs a [Statement] about a body, as a note
-// (c2sp.org/signed-note):
+// A centre is a cluster with a signing key. A site is an edge, or a mirror that imports bundles. To
+// authenticate a message body, the centre signs a short [Statement] that contains the body's hash,
+// in the signed note format (c2sp.org/signed-note):
 //
 //	modmirror rules 1
 //	cluster 5TBHQKYPXOLE2ZOGCCTQKAV4CJ
@@ -13,13 +13,13 @@
 //
 //	— modmirror Az3grlgtzPICa5OS8npVmf1Myq/5IZniMp+ZJurmRDeOoRDe4URYN7u5/Zhcyv2q1gGzGku9nTo+…
 //
-// The body of the kind "rules" is a [Rules] in JSON.
+// If the statement's kind is "rules", the body is the JSON encoding of [Rules].
 //
 // Promises:
 //
-//   - A statement of one kind never opens as another kind.
-//   - Equal rules have equal bytes, so a digest identifies them.
-//   - Rules are always whole. A site that has missed earlier rules needs only the newest.
+//   - A statement of one kind is never accepted as another kind.
+//   - Equal rules have the same encoding, so a digest identifies them.
+//   - Rules are always sent in full. A site that has missed earlier rules needs only the newest.
 package rules
 
 import (
@@ -39,7 +39,8 @@ import (
 	"golang.org/x/mod/sumdb/note"
 )
 
-// Kinds of statements. Any other word of lower-case letters and dashes is a kind, too.
+// These are values of [Statement.Kind]. Callers may define other kinds, using lowercase letters and
+// dashes.
 const (
 	KindRules  = "rules"  // the body is a [Rules]
 	KindBundle = "bundle" // the body is a bundle's list of contents
@@ -48,18 +49,19 @@ const (
 // ForBundle is the value of [Statement.For] in a bundle.
 const ForBundle = "bundle"
 
-// MaxSigned bounds a signed statement, in bytes.
+// MaxSigned is the maximum size of a signed [Statement], in bytes.
 const MaxSigned = 2 << 10
 
 // ErrUnverified means that a statement is not signed with the expected key, or that a body is not
 // the signed one.
 var ErrUnverified = errors.New("the centre's signature does not match")
 
-// Statement says that a cluster vouches for a body.
+// Statement is the text that a cluster signs to authenticate a message body. It contains the body's
+// hash, and says who issued it, when, and for whom.
 type Statement struct {
 	Kind    string
 	Cluster string    // the id of the signing cluster
-	Index   uint64    // the body reflects the cluster's log up to this entry
+	Index   uint64    // the Raft log index as of which the body is current
 	Issued  time.Time // the time of signing, by the clock of the signing node
 	For     string    // the nonce of a request, or [ForBundle]; 1 to 256 visible ASCII characters
 	Digest  [sha256.Size]byte
@@ -78,7 +80,7 @@ func (st Statement) text() string {
 		st.Kind, st.Cluster, st.Index, st.Issued.UTC().Format(time.RFC3339Nano), st.For, st.Digest)
 }
 
-// parse accepts only the text that [Statement.text] writes.
+// parse parses a statement. It accepts only the exact format that [Statement.text] produces.
 func parse(text string) (Statement, error) {
 	if m := firstLine.FindStringSubmatch(text); m != nil && m[2] != "1" {
 		return Statement{}, fmt.Errorf("the statement has format %s; upgrade modmirror here", m[2])
@@ -89,7 +91,7 @@ func parse(text string) (Statement, error) {
 	}
 
 	st := Statement{Kind: m[1], Cluster: m[2], For: m[5]}
-	// A field that does not parse fails the comparison below.
+	// Parse errors can be ignored, because the round-trip check below catches them.
 	st.Index, _ = strconv.ParseUint(m[3], 10, 64)
 	st.Issued, _ = time.Parse(time.RFC3339Nano, m[4])
 	_, _ = hex.Decode(st.Digest[:], []byte(m[6]))
@@ -135,7 +137,8 @@ func Open(signed []byte, v note.Verifier, kind string) (Statement, error) {
 	return st, err
 }
 
-// OpenTrusted returns the statement in a note that has passed [Open] before. It checks no signature.
+// OpenTrusted parses a signed statement without verifying it. Use it only for data that [Open] has
+// already accepted.
 func OpenTrusted(signed []byte) (Statement, error) {
 	text, _, _ := strings.Cut(string(signed), "\n\n")
 	return parse(text + "\n")

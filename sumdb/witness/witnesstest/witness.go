@@ -22,7 +22,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// Witness serves add-checkpoint below any prefix. It is safe for concurrent use.
+// Witness is a fake witness. It handles any URL path that ends in /add-checkpoint, and is safe for
+// concurrent use.
 type Witness struct {
 	name    string
 	private ed25519.PrivateKey
@@ -32,7 +33,7 @@ type Witness struct {
 	mu             sync.Mutex // guards the rest
 	down           bool
 	trusted        map[string]note.Verifier // by verifier key
-	newest         map[string]tlog.Tree     // by origin
+	newest         map[string]tlog.Tree     // the last cosigned tree of each log, keyed by log name
 	shown          map[position]tlog.Hash   // the first validly signed root seen for each log and size
 	contradictions []string
 }
@@ -42,7 +43,8 @@ type position struct {
 	size   int64
 }
 
-// New returns a witness that knows no log. Its key depends on name alone.
+// New returns a witness that does not trust any log yet. Its key is derived deterministically from
+// the name.
 func New(name string) *Witness {
 	seed := sha256.Sum256([]byte(name))
 	private := ed25519.NewKeyFromSeed(seed[:])

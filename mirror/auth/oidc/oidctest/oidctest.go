@@ -1,5 +1,6 @@
-// Package oidctest is an OIDC provider for tests. It signs in every browser at once. Unlike a real
-// provider, it accepts a code any number of times, so that tests see the mirror's own checks.
+// Package oidctest provides a fake OIDC provider for tests. It approves every sign-in immediately.
+// Unlike a real provider, it lets an authorization code be reused, so that tests can exercise the
+// mirror's own checks.
 package oidctest
 
 import (
@@ -28,14 +29,14 @@ type Behavior struct {
 	Claims   map[string]any // the claims of the ID token; they replace iss, aud, sub, exp and nonce
 	UserInfo map[string]any // the answer of the userinfo endpoint; if nil, it answers 500
 	Secret   string         // the client's secret; empty for a public client
-	InForm   bool           // the secret must be in the form, and not in the header
+	InForm   bool           // require the client secret in the POST form instead of the header
 	Forged   bool           // the ID token is signed with another key
 
 	UserInfoStatus int  // if nonzero, the HTTP status that the userinfo endpoint returns
 	Once           bool // each authorization code can be redeemed only once, as with a real provider
 }
 
-// Provider is a running provider on loopback.
+// Provider is a fake OIDC provider that listens on a loopback address.
 type Provider struct {
 	*httptest.Server
 	key ed25519.PrivateKey
