@@ -11,19 +11,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// An idle mirror has a live heap of 3 MB. By default, the runtime collects garbage when the heap
-// doubles, or reaches 4 MB. Under load, that happens every 20 ms, and each collection delays all
-// requests. So GOGC is raised while the heap is small, and left at the default when it is large.
-const (
-	minGarbage   = 16 << 20 // bytes to allocate between collections, if maxGCPercent allows
-	maxGCPercent = 400      // upper bound for GOGC
-	gcInterval   = time.Second
-)
-
-// gcPercent returns the value for debug.SetGCPercent, for a live heap of that many bytes.
-func gcPercent(live uint64) int {
-	return int(min(max(minGarbage*100/max(live, 1), 100), maxGCPercent))
-}
+// gcInterval is the time between two checks of the heap.
+const gcInterval = time.Second
 
 // usualMemory is the default soft memory limit. It leaves enough of a 512 MiB budget for the
 // executable and for git processes.
@@ -35,7 +24,7 @@ func memoryLimit(live uint64) int64 {
 	return max(usualMemory, int64(min(live, math.MaxInt64/2))/3*4)
 }
 
-// tuneGC adapts the garbage collector to the heap size, and returns memory to the OS after each
+// tuneGC adapts the soft memory limit to the heap size, and returns memory to the OS after each
 // burst of activity. It runs until ctx is done. If GOGC is set, it does nothing. If GOMEMLIMIT is
 // set, it leaves the memory limit alone.
 func tuneGC(ctx context.Context) {
@@ -44,7 +33,6 @@ func tuneGC(ctx context.Context) {
 	}
 
 	var b burst
-	var percent int
 	var limit int64
 	for {
 		live := liveBytes()
@@ -56,12 +44,6 @@ func tuneGC(ctx context.Context) {
 
 		if b.ended(heapBytes("/gc/heap/allocs:bytes"), live) {
 			debug.FreeOSMemory()
-		}
-
-		// SetGCPercent stops the world, so skip small adjustments.
-		if p := gcPercent(live); math.Abs(float64(p-percent)) > float64(percent)/10 {
-			debug.SetGCPercent(p)
-			percent = p
 		}
 
 		if !artifact.Sleep(ctx, gcInterval) {

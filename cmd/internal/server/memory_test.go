@@ -8,51 +8,33 @@ import (
 	"testing"
 )
 
-// A small heap may have more garbage, up to a limit. A large heap keeps the runtime's default.
-func TestGCPercent(t *testing.T) {
-	for live, want := range map[uint64]int{
-		0: 400, 1 << 20: 400, 4 << 20: 400, 8 << 20: 200, 12 << 20: 133, 16 << 20: 100, 17 << 20: 100, 1 << 30: 100, 1<<64 - 1: 100,
-	} {
-		if got := gcPercent(live); got != want {
-			t.Errorf("gcPercent(%d) = %d, want %d", live, got, want)
-		}
-	}
-}
-
-// The live heap decides the GC percentage, unless GOGC is set.
+// The live heap decides the memory limit, unless GOGC or GOMEMLIMIT is set.
 func TestTuneGC(t *testing.T) {
-	before := debug.SetGCPercent(77)
-	defer debug.SetGCPercent(before)
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(1 << 50))
+	const untouched = 1 << 50
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(untouched))
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // one round only
-	set := func() int {
+	limitWith := func(gogc, gomemlimit string) int64 {
+		t.Setenv("GOGC", gogc)
+		t.Setenv("GOMEMLIMIT", gomemlimit)
 		tuneGC(ctx)
-		p := debug.SetGCPercent(77)
-		return p
+		return debug.SetMemoryLimit(untouched)
 	}
-	t.Setenv("GOGC", "50")
-	if p := set(); p != 77 {
-		t.Errorf("GOGC is set, and the percentage became %d", p)
+
+	if limitWith("50", "") != untouched || limitWith("", "1TiB") != untouched {
+		t.Error("GOGC or GOMEMLIMIT is set, and the limit changed")
 	}
-	t.Setenv("GOGC", "")
-	t.Setenv("GOMEMLIMIT", "1TiB")
-	if set(); debug.SetMemoryLimit(-1) != 1<<50 {
-		t.Error("GOMEMLIMIT is set, and the limit changed")
+	if limit := limitWith("", ""); limit >= untouched || memoryLimit(3<<30) != 4<<30 {
+		t.Errorf("the limit is %d, and with 3 GiB in use %d", limit, memoryLimit(3<<30))
 	}
-	t.Setenv("GOMEMLIMIT", "")
-	if set(); debug.SetMemoryLimit(-1) >= 1<<50 || memoryLimit(3<<30) != 4<<30 {
-		t.Errorf("the limit is %d, and with 3 GiB in use %d", debug.SetMemoryLimit(-1), memoryLimit(3<<30))
-	}
-	big := make([]byte, 4*minGarbage)
+
+	big := make([]byte, 64<<20)
 	runtime.GC()
-	if p := set(); p != 100 {
-		t.Errorf("much in use: %d, want 100", p)
-	}
-	runtime.KeepAlive(big)
-	if live := liveBytes(); live < 4*minGarbage || live > 1<<40 {
+	if live := liveBytes(); live < uint64(len(big)) || live > 1<<40 {
 		t.Errorf("%d bytes in use", live)
 	}
+	runtime.KeepAlive(big)
 }
 
 func TestBurstEnds(t *testing.T) {
