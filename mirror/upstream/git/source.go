@@ -210,10 +210,10 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 
 		if len(list) == 0 {
 			_, err = m.latest(ctx)
+		} else if m.readAs != "" {
 			// If the module was read from a different repository than its path suggests, check that
 			// @latest resolves. The mirror learns the actual repository from @latest, because a
 			// version list cannot carry that information.
-		} else if m.readAs != "" {
 			_, err = m.newest(ctx)
 		}
 		b = []byte(strings.Join(append(list, ""), "\n"))
