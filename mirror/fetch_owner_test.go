@@ -133,10 +133,13 @@ func TestLag(t *testing.T) {
 	c.set(func() { n.paused = true })
 	done := make(chan string)
 	go func() { done <- n.want(helloPath+"v1.0.0.mod", 200, "module").body }()
-	for committed := false; !committed; {
-		<-c.nodes[0].Wake() // the owner has applied it
-		_, err := c.nodes[0].index.Manifest(t.Context(), helloV)
-		committed = err == nil
+	for {
+		// Take the channel before looking, or a commit in between would wake nobody.
+		applied := c.nodes[0].Wake()
+		if _, err := c.nodes[0].index.Manifest(t.Context(), helloV); err == nil {
+			break
+		}
+		<-applied
 	}
 	select {
 	case <-done:
