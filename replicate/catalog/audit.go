@@ -199,3 +199,16 @@ func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {
 	})
 	return all, err
 }
+
+// PointWithAudits returns the results of [Reader.Point] and [Reader.Audits] from one transaction,
+// so that both describe the same state.
+func (c *Reader) PointWithAudits(ctx context.Context) (p Point, all []Audit, err error) {
+	err = c.Read(ctx, func(s Tx) error {
+		if p, err = s.Point(); err != nil {
+			return err
+		}
+		all, err = s.audits()
+		return err
+	})
+	return p, all, err
+}

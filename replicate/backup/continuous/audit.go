@@ -73,10 +73,14 @@ func markOf(a catalog.Audit) *auditMark {
 
 func lastAudit(ctx context.Context, c *catalog.Reader) (*auditMark, error) {
 	all, err := c.Audits(ctx)
+	return markOfLast(all), err
+}
+
+func markOfLast(all []catalog.Audit) *auditMark {
 	if len(all) == 0 {
-		return &auditMark{}, err
+		return &auditMark{}
 	}
-	return markOf(all[len(all)-1]), err
+	return markOf(all[len(all)-1])
 }
 
 // isIn reports whether c's audit log contains the entry that m identifies. The second result is

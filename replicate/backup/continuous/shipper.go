@@ -220,13 +220,9 @@ func (s *shipper) begin(ctx context.Context) (*segment, error) {
 // the Raft log, the error matches [fs.ErrNotExist].
 func (s *shipper) fill(ctx context.Context, next *segment) error {
 	replica := s.w.config.Replica
-	// Read the latest audit entry first, so that it cannot be newer than the catalog state read
-	// below.
-	audit, err := lastAudit(ctx, replica.Catalog.Reader)
-	if err != nil {
-		return err
-	}
-	p, err := replica.Catalog.Point(ctx)
+	// The audit mark must cover all entries of the segment. With an older mark, a copy of the data
+	// directory that lacks the newest revocation would look current.
+	p, audits, err := replica.Catalog.PointWithAudits(ctx)
 	if err != nil {
 		return err
 	}
@@ -245,7 +241,7 @@ func (s *shipper) fill(ctx context.Context, next *segment) error {
 	}
 
 	if next.Last >= p.Index {
-		next.Point, next.Audit, next.Time = &p, audit, now
+		next.Point, next.Audit, next.Time = &p, markOfLast(audits), now
 	}
 	next.Weight += int64(max(size, minWeight))
 	return nil
