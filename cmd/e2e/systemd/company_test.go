@@ -111,7 +111,7 @@ func (c *company) replaceFirst(survivor string) *machine {
 	a.install()
 
 	m := c.machines[survivor]
-	m.await("modmirror cluster remove a --yes || true; modmirror cluster status || true", "2 voters, 2 alive")
+	m.removeLostNode("a")
 	m.run("cp -r modmirror-setup /backup/")
 	a.run("mv /backup/modmirror-setup .")
 	return a

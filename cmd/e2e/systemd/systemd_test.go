@@ -160,6 +160,14 @@ func (m *machine) await(script, pattern string) {
 	}, func() string { return out })
 }
 
+// removeLostNode removes one of three nodes. The command refuses until the others have noticed the
+// loss. Even then it previews "2 voters, 2 alive", so only the status proves the removal.
+func (m *machine) removeLostNode(name string) {
+	m.s.T.Helper()
+	m.await("modmirror cluster remove "+name+" --yes >/dev/null || true; modmirror cluster status || true",
+		"2 voters, 2 alive")
+}
+
 // install installs the .deb as the manual says.
 func (m *machine) install(patterns ...string) string {
 	m.s.T.Helper()
@@ -260,7 +268,7 @@ func TestSystemdCluster(t *testing.T) {
 	a.serves(newApp)
 
 	a.run("systemctl stop modmirror; rm -r /var/lib/modmirror")
-	b.await("modmirror cluster remove a --yes || true; "+status, "2 voters, 2 alive")
+	b.removeLostNode("a")
 	// By mistake, the replacement runs alone first.
 	a.run(`cd /etc/modmirror; sed -i.cluster '/^join:/d; /^bootstrap-expect:/d' modmirror.yaml; systemctl start modmirror; mv modmirror.yaml.cluster modmirror.yaml`)
 	a.run(s.step("Three nodes", 2))

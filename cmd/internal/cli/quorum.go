@@ -47,7 +47,8 @@ func (c memberChange) refusal() error {
 	case c.after.Voters == 0:
 		return fmt.Errorf("%s is the only voter; promote another member first", c.member.Name)
 	case c.verb != "promote" && c.member.Leader && c.member.Alive:
-		return fmt.Errorf("%s is the leader; run modmirror cluster transfer first", c.member.Name)
+		return fmt.Errorf("%s is the leader; run modmirror cluster transfer first. If it has just failed, try again in a minute",
+			c.member.Name)
 	case c.before.Spare() < 0:
 		return fmt.Errorf("there is no quorum (%s): nothing can be changed until enough voters are back", c.before)
 	case c.after.Spare() < 0:
