@@ -75,7 +75,10 @@ func (s *TileStore) cursor() (cursor, error) {
 
 // setCursor flushes the buffered tiles, and then replaces the cursor durably.
 func (s *TileStore) setCursor(c cursor) error {
-	if err := s.Err(); err != nil || s.readOnly {
+	if s.readOnly {
+		return fmt.Errorf("store cursor: opened to be read only: %w", artifact.ErrUnavailable)
+	}
+	if err := s.Err(); err != nil {
 		return fmt.Errorf("store cursor: writing stopped: %w: %w", err, artifact.ErrUnavailable)
 	}
 	if err := s.Flush(); err != nil {

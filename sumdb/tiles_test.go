@@ -576,3 +576,17 @@ func TestCachesAreBounded(t *testing.T) {
 		t.Errorf("evicted tile: %v", err)
 	}
 }
+
+func TestSetCursorReadOnly(t *testing.T) {
+	s, err := OpenTilesReadOnly(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+
+	err = s.setCursor(cursor{})
+	want := "store cursor: opened to be read only: " + artifact.ErrUnavailable.Error()
+	if !errors.Is(err, artifact.ErrUnavailable) || err.Error() != want {
+		t.Errorf("setCursor() = %v, want %s", err, want)
+	}
+}
