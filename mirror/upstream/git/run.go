@@ -72,6 +72,7 @@ func (r *repo) run(ctx context.Context, c call, args ...string) ([]byte, error) 
 
 // runTo is like run, but writes the output to w.
 func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) error {
+	command := subcommand(args)
 	cmd := exec.CommandContext(ctx, r.clones.program, args...)
 	cmd.Dir = r.clones.tmp()
 	cmd.Env = r.env(c)
@@ -81,7 +82,7 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	}
 	// ls-remote does not need the clone. Point it elsewhere, so that a damaged clone cannot make it
 	// fail.
-	if args[0] == "ls-remote" {
+	if command == "ls-remote" {
 		cmd.Env = append(cmd.Env, "GIT_DIR="+r.clones.home())
 	}
 	cmd.WaitDelay = waitDelay
@@ -108,9 +109,9 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return fmt.Errorf("%s: git %s: %w: %w", r.name, args[0], context.Cause(ctx), artifact.ErrUnavailable)
+		return fmt.Errorf("%s: git %s: %w: %w", r.name, command, context.Cause(ctx), artifact.ErrUnavailable)
 	case out.err != nil:
-		return &runError{command: args[0], err: out.err, wrote: out.err}
+		return &runError{command: command, err: out.err, wrote: out.err}
 	}
 
 	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(stderr.b), "?")), " ")
@@ -119,13 +120,21 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 		text = ""
 	}
 
-	command := args[0]
 	// Mention the proxy, because git's message does not say whether the error came from the proxy
 	// or the host.
 	if c.proxy != nil {
 		command += " through the HTTP proxy"
 	}
 	return &runError{command: command, text: r.conceal(text), raw: text, err: err}
+}
+
+// subcommand returns the git subcommand in args, such as "fetch". It skips any leading
+// "-c name=value" options.
+func subcommand(args []string) string {
+	for len(args) > 2 && args[0] == "-c" {
+		args = args[2:]
+	}
+	return args[0]
 }
 
 // env returns the whole environment of a git process.
