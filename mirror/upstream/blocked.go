@@ -19,19 +19,19 @@ import (
 // fetched successfully or, if there is none, the last one requested.
 type blockage struct {
 	mu sync.Mutex // guards the fields below
-	// answer is the last error from the HTTP proxy. It is reset to nil when a request gets through
-	// to the host.
-	answer *egress.Error
-	// whole is true if the HTTP proxy blocks the entire source and not just one module.
-	whole bool
-	// list is the request that tests whether the source is still blocked. It fetches the reference
-	// module's version list.
-	list request
-	// served is true once any request has succeeded.
-	served bool
-	// at is when a request for the reference module last completed. It determines when the next
-	// test is due.
-	at time.Time
+	// proxyErr is the last error from the HTTP proxy. It is reset to nil when a request gets
+	// through to the host.
+	proxyErr *egress.Error
+	// allBlocked is true if the HTTP proxy blocks the entire source and not just one module.
+	allBlocked bool
+	// checkRequest is the request that tests whether the source is still blocked. It fetches the
+	// reference module's version list.
+	checkRequest request
+	// hasSucceeded is true once any request has succeeded.
+	hasSucceeded bool
+	// checkedAt is when a request for the reference module last completed. It determines when the
+	// next test is due.
+	checkedAt time.Time
 }
 
 // note records the result of a request for a module.
@@ -43,31 +43,36 @@ func (b *blockage) note(q request, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if err == nil || !b.served {
+	if err == nil || !b.hasSucceeded {
 		escaped, _, _ := strings.Cut(q.path, "/@")
-		b.list = request{kind: "list", module: q.module, path: escaped + "/@v/list"}
-		b.served = err == nil
+		b.checkRequest = request{kind: "list", module: q.module, path: escaped + "/@v/list"}
+		b.hasSucceeded = err == nil
 	}
 
-	isReference := q.module.Path == b.list.module.Path
+	isReference := q.module.Path == b.checkRequest.module.Path
 	if isReference {
-		b.at = time.Now()
+		b.checkedAt = time.Now()
 	}
 
 	failure, _ := errors.AsType[*Error](err)
-	switch answer := egress.Of(err); {
-	case answer != nil:
-		b.answer = answer
-		b.whole = b.whole || isReference || !answer.Page
+	proxyErr := egress.Of(err)
+	switch {
+	case proxyErr != nil:
+		b.proxyErr = proxyErr
+		// Only a block page can be specific to one module. Any other error of the HTTP proxy
+		// affects the whole source.
+		if isReference || !proxyErr.Page {
+			b.allBlocked = true
+		}
 	case err == nil, failure != nil && failure.Status != 0:
-		b.answer, b.whole = nil, false
+		b.proxyErr, b.allBlocked = nil, false
 	}
 }
 
-func (b *blockage) last() (answer *egress.Error, whole bool) {
+func (b *blockage) last() (proxyErr *egress.Error, allBlocked bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.answer, b.whole
+	return b.proxyErr, b.allBlocked
 }
 
 // nextCheck returns a request that tests whether the source is still blocked, and reports whether
@@ -75,7 +80,8 @@ func (b *blockage) last() (answer *egress.Error, whole bool) {
 func (b *blockage) nextCheck() (q request, due bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.list, b.answer != nil && egress.IsRefusal(b.answer) && time.Since(b.at) >= refusalCheckEvery
+	blocked := b.proxyErr != nil && egress.IsRefusal(b.proxyErr)
+	return b.checkRequest, blocked && time.Since(b.checkedAt) >= refusalCheckEvery
 }
 
 // checkBlock retries a private source that the HTTP proxy is blocking, so that the node notices the
@@ -94,8 +100,8 @@ func (l *List) checkBlock(ctx context.Context) {
 
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if a, err := source.open(ctx, q); err == nil {
-		a.body.Close()
+	if resp, err := source.open(ctx, q); err == nil {
+		resp.body.Close()
 	}
 }
 
@@ -104,9 +110,9 @@ func (l *List) checkBlock(ctx context.Context) {
 func (r *Router) Blocked(match string) error {
 	for p := r.entry(match); p != nil; p = p.old {
 		source := p.entries[0].src
-		answer, whole := source.blockage.last()
-		if whole && (egress.IsRefusal(answer) || source.silent() != nil) {
-			return withoutAddresses(answer)
+		proxyErr, allBlocked := source.blockage.last()
+		if allBlocked && (egress.IsRefusal(proxyErr) || source.silent() != nil) {
+			return withoutAddresses(proxyErr)
 		}
 	}
 	return nil

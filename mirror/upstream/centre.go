@@ -64,8 +64,12 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 
 	text, _, hasID := strings.Cut(string(b), "\n"+requestIDLine)
 	isMirror := hasID || resp.Header.Get("X-Request-Id") != "" && e.Reason != ""
-	switch class := classOf(e.Status); {
-	case class == artifact.ErrUnavailable: // an outage, no matter which server reports it
+	class := classOf(e.Status)
+	if class == artifact.ErrUnavailable {
+		return e // an outage, no matter which server reports it
+	}
+
+	switch {
 	case !isMirror:
 		e.class, e.Err = artifact.ErrUnavailable, errNotCentre
 	case e.Status == http.StatusUnauthorized:

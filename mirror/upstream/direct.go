@@ -32,7 +32,11 @@ func (l *List) addDirect(c Config) error {
 		return err
 	}
 
-	var network git.Network = &publicNetwork{l.network, egress.Proxy, net.DefaultResolver.LookupNetIP}
+	var network git.Network = &publicNetwork{
+		network: l.network,
+		proxy:   egress.Proxy,
+		lookup:  net.DefaultResolver.LookupNetIP,
+	}
 	var hosts *checkedHosts
 	if len(l.entries) > 0 {
 		hosts = newCheckedHosts(network)
@@ -45,19 +49,19 @@ func (l *List) addDirect(c Config) error {
 	}
 
 	l.clones, l.hosts = clones, hosts
-	d := &direct{
-		repositories: repositories{git: source, name: "direct"},
-		alone:        hosts == nil,
-		retry:        retry.Loop{Window: c.RetryFor},
-		modules:      map[string]bool{},
+	d := &directSource{
+		gitSource: gitSource{git: source, name: "direct"},
+		alone:     hosts == nil,
+		retry:     retry.Loop{Window: c.RetryFor},
+		modules:   map[string]bool{},
 	}
-	l.entries = append(l.entries, &Entry{src: &watched{source: d}, direct: true, metrics: l.metrics})
+	l.entries = append(l.entries, &Entry{src: &monitoredSource{source: d}, direct: true, metrics: l.metrics})
 	return nil
 }
 
-// direct implements the "direct" keyword of GOPROXY by fetching from public git repositories.
-type direct struct {
-	repositories
+// directSource implements the "direct" keyword of GOPROXY by fetching from public git repositories.
+type directSource struct {
+	gitSource
 	alone bool // whether "direct" is the only upstream, with no proxy before it
 	retry retry.Loop
 
@@ -71,7 +75,7 @@ var errSkipped = &Error{Source: "direct", URL: "direct", Status: http.StatusNotF
 
 // isModule reports whether the requested path is known to be a module, because a request for it has
 // succeeded. The served argument gives the outcome of the current request.
-func (d *direct) isModule(q request, served bool) bool {
+func (d *directSource) isModule(q request, served bool) bool {
 	path, _, _ := strings.Cut(q.path, "/@")
 
 	d.mu.Lock()
@@ -85,12 +89,15 @@ func (d *direct) isModule(q request, served bool) bool {
 	return d.modules[path]
 }
 
-// search is like read, but retries if locating the repository fails quickly. We have to retry here,
-// because the client may see the failure as the proxy's earlier 404, and clients never retry a 404.
-func (d *direct) search(ctx context.Context, q request) (body io.ReadCloser, size int64, err error) {
+// readWithRetry is like read, but retries if locating the repository fails quickly. We have to
+// retry here, because the client may see the failure as the proxy's earlier 404, and clients never
+// retry a 404.
+func (d *directSource) readWithRetry(ctx context.Context, q request) (body io.ReadCloser, size int64, err error) {
 	const quick = 3 * time.Second
 	start := time.Now()
 
+	// The callback stores each attempt's outcome in the named results. The error that it returns
+	// only tells Briefly whether to try again.
 	_, _ = retry.Briefly(ctx, d.retry, func(ctx context.Context) (any, error) {
 		body, size, err = d.read(ctx, q)
 		if !q.notFoundBefore || !git.Unlocated(err) || time.Since(start) > quick {
@@ -101,7 +108,7 @@ func (d *direct) search(ctx context.Context, q request) (body io.ReadCloser, siz
 	return body, size, err
 }
 
-func (d *direct) open(ctx context.Context, q request) (*response, error) {
+func (d *directSource) open(ctx context.Context, q request) (*response, error) {
 	absent := func(reason string) error {
 		return &Error{Source: d.name, URL: d.name, Status: http.StatusNotFound, Reason: reason}
 	}
@@ -109,7 +116,7 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 		return nil, absent("git repositories have modules only")
 	}
 
-	body, size, err := d.search(ctx, q)
+	body, size, err := d.readWithRetry(ctx, q)
 	known := d.isModule(q, err == nil)
 
 	var refused *git.Refused
@@ -121,7 +128,9 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 	case errors.As(err, &refused) && refused.Status == http.StatusUnauthorized:
 		// GitHub responds with 401 if a repository does not exist.
 		return nil, absent(refused.Repository + " has no public repository")
-	case known: // the module exists, so a failure must not become a 404
+	case known:
+		// The module exists, so a failure must not become a 404.
+		return nil, d.convertError(ctx, err)
 	case !d.alone && isOutOfReach(err):
 		return nil, errSkipped
 	case q.notFoundBefore && !wantsContent && git.Unlocated(err):
@@ -151,11 +160,11 @@ type publicNetwork struct {
 }
 
 func (n *publicNetwork) RoundTrip(req *http.Request) (*http.Response, error) {
-	return n.network.roundTripBelow(req, public)
+	return n.network.roundTripRestricted(req, publicAddr)
 }
 
 func (n *publicNetwork) Route(ctx context.Context, u *url.URL) (*url.URL, []netip.Addr, error) {
-	if hostReach(u.Hostname()) != public {
+	if classifyHost(u.Hostname()) != publicAddr {
 		return nil, nil, errInnerAddress
 	}
 	if via, err := n.proxy(&http.Request{URL: u}); via != nil || err != nil {
@@ -167,7 +176,7 @@ func (n *publicNetwork) Route(ctx context.Context, u *url.URL) (*url.URL, []neti
 		return nil, nil, err
 	}
 
-	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return reachOf(a) != public })
+	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return classifyAddr(a) != publicAddr })
 	if len(addrs) == 0 {
 		return nil, nil, errInnerAddress
 	}

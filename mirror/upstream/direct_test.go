@@ -73,7 +73,7 @@ func TestDirect(t *testing.T) {
 			t.Fatalf("Parse(%q) = %v, %v", list, l, err)
 		}
 		t.Cleanup(l.Close)
-		d := l.entries[len(l.entries)-1].src.source.(*direct)
+		d := l.entries[len(l.entries)-1].src.source.(*directSource)
 		pinned := &pinnedNetwork{publicNetwork{l.network, noProxy, fixedLookup("127.0.0.1")}}
 		if l.hosts != nil {
 			l.hosts.Network, l.hosts.wait = pinned, time.Minute

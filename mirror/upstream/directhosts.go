@@ -37,13 +37,13 @@ type checkedHosts struct {
 	git.Network
 	wait     time.Duration   // connectWait, except in tests
 	running  context.Context // cancelled by the close method
-	end      context.CancelFunc
+	cancel   context.CancelFunc
 	attempts errgroup.Group
 	// reached is true once a connection to any host has succeeded.
 	reached atomic.Bool
-	// waited is true once any request has timed out waiting for a connection. If no host was ever
+	// timedOut is true once any request has timed out waiting for a connection. If no host was ever
 	// reached, later requests assume a firewall and do not wait.
-	waited atomic.Bool
+	timedOut atomic.Bool
 
 	mu    sync.Mutex
 	hosts map[string]*hostState // guarded by mu, as are the hostState values
@@ -59,14 +59,14 @@ type hostState struct {
 
 func newCheckedHosts(n git.Network) *checkedHosts {
 	c := &checkedHosts{Network: n, wait: connectWait, hosts: map[string]*hostState{}}
-	c.running, c.end = context.WithCancel(context.Background())
+	c.running, c.cancel = context.WithCancel(context.Background())
 	c.attempts.SetLimit(maxConnecting)
 	return c
 }
 
 func (c *checkedHosts) close() {
 	c.mu.Lock()
-	c.end()
+	c.cancel()
 	c.mu.Unlock()
 	_ = c.attempts.Wait() // attempts always return nil
 }
@@ -90,7 +90,7 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 	h := c.state(host)
 
 	// If a firewall seems to block this host or all hosts, do not wait for the attempt.
-	blocked := errors.Is(h.err, errNeverReached) || c.waited.Load() && !c.reached.Load()
+	blocked := errors.Is(h.err, errNeverReached) || c.timedOut.Load() && !c.reached.Load()
 	if h.done != nil && !blocked {
 		select {
 		case <-h.done:
@@ -104,7 +104,7 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 		default:
 			h.err = errConnecting
 			if ctx.Err() == nil {
-				c.waited.Store(true)
+				c.timedOut.Store(true)
 			}
 		}
 	}

@@ -54,8 +54,8 @@ func (s *Endpoint) get(ctx context.Context, q request) (b []byte, err error) {
 	}
 
 	q.path = full
-	q.text, q.lastResort = true, true
-	err = ask(ctx, s.src, s.metrics, q, func(body io.Reader, _ int64) (err error) {
+	q.rejectHTML, q.lastResort = true, true
+	err = doRequest(ctx, s.src, s.metrics, q, func(body io.Reader, _ int64) (err error) {
 		b, err = io.ReadAll(body)
 		return err
 	})

@@ -199,3 +199,8 @@ func plainReason(contentType string, body []byte) string {
 	}
 	return line
 }
+
+// refusesLogin reports whether the upstream refuses the credential, or demands one.
+func (e *Error) refusesLogin() bool {
+	return !e.otherHost && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden)
+}

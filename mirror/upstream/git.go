@@ -70,7 +70,7 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 		git:    clones.Source(r.Match, rule, login, r.SSH),
 		clones: clones,
 	}
-	p.open(&repositories{git: p.git, name: rule.URL()}, c, newNetwork(c, nil))
+	p.open(&gitSource{git: p.git, name: rule.URL()}, c, newNetwork(c, nil))
 	return p, nil
 }
 
@@ -130,12 +130,12 @@ func (r Repositories) openLogin(u *url.URL, c Config) (git.Login, error) {
 	return login, nil
 }
 
-// ownerOf returns the GitHub organization or user that owns the repositories at u. If isWhole is
+// ownerOf returns the GitHub organization or user that owns the repositories at u. If isRepoURL is
 // true, u is a complete repository URL, so the owner is its second-to-last element.
-func ownerOf(u *url.URL, isWhole bool) (string, error) {
+func ownerOf(u *url.URL, isRepoURL bool) (string, error) {
 	elems := strings.Split(strings.Trim(u.Path, "/"), "/")
 	owner := elems[0]
-	if isWhole && len(elems) > 2 {
+	if isRepoURL && len(elems) > 2 {
 		owner = elems[len(elems)-2]
 	}
 
@@ -146,20 +146,20 @@ func ownerOf(u *url.URL, isWhole bool) (string, error) {
 	return owner, nil
 }
 
-// repositories is a source that answers the GOPROXY protocol from git repositories.
-type repositories struct {
+// gitSource is a source that answers the GOPROXY protocol from git repositories.
+type gitSource struct {
 	git  *git.Source
 	name string
 }
 
-func (r *repositories) String() string         { return r.name }
-func (*repositories) close()                   {}
-func (r *repositories) silentSince() time.Time { return r.git.Silent() }
+func (r *gitSource) String() string         { return r.name }
+func (*gitSource) close()                   {}
+func (r *gitSource) silentSince() time.Time { return r.git.Silent() }
 
 // hostFor implements source. It returns nil because package git tracks host health itself.
-func (*repositories) hostFor(request) *retry.Host { return nil }
+func (*gitSource) hostFor(request) *retry.Host { return nil }
 
-func (r *repositories) open(ctx context.Context, q request) (*response, error) {
+func (r *gitSource) open(ctx context.Context, q request) (*response, error) {
 	if q.kind == "probe" {
 		if err := r.git.Check(ctx); err != nil {
 			return nil, r.convertError(ctx, err)
@@ -175,7 +175,7 @@ func (r *repositories) open(ctx context.Context, q request) (*response, error) {
 }
 
 // read returns the body for q and its size (go.dev/ref/mod#goproxy-protocol).
-func (r *repositories) read(ctx context.Context, q request) (io.ReadCloser, int64, error) {
+func (r *gitSource) read(ctx context.Context, q request) (io.ReadCloser, int64, error) {
 	escaped, file, ok := strings.Cut(strings.TrimPrefix(q.path, "/"), "/@")
 	path, err := module.UnescapePath(escaped)
 	if err != nil || !ok {
@@ -213,7 +213,7 @@ func (r *repositories) read(ctx context.Context, q request) (io.ReadCloser, int6
 	return io.NopCloser(bytes.NewReader(b)), int64(len(b)), err
 }
 
-func (r *repositories) zip(ctx context.Context, mv module.Version) (io.ReadCloser, int64, error) {
+func (r *gitSource) zip(ctx context.Context, mv module.Version) (io.ReadCloser, int64, error) {
 	f, err := r.git.Zip(ctx, mv)
 	if err != nil {
 		return nil, 0, err
@@ -228,7 +228,7 @@ func (r *repositories) zip(ctx context.Context, mv module.Version) (io.ReadClose
 }
 
 // convertError returns the [Error] that corresponds to an error of package git.
-func (r *repositories) convertError(ctx context.Context, err error) *Error {
+func (r *gitSource) convertError(ctx context.Context, err error) *Error {
 	var refused *git.Refused
 	switch {
 	case errors.As(err, &refused):

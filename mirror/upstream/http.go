@@ -27,20 +27,21 @@ type httpSource struct {
 	// centre is true if this node is an edge and the source is its central mirror; see
 	// [OpenCentre].
 	centre  bool
-	c       Config
+	config  Config
 	network *network
 	slots   *slots
 
 	// A proxy may serve modules while its checksum database endpoint is down, so their health is
 	// tracked separately.
-	modules, checksums *retry.Host
+	moduleHealth, sumdbHealth *retry.Host
 }
 
 func newHTTPSource(u *url.URL, c Config, n *network) *httpSource {
 	base := *u
 	base.User = nil
-	s := &httpSource{base: &base, c: c, network: n, slots: n.slotsOf(origin(u), c.MaxPerHost)}
-	s.modules, s.checksums = retry.NewHost(c.RetryFor, s.probe), retry.NewHost(c.RetryFor, s.probe)
+	s := &httpSource{base: &base, config: c, network: n, slots: n.slotsOf(origin(u), c.MaxPerHost)}
+	s.moduleHealth = retry.NewHost(c.RetryFor, s.probe)
+	s.sumdbHealth = retry.NewHost(c.RetryFor, s.probe)
 
 	if u.User != nil {
 		password, _ := u.User.Password()
@@ -53,8 +54,8 @@ func newHTTPSource(u *url.URL, c Config, n *network) *httpSource {
 func (s *httpSource) String() string { return s.base.String() }
 
 func (s *httpSource) close() {
-	s.modules.Close()
-	s.checksums.Close()
+	s.moduleHealth.Close()
+	s.sumdbHealth.Close()
 	s.network.close()
 }
 
@@ -65,18 +66,18 @@ func (s *httpSource) hostFor(q request) *retry.Host {
 	case "index", "probe", "recheck":
 		return nil
 	case "sumdb":
-		return s.checksums
+		return s.sumdbHealth
 	}
-	return s.modules
+	return s.moduleHealth
 }
 
 // silentSince implements source.
-func (s *httpSource) silentSince() time.Time { return s.modules.Silent() }
+func (s *httpSource) silentSince() time.Time { return s.moduleHealth.Silent() }
 
 // probe checks that the server responds, with any status, to a cheap request for the base URL. It
 // bypasses the concurrency limit, because hung requests may occupy every slot.
 func (s *httpSource) probe(ctx context.Context) error {
-	header := http.Header{"User-Agent": {s.c.UserAgent}}
+	header := http.Header{"User-Agent": {s.config.UserAgent}}
 	req := &http.Request{Method: http.MethodGet, URL: s.url(request{path: "/"}), Header: header}
 
 	// Send the credential, or a load balancer might reject the probe without contacting its
@@ -119,7 +120,7 @@ func (s *httpSource) url(q request) *url.URL {
 func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	host := s.hostFor(q)
 	if err := host.Admit(ctx, q.path); err != nil {
-		return nil, s.spared(q, err)
+		return nil, s.markThrottled(q, err)
 	}
 
 	leave, err := s.acquireSlot(ctx, q)
@@ -129,10 +130,10 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 
 	sentAt := time.Now()
 	send := func(ctx context.Context) (*response, error) { return s.send(ctx, q) }
-	a, release, err := retry.Send(ctx, host, q.path, send, func(late *response) { late.body.Close() })
+	resp, release, err := retry.Send(ctx, host, q.path, send, func(late *response) { late.body.Close() })
 	if err == nil {
-		a.body = &slotBody{ReadCloser: a.body, host: host, leave: func() { release(); leave() }}
-		return a, nil
+		resp.body = &slotBody{ReadCloser: resp.body, host: host, leave: func() { release(); leave() }}
+		return resp, nil
 	}
 
 	leave()
@@ -140,37 +141,37 @@ func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 		e.sentAt = sentAt
 		return nil, err
 	}
-	return nil, s.spared(q, err)
+	return nil, s.markThrottled(q, err)
 }
 
-// spared wraps err in a sparedError, to show that [retry.Host] throttled or aborted the request and
-// that it should not count against the host's health.
-func (s *httpSource) spared(q request, err error) error {
+// markThrottled wraps err in a throttledError, to show that [retry.Host] throttled or aborted the
+// request and that it should not count against the host's health.
+func (s *httpSource) markThrottled(q request, err error) error {
 	// retry.Host may repeat the previous error for the same file, which is already an *Error.
 	if _, ok := errors.AsType[*Error](err); !ok {
 		err = &Error{Source: s.String(), URL: s.url(q).String(), Err: err}
 	}
-	return sparedError{err}
+	return throttledError{err}
 }
 
-// sparedError marks a request that [retry.Host] throttled or aborted. Such a failure says nothing
-// about the host's health.
-type sparedError struct{ error }
+// throttledError marks a request that [retry.Host] throttled or aborted. Such a failure says
+// nothing about the host's health.
+type throttledError struct{ error }
 
-func (e sparedError) Unwrap() error { return e.error }
+func (e throttledError) Unwrap() error { return e.error }
 
 // send sends the request. If the credential is rejected but has been rotated in the meantime, it
 // retries once with the new one.
 func (s *httpSource) send(ctx context.Context, q request) (*response, error) {
 	login := s.credential()
-	a, err := s.try(ctx, q, login)
+	resp, err := s.sendOnce(ctx, q, login)
 
 	if e, ok := errors.AsType[*Error](err); ok && ctx.Err() == nil && e.refusesLogin() {
 		if now := s.credential(); now != login {
-			return s.try(ctx, q, now)
+			return s.sendOnce(ctx, q, now)
 		}
 	}
-	return a, err
+	return resp, err
 }
 
 // slotBody is a response body that releases its per-host concurrency slot when closed.
@@ -193,25 +194,20 @@ func (b *slotBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
-// refusesLogin reports whether the upstream refuses the credential, or demands one.
-func (e *Error) refusesLogin() bool {
-	return !e.otherHost && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden)
-}
-
 // acquireSlot waits until the host's concurrency limit allows another request. The caller must call
 // leave after closing the response body.
 func (s *httpSource) acquireSlot(ctx context.Context, q request) (leave func(), err error) {
 	wait, cancel := context.WithTimeout(ctx, s.slotTimeout(ctx, q))
 	defer cancel()
 
-	leave, busy := s.slots.acquire(wait, q.kind == "zip")
-	if busy == nil {
+	leave, busyErr := s.slots.acquire(wait, q.kind == "zip")
+	if busyErr == nil {
 		return leave, nil
 	}
 
 	e := transportError(ctx, s.String(), s.url(q).String(), wait.Err())
 	if !errors.Is(e.Err, context.Canceled) {
-		e.Err = fmt.Errorf("%w: %w", busy, e.Err)
+		e.Err = fmt.Errorf("%w: %w", busyErr, e.Err)
 	}
 	return nil, e
 }
@@ -220,16 +216,16 @@ func (s *httpSource) acquireSlot(ctx context.Context, q request) (leave func(), 
 // other zips for minutes even if the upstream is healthy, so it may use all the time allotted to
 // this source.
 func (s *httpSource) slotTimeout(ctx context.Context, q request) time.Duration {
-	if q.kind == "zip" && q.share > 0 && !q.lastResort {
-		return time.Until(q.until)
+	if q.kind == "zip" && q.timeShare > 0 && !q.lastResort {
+		return time.Until(q.shareEnd)
 	}
 	return s.headerTimeout(ctx, q)
 }
 
-// try sends one request and follows redirects.
-func (s *httpSource) try(ctx context.Context, q request, login credential.Login) (*response, error) {
+// sendOnce sends one request and follows redirects.
+func (s *httpSource) sendOnce(ctx context.Context, q request, login credential.Login) (*response, error) {
 	target := s.url(q)
-	asked := target.String()
+	requestURL := target.String()
 	reqCtx, cancel := context.WithCancelCause(ctx)
 
 	timeout := s.headerTimeout(ctx, q)
@@ -243,7 +239,7 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 			err = cause
 		}
 		cancel(nil)
-		return nil, s.requestError(ctx, asked, err)
+		return nil, s.requestError(ctx, requestURL, err)
 	}
 
 	idle := s.idleTimeout(q)
@@ -254,27 +250,16 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 
 	if resp.StatusCode != http.StatusOK {
 		defer b.Close()
-		read := statusError
-		if s.centre {
-			read = centreError
-		}
-		e := read(s.String(), asked, resp, b, login)
-		e.otherHost = resp.Request != nil && origin(resp.Request.URL) != origin(s.base)
-		// The response probably came from a load balancer with no healthy backend, so allow a
-		// retry.
-		if errors.Is(e, errNotCentre) {
-			return nil, retry.Mark(e)
-		}
-		return nil, retry.MarkStatus(e, resp.StatusCode, resp.Header)
+		return nil, s.responseError(requestURL, resp, b, login)
 	}
 
 	if enc := resp.Header.Get("Content-Encoding"); enc != "" && enc != "identity" {
 		b.Close()
-		return nil, portalError(s.String(), asked, "the answer is encoded as %.20q, which was not asked for", enc)
+		return nil, portalError(s.String(), requestURL, "the answer is encoded as %.20q, which was not asked for", enc)
 	}
 
 	return &response{
-		url:         asked,
+		url:         requestURL,
 		contentType: resp.Header.Get("Content-Type"),
 		header:      resp.Header,
 		size:        resp.ContentLength,
@@ -282,27 +267,45 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 	}, nil
 }
 
-// requestError classifies the error of a request that got no final response. The asked argument is
+// responseError returns the error for a response whose status is not 200.
+func (s *httpSource) responseError(requestURL string, resp *http.Response, body io.Reader,
+	login credential.Login) error {
+	newError := statusError
+	if s.centre {
+		newError = centreError
+	}
+	e := newError(s.String(), requestURL, resp, body, login)
+	e.otherHost = resp.Request != nil && origin(resp.Request.URL) != origin(s.base)
+
+	if errors.Is(e, errNotCentre) {
+		// Another server answered in place of the central mirror. It is probably a load balancer
+		// with no healthy backend, so allow a retry.
+		return retry.Mark(e)
+	}
+	return retry.MarkStatus(e, resp.StatusCode, resp.Header)
+}
+
+// requestError classifies the error of a request that got no final response. requestURL is
 // the original URL.
-func (s *httpSource) requestError(ctx context.Context, asked string, err error) error {
+func (s *httpSource) requestError(ctx context.Context, requestURL string, err error) error {
 	if r, ok := errors.AsType[*redirectError](err); ok {
-		return &Error{Source: s.String(), URL: asked, Status: r.status, Err: r.err}
+		return &Error{Source: s.String(), URL: requestURL, Status: r.status, Err: r.err}
 	}
 	if s.isFiltered(err) {
-		return &Error{Source: s.String(), URL: asked, Status: http.StatusForbidden, Err: err}
+		return &Error{Source: s.String(), URL: requestURL, Status: http.StatusForbidden, Err: err}
 	}
 
 	if err == io.EOF {
 		err = fmt.Errorf("closed the connection without an answer: %w", err)
 	}
-	return markTransport(transportError(ctx, s.String(), asked, err))
+	return markTransport(transportError(ctx, s.String(), requestURL, err))
 }
 
 // isFiltered reports whether an HTTP proxy blocked the request for a public module. Company filters
 // block individual modules deliberately, so this is not an outage.
 func (s *httpSource) isFiltered(err error) bool {
-	answer := egress.Of(err)
-	return !s.private && answer != nil && answer.Page && answer.Status == http.StatusForbidden
+	proxyErr := egress.Of(err)
+	return !s.private && proxyErr != nil && proxyErr.Page && proxyErr.Status == http.StatusForbidden
 }
 
 // markTransport marks e as a temporary fault, unless the mirror's own settings have caused it.
@@ -315,16 +318,16 @@ func markTransport(e *Error) error {
 
 // idleTimeout returns how long to wait for the next byte.
 func (s *httpSource) idleTimeout(q request) time.Duration {
-	idle := s.c.IdleTimeout
+	idle := s.config.IdleTimeout
 	// Give up sooner on the first attempt, since it can be retried. A retry gets the full timeout.
 	if host := s.hostFor(q); host != nil && !host.HasFailed(q.path) {
 		idle /= 2
 	}
 
-	if q.lastResort || q.share <= 0 {
+	if q.lastResort || q.timeShare <= 0 {
 		return idle
 	}
-	return min(idle, q.share)
+	return min(idle, q.timeShare)
 }
 
 // headerTimeout returns how long to wait for the header.
@@ -332,118 +335,8 @@ func (s *httpSource) headerTimeout(ctx context.Context, q request) time.Duration
 	if end, ok := ctx.Deadline(); ok && q.lastResort {
 		return time.Until(end) + time.Second // let the context expire first
 	}
-	if q.lastResort || q.share <= 0 {
-		return s.c.HeaderTimeout
+	if q.lastResort || q.timeShare <= 0 {
+		return s.config.HeaderTimeout
 	}
-	return min(s.c.HeaderTimeout, time.Until(q.until))
-}
-
-// redirectError says why a redirect is not followed.
-type redirectError struct {
-	status int
-	err    error
-}
-
-func (e *redirectError) Error() string { return e.err.Error() }
-
-// follow sends a request to target, and follows redirects. No header is carried over from one hop
-// to the next. After a redirect to another origin it sends no credential, even if a later one
-// leads back.
-func (s *httpSource) follow(ctx context.Context, target *url.URL, login credential.Login) (*http.Response, error) {
-	asked := strings.TrimPrefix(target.Path, strings.TrimSuffix(s.base.Path, "/"))
-	ceiling := public // the most internal class of address that a redirect may lead to
-	away := false     // whether any redirect has left the upstream's origin
-	status := 0       // the status of the last redirect
-
-	for hop := 0; ; hop++ {
-		away = away || origin(target) != origin(s.base)
-		req := &http.Request{Method: http.MethodGet, URL: target, Header: make(http.Header)}
-		req.Header.Set("User-Agent", s.c.UserAgent)
-		req.Header.Set("Accept-Encoding", "identity")
-		if s.centre && strings.HasSuffix(asked, "/@latest") {
-			req.Header.Set(taggedHeader, "true")
-		}
-
-		var resp *http.Response
-		var err error
-		if away {
-			resp, err = s.network.roundTripBelow(req.WithContext(ctx), ceiling)
-		} else {
-			if !login.IsZero() {
-				req.Header.Set("Authorization", login.Authorization())
-			}
-			resp, ceiling, err = s.network.roundTrip(req.WithContext(ctx))
-		}
-		if errors.Is(err, errInnerAddress) {
-			err = fmt.Errorf("a redirect to %s://%s %w", target.Scheme, target.Host, errInnerAddress)
-			return nil, &redirectError{status, err}
-		}
-		if err != nil || !isRedirect(resp.StatusCode) {
-			return resp, err
-		}
-
-		resp.Body.Close()
-		status = resp.StatusCode
-		next, err := redirectTarget(target, resp.Header.Get("Location"))
-		if err == nil && hop == maxRedirects {
-			err = fmt.Errorf("more than %d redirects", maxRedirects)
-		}
-		if err == nil && s.leaksName(next, asked) {
-			err = fmt.Errorf("a redirect to %s, another module proxy, which would learn the name of a private module",
-				next.Host)
-		}
-		if err != nil {
-			return nil, &redirectError{status, err}
-		}
-		target = next
-	}
-}
-
-// leaksName reports whether a redirect to next would ask another proxy for a private path.
-func (s *httpSource) leaksName(next *url.URL, path string) bool {
-	return s.private && origin(next) != origin(s.base) && strings.HasSuffix(next.Path, path)
-}
-
-func isRedirect(status int) bool {
-	switch status {
-	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther,
-		http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
-		return true
-	}
-	return false
-}
-
-// redirectTarget resolves a Location. It must use https, or stay on the http origin that the
-// operator has configured. Credentials in it are dropped, because only the operator may supply
-// any. Errors name only the host: a Location often has a signature that works like a password.
-func redirectTarget(from *url.URL, location string) (*url.URL, error) {
-	to, err := from.Parse(location)
-	switch {
-	case err != nil || location == "":
-		return nil, errors.New("a redirect without a usable location")
-	case to.Scheme != "https" && to.Scheme != "http" || to.Hostname() == "":
-		return nil, errors.New("a redirect to a URL that is not https or http")
-	case to.Scheme == "http" && origin(to) != origin(from):
-		return nil, fmt.Errorf("a redirect from %s to http://%s: "+
-			"unencrypted redirects must stay on the upstream's host and port", from.Scheme, to.Host)
-	}
-
-	to.User = nil
-	to.Fragment = ""
-	return to, nil
-}
-
-// origin returns the scheme, host and port of u. A credential is bound to an origin.
-func origin(u *url.URL) string {
-	return u.Scheme + "://" + strings.ToLower(u.Hostname()) + ":" + port(u)
-}
-
-func port(u *url.URL) string {
-	switch {
-	case u.Port() != "":
-		return u.Port()
-	case u.Scheme == "https":
-		return "443"
-	}
-	return "80"
+	return min(s.config.HeaderTimeout, time.Until(q.shareEnd))
 }

@@ -221,7 +221,7 @@ func TestRedirectToHTTP(t *testing.T) {
 // trust makes l accept the certificate of srv, which all httptest servers share.
 func trust(l *List, srv *httptest.Server) {
 	roots := srv.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
-	for _, rt := range append(l.network.below[:], l.network.open) {
+	for _, rt := range append(l.network.restricted[:], l.network.standard) {
 		rt.(*http.Transport).TLSClientConfig.RootCAs = roots
 	}
 }

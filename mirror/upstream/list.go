@@ -7,19 +7,16 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"net/http"
 	pathpkg "path"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/report/metric"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -45,7 +42,7 @@ type List struct {
 
 // Entry is one proxy of a list, or "direct".
 type Entry struct {
-	src    *watched
+	src    *monitoredSource
 	direct bool
 	// fallback is true if the entry is followed by "|", so that the next entry is tried after any
 	// error and not just after "not found".
@@ -86,24 +83,26 @@ func Parse(goproxy string, c Config) (*List, error) {
 		if err != nil {
 			return nil, fmt.Errorf("entry %d of the upstream list %w", i, err)
 		}
-		e.src = &watched{source: src}
+		e.src = &monitoredSource{source: src}
 		l.entries = append(l.entries, e)
 	}
 
-	switch alone := len(l.entries) == 0; {
+	noProxies := len(l.entries) == 0
+	switch {
 	case direct && c.Direct:
-		if err := l.addDirect(c); err != nil && alone {
-			return nil, fmt.Errorf(`"direct": %w`, err)
-		} else if err != nil {
+		if err := l.addDirect(c); err != nil {
+			if noProxies {
+				return nil, fmt.Errorf(`"direct": %w`, err)
+			}
 			// The list also has proxies, so continue without "direct".
 			c.Log.Warn(`"direct" in the upstream list is skipped`, "upstream", l.String(), "err", err)
 		}
-	case direct && alone:
+	case direct && noProxies:
 		return nil, errors.New(`the upstream list has nothing in front of "direct": ` +
 			`set --upstream to a module proxy, or to "direct" to fetch from git repositories`)
 	case direct:
 		c.Log.Info(`"direct" in the upstream list is skipped: it counts only in --upstream`, "upstream", l.String())
-	case alone && !l.off:
+	case noProxies && !l.off:
 		return nil, errors.New("the upstream list is empty: " +
 			"name a module proxy as in GOPROXY, such as https://proxy.example.com, or run offline")
 	}
@@ -175,8 +174,9 @@ func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 		return err
 	}
 
-	q := request{kind: k.String(), path: path, limit: k.Limit(), text: k == artifact.Info, module: m}
-	return l.walk(ctx, q, true, func(e *Entry, body io.Reader, size int64) error {
+	q := request{kind: k.String(), path: path, limit: k.Limit(), rejectHTML: k == artifact.Info, module: m}
+	const verified = true // accept checks the content
+	return l.tryEntries(ctx, q, verified, func(e *Entry, body io.Reader, size int64) error {
 		return accept(body, size, e.String())
 	})
 }
@@ -221,142 +221,13 @@ func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (
 		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
 	}
 
-	q := request{kind: kind, path: "/" + p + file, limit: limit, text: true, module: module.Version{Path: path}}
-	err = l.walk(ctx, q, false, func(_ *Entry, body io.Reader, _ int64) (err error) {
+	q := request{kind: kind, path: "/" + p + file, limit: limit, rejectHTML: true, module: module.Version{Path: path}}
+	const verified = false
+	err = l.tryEntries(ctx, q, verified, func(_ *Entry, body io.Reader, _ int64) (err error) {
 		b, err = fairshare.ReadAll(ctx, body)
 		return err
 	})
 	return b, err
-}
-
-// These constants rank errors from least to most significant. If several upstreams fail,
-// [List.walk] returns the error with the highest rank. Among equal ranks it prefers the last error,
-// as the go command does. For bad content and [artifact.SearchFailed] errors, it prefers the first.
-const (
-	absent  = iota // the upstream does not have the file
-	failed         // the upstream failed or denied the request
-	invalid        // the answer is malformed
-	refused        // the content failed the caller's verification
-)
-
-// walk tries the entries in order and passes the response body to the callback. If verified is
-// true, the callback validates the content, and bad content falls through to the next entry even
-// after ",". That is safe because the next entry's content is validated too.
-func (l *List) walk(ctx context.Context, q request, verified bool,
-	use func(e *Entry, body io.Reader, size int64) error) (err error) {
-	if l.explain != nil {
-		defer func() { err = l.explain(err) }()
-	}
-
-	var best error // the error with the highest rank so far
-	bestRank := absent
-	var all []error
-	defer func() {
-		if err == best && bestRank == failed {
-			err = retry.Either(err, all...)
-		}
-	}()
-
-	for i, e := range l.entries {
-		left := len(l.entries) - i
-		if !e.direct && l.hosts != nil && !l.hosts.reached.Load() {
-			// "direct" has never reached a host and may be behind a firewall. Do not reserve time
-			// for it at the expense of a slow proxy.
-			left--
-		}
-		q.lastResort = !e.fallback || left == 1
-		if !q.lastResort {
-			q.share = min(shareOf(ctx, left), q.maxHeaderWait())
-			q.until = time.Now().Add(q.share)
-		}
-		q.notFoundBefore = best != nil && bestRank == absent
-
-		err := ask(ctx, e.src, l.metrics, q, func(body io.Reader, size int64) error { return use(e, body, size) })
-		if err == nil {
-			return nil
-		}
-		if errors.Is(err, errSkipped) {
-			return best
-		}
-		if block, ok := blockOf(q.module, err); ok && l.onMalware != nil {
-			l.onMalware(block)
-			return err
-		}
-
-		rank, callerErr := rankOf(err)
-		if callerErr != nil {
-			return callerErr
-		}
-		all = append(all, err)
-		if rank >= invalid {
-			l.log.Warn("upstream answered wrongly", "upstream", e.String(), "kind", q.kind, "err", unwrapUse(err))
-		}
-
-		winsTie := rank == bestRank && rank <= failed
-		if best == nil || rank > bestRank || winsTie && !artifact.SearchFailed(best) {
-			best, bestRank = unwrapUse(err), rank
-		}
-
-		goOn := rank == absent || e.fallback || rank >= invalid && verified
-		if !goOn || ctx.Err() != nil {
-			return best
-		}
-	}
-
-	if best == nil {
-		return errOff // the list is only "off"
-	}
-	return best
-}
-
-// maxHeaderWait returns how long to wait for response headers when there is another entry to fall
-// back to. Version lists arrive quickly unless the path is not a module. Artifacts can take much
-// longer, because the upstream may have to fetch them first.
-func (q request) maxHeaderWait() time.Duration {
-	if q.kind == "list" || q.kind == "latest" {
-		return 10 * time.Second
-	}
-	return time.Hour
-}
-
-// shareOf divides the remaining time of ctx among entries. It returns 0 if ctx has no deadline.
-func shareOf(ctx context.Context, entries int) time.Duration {
-	if end, ok := ctx.Deadline(); ok {
-		return time.Until(end) / time.Duration(entries)
-	}
-	return 0
-}
-
-// rankOf rates the significance of an upstream's error, so that walk can choose which one to
-// report. If the error is the caller's own and not the upstream's fault, it is returned as
-// callerErr instead.
-func rankOf(err error) (rank int, callerErr error) {
-	u, isUse := errors.AsType[*useError](err)
-	e, isSource := errors.AsType[*Error](err)
-	gotBody := isUse || isSource && e.Status == http.StatusOK
-
-	switch {
-	case errors.Is(err, artifact.ErrRefused):
-		return refused, nil
-	case errors.Is(err, artifact.ErrMalformed) && gotBody:
-		return invalid, nil
-	case isUse && errors.Is(u.error, fs.ErrNotExist):
-		// The callback could not find a local file or directory. That must not be reported as a
-		// missing module.
-		return 0, fmt.Errorf("%v: %w", u.error, artifact.ErrUnavailable)
-	case isUse:
-		return 0, u.error
-	case errors.Is(err, fs.ErrNotExist):
-		return absent, nil
-	}
-	return failed, nil
-}
-
-func unwrapUse(err error) error {
-	if u, ok := errors.AsType[*useError](err); ok {
-		return u.error
-	}
-	return err
 }
 
 // String returns the entry's URL without credentials.

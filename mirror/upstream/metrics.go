@@ -50,7 +50,7 @@ func (m *metrics) start(kind string) (done func(bytes int64, err error)) {
 	m.inFlight.Inc()
 	return func(bytes int64, err error) {
 		m.inFlight.Dec()
-		if errors.As(err, new(sparedError)) {
+		if errors.As(err, new(throttledError)) {
 			m.requests.WithLabelValues(kind, "unavailable").Inc()
 			return
 		}

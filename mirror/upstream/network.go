@@ -10,111 +10,21 @@ import (
 	"net/http/httptrace"
 	"net/netip"
 	"net/url"
-	"os"
-	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/upstream/git"
 )
 
-// This file protects against server-side request forgery. The operator chooses the upstream, but
-// not where it redirects to. Addresses are therefore classified by how internal they are (their
-// "reach"). The upstream's own class is the limit (the "ceiling") for its redirects. For example,
-// an upstream at 10.0.0.5 may redirect to 10.0.0.6 or to a public address, but not to 127.0.0.1.
-
-// reach classifies an IP address, from public to most internal. A redirect must not lead to an
-// address that is more internal than the upstream's.
-type reach uint8
-
-const (
-	public   reach = iota
-	inner          // a private network of a company or provider
-	loopback       // this machine
-	never          // link-local and similar addresses; no redirect may lead there
-)
-
-// Ranges that net/netip does not classify. 64:ff9b:1::/48 and ::/96 embed an IPv4 address, and are
-// routed only locally (RFC 8215, RFC 4291). The last three forbidden ranges are the metadata
-// services of clouds, which hand out an instance's secrets.
-var (
-	innerNets     = prefixes("100.64.0.0/10", "192.0.0.0/24", "198.18.0.0/15", "fec0::/10")
-	forbiddenNets = prefixes("0.0.0.0/8", "240.0.0.0/4", "64:ff9b:1::/48", "::/96",
-		"168.63.129.16/32", "100.100.100.200/32", "fd00:ec2::/32")
-	nat64, sixTo4 = netip.MustParsePrefix("64:ff9b::/96"), netip.MustParsePrefix("2002::/16")
-)
-
-func prefixes(list ...string) []netip.Prefix {
-	var out []netip.Prefix
-	for _, s := range list {
-		out = append(out, netip.MustParsePrefix(s))
-	}
-	return out
-}
-
-func contains(list []netip.Prefix, a netip.Addr) bool {
-	return slices.ContainsFunc(list, func(p netip.Prefix) bool { return p.Contains(a) })
-}
-
-// reachOf classifies an IP address. NAT64 and 6to4 addresses are classified by the IPv4 address
-// that they embed.
-func reachOf(a netip.Addr) reach {
-	a = a.Unmap().WithZone("")
-	if b := a.As16(); a.Is6() {
-		switch {
-		case nat64.Contains(a):
-			return reachOf(netip.AddrFrom4([4]byte(b[12:16])))
-		case sixTo4.Contains(a):
-			return reachOf(netip.AddrFrom4([4]byte(b[2:6])))
-		}
-	}
-
-	switch {
-	case a.IsLoopback():
-		return loopback
-	case !a.IsValid(), a.IsUnspecified(), a.IsMulticast(), a.IsLinkLocalUnicast(), contains(forbiddenNets, a):
-		return never
-	case a.IsPrivate() || contains(innerNets, a):
-		return inner
-	}
-	return public
-}
-
-// hostReach classifies a host by its name alone, without a DNS lookup.
-func hostReach(host string) reach {
-	host = strings.TrimSuffix(strings.ToLower(host), ".")
-	if a, err := netip.ParseAddr(host); err == nil {
-		return reachOf(a)
-	}
-
-	switch {
-	case artifact.IsNumeric(host):
-		return never // a shorthand such as 127.1, which resolvers accept but netip does not
-	case isLoopbackHost(host):
-		return loopback
-	}
-	return public
-}
-
-// isLoopbackHost reports whether host is a loopback address or a localhost name. It does not query
-// DNS.
-func isLoopbackHost(host string) bool {
-	host = strings.TrimSuffix(strings.ToLower(host), ".")
-	a, err := netip.ParseAddr(host)
-	return err == nil && a.Unmap().IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost")
-}
-
 // network holds the HTTP transports. Redirects use a separate transport for each address class, so
 // that they cannot reuse a pooled connection that they would not be allowed to dial.
 type network struct {
-	open   http.RoundTripper        // for configured upstreams, and for requests through an HTTP proxy
-	below  [never]http.RoundTripper // for redirects, indexed by the most internal class allowed
-	custom bool                     // whether the open field was set from Config.Transport
+	standard   http.RoundTripper                // for configured upstreams, and for requests through an HTTP proxy
+	restricted [forbiddenAddr]http.RoundTripper // for redirects, indexed by the most internal class allowed
+	custom     bool                             // whether the standard transport was set from Config.Transport
 
 	mu    sync.Mutex
 	slots map[string]*slots // by origin; guarded by mu
@@ -124,23 +34,23 @@ type network struct {
 func newNetwork(c Config, control dialControl) *network {
 	n := &network{slots: make(map[string]*slots)}
 	if c.Transport != nil {
-		n.open, n.custom = c.Transport, true
+		n.standard, n.custom = c.Transport, true
 		return n
 	}
 
-	n.open = newTransport(c, egress.Proxy, control)
-	for ceiling := public; ceiling < never; ceiling++ {
-		n.below[ceiling] = newTransport(c, nil, within(ceiling))
+	n.standard = newTransport(c, egress.Proxy, control)
+	for ceiling := publicAddr; ceiling < forbiddenAddr; ceiling++ {
+		n.restricted[ceiling] = newTransport(c, nil, within(ceiling))
 	}
 	return n
 }
 
 // within returns a dial check that rejects addresses more internal than ceiling. It runs after name
 // resolution, so DNS rebinding cannot bypass it.
-func within(ceiling reach) dialControl {
+func within(ceiling addrClass) dialControl {
 	return func(_ context.Context, _, address string, _ syscall.RawConn) error {
 		ap, err := netip.ParseAddrPort(address)
-		if err != nil || reachOf(ap.Addr()) > ceiling {
+		if err != nil || classifyAddr(ap.Addr()) > ceiling {
 			return errInnerAddress
 		}
 		return nil
@@ -150,7 +60,7 @@ func within(ceiling reach) dialControl {
 // refusePublic is the dial check for an unencrypted upstream. It refuses public addresses.
 func refusePublic(_ context.Context, _, address string, _ syscall.RawConn) error {
 	ap, err := netip.ParseAddrPort(address)
-	if err != nil || reachOf(ap.Addr()) == public {
+	if err != nil || classifyAddr(ap.Addr()) == publicAddr {
 		return errPlainHTTP
 	}
 	return nil
@@ -159,7 +69,7 @@ func refusePublic(_ context.Context, _, address string, _ syscall.RawConn) error
 // refusePublicHost is like refusePublic, but checks a host that is a literal IP address. Behind an
 // HTTP proxy, this is the only check possible.
 func refusePublicHost(host string) error {
-	if a, err := netip.ParseAddr(host); err == nil && reachOf(a) == public {
+	if a, err := netip.ParseAddr(host); err == nil && classifyAddr(a) == publicAddr {
 		return errPlainHTTP
 	}
 	return nil
@@ -191,7 +101,7 @@ func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control
 
 // roundTrip sends req to a configured upstream. It also returns the upstream's address class, which
 // limits where its redirects may lead.
-func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
+func (n *network) roundTrip(req *http.Request) (*http.Response, addrClass, error) {
 	proxied := n.custom
 	if !proxied {
 		u, err := egress.Proxy(req)
@@ -200,44 +110,44 @@ func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
 
 	// On a direct connection, classify the upstream by the address that we actually connect to.
 	var mu sync.Mutex // guards ceiling
-	ceiling := min(hostReach(req.URL.Hostname()), loopback)
+	ceiling := min(classifyHost(req.URL.Hostname()), loopbackAddr)
 	if !proxied {
 		trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) {
 			if ap, err := netip.ParseAddrPort(i.Conn.RemoteAddr().String()); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				ceiling = min(reachOf(ap.Addr()), loopback)
+				ceiling = min(classifyAddr(ap.Addr()), loopbackAddr)
 			}
 		}}
 		req = req.WithContext(httptrace.WithClientTrace(req.Context(), trace))
 	}
 
-	resp, err := egress.Checked(n.open).RoundTrip(req)
+	resp, err := egress.Checked(n.standard).RoundTrip(req)
 	mu.Lock()
 	defer mu.Unlock()
 	return resp, ceiling, err
 }
 
-// roundTripBelow sends req, or returns errInnerAddress if its destination is more internal than
-// ceiling. Behind an HTTP proxy only literal IP addresses can be checked, because the proxy
+// roundTripRestricted sends req, or returns errInnerAddress if its destination is more internal
+// than ceiling. Behind an HTTP proxy only literal IP addresses can be checked, because the proxy
 // resolves host names itself.
-func (n *network) roundTripBelow(req *http.Request, ceiling reach) (*http.Response, error) {
-	if hostReach(req.URL.Hostname()) > ceiling {
+func (n *network) roundTripRestricted(req *http.Request, ceiling addrClass) (*http.Response, error) {
+	if classifyHost(req.URL.Hostname()) > ceiling {
 		return nil, errInnerAddress
 	}
 
 	if n.custom {
-		return egress.Checked(n.open).RoundTrip(req)
+		return egress.Checked(n.standard).RoundTrip(req)
 	}
 	if u, err := egress.Proxy(req); err != nil || u != nil {
-		return egress.Checked(n.open).RoundTrip(req)
+		return egress.Checked(n.standard).RoundTrip(req)
 	}
-	return n.below[ceiling].RoundTrip(req)
+	return n.restricted[ceiling].RoundTrip(req)
 }
 
 // close closes the idle connections.
 func (n *network) close() {
-	for _, rt := range append(n.below[:], n.open) {
+	for _, rt := range append(n.restricted[:], n.standard) {
 		if t, ok := rt.(*http.Transport); ok && !n.custom {
 			t.CloseIdleConnections()
 		}
@@ -247,13 +157,13 @@ func (n *network) close() {
 // slots limits the number of concurrent requests to one host, with a lower limit for zips.
 type slots struct{ all, large *fairshare.Pool }
 
-func (n *network) slotsOf(origin string, most int) *slots {
+func (n *network) slotsOf(origin string, limit int) *slots {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
 	s := n.slots[origin]
 	if s == nil {
-		s = &slots{all: fairshare.New(most), large: fairshare.New(max(1, most/2))}
+		s = &slots{all: fairshare.New(limit), large: fairshare.New(max(1, limit/2))}
 		n.slots[origin] = s
 	}
 	return s
@@ -275,56 +185,4 @@ func (s *slots) acquire(ctx context.Context, large bool) (leave func(), err erro
 		return nil, fmt.Errorf("%w: %d requests to this host are under way already", errBusy, s.all.Held())
 	}
 	return sync.OnceFunc(func() { free(); freeLarge() }), nil
-}
-
-// isSelf returns the listen address of this mirror that u points to, if any. It uses no DNS.
-func isSelf(u *url.URL, self []string) (string, bool) {
-	for _, addr := range self {
-		host, p, err := net.SplitHostPort(addr)
-		if err == nil && p == port(u) && sameHost(u.Hostname(), host) {
-			return addr, true
-		}
-	}
-	return "", false
-}
-
-// sameHost reports whether connecting to host would reach a listener bound to the listen address.
-func sameHost(host, listen string) bool {
-	host, listen = strings.ToLower(host), strings.ToLower(listen)
-	if host == listen {
-		return true
-	}
-
-	h, err := netip.ParseAddr(host)
-	l, lerr := netip.ParseAddr(listen)
-	if err == nil && lerr == nil && h.Unmap() == l.Unmap() {
-		return true
-	}
-	if listen == "localhost" && err == nil {
-		return h == netip.MustParseAddr("127.0.0.1") || h == netip.IPv6Loopback()
-	}
-	if host == "localhost" && lerr == nil && l.IsLoopback() {
-		return true
-	}
-
-	listensEverywhere := listen == "" || lerr == nil && l.IsUnspecified()
-	return listensEverywhere && (isLoopbackHost(host) || isThisMachine(host, h))
-}
-
-// isThisMachine reports whether the host name or the IP address belongs to this machine.
-func isThisMachine(host string, a netip.Addr) bool {
-	if name, err := os.Hostname(); err == nil && strings.EqualFold(name, host) {
-		return true
-	}
-
-	addrs, err := net.InterfaceAddrs()
-	if err != nil {
-		return false
-	}
-	for _, i := range addrs {
-		if p, err := netip.ParsePrefix(i.String()); err == nil && p.Addr().Unmap() == a.Unmap() {
-			return true
-		}
-	}
-	return false
 }

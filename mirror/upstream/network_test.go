@@ -22,34 +22,34 @@ import (
 )
 
 func TestReachOf(t *testing.T) {
-	for want, list := range map[reach][]string{
-		public:   {"8.8.8.8", "2001:4860::1", "64:ff9b::808:808", "172.32.0.1", "100.63.255.255", "100.128.0.1"},
-		inner:    {"10.0.0.1", "172.16.0.1", "192.168.1.1", "100.64.0.1", "fd12::1", "::ffff:10.0.0.1", "64:ff9b::a00:1", "2002:a00:1::", "198.18.0.1", "fec0::1"},
-		loopback: {"127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "64:ff9b::7f00:1"},
-		never: {"0.0.0.0", "::", "0.1.2.3", "169.254.169.254", "fe80::1", "fe80::1%eth0", "224.0.0.1", "ff02::1", "255.255.255.255", "100.100.100.200", "fd00:ec2::254", "64:ff9b::a9fe:a9fe", "2002:a9fe:a9fe::",
+	for want, list := range map[addrClass][]string{
+		publicAddr:   {"8.8.8.8", "2001:4860::1", "64:ff9b::808:808", "172.32.0.1", "100.63.255.255", "100.128.0.1"},
+		privateAddr:  {"10.0.0.1", "172.16.0.1", "192.168.1.1", "100.64.0.1", "fd12::1", "::ffff:10.0.0.1", "64:ff9b::a00:1", "2002:a00:1::", "198.18.0.1", "fec0::1"},
+		loopbackAddr: {"127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "64:ff9b::7f00:1"},
+		forbiddenAddr: {"0.0.0.0", "::", "0.1.2.3", "169.254.169.254", "fe80::1", "fe80::1%eth0", "224.0.0.1", "ff02::1", "255.255.255.255", "100.100.100.200", "fd00:ec2::254", "64:ff9b::a9fe:a9fe", "2002:a9fe:a9fe::",
 			"168.63.129.16", "64:ff9b::a83f:8110", "64:ff9b:1::1", "64:ff9b:1::a00:1", "::7f00:1", "::a00:1"},
 	} {
 		for _, s := range list {
-			if got := reachOf(netip.MustParseAddr(s)); got != want {
+			if got := classifyAddr(netip.MustParseAddr(s)); got != want {
 				t.Errorf("reachOf(%s) = %d, want %d", s, got, want)
 			}
 		}
 	}
-	if got := reachOf(netip.Addr{}); got != never {
+	if got := classifyAddr(netip.Addr{}); got != forbiddenAddr {
 		t.Errorf("reachOf of no address = %d", got)
 	}
 }
 
 // Behind a proxy, which resolves names itself, a name is all that can be checked.
 func TestHostReach(t *testing.T) {
-	for want, list := range map[reach][]string{
-		public:   {"example.com", "EXAMPLE.com.", "8.8.8.8", "8.8.8.8.", "localhost.example", "1.example.com"},
-		inner:    {"10.0.0.1", "10.0.0.1.", "fd12::1"},
-		loopback: {"localhost", "LOCALHOST.", "x.localhost", "127.0.0.1", "127.0.0.1.", "::1"},
-		never:    {"127.1", "0x7f.1", "0X7F.1.", "2130706433", "0177.0.0.1", "169.254.169.254", "169.254.169.254.", "fe80::1%25eth0"},
+	for want, list := range map[addrClass][]string{
+		publicAddr:    {"example.com", "EXAMPLE.com.", "8.8.8.8", "8.8.8.8.", "localhost.example", "1.example.com"},
+		privateAddr:   {"10.0.0.1", "10.0.0.1.", "fd12::1"},
+		loopbackAddr:  {"localhost", "LOCALHOST.", "x.localhost", "127.0.0.1", "127.0.0.1.", "::1"},
+		forbiddenAddr: {"127.1", "0x7f.1", "0X7F.1.", "2130706433", "0177.0.0.1", "169.254.169.254", "169.254.169.254.", "fe80::1%25eth0"},
 	} {
 		for _, s := range list {
-			if got := hostReach(s); got != want {
+			if got := classifyHost(s); got != want {
 				t.Errorf("hostReach(%s) = %d, want %d", s, got, want)
 			}
 		}
@@ -69,19 +69,19 @@ func TestCeilingOfForbiddenUpstream(t *testing.T) {
 	n := newNetwork(Config{Transport: roundTrip(func(*http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: 200, Body: http.NoBody}, nil
 	})}, nil)
-	if _, ceiling, err := n.roundTrip(req("http://169.254.169.254")); err != nil || ceiling != loopback {
+	if _, ceiling, err := n.roundTrip(req("http://169.254.169.254")); err != nil || ceiling != loopbackAddr {
 		t.Errorf("by name: ceiling %d, %v", ceiling, err)
 	}
 	srv := httptest.NewServer(http.NotFoundHandler())
 	defer srv.Close()
 	n = newNetwork(Config{MaxPerHost: 1}, nil)
-	n.open = &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+	n.standard = &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, network, srv.Listener.Addr().String())
 		return linkLocal{c}, err
 	}}
 	defer n.close()
 	resp, ceiling, err := n.roundTrip(req("http://modules.example"))
-	if err != nil || ceiling != loopback {
+	if err != nil || ceiling != loopbackAddr {
 		t.Fatalf("by address: ceiling %d, %v", ceiling, err)
 	}
 	resp.Body.Close()
@@ -136,11 +136,11 @@ func TestRedirectsReachNoFurtherInside(t *testing.T) {
 		}
 		return r
 	}
-	for _, ceiling := range []reach{public, inner} {
-		if _, err := n.roundTripBelow(req(), ceiling); !errors.Is(err, errInnerAddress) {
+	for _, ceiling := range []addrClass{publicAddr, privateAddr} {
+		if _, err := n.roundTripRestricted(req(), ceiling); !errors.Is(err, errInnerAddress) {
 			t.Errorf("below %d: %v", ceiling, err)
 		}
-		if _, err := n.below[ceiling].RoundTrip(req()); !errors.Is(err, errInnerAddress) {
+		if _, err := n.restricted[ceiling].RoundTrip(req()); !errors.Is(err, errInnerAddress) {
 			t.Errorf("dialed below %d: %v", ceiling, err)
 		}
 	}
@@ -148,22 +148,22 @@ func TestRedirectsReachNoFurtherInside(t *testing.T) {
 		t.Errorf("%d requests arrived", asked)
 	}
 	resp, ceiling, err := n.roundTrip(req())
-	if err != nil || ceiling != loopback {
+	if err != nil || ceiling != loopbackAddr {
 		t.Fatalf("roundTrip: ceiling %d, %v", ceiling, err)
 	}
 	resp.Body.Close()
 
 	// The name looks public, so the address of the connection must set the ceiling.
-	n.open = &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+	n.standard = &http.Transport{DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, srv.Listener.Addr().String())
 	}}
 	named := req()
 	named.URL.Host = "modules.example"
-	if resp, ceiling, err = n.roundTrip(named); err != nil || ceiling != loopback {
+	if resp, ceiling, err = n.roundTrip(named); err != nil || ceiling != loopbackAddr {
 		t.Fatalf("roundTrip by name: ceiling %d, %v", ceiling, err)
 	}
 	resp.Body.Close()
-	if resp, err = n.roundTripBelow(req(), ceiling); err != nil {
+	if resp, err = n.roundTripRestricted(req(), ceiling); err != nil {
 		t.Fatal(err)
 	}
 	resp.Body.Close()
@@ -225,12 +225,12 @@ func TestRedirectToNameOfInside(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for ceiling, want := range map[reach]error{public: errInnerAddress, inner: errInnerAddress, loopback: nil} {
+	for ceiling, want := range map[addrClass]error{publicAddr: errInnerAddress, privateAddr: errInnerAddress, loopbackAddr: nil} {
 		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://modules.example.:"+port, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		resp, err := n.roundTripBelow(r, ceiling)
+		resp, err := n.roundTripRestricted(r, ceiling)
 		if !errors.Is(err, want) {
 			t.Errorf("below %d: %v, want %v", ceiling, err, want)
 		}
@@ -252,8 +252,8 @@ func TestNameThatChangesItsAddress(t *testing.T) {
 		resolveTo(t, func() (a [4]byte) { a, answers = answers[0], answers[1:]; return a })
 		n := newNetwork(Config{MaxPerHost: 1}, nil)
 		defer n.close()
-		n.below[public] = newTransport(Config{MaxPerHost: 1}, nil, func(ctx context.Context, network, address string, c syscall.RawConn) error {
-			if err := within(public)(ctx, network, address, c); err != nil {
+		n.restricted[publicAddr] = newTransport(Config{MaxPerHost: 1}, nil, func(ctx context.Context, network, address string, c syscall.RawConn) error {
+			if err := within(publicAddr)(ctx, network, address, c); err != nil {
 				return err
 			}
 			return fmt.Errorf("%s: %w", address, passed)
@@ -263,7 +263,7 @@ func TestNameThatChangesItsAddress(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := n.roundTripBelow(r, public); !errors.Is(err, want) {
+			if _, err := n.roundTripRestricted(r, publicAddr); !errors.Is(err, want) {
 				t.Errorf("%v, connection %d: %v, want %v", inside, i, err, want)
 			}
 		}

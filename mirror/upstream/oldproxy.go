@@ -18,13 +18,13 @@ import (
 )
 
 // This file supports migrating private modules from another module proxy, the "old proxy". Existing
-// go.sum files contain the hashes of what that proxy served. The git repository may have changed
-// since, and whatever the mirror stores first is permanent. A private entry can therefore consult
-// the old proxy as well as git. Requests are routed as follows:
+// go.sum files contain the hashes of the files that this proxy served. The git repository may have
+// changed since, and whatever the mirror stores first is permanent. A private entry can therefore
+// consult the old proxy as well as git. Requests are routed as follows:
 //
 //	a version                  the old proxy, and git only after a clear 404 or 410 for the zip
 //	a list                     the versions of both
-//	@latest, a branch, a hash  git, and the old proxy if git has no such thing
+//	@latest, a branch, a hash  git, and the old proxy if git reports "not found"
 
 // AddOldProxy configures a module proxy from which p's modules are being migrated. Versions are
 // fetched from that proxy if it has them, and from git otherwise. The arguments are the same as for
@@ -35,7 +35,7 @@ func (p *Private) AddOldProxy(rawURL string, login credential.Files, c Config) e
 		return fmt.Errorf("old-proxy: %w", err)
 	}
 
-	old.entry = "the old-proxy of " + old.entry
+	old.description = "the old-proxy of " + old.description
 	p.old = old
 	p.spec += old.spec
 	return nil
@@ -62,7 +62,7 @@ func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	if err != nil {
 		return err
 	}
-	return from.list.Fetch(pinnedContext{ctx, from.pin}, m, k, accept)
+	return from.list.Fetch(pinnedContext{Context: ctx, pin: from.pin}, m, k, accept)
 }
 
 // choice records whether a version is fetched from the old proxy or from git.
@@ -92,20 +92,20 @@ func (c pinnedContext) Value(key any) any {
 func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) {
 	pin := artifact.WithPin(context.Background())
 	err := p.old.Fetch(ctx, m, artifact.Zip, func(io.Reader, int64, string) error { return nil })
-	if !isClearAbsence(err) {
-		return choice{p.old.List, pin}, oldProxyError(err)
+	if !isDefiniteNotFound(err) {
+		return choice{list: p.old.List, pin: pin}, oldProxyError(err)
 	}
 
-	fromGit := choice{p.List, pin}
+	fromGit := choice{list: p.List, pin: pin}
 	oldMod, err := p.old.goMod(ctx, m)
-	if isClearAbsence(err) {
+	if isDefiniteNotFound(err) {
 		return fromGit, nil
 	}
 	if err != nil {
 		return choice{}, oldProxyError(err)
 	}
 
-	mod, err := p.goMod(pinnedContext{ctx, pin}, m)
+	mod, err := p.goMod(pinnedContext{Context: ctx, pin: pin}, m)
 	if artifact.IsAbsent(err) || err == nil && !bytes.Equal(mod, oldMod) {
 		err = fmt.Errorf("the old proxy has the go.mod of this version but no zip, and git does not have the same go.mod; "+
 			"the operator must import the version, or restore its tag: %w", artifact.ErrUnavailable)
@@ -121,9 +121,9 @@ func (l *List) goMod(ctx context.Context, m module.Version) (b []byte, err error
 	return b, err
 }
 
-// isClearAbsence reports whether err is a definite "not found", as opposed to a failed lookup that
-// the upstream reported as 404.
-func isClearAbsence(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
+// isDefiniteNotFound reports whether err is a definite "not found", as opposed to a failed lookup
+// that the upstream reported as 404.
+func isDefiniteNotFound(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
 
 // oldProxyError adds context to a failure of the old proxy, and ensures that it is not treated as
 // "not found". It returns nil if err is nil.
@@ -142,7 +142,7 @@ func (p *Private) Versions(ctx context.Context, path string) ([]byte, error) {
 	}
 
 	old, oldErr := p.old.Versions(ctx, path)
-	if oldErr != nil && !isClearAbsence(oldErr) {
+	if oldErr != nil && !isDefiniteNotFound(oldErr) {
 		return nil, oldProxyError(oldErr)
 	}
 
@@ -182,7 +182,7 @@ func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 	}
 
 	b, oldErr := ask(p.old.List)
-	if isClearAbsence(oldErr) {
+	if isDefiniteNotFound(oldErr) {
 		return nil, err
 	}
 	return b, artifact.NotAbsent(oldErr)

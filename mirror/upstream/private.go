@@ -22,10 +22,10 @@ import (
 type Private struct {
 	*List // a list with this source as its only entry
 
-	match string // the module path pattern
-	entry string // how error messages refer to this source
-	spec  string // the serialized settings, used to detect configuration changes
-	file  string // the file with the credential; "" if there is none
+	match       string // the module path pattern
+	description string // how error messages refer to this source
+	spec        string // the serialized settings, used to detect configuration changes
+	file        string // the file with the credential; "" if there is none
 
 	git    *git.Source // nil for a module proxy
 	clones *git.Clones // shared by all entries; nil for a module proxy
@@ -131,9 +131,9 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 // open initializes p to fetch from src.
 func (p *Private) open(src source, c Config, n *network) {
 	m := newMetrics(c.Metrics)
-	entry := &Entry{src: &watched{source: src}, metrics: m}
+	entry := &Entry{src: &monitoredSource{source: src}, metrics: m}
 	p.List = &List{entries: []*Entry{entry}, log: c.Log, metrics: m, network: n, explain: p.explainRefusal}
-	p.entry = "the entry " + p.match
+	p.description = "the entry " + p.match
 	p.registry = c.Metrics
 
 	p.gauge = &metric.Set{Labels: prometheus.Labels{"match": p.match}}
@@ -166,8 +166,8 @@ func (p *Private) explainRefusal(err error) error {
 
 	if p.file == "" {
 		return fmt.Errorf("%s wants a credential (%s), and %s has none: add token-file, or user and password-file: %w",
-			p.List, answer, p.entry, artifact.ErrPolicy)
+			p.List, answer, p.description, artifact.ErrPolicy)
 	}
 	return fmt.Errorf("%s refuses the credential of %s (%s): write a new one into %s: %w",
-		p.List, p.entry, answer, p.file, artifact.ErrPolicy)
+		p.List, p.description, answer, p.file, artifact.ErrPolicy)
 }

@@ -28,9 +28,9 @@ const (
 
 // refusals tracks whether a source refuses all requests.
 type refusals struct {
-	refusalMu sync.Mutex // guards the fields below
-	served    *request   // the last request that succeeded; nil if there was none
-	refused   request    // the last one that was refused
+	refusalMu   sync.Mutex // guards the fields below
+	lastServed  *request   // the last request that succeeded; nil if there was none
+	lastRefused request    // the last request that was refused
 	// modules lists up to refusingAfter unrelated modules that the upstream has refused since the
 	// last success or 404.
 	modules []string
@@ -39,14 +39,14 @@ type refusals struct {
 	// confirmed is true if the upstream now refuses a request that succeeded earlier. It is then
 	// assumed to refuse all requests.
 	confirmed bool
-	// checked is when the last test request was issued. It limits how often they are sent.
-	checked time.Time
+	// checkedAt is when the last test request was issued. It limits how often they are sent.
+	checkedAt time.Time
 }
 
 // refusalStatus returns the status if err says that the source refuses this node, or else 0.
 func refusalStatus(err error) int {
-	if answer := egress.Of(err); answer != nil && egress.IsRefusal(answer) {
-		return answer.Status
+	if proxyErr := egress.Of(err); proxyErr != nil && egress.IsRefusal(proxyErr) {
+		return proxyErr.Status
 	}
 
 	e, ok := errors.AsType[*Error](err)
@@ -68,12 +68,13 @@ func (r *refusals) noteRefusal(q request, err error) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
 
-	switch status := refusalStatus(err); {
+	status := refusalStatus(err)
+	switch {
 	case err == nil:
-		r.served = &q
+		r.lastServed = &q
 		r.modules, r.confirmed = nil, false
 	case status != 0:
-		r.refused, r.status = q, status
+		r.lastRefused, r.status = q, status
 
 		// To resolve one package, the go command tries every prefix of its path. Count those as a
 		// single module.
@@ -83,7 +84,7 @@ func (r *refusals) noteRefusal(q request, err error) {
 		if len(r.modules) < refusingAfter && !slices.ContainsFunc(r.modules, isRelated) {
 			r.modules = append(r.modules, q.module.Path)
 		}
-	case isClearAbsence(err) && !r.confirmed: // a 404 shows that not everything is refused
+	case isDefiniteNotFound(err) && !r.confirmed: // a 404 shows that not everything is refused
 		r.modules = nil
 	}
 }
@@ -93,7 +94,7 @@ func (r *refusals) noteRefusal(q request, err error) {
 func (r *refusals) refusing() int {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
-	if r.confirmed || r.served == nil && len(r.modules) == refusingAfter {
+	if r.confirmed || r.lastServed == nil && len(r.modules) == refusingAfter {
 		return r.status
 	}
 	return 0
@@ -106,15 +107,15 @@ func (r *refusals) nextCheck() (q request, due bool) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
 
-	suspect := r.served != nil && len(r.modules) > 0 || len(r.modules) == refusingAfter
-	if !suspect || time.Since(r.checked) < refusalCheckEvery {
+	suspect := r.lastServed != nil && len(r.modules) > 0 || len(r.modules) == refusingAfter
+	if !suspect || time.Since(r.checkedAt) < refusalCheckEvery {
 		return q, false
 	}
 
-	r.checked = time.Now()
-	q = r.refused
-	if r.served != nil {
-		q = *r.served
+	r.checkedAt = time.Now()
+	q = r.lastRefused
+	if r.lastServed != nil {
+		q = *r.lastServed
 	}
 	return request{kind: "recheck", path: q.path}, true
 }
@@ -124,11 +125,12 @@ func (r *refusals) noteCheck(err error) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
 
-	switch status := refusalStatus(err); {
+	status := refusalStatus(err)
+	switch {
 	case status != 0:
 		r.status = status
-		r.confirmed = r.served != nil && len(r.modules) > 0
-	case err == nil, isClearAbsence(err):
+		r.confirmed = r.lastServed != nil && len(r.modules) > 0
+	case err == nil, isDefiniteNotFound(err):
 		r.modules, r.confirmed = nil, false
 	}
 }
@@ -147,9 +149,9 @@ func (l *List) checkRefusals(ctx context.Context) {
 		}
 
 		before := e.src.refusing()
-		a, err := e.src.open(ctx, q)
+		resp, err := e.src.open(ctx, q)
 		if err == nil {
-			a.body.Close()
+			resp.body.Close()
 		}
 		e.src.noteCheck(err)
 
@@ -177,8 +179,8 @@ func (l *List) Refusing() error {
 		if len(l.entries) > 1 {
 			name = fmt.Sprintf("entry %d of the upstream list", i+1)
 		}
-		if answer, _ := e.src.blockage.last(); answer != nil {
-			return fmt.Errorf("%s is blocked: %w", name, withoutAddresses(answer))
+		if proxyErr, _ := e.src.blockage.last(); proxyErr != nil {
+			return fmt.Errorf("%s is blocked: %w", name, withoutAddresses(proxyErr))
 		}
 
 		remedy := "check the credentials in --upstream, and the rules of proxies and firewalls on the way"

@@ -19,7 +19,8 @@ import (
 // the public upstream list. Private module paths are never sent to any other source, nor are
 // prefixes that only private modules use.
 type Router struct {
-	// CheckPublic can refuse a path before it is sent to the public list. Set it before the first use.
+	// CheckPublic can refuse a path before it is sent to the public list. Set it before the first
+	// use.
 	CheckPublic func(path string) error
 
 	public *List
@@ -54,8 +55,8 @@ func NewRouter(public *List, modules *private.List, sources ...*Private) *Router
 	return r
 }
 
-// of returns the source of a module path.
-func (r *Router) of(path string) (moduleSource, error) {
+// sourceFor returns the source of a module path.
+func (r *Router) sourceFor(path string) (moduleSource, error) {
 	if !r.modules.IsHidden(path) {
 		return r.public, r.CheckPublic(path)
 	}
@@ -84,7 +85,7 @@ func (r *Router) entry(match string) *Private {
 // Fetch calls [List.Fetch] on the module's source.
 func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	accept func(body io.Reader, size int64, source string) error) error {
-	s, err := r.of(m.Path)
+	s, err := r.sourceFor(m.Path)
 	if err != nil {
 		return err
 	}
@@ -93,7 +94,7 @@ func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 
 // Versions calls [List.Versions] on the module's source.
 func (r *Router) Versions(ctx context.Context, path string) ([]byte, error) {
-	s, err := r.of(path)
+	s, err := r.sourceFor(path)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +103,7 @@ func (r *Router) Versions(ctx context.Context, path string) ([]byte, error) {
 
 // Latest calls [List.Latest] on the module's source.
 func (r *Router) Latest(ctx context.Context, path string) ([]byte, error) {
-	s, err := r.of(path)
+	s, err := r.sourceFor(path)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +112,7 @@ func (r *Router) Latest(ctx context.Context, path string) ([]byte, error) {
 
 // Query calls [List.Query] on the module's source.
 func (r *Router) Query(ctx context.Context, path, query string) ([]byte, error) {
-	s, err := r.of(path)
+	s, err := r.sourceFor(path)
 	if err != nil {
 		return nil, err
 	}

@@ -150,7 +150,7 @@ func TestRefusedCredential(t *testing.T) {
 
 	// The credential changes during a request.
 	want = "Bearer s3cret-newer"
-	p.List.entries[0].src.source.(*httpSource).network.open = roundTrip(func(r *http.Request) (*http.Response, error) {
+	p.List.entries[0].src.source.(*httpSource).network.standard = roundTrip(func(r *http.Request) (*http.Response, error) {
 		write("s3cret-newer")
 		return http.DefaultTransport.RoundTrip(r)
 	})

@@ -25,8 +25,8 @@ const (
 // errBusy means that a request was not sent because the host's concurrency limit was reached.
 var errBusy = errors.New("too many requests")
 
-// watched wraps a source and tracks whether it is responding.
-type watched struct {
+// monitoredSource wraps a source and tracks whether it is responding.
+type monitoredSource struct {
 	source
 
 	mu         sync.Mutex // guards the fields below
@@ -38,20 +38,20 @@ type watched struct {
 	blockage blockage
 }
 
-func (w *watched) open(ctx context.Context, q request) (*response, error) {
+func (w *monitoredSource) open(ctx context.Context, q request) (*response, error) {
 	begin := time.Now()
-	a, err := w.source.open(ctx, q)
-	if !errors.As(err, new(sparedError)) {
+	resp, err := w.source.open(ctx, q)
+	if !errors.As(err, new(throttledError)) {
 		w.record(begin, err)
 		w.noteRefusal(q, err)
 		w.blockage.note(q, err)
 	}
-	return a, err
+	return resp, err
 }
 
 // record updates the count of unanswered requests. A response with any HTTP status resets it.
 // Cancelled requests are ignored.
-func (w *watched) record(begin time.Time, err error) {
+func (w *monitoredSource) record(begin time.Time, err error) {
 	e, ok := errors.AsType[*Error](err)
 	answered := !ok || e.Status != 0
 	if !answered && !e.sentAt.IsZero() {
@@ -79,7 +79,7 @@ func (w *watched) record(begin time.Time, err error) {
 }
 
 // silent returns an error if the source is considered unresponsive.
-func (w *watched) silent() error {
+func (w *monitoredSource) silent() error {
 	if since := w.silentSince(); !since.IsZero() {
 		return fmt.Errorf("no answer since %s: %w", since.UTC().Format(time.RFC3339), artifact.ErrSilent)
 	}
@@ -105,12 +105,12 @@ func (l *List) Silent() (err error) {
 			break
 		}
 
-		why := e.src.silent()
-		if why == nil {
+		entryErr := e.src.silent()
+		if entryErr == nil {
 			return nil
 		}
 		if err == nil {
-			err = why
+			err = entryErr
 		}
 		if !e.fallback {
 			break
@@ -127,8 +127,8 @@ func (l *List) Probe(ctx context.Context) {
 		if e.src.silent() == nil || !e.src.silentSince().IsZero() {
 			continue
 		}
-		if a, err := e.src.open(ctx, request{kind: "probe", path: "/"}); err == nil {
-			a.body.Close()
+		if resp, err := e.src.open(ctx, request{kind: "probe", path: "/"}); err == nil {
+			resp.body.Close()
 		}
 	}
 }
@@ -139,8 +139,8 @@ func (l *List) Watch(ctx context.Context) {
 	tick := time.NewTicker(silentCheckEvery)
 	defer tick.Stop()
 
-	var was error
-	var next time.Time
+	var previousErr error
+	var nextProbe time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -153,15 +153,15 @@ func (l *List) Watch(ctx context.Context) {
 
 		err := l.Silent()
 		switch {
-		case err == nil && was != nil:
+		case err == nil && previousErr != nil:
 			l.log.Info("the upstream answers again")
-		case err != nil && was == nil:
+		case err != nil && previousErr == nil:
 			l.log.Warn("the upstream does not answer; other nodes fetch instead, if they can reach it", "err", err)
-			next = time.Now().Add(probeEvery)
-		case err != nil && !time.Now().Before(next):
+			nextProbe = time.Now().Add(probeEvery)
+		case err != nil && !time.Now().Before(nextProbe):
 			l.Probe(ctx)
-			next = time.Now().Add(probeEvery)
+			nextProbe = time.Now().Add(probeEvery)
 		}
-		was = err
+		previousErr = err
 	}
 }

@@ -7,30 +7,26 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"mime"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/retry"
 )
 
 // request describes one GET for a source.
 type request struct {
-	kind   string       // for metrics: list, latest, query, info, mod, zip, sumdb, index
-	path   string       // the path below the source's base, with a leading slash and not percent-encoded
-	query  string       // the encoded query of the URL
-	limit  int64        // the largest allowed body, in bytes
-	text   bool         // whether to reject a response that is an HTML page
-	header *http.Header // if not nil, receives the header of a successful response
+	kind       string       // for metrics: list, latest, query, info, mod, zip, sumdb, index
+	path       string       // the path below the source's base, with a leading slash and not percent-encoded
+	query      string       // the encoded query of the URL
+	limit      int64        // the largest allowed body, in bytes
+	rejectHTML bool         // whether to reject a response that is an HTML page
+	header     *http.Header // if not nil, receives the header of a successful response
 	// notFoundBefore is true if earlier upstreams in the list were tried and all responded with
 	// "not found".
 	notFoundBefore bool
@@ -40,11 +36,11 @@ type request struct {
 
 	module module.Version // Version is set only for .info, go.mod and zip requests
 
-	// share is how much of the remaining time this upstream may use, or 0 for no limit. It is
+	// timeShare is how much of the remaining time this upstream may use, or 0 for no limit. It is
 	// ignored if lastResort is set.
-	share time.Duration
-	// until is when that time runs out.
-	until time.Time
+	timeShare time.Duration
+	// shareEnd is when that time runs out.
+	shareEnd time.Time
 }
 
 // response is a successful response whose body is still unread.
@@ -69,57 +65,58 @@ type source interface {
 	close()
 }
 
-// ask sends a request and passes the body to the callback, which need not read all of it. If the
-// callback fails after a read error, ask returns the source's [*Error]. Other callback errors are
-// wrapped in a *useError.
-func ask(ctx context.Context, src source, m *metrics, q request,
+// doRequest sends a request and passes the body to the callback, which need not read all of it. If
+// the callback fails after a read error, doRequest returns the source's [*Error]. Other callback
+// errors are wrapped in a *callbackError.
+func doRequest(ctx context.Context, src source, m *metrics, req request,
 	use func(body io.Reader, size int64) error) (err error) {
-	done := m.start(q.kind)
+	done := m.start(req.kind)
 	start := time.Now()
-	var b body
+	var b checkedBody
 	defer func() {
 		done(b.n, err)
-		err = src.hostFor(q).Note(q.path, err)
+		err = src.hostFor(req).Note(req.path, err)
 		if ctx.Err() != nil && retry.Of(err) != nil && time.Since(start) > retry.DefaultWindow {
-			// This attempt alone took longer than the retry window, so date the failure from its
-			// start.
+			// This attempt alone took longer than the retry window. Record that the source has been
+			// failing since the attempt began, and not just since it ended.
 			err = retry.MarkSince(err, start)
 		}
 	}()
 
-	a, err := src.open(ctx, q)
+	resp, err := src.open(ctx, req)
 	if err != nil {
 		return err
 	}
-	defer a.body.Close()
+	defer resp.body.Close()
 
-	from := io.Reader(a.body)
-	if t, _, _ := mime.ParseMediaType(a.contentType); q.text && t == "text/html" {
-		r := bufio.NewReaderSize(a.body, headLen)
-		if head, _ := r.Peek(headLen); isPage(q.kind, head) { // a read error will recur on the next Read
-			return portalError(src.String(), a.url, "the answer is an HTML page")
+	from := io.Reader(resp.body)
+	if t, _, _ := mime.ParseMediaType(resp.contentType); req.rejectHTML && t == "text/html" {
+		r := bufio.NewReaderSize(resp.body, headLen)
+		if head, _ := r.Peek(headLen); isPage(req.kind, head) { // a read error will recur on the next Read
+			return portalError(src.String(), resp.url, "the answer is an HTML page")
 		}
 		from = r
 	}
-	if a.size > q.limit {
-		return malformedError(src.String(), a.url, "the answer has %d bytes, more than %d", a.size, q.limit)
+	if resp.size > req.limit {
+		return malformedError(src.String(), resp.url, "the answer has %d bytes, more than %d", resp.size, req.limit)
 	}
 
-	if q.header != nil {
-		*q.header = a.header
+	if req.header != nil {
+		*req.header = resp.header
 	}
-	b = body{ctx: ctx, src: from, source: src.String(), url: a.url, size: a.size, limit: q.limit}
-	err = use(&b, a.size)
+	b = checkedBody{ctx: ctx, src: from, source: src.String(), url: resp.url, size: resp.size, limit: req.limit}
+	err = use(&b, resp.size)
 	switch {
 	case err == nil:
 		return nil
-	case b.err != nil && a.header != nil:
-		// A failed read may be retried if it was from the network. Only such responses have a header.
+	case b.err != nil && resp.header != nil:
+		// A failed read may be retried if it was from the network. Only such responses have a
+		// header.
 		return retry.MarkTransport(b.err)
 	case b.err != nil:
 		return b.err
 	}
-	return &useError{err}
+	return &callbackError{err}
 }
 
 // headLen is the number of leading bytes that isPage examines, as in [http.DetectContentType].
@@ -141,47 +138,10 @@ func isPage(kind string, head []byte) bool {
 	return head[0] != '{'
 }
 
-// useError wraps an error of the callback that reads a response.
-type useError struct{ error }
+// callbackError wraps an error of the callback that reads a response.
+type callbackError struct{ error }
 
-func (e *useError) Unwrap() error { return e.error }
-
-// body enforces the size limits of a response. It keeps the first error, so that ask can tell a
-// failed read from a failure of the callback.
-type body struct {
-	ctx         context.Context
-	src         io.Reader
-	source, url string
-	size, limit int64 // the declared size (or -1), and the largest allowed one
-	n           int64 // bytes read so far
-	err         *Error
-}
-
-// Read reads from the body. Every error but io.EOF is an *Error.
-func (b *body) Read(p []byte) (int, error) {
-	if b.err != nil {
-		return 0, b.err
-	}
-
-	n, err := b.src.Read(p)
-	b.n += int64(n)
-
-	switch {
-	case b.n > b.limit:
-		b.err = malformedError(b.source, b.url, "the answer has more than %d bytes", b.limit)
-	case b.size >= 0 && b.n > b.size:
-		b.err = transportError(b.ctx, b.source, b.url,
-			fmt.Errorf("the answer has more than the %d bytes it declares", b.size))
-	case err == io.EOF && b.size >= 0 && b.n < b.size:
-		b.err = transportError(b.ctx, b.source, b.url,
-			fmt.Errorf("the answer ends after %d of %d bytes: %w", b.n, b.size, io.ErrUnexpectedEOF))
-	case err != nil && err != io.EOF:
-		b.err = transportError(b.ctx, b.source, b.url, fmt.Errorf("after %d bytes: %w", b.n, err))
-	default:
-		return n, err
-	}
-	return 0, b.err
-}
+func (e *callbackError) Unwrap() error { return e.error }
 
 // newSource returns the source for a URL. Its errors omit the URL, which may have a password.
 func newSource(raw string, c Config, n *network) (source, error) {
@@ -210,114 +170,4 @@ func newSource(raw string, c Config, n *network) (source, error) {
 		return nil, fmt.Errorf("is this mirror itself, which listens at %s", addr)
 	}
 	return newHTTPSource(u, c, n), nil
-}
-
-// dirSource is a GOPROXY tree in a directory. Each request opens it anew, because it may be
-// remounted.
-type dirSource struct {
-	dir, name  string
-	needsFiles bool // treat an empty directory as an unmounted volume
-}
-
-func (f *dirSource) String() string            { return f.name }
-func (*dirSource) hostFor(request) *retry.Host { return nil }
-func (*dirSource) silentSince() time.Time      { return time.Time{} }
-func (*dirSource) close()                      {}
-
-func (f *dirSource) open(ctx context.Context, q request) (*response, error) {
-	name := strings.TrimSuffix(f.name, "/") + q.path
-	if ctx.Err() != nil {
-		return nil, transportError(ctx, f.name, name, ctx.Err())
-	}
-
-	root, err := os.OpenRoot(f.dir)
-	if err != nil {
-		// A missing directory does not prove that a module is missing.
-		return nil, transportError(ctx, f.name, name, err)
-	}
-	defer root.Close()
-
-	rel := filepath.FromSlash(strings.TrimPrefix(q.path, "/"))
-	info, err := root.Stat(rel)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENAMETOOLONG) {
-		if f.needsFiles && isEmpty(root) {
-			err = fmt.Errorf("%s is empty: mount it, or put the modules there", f.dir)
-			return nil, transportError(ctx, f.name, name, err)
-		}
-		return nil, &Error{Source: f.name, URL: name, Status: http.StatusNotFound}
-	}
-	if err != nil {
-		return nil, transportError(ctx, f.name, name, err)
-	}
-	if !info.Mode().IsRegular() {
-		return nil, malformedError(f.name, name, "is not a regular file")
-	}
-
-	file, err := root.Open(rel)
-	if err != nil {
-		return nil, transportError(ctx, f.name, name, err)
-	}
-	if info, err = file.Stat(); err != nil {
-		file.Close()
-		return nil, transportError(ctx, f.name, name, err)
-	}
-	return &response{url: name, size: info.Size(), body: file}, nil
-}
-
-func isEmpty(root *os.Root) bool {
-	d, err := root.Open(".")
-	if err != nil {
-		return false
-	}
-
-	defer d.Close()
-	_, err = d.Readdirnames(1)
-	return err == io.EOF
-}
-
-// idleBody fails if a read stalls, or if the rate falls below minRate. The time
-// between reads does not count.
-type idleBody struct {
-	io.ReadCloser
-	watch *bounded.Watchdog // cancels ctx when a read stalls
-	ctx   context.Context
-	done  func()
-
-	waited time.Duration // time spent blocked in Read since the last rate check
-	n      int           // bytes read since the last rate check
-}
-
-func (b *idleBody) Read(p []byte) (int, error) {
-	begin := time.Now()
-	n, err := b.watch.Read(b.ReadCloser, p)
-	if err != nil && err != io.EOF && b.ctx.Err() != nil {
-		err = context.Cause(b.ctx)
-	}
-	if err == nil {
-		err = b.checkRate(n, time.Since(begin))
-	}
-	return n, err
-}
-
-// checkRate records a read and fails if the transfer is too slow. A server that trickles data ties
-// up a request slot just like one that sends nothing.
-func (b *idleBody) checkRate(n int, took time.Duration) error {
-	b.n += n
-	b.waited += took
-	if b.waited < rateTime {
-		return nil
-	}
-
-	if float64(b.n) < minRate*b.waited.Seconds() {
-		return fmt.Errorf("too slow: %d bytes in %v: %w", b.n, b.waited.Round(time.Second), context.DeadlineExceeded)
-	}
-	b.n, b.waited = 0, 0
-	return nil
-}
-
-func (b *idleBody) Close() error {
-	b.watch.Stop()
-	err := b.ReadCloser.Close()
-	b.done()
-	return err
 }

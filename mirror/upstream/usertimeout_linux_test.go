@@ -16,7 +16,7 @@ import (
 func TestSilentConnectionsEnd(t *testing.T) {
 	srv := httptest.NewServer(http.NotFoundHandler())
 	defer srv.Close()
-	for name, control := range map[string]dialControl{"": nil, "below a ceiling": within(loopback)} {
+	for name, control := range map[string]dialControl{"": nil, "below a ceiling": within(loopbackAddr)} {
 		tr := newTransport(Config{MaxPerHost: 1}, nil, control)
 		defer tr.CloseIdleConnections()
 		var got int

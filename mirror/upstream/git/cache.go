@@ -40,20 +40,20 @@ func (m *commitCache) addFile(commit, name string, f *modFile) int {
 	return n + entryOverhead
 }
 
-// trim drops the cached refs and commits of the least recently used repositories, until all fit
-// into maxAllCaches. The caller holds s.mu.
-func (s *Clones) trim() {
-	if s.grown.Load() < maxAllCaches/16 {
+// trimCaches drops the cached refs and commits of the least recently used repositories, until all
+// fit into maxAllCaches. The caller holds s.mu.
+func (s *Clones) trimCaches() {
+	if s.cacheGrowth.Load() < maxAllCaches/16 {
 		return
 	}
-	s.grown.Store(0)
+	s.cacheGrowth.Store(0)
 
 	var repos []*repo
 	used := map[*repo]time.Time{}
 	for _, r := range s.repos {
 		r.mu.Lock()
 		repos = append(repos, r)
-		used[r] = r.used
+		used[r] = r.usedAt
 		r.mu.Unlock()
 	}
 	slices.SortFunc(repos, func(a, b *repo) int { return used[b].Compare(used[a]) })
@@ -67,7 +67,7 @@ func (s *Clones) trim() {
 		if total > maxAllCaches && r.users == 0 {
 			r.refs = nil
 			if !keptDirs[r.cloneDir] {
-				r.newest, r.historyOf = nil, nil
+				r.latestRefs, r.historyOf = nil, nil
 				r.commitCache = commitCache{}
 			}
 		} else if !keptDirs[r.cloneDir] {
@@ -75,7 +75,7 @@ func (s *Clones) trim() {
 			keptDirs[r.cloneDir] = true
 		}
 
-		for _, refs := range []*refs{r.refs, r.newest, r.historyOf} {
+		for _, refs := range []*refs{r.refs, r.latestRefs, r.historyOf} {
 			if !keptRefs[refs] {
 				total += refs.bytes
 				keptRefs[refs] = true

@@ -36,7 +36,7 @@ type view struct {
 }
 
 // unknownRevision returns the error for a revision that matches no branch, tag or commit.
-func unknownRevision(rev string) error { return absent("unknown revision %s", rev) }
+func unknownRevision(rev string) error { return notFound("unknown revision %s", rev) }
 
 // minHash is the minimum length of an abbreviated commit hash.
 const minHash = 7
@@ -49,7 +49,7 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 		}
 	}
 
-	if len(rev) < minHash || len(rev) > v.refs.digits() || !isHex(rev) {
+	if len(rev) < minHash || len(rev) > v.refs.hashLen() || !isHex(rev) {
 		return nil, unknownRevision(rev)
 	}
 
@@ -60,7 +60,7 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 			continue
 		}
 		if hash != "" && h != hash {
-			return nil, absent("ambiguous revision %s", rev)
+			return nil, notFound("ambiguous revision %s", rev)
 		}
 		if ref == "" || name < ref {
 			ref, hash = name, h
@@ -104,7 +104,7 @@ func (v view) findInHistory(ctx context.Context, rev string) (*commit, error) {
 		}
 
 		if hash != "" {
-			return nil, absent("ambiguous revision %s", rev)
+			return nil, notFound("ambiguous revision %s", rev)
 		}
 		hash = object
 	}
@@ -161,22 +161,22 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 		return at, err
 	}
 
-	said, seconds, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
+	gotHash, seconds, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
 	n, err := strconv.ParseInt(seconds, 10, 64)
-	if said != hash || err != nil {
+	if gotHash != hash || err != nil {
 		return at, fmt.Errorf("git log says %.100q of commit %s: %w", out, hash, errDamaged)
 	}
 
 	at = time.Unix(n, 0).UTC()
 	if at.Year() < 0 || at.Year() > 9999 {
-		return at, absent("commit %s has a date that no version can have", hash)
+		return at, notFound("commit %s has a date that no version can have", hash)
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.generation == generation { // do not cache if the clone was deleted in the meantime
 		r.addTime(hash, at)
-		r.clones.grown.Add(entryOverhead)
+		r.clones.cacheGrowth.Add(entryOverhead)
 	}
 	return at, nil
 }
@@ -196,7 +196,7 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	v.repo.mu.Lock()
 	// If the history was fetched after the refs were listed, the clone's branches are newer than
 	// v.refs, so search from them too.
-	if v.repo.fetched.After(v.repo.listedAt) {
+	if v.repo.historyFetchedAt.After(v.repo.listedAt) {
 		full = append(full, "--branches")
 		quick = append(quick, "--not", "--branches")
 	}
@@ -212,7 +212,7 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 
 	// Git cuts that walk short based on commit dates, so it can be wrong if they are out of order.
 	// Confirm by walking the whole history.
-	all := &visitor{commits: map[string]bool{hash: false}}
+	all := &commitScanner{commits: map[string]bool{hash: false}}
 	err = v.repo.readWithInput(ctx, all, tips.String(), full...)
 	return all.commits[hash], err
 }
@@ -255,7 +255,8 @@ func (v view) ancestorTags(ctx context.Context, hash string, tags []string) ([]s
 	for _, tag := range tags {
 		reached[v.refs.commits["refs/tags/"+tag]] = false
 	}
-	if err := v.repo.readTo(ctx, &visitor{commits: reached}, "rev-list", "--end-of-options", hash, "--"); err != nil {
+	scanner := &commitScanner{commits: reached}
+	if err := v.repo.readTo(ctx, scanner, "rev-list", "--end-of-options", hash, "--"); err != nil {
 		return nil, err
 	}
 
@@ -263,14 +264,14 @@ func (v view) ancestorTags(ctx context.Context, hash string, tags []string) ([]s
 	return slices.DeleteFunc(slices.Clone(tags), isElsewhere), nil
 }
 
-// visitor is an io.Writer that scans the output of git rev-list for the keys of the commits map,
-// and sets those that appear to true. It avoids holding a long history in memory.
-type visitor struct {
+// commitScanner is an io.Writer that scans the output of git rev-list for the keys of the commits
+// map, and sets those that appear to true. It avoids holding a long history in memory.
+type commitScanner struct {
 	commits map[string]bool
 	line    []byte // the incomplete last line
 }
 
-func (v *visitor) Write(p []byte) (int, error) {
+func (v *commitScanner) Write(p []byte) (int, error) {
 	for rest := p; ; {
 		line, more, whole := bytes.Cut(rest, []byte("\n"))
 		v.line = append(v.line, line...)

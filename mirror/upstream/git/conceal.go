@@ -12,9 +12,9 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// harmless matches common words in git, curl and ssh messages that contain a slash but are not
+// harmlessWord matches common words in git, curl and ssh messages that contain a slash but are not
 // paths.
-var harmless = sync.OnceValue(func() *regexp.Regexp {
+var harmlessWord = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?i)^\W*(HTTP/[\d.]+|I/O|Input/output|SSL/TLS|info/refs|and/or)\W*$`)
 })
 
@@ -26,11 +26,11 @@ var element = regexp.MustCompile(`[\w~+-]+(\.[\w~+-]+)*`)
 // like a path is replaced. The original text is logged at debug level.
 func (r *repo) conceal(text string) string {
 	r.mu.Lock()
-	at := r.currentURL
+	currentURL := r.currentURL
 	r.mu.Unlock()
 
 	if r.source.public != nil {
-		return strings.ReplaceAll(strings.ReplaceAll(text, at, r.name), r.url, r.name)
+		return strings.ReplaceAll(strings.ReplaceAll(text, currentURL, r.name), r.url, r.name)
 	}
 	if text != "" {
 		r.clones.config.Log.Debug("git has failed", "repository", r.name, "output", text)
@@ -38,19 +38,21 @@ func (r *repo) conceal(text string) string {
 
 	// A word without a slash can still be an element of the repository's name.
 	elems := func(p string) []string { return strings.Split(names.Canonical("/"+p), "/")[1:] }
-	own := slices.Concat(elems(r.name)[1:], elems(path.Base(r.url)), elems(path.Base(at)))
+	nameElems := slices.Concat(elems(r.name)[1:], elems(path.Base(r.url)), elems(path.Base(currentURL)))
 	isName := func(e string) bool {
-		return slices.Contains(own, elems(e)[0]) || strings.HasSuffix(e, gitSuffix)
+		return slices.Contains(nameElems, elems(e)[0]) || strings.HasSuffix(e, gitSuffix)
 	}
 
 	words := strings.Fields(text)
 	for i, word := range words {
 		file := strings.Trim(word, `'":,.`)
-		switch ssh := r.source.ssh; {
-		case file == ssh.Key, file == ssh.KnownHosts, harmless().MatchString(word):
-			// These words reveal no repository name and can stay.
-		case strings.Contains(word, "/"), strings.Contains(strings.ToLower(word), "%2f"),
-			slices.ContainsFunc(element.FindAllString(word, -1), isName):
+		ssh := r.source.ssh
+		if file == ssh.Key || file == ssh.KnownHosts || harmlessWord().MatchString(word) {
+			continue // these words reveal no repository name
+		}
+
+		hasSlash := strings.Contains(word, "/") || strings.Contains(strings.ToLower(word), "%2f")
+		if hasSlash || slices.ContainsFunc(element.FindAllString(word, -1), isName) {
 			words[i] = "(name)"
 		}
 	}

@@ -21,7 +21,8 @@ import (
 //
 //	"Origin":{"VCS":"git",…,"ReadAs":"git.example.com/hr/payroll/v2"}
 //
-// The info is stored with the version, and every node applies the rules for both names.
+// The .info file is stored with the version, so every node can apply the access rules of both the
+// requested path and the real one.
 type detour struct {
 	// readAs is the module's path in the repository that was actually read. It is empty if that is
 	// the requested path.
@@ -39,7 +40,7 @@ func (m *mod) findDetour() detour {
 	}
 
 	readAs := path.Join(root, m.dir)
-	if strings.HasPrefix(m.major, "/") && !(m.isTop && strings.HasSuffix(readAs, m.major)) {
+	if strings.HasPrefix(m.major, "/") && !(m.isRoot && strings.HasSuffix(readAs, m.major)) {
 		readAs += m.major
 	}
 	if names.Canonical(readAs) == names.Canonical(m.path) {
@@ -47,7 +48,7 @@ func (m *mod) findDetour() detour {
 	}
 
 	redirected := m.refs.movedTo != "" && names.Canonical(root) != names.Canonical(m.repo.rootAt(m.repo.url))
-	return detour{readAs, redirected}
+	return detour{readAs: readAs, redirected: redirected}
 }
 
 // isVanity reports whether the module path is a deliberate alias for its repository. That is the
@@ -57,7 +58,7 @@ func (m *mod) isVanity(declared string) bool {
 	if m.readAs == "" {
 		return false
 	}
-	return m.repo.source.rule.isSingle() || !m.redirected && names.Canonical(declared) == names.Canonical(m.path)
+	return m.repo.source.rule.isSingleRepo() || !m.redirected && names.Canonical(declared) == names.Canonical(m.path)
 }
 
 // checkRefused returns an error if the path leads to another module that the mirror is configured
@@ -82,12 +83,12 @@ func (r *repo) realRoot(refs *refs) string {
 // rootAt maps a repository URL back to a module path, using the longest `git:` URL template in the
 // configuration that matches. If none matches, it returns the URL's host and path.
 func (r *repo) rootAt(rawURL string) string {
-	at := names.OfURL(rawURL)
+	hostAndPath := names.OfURL(rawURL)
 	own := r.source.rule
-	if own.hasPages() && names.WithoutRoute(at) == names.Canonical(r.name) {
+	if own.hasPages() && names.WithoutRoute(hostAndPath) == names.Canonical(r.name) {
 		return r.name
 	}
-	if !own.hasPages() && at == names.OfURL(r.url) {
+	if !own.hasPages() && hostAndPath == names.OfURL(r.url) {
 		return r.name
 	}
 
@@ -100,17 +101,20 @@ func (r *repo) rootAt(rawURL string) string {
 	// The configured pattern may have a wildcard in its host, so use the concrete path instead.
 	rules[0].match = r.name
 
-	root, longest := at, 0
+	root, longest := hostAndPath, 0
 	for _, rule := range rules {
 		before, after, hasPath := strings.Cut(names.OfURL(rule.URL()), pathPlaceholder)
 		host, _, _ := strings.Cut(rule.match, "/")
-		middle, begins := strings.CutPrefix(at, before)
+		middle, begins := strings.CutPrefix(hostAndPath, before)
 		middle, ends := strings.CutSuffix(middle, after)
 
+		isBetterMatch := begins && ends && len(before) > longest
+		// A module path cannot be derived from a pattern whose host has a wildcard.
+		if !isBetterMatch || strings.ContainsAny(host, "*?[") {
+			continue
+		}
+
 		switch {
-		case !begins || !ends: // the rule is for other URLs
-		case len(before) <= longest: // an earlier rule matches at least as well
-		case strings.ContainsAny(host, "*?["): // the module's host cannot be derived from a wildcard
 		case hasPath:
 			root, longest = host+"/"+middle, len(before)
 		case middle == "":
@@ -128,7 +132,10 @@ var plainPath = sync.OnceValue(func() *regexp.Regexp {
 // isPlain reports whether a URL is simple enough that the mirror and any server will agree on which
 // repository it refers to.
 func isPlain(u *url.URL) bool {
-	odd := func(elem string) bool { return strings.HasSuffix(elem, ".") || strings.HasSuffix(elem, " ") }
-	return u.RawQuery == "" && !u.ForceQuery && u.Fragment == "" && plainPath().MatchString(u.Path) &&
-		!slices.ContainsFunc(strings.Split(u.Path, "/"), odd)
+	if u.RawQuery != "" || u.ForceQuery || u.Fragment != "" {
+		return false
+	}
+
+	isAmbiguous := func(elem string) bool { return strings.HasSuffix(elem, ".") || strings.HasSuffix(elem, " ") }
+	return plainPath().MatchString(u.Path) && !slices.ContainsFunc(strings.Split(u.Path, "/"), isAmbiguous)
 }

@@ -31,11 +31,11 @@ type Eraser struct {
 
 // erasure is the per-clone state of an [Eraser].
 type erasure struct {
-	// erased is when the Eraser last deleted the clone. Refs that were cached before then must be
+	// erasedAt is when the Eraser last deleted the clone. Refs that were cached before then must be
 	// listed again.
-	erased time.Time
-	// watched is when the clone was last due to be checked for the commits of removed versions.
-	watched time.Time
+	erasedAt time.Time
+	// watchedAt is when the clone was last due to be checked for the commits of removed versions.
+	watchedAt time.Time
 	// watching is true while checkPurge is performing that check.
 	watching bool
 	// hasRemoved is true if the last check found the commit of a removed version in the clone.
@@ -60,7 +60,8 @@ func NewEraser(dir string, clones *Clones) *Eraser {
 func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left int, err error) {
 	fresh := slices.DeleteFunc(slices.Clone(removed), func(r artifact.Removal) bool { return e.handled[r] })
 	if len(fresh) > 0 {
-		if err := e.choose(ctx, fresh); err != nil {
+		if err := e.markAffected(ctx, fresh); err != nil {
+			// More clones may be affected, so the count must not be zero.
 			return len(e.toDelete) + 1, err
 		}
 		e.handled = map[artifact.Removal]bool{}
@@ -74,8 +75,8 @@ func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left in
 	}
 
 	for name := range e.toDelete {
-		if failed := e.delete(ctx, name); failed != nil {
-			err = failed
+		if deleteErr := e.delete(ctx, name); deleteErr != nil {
+			err = deleteErr
 		} else {
 			delete(e.toDelete, name)
 		}
@@ -83,8 +84,8 @@ func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left in
 	return len(e.toDelete), err
 }
 
-// choose adds the clones affected by new removals to e.toDelete.
-func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
+// markAffected adds the clones affected by new removals to e.toDelete.
+func (e *Eraser) markAffected(ctx context.Context, removed []artifact.Removal) error {
 	entries, err := os.ReadDir(e.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("list the clones: %w", err)
@@ -99,25 +100,26 @@ func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
 	commits = slices.DeleteFunc(commits, func(commit string) bool { return commit == "" })
 
 	for _, entry := range entries {
-		if name := entry.Name(); isHex(name) && (e.clones == nil || e.concerns(ctx, name, removed, commits)) {
+		if name := entry.Name(); isHex(name) && (e.clones == nil || e.isAffected(ctx, name, removed, commits)) {
 			e.toDelete[name] = true
 		}
 	}
 	return ctx.Err()
 }
 
-// concerns reports whether a clone may contain removed content. If in doubt, it returns true.
-func (e *Eraser) concerns(ctx context.Context, name string, removed []artifact.Removal, commits []string) bool {
+// isAffected reports whether a clone may contain removed content. If in doubt, it returns true.
+func (e *Eraser) isAffected(ctx context.Context, name string, removed []artifact.Removal, commits []string) bool {
 	dir := filepath.Join(e.clones.config.Dir, name)
-	b, err := os.ReadFile(filepath.Join(dir, labelFile))
+	b, err := os.ReadFile(filepath.Join(dir, rootsFile))
 	roots := strings.Split(strings.TrimSpace(string(b)), "\n")
-	if err != nil || len(roots) >= maxLabels || len(removalsBelow(removed, roots)) > 0 {
+	if err != nil || len(roots) >= maxRoots || len(removalsBelow(removed, roots)) > 0 {
 		return true
 	}
 
+	// The clone may have no repo in memory. Build a minimal one, just to run git in the directory.
 	reader := &repo{cloneDir: &cloneDir{dir: dir}, clones: e.clones, source: &Source{}}
-	held, err := reader.presentCommits(ctx, commits)
-	return ctx.Err() == nil && (err != nil || len(held) > 0)
+	present, err := reader.presentCommits(ctx, commits)
+	return ctx.Err() == nil && (err != nil || len(present) > 0)
 }
 
 // delete deletes a clone, unless a fetch or a long read uses it.
@@ -132,17 +134,17 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 	}
 	defer r.release()
 
-	r.stopFill()
+	r.stopPrefetch()
 	if len(r.fetching) > 0 {
 		return errors.New("a clone is being fetched")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, eraseWait)
 	defer cancel()
-	if err := r.hold(ctx, exclusive); err != nil {
+	if err := r.lockClone(ctx, exclusive); err != nil {
 		return err
 	}
-	defer r.clone.Release(exclusive)
+	defer r.cloneLock.Release(exclusive)
 
 	if err := r.remove(); err != nil {
 		return err
@@ -150,7 +152,7 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.erased = time.Now()
+	r.erasedAt = time.Now()
 	r.hasRemoved, r.purged = false, false
 	return nil
 }
@@ -188,21 +190,21 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 		if r.purged {
 			e.toDelete[filepath.Base(r.dir)] = true
 		}
-		v := view{r, cmp.Or(r.refs, &refs{})} // the refs may have been dropped to save memory
-		due := r.size > 0 && !r.watching && !r.purged && time.Since(r.watched) >= s.config.RefsTTL
+		v := view{repo: r, refs: cmp.Or(r.refs, &refs{})} // the refs may have been dropped to save memory
+		due := r.size > 0 && !r.watching && !r.purged && time.Since(r.watchedAt) >= s.config.RefsTTL
 		if due {
-			r.watched = time.Now()
+			r.watchedAt = time.Now()
 		}
 		r.mu.Unlock()
 		if !due {
 			continue
 		}
 
-		if own := removalsBelow(removed, r.roots(v.refs)); len(own) > 0 {
+		if relevant := removalsBelow(removed, r.roots(v.refs)); len(relevant) > 0 {
 			r.mu.Lock()
 			r.watching = true
 			r.mu.Unlock()
-			_ = s.start(func(ctx context.Context) { v.checkPurge(ctx, own) }) // fails only during shutdown
+			_ = s.start(func(ctx context.Context) { v.checkPurge(ctx, relevant) }) // fails only during shutdown
 		}
 	}
 }
@@ -210,7 +212,7 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 // checkPurge records whether the clone contains commits of the given removed versions, and whether
 // the remote repository has since dropped any of them.
 func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
-	ctx, cancel := context.WithTimeout(ctx, maxFillTime)
+	ctx, cancel := context.WithTimeout(ctx, maxPrefetchTime)
 	defer cancel()
 
 	var commits []string
@@ -219,9 +221,9 @@ func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 	}
 
 	purged := false
-	held, err := v.repo.presentCommits(ctx, commits)
-	if len(held) > 0 {
-		purged, err = v.repo.isPurged(ctx, held)
+	present, err := v.repo.presentCommits(ctx, commits)
+	if len(present) > 0 {
+		purged, err = v.repo.isPurged(ctx, present)
 	}
 	if err != nil {
 		v.repo.clones.config.Log.Debug("a clone cannot be checked for removed commits",
@@ -231,7 +233,7 @@ func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 	v.repo.mu.Lock()
 	defer v.repo.mu.Unlock()
 	v.repo.watching = false
-	v.repo.hasRemoved = len(held) > 0
+	v.repo.hasRemoved = len(present) > 0
 	v.repo.purged = purged
 }
 
@@ -257,7 +259,7 @@ func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 		if err := r.ensureHistory(ctx, refs); err != nil {
 			return false, err
 		}
-		if ok, err := (view{r, refs}).reaches(ctx, commit); !ok {
+		if ok, err := (view{repo: r, refs: refs}).reaches(ctx, commit); !ok {
 			return err == nil, err
 		}
 	}
@@ -266,7 +268,7 @@ func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 
 // presentCommits returns the full hashes of the given commits, omitting those that are not in the
 // clone.
-func (r *repo) presentCommits(ctx context.Context, commits []string) (held []string, err error) {
+func (r *repo) presentCommits(ctx context.Context, commits []string) (present []string, err error) {
 	if len(commits) == 0 {
 		return nil, nil
 	}
@@ -275,24 +277,24 @@ func (r *repo) presentCommits(ctx context.Context, commits []string) (held []str
 	out, err := r.run(ctx, c, "cat-file", "--batch-check=%(objectname) %(objecttype)")
 	for line := range strings.Lines(string(out)) {
 		if commit, ok := strings.CutSuffix(line, " commit\n"); ok {
-			held = append(held, commit)
+			present = append(present, commit)
 		}
 	}
-	return held, err
+	return present, err
 }
 
-// labelFile is a file in each clone that lists the root module paths for which it was used. It lets
+// rootsFile is a file in each clone that lists the root module paths for which it was used. It lets
 // the Eraser find a module's clones: their directory names are hashes, and mapping a module path to
 // a URL may require asking the host.
-const labelFile = "modmirror-roots"
+const rootsFile = "modmirror-roots"
 
-// maxLabels limits the number of lines in labelFile. A full list may be incomplete, so such a clone
+// maxRoots limits the number of lines in rootsFile. A full list may be incomplete, so such a clone
 // is erased after any removal.
-const maxLabels = 64
+const maxRoots = 64
 
-// label adds the repository's root module paths to labelFile. The caller must hold r.fetching.
-func (r *repo) label(refs *refs) error {
-	name := filepath.Join(r.dir, labelFile)
+// saveRoots adds the repository's root module paths to rootsFile. The caller must hold r.fetching.
+func (r *repo) saveRoots(refs *refs) error {
+	name := filepath.Join(r.dir, rootsFile)
 	b, err := os.ReadFile(name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -301,7 +303,7 @@ func (r *repo) label(refs *refs) error {
 	size := len(b)
 	labels := strings.Split(string(b), "\n")
 	for _, root := range r.roots(refs) {
-		if len(labels) <= maxLabels && !slices.Contains(labels, root) {
+		if len(labels) <= maxRoots && !slices.Contains(labels, root) {
 			b = fmt.Appendln(b, root)
 		}
 	}

@@ -82,7 +82,7 @@ func TestEraseClones(t *testing.T) {
 		clones, others := s.clones, 1
 		switch state {
 		case "of an older release":
-			labels, _ := filepath.Glob(dir + "/*/" + labelFile)
+			labels, _ := filepath.Glob(dir + "/*/" + rootsFile)
 			for _, name := range labels {
 				os.Remove(name)
 			}

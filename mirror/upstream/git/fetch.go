@@ -27,20 +27,20 @@ var errMoved = fmt.Errorf("a branch or tag was moved meanwhile: %w", artifact.Er
 // ensureCommit fetches the commit that ref points to, unless the clone has it. If ref has moved,
 // it refreshes the refs and returns errMoved.
 func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string) error {
-	want := &wanted{ref: ref, commit: commit, lackedAt: r.fetchCount.Load()}
-	if ok, err := r.has(ctx, commit); ok || err != nil {
+	want := &commitFetch{ref: ref, commit: commit, fetchCount: r.fetchCount.Load()}
+	if ok, err := r.hasCommit(ctx, commit); ok || err != nil {
 		return err
 	}
 
-	r.stopFill()
+	r.stopPrefetch()
 	fetch := func(ctx context.Context) error { return r.fetchCommit(ctx, want) }
 	err := r.runFetch(ctx, refs, fetch)
 	if err == nil {
-		r.planFill(refs)
+		r.schedulePrefetch(refs)
 		if want.arrived {
 			return nil
 		}
-		if ok, err := r.has(ctx, commit); ok || err != nil {
+		if ok, err := r.hasCommit(ctx, commit); ok || err != nil {
 			return err
 		}
 	}
@@ -49,15 +49,15 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	}
 
 	// The fetch did not deliver the commit. List the refs again to find out why.
-	now, listErr := r.cachedRefs(ctx, 0)
+	current, listErr := r.freshRefs(ctx)
 	switch {
 	case listErr != nil:
 		return listErr // explains the failure: the host is down or denies access
-	case err == nil || now.commits[ref] != commit:
+	case err == nil || current.commits[ref] != commit:
 		return fmt.Errorf("%s: %s: %w", r.name, ref, errMoved)
-		// The clone is shallow, but the server no longer supports that. Report the clone as damaged so
-		// that it is recreated.
 	case lacksShallow(err) && r.isShallow():
+		// The clone is shallow, but the server no longer supports shallow clones. Report the clone
+		// as damaged so that it is recreated.
 		return fmt.Errorf("%w: %w", err, errDamaged)
 	case !want.shallow:
 		return answeredError{err}
@@ -68,12 +68,12 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	r.mu.Lock()
 	r.noShallow = lacksShallow(err)
 	r.mu.Unlock()
-	want.deep = true
+	want.withHistory = true
 	if err := r.runFetch(ctx, refs, fetch); err != nil {
 		return answeredError{err}
 	}
 
-	if ok, err := r.has(ctx, commit); ok || err != nil {
+	if ok, err := r.hasCommit(ctx, commit); ok || err != nil {
 		return err
 	}
 	return fmt.Errorf("%s: %s: %w", r.name, ref, errMoved)
@@ -85,24 +85,24 @@ func lacksShallow(err error) bool {
 	return ok && strings.Contains(e.raw, "does not support shallow")
 }
 
-// wanted describes a commit to fetch, and the outcome. While the fetch is running, only its
+// commitFetch describes a commit to fetch, and the outcome. While the fetch is running, only its
 // goroutine may access the fields.
-type wanted struct {
+type commitFetch struct {
 	ref, commit string
-	// lackedAt is the value of repo.fetchCount just before the clone was checked for the commit. If
-	// the count has changed since, the clone must be checked again.
-	lackedAt int64
-	deep     bool // whether to include the commit's history
+	// fetchCount is the value of repo.fetchCount just before the clone was checked for the commit.
+	// If the count has changed since, the clone must be checked again.
+	fetchCount  int64
+	withHistory bool // whether to include the commit's history
 
 	shallow bool // set by fetchCommit if it attempted a shallow fetch
 	arrived bool // set by fetchCommit if the commit is known to be in the clone
 }
 
 // fetchCommit fetches a commit. The caller holds r.fetching.
-func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
+func (r *repo) fetchCommit(ctx context.Context, w *commitFetch) (err error) {
 	// If another fetch ran while we waited for the lock, it may already have downloaded the commit.
-	if r.fetchCount.Load() != w.lackedAt {
-		w.arrived, err = r.hasLocked(ctx, w.commit)
+	if r.fetchCount.Load() != w.fetchCount {
+		w.arrived, err = r.hasCommitLocked(ctx, w.commit)
 		if w.arrived || err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
 	// Use a shallow fetch only if the clone has no history yet, because --depth would truncate it.
 	noHistory := len(packs) == 0 || r.isShallow()
 	r.mu.Lock()
-	w.shallow = noHistory && !w.deep && !r.noShallow && r.historyOf == nil
+	w.shallow = noHistory && !w.withHistory && !r.noShallow && r.historyOf == nil
 	r.mu.Unlock()
 
 	w.arrived = r.quickFetch(ctx, w.commit, w.shallow)
@@ -138,7 +138,8 @@ func (r *repo) ensureHistory(ctx context.Context, refs *refs) error {
 	if r.hasHistory(refs) {
 		return nil
 	}
-	return r.runFetch(ctx, refs, func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, historyLane) })
+	fetch := func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, historyLane) }
+	return r.runFetch(ctx, refs, fetch)
 }
 
 // ensureHistoryLocked is like ensureHistory, but the caller must hold r.fetching.
@@ -155,13 +156,13 @@ func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) erro
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.historyOf, r.fetched = refs, begin
+	r.historyOf, r.historyFetchedAt = refs, begin
 	return nil
 }
 
-// maxNamed limits how many tags are fetched by name. Long lists are slow, because git compares each
-// name with every tag on the server.
-const maxNamed = 1000
+// maxNamedTags limits how many tags are fetched by name. Long lists are slow, because git compares
+// each name with every tag on the server.
+const maxNamedTags = 1000
 
 // fetchHistory fetches all branches, and then only the tags whose commits are still missing. Git
 // writes a file for each fetched tag, so fetching many tags can take longer than the history
@@ -190,9 +191,9 @@ func (r *repo) fetchHistory(ctx context.Context, refs *refs, l lane) error {
 		return err
 	case len(refs.tags) == 0:
 		return nil
-	case r.isShallow() || len(missing) > maxNamed:
-		// Fetch all tags if there are too many to list, or if the clone is still shallow. Some servers
-		// send the full history only for the refs that were requested.
+	case r.isShallow() || len(missing) > maxNamedTags:
+		// Fetch all tags if there are too many to list, or if the clone is still shallow. Some
+		// servers send the full history only for the refs that were requested.
 		return fetch(tags)
 	case len(missing) == 0:
 		return nil
@@ -212,7 +213,7 @@ func (r *repo) isShallow() bool {
 }
 
 // missingTags returns refspecs for the tags whose commits are not in the clone. The caller must
-// hold the r.clone lock.
+// hold r.cloneLock.
 func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, err error) {
 	tagOf := map[string]string{}
 	var commits strings.Builder
@@ -237,18 +238,18 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 	return r.contactHost(ctx, l, func(c call) error {
 		config := &r.clones.config
 		limits := watchLimits{size: config.MaxClone, firstByte: config.MaxStall, stall: config.MaxStall}
-		if l == fillLane {
-			limits.size = min(limits.size, maxFillBytes)
+		if l == prefetchLane {
+			limits.size = min(limits.size, maxPrefetchBytes)
 		}
 
 		// Detect stalled fetches. Over HTTP, git can do that itself, and counts the keepalives that
 		// a server sends while preparing a pack. Over ssh, our only sign of progress is that the
 		// clone grows on disk.
-		silence := r.allowedSilence()
+		timeout := r.stallTimeout()
 		c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=1",
-			fmt.Sprintf("GIT_HTTP_LOW_SPEED_TIME=%.0f", max(1, silence.Seconds())))
+			fmt.Sprintf("GIT_HTTP_LOW_SPEED_TIME=%.0f", max(1, timeout.Seconds())))
 		if r.scheme == "ssh" {
-			limits.firstByte = min(2*silence, config.MaxStall)
+			limits.firstByte = min(2*timeout, config.MaxStall)
 		}
 
 		watched, stop := r.watch(ctx, limits)
@@ -260,12 +261,13 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 			"--no-write-fetch-head", "--stdin"}, options...)
 		_, err := r.run(watched, c, append(args, "--end-of-options", c.url)...)
 
-		if err == nil && time.Since(start) < firstSilence {
+		if err == nil && time.Since(start) < firstStallTimeout {
 			r.stalls = 0
 		}
-		if r.origin != "" && (gitFailed(err) || errors.Is(err, errStalled)) {
+		isRemote := r.origin != ""
+		if isRemote && (gitFailed(err) || errors.Is(err, errStalled)) {
 			err = retry.Mark(err)
-			if time.Since(start) >= silence {
+			if time.Since(start) >= timeout {
 				r.stalls++
 			}
 		}
@@ -273,21 +275,23 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 	})
 }
 
-// firstSilence is how long a fetch initially waits for data from the server before it counts as
-// stalled and is restarted. Retries wait longer; see allowedSilence.
-const firstSilence = 20 * time.Second
+// firstStallTimeout is how long a fetch initially waits for data from the server before it
+// counts as stalled and is restarted. Retries wait longer; see stallTimeout.
+const firstStallTimeout = 20 * time.Second
 
-// allowedSilence returns how long the next fetch waits for the server. A server can be quiet for
+// stallTimeout returns how long the next fetch waits for the server. A server can be quiet for
 // minutes while it packs a large repository, so the time grows fourfold with each stalled fetch.
 // The caller holds r.fetching.
-func (r *repo) allowedSilence() time.Duration {
+func (r *repo) stallTimeout() time.Duration {
 	config := &r.clones.config
 	if config.RetryFor <= 0 {
 		return config.MaxStall
 	}
 
-	first := cmp.Or(config.firstSilence, firstSilence)
-	return min(first<<(2*min(r.stalls, 4)), config.MaxStall)
+	first := cmp.Or(config.firstStallTimeout, firstStallTimeout)
+	const maxIncreases = 4
+	doublings := 2 * min(r.stalls, maxIncreases)
+	return min(first<<doublings, config.MaxStall)
 }
 
 // maxFetch is the timeout for a fetch. It is longer than any request deadline, so that a large
@@ -342,12 +346,12 @@ func (r *repo) runFetchLocked(ctx context.Context, refs *refs, f func(ctx contex
 		if err := r.create(ctx, refs); err != nil {
 			return err
 		}
-		if err := r.hold(ctx, 1); err != nil {
+		if err := r.lockClone(ctx, shared); err != nil {
 			return err
 		}
-		defer r.clone.Release(1)
+		defer r.cloneLock.Release(shared)
 
-		if err := r.label(refs); err != nil {
+		if err := r.saveRoots(refs); err != nil {
 			return err
 		}
 		return f(ctx)
@@ -363,6 +367,6 @@ func (r *repo) runFetchLocked(ctx context.Context, refs *refs, f func(ctx contex
 	}
 
 	r.fetchCount.Add(1)
-	r.measure()
+	r.updateSize()
 	return err
 }

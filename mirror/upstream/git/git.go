@@ -14,8 +14,8 @@
 //
 // Promises:
 //   - git gets no terminal, no system or user configuration, no hooks, and only the protocol of the
-//     repository's URL. It ends with its request. Only a fetch continues, for at most an hour or
-//     until [Clones.Close].
+//     repository's URL. A git process is stopped when its request ends. Only a fetch continues,
+//     for at most an hour or until [Clones.Close].
 //   - git checks out no files and ignores submodules. Attributes act as in the go command's archives.
 //   - A credential goes only to the scheme, host and port of the repository's URL. It appears in no
 //     process list and no file of this package.
@@ -23,8 +23,10 @@
 //   - An error matches [fs.ErrNotExist] only if the repository could be read.
 //   - Within one [artifact.WithPin], the info, go.mod and zip of a version come from one commit.
 //   - A commit is served only while a branch or tag of the repository reaches it.
-//   - The info of a private module names its real repository, if its path names another (detour.go).
-//   - All spellings of a repository share a clone. A private version has one spelling (spelling.go).
+//   - If a private module's path leads to a repository with another name, the .info file records
+//     that name (detour.go).
+//   - URLs that differ only in case or a ".git" suffix share a clone. A private module's path must
+//     be capitalized as in its go.mod (spelling.go).
 //   - An error about a private module names no other repository, and no path on the server.
 //   - Clones are a cache. They are removed if damaged or over the size limit, and made on demand.
 //
@@ -80,7 +82,7 @@ type Config struct {
 	// no retries, and a stalled fetch is aborted only after MaxStall.
 	RetryFor time.Duration
 
-	// FillAfter is the delay before a private repository's history is prefetched (see fill.go).
+	// FillAfter is the delay before a private repository's history is prefetched (see prefetch.go).
 	// Zero disables prefetching.
 	FillAfter time.Duration
 
@@ -112,7 +114,7 @@ type Config struct {
 	// Refuses, if set, reports whether the mirror is configured not to serve a module path.
 	Refuses func(modulePath string) bool
 
-	firstSilence time.Duration // overrides the firstSilence constant in tests
+	firstStallTimeout time.Duration // overrides the firstSilence constant in tests
 }
 
 // Clones manages a directory of bare git clones.
@@ -121,16 +123,17 @@ type Clones struct {
 	program string // the path of the git executable
 
 	running context.Context // cancelled by Close
-	end     context.CancelFunc
+	cancel  context.CancelFunc
 	// fetches tracks the background fetches. New ones are started only while holding mu, and never
 	// after Close.
 	fetches sync.WaitGroup
-	// filling ensures that only one repository's history is prefetched at a time.
-	filling task.Semaphore
+	// prefetching ensures that only one repository's history is prefetched at a time.
+	prefetching task.Semaphore
 
-	inputs inputs
-	// grown is the number of bytes added to the ref and commit caches since they were last trimmed.
-	grown atomic.Int64
+	inputs inputLimits
+	// cacheGrowth is the number of bytes added to the ref and commit caches since they were last
+	// trimmed.
+	cacheGrowth atomic.Int64
 
 	mu    sync.Mutex           // guards the fields below
 	repos map[string]*repo     // the repositories in memory, by source, URL and root
@@ -138,18 +141,18 @@ type Clones struct {
 	// unusedSizes holds the sizes of the clones that are on disk but not in dirs, keyed by
 	// directory name.
 	unusedSizes map[string]int64
-	// hosts limits the concurrent git processes for each host and kind of operation.
-	hosts   map[string]task.Semaphore
-	sources []*Source // all open sources of private modules
-	serial  int       // the number of sources created so far
+	// hostSlots limits the concurrent git processes for each host and kind of operation.
+	hostSlots map[string]task.Semaphore
+	sources   []*Source // all open sources of private modules
+	serial    int       // the number of sources created so far
 }
 
 // ErrNoGit means that git is not installed.
 var ErrNoGit = errors.New("the program git is not installed, and modules from git repositories need it: " +
 	"install git 2.31 or newer, or use the container image that has it")
 
-// checkVersion returns an error if git is older than the given minor release of git 2.
-func checkVersion(program string, least int) error {
+// checkGitVersion returns an error if git is older than the given minor release of git 2.
+func checkGitVersion(program string, minMinor int) error {
 	out, err := exec.Command(program, "version").Output()
 	if err != nil {
 		return fmt.Errorf("%s version: %w", program, err)
@@ -157,10 +160,10 @@ func checkVersion(program string, least int) error {
 
 	var major, minor int
 	_, err = fmt.Sscanf(string(out), "git version %d.%d", &major, &minor)
-	tooOld := major < 2 || major == 2 && minor < least
+	tooOld := major < 2 || major == 2 && minor < minMinor
 	if err != nil || tooOld {
 		return fmt.Errorf("%s says that it is %.100q, and modules from git repositories need git 2.%d or newer: "+
-			"install that, or use the container image that has it", program, bytes.TrimSpace(out), least)
+			"install that, or use the container image that has it", program, bytes.TrimSpace(out), minMinor)
 	}
 	return nil
 }
@@ -198,8 +201,7 @@ const settings = `[core]
 	directory = *
 `
 
-// Open opens the clone directory, and removes temporary files left by an earlier process.
-func Open(c Config) (*Clones, error) {
+func (c Config) withDefaults() Config {
 	c.RefsTTL = cmp.Or(c.RefsTTL, time.Minute)
 	c.PerHost = cmp.Or(c.PerHost, 8)
 	c.MaxBytes = cmp.Or(c.MaxBytes, 20<<30)
@@ -212,13 +214,20 @@ func Open(c Config) (*Clones, error) {
 	if c.Removals == nil {
 		c.Removals = func(context.Context) ([]artifact.Removal, error) { return nil, nil }
 	}
+	return c
+}
+
+// Open opens the clone directory, and removes temporary files left by an earlier process.
+func Open(c Config) (*Clones, error) {
+	c = c.withDefaults()
 
 	program, err := exec.LookPath("git")
 	if err != nil {
 		return nil, ErrNoGit
 	}
 	// Git before 2.31 ignores the environment variables that we use to pass the credential.
-	if err := checkVersion(program, 31); err != nil {
+	const minMinor = 31
+	if err := checkGitVersion(program, minMinor); err != nil {
 		return nil, err
 	}
 
@@ -235,52 +244,60 @@ func Open(c Config) (*Clones, error) {
 	s := &Clones{
 		config:      c,
 		program:     program,
-		filling:     make(task.Semaphore, 1),
-		inputs:      newInputs(),
+		prefetching: make(task.Semaphore, 1),
+		inputs:      newInputLimits(),
 		repos:       map[string]*repo{},
 		dirs:        map[string]*cloneDir{},
 		unusedSizes: map[string]int64{},
-		hosts:       map[string]task.Semaphore{},
+		hostSlots:   map[string]task.Semaphore{},
 	}
-	s.running, s.end = context.WithCancel(context.Background())
+	s.running, s.cancel = context.WithCancel(context.Background())
 
-	// Empty the temporary directory instead of recreating it. Startup must not need free space,
-	// because a node with a full disk must still serve its stored modules.
-	left, _ := os.ReadDir(s.tmp())
-	for _, f := range left {
-		if err := os.RemoveAll(filepath.Join(s.tmp(), f.Name())); err != nil {
-			return nil, err
-		}
-	}
-
-	for _, d := range []string{s.tmp(), s.home(), s.tags()} {
-		if err := os.MkdirAll(d, 0o700); err != nil {
-			return nil, err
-		}
-	}
-
-	dirs, err := os.ReadDir(dir)
-	if err != nil {
+	if err := s.prepareDir(); err != nil {
 		return nil, err
 	}
-	for _, d := range dirs {
-		if isHex(d.Name()) {
-			path := filepath.Join(dir, d.Name())
-			clean(path)
-			s.unusedSizes[d.Name()] = sizeOf(path)
-		}
-	}
-
 	if s.config.Env, err = joinRoots(c.Env, filepath.Join(s.home(), "roots.pem")); err != nil {
 		return nil, err
 	}
 	return s, writeIfChanged(filepath.Join(s.home(), ".gitconfig"), []byte(settings))
 }
 
+// prepareDir creates the subdirectories of [Config.Dir], cleans up after an earlier process, and
+// records the sizes of the existing clones.
+func (s *Clones) prepareDir() error {
+	// Empty the temporary directory instead of recreating it. Startup must not need free space,
+	// because a node with a full disk must still serve its stored modules.
+	leftovers, _ := os.ReadDir(s.tmp())
+	for _, f := range leftovers {
+		if err := os.RemoveAll(filepath.Join(s.tmp(), f.Name())); err != nil {
+			return err
+		}
+	}
+
+	for _, d := range []string{s.tmp(), s.home(), s.tagsDir()} {
+		if err := os.MkdirAll(d, 0o700); err != nil {
+			return err
+		}
+	}
+
+	dirs, err := os.ReadDir(s.config.Dir)
+	if err != nil {
+		return err
+	}
+	for _, d := range dirs {
+		if isHex(d.Name()) { // clones are named by a hash
+			path := filepath.Join(s.config.Dir, d.Name())
+			removeLeftovers(path)
+			s.unusedSizes[d.Name()] = sizeOf(path)
+		}
+	}
+	return nil
+}
+
 // Close cancels all fetches and waits for them to stop. No new fetches start afterwards.
 func (s *Clones) Close() {
 	s.mu.Lock()
-	s.end()
+	s.cancel()
 	s.mu.Unlock()
 	s.fetches.Wait()
 }
@@ -297,19 +314,19 @@ func (s *Clones) start(fetch func(ctx context.Context)) error {
 	return nil
 }
 
-func (s *Clones) tmp() string  { return filepath.Join(s.config.Dir, "tmp") }
-func (s *Clones) home() string { return filepath.Join(s.config.Dir, "home") }
-func (s *Clones) tags() string { return filepath.Join(s.config.Dir, "tags") }
+func (s *Clones) tmp() string     { return filepath.Join(s.config.Dir, "tmp") }
+func (s *Clones) home() string    { return filepath.Join(s.config.Dir, "home") }
+func (s *Clones) tagsDir() string { return filepath.Join(s.config.Dir, "tags") }
 
 // lane is a kind of request to a host. Each has its own process limit, so that long fetches do not
 // delay short requests.
 type lane string
 
 const (
-	refsLane    lane = "list tags"
-	commitLane  lane = "fetch commits"
-	historyLane lane = "fetch histories"
-	fillLane    lane = "fetch ahead"
+	refsLane     lane = "list tags"
+	commitLane   lane = "fetch commits"
+	historyLane  lane = "fetch histories"
+	prefetchLane lane = "fetch ahead"
 )
 
 // acquireSlot waits until another git process of the given kind may contact the host. The caller
@@ -317,10 +334,10 @@ const (
 func (s *Clones) acquireSlot(ctx context.Context, host string, l lane) (leave func(), err error) {
 	key := host + " " + string(l)
 	s.mu.Lock()
-	slots := s.hosts[key]
+	slots := s.hostSlots[key]
 	if slots == nil {
 		slots = make(task.Semaphore, s.config.PerHost)
-		s.hosts[key] = slots
+		s.hostSlots[key] = slots
 	}
 	s.mu.Unlock()
 

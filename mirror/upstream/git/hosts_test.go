@@ -103,7 +103,7 @@ func TestWordsForNoRepository(t *testing.T) {
 		"remote: ERROR: Internal API unreachable":                     false,
 		"Please make sure you have access and the repository exists.": false,
 	} {
-		if got := forgeLacks().MatchString(text); got != want {
+		if got := forgeNotFoundText().MatchString(text); got != want {
 			t.Errorf("%q means no repository: %v, want %v", text, got, want)
 		}
 	}

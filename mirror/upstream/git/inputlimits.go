@@ -32,52 +32,52 @@ const (
 	maxTree = 128 << 20
 )
 
-// inputs holds the limits for each kind of input that is loaded into memory in full.
-type inputs struct {
-	pages, refs, archives input
+// inputLimits holds the limits for each kind of input that is loaded into memory in full.
+type inputLimits struct {
+	pages, refs, archives inputLimit
 	tree                  int // the memory limit for a commit's file paths; see maxTree
 }
 
-func newInputs() inputs {
-	return inputs{
+func newInputLimits() inputLimits {
+	return inputLimits{
 		tree:     maxTree,
-		pages:    input{small: 64 << 10, most: maxPage, large: make(task.Semaphore, 2)},
-		refs:     input{small: 1 << 20, most: maxRefsBytes, large: make(task.Semaphore, 1)},
-		archives: input{small: 1 << 20, most: maxDirectory, large: make(task.Semaphore, 1)},
+		pages:    inputLimit{smallSize: 64 << 10, maxSize: maxPage, largeSlots: make(task.Semaphore, 2)},
+		refs:     inputLimit{smallSize: 1 << 20, maxSize: maxRefsBytes, largeSlots: make(task.Semaphore, 1)},
+		archives: inputLimit{smallSize: 1 << 20, maxSize: maxDirectory, largeSlots: make(task.Semaphore, 1)},
 	}
 }
 
-// input limits the memory used for one kind of untrusted data, such as ref listings. Small inputs
-// are read immediately, while large ones must wait for a semaphore.
-type input struct {
-	small int            // inputs up to this size bypass the semaphore
-	most  int            // the size limit of an input, in bytes
-	large task.Semaphore // limits how many larger inputs are in memory at once
+// inputLimit limits the memory used for one kind of untrusted data, such as ref listings. Small
+// inputs are read immediately, while large ones must wait for a semaphore.
+type inputLimit struct {
+	smallSize  int            // inputs up to this size bypass the semaphore
+	maxSize    int            // the size limit of an input, in bytes
+	largeSlots task.Semaphore // limits how many larger inputs are in memory at once
 }
 
 // meter starts measuring one input. The caller must call [meter.done] once the data is no longer
 // needed.
-func (in input) meter(ctx context.Context) *meter { return &meter{input: in, ctx: ctx} }
+func (in inputLimit) meter(ctx context.Context) *meter { return &meter{inputLimit: in, ctx: ctx} }
 
 // meter counts the bytes of one input.
 type meter struct {
-	input
+	inputLimit
 	ctx  context.Context
 	n    int  // bytes counted so far
-	held bool // whether this meter holds the input.large semaphore
+	held bool // whether this meter holds the input.largeSlots semaphore
 }
 
 // add counts n more bytes. Above the limit, it returns errOutputLimit.
 func (m *meter) add(n int) error {
 	m.n += n
-	if m.n > m.most {
+	if m.n > m.maxSize {
 		return errOutputLimit
 	}
-	if m.n <= m.small || m.held {
+	if m.n <= m.smallSize || m.held {
 		return nil
 	}
 
-	if !m.large.Acquire(m.ctx) {
+	if !m.largeSlots.Acquire(m.ctx) {
 		return fmt.Errorf("wait for other large inputs to leave the memory: %w", context.Cause(m.ctx))
 	}
 	m.held = true
@@ -86,7 +86,7 @@ func (m *meter) add(n int) error {
 
 func (m *meter) done() {
 	if m.held {
-		m.large.Release()
+		m.largeSlots.Release()
 	}
 }
 

@@ -75,14 +75,14 @@ func TestInputAboveTheLimit(t *testing.T) {
 	}
 	s := hosted(t, h, "file://"+h.Dir, SSH{})
 	in := &s.clones.inputs
-	in.refs.small, in.refs.most, in.archives.small, in.archives.most = 100, 10_000, 100, 10_000
+	in.refs.smallSize, in.refs.maxSize, in.archives.smallSize, in.archives.maxSize = 100, 10_000, 100, 10_000
 	if _, err := s.Versions(t.Context(), "git.example.test/oss/tags"); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "exceed the limit") {
 		t.Errorf("many tags: %v", err)
 	}
 	if _, err := s.Zip(t.Context(), module.Version{Path: "git.example.test/oss/files", Version: "v1.0.0"}); !errors.Is(err, artifact.ErrMalformed) || !strings.Contains(err.Error(), "its files exceed the limit") {
 		t.Errorf("many files: %v", err)
 	}
-	if len(in.refs.large)+len(in.archives.large) > 0 {
+	if len(in.refs.largeSlots)+len(in.archives.largeSlots) > 0 {
 		t.Error("a place for large input stays taken")
 	}
 }
@@ -116,13 +116,13 @@ func TestTreeBomb(t *testing.T) {
 
 // A large input waits for its turn, and a small one does not.
 func TestLargeInputsTakeTurns(t *testing.T) {
-	in := newInputs().refs
+	in := newInputLimits().refs
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := in.meter(t.Context()).add(in.small + 1); err != nil {
+	if err := in.meter(t.Context()).add(in.smallSize + 1); err != nil {
 		t.Fatal(err)
 	}
-	if second := in.meter(ended); second.add(in.small) != nil || !errors.Is(second.add(1), context.Canceled) {
+	if second := in.meter(ended); second.add(in.smallSize) != nil || !errors.Is(second.add(1), context.Canceled) {
 		t.Error("the second input does not wait exactly when it is large")
 	}
 }
@@ -135,7 +135,7 @@ func TestRememberedRefsAreBounded(t *testing.T) {
 	for i := range 10 {
 		last = s.clones.repo(s, Place{URL: fmt.Sprint("file:///", i)})
 		last.refs = &refs{bytes: maxAllCaches/2 + 1}
-		s.clones.grown.Add(last.refs.bytes)
+		s.clones.cacheGrowth.Add(last.refs.bytes)
 		last.release()
 	}
 	kept := 0

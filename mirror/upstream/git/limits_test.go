@@ -196,7 +196,7 @@ func TestFill(t *testing.T) {
 	began := fifo(t)
 	s.onFetch(t, "--unshallow", "if mkdir "+began+".once; then echo > "+began+"; exec sleep 600; fi")
 	get := func(version string) {
-		ctx, cancel := context.WithTimeout(t.Context(), maxFillTime-10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), maxPrefetchTime-10*time.Second)
 		defer cancel()
 		// Info keeps the refs for RefsTTL. Query would list them again after artifact.SourceLag.
 		if _, err := s.Info(ctx, module.Version{Path: "git.example.test/oss/app", Version: version}); err != nil {

@@ -83,7 +83,7 @@ func (s *Source) Pushed(root string) {
 	for _, r := range s.clones.repos {
 		if r.source == s && isWithin(root, names.Canonical(r.name)) {
 			r.mu.Lock()
-			r.pushed = time.Now()
+			r.pushedAt = time.Now()
 			r.mu.Unlock()
 		}
 	}

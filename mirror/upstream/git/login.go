@@ -53,8 +53,9 @@ func (a *auth) get(ctx context.Context) (credential.Login, error) {
 // may appear to work only because the host ignores the header, which would hide an expired token.
 // The new scheme is therefore adopted only if an anonymous request gets a different status.
 //
-// Otherwise the result is the 401. If anonymousOK is true, it carries the body of the public page,
-// which may still contain a go-import tag.
+// If the scheme is not adopted, send returns a response with status 401. If anonymousOK is true and
+// the host serves the page to anonymous clients, this response has the page as its body. The caller
+// can then still look for a go-import tag.
 func (a *auth) send(client *http.Client, req *http.Request, login credential.Login,
 	anonymousOK bool) (*http.Response, credential.Login, error) {
 	do := func(l credential.Login) (*http.Response, error) {
@@ -100,29 +101,33 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 	return first, login, nil
 }
 
+// noRedirects is an [http.Client.CheckRedirect] function that follows no redirects.
+func noRedirects(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+
 // isOutage reports whether an HTTP status indicates a temporary server failure.
 func isOutage(status int) bool {
 	return status == http.StatusTooManyRequests ||
 		status >= http.StatusInternalServerError && status != http.StatusNotImplemented
 }
 
-// askRefs is the path of the first request in git's HTTP protocol (git-scm.com/docs/http-protocol).
-const askRefs = "/info/refs?service=git-upload-pack"
+// infoRefsPath is the path of the first request in git's HTTP protocol
+// (git-scm.com/docs/http-protocol).
+const infoRefsPath = "/info/refs?service=git-upload-pack"
 
 // probe sends git's initial request to a repository, without following redirects. The response body
 // is already closed on return.
 func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 	login credential.Login) (*http.Response, credential.Login, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+askRefs, nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+infoRefsPath, nil)
 	if err != nil {
 		return nil, login, err
 	}
 	req.Header.Set("User-Agent", "git/modmirror") // some servers send web pages to non-git clients
 	req.Header.Set("Git-Protocol", "version=2")   // saves the server from listing all refs
 
-	client := &http.Client{Transport: via, Timeout: 30 * time.Second,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	resp, login, err := a.send(client, req, login, false)
+	client := &http.Client{Transport: via, Timeout: 30 * time.Second, CheckRedirect: noRedirects}
+	const anonymousOK = false
+	resp, login, err := a.send(client, req, login, anonymousOK)
 	if err == nil {
 		resp.Body.Close()
 	}
@@ -154,7 +159,7 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 		return retry.Mark(fmt.Errorf("the page of %s is 404, "+
 			"and the host does not answer whether the credential is valid: %w", modulePath, artifact.ErrUnavailable))
 	case resp.StatusCode == http.StatusUnauthorized:
-		return &Refused{modulePath, resp.StatusCode}
+		return &Refused{Repository: modulePath, Status: resp.StatusCode}
 	}
 	return nil
 }

@@ -55,9 +55,9 @@ type modFile struct {
 	declared  string // the module path
 	goVersion string
 	retract   gomod.Retractions
-	// overLimit is set if the file exceeds one of the parser's limits. In that case goVersion and
+	// limitErr is set if the file exceeds one of the parser's limits. In that case goVersion and
 	// retract are unknown.
-	overLimit error
+	limitErr error
 }
 
 // maxDeclared limits the length of the module path in a go.mod. A longer path is treated as
@@ -101,7 +101,7 @@ func (r *repo) modFile(ctx context.Context, commit, name string) (*modFile, erro
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.clones.grown.Add(int64(r.addFile(commit, name, f)))
+	r.clones.cacheGrowth.Add(int64(r.addFile(commit, name, f)))
 	return f, nil
 }
 
@@ -123,11 +123,12 @@ func (r *repo) readModFile(ctx context.Context, b blob) (*modFile, error) {
 	}
 
 	// Like the go command, treat a malformed go.mod as having no directives.
-	switch parsed, err := gomod.Parse(data); {
+	parsed, err := gomod.Parse(data)
+	switch {
 	case err == nil:
 		f.goVersion, f.retract = parsed.Go, parsed.Retract
 	case errors.Is(err, gomod.ErrTooLarge):
-		f.overLimit = err
+		f.limitErr = err
 	}
 	return f, nil
 }

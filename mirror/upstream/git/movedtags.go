@@ -24,7 +24,7 @@ const maxDeleted = 100_000
 //
 // The tags, including deleted ones, are saved outside the clone in the format of ls-remote. So a
 // move is noticed after a restart, after the removal of the clone, and when a tag is recreated.
-func (r *repo) reportMoved(last, now *refs) {
+func (r *repo) reportMoved(last, current *refs) {
 	config := r.clones.config
 	name := r.tagsFile()
 	b, err := os.ReadFile(name)
@@ -40,7 +40,7 @@ func (r *repo) reportMoved(last, now *refs) {
 		maps.Insert(seen, last.versionTags)
 	}
 
-	for ref, commit := range now.versionTags {
+	for ref, commit := range current.versionTags {
 		old := seen[ref]
 		if old == "" && config.Stored != nil {
 			old = r.storedCommit(ref)
@@ -56,8 +56,8 @@ func (r *repo) reportMoved(last, now *refs) {
 		seen[ref] = commit
 	}
 
-	if len(seen) > len(now.commits)+maxDeleted || len(b) > maxRefsBytes {
-		seen = maps.Collect(now.versionTags)
+	if len(seen) > len(current.commits)+maxDeleted || len(b) > maxRefsBytes {
+		seen = maps.Collect(current.versionTags)
 	}
 	if maps.Equal(saved, seen) {
 		return
@@ -73,7 +73,7 @@ func (r *repo) reportMoved(last, now *refs) {
 	}
 }
 
-func (r *repo) tagsFile() string { return filepath.Join(r.clones.tags(), r.source.fileName(r.url)) }
+func (r *repo) tagsFile() string { return filepath.Join(r.clones.tagsDir(), r.source.fileName(r.url)) }
 
 // storedCommit returns the commit from which the stored version of a tag was made, or "".
 func (r *repo) storedCommit(ref string) string {

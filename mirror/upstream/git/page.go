@@ -2,14 +2,12 @@ package git
 
 import (
 	"context"
-	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
 	"net/url"
-	"path"
 	"strings"
 	"sync"
 	"time"
@@ -32,13 +30,13 @@ import (
 type pages struct {
 	source *Source
 	client *http.Client
-	input  input
+	input  inputLimit
 	// public is true for public modules. Their pages may point to other hosts, subject to the
 	// checks of a [Network].
 	public bool
 
 	mu    sync.Mutex
-	known map[string]page // cached pages, keyed by module path; guarded by mu
+	cache map[string]page // cached pages, keyed by module path; guarded by mu
 }
 
 // page is the cached result of fetching a go-import page.
@@ -51,35 +49,38 @@ type page struct {
 	login credential.Login
 }
 
-const maxPages = 10_000
+const (
+	maxPages         = 10_000 // the cache is cleared when it has this many pages
+	maxPageRedirects = 5
+)
 
 func (s *Source) newPages(transport http.RoundTripper) *pages {
 	public := s.public != nil
 	checkRedirect := func(next *http.Request, before []*http.Request) error {
 		allowedHost := public || originOf(next.URL) == originOf(before[0].URL)
-		if len(before) > 5 || next.URL.Scheme != "https" || !allowedHost {
+		if len(before) > maxPageRedirects || next.URL.Scheme != "https" || !allowedHost {
 			return http.ErrUseLastResponse
 		}
 		return nil
 	}
 
 	client := &http.Client{Transport: transport, Timeout: 30 * time.Second, CheckRedirect: checkRedirect}
-	return &pages{source: s, client: client, input: s.clones.inputs.pages, public: public, known: map[string]page{}}
+	return &pages{source: s, client: client, input: s.clones.inputs.pages, public: public, cache: map[string]page{}}
 }
 
 // place returns the location of a module, refetching its go-import page if the cached one is older
 // than the given time. Pages are cached per module path, because repositories can be nested.
 func (p *pages) place(ctx context.Context, modulePath string, a *auth, since time.Time) (Place, error) {
-	login, errLogin := a.get(ctx)
+	login, loginErr := a.get(ctx)
 	p.mu.Lock()
-	known := p.known[modulePath]
+	cached := p.cache[modulePath]
 	p.mu.Unlock()
 
-	if known.at.After(since) && (errLogin != nil || known.login == login) {
-		return known.Place, known.err
+	if cached.at.After(since) && (loginErr != nil || cached.login == login) {
+		return cached.Place, cached.err
 	}
-	if errLogin != nil {
-		return Place{}, errLogin
+	if loginErr != nil {
+		return Place{}, loginErr
 	}
 
 	begin := time.Now()
@@ -87,7 +88,7 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 	host := p.source.host("https://" + strings.ToLower(name))
 	found, err := retry.Ask(ctx, host, modulePath, func(ctx context.Context) (Place, error) {
 		found, err := p.fetch(ctx, modulePath, a, login)
-		return found, p.checkLost(ctx, modulePath, known.URL != "", err)
+		return found, p.outageIfKnown(ctx, modulePath, cached.URL != "", err)
 	}, nil)
 	if err != nil && !artifact.IsAbsent(err) {
 		return found, err
@@ -95,36 +96,36 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.known) >= maxPages {
-		clear(p.known)
+	if len(p.cache) >= maxPages {
+		clear(p.cache)
 	}
-	p.known[modulePath] = page{found, err, begin, login}
+	p.cache[modulePath] = page{Place: found, err: err, at: begin, login: login}
 	return found, err
 }
 
-// checkLost turns "not found" into a temporary error if a known module's page now returns 400 or
-// has no go-import tag. That does not prove that the module is gone: the page could be a bot check,
-// a maintenance notice or a login form. Other errors are returned unchanged.
-func (p *pages) checkLost(ctx context.Context, modulePath string, wasNamed bool, err error) error {
-	now := "has no go-import tag now; a bot check or a login page may stand in its place"
+// outageIfKnown turns "not found" into a temporary error if a known module's page now returns 400
+// or has no go-import tag. That does not prove that the module is gone: the page could be a bot
+// check, a maintenance notice or a login form. Other errors are returned unchanged.
+func (p *pages) outageIfKnown(ctx context.Context, modulePath string, knownToExist bool, err error) error {
+	symptom := "has no go-import tag now; a bot check or a login page may stand in its place"
 	switch {
 	case errors.Is(err, errBadPath):
-		now = "is now 400 Bad Request"
+		symptom = "is now 400 Bad Request"
 	case !errors.As(err, new(noTagError)):
 		return err
 	}
 
-	if recorded := p.source.clones.config.Recorded; !wasNamed && recorded != nil {
+	if recorded := p.source.clones.config.Recorded; !knownToExist && recorded != nil {
 		// The module is also known to exist if the cluster has recorded any of its versions. If
 		// that lookup fails, treat the module as unknown.
 		versions, _ := recorded(ctx, modulePath)
-		wasNamed = len(versions) > 0
+		knownToExist = len(versions) > 0
 	}
-	if !wasNamed {
+	if !knownToExist {
 		return err
 	}
 	return retry.Mark(fmt.Errorf("the page of %s named a repository, and %s: %w",
-		modulePath, now, artifact.ErrUnavailable))
+		modulePath, symptom, artifact.ErrUnavailable))
 }
 
 // noTagError is the "not found" error for a page that has status 200 but no go-import tags.
@@ -137,35 +138,36 @@ func (e noTagError) Unwrap() error { return e.error }
 func (p *pages) forget(modulePath string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.known, modulePath)
+	delete(p.cache, modulePath)
 }
 
 // forgetBelow drops the cached go-import pages for a canonical path and all paths below it.
 func (p *pages) forgetBelow(root string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.known, func(modulePath string, _ page) bool {
+	maps.DeleteFunc(p.cache, func(modulePath string, _ page) bool {
 		return isWithin(names.Canonical(modulePath), root)
 	})
 }
 
-// isAbove reports whether a path whose go-import request was denied or redirected is just a parent
-// of repositories, such as the host's home page or a GitLab group. "go get" requests such prefixes
-// of a package path, and a project's credential may not be valid for them. A path counts as a group
-// if the same credential recently worked for a repository below it.
-func (p *pages) isAbove(modulePath string, status int, login credential.Login) bool {
+// isParentOfRepos reports whether a path whose go-import request was denied or redirected is just a
+// parent of repositories, such as the host's home page or a GitLab group. "go get" requests such
+// prefixes of a package path, and a project's credential may not be valid for them. A path counts
+// as a group if the same credential recently worked for a repository below it.
+func (p *pages) isParentOfRepos(modulePath string, status int, login credential.Login) bool {
 	const recent = 10 * time.Second
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if status == http.StatusNotFound || p.known[modulePath].URL != "" {
+	if status == http.StatusNotFound || p.cache[modulePath].URL != "" {
 		return false
 	}
-	if !p.public && !strings.Contains(modulePath, "/") && status != http.StatusUnauthorized {
+	isHomePage := !strings.Contains(modulePath, "/")
+	if !p.public && isHomePage && status != http.StatusUnauthorized {
 		return true
 	}
 
-	for _, below := range p.known {
+	for _, below := range p.cache {
 		if below.login == login && strings.HasPrefix(below.Root, modulePath+"/") && time.Since(below.at) < recent {
 			return true
 		}
@@ -175,7 +177,7 @@ func (p *pages) isAbove(modulePath string, status int, login credential.Login) b
 
 // errBadPath represents the 400 that some hosts return for the parent paths of a repository, which
 // "go get" also requests.
-var errBadPath = absent("the host answers 400 Bad Request for its page")
+var errBadPath = notFound("the host answers 400 Bad Request for its page")
 
 // fetch downloads the go-import page for a module path and returns the repository location in it.
 func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login credential.Login) (Place, error) {
@@ -191,9 +193,10 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+modulePath+"?go-get=1", nil)
 	if err != nil {
-		return Place{}, absent("%s leads to no repository", modulePath)
+		return Place{}, notFound("%s leads to no repository", modulePath)
 	}
-	resp, login, err := a.send(p.client, req, login, true)
+	const anonymousOK = true
+	resp, login, err := a.send(p.client, req, login, anonymousOK)
 	if err != nil {
 		if e, ok := errors.AsType[*url.Error](err); ok {
 			err = e.Err // drop the URL from the message
@@ -208,14 +211,14 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	found, tagged, err := readPage(body, modulePath, p.public)
 
 	status := retry.StatusOf(resp)
-	turnedAway := status >= http.StatusMultipleChoices && status <= http.StatusMethodNotAllowed
+	redirectedOrDenied := status >= http.StatusMultipleChoices && status <= http.StatusMethodNotAllowed
 	switch {
 	case found.URL != "" || err != nil:
 		return found, err
-	case turnedAway && p.isAbove(modulePath, status, login):
-		return Place{}, absent("%s is above repositories, and no module", modulePath)
+	case redirectedOrDenied && p.isParentOfRepos(modulePath, status, login):
+		return Place{}, notFound("%s is above repositories, and no module", modulePath)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		return Place{}, &Refused{modulePath, status}
+		return Place{}, &Refused{Repository: modulePath, Status: status}
 	case redirects[status]:
 		return Place{}, fmt.Errorf("the page of %s redirects to another host, perhaps to log in: "+
 			"add a credential to the entry, or `git:` with the URL of its repositories: %w",
@@ -235,112 +238,9 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 		}
 	}
 
-	err = absent("%s leads to no repository: its page has no go-import tag for it that names git", modulePath)
+	err = notFound("%s leads to no repository: its page has no go-import tag for it that names git", modulePath)
 	if resp.StatusCode == http.StatusOK && !tagged {
 		err = noTagError{err}
 	}
 	return Place{}, err
-}
-
-// readPage parses an HTML page and returns the location in the module's go-import tag, or the zero
-// Place. It also reports whether the page has any go-import tags at all.
-func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged bool, err error) {
-	d := xml.NewDecoder(r)
-	d.Strict, d.AutoClose, d.Entity = false, xml.HTMLAutoClose, xml.HTMLEntity
-	d.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil } // the tags are plain ASCII
-
-	for {
-		t, err := d.RawToken()
-		if err != nil { // EOF or malformed HTML; keep what was found so far
-			return found, tagged, nil
-		}
-		if end, ok := t.(xml.EndElement); ok && strings.EqualFold(end.Name.Local, "head") {
-			return found, tagged, nil
-		}
-		tag, ok := t.(xml.StartElement)
-		if ok && strings.EqualFold(tag.Name.Local, "body") {
-			return found, tagged, nil
-		}
-		if !ok || !strings.EqualFold(tag.Name.Local, "meta") || attribute(tag, "name") != "go-import" {
-			continue
-		}
-
-		tagged = true
-		content := attribute(tag, "content")
-		f := strings.Fields(content) // root, "git", URL, and perhaps a directory
-		isGit := (len(f) == 3 || len(f) == 4) && f[1] == "git"
-		if !isGit || !isWithin(modulePath, f[0]) {
-			continue
-		}
-
-		if len(content) > maxTag {
-			return Place{}, tagged, fmt.Errorf("the page of %s has a go-import tag of more than %d bytes: %w",
-				modulePath, maxTag, artifact.ErrUnavailable)
-		}
-		if found.URL != "" {
-			return Place{}, tagged, fmt.Errorf("the page of %s has two go-import tags for it: %w",
-				modulePath, artifact.ErrUnavailable)
-		}
-		if found, err = placeOf(f, public); err != nil {
-			return Place{}, tagged, err
-		}
-	}
-}
-
-// placeOf returns the Place for the fields of a go-import tag.
-func placeOf(f []string, public bool) (Place, error) {
-	root, rawURL := f[0], f[2]
-	hasDir := len(f) == 4
-	host, _, _ := strings.Cut(root, "/")
-
-	u, err := url.Parse(rawURL)
-	secure := err == nil && u.Scheme == "https"
-	onThisHost := secure && strings.EqualFold(u.Hostname(), host) && u.Port() == ""
-
-	switch {
-	case public && (!secure || !hasClearHost(u)):
-		return Place{}, fmt.Errorf("the page of %s names the repository %.100q, "+
-			"and this mirror fetches from plain https URLs only: %w", root, rawURL, artifact.ErrUnavailable)
-	case !public && !onThisHost && hasDir:
-		return Place{}, fmt.Errorf("the page of %s names a directory in a repository that is not on this host "+
-			"with https: add `git:` with its URL and `directory:` to the entry: %w", root, artifact.ErrUnavailable)
-	case !public && !onThisHost:
-		return Place{}, fmt.Errorf("the page of %s names a repository that is not on this host with https: "+
-			"add `git:` with its URL to the entry: %w", root, artifact.ErrUnavailable)
-	case !public && !isPlain(u):
-		return Place{}, fmt.Errorf("the page of %s names a repository by a URL with a query, dot elements "+
-			"or unusual characters: add `git:` with its URL to the entry: %w", root, artifact.ErrUnavailable)
-	}
-
-	u.User = nil
-	p := Place{URL: u.String(), Root: root}
-	if hasDir {
-		p.Dir = f[3]
-		if !isDirectory(p.Dir) || !public && !plainPath().MatchString(p.Dir) {
-			return Place{}, fmt.Errorf("the page of %s names the directory %.100q, which is not a valid path: %w",
-				root, p.Dir, artifact.ErrUnavailable)
-		}
-	}
-	return p, nil
-}
-
-// hasClearHost reports whether git and the [Network] are certain to parse the same host from the
-// URL.
-func hasClearHost(u *url.URL) bool {
-	host := u.Hostname()
-	return knownElem.MatchString(host) && !strings.HasSuffix(host, ".") && u.RawQuery+u.Fragment == ""
-}
-
-// isDirectory reports whether dir is a clean relative path that is safe to pass to git.
-func isDirectory(dir string) bool {
-	return dir == path.Clean(dir) && !path.IsAbs(dir) && !strings.HasPrefix(dir, "..") && dir[0] != '-'
-}
-
-func attribute(tag xml.StartElement, name string) string {
-	for _, a := range tag.Attr {
-		if strings.EqualFold(a.Name.Local, name) {
-			return a.Value
-		}
-	}
-	return ""
 }

@@ -32,37 +32,44 @@ import (
 // The pack is verified and stored by "git index-pack". On any failure, the caller falls back to
 // "git fetch".
 
+// A pkt-line begins with its total length in four hexadecimal digits. Lengths below 4 are markers.
+const (
+	pktHeaderLen = 4
+	flushPkt     = "0000" // ends a message
+	delimiterPkt = "0001" // separates the sections of a message
+)
+
 // maxHaves limits how many local commits are reported to the server, which leaves their objects out
 // of the pack.
 const maxHaves = 200
 
-// quickFetch tries to fetch a commit with one request, and reports whether it succeeded. If alone
-// is true, the fetch is shallow. The caller must hold r.fetching and the r.clone lock.
-func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
+// quickFetch tries to fetch a commit with one request, and reports whether it succeeded. If shallow
+// is true, it omits the history. The caller must hold r.fetching and r.cloneLock.
+func (r *repo) quickFetch(ctx context.Context, commit string, shallow bool) bool {
 	possible := r.clones.config.QuickFetch && r.source.public == nil && strings.HasPrefix(r.scheme, "http")
 
 	// The refs must be recent. Otherwise the ref may have moved away from the commit.
 	r.mu.Lock()
-	recent := time.Since(r.listedAt) < artifact.SourceLag && r.listedAt.After(r.pushed)
-	supported := !r.noQuick
+	recent := time.Since(r.listedAt) < artifact.SourceLag && r.listedAt.After(r.pushedAt)
+	supported := !r.noQuickFetch
 	r.mu.Unlock()
 	if !possible || !recent || !supported {
 		return false
 	}
 
 	shallowFile := filepath.Join(r.dir, "shallow")
-	shallow, _ := os.ReadFile(shallowFile) // a clone with full history has no such file
-	haves := r.haves(ctx, strings.Fields(string(shallow)), alone)
+	shallowCommits, _ := os.ReadFile(shallowFile) // a clone with full history has no such file
+	haves := r.haves(ctx, strings.Fields(string(shallowCommits)), shallow)
 	if len(haves) == 0 {
 		return false
 	}
 
 	err := r.contactHost(ctx, commitLane, func(c call) error {
-		silence := r.allowedSilence()
-		ctx, stop := r.watch(ctx, watchLimits{r.clones.config.MaxClone, silence, silence})
+		timeout := r.stallTimeout()
+		ctx, stop := r.watch(ctx, watchLimits{size: r.clones.config.MaxClone, firstByte: timeout, stall: timeout})
 		defer stop()
 
-		body, err := r.requestPack(ctx, c, fetchRequest(commit, haves, alone))
+		body, err := r.requestPack(ctx, c, fetchRequest(commit, haves, shallow))
 		if err != nil {
 			return err
 		}
@@ -75,8 +82,8 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 
 		// Mark the commit as shallow before storing it. Otherwise a crash could leave a commit
 		// whose parents appear to be missing.
-		if alone {
-			if err := replaceFile(shallowFile, fmt.Appendln(shallow, commit)); err != nil {
+		if shallow {
+			if err := replaceFile(shallowFile, fmt.Appendln(shallowCommits, commit)); err != nil {
 				return err
 			}
 		}
@@ -89,41 +96,42 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 		return err
 	})
 	if err != nil {
-		if alone {
+		if shallow {
 			// Undo the change to the list of shallow commits. If that fails, the extra entry is
 			// harmless.
-			_ = replaceFile(shallowFile, shallow)
+			_ = replaceFile(shallowFile, shallowCommits)
 		}
-		clean(r.dir)
+		removeLeftovers(r.dir)
 
 		r.clones.config.Log.Debug("a commit was not fetched with one request", "repository", r.name, "err", err)
 		r.mu.Lock()
-		r.noQuick = errors.Is(err, errNoPack)
+		r.noQuickFetch = errors.Is(err, errNoPack)
 		r.mu.Unlock()
 	}
 	return err == nil
 }
 
-// haves returns the local commits to report to the server. The cut argument lists the shallow
-// commits, whose parents are not in the clone.
-func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []string) {
+// haves returns the local commits to report to the server, for a shallow or a full fetch.
+// shallowCommits lists the commits whose parents are not in the clone.
+func (r *repo) haves(ctx context.Context, shallowCommits []string, shallow bool) (commits []string) {
 	r.mu.Lock()
-	whole := r.historyOf
-	for _, commit := range cut {
-		if _, ok := r.times[commit]; ok && alone && len(commits) < maxHaves {
+	history := r.historyOf
+	for _, commit := range shallowCommits {
+		_, inClone := r.times[commit] // times are cached only for commits that are in the clone
+		if inClone && shallow && len(commits) < maxHaves {
 			commits = append(commits, commit)
 		}
 	}
 	r.mu.Unlock()
-	if alone || len(cut) > 0 || whole == nil {
+	if shallow || len(shallowCommits) > 0 || history == nil {
 		return commits
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(whole.commits)) { // the order is HEAD, branches, tags
+	for _, name := range slices.Sorted(maps.Keys(history.commits)) { // the order is HEAD, branches, tags
 		if len(commits) == maxHaves || strings.HasPrefix(name, "refs/tags/") {
 			break
 		}
-		commits = append(commits, whole.commits[name])
+		commits = append(commits, history.commits[name])
 	}
 
 	// Keep only commits that are really in the clone. A force push may have replaced one between
@@ -132,35 +140,35 @@ func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []s
 	return slices.DeleteFunc(commits, func(commit string) bool { return !bytes.Contains(out, []byte(commit+"\n")) })
 }
 
-// fetchRequest builds the request body. If alone is true, it requests a depth of 1 and declares the
-// local commits as shallow.
-func fetchRequest(want string, haves []string, alone bool) []byte {
+// fetchRequest builds the request body. If shallow is true, it requests a depth of 1 and declares
+// the local commits as shallow.
+func fetchRequest(want string, haves []string, shallow bool) []byte {
 	var b []byte
 	add := func(lines ...string) {
 		for _, line := range lines {
-			b = fmt.Appendf(b, "%04x%s\n", len(line)+5, line)
+			b = fmt.Appendf(b, "%04x%s\n", pktHeaderLen+len(line)+len("\n"), line)
 		}
 	}
 
 	add("command=fetch")
-	if len(want) == 64 {
+	if len(want) == sha256HexLen {
 		add("object-format=sha256")
 	}
 
-	b = append(b, "0001"...)
+	b = append(b, delimiterPkt...)
 	add("thin-pack", "ofs-delta", "no-progress", "want "+want)
 	for _, have := range haves {
 		add("have " + have)
-		if alone {
+		if shallow {
 			add("shallow " + have)
 		}
 	}
-	if alone {
+	if shallow {
 		add("deepen 1")
 	}
 
 	add("done")
-	return append(b, "0000"...)
+	return append(b, flushPkt...)
 }
 
 // errNoPack means that the server does not understand the request.
@@ -184,8 +192,7 @@ func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadClo
 		req.Header.Set("Authorization", header)
 	}
 
-	client := &http.Client{Transport: r.clones.config.Transport,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := &http.Client{Transport: r.clones.config.Transport, CheckRedirect: noRedirects}
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
@@ -210,7 +217,7 @@ type packReader struct {
 // next returns the payload of the next pkt-line, which is valid until the following call. It
 // returns io.EOF at the flush packet ("0000") that ends the response.
 func (p *packReader) next() ([]byte, error) {
-	head, err := p.lines.Peek(4)
+	head, err := p.lines.Peek(pktHeaderLen)
 	if err != nil {
 		return nil, io.ErrUnexpectedEOF
 	}
@@ -220,17 +227,18 @@ func (p *packReader) next() ([]byte, error) {
 		return nil, errNoPack
 	}
 	if n == 0 {
-		_, _ = p.lines.Peek(5) // read to the end of the body, so that the connection can be used again
+		// Read to the end of the body, so that the connection can be used again.
+		_, _ = p.lines.Peek(pktHeaderLen + 1)
 		return nil, io.EOF
 	}
 
 	// Lengths 1 to 3 denote separator packets, which consist of only the 4-byte header.
-	line, err := p.lines.Peek(max(int(n), 4))
+	line, err := p.lines.Peek(max(int(n), pktHeaderLen))
 	if err != nil {
 		return nil, io.ErrUnexpectedEOF
 	}
 	_, err = p.lines.Discard(len(line))
-	return line[4:], err
+	return line[pktHeaderLen:], err
 }
 
 // skipToPack discards the lines before the packfile. They list the shallow commits, which we
@@ -249,6 +257,7 @@ func (p *packReader) skipToPack() error {
 }
 
 func (p *packReader) Read(b []byte) (int, error) {
+	// The first byte of each line says whether it has pack data, a progress message or an error.
 	const data, progress = 1, 2
 	for len(p.rest) == 0 {
 		line, err := p.next()

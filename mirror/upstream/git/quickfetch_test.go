@@ -42,7 +42,7 @@ func TestQuickFetch(t *testing.T) {
 			before := h.Connections.Load()
 			query(tag, `"`+tag+`"`)
 			r.mu.Lock()
-			refused := r.noQuick
+			refused := r.noQuickFetch
 			r.listedAt = time.Now()
 			r.mu.Unlock()
 			if n := h.Connections.Load() - before; n != 1 || refused == understood || r.isDamaged(t.Context()) {

@@ -14,6 +14,12 @@ type refs struct {
 	bytes   int64             // the approximate size in memory
 }
 
+// The lengths of a full commit hash, in hexadecimal digits.
+const (
+	sha1HexLen   = 40
+	sha256HexLen = 64
+)
+
 // perRef is the memory overhead of a ref, in bytes.
 const perRef = 100
 
@@ -93,12 +99,12 @@ func (w *refsWriter) Write(p []byte) (int, error) {
 	}
 }
 
-// digits returns the length of a commit hash: 40, or 64 with SHA-256.
-func (r *refs) digits() int {
+// hashLen returns the length of a commit hash: 40, or 64 with SHA-256.
+func (r *refs) hashLen() int {
 	for _, commit := range r.commits {
 		return len(commit)
 	}
-	return 40
+	return sha1HexLen
 }
 
 func isHex(s string) bool { return s != "" && strings.Trim(s, "0123456789abcdef") == "" }

@@ -36,14 +36,14 @@ func (r *repo) roots(refs *refs) []string {
 
 // removalsBelow returns the removals whose module path equals or is nested under one of the given
 // canonical paths.
-func removalsBelow(removed []artifact.Removal, roots []string) (own []artifact.Removal) {
+func removalsBelow(removed []artifact.Removal, roots []string) (matching []artifact.Removal) {
 	for _, removal := range removed {
 		p := names.Canonical(removal.Module.Path) + "/"
 		if slices.ContainsFunc(roots, func(root string) bool { return strings.HasPrefix(p, root+"/") }) {
-			own = append(own, removal)
+			matching = append(matching, removal)
 		}
 	}
-	return own
+	return matching
 }
 
 func (r *repo) removals(ctx context.Context, refs *refs) ([]artifact.Removal, error) {
@@ -115,6 +115,9 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 // another name of the repository, or as a pseudo-version of the same commit.
 func (m *mod) checkRemoved(ctx context.Context, c *commit, version string) error {
 	removals, err := m.repo.removals(ctx, m.refs)
+	if err != nil {
+		return err
+	}
 	isCommit := func(start string) bool { return strings.HasPrefix(c.hash, start) }
 
 	for _, removal := range removals {
@@ -127,5 +130,5 @@ func (m *mod) checkRemoved(ctx context.Context, c *commit, version string) error
 			return fmt.Errorf("%s@%s has the content of a removed version: %w", m.path, version, artifact.ErrWithheld)
 		}
 	}
-	return err
+	return nil
 }

@@ -109,7 +109,7 @@ func TestStalledFetchBeginsAnew(t *testing.T) {
 	}))
 
 	s := r.sourceAt(server, credential.Bearer("s3cret"))
-	s.clones.config.firstSilence = time.Second
+	s.clones.config.firstStallTimeout = time.Second
 	if err := getGoMod(t, s); err != nil || !stalled.Load() {
 		t.Errorf("stalled: %v; %v", stalled.Load(), err)
 	}

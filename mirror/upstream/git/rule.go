@@ -70,13 +70,15 @@ func ParseRule(match, template string) (Rule, error) {
 
 // In returns a copy of the rule for modules that live in a subdirectory of their repository.
 func (r Rule) In(dir string) (Rule, error) {
-	switch clean := strings.Trim(dir, "/"); {
-	case dir == "":
-	case clean == "." || !isDirectory(clean) || !plainPath().MatchString(clean):
-		return r, fmt.Errorf("directory: %q is not a directory in a repository: write it as lang/go", dir)
-	default:
-		r.dir = clean
+	if dir == "" {
+		return r, nil
 	}
+
+	clean := strings.Trim(dir, "/")
+	if clean == "." || !isDirectory(clean) || !plainPath().MatchString(clean) {
+		return r, fmt.Errorf("directory: %q is not a directory in a repository: write it as lang/go", dir)
+	}
+	r.dir = clean
 	return r, nil
 }
 
@@ -122,42 +124,42 @@ const maxDepth = 10
 //	host                   host/a/b/c, host/a/b, host/a
 func (r Rule) places(modulePath string) ([]Place, error) {
 	elems := strings.Split(modulePath, "/")
-	n := r.rootElems()
-	if len(elems) < n {
-		return nil, absent("%s is above repositories, and no module", modulePath)
+	minDepth := r.rootElems()
+	if len(elems) < minDepth {
+		return nil, notFound("%s is above repositories, and no module", modulePath)
 	}
 
 	if r.template == "" {
 		if slices.ContainsFunc(elems[1:], func(elem string) bool { return !knownElem.MatchString(elem) }) {
-			return nil, absent("%s leads to no repository", modulePath)
+			return nil, notFound("%s leads to no repository", modulePath)
 		}
-		root := strings.Join(elems[:n], "/")
+		root := strings.Join(elems[:minDepth], "/")
 		return []Place{{URL: "https://" + root, Root: root}}, nil
 	}
 
 	hostOnly := r.elems == 1
-	if r.isSingle() || !hostOnly && strings.HasPrefix(r.template, "http") {
-		return r.placesAt(elems[:n]), nil
+	if r.isSingleRepo() || !hostOnly && strings.HasPrefix(r.template, "http") {
+		return r.placesAt(elems[:minDepth]), nil
 	}
 
 	// An element ending in ".git" marks the end of the repository root, so look no deeper.
-	deepest := min(len(elems), n+maxDepth)
+	deepest := min(len(elems), minDepth+maxDepth)
 	isEnd := func(elem string) bool { return strings.HasSuffix(elem, gitSuffix) }
-	if i := slices.IndexFunc(elems[n-1:deepest], isEnd); i >= 0 {
-		deepest = n + i
+	if i := slices.IndexFunc(elems[minDepth-1:deepest], isEnd); i >= 0 {
+		deepest = minDepth + i
 		if hostOnly {
 			return r.placesAt(elems[:deepest]), nil
 		}
 	}
 
 	var deeper []Place
-	for depth := deepest; depth > n; depth-- {
+	for depth := deepest; depth > minDepth; depth-- {
 		deeper = append(deeper, r.placesAt(elems[:depth])...)
 	}
 	if hostOnly {
-		return append(deeper, r.placesAt(elems[:n])...), nil
+		return append(deeper, r.placesAt(elems[:minDepth])...), nil
 	}
-	return append(r.placesAt(elems[:n]), deeper...), nil
+	return append(r.placesAt(elems[:minDepth]), deeper...), nil
 }
 
 // rootElems returns the minimum number of path elements in a repository root.
@@ -165,7 +167,7 @@ func (r Rule) rootElems() int {
 	switch {
 	case r.template == "":
 		return knownHosts[r.host]
-	case r.isSingle():
+	case r.isSingleRepo():
 		return r.elems
 	}
 	return max(r.elems, 2)
@@ -176,11 +178,15 @@ func (r Rule) rootElems() int {
 // suffix follows, for hosts where it is part of the name.
 func (r Rule) placesAt(root []string) []Place {
 	at := func(path string) Place {
-		return Place{URL: strings.ReplaceAll(r.template, pathPlaceholder, path), Root: strings.Join(root, "/"), Dir: r.dir}
+		return Place{
+			URL:  strings.ReplaceAll(r.template, pathPlaceholder, path),
+			Root: strings.Join(root, "/"),
+			Dir:  r.dir,
+		}
 	}
 
 	path := strings.Join(root[1:], "/")
-	if plain, ok := strings.CutSuffix(path, gitSuffix); ok && !r.isSingle() {
+	if plain, ok := strings.CutSuffix(path, gitSuffix); ok && !r.isSingleRepo() {
 		return []Place{at(plain), at(path)}
 	}
 	return []Place{at(path)}
@@ -200,7 +206,7 @@ func (r Rule) Repository(modulePath string) string {
 	return strings.Join(elems[:min(r.rootElems(), len(elems))], "/")
 }
 
-// isSingle reports whether the rule maps all its modules to one fixed repository.
-func (r Rule) isSingle() bool {
+// isSingleRepo reports whether the rule maps all its modules to one fixed repository.
+func (r Rule) isSingleRepo() bool {
 	return r.template != "" && !strings.Contains(r.template, pathPlaceholder)
 }

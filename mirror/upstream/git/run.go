@@ -24,11 +24,11 @@ const (
 
 // runError is the failure of a git process.
 type runError struct {
-	command string
-	text    string // standard error on one line, with secrets and private names removed
-	raw     string // standard error including private names; must not be shown
-	err     error
-	wrote   error // the error from writing git's output, if that caused the failure
+	command  string
+	text     string // standard error on one line, with secrets and private names removed
+	raw      string // standard error including private names; must not be shown
+	err      error
+	writeErr error // the error from writing git's output, if that caused the failure
 }
 
 func (e *runError) Error() string {
@@ -45,7 +45,7 @@ func (e *runError) Unwrap() error { return e.err }
 func gitFailed(err error) bool {
 	e, ok := errors.AsType[*runError](err)
 	var exit *exec.ExitError
-	return ok && e.wrote == nil && errors.As(e.err, &exit) && exit.ExitCode() > 0
+	return ok && e.writeErr == nil && errors.As(e.err, &exit) && exit.ExitCode() > 0
 }
 
 // call holds the options for running git, other than its arguments. Commands that do not use the
@@ -89,7 +89,7 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	endWithChildren(cmd)
 
 	stderr := &tailWriter{max: maxError}
-	out := &watchedWriter{w: w}
+	out := &errorRecorder{w: w}
 	cmd.Stdout, cmd.Stderr = out, stderr
 
 	// The signal set up by endWithParent is sent when the thread that started git exits. Keep this
@@ -111,7 +111,7 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	case ctx.Err() != nil:
 		return fmt.Errorf("%s: git %s: %w: %w", r.name, command, context.Cause(ctx), artifact.ErrUnavailable)
 	case out.err != nil:
-		return &runError{command: command, err: out.err, wrote: out.err}
+		return &runError{command: command, err: out.err, writeErr: out.err}
 	}
 
 	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(stderr.b), "?")), " ")
@@ -186,13 +186,13 @@ func (l *limitedWriter) Write(p []byte) (int, error) {
 	return l.w.Write(p)
 }
 
-// watchedWriter remembers the error of the last write to w.
-type watchedWriter struct {
+// errorRecorder remembers the error of the last write to w.
+type errorRecorder struct {
 	w   io.Writer
 	err error
 }
 
-func (w *watchedWriter) Write(p []byte) (n int, err error) {
+func (w *errorRecorder) Write(p []byte) (n int, err error) {
 	n, w.err = w.w.Write(p)
 	return n, w.err
 }

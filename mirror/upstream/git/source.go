@@ -32,12 +32,12 @@ type Source struct {
 	pages *pages
 	// public restricts the hosts that may be contacted for public modules. It is nil for a source
 	// of private modules.
-	public Network
-	failed atomic.Pointer[repo] // the repository that was most recently unavailable, or nil
+	public     Network
+	lastFailed atomic.Pointer[repo] // the repository that was most recently unavailable, or nil
 
 	hosts hosts
-	// answered is when the refs of any repository of this source were last listed successfully.
-	answered atomic.Pointer[time.Time]
+	// lastListedAt is when the refs of any repository of this source were last listed successfully.
+	lastListedAt atomic.Pointer[time.Time]
 }
 
 // Source returns a Source for a private entry. Sources with the same entry name share their clones.
@@ -98,15 +98,17 @@ func (s *Source) withModuleSince(ctx context.Context, modulePath string, since t
 	}
 	defer r.release()
 
-	for range 3 {
-		err = r.retry(ctx, func() error {
+	// Start again if a ref moves between listing the refs and fetching its commit.
+	const maxAttempts = 3
+	for range maxAttempts {
+		err = r.retryIfDamaged(ctx, func() error {
 			refs, at, err := r.refsSince(ctx, since)
 			if err != nil {
 				return unlocatedError{err}
 			}
 			artifact.NoteAge(ctx, at)
 
-			m, err := view{r, refs}.module(modulePath, p)
+			m, err := view{repo: r, refs: refs}.module(modulePath, p)
 			if err != nil {
 				return err
 			}
@@ -128,7 +130,7 @@ func (s *Source) withModuleSince(ctx context.Context, modulePath string, since t
 // errors are ignored.
 func (s *Source) noteFailure(r *repo, err error) {
 	if errors.Is(err, artifact.ErrUnavailable) {
-		s.failed.Store(r)
+		s.lastFailed.Store(r)
 	}
 }
 
@@ -142,7 +144,7 @@ func (s *Source) resolve(ctx context.Context, mv module.Version) (*revision, err
 			return err
 		})
 		if err == nil {
-			rev.since = since
+			rev.listedAfter = since
 		}
 		return rev, err
 	})
@@ -179,7 +181,7 @@ func (s *Source) GoMod(ctx context.Context, mv module.Version) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return rev.gomod, rev.noFiles
+	return rev.gomod, rev.filesErr
 }
 
 // Zip returns the zip of a version, as a temporary file that disappears when it is closed.
@@ -188,11 +190,11 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 	if err != nil {
 		return nil, err
 	}
-	if rev.noFiles != nil {
-		return nil, rev.noFiles
+	if rev.filesErr != nil {
+		return nil, rev.filesErr
 	}
 
-	err = s.withModuleSince(ctx, mv.Path, rev.since, func(m *mod) error {
+	err = s.withModuleSince(ctx, mv.Path, rev.listedAfter, func(m *mod) error {
 		f, err = m.zip(ctx, rev)
 		return err
 	})
@@ -209,12 +211,12 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 		}
 
 		if len(list) == 0 {
-			_, err = m.latest(ctx)
+			_, err = m.headInfo(ctx)
 		} else if m.readAs != "" {
 			// If the module was read from a different repository than its path suggests, check that
 			// @latest resolves. The mirror learns the actual repository from @latest, because a
 			// version list cannot carry that information.
-			_, err = m.newest(ctx)
+			_, err = m.highestInfo(ctx)
 		}
 		b = []byte(strings.Join(append(list, ""), "\n"))
 		return err
@@ -225,17 +227,19 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 // Latest returns the .info file for @latest.
 //
 // For a private module, that is the highest tagged version, or the newest commit if there is none.
-// The mirror needs this with every version list, so it must be cheap; HEAD is requested separately.
+// The mirror calls Latest along with every version list, so the call must be cheap. When the mirror
+// needs the newest commit, it sends a separate query for HEAD.
+//
 // For a public module it is the newest commit, because the go command requests @latest only if no
 // tagged version is suitable.
 func (s *Source) Latest(ctx context.Context, modulePath string) (b []byte, err error) {
 	err = s.withModule(ctx, modulePath, s.clones.config.RefsTTL, func(m *mod) error {
 		var i *info
 		if s.public != nil {
-			i, err = m.latest(ctx)
+			i, err = m.headInfo(ctx)
 		}
 		if s.public == nil || artifact.IsAbsent(err) {
-			i, err = m.newest(ctx)
+			i, err = m.highestInfo(ctx)
 		}
 		if err == nil {
 			b = i.JSON()
@@ -248,28 +252,10 @@ func (s *Source) Latest(ctx context.Context, modulePath string) (b []byte, err e
 // Check retries the repository that was most recently unavailable, and returns nil if its refs can
 // now be listed.
 func (s *Source) Check(ctx context.Context) error {
-	r := s.failed.Load()
+	r := s.lastFailed.Load()
 	if r == nil {
 		return nil
 	}
-	_, err := r.cachedRefs(ctx, 0)
+	_, err := r.freshRefs(ctx)
 	return err
-}
-
-// newest returns the .info data of the highest version that is not retracted, preferring releases
-// to prereleases. If there is none, it uses HEAD.
-func (m *mod) newest(ctx context.Context) (*info, error) {
-	list, err := m.versions(ctx)
-	if err != nil {
-		return nil, err
-	}
-	retracted, err := m.retracted(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	if best := newestOf(list, retracted); best != "" {
-		return m.stat(ctx, best)
-	}
-	return m.latest(ctx)
 }

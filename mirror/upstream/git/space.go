@@ -14,9 +14,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// measure updates the recorded size of the clone, and evicts other clones if the total is too
+// updateSize updates the recorded size of the clone, and evicts other clones if the total is too
 // large.
-func (r *repo) measure() {
+func (r *repo) updateSize() {
 	size := sizeOf(r.dir)
 	r.mu.Lock()
 	r.size = size
@@ -69,11 +69,11 @@ func (s *Clones) shrink(keep *repo) {
 		}
 
 		tried[oldest.cloneDir] = true
-		if oldest.clone.TryAcquire(exclusive) {
+		if oldest.cloneLock.TryAcquire(exclusive) {
 			if err := oldest.remove(); err != nil {
 				s.config.Log.Warn("a clone cannot be removed", "repository", oldest.name, "err", err)
 			}
-			oldest.clone.Release(exclusive)
+			oldest.cloneLock.Release(exclusive)
 		}
 	}
 }
@@ -92,8 +92,8 @@ func (s *Clones) usage(skip map[*cloneDir]bool) (total int64, oldest *repo) {
 		if users[r.cloneDir] == nil {
 			total += r.size
 		}
-		if r.size > 0 && !r.used.Before(used[r.cloneDir]) {
-			users[r.cloneDir], used[r.cloneDir] = r, r.used
+		if r.size > 0 && !r.usedAt.Before(used[r.cloneDir]) {
+			users[r.cloneDir], used[r.cloneDir] = r, r.usedAt
 		}
 		r.mu.Unlock()
 	}
@@ -132,20 +132,24 @@ func (r *repo) idleSince() (idle bool, used time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	// If the clone contains a removed commit, the Eraser needs at least one repo to monitor it.
+	// The Eraser must keep checking a clone that contains the commit of a removed version. It finds
+	// clones through their repos, so the last repo of such a clone must stay in memory.
 	neededByEraser := r.hasRemoved && r.sharers <= 1
-	return r.users == 0 && len(r.fetching) == 0 && !neededByEraser, r.used
+	return r.users == 0 && len(r.fetching) == 0 && !neededByEraser, r.usedAt
 }
 
 // forget drops an idle repository from s.repos. The caller holds s.mu.
 func (s *Clones) forget(key string) {
 	r := s.repos[key]
+	if r == nil {
+		return
+	}
+
 	switch {
-	case r == nil:
 	case r.sharers > 1:
 		r.sharers--
 		delete(s.repos, key)
-	case r.clone.TryAcquire(exclusive):
+	case r.cloneLock.TryAcquire(exclusive):
 		// The lock is deliberately never released. A concurrent shrink may still hold a pointer to
 		// r, and must not delete the directory once a new repo is using it.
 		name := filepath.Base(r.dir)
@@ -186,7 +190,8 @@ func (r *repo) repack(ctx context.Context) {
 
 	// The old packs stay until the new one is complete, so allow twice the size.
 	config := &r.clones.config
-	ctx, stop := r.watch(ctx, watchLimits{2 * config.MaxClone, config.MaxStall, config.MaxStall})
+	limits := watchLimits{size: 2 * config.MaxClone, firstByte: config.MaxStall, stall: config.MaxStall}
+	ctx, stop := r.watch(ctx, limits)
 	defer stop()
 
 	_, err := r.read(ctx, args...)
@@ -194,11 +199,11 @@ func (r *repo) repack(ctx context.Context) {
 		_, err = r.read(ctx, "pack-refs", "--all")
 	}
 	if err != nil {
-		clean(r.dir)
+		removeLeftovers(r.dir)
 		r.clones.config.Log.Warn("a clone cannot be repacked", "repository", r.name, "err", err)
 	}
 
-	r.measure()
+	r.updateSize()
 }
 
 // watchLimits are the limits of a git process that writes to the clone.
@@ -224,7 +229,8 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 				allowed = limits.stall
 			}
 
-			switch err := r.clones.makeSpace(r); {
+			err := r.clones.makeSpace(r)
+			switch {
 			case err != nil:
 				cancel(err)
 			case size > limits.size:

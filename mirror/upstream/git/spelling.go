@@ -29,8 +29,8 @@ import (
 
 const gitSuffix = ".git"
 
-// noSuffix lists the hosts for which the go command rejects a ".git" suffix.
-var noSuffix = []string{"github.com", "bitbucket.org", "hub.jazz.net"}
+// hostsWithoutGitSuffix lists the hosts for which the go command rejects a ".git" suffix.
+var hostsWithoutGitSuffix = []string{"github.com", "bitbucket.org", "hub.jazz.net"}
 
 // maxSpellings limits the mixed-case spellings of a repository whose go.mod does not declare its
 // path. It is more than 1 so that a single typo cannot lock out the correct spelling.
@@ -47,9 +47,9 @@ func (m *mod) declaredRoot(declared string) string {
 	return root
 }
 
-// respelled returns a private module's path with the capitalization that its go.mod uses, or "" if
-// there is nothing to correct.
-func (m *mod) respelled(declared string) string {
+// correctedPath returns a private module's path with the capitalization that its go.mod uses, or ""
+// if there is nothing to correct.
+func (m *mod) correctedPath(declared string) string {
 	root := m.declaredRoot(declared)
 	same := strings.TrimSuffix(root, gitSuffix) == strings.TrimSuffix(m.root, gitSuffix)
 	if m.repo.source.public != nil || root == "" || same {
@@ -75,7 +75,8 @@ func (m *mod) checkSpelling(ctx context.Context, declared, version string) error
 		}
 	}
 
-	switch right := m.respelled(declared); {
+	right := m.correctedPath(declared)
+	switch {
 	case slices.Contains(recorded, version):
 		return nil
 	case right != "":
@@ -95,10 +96,10 @@ func (m *mod) hasWrongSuffix() bool {
 	host, _, _ := strings.Cut(m.root, "/")
 	// With a fixed URL, the host never sees the requested name and cannot reject it, so compare it
 	// with the configured pattern.
-	if rule := m.repo.source.rule; rule.isSingle() {
+	if rule := m.repo.source.rule; rule.isSingleRepo() {
 		return !strings.EqualFold(m.root, rule.match) || has && !strings.HasSuffix(rule.match, gitSuffix)
 	}
-	return strings.HasSuffix(strings.ToLower(plain), gitSuffix) || has && slices.Contains(noSuffix, host)
+	return strings.HasSuffix(strings.ToLower(plain), gitSuffix) || has && slices.Contains(hostsWithoutGitSuffix, host)
 }
 
 // claimSpelling registers the requested spelling of the repository root, and fails if maxSpellings
@@ -109,7 +110,7 @@ func (m *mod) claimSpelling(version string) error {
 		return nil
 	}
 
-	name := filepath.Join(m.repo.clones.tags(), m.repo.source.fileName(strings.ToLower(root))+".spellings")
+	name := filepath.Join(m.repo.clones.tagsDir(), m.repo.source.fileName(strings.ToLower(root))+".spellings")
 	m.repo.mu.Lock()
 	defer m.repo.mu.Unlock()
 

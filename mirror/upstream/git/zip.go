@@ -31,8 +31,10 @@ const maxArchive = 4 << 30
 
 // zip builds the module zip for a version and returns it as an unlinked temporary file.
 func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
-	c, dir, version := rev.commit, rev.dir, rev.info.Version
-	ok, err := m.repo.has(ctx, c.hash)
+	c := rev.commit
+	dir := rev.dir
+
+	ok, err := m.repo.hasCommit(ctx, c.hash)
 	// If the clone was deleted since the version was resolved, fetch the commit again.
 	if err == nil && !ok {
 		_, err = m.find(ctx, c.hash)
@@ -44,7 +46,7 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if err := m.repo.clones.makeSpace(m.repo); err != nil {
 		return nil, err
 	}
-	archive, err := m.repo.clones.temporary()
+	archive, err := m.repo.clones.createTemp()
 	if err != nil {
 		return nil, err
 	}
@@ -57,42 +59,61 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	defer directory.done()
 	files, err := filesIn(archive, dir, directory)
 	if errors.Is(err, errOutputLimit) {
-		return nil, m.aboveLimit("the names of its files exceed the limit of %d MiB, about 100,000 files",
+		return nil, m.limitError("the names of its files exceed the limit of %d MiB, about 100,000 files",
 			maxDirectory>>20)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: the archive of %s: %w: %w", m.repo.name, c.hash, err, artifact.ErrUnavailable)
 	}
 
-	if dir != "" && !files.has("LICENSE") { // the module inherits the repository's LICENSE
-		b, ok, err := m.repo.findBlob(ctx, c.hash, "LICENSE")
-		if err != nil {
-			return nil, err
-		}
-		if b.size > modzip.MaxLICENSE {
-			return nil, m.noZip(version, "LICENSE is larger than %d MiB", modzip.MaxLICENSE>>20)
-		}
-		if ok {
-			text, err := m.repo.readBlob(ctx, b)
-			if err != nil {
-				return nil, err
-			}
-			files = append(files, licence(text))
-		}
+	files, err = m.inheritLicence(ctx, rev, files)
+	if err != nil {
+		return nil, err
+	}
+	return m.writeZip(ctx, rev, files)
+}
+
+// inheritLicence adds the repository's top-level LICENSE, if any, to the files of a module in a
+// subdirectory. A module with its own LICENSE is left unchanged.
+func (m *mod) inheritLicence(ctx context.Context, rev *revision, list files) (files, error) {
+	if rev.dir == "" || list.has("LICENSE") {
+		return list, nil
 	}
 
+	b, ok, err := m.repo.findBlob(ctx, rev.commit.hash, "LICENSE")
+	if err != nil {
+		return nil, err
+	}
+	if !ok {
+		return list, nil
+	}
+	if b.size > modzip.MaxLICENSE {
+		return nil, m.noZipError(rev.info.Version, "LICENSE is larger than %d MiB", modzip.MaxLICENSE>>20)
+	}
+
+	text, err := m.repo.readBlob(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	return append(list, licence(text)), nil
+}
+
+// writeZip checks the files against the rules for module zips, and writes the zip to a temporary
+// file. The returned file is positioned at its start.
+func (m *mod) writeZip(ctx context.Context, rev *revision, files files) (*os.File, error) {
+	version := rev.info.Version
 	if err := module.Check(m.path, version); err != nil {
-		return nil, absent("%s@%s: create zip: %v", m.path, version, err)
+		return nil, notFound("%s@%s: create zip: %v", m.path, version, err)
 	}
 	checked, err := files.check(rev.file)
 	if errors.Is(err, gomod.ErrTooLarge) {
-		return nil, m.aboveLimit("%v", err)
+		return nil, m.limitError("%v", err)
 	}
 	if err != nil { // some file name or size is not allowed in a module zip
-		return nil, m.noZip(version, "%v", err)
+		return nil, m.noZipError(version, "%v", err)
 	}
 
-	out, err := m.repo.clones.temporary()
+	out, err := m.repo.clones.createTemp()
 	if err != nil {
 		return nil, err
 	}
@@ -107,15 +128,15 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	return out, nil
 }
 
-// noZip returns the error for a version whose files cannot form a valid module zip.
-func (m *mod) noZip(version, format string, args ...any) error {
+// noZipError returns the error for a version whose files cannot form a valid module zip.
+func (m *mod) noZipError(version, format string, args ...any) error {
 	return fmt.Errorf("%w; use another version: %s@%s: create zip: %s",
 		artifact.ErrNoZip, m.path, version, fmt.Sprintf(format, args...))
 }
 
-// aboveLimit returns the error for a version that exceeds one of this mirror's own limits. It does
+// limitError returns the error for a version that exceeds one of this mirror's own limits. It does
 // not match [artifact.ErrNoZip], because the go command may still be able to zip the version.
-func (m *mod) aboveLimit(format string, args ...any) error {
+func (m *mod) limitError(format string, args ...any) error {
 	return answeredError{fmt.Errorf("this mirror makes no zip of this version of %s: %s; use another version: %w",
 		m.path, fmt.Sprintf(format, args...), artifact.ErrMalformed)}
 }
@@ -123,7 +144,8 @@ func (m *mod) aboveLimit(format string, args ...any) error {
 // write writes a zip of the named files, with the same content as modzip.Create. It uses a faster
 // compressor, because compression takes most of the time once the commit is in the clone.
 func (l files) write(ctx context.Context, w io.Writer, prefix string, names []string) error {
-	deflate, err := flate.NewWriter(nil, 4)
+	const compressionLevel = 4
+	deflate, err := flate.NewWriter(nil, compressionLevel)
 	if err != nil {
 		return err
 	}
@@ -174,13 +196,13 @@ func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) er
 	// nine small nested trees can expand to a billion paths. A second process counts the paths and
 	// aborts the archive if needed. It runs concurrently so that normal commits are not delayed.
 	g, ctx := errgroup.WithContext(ctx)
-	tree := &treeCounter{m.repo.clones.inputs.tree}
+	tree := &treeCounter{left: m.repo.clones.inputs.tree}
 	g.Go(func() error { return m.repo.readTo(ctx, tree, "ls-tree", "-r", "-t", "-z", "--name-only", c.hash) })
 	g.Go(func() error { return m.repo.readTo(ctx, &limitedWriter{w: f, left: maxArchive}, args...) })
 
 	err := g.Wait()
 	if tree.left < 0 {
-		return m.aboveLimit("the paths of commit %s exceed the limit of %d MiB, about a million files",
+		return m.limitError("the paths of commit %s exceed the limit of %d MiB, about a million files",
 			c.hash, maxTree>>20)
 	}
 	if errors.Is(err, errOutputLimit) {
@@ -209,13 +231,14 @@ func (c *treeCounter) Write(p []byte) (int, error) {
 func (r *repo) checkAttributes() error {
 	b, err := os.ReadFile(filepath.Join(r.dir, "info", "attributes"))
 	if err != nil || string(b) != attributes {
-		return fmt.Errorf("%s: info/attributes is missing or has changed: %w: %w", r.name, errDamaged, artifact.ErrUnavailable)
+		return fmt.Errorf("%s: info/attributes is missing or has changed: %w: %w",
+			r.name, errDamaged, artifact.ErrUnavailable)
 	}
 	return nil
 }
 
-// temporary returns a temporary file that is deleted when it is closed.
-func (s *Clones) temporary() (*os.File, error) {
+// createTemp returns a temporary file that is deleted when it is closed.
+func (s *Clones) createTemp() (*os.File, error) {
 	f, err := os.CreateTemp(s.tmp(), "")
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
@@ -227,6 +250,7 @@ func (s *Clones) temporary() (*os.File, error) {
 	return f, nil
 }
 
+// files lists the files of a module version, with paths relative to the module's directory.
 type files []modzip.File
 
 func (l files) has(name string) bool {
@@ -242,10 +266,10 @@ func (l files) check(file *modFile) (modzip.CheckedFiles, error) {
 		if f.Path() != "go.mod" || file == nil {
 			continue
 		}
-		if file.overLimit != nil {
-			return modzip.CheckedFiles{}, file.overLimit
+		if file.limitErr != nil {
+			return modzip.CheckedFiles{}, file.limitErr
 		}
-		l[i] = goLine{f, file.goVersion}
+		l[i] = goLine{File: f, version: file.goVersion}
 	}
 	return modzip.CheckFiles(l)
 }
@@ -269,7 +293,7 @@ func filesIn(archive *os.File, dir string, directory *meter) (list files, err er
 		return nil, err
 	}
 
-	metered := &meteredFile{archive, directory}
+	metered := &meteredFile{file: archive, meter: directory}
 	z, err := zip.NewReader(metered, size)
 	// Stop counting reads against the memory limit. Only the zip's central directory, which has now
 	// been read, stays in memory.
@@ -284,21 +308,21 @@ func filesIn(archive *os.File, dir string, directory *meter) (list files, err er
 	}
 	for _, f := range z.File {
 		if name, ok := strings.CutPrefix(f.Name, prefix); ok && name != "" && !strings.HasSuffix(name, "/") {
-			list = append(list, archived{name, f})
+			list = append(list, archiveFile{name: name, file: f})
 		}
 	}
 	return list, nil
 }
 
-// archived adapts a file from git archive to [modzip.File].
-type archived struct {
+// archiveFile adapts a file from git archive to [modzip.File].
+type archiveFile struct {
 	name string
 	file *zip.File
 }
 
-func (f archived) Path() string                 { return f.name }
-func (f archived) Lstat() (fs.FileInfo, error)  { return f.file.FileInfo(), nil }
-func (f archived) Open() (io.ReadCloser, error) { return f.file.Open() }
+func (f archiveFile) Path() string                 { return f.name }
+func (f archiveFile) Lstat() (fs.FileInfo, error)  { return f.file.FileInfo(), nil }
+func (f archiveFile) Open() (io.ReadCloser, error) { return f.file.Open() }
 
 // licence is the repository's top-level LICENSE as a [modzip.File], for modules without their own.
 type licence []byte

@@ -109,7 +109,8 @@ func (h *Host) serveSSH(ctx context.Context, conn net.Conn, config *ssh.ServerCo
 			if h.uploadPack(ctx, channel, repo) != nil {
 				exit.Status = 128
 			}
-			_, _ = channel.SendRequest("exit-status", false, ssh.Marshal(exit)) // the client may be gone
+			const wantReply = false
+			_, _ = channel.SendRequest("exit-status", wantReply, ssh.Marshal(exit)) // the client may be gone
 			channel.Close()
 		}
 	}

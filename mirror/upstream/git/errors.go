@@ -1,0 +1,48 @@
+package git
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+
+	"modmirror/mirror/artifact"
+)
+
+// Refused means that a repository denies this mirror access. It matches [artifact.ErrPolicy].
+type Refused struct {
+	Repository string // the module path of the repository root
+	Status     int    // the HTTP status: 401 or 403
+}
+
+func (e *Refused) Error() string {
+	return fmt.Sprintf("%s: %d %s", e.Repository, e.Status, http.StatusText(e.Status))
+}
+
+func (e *Refused) Unwrap() error { return artifact.ErrPolicy }
+
+// answeredError means that a repository cannot be read, although its host answers.
+type answeredError struct{ error }
+
+func (e answeredError) Unwrap() error { return e.error }
+
+// Answered reports whether err proves that the host of a repository is reachable.
+func Answered(err error) bool { return errors.As(err, &answeredError{}) }
+
+// unlocatedError wraps an error that occurred while locating a repository or listing its refs. See
+// [Unlocated].
+type unlocatedError struct{ error }
+
+func (e unlocatedError) Unwrap() error { return e.error }
+
+// Unlocated reports whether err occurred before it was known whether the repository exists.
+func Unlocated(err error) bool { return errors.As(err, &unlocatedError{}) && !artifact.IsAbsent(err) }
+
+// notFound returns an error that matches [fs.ErrNotExist], but has only the given text.
+func notFound(format string, args ...any) error { return notFoundError(fmt.Sprintf(format, args...)) }
+
+type notFoundError string
+
+func (e notFoundError) Error() string { return string(e) }
+
+func (notFoundError) Unwrap() error { return fs.ErrNotExist }

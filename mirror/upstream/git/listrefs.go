@@ -1,0 +1,163 @@
+package git
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+)
+
+// cachedRefs returns the branches and tags, and lists them again if they are older than maxAge.
+func (r *repo) cachedRefs(ctx context.Context, maxAge time.Duration) (*refs, error) {
+	refs, _, err := r.refsSince(ctx, time.Now().Add(-maxAge))
+	return refs, err
+}
+
+// freshRefs returns the branches and tags from a listing that starts after the call.
+func (r *repo) freshRefs(ctx context.Context) (*refs, error) {
+	refs, _, err := r.refsSince(ctx, time.Now())
+	return refs, err
+}
+
+// refsSince returns the branches and tags, and when they were listed. It uses the cached listing if
+// that is newer than the given time.
+func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time, error) {
+	if refs, at, err := r.cachedListing(since); !at.IsZero() {
+		return refs, at, err
+	}
+
+	// Let one caller list the refs, so that concurrent callers can use its cached result.
+	if !r.listing.Acquire(ctx) {
+		return nil, time.Time{}, fmt.Errorf("%s: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
+	}
+	defer r.listing.Release()
+
+	if refs, at, err := r.cachedListing(since); !at.IsZero() {
+		return refs, at, err
+	}
+
+	begin := time.Now()
+	out, err := r.listRefsWithRetry(ctx)
+	if err != nil {
+		if artifact.IsAbsent(err) {
+			r.mu.Lock()
+			r.notFoundErr, r.notFoundAt = err, begin
+			r.mu.Unlock()
+		}
+		return nil, begin, err
+	}
+	defer out.done()
+
+	return r.storeListing(out.commits, begin), begin, nil
+}
+
+// cachedListing returns the cached refs or "no such repository" error, and the time of the listing
+// that produced this result. The time is zero if there is no result newer than since, the last push
+// and the last erasure of the clone.
+func (r *repo) cachedListing(since time.Time) (*refs, time.Time, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.usedAt = time.Now()
+
+	fresh := func(at time.Time) bool { return at.After(since) && at.After(r.erasedAt) && at.After(r.pushedAt) }
+	switch {
+	case r.notFoundErr != nil && fresh(r.notFoundAt):
+		return nil, r.notFoundAt, r.notFoundErr
+	case r.notFoundErr == nil && r.refs != nil && fresh(r.listedAt):
+		return r.refs, r.listedAt, nil
+	}
+	return nil, time.Time{}, nil
+}
+
+// storeListing caches and returns the refs of a successful listing that started at begin. For a
+// private repository, it also reports moved tags. The caller must hold r.listing.
+func (r *repo) storeListing(commits map[string]string, begin time.Time) *refs {
+	r.source.lastListedAt.Store(&begin)
+	r.mu.Lock()
+	last, current := r.refs, r.latestRefs
+	movedTo := ""
+	if r.currentURL != r.url {
+		movedTo = r.currentURL
+	}
+	r.mu.Unlock()
+
+	// If the refs equal the clone's last listing, possibly made under another spelling of the URL,
+	// reuse that listing. It has already been checked for moved tags and saved.
+	if current == nil || current.movedTo != movedTo || !maps.Equal(current.commits, commits) {
+		current = newRefs(commits, movedTo)
+		r.clones.cacheGrowth.Add(current.bytes)
+		if r.source.public == nil {
+			r.reportMoved(last, current)
+		}
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.refs, r.latestRefs = current, current
+	r.listedAt = begin
+	r.notFoundErr = nil
+	r.missingSince = time.Time{}
+	return current
+}
+
+// listRefsWithRetry lists the refs of the remote repository. On success, the caller must call the
+// result's done method.
+func (r *repo) listRefsWithRetry(ctx context.Context) (*refsWriter, error) {
+	list := func(ctx context.Context) (*refsWriter, error) {
+		out := &refsWriter{meter: r.clones.inputs.refs.meter(ctx)}
+		if err := r.listRefs(ctx, out); err != nil {
+			out.done()
+			return nil, err
+		}
+		return out, nil
+	}
+	discard := func(unused *refsWriter) { unused.done() }
+	return retry.Ask(ctx, r.source.host(r.origin), r.url, list, discard)
+}
+
+// listRefs writes the output of ls-remote to out. After a redirect within the host, it uses the
+// new URL until that fails.
+func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
+	r.mu.Lock()
+	wasRedirected := r.currentURL != r.url // an earlier call followed a redirect
+	r.mu.Unlock()
+
+	const maxAttempts = 5
+	for range maxAttempts {
+		var used acceptance
+		err = r.contactHost(ctx, refsLane, func(c call) error {
+			used = acceptance{url: c.url, login: c.login}
+			out.commits = map[string]string{}
+			c.memory = maxRefsProcess
+			return r.runTo(ctx, out, c, "ls-remote", "-q", "--end-of-options", c.url)
+		})
+		if err == nil {
+			r.source.login.accepted.Store(&used)
+		}
+		if errors.Is(err, errOutputLimit) {
+			return answeredError{fmt.Errorf("%s: its branches and tags exceed the limit of %d MiB, about 250,000; "+
+				"delete some: %w", r.name, maxRefsBytes>>20, artifact.ErrUnavailable)}
+		}
+		if !errors.As(err, new(*runError)) {
+			return err
+		}
+
+		// If the target of an earlier redirect has failed, begin again at the original URL.
+		retryURL := r.url
+		if !wasRedirected {
+			if retryURL, err = r.diagnose(ctx, used.login, err); err != nil {
+				return err
+			}
+		}
+		wasRedirected = false
+
+		r.mu.Lock()
+		r.currentURL = retryURL
+		r.mu.Unlock()
+	}
+	return fmt.Errorf("%s: too many redirects: %w", r.name, artifact.ErrUnavailable)
+}

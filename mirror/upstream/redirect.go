@@ -1,0 +1,122 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"modmirror/mirror/base/credential"
+)
+
+// follow sends a request to target, and follows redirects. No header is carried over from one hop
+// to the next. After a redirect to another origin it sends no credential, even if a later one
+// leads back.
+func (s *httpSource) follow(ctx context.Context, target *url.URL, login credential.Login) (*http.Response, error) {
+	filePath := strings.TrimPrefix(target.Path, strings.TrimSuffix(s.base.Path, "/"))
+	ceiling := publicAddr // the most internal class of address that a redirect may lead to
+	away := false         // whether any redirect has left the upstream's origin
+	status := 0           // the status of the last redirect
+
+	for hop := 0; ; hop++ {
+		away = away || origin(target) != origin(s.base)
+		req := &http.Request{Method: http.MethodGet, URL: target, Header: make(http.Header)}
+		req.Header.Set("User-Agent", s.config.UserAgent)
+		req.Header.Set("Accept-Encoding", "identity")
+		if s.centre && strings.HasSuffix(filePath, "/@latest") {
+			req.Header.Set(taggedHeader, "true")
+		}
+
+		var resp *http.Response
+		var err error
+		if away {
+			resp, err = s.network.roundTripRestricted(req.WithContext(ctx), ceiling)
+		} else {
+			if !login.IsZero() {
+				req.Header.Set("Authorization", login.Authorization())
+			}
+			resp, ceiling, err = s.network.roundTrip(req.WithContext(ctx))
+		}
+		if errors.Is(err, errInnerAddress) {
+			err = fmt.Errorf("a redirect to %s://%s %w", target.Scheme, target.Host, errInnerAddress)
+			return nil, &redirectError{status: status, err: err}
+		}
+		if err != nil || !isRedirect(resp.StatusCode) {
+			return resp, err
+		}
+
+		resp.Body.Close()
+		status = resp.StatusCode
+		next, err := redirectTarget(target, resp.Header.Get("Location"))
+		if err == nil && hop == maxRedirects {
+			err = fmt.Errorf("more than %d redirects", maxRedirects)
+		}
+		if err == nil && s.leaksName(next, filePath) {
+			err = fmt.Errorf("a redirect to %s, another module proxy, which would learn the name of a private module",
+				next.Host)
+		}
+		if err != nil {
+			return nil, &redirectError{status: status, err: err}
+		}
+		target = next
+	}
+}
+
+// redirectError says why a redirect is not followed.
+type redirectError struct {
+	status int
+	err    error
+}
+
+func (e *redirectError) Error() string { return e.err.Error() }
+
+// leaksName reports whether a redirect to next would ask another proxy for a private path.
+func (s *httpSource) leaksName(next *url.URL, path string) bool {
+	return s.private && origin(next) != origin(s.base) && strings.HasSuffix(next.Path, path)
+}
+
+func isRedirect(status int) bool {
+	switch status {
+	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther,
+		http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+		return true
+	}
+	return false
+}
+
+// redirectTarget resolves a Location. It must use https, or stay on the http origin that the
+// operator has configured. Credentials in it are dropped, because only the operator may supply
+// any. Errors name only the host: a Location often has a signature that works like a password.
+func redirectTarget(from *url.URL, location string) (*url.URL, error) {
+	to, err := from.Parse(location)
+	switch {
+	case err != nil || location == "":
+		return nil, errors.New("a redirect without a usable location")
+	case to.Scheme != "https" && to.Scheme != "http" || to.Hostname() == "":
+		return nil, errors.New("a redirect to a URL that is not https or http")
+	case to.Scheme == "http" && origin(to) != origin(from):
+		return nil, fmt.Errorf("a redirect from %s to http://%s: "+
+			"unencrypted redirects must stay on the upstream's host and port", from.Scheme, to.Host)
+	}
+
+	to.User = nil
+	to.Fragment = ""
+	return to, nil
+}
+
+// origin returns the scheme, host and port of u. A credential is bound to an origin.
+func origin(u *url.URL) string {
+	return u.Scheme + "://" + strings.ToLower(u.Hostname()) + ":" + port(u)
+}
+
+func port(u *url.URL) string {
+	switch {
+	case u.Port() != "":
+		return u.Port()
+	case u.Scheme == "https":
+		return "443"
+	}
+	return "80"
+}
