@@ -68,7 +68,7 @@ func BenchmarkVerifyRecord(b *testing.B) {
 	msg, _ := realLookup(b, realModules[6])
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := l.records.verify(b.Context(), newSource(0, &offeredTiles{}, false), realModules[6], msg); err != nil {
+		if _, err := l.records.verify(b.Context(), newSource(0, &offeredTiles{}), realModules[6], msg); err != nil {
 			b.Fatal(err)
 		}
 	}

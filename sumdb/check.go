@@ -9,6 +9,8 @@ import (
 	"path"
 	"strings"
 
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/note"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
@@ -20,22 +22,22 @@ func AnchorBounds(n int64) [2]int64 {
 	return [2]int64{n >> anchorBits << anchorBits, n >> deepBits << deepBits}
 }
 
-// CheckEdge checks that the stored tiles prove the older tree (a) to be a prefix of the current one
-// (now). Clients need these tiles to verify the older head. A missing tile is not an error, because
+// CheckEdge checks that the stored tiles prove the older tree to be a prefix of the current
+// tree. Clients need these tiles to verify the older head. A missing tile is not an error, because
 // a head with incomplete tiles is never served.
-func CheckEdge(store *TileStore, a, now tlog.Tree) error {
-	h := &heldTiles{store: store}
-	root, err := tlog.TreeHash(a.N, tlog.TileHashReader(now, tileFunc(h.tile)))
+func CheckEdge(store *TileStore, older, current tlog.Tree) error {
+	h := &storeReader{store: store}
+	root, err := tlog.TreeHash(older.N, tlog.TileHashReader(current, tileFunc(h.tile)))
 	switch {
-	case errors.Is(h.err, errNotHeld):
+	case errors.Is(h.err, errTileMissing):
 		return nil
 	case h.err != nil:
 		return h.err
 	case err != nil:
-		return fmt.Errorf("tiles do not lead to the signed root of %d records: %v: %w", now.N, err, artifact.ErrDamaged)
-	case root != a.Hash:
+		return fmt.Errorf("tiles do not lead to the signed root of %d records: %v: %w", current.N, err, artifact.ErrDamaged)
+	case root != older.Hash:
 		return fmt.Errorf("tiles do not lead from the head of %d records to that of %d: %w",
-			now.N, a.N, artifact.ErrDamaged)
+			current.N, older.N, artifact.ErrDamaged)
 	}
 	return nil
 }
@@ -64,13 +66,16 @@ func (s *TileStore) walk(ctx context.Context, f func(name string) bool) error {
 		if errors.Is(err, fs.ErrNotExist) && name == "tile" {
 			return fs.SkipAll
 		}
-		if err == nil {
-			err = ctx.Err()
+		if err != nil {
+			return err
 		}
-		if err == nil && !d.IsDir() && !f(name) {
-			err = fs.SkipAll
+		if err := ctx.Err(); err != nil {
+			return err
 		}
-		return err
+		if !d.IsDir() && !f(name) {
+			return fs.SkipAll
+		}
+		return nil
 	})
 }
 
@@ -93,7 +98,7 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 			r.ID, r.Database, head.N, artifact.ErrRefused)
 	}
 
-	v := &heldTiles{store: store}
+	v := &storeReader{store: store}
 	read := func(indexes []int64) ([]tlog.Hash, error) { return store.hasher.read(head, tileFunc(v.tile), indexes) }
 	proof, err := proveRecord(head, r, tlog.HashReaderFunc(read))
 	switch {
@@ -112,22 +117,60 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	return r.Check(head.Hash)
 }
 
-// heldTiles reads tiles only from a store.
-type heldTiles struct {
+// storeReader reads tiles only from a store.
+type storeReader struct {
 	store *TileStore
 	// err is the error from the last read. It lets callers tell a tile that could not be read from
 	// one that failed verification.
 	err error
 }
 
-func (h *heldTiles) tile(t tlog.Tile) ([]byte, error) {
+func (h *storeReader) tile(t tlog.Tile) ([]byte, error) {
 	data, err := h.store.Tile(t)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("%s %w", t.Path(), errNotHeld)
+		err = fmt.Errorf("%s %w", t.Path(), errTileMissing)
 	} else if err != nil {
 		err = fmt.Errorf("%s: %w", t.Path(), err)
 	}
 
 	h.err = err
 	return data, err
+}
+
+// Checker verifies records against one signed head, without a catalog or a store. It is safe for
+// concurrent use.
+type Checker struct {
+	name   string
+	tree   tlog.Tree
+	tile   func(tlog.Tile) ([]byte, error)
+	hasher *hasher
+}
+
+// NewChecker verifies a signed head with the given key, and returns a Checker for it. Data from the
+// tile function is not trusted. That function must not modify a slice after returning it.
+func NewChecker(key string, signed []byte, tile func(tlog.Tile) ([]byte, error)) (*Checker, error) {
+	v, err := note.NewVerifier(key)
+	if err != nil {
+		return nil, err
+	}
+	tree, err := artifact.OpenTreeHead(v, signed)
+	if err != nil {
+		return nil, err
+	}
+	return &Checker{name: v.Name(), tree: tree, tile: tile, hasher: newHasher()}, nil
+}
+
+// Record verifies a lookup response for m, and returns its record.
+func (c *Checker) Record(m module.Version, lookup []byte) (artifact.Record, error) {
+	r, err := offeredRecord(c.name, m, lookup)
+	if err != nil {
+		return r, err
+	}
+
+	read := func(indexes []int64) ([]tlog.Hash, error) { return c.hasher.read(c.tree, tileFunc(c.tile), indexes) }
+	err = checkRecords(c.tree, tlog.HashReaderFunc(read), []artifact.Record{r}, artifact.ErrRefused)
+	if errors.Is(err, errInconsistent) {
+		err = fmt.Errorf("%w: %v", errBadTiles, err)
+	}
+	return r, err
 }

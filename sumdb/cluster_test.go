@@ -172,10 +172,10 @@ func (c *cluster) passes(t testing.TB) {
 			continue
 		}
 		f := p.newFollower()
-		if err := f.pass(t.Context()); err != nil {
+		if err := f.catchUp(t.Context()); err != nil {
 			t.Fatalf("%s: %v", p, err)
 		}
-		f.save(true)
+		f.saveCursor()
 	}
 }
 
@@ -266,7 +266,7 @@ func TestRoundRobin(t *testing.T) {
 		c.nodes[rand.N(3)].replica.Apply(rand.N(3))
 		if i%20 == 0 {
 			p := c.nodes[rand.N(3)]
-			if err := p.newFollower().pass(t.Context()); err != nil {
+			if err := p.newFollower().catchUp(t.Context()); err != nil {
 				t.Error(err)
 			}
 		}
@@ -322,7 +322,7 @@ func TestLaggingNode(t *testing.T) {
 	c.nodes[0].replica.Apply(1 << 30)
 	c.nodes[1].replica.Apply(1 << 30)
 	for _, p := range c.nodes[:2] {
-		if err := p.newFollower().pass(t.Context()); err != nil {
+		if err := p.newFollower().catchUp(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}

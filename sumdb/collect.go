@@ -34,11 +34,11 @@ func (c *Collector) reader(ctx context.Context) tlog.HashReaderFunc {
 
 // Edge collects the tiles that prove an older tree to be a prefix of Head. The error matches
 // [artifact.ErrRefused] if it is not one.
-func (c *Collector) Edge(ctx context.Context, a tlog.Tree) error {
-	root, err := tlog.TreeHash(a.N, c.reader(ctx))
-	if err == nil && root != a.Hash {
+func (c *Collector) Edge(ctx context.Context, older tlog.Tree) error {
+	root, err := tlog.TreeHash(older.N, c.reader(ctx))
+	if err == nil && root != older.Hash {
 		err = fmt.Errorf("the tree of %d records has the root %v in that of %d records, and its signed head says %v: %w",
-			a.N, root, c.Head.N, a.Hash, artifact.ErrRefused)
+			older.N, root, c.Head.N, older.Hash, artifact.ErrRefused)
 	}
 	return err
 }
@@ -50,7 +50,8 @@ func (c *Collector) read(ctx context.Context, indexes []int64) (hashes []tlog.Ha
 	for try := 0; try <= len(c.From); try++ {
 		r := &collectReader{c: c, ctx: ctx, from: c.From}
 		if try > 0 {
-			r.from, r.skipStore = c.From[try-1:try], true
+			r.from = c.From[try-1 : try]
+			r.skipStore = true
 		}
 
 		hashes, err := c.Store.hasher.read(c.Head, r, indexes)
@@ -150,22 +151,3 @@ func (s storedTiles) Get(_ context.Context, path string, _ int64) ([]byte, error
 	}
 	return s.store.Tile(t)
 }
-
-// ParseTileFile parses a file from a [TileStore]. The error matches [artifact.ErrRefused] if name
-// is not a tile path, and [artifact.ErrDamaged] if the content is corrupt.
-func ParseTileFile(name string, file []byte) (tlog.Tile, []byte, error) {
-	t, err := tlog.ParseTilePath(name)
-	if err != nil || checkTile(t) != nil || keyOf(t).path() != name {
-		return t, nil, fmt.Errorf("%q is no tile: %w", name, artifact.ErrRefused)
-	}
-
-	b, err := parseTileFile(file)
-	if err != nil {
-		return t, nil, err
-	}
-	t.W = len(b) / tlog.HashSize
-	return t, b, nil
-}
-
-// MaxTileFile is the size limit of a file in a store, in bytes.
-const MaxTileFile = tileBytes + 64

@@ -19,8 +19,8 @@ import (
 //
 // It prefers an anchor: an older head whose rightmost tiles have since filled up, and therefore
 // also suit clients that know a newer tree (see "Anchors" in the package comment). The order is the
-// deep anchor, the anchor, the newest committed head (called now in the code), and then the heads
-// just before it. Tiles are fetched only if the stored ones suffice for none of these heads.
+// deep anchor, the anchor, the newest committed head, and then the heads just before it. Tiles are
+// fetched only if the stored ones suffice for none of these heads.
 
 // lookupReply is the answer to a lookup: a record and a head. A cached one is valid only while the
 // newest committed head stays the same, so each use checks the catalog. Nothing else can
@@ -47,12 +47,12 @@ func (c lookupReply) cost() int64 {
 }
 
 // recordFinder is a method that finds the record for a lookup: [records.findViaOwner],
-// [records.find] or [records.findHeld].
+// [records.find] or [records.findStored].
 type recordFinder func(*records, context.Context, module.Version) (artifact.Record, error)
 
 // compose builds the lookup response for m from its record and a tree head whose tiles are stored
-// on this node. If heldOnly is set, it uses only stored data.
-func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
+// on this node. If storedOnly is set, it uses only stored data.
+func (srv *server) compose(ctx context.Context, m module.Version, storedOnly bool,
 	find recordFinder) (lookupReply, error) {
 	record, err := find(srv.records, ctx, m)
 	if err != nil {
@@ -60,50 +60,54 @@ func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 	}
 
 	// Read the head only now, because finding the record may have advanced it.
-	now, err := srv.currentHead(ctx, heldOnly)
+	current, err := srv.currentHead(ctx, storedOnly)
 	if err != nil {
 		return lookupReply{}, err
 	}
-	if record.ID >= now.N {
-		return srv.composePending(ctx, m, record, heldOnly)
+	if record.ID >= current.N {
+		return srv.composePending(ctx, m, record, storedOnly)
 	}
 
-	h, err := srv.storedHeadFor(ctx, record, now)
+	h, err := srv.storedHeadFor(ctx, record, current)
 	switch {
-	case err != nil && heldOnly:
-		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, notHeldAsAbsent(err))
+	case err != nil && storedOnly:
+		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, missingTileAsNotFound(err))
 	case err != nil:
-		h, err = srv.bestHead(ctx, record, now, true)
+		h, err = srv.bestHead(ctx, record, current, mayFetch)
 	}
 	if err != nil {
-		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, notAbsent(err))
+		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, notFoundAsUnavailable(err))
 	}
 
-	if !heldOnly {
-		srv.prefetchAnchors(ctx, record, now)
+	if !storedOnly {
+		srv.prefetchAnchors(ctx, record, current)
 	}
-	return newLookupReply(m, record, h, cacheLookup, now.N)
+	return newLookupReply(m, record, h, cacheLookup, current.N)
 }
 
 // composePending builds the response for a record that is newer than the committed head, using a
 // head that is not committed yet. This is safe because that head is signed and consistent with the
 // committed one, so only a fork can contradict it.
 func (srv *server) composePending(ctx context.Context, m module.Version, record artifact.Record,
-	heldOnly bool) (lookupReply, error) {
-	h, ok := srv.history.pending.above(record.ID, false)
+	storedOnly bool) (lookupReply, error) {
+	h, ok := srv.history.pending.newestAbove(record.ID)
 	if !ok {
 		return lookupReply{}, fmt.Errorf("record %d of %s lies beyond every tree head that is known here: %w",
 			record.ID, srv.name, artifact.ErrUnavailable)
 	}
 
-	r, err := srv.trees.prove(ctx, h, record, !heldOnly)
+	mode := mayFetch
+	if storedOnly {
+		mode = noFetch
+	}
+	r, err := srv.trees.prove(ctx, h, record, mode)
 	if err != nil {
-		return lookupReply{}, fmt.Errorf("answer for record %d: %w", record.ID, notHeldAsAbsent(err))
+		return lookupReply{}, fmt.Errorf("answer for record %d: %w", record.ID, missingTileAsNotFound(err))
 	}
 
-	c, err := newLookupReply(m, r, h, cacheNever, 0)
-	c.uncommitted = true
-	return c, err
+	resp, err := newLookupReply(m, r, h, cacheNever, 0)
+	resp.uncommitted = true
+	return resp, err
 }
 
 func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor []string,
@@ -112,15 +116,19 @@ func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor [
 	if err != nil {
 		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, err)
 	}
-	return lookupReply{module: m, reply: newReply(slices.Concat(text, h.note), typeText, cacheFor), newest: newest}, nil
+	return lookupReply{
+		module: m,
+		reply:  newReply(slices.Concat(text, h.note), typeText, cacheFor),
+		newest: newest,
+	}, nil
 }
 
 // currentHead returns the newest committed head. If there is none yet, it fetches and commits one,
-// unless heldOnly is set. Only in that case can the error match [fs.ErrNotExist].
-func (srv *server) currentHead(ctx context.Context, heldOnly bool) (head, error) {
-	if !heldOnly {
+// unless storedOnly is set. The error can match [fs.ErrNotExist] only if storedOnly is set.
+func (srv *server) currentHead(ctx context.Context, storedOnly bool) (head, error) {
+	if !storedOnly {
 		h, err := srv.advancer.ensureHead(ctx)
-		return h, notAbsent(err)
+		return h, notFoundAsUnavailable(err)
 	}
 
 	h, err := srv.history.committed(ctx)
@@ -130,9 +138,10 @@ func (srv *server) currentHead(ctx context.Context, heldOnly bool) (head, error)
 	return h, err
 }
 
-// notHeldAsAbsent turns a missing-tile error into a 404, for requests that allow stored data only.
-func notHeldAsAbsent(err error) error {
-	if errors.Is(err, errNotHeld) && !errors.Is(err, artifact.ErrDamaged) {
+// missingTileAsNotFound turns a missing-tile error into a 404, for requests that allow stored data
+// only.
+func missingTileAsNotFound(err error) error {
+	if errors.Is(err, errTileMissing) && !errors.Is(err, artifact.ErrDamaged) {
 		return fmt.Errorf("%v: %w", err, fs.ErrNotExist)
 	}
 	return err
@@ -140,14 +149,14 @@ func notHeldAsAbsent(err error) error {
 
 // storedHeadFor returns a head against which the record can be proven from stored tiles alone. It
 // tries [server.bestHead] first, and then older heads.
-func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, now head) (head, error) {
-	h, err := srv.bestHead(ctx, record, now, false)
+func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, current head) (head, error) {
+	h, err := srv.bestHead(ctx, record, current, noFetch)
 	if err == nil {
 		return h, nil
 	}
 
-	older, olderErr := srv.newestUsable(ctx, now, func(h head) error {
-		_, err := srv.trees.prove(ctx, h, record, false)
+	older, olderErr := srv.newestUsable(ctx, current, func(h head) error {
+		_, err := srv.trees.prove(ctx, h, record, noFetch)
 		return err
 	})
 	if olderErr == nil {
@@ -158,10 +167,10 @@ func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, no
 
 // prefetchAnchors starts fetching any missing tiles of the current anchors in the background, so
 // that later responses can use those anchors.
-func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, now head) {
+func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, current head) {
 	for _, bits := range []uint{deepBits, anchorBits} {
-		a, err := srv.history.anchor(ctx, now, bits)
-		if err == nil && record.ID < a.N && !srv.trees.edgeHeld(ctx, a, now, false) {
+		a, err := srv.history.anchor(ctx, current, bits)
+		if err == nil && record.ID < a.N && !srv.trees.edgeAvailable(ctx, a, current, noFetch) {
 			srv.forkWatch.enqueue(a)
 		}
 	}
@@ -170,30 +179,33 @@ func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, 
 // bestHead picks the head to serve with a record: the deep anchor, the anchor or the newest head,
 // in that order. It verifies the record as a client with an empty cache would, to ensure that this
 // node has every tile that the client will request.
-func (srv *server) bestHead(ctx context.Context, record artifact.Record, now head, online bool) (head, error) {
+func (srv *server) bestHead(ctx context.Context, record artifact.Record, current head, mode fetchMode) (head, error) {
 	for _, bits := range []uint{deepBits, anchorBits} {
-		a, err := srv.history.anchor(ctx, now, bits)
-		if err != nil || record.ID >= a.N {
+		anchor, err := srv.history.anchor(ctx, current, bits)
+		if err != nil || record.ID >= anchor.N {
 			continue
 		}
-		if !srv.trees.edgeHeld(ctx, a, now, online) {
+		if !srv.trees.edgeAvailable(ctx, anchor, current, mode) {
 			continue
 		}
-		if _, err := srv.trees.prove(ctx, a, record, online); err == nil {
-			return a, nil
+		if _, err := srv.trees.prove(ctx, anchor, record, mode); err == nil {
+			return anchor, nil
 		}
 	}
 
-	_, err := srv.trees.prove(ctx, now, record, online)
-	return now, err
+	_, err := srv.trees.prove(ctx, current, record, mode)
+	return current, err
 }
 
-// newestUsable returns the newest head for which check succeeds, trying the given head and up to 16
-// committed before it. The fallback is needed because another node may have committed a head whose
-// tiles this node has not stored yet.
-func (srv *server) newestUsable(ctx context.Context, now head, check func(head) error) (head, error) {
-	h, err := now, check(now)
-	for range 16 {
+// newestUsable returns the newest head for which check succeeds. It starts with the given head and
+// works backwards through the committed heads. The fallback is needed because another node may have
+// committed a head whose tiles this node has not stored yet.
+func (srv *server) newestUsable(ctx context.Context, current head, check func(head) error) (head, error) {
+	const maxOlderHeads = 16
+
+	h := current
+	err := check(h)
+	for range maxOlderHeads {
 		if err == nil || ctx.Err() != nil {
 			break
 		}
@@ -202,7 +214,8 @@ func (srv *server) newestUsable(ctx context.Context, now head, check func(head) 
 		if readErr != nil {
 			break
 		}
-		h, err = older, check(older)
+		h = older
+		err = check(h)
 	}
 	return h, err
 }

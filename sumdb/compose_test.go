@@ -219,7 +219,7 @@ func TestAnchorWithoutEdge(t *testing.T) {
 		t.Fatal(err)
 	}
 	a, err := db.anchor(t.Context(), now, anchorBits)
-	if err != nil || a.N != 301 || db.trees.edgeHeld(t.Context(), a, now, false) {
+	if err != nil || a.N != 301 || db.trees.edgeAvailable(t.Context(), a, now, noFetch) {
 		t.Errorf("anchor %d, %v: its edge is not held", a.N, err)
 	}
 	wantLines(t, newGoClient(db, l.Key, nil), kept)

@@ -17,9 +17,9 @@ import (
 // cursor records how far a store has caught up with the tiles of committed records. Its file is:
 //
 //	modmirror tiles 1
-//	8841                                           every change before this one is covered
-//	71909756                                       in the shape that tiles have in the tree of this many records
-//	dRgqg6bNjCv/HjgbQbR4FTQxb01x93qAiafZ4wW6HNI=   and with this root
+//	8841                                           seq of the next catalog change to process
+//	71909756                                       size of the tree whose tiles are stored
+//	dRgqg6bNjCv/HjgbQbR4FTQxb01x93qAiafZ4wW6HNI=   root hash of that tree
 //	5f70bf18a08660e5…                              SHA-256 of these lines
 //
 // The file is replaced as a whole. If it is missing or damaged, all records are checked again.
@@ -44,6 +44,7 @@ func (c cursor) String() string {
 func parseCursor(s string) (c cursor, err error) {
 	lines := strings.Split(s, "\n")
 	if len(lines) == 6 {
+		// Parse errors are ignored here, because the round-trip check below catches them.
 		c.next, _ = strconv.ParseInt(lines[1], 10, 64)
 		c.tree.N, _ = strconv.ParseInt(lines[2], 10, 64)
 		hash, _ := base64.StdEncoding.DecodeString(lines[3])

@@ -20,7 +20,8 @@ import (
 // Catalog is the replicated state. Every node checks each command with pure functions before it
 // applies the command.
 type Catalog interface {
-	// Record returns the committed record of m. An error matches [fs.ErrNotExist] if none is committed.
+	// Record returns the committed record of m. An error matches [fs.ErrNotExist] if none is
+	// committed.
 	Record(ctx context.Context, db string, m module.Version) (artifact.Record, error)
 
 	// TreeHead returns the newest committed head (a signed note) whose tree is smaller than the
@@ -119,7 +120,13 @@ const (
 	maxShared  = 4096 // maximum concurrent operations in doShared; each is a goroutine
 	maxLookups = 512  // maximum concurrent lookups, which count towards maxShared
 
-	absentFor = 2 * time.Second // how long a 404 of a lookup is cached
+	notFoundTTL = 2 * time.Second // how long a 404 of a lookup is cached
+)
+
+// These are arguments for [lru.Cache.Put].
+const (
+	noCost   = 0 // the value points to no other memory
+	noExpiry = 0 // the entry stays until it is evicted
 )
 
 // Cache size limits, in bytes.
@@ -128,13 +135,14 @@ const (
 	replyBytes     = 8 << 20
 	pathBytes      = 2 << 20
 	headBytes      = 256 << 10
-	absentBytes    = 512 << 10
+	notFoundBytes  = 512 << 10
 	seenHeadsBytes = 64 << 10
 	anchorBytes    = 64 << 10
 )
 
 // DB verifies the records of one checksum database and serves them. It is safe for concurrent use.
-// Each of its parts uses only the parts listed before it.
+//
+// Its fields are layered: each depends only on the fields above it.
 type DB struct {
 	*shared                   // holds the configuration and metrics, and deduplicates work
 	sources   *sources        // sends requests to peers, proxies and the database
@@ -171,26 +179,35 @@ func Open(c Config) (*DB, error) {
 	}
 	c.Log = c.Log.With("database", v.Name())
 
-	all := &shared{Config: c, name: v.Name()}
-	all.ctx, all.cancel = context.WithCancel(context.Background())
+	common := &shared{Config: c, name: v.Name()}
+	common.ctx, common.cancel = context.WithCancel(context.Background())
 
-	db := &DB{shared: all, sources: newSources(all), progress: new(followProgress)}
-	db.trees = &trees{shared: all, sources: db.sources, hasher: newHasher(),
-		ready: lru.New[[2]int64, bool](anchorBytes)}
-	db.history = newHistory(all, v)
-	db.forkWatch = newForkWatch(all, db.trees, db.history)
-	db.advancer = &advancer{shared: all, sources: db.sources, trees: db.trees, history: db.history,
-		forkWatch: db.forkWatch}
+	db := &DB{shared: common, sources: newSources(common), progress: new(followProgress)}
+	db.trees = &trees{
+		shared:      common,
+		sources:     db.sources,
+		hasher:      newHasher(),
+		storedEdges: lru.New[sizePair, bool](anchorBytes),
+	}
+	db.history = newHistory(common, v)
+	db.forkWatch = newForkWatch(common, db.trees, db.history)
+	db.advancer = &advancer{
+		shared:    common,
+		sources:   db.sources,
+		trees:     db.trees,
+		history:   db.history,
+		forkWatch: db.forkWatch,
+	}
 	db.records = newRecords(db.advancer)
 	db.server = newServer(db.records)
 
 	checked := db.lastChecked(time.Now())
-	if len(db.sources.list) == 0 {
+	if len(db.sources.upstreams) == 0 {
 		checked = nil
 	}
-	all.metrics = newMetrics(db.name, db.cachedBytes, checked)
-	if err := all.metrics.Register(c.Metrics); err != nil {
-		all.cancel()
+	common.metrics = newMetrics(db.name, db.cachedBytes, checked)
+	if err := common.metrics.Register(c.Metrics); err != nil {
+		common.cancel()
 		return nil, fmt.Errorf("checksum database %s: %w", db.name, err)
 	}
 	return db, nil
@@ -198,16 +215,16 @@ func Open(c Config) (*DB, error) {
 
 // cachedBytes returns the size of all caches.
 func (db *DB) cachedBytes() int64 {
-	return db.opened.Bytes() + db.records.verified.Bytes() + db.records.absent.Bytes() +
+	return db.headCache.Bytes() + db.records.verified.Bytes() + db.records.notFoundAt.Bytes() +
 		db.replies.Bytes() + db.tilePaths.Bytes() + db.forkWatch.seen.Bytes() + db.acknowledged.Bytes() +
-		db.trees.ready.Bytes() + db.trees.hasher.inner.Bytes() + db.Tiles.Cached()
+		db.trees.storedEdges.Bytes() + db.trees.hasher.inner.Bytes() + db.Tiles.Cached()
 }
 
 // lastChecked returns a function that reports when a source last confirmed the head. Until one has,
 // the function returns the given start time.
 func (db *DB) lastChecked(start time.Time) func() time.Time {
 	return func() time.Time {
-		if at := db.advancer.checked.Load(); at != 0 {
+		if at := db.advancer.confirmedAt.Load(); at != 0 {
 			return time.Unix(0, at)
 		}
 		return start

@@ -44,7 +44,7 @@ func statusOf(err error) int {
 	return http.StatusInternalServerError
 }
 
-// advice tells a client what to do about an error, by status.
+// advice maps an HTTP status to the instructions that are appended to the error text for a client.
 var advice = map[int]string{
 	http.StatusForbidden:           "; not served by this mirror; contact its operator",
 	http.StatusInternalServerError: "; contact the operator of this mirror",
@@ -112,34 +112,35 @@ func isInvalid(err error) bool {
 	return errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrMalformed)
 }
 
-// notAbsent converts [fs.ErrNotExist] to [artifact.ErrUnavailable]. Clients take a 404 to mean that
-// the version does not exist, so only a source's own 404 for a lookup may be passed on.
-func notAbsent(err error) error {
+// notFoundAsUnavailable converts [fs.ErrNotExist] to [artifact.ErrUnavailable]. Clients take a 404
+// to mean that the version does not exist, so only a source's own 404 for a lookup may be passed
+// on.
+func notFoundAsUnavailable(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
 	}
 	return err
 }
 
-// classified reports whether err already matches one of the errors that callers test for.
-func classified(err error) bool {
+// isClassified reports whether err already matches one of the errors that callers test for.
+func isClassified(err error) bool {
 	return slices.ContainsFunc([]error{
 		fs.ErrNotExist, artifact.ErrMalformed, artifact.ErrRefused, artifact.ErrPolicy, artifact.ErrUnavailable,
 		context.DeadlineExceeded, context.Canceled,
 	}, func(e error) bool { return errors.Is(err, e) })
 }
 
-// worse returns the more serious of two errors. A failed check ranks highest, then a malformed
+// worseError returns the more serious of two errors. A failed check ranks highest, then a malformed
 // response, then no response. "Not found" ranks lowest, so that one source's 404 cannot hide
 // another's outage. If either error is temporary, the result is marked as retryable.
-func worse(a, b error) error {
+func worseError(a, b error) error {
 	if a == nil || b != nil && severity(b) > severity(a) {
 		a, b = b, a
 	}
 	return retry.Either(a, b)
 }
 
-// severity ranks an error for comparison in [worse]. A higher number is more serious.
+// severity ranks an error for comparison in [worseError]. A higher number is more serious.
 func severity(err error) int {
 	worstFirst := []error{artifact.ErrRefused, artifact.ErrMalformed, context.DeadlineExceeded, artifact.ErrUnavailable}
 	for i, e := range worstFirst {

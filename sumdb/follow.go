@@ -8,7 +8,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -41,25 +40,25 @@ type Changes interface {
 }
 
 const (
-	followIdle  = 10 * time.Second       // maximum interval between checks for new records
-	followPause = 200 * time.Millisecond // minimum interval between checks for new records
-	followRetry = time.Minute            // maximum backoff after a failure
-	followSave  = 5 * time.Second        // how long saving the cursor may be put off if it has barely moved
+	followIdle         = 10 * time.Second       // maximum interval between checks for new records
+	followPause        = 200 * time.Millisecond // minimum interval between checks for new records
+	followMaxBackoff   = time.Minute            // maximum backoff after a failure
+	cursorSaveInterval = 5 * time.Second        // how long saving the cursor may be put off if it has barely moved
 
-	followRead  = 512     // number of catalog changes to read at a time
-	followBatch = 64      // number of records whose tiles are fetched in one batch
-	maxGaps     = 4 << 10 // limit on failed records awaiting a retry, and likewise on heads
+	changesPerRead  = 512     // number of catalog changes to read at a time
+	recordsPerBatch = 64      // number of records whose tiles are fetched in one batch
+	maxGaps         = 4 << 10 // limit on failed records awaiting a retry, and likewise on heads
 )
 
-// follower stores the tiles that a new client needs for every committed record, and the edge of
-// every committed head in the shape of the newest. It is used by one goroutine.
+// tileFollower stores the tiles that a client needs to verify any committed record or tree head
+// against the newest head. It is used by one goroutine.
 //
 // A record or head whose tiles are unavailable is a gap. The follower skips it and retries later.
 //
 // Invariant: except for gaps, the tiles of every record before f.next are stored in the shape of
 // f.tree. To advance f.tree, only its right edge must be fetched again, because all other tiles
 // were already full.
-type follower struct {
+type tileFollower struct {
 	*shared
 	trees    *trees
 	history  *history
@@ -72,10 +71,10 @@ type follower struct {
 
 	// recordGaps and headGaps hold the records and tree heads whose tiles could not be fetched.
 	// They are keyed by sequence number and by tree size, respectively.
-	recordGaps map[int64]artifact.Record
-	headGaps   map[int64]head
-	retryAt    time.Time     // when to try fetching those tiles again
-	wait       time.Duration // the current pause between two retries
+	recordGaps   map[int64]artifact.Record
+	headGaps     map[int64]head
+	retryAt      time.Time     // when to try fetching those tiles again
+	retryBackoff time.Duration // the current pause between two retries
 }
 
 // runFollower runs a follower until ctx is done.
@@ -84,7 +83,7 @@ func (db *DB) runFollower(ctx context.Context) {
 	backoff := time.Second
 	for ctx.Err() == nil {
 		wake := db.Changes.Wake()
-		err := db.catchPanic("hold tiles", func() error { return f.pass(ctx) })
+		err := db.catchPanic("hold tiles", func() error { return f.catchUp(ctx) })
 		db.progress.set(f, err)
 
 		pause := followPause
@@ -92,7 +91,7 @@ func (db *DB) runFollower(ctx context.Context) {
 			db.Log.Warn("tiles of committed records are not held yet",
 				"behind", db.progress.status().Behind, "err", err)
 			pause = jitter(backoff)
-			backoff = min(2*backoff, followRetry)
+			backoff = min(2*backoff, followMaxBackoff)
 		} else {
 			backoff = time.Second
 		}
@@ -105,44 +104,53 @@ func (db *DB) runFollower(ctx context.Context) {
 		}
 	}
 
-	f.save(true)
+	f.saveCursor()
 }
 
-func (db *DB) newFollower() *follower {
-	f := &follower{shared: db.shared, trees: db.trees, history: db.history, progress: db.progress, savedAt: time.Now(),
-		recordGaps: make(map[int64]artifact.Record), headGaps: make(map[int64]head)}
+func (db *DB) newFollower() *tileFollower {
+	f := &tileFollower{
+		shared:     db.shared,
+		trees:      db.trees,
+		history:    db.history,
+		progress:   db.progress,
+		savedAt:    time.Now(),
+		recordGaps: make(map[int64]artifact.Record),
+		headGaps:   make(map[int64]head),
+	}
 
 	c, err := db.Tiles.cursor()
 	if err != nil {
 		db.Log.Warn("checking the tiles of all records again", "err", err)
 	}
-	f.next, f.tree, f.saved = c.next, c.tree, c
+	f.next = c.next
+	f.tree = c.tree
+	f.saved = c
 	return f
 }
 
-// pass fetches and stores the tiles for all tree heads and records that were committed since the
+// catchUp fetches and stores the tiles for all tree heads and records that were committed since the
 // last call.
-func (f *follower) pass(ctx context.Context) error {
-	defer f.save(false)
+func (f *tileFollower) catchUp(ctx context.Context) error {
+	defer f.saveCursorIfDue()
 
-	if err := f.follow(ctx); err != nil {
+	if err := f.advanceTree(ctx); err != nil {
 		return err
 	}
 	f.fillGaps(ctx)
 
 	for ctx.Err() == nil {
-		changes, next, err := f.read(ctx)
+		changes, next, err := f.readChanges(ctx)
 		if err != nil || next == f.next {
 			return err
 		}
 
-		for batch := range slices.Chunk(changes, followBatch) {
+		for batch := range slices.Chunk(changes, recordsPerBatch) {
 			// Advance to the newest head first, because the batch may contain records that were
 			// committed after f.tree.
-			if err := f.follow(ctx); err != nil {
+			if err := f.advanceTree(ctx); err != nil {
 				return err
 			}
-			if err := f.holdBatch(ctx, batch); err != nil {
+			if err := f.storeBatch(ctx, batch); err != nil {
 				return err
 			}
 			if err := f.Tiles.Flush(); err != nil {
@@ -154,14 +162,14 @@ func (f *follower) pass(ctx context.Context) error {
 		}
 
 		f.next = next
-		f.save(false)
+		f.saveCursorIfDue()
 	}
 	return ctx.Err()
 }
 
-// read reads up to followRead catalog changes, and returns the ones that belong to this database.
-// It also returns the sequence number at which to continue.
-func (f *follower) read(ctx context.Context) (changes []artifact.Change, next int64, err error) {
+// readChanges reads up to changesPerRead catalog changes, and returns the ones that belong to this
+// database. It also returns the sequence number at which to continue.
+func (f *tileFollower) readChanges(ctx context.Context) (changes []artifact.Change, next int64, err error) {
 	end, err := f.Changes.Next(ctx)
 	if err != nil {
 		return nil, 0, fmt.Errorf("changes of %s: %w", f.name, err)
@@ -185,66 +193,66 @@ func (f *follower) read(ctx context.Context) (changes []artifact.Change, next in
 		}
 
 		read++
-		if read == followRead {
+		if read == changesPerRead {
 			return changes, last + 1, nil
 		}
 	}
 	return changes, max(last+1, end), nil
 }
 
-// follow advances f.tree to the newest committed head, storing the tiles that connect the two.
-func (f *follower) follow(ctx context.Context) error {
-	now, err := f.history.committed(ctx)
+// advanceTree advances f.tree to the newest committed head, storing the tiles that connect the two.
+func (f *tileFollower) advanceTree(ctx context.Context) error {
+	current, err := f.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err != nil || now.Tree == f.tree {
+	if err != nil || current.Tree == f.tree {
 		return err
 	}
 
-	if f.tree.N > now.N {
-		f.restart(fmt.Errorf("the tree had %d records, and has %d", f.tree.N, now.N))
+	if f.tree.N > current.N {
+		f.restart(fmt.Errorf("the tree had %d records, and has %d", f.tree.N, current.N))
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, 2*fetchBudget)
+	ctx, cancel := context.WithTimeout(ctx, 2*fetchTimeout)
 	defer cancel()
 	if f.tree.N > 0 {
-		err := f.trees.holdEdge(ctx, f.tree, now.Tree, true)
-		if errors.Is(err, errOtherTree) {
+		err := f.trees.ensureEdge(ctx, f.tree, current.Tree, mayFetch)
+		if errors.Is(err, errNotPrefix) {
 			f.restart(err)
 		} else if err != nil {
 			return err
 		}
 	}
 
-	if err := f.trees.holdEdge(ctx, now.Tree, now.Tree, true); err != nil {
+	if err := f.trees.ensureEdge(ctx, current.Tree, current.Tree, mayFetch); err != nil {
 		return err
 	}
-	f.followHeads(ctx, now)
+	f.storeHeadTiles(ctx, current)
 	if err := f.Tiles.Flush(); err != nil {
 		return err
 	}
 
-	f.tree = now.Tree
+	f.tree = current.Tree
 	return nil
 }
 
-// followHeads stores the tiles needed to verify each head committed between f.tree and the newest
+// storeHeadTiles stores the tiles needed to verify each head committed between f.tree and the newest
 // one, because another node may have served any of them to a client. A head whose tiles are
 // unavailable is added to f.headGaps for a retry.
-func (f *follower) followHeads(ctx context.Context, now head) {
+func (f *tileFollower) storeHeadTiles(ctx context.Context, current head) {
 	// After this many consecutive failures, the remaining heads are deferred without an attempt.
 	const maxFailures = 16
 
 	failed := 0
-	for h := now; len(f.headGaps) < maxGaps; {
+	for h := current; len(f.headGaps) < maxGaps; {
 		older, err := f.history.committedBelow(ctx, h.N)
 		if err != nil || older.N <= f.tree.N {
 			return
 		}
 
 		h = older
-		if failed < maxFailures && f.trees.holdEdge(ctx, h.Tree, now.Tree, true) == nil {
+		if failed < maxFailures && f.trees.ensureEdge(ctx, h.Tree, current.Tree, mayFetch) == nil {
 			failed = 0
 			continue
 		}
@@ -254,25 +262,25 @@ func (f *follower) followHeads(ctx context.Context, now head) {
 }
 
 // restart makes f check all records again.
-func (f *follower) restart(why error) {
-	f.Log.Warn("checking the tiles of all records again", "err", why)
+func (f *tileFollower) restart(cause error) {
+	f.Log.Warn("checking the tiles of all records again", "err", cause)
 	f.next, f.tree = 0, tlog.Tree{}
 	clear(f.recordGaps)
 	clear(f.headGaps)
-	f.save(true)
+	f.saveCursor()
 }
 
-// holdBatch stores the tiles for a batch of records. Records that fail are added to f.recordGaps
+// storeBatch stores the tiles for a batch of records. Records that fail are added to f.recordGaps
 // for a retry. If all of them fail, it returns an error instead.
-func (f *follower) holdBatch(ctx context.Context, batch []artifact.Change) error {
-	err := f.holdRecords(ctx, batch)
+func (f *tileFollower) storeBatch(ctx context.Context, batch []artifact.Change) error {
+	err := f.storeRecordTiles(ctx, batch)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
 	var bad []artifact.Change
 	for _, c := range batch {
-		if recordErr := f.holdRecords(ctx, []artifact.Change{c}); recordErr != nil {
+		if recordErr := f.storeRecordTiles(ctx, []artifact.Change{c}); recordErr != nil {
 			err = recordErr
 			bad = append(bad, c)
 		}
@@ -289,52 +297,65 @@ func (f *follower) holdBatch(ctx context.Context, batch []artifact.Change) error
 	return nil
 }
 
-// holdRecords fetches and stores the tiles for a batch of records, by reading each record's hash as
-// a client with an empty cache would.
-func (f *follower) holdRecords(ctx context.Context, batch []artifact.Change) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
+// storeRecordTiles fetches and stores the tiles for a batch of records, by reading each record's
+// hash as a client with an empty cache would.
+func (f *tileFollower) storeRecordTiles(ctx context.Context, batch []artifact.Change) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	records := make([]artifact.Record, len(batch))
 	for i, c := range batch {
 		records[i] = c.Manifest.Record
 	}
-	return f.trees.holdRecords(ctx, f.tree, records...)
+	return f.trees.storeRecordTiles(ctx, f.tree, records...)
 }
 
 // fillGaps retries, with backoff, the records and heads whose tiles were unavailable.
-func (f *follower) fillGaps(ctx context.Context) {
+func (f *tileFollower) fillGaps(ctx context.Context) {
 	if len(f.recordGaps)+len(f.headGaps) == 0 || time.Now().Before(f.retryAt) {
 		return
 	}
 
 	for _, seq := range slices.Sorted(maps.Keys(f.recordGaps)) {
 		c := artifact.Change{Seq: seq, Manifest: artifact.Manifest{Record: f.recordGaps[seq]}}
-		if f.holdRecords(ctx, []artifact.Change{c}) == nil {
+		if f.storeRecordTiles(ctx, []artifact.Change{c}) == nil {
 			delete(f.recordGaps, seq)
 		}
 	}
 	for n, h := range f.headGaps {
-		if f.trees.holdEdge(ctx, h.Tree, f.tree, true) == nil {
+		if f.trees.ensureEdge(ctx, h.Tree, f.tree, mayFetch) == nil {
 			delete(f.headGaps, n)
 		}
 	}
 
 	if len(f.recordGaps)+len(f.headGaps) == 0 {
-		f.wait = 0
+		f.retryBackoff = 0
 	}
-	f.wait = min(max(2*f.wait, followIdle), 10*followRetry)
-	f.retryAt = time.Now().Add(jitter(f.wait))
+	f.retryBackoff = min(max(2*f.retryBackoff, followIdle), 10*followMaxBackoff)
+	f.retryAt = time.Now().Add(jitter(f.retryBackoff))
 }
 
-// save writes the cursor if it has moved far, if the last save is old enough, or if force is set.
-func (f *follower) save(force bool) {
+// cursor returns the position from which to resume after a restart. Gaps are kept only in memory,
+// so the position does not move past the first record that awaits a retry.
+func (f *tileFollower) cursor() cursor {
 	c := cursor{next: f.next, tree: f.tree}
 	for seq := range f.recordGaps {
 		c.next = min(c.next, seq)
 	}
+	return c
+}
 
-	due := force || c.next >= f.saved.next+followRead || time.Since(f.savedAt) >= followSave
-	if c == f.saved || !due {
+// saveCursorIfDue saves the cursor if it has moved far, or has not been saved for a while.
+func (f *tileFollower) saveCursorIfDue() {
+	movedFar := f.cursor().next >= f.saved.next+changesPerRead
+	if movedFar || time.Since(f.savedAt) >= cursorSaveInterval {
+		f.saveCursor()
+	}
+}
+
+// saveCursor writes the cursor file, unless it is up to date.
+func (f *tileFollower) saveCursor() {
+	c := f.cursor()
+	if c == f.saved {
 		return
 	}
 
@@ -343,47 +364,4 @@ func (f *follower) save(force bool) {
 		return
 	}
 	f.saved, f.savedAt = c, time.Now()
-}
-
-// FollowStatus reports this node's progress in storing the tiles of committed records.
-type FollowStatus struct {
-	// Next is the sequence number of the next catalog change to process. The tiles for all earlier
-	// changes are stored, except for those counted in Gaps.
-	Next   int64
-	Behind int64 // number of catalog changes whose tiles are not stored yet
-	Gaps   int   // number of records and heads whose tiles could not be fetched
-	Size   int64 // size of the tree for which the tiles are stored
-	Err    error // the error from the last attempt to fetch tiles, or nil
-}
-
-// followProgress publishes the follower's status to other goroutines.
-type followProgress struct {
-	mu   sync.Mutex
-	last FollowStatus // guarded by mu
-	next int64        // guarded by mu; the follower's position
-	end  int64        // guarded by mu; Seq after the last known change
-}
-
-func (p *followProgress) status() FollowStatus {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s := p.last
-	s.Next = p.next
-	s.Behind = max(p.end-p.next, 0) + int64(s.Gaps)
-	return s
-}
-
-func (p *followProgress) setEnd(end int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.end = end
-}
-
-// set publishes the follower's position and its most recent error.
-func (p *followProgress) set(f *follower, err error) {
-	p.mu.Lock()
-	p.next = f.next
-	p.last = FollowStatus{Gaps: len(f.recordGaps) + len(f.headGaps), Size: f.tree.N, Err: err}
-	p.mu.Unlock()
-	f.metrics.behind.Set(float64(p.status().Behind))
 }

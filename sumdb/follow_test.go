@@ -102,7 +102,7 @@ func TestFollowerFollowsHeads(t *testing.T) {
 			t.Fatal(err)
 		}
 		now, _ := alone.committed(t.Context())
-		if err := alone.trees.holdEdge(t.Context(), h.Tree, now.Tree, false); err != nil {
+		if err := alone.trees.ensureEdge(t.Context(), h.Tree, now.Tree, noFetch); err != nil {
 			t.Error(err)
 		}
 	}
@@ -139,16 +139,16 @@ func TestCursor(t *testing.T) {
 	t.Parallel()
 	c, p, w := follows(t)
 	f := p.newFollower()
-	if err := f.pass(t.Context()); err != nil {
+	if err := f.catchUp(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	f.save(true)
-	again := func() *follower {
+	f.saveCursor()
+	again := func() *tileFollower {
 		t.Helper()
 		conf := p.Config
 		conf.Tiles = openTiles(t, p.Tiles.root.Name())
 		f := open(t, conf).newFollower()
-		if err := f.pass(t.Context()); err != nil {
+		if err := f.catchUp(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		return f
@@ -176,7 +176,7 @@ func TestCursor(t *testing.T) {
 	}
 
 	w.end.Store(4) // another catalog, with fewer changes
-	if err := f.pass(t.Context()); !errors.Is(err, artifact.ErrUnavailable) || f.next != 0 {
+	if err := f.catchUp(t.Context()); !errors.Is(err, artifact.ErrUnavailable) || f.next != 0 {
 		t.Errorf("another past: next %d, %v", f.next, err)
 	}
 	w.end.Store(0)
@@ -186,7 +186,7 @@ func TestCursor(t *testing.T) {
 	other := c.src.Fork(100)
 	other.Grow(200)
 	f.next, f.tree = 10, tlog.Tree{N: 200, Hash: other.Root(150)}
-	if err := f.pass(t.Context()); err != nil || f.next != 10 || f.tree.N == 200 {
+	if err := f.catchUp(t.Context()); err != nil || f.next != 10 || f.tree.N == 200 {
 		t.Errorf("another tree: %d, %v", f.tree.N, err)
 	}
 }
@@ -198,10 +198,10 @@ func TestCursorIsDurable(t *testing.T) {
 	_, p, _ := follows(t)
 	_ = p.Tiles.latch.Fail(errors.New("fsync: injected"))
 	f := p.newFollower()
-	if err := f.pass(t.Context()); !errors.Is(err, artifact.ErrUnavailable) {
+	if err := f.catchUp(t.Context()); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("pass: %v", err)
 	}
-	f.save(true)
+	f.saveCursor()
 	if _, err := p.Tiles.root.ReadFile(cursorFile); err == nil || f.next != 0 {
 		t.Errorf("moved to %d", f.next)
 	}
@@ -223,10 +223,10 @@ func TestFollowerGap(t *testing.T) {
 		gone.edit.Store(&lie)
 		c.src.Lie(sumdbtest.Lies{Down: true})
 		f := p.newFollower()
-		if err := f.pass(t.Context()); err != nil {
+		if err := f.catchUp(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if f.save(true); len(f.recordGaps) != 1 || f.next != 10 || f.saved.next != 1 {
+		if f.saveCursor(); len(f.recordGaps) != 1 || f.next != 10 || f.saved.next != 1 {
 			t.Errorf("%d gaps, next %d, saved %d", len(f.recordGaps), f.next, f.saved.next)
 		}
 		p.progress.set(f, nil)
@@ -235,10 +235,10 @@ func TestFollowerGap(t *testing.T) {
 		}
 		gone.edit.Store(nil)
 		time.Sleep(2 * time.Minute) // until then the peer is demoted, and the gap is not retried
-		if err := f.pass(t.Context()); err != nil {
+		if err := f.catchUp(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if f.save(true); len(f.recordGaps)+len(f.headGaps) != 0 || f.saved.next != 10 {
+		if f.saveCursor(); len(f.recordGaps)+len(f.headGaps) != 0 || f.saved.next != 10 {
 			t.Errorf("%d gaps, saved %d", len(f.recordGaps), f.saved.next)
 		}
 		p.progress.set(f, nil)

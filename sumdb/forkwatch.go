@@ -28,9 +28,14 @@ type forkWatch struct {
 	seen    *lru.Cache[tlog.Tree, bool] // heads that passed the check
 }
 
-func newForkWatch(all *shared, t *trees, hist *history) *forkWatch {
-	return &forkWatch{shared: all, trees: t, history: hist,
-		queue: make(chan head, 64), seen: lru.New[tlog.Tree, bool](seenHeadsBytes)}
+func newForkWatch(common *shared, t *trees, hist *history) *forkWatch {
+	return &forkWatch{
+		shared:  common,
+		trees:   t,
+		history: hist,
+		queue:   make(chan head, 64),
+		seen:    lru.New[tlog.Tree, bool](seenHeadsBytes),
+	}
 }
 
 // enqueue schedules a check of the validly signed head h. It never blocks.
@@ -47,9 +52,9 @@ func (w *forkWatch) enqueue(h head) {
 }
 
 func (w *forkWatch) isChecked(h head) bool {
-	_, ours := w.seen.Get(h.Tree)
-	_, other := w.history.acknowledged.Get(h.Tree)
-	return ours || other
+	_, passed := w.seen.Get(h.Tree)
+	_, acknowledged := w.history.acknowledged.Get(h.Tree)
+	return passed || acknowledged
 }
 
 // watch checks the queued heads until ctx is done.
@@ -63,7 +68,7 @@ func (w *forkWatch) watch(ctx context.Context) {
 				continue
 			}
 
-			ctx, cancel := context.WithTimeout(ctx, fetchBudget)
+			ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 			outcome := "failed"
 			err := w.catchPanic("check tree head", func() (err error) {
 				outcome, err = w.check(ctx, h)
@@ -73,7 +78,7 @@ func (w *forkWatch) watch(ctx context.Context) {
 
 			w.metrics.headChecked(outcome)
 			if err == nil {
-				w.seen.Put(h.Tree, true, 0, 0)
+				w.seen.Put(h.Tree, true, noCost, noExpiry)
 			} else if !errors.Is(err, errFrozen) {
 				w.Log.Warn("tree head not checked", "source", h.from, "size", h.N, "err", err)
 			}
@@ -89,28 +94,28 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 		return "frozen", err
 	}
 
-	now, err := w.history.committed(ctx)
+	current, err := w.history.committed(ctx)
 	if err != nil {
 		return "failed", err
 	}
-	if h.N > now.N {
+	if h.N > current.N {
 		return w.checkNewer(ctx, h)
 	}
 
-	proof, err := w.history.consistent(ctx, now, h, w.trees.view(ctx, now.Tree))
+	proof, err := w.history.proveConsistent(ctx, current, h, w.trees.view(ctx, current.Tree))
 	if err != nil {
 		return outcomeOf(err), err
 	}
-	w.trees.ready.Put([2]int64{h.N, now.N}, true, 0, 0)
+	w.trees.storedEdges.Put(sizePair{older: h.N, newer: current.N}, true, noCost, noExpiry)
 
-	if better, err := w.improves(ctx, h, now); err != nil || !better {
+	if better, err := w.isBetterAnchor(ctx, h, current); err != nil || !better {
 		return "consistent", err
 	}
-	if err := w.Catalog.CommitTreeHead(ctx, w.name, h.note, now.N, proof); err != nil {
+	if err := w.Catalog.CommitTreeHead(ctx, w.name, h.note, current.N, proof); err != nil {
 		// The committed head may have moved. We will check h again when a source next returns it.
 		return "failed", err
 	}
-	w.Log.Info("older tree head kept as an anchor", "size", h.N, "newest", now.N)
+	w.Log.Info("older tree head kept as an anchor", "size", h.N, "newest", current.N)
 	return "anchor", nil
 }
 
@@ -122,11 +127,11 @@ func (w *forkWatch) checkNewer(ctx context.Context, h head) (outcome string, err
 		return "failed", err
 	}
 
-	v := w.trees.stage(ctx, h)
+	v := w.trees.stagingView(ctx, h)
 	if h.N <= known.N {
 		v = w.trees.view(ctx, known.Tree)
 	}
-	if _, err := w.history.consistent(ctx, known, h, v); err != nil {
+	if _, err := w.history.proveConsistent(ctx, known, h, v); err != nil {
 		return outcomeOf(err), err
 	}
 	return "consistent", nil
@@ -139,15 +144,15 @@ func outcomeOf(err error) string {
 	return "failed"
 }
 
-// improves reports whether h qualifies as an anchor or a deep anchor of the newest head, and is
-// newer than the existing one.
-func (w *forkWatch) improves(ctx context.Context, h, now head) (bool, error) {
+// isBetterAnchor reports whether h qualifies as an anchor or a deep anchor of the newest head, and
+// is newer than the existing one.
+func (w *forkWatch) isBetterAnchor(ctx context.Context, h, current head) (bool, error) {
 	for _, bits := range []uint{anchorBits, deepBits} {
-		if h.N>>bits >= now.N>>bits {
+		if h.N>>bits >= current.N>>bits {
 			continue
 		}
 
-		old, err := w.history.anchor(ctx, now, bits)
+		old, err := w.history.anchor(ctx, current, bits)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err
 		}

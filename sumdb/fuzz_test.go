@@ -64,7 +64,7 @@ func FuzzTilePath(f *testing.F) {
 		if "/"+tile.Path() != p || checkTile(tile) != nil {
 			t.Errorf("%q: %v", p, tile)
 		}
-		if n >= 0 && n <= maxTree && within(tile, n) { // the tile's last hash is in the tree
+		if n >= 0 && n <= maxTree && tileInTree(tile, n) { // the tile's last hash is in the tree
 			if last := tlog.StoredHashIndex(tile.L*tileHeight, tile.N<<tileHeight+int64(tile.W)-1); last >= tlog.StoredHashCount(n) {
 				t.Errorf("%q is not within %d", p, n)
 			}

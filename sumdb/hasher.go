@@ -54,15 +54,15 @@ func (t *innerHashes) at(level, i int) tlog.Hash {
 	return t.levels[level-1][i]
 }
 
-// of returns the inner hashes for tile t, possibly from a cached wider tile with the same prefix.
-// The caller must not modify data afterwards.
-func (n *hasher) of(t tlog.Tile, data []byte) *innerHashes {
+// innerHashesOf returns the inner hashes for tile t, possibly from a cached wider tile with the
+// same prefix. The caller must not modify data afterwards.
+func (n *hasher) innerHashesOf(t tlog.Tile, data []byte) *innerHashes {
 	if known, ok := n.inner.Get(keyOf(t)); ok && bytes.HasPrefix(known.tile, data) {
 		return known
 	}
 
 	h := newInnerHashes(data)
-	n.inner.Put(keyOf(t), h, 2*int64(len(data)), 0)
+	n.inner.Put(keyOf(t), h, 2*int64(len(data)), noExpiry)
 	return h
 }
 
@@ -76,7 +76,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 		if x < 0 || x >= tlog.StoredHashIndex(0, tree.N) {
 			return nil, fmt.Errorf("hash %d is not in the tree of %d records", x, tree.N)
 		}
-		p.need(tlog.TileForIndex(tileHeight, x))
+		p.addWithAncestors(tlog.TileForIndex(tileHeight, x))
 	}
 
 	data, err := r.ReadTiles(p.tiles)
@@ -92,7 +92,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 		if len(data[i]) != t.W*tlog.HashSize {
 			return nil, fmt.Errorf("tile %s has %d bytes, want %d", t.Path(), len(data[i]), t.W*tlog.HashSize)
 		}
-		read[keyOf(t)] = n.of(t, data[i])
+		read[keyOf(t)] = n.innerHashesOf(t, data[i])
 	}
 
 	if rootOf(tree.N, read) != tree.Hash {
@@ -141,9 +141,10 @@ func (p *plan) add(t tlog.Tile) {
 	p.tiles = append(p.tiles, t)
 }
 
-// need adds t and its ancestors to the plan, stopping at a tile that is already in it. The loop
-// terminates because every full tile has a parent, and the plan starts with all partial tiles.
-func (p *plan) need(t tlog.Tile) {
+// addWithAncestors adds t and its ancestors to the plan, stopping at a tile that is already in it.
+// The loop terminates because every full tile has a parent, and the plan starts with all partial
+// tiles.
+func (p *plan) addWithAncestors(t tlog.Tile) {
 	t.W = tileWidth
 	for !p.has[keyOf(t)] {
 		p.add(t)

@@ -56,13 +56,13 @@ type result[T any] struct {
 //
 // A proxy is asked for /supported only when it is next, and yields nothing without support. If ask
 // yields nothing at all, there is no source or ctx is done.
-func ask[T any](ctx context.Context, from *sources, c class,
+func ask[T any](ctx context.Context, srcs *sources, c class,
 	f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
-	return askInOrder(ctx, from, c, from.order(c), f)
+	return askInOrder(ctx, srcs, c, srcs.order(c), f)
 }
 
 // askInOrder is like [ask], but uses the given sources in the given order.
-func askInOrder[T any](ctx context.Context, from *sources, c class, order []*source,
+func askInOrder[T any](ctx context.Context, srcs *sources, c class, order []*source,
 	f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
 	return func(yield func(result[T]) bool) {
 		var wg sync.WaitGroup
@@ -71,56 +71,56 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 		defer cancel()
 
 		results := make(chan result[T], len(order))
-		var newest *source           // the most recently queried source
-		var silence <-chan time.Time // fires after that source's hedge delay; nil if no source is left
-		open := 0
+		var lastAsked *source           // the most recently queried source
+		var hedgeTimer <-chan time.Time // fires after that source's hedge delay; nil if no source is left
+		inFlight := 0
 
-		next := func() {
-			silence = nil
+		startNext := func() {
+			hedgeTimer = nil
 			if len(order) == 0 || ctx.Err() != nil {
 				return
 			}
 
 			s := order[0]
 			order = order[1:]
-			newest = s
+			lastAsked = s
 			if len(order) > 0 {
-				silence = time.After(timeShare(ctx, s.hedgeDelay(c), len(order)+1))
+				hedgeTimer = time.After(timeShare(ctx, s.hedgeDelay(c), len(order)+1))
 			}
 
-			open++
-			wg.Go(func() { results <- askOne(ctx, from, s, f) })
+			inFlight++
+			wg.Go(func() { results <- askOne(ctx, srcs, s, f) })
 		}
 
-		next()
-		for open > 0 {
+		startNext()
+		for inFlight > 0 {
 			select {
 			case r := <-results:
-				open--
+				inFlight--
 				if !r.unsupported && !yield(r) {
 					return
 				}
-				if r.source == newest {
-					next()
+				if r.source == lastAsked {
+					startNext()
 				}
-			case <-silence:
-				newest.demoteSilent(c, newest.hedgeDelay(c))
-				next()
+			case <-hedgeTimer:
+				lastAsked.demoteAfterTimeout(c, lastAsked.hedgeDelay(c))
+				startNext()
 			}
 		}
 	}
 }
 
 // askOne calls f for s, if s serves this database.
-func askOne[T any](ctx context.Context, from *sources, s *source,
+func askOne[T any](ctx context.Context, srcs *sources, s *source,
 	f func(context.Context, *source) (T, error)) result[T] {
 	r := result[T]{source: s}
-	if ok, err := from.supported(ctx, s); !ok {
+	if ok, err := srcs.supported(ctx, s); !ok {
 		r.unsupported, r.err = err == nil, err
 		return r
 	}
 
-	r.err = from.catchPanic(fmt.Sprintf("ask %s", s), func() (err error) {
+	r.err = srcs.catchPanic(fmt.Sprintf("ask %s", s), func() (err error) {
 		r.val, err = f(ctx, s)
 		return err
 	})

@@ -63,10 +63,10 @@ func TestOneSourceHangs(t *testing.T) {
 					})
 					first.Grow(1000)
 					second.Grow(1000)
-					time.Sleep(absentFor) // until then the head is not refreshed
+					time.Sleep(notFoundTTL) // until then the head is not refreshed
 					want := time.Duration(0)
 					if class == "latest" {
-						want = latestBudget
+						want = latestTimeout
 					}
 					took(t, "a newer head", want, func() {
 						if w := get(t, db, "/tile/8/0/009"); w.Code != http.StatusOK {
@@ -133,13 +133,13 @@ func TestHangingSourceIsAskedLast(t *testing.T) {
 		took(t, "the first lookups", lookupHedge+fetchHedge, func() { lookups(many) })
 		for range 3 {
 			took(t, "more lookups", 0, func() { lookups(many) })
-			time.Sleep(hangingFor)
+			time.Sleep(timeoutPenalty)
 			if late := lookups(many); late != 1 {
 				t.Errorf("after a minute %d lookups were late, want 1", late)
 			}
 		}
 		first.Lie(sumdbtest.Lies{})
-		time.Sleep(hangingFor)
+		time.Sleep(timeoutPenalty)
 		lookups(1)
 		before := second.Count("lookup")
 		if lookups(many); second.Count("lookup") != before {

@@ -22,18 +22,18 @@ import (
 // catalog, and never contacts a source.
 type history struct {
 	*shared
-	verifier     note.Verifier
-	opened       *lru.Cache[string, head]    // results of openHead, by signed note
-	acknowledged *lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
-	pending      pendingHeads
-	unsaved      atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
+	verifier        note.Verifier
+	headCache       *lru.Cache[string, head]    // results of openHead, by signed note
+	acknowledged    *lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
+	pending         pendingHeads
+	uncommittedFork atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
 }
 
-func newHistory(all *shared, v note.Verifier) *history {
+func newHistory(common *shared, v note.Verifier) *history {
 	return &history{
-		shared:       all,
+		shared:       common,
 		verifier:     v,
-		opened:       lru.New[string, head](headBytes),
+		headCache:    lru.New[string, head](headBytes),
 		acknowledged: lru.New[tlog.Tree, bool](seenHeadsBytes),
 		pending:      newPendingHeads(),
 	}
@@ -49,7 +49,7 @@ type head struct {
 // openHead verifies the signature on msg and rebuilds the note in canonical form. It drops
 // signatures from unknown keys, since a source could pad the note with up to a hundred of them.
 func (hist *history) openHead(msg []byte) (head, error) {
-	if h, ok := hist.opened.Get(string(msg)); ok {
+	if h, ok := hist.headCache.Get(string(msg)); ok {
 		return h, nil
 	}
 
@@ -75,7 +75,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 		h.note = fmt.Appendf(h.note, "— %s %s\n", sig.Name, base64.StdEncoding.EncodeToString(raw))
 	}
 
-	hist.opened.Put(string(msg), h, int64(len(h.note)), 0)
+	hist.headCache.Put(string(msg), h, int64(len(h.note)), noExpiry)
 	return h, nil
 }
 
@@ -96,20 +96,21 @@ func (hist *history) committedBelow(ctx context.Context, below int64) (head, err
 // newest returns the newest proven head, committed or pending. An error matches [fs.ErrNotExist]
 // if none is committed.
 func (hist *history) newest(ctx context.Context) (head, error) {
-	now, err := hist.committed(ctx)
+	current, err := hist.committed(ctx)
 	if err != nil {
 		return head{}, err
 	}
-	if h, ok := hist.pending.above(now.N, false); ok {
+	if h, ok := hist.pending.newestAbove(current.N); ok {
 		return h, nil
 	}
-	return now, nil
+	return current, nil
 }
 
-// anchor returns the newest committed head A with A>>bits < now>>bits; see anchorBits. An error
+// anchor returns the newest committed head whose rightmost tiles are full in the current tree. The
+// bits argument, anchorBits or deepBits, selects how many tile levels must be full. An error
 // matches [fs.ErrNotExist] if there is none.
-func (hist *history) anchor(ctx context.Context, now head, bits uint) (head, error) {
-	return hist.committedBelow(ctx, now.N>>bits<<bits)
+func (hist *history) anchor(ctx context.Context, current head, bits uint) (head, error) {
+	return hist.committedBelow(ctx, current.N>>bits<<bits)
 }
 
 // sync waits until the catalog has caught up with the cluster.
@@ -117,46 +118,53 @@ func (hist *history) sync(ctx context.Context) error {
 	if hist.Sync == nil {
 		return nil
 	}
-	return hist.doFresh(ctx, "sync", syncBudget, hist.Sync)
+	return hist.doFresh(ctx, "sync", syncTimeout, hist.Sync)
 }
 
-// consistent proves that the smaller of the two trees is a prefix of the larger. The view v must
-// read the larger tree. If the trees contradict each other, it commits the evidence of a fork. Any
-// other error says nothing about their consistency.
-func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog.TreeProof, error) {
+// proveConsistent proves that the smaller of the two trees is a prefix of the larger. The view v
+// must read the larger tree. If the trees contradict each other, it commits the evidence of a fork.
+// Any other error says nothing about their consistency.
+func (hist *history) proveConsistent(ctx context.Context, trusted, h head, v *view) (tlog.TreeProof, error) {
 	if _, ok := hist.acknowledged.Get(h.Tree); ok {
-		return nil, otherHistory(hist.name, h)
+		return nil, acknowledgedForkError(hist.name, h)
 	}
 
-	a, b := now, h
-	if h.N < now.N {
-		a, b = h, now
+	smaller, larger := trusted, h
+	if h.N < trusted.N {
+		smaller, larger = h, trusted
 	}
-	if a.N == b.N {
-		if a.Hash == b.Hash {
+	if smaller.N == larger.N {
+		if smaller.Hash == larger.Hash {
 			return nil, nil
 		}
-		return nil, hist.reportFork(ctx, h, artifact.Fork{Database: hist.name, A: a.note, B: b.note})
+		return nil, hist.reportFork(ctx, h, artifact.Fork{Database: hist.name, A: smaller.note, B: larger.note})
 	}
-	if a.N == 0 {
+	if smaller.N == 0 {
 		return nil, nil
 	}
 
-	derived, err := tlog.TreeHash(a.N, v)
+	derived, err := tlog.TreeHash(smaller.N, v)
 	if err != nil {
 		return nil, err
 	}
-	proof, err := tlog.ProveTree(b.N, a.N, v)
+	proof, err := tlog.ProveTree(larger.N, smaller.N, v)
 	if err != nil {
 		return nil, err
 	}
-	if err := tlog.CheckTree(proof, b.N, b.Hash, a.N, derived); err != nil {
+	if err := tlog.CheckTree(proof, larger.N, larger.Hash, smaller.N, derived); err != nil {
 		return nil, fmt.Errorf("consistency of %d and %d records of %s: %v: %w",
-			a.N, b.N, hist.name, err, artifact.ErrRefused)
+			smaller.N, larger.N, hist.name, err, artifact.ErrRefused)
 	}
 
-	if derived != a.Hash {
-		return nil, hist.reportFork(ctx, h, artifact.Fork{Database: hist.name, A: a.note, B: b.note, Derived: derived, Proof: proof})
+	if derived != smaller.Hash {
+		fork := artifact.Fork{
+			Database: hist.name,
+			A:        smaller.note,
+			B:        larger.note,
+			Derived:  derived,
+			Proof:    proof,
+		}
+		return nil, hist.reportFork(ctx, h, fork)
 	}
 	return proof, nil
 }
@@ -164,17 +172,17 @@ func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog
 // errFrozen is matched by all errors that are returned because a fork has frozen the database.
 var errFrozen = fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
 
-// errOtherHistory means that a tree head belongs to the other branch of a fork that an operator has
-// already acknowledged.
-var errOtherHistory = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrRefused)
+// errAcknowledgedFork means that a tree head belongs to the other branch of a fork that an operator
+// has already acknowledged.
+var errAcknowledgedFork = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrRefused)
 
 // checkFrozen retries the commit of unsaved evidence, and then returns the result of Frozen.
 func (hist *history) checkFrozen(ctx context.Context) error {
-	if f := hist.unsaved.Load(); f != nil {
+	if f := hist.uncommittedFork.Load(); f != nil {
 		if err := hist.Catalog.CommitFork(ctx, *f); err != nil {
 			return fmt.Errorf("%s is %w; the evidence is not committed yet: %v", hist.name, errFrozen, err)
 		}
-		hist.unsaved.CompareAndSwap(f, nil)
+		hist.uncommittedFork.CompareAndSwap(f, nil)
 	}
 	return hist.Frozen(ctx)
 }
@@ -182,8 +190,8 @@ func (hist *history) checkFrozen(ctx context.Context) error {
 // Frozen returns an error if a fork has frozen the database, even if the evidence is not committed
 // yet. It reads only local state.
 func (hist *history) Frozen(ctx context.Context) error {
-	if f := hist.unsaved.Load(); f != nil {
-		return fmt.Errorf("the evidence is not committed yet: %w", frozenBy(*f))
+	if f := hist.uncommittedFork.Load(); f != nil {
+		return fmt.Errorf("the evidence is not committed yet: %w", frozenError(*f))
 	}
 
 	f, err := hist.Catalog.Fork(ctx, hist.name)
@@ -193,19 +201,19 @@ func (hist *history) Frozen(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return frozenBy(f)
+	return frozenError(f)
 }
 
-func frozenBy(f artifact.Fork) error {
+func frozenError(f artifact.Fork) error {
 	return fmt.Errorf("%s signed two histories that contradict each other; nothing new is verified until an operator has removed the source that shows the wrong one and run 'modmirror sumdb ack-fork': %w",
 		f.Database, errFrozen)
 }
 
-// otherHistory returns the error for a head from a fork that an operator has acknowledged. Once a
-// source has caused this error, its 404 responses are no longer trusted.
-func otherHistory(name string, h head) error {
+// acknowledgedForkError returns the error for a head from a fork that an operator has acknowledged.
+// Once a source has caused this error, its 404 responses are no longer trusted.
+func acknowledgedForkError(name string, h head) error {
 	return fmt.Errorf("%s shows a tree head of %d records of the other history of %s, %w; remove that source",
-		cmp.Or(h.from, "a source"), h.N, name, errOtherHistory)
+		cmp.Or(h.from, "a source"), h.N, name, errAcknowledgedFork)
 }
 
 // reportFork commits f, the evidence that h contradicts our history, and returns an error that
@@ -221,8 +229,8 @@ func (hist *history) reportFork(ctx context.Context, h head, f artifact.Fork) er
 	if commitErr == nil {
 		hist.pending.clear()
 		if _, err := hist.Catalog.Fork(ctx, hist.name); errors.Is(err, fs.ErrNotExist) {
-			hist.acknowledged.Put(h.Tree, true, 0, 0)
-			return otherHistory(hist.name, h)
+			hist.acknowledged.Put(h.Tree, true, noCost, noExpiry)
+			return acknowledgedForkError(hist.name, h)
 		}
 	}
 
@@ -230,7 +238,7 @@ func (hist *history) reportFork(ctx context.Context, h head, f artifact.Fork) er
 	hist.Log.Error("checksum database forked", "source", h.from, "evidence", f.String())
 	if commitErr != nil {
 		hist.Log.Error("evidence of a fork is not committed", "err", commitErr)
-		hist.unsaved.Store(&f)
+		hist.uncommittedFork.Store(&f)
 	}
-	return frozenBy(f)
+	return frozenError(f)
 }

@@ -84,8 +84,8 @@ func TestConcurrencyIsBounded(t *testing.T) {
 		if n := slow.most.Load(); n > maxFetches {
 			t.Errorf("%d requests at once, want %d", n, maxFetches)
 		}
-		if len(db.sources.list[0].fetches) != 0 || len(db.records.lookups) != 0 {
-			t.Errorf("%d and %d places not given back", len(db.sources.list[0].fetches), len(db.records.lookups))
+		if len(db.sources.upstreams[0].fetches) != 0 || len(db.records.lookups) != 0 {
+			t.Errorf("%d and %d places not given back", len(db.sources.upstreams[0].fetches), len(db.records.lookups))
 		}
 	})
 }
@@ -116,8 +116,8 @@ func TestBodySizeIsBounded(t *testing.T) {
 	src := sumdbtest.New("sum.example.com")
 	db := open(t, Config{Key: src.Key(), Catalog: sumdbtest.NewCatalog(src.Key()), Direct: endless{101}})
 	for limit, good := range map[int64]bool{101: true, 100: false} {
-		b, err := db.sources.get(t.Context(), db.sources.list[0], "/latest", limit)
-		if good && (err != nil || len(b) != 101) || !good && (b != nil || !errors.Is(err, artifact.ErrMalformed) || db.sources.list[0].lastErr == nil) {
+		b, err := db.sources.get(t.Context(), db.sources.upstreams[0], "/latest", limit)
+		if good && (err != nil || len(b) != 101) || !good && (b != nil || !errors.Is(err, artifact.ErrMalformed) || db.sources.upstreams[0].lastErr == nil) {
 			t.Errorf("101 bytes, limit %d: %d bytes, %v", limit, len(b), err)
 		}
 	}
@@ -159,7 +159,7 @@ func TestNamesAreCounted(t *testing.T) {
 	if w := get(t, l, "/lookup/"+unknown.Path+"@v1.0.0"); w.Code != 404 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	for name, n := range map[string]int64{"verified": l.records.verified.Bytes() - int64(len(known.Path)), "composed": l.replies.Bytes() - int64(len(known.Path)), "absent": l.records.absent.Bytes()} {
+	for name, n := range map[string]int64{"verified": l.records.verified.Bytes() - int64(len(known.Path)), "composed": l.replies.Bytes() - int64(len(known.Path)), "absent": l.records.notFoundAt.Bytes()} {
 		if n < 500+lru.EntryCost {
 			t.Errorf("%s: %d bytes are counted", name, n)
 		}
@@ -170,8 +170,8 @@ func TestNamesAreCounted(t *testing.T) {
 	if n := l.tilePaths.Bytes(); n < lru.EntryCost {
 		t.Errorf("paths of tiles: %d bytes are counted", n)
 	}
-	if all, want := l.cachedBytes(), l.opened.Bytes()+l.records.verified.Bytes()+l.records.absent.Bytes()+l.replies.Bytes()+l.tilePaths.Bytes()+l.forkWatch.seen.Bytes()+l.acknowledged.Bytes()+
-		l.trees.ready.Bytes()+l.trees.hasher.inner.Bytes()+l.tiles.Cached(); all != want {
+	if all, want := l.cachedBytes(), l.headCache.Bytes()+l.records.verified.Bytes()+l.records.notFoundAt.Bytes()+l.replies.Bytes()+l.tilePaths.Bytes()+l.forkWatch.seen.Bytes()+l.acknowledged.Bytes()+
+		l.trees.storedEdges.Bytes()+l.trees.hasher.inner.Bytes()+l.tiles.Cached(); all != want {
 		t.Errorf("%d bytes in all, want %d", all, want)
 	}
 	if l.tiles.Cached() == 0 {

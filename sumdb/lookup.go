@@ -17,8 +17,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// answer is a parsed lookup response.
-type answer struct {
+// lookupResponse is a parsed lookup response.
+type lookupResponse struct {
 	id   int64
 	text []byte
 	note []byte // the signed tree head that follows the record
@@ -27,27 +27,27 @@ type answer struct {
 // parseLookup checks only the syntax of a lookup response. The id must be canonical, whereas
 // tlog.ParseRecord accepts "-5" and "007". A tree head must follow the record, or a client has
 // nothing to check against. An error matches [artifact.ErrMalformed].
-func parseLookup(msg []byte) (answer, error) {
+func parseLookup(msg []byte) (lookupResponse, error) {
 	if len(msg) > maxLookup {
-		return answer{}, fmt.Errorf("lookup response of %d bytes: %w", len(msg), artifact.ErrMalformed)
+		return lookupResponse{}, fmt.Errorf("lookup response of %d bytes: %w", len(msg), artifact.ErrMalformed)
 	}
 
 	id, text, rest, err := tlog.ParseRecord(msg)
 	if err != nil {
-		return answer{}, fmt.Errorf("lookup response is no record: %v: %w", err, artifact.ErrMalformed)
+		return lookupResponse{}, fmt.Errorf("lookup response is no record: %v: %w", err, artifact.ErrMalformed)
 	}
 
 	line, _, _ := bytes.Cut(msg, []byte("\n"))
 	if id < 0 || id >= maxTree || string(line) != strconv.FormatInt(id, 10) {
-		return answer{}, fmt.Errorf("lookup response has the record id %.40q: %w", line, artifact.ErrMalformed)
+		return lookupResponse{}, fmt.Errorf("lookup response has the record id %.40q: %w", line, artifact.ErrMalformed)
 	}
 	if len(text) > artifact.MaxRecord {
-		return answer{}, fmt.Errorf("lookup response has a record of %d bytes: %w", len(text), artifact.ErrMalformed)
+		return lookupResponse{}, fmt.Errorf("lookup response has a record of %d bytes: %w", len(text), artifact.ErrMalformed)
 	}
 	if len(rest) == 0 {
-		return answer{}, fmt.Errorf("lookup response has no tree head: %w", artifact.ErrMalformed)
+		return lookupResponse{}, fmt.Errorf("lookup response has no tree head: %w", artifact.ErrMalformed)
 	}
-	return answer{id, bytes.Clone(text), bytes.Clone(rest)}, nil
+	return lookupResponse{id: id, text: bytes.Clone(text), note: bytes.Clone(rest)}, nil
 }
 
 // checkModule checks that m is a module version that could appear in a checksum database. It is
@@ -98,11 +98,11 @@ func (recs *records) lookup(ctx context.Context, m module.Version) (r artifact.R
 			return r, err
 		}
 
-		recs.noteLookup(m, a)
+		recs.cacheOrLogResult(m, a)
 		if a.err == nil || errors.Is(a.err, fs.ErrNotExist) || errors.Is(a.err, errFrozen) {
 			return a.val, a.err
 		}
-		err = worse(err, a.err)
+		err = worseError(err, a.err)
 	}
 
 	if err == nil {
@@ -127,13 +127,13 @@ func (recs *records) beginLookup(m module.Version) (end func(), path string, err
 	return recs.lookups.Release, "/lookup/" + esc, nil
 }
 
-// noteLookup caches or logs a source's answer for m.
-func (recs *records) noteLookup(m module.Version, a result[artifact.Record]) {
+// cacheOrLogResult caches or logs a source's answer for m.
+func (recs *records) cacheOrLogResult(m module.Version, a result[artifact.Record]) {
 	switch {
 	case a.err == nil:
-		recs.verified.Put(m, a.val, nameCost(m)+recordCost(a.val), 0)
+		recs.verified.Put(m, a.val, nameCost(m)+recordCost(a.val), noExpiry)
 	case errors.Is(a.err, fs.ErrNotExist):
-		recs.absent.Put(m, time.Now(), nameCost(m), 0)
+		recs.notFoundAt.Put(m, time.Now(), nameCost(m), noExpiry)
 	case isInvalid(a.err):
 		recs.metrics.badRecords.Inc()
 		recs.Log.Warn("invalid lookup response",
@@ -146,7 +146,7 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version,
 	path string) (r artifact.Record, err error) {
 	msg, err := recs.sources.get(ctx, s, path, maxLookup)
 	if err != nil && s.isForked() {
-		return r, notAbsent(err)
+		return r, notFoundAsUnavailable(err)
 	}
 	if err != nil {
 		return r, err
@@ -159,50 +159,50 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version,
 		err = fmt.Errorf("answer of %s: %w", s, err)
 		s.setError(err)
 	}
-	return r, notAbsent(err)
+	return r, notFoundAsUnavailable(err)
 }
 
 // verify checks the lookup response msg, and returns its record with a proof. The proof is against
-// the head that headFor chooses, which may differ from the one in msg.
+// the head that headForRecord chooses, which may differ from the one in msg.
 func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	msg []byte) (r artifact.Record, err error) {
-	a, err := parseLookup(msg)
+	resp, err := parseLookup(msg)
 	if err != nil {
 		return r, err
 	}
-	h, err := recs.history.openHead(a.note)
+	h, err := recs.history.openHead(resp.note)
 	if err != nil {
 		return r, err
 	}
 	h.from = from.String()
 
-	var at head // the head that r is proven against
+	var proofHead head // the head that r is proven against
 	defer func() {
-		if at.Tree != h.Tree {
+		if proofHead.Tree != h.Tree {
 			// Check the response's tree head in the background. It may reveal a fork even if the
 			// record is invalid.
 			recs.forkWatch.enqueue(h)
 		}
 	}()
 
-	if a.id >= h.N {
+	if resp.id >= h.N {
 		return r, fmt.Errorf("record id %d is not in the tree of %d records that it came with: %w",
-			a.id, h.N, artifact.ErrMalformed)
+			resp.id, h.N, artifact.ErrMalformed)
 	}
-	r = artifact.Record{Database: recs.name, ID: a.id, Text: a.text}
+	r = artifact.Record{Database: recs.name, ID: resp.id, Text: resp.text}
 	if _, _, err := r.Sums(m); err != nil {
 		return r, err
 	}
 
-	if at, err = recs.advancer.headFor(ctx, a.id, h); err != nil {
+	if proofHead, err = recs.advancer.headForRecord(ctx, resp.id, h); err != nil {
 		return r, err
 	}
 
-	v := recs.trees.view(ctx, at.Tree)
+	v := recs.trees.view(ctx, proofHead.Tree)
 	// If the record came from outside the cluster, the peers probably lack its tiles too, so ask
 	// them last. The exception is when Config.Owner is nil: the sources may then be other nodes
 	// themselves, and further away than the peers.
-	v.first.peersLast = !from.peer && recs.Owner != nil
+	v.firstAttempt.peersLast = !from.peer && recs.Owner != nil
 	return v.prove(r)
 }
 

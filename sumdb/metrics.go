@@ -36,9 +36,9 @@ type metrics struct {
 	behind       prometheus.Gauge
 	size         prometheus.Gauge
 
-	// good caches the served counter for status 200 for each request class. The map is never
+	// servedOK caches the served counter for status 200 for each request class. The map is never
 	// modified after construction.
-	good map[string]prometheus.Counter
+	servedOK map[string]prometheus.Counter
 }
 
 // newMetrics declares the metrics of a database. checked is nil if no source is ever asked.
@@ -84,9 +84,9 @@ func newMetrics(database string, cached func() int64, checked func() time.Time) 
 			func() float64 { return metric.Timestamp(checked()) })
 	}
 
-	m.good = make(map[string]prometheus.Counter)
+	m.servedOK = make(map[string]prometheus.Counter)
 	for _, class := range []string{"supported", "latest", "lookup", "tile"} {
-		m.good[class] = m.served.WithLabelValues(class, "200")
+		m.servedOK[class] = m.served.WithLabelValues(class, "200")
 	}
 	return m
 }
@@ -101,18 +101,18 @@ func (m *metrics) countRequest(s *source, path string, err error, d time.Duratio
 }
 
 func (m *metrics) countAnswer(class string, status int) {
-	if c := m.good[class]; c != nil && status == http.StatusOK {
+	if c := m.servedOK[class]; c != nil && status == http.StatusOK {
 		c.Inc()
 		return
 	}
 	m.served.WithLabelValues(class, strconv.Itoa(status)).Inc()
 }
 
-func (m *metrics) countLookup(how string, err error) {
+func (m *metrics) countLookup(origin string, err error) {
 	if err != nil {
-		how = outcome(err)
+		origin = outcome(err)
 	}
-	m.records.WithLabelValues(how).Inc()
+	m.records.WithLabelValues(origin).Inc()
 }
 
 func (m *metrics) headChecked(outcome string) { m.checkedHeads.WithLabelValues(outcome).Inc() }

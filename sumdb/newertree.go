@@ -14,53 +14,53 @@ import (
 
 // A client may know a newer tree than this node does, because it has talked to another node or to
 // the database itself. It then requests tiles that lie beyond this node's head. This file first
-// looks for a newer head with which to authenticate such a tile (headWith). Failing that, it passes
-// the tile through from a source without storing it (unprovenTile).
+// looks for a newer head with which to authenticate such a tile (headForTile). Failing that, it
+// passes the tile through from a source without storing it (unprovenTile).
 
 const (
-	syncBudget = 3 * time.Second       // timeout of Config.Sync
-	freshPause = 10 * time.Millisecond // how long doFresh waits, so that more callers can share a run
+	syncTimeout = 3 * time.Second       // timeout of Config.Sync
+	freshPause  = 10 * time.Millisecond // how long doFresh waits, so that more callers can share a run
 )
 
-// plausible reports whether a client may know a tree that contains t, given that the newest tree
-// here has n records. It allows for twice as many records, plus a million.
-func plausible(t tlog.Tile, n int64) bool {
-	return within(t, 2*n+1<<20)
+// isPlausibleTile reports whether a client may know a tree that contains t, given that the newest
+// tree here has n records. It allows for twice as many records, plus a million.
+func isPlausibleTile(t tlog.Tile, n int64) bool {
+	return tileInTree(t, 2*n+1<<20)
 }
 
-// headWith returns a verified head whose tree contains t. If necessary, it looks for a newer head
+// headForTile returns a verified head whose tree contains t. If necessary, it looks for a newer head
 // in the catalog, then asks the peers, then the sources. This is needed because a client that has
 // seen a newer head on another node requests that tree's tiles to verify this node's older heads.
-func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head, error) {
+func (adv *advancer) headForTile(ctx context.Context, t tlog.Tile, current head) (head, error) {
 	// The first attempt asks no other node, because a pending head may already contain t.
 	finds := []func(context.Context) error{func(context.Context) error { return nil }}
-	if plausible(t, now.N) {
+	if isPlausibleTile(t, current.N) {
 		finds = append(finds, adv.history.sync, adv.learnFromPeers)
 	}
-	if len(adv.sources.list) > 0 {
+	if len(adv.sources.upstreams) > 0 {
 		finds = append(finds, adv.refreshIfOld)
 	}
 
-	var why error
+	var searchErr error
 	for _, find := range finds {
 		findErr := find(ctx)
 		h, err := adv.history.newest(ctx)
 		if err != nil {
-			return h, notAbsent(err)
+			return h, notFoundAsUnavailable(err)
 		}
-		if within(t, h.N) {
+		if tileInTree(t, h.N) {
 			return h, nil
 		}
 
-		why = worse(why, findErr)
-		now = h
+		searchErr = worseError(searchErr, findErr)
+		current = h
 	}
 
-	if why != nil {
-		return now, fmt.Errorf("%s is beyond the tree of %d records, and there is no newer one: %w",
-			t.Path(), now.N, notAbsent(why))
+	if searchErr != nil {
+		return current, fmt.Errorf("%s is beyond the tree of %d records, and there is no newer one: %w",
+			t.Path(), current.N, notFoundAsUnavailable(searchErr))
 	}
-	return now, fmt.Errorf("%s is beyond the tree of %d records: %w", t.Path(), now.N, fs.ErrNotExist)
+	return current, fmt.Errorf("%s is beyond the tree of %d records: %w", t.Path(), current.N, fs.ErrNotExist)
 }
 
 // learnFromPeers asks the peers for their newest heads, and adds the largest verifiable one to the
@@ -71,7 +71,7 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 		return nil
 	}
 
-	return adv.doFresh(ctx, "learn", fetchBudget, func(ctx context.Context) error {
+	return adv.doFresh(ctx, "learn", fetchTimeout, func(ctx context.Context) error {
 		heads, err := adv.peerHeads(ctx)
 		for _, r := range heads {
 			learnErr := adv.learnOne(ctx, r.val)
@@ -85,7 +85,7 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 				adv.Log.Warn("invalid tree head from a peer",
 					"source", r.source.String(), "size", r.val.N, "err", learnErr)
 			}
-			err = worse(err, learnErr)
+			err = worseError(err, learnErr)
 		}
 		return err
 	})
@@ -96,7 +96,7 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 func (adv *advancer) peerHeads(ctx context.Context) (heads []result[head], err error) {
 	for _, r := range adv.askAll(ctx, adv.sources.peers(), adv.peerLatest) {
 		if r.err != nil {
-			err = worse(err, notAbsent(r.err))
+			err = worseError(err, notFoundAsUnavailable(r.err))
 		} else {
 			heads = append(heads, r)
 		}
@@ -107,7 +107,7 @@ func (adv *advancer) peerHeads(ctx context.Context) (heads []result[head], err e
 // peerLatest asks the peer s for its newest head. It does not join a running request, whose answer
 // may be too old; see doFresh.
 func (adv *advancer) peerLatest(ctx context.Context, s *source) (head, error) {
-	ctx, cancel := context.WithTimeout(ctx, peerBudget)
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 
 	msg, err := adv.sources.get(ctx, s, "/latest", artifact.MaxTreeHead)
@@ -134,8 +134,8 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 		return err
 	}
 
-	v := adv.trees.stage(ctx, h)
-	if _, err := adv.history.consistent(ctx, known, h, v); err != nil {
+	v := adv.trees.stagingView(ctx, h)
+	if _, err := adv.history.proveConsistent(ctx, known, h, v); err != nil {
 		return err
 	}
 	if err := v.save(adv.Tiles.PutOrBuffer); err != nil {
@@ -152,24 +152,25 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 // its own tree, to skip sources with another history. The tile is not stored, moves no head, and
 // must not be cached by others.
 //
-// The arguments include the newest known head (now) and the error from looking for a newer one
-// (why). The result matches [fs.ErrNotExist] only if both that error and a source's response do.
-func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why error) ([]byte, error) {
+// The caller passes the newest known head, and the error from its search for a newer head. The
+// returned error matches [fs.ErrNotExist] only if both that error and a source's response do.
+func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, current head, searchErr error) ([]byte, error) {
 	switch {
-	case !plausible(t, now.N), isInvalid(why), srv.history.checkFrozen(ctx) != nil:
-		return nil, why
-	case len(srv.sources.list) == 0:
+	case !isPlausibleTile(t, current.N), isInvalid(searchErr), srv.history.checkFrozen(ctx) != nil:
+		return nil, searchErr
+	case len(srv.sources.upstreams) == 0:
 		return nil, fmt.Errorf("%s is of a newer tree than the %d records known here, and there is nowhere to ask for it: %w",
-			t.Path(), now.N, artifact.ErrUnavailable)
+			t.Path(), current.N, artifact.ErrUnavailable)
 	}
 
+	// Read the leading hashes of t that lie within this node's tree, if there are any.
 	var known []byte
-	if n := now.N>>uint(t.L*tileHeight) - t.N<<tileHeight; n > 0 {
+	if n := current.N>>uint(t.L*tileHeight) - t.N<<tileHeight; n > 0 {
 		part := t
 		part.W = int(n)
-		b, err := srv.tileOf(ctx, part, now)
+		b, err := srv.tileOf(ctx, part, current)
 		if err != nil {
-			return nil, notAbsent(err)
+			return nil, notFoundAsUnavailable(err)
 		}
 		known = b
 	}
@@ -180,7 +181,7 @@ func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why 
 		if s.peer {
 			return nil, fs.ErrNotExist
 		}
-		return srv.sources.tileAt(ctx, s, t)
+		return srv.sources.tileFrom(ctx, s, t)
 	}
 	for a := range ask(ctx, srv.sources, classTile, fetch) {
 		err := a.err
@@ -189,10 +190,10 @@ func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why 
 		}
 		if err == nil {
 			err = fmt.Errorf("%s: %s does not continue the tree of %d records: %w",
-				a.source, t.Path(), now.N, errBadTiles)
+				a.source, t.Path(), current.N, errBadTiles)
 			srv.sources.noteBadTiles(a.source, err)
 		}
-		why = worse(why, err)
+		searchErr = worseError(searchErr, err)
 	}
-	return nil, why
+	return nil, searchErr
 }

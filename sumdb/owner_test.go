@@ -144,7 +144,7 @@ func TestSilentOwner(t *testing.T) {
 				}
 			})
 		}
-		time.Sleep(hangingFor)
+		time.Sleep(timeoutPenalty)
 		o.say = nil
 		l.add(hello)
 		if w := get(t, l, lookupPath(hello)); w.Code != http.StatusOK || o.asked != 2 {

@@ -90,7 +90,7 @@ func TestPeerHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := pair(t, 2, nil)
 		c.nodes[0].hangs.Store(true)
-		for path, want := range map[string]time.Duration{"/tile/8/0/003": peerBudget} {
+		for path, want := range map[string]time.Duration{"/tile/8/0/003": peerTimeout} {
 			took(t, path, want, func() {
 				if w := get(t, c.nodes[1], path); w.Code != http.StatusOK {
 					t.Errorf("%d %s", w.Code, w.Body)
@@ -103,7 +103,7 @@ func TestPeerHangs(t *testing.T) {
 			}
 		})
 		c.src.Lie(sumdbtest.Lies{Down: true})
-		took(t, "nobody has it", peerBudget, func() {
+		took(t, "nobody has it", peerTimeout, func() {
 			if w := get(t, c.nodes[1], "/tile/8/0/005"); w.Code == http.StatusOK || w.Code == http.StatusNotFound {
 				t.Errorf("%d %s", w.Code, w.Body)
 			}
@@ -136,7 +136,7 @@ func TestPeerLies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := &view{trees: p.DB.trees, ctx: t.Context(), tree: now.Tree, online: true}
+	v := &view{trees: p.DB.trees, ctx: t.Context(), tree: now.Tree, mode: mayFetch}
 	if _, err := v.ReadHashes([]int64{tlog.StoredHashIndex(0, 3<<8), tlog.StoredHashIndex(0, 4<<8)}); err != nil {
 		t.Errorf("from two peers, neither of which has both tiles: %v", err)
 	}

@@ -16,10 +16,13 @@ import (
 
 const maxPending = 64
 
-// pendingHeads holds heads that are newer than the committed one. Either there was no quorum to
-// commit them, or a peer with a newer catalog showed them. Each is signed, and proven consistent
-// with the committed head of that moment and with the previous pending head. So a proof against
-// one is valid even if that head is never committed. They are kept in memory only.
+// pendingHeads lists the verified tree heads that are newer than the committed head. A head is
+// added if it cannot be committed yet, for example without a quorum, or if it comes from a peer
+// whose catalog is ahead of this node's. The list is kept in memory only.
+//
+// Before a head is added, it is proven consistent with the committed head and with the previous
+// pending head. A proof against a pending head is therefore valid even if the head is never
+// committed.
 type pendingHeads struct {
 	mu    sync.Mutex
 	heads []pendingHead // guarded by mu; sorted by size
@@ -35,76 +38,87 @@ type pendingHead struct {
 
 func newPendingHeads() pendingHeads { return pendingHeads{wake: task.NewSignal()} }
 
-// above returns the newest pending head if its tree has more than n records. If use is true, it
-// also marks the head as needed by a record, so that it will be committed.
-func (a *pendingHeads) above(n int64, use bool) (head, bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// newestAbove returns the newest pending head if its tree has more than n records.
+func (p *pendingHeads) newestAbove(n int64) (head, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	if len(a.heads) == 0 {
+	if !p.hasAbove(n) {
 		return head{}, false
 	}
-	last := &a.heads[len(a.heads)-1]
-	if last.N <= n {
+	return p.heads[len(p.heads)-1].head, true
+}
+
+// useForRecord returns the newest pending head if it covers the record with the given id. It marks
+// the head as used, so that the head will be committed.
+func (p *pendingHeads) useForRecord(id int64) (head, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if !p.hasAbove(id) {
 		return head{}, false
 	}
 
-	if use {
-		last.used = true
-		a.wake.Notify()
-	}
-	return last.head, true
+	newest := &p.heads[len(p.heads)-1]
+	newest.used = true
+	p.wake.Notify()
+	return newest.head, true
+}
+
+// hasAbove reports whether a pending head has more than n records. The caller must hold mu.
+func (p *pendingHeads) hasAbove(n int64) bool {
+	return len(p.heads) > 0 && p.heads[len(p.heads)-1].N > n
 }
 
 // add appends h if it is newer than the last head in the list. If no record depends on that head, h
 // replaces it. The caller must have verified that the two are consistent.
-func (a *pendingHeads) add(h head) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (p *pendingHeads) add(h head) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 
-	n := len(a.heads)
-	if n > 0 && a.heads[n-1].N >= h.N {
+	n := len(p.heads)
+	if n > 0 && p.heads[n-1].N >= h.N {
 		return
 	}
 
 	switch {
-	case n > 0 && !a.heads[n-1].used:
-		a.heads = a.heads[:n-1]
+	case n > 0 && !p.heads[n-1].used:
+		p.heads = p.heads[:n-1]
 	case n == maxPending:
 		// The list is full, so drop the oldest head. DB.Commit will prove any records that depend
 		// on it against a newer one.
-		a.heads = slices.Delete(a.heads, 0, 1)
+		p.heads = slices.Delete(p.heads, 0, 1)
 	}
-	a.heads = append(a.heads, pendingHead{head: h})
-	a.wake.Notify()
+	p.heads = append(p.heads, pendingHead{head: h})
+	p.wake.Notify()
 }
 
-func (a *pendingHeads) all() []pendingHead {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return slices.Clone(a.heads)
+func (p *pendingHeads) all() []pendingHead {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.heads)
 }
 
-func (a *pendingHeads) remove(tree tlog.Tree) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.heads = slices.DeleteFunc(a.heads, func(h pendingHead) bool { return h.Tree == tree })
+func (p *pendingHeads) remove(tree tlog.Tree) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.heads = slices.DeleteFunc(p.heads, func(h pendingHead) bool { return h.Tree == tree })
 }
 
 // clear removes all pending heads. It is called after a fork, because they may be on the wrong side
 // of it. No source would then have their tiles, and each head would freeze the database again after
 // the operator acknowledged the fork. DB.Commit computes new proofs for their records.
-func (a *pendingHeads) clear() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.heads = nil
+func (p *pendingHeads) clear() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.heads = nil
 }
 
 // addPending adds h to the pending heads; v must be a view of its tree. The caller has proven h
 // consistent with the committed head. If h contradicts a pending head, that is reported as a fork
 // even though neither is committed.
 func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
-	last, ok := adv.history.pending.above(0, false)
+	last, ok := adv.history.pending.newestAbove(0)
 	if !ok || last.Tree == h.Tree {
 		adv.history.pending.add(h)
 		return nil
@@ -113,7 +127,7 @@ func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
 	if h.N <= last.N {
 		v = adv.trees.view(ctx, last.Tree)
 	}
-	if _, err := adv.history.consistent(ctx, last, h, v); err != nil {
+	if _, err := adv.history.proveConsistent(ctx, last, h, v); err != nil {
 		return err
 	}
 
@@ -124,11 +138,11 @@ func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
 	return nil
 }
 
-// headBeyond returns a tree head for a record that the committed head does not cover yet. It
+// advanceToCover returns a tree head for a record that the committed head does not cover yet. It
 // commits a pending head that covers the record if there is one, and otherwise h, the head that
 // came with the record. If nothing can be committed right now, it returns an uncommitted head.
-func (adv *advancer) headBeyond(ctx context.Context, id int64, h head) (head, error) {
-	if waiting, ok := adv.history.pending.above(id, false); ok {
+func (adv *advancer) advanceToCover(ctx context.Context, id int64, h head) (head, error) {
+	if waiting, ok := adv.history.pending.newestAbove(id); ok {
 		h = waiting
 	}
 
@@ -137,7 +151,7 @@ func (adv *advancer) headBeyond(ctx context.Context, id int64, h head) (head, er
 		return adv.history.committed(ctx)
 	}
 	if commitMustWait(err) {
-		if h, ok := adv.history.pending.above(id, true); ok {
+		if h, ok := adv.history.pending.useForRecord(id); ok {
 			return h, nil
 		}
 	}
@@ -147,7 +161,7 @@ func (adv *advancer) headBeyond(ctx context.Context, id int64, h head) (head, er
 // commitMustWait reports whether a commit failed only because there is no quorum or the local disk
 // cannot be written, so that it can be retried later.
 func commitMustWait(err error) bool {
-	return errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, artifact.ErrNoSpace) || errors.Is(err, errNotStored)
+	return errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, artifact.ErrNoSpace) || errors.Is(err, errTileWrite)
 }
 
 // runPending commits the pending heads as soon as possible, until ctx is done. A head that no
@@ -178,14 +192,14 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 		adv.history.pending.clear()
 	}
 
-	var waits error
+	var uncommittedErr error
 	for _, h := range adv.history.pending.all() {
-		ctx, cancel := context.WithTimeout(ctx, fetchBudget)
+		ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 		err := adv.resolveOne(ctx, h)
 		cancel()
 
 		if errors.Is(err, errUncommitted) {
-			waits = err
+			uncommittedErr = err
 			continue
 		}
 		if err != nil && !isInvalid(err) {
@@ -196,7 +210,7 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 			adv.history.pending.remove(h.Tree)
 		}
 	}
-	return waits
+	return uncommittedErr
 }
 
 // errUncommitted means that this node leaves a tree head for another node to commit, because no
@@ -206,15 +220,15 @@ var errUncommitted = errors.New("is not committed yet")
 // resolveOne verifies that h is consistent with the committed head, and removes it from the list of
 // uncommitted heads. If a record's proof refers to h, it commits h first.
 func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
-	now, err := adv.history.committed(ctx)
+	current, err := adv.history.committed(ctx)
 	if err != nil {
 		return err
 	}
 
-	if h.N > now.N && !h.used {
+	if h.N > current.N && !h.used {
 		return fmt.Errorf("tree head of %d records, shown by %s, %w", h.N, h.from, errUncommitted)
 	}
-	if h.N > now.N {
+	if h.N > current.N {
 		if err := adv.advance(ctx, h.head); err != nil {
 			return err
 		}
@@ -225,15 +239,15 @@ func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
 	}
-	proof, err := adv.history.consistent(ctx, now, h.head, adv.trees.view(ctx, now.Tree))
+	proof, err := adv.history.proveConsistent(ctx, current, h.head, adv.trees.view(ctx, current.Tree))
 	if err != nil {
 		return err
 	}
 
 	// Records that are not published yet have proofs against h, so commit it even though a newer
 	// head exists.
-	if h.used && h.N < now.N {
-		if err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, now.N, proof); err != nil {
+	if h.used && h.N < current.N {
+		if err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, current.N, proof); err != nil {
 			return err
 		}
 	}

@@ -62,15 +62,15 @@ type proofRecord struct {
 	Text string `json:"text"`
 }
 
-// provable provides the parts of a proof. It is a running node, or the catalog of a stopped one.
-type provable interface {
+// proofCatalog provides the parts of a proof. It is a running node, or the catalog of a stopped one.
+type proofCatalog interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 	TreeHead(ctx context.Context, db string, below int64) ([]byte, error)
 	LogRoot(ctx context.Context, size int64) (tlog.Hash, error)
 }
 
 // ProofOf returns the proof of a module version that c holds.
-func ProofOf(ctx context.Context, c provable, m module.Version) (Proof, error) {
+func ProofOf(ctx context.Context, c proofCatalog, m module.Version) (Proof, error) {
 	man, err := c.Manifest(ctx, m)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Proof{}, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
@@ -174,13 +174,18 @@ func (p Proof) Check(m module.Version, keys []note.Verifier) (note.Verifier, err
 	if err := p.checkRecord(m, tree); err != nil {
 		return nil, err
 	}
-	return keys[i], p.onlySigned(keys[i])
+	return keys[i], p.checkNoOtherSignatures(keys[i])
 }
 
 // checkRecord verifies that the record is in tree, and has the hashes of m.
 func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
-	r := artifact.Record{Database: p.Database, ID: p.Record.ID, Text: []byte(p.Record.Text), TreeSize: tree.N,
-		Proof: p.Path}
+	r := artifact.Record{
+		Database: p.Database,
+		ID:       p.Record.ID,
+		Text:     []byte(p.Record.Text),
+		TreeSize: tree.N,
+		Proof:    p.Path,
+	}
 	if err := r.Check(tree.Hash); err != nil {
 		return err
 	}
@@ -196,9 +201,10 @@ func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
 	return errors.Join(p.Mod.check(), p.Zip.check())
 }
 
-// onlySigned checks that the tree head has no signatures other than the given key's. Anyone can
-// append a signature to a note, and output labelled PROVEN must not include anything unverified.
-func (p Proof) onlySigned(key note.Verifier) error {
+// checkNoOtherSignatures checks that the tree head has no signatures other than the given key's.
+// Anyone can append a signature to a note, and output labelled PROVEN must not include anything
+// unverified.
+func (p Proof) checkNoOtherSignatures(key note.Verifier) error {
 	n, err := note.Open([]byte(p.TreeHead), note.VerifierList(key))
 	if err != nil {
 		return err
@@ -219,64 +225,4 @@ func (r *proofRef) check() error {
 		return fmt.Errorf("the mirror reports an invalid size or SHA-256: %d bytes, %.100q", r.Size, r.SHA256)
 	}
 	return nil
-}
-
-// Print writes the proof as text, after Check has verified it with key.
-func (p Proof) Print(w io.Writer, key note.Verifier) error {
-	p.printSums(w)
-	p.printRecord(w)
-	printLines(w, "signed tree head", p.TreeHead)
-	return printProven(w, key)
-}
-
-// printLines writes a title followed by indented text. It sanitizes both, because they may come
-// from a dishonest mirror.
-func printLines(w io.Writer, title, text string) {
-	fmt.Fprintln(w, artifact.PlainText(title))
-	for line := range strings.Lines(text) {
-		fmt.Fprintf(w, "  %s\n", artifact.PlainText(strings.TrimSuffix(line, "\n")))
-	}
-}
-
-func printProven(w io.Writer, key note.Verifier) error {
-	_, err := fmt.Fprintf(w, "PROVEN with the key %s+%08x alone: both h1 hashes\n", key.Name(), key.KeyHash())
-	return err
-}
-
-// PrintOwn writes the proof as text, after CheckOwn has verified it.
-func (p Proof) PrintOwn(w io.Writer) error {
-	p.printSums(w)
-	p.printRecord(w)
-
-	unsigned := "signs nothing"
-	if p.Own != nil {
-		unsigned = "has not signed it"
-	}
-	_, err := fmt.Fprintf(w, `root of the log with %d records
-  %s
-IN THE LOG of this cluster, which %s: the cluster committed both h1 hashes before any others for this version.
-No checksum database vouches for them. To check the mirror's word, compare the root at that size with the one that another node prints.
-`, p.Log.Size, p.Log.Root, unsigned)
-	return err
-}
-
-func (p Proof) printSums(w io.Writer) {
-	fmt.Fprintf(w, "%s@%s\n", p.Module, p.Version)
-	fmt.Fprintf(w, "  zip      %s%s\n", p.ZipSum, inMirror(p.Zip))
-	fmt.Fprintf(w, "  go.mod   %s%s\n", p.ModSum, inMirror(p.Mod))
-}
-
-func (p Proof) printRecord(w io.Writer) {
-	printLines(w, fmt.Sprintf("record %d of %s", p.Record.ID, p.Database), p.Record.Text)
-	fmt.Fprintf(w, "path of inclusion, %d hashes\n", len(p.Path))
-	for _, h := range p.Path {
-		fmt.Fprintf(w, "  %s\n", h)
-	}
-}
-
-func inMirror(r *proofRef) string {
-	if r == nil {
-		return "  (bytes not stored)"
-	}
-	return fmt.Sprintf("  (the mirror holds sha256:%s, %d bytes)", r.SHA256, r.Size)
 }

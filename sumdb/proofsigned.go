@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -54,23 +53,29 @@ type signedLog interface {
 // FullProofOf is like [ProofOf], but adds evidence from the mirror's own checksum database, if it
 // has one. A version that was looked up but never stored has no public proof in the catalog, so
 // only that evidence is returned for it.
-func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Version) (Proof, error) {
-	p, absent := ProofOf(ctx, c, m)
-	if absent != nil && !errors.Is(absent, fs.ErrNotExist) {
-		return Proof{}, absent
+func FullProofOf(ctx context.Context, c proofCatalog, ownLog signedLog, m module.Version) (Proof, error) {
+	p, proofErr := ProofOf(ctx, c, m)
+	if proofErr != nil && !errors.Is(proofErr, fs.ErrNotExist) {
+		return Proof{}, proofErr
 	}
 
-	own, l, err := signedProofOf(ctx, log, m)
+	own, entry, err := signedProofOf(ctx, ownLog, m)
 	if err != nil {
 		return Proof{}, artifact.NotAbsent(err)
 	}
 
-	if absent != nil {
-		if own == nil || len(own.Heads) == 0 || l.IsPrivate() {
-			return Proof{}, absent
+	if proofErr != nil {
+		if own == nil || len(own.Heads) == 0 || entry.IsPrivate() {
+			return Proof{}, proofErr
 		}
-		p = Proof{Module: m.Path, Version: m.Version, ModSum: l.ModSum, ZipSum: l.ZipSum,
-			Own: own}.against(own.Heads[0])
+		p = Proof{
+			Module:  m.Path,
+			Version: m.Version,
+			ModSum:  entry.ModSum,
+			ZipSum:  entry.ZipSum,
+			Own:     own,
+		}
+		p = p.withOwnHead(own.Heads[0])
 	}
 	p.Own = own
 	return p, nil
@@ -79,43 +84,53 @@ func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Versio
 // signedProofOf builds an inclusion proof for m in each of the mirror's own checksum databases that
 // covers it. It also returns the log entry for m. The proof is nil if the log has never been
 // signed.
-func signedProofOf(ctx context.Context, log signedLog,
-	m module.Version) (own *signedProof, l artifact.Logged, err error) {
-	names, err := log.Names(ctx)
+func signedProofOf(ctx context.Context, ownLog signedLog,
+	m module.Version) (own *signedProof, entry artifact.Logged, err error) {
+	names, err := ownLog.Names(ctx)
 	if err != nil || len(names) == 0 {
-		return nil, l, err
+		return nil, entry, err
 	}
 
 	own = &signedProof{Heads: []signedHead{}}
-	l, err = log.Find(ctx, m)
+	entry, err = ownLog.Find(ctx, m)
 	if errors.Is(err, fs.ErrNotExist) {
-		return own, l, nil
+		return own, entry, nil
 	}
 	if err != nil {
-		return nil, l, err
+		return nil, entry, err
 	}
 
 	for _, active := range []bool{true, false} {
 		for _, n := range slices.Backward(names) {
-			if n.IsActive() != active || n.Tree.N <= l.ID {
+			if n.IsActive() != active || n.Tree.N <= entry.ID {
 				continue
 			}
 
-			path, err := tlog.ProveRecord(n.Tree.N, l.ID, log.Hashes(ctx))
+			path, err := tlog.ProveRecord(n.Tree.N, entry.ID, ownLog.Hashes(ctx))
 			if err != nil {
-				return nil, l, err
+				return nil, entry, err
 			}
-			own.Record = proofRecord{l.ID, string(l.Text())}
-			own.Heads = append(own.Heads, signedHead{n.Key, string(n.Note), string(n.Checkpoint), n.Witnesses, path})
+			own.Record = proofRecord{entry.ID, string(entry.Text())}
+			own.Heads = append(own.Heads, signedHead{
+				Key:        n.Key,
+				TreeHead:   string(n.Note),
+				Checkpoint: string(n.Checkpoint),
+				Witnesses:  n.Witnesses,
+				Path:       path,
+			})
 		}
 	}
-	return own, l, nil
+	return own, entry, nil
 }
 
-// against returns a copy of p whose record, tree head and inclusion proof are taken from the
+// withOwnHead returns a copy of p whose record, tree head and inclusion proof are taken from the
 // mirror's own checksum database, using the head h.
-func (p Proof) against(h signedHead) Proof {
-	p.Database, p.Record, p.TreeHead, p.Path, p.Log = h.name(), p.Own.Record, h.TreeHead, h.Path, nil
+func (p Proof) withOwnHead(h signedHead) Proof {
+	p.Database = h.name()
+	p.Record = p.Own.Record
+	p.TreeHead = h.TreeHead
+	p.Path = h.Path
+	p.Log = nil
 	return p
 }
 
@@ -135,7 +150,10 @@ type Verdict struct {
 // log is enough.
 func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Verdict, err error) {
 	v.Proof = p
-	onlyOwn := false
+
+	// Check every head of the mirror's own database. The verdict shows the first head that has a
+	// pinned key, or else the first head.
+	onlyOwn := false // whether the top-level proof also comes from the mirror's own database
 	if p.Own != nil {
 		for _, h := range p.Own.Heads {
 			pinned, err := p.checkSigned(m, h, keys)
@@ -162,7 +180,7 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 		err = p.CheckOwn(m)
 	case ownIsEnough && onlyOwn, v.pinned != nil && !isKnown:
 		// The top-level proof has not been verified, so replace it with the one that has.
-		v.Proof = p.against(*v.head)
+		v.Proof = p.withOwnHead(*v.head)
 	case v.head != nil && (p.IsOwn() || onlyOwn):
 		err = fmt.Errorf("the proof is by the own checksum database %.200q, whose key is not pinned (--sumdb)",
 			v.head.name())
@@ -189,63 +207,27 @@ func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier)
 	if err != nil {
 		return nil, fmt.Errorf("key %.300q: %w", h.Key, err)
 	}
-	if _, err := p.against(h).Check(m, []note.Verifier{key}); err != nil {
+	if _, err := p.withOwnHead(h).Check(m, []note.Verifier{key}); err != nil {
 		return nil, err
 	}
 
 	tree, treeErr := artifact.OpenTreeHead(key, []byte(h.TreeHead))
 	checkpoint, err := artifact.OpenCheckpoint(key, []byte(h.Checkpoint))
-	switch err := errors.Join(treeErr, err); {
-	case err != nil:
+	if err := errors.Join(treeErr, err); err != nil {
 		return nil, err
+	}
+
+	switch {
 	case checkpoint != tree:
 		return nil, errors.New("the checkpoint and the tree head differ")
 	case len(h.Witnesses) > artifact.MaxWitnesses || !artifact.IsMajority(h.cosigners(), h.Witnesses):
 		return nil, errors.New("most witnesses have not cosigned the checkpoint")
 	case slices.ContainsFunc(keys, func(k note.Verifier) bool { return k.Name() == key.Name() }):
-		return p.against(h).Check(m, keys)
+		return p.withOwnHead(h).Check(m, keys)
 	}
 	return nil, nil
 }
 
 func (h signedHead) cosigners() []string {
 	return artifact.Cosigners([]byte(h.Checkpoint), h.Witnesses)
-}
-
-// Print writes the evidence as text.
-func (v Verdict) Print(w io.Writer) (err error) {
-	switch {
-	case v.public != nil:
-		err = v.Proof.Print(w, v.public)
-	case v.head == nil:
-		err = v.PrintOwn(w)
-	default:
-		v.printSums(w)
-	}
-	if err != nil || v.Own == nil {
-		return err
-	}
-
-	if v.head == nil {
-		_, err = fmt.Fprintln(w, "\nThe own checksum database has not signed this version. That takes seconds if modmirror status shows an active name.")
-		return err
-	}
-
-	fmt.Fprintln(w)
-	v.against(*v.head).printRecord(w)
-	printLines(w, "signed tree head", v.head.TreeHead)
-	printLines(w, "checkpoint", v.head.Checkpoint)
-	if all, valid := v.head.Witnesses, v.head.cosigners(); len(all) > 0 {
-		printLines(w, fmt.Sprintf("cosigned by %d of the %d witnesses that the mirror names",
-			len(valid), len(all)), strings.Join(valid, "\n"))
-	}
-	if v.public == nil && strings.Count(v.Own.Record.Text, "\n") > 2 {
-		fmt.Fprintln(w, "The record's last line names a public database, record and tree size. Checking these needs a stored version and that database's key.")
-	}
-
-	if v.pinned != nil {
-		return printProven(w, v.pinned)
-	}
-	_, err = fmt.Fprintf(w, "SIGNED with the key that the mirror names: %s\nTo check it with your own copy of the key, add --sumdb \"$(go env GOSUMDB)\".\n", artifact.PlainText(v.head.Key))
-	return err
 }

@@ -18,7 +18,7 @@ import (
 
 // oneRecord is a catalog without manifests, whose signed log has one record.
 type oneRecord struct {
-	provable
+	proofCatalog
 	record artifact.Logged
 	names  []artifact.OwnName
 }

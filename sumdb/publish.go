@@ -36,27 +36,28 @@ func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 // An error matches [artifact.ErrUnavailable] if this node's catalog is behind or a tile is
 // unavailable, and [artifact.ErrRefused] if r is not in the tree.
 func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
-	now, err := db.committed(ctx)
+	current, err := db.committed(ctx)
 	if err != nil {
-		return notAbsent(err)
+		return notFoundAsUnavailable(err)
 	}
 
-	v := db.trees.view(ctx, now.Tree)
-	v.first.sent = make(map[tlog.Tile][]byte)
-	for _, t := range sentTiles(min(r.TreeSize, now.N), r.ID) {
+	v := db.trees.view(ctx, current.Tree)
+	v.firstAttempt.sent = make(map[tlog.Tile][]byte)
+	for _, t := range sentTiles(min(r.TreeSize, current.N), r.ID) {
 		if len(sent) >= tileBytes {
-			v.first.sent[t] = slices.Clone(sent[:tileBytes]) // copy, so that the cache does not retain the request
+			// Copy the tile, so that the cache does not retain the whole request.
+			v.firstAttempt.sent[t] = slices.Clone(sent[:tileBytes])
 			sent = sent[tileBytes:]
 		}
 	}
 
-	if err := checkRecords(now.Tree, v, []artifact.Record{r}, artifact.ErrUnavailable); err != nil {
-		return notAbsent(err)
+	if err := checkRecords(current.Tree, v, []artifact.Record{r}, artifact.ErrUnavailable); err != nil {
+		return notFoundAsUnavailable(err)
 	}
-	if err := db.trees.holdEdge(ctx, now.Tree, now.Tree, true); err != nil {
+	if err := db.trees.ensureEdge(ctx, current.Tree, current.Tree, mayFetch); err != nil {
 		return err
 	}
 	return db.Tiles.Flush()
@@ -78,24 +79,24 @@ func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, e
 	if err := db.checkFrozen(ctx); err != nil {
 		return r, err
 	}
-	now, err := db.committed(ctx)
+	current, err := db.committed(ctx)
 	if err != nil {
-		return r, notAbsent(err)
+		return r, notFoundAsUnavailable(err)
 	}
 
-	if now.N <= r.ID {
-		waiting, ok := db.pending.above(r.ID, true)
+	if current.N <= r.ID {
+		waiting, ok := db.pending.useForRecord(r.ID)
 		if !ok {
 			return r, fmt.Errorf("record %d of %s lies beyond the committed tree of %d records; look it up again: %w",
-				r.ID, db.name, now.N, artifact.ErrUnavailable)
+				r.ID, db.name, current.N, artifact.ErrUnavailable)
 		}
 		if err := db.advancer.advance(ctx, waiting); err != nil {
 			return r, err
 		}
-		if now, err = db.committed(ctx); err != nil {
-			return r, notAbsent(err)
+		if current, err = db.committed(ctx); err != nil {
+			return r, notFoundAsUnavailable(err)
 		}
 	}
 
-	return db.trees.prove(ctx, now, r, true)
+	return db.trees.prove(ctx, current, r, mayFetch)
 }

@@ -37,7 +37,7 @@ func TestHold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := second.trees.prove(t.Context(), now, r, false); err != nil { // without fetching
+	if _, err := second.trees.prove(t.Context(), now, r, noFetch); err != nil { // without fetching
 		t.Errorf("after Hold, alone: %v", err)
 	}
 }
@@ -65,7 +65,7 @@ func TestHoldOfSentTiles(t *testing.T) {
 		}
 		c.syncAll()
 		now, err := second.committed(t.Context())
-		if err != nil || !second.trees.edgeHeld(t.Context(), now, now, true) {
+		if err != nil || !second.trees.edgeAvailable(t.Context(), now, now, mayFetch) {
 			t.Fatal("the second node lacks the edge:", err)
 		}
 		first.wasAsked()
@@ -75,7 +75,7 @@ func TestHoldOfSentTiles(t *testing.T) {
 		if asked := first.wasAsked(); len(asked) > 0 != test.fetches {
 			t.Errorf("%s: the sender was asked for %q", name, asked)
 		}
-		if _, err := second.trees.prove(t.Context(), now, r, false); err != nil {
+		if _, err := second.trees.prove(t.Context(), now, r, noFetch); err != nil {
 			t.Errorf("%s: after Hold, alone: %v", name, err)
 		}
 	}

@@ -216,7 +216,7 @@ func TestFlipEveryByteOfLookup(t *testing.T) {
 	l, _ := newReal(t)
 	m := realModules[1]
 	msg, _ := realLookup(t, m)
-	want, err := l.records.verify(t.Context(), newSource(0, &offeredTiles{}, false), m, msg)
+	want, err := l.records.verify(t.Context(), newSource(0, &offeredTiles{}), m, msg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +225,7 @@ func TestFlipEveryByteOfLookup(t *testing.T) {
 		for _, mask := range []byte{0x01, 0x20, 0x80} {
 			bad := bytes.Clone(msg)
 			bad[i] ^= mask
-			r, err := l.records.verify(t.Context(), newSource(0, &offeredTiles{}, false), m, bad)
+			r, err := l.records.verify(t.Context(), newSource(0, &offeredTiles{}), m, bad)
 			switch {
 			case err == nil && !sameRecord(r, want):
 				t.Fatalf("byte %d ^ %#x: other record %+v", i, mask, r)

@@ -322,7 +322,7 @@ func TestEditedAnswers(t *testing.T) {
 					t.Fatalf("Record = %+v, %v, want %v with %q", r, err, c.want, c.text)
 				}
 			}
-			if err := l.sources.list[0].lastErr; !errors.Is(err, c.want) {
+			if err := l.sources.upstreams[0].lastErr; !errors.Is(err, c.want) {
 				t.Errorf("the source is blamed for %v", err)
 			}
 			src.edit = nil
@@ -399,7 +399,7 @@ func TestSupportedIsNotSticky(t *testing.T) {
 			t.Errorf("%d requests, want 1", n)
 		}
 		proxy.Lie(sumdbtest.Lies{})
-		time.Sleep(supportedFor + time.Second)
+		time.Sleep(supportedTTL + time.Second)
 		want(t, db, hello)
 	})
 }
@@ -590,12 +590,12 @@ func TestWorstErrorCounts(t *testing.T) {
 	t.Parallel()
 	errs := []error{fs.ErrNotExist, errors.New("other"), artifact.ErrUnavailable, context.DeadlineExceeded, artifact.ErrMalformed, artifact.ErrRefused}
 	for i, a := range errs {
-		if worse(nil, a) != a {
-			t.Errorf("worse(nil, %v) = %v", a, worse(nil, a))
+		if worseError(nil, a) != a {
+			t.Errorf("worse(nil, %v) = %v", a, worseError(nil, a))
 		}
 		for _, b := range errs[i:] {
-			if worse(a, b) != b || worse(b, a) != b {
-				t.Errorf("worse(%v, %v) = %v, %v", a, b, worse(a, b), worse(b, a))
+			if worseError(a, b) != b || worseError(b, a) != b {
+				t.Errorf("worse(%v, %v) = %v, %v", a, b, worseError(a, b), worseError(b, a))
 			}
 		}
 	}
@@ -751,7 +751,7 @@ func TestWrongTileInStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	h, _ := l.committed(t.Context())
-	v := &view{trees: l.DB.trees, ctx: t.Context(), tree: h.Tree, online: true}
+	v := &view{trees: l.DB.trees, ctx: t.Context(), tree: h.Tree, mode: mayFetch}
 	if _, err := v.ReadHashes([]int64{tlog.StoredHashIndex(0, 3<<8)}); err != nil {
 		t.Fatal(err)
 	}

@@ -23,37 +23,38 @@ type records struct {
 	forkWatch *forkWatch
 	advancer  *advancer
 
-	lookups  task.Semaphore                              // limits concurrent lookups to maxLookups
-	verified *lru.Cache[module.Version, artifact.Record] // verified records, committed or not
-	absent   *lru.Cache[module.Version, time.Time]       // when a source last returned 404 for a version
-	owners   ownerSet                                    // health of the nodes that lookups are delegated to
+	lookups    task.Semaphore                              // limits concurrent lookups to maxLookups
+	verified   *lru.Cache[module.Version, artifact.Record] // verified records, committed or not
+	notFoundAt *lru.Cache[module.Version, time.Time]       // when a source last returned 404 for a version
+	owners     ownerSet                                    // health of the nodes that lookups are delegated to
 }
 
 func newRecords(adv *advancer) *records {
 	return &records{
-		shared:    adv.shared,
-		sources:   adv.sources,
-		trees:     adv.trees,
-		history:   adv.history,
-		forkWatch: adv.forkWatch,
-		advancer:  adv,
-		lookups:   make(task.Semaphore, maxLookups),
-		verified:  lru.New[module.Version, artifact.Record](verifiedBytes),
-		absent:    lru.New[module.Version, time.Time](absentBytes),
+		shared:     adv.shared,
+		sources:    adv.sources,
+		trees:      adv.trees,
+		history:    adv.history,
+		forkWatch:  adv.forkWatch,
+		advancer:   adv,
+		lookups:    make(task.Semaphore, maxLookups),
+		verified:   lru.New[module.Version, artifact.Record](verifiedBytes),
+		notFoundAt: lru.New[module.Version, time.Time](notFoundBytes),
 	}
 }
 
 // find returns the verified record of m. Unlike DB.Record it does not flush the tiles, because
 // buffered tiles are enough to answer a client.
 func (recs *records) find(ctx context.Context, m module.Version) (artifact.Record, error) {
-	r, how, err := recs.findWithOrigin(ctx, m)
-	recs.metrics.countLookup(how, err)
+	r, origin, err := recs.findWithOrigin(ctx, m)
+	recs.metrics.countLookup(origin, err)
 	return r, err
 }
 
 // findWithOrigin implements [records.find]. It also returns a metrics label that says where the
 // record came from.
-func (recs *records) findWithOrigin(ctx context.Context, m module.Version) (r artifact.Record, how string, err error) {
+func (recs *records) findWithOrigin(ctx context.Context,
+	m module.Version) (r artifact.Record, origin string, err error) {
 	if err := checkModule(m); err != nil {
 		return r, "", fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
@@ -71,18 +72,19 @@ func (recs *records) findWithOrigin(ctx context.Context, m module.Version) (r ar
 			return r, "", err
 		}
 	}
-	r, how, err = recs.findUncommitted(ctx, m)
+	r, origin, err = recs.findUncommitted(ctx, m)
 	if err == nil || recs.Sync == nil {
-		return r, how, err
+		return r, origin, err
 	}
 
-	late, err := recs.findAfterSync(ctx, m, err)
-	return late, "catalog", err
+	r, err = recs.findAfterSync(ctx, m, err)
+	return r, "catalog", err
 }
 
 // findUncommitted returns the record of m from the cache or from a source.
-func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r artifact.Record, how string, err error) {
-	if len(recs.sources.list) == 0 {
+func (recs *records) findUncommitted(ctx context.Context,
+	m module.Version) (r artifact.Record, origin string, err error) {
+	if len(recs.sources.upstreams) == 0 {
 		if recs.Offline {
 			return r, "", fmt.Errorf("%s is not stored, and this mirror is offline: %w", m, fs.ErrNotExist)
 		}
@@ -97,7 +99,7 @@ func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r a
 			return r, "cache", nil
 		}
 	}
-	if at, ok := recs.absent.Get(m); ok && time.Since(at) < absentFor {
+	if recs.recentlyNotFound(m) {
 		return r, "", fmt.Errorf("%s: %s does not know it: %w", m, recs.name, fs.ErrNotExist)
 	}
 
@@ -110,10 +112,16 @@ func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r a
 	return v.(artifact.Record), "source", nil
 }
 
+// recentlyNotFound reports whether a source returned 404 for m less than notFoundTTL ago.
+func (recs *records) recentlyNotFound(m module.Version) bool {
+	at, ok := recs.notFoundAt.Get(m)
+	return ok && time.Since(at) < notFoundTTL
+}
+
 // findAfterSync is called after a lookup has failed with the given error. It lets the catalog catch
 // up and checks it again, because another node may have committed m. An offline node reports "not
 // found" only if the sync succeeded.
-func (recs *records) findAfterSync(ctx context.Context, m module.Version, why error) (artifact.Record, error) {
+func (recs *records) findAfterSync(ctx context.Context, m module.Version, lookupErr error) (artifact.Record, error) {
 	syncErr := recs.history.sync(ctx)
 	r, err := recs.Catalog.Record(ctx, recs.name, m)
 	switch {
@@ -121,15 +129,15 @@ func (recs *records) findAfterSync(ctx context.Context, m module.Version, why er
 		return r, nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return r, err
-	case syncErr != nil && recs.Offline && errors.Is(why, fs.ErrNotExist):
+	case syncErr != nil && recs.Offline && errors.Is(lookupErr, fs.ErrNotExist):
 		return r, fmt.Errorf("%s is not stored on this node, which cannot say whether another one has it: %v: %w",
 			m, syncErr, artifact.ErrUnavailable)
 	}
-	return r, why
+	return r, lookupErr
 }
 
-// findHeld returns the record of m from the catalog or the cache, or [fs.ErrNotExist].
-func (recs *records) findHeld(ctx context.Context, m module.Version) (artifact.Record, error) {
+// findStored returns the record of m from the catalog or the cache, or [fs.ErrNotExist].
+func (recs *records) findStored(ctx context.Context, m module.Version) (artifact.Record, error) {
 	r, err := recs.Catalog.Record(ctx, recs.name, m)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return r, err
@@ -147,11 +155,11 @@ func (recs *records) reprove(ctx context.Context, r artifact.Record) (artifact.R
 	if err == nil && h.N <= r.ID {
 		// If no pending head covers r, h is zero. The proof then fails, and the caller falls back
 		// to a fresh lookup.
-		h, _ = recs.history.pending.above(r.ID, false)
-		h, err = recs.advancer.headBeyond(ctx, r.ID, h)
+		h, _ = recs.history.pending.newestAbove(r.ID)
+		h, err = recs.advancer.advanceToCover(ctx, r.ID, h)
 	}
 	if err != nil || h.N == r.TreeSize {
 		return r, err
 	}
-	return recs.trees.prove(ctx, h, r, true)
+	return recs.trees.prove(ctx, h, r, mayFetch)
 }

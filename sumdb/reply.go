@@ -7,9 +7,9 @@ import (
 
 // Header values that replies share. They must not be changed.
 var (
-	typeText   = []string{"text/plain; charset=UTF-8"}
-	typeBinary = []string{"application/octet-stream"}
-	fullTile   = []string{strconv.Itoa(tileBytes)}
+	typeText       = []string{"text/plain; charset=UTF-8"}
+	typeBinary     = []string{"application/octet-stream"}
+	fullTileLength = []string{strconv.Itoa(tileBytes)}
 )
 
 // reply is an immutable 200 response.
@@ -21,11 +21,16 @@ type reply struct {
 }
 
 func newReply(body []byte, contentType, cacheFor []string) reply {
-	length := fullTile
+	length := fullTileLength
 	if len(body) != tileBytes {
 		length = []string{strconv.Itoa(len(body))}
 	}
-	return reply{body, contentType, cacheFor, length}
+	return reply{
+		body:        body,
+		contentType: contentType,
+		cacheFor:    cacheFor,
+		length:      length,
+	}
 }
 
 func (a reply) send(w http.ResponseWriter, r *http.Request) {

@@ -15,8 +15,8 @@ import (
 
 // To limit CPU and disk load, Scrub sleeps three times as long as it spends reading.
 const (
-	scrubTiles = 64 // number of files read between pauses
-	scrubRest  = 3
+	scrubTiles       = 64 // number of files read between pauses
+	scrubPauseFactor = 3
 )
 
 // Scrub reads every tile file, and replaces damaged ones with authenticated copies from peers or
@@ -31,7 +31,7 @@ func (db *DB) Scrub(ctx context.Context) error {
 
 		n++
 		if n%scrubTiles == 0 {
-			artifact.Sleep(ctx, scrubRest*time.Since(begin))
+			artifact.Sleep(ctx, scrubPauseFactor*time.Since(begin))
 			begin = time.Now()
 		}
 		return ctx.Err() == nil
@@ -45,7 +45,7 @@ func (db *DB) Scrub(ctx context.Context) error {
 	return nil
 }
 
-func (db *DB) repair(ctx context.Context, name string, why error) {
+func (db *DB) repair(ctx context.Context, name string, damageErr error) {
 	db.metrics.damaged.Inc()
 
 	t, err := tlog.ParseTilePath(path.Clean(name))
@@ -53,37 +53,37 @@ func (db *DB) repair(ctx context.Context, name string, why error) {
 		err = checkTile(t)
 	}
 	if err != nil {
-		db.Log.Warn("ignoring an unknown file among the tiles", "database", db.name, "file", name, "err", why)
+		db.Log.Warn("ignoring an unknown file among the tiles", "database", db.name, "file", name, "err", damageErr)
 		return
 	}
 
 	if err := db.refetch(ctx, t); err != nil {
 		db.Log.Error("a stored tile is damaged: check the disk; no good copy is available yet",
-			"database", db.name, "tile", t.Path(), "damage", why, "err", err)
+			"database", db.name, "tile", t.Path(), "damage", damageErr, "err", err)
 		return
 	}
 	db.metrics.repaired.Inc()
 	db.Log.Warn("a stored tile was damaged: check the disk; the tile is repaired",
-		"database", db.name, "tile", t.Path(), "damage", why)
+		"database", db.name, "tile", t.Path(), "damage", damageErr)
 }
 
 // refetch reads the first hash of t in the committed tree, which authenticates and stores t.
 func (db *DB) refetch(ctx context.Context, t tlog.Tile) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
-	now, err := db.committed(ctx)
+	current, err := db.committed(ctx)
 	if err != nil {
-		return notAbsent(err)
+		return notFoundAsUnavailable(err)
 	}
 
 	index := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight)
-	if index >= tlog.StoredHashIndex(0, now.N) {
+	if index >= tlog.StoredHashIndex(0, current.N) {
 		return fmt.Errorf("the tile is in no committed tree: %w", fs.ErrNotExist)
 	}
 
-	db.Tiles.hot.Delete(keyOf(t)) // otherwise the cached copy would hide the damaged file
-	v := db.trees.view(ctx, now.Tree)
+	db.Tiles.cache.Delete(keyOf(t)) // otherwise the cached copy would hide the damaged file
+	v := db.trees.view(ctx, current.Tree)
 	if _, err := v.ReadHashes([]int64{index}); err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"strconv"
 	"strings"
@@ -95,7 +94,7 @@ func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, f
 func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path string,
 	find recordFinder) (class string, err error) {
 	class, _, _ = strings.Cut(strings.TrimPrefix(path, "/"), "/")
-	heldOnly := isHeldOnly(r)
+	storedOnly := isStoredOnly(r)
 
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
@@ -106,13 +105,13 @@ func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path strin
 		class = "other"
 		err = badRequest("path is too long")
 	case path == "/supported":
-		err = srv.serveSupported(w, r, heldOnly)
+		err = srv.serveSupported(w, r, storedOnly)
 	case path == "/latest":
-		err = srv.serveLatest(w, r, heldOnly)
+		err = srv.serveLatest(w, r, storedOnly)
 	case strings.HasPrefix(path, "/lookup/"):
-		err = srv.serveLookup(w, r, path, heldOnly, find)
+		err = srv.serveLookup(w, r, path, storedOnly, find)
 	case strings.HasPrefix(path, "/tile/"):
-		err = srv.serveTile(w, r, path, heldOnly)
+		err = srv.serveTile(w, r, path, storedOnly)
 	default:
 		class = "other"
 		err = &statusError{http.StatusNotFound, "a checksum database has /supported, /latest, /lookup and /tile"}
@@ -120,23 +119,23 @@ func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path strin
 	return class, err
 }
 
-// isHeldOnly reports whether the client wants an answer from stored data only.
-func isHeldOnly(r *http.Request) bool {
+// isStoredOnly reports whether the client wants an answer from stored data only.
+func isStoredOnly(r *http.Request) bool {
 	v := r.Header["Disable-Module-Fetch"]
 	if len(v) == 0 {
 		return false
 	}
-	heldOnly, err := strconv.ParseBool(v[0])
-	return heldOnly && err == nil
+	storedOnly, err := strconv.ParseBool(v[0])
+	return storedOnly && err == nil
 }
 
 // serveSupported responds with 200 if this node can answer lookups, and otherwise with 503. It
 // avoids 404, which would make the client bypass the mirror and contact the database directly.
-func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, heldOnly bool) error {
-	ctx, cancel := context.WithTimeout(r.Context(), supportedBudget)
+func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, storedOnly bool) error {
+	ctx, cancel := context.WithTimeout(r.Context(), supportedTimeout)
 	defer cancel()
 
-	if _, err := srv.currentHead(ctx, heldOnly); err != nil {
+	if _, err := srv.currentHead(ctx, storedOnly); err != nil {
 		class := artifact.ErrUnavailable
 		if errors.Is(err, artifact.ErrNoQuorum) {
 			class = artifact.ErrNoQuorum
@@ -148,75 +147,75 @@ func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, heldOn
 	return nil
 }
 
-func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, heldOnly bool) error {
-	ctx, cancel := context.WithTimeout(r.Context(), fetchBudget)
+func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, storedOnly bool) error {
+	ctx, cancel := context.WithTimeout(r.Context(), fetchTimeout)
 	defer cancel()
 
-	now, err := srv.currentHead(ctx, heldOnly)
+	current, err := srv.currentHead(ctx, storedOnly)
 	if err != nil {
 		return err
 	}
 
-	h, err := srv.newestUsable(ctx, now, func(h head) error {
-		if !srv.trees.edgeHeld(ctx, h, h, false) {
-			return fmt.Errorf("the edge of the tree of %d records %w", h.N, errNotHeld)
+	h, err := srv.newestUsable(ctx, current, func(h head) error {
+		if !srv.trees.edgeAvailable(ctx, h, h, noFetch) {
+			return fmt.Errorf("the edge of the tree of %d records %w", h.N, errTileMissing)
 		}
 		return nil
 	})
 	if err != nil {
-		if heldOnly {
-			return notHeldAsAbsent(err)
+		if storedOnly {
+			return missingTileAsNotFound(err)
 		}
-		if !srv.trees.edgeHeld(ctx, now, now, true) {
+		if !srv.trees.edgeAvailable(ctx, current, current, mayFetch) {
 			return err
 		}
-		h = now
+		h = current
 	}
 
 	newReply(h.note, typeText, cacheLatest).send(w, r)
 	return nil
 }
 
-func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path string, heldOnly bool,
+func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path string, storedOnly bool,
 	find recordFinder) error {
-	c, cached := srv.replies.Get(path)
+	resp, cached := srv.replies.Get(path)
 	if !cached {
 		m, err := parseLookupPath(path)
 		if err != nil {
 			return badRequest(err.Error())
 		}
-		c.module = m
+		resp.module = m
 	}
 
-	m := c.module
+	m := resp.module
 	// Check this even for a cached response, because the module may have become private since.
 	if srv.Private != nil && srv.Private(m.Path) {
 		return fmt.Errorf("%s is private and not asked of %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
 	}
 
-	if now, err := srv.history.committed(r.Context()); cached && err == nil && now.N == c.newest {
-		c.reply.send(w, r)
+	if current, err := srv.history.committed(r.Context()); cached && err == nil && current.N == resp.newest {
+		resp.reply.send(w, r)
 		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), srv.LookupBudget)
 	defer cancel()
-	if heldOnly {
-		find = (*records).findHeld
+	if storedOnly {
+		find = (*records).findStored
 	}
-	c, err := srv.compose(ctx, m, heldOnly, find)
+	resp, err := srv.compose(ctx, m, storedOnly, find)
 	if err != nil {
 		return err
 	}
 
-	if c.uncommitted {
+	if resp.uncommitted {
 		w.Header()["Modmirror-Committed"] = notCommitted
-	} else if !heldOnly {
+	} else if !storedOnly {
 		// Responses restricted to stored data are not cached, because they may not use the best tree
 		// head.
-		srv.replies.Put(path, c, c.cost(), 0)
+		srv.replies.Put(path, resp, resp.cost(), noExpiry)
 	}
-	c.reply.send(w, r)
+	resp.reply.send(w, r)
 	return nil
 }
 
@@ -235,108 +234,4 @@ func parseLookupPath(p string) (m module.Version, err error) {
 		return m, err
 	}
 	return m, checkModule(m)
-}
-
-func (srv *server) serveTile(w http.ResponseWriter, r *http.Request, path string, heldOnly bool) error {
-	t, known := srv.tilePaths.Get(path)
-	if !known {
-		var err error
-		if t, err = parseTilePath(path); err != nil {
-			return err
-		}
-	}
-
-	data, proven, err := srv.tile(r.Context(), t, heldOnly)
-	if err != nil {
-		return err
-	}
-	if !proven {
-		newReply(data, typeBinary, cacheNever).send(w, r)
-		return nil
-	}
-
-	if !known {
-		srv.tilePaths.Put(path, t, 0, 0)
-	}
-	newReply(data, typeBinary, cacheTile).send(w, r)
-	return nil
-}
-
-// parseTilePath parses /tile/8/…, and refuses tiles that no realistic tree has. tlog.ParseTilePath
-// accepts heights up to 30, at which a tile has 32 GiB.
-func parseTilePath(p string) (tlog.Tile, error) {
-	p, ok := strings.CutPrefix(p, "/")
-	if !ok || len(p) > 64 {
-		return tlog.Tile{}, badRequest("malformed tile path")
-	}
-	t, err := tlog.ParseTilePath(p)
-	if err != nil {
-		return t, badRequest(err.Error())
-	}
-
-	if t.L == -1 {
-		return t, &statusError{http.StatusNotFound, "data tiles are not served here"}
-	}
-	if t.H != tileHeight {
-		return t, &statusError{http.StatusNotFound, "the only tile height is 8"}
-	}
-	if checkTile(t) != nil {
-		return t, &statusError{http.StatusNotFound, "there is no such tile"}
-	}
-	return t, nil
-}
-
-// tile returns t from the store, or fetches and authenticates it. If no known head covers t, the
-// proven result is false; see [server.unprovenTile]. If heldOnly is set, no source is asked.
-func (srv *server) tile(ctx context.Context, t tlog.Tile, heldOnly bool) (b []byte, proven bool, err error) {
-	b, missing := srv.Tiles.Tile(t)
-	switch {
-	case missing == nil:
-		return b, true, nil
-	case heldOnly && errors.Is(missing, fs.ErrNotExist):
-		return nil, false, fmt.Errorf("%s is not stored: %w", t.Path(), fs.ErrNotExist)
-	case heldOnly:
-		return nil, false, unreadable(t, missing)
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
-	defer cancel()
-	now, err := srv.advancer.ensureHead(ctx)
-	if err != nil {
-		return nil, false, notAbsent(err)
-	}
-
-	if !within(t, now.N) {
-		now, err = srv.advancer.headWith(ctx, t, now)
-		if err != nil && !errors.Is(missing, fs.ErrNotExist) {
-			return nil, false, unreadable(t, missing)
-		}
-		if err != nil {
-			b, err = srv.unprovenTile(ctx, t, now, err)
-			return b, false, err
-		}
-	}
-
-	b, err = srv.tileOf(ctx, t, now)
-	return b, true, err
-}
-
-// tileOf returns t, authenticated against the given head, whose tree must contain it.
-func (srv *server) tileOf(ctx context.Context, t tlog.Tile, now head) ([]byte, error) {
-	last := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight+int64(t.W)-1)
-	v := srv.trees.view(ctx, now.Tree)
-	if _, err := v.ReadHashes([]int64{last}); err != nil {
-		if srv.Offline && errors.Is(err, errNotHeld) {
-			return nil, fmt.Errorf("%s is not stored, and this mirror is offline: %w", t.Path(), fs.ErrNotExist)
-		}
-		return nil, notAbsent(err)
-	}
-
-	b, err := srv.Tiles.Tile(t)
-	return b, notAbsent(err)
-}
-
-// within reports whether a tree of n records has all the hashes of t.
-func within(t tlog.Tile, n int64) bool {
-	return t.N<<tileHeight+int64(t.W) <= n>>uint(t.L*tileHeight)
 }

@@ -30,61 +30,61 @@ type shared struct {
 }
 
 // begin registers an operation that Close waits for. The caller must call end.
-func (w *shared) begin() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (s *shared) begin() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	if w.closed {
-		return fmt.Errorf("%s: shutting down: %w", w.name, artifact.ErrUnavailable)
+	if s.closed {
+		return fmt.Errorf("%s: shutting down: %w", s.name, artifact.ErrUnavailable)
 	}
-	if w.running >= maxShared {
-		return fmt.Errorf("%s: too many requests at once: %w", w.name, artifact.ErrUnavailable)
+	if s.running >= maxShared {
+		return fmt.Errorf("%s: too many requests at once: %w", s.name, artifact.ErrUnavailable)
 	}
 
-	w.running++
-	w.wg.Add(1)
+	s.running++
+	s.wg.Add(1)
 	return nil
 }
 
-func (w *shared) end() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.running--
-	w.wg.Done()
+func (s *shared) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running--
+	s.wg.Done()
 }
 
 // catchPanic runs f and turns a panic into an error, so that a bug here or in a parser does not
 // end the process.
-func (w *shared) catchPanic(what string, f func() error) (err error) {
+func (s *shared) catchPanic(what string, f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%.200s: panic: %v", what, p)
-			w.Log.Error("panic", "err", err, "stack", fmt.Sprintf("%.8000s", debug.Stack()))
+			s.Log.Error("panic", "err", err, "stack", fmt.Sprintf("%.8000s", debug.Stack()))
 		}
 	}()
 	return f()
 }
 
 // doShared runs f once for all concurrent callers with the same key. The context passed to f
-// expires after budget or when the DB is closed. It is independent of the callers' contexts, so one
+// expires after timeout or when the DB is closed. It is independent of the callers' contexts, so one
 // caller cannot cancel the work for the others.
-func (w *shared) doShared(ctx context.Context, key string, budget time.Duration,
+func (s *shared) doShared(ctx context.Context, key string, timeout time.Duration,
 	f func(context.Context) (any, error)) (any, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 
-	ch := w.flights.DoChan(key, func() (any, error) {
-		if err := w.begin(); err != nil {
+	ch := s.flights.DoChan(key, func() (any, error) {
+		if err := s.begin(); err != nil {
 			return nil, err
 		}
-		defer w.end()
+		defer s.end()
 
-		ctx, cancel := context.WithTimeout(w.ctx, budget)
+		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()
 
 		var v any
-		err := w.catchPanic(key, func() (err error) {
+		err := s.catchPanic(key, func() (err error) {
 			v, err = f(ctx)
 			return err
 		})
@@ -93,8 +93,8 @@ func (w *shared) doShared(ctx context.Context, key string, budget time.Duration,
 
 	select {
 	case r := <-ch:
-		if errors.Is(r.Err, context.Canceled) && w.ctx.Err() != nil {
-			return nil, fmt.Errorf("%s: shutting down: %w", w.name, artifact.ErrUnavailable)
+		if errors.Is(r.Err, context.Canceled) && s.ctx.Err() != nil {
+			return nil, fmt.Errorf("%s: shutting down: %w", s.name, artifact.ErrUnavailable)
 		}
 		return r.Val, r.Err
 	case <-ctx.Done():
@@ -104,10 +104,10 @@ func (w *shared) doShared(ctx context.Context, key string, budget time.Duration,
 
 // doFresh is like doShared, but accepts only a run of f that began after this call. An earlier run
 // may have missed a head that the client has already seen on another node.
-func (w *shared) doFresh(ctx context.Context, key string, budget time.Duration, f func(context.Context) error) error {
+func (s *shared) doFresh(ctx context.Context, key string, timeout time.Duration, f func(context.Context) error) error {
 	called := time.Now()
 	for {
-		v, err := w.doShared(ctx, key, budget+freshPause, func(ctx context.Context) (any, error) {
+		v, err := s.doShared(ctx, key, timeout+freshPause, func(ctx context.Context) (any, error) {
 			artifact.Sleep(ctx, freshPause)
 			begun := time.Now()
 			err := f(ctx)
@@ -115,7 +115,10 @@ func (w *shared) doFresh(ctx context.Context, key string, budget time.Duration, 
 		})
 
 		begun, ran := v.(time.Time)
-		if err != nil && !ran || !begun.Before(called) {
+		if err != nil && !ran {
+			return err
+		}
+		if !begun.Before(called) {
 			return err
 		}
 	}

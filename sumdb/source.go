@@ -27,16 +27,19 @@ type Source interface {
 const (
 	maxLookup = 1 << 20 // maximum size of a lookup response, in bytes
 
-	supportedBudget = 10 * time.Second // timeout for a /supported request
-	latestBudget    = 10 * time.Second // timeout for requesting /latest from all sources at once
-	fetchBudget     = 30 * time.Second // timeout for fetching a tile or /latest
+	supportedTimeout = 10 * time.Second // timeout for a /supported request
+	latestTimeout    = 10 * time.Second // timeout for requesting /latest from all sources at once
+	fetchTimeout     = 30 * time.Second // timeout for fetching a tile or /latest
 
-	supportedFor   = time.Minute     // how long a 200 or 404 from /supported is cached
-	unsupportedFor = 5 * time.Second // how long any other result from /supported is cached
-	failingFor     = 2 * time.Second // how long a source is tried last after a failure
-	hangingFor     = time.Minute     // how long a source is tried last after it was too slow to respond
+	supportedTTL    = time.Minute     // how long a 200 or 404 from /supported is cached
+	supportErrorTTL = 5 * time.Second // how long any other result from /supported is cached
+	failurePenalty  = 2 * time.Second // how long a source is tried last after a failure
+	timeoutPenalty  = time.Minute     // how long a source is tried last after it was too slow to respond
 
 	maxFetches = 64 // maximum concurrent requests to one source
+
+	peerTimeout = time.Second // timeout of one request to a peer
+	maxPeers    = 16          // at most this many peers are asked
 )
 
 // source wraps a Source and tracks its health. A source that has recently failed is demoted,
@@ -50,21 +53,37 @@ type source struct {
 	// cannot block requests to the others.
 	fetches task.Semaphore
 
-	mu      sync.Mutex
-	usable  bool                // whether /supported last succeeded; guarded by mu
-	until   time.Time           // guarded by mu; when the cached /supported answer expires
-	demoted map[class]time.Time // guarded by mu; when each demotion expires
+	mu           sync.Mutex
+	usable       bool                // whether /supported last succeeded; guarded by mu
+	usableExpiry time.Time           // guarded by mu; when the cached /supported answer expires
+	demoted      map[class]time.Time // guarded by mu; when each demotion expires
 	// forked is set once the source has served a head from an acknowledged fork. It is then asked
 	// last, and its 404s are ignored. Guarded by mu.
-	forked    bool
-	lastErr   error     // guarded by mu
-	lastErrAt time.Time // guarded by mu
-	refused   int64     // guarded by mu; number of tile reads that failed verification
+	forked       bool
+	lastErr      error     // guarded by mu
+	lastErrAt    time.Time // guarded by mu
+	badTileReads int64     // guarded by mu; number of tile reads that failed verification
 }
 
-func newSource(id int, src Source, proxy bool) *source {
-	return &source{Source: src, id: id, proxy: proxy,
-		fetches: make(task.Semaphore, maxFetches), demoted: make(map[class]time.Time)}
+func newSource(id int, src Source) *source {
+	return &source{
+		Source:  src,
+		id:      id,
+		fetches: make(task.Semaphore, maxFetches),
+		demoted: make(map[class]time.Time),
+	}
+}
+
+func newProxySource(id int, src Source) *source {
+	s := newSource(id, src)
+	s.proxy = true
+	return s
+}
+
+func newPeerSource(id int, src Source) *source {
+	s := newSource(id, src)
+	s.peer = true
+	return s
 }
 
 // isDemoted reports whether s recently failed to answer a request of class c. When the demotion
@@ -91,11 +110,15 @@ func (s *source) noteSupport(err error) {
 
 	switch {
 	case err == nil, errors.Is(err, fs.ErrNotExist):
-		s.usable, s.until = err == nil, time.Now().Add(supportedFor)
+		s.usable = err == nil
+		s.usableExpiry = time.Now().Add(supportedTTL)
 	case retry.Of(err) == nil:
-		s.usable, s.until = false, time.Now().Add(unsupportedFor)
+		// The failure is not temporary.
+		s.usable = false
+		s.usableExpiry = time.Now().Add(supportErrorTTL)
 	case s.usable:
-		s.until = time.Now().Add(unsupportedFor)
+		// After a temporary failure, keep using a proxy that has worked, but check it again soon.
+		s.usableExpiry = time.Now().Add(supportErrorTTL)
 	}
 }
 
@@ -103,14 +126,14 @@ func (s *source) noteSupport(err error) {
 func (s *source) setError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.forked = s.forked || errors.Is(err, errOtherHistory)
+	s.forked = s.forked || errors.Is(err, errAcknowledgedFork)
 	s.lastErr, s.lastErrAt = err, time.Now()
 }
 
-// demoteSilent lowers the source's priority for one class of requests, because such a request has
-// gone unanswered for the given duration.
-func (s *source) demoteSilent(c class, d time.Duration) {
-	s.demote(c, fmt.Errorf("%s: no answer for %v: %w", s, d, context.DeadlineExceeded), hangingFor)
+// demoteAfterTimeout lowers the source's priority for one class of requests, because such a request
+// has gone unanswered for the given duration.
+func (s *source) demoteAfterTimeout(c class, d time.Duration) {
+	s.demote(c, fmt.Errorf("%s: no answer for %v: %w", s, d, context.DeadlineExceeded), timeoutPenalty)
 }
 
 // demote records err, and makes s a last resort for one class of requests for at least the given
@@ -139,32 +162,35 @@ func (s *source) isForked() bool {
 
 // observe updates the health of s after a request of class c, unless the caller canceled it.
 func (s *source) observe(ctx context.Context, c class, err error) {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return
+	}
+
 	switch {
-	case errors.Is(ctx.Err(), context.Canceled):
 	case err == nil, errors.Is(err, fs.ErrNotExist):
 		s.promote(c)
 	case isInvalid(err):
 		s.promote(c)
 		s.setError(err)
 	case s.peer && errors.Is(err, context.DeadlineExceeded):
-		s.demote(c, err, hangingFor)
+		s.demote(c, err, timeoutPenalty)
 	default:
-		s.demote(c, err, failingFor)
+		s.demote(c, err, failurePenalty)
 	}
 }
 
 // hedgeDelay returns how long to wait for a response from s before also trying the next source.
 func (s *source) hedgeDelay(c class) time.Duration {
 	if s.peer {
-		return peerBudget
+		return peerTimeout
 	}
 	return c.hedgeDelay()
 }
 
-// budget returns the timeout of one request to s.
-func (s *source) budget() time.Duration {
+// timeout returns the timeout of one request to s.
+func (s *source) timeout() time.Duration {
 	if s.peer {
-		return peerBudget
+		return peerTimeout
 	}
-	return fetchBudget
+	return fetchTimeout
 }

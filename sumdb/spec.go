@@ -42,12 +42,12 @@ func ParseSpec(s string) (Spec, error) {
 	if full, ok := aliases[strings.TrimSpace(s)]; ok {
 		s = full
 	}
-	f := strings.Fields(s)
-	if len(f) == 0 || len(f) > 2 {
-		return Spec{}, fmt.Errorf("checksum database: want a name or key and an optional URL, not %d words", len(f))
+	fields := strings.Fields(s)
+	if len(fields) == 0 || len(fields) > 2 {
+		return Spec{}, fmt.Errorf("checksum database: want a name or key and an optional URL, not %d words", len(fields))
 	}
 
-	key := f[0]
+	key := fields[0]
 	if strings.Contains(key, "://") {
 		return Spec{}, fmt.Errorf("checksum database: want a name or key in front of the URL")
 	}
@@ -64,8 +64,8 @@ func ParseSpec(s string) (Spec, error) {
 	if !validName(spec.Name) {
 		return Spec{}, fmt.Errorf("checksum database %q: the name is not host[/path]", spec.Name)
 	}
-	if len(f) == 2 {
-		if spec.URL, err = parseBaseURL(f[1]); err != nil {
+	if len(fields) == 2 {
+		if spec.URL, err = parseBaseURL(fields[1]); err != nil {
 			return Spec{}, fmt.Errorf("checksum database %q: %v", spec.Name, err)
 		}
 	}

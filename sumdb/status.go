@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"sync"
 	"time"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -44,19 +45,23 @@ func (s *source) status() SourceStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return SourceStatus{
-		Name: s.String(), Proxy: s.proxy, Usable: !s.proxy || s.usable,
-		LastError: s.lastErr, LastAt: s.lastErrAt, Refused: s.refused,
+		Name:      s.String(),
+		Proxy:     s.proxy,
+		Usable:    !s.proxy || s.usable,
+		LastError: s.lastErr,
+		LastAt:    s.lastErrAt,
+		Refused:   s.badTileReads,
 	}
 }
 
 // Status returns the state of db. Errors come from the catalog.
 func (db *DB) Status(ctx context.Context) (Status, error) {
 	s := Status{Name: db.name, Key: db.Key, Offline: db.Offline}
-	if at := db.advancer.checked.Load(); at != 0 {
+	if at := db.advancer.confirmedAt.Load(); at != 0 {
 		s.Checked = time.Unix(0, at)
 	}
 
-	for _, src := range db.sources.list {
+	for _, src := range db.sources.upstreams {
 		s.Sources = append(s.Sources, src.status())
 	}
 	for _, p := range db.sources.peers() {
@@ -70,7 +75,7 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 		return s, err
 	}
 
-	now, err := db.committed(ctx)
+	current, err := db.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	}
@@ -78,15 +83,67 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 		return s, err
 	}
 
-	s.Size, s.Root = now.N, now.Hash
-	if h, ok := db.pending.above(now.N, false); ok {
+	s.Size, s.Root = current.N, current.Hash
+	if h, ok := db.pending.newestAbove(current.N); ok {
 		s.Ahead = h.N
 	}
-	if a, err := db.anchor(ctx, now, anchorBits); err == nil {
+	if a, err := db.anchor(ctx, current, anchorBits); err == nil {
 		s.Anchor = a.N
 	}
-	if a, err := db.anchor(ctx, now, deepBits); err == nil {
+	if a, err := db.anchor(ctx, current, deepBits); err == nil {
 		s.Deep = a.N
 	}
 	return s, nil
+}
+
+// FollowStatus reports this node's progress in storing the tiles of committed records.
+type FollowStatus struct {
+	// Next is the sequence number of the next catalog change to process. The tiles for all earlier
+	// changes are stored, except for those counted in Gaps.
+	Next   int64
+	Behind int64 // number of catalog changes whose tiles are not stored yet
+	Gaps   int   // number of records and heads whose tiles could not be fetched
+	Size   int64 // size of the tree for which the tiles are stored
+	Err    error // the error from the last attempt to fetch tiles, or nil
+}
+
+// followProgress publishes the follower's status to other goroutines.
+type followProgress struct {
+	mu   sync.Mutex
+	last FollowStatus // guarded by mu
+	next int64        // guarded by mu; the follower's position
+	end  int64        // guarded by mu; Seq after the last known change
+}
+
+func (p *followProgress) status() FollowStatus {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.last
+	s.Next = p.next
+	s.Behind = max(p.end-p.next, 0) + int64(s.Gaps)
+	return s
+}
+
+func (p *followProgress) setEnd(end int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.end = end
+}
+
+// set publishes the follower's position and its most recent error.
+func (p *followProgress) set(f *tileFollower, err error) {
+	p.mu.Lock()
+	p.next = f.next
+	p.last = FollowStatus{Gaps: len(f.recordGaps) + len(f.headGaps), Size: f.tree.N, Err: err}
+	p.mu.Unlock()
+	f.metrics.behind.Set(float64(p.status().Behind))
+}
+
+// Size returns the number of records in the newest committed head, or 0 if there is none.
+func (db *DB) Size(ctx context.Context) (int64, error) {
+	current, err := db.history.committed(ctx)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	return current.N, err
 }

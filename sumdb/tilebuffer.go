@@ -40,7 +40,7 @@ func (s *TileStore) Flush() error {
 	var tiles []tlog.Tile
 	var data [][]byte
 	for k, b := range s.buffered {
-		tiles = append(tiles, tlog.Tile{H: tileHeight, L: k.l, N: k.n, W: len(b) / tlog.HashSize})
+		tiles = append(tiles, tlog.Tile{H: tileHeight, L: k.level, N: k.number, W: len(b) / tlog.HashSize})
 		data = append(data, b)
 	}
 	s.mu.Unlock()

@@ -41,3 +41,21 @@ func (f tileFunc) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
 	}
 	return data, nil
 }
+
+// EdgeTiles returns the partial tiles (the right edge) of a tree of the given size. Every proof
+// needs these tiles.
+func EdgeTiles(size int64) []tlog.Tile { return planOf(size).tiles }
+
+// PathTiles returns the full tiles on the path from record id towards the root, in a tree of the
+// given size. Together with [EdgeTiles], they prove the record. They also prove that the tree
+// extends the one whose last record is id.
+func PathTiles(size, id int64) []tlog.Tile {
+	p := planOf(size)
+	if id >= 0 && id < size {
+		p.addWithAncestors(tlog.TileForIndex(tileHeight, tlog.StoredHashIndex(0, id)))
+	}
+	return p.tiles[p.edge:]
+}
+
+// ParseTile parses the path of a tile with hashes, such as tile/8/0/001.p/5.
+func ParseTile(path string) (tlog.Tile, error) { return parseTilePath("/" + path) }

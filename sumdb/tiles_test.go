@@ -452,7 +452,7 @@ func TestFaultDoesNotEndReads(t *testing.T) {
 	if err := l.tiles.Put([]tlog.Tile{tileAtW(0, 9, 9)}, [][]byte{hashBytes(9, 9)}); err == nil {
 		t.Fatal("no fault")
 	}
-	l.tiles.hot = lru.New[tileKey, []byte](hotTiles)
+	l.tiles.cache = lru.New[tileKey, []byte](tileCacheBytes)
 	wantLines(t, newGoClient(l, l.Key, nil), kept)
 	l.add(hello)
 	wantLines(t, newGoClient(l, l.Key, nil), hello)
@@ -498,7 +498,7 @@ func TestTileWhileBusy(t *testing.T) {
 	if b, err := s.Tile(a); err != nil || !bytes.Equal(b, hashBytes(1, 9)) {
 		t.Errorf("Tile: %v", err)
 	}
-	if _, ok := s.hot.Get(keyOf(a)); ok {
+	if _, ok := s.cache.Get(keyOf(a)); ok {
 		t.Error("a tile that is being written counts as durable")
 	}
 	close(leave)
@@ -565,11 +565,11 @@ func TestTileStoreConcurrently(t *testing.T) {
 func TestCachesAreBounded(t *testing.T) {
 	t.Parallel()
 	s := openTiles(t, t.TempDir())
-	s.hot = lru.New[tileKey, []byte](100 << 10)
+	s.cache = lru.New[tileKey, []byte](100 << 10)
 	for n := range int64(50) {
 		put(t, s, tileAt(0, n))
 	}
-	if n, size := s.hot.Size(); size > 100<<10 || n > 13 || n < 11 {
+	if n, size := s.cache.Size(); size > 100<<10 || n > 13 || n < 11 {
 		t.Errorf("%d bytes, %d tiles", size, n)
 	}
 	if _, err := s.Tile(tileAt(0, 0)); err != nil {

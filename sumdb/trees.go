@@ -16,41 +16,59 @@ type trees struct {
 	*shared
 	sources *sources
 	hasher  *hasher
-	// ready caches pairs of tree sizes (older, newer) for which all the tiles needed for a
+	// storedEdges caches pairs of tree sizes (older, newer) for which all the tiles needed for a
 	// consistency proof are stored.
-	ready *lru.Cache[[2]int64, bool]
+	storedEdges *lru.Cache[sizePair, bool]
 }
+
+// sizePair identifies two trees of the same database by their sizes.
+type sizePair struct{ older, newer int64 }
+
+// fetchMode says whether a read may fetch the tiles that are not stored on this node.
+type fetchMode bool
+
+const (
+	noFetch  fetchMode = false
+	mayFetch fetchMode = true
+)
 
 // view returns a hash reader for a tree that is already verified. The reader fetches and stores any
 // missing tiles.
 func (trees *trees) view(ctx context.Context, tree tlog.Tree) *view {
-	return &view{trees: trees, ctx: ctx, tree: tree, online: true}
+	return &view{trees: trees, ctx: ctx, tree: tree, mode: mayFetch}
 }
 
-// stage returns a hash reader for a tree that is not yet known to be consistent with the committed
-// one. The reader keeps fetched tiles in memory until [view.save] is called.
-func (trees *trees) stage(ctx context.Context, h head) *view {
-	return &view{trees: trees, ctx: ctx, tree: h.Tree, online: true, staged: make(map[tlog.Tile][]byte)}
+// stagingView returns a hash reader for a tree that is not yet known to be consistent with the
+// committed one. The reader keeps fetched tiles in memory until [view.save] is called.
+func (trees *trees) stagingView(ctx context.Context, h head) *view {
+	return &view{
+		trees:  trees,
+		ctx:    ctx,
+		tree:   h.Tree,
+		mode:   mayFetch,
+		staged: make(map[tlog.Tile][]byte),
+	}
 }
 
-func (trees *trees) edgeHeld(ctx context.Context, a, now head, online bool) bool {
-	return trees.holdEdge(ctx, a.Tree, now.Tree, online) == nil
+// edgeAvailable reports whether [trees.ensureEdge] succeeds for the trees of the two heads.
+func (trees *trees) edgeAvailable(ctx context.Context, older, newer head, mode fetchMode) bool {
+	return trees.ensureEdge(ctx, older.Tree, newer.Tree, mode) == nil
 }
 
-// holdRecords fetches and stores the tiles for the given records, by reading their hashes as a
+// storeRecordTiles fetches and stores the tiles for the given records, by reading their hashes as a
 // client with an empty cache would.
-func (trees *trees) holdRecords(ctx context.Context, tree tlog.Tree, records ...artifact.Record) error {
+func (trees *trees) storeRecordTiles(ctx context.Context, tree tlog.Tree, records ...artifact.Record) error {
 	return checkRecords(tree, trees.view(ctx, tree), records, artifact.ErrUnavailable)
 }
 
 // checkRecords checks that the tree contains the given records, reading its hashes from hr. If a
-// record's id is out of range, the returned error wraps the last argument.
-func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record, beyond error) error {
+// record's id is out of range, the returned error wraps rangeErr.
+func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record, rangeErr error) error {
 	indexes := make([]int64, len(records))
 	for i, r := range records {
 		if r.ID < 0 || r.ID >= tree.N {
 			return fmt.Errorf("record %d of %s lies beyond the tree of %d records: %w",
-				r.ID, r.Database, tree.N, beyond)
+				r.ID, r.Database, tree.N, rangeErr)
 		}
 		indexes[i] = tlog.StoredHashIndex(0, r.ID)
 	}
@@ -69,34 +87,34 @@ func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record,
 	return nil
 }
 
-// errOtherTree means that a tree is not a prefix of the committed one.
-var errOtherTree = fmt.Errorf("is no prefix of the committed tree: %w", artifact.ErrRefused)
+// errNotPrefix means that a tree is not a prefix of the committed one.
+var errNotPrefix = fmt.Errorf("is no prefix of the committed tree: %w", artifact.ErrRefused)
 
-// holdEdge checks that the store has the tiles that prove the older tree (a) to be a prefix of the
-// newer one (now). Clients that know a newer tree request these tiles. If online is true, missing
-// tiles are fetched.
-func (trees *trees) holdEdge(ctx context.Context, a, now tlog.Tree, online bool) error {
-	key := [2]int64{a.N, now.N}
-	if _, ok := trees.ready.Get(key); ok {
+// ensureEdge ensures that the store has the tiles that prove the older tree to be a prefix of the
+// newer tree. A client that knows the newer tree requests these tiles to verify the older head. If
+// the trees are equal, these are the tree's partial tiles, known as its right edge.
+func (trees *trees) ensureEdge(ctx context.Context, older, newer tlog.Tree, mode fetchMode) error {
+	key := sizePair{older: older.N, newer: newer.N}
+	if _, ok := trees.storedEdges.Get(key); ok {
 		return nil
 	}
 
-	root, err := tlog.TreeHash(a.N, &view{trees: trees, ctx: ctx, tree: now, online: online})
+	root, err := tlog.TreeHash(older.N, &view{trees: trees, ctx: ctx, tree: newer, mode: mode})
 	if err != nil {
-		return fmt.Errorf("edge of the tree of %d records in that of %d: %w", a.N, now.N, err)
+		return fmt.Errorf("edge of the tree of %d records in that of %d: %w", older.N, newer.N, err)
 	}
-	if root != a.Hash {
-		return fmt.Errorf("the tree of %d records %w (it has %d records)", a.N, errOtherTree, now.N)
+	if root != older.Hash {
+		return fmt.Errorf("the tree of %d records %w (it has %d records)", older.N, errNotPrefix, newer.N)
 	}
 
-	trees.ready.Put(key, true, 0, 0)
+	trees.storedEdges.Put(key, true, noCost, noExpiry)
 	return nil
 }
 
 // prove returns r with a checked proof against h. Afterwards the store has all tiles that a new
-// client needs for the same check. Unless online is set, no tile is fetched.
-func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, online bool) (artifact.Record, error) {
-	v := view{trees: trees, ctx: ctx, tree: h.Tree, online: online}
+// client needs for the same check.
+func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, mode fetchMode) (artifact.Record, error) {
+	v := view{trees: trees, ctx: ctx, tree: h.Tree, mode: mode}
 	return v.prove(r)
 }
 

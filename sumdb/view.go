@@ -14,11 +14,11 @@ import (
 // view is a tlog.HashReader for one tree, which reads tiles from the store or from sources. The
 // hasher authenticates every tile before it is used or saved. One goroutine uses a view at a time.
 type view struct {
-	trees  *trees
-	ctx    context.Context
-	tree   tlog.Tree
-	online bool    // whether missing tiles may be fetched from the sources
-	first  attempt // where ReadHashes looks for tiles on its first attempt
+	trees        *trees
+	ctx          context.Context
+	tree         tlog.Tree
+	mode         fetchMode // whether missing tiles may be fetched from the sources
+	firstAttempt attempt   // where ReadHashes looks for tiles on its first attempt
 
 	// staged holds authenticated tiles in memory while the tree is not yet proven consistent with
 	// the committed one. If they were stored right away, tiles from a fork could overwrite good
@@ -30,9 +30,9 @@ type view struct {
 // tiles as the right edges of both trees contain.
 const maxStaged = 8 * maxLevel
 
-// errNotHeld means that a tile is not stored and may not be fetched. Its message is meant to be
+// errTileMissing means that a tile is not stored and may not be fetched. Its message is meant to be
 // appended to the tile's path.
-var errNotHeld = fmt.Errorf("is not held: %w", artifact.ErrUnavailable)
+var errTileMissing = fmt.Errorf("is not held: %w", artifact.ErrUnavailable)
 
 var errBadTiles = fmt.Errorf("tiles do not lead to the signed root: %w", artifact.ErrRefused)
 
@@ -43,24 +43,29 @@ func (v *view) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 		return nil, fmt.Errorf("tree of %d records: %w", v.tree.N, artifact.ErrRefused)
 	}
 
-	hashes, err := v.read(indexes, v.first)
+	hashes, err := v.read(indexes, v.firstAttempt)
 	if !errors.Is(err, errBadTiles) {
 		return hashes, err
 	}
 
 	v.trees.metrics.badTiles.Inc()
-	if !v.online || !v.trees.sources.hasTileSource() {
+	if !v.canFetch() {
 		return nil, fmt.Errorf("tiles held of the tree of %d records of %s do not lead to its root: %w: %w",
 			v.tree.N, v.trees.name, artifact.ErrDamaged, artifact.ErrUnavailable)
 	}
-	return v.oneByOne(indexes, err)
+	return v.retryEachSource(indexes, err)
 }
 
-// oneByOne retries a read that failed with err, with one source at a time. Finally, it tries all
-// sources together except those that gave bad tiles.
-func (v *view) oneByOne(indexes []int64, err error) ([]tlog.Hash, error) {
+// canFetch reports whether v is allowed to fetch missing tiles, and has a source for them.
+func (v *view) canFetch() bool {
+	return v.mode == mayFetch && v.trees.sources.hasTileSource()
+}
+
+// retryEachSource retries a read that failed with err, with one source at a time. Finally, it tries
+// all sources together except those that gave bad tiles.
+func (v *view) retryEachSource(indexes []int64, err error) ([]tlog.Hash, error) {
 	order := v.trees.sources.order(classTile)
-	liars := make(map[*source]bool)
+	badSources := make(map[*source]bool)
 	for i, s := range order {
 		if v.ctx.Err() != nil {
 			break
@@ -69,7 +74,7 @@ func (v *view) oneByOne(indexes []int64, err error) ([]tlog.Hash, error) {
 			continue
 		}
 
-		hashes, readErr := v.readAt(indexes, s, len(order)-i)
+		hashes, readErr := v.readFrom(indexes, s, len(order)-i)
 		if readErr == nil {
 			return hashes, nil
 		}
@@ -77,25 +82,25 @@ func (v *view) oneByOne(indexes []int64, err error) ([]tlog.Hash, error) {
 			v.trees.metrics.badTiles.Inc()
 			v.trees.Log.Warn("invalid tiles", "source", s.String(), "size", v.tree.N, "err", readErr)
 			v.trees.sources.noteBadTiles(s, readErr)
-			liars[s] = true
+			badSources[s] = true
 			err = fmt.Errorf("%s: %w", s, readErr)
 		}
 	}
 
-	if len(liars) > 0 && len(liars) < len(order) && v.ctx.Err() == nil {
-		if hashes, err := v.read(indexes, attempt{without: liars}); err == nil {
+	if len(badSources) > 0 && len(badSources) < len(order) && v.ctx.Err() == nil {
+		if hashes, err := v.read(indexes, attempt{without: badSources}); err == nil {
 			return hashes, nil
 		}
 	}
 	return nil, err
 }
 
-// readAt reads hashes using only the source s. With n sources left to try, it takes at most 1/n of
+// readFrom reads hashes using only the source s. With n sources left to try, it takes at most 1/n of
 // the remaining time. A peer may lack tiles that are stored here, so it is first tried together
 // with the local store.
-func (v *view) readAt(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
+func (v *view) readFrom(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
 	one := *v
-	ctx, cancel := context.WithTimeout(v.ctx, timeShare(v.ctx, fetchBudget, n))
+	ctx, cancel := context.WithTimeout(v.ctx, timeShare(v.ctx, fetchTimeout, n))
 	defer cancel()
 	one.ctx = ctx
 
@@ -134,8 +139,8 @@ func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 	badTiles := err != nil && r.complete
 	switch {
 	case r.err != nil:
-		// Saving the tiles failed. Fail the read too, so that no proof depends on tiles that this node
-		// does not have.
+		// Saving the tiles failed. Fail the read too, so that no proof depends on tiles that this
+		// node does not have.
 		return nil, r.err
 	case badTiles && a.only != nil && !r.fetched:
 		// Nothing was fetched, so the invalid tiles must be local ones. Do not blame the source.
@@ -175,43 +180,48 @@ func (r *tileReader) Height() int { return tileHeight }
 func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	data := make([][]byte, len(tiles))
 	var missing []int
-	// why is the error to return if the missing tiles cannot be fetched. A damaged tile takes
+	// missingErr is returned if the missing tiles cannot be fetched. A damaged tile takes
 	// precedence over one that is simply not stored.
-	var why error
+	var missingErr error
 	for i, t := range tiles {
-		if !r.skipStore {
-			b, err := r.localTile(t)
-			if err == nil {
-				data[i] = b
-				continue
-			}
-
-			if why == nil && errors.Is(err, fs.ErrNotExist) {
-				why = fmt.Errorf("%s %w", t.Path(), errNotHeld)
-			} else if !errors.Is(err, fs.ErrNotExist) {
-				why = unreadable(t, err)
-				r.trees.Log.Warn("stored tile is not readable", "tile", t.Path(), "err", err)
-			}
+		if r.skipStore {
+			missing = append(missing, i)
+			continue
 		}
+
+		b, err := r.localTile(t)
+		if err == nil {
+			data[i] = b
+			continue
+		}
+
 		missing = append(missing, i)
-	}
-
-	if len(missing) > 0 && (!r.online || !r.trees.sources.hasTileSource()) {
-		// No error has been recorded if this attempt bypassed the local store.
-		if why == nil {
-			why = fmt.Errorf("%s %w", tiles[missing[0]].Path(), errNotHeld)
+		if !errors.Is(err, fs.ErrNotExist) {
+			missingErr = unreadableTileError(t, err)
+			r.trees.Log.Warn("stored tile is not readable", "tile", t.Path(), "err", err)
+		} else if missingErr == nil {
+			missingErr = fmt.Errorf("%s %w", t.Path(), errTileMissing)
 		}
-		return nil, why
 	}
 
-	err := FetchMissing(r.ctx, tiles, data, 8, func(ctx context.Context, t tlog.Tile) ([]byte, error) {
+	if len(missing) > 0 && !r.canFetch() {
+		// No error has been recorded if this attempt bypassed the local store.
+		if missingErr == nil {
+			missingErr = fmt.Errorf("%s %w", tiles[missing[0]].Path(), errTileMissing)
+		}
+		return nil, missingErr
+	}
+
+	const concurrency = 8
+	err := FetchMissing(r.ctx, tiles, data, concurrency, func(ctx context.Context, t tlog.Tile) ([]byte, error) {
 		return r.trees.sources.fetchTile(ctx, t, r.attempt)
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	r.complete, r.fetched = true, len(missing) > 0
+	r.complete = true
+	r.fetched = len(missing) > 0
 	return data, nil
 }
 
@@ -229,16 +239,16 @@ func (r *tileReader) localTile(t tlog.Tile) ([]byte, error) {
 	return b, err
 }
 
-// unreadable returns the error for a stored tile that cannot be read. The tile exists, so the error
-// is temporary rather than "not found".
-func unreadable(t tlog.Tile, err error) error {
+// unreadableTileError returns the error for a stored tile that cannot be read. The tile exists, so
+// the error is temporary rather than "not found".
+func unreadableTileError(t tlog.Tile, err error) error {
 	return fmt.Errorf("%s: %w: %w", t.Path(), err, artifact.ErrUnavailable)
 }
 
-// SaveTiles stores authenticated tiles. Offline reads save nothing: their tiles came from the
-// store, and they must work when the disk cannot be written.
+// SaveTiles stores authenticated tiles. A read with noFetch saves nothing: its tiles came from the
+// store, and the read must work when the disk cannot be written.
 func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
-	if !r.online {
+	if r.mode == noFetch {
 		return
 	}
 	if r.staged == nil {

@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
 )
@@ -45,6 +48,14 @@ type chain struct {
 	key    *Key
 }
 
+// These are the suffixes of a segment's two copies.
+const (
+	copyA = ".a"
+	copyB = ".b"
+)
+
+const copiesPerSegment = 2
+
 // errDamaged means that the bucket has no valid copy of a segment.
 var errDamaged = fmt.Errorf("is missing or damaged in the bucket: %w", artifact.ErrUnavailable)
 
@@ -54,8 +65,8 @@ func (c chain) object(number int64, suffix string) string {
 	return fmt.Sprintf("%s%020d%s", c.prefix(), number, suffix)
 }
 
-// listed describes a segment found in a bucket listing.
-type listed struct {
+// listedSegment describes a segment found in a bucket listing.
+type listedSegment struct {
 	number int64
 	copies int
 }
@@ -65,8 +76,8 @@ const listPage = 490
 
 // page lists up to listPage segments, starting at the given number. If the page is full, more may
 // follow.
-func (c chain) page(ctx context.Context, first int64) (all []listed, err error) {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+func (c chain) page(ctx context.Context, first int64) (segments []listedSegment, err error) {
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 
 	for name, err := range c.bucket.List(ctx, c.prefix(), c.object(first, "")) {
@@ -76,26 +87,27 @@ func (c chain) page(ctx context.Context, first int64) (all []listed, err error) 
 
 		digits, _, _ := strings.Cut(strings.TrimPrefix(name, c.prefix()), ".")
 		number, _ := strconv.ParseInt(digits, 10, 64)
-		isSegment := name == c.object(number, ".a") || name == c.object(number, ".b")
+		isSegment := name == c.object(number, copyA) || name == c.object(number, copyB)
 		if !isSegment || number < max(first, 1) {
 			continue
 		}
 
-		switch last := len(all) - 1; {
-		case last >= 0 && number <= all[last].number:
-			all[last].copies++
-		case len(all) == listPage:
-			return all, nil
+		last := len(segments) - 1
+		switch {
+		case last >= 0 && number <= segments[last].number:
+			segments[last].copies++
+		case len(segments) == listPage:
+			return segments, nil
 		default:
-			all = append(all, listed{number, 1})
+			segments = append(segments, listedSegment{number: number, copies: 1})
 		}
 	}
-	return all, nil
+	return segments, nil
 }
 
 // list yields all segments starting at the given number, a page at a time.
-func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listed, error] {
-	return func(yield func([]listed, error) bool) {
+func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listedSegment, error] {
+	return func(yield func([]listedSegment, error) bool) {
 		for {
 			page, err := c.page(ctx, first)
 			if err == nil && len(page) == 0 {
@@ -113,7 +125,7 @@ func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listed, error]
 // number at which to start listing. If the segment that the caller already knows is still the
 // newest, it is not downloaded again.
 func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, error) {
-	var last listed
+	var last listedSegment
 	for page, err := range c.list(ctx, hint) {
 		if err != nil {
 			return segment{}, err
@@ -126,7 +138,7 @@ func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, 
 		return c.newest(ctx, 0, known)
 	case last.number == 0:
 		return segment{}, nil
-	case last == listed{known.number, 2}:
+	case last.number == known.number && last.copies == copiesPerSegment:
 		return known, nil
 	}
 	return c.readAndRepair(ctx, last.number)
@@ -134,61 +146,63 @@ func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, 
 
 // read returns one copy of a segment. If the copy is not valid, the error matches [errDamaged], and
 // data is nil only for a missing object.
-func (c chain) read(ctx context.Context, number int64, suffix string) (g segment, data []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+func (c chain) read(ctx context.Context, number int64, suffix string) (seg segment, data []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 
 	name := c.object(number, suffix)
 	data, err = c.bucket.Read(ctx, name, maxSegment)
 	if errors.Is(err, fs.ErrNotExist) {
-		return g, nil, fmt.Errorf("%s %w", name, errDamaged)
+		return seg, nil, fmt.Errorf("%s %w", name, errDamaged)
 	}
 	if err != nil {
-		return g, nil, err
+		return seg, nil, err
 	}
 
-	g, err = c.key.openSegment(data)
-	if err == nil && g.number != number {
-		err = fmt.Errorf("it has the number %d", g.number)
+	seg, err = c.key.openSegment(data)
+	if err == nil && seg.number != number {
+		err = fmt.Errorf("it has the number %d", seg.number)
 	}
 	if err != nil {
 		return segment{}, append([]byte{}, data...), fmt.Errorf("%s (%v) %w", name, err, errDamaged)
 	}
 
-	if g.bucket != c.bucket.String() {
+	if seg.bucket != c.bucket.String() {
 		return segment{}, nil, refuse("%s is a copy from %s, and newer segments may be only there: "+
-			"set --bucket to that address, or %s", name, g.bucket, adviceRetire)
+			"set --bucket to that address, or %s", name, seg.bucket, adviceRetire)
 	}
-	return g, data, nil
+	return seg, data, nil
 }
 
 // readAndRepair returns the segment with the given number. If its two copies differ, it repairs one
 // from the other.
 func (c chain) readAndRepair(ctx context.Context, number int64) (segment, error) {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 
-	_, a, errA := c.read(ctx, number, ".a")
+	_, a, errA := c.read(ctx, number, copyA)
 	if errA != nil && !errors.Is(errA, errDamaged) {
 		return segment{}, errA
 	}
 
-	g, b, err := c.read(ctx, number, ".b")
+	seg, b, err := c.read(ctx, number, copyB)
 	if errors.Is(err, errDamaged) && errA == nil {
+		// Restore .b from .a, and read it back in case another writer created .b first.
 		if b == nil {
-			_, err = c.bucket.Create(ctx, c.object(number, ".b"), a)
+			_, err = c.bucket.Create(ctx, c.object(number, copyB), a)
 		} else {
-			err = c.bucket.Replace(ctx, c.object(number, ".b"), a)
+			err = c.bucket.Replace(ctx, c.object(number, copyB), a)
 		}
 		if err == nil {
-			g, b, err = c.read(ctx, number, ".b")
+			seg, b, err = c.read(ctx, number, copyB)
 		}
 	}
 
+	// The .b copy is authoritative.
 	if err == nil && !bytes.Equal(a, b) {
-		err = c.bucket.Replace(ctx, c.object(number, ".a"), b)
+		err = c.bucket.Replace(ctx, c.object(number, copyA), b)
 	}
-	return g, err
+	return seg, err
 }
 
 // errChanged means that the bucket's segments or the database's state in the catalog changed
@@ -197,32 +211,53 @@ var errChanged = errors.New("the name has changed")
 
 // create writes a segment to the bucket, and reads it back to verify it. It returns [errChanged] if
 // a different segment with the same number was written first.
-func (c chain) create(ctx context.Context, g segment) error {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+func (c chain) create(ctx context.Context, seg segment) error {
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 
-	data, err := c.key.sign(g.text())
+	data, err := c.key.sign(seg.text())
 	if err != nil {
 		return err
 	}
 
-	created, err := c.bucket.Create(ctx, c.object(g.number, ".a"), data)
+	created, err := c.bucket.Create(ctx, c.object(seg.number, copyA), data)
 	if created {
-		_, err = c.bucket.Create(ctx, c.object(g.number, ".b"), data)
+		_, err = c.bucket.Create(ctx, c.object(seg.number, copyB), data)
 	}
 	if err != nil {
 		return err
 	}
 
 	if created {
-		if _, b, err := c.read(ctx, g.number, ".b"); err == nil && bytes.Equal(b, data) {
+		if _, b, err := c.read(ctx, seg.number, copyB); err == nil && bytes.Equal(b, data) {
 			return nil
 		}
 	}
 
-	won, err := c.readAndRepair(ctx, g.number)
-	if err == nil && won.text() != g.text() {
+	winner, err := c.readAndRepair(ctx, seg.number)
+	if err == nil && winner.text() != seg.text() {
 		return errChanged
 	}
 	return err
+}
+
+// readAll reads segments concurrently, and leaves out those without a valid copy.
+func (c chain) readAll(ctx context.Context, batch []listedSegment) ([]segment, error) {
+	all := make([]segment, len(batch))
+	var group errgroup.Group
+	for i, l := range batch {
+		group.Go(func() (err error) {
+			all[i], _, err = c.read(ctx, l.number, copyB)
+			if errors.Is(err, errDamaged) {
+				all[i], _, err = c.read(ctx, l.number, copyA)
+			}
+			if errors.Is(err, errDamaged) {
+				return nil
+			}
+			return err
+		})
+	}
+
+	err := group.Wait()
+	return slices.DeleteFunc(all, func(group segment) bool { return group.number == 0 }), err
 }

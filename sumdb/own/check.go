@@ -1,7 +1,6 @@
 package own
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,17 +29,22 @@ func (db *DB) CheckKeys(ctx context.Context, keys []*Key, witnesses []witness.Sp
 
 		next := &signer{Config: &db.config, names: db.names, key: key}
 		err := next.check(ctx, witnessKeys)
-		switch {
-		case err == nil:
-		case !errors.Is(err, errRefusal):
+		if err == nil {
+			continue
+		}
+		if !errors.Is(err, errRefusal) {
 			return fmt.Errorf("the key in %s cannot be checked now; try again later: %w", key.File, err)
-		case isKnown && errors.Is(running.check(ctx, running.Witnesses.Keys()), errRefusal):
-		case running != nil && !isKnown && running.key.File == key.File:
+		}
+		if isKnown && errors.Is(running.check(ctx, running.Witnesses.Keys()), errRefusal) {
+			continue // the key cannot sign with the current configuration either
+		}
+
+		fileOverwritten := running != nil && !isKnown && running.key.File == key.File
+		if fileOverwritten {
 			return fmt.Errorf("the key in %s cannot sign, so put the previous file back before the node restarts: %w",
 				key.File, err)
-		default:
-			return fmt.Errorf("the key in %s cannot sign: %w", key.File, err)
 		}
+		return fmt.Errorf("the key in %s cannot sign: %w", key.File, err)
 	}
 	return nil
 }
@@ -48,7 +52,7 @@ func (db *DB) CheckKeys(ctx context.Context, keys []*Key, witnesses []witness.Sp
 // check returns the error with which s would refuse to sign its next head, if any. It may be called
 // while s is running.
 func (s *signer) check(ctx context.Context, witnesses []string) error {
-	last, err := s.name(ctx)
+	row, err := s.catalogRow(ctx)
 	if err != nil {
 		return err
 	}
@@ -58,24 +62,34 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	}
 
 	switch {
-	case last == nil:
+	case row == nil:
 		return s.checkNewName(ctx, st)
-	case last.Retired && last.Bucket != "" && !last.Inherited:
+	case row.Retired && row.Bucket != "" && !row.Inherited:
 		// Accept the key even though the database is retired. It is still needed to sign the object
 		// that records the retirement in the bucket.
 		return nil
-	case last.Retired:
+	case row.Retired:
 		return refuse("its name is retired: remove it from --own-sumdb-key-file, or %s", adviceNewName)
-	case last.Inherited && len(last.Witnesses) == 0 && last.Bucket == "" && !s.UseBucket:
+	}
+
+	// After a restore, only witnesses or a bucket can show that no client has a newer head.
+	canResume := len(row.Witnesses) > 0 || row.Bucket != "" || s.UseBucket
+	if row.Inherited && !canResume {
 		return errEnded
 	}
 
-	if err := cmp.Or(checkWitnesses(last, witnesses), s.checkBucket(last)); err != nil || last.Inherited {
-		// Skip the rollback check for a database inherited through a restore. Its log may be behind
-		// the last signed head now, but the takeover can still add the missing records.
+	if err := checkWitnesses(row, witnesses); err != nil {
 		return err
 	}
-	return s.checkHistory(ctx, st.Size)
+	if err := s.checkBucket(row); err != nil {
+		return err
+	}
+	if row.Inherited {
+		// Skip the rollback check for a database inherited through a restore. Its log may be behind
+		// the last signed head now, but the takeover can still add the missing records.
+		return nil
+	}
+	return s.checkNoRollback(ctx, st.Size)
 }
 
 // checkNewName is like [signer.check], for a database name that is not in the catalog yet.
@@ -100,7 +114,7 @@ func (s *signer) checkNewName(ctx context.Context, st artifact.OwnState) error {
 
 	f, err := os.OpenFile(s.key.File, os.O_RDWR, 0)
 	if err != nil {
-		return unwritable(st, err)
+		return unwritableKeyError(st, err)
 	}
 	return f.Close()
 }

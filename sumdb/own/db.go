@@ -2,7 +2,6 @@ package own
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -105,14 +104,14 @@ type DB struct {
 	// and [DB.Replace] does not update them.
 	signing atomic.Pointer[signerSet]
 
-	cached atomic.Pointer[names]
-	// stalled is the head that was current when [DB.Signs] last timed out waiting for a newer one.
-	// Until the head changes, Signs returns false without waiting again.
-	stalled atomic.Pointer[artifact.OwnName]
-	awaited atomic.Pointer[awaited]
-	records *lru.Cache[module.Version, record]
-	tiles   *lru.Cache[string, tile] // by path
-	lookups sync.Map                 // lookup counters: database name → *atomic.Int64
+	cachedNames atomic.Pointer[names]
+	// stalledHead is the head that was current when [DB.Signs] last timed out waiting for a newer
+	// one. Until the head changes, Signs returns false without waiting again.
+	stalledHead atomic.Pointer[artifact.OwnName]
+	waitStart   atomic.Pointer[headWaitStart]
+	records     *lru.Cache[module.Version, record]
+	tiles       *lru.Cache[string, tile] // by path
+	lookups     sync.Map                 // lookup counters: database name → *atomic.Int64
 }
 
 // Cache size limits, in bytes.
@@ -127,7 +126,11 @@ func New(c Config) *DB {
 		c.CutOff = func() error { return nil }
 	}
 
-	db := &DB{config: c, records: lru.New[module.Version, record](recordBytes), tiles: lru.New[string, tile](tileBytes)}
+	db := &DB{
+		config:  c,
+		records: lru.New[module.Version, record](recordBytes),
+		tiles:   lru.New[string, tile](tileBytes),
+	}
 	db.signing.Store(&signerSet{replaced: make(chan struct{})})
 	db.Replace(c.Keys, c.Witnesses)
 	return db
@@ -141,9 +144,9 @@ func (db *DB) Run(ctx context.Context) {
 	g.Wait()
 }
 
-// batchTime is how long newly published versions are accumulated, so that they can share one commit
+// batchDelay is how long newly published versions are accumulated, so that they can share one commit
 // and one signed head.
-const batchTime = time.Second
+const batchDelay = time.Second
 
 // appendPublished makes the leader append all published versions, so that their lookups need no
 // quorum later.
@@ -151,12 +154,12 @@ func (db *DB) appendPublished(ctx context.Context) {
 	failing := false
 	for ctx.Err() == nil {
 		applied := db.config.Node.Wake()
-		if db.behind(ctx) == 0 {
+		if db.backlog(ctx) == 0 {
 			await(ctx, applied)
 			continue
 		}
 
-		await(ctx, time.After(batchTime))
+		await(ctx, time.After(batchDelay))
 		err := db.catchUp(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
 			db.config.Log.Warn("stored versions are not appended to the own checksum database; trying again",
@@ -174,18 +177,18 @@ func (db *DB) catchUp(ctx context.Context) error {
 		if err := db.config.Catalog.CatchUp(ctx); err != nil {
 			return err
 		}
-		if db.behind(ctx) <= largeBatch {
+		if db.backlog(ctx) <= largeBatch {
 			break
 		}
 	}
 	return nil
 }
 
-// largeBatch is the backlog above which the next batch is committed without waiting for batchTime.
+// largeBatch is the backlog above which the next batch is committed without waiting for batchDelay.
 const largeBatch = 256
 
-// behind returns the number of catalog changes that have not been appended to the log yet.
-func (db *DB) behind(ctx context.Context) int64 {
+// backlog returns the number of catalog changes that have not been appended to the log yet.
+func (db *DB) backlog(ctx context.Context) int64 {
 	all, err := db.names(ctx)
 	if err != nil || all.current() == nil || slices.ContainsFunc(all.list, artifact.OwnName.IsResuming) {
 		return 0
@@ -200,74 +203,4 @@ func await[T any](ctx context.Context, event <-chan T) {
 	case <-event:
 	case <-ctx.Done():
 	}
-}
-
-// names is an immutable snapshot of the checksum databases that [Catalog.Names] returns.
-type names struct {
-	epoch uint64
-	list  []artifact.OwnName
-}
-
-func (db *DB) names(ctx context.Context) (*names, error) {
-	epoch := db.config.Catalog.Epoch()
-	if all := db.cached.Load(); all != nil && all.epoch == epoch {
-		return all, nil
-	}
-
-	list, err := db.config.Catalog.Names(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	all := &names{epoch, list}
-	db.cached.Store(all)
-	return all, nil
-}
-
-// find returns the database with the given name, or nil.
-func (all *names) find(name string) *artifact.OwnName {
-	for i := range all.list {
-		if all.list[i].Name == name {
-			return &all.list[i]
-		}
-	}
-	return nil
-}
-
-// current returns the database that clients should use: the newest active one, or nil. One whose
-// records are still being copied to the bucket does not displace an older one.
-func (all *names) current() (n *artifact.OwnName) {
-	for i := range all.list {
-		next := &all.list[i]
-		isCopying := next.Bucket != "" && !next.Saved
-		if next.IsActive() && (n == nil || !isCopying) {
-			n = next
-		}
-	}
-	return n
-}
-
-// ended returns nil unless signing has stopped for the named database. In that case it returns the
-// error to show to a client that needs a newer head.
-func (all *names) ended(name string) error {
-	n, next := all.find(name), all.current()
-	if n == nil || n.IsActive() {
-		return nil
-	}
-
-	why := "ended when this mirror was restored or recovered"
-	if n.Retired {
-		why = "is retired"
-	}
-	switch {
-	case n.IsResuming():
-		return artifact.Resuming(name)
-	case next != nil:
-		return fmt.Errorf("checksum database %s %s; if the operator confirms the key, run: go env -w GOSUMDB=%s: %w",
-			name, why, next.Key, artifact.ErrPolicy)
-	case !n.Retired && len(n.Witnesses) > 0:
-		return fmt.Errorf("checksum database %s is stopped until its witnesses confirm this restored mirror: %w",
-			name, artifact.ErrUnavailable)
-	}
-	return fmt.Errorf("checksum database %s %s; ask the operator for a new GOSUMDB: %w", name, why, artifact.ErrPolicy)
 }

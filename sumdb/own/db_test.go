@@ -74,7 +74,7 @@ func TestFollowerStepsIn(t *testing.T) {
 		for i, want := range []struct {
 			by   string
 			most time.Duration
-		}{{s.node.ID(), 0}, {"follower", 2 * standbyTime}, {"follower", restTime}} {
+		}{{s.node.ID(), 0}, {"follower", 2 * standbyDelay}, {"follower", shortPause}} {
 			took, err := s.lookup(db, i)
 			check(t, err)
 			if head, _ := db.Head(t.Context(), name); head.By != want.by || took > want.most {

@@ -12,8 +12,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// ErrCannotContinue means that the bucket lacks what a restored cluster would need to resume
-// signing a database.
+// ErrCannotContinue means that the bucket lacks the segments that a restored cluster would need to
+// resume signing a database.
 var ErrCannotContinue = errors.New("after a restore, every client would have to change GOSUMDB")
 
 // CheckChain checks whether a cluster restored with a log of the given size could resume signing
@@ -24,44 +24,45 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 	if err != nil {
 		return err
 	}
-	cannot := func(why any) error {
+	cannotContinue := func(why any) error {
 		return fmt.Errorf("the own checksum database %s cannot continue from %s: %v; %w",
 			n.Name, b, why, ErrCannotContinue)
 	}
 
-	segments, err := chain{b, &Key{Verifier: n.Key, signer: publicKey{verifier}}}.readSince(ctx, size)
+	key := &Key{Verifier: n.Key, signer: publicKey{verifier}}
+	segments, err := chain{bucket: b, key: key}.readSince(ctx, size)
 	switch {
 	case errors.Is(err, errDamaged) || errors.Is(err, errRefusal):
-		return cannot(err.Error())
+		return cannotContinue(err.Error())
 	case err != nil:
 		return err
 	case len(segments) == 0 || segments[0].number < n.Segment || segments[0].to.N < n.Tree.N:
-		return cannot("the newest objects of own/ are missing")
+		return cannotContinue("the newest objects of own/ are missing")
 	case segments[0].state == chainRetired:
 		return nil
 	case segments[0].state != chainOpen:
-		return cannot("its later records have not gone there")
+		return cannotContinue("its later records have not gone there")
 	}
 
 	// Check that the segments, which are sorted newest first, are contiguous.
-	for i, g := range segments[1:] {
-		if g.to != segments[i].from {
-			return cannot(fmt.Sprintf("the objects of own/ before segment %d are missing", segments[i].number))
+	for i, seg := range segments[1:] {
+		if seg.to != segments[i].from {
+			return cannotContinue(fmt.Sprintf("the objects of own/ before segment %d are missing", segments[i].number))
 		}
 	}
 
 	// Compare the root hashes of the bucket and the log at a segment boundary that both contain.
-	joint := segments[len(segments)-1].to
-	if joint.N > size {
-		joint = segments[len(segments)-1].from
+	boundary := segments[len(segments)-1].to
+	if boundary.N > size {
+		boundary = segments[len(segments)-1].from
 	}
-	if joint.N > size {
-		return cannot(fmt.Sprintf("the objects of own/ with the records from %d on are missing", size))
+	if boundary.N > size {
+		return cannotContinue(fmt.Sprintf("the objects of own/ with the records from %d on are missing", size))
 	}
 
-	root, err := tlog.TreeHash(joint.N, hashes)
-	if err == nil && joint.N > 0 && root != joint.Hash {
-		return cannot("the records there are not those of this backup")
+	root, err := tlog.TreeHash(boundary.N, hashes)
+	if err == nil && boundary.N > 0 && root != boundary.Hash {
+		return cannotContinue("the records there are not those of this backup")
 	}
 	return err
 }
@@ -69,7 +70,7 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 // readSince returns the segments needed to extend a log of the given size, newest first and without
 // their records. The last one returned is the newest that starts within the log.
 func (c chain) readSince(ctx context.Context, size int64) (segments []segment, err error) {
-	var all []listed
+	var all []listedSegment
 	for page, err := range c.list(ctx, 1) {
 		if err != nil {
 			return nil, err
@@ -87,10 +88,10 @@ func (c chain) readSince(ctx context.Context, size int64) (segments []segment, e
 			return nil, fmt.Errorf("segment %d of own/ %w", all[0].number, errDamaged)
 		}
 
-		for _, g := range some {
-			g.records = nil
-			segments = append(segments, g)
-			if g.from.N <= size {
+		for _, seg := range some {
+			seg.records = nil
+			segments = append(segments, seg)
+			if seg.from.N <= size {
 				return segments, nil
 			}
 		}

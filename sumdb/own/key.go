@@ -155,8 +155,12 @@ func (k *Key) parse(data []byte) error {
 	}
 
 	for i, line := range lineEnd.Split(text, -1) {
-		switch words := strings.Fields(line); {
-		case len(words) == 0 || words[0][0] == '#':
+		words := strings.Fields(line)
+		if len(words) == 0 || strings.HasPrefix(words[0], "#") {
+			continue
+		}
+
+		switch {
 		case len(words) == 2 && words[0] == "cluster":
 			// If two clusters claimed the key at the same time, the file has two such lines. The
 			// first one wins.
@@ -207,12 +211,12 @@ func (k *Key) claim(st artifact.OwnState) error {
 	}
 
 	if err := k.bind(st.Cluster); err != nil {
-		return unwritable(st, err)
+		return unwritableKeyError(st, err)
 	}
 
 	isUnused, err = k.checkOwner(st) // check again, in case another cluster claimed it first
 	if isUnused {
-		return unwritable(st, errors.New("the line is gone"))
+		return unwritableKeyError(st, errors.New("the line is gone"))
 	}
 	return err
 }
@@ -221,31 +225,35 @@ func (k *Key) claim(st artifact.OwnState) error {
 func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
 	// Another node may be claiming the key right now. It writes the cluster id and then its .head
 	// file, so read them in the opposite order. Otherwise the key could look used but unclaimed.
-	used := len(k.marks()) > 0
+	used := len(k.markFiles()) > 0
 	owner, err := k.owner()
-	if err == nil && owner == "" {
+	if err != nil {
+		return false, err
+	}
+
+	if owner == "" {
 		if used {
 			return false, refuse("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s", adviceNewName)
 		}
 		if age := time.Since(k.created); age > newKeyAge || age < -maxSkew || k.created.Before(st.Refounded) {
-			return false, refuse("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s", bindByHand(st), adviceNewName)
+			return false, refuse("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s", adviceAddCluster(st), adviceNewName)
 		}
 		return true, nil
 	}
 
-	if err == nil && owner != st.Cluster {
+	if owner != st.Cluster {
 		return false, refuse("the key belongs to cluster %s, and this is cluster %s. "+
 			"If this mirror has lost its data, run modmirror restore first. Otherwise, %s",
 			owner, st.Cluster, adviceNewName)
 	}
-	return false, err
+	return false, nil
 }
 
-func unwritable(st artifact.OwnState, err error) error {
-	return refuse("the key file names no cluster, and cannot be written (%v): %s", err, bindByHand(st))
+func unwritableKeyError(st artifact.OwnState, err error) error {
+	return refuse("the key file names no cluster, and cannot be written (%v): %s", err, adviceAddCluster(st))
 }
 
-func bindByHand(st artifact.OwnState) string {
+func adviceAddCluster(st artifact.OwnState) string {
 	return fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
 }
 
@@ -253,8 +261,8 @@ func bindByHand(st artifact.OwnState) string {
 // with this key; see [signer.markFile].
 func (k *Key) markPrefix() string { return fmt.Sprintf("%s.%08x.", k.File, k.signer.KeyHash()) }
 
-// marks returns the paths of all nodes' .head files for this key.
-func (k *Key) marks() (all []string) {
+// markFiles returns the paths of all nodes' .head files for this key.
+func (k *Key) markFiles() (all []string) {
 	// Ignore the error: nodes cannot have saved .head files in a directory that they cannot open.
 	files, _ := os.ReadDir(filepath.Dir(k.File))
 	for _, f := range files {
@@ -267,14 +275,14 @@ func (k *Key) marks() (all []string) {
 
 // owner rereads the key file and returns the cluster id in it, if any.
 func (k *Key) owner() (string, error) {
-	now, err := ReadKey(k.File)
+	current, err := ReadKey(k.File)
 	if err != nil {
 		return "", err
 	}
-	if now.Verifier != k.Verifier {
+	if current.Verifier != k.Verifier {
 		return "", errors.New("the key file has another key now: restart this node")
 	}
-	return now.Cluster, nil
+	return current.Cluster, nil
 }
 
 // bind appends a cluster id to the key file, unless it already has one. Appending preserves the

@@ -24,9 +24,9 @@ import (
 // It is outside the data directory, so that a rollback of the directory can be detected.
 func (s *signer) markFile() string { return s.key.markPrefix() + s.Node.ID() + ".head" }
 
-// marked returns the tree head saved in this node's .head file. The error matches [fs.ErrNotExist]
-// if there is no such file.
-func (s *signer) marked() (tlog.Tree, error) { return readMark(s.markFile()) }
+// markedTree returns the tree head saved in this node's .head file. The error matches
+// [fs.ErrNotExist] if there is no such file.
+func (s *signer) markedTree() (tlog.Tree, error) { return readMark(s.markFile()) }
 
 func readMark(file string) (tlog.Tree, error) {
 	data, err := readSmall(file)
@@ -44,7 +44,7 @@ func readMark(file string) (tlog.Tree, error) {
 // checkMark returns an error unless the tree extends or equals the head in this node's .head file,
 // if there is one. It also reports whether the two are equal.
 func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err error) {
-	marked, err := s.marked()
+	marked, err := s.markedTree()
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -59,9 +59,9 @@ func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err 
 	return false, err
 }
 
-// checkHistory detects a rollback. It returns an error if any node has seen a signed head that is
+// checkNoRollback detects a rollback. It returns an error if any node has seen a signed head that is
 // not a prefix of the log at the given size.
-func (s *signer) checkHistory(ctx context.Context, size int64) error {
+func (s *signer) checkNoRollback(ctx context.Context, size int64) error {
 	tree, err := s.tree(ctx, size)
 	if err == nil {
 		_, err = s.checkMark(ctx, tree)
@@ -72,7 +72,7 @@ func (s *signer) checkHistory(ctx context.Context, size int64) error {
 // checkAllMarks checks the log against every .head file next to the key file, not just this node's.
 // A restored node gets a new id, so the file that it wrote before the restore has a different name.
 func (s *signer) checkAllMarks(ctx context.Context) error {
-	for _, file := range s.key.marks() {
+	for _, file := range s.key.markFiles() {
 		if !strings.HasSuffix(file, ".head") {
 			continue // a temporary file left by an interrupted write
 		}
@@ -81,7 +81,7 @@ func (s *signer) checkAllMarks(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !s.contains(ctx, tree) {
+		if !s.logContains(ctx, tree) {
 			return refuse("a .head file beside the key has a head of %d records that the bucket lacks: "+
 				"put the objects of own/ back, or %s", tree.N, adviceRetire)
 		}
@@ -89,15 +89,15 @@ func (s *signer) checkAllMarks(ctx context.Context) error {
 	return nil
 }
 
-// mark saves a tree that has been or is about to be signed to this node's .head file, so that a
+// writeMark saves a tree that has been or is about to be signed to this node's .head file, so that a
 // later rollback can be detected. It fails if the log does not contain the previously saved tree.
-func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
+func (s *signer) writeMark(ctx context.Context, tree tlog.Tree) error {
 	if same, err := s.checkMark(ctx, tree); same || err != nil {
 		return err
 	}
 
 	err := disk.Replace(s.markFile(), tlog.FormatTree(tree))
-	failedBefore := s.unmarked.Swap(err != nil)
+	failedBefore := s.markWriteFailed.Swap(err != nil)
 	if err == nil || failedBefore {
 		return nil
 	}
@@ -109,9 +109,9 @@ func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 	return nil
 }
 
-// contains reports whether tree is a prefix of the log. If the catalog cannot be read, it returns
+// logContains reports whether tree is a prefix of the log. If the catalog cannot be read, it returns
 // true, because a read error is no evidence of a rollback. The catalog reports such errors itself.
-func (s *signer) contains(ctx context.Context, tree tlog.Tree) bool {
+func (s *signer) logContains(ctx context.Context, tree tlog.Tree) bool {
 	st, err := s.Catalog.State(ctx)
 	if err != nil {
 		return true
@@ -133,7 +133,7 @@ func (s *signer) checkLostHeads(ctx context.Context) error {
 	}
 
 	for _, tree := range s.LostHeads(s.key.Name) {
-		if tree.N >= 0 && !s.contains(ctx, tree) {
+		if tree.N >= 0 && !s.logContains(ctx, tree) {
 			return refuse("another node has seen a signed head of %d records that the log does not contain, so the data directories are copies or were rolled back: %s", tree.N, adviceNewName)
 		}
 	}
@@ -145,7 +145,7 @@ func (s *signer) checkLostHeads(ctx context.Context) error {
 func (db *DB) LostHeads() map[string]tlog.Tree {
 	var lost map[string]tlog.Tree
 	for _, s := range db.signers() {
-		if tree := s.lost.Load(); tree != nil {
+		if tree := s.lostHead.Load(); tree != nil {
 			if lost == nil {
 				lost = map[string]tlog.Tree{}
 			}

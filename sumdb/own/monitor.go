@@ -41,7 +41,7 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 		return nil, err
 	}
 
-	working := ""
+	healthyKey := ""
 	for i := range st.Names {
 		n := &st.Names[i]
 		if n.State != Active {
@@ -50,12 +50,12 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 
 		n.Stalled = n.Signed < overdue
 		if !n.Stalled && n.Lost == 0 {
-			working = n.Key
+			healthyKey = n.Key
 		}
 	}
 
 	for i := range st.Names {
-		st.Names[i].Advice = st.Names[i].advice(working)
+		st.Names[i].Advice = st.Names[i].advice(healthyKey)
 	}
 	return st, nil
 }
@@ -74,12 +74,12 @@ func (n NameStatus) Warnings() (all []string) {
 	return all
 }
 
-// advice says what to do if this database is not being signed. The argument is the verifier key of
-// a healthy database that clients could switch to, or "".
-func (n NameStatus) advice(working string) string {
-	change := "the operator must create a key with a new name (modmirror sumdb key), and clients must set GOSUMDB to its value"
-	if working != "" {
-		change = "the operator should retire it, and its clients must run: go env -w GOSUMDB=" + working
+// advice returns instructions if this database is not being signed. The argument is the verifier
+// key of a healthy database that clients could switch to, or "".
+func (n NameStatus) advice(healthyKey string) string {
+	switchAdvice := "the operator must create a key with a new name (modmirror sumdb key), and clients must set GOSUMDB to its value"
+	if healthyKey != "" {
+		switchAdvice = "the operator should retire it, and its clients must run: go env -w GOSUMDB=" + healthyKey
 	}
 
 	switch {
@@ -87,20 +87,20 @@ func (n NameStatus) advice(working string) string {
 		return "after a restore or recovery, a node with its key and --bucket must take over its records. " +
 			"New private versions wait until then. If that is impossible, end the name with modmirror sumdb retire"
 	case n.State == Inherited && len(n.Witnesses) > 0:
-		return "after a restore or recovery, it waits for its witnesses to confirm its last head. If they do not, " + change
+		return "after a restore or recovery, it waits for its witnesses to confirm its last head. If they do not, " + switchAdvice
 	case n.State == Inherited:
-		return "it ended with a restore or recovery, and verifies no newer versions. Now " + change
+		return "it ended with a restore or recovery, and verifies no newer versions. Now " + switchAdvice
 	case n.Lost > 0 && n.InBucket:
 		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. "+
-			"To keep GOSUMDB, run modmirror restore with the bucket. Otherwise %s", n.Lost, change)
+			"To keep GOSUMDB, run modmirror restore with the bucket. Otherwise %s", n.Lost, switchAdvice)
 	case n.Lost > 0:
 		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. Now %s",
-			n.Lost, change)
+			n.Lost, switchAdvice)
 	case n.Stalled && n.InBucket:
 		return "new records stay unsigned. Signing needs a quorum, a node with the key, the bucket, and most witnesses. " +
-			"If the bucket is gone for good, " + adviceUnbind + ". If the key is lost, " + change
+			"If the bucket is gone for good, " + adviceUnbind + ". If the key is lost, " + switchAdvice
 	case n.Stalled:
-		return "new records stay unsigned. Signing needs a quorum, a node with the key, and most witnesses. If the key is lost, " + change
+		return "new records stay unsigned. Signing needs a quorum, a node with the key, and most witnesses. If the key is lost, " + switchAdvice
 	}
 	return ""
 }

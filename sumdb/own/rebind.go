@@ -1,7 +1,6 @@
 package own
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,8 +14,9 @@ import (
 // segments before they are signed; see save.go. This file handles changes to that binding:
 //
 //   - A restored cluster may continue the chain only once it owns the bucket prefix, meaning that
-//     the continuous backup there is its own (awaitOwner, mayTakeBack).
-//   - If --bucket changes, the chain in the old bucket is ended before a new one starts (leave).
+//     the continuous backup there is its own (awaitOwner, canReclaim).
+//   - If --bucket changes, the chain in the old bucket is ended before a new one starts
+//     (leaveOldBucket).
 //   - An idle signer periodically checks that the chain is intact and still its own (auditChain).
 //   - If the bucket is lost, an operator can remove the binding (Unbind).
 
@@ -54,18 +54,18 @@ func (s *signer) awaitOwner(ctx context.Context) error {
 			return err
 		}
 
-		if s.waited || time.Now().After(end) || !artifact.Sleep(ctx, ownerEvery) {
-			s.waited = true
+		if s.ownerWaitExpired || time.Now().After(end) || !artifact.Sleep(ctx, ownerEvery) {
+			s.ownerWaitExpired = true
 			return errNotOwner
 		}
 	}
 }
 
-// mayTakeBack reports whether this cluster may resume signing even though the bucket contains newer
+// canReclaim reports whether this cluster may resume signing even though the bucket contains newer
 // data than its catalog. That is allowed once an operator has reassigned the bucket prefix to this
 // cluster.
-func (s *signer) mayTakeBack(ctx context.Context, last *artifact.OwnName, newest segment) bool {
-	if s.OwnsBucket == nil || !isActiveInBucket(last) || newest.state != chainOpen {
+func (s *signer) canReclaim(ctx context.Context, row *artifact.OwnName, newest segment) bool {
+	if s.OwnsBucket == nil || !isActiveInBucket(row) || newest.state != chainOpen {
 		return false
 	}
 
@@ -80,47 +80,48 @@ func isBound(n *artifact.OwnName) bool { return n != nil && n.Bucket != "" }
 // isActiveInBucket reports whether the database is bound to a bucket and is still being signed.
 func isActiveInBucket(n *artifact.OwnName) bool { return isBound(n) && n.IsActive() }
 
-// isElsewhere reports whether the database is bound to a bucket other than this node's.
-func (s *signer) isElsewhere(last *artifact.OwnName) bool {
+// isInOtherBucket reports whether the database is bound to a bucket other than this node's.
+func (s *signer) isInOtherBucket(row *artifact.OwnName) bool {
 	canMove := s.Bucket != nil && s.OpenBucket != nil
-	return isBound(last) && canMove && s.Bucket.String() != last.Bucket
+	return isBound(row) && canMove && s.Bucket.String() != row.Bucket
 }
 
-// leave unbinds the database from its previous bucket. If the database is active, it first writes a
-// final segment there, so that no restored cluster resumes from the outdated records.
-func (s *signer) leave(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) error {
+// leaveOldBucket unbinds the database from its previous bucket. If the database is active, it first
+// writes a final segment there, so that no restored cluster resumes from the outdated records.
+func (s *signer) leaveOldBucket(ctx context.Context, row *artifact.OwnName, st artifact.OwnState) error {
 	// Reuse the normal code path: a temporary signer for the old bucket, with UseBucket turned off,
 	// writes the final segment and unbinds the database.
 	c := *s.Config
-	c.UseBucket, c.OthersUseBucket = false, nil
+	c.UseBucket = false
+	c.OthersUseBucket = nil
 	c.OwnsBucket = func(context.Context) (bool, error) { return false, nil }
-	earlier := &signer{Config: &c, names: s.names, key: s.key}
-	earlier.waited = true
+	oldSigner := &signer{Config: &c, names: s.names, key: s.key}
+	oldSigner.ownerWaitExpired = true
 
 	var err error
-	c.Bucket, err = s.OpenBucket(ctx, last.Bucket, !last.Inherited)
+	c.Bucket, err = s.OpenBucket(ctx, row.Bucket, !row.Inherited)
 	if err == nil {
-		_, err = earlier.saveNow(ctx, last, st)
+		_, err = oldSigner.reconcileBucket(ctx, row, st)
 	}
 
 	switch {
 	case errors.Is(err, ErrInUse):
 		return refuse("its records are in %s, which a running node still uses: "+
-			"give all nodes the same --bucket, or for a trial set --bucket-read-only", last.Bucket)
+			"give all nodes the same --bucket, or for a trial set --bucket-read-only", row.Bucket)
 	case err == errNotOwner:
-		return refuse("its records are in %s: start this node with that --bucket, or %s", last.Bucket, adviceRetire)
+		return refuse("its records are in %s: start this node with that --bucket, or %s", row.Bucket, adviceRetire)
 	case errors.Is(err, errChanged) || errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrStale):
 		return err
 	}
 	return fmt.Errorf("it cannot leave %s, which has its records (%.200v); if that bucket is gone for good, %s",
-		last.Bucket, err, adviceUnbind)
+		row.Bucket, err, adviceUnbind)
 }
 
 // auditChain lets an idle signer notice that the bucket has lost its newest records, or that
 // another cluster has taken over the database. It checks at startup and then every auditEvery.
-func (s *signer) auditChain(ctx context.Context, last *artifact.OwnName) error {
-	hasChainHere := isActiveInBucket(last) && s.Bucket != nil && !s.isElsewhere(last)
-	if !hasChainHere || time.Since(s.audited) < auditEvery {
+func (s *signer) auditChain(ctx context.Context, row *artifact.OwnName) error {
+	hasChainHere := isActiveInBucket(row) && s.Bucket != nil && !s.isInOtherBucket(row)
+	if !hasChainHere || time.Since(s.auditedAt) < auditEvery {
 		return nil
 	}
 
@@ -128,18 +129,21 @@ func (s *signer) auditChain(ctx context.Context, last *artifact.OwnName) error {
 	if s.sync(ctx) != nil {
 		return nil
 	}
-	last, st, err := s.read(ctx)
-	if err != nil || s.isDue(last, st.Size) {
-		return cmp.Or(err, errChanged)
+	row, st, err := s.loadState(ctx)
+	if err != nil {
+		return err
+	}
+	if s.isDue(row, st.Size) {
+		return errChanged
 	}
 
 	s.conditional = false // test conditional writes again, because the bucket's settings can change
-	if _, err := s.save(ctx, last, st); errors.Is(err, errRefusal) || errors.Is(err, errChanged) {
+	if _, err := s.save(ctx, row, st); errors.Is(err, errRefusal) || errors.Is(err, errChanged) {
 		return err
 	}
 
 	// Other errors, such as a bucket outage, are ignored here because the backup reports them.
-	s.audited = time.Now()
+	s.auditedAt = time.Now()
 	return nil
 }
 

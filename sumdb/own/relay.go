@@ -37,14 +37,14 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 	var m module.Version
 	m.Path, m.Version, _ = strings.Cut(lookup, "@")
 	// If the version is published but not in the log yet, wait: the leader appends it within
-	// batchTime.
+	// batchDelay.
 	for {
 		applied := db.config.Node.Wake()
-		r, err := db.record(ctx, m, private)
+		r, err := db.visibleRecord(ctx, m, private)
 		if err == nil {
-			return db.signed(ctx, name, r)
+			return db.signedResponse(ctx, name, r)
 		}
-		if !errors.Is(err, fs.ErrNotExist) || db.behind(ctx) == 0 {
+		if !errors.Is(err, fs.ErrNotExist) || db.backlog(ctx) == 0 {
 			return nil, fmt.Errorf("this node has no such record: %w", artifact.ErrUnavailable)
 		}
 
@@ -55,40 +55,40 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 	}
 }
 
-// orRelayed calls the local function and returns its result. If that fails because of a fault on
-// this node, or takes longer than relayAfter, it returns another node's response instead.
-func (db *DB) orRelayed(ctx context.Context, name, path string, private bool,
+// localOrRelayed calls the local function and returns its result. If that fails because of a fault
+// on this node, or takes longer than relayAfter, it returns another node's response instead.
+func (db *DB) localOrRelayed(ctx context.Context, name, path string, private bool,
 	local func(context.Context) ([]byte, error)) (data []byte, relayed bool, err error) {
 	if db.config.Relay == nil {
 		data, err = local(ctx)
 		return data, false, err
 	}
 
-	waiting, stop := context.WithCancel(ctx)
+	raceCtx, stop := context.WithCancel(ctx)
 	defer stop()
 
-	other := make(chan []byte, 1)
-	ask := func() {
-		b, err := db.config.Relay(waiting, name, path, private)
+	peerResponse := make(chan []byte, 1)
+	askPeer := func() {
+		b, err := db.config.Relay(raceCtx, name, path, private)
 		if err != nil {
-			close(other)
+			close(peerResponse)
 			return
 		}
-		other <- b
+		peerResponse <- b
 		stop()
 	}
 
-	slow := time.AfterFunc(relayAfter, ask)
-	data, err = local(waiting)
-	asked := !slow.Stop()
+	timer := time.AfterFunc(relayAfter, askPeer)
+	data, err = local(raceCtx)
+	asked := !timer.Stop()
 	if !errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, context.Canceled) {
 		return data, false, err
 	}
 
 	if !asked {
-		ask()
+		askPeer()
 	}
-	if b, ok := <-other; ok {
+	if b, ok := <-peerResponse; ok {
 		return b, true, nil
 	}
 	return nil, false, err

@@ -37,11 +37,11 @@ func (s *signer) repairChain(ctx context.Context) error {
 
 		for _, l := range page {
 			var err error
-			if l.copies < 2 {
+			if l.copies < copiesPerSegment {
 				_, err = s.chain().readAndRepair(ctx, l.number)
 			}
 			if err == nil && l.number > before+1 {
-				err = s.fill(ctx, before, l.number)
+				err = s.rewriteMissing(ctx, before, l.number)
 			}
 
 			if errors.Is(err, errDamaged) {
@@ -56,17 +56,17 @@ func (s *signer) repairChain(ctx context.Context) error {
 	return nil
 }
 
-// fill rewrites the segments that are missing between the two given segment numbers, using the
-// records in the local log. This cannot fork the database, because fill first checks the log
-// against the root hash in the later segment.
-func (s *signer) fill(ctx context.Context, before, after int64) error {
+// rewriteMissing rewrites the segments that are missing between the two given segment numbers,
+// using the records in the local log. This cannot fork the database, because it first checks the
+// log against the root hash in the later segment.
+func (s *signer) rewriteMissing(ctx context.Context, before, after int64) error {
 	end, err := s.chain().readAndRepair(ctx, after)
 	if err != nil {
 		return err
 	}
-	var g segment
+	var seg segment
 	if before > 0 {
-		if g, err = s.chain().readAndRepair(ctx, before); err != nil {
+		if seg, err = s.chain().readAndRepair(ctx, before); err != nil {
 			return err
 		}
 	}
@@ -75,15 +75,15 @@ func (s *signer) fill(ctx context.Context, before, after int64) error {
 		return err
 	}
 
-	for g.to.N < end.from.N && g.number+1 < after {
-		if g, err = s.next(ctx, g, end.cluster, end.from.N); err != nil {
+	for seg.to.N < end.from.N && seg.number+1 < after {
+		if seg, err = s.nextSegment(ctx, seg, end.cluster, end.from.N); err != nil {
 			return err
 		}
-		g.state = chainPartial
+		seg.state = chainPartial
 
 		s.Log.Warn("the bucket has lost records of the own checksum database; writing them again",
-			"name", s.key.Name, "segment", g.number)
-		if err := s.chain().create(ctx, g); err != nil {
+			"name", s.key.Name, "segment", seg.number)
+		if err := s.chain().create(ctx, seg); err != nil {
 			return err
 		}
 	}

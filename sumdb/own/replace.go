@@ -30,7 +30,7 @@ func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 		if old := db.signer(key.Name); old != nil && old.key.Verifier == key.Verifier {
 			// Keep reporting a rollback that the old signer detected. Otherwise other nodes could
 			// sign before the new signer has read its .head file.
-			s.lost.Store(old.lost.Load())
+			s.lostHead.Store(old.lostHead.Load())
 		}
 		set.all = append(set.all, s)
 	}

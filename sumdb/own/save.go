@@ -22,15 +22,15 @@ import (
 // (segment.go). A restored cluster takes over the database by appending to the chain (takeover.go).
 // To stop using the bucket, a signer ends the chain with a final segment and releases the binding.
 //
-// In the signer's methods, the parameter "last" is the database's catalog row, including its last
+// In the signer's methods, the parameter "row" is the database's catalog row, including its last
 // head, or nil if the database is new. The parameter "newest" is the newest segment in the bucket.
 // A method that changes the catalog returns errChanged, which makes the signer start over.
 
 const (
-	// refusalTime is how long an error that prevents signing is cached before the bucket is read
+	// refusalTTL is how long an error that prevents signing is cached before the bucket is read
 	// again.
-	refusalTime = 10 * time.Second
-	agreeTime   = 5 * time.Second // how often an idle signer checks whether any node still has UseBucket
+	refusalTTL         = 10 * time.Second
+	bucketPollInterval = 5 * time.Second // how often an idle signer checks whether any node still has UseBucket
 )
 
 // adviceRetire is shown if signing cannot be resumed from the segments in the bucket.
@@ -39,25 +39,26 @@ const adviceRetire = "end the name (modmirror sumdb retire), " + adviceNewName
 // bucketState holds the results of a signer's earlier requests to the bucket.
 type bucketState struct {
 	newest      segment // the newest segment that the signer has read or written
-	adopted     int64   // number of the last segment copied into the log during a takeover
+	lastAdopted int64   // number of the last segment copied into the log during a takeover
 	conditional bool    // whether the bucket is known to honor conditional writes
 	// noOpenChain is set once the signer has found that the bucket holds no data from which this
 	// database could be resumed after a restore.
 	noOpenChain bool
-	// waited is set once awaitOwner has timed out. Later calls then return without waiting.
-	waited bool
+	// ownerWaitExpired is set once awaitOwner has timed out. Later calls then return without
+	// waiting.
+	ownerWaitExpired bool
 
-	audited time.Time // when the idle signer last checked its data in the bucket
+	auditedAt time.Time // when the idle signer last checked its data in the bucket
 
-	// refusal caches the last error from [signer.save] that needs an operator's attention. It is
-	// reused until refusalTime has passed or the catalog's epoch changes.
-	refusal      error
+	// refusalErr caches the last error from [signer.save] that needs an operator's attention. It is
+	// reused until refusalTTL has passed or the catalog's epoch changes.
+	refusalErr   error
 	refusedAt    time.Time // when that error occurred
 	refusedEpoch uint64    // the catalog's epoch when that error occurred
 
-	// behind is set if another cluster has written newer segments. New records must then wait,
+	// superseded is set if another cluster has written newer segments. New records must then wait,
 	// because they would conflict with those segments and make a takeover impossible.
-	behind atomic.Bool
+	superseded atomic.Bool
 	// noTakeover is set once it is clear that no records will be recovered from the bucket. New
 	// records can then be appended without waiting for a recovery.
 	noTakeover atomic.Bool
@@ -68,16 +69,16 @@ func (s *signer) chain() chain { return chain{s.Bucket, s.key} }
 
 // isBucketDue reports whether there is work to do in the bucket: the database must be bound,
 // released or moved, or the records of its last head are not saved yet.
-func (s *signer) isBucketDue(last *artifact.OwnName) bool {
+func (s *signer) isBucketDue(row *artifact.OwnName) bool {
 	switch {
-	case last.Bucket == "":
-		return s.UseBucket && last.IsActive() && s.Catalog.CanBind()
-	case last.Retired:
-		return s.Bucket != nil && !last.Inherited
+	case row.Bucket == "":
+		return s.UseBucket && row.IsActive() && s.Catalog.CanBind()
+	case row.Retired:
+		return s.Bucket != nil && !row.Inherited
 	}
 	// Nodes may temporarily disagree about --bucket. Only the leader moves an idle database, so
 	// that it does not move back and forth.
-	return !last.Saved || s.isBucketOff() || s.isElsewhere(last) && s.Node.IsActiveLeader()
+	return !row.Saved || s.isBucketOff() || s.isInOtherBucket(row) && s.Node.IsActiveLeader()
 }
 
 // isBucketOff reports whether no node has UseBucket. While the nodes disagree, all use the bucket.
@@ -87,38 +88,41 @@ func (s *signer) isBucketOff() bool {
 
 // save writes new records to the bucket, and returns the segment whose tree may now be signed. It
 // returns a zero segment if the database does not use a bucket.
-func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
-	active := last != nil && last.IsActive()
+func (s *signer) save(ctx context.Context, row *artifact.OwnName, st artifact.OwnState) (segment, error) {
+	active := row != nil && row.IsActive()
 	wantsBucket := s.UseBucket && (active || !s.noOpenChain)
-	if !isBound(last) && !wantsBucket {
+	if !isBound(row) && !wantsBucket {
 		return segment{}, nil
 	}
 
 	epoch := s.Catalog.Epoch()
-	if s.refusal != nil && s.refusedEpoch == epoch && time.Since(s.refusedAt) < refusalTime {
-		return segment{}, s.refusal
+	if s.refusalErr != nil && s.refusedEpoch == epoch && time.Since(s.refusedAt) < refusalTTL {
+		return segment{}, s.refusalErr
 	}
 
-	g, err := s.saveNow(ctx, last, st)
+	seg, err := s.reconcileBucket(ctx, row, st)
 	if err == nil {
-		s.behind.Store(false)
+		s.superseded.Store(false)
 	}
 	if !errors.Is(err, errRefusal) {
-		return g, err
+		return seg, err
 	}
 
-	if now, _, _ := s.read(ctx); now != nil && !sameBinding(last, now) {
+	if current, _, _ := s.loadState(ctx); current != nil && !sameBinding(row, current) {
 		// Another node in this cluster has updated the database in the meantime, so start over with
 		// the new state.
 		return segment{}, errChanged
 	}
-	// Retiring a database normally writes a final segment to the bucket. This cluster is not
-	// allowed to write one, so it only detaches the database from the bucket in the catalog.
-	if isBound(last) && last.Retired {
-		return segment{}, s.release(ctx, last, last.Segment)
+
+	// Retiring a database normally writes a final segment to the bucket. The refusal means that
+	// this cluster must not write there, so only remove the binding from the catalog.
+	if isBound(row) && row.Retired {
+		return segment{}, s.release(ctx, row, row.Segment)
 	}
 
-	s.refusal, s.refusedAt, s.refusedEpoch = err, time.Now(), epoch
+	s.refusalErr = err
+	s.refusedAt = time.Now()
+	s.refusedEpoch = epoch
 	if err != errNotOwner {
 		s.noTakeover.Store(true)
 	}
@@ -127,39 +131,33 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 
 // sameBinding reports whether two versions of a database's catalog row have the same bucket,
 // segment number and active state. It returns false if old is nil.
-func sameBinding(old, now *artifact.OwnName) bool {
+func sameBinding(old, current *artifact.OwnName) bool {
 	if old == nil {
 		return false
 	}
-	return now.Segment == old.Segment && now.Bucket == old.Bucket && now.IsActive() == old.IsActive()
+	return current.Segment == old.Segment && current.Bucket == old.Bucket && current.IsActive() == old.IsActive()
 }
 
-// saveNow implements [signer.save]. It compares the bucket with the catalog and does whatever is
-// needed next: resuming the database after a restore, attaching it to or detaching it from the
-// bucket, or writing new records.
-func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
-	if s.isElsewhere(last) {
-		return segment{}, s.leave(ctx, last, st)
+// reconcileBucket implements [signer.save]. It compares the bucket with the catalog and does
+// whatever is needed next: resuming the database after a restore, attaching it to or detaching it
+// from the bucket, or writing new records.
+func (s *signer) reconcileBucket(ctx context.Context, row *artifact.OwnName, st artifact.OwnState) (segment, error) {
+	if s.isInOtherBucket(row) {
+		return segment{}, s.leaveOldBucket(ctx, row, st)
 	}
 
-	newest, err := s.readChain(ctx, last)
+	newest, err := s.readChain(ctx, row)
 	if err != nil {
 		return segment{}, err
 	}
-	if last == nil || last.Inherited {
-		return s.takeOver(ctx, last, st, newest)
+	if row == nil || row.Inherited {
+		return s.takeOver(ctx, row, st, newest)
 	}
 
-	// If another cluster wrote the newest segment, it has normally taken over the database, and we
-	// must not sign. The exception is if that cluster stopped using the bucket or never finished
-	// copying its records there. We may then have resumed the database through its witnesses, and
-	// may start using the bucket again.
-	ended := newest.state == chainOff || newest.state == chainPartial
-	handedOver := ended && (last.Bucket == "" || newest.number == last.Segment)
-	if newest.number > 0 && newest.cluster != st.Cluster && !handedOver {
-		s.behind.Store(isActiveInBucket(last))
-		if s.mayTakeBack(ctx, last, newest) {
-			return s.takeOver(ctx, last, st, newest)
+	if isTakenOver(row, newest, st.Cluster) {
+		s.superseded.Store(isActiveInBucket(row))
+		if s.canReclaim(ctx, row, newest) {
+			return s.takeOver(ctx, row, st, newest)
 		}
 		return segment{}, refuse("cluster %s has taken over this name in the bucket, after a restore or recovery. "+
 			"If that cluster is a trial, stop it and run modmirror bucket take-over. "+
@@ -170,58 +168,80 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 	// The final segment may have been written without the catalog being updated, for example
 	// because of a crash. Finish that update now.
 	isFinal := newest.state == chainOff || newest.state == chainRetired
-	if isFinal && isBound(last) && newest.number > last.Segment {
-		if newest.state == chainRetired && !last.Retired {
-			return segment{}, changed(s.Catalog.Retire(ctx, last.Name, "node "+s.Node.ID()))
+	if isFinal && isBound(row) && newest.number > row.Segment {
+		if newest.state == chainRetired && !row.Retired {
+			return segment{}, rereadOnSuccess(s.Catalog.Retire(ctx, row.Name, "node "+s.Node.ID()))
 		}
-		return segment{}, s.release(ctx, last, newest.number)
+		return segment{}, s.release(ctx, row, newest.number)
 	}
 
 	// The log must contain all records in the bucket, and every head that any node has seen.
 	err = s.checkPrefix(ctx, newest.to)
-	if errors.Is(err, errRefusal) && s.mayTakeBack(ctx, last, newest) {
+	if errors.Is(err, errRefusal) && s.canReclaim(ctx, row, newest) {
 		// The local data was rolled back, so recover the missing records from the bucket.
-		return s.takeOver(ctx, last, st, newest)
+		return s.takeOver(ctx, row, st, newest)
 	}
 	if err != nil {
 		return segment{}, err
 	}
-	if err := s.checkHistory(ctx, st.Size); err != nil {
+	if err := s.checkNoRollback(ctx, st.Size); err != nil {
 		return segment{}, err
 	}
 
+	return s.updateChain(ctx, row, st, newest)
+}
+
+// isTakenOver reports whether the newest segment shows that another cluster has taken over the
+// database, so that this cluster must not sign.
+func isTakenOver(row *artifact.OwnName, newest segment, thisCluster string) bool {
+	if newest.number <= 0 || newest.cluster == thisCluster {
+		return false
+	}
+
+	// The other cluster may have stopped using the bucket, or never finished copying its records
+	// there. This cluster may then have resumed the database through its witnesses, and is free to
+	// start using the bucket again.
+	ended := newest.state == chainOff || newest.state == chainPartial
+	handedOver := ended && (row.Bucket == "" || newest.number == row.Segment)
+	return !handedOver
+}
+
+// updateChain binds the database to the bucket, ends its chain, or appends new records, whichever
+// is due. The caller has checked that the log contains all records in the bucket.
+func (s *signer) updateChain(ctx context.Context, row *artifact.OwnName, st artifact.OwnState,
+	newest segment) (segment, error) {
 	switch {
-	case last.Bucket == "" && newest.number == 0 && !s.Catalog.CanBind():
+	case row.Bucket == "" && newest.number == 0 && !s.Catalog.CanBind():
 		// Binding has to wait until a rolling upgrade is complete. Keep signing without the bucket.
 		return segment{}, nil
-	case last.Bucket == "":
-		return segment{}, changed(s.Catalog.Bind(ctx, last.Name, s.Bucket.String(), newest.number))
-	case last.Retired || s.isBucketOff():
-		return segment{}, s.endChain(ctx, last, st, newest)
-	case newest.number < last.Segment:
+	case row.Bucket == "":
+		return segment{}, rereadOnSuccess(s.Catalog.Bind(ctx, row.Name, s.Bucket.String(), newest.number))
+	case row.Retired || s.isBucketOff():
+		return segment{}, s.endChain(ctx, row, st, newest)
+	case newest.number < row.Segment:
 		return segment{}, refuse("the bucket has lost segment %d of own/, and a restored cluster may have written more: "+
 			"if no other cluster has this name, %s. Otherwise put the objects back, or %s",
-			last.Segment, adviceUnbind, adviceRetire)
+			row.Segment, adviceUnbind, adviceRetire)
 	}
-	return s.extend(ctx, newest, st, last.Tree.N)
+	return s.extend(ctx, newest, st, row.Tree.N)
 }
 
 // readChain checks that the database can use this node's bucket, and returns the newest segment.
-func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest segment, err error) {
-	if err := s.checkBucket(last); err != nil {
+func (s *signer) readChain(ctx context.Context, row *artifact.OwnName) (newest segment, err error) {
+	if err := s.checkBucket(row); err != nil {
 		return newest, err
 	}
 
 	var hint int64
-	if isBound(last) {
-		hint = last.Segment
+	if isBound(row) {
+		hint = row.Segment
 	}
 
-	leaving := hint > 0 && last.IsActive() && s.isBucketOff()
+	leaving := hint > 0 && row.IsActive() && s.isBucketOff()
 	if !s.conditional && !leaving {
-		trying, cancel := context.WithTimeout(ctx, signTime)
+		checkCtx, cancel := context.WithTimeout(ctx, signTimeout)
 		defer cancel()
-		if s.conditional, err = s.Bucket.IsConditional(trying); err != nil {
+		if s.conditional, err = s.Bucket.IsConditional(checkCtx); err != nil {
 			return newest, err
 		}
 		if !s.conditional {
@@ -237,14 +257,14 @@ func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest 
 }
 
 // checkBucket returns an error if the database is bound to a bucket that this node cannot access.
-func (s *signer) checkBucket(last *artifact.OwnName) error {
-	if !isBound(last) || s.isElsewhere(last) {
+func (s *signer) checkBucket(row *artifact.OwnName) error {
+	if !isBound(row) || s.isInOtherBucket(row) {
 		return nil
 	}
 
-	if s.Bucket == nil || s.Bucket.String() != last.Bucket {
+	if s.Bucket == nil || s.Bucket.String() != row.Bucket {
 		return refuse("its records must go to %s: start this node with that --bucket; if that bucket is gone for good, %s",
-			last.Bucket, adviceUnbind)
+			row.Bucket, adviceUnbind)
 	}
 	return nil
 }
@@ -268,12 +288,12 @@ func (s *signer) checkPrefix(ctx context.Context, want tlog.Tree) error {
 
 	differs := err == nil && want.N > 0 && have != want
 	if differs || errors.Is(err, fs.ErrNotExist) {
-		return otherHistory(want)
+		return divergedError(want)
 	}
 	return err
 }
 
-func otherHistory(saved tlog.Tree) error {
+func divergedError(saved tlog.Tree) error {
 	return refuse("the log does not begin with the %d records in the bucket, so the data was rolled back, or has records "+
 		"that were never signed: run modmirror restore with the bucket, or with a backup from before the difference, or %s",
 		saved.N, adviceRetire)
@@ -284,7 +304,7 @@ func otherHistory(saved tlog.Tree) error {
 // segments that end before it are marked as partial.
 func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnState, signed int64) (segment, error) {
 	for newest.cluster != st.Cluster || newest.state != chainOpen || newest.to.N < st.Size {
-		next, err := s.next(ctx, newest, st.Cluster, st.Size)
+		next, err := s.nextSegment(ctx, newest, st.Cluster, st.Size)
 		if err != nil {
 			return segment{}, err
 		}
@@ -306,38 +326,38 @@ func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnStat
 // endChain writes a final segment, which tells restored clusters not to resume the database from
 // this bucket, and then releases the binding. Only after that may this cluster sign without the
 // bucket.
-func (s *signer) endChain(ctx context.Context, last *artifact.OwnName, st artifact.OwnState, newest segment) error {
-	end, err := s.next(ctx, newest, st.Cluster, 0)
+func (s *signer) endChain(ctx context.Context, row *artifact.OwnName, st artifact.OwnState, newest segment) error {
+	end, err := s.nextSegment(ctx, newest, st.Cluster, 0)
 	if err != nil {
 		return err
 	}
 
 	// The bucket may have lost its newest segments. Do not reuse a number that the catalog has
 	// already recorded.
-	end.number = max(end.number, last.Segment+1)
+	end.number = max(end.number, row.Segment+1)
 	end.state = chainOff
-	if last.Retired {
+	if row.Retired {
 		end.state = chainRetired
 	}
 
 	if err := s.chain().create(ctx, end); err != nil {
 		return fmt.Errorf("note in the bucket that it gets no more records: %w", err)
 	}
-	return s.release(ctx, last, end.number)
+	return s.release(ctx, row, end.number)
 }
 
-func (s *signer) release(ctx context.Context, last *artifact.OwnName, segment int64) error {
-	err := s.Catalog.Release(ctx, last.Name, last.Bucket, segment)
-	if err == nil && !last.Retired {
+func (s *signer) release(ctx context.Context, row *artifact.OwnName, segment int64) error {
+	err := s.Catalog.Release(ctx, row.Name, row.Bucket, segment)
+	if err == nil && !row.Retired {
 		s.Log.Warn("the own checksum database no longer uses the bucket, so a restore cannot continue it from there",
-			"name", last.Name)
+			"name", row.Name)
 	}
-	return changed(err)
+	return rereadOnSuccess(err)
 }
 
-// changed converts the nil result of a catalog command into [errChanged], so that the signer
+// rereadOnSuccess converts the nil result of a catalog command into [errChanged], so that the signer
 // rereads the catalog.
-func changed(err error) error {
+func rereadOnSuccess(err error) error {
 	if err == nil {
 		return errChanged
 	}

@@ -76,58 +76,58 @@ func formatRecord(l artifact.Logged) string {
 	return line + "\n"
 }
 
-func (g segment) text() string {
+func (seg segment) text() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\n%s\n%d %s %s\n", segmentHeader, g.bucket, g.number, g.state, g.cluster)
-	fmt.Fprintf(&b, "%d %s %d %s\n", g.from.N, g.from.Hash, g.to.N, g.to.Hash)
-	for _, l := range g.records {
+	fmt.Fprintf(&b, "%s\n%s\n%d %s %s\n", segmentHeader, seg.bucket, seg.number, seg.state, seg.cluster)
+	fmt.Fprintf(&b, "%d %s %d %s\n", seg.from.N, seg.from.Hash, seg.to.N, seg.to.Hash)
+	for _, l := range seg.records {
 		b.WriteString(formatRecord(l))
 	}
 	return b.String()
 }
 
 // openSegment checks the signature of data, and parses it.
-func (k *Key) openSegment(data []byte) (g segment, err error) {
+func (k *Key) openSegment(data []byte) (seg segment, err error) {
 	verifier, err := note.NewVerifier(k.Verifier)
 	if err != nil {
-		return g, err
+		return seg, err
 	}
 	signed, err := note.Open(data, note.VerifierList(verifier))
 	if err != nil {
 		// Do not wrap err, because it could quote private module paths.
-		return g, errors.New("it lacks the signature of the key")
+		return seg, errors.New("it lacks the signature of the key")
 	}
 
 	lines := strings.Split(strings.TrimSuffix(signed.Text, "\n"), "\n")
 	if len(lines) < 4 {
-		return g, errors.New("it is no segment")
+		return seg, errors.New("it is no segment")
 	}
 
 	// Parse errors are ignored here, because the round-trip check at the end catches them.
 	var from, to string
-	g.bucket = lines[1]
-	_, _ = fmt.Sscan(lines[2]+" "+lines[3], &g.number, &g.state, &g.cluster, &g.from.N, &from, &g.to.N, &to)
-	g.from.Hash, _ = tlog.ParseHash(from)
-	g.to.Hash, _ = tlog.ParseHash(to)
+	seg.bucket = lines[1]
+	_, _ = fmt.Sscan(lines[2]+" "+lines[3], &seg.number, &seg.state, &seg.cluster, &seg.from.N, &from, &seg.to.N, &to)
+	seg.from.Hash, _ = tlog.ParseHash(from)
+	seg.to.Hash, _ = tlog.ParseHash(to)
 
 	for i, line := range lines[4:] {
-		l := artifact.Logged{ID: g.from.N + int64(i)}
+		l := artifact.Logged{ID: seg.from.N + int64(i)}
 		_, _ = fmt.Sscan(line, &l.Module.Path, &l.Module.Version, &l.ZipSum, &l.ModSum,
 			&l.Source.Database, &l.Source.ID, &l.Source.TreeSize)
-		g.records = append(g.records, l)
+		seg.records = append(seg.records, l)
 	}
 
-	if g.text() != signed.Text || g.from.N < 0 || g.from.N+int64(len(g.records)) != g.to.N {
+	if seg.text() != signed.Text || seg.from.N < 0 || seg.from.N+int64(len(seg.records)) != seg.to.N {
 		return segment{}, errors.New("it is no segment in a format that this version knows")
 	}
-	return g, nil
+	return seg, nil
 }
 
-// next builds the segment that follows g. It includes as many records as fit, up to the given log
-// size. The caller must set its state.
-func (s *signer) next(ctx context.Context, g segment, cluster string, size int64) (segment, error) {
-	next := segment{bucket: s.Bucket.String(), number: g.number + 1, cluster: cluster}
-	records, err := s.Catalog.Records(ctx, g.to.N, int(min(max(size-g.to.N, 0), segmentRecords)))
+// nextSegment builds the segment that follows prev. It includes as many records as fit, up to the
+// given log size. The caller must set its state.
+func (s *signer) nextSegment(ctx context.Context, prev segment, cluster string, size int64) (segment, error) {
+	next := segment{bucket: s.Bucket.String(), number: prev.number + 1, cluster: cluster}
+	records, err := s.Catalog.Records(ctx, prev.to.N, int(min(max(size-prev.to.N, 0), segmentRecords)))
 	if err != nil {
 		return next, err
 	}
@@ -141,10 +141,10 @@ func (s *signer) next(ctx context.Context, g segment, cluster string, size int64
 		}
 	}
 
-	if next.from, err = s.tree(ctx, g.to.N); err != nil {
+	if next.from, err = s.tree(ctx, prev.to.N); err != nil {
 		return next, err
 	}
-	next.to, err = s.tree(ctx, g.to.N+int64(len(next.records)))
+	next.to, err = s.tree(ctx, prev.to.N+int64(len(next.records)))
 	return next, err
 }
 

@@ -86,9 +86,9 @@ func (db *DB) awaitHead(ctx context.Context, name string, size int64) (*artifact
 	}
 }
 
-// awaited records how long clients have been waiting for a database's next signed head. The size
-// field identifies the head that was current when they began waiting.
-type awaited struct {
+// headWaitStart records how long clients have been waiting for a database's next signed head. The
+// size field identifies the head that was current when they began waiting.
+type headWaitStart struct {
 	name  string
 	size  int64
 	since time.Time
@@ -97,15 +97,15 @@ type awaited struct {
 // awaitedSince returns the time at which clients began waiting for the database's next head. The
 // start argument is when the caller itself began waiting.
 func (db *DB) awaitedSince(ctx context.Context, name string, start time.Time) time.Time {
-	now := awaited{name: name, since: start}
+	current := headWaitStart{name: name, since: start}
 	if head, _ := db.headNow(ctx, name, 0); head != nil {
-		now.size = head.Tree.N
+		current.size = head.Tree.N
 	}
 
-	if last := db.awaited.Load(); last != nil && last.name == now.name && last.size == now.size {
+	if last := db.waitStart.Load(); last != nil && last.name == current.name && last.size == current.size {
 		return last.since
 	}
-	db.awaited.Store(&now)
+	db.waitStart.Store(&current)
 	return start
 }
 
@@ -119,7 +119,7 @@ func (db *DB) headNow(ctx context.Context, name string, size int64) (*artifact.O
 	if n := all.find(name); n != nil && n.Tree.N >= size {
 		return n, nil
 	}
-	return nil, all.ended(name)
+	return nil, all.checkActive(name)
 }
 
 // record is a formatted log record: the part of a lookup response that precedes the tree head.
@@ -141,13 +141,14 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 	}
 	db.lookupsOf(name).Add(1)
 
-	if r, err := db.record(ctx, m, private); err == nil {
+	if r, err := db.visibleRecord(ctx, m, private); err == nil {
 		if n, _ := db.headNow(ctx, name, r.id+1); n != nil { // fast path: the record is already signed
 			return slices.Concat(r.text, n.Note), nil
 		}
 	}
 
-	answer, _, err := db.orRelayed(ctx, name, "lookup/"+m.String(), private, func(ctx context.Context) ([]byte, error) {
+	path := "lookup/" + m.String()
+	answer, _, err := db.localOrRelayed(ctx, name, path, private, func(ctx context.Context) ([]byte, error) {
 		return db.awaitLookup(ctx, name, m, private, prove)
 	})
 	return answer, err
@@ -160,7 +161,7 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 		return nil, err
 	}
 
-	r, err := db.record(ctx, m, private)
+	r, err := db.visibleRecord(ctx, m, private)
 	if errors.Is(err, fs.ErrNotExist) {
 		// Do not append if signing has stopped. Asking for the largest possible head returns the
 		// error for that case.
@@ -170,7 +171,7 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 
 		appendErr := db.append(ctx, m, prove)
 		// Look again even if the append failed, because another node may have appended m.
-		r, err = db.record(ctx, m, private)
+		r, err = db.visibleRecord(ctx, m, private)
 		if err != nil && appendErr != nil {
 			return nil, appendErr
 		}
@@ -182,11 +183,11 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 		return nil, err
 	}
 
-	return db.signed(ctx, name, r)
+	return db.signedResponse(ctx, name, r)
 }
 
-// signed waits for a head that covers the record, and returns the complete lookup response.
-func (db *DB) signed(ctx context.Context, name string, r record) ([]byte, error) {
+// signedResponse waits for a head that covers the record, and returns the complete lookup response.
+func (db *DB) signedResponse(ctx context.Context, name string, r record) ([]byte, error) {
 	n, err := db.awaitHead(ctx, name, r.id+1)
 	if err != nil {
 		return nil, err
@@ -194,7 +195,18 @@ func (db *DB) signed(ctx context.Context, name string, r record) ([]byte, error)
 	return slices.Concat(r.text, n.Note), nil
 }
 
-func (db *DB) record(ctx context.Context, m module.Version, private bool) (record, error) {
+// visibleRecord is like [DB.record], but treats a private version as absent from the log unless
+// allowPrivate is set.
+func (db *DB) visibleRecord(ctx context.Context, m module.Version, allowPrivate bool) (record, error) {
+	r, err := db.record(ctx, m)
+	if err == nil && r.private && !allowPrivate {
+		return record{}, fs.ErrNotExist
+	}
+	return r, err
+}
+
+// record returns the record of m, whether public or private, from the cache or the log.
+func (db *DB) record(ctx context.Context, m module.Version) (record, error) {
 	r, ok := db.records.Get(m)
 	if !ok {
 		l, err := db.config.Catalog.Find(ctx, m)
@@ -206,10 +218,6 @@ func (db *DB) record(ctx context.Context, m module.Version, private bool) (recor
 			return r, err
 		}
 		db.records.Put(l.Module, r, int64(cap(r.text)+len(m.Path)+len(m.Version)), 0)
-	}
-
-	if r.private && !private {
-		return record{}, fs.ErrNotExist
 	}
 	return r, nil
 }
@@ -227,7 +235,7 @@ func (db *DB) append(ctx context.Context, m module.Version,
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 	if r, err = db.config.Commit(ctx, r); err != nil {
 		return artifact.NotAbsent(err)

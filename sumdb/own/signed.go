@@ -17,18 +17,18 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	if err != nil || all.current() == nil {
 		return false
 	}
-	r, err := db.record(ctx, m, true)
+	r, err := db.record(ctx, m)
 	return err == nil && r.id < all.current().Tree.N
 }
 
 // Signs tests whether new records get signed, using m as a probe. A missing key or witness only
 // becomes apparent when a record needs signing. The prove callback is the same as for [DB.Lookup].
 //
-// The patience timeout applies once to getting the record, and again to waiting for the head. If no
+// The timeout applies once to getting the record, and again to waiting for the head. If no
 // head arrives, later calls return false immediately until there is a new one. A slow or
 // nonexistent record says nothing about signing, so the result is then true, unless the record's
 // source is down.
-func (db *DB) Signs(ctx context.Context, m module.Version, patience time.Duration,
+func (db *DB) Signs(ctx context.Context, m module.Version, timeout time.Duration,
 	prove func(context.Context) (artifact.Record, error),
 ) bool {
 	all, err := db.names(ctx)
@@ -37,28 +37,28 @@ func (db *DB) Signs(ctx context.Context, m module.Version, patience time.Duratio
 	}
 
 	head := all.current()
-	if stalled := db.stalled.Load(); stalled != nil && stalled.Name == head.Name && stalled.Tree == head.Tree {
+	if stalled := db.stalledHead.Load(); stalled != nil && stalled.Name == head.Name && stalled.Tree == head.Tree {
 		return false
 	}
 
-	r, err := db.record(ctx, m, true)
+	r, err := db.record(ctx, m)
 	if errors.Is(err, fs.ErrNotExist) {
-		proving, cancel := context.WithTimeout(ctx, patience)
+		proveCtx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		failed := db.append(proving, m, prove)
-		if r, err = db.record(ctx, m, true); err != nil {
-			return proving.Err() != nil || !errors.Is(failed, artifact.ErrUnavailable)
+		appendErr := db.append(proveCtx, m, prove)
+		if r, err = db.record(ctx, m); err != nil {
+			return proveCtx.Err() != nil || !errors.Is(appendErr, artifact.ErrUnavailable)
 		}
 	}
 	if err != nil {
 		return false
 	}
 
-	signing, cancel := context.WithTimeout(ctx, patience)
+	signCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	_, err = db.awaitHead(signing, head.Name, r.id+1)
+	_, err = db.awaitHead(signCtx, head.Name, r.id+1)
 	if err != nil && ctx.Err() == nil {
-		db.stalled.Store(head)
+		db.stalledHead.Store(head)
 	}
 	return err == nil
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // Each node runs one signer per key. A key publishes the log as a database, which the code calls a
-// name. Variables called "last" hold that database's catalog row, including its last signed head,
+// name. Variables called "row" hold that database's catalog row, including its last signed head,
 // or nil if it is new.
 //
 // When the log has grown, say from 1205 to 1207 records, the signer:
@@ -27,11 +27,13 @@ import (
 // If signing could fork the database, it returns a refusal: an error that needs an operator.
 
 const (
-	standbyTime = time.Second      // how long a follower waits for the leader to sign
-	signTime    = 30 * time.Second // timeout for signing one head
-	restTime    = 50 * time.Millisecond
-	firstRetry  = 50 * time.Millisecond
-	lastRetry   = 3200 * time.Millisecond
+	standbyDelay = time.Second           // how long a follower waits for the leader to sign
+	signTimeout  = 30 * time.Second      // timeout for signing one head
+	shortPause   = 50 * time.Millisecond // pause after signing a private record, and between takeover checks
+
+	// After a failure, the pause before the next attempt doubles from minBackoff up to maxBackoff.
+	minBackoff = 50 * time.Millisecond
+	maxBackoff = 3200 * time.Millisecond
 )
 
 // adviceNewName is the advice to the operator if a fork cannot be ruled out.
@@ -59,36 +61,36 @@ type signer struct {
 	key   *Key
 	bucketState
 
-	// bound is set once the signer has tried to write the cluster's id to the key file, so that it
-	// tries only once.
-	bound bool
-	// noted is the last committed tree head that was checked for a rollback, by comparing the log
-	// with this node's .head file. The check is repeated only when the head changes.
-	noted   tlog.Tree
-	problem atomic.Pointer[error] // the persistent error that prevents signing, or nil
-	// unmarked is set if the last write to the .head file failed, so that the warning is not
+	// triedKeyBind is set once the signer has tried to write the cluster's id to the key file, so
+	// that it tries only once.
+	triedKeyBind bool
+	// checkedTree is the last committed tree head that was checked for a rollback, by comparing the
+	// log with this node's .head file. The check is repeated only when the head changes.
+	checkedTree tlog.Tree
+	problem     atomic.Pointer[error] // the persistent error that prevents signing, or nil
+	// markWriteFailed is set if the last write to the .head file failed, so that the warning is not
 	// repeated.
-	unmarked atomic.Bool
+	markWriteFailed atomic.Bool
 
-	// lost is a signed head that this node has seen but that its log no longer contains, which
+	// lostHead is a signed head that this node has seen but that its log no longer contains, which
 	// means that the data was rolled back. It is normally nil.
-	lost atomic.Pointer[tlog.Tree]
+	lostHead atomic.Pointer[tlog.Tree]
 }
 
 // run signs heads until ctx ends, and raises an alarm if that keeps failing.
 func (s *signer) run(ctx context.Context) {
-	retry, alarmed := firstRetry, false
+	backoff, alarmed := minBackoff, false
 	for ctx.Err() == nil {
 		err := s.step(ctx)
 		if err == nil || errors.Is(err, errChanged) || ctx.Err() != nil {
 			s.problem.Store(nil)
-			retry, alarmed = firstRetry, false
+			backoff, alarmed = minBackoff, false
 			continue
 		}
 
 		// Transient failures, such as elections and races between signers, resolve before the
 		// backoff reaches its maximum. Raise an alarm only then, or if the error is permanent.
-		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || retry == lastRetry {
+		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || backoff == maxBackoff {
 			s.problem.Store(&err)
 			if !alarmed {
 				s.Log.Error("the own checksum database is not signed",
@@ -98,15 +100,15 @@ func (s *signer) run(ctx context.Context) {
 			alarmed = true
 		}
 
-		await(ctx, time.After(retry))
-		retry = min(2*retry, lastRetry)
+		await(ctx, time.After(backoff))
+		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
 // step commits a head if one is due, and otherwise waits for a change.
 func (s *signer) step(ctx context.Context) error {
 	applied := s.Node.Wake()
-	last, st, err := s.read(ctx)
+	row, st, err := s.loadState(ctx)
 	if err != nil {
 		if errors.Is(err, errRefusal) {
 			s.noTakeover.Store(true)
@@ -114,33 +116,20 @@ func (s *signer) step(ctx context.Context) error {
 		return err
 	}
 
-	if !s.isDue(last, st.Size) {
-		if err := s.auditChain(ctx, last); err != nil {
-			return err
-		}
-		s.problem.Store(nil)
-
-		// A signer that uses a bucket must wake up even if no Raft entry arrives. It has to check
-		// the bucket periodically, and to notice when the other nodes stop using it.
-		if last.Bucket != "" && s.Bucket != nil {
-			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, agreeTime)
-			defer cancel()
-		}
-		await(ctx, applied)
-		return nil
+	if !s.isDue(row, st.Size) {
+		return s.idle(ctx, row, applied)
 	}
 
 	// Signing is normally the leader's job. A follower steps in only if the records remain
 	// unsigned.
 	if !s.Node.IsActiveLeader() {
-		waiting := st.Size
+		sizeToSign := st.Size
 		// Give the leader time to sign, unless this node signed the last head, which suggests that
 		// the leader has no key.
-		if last != nil && last.By != s.Node.ID() {
-			await(ctx, time.After(standbyTime))
-			last, _, err = s.read(ctx)
-			if err != nil || !s.isDue(last, waiting) {
+		if row != nil && row.By != s.Node.ID() {
+			await(ctx, time.After(standbyDelay))
+			row, _, err = s.loadState(ctx)
+			if err != nil || !s.isDue(row, sizeToSign) {
 				return err
 			}
 		}
@@ -148,135 +137,154 @@ func (s *signer) step(ctx context.Context) error {
 		if err := s.sync(ctx); err != nil {
 			return err
 		}
-		last, st, err = s.read(ctx)
-		if err != nil || !s.isDue(last, waiting) {
+		row, st, err = s.loadState(ctx)
+		if err != nil || !s.isDue(row, sizeToSign) {
 			return err
 		}
 	}
 
-	err = s.commitHead(ctx, last, st)
+	err = s.commitHead(ctx, row, st)
 	if err == nil && st.Size > 0 {
-		s.rest(ctx, st.Size-1)
+		s.pauseIfPrivate(ctx, st.Size-1)
 	}
 	return err
 }
 
+// idle is called when there is nothing to sign. It checks the bucket if a check is due, and then
+// waits for the next Raft entry to be applied.
+func (s *signer) idle(ctx context.Context, row *artifact.OwnName, applied <-chan struct{}) error {
+	if err := s.auditChain(ctx, row); err != nil {
+		return err
+	}
+	s.problem.Store(nil)
+
+	// A signer that uses a bucket must wake up even if no Raft entry arrives. It has to check the
+	// bucket periodically, and to notice when the other nodes stop using it.
+	if row.Bucket != "" && s.Bucket != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, bucketPollInterval)
+		defer cancel()
+	}
+	await(ctx, applied)
+	return nil
+}
+
 func (s *signer) sync(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 	return s.Sync(ctx)
 }
 
-// rest pauses briefly if the given record is private, so that the following private versions share
-// one head. Private versions are appended even when no lookup is waiting, and signing each one
-// separately would slow down an import.
-func (s *signer) rest(ctx context.Context, id int64) {
+// pauseIfPrivate pauses briefly if the given record is private, so that the following private
+// versions share one head. Private versions are appended even when no lookup is waiting, and
+// signing each one separately would slow down an import.
+func (s *signer) pauseIfPrivate(ctx context.Context, id int64) {
 	if newest, err := s.Catalog.Records(ctx, id, 1); err == nil && newest[0].IsPrivate() {
-		await(ctx, time.After(restTime))
+		await(ctx, time.After(shortPause))
 	}
 }
 
-// read returns the catalog row of this key's database (nil if it is new) and the state of the log.
-// It also updates the key file and this node's .head file.
-func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.OwnState, err error) {
-	if last, err = s.name(ctx); err != nil {
+// loadState returns the catalog row of this key's database (nil if it is new) and the state of the
+// log. It also updates the key file and this node's .head file.
+func (s *signer) loadState(ctx context.Context) (row *artifact.OwnName, st artifact.OwnState, err error) {
+	if row, err = s.catalogRow(ctx); err != nil {
 		return nil, st, err
 	}
 
-	if last != nil && !s.bound {
-		s.bound = true
-		if err := s.key.bind(last.Cluster); err != nil {
+	if row != nil && !s.triedKeyBind {
+		s.triedKeyBind = true
+		if err := s.key.bind(row.Cluster); err != nil {
 			s.Log.Warn("the key file names no cluster, so another cluster could sign with it: add a line",
-				"line", "cluster "+last.Cluster, "file", s.key.File, "err", err)
+				"line", "cluster "+row.Cluster, "file", s.key.File, "err", err)
 		}
 	}
 
 	// Record every committed head, even one that another node signed. After a rollback the leader
 	// refuses to sign, and this node must detect the rollback too rather than sign in its place.
-	if last != nil && last.Tree != s.noted {
-		s.noted = last.Tree
+	if row != nil && row.Tree != s.checkedTree {
+		s.checkedTree = row.Tree
 		// Ignore the error here. The check is repeated before this node signs anything.
-		_ = s.mark(ctx, last.Tree)
-		s.lost.Store(nil)
-		if marked, err := s.marked(); err == nil && !s.contains(ctx, marked) {
-			s.lost.Store(&marked)
+		_ = s.writeMark(ctx, row.Tree)
+		s.lostHead.Store(nil)
+		if marked, err := s.markedTree(); err == nil && !s.logContains(ctx, marked) {
+			s.lostHead.Store(&marked)
 		}
 	}
 
 	st, err = s.Catalog.State(ctx)
-	return last, st, err
+	return row, st, err
 }
 
-// name returns the catalog row of this key's database, or nil if there is none yet.
-func (s *signer) name(ctx context.Context) (*artifact.OwnName, error) {
+// catalogRow returns the catalog row of this key's database, or nil if there is none yet.
+func (s *signer) catalogRow(ctx context.Context) (*artifact.OwnName, error) {
 	all, err := s.names(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	last := all.find(s.key.Name)
-	if last != nil && last.Key != s.key.Verifier {
-		return nil, refuse("the cluster knows this name by the key %s: %s", last.Key, adviceNewName)
+	row := all.find(s.key.Name)
+	if row != nil && row.Key != s.key.Verifier {
+		return nil, refuse("the cluster knows this name by the key %s: %s", row.Key, adviceNewName)
 	}
-	return last, nil
+	return row, nil
 }
 
 // checkWitnesses returns an error unless the given keys include a majority of the last head's
 // witnesses.
-func checkWitnesses(last *artifact.OwnName, keys []string) error {
-	if last != nil && !last.Retired && !artifact.IsMajority(keys, last.Witnesses) {
+func checkWitnesses(row *artifact.OwnName, keys []string) error {
+	if row != nil && !row.Retired && !artifact.IsMajority(keys, row.Witnesses) {
 		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s",
-			last.Witnesses, adviceNewName)
+			row.Witnesses, adviceNewName)
 	}
 	return nil
 }
 
 // isDue reports whether a new head must be signed or the bucket must be updated, given the last
 // head and the log's current size.
-func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
-	if last == nil {
+func (s *signer) isDue(row *artifact.OwnName, size int64) bool {
+	if row == nil {
 		return true
 	}
 
-	firstWitnesses := len(last.Witnesses) == 0 && len(s.Witnesses.Keys()) > 0
-	outdated := last.Tree.N < size || last.Inherited || firstWitnesses
-	return outdated && !last.Retired || s.isBucketDue(last)
+	firstWitnesses := len(row.Witnesses) == 0 && len(s.Witnesses.Keys()) > 0
+	outdated := row.Tree.N < size || row.Inherited || firstWitnesses
+	return outdated && !row.Retired || s.isBucketDue(row)
 }
 
 // commitHead saves the records, checks that a new head cannot fork the log, and commits that head.
-func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
+func (s *signer) commitHead(ctx context.Context, row *artifact.OwnName, st artifact.OwnState) (err error) {
 	if st.Cluster == "" {
 		return errNoCluster
 	}
-	if err := checkWitnesses(last, s.Witnesses.Keys()); err != nil {
+	if err := checkWitnesses(row, s.Witnesses.Keys()); err != nil {
 		return err
 	}
 
 	// Saving a whole log can take minutes, so it runs outside the timeout below. Each of its
 	// requests has its own timeout.
-	saved, err := s.save(ctx, last, st)
+	saved, err := s.save(ctx, row, st)
 	if err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 
 	size := st.Size
 	switch {
 	case saved.number > 0:
 		size = saved.to.N
-	case last == nil:
+	case row == nil:
 		if err := s.key.claim(st); err != nil {
 			return err
 		}
 		// A database can be bound to the bucket only once it has a head in the catalog. So start by
 		// signing the empty tree, which has no records to save.
-		if marked, _ := s.marked(); s.UseBucket && marked.N == 0 {
+		if marked, _ := s.markedTree(); s.UseBucket && marked.N == 0 {
 			size = 0
 		}
-	case last.Inherited:
-		return s.inherit(ctx, last, st)
+	case row.Inherited:
+		return s.resumeWithWitnesses(ctx, row, st)
 	}
 
 	tree, err := s.tree(ctx, size)
@@ -286,20 +294,26 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 	if err := s.checkLostHeads(ctx); err != nil {
 		return err
 	}
-	if err := s.mark(ctx, tree); err != nil {
+	if err := s.writeMark(ctx, tree); err != nil {
 		return err
 	}
 
-	h := artifact.OwnHead{Key: s.key.Verifier, Cluster: st.Cluster, By: s.Node.ID(), Witnesses: s.Witnesses.Keys(),
-		Bucket: saved.bucket, Segment: saved.number}
-	if err := s.signHead(ctx, &h, tree, last); err != nil {
+	h := artifact.OwnHead{
+		Key:       s.key.Verifier,
+		Cluster:   st.Cluster,
+		By:        s.Node.ID(),
+		Witnesses: s.Witnesses.Keys(),
+		Bucket:    saved.bucket,
+		Segment:   saved.number,
+	}
+	if err := s.signHead(ctx, &h, tree, row); err != nil {
 		return err
 	}
 	if err := s.Catalog.CommitHead(ctx, h); err != nil {
 		return err
 	}
 
-	if saved.number > 0 && (last == nil || last.Inherited) {
+	if saved.number > 0 && (row == nil || row.Inherited) {
 		s.Log.Info("the own checksum database continues from the bucket", "name", s.key.Name, "size", tree.N)
 	}
 	return nil
@@ -308,22 +322,23 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 // signHead adds the two signed notes of tree to h. It signs the note for the go command only after
 // the witnesses have cosigned the checkpoint.
 func (s *signer) signHead(ctx context.Context, h *artifact.OwnHead, tree tlog.Tree,
-	last *artifact.OwnName) (err error) {
-	var before []string // the witnesses of the last head
-	if last != nil {
-		before = last.Witnesses
+	row *artifact.OwnName) (err error) {
+	var oldWitnesses []string // the witnesses of the last head
+	if row != nil {
+		oldWitnesses = row.Witnesses
 	}
 	// The set of witnesses may change only when the tree grows, so keep the previous set when
 	// signing the same tree again.
-	if len(before) > 0 && tree == last.Tree {
-		h.Witnesses = before
+	if len(oldWitnesses) > 0 && tree == row.Tree {
+		h.Witnesses = oldWitnesses
 	}
 
 	if h.Checkpoint, err = s.key.sign(artifact.FormatCheckpoint(s.key.Name, tree)); err != nil {
 		return err
 	}
 	if len(h.Witnesses) > 0 {
-		if h.Checkpoint, err = s.cosign(ctx, *h, tree.N, before, last == nil || last.Inherited); err != nil {
+		checkAll := row == nil || row.Inherited
+		if h.Checkpoint, err = s.cosign(ctx, *h, tree.N, oldWitnesses, checkAll); err != nil {
 			return err
 		}
 	}
@@ -332,40 +347,43 @@ func (s *signer) signHead(ctx context.Context, h *artifact.OwnHead, tree tlog.Tr
 	return err
 }
 
-// inherit resumes a database after a restore, with the help of its witnesses. It signs nothing new,
-// but submits the last head to them again. Every head that a client can have was cosigned by a
-// majority, so if a majority has seen no newer head, no client has either.
-func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
-	if len(last.Witnesses) == 0 {
+// resumeWithWitnesses resumes a database after a restore, with the help of its witnesses. It signs
+// nothing new, but submits the last head to them again. Every head that a client can have was
+// cosigned by a majority, so if a majority has seen no newer head, no client has either.
+func (s *signer) resumeWithWitnesses(ctx context.Context, row *artifact.OwnName, st artifact.OwnState) (err error) {
+	if len(row.Witnesses) == 0 {
 		return errEnded
 	}
 
-	h := last.OwnHead
-	h.Cluster, h.By = st.Cluster, s.Node.ID()
-	if h.Checkpoint, err = s.cosign(ctx, h, last.Tree.N, nil, true); err != nil {
+	h := row.OwnHead
+	h.Cluster = st.Cluster
+	h.By = s.Node.ID()
+
+	const checkAll = true
+	if h.Checkpoint, err = s.cosign(ctx, h, row.Tree.N, nil, checkAll); err != nil {
 		return err
 	}
 
 	err = s.Catalog.CommitHead(ctx, h)
 	if err == nil {
 		s.Log.Info("the witnesses confirm the last head: the own checksum database keeps its name",
-			"name", last.Name, "size", last.Tree.N)
+			"name", row.Name, "size", row.Tree.N)
 	}
 	return err
 }
 
 // cosign returns h's checkpoint, cosigned by a majority of its witnesses and by a majority of the
-// previous head's witnesses. If all is set, it also fails if any witness has seen a newer or
+// previous head's witnesses. If checkAll is set, it also fails if any witness has seen a newer or
 // different tree.
-func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, before []string,
-	all bool) ([]byte, error) {
+func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, oldWitnesses []string,
+	checkAll bool) ([]byte, error) {
 	cosigned, err := s.Witnesses.Cosign(ctx, witness.Request{
-		Name: s.key.Name, Size: size, Checkpoint: h.Checkpoint, All: all,
+		Name: s.key.Name, Size: size, Checkpoint: h.Checkpoint, All: checkAll,
 		Prove: func(ctx context.Context, old int64) (tlog.TreeProof, error) {
 			return tlog.ProveTree(size, old, s.Catalog.Hashes(ctx))
 		},
 		Enough: func(keys []string) bool {
-			return artifact.IsMajority(keys, h.Witnesses) && artifact.IsMajority(keys, before)
+			return artifact.IsMajority(keys, h.Witnesses) && artifact.IsMajority(keys, oldWitnesses)
 		},
 	})
 	if errors.Is(err, witness.ErrAhead) {

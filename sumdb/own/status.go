@@ -68,8 +68,14 @@ func (db *DB) Status(ctx context.Context) (*Status, error) {
 		} else if n.Inherited {
 			state = Inherited
 		}
-		out.Names = append(out.Names, NameStatus{Name: n.Name, Key: n.Key, State: state, Signed: n.Tree.N, Witnesses: n.Witnesses,
-			InBucket: n.Bucket != "" || db.isResuming(ctx, n.Name)})
+		out.Names = append(out.Names, NameStatus{
+			Name:      n.Name,
+			Key:       n.Key,
+			State:     state,
+			Signed:    n.Tree.N,
+			Witnesses: n.Witnesses,
+			InBucket:  n.Bucket != "" || db.isResuming(ctx, n.Name),
+		})
 	}
 
 	for _, s := range db.signers() {
@@ -86,7 +92,7 @@ func (db *DB) Status(ctx context.Context) (*Status, error) {
 			if err := s.problem.Load(); err != nil {
 				n.Problem = (*err).Error()
 			}
-			if tree := s.lost.Load(); tree != nil && n.State == Active {
+			if tree := s.lostHead.Load(); tree != nil && n.State == Active {
 				n.Lost = tree.N
 			}
 		}

@@ -5,9 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
 )
@@ -27,33 +24,35 @@ import (
 
 // takeOver resumes a database from the bucket after a restore. It appends the missing records to
 // the log, and writes a segment with this cluster's id. That locks the original cluster out of the
-// bucket, so it can sign nothing new. The catalog row (last) is nil if the database was created
+// bucket, so it can sign nothing new. The catalog row is nil if the database was created
 // after the backup.
 //
 // It returns a zero segment if the database is not bound to the bucket and cannot be resumed from
 // the data there.
-func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifact.OwnState,
+func (s *signer) takeOver(ctx context.Context, row *artifact.OwnName, st artifact.OwnState,
 	newest segment) (segment, error) {
 	var known artifact.OwnName
-	if last != nil {
-		known = *last
+	if row != nil {
+		known = *row
 	}
 
+	lacksSegments := newest.number < known.Segment
+	lacksRecords := newest.state == chainOpen && newest.to.N < known.Tree.N
 	switch {
-	case newest.number < known.Segment || newest.state == chainOpen && newest.to.N < known.Tree.N:
+	case lacksSegments || lacksRecords:
 		return segment{}, refuse("the bucket lacks records that were signed before the restore, so it may lack later ones: "+
 			"put the objects of own/ back, or %s", adviceRetire)
-	case last == nil && newest.state == chainOpen && st.Refounded.IsZero():
+	case row == nil && newest.state == chainOpen && st.Refounded.IsZero():
 		return segment{}, refuse("the bucket shows that cluster %s has used this key. If this mirror has lost its data, "+
 			"stop all nodes and run modmirror restore %s into an empty directory, which keeps GOSUMDB. Otherwise, %s",
 			newest.cluster, s.Bucket, adviceNewName)
-	case last == nil && newest.number > 0 && newest.state != chainOpen:
+	case row == nil && newest.number > 0 && newest.state != chainOpen:
 		return segment{}, refuse("the bucket shows that cluster %s has used this key, "+
 			"and this cluster cannot continue its log: %s", newest.cluster, adviceNewName)
 	case newest.state == chainRetired:
-		return segment{}, changed(s.Catalog.Retire(ctx, s.key.Name, "node "+s.Node.ID()))
+		return segment{}, rereadOnSuccess(s.Catalog.Retire(ctx, s.key.Name, "node "+s.Node.ID()))
 	case newest.state != chainOpen && known.Bucket != "":
-		return segment{}, s.release(ctx, last, newest.number)
+		return segment{}, s.release(ctx, row, newest.number)
 	case newest.state != chainOpen:
 		s.noOpenChain = true
 		s.noTakeover.Store(true)
@@ -87,6 +86,7 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 		return segment{}, err
 	}
 
+	// An open chain already contains every signed record, so no new segment is marked as partial.
 	return s.extend(ctx, newest, st, 0)
 }
 
@@ -96,22 +96,22 @@ const adoptBatch = 32
 // adopt copies missing records from the bucket into the log, reading from the given segment number
 // through the newest segment. A lost segment does not matter if the log already has its records.
 func (s *signer) adopt(ctx context.Context, first int64, newest segment) error {
-	for page, err := range s.chain().list(ctx, max(first, s.adopted)) {
+	for page, err := range s.chain().list(ctx, max(first, s.lastAdopted)) {
 		if err != nil {
 			return err
 		}
 
-		page = slices.DeleteFunc(page, func(l listed) bool { return l.number > newest.number })
+		page = slices.DeleteFunc(page, func(l listedSegment) bool { return l.number > newest.number })
 		for batch := range slices.Chunk(page, adoptBatch) {
 			if st, err := s.Catalog.State(ctx); err != nil || st.Size >= newest.to.N {
 				return err
 			}
 
 			segments, err := s.chain().readAll(ctx, batch)
-			if err == nil {
-				err = s.adoptFrom(ctx, segments)
-			}
 			if err != nil {
+				return err
+			}
+			if err := s.adoptFrom(ctx, segments); err != nil {
 				return err
 			}
 		}
@@ -120,27 +120,6 @@ func (s *signer) adopt(ctx context.Context, first int64, newest segment) error {
 	// Finish with the newest segment. This reports an error if any earlier records are still
 	// missing.
 	return s.adoptFrom(ctx, []segment{newest})
-}
-
-// readAll reads segments concurrently, and leaves out those without a valid copy.
-func (c chain) readAll(ctx context.Context, batch []listed) ([]segment, error) {
-	all := make([]segment, len(batch))
-	var g errgroup.Group
-	for i, l := range batch {
-		g.Go(func() (err error) {
-			all[i], _, err = c.read(ctx, l.number, ".b")
-			if errors.Is(err, errDamaged) {
-				all[i], _, err = c.read(ctx, l.number, ".a")
-			}
-			if errors.Is(err, errDamaged) {
-				return nil
-			}
-			return err
-		})
-	}
-
-	err := g.Wait()
-	return slices.DeleteFunc(all, func(g segment) bool { return g.number == 0 }), err
 }
 
 // adoptFrom appends the records of the given segments, which must be sorted, to the log. Small
@@ -152,17 +131,17 @@ func (s *signer) adoptFrom(ctx context.Context, segments []segment) error {
 			return err
 		}
 
-		g, n := mergeSegments(segments)
-		if g.from.N > st.Size {
+		seg, n := mergeSegments(segments)
+		if seg.from.N > st.Size {
 			return fmt.Errorf("the segment with record %d %w", st.Size, errDamaged)
 		}
 
-		if g.to.N > st.Size {
-			if err := s.adoptRest(ctx, g, st.Size); err != nil {
+		if seg.to.N > st.Size {
+			if err := s.adoptRest(ctx, seg, st.Size); err != nil {
 				return err
 			}
 		}
-		s.adopted = segments[n-1].number
+		s.lastAdopted = segments[n-1].number
 		segments = segments[n:]
 	}
 	return nil
@@ -185,96 +164,26 @@ func mergeSegments(segments []segment) (merged segment, n int) {
 	return merged, n
 }
 
-// adoptRest appends the records of g that lie beyond the log's current size. It first checks that
-// the log and g agree on all earlier records.
-func (s *signer) adoptRest(ctx context.Context, g segment, size int64) error {
-	if err := s.checkPrefix(ctx, g.from); err != nil {
+// adoptRest appends the records of seg that lie beyond the log's current size. It first checks that
+// the log and seg agree on all earlier records.
+func (s *signer) adoptRest(ctx context.Context, seg segment, size int64) error {
+	if err := s.checkPrefix(ctx, seg.from); err != nil {
 		return err
 	}
 
-	have, err := s.Catalog.Records(ctx, g.from.N, int(size-g.from.N))
+	have, err := s.Catalog.Records(ctx, seg.from.N, int(size-seg.from.N))
 	if err != nil {
 		return err
 	}
-	if !slices.Equal(have, g.records[:len(have)]) {
-		return otherHistory(g.to)
+	if !slices.Equal(have, seg.records[:len(have)]) {
+		return divergedError(seg.to)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
-	err = s.Catalog.Adopt(ctx, g.records[len(have):])
+	err = s.Catalog.Adopt(ctx, seg.records[len(have):])
 	if errors.Is(err, artifact.ErrRefused) {
 		return refuse("%v: %s", err, adviceRetire)
 	}
 	return err
-}
-
-// Resuming returns an error while a restored cluster may still have to recover records from the
-// bucket. Appending any other record before then would contradict the bucket, and the database
-// could never be resumed. The catalog rejects such records itself, unless it was restored from a
-// backup that predates the use of the bucket.
-func (db *DB) Resuming(ctx context.Context) error {
-	for _, s := range db.signers() {
-		if db.isResuming(ctx, s.key.Name) {
-			return artifact.Resuming(s.key.Name)
-		}
-	}
-	return nil
-}
-
-// AwaitResumed is like [DB.Resuming], but first gives a restored cluster some time to recover its
-// records from the bucket.
-func (db *DB) AwaitResumed(ctx context.Context) error {
-	for _, s := range db.signers() {
-		if err := db.awaitTakeover(ctx, s.key.Name); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// isResuming reports whether the named database is waiting to be taken over from the bucket.
-func (db *DB) isResuming(ctx context.Context, name string) bool {
-	all, err := db.names(ctx)
-	if err != nil {
-		// The error can be dropped, because the catalog reports its own read errors.
-		return false
-	}
-
-	n, s := all.find(name), db.signer(name)
-	if isActiveInBucket(n) && s != nil && s.behind.Load() {
-		return true
-	}
-	catalogKnows := n != nil && (!n.Inherited || n.Retired || n.Bucket != "")
-	if catalogKnows {
-		return n.IsResuming()
-	}
-
-	// The database may have been bound to the bucket after the backup was taken, in which case the
-	// restored catalog does not know. Assume so until the signer has checked the bucket.
-	if s == nil || !db.config.UseBucket || s.noTakeover.Load() {
-		return false
-	}
-	st, _ := db.config.Catalog.State(ctx)
-	return !st.Refounded.IsZero() && (n != nil || s.key.Cluster != st.Cluster)
-}
-
-// awaitTakeover blocks while the named database is being recovered from the bucket. A client may
-// have a head whose records this node will have only afterwards.
-func (db *DB) awaitTakeover(ctx context.Context, name string) error {
-	begin := time.Now()
-	for db.isResuming(ctx, name) {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if time.Since(begin) >= ownerWait {
-			return artifact.Resuming(name)
-		}
-		if err := db.config.CutOff(); err != nil {
-			return fmt.Errorf("%w: %w", artifact.Resuming(name), err)
-		}
-
-		await(ctx, time.After(restTime))
-	}
-	return nil
 }

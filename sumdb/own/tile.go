@@ -26,9 +26,11 @@ func parseTile(path string) (tile, error) {
 		return tile{}, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
 	}
 
+	// Each entry of the tile covers 1<<shift records. A data tile has the level -1, and counts as
+	// level 0. The upper bound keeps the multiplication from overflowing.
 	shift := min(max(t.L, 0), 64) * tileHeight
-	most := int64(artifact.MaxTreeSize) >> shift
-	if t.H != tileHeight || t.N < 0 || t.N >= most>>tileHeight {
+	maxEntries := int64(artifact.MaxTreeSize) >> shift
+	if t.H != tileHeight || t.N < 0 || t.N >= maxEntries>>tileHeight {
 		return tile{}, fmt.Errorf("%.100s: tiles have the height 8, and lie within the log: %w", path, fs.ErrNotExist)
 	}
 	return tile{Tile: t, size: (t.N<<tileHeight + int64(t.W)) << shift}, nil
@@ -50,6 +52,8 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 
 	head, err := db.headNow(ctx, name, t.size)
 	if head == nil {
+		// No signed head covers the tile. If the cluster was restored, it may still be reading the
+		// tile's records back from the bucket, so wait for that and check again.
 		err = db.awaitTakeover(ctx, name)
 		if err == nil {
 			head, err = db.headNow(ctx, name, t.size)
@@ -61,7 +65,8 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 
 	if !cached {
 		var relayed bool
-		t.data, relayed, err = db.orRelayed(ctx, name, path, false, func(ctx context.Context) ([]byte, error) {
+		const private = false // this argument matters only for lookups
+		t.data, relayed, err = db.localOrRelayed(ctx, name, path, private, func(ctx context.Context) ([]byte, error) {
 			return db.awaitTile(ctx, t.Tile)
 		})
 		if err != nil || relayed {
@@ -77,7 +82,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 // awaitTile reads a tile from the log. If the tile is missing, it catches up with the leader before
 // reporting that the tile does not exist.
 func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
-	wait, cancel := context.WithTimeout(ctx, headWait)
+	waitCtx, cancel := context.WithTimeout(ctx, headWait)
 	defer cancel()
 
 	synced := false
@@ -87,16 +92,18 @@ func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 			return data, err
 		}
 
-		// The client has a newer head, so the other nodes are ahead. The error does not match
-		// artifact.ErrNoQuorum, because the client should ask one of them instead of waiting here.
-		if wait.Err() != nil || db.config.CutOff() != nil {
+		// Give up if this node cannot catch up. A client requests only tiles of a head that it has
+		// seen, so the node that served that head should have this tile. Avoid
+		// artifact.ErrNoQuorum here: the server might hold the request and retry it on this node,
+		// whereas failing at once lets the client try another node.
+		if waitCtx.Err() != nil || db.config.CutOff() != nil {
 			return nil, fmt.Errorf("%s has not reached this node, which cannot ask a leader: %w",
 				t.Path(), artifact.ErrUnavailable)
 		}
 
-		synced = db.config.Sync(wait) == nil
+		synced = db.config.Sync(waitCtx) == nil
 		if !synced {
-			await(wait, time.After(100*time.Millisecond))
+			await(waitCtx, time.After(100*time.Millisecond))
 		}
 	}
 }

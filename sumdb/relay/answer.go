@@ -38,7 +38,7 @@ func (c *logCopy) storedAnswer(ctx context.Context, m module.Version) (answer, b
 
 	a, err := c.readAnswer(ctx, m)
 	if err == nil {
-		c.remember(m, a)
+		c.cacheAnswer(m, a)
 	}
 	return a, err == nil
 }
@@ -48,10 +48,10 @@ func (c *logCopy) readAnswer(ctx context.Context, m module.Version) (answer, err
 	if err != nil {
 		return answer{}, err
 	}
-	return c.check(ctx, m, msg, fromDisk)
+	return c.verifyAnswer(ctx, m, msg, fromDisk)
 }
 
-func (c *logCopy) remember(m module.Version, a answer) {
+func (c *logCopy) cacheAnswer(m module.Version, a answer) {
 	c.answers.Put(m, a, int64(2*len(a.body)), 0)
 }
 
@@ -65,8 +65,8 @@ func (c *logCopy) saveAnswer(m module.Version, a answer) error {
 
 // fetchAnswer looks up m at the centre. The sums in the response must match those in the given
 // record, which this node has already verified.
-func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven artifact.Record) (answer, error) {
-	zip, mod, err := proven.Sums(m)
+func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, record artifact.Record) (answer, error) {
+	zip, mod, err := record.Sums(m)
 	if err != nil {
 		return answer{}, err
 	}
@@ -85,7 +85,7 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven arti
 		return answer{}, err
 	}
 
-	a, err := c.check(ctx, m, msg, fromCentre)
+	a, err := c.verifyAnswer(ctx, m, msg, fromCentre)
 	if err != nil {
 		return answer{}, err
 	}
@@ -94,13 +94,13 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven arti
 			c.name, a.zip, a.mod, m, zip, mod, artifact.ErrRefused)
 	}
 
-	c.remember(m, a)
+	c.cacheAnswer(m, a)
 	return a, nil
 }
 
-// check verifies a lookup response for m. Afterwards the copy has every tile that a client with an
-// empty cache needs to verify it too.
-func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from origin) (answer, error) {
+// verifyAnswer verifies a lookup response for m. Afterwards the copy has every tile that a client
+// with an empty cache needs to verify it too.
+func (c *logCopy) verifyAnswer(ctx context.Context, m module.Version, msg []byte, from origin) (answer, error) {
 	id, text, signed, err := tlog.ParseRecord(msg)
 	if err != nil {
 		return answer{}, fmt.Errorf("the answer of %s is no record: %v: %w", c.name, err, artifact.ErrMalformed)

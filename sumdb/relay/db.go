@@ -52,9 +52,9 @@ type Config struct {
 
 // DB serves the centre's checksum database on one node. It performs no access control.
 type DB struct {
-	config   Config
-	requests task.Semaphore // limits concurrent requests to the centre
-	behind   task.Signal    // wakes Run when a client turns out to have a newer head
+	config        Config
+	requests      task.Semaphore // limits concurrent requests to the centre
+	newerHeadSeen task.Signal    // wakes Run when a client turns out to have a newer head
 
 	mu     sync.Mutex
 	copies map[string]*logCopy // keyed by verifier key; nil after Close; guarded by mu
@@ -63,9 +63,9 @@ type DB struct {
 const (
 	maxRequests = 64 // maximum concurrent requests to the centre
 
-	// answerTime is the timeout for serving one request. It allows for the centre waiting up to 15s
-	// for a new head.
-	answerTime = 30 * time.Second
+	// requestTimeout is the timeout for serving one request. It allows for the centre waiting up to
+	// 15s for a new head.
+	requestTimeout = 30 * time.Second
 )
 
 // New returns a DB. It can serve requests immediately; [DB.Run] copies the remaining data in the
@@ -74,8 +74,12 @@ func New(c Config) *DB {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	return &DB{config: c, requests: make(task.Semaphore, maxRequests), behind: task.NewSignal(),
-		copies: map[string]*logCopy{}}
+	return &DB{
+		config:        c,
+		requests:      make(task.Semaphore, maxRequests),
+		newerHeadSeen: task.NewSignal(),
+		copies:        map[string]*logCopy{},
+	}
 }
 
 // Close closes the local copies of the databases. Call it only after Run has returned.
@@ -169,7 +173,7 @@ func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) 
 	}
 
 	if c.head.Load() == nil {
-		ctx, cancel := context.WithTimeout(ctx, answerTime)
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		if err := c.refresh(ctx); err != nil && c.head.Load() == nil {
 			return nil, err
@@ -195,14 +199,14 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 		return a.body, nil
 	}
 
-	proven, err := prove(ctx)
+	record, err := prove(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	a, err := c.fetchAnswer(ctx, m, proven)
+	a, err := c.fetchAnswer(ctx, m, record)
 	if err != nil {
 		return nil, err
 	}
@@ -228,7 +232,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 		return nil, false, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	h := c.head.Load()
@@ -243,7 +247,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 		// another edge. Pass the tile through, and have Run catch up.
 		data, err = c.getTile(ctx, t)
 		if err == nil {
-			db.behind.Notify()
+			db.newerHeadSeen.Notify()
 		}
 	}
 	return data, false, err

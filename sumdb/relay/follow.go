@@ -20,22 +20,22 @@ import (
 
 const (
 	pollEvery = 10 * time.Second // how often an idle node asks the centre for a newer head
-	// roundPause is the minimum pause between updates of the local copies. It matches the centre,
+	// updatePause is the minimum pause between updates of the local copies. It matches the centre,
 	// which signs a new head once a second.
-	roundPause = time.Second
-	headTime   = 10 * time.Second // timeout of a request for the head, with its proof
+	updatePause = time.Second
+	headTimeout = 10 * time.Second // timeout of a request for the head, with its proof
 
-	batchTiles   = 16  // number of tiles to fetch in one batch
-	batchRecords = 256 // maximum number of records to fetch in one update
-	fetchRecords = 8   // maximum number of concurrent record fetches
+	batchTiles       = 16  // number of tiles to fetch in one batch
+	batchRecords     = 256 // maximum number of records to fetch in one update
+	maxRecordFetches = 8   // maximum number of concurrent record fetches
 )
 
 // progress tracks how much of the database has been copied. It is not persisted, so all stored
 // tiles and records are checked again after a restart. Only Run uses it, except for the faulty
 // field.
 type progress struct {
-	tiled int64 // the tiles for all records before this id are stored
-	next  int64 // seq of the next catalog change to read
+	tilesUpTo int64 // the tiles for all records before this id are stored
+	nextSeq   int64 // seq of the next catalog change to read
 	// missing holds the versions that this node stores but whose lookup responses it has yet to
 	// copy from the centre.
 	missing map[module.Version]artifact.Record
@@ -49,23 +49,23 @@ type progress struct {
 func (db *DB) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := db.config.Stored.Wake()
-		more := db.round(ctx)
-		if !artifact.Sleep(ctx, roundPause) || more {
+		more := db.updateAll(ctx)
+		if !artifact.Sleep(ctx, updatePause) || more {
 			continue
 		}
 
 		select {
 		case <-changed:
-		case <-db.behind:
-		case <-time.After(pollEvery - roundPause):
+		case <-db.newerHeadSeen:
+		case <-time.After(pollEvery - updatePause):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// round updates the local copy of each database once. It reports whether it should be called again
-// soon.
-func (db *DB) round(ctx context.Context) (more bool) {
+// updateAll updates the local copy of each database once. It reports whether it should be called
+// again soon.
+func (db *DB) updateAll(ctx context.Context) (more bool) {
 	names, _ := db.config.Names() // on error, treat the list as empty
 	for _, n := range names {
 		c, err := db.copyOf(n.Key)
@@ -74,7 +74,7 @@ func (db *DB) round(ctx context.Context) (more bool) {
 		}
 
 		wasStalled := c.stalled.Load()
-		full, err := c.complete(ctx, db.config.Stored)
+		full, err := c.update(ctx, db.config.Stored)
 		faulty := err != nil && !isOutage(err) && !errors.Is(err, errFork)
 		wasFaulty := c.faulty.Swap(faulty)
 		if faulty && !wasFaulty {
@@ -91,22 +91,28 @@ func (db *DB) round(ctx context.Context) (more bool) {
 	return more
 }
 
-// complete fetches the centre's newest head, its tiles, and one batch of missing records. It
+// update fetches the centre's newest head, its tiles, and one batch of missing records. It
 // reports whether the batch was full, in which case more records may be missing.
-func (c *logCopy) complete(ctx context.Context, stored Catalog) (full bool, err error) {
-	asking, cancel := context.WithTimeout(ctx, headTime)
+func (c *logCopy) update(ctx context.Context, catalog Catalog) (full bool, err error) {
+	headCtx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
-	err = c.refresh(asking)
+	err = c.refresh(headCtx)
 	if err == nil {
-		full = c.findMissing(ctx, stored)
-		err = cmp.Or(c.fetchTiles(ctx), c.fetchMissing(ctx))
+		full = c.findMissing(ctx, catalog)
+		// Fetch the records even if some tiles are unavailable.
+		tilesErr := c.fetchTiles(ctx)
+		recordsErr := c.fetchMissing(ctx)
+		err = cmp.Or(tilesErr, recordsErr)
 	}
 
-	if unsaved := cmp.Or(c.saveFork(), c.locked(ctx, c.saveHead)); unsaved != nil && ctx.Err() == nil {
+	// Write any unsaved fork evidence and the head, even if the centre is unreachable.
+	forkErr := c.saveFork()
+	headErr := c.withLock(ctx, c.saveHead)
+	if saveErr := cmp.Or(forkErr, headErr); saveErr != nil && ctx.Err() == nil {
 		// Check all tiles again next time. While the store cannot write, it buffers tiles in
 		// memory, and drops them if there are too many.
-		c.tiled = 0
-		return false, fmt.Errorf("save: %v", unsaved)
+		c.tilesUpTo = 0
+		return false, fmt.Errorf("save: %v", saveErr)
 	}
 	return full, err
 }
@@ -115,16 +121,16 @@ func (c *logCopy) complete(ctx context.Context, stored Catalog) (full bool, err 
 // each bottom-level tile, because verifying a tile also fetches its ancestors.
 func (c *logCopy) fetchTiles(ctx context.Context) error {
 	tree := c.head.Load().tree
-	for c.tiled < tree.N {
-		first := c.tiled - c.tiled%tileWidth
+	for c.tilesUpTo < tree.N {
+		first := c.tilesUpTo - c.tilesUpTo%tileWidth
 		end := min(first+batchTiles*tileWidth, tree.N)
 		var indexes []int64
 		for id := first; id < end; id += tileWidth {
 			indexes = append(indexes, tlog.StoredHashIndex(0, id))
 		}
 
-		reading, cancel := context.WithTimeout(ctx, answerTime)
-		_, err := c.reader(reading, tree, fromCentre).ReadHashes(indexes)
+		readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+		_, err := c.reader(readCtx, tree, fromCentre).ReadHashes(indexes)
 		cancel()
 		if err != nil {
 			return err
@@ -135,7 +141,7 @@ func (c *logCopy) fetchTiles(ctx context.Context) error {
 			// saveHead.
 			return nil
 		}
-		c.tiled = end
+		c.tilesUpTo = end
 	}
 	return nil
 }
@@ -143,17 +149,17 @@ func (c *logCopy) fetchTiles(ctx context.Context) error {
 // findMissing adds to c.missing the stored versions whose records have not been copied, and reports
 // whether the batch is full. Such versions exist because a client skips the lookup if its go.sum
 // already lists the version. Another client may still need the record during an outage.
-func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
+func (c *logCopy) findMissing(ctx context.Context, catalog Catalog) (full bool) {
 	if c.missing == nil {
 		c.missing = map[module.Version]artifact.Record{}
 	}
 
-	for change, err := range stored.Changes(ctx, c.next) {
+	for change, err := range catalog.Changes(ctx, c.nextSeq) {
 		if len(c.missing) >= batchRecords {
 			return true
 		}
 
-		c.next = max(c.next, change.Seq+1)
+		c.nextSeq = max(c.nextSeq, change.Seq+1)
 		// Skip changes that have no record or cannot be read. The catalog reports its own read
 		// errors.
 		if err != nil || change.Manifest.Record.IsZero() {
@@ -170,14 +176,14 @@ func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
 func (c *logCopy) fetchMissing(ctx context.Context) error {
 	var mu sync.Mutex // guards c.missing
 	var g errgroup.Group
-	g.SetLimit(fetchRecords)
+	g.SetLimit(maxRecordFetches)
 
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
-	for m, proven := range maps.Clone(c.missing) {
+	for m, record := range maps.Clone(c.missing) {
 		g.Go(func() error {
-			if err := c.keepAnswer(ctx, m, proven); err != nil {
+			if err := c.keepAnswer(ctx, m, record); err != nil {
 				return err
 			}
 
@@ -192,10 +198,10 @@ func (c *logCopy) fetchMissing(ctx context.Context) error {
 
 // keepAnswer saves the lookup response for m to disk, fetching it if necessary. It is not an error
 // if the centre has none for this node, as happens for a new version in a retired database.
-func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, proven artifact.Record) (err error) {
+func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, record artifact.Record) (err error) {
 	a, ok := c.answers.Get(m)
 	if !ok {
-		a, err = c.fetchAnswer(ctx, m, proven)
+		a, err = c.fetchAnswer(ctx, m, record)
 	}
 
 	switch {
@@ -203,7 +209,7 @@ func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, proven artif
 		return c.saveAnswer(m, a)
 	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, fs.ErrNotExist):
 		return nil
-	case proven.IsOwn() && !isOutage(err) && !errors.Is(err, errFork):
+	case record.IsOwn() && !isOutage(err) && !errors.Is(err, errFork):
 		// The error will be logged, so replace it with one that does not reveal the private module.
 		return errors.New("the record of a private version fails its check; its clients get the reason")
 	}

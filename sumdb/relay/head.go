@@ -31,12 +31,12 @@ type logCopy struct {
 	tiles   *sumdb.TileStore
 	answers *lru.Cache[module.Version, answer] // verified lookup responses
 
-	lock  task.Semaphore       // held while the head is changed or saved
-	head  atomic.Pointer[head] // the newest proven head; nil if there is none yet
-	saved *head                // guarded by lock; the head on disk
-	// offered is the newest head among the callers that are waiting for the lock. Whichever caller
-	// gets the lock first advances directly to that head.
-	offered atomic.Pointer[head]
+	lock      task.Semaphore       // held while the head is changed or saved
+	head      atomic.Pointer[head] // the newest proven head; nil if there is none yet
+	savedHead *head                // guarded by lock; the head on disk
+	// newestWaiting is the newest head among the callers that are waiting for the lock. Whichever
+	// caller gets the lock first advances directly to that head.
+	newestWaiting atomic.Pointer[head]
 
 	fork    atomic.Pointer[artifact.Fork] // fork evidence waiting to be written to disk, or nil
 	stalled atomic.Bool                   // whether the last attempt to fetch the centre's head failed
@@ -79,10 +79,10 @@ func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, er
 		c.tiles.Share(config.Health)
 	}
 
-	if c.saved, err = c.readHead(); err != nil {
+	if c.savedHead, err = c.readHead(); err != nil {
 		c.log.Warn("the stored head is not readable, and is fetched again", "err", err)
 	}
-	c.head.Store(c.saved)
+	c.head.Store(c.savedHead)
 	return c, nil
 }
 
@@ -115,8 +115,8 @@ func (c *logCopy) get(ctx context.Context, path string, limit int64) ([]byte, er
 	return c.centre.Get(ctx, "/sumdb/"+c.name+"/"+path, limit)
 }
 
-// locked calls f while holding c.lock.
-func (c *logCopy) locked(ctx context.Context, f func() error) error {
+// withLock calls f while holding c.lock.
+func (c *logCopy) withLock(ctx context.Context, f func() error) error {
 	if !c.lock.Acquire(ctx) {
 		return fmt.Errorf("wait for a newer head of %s: %w", c.name, ctx.Err())
 	}
@@ -144,7 +144,7 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 	if err := c.accept(ctx, h, fromCentre); err != nil {
 		return err
 	}
-	if now := c.head.Load(); !c.isCheckpoint(now.Checkpoint, now.tree) {
+	if current := c.head.Load(); !c.isCheckpoint(current.Checkpoint, current.tree) {
 		c.refreshCheckpoint(ctx)
 	}
 	return nil
@@ -158,9 +158,9 @@ func (c *logCopy) refreshCheckpoint(ctx context.Context) {
 		return
 	}
 
-	_ = c.locked(ctx, func() error {
-		if now := c.head.Load(); c.isCheckpoint(msg, now.tree) {
-			c.head.Store(&head{Note: now.Note, Checkpoint: msg, tree: now.tree})
+	_ = c.withLock(ctx, func() error {
+		if current := c.head.Load(); c.isCheckpoint(msg, current.tree) {
+			c.head.Store(&head{Note: current.Note, Checkpoint: msg, tree: current.tree})
 		}
 		return nil
 	})
@@ -173,8 +173,8 @@ func (c *logCopy) isCheckpoint(msg []byte, tree tlog.Tree) bool {
 
 // accept proves h consistent with the current head, and makes it the current head if it is newer.
 func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
-	if now := c.head.Load(); now != nil && h.tree.N <= now.tree.N {
-		return c.checkPrefix(h, now, c.reader(ctx, now.tree, from))
+	if current := c.head.Load(); current != nil && h.tree.N <= current.tree.N {
+		return c.checkPrefix(h, current, c.reader(ctx, current.tree, from))
 	}
 	// Advancing the head needs the lock, whose holder may be waiting for the centre. A read from
 	// disk must not block on that.
@@ -182,13 +182,13 @@ func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 		return errNotStored
 	}
 
-	if other := c.offered.Load(); other == nil || other.tree.N < h.tree.N {
-		c.offered.Store(h)
+	if other := c.newestWaiting.Load(); other == nil || other.tree.N < h.tree.N {
+		c.newestWaiting.Store(h)
 	}
-	return c.locked(ctx, func() error {
+	return c.withLock(ctx, func() error {
 		// Advancing the head costs a round trip and an fsync. Go straight to the newest head that
 		// any waiting caller has, so that the others need not advance it again.
-		if newest := c.offered.Swap(nil); newest != nil && newest.tree.N > h.tree.N {
+		if newest := c.newestWaiting.Swap(nil); newest != nil && newest.tree.N > h.tree.N {
 			// Ignore the error. The caller that supplied this head will try it again and get the
 			// error itself.
 			_ = c.advance(ctx, newest)
@@ -199,11 +199,11 @@ func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 
 // advance implements [logCopy.accept]. The caller must hold c.lock.
 func (c *logCopy) advance(ctx context.Context, h *head) error {
-	now := c.head.Load()
-	if now == nil {
-		now = &head{}
-	} else if h.tree.N <= now.tree.N {
-		return c.checkPrefix(h, now, c.reader(ctx, now.tree, fromCentre))
+	current := c.head.Load()
+	if current == nil {
+		current = &head{}
+	} else if h.tree.N <= current.tree.N {
+		return c.checkPrefix(h, current, c.reader(ctx, current.tree, fromCentre))
 	}
 
 	// Keep the new tiles in memory until the tree is proven consistent, so that tiles from a fork
@@ -213,12 +213,12 @@ func (c *logCopy) advance(ctx context.Context, h *head) error {
 	if _, err := tlog.TreeHash(h.tree.N, r); err != nil {
 		return err
 	}
-	if err := c.checkPrefix(now, h, r); err != nil {
+	if err := c.checkPrefix(current, h, r); err != nil {
 		return err
 	}
 
 	r.saveStaged()
-	c.head.Store(&head{Note: h.Note, Checkpoint: now.Checkpoint, tree: h.tree})
+	c.head.Store(&head{Note: h.Note, Checkpoint: current.Checkpoint, tree: h.tree})
 	// If this write fails, Run retries it and reports the error.
 	_ = c.saveHead()
 	return nil
@@ -231,13 +231,13 @@ func (c *logCopy) saveHead() error {
 	}
 
 	h := c.head.Load()
-	if h == c.saved {
+	if h == c.savedHead {
 		return nil
 	}
 	if err := disk.ReplaceJSON(filepath.Join(c.dir, "head"), h); err != nil {
 		return err
 	}
-	c.saved = h
+	c.savedHead = h
 	return nil
 }
 

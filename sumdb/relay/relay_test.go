@@ -183,7 +183,7 @@ func TestClientsWithAnyHead(t *testing.T) {
 	}
 	s.log.Grow(300)
 	heads = append(heads, s.log.Head(1100), s.log.Head(1324))
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	s.cut = true
 	s.restart()
 	for _, head := range heads {
@@ -291,7 +291,7 @@ func TestLiesAreRefused(t *testing.T) {
 				t.Errorf("lookup: %v, want a failure", err)
 			}
 			s.stored = []module.Version{m}
-			s.round(t.Context())
+			s.updateAll(t.Context())
 			if s.IsSigned(t.Context(), m) || s.files("lookup/*/*") != nil || s.files("evidence/*") != nil {
 				t.Error("the record or evidence is kept")
 			}
@@ -308,7 +308,7 @@ func TestForkedCentre(t *testing.T) {
 			s := newSite(t, 299)
 			old := add(s.log, "old")
 			s.client(s.log, nil).verify(old)
-			s.round(t.Context())
+			s.updateAll(t.Context())
 			fork := s.log.Fork(100)
 			forked := add(fork, "forked")
 			fork.Grow(size - 101)
@@ -319,7 +319,7 @@ func TestForkedCentre(t *testing.T) {
 			for range 2 {
 				fork.Grow(1)
 				s.restart()
-				s.round(t.Context())
+				s.updateAll(t.Context())
 				s.client(s.log, s.log.Head(200)).verify(old)
 				if got := s.problems(); !slices.Equal(got, []string{"own-sumdb-fork"}) {
 					t.Errorf("problems = %q", got)
@@ -348,9 +348,9 @@ func TestCentreThatIsBehind(t *testing.T) {
 	s := newSite(t, 10)
 	early := add(s.log, "early")
 	s.log.Grow(500)
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	s.log.Lie(sumdbtest.Lies{RollBack: 20})
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	s.client(s.log, s.log.Head(511)).verify(early)
 	if h, _ := s.Head(t.Context(), logName); h.Tree.N != 511 || s.problems() != nil {
 		t.Errorf("the head has %d records, want 511; problems: %q", h.Tree.N, s.problems())
@@ -366,7 +366,7 @@ func TestNames(t *testing.T) {
 	s.names[0].Ended = true
 	retired := fmt.Errorf("it is retired; run: go env -w GOSUMDB=…: %w", artifact.ErrPolicy)
 	s.answers["/sumdb/"+logName+"/lookup/corp.example/new@v1.0.0"] = retired
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	if _, err := s.lookup(logName, s.stored[1]); err != retired {
 		t.Errorf("new version under the retired name: %v, want the centre's advice", err)
 	}
@@ -414,7 +414,7 @@ func TestPrivateRecordIsHidden(t *testing.T) {
 func TestTilesThatAreNotKept(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 3)
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	s.log.Grow(1)
 	s.answers["/sumdb/"+logName+"/tile/8/data/000.p/3"] = []byte("records\n")
 	for path, want := range map[string]error{
@@ -429,7 +429,7 @@ func TestTilesThatAreNotKept(t *testing.T) {
 			t.Errorf("%s: signed = %v, err = %v; want false, %v", path, signed, err, want)
 		}
 	}
-	if len(s.behind) == 0 {
+	if len(s.newerHeadSeen) == 0 {
 		t.Error("a newer tile does not start a round")
 	}
 }
@@ -453,7 +453,7 @@ func TestCheckpoint(t *testing.T) {
 		{good, good},
 	} {
 		s.answers["/sumdb/"+logName+"/checkpoint"] = c.sent
-		s.round(t.Context())
+		s.updateAll(t.Context())
 		s.restart()
 		if h, err := s.Head(t.Context(), logName); err != nil || !bytes.Equal(h.Checkpoint, c.want) {
 			t.Errorf("head = %v, %v; want the checkpoint %q", h, err, c.want)
@@ -467,7 +467,7 @@ func TestDamagedFilesAreFetchedAgain(t *testing.T) {
 		s := newSite(t, 3)
 		s.stored = []module.Version{add(s.log, "a")}
 		s.log.Grow(300)
-		s.round(t.Context())
+		s.updateAll(t.Context())
 		file := s.files(pattern)[0]
 		data, _ := os.ReadFile(file)
 		data[40] ^= 1
@@ -480,7 +480,7 @@ func TestDamagedFilesAreFetchedAgain(t *testing.T) {
 			t.Errorf("damaged %s: %v", pattern, err)
 		}
 		s.cut = false
-		s.round(t.Context())
+		s.updateAll(t.Context())
 		s.cut = true
 		s.restart()
 		s.client(s.log, nil).verify(s.stored...)
@@ -490,7 +490,7 @@ func TestDamagedFilesAreFetchedAgain(t *testing.T) {
 func TestDiskThatTakesNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 300)
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	dir := filepath.Dir(s.files("head")[0])
 	obstacles := []string{filepath.Join(dir, "lookup"), filepath.Join(dir, "head.tmp-new")}
 	if err := errors.Join(os.WriteFile(obstacles[0], nil, 0o600), os.MkdirAll(obstacles[1]+"/x", 0o700)); err != nil {
@@ -498,14 +498,14 @@ func TestDiskThatTakesNothing(t *testing.T) {
 	}
 	s.stored = []module.Version{add(s.log, "a")}
 	s.client(s.log, nil).verify(s.stored...)
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	if got := s.problems(); !slices.Equal(got, []string{"own-sumdb"}) {
 		t.Errorf("problems = %q", got)
 	}
 	if err := errors.Join(os.Remove(obstacles[0]), os.RemoveAll(obstacles[1])); err != nil {
 		t.Fatal(err)
 	}
-	s.round(t.Context())
+	s.updateAll(t.Context())
 	if got := s.problems(); got != nil {
 		t.Errorf("problems after the repair = %q", got)
 	}

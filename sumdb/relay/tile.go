@@ -26,6 +26,8 @@ func parseTile(path string) (t tlog.Tile, size int64, err error) {
 		return t, 0, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
 	}
 
+	// Each entry of the tile covers 1<<shift records. A data tile has the level -1, and counts as
+	// level 0. The upper bound keeps the multiplication from overflowing.
 	shift := min(max(t.L, 0), 64) * tileHeight
 	if t.H != tileHeight || t.N < 0 || t.N >= int64(artifact.MaxTreeSize)>>shift>>tileHeight {
 		return t, 0, fmt.Errorf("%.100s: tiles have the height 8, and lie within the log: %w", path, fs.ErrNotExist)
@@ -116,7 +118,8 @@ func (r *reader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	}
 
 	// No concurrency limit is needed here, because logCopy.get already enforces one.
-	r.err = sumdb.FetchMissing(r.ctx, tiles, data, -1, r.fetch)
+	const noLimit = -1
+	r.err = sumdb.FetchMissing(r.ctx, tiles, data, noLimit, r.fetch)
 	return data, r.err
 }
 

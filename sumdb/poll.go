@@ -1,0 +1,154 @@
+package sumdb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// Each node periodically asks all sources (proxies and the database) for their newest tree heads.
+// This keeps the committed head current, and reveals a fork if two sources disagree.
+
+// poll refreshes the head every HeadInterval until ctx is done.
+func (adv *advancer) poll(ctx context.Context) {
+	if len(adv.sources.upstreams) == 0 {
+		return
+	}
+
+	for backoff := time.Second; ctx.Err() == nil; {
+		wait := jitter(adv.HeadInterval)
+		err := adv.catchPanic("refresh", func() error { return adv.pollOnce(ctx) })
+		if err != nil && ctx.Err() == nil {
+			adv.Log.Warn("tree head not refreshed", "err", err)
+			wait = min(jitter(backoff), wait)
+			backoff = min(2*backoff, time.Minute)
+		} else {
+			backoff = time.Second
+		}
+		artifact.Sleep(ctx, wait)
+	}
+}
+
+func (adv *advancer) pollOnce(ctx context.Context) error {
+	if _, err := adv.ensureHead(ctx); err != nil {
+		return err
+	}
+	return adv.refreshIfOld(ctx)
+}
+
+// refreshIfOld calls refresh, unless a source has confirmed the head within the last notFoundTTL.
+func (adv *advancer) refreshIfOld(ctx context.Context) error {
+	if at := adv.confirmedAt.Load(); at != 0 && time.Since(time.Unix(0, at)) < notFoundTTL {
+		return nil
+	}
+	return adv.refresh(ctx)
+}
+
+// refresh asks every source for its newest head, commits the largest that it can prove, and queues
+// the others for a fork check, which detects sources that disagree. Concurrent calls share one run.
+func (adv *advancer) refresh(ctx context.Context) error {
+	_, err := adv.doShared(ctx, "refresh", latestTimeout+fetchTimeout, func(ctx context.Context) (any, error) {
+		return nil, adv.refreshOnce(ctx)
+	})
+	return err
+}
+
+func (adv *advancer) refreshOnce(ctx context.Context) error {
+	if err := adv.history.checkFrozen(ctx); err != nil {
+		return err
+	}
+
+	heads, worstErr := adv.latestHeads(ctx)
+	for i, candidate := range heads {
+		remaining := heads[i:]
+		err := adv.advanceOne(ctx, candidate, len(remaining))
+		if errors.Is(err, errFrozen) {
+			return err
+		}
+		if err != nil {
+			worstErr = worseError(worstErr, err)
+			continue
+		}
+		adv.noteRollback(ctx, candidate.val)
+
+		// Queue the remaining heads for a fork check. They include the candidate itself, because
+		// advanceOne does not check a head that is no larger than the committed head.
+		for _, r := range remaining {
+			adv.forkWatch.enqueue(r.val)
+		}
+		adv.confirmedAt.Store(time.Now().UnixNano())
+		return nil
+	}
+
+	if worstErr != nil {
+		return worstErr
+	}
+	return fmt.Errorf("no source for the tree head of %s: %w", adv.name, artifact.ErrUnavailable)
+}
+
+// latestHeads asks all sources for their newest heads, waiting at most latestTimeout, and returns
+// them largest first. If some sources fail, it also returns the most serious error.
+func (adv *advancer) latestHeads(ctx context.Context) (heads []result[head], err error) {
+	ctx, cancel := context.WithTimeout(ctx, latestTimeout)
+	defer cancel()
+
+	for _, r := range adv.askAll(ctx, adv.sources.upstreams, adv.fetchLatest) {
+		isEmptyTree := r.err == nil && r.val.N == 0
+		if r.unsupported || isEmptyTree {
+			continue
+		}
+		if r.err == nil {
+			heads = append(heads, r)
+			continue
+		}
+
+		if errors.Is(r.err, context.DeadlineExceeded) && ctx.Err() != nil {
+			r.source.demoteAfterTimeout(classLatest, latestTimeout)
+		}
+		err = worseError(err, notFoundAsUnavailable(r.err))
+	}
+	return heads, err
+}
+
+// askAll queries the listed sources concurrently, and returns the results, largest head first.
+func (adv *advancer) askAll(ctx context.Context, list []*source,
+	latest func(context.Context, *source) (head, error)) []result[head] {
+	results := make([]result[head], len(list))
+	var wg sync.WaitGroup
+	for i, s := range list {
+		wg.Go(func() { results[i] = askOne(ctx, adv.sources, s, latest) })
+	}
+	wg.Wait()
+
+	slices.SortStableFunc(results, func(a, b result[head]) int { return cmp.Compare(b.val.N, a.val.N) })
+	return results
+}
+
+// advanceOne tries to advance to the head in r. Because n heads remain to be tried, it uses at most
+// 1/n of the remaining time.
+func (adv *advancer) advanceOne(ctx context.Context, r result[head], n int) error {
+	ctx, cancel := context.WithTimeout(ctx, timeShare(ctx, fetchTimeout, n))
+	defer cancel()
+
+	err := adv.advance(ctx, r.val)
+	if isInvalid(err) {
+		adv.Log.Warn("invalid tree head", "source", r.source.String(), "size", r.val.N, "err", err)
+		r.source.setError(err)
+	}
+	return err
+}
+
+// noteRollback counts a rollback if h, the largest head of all sources, is older than the committed
+// one.
+func (adv *advancer) noteRollback(ctx context.Context, h head) {
+	if current, err := adv.history.committed(ctx); err == nil && h.N < current.N {
+		adv.metrics.rollbacks.Inc()
+		adv.Log.Debug("sources have an older tree head", "size", h.N, "committed", current.N)
+	}
+}

@@ -1,0 +1,116 @@
+package sumdb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"strings"
+
+	"golang.org/x/mod/sumdb/tlog"
+)
+
+func (srv *server) serveTile(w http.ResponseWriter, r *http.Request, path string, storedOnly bool) error {
+	t, known := srv.tilePaths.Get(path)
+	if !known {
+		var err error
+		if t, err = parseTilePath(path); err != nil {
+			return err
+		}
+	}
+
+	data, proven, err := srv.tile(r.Context(), t, storedOnly)
+	if err != nil {
+		return err
+	}
+	if !proven {
+		newReply(data, typeBinary, cacheNever).send(w, r)
+		return nil
+	}
+
+	if !known {
+		srv.tilePaths.Put(path, t, noCost, noExpiry)
+	}
+	newReply(data, typeBinary, cacheTile).send(w, r)
+	return nil
+}
+
+// parseTilePath parses /tile/8/…, and refuses tiles that no realistic tree has. tlog.ParseTilePath
+// accepts heights up to 30, at which a tile has 32 GiB.
+func parseTilePath(p string) (tlog.Tile, error) {
+	p, ok := strings.CutPrefix(p, "/")
+	if !ok || len(p) > 64 {
+		return tlog.Tile{}, badRequest("malformed tile path")
+	}
+	t, err := tlog.ParseTilePath(p)
+	if err != nil {
+		return t, badRequest(err.Error())
+	}
+
+	if t.L == -1 {
+		return t, &statusError{http.StatusNotFound, "data tiles are not served here"}
+	}
+	if t.H != tileHeight {
+		return t, &statusError{http.StatusNotFound, "the only tile height is 8"}
+	}
+	if checkTile(t) != nil {
+		return t, &statusError{http.StatusNotFound, "there is no such tile"}
+	}
+	return t, nil
+}
+
+// tile returns t from the store, or fetches and authenticates it. If no known head covers t, the
+// proven result is false; see [server.unprovenTile]. If storedOnly is set, no source is asked.
+func (srv *server) tile(ctx context.Context, t tlog.Tile, storedOnly bool) (b []byte, proven bool, err error) {
+	b, storeErr := srv.Tiles.Tile(t)
+	switch {
+	case storeErr == nil:
+		return b, true, nil
+	case storedOnly && errors.Is(storeErr, fs.ErrNotExist):
+		return nil, false, fmt.Errorf("%s is not stored: %w", t.Path(), fs.ErrNotExist)
+	case storedOnly:
+		return nil, false, unreadableTileError(t, storeErr)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	current, err := srv.advancer.ensureHead(ctx)
+	if err != nil {
+		return nil, false, notFoundAsUnavailable(err)
+	}
+
+	if !tileInTree(t, current.N) {
+		current, err = srv.advancer.headForTile(ctx, t, current)
+		if err != nil && !errors.Is(storeErr, fs.ErrNotExist) {
+			return nil, false, unreadableTileError(t, storeErr)
+		}
+		if err != nil {
+			b, err = srv.unprovenTile(ctx, t, current, err)
+			return b, false, err
+		}
+	}
+
+	b, err = srv.tileOf(ctx, t, current)
+	return b, true, err
+}
+
+// tileOf returns t, authenticated against the given head, whose tree must contain it.
+func (srv *server) tileOf(ctx context.Context, t tlog.Tile, current head) ([]byte, error) {
+	last := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight+int64(t.W)-1)
+	v := srv.trees.view(ctx, current.Tree)
+	if _, err := v.ReadHashes([]int64{last}); err != nil {
+		if srv.Offline && errors.Is(err, errTileMissing) {
+			return nil, fmt.Errorf("%s is not stored, and this mirror is offline: %w", t.Path(), fs.ErrNotExist)
+		}
+		return nil, notFoundAsUnavailable(err)
+	}
+
+	b, err := srv.Tiles.Tile(t)
+	return b, notFoundAsUnavailable(err)
+}
+
+// tileInTree reports whether a tree of n records has all the hashes of t.
+func tileInTree(t tlog.Tile, n int64) bool {
+	return t.N<<tileHeight+int64(t.W) <= n>>uint(t.L*tileHeight)
+}
