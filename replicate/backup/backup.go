@@ -109,8 +109,11 @@ type Options struct {
 
 // Make makes one backup.
 func Make(ctx context.Context, from *Source, o Options) (Report, error) {
-	m := maker{source: from, version: o.Version,
-		copier: copier{from: from.blobs, verify: o.Verify, progress: progress.New(o.Log)}}
+	m := maker{
+		source:  from,
+		version: o.Version,
+		copier:  copier{sources: from.blobs, verify: o.Verify, progress: progress.New(o.Log)},
+	}
 	defer m.progress.Done()
 	if o.Limit > 0 {
 		m.limit = rate.NewLimiter(rate.Limit(o.Limit), bufferSize)
@@ -136,16 +139,21 @@ func Make(ctx context.Context, from *Source, o Options) (Report, error) {
 		return Report{}, fmt.Errorf("backup from %s: %w", from.name, err)
 	}
 
-	m.report.NewBlobs, m.report.NewBytes, m.report.Healed = m.newBlobs, m.newBytes, m.healed
+	m.report.NewBlobs = m.newBlobs
+	m.report.NewBytes = m.newBytes
+	m.report.Healed = m.damageReports
 	if o.Bucket != nil {
-		m.report.Warning = sharedBucket(o.Bucket.String(), m.liveBucket)
+		m.report.Warning = sharedBucketWarning(o.Bucket.String(), m.liveBucket)
 	}
 	m.report.Stale, m.report.Fallback = from.Stale, from.Fallback
 	m.report.Seconds = time.Since(began).Seconds()
 	return m.report, nil
 }
 
-// maker makes one backup.
+// unknownTotal is passed to [progress.Bar.Stage] if the number of steps is not known in advance.
+const unknownTotal = -1
+
+// maker holds the state of one call of [Make].
 type maker struct {
 	copier
 	source  *Source
@@ -161,7 +169,7 @@ func (m *maker) withCatalog(ctx context.Context, work string, write func(*checke
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 
-	m.progress.Stage("catalog", -1)
+	m.progress.Stage("catalog", unknownTotal)
 	path := filepath.Join(work, catalog.Name)
 	if err := m.source.catalog(ctx, path); err != nil {
 		return err
@@ -180,7 +188,7 @@ func (m *maker) withCatalog(ctx context.Context, work string, write func(*checke
 		return err
 	}
 	if m.liveBucket != "" && m.source.bucket != nil {
-		m.from = append(slices.Clip(m.from), m.source.bucket)
+		m.sources = append(slices.Clip(m.sources), m.source.bucket)
 	}
 
 	return write(c)

@@ -31,9 +31,9 @@ func (u blobUse) String() string { return fmt.Sprintf("%s of %s", u.kind, u.modu
 // blobsOf returns those artifacts of m that are stored as blobs rather than inside the catalog.
 func blobsOf(m artifact.Manifest) []blobUse {
 	all := []blobUse{
-		{m.Module, artifact.Info, m.Info, ""},
-		{m.Module, artifact.Mod, m.Mod, m.ModSum},
-		{m.Module, artifact.Zip, m.Zip, m.ZipSum},
+		{module: m.Module, kind: artifact.Info, ref: m.Info},
+		{module: m.Module, kind: artifact.Mod, ref: m.Mod, sum: m.ModSum},
+		{module: m.Module, kind: artifact.Zip, ref: m.Zip, sum: m.ZipSum},
 	}
 	return slices.DeleteFunc(all, func(u blobUse) bool { return u.ref.IsZero() || !u.kind.IsBlob(u.ref.Size) })
 }
@@ -133,8 +133,9 @@ func (l *blobList) finish() error {
 	return nil
 }
 
-// indexes returns an upper bound for listedBlob.index, so that a slice can hold a value per blob.
-func (l *blobList) indexes() int { return len(l.keys) }
+// indexLimit returns an upper bound for listedBlob.index, so that a slice can hold a value per
+// blob.
+func (l *blobList) indexLimit() int { return len(l.keys) }
 
 // all yields the blobs in the order of their digests. It stops after an error.
 func (l *blobList) all() iter.Seq2[listedBlob, error] {
@@ -168,8 +169,8 @@ func (l *blobList) find(d artifact.Digest) (b listedBlob, found bool, err error)
 	return listedBlob{}, false, err
 }
 
-// of returns the list entry for an artifact. It fails if the artifact was never added.
-func (l *blobList) of(use blobUse) (listedBlob, error) {
+// lookup returns the list entry for an artifact. It fails if the artifact was never added.
+func (l *blobList) lookup(use blobUse) (listedBlob, error) {
 	b, found, err := l.find(use.ref.Digest)
 	if err == nil && !found {
 		err = fmt.Errorf("%s is not among the blobs of the catalog: %w", use, artifact.ErrDamaged)
@@ -215,13 +216,13 @@ func (l *blobList) readLine(offset int64) (blobUse, error) {
 		return blobUse{}, fmt.Errorf("malformed line %q", line)
 	}
 
-	digest, errDigest := artifact.ParseDigest(fields[0])
-	size, errSize := strconv.ParseInt(fields[1], 10, 64)
-	kind, errKind := strconv.Atoi(fields[2])
+	digest, digestErr := artifact.ParseDigest(fields[0])
+	size, sizeErr := strconv.ParseInt(fields[1], 10, 64)
+	kind, kindErr := strconv.Atoi(fields[2])
 	return blobUse{
 		module: module.Version{Path: fields[3], Version: fields[4]},
 		kind:   artifact.Kind(kind),
 		ref:    artifact.Ref{Digest: digest, Size: size},
 		sum:    fields[5],
-	}, errors.Join(errDigest, errSize, errKind)
+	}, errors.Join(digestErr, sizeErr, kindErr)
 }

@@ -35,7 +35,7 @@ func TestBlobList(t *testing.T) {
 		must(t, err)
 		got = append(got, b.uses)
 		fmt.Fprintf(lines, "%s 10\n", b.ref.Digest)
-		if found, err := l.of(b.blobUse); err != nil || !reflect.DeepEqual(found, b) {
+		if found, err := l.lookup(b.blobUse); err != nil || !reflect.DeepEqual(found, b) {
 			t.Errorf("of(%v) = %v, %v", b, found, err)
 		}
 	}

@@ -43,9 +43,9 @@ func checkName(name string) error {
 	return nil
 }
 
-// below yields the objects below dir, with names relative to dir. It skips names that would leave
+// listDir yields the objects below dir, with names relative to dir. It skips names that would leave
 // dir, and the empty objects that some tools write for folders.
-func (d bucketDir) below(ctx context.Context, dir string) iter.Seq2[bucket.Object, error] {
+func (d bucketDir) listDir(ctx context.Context, dir string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		for o, err := range d.store.List(ctx, dir+"/", "") {
 			var inside bool
@@ -77,7 +77,7 @@ func (d bucketDir) size(ctx context.Context, name string) (int64, error) {
 }
 
 func (d bucketDir) entries(ctx context.Context, dir string) (names []string, err error) {
-	for o, err := range d.below(ctx, dir) {
+	for o, err := range d.listDir(ctx, dir) {
 		if err != nil {
 			return nil, err
 		}
@@ -107,11 +107,11 @@ func (d bucketDir) unfinished(ctx context.Context) ([]string, error) {
 }
 
 func (d bucketDir) generationsWith(ctx context.Context, file string) (names []string, err error) {
-	for o, err := range d.below(ctx, generationsDir) {
+	for o, err := range d.listDir(ctx, generationsDir) {
 		if err != nil {
 			return nil, err
 		}
-		if name, rest, _ := strings.Cut(o.Name, "/"); rest == file && !strings.HasPrefix(name, makingPrefix) {
+		if name, rest, _ := strings.Cut(o.Name, "/"); rest == file && !strings.HasPrefix(name, stagingPrefix) {
 			names = append(names, name)
 		}
 	}
@@ -194,8 +194,8 @@ const noObject = -1
 // blobSizes lists dir, which is blobsDir or trashDir, and returns the object sizes indexed by
 // listedBlob.index. Missing blobs get noObject.
 func (d bucketDir) blobSizes(ctx context.Context, dir string, blobs *blobList) ([]int64, error) {
-	sizes := slices.Repeat([]int64{noObject}, blobs.indexes())
-	for o, err := range d.below(ctx, dir) {
+	sizes := slices.Repeat([]int64{noObject}, blobs.indexLimit())
+	for o, err := range d.listDir(ctx, dir) {
 		if err != nil {
 			return nil, err
 		}

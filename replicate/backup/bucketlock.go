@@ -36,7 +36,7 @@ type bucketLock struct {
 // withLock calls a function while holding the backup lock on s. If the lock is lost, the function's
 // context is cancelled.
 func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *bucketLock) error) (err error) {
-	l := &bucketLock{s, path.Join(locksDir, rand.Text())}
+	l := &bucketLock{store: s, name: path.Join(locksDir, rand.Text())}
 	if err := l.write(ctx); err != nil {
 		_ = l.release(ctx) // best effort, in case the failed write took effect
 		return err
@@ -47,16 +47,16 @@ func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *b
 		return err
 	}
 
-	held, cancel := context.WithCancelCause(ctx)
+	lockCtx, cancel := context.WithCancelCause(ctx)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		l.renew(held, cancel)
+		l.renew(lockCtx, cancel)
 	}()
 
-	err = work(held, l)
-	if err != nil && held.Err() != nil {
-		err = context.Cause(held)
+	err = work(lockCtx, l)
+	if err != nil && lockCtx.Err() != nil {
+		err = context.Cause(lockCtx)
 	}
 
 	cancel(nil)
@@ -76,22 +76,23 @@ func (l *bucketLock) checkOthers(ctx context.Context) error {
 		return err
 	}
 
-	for o, err := range (bucketDir{store: l.store}).below(ctx, locksDir) {
+	for o, err := range (bucketDir{store: l.store}).listDir(ctx, locksDir) {
 		if err != nil {
 			return err
 		}
 
 		name := path.Join(locksDir, o.Name)
-		age := own.Written.Sub(o.Written)
-		switch {
-		case name == l.name || !lockName.MatchString(name):
-		case age < lockExpiry:
+		if name == l.name || !lockName.MatchString(name) {
+			continue
+		}
+
+		// Our own lock was just written, so its timestamp is the server's current time.
+		if age := own.Written.Sub(o.Written); age < lockExpiry {
 			return fmt.Errorf("another backup uses %s: if it was killed, try again in %v, or delete the object %s",
 				l.store, (lockExpiry - age).Round(time.Second), name)
-		default:
-			if err := deleteObject(ctx, l.store, name); err != nil {
-				return err
-			}
+		}
+		if err := deleteObject(ctx, l.store, name); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -111,14 +112,15 @@ func (l *bucketLock) check(ctx context.Context) error {
 
 // renew refreshes the lock until ctx is cancelled. If the lock is gone or cannot be refreshed, it
 // calls the cancel function with errLockLost.
-func (l *bucketLock) renew(ctx context.Context, lost context.CancelCauseFunc) {
-	giveUp := time.AfterFunc(lockGiveUp, func() { lost(errLockLost) })
+func (l *bucketLock) renew(ctx context.Context, cancel context.CancelCauseFunc) {
+	giveUp := time.AfterFunc(lockGiveUp, func() { cancel(errLockLost) })
 	defer giveUp.Stop()
 
 	for artifact.Sleep(ctx, lockRenew) {
-		switch err := l.check(ctx); {
+		err := l.check(ctx)
+		switch {
 		case errors.Is(err, errLockLost):
-			lost(err)
+			cancel(err)
 		case err == nil && l.write(ctx) == nil:
 			giveUp.Reset(lockGiveUp)
 		}

@@ -158,11 +158,16 @@ func headOf(ctx context.Context, c *replicate.Catalog, name string, below int64)
 	return artifact.OpenTreeHead(verifier, msg)
 }
 
-// anchorHeads yields the older heads of a database that nodes also use to answer lookups.
+// anchorHeads yields a checksum database's anchors. These are the few older tree heads that a node
+// may put in a lookup response in place of the newest head.
 func anchorHeads(ctx context.Context, c *replicate.Catalog, name string, newest tlog.Tree) iter.Seq2[tlog.Tree, error] {
 	return func(yield func(tlog.Tree, error) bool) {
 		for _, below := range sumdb.AnchorBounds(newest.N) {
-			if head, err := headOf(ctx, c, name, below); !errors.Is(err, fs.ErrNotExist) && !yield(head, err) {
+			head, err := headOf(ctx, c, name, below)
+			if errors.Is(err, fs.ErrNotExist) {
+				continue
+			}
+			if !yield(head, err) {
 				return
 			}
 		}

@@ -41,7 +41,9 @@ func OpenContents(ctx context.Context, path, work string, ids Identities) (*Cont
 }
 
 func (c *Contents) open(ctx context.Context, path, work string, ids Identities) error {
-	src, err := openRestoreSource(ctx, path, "", strings.NewReader(""), ids)
+	const newestGeneration = ""
+	emptyStdin := strings.NewReader("")
+	src, err := openRestoreSource(ctx, path, newestGeneration, emptyStdin, ids)
 	if err != nil {
 		return err
 	}

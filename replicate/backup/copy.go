@@ -18,7 +18,7 @@ import (
 
 // copier copies blobs into a store, for a backup or a restore.
 type copier struct {
-	from     []blobSource  // in order of preference
+	sources  []blobSource  // in order of preference
 	verify   bool          // read the blobs that are already stored, and replace damaged ones
 	limit    *rate.Limiter // in bytes per second; nil means unlimited
 	progress *progress.Bar
@@ -28,24 +28,24 @@ type copier struct {
 	// is not a sign of damage, because it may be stored only in the bucket.
 	liveBucket string
 
-	mu       sync.Mutex // guards the fields below
-	done     int        // number of blobs processed
-	newBlobs int        // number of blobs that had to be copied
-	newBytes int64
-	healed   []string // messages about damaged or missing files, for [Report.Healed]
+	mu            sync.Mutex // guards the fields below
+	done          int        // number of blobs processed
+	newBlobs      int        // number of blobs that had to be copied
+	newBytes      int64
+	damageReports []string // messages about damaged or missing files, for [Report.Healed]
 }
 
-// fetch reads a blob from the first source with an intact copy. The caller commits or discards the
-// draft.
+// fetch reads a blob from the first source with an intact copy. It returns the blob as a draft, a
+// temporary entry in store that the caller must commit or discard.
 func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*store.Draft, error) {
 	var errs []error
 	// In a cluster with a bucket, nodes are expected to lack some blobs. This stays true as long as
 	// every failure so far was a "not found".
-	expected := c.liveBucket != ""
-	for _, from := range c.from {
+	absenceExpected := c.liveBucket != ""
+	for _, from := range c.sources {
 		d, err := c.fetchFrom(ctx, store, use.ref, from)
 		if err == nil {
-			if len(errs) > 0 && !expected {
+			if len(errs) > 0 && !absenceExpected {
 				c.reportDamage("%s was taken from %s: %v", use, from, errors.Join(errs...))
 			}
 			return d, nil
@@ -57,11 +57,11 @@ func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*s
 		if err := store.Err(); err != nil {
 			return nil, err
 		}
-		expected = expected && artifact.IsAbsent(err)
+		absenceExpected = absenceExpected && artifact.IsAbsent(err)
 		errs = append(errs, fmt.Errorf("%s: %w", from, err))
 	}
 
-	if expected {
+	if absenceExpected {
 		errs = append(errs, fmt.Errorf("with --cache-size, or after a restore, a zip may be only in %s: "+
 			"start the node with --bucket, and back up the running node", c.liveBucket))
 	}
@@ -75,12 +75,12 @@ func (c *copier) fetchFrom(ctx context.Context, store *store.Store, ref artifact
 		return nil, err
 	}
 	defer body.Close()
-	return newDraft(store, ref, &limitedReader{ctx, body, c.limit}, artifact.ErrDamaged)
+	return newDraft(store, ref, &limitedReader{ctx: ctx, r: body, limit: c.limit}, artifact.ErrDamaged)
 }
 
 // newDraft copies r to a new draft. If the content does not match ref, it returns an error that
-// wraps its last argument.
-func newDraft(store *store.Store, ref artifact.Ref, r io.Reader, damaged error) (*store.Draft, error) {
+// wraps mismatchErr.
+func newDraft(store *store.Store, ref artifact.Ref, r io.Reader, mismatchErr error) (*store.Draft, error) {
 	d, err := store.Hold(ref.Size)
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func newDraft(store *store.Store, ref artifact.Ref, r io.Reader, damaged error) 
 
 	_, err = d.ReadFrom(r)
 	if got := d.Ref(); err == nil && got != ref {
-		err = fmt.Errorf("it is damaged: it has %d bytes with the SHA-256 %s: %w", got.Size, got.Digest, damaged)
+		err = fmt.Errorf("it is damaged: it has %d bytes with the SHA-256 %s: %w", got.Size, got.Digest, mismatchErr)
 	}
 	if err != nil {
 		d.Discard()
@@ -100,8 +100,14 @@ func newDraft(store *store.Store, ref artifact.Ref, r io.Reader, damaged error) 
 func (c *copier) reportDamage(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.healed = append(c.healed, fmt.Sprintf(format, args...))
+	c.damageReports = append(c.damageReports, fmt.Sprintf(format, args...))
 }
+
+// Values for the isNew argument of [copier.finishBlob].
+const (
+	blobCopied = true
+	blobReused = false // the destination already had the blob
+)
 
 // finishBlob verifies and counts a blob once it is at its destination. A freshly copied blob is
 // still in the page cache, so verifying it now avoids a disk read.
@@ -145,7 +151,7 @@ type blobTarget interface {
 
 // fillStore copies the blobs that store lacks. If it returns nil, all blobs are durable.
 func (c *copier) fillStore(ctx context.Context, store *store.Store, blobs *blobList) error {
-	if err := c.copyAll(ctx, storeTarget{c, store}, blobs); err != nil {
+	if err := c.copyAll(ctx, storeTarget{copier: c, store: store}, blobs); err != nil {
 		return err
 	}
 	return store.SyncPlaced()
@@ -154,17 +160,17 @@ func (c *copier) fillStore(ctx context.Context, store *store.Store, blobs *blobL
 // copyAll copies several blobs at a time, until the first error.
 func (c *copier) copyAll(ctx context.Context, to blobTarget, blobs *blobList) error {
 	c.progress.Stage("blobs", blobs.sum.Files)
-	g, working := errgroup.WithContext(ctx)
+	g, groupCtx := errgroup.WithContext(ctx)
 	g.SetLimit(c.workers())
 
 	for b, err := range blobs.all() {
 		if err != nil {
 			return errors.Join(err, g.Wait())
 		}
-		if working.Err() != nil {
+		if groupCtx.Err() != nil {
 			break
 		}
-		g.Go(func() error { return c.copyOne(working, to, b) })
+		g.Go(func() error { return c.copyOne(groupCtx, to, b) })
 	}
 
 	if err := g.Wait(); err != nil {

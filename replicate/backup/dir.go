@@ -1,9 +1,7 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -15,9 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/store"
 	"modmirror/replicate"
-	"modmirror/replicate/catalog"
 )
 
 // backupDir is a directory with generations of backups. A writer must hold its lock.
@@ -29,16 +25,10 @@ type backupDir struct {
 // oldTempPrefix marks the temporary files of earlier releases.
 const oldTempPrefix = ".evidence-"
 
-// generation is one backup in a directory.
-type generation struct {
-	name     string
-	manifest Manifest
-}
-
 // openBackupDir locks a backup directory, checks that its marker file has the given content, and
 // removes the leftovers of interrupted backups. An empty directory is initialized.
 func openBackupDir(ctx context.Context, path, mark string) (d backupDir, lock io.Closer, err error) {
-	d = backupDir{path, mark}
+	d = backupDir{path: path, mark: mark}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return d, nil, err
 	}
@@ -75,7 +65,7 @@ func (d backupDir) prepare(ctx context.Context) error {
 		return err
 	}
 
-	return errors.Join(removeMatches(filepath.Join(d.generations(), makingPrefix+"*")),
+	return errors.Join(removeMatches(filepath.Join(d.generations(), stagingPrefix+"*")),
 		removeMatches(filepath.Join(d.path, oldTempPrefix+"*")), disk.Sweep(d.path), disk.SyncDir(d.path))
 }
 
@@ -129,198 +119,71 @@ func openRegular(dir, name string) (*os.File, error) {
 
 func (d backupDir) generationNames(ctx context.Context) ([]string, error) {
 	names, err := d.entries(ctx, generationsDir)
-	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, makingPrefix) }), err
+	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, stagingPrefix) }), err
 }
 
-// listGenerations returns the complete generations, oldest first. A damaged manifest is an error.
-func listGenerations(ctx context.Context, d files) (all []generation, err error) {
-	names, err := d.generationNames(ctx)
-	if err != nil {
-		return nil, err
-	}
+func (d backupDir) String() string { return d.path }
 
-	for _, name := range names {
-		g, err := readGeneration(ctx, d, name)
+func (d backupDir) open(_ context.Context, name string) (io.ReadCloser, error) {
+	f, err := openRegular(d.path, name)
+	if err != nil {
+		return nil, err // avoid returning a non-nil interface that holds a nil *os.File
+	}
+	return f, nil
+}
+
+func (d backupDir) size(_ context.Context, name string) (int64, error) {
+	fi, err := os.Lstat(filepath.Join(d.path, name))
+	if err != nil {
+		return 0, err
+	}
+	if !fi.Mode().IsRegular() {
+		return 0, fmt.Errorf("it is %v, want a file: %w", fi.Mode(), artifact.ErrDamaged)
+	}
+	return fi.Size(), nil
+}
+
+func (d backupDir) entries(_ context.Context, dir string) (names []string, err error) {
+	all, err := fs.ReadDir(os.DirFS(d.path), dir)
+	for _, e := range all {
+		names = append(names, e.Name())
+	}
+	return names, err
+}
+
+func (d backupDir) create(ctx context.Context, name string, write func(io.Writer) error) (Sum, error) {
+	path := filepath.Join(d.path, name)
+	err := disk.Create(path, func(tmp string) error {
+		f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_TRUNC, 0o600)
 		if err != nil {
-			return nil, err
-		}
-		all = append(all, g)
-	}
-
-	slices.SortFunc(all, func(a, b generation) int {
-		return cmp.Or(cmp.Compare(a.manifest.Point.Index, b.manifest.Point.Index), cmp.Compare(a.name, b.name))
-	})
-	return all, nil
-}
-
-// readGeneration reads the manifest of a generation.
-func readGeneration(ctx context.Context, d files, name string) (g generation, err error) {
-	b, err := readAll(ctx, d, generationFile(name, manifestName), maxManifest)
-	if err == nil {
-		g.manifest, err = parseManifest(b)
-	}
-	if err != nil {
-		return generation{}, fmt.Errorf("generation %q: %w", name, err)
-	}
-	return generation{name, g.manifest}, nil
-}
-
-func generationFile(generation, file string) string {
-	return generationsDir + "/" + generation + "/" + file
-}
-
-// checkOrder returns an error if a new backup cannot follow the previous one, because it comes from
-// another cluster, is older, or has diverged.
-func checkOrder(last, next catalog.Point) error {
-	switch {
-	case next.Cluster != last.Cluster:
-		return fmt.Errorf("the directory has backups of cluster %s, but this is cluster %s: name another directory",
-			last.Cluster, next.Cluster)
-	case next.Index < last.Index || next.Seq < last.Seq:
-		return fmt.Errorf("the newest backup there ends at entry %d, and this node has only %d: it is behind, "+
-			"so back up another node", last.Index, next.Index)
-	case next.Seq == last.Seq && next.Root != last.Root:
-		return fmt.Errorf("the newest backup there has the root %v of %d leaves, and this node %v: "+
-			"the catalogs differ; run modmirror fsck", last.Root, last.Seq, next.Root)
-	}
-	return nil
-}
-
-// toDir adds a generation to a directory, unless the newest one is up to date.
-func (m *maker) toDir(ctx context.Context, path string, keep int) (err error) {
-	d, lock, err := openBackupDir(ctx, path, backupMarkText)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-
-	making := filepath.Join(d.generations(), makingPrefix+rand.Text())
-	return m.withCatalog(ctx, making, func(c *checkedCatalog) error { return m.writeDir(ctx, d, making, c, keep) })
-}
-
-// plainDir is a locked directory for unencrypted backups.
-type plainDir interface {
-	files
-
-	// fill copies any blobs and tiles that c needs and that the directory does not have yet.
-	fill(ctx context.Context, m *maker, c *checkedCatalog) error
-
-	// publish adds a generation from the catalog in a local staging directory, and returns its
-	// name. All blobs and tiles must already be durable.
-	publish(ctx context.Context, making string, m Manifest) (string, error)
-
-	removeGeneration(ctx context.Context, name string) error
-}
-
-func (m *maker) writeDir(ctx context.Context, d plainDir, making string, c *checkedCatalog, keep int) error {
-	all, err := listGenerations(ctx, d)
-	if err == nil && len(all) > 0 {
-		err = checkOrder(all[len(all)-1].manifest.Point, c.manifest.Point)
-	}
-	if err != nil {
-		return err
-	}
-
-	if err := d.fill(ctx, m, c); err != nil {
-		return err
-	}
-	// Delete the blob list's temporary file from the staging directory, so that it does not end up
-	// in the generation.
-	if err := c.blobs.Close(); err != nil {
-		return err
-	}
-
-	damaged, err := m.damagedCatalogs(ctx, d, all)
-	if err != nil {
-		return err
-	}
-
-	last := len(all) - 1
-	if last >= 0 && all[last].manifest.Point == c.manifest.Point && !damaged[all[last].name] {
-		m.report.Generation = all[last].name
-		m.report.Manifest = all[last].manifest
-		m.report.Unchanged = true
-	} else {
-		if m.report.Generation, err = d.publish(ctx, making, c.manifest); err != nil {
 			return err
 		}
-		all = append(all, generation{m.report.Generation, c.manifest})
-	}
-
-	m.report.Removed, err = prune(ctx, d, all, keep)
-	return err
-}
-
-// damagedCatalogs reports the existing backups whose catalog file is damaged and returns their
-// names. An old catalog cannot be repaired, but the latest one can be replaced by making a new
-// backup.
-func (m *maker) damagedCatalogs(ctx context.Context, d files, all []generation) (map[string]bool, error) {
-	found := map[string]bool{}
-	for _, g := range all {
-		damage, err := m.checkFile(ctx, d, generationFile(g.name, catalog.Name), g.manifest.Catalog)
-		if err != nil {
-			return nil, err
-		}
-		if damage != nil {
-			found[g.name] = true
-			m.reportDamage("generation %s cannot be restored, remove it: its %s is damaged: %v",
-				g.name, catalog.Name, damage)
-		}
-	}
-	return found, nil
-}
-
-func (d backupDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err error) {
-	store, err := store.OpenToFill(d.path)
+		return errors.Join(write(f), f.Close())
+	})
 	if err != nil {
-		return err
+		return Sum{}, err
 	}
-	defer func() { err = errors.Join(err, store.Close()) }()
-	if err := m.fillStore(ctx, store, c.blobs); err != nil {
-		return err
-	}
-	return m.collectTiles(ctx, d.path, c, nil)
+	return sumOf(ctx, path)
 }
 
-// publish writes the manifest into the staging directory, and then renames the directory to its
-// final name.
-func (d backupDir) publish(_ context.Context, making string, m Manifest) (string, error) {
-	text, err := m.encode()
-	if err != nil {
-		return "", err
-	}
-	if err := disk.Replace(filepath.Join(making, manifestName), text); err != nil {
-		return "", err
-	}
-
-	name := m.Made.Format(nameTimeFormat)
-	if err := os.Rename(making, filepath.Join(d.generations(), name)); err != nil {
-		return "", err
-	}
-	return name, disk.SyncDir(d.generations())
+func (d backupDir) replace(_ context.Context, name string, data []byte) error {
+	return disk.Replace(filepath.Join(d.path, name), data)
 }
 
-func (d backupDir) removeGeneration(_ context.Context, name string) error {
-	// Rename first, so that a crash cannot leave a half-deleted generation.
-	gone := filepath.Join(d.generations(), makingPrefix+name)
-	if err := os.Rename(filepath.Join(d.generations(), name), gone); err != nil {
-		return err
-	}
-	return errors.Join(disk.SyncDir(d.generations()), os.RemoveAll(gone))
+func (d backupDir) remove(_ context.Context, name string) error {
+	return os.Remove(filepath.Join(d.path, name))
 }
 
-// prune removes the oldest generations until only the given number remain. It never deletes blobs,
-// not even zips that the mirror has dropped or removed.
-func prune(ctx context.Context, d plainDir, all []generation, keep int) (removed []string, err error) {
-	if keep == 0 {
-		return nil, nil
+// isEmptyDir reports whether dir is missing, or contains only lost+found and ignored names.
+func isEmptyDir(dir string, ignore func(name string) bool) (bool, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return true, nil
 	}
-
-	for _, g := range all[:max(0, len(all)-keep)] {
-		if err := d.removeGeneration(ctx, g.name); err != nil {
-			return removed, err
+	for _, e := range entries {
+		if e.Name() != "lost+found" && !ignore(e.Name()) {
+			return false, nil
 		}
-		removed = append(removed, g.name)
 	}
-	return removed, nil
+	return err == nil, err
 }

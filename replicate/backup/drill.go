@@ -45,6 +45,7 @@ func Drill(ctx context.Context, o RestoreOptions, temp string, start Start) (Dri
 	return d.report, nil
 }
 
+// drill holds the state of one call of [Drill].
 type drill struct {
 	restore *restore
 	report  DrillReport
@@ -84,7 +85,8 @@ func (d DrillReport) Print(w io.Writer) error {
 		"a client would have been served again after %s\n",
 		artifact.Count(d.Artifacts, "artifact"), artifact.Count(d.Asked, "module version"), disk.Size(d.Bytes),
 		artifact.Count(d.Lookups, "lookup"),
-		seconds(d.Restore.Seconds), seconds(d.Restore.Copy), seconds(d.Restore.Verify), seconds(d.Ready), seconds(d.Seconds))
+		seconds(d.Restore.Seconds), seconds(d.Restore.Copy), seconds(d.Restore.Verify),
+		seconds(d.Ready), seconds(d.Seconds))
 	return err
 }
 
@@ -104,14 +106,14 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 		return err
 	}
 
-	some, err := sampleManifests(ctx, d.restore.Dir, d.report.Restore.Checked.Manifests)
+	sample, err := sampleManifests(ctx, d.restore.Dir, d.report.Restore.Checked.Manifests)
 	if err != nil {
 		return err
 	}
 	if s, ok := src.(*continuousSource); ok {
 		absent := d.report.Restore.Continuous.absent
-		some = slices.DeleteFunc(some, func(m artifact.Manifest) bool { return absent[m.Zip.Digest] })
-		if err := d.fetchSample(ctx, s, some); err != nil {
+		sample = slices.DeleteFunc(sample, func(m artifact.Manifest) bool { return absent[m.Zip.Digest] })
+		if err := d.fetchSample(ctx, s, sample); err != nil {
 			return err
 		}
 	}
@@ -123,7 +125,7 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 		defer func() { err = errors.Join(err, stop()) }()
 		d.client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: nil}}
 		defer d.client.CloseIdleConnections()
-		_, err = d.get(ctx, "/readyz", 1<<20)
+		_, err = d.get(ctx, "/readyz", maxDrillResponse)
 	}
 	if err != nil {
 		return fmt.Errorf("start a mirror on the restored data: %w", err)
@@ -132,10 +134,13 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 	d.report.Seconds = d.report.Restore.Seconds + d.report.Ready
 
 	asked := time.Now()
-	err = d.ask(ctx, some)
+	err = d.verifySample(ctx, sample)
 	d.report.Ask = time.Since(asked).Seconds()
 	return err
 }
+
+// maxDrillResponse is the size limit, in bytes, for responses other than artifacts.
+const maxDrillResponse = 1 << 20
 
 // get requests a path from the mirror. Anything but a 200 with at most limit bytes is an error.
 func (d *drill) get(ctx context.Context, path string, limit int64) ([]byte, error) {
@@ -159,8 +164,8 @@ func (d *drill) get(ctx context.Context, path string, limit int64) ([]byte, erro
 // drillSample is the number of versions that a drill requests. The restore has checked the rest.
 const drillSample = 25
 
-// ask requests module versions and verifies them, as a client with an empty cache does.
-func (d *drill) ask(ctx context.Context, ms []artifact.Manifest) error {
+// verifySample requests module versions and verifies them, as a client with an empty cache does.
+func (d *drill) verifySample(ctx context.Context, ms []artifact.Manifest) error {
 	clients := map[string]*drillClient{}
 	for _, db := range d.report.Restore.Manifest.Databases {
 		c := &drillClient{ctx: ctx, drill: d, name: db.Name, key: db.Key}
@@ -169,7 +174,7 @@ func (d *drill) ask(ctx context.Context, ms []artifact.Manifest) error {
 	}
 
 	for _, man := range ms {
-		if err := d.askArtifacts(ctx, man); err != nil {
+		if err := d.verifyArtifacts(ctx, man); err != nil {
 			return fmt.Errorf("ask the restored mirror for %s: %w", man.Module, err)
 		}
 		d.report.Asked++
@@ -209,10 +214,10 @@ func sampleManifests(ctx context.Context, dir string, total int) (ms []artifact.
 	return ms, nil
 }
 
-func (d *drill) askArtifacts(ctx context.Context, man artifact.Manifest) error {
-	path, errPath := module.EscapePath(man.Module.Path)
-	version, errVersion := module.EscapeVersion(man.Module.Version)
-	if err := errors.Join(errPath, errVersion); err != nil {
+func (d *drill) verifyArtifacts(ctx context.Context, man artifact.Manifest) error {
+	path, pathErr := module.EscapePath(man.Module.Path)
+	version, versionErr := module.EscapeVersion(man.Module.Version)
+	if err := errors.Join(pathErr, versionErr); err != nil {
 		return err
 	}
 
@@ -239,12 +244,12 @@ func (d *drill) askArtifacts(ctx context.Context, man artifact.Manifest) error {
 
 // drillClient verifies records with the go command's checksum database client and an empty cache.
 type drillClient struct {
-	ctx      context.Context
-	drill    *drill
-	name     string
-	key      string
-	client   *gosumdb.Client
-	security string // the last message passed to SecurityError
+	ctx             context.Context
+	drill           *drill
+	name            string
+	key             string
+	client          *gosumdb.Client
+	securityMessage string // the last message passed to SecurityError
 }
 
 // check compares the sums in man with those in the mirror's answer to a lookup.
@@ -260,8 +265,8 @@ func (c *drillClient) check(man artifact.Manifest) error {
 		}
 
 		lines, err := c.client.Lookup(man.Module.Path, want.version)
-		if c.security != "" {
-			err = errors.Join(errors.New(c.security), err)
+		if c.securityMessage != "" {
+			err = errors.Join(errors.New(c.securityMessage), err)
 		}
 		if err != nil {
 			return err
@@ -276,7 +281,7 @@ func (c *drillClient) check(man artifact.Manifest) error {
 
 // ReadRemote and the methods below implement [gosumdb.ClientOps].
 func (c *drillClient) ReadRemote(path string) ([]byte, error) {
-	return c.drill.get(c.ctx, "/sumdb/"+c.name+path, 1<<20)
+	return c.drill.get(c.ctx, "/sumdb/"+c.name+path, maxDrillResponse)
 }
 
 func (c *drillClient) ReadConfig(file string) ([]byte, error) {
@@ -290,4 +295,4 @@ func (c *drillClient) WriteConfig(string, []byte, []byte) error { return nil }
 func (c *drillClient) ReadCache(string) ([]byte, error)         { return nil, fs.ErrNotExist }
 func (c *drillClient) WriteCache(string, []byte)                {}
 func (c *drillClient) Log(string)                               {}
-func (c *drillClient) SecurityError(msg string)                 { c.security = strings.TrimSpace(msg) }
+func (c *drillClient) SecurityError(msg string)                 { c.securityMessage = strings.TrimSpace(msg) }

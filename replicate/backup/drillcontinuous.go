@@ -69,10 +69,11 @@ func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []a
 	defer func() { err = errors.Join(err, blobs.Close()) }()
 
 	copier := &d.restore.copier
-	copier.from = []blobSource{s}
+	copier.sources = []blobSource{s}
+	target := storeTarget{copier: copier, store: blobs}
 	for _, m := range sample {
 		for _, use := range blobsOf(m) {
-			if err := copier.copyOne(ctx, storeTarget{copier, blobs}, listedBlob{blobUse: use}); err != nil {
+			if err := copier.copyOne(ctx, target, listedBlob{blobUse: use}); err != nil {
 				return err
 			}
 		}

@@ -36,7 +36,8 @@ func (r Running) descendsFrom(cluster string) bool {
 // checkCurrent returns an error if the backup, though intact, does not cover the running cluster.
 // The check is skipped if the operator has set --at or --generation.
 func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
-	o, cluster := d.restore.RestoreOptions, d.report.Restore.Manifest.Point.Cluster
+	o := d.restore.RestoreOptions
+	cluster := d.report.Restore.Manifest.Point.Cluster
 	if !o.At.IsZero() || o.Generation != "" {
 		return nil
 	}
@@ -53,20 +54,25 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 		return nil
 	}
 
-	all := o.Running(ctx)
-	if i := slices.IndexFunc(all, func(r Running) bool { return r.Cluster == cluster }); i >= 0 {
+	running := o.Running(ctx)
+	if i := slices.IndexFunc(running, func(r Running) bool { return r.Cluster == cluster }); i >= 0 {
 		d.report.Current = true
-		if isContinuous && all[i].Bucket == s.String() {
-			d.report.Warnings = append(d.report.Warnings, all[i].Problems...)
+		if !isContinuous {
+			return nil
 		}
-		if isContinuous && (all[i].Fenced || all[i].Bucket != s.String()) {
+
+		sameBucket := running[i].Bucket == s.String()
+		if sameBucket {
+			d.report.Warnings = append(d.report.Warnings, running[i].Problems...)
+		}
+		if running[i].Fenced || !sameBucket {
 			return fmt.Errorf("cluster %s runs, but no longer writes this backup; see modmirror status: %w",
 				cluster, artifact.ErrRefused)
 		}
 		return nil
 	}
 
-	for _, r := range all {
+	for _, r := range running {
 		if isContinuous && r.Bucket == s.String() {
 			return notCurrent(cluster, r.Cluster, "see modmirror status")
 		}
@@ -75,24 +81,25 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 				"back it up to a new directory or prefix, or check an old backup with --generation")
 		}
 	}
-	if len(all) > 0 { // only warn, because one machine may check the backups of several mirrors
+	if len(running) > 0 { // only warn, because one machine may check the backups of several mirrors
 		d.warn("it is the backup of cluster %s, and this machine runs cluster %s, which is not in it", cluster,
-			all[0].Cluster)
+			running[0].Cluster)
 	}
 	return nil
 }
 
-func notCurrent(backed, running, advice string) error {
+func notCurrent(backedUp, running, advice string) error {
 	return fmt.Errorf("it is the backup of cluster %s, and not of the running cluster %s; %s: %w",
-		backed, running, advice, artifact.ErrRefused)
+		backedUp, running, advice, artifact.ErrRefused)
 }
 
-// checkOwnSumDB returns an error if the own checksum database keeps its records in a bucket, and a
-// restored cluster could not continue the log from there.
+// checkOwnSumDB checks whether a restored cluster could keep operating its own checksum database,
+// the one for private modules. If the database saves its records in a bucket, it is an error if the
+// log cannot be continued from those records. A database without a bucket only causes a warning.
 func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog.Reader) error {
-	names, errNames := c.Own().Names(ctx)
-	log, err := c.Own().State(ctx)
-	if err := errors.Join(errNames, err); err != nil {
+	names, namesErr := c.Own().Names(ctx)
+	ownLog, err := c.Own().State(ctx)
+	if err := errors.Join(namesErr, err); err != nil {
 		return err
 	}
 
@@ -113,7 +120,7 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 
 		store, err := d.bucketAt(src, n.Bucket)
 		if err == nil {
-			err = own.CheckChain(ctx, continuous.OwnBucket{Store: store}, n, log.Size, c.Own().Hashes(ctx))
+			err = own.CheckChain(ctx, continuous.OwnBucket{Store: store}, n, ownLog.Size, c.Own().Hashes(ctx))
 		}
 
 		isSourceBucket := d.restore.Bucket != nil && d.restore.Bucket.String() == n.Bucket
@@ -125,8 +132,8 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 		case isSourceBucket || ctx.Err() != nil:
 			return err
 		default:
-			// This is only a warning, because secondary backups are often checked without access to the
-			// cluster's bucket.
+			// This is only a warning, because secondary backups are often checked without access to
+			// the cluster's bucket.
 			d.warn("not checked: the records of the own checksum database %s, which a restore needs: %v", n.Name, err)
 		}
 	}
@@ -154,13 +161,14 @@ type Rules struct {
 	Policy   int64 `json:"policy"` // the policy's version, or 0 if there is no policy
 }
 
-// checkRules returns an error if a restored node could not load its rules, and so would refuse versions.
+// checkRules counts the backup's tokens and removals, and parses its policy. It returns an error if
+// any of them cannot be loaded, since a restored node would then refuse to serve versions.
 func (d *drill) checkRules(ctx context.Context, c *catalog.Reader) error {
 	rules := &d.report.Rules
-	removals, errRemovals := c.Retention().Removals(ctx)
-	stored, errPolicy := c.Policies().Policy(ctx, 0)
-	errTokens := c.EachToken(ctx, func(catalog.Token) { rules.Tokens++ })
-	if err := errors.Join(errRemovals, errPolicy, errTokens); err != nil {
+	removals, removalsErr := c.Retention().Removals(ctx)
+	stored, policyErr := c.Policies().Policy(ctx, latestPolicy)
+	tokensErr := c.EachToken(ctx, func(catalog.Token) { rules.Tokens++ })
+	if err := errors.Join(removalsErr, policyErr, tokensErr); err != nil {
 		return err
 	}
 

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"archive/tar"
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -15,8 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"filippo.io/age"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
@@ -73,24 +70,24 @@ func (g encryptedGeneration) file() string {
 // encryptedDir is a locked directory with encrypted backups.
 type encryptedDir struct {
 	files
-	index encryptedIndex
-	to    *Recipients
+	index      encryptedIndex
+	recipients *Recipients
 }
 
 // prepare reads the index, and removes the leftovers of an interrupted backup.
 func (s *encryptedDir) prepare(ctx context.Context) (err error) {
 	s.index, err = readIndex(ctx, s)
 	if errors.Is(err, fs.ErrNotExist) {
-		all, errList := s.archives(ctx)
-		if errList != nil {
-			return errList
+		all, listErr := s.archives(ctx)
+		if listErr != nil {
+			return listErr
 		}
 		if len(all) > 0 {
 			return fmt.Errorf("%s/%s is missing, so the files there cannot be identified: "+
 				"name another directory", s, indexName)
 		}
 
-		s.index = encryptedIndex{Format: manifestFormat, Recipients: s.to.sum}
+		s.index = encryptedIndex{Format: manifestFormat, Recipients: s.recipients.sum}
 		// Write the index before any other file. Otherwise the leftovers of an interrupted first
 		// backup would look like a backup that has lost its index.
 		err = s.save(ctx)
@@ -99,7 +96,7 @@ func (s *encryptedDir) prepare(ctx context.Context) (err error) {
 		return err
 	}
 
-	if s.index.Recipients != s.to.sum {
+	if s.index.Recipients != s.recipients.sum {
 		return usageError("the backups in %s are for other recipients, and a new backup would depend on their files: "+
 			"name another directory", s)
 	}
@@ -150,20 +147,20 @@ func (s *encryptedDir) sweep(ctx context.Context) error {
 	return nil
 }
 
-func readIndex(ctx context.Context, d files) (x encryptedIndex, err error) {
+func readIndex(ctx context.Context, d files) (index encryptedIndex, err error) {
 	b, err := readAll(ctx, d, indexName, maxIndex)
 	if err != nil {
-		return x, err
+		return index, err
 	}
 
-	if err := json.Unmarshal(b, &x); err != nil {
-		return x, fmt.Errorf("%s is damaged: %w: %w", indexName, err, artifact.ErrRefused)
+	if err := json.Unmarshal(b, &index); err != nil {
+		return index, fmt.Errorf("%s is damaged: %w: %w", indexName, err, artifact.ErrRefused)
 	}
-	if x.Format != manifestFormat {
-		return x, fmt.Errorf("%s has format %d, this version of modmirror reads %d: %w",
-			indexName, x.Format, manifestFormat, artifact.ErrRefused)
+	if index.Format != manifestFormat {
+		return index, fmt.Errorf("%s has format %d, this version of modmirror reads %d: %w",
+			indexName, index.Format, manifestFormat, artifact.ErrRefused)
 	}
-	return x, nil
+	return index, nil
 }
 
 // maxIndex limits the size of index.json. A pack or a generation takes about 400 bytes.
@@ -213,7 +210,7 @@ func (m *maker) toEncryptedDir(ctx context.Context, path string, keep int, to *R
 // writeEncrypted adds a generation to a locked directory. Unencrypted data goes to a local work
 // directory, which is removed afterwards.
 func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep int, to *Recipients) error {
-	s := &encryptedDir{files: d, to: to}
+	s := &encryptedDir{files: d, recipients: to}
 	if err := s.prepare(ctx); err != nil {
 		return err
 	}
@@ -283,7 +280,7 @@ func (m *maker) makeGeneration(ctx context.Context, s *encryptedDir, work string
 	c *checkedCatalog) (g encryptedGeneration, err error) {
 	g = encryptedGeneration{Name: c.manifest.Made.Format(nameTimeFormat), Point: c.manifest.Point}
 	g.File, err = s.createTar(ctx, g.file(), c.manifest, func(t tarWriter) error {
-		return errors.Join(t.file(ctx, catalog.Name, filepath.Join(work, catalog.Name)), t.manifest(c.manifest))
+		return errors.Join(t.addFile(ctx, catalog.Name, filepath.Join(work, catalog.Name)), t.addManifest(c.manifest))
 	})
 	return g, err
 }
@@ -294,25 +291,11 @@ func (s *encryptedDir) createTar(ctx context.Context, name string, m Manifest, f
 		return Sum{}, err
 	}
 	return s.create(ctx, name, func(f io.Writer) error {
-		return s.to.encrypt(f, func(w io.Writer) error {
-			t := tarWriter{tar.NewWriter(w), m.Made}
+		return s.recipients.encrypt(f, func(w io.Writer) error {
+			t := tarWriter{Writer: tar.NewWriter(w), made: m.Made}
 			return errors.Join(fill(t), t.Close())
 		})
 	})
-}
-
-// encrypt passes the callback a writer that encrypts everything for these recipients.
-func (r *Recipients) encrypt(to io.Writer, fill func(io.Writer) error) error {
-	out := bufio.NewWriterSize(to, 1<<20)
-	encrypted, err := age.Encrypt(out, r.keys...)
-	if err != nil {
-		return err
-	}
-
-	if err := fill(encrypted); err != nil {
-		return err // skip Close, so that readers detect the file as truncated
-	}
-	return errors.Join(encrypted.Close(), out.Flush())
 }
 
 // prune removes the oldest generations until only the given number remain. It never deletes packs.

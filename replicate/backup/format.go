@@ -25,7 +25,7 @@ const (
 	blobsDir       = "blobs"
 	trashDir       = "trash" // holds recently erased blobs in a continuous backup
 	generationsDir = "generations"
-	makingPrefix   = ".making-"
+	stagingPrefix  = ".making-"
 	manifestName   = "manifest.json"
 	manifestFormat = 1
 	nameTimeFormat = "20060102T150405.000Z"

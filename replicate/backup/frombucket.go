@@ -16,18 +16,26 @@ import (
 	"modmirror/sumdb"
 )
 
-// markOf identifies the kind of backup in d. It returns backupMarkText, encryptedMarkText, or ""
-// for a continuous backup.
+// continuousMark is the result of markOf for a continuous backup, which has no backupMark file.
+const continuousMark = ""
+
+// markOf identifies the kind of backup in d by the content of its marker file. It returns
+// backupMarkText, encryptedMarkText or continuousMark.
 func (d bucketDir) markOf(ctx context.Context) (string, error) {
-	if live, err := continuous.Is(ctx, d.store); err != nil || live {
+	isContinuous, err := continuous.Exists(ctx, d.store)
+	if err != nil {
 		return "", err
 	}
+	if isContinuous {
+		return continuousMark, nil
+	}
 
-	switch err := checkMark(ctx, d, backupMarkText); {
+	err = checkMark(ctx, d, backupMarkText)
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", errors.New("there is no backup below this prefix: " +
 			"name the address of serve --bucket, or the one that modmirror backup wrote to")
-	case errors.Is(err, ErrUsage):
+	case errors.Is(err, ErrUsage): // checkMark found the marker of an encrypted backup
 		return encryptedMarkText, nil
 	default:
 		return backupMarkText, err
@@ -37,22 +45,25 @@ func (d bucketDir) markOf(ctx context.Context) (string, error) {
 // openBucketSource opens a backup of any kind in o.Bucket. It never writes there.
 func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, error) {
 	d := bucketDir{store: o.Bucket}
-	switch mark, err := d.markOf(ctx); {
-	case err != nil:
+	mark, err := d.markOf(ctx)
+	if err != nil {
 		return nil, err
-	case mark == "" && o.Generation != "":
+	}
+
+	switch {
+	case mark == continuousMark && o.Generation != "":
 		return nil, usageError("--generation: a continuous backup has no generations; choose a moment with --at")
-	case mark == "":
+	case mark == continuousMark:
 		return &continuousSource{bucketDir: d, at: o.At}, nil
 	case !o.At.IsZero():
-		return nil, errNoMoments
+		return nil, errAtNeedsContinuous
 	case mark == encryptedMarkText:
 		return openEncryptedSource(ctx, d, o.Generation, o.Identities)
 	}
 
 	g, err := chooseGeneration(ctx, d, o.Generation)
 	if err != nil || o.Generation != "" {
-		return &bucketSource{d, g}, err
+		return &bucketSource{bucketDir: d, generation: g}, err
 	}
 
 	unfinished, err := d.unfinished(ctx)
@@ -62,10 +73,10 @@ func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, err
 				name, manifestName)
 		}
 	}
-	return &bucketSource{d, g}, err
+	return &bucketSource{bucketDir: d, generation: g}, err
 }
 
-var errNoMoments = usageError("--at is for the continuous backup of serve --bucket: " +
+var errAtNeedsContinuous = usageError("--at is for the continuous backup of serve --bucket: " +
 	"choose a generation of this backup with --generation, see --list")
 
 // bucketSource is one unencrypted generation in a bucket.
@@ -93,27 +104,27 @@ func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store,
 		return s.manifest, err
 	}
 
-	to.from = []blobSource{s.bucketDir}
+	to.sources = []blobSource{s.bucketDir}
 	return s.manifest, to.fillStore(ctx, store, c.blobs)
 }
 
 // bucketTiles is a [sumdb.Source] that reads one checksum database's tiles from a bucket.
 type bucketTiles struct {
-	dir      bucketDir
-	database string
-	bad      sync.Map // caches errors by tile path, since many records may need the same missing tile
+	dir       bucketDir
+	database  string
+	errByPath sync.Map // caches errors by tile path, since many records may need the same missing tile
 }
 
 func (s *bucketTiles) String() string { return s.dir.String() + "/" + tilePrefix(s.database) }
 
 func (s *bucketTiles) Get(ctx context.Context, path string, _ int64) ([]byte, error) {
-	if err, known := s.bad.Load(path); known {
+	if err, known := s.errByPath.Load(path); known {
 		return nil, err.(error)
 	}
 
 	b, err := s.read(ctx, path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged) {
-		s.bad.Store(path, err)
+		s.errByPath.Store(path, err)
 	}
 	return b, err
 }

@@ -71,7 +71,7 @@ func Fsck(ctx context.Context, dir string, log io.Writer) (FsckReport, error) {
 	defer f.close()
 	defer f.progress.Done()
 	if f.placed, err = PlacedIn(ctx, c.Reader, store); err != nil {
-		f.problem("catalog: %v", err)
+		f.addProblem("catalog: %v", err)
 	}
 
 	err = f.run(ctx)
@@ -100,8 +100,14 @@ type fsckDatabase struct {
 }
 
 func newChecker(dir string, c *replicate.Catalog, store *store.Store, progress *progress.Bar) *checker {
-	f := &checker{dir: dir, catalog: c, store: store, progress: progress,
-		blobs: map[artifact.Digest]blobState{}, databases: map[string]*fsckDatabase{}}
+	f := &checker{
+		dir:       dir,
+		catalog:   c,
+		store:     store,
+		progress:  progress,
+		blobs:     map[artifact.Digest]blobState{},
+		databases: map[string]*fsckDatabase{},
+	}
 	seq, root := c.Root()
 	f.report.Root = fmt.Sprintf("%d:%s", seq, root)
 	return f
@@ -115,7 +121,7 @@ func (f *checker) close() {
 	}
 }
 
-func (f *checker) problem(format string, args ...any) {
+func (f *checker) addProblem(format string, args ...any) {
 	f.report.Problems = append(f.report.Problems, fmt.Sprintf(format, args...))
 }
 
@@ -123,9 +129,9 @@ func (f *checker) run(ctx context.Context) error {
 	// Make the slice non-nil, so that it is encoded in JSON as [] rather than null.
 	f.report.Problems = append([]string{}, f.report.Problems...)
 
-	f.progress.Stage("catalog", -1)
+	f.progress.Stage("catalog", unknownTotal)
 	for err := range f.catalog.Check(ctx, func(done, _ int) { f.progress.Set(done) }) {
-		f.problem("catalog: %v", err)
+		f.addProblem("catalog: %v", err)
 	}
 
 	st, err := f.catalog.Status(ctx)
@@ -147,7 +153,7 @@ func (f *checker) run(ctx context.Context) error {
 // that the older heads used for lookups (see [anchorHeads]) can be proven consistent with the
 // newest one.
 func (f *checker) checkTiles(ctx context.Context, databases []string) error {
-	f.progress.Stage("tiles", -1)
+	f.progress.Stage("tiles", unknownTotal)
 	for _, name := range databases {
 		db, err := f.database(ctx, name)
 		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errReported) {
@@ -156,34 +162,36 @@ func (f *checker) checkTiles(ctx context.Context, databases []string) error {
 			continue
 		}
 		if err != nil {
-			f.problem("checksum database %s: %v", name, err)
+			f.addProblem("checksum database %s: %v", name, err)
 			continue
 		}
 
 		for err := range db.tiles.Check(ctx) {
-			f.problem("tiles of %s: %v", name, err)
+			f.addProblem("tiles of %s: %v", name, err)
 		}
 		for a, err := range anchorHeads(ctx, f.catalog, name, db.head) {
 			if err == nil {
 				err = sumdb.CheckEdge(db.tiles, a, db.head)
 			}
 			if err != nil {
-				f.problem("anchor of %s: %v", name, err)
+				f.addProblem("anchor of %s: %v", name, err)
 			}
 		}
 	}
 	return ctx.Err()
 }
 
+// errReported means that an earlier attempt to open a checksum database has already failed.
 var errReported = errors.New("see above")
 
-// checkForks reports the databases that signed two histories and are still frozen.
+// checkForks reports a problem for each frozen checksum database. The mirror freezes a database
+// when it sees two signed tree heads that contradict each other.
 func (f *checker) checkForks(ctx context.Context, frozen []string) {
 	for _, name := range frozen {
 		if fork, err := f.catalog.Fork(ctx, name); err != nil {
-			f.problem("fork of %s: %v", name, err)
+			f.addProblem("fork of %s: %v", name, err)
 		} else {
-			f.problem("%s", strings.TrimSuffix(fork.String(), "\n"))
+			f.addProblem("%s", strings.TrimSuffix(fork.String(), "\n"))
 		}
 	}
 }
@@ -192,7 +200,7 @@ func (f *checker) checkForks(ctx context.Context, frozen []string) {
 const checkBatch = 1024
 
 func (f *checker) checkManifests(ctx context.Context) error {
-	f.progress.Stage("artifacts", -1)
+	f.progress.Stage("artifacts", unknownTotal)
 
 	var batch []artifact.Manifest
 	for m, err := range f.catalog.Manifests(ctx) {
@@ -200,7 +208,7 @@ func (f *checker) checkManifests(ctx context.Context) error {
 			return err
 		}
 		if err != nil {
-			f.problem("catalog: %v", err)
+			f.addProblem("catalog: %v", err)
 			continue
 		}
 
@@ -255,14 +263,15 @@ func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest)
 	}
 }
 
-// checkCopied checks a blob for a [copier]. It is safe for concurrent use.
+// checkCopied checks the go.sum hashes of a blob that a [copier] has just stored, and adds the
+// results to the report. It is safe for concurrent use.
 func (f *checker) checkCopied(ctx context.Context, b listedBlob) {
 	var state blobState
 	for _, use := range b.uses {
 		err := f.checkSum(ctx, use)
 
 		f.mu.Lock()
-		state = f.reportBlob(&blobCheck{use, err}, state)
+		state = f.reportBlob(&blobCheck{blobUse: use, err: err}, state)
 		f.mu.Unlock()
 	}
 }
@@ -284,7 +293,7 @@ func (f *checker) reportBlob(c *blobCheck, before blobState) blobState {
 
 	isLost := errors.Is(c.err, artifact.ErrDamaged) || errors.Is(c.err, fs.ErrNotExist)
 	if c.err != nil && !(before.lost && isLost) {
-		f.problem("%s %s: %v", c.module, c.kind, c.err)
+		f.addProblem("%s %s: %v", c.module, c.kind, c.err)
 	}
 	return blobState{counted: true, lost: before.lost || isLost}
 }
@@ -292,7 +301,7 @@ func (f *checker) reportBlob(c *blobCheck, before blobState) blobState {
 // checkBlob checks the digest and the go.sum hash of a blob. It is safe for concurrent use.
 func (f *checker) checkBlob(ctx context.Context, use blobUse) error {
 	if err := f.store.Verify(ctx, use.ref); err != nil {
-		return orUnproven(f.store, err)
+		return withUnprovenHint(f.store, err)
 	}
 	return f.checkSum(ctx, use)
 }
@@ -337,7 +346,7 @@ func checkModSum(file io.Reader, want string) error {
 
 // checkRecords is like checkManifests, but skips the blobs.
 func (f *checker) checkRecords(ctx context.Context) error {
-	f.progress.Stage("records", -1)
+	f.progress.Stage("records", unknownTotal)
 	for m, err := range f.catalog.Manifests(ctx) {
 		if err != nil {
 			return err
@@ -358,13 +367,13 @@ func (f *checker) checkRecord(ctx context.Context, m artifact.Manifest) {
 
 	db, err := f.database(ctx, m.Record.Database)
 	if err != nil {
-		f.problem("%s: checksum database %s: %v", m.Module, m.Record.Database, err)
+		f.addProblem("%s: checksum database %s: %v", m.Module, m.Record.Database, err)
 		return
 	}
 
 	f.report.Records++
 	if err := sumdb.CheckOffline(db.tiles, db.head, m.Record); err != nil {
-		f.problem("%s: record %d of %s: %v", m.Module, m.Record.ID, m.Record.Database, err)
+		f.addProblem("%s: record %d of %s: %v", m.Module, m.Record.ID, m.Record.Database, err)
 	}
 }
 
@@ -386,20 +395,20 @@ func (f *checker) database(ctx context.Context, name string) (*fsckDatabase, err
 		return nil, err
 	}
 
-	f.databases[name] = &fsckDatabase{tiles, head}
+	f.databases[name] = &fsckDatabase{tiles: tiles, head: head}
 	return f.databases[name], nil
 }
 
 // checkOtherBlobs checks the digests of the blobs that no manifest names. A crash may leave such
 // blobs, and the mirror removes them later.
 func (f *checker) checkOtherBlobs(ctx context.Context) error {
-	f.progress.Stage("other blobs", -1)
+	f.progress.Stage("other blobs", unknownTotal)
 	for ref, err := range f.store.All() {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if err != nil {
-			f.problem("store: %v", err)
+			f.addProblem("store: %v", err)
 			continue
 		}
 
@@ -407,7 +416,7 @@ func (f *checker) checkOtherBlobs(ctx context.Context) error {
 			continue
 		}
 		if err := f.store.Verify(ctx, ref); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			f.problem("blob %s: %v", ref.Digest, err)
+			f.addProblem("blob %s: %v", ref.Digest, err)
 		}
 	}
 	return nil

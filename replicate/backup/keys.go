@@ -140,3 +140,17 @@ func (ids Identities) decrypt(r io.Reader) (io.Reader, error) {
 	}
 	return plain, nil
 }
+
+// encrypt passes the callback a writer that encrypts everything for these recipients.
+func (r *Recipients) encrypt(to io.Writer, fill func(io.Writer) error) error {
+	out := bufio.NewWriterSize(to, 1<<20)
+	encrypted, err := age.Encrypt(out, r.keys...)
+	if err != nil {
+		return err
+	}
+
+	if err := fill(encrypted); err != nil {
+		return err // skip Close, so that readers detect the file as truncated
+	}
+	return errors.Join(encrypted.Close(), out.Flush())
+}

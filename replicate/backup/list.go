@@ -39,7 +39,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 		if err != nil {
 			return err
 		}
-		if mark == "" {
+		if mark == continuousMark {
 			span, err := continuous.Moments(ctx, o.Bucket)
 			l.Span = &span
 			return err
@@ -52,7 +52,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 	if checkMark(ctx, d, encryptedMarkText) == nil {
 		index, err := readIndex(ctx, d)
 		for _, g := range index.Generations {
-			l.Generations = append(l.Generations, ListedGeneration{g.Name, g.Point})
+			l.Generations = append(l.Generations, ListedGeneration{Name: g.Name, Point: g.Point})
 		}
 		return err
 	}
@@ -62,7 +62,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 	}
 	all, err := listGenerations(ctx, d)
 	for _, g := range all {
-		l.Generations = append(l.Generations, ListedGeneration{g.name, g.manifest.Point})
+		l.Generations = append(l.Generations, ListedGeneration{Name: g.name, Point: g.manifest.Point})
 	}
 	return err
 }

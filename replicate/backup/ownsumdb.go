@@ -24,11 +24,16 @@ type InheritedName struct {
 type Inherited []InheritedName
 
 // InheritedFrom returns the log's checksum database names, except for retired ones.
-func InheritedFrom(ctx context.Context, log catalog.Own) (all Inherited, err error) {
-	names, err := log.Names(ctx)
+func InheritedFrom(ctx context.Context, ownLog catalog.Own) (all Inherited, err error) {
+	names, err := ownLog.Names(ctx)
 	for _, n := range names {
 		if !n.Retired {
-			all = append(all, InheritedName{n.Name, n.Tree.N, len(n.Witnesses) > 0, n.Bucket})
+			all = append(all, InheritedName{
+				Name:      n.Name,
+				Signed:    n.Tree.N,
+				Witnessed: len(n.Witnesses) > 0,
+				Bucket:    n.Bucket,
+			})
 		}
 	}
 	return all, err

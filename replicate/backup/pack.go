@@ -17,21 +17,21 @@ import (
 // A backup has only the public key, so it cannot read existing packs. It relies on the unencrypted
 // index to know what they cover, and rebuilds a damaged pack from the mirror.
 
-// addPacks writes new archives until all of the catalog's blobs and tiles are backed up. It saves
-// the index after each archive, so that an interrupted backup can resume.
+// addPacks writes new packs until all of the catalog's blobs and tiles are backed up. It saves
+// the index after each pack, so that an interrupted backup can resume.
 func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
 	for {
 		var from int64
-		var trees map[string]int64
+		var prevTreeSizes map[string]int64
 		if n := len(s.index.Packs); n > 0 {
-			from, trees = s.index.Packs[n-1].Through, s.index.Packs[n-1].Trees
+			from, prevTreeSizes = s.index.Packs[n-1].Through, s.index.Packs[n-1].Trees
 		}
-		grown := func(db Database) bool { return db.Size > trees[db.Name] }
+		grown := func(db Database) bool { return db.Size > prevTreeSizes[db.Name] }
 		if from == c.manifest.Point.Seq && !slices.ContainsFunc(c.manifest.Databases, grown) {
 			return nil
 		}
 
-		p, err := m.makePack(ctx, s, work, c, from, c.manifest.Point.Seq, trees)
+		p, err := m.makePack(ctx, s, work, c, from, c.manifest.Point.Seq, prevTreeSizes)
 		if err != nil {
 			return err
 		}
@@ -44,12 +44,12 @@ func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *c
 	}
 }
 
-// repairPacks rebuilds any missing or damaged archives of blobs and tiles. It must run after
-// addPacks: a rebuilt archive omits versions that have changed since the original was written, so
-// older backups rely on finding those versions in a newer archive.
+// repairPacks rebuilds any missing or damaged packs. It must run after
+// addPacks: a rebuilt pack omits versions that have changed since the original was written, so
+// older backups rely on finding those versions in a newer pack.
 func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
-	// trees holds the size of each checksum database when the previous archive was written.
-	var trees map[string]int64
+	// prevTreeSizes holds the size of each checksum database when the previous pack was written.
+	var prevTreeSizes map[string]int64
 	for i, p := range s.index.Packs {
 		damage, err := m.checkFile(ctx, s, p.file(), p.File)
 		if err != nil {
@@ -61,29 +61,29 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 				return err
 			}
 
-			again, err := m.makePack(ctx, s, work, c, p.From, p.Through, trees)
+			rebuilt, err := m.makePack(ctx, s, work, c, p.From, p.Through, prevTreeSizes)
 			if err != nil {
 				return err
 			}
 			// Keep the original tree sizes, because they determined which tiles went into the next
-			// archive.
-			again.Trees = p.Trees
-			s.index.Packs[i] = again
+			// pack.
+			rebuilt.Trees = p.Trees
+			s.index.Packs[i] = rebuilt
 			s.index.Point = c.manifest.Point
 			if err := s.saveAndSweep(ctx); err != nil {
 				return err
 			}
 		}
-		trees = p.Trees
+		prevTreeSizes = p.Trees
 	}
 	return nil
 }
 
-// makePack writes an encrypted archive of the blobs and tiles for the catalog changes in [from,
-// through), stopping early if the archive is full. The last argument gives the size of each
-// checksum database when the previous archive was written.
+// makePack writes a pack of the blobs and tiles for the catalog changes in [from,
+// through), stopping early if the pack is full. prevTreeSizes gives the size of each
+// checksum database when the previous pack was written.
 func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog,
-	from, through int64, trees map[string]int64) (p pack, err error) {
+	from, through int64, prevTreeSizes map[string]int64) (p pack, err error) {
 	p = pack{From: from, Through: through, Trees: map[string]int64{}}
 	for _, db := range c.manifest.Databases {
 		p.Trees[db.Name] = db.Size
@@ -108,11 +108,11 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	}
 	defer os.RemoveAll(dir)
 
-	pick := func(database string) func(artifact.Record) bool {
-		edge := partialTiles{size: trees[database]}
+	filterFor := func(database string) recordFilter {
+		edge := partialTiles{size: prevTreeSizes[database]}
 		return func(r artifact.Record) bool { return edge.needs(r.ID) || records[database][r.ID] }
 	}
-	if err := m.collectTiles(ctx, dir, c, pick); err != nil {
+	if err := m.collectSelectedTiles(ctx, dir, c, filterFor); err != nil {
 		return p, err
 	}
 
@@ -120,16 +120,17 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 		if err := m.tarBlobs(ctx, t, dir, blobs); err != nil {
 			return err
 		}
-		return t.tiles(ctx, dir, c.manifest.Databases)
+		return t.addTiles(ctx, dir, c.manifest.Databases)
 	})
 	return p, err
 }
 
 // selectForPack adds the blobs in p's range to the list, and returns the IDs of the records in that
 // range, by checksum database. It lowers p.Through if the blobs reach packSize.
-func (c *checkedCatalog) selectForPack(ctx context.Context, p *pack, blobs *blobList) (map[string]map[int64]bool, error) {
+func (c *checkedCatalog) selectForPack(ctx context.Context, p *pack,
+	blobs *blobList) (map[string]map[int64]bool, error) {
 	records := map[string]map[int64]bool{}
-	counted := make([]bool, c.blobs.indexes()) // so that shared blobs are counted once
+	counted := make([]bool, c.blobs.indexLimit()) // so that shared blobs are counted once
 	var size int64
 	for change, err := range c.Changes(ctx, p.From) {
 		if err != nil {
@@ -143,7 +144,7 @@ func (c *checkedCatalog) selectForPack(ctx context.Context, p *pack, blobs *blob
 			return nil, err
 		}
 		for _, use := range blobsOf(change.Manifest) {
-			b, err := c.blobs.of(use)
+			b, err := c.blobs.lookup(use)
 			if err != nil {
 				return nil, err
 			}
@@ -190,4 +191,25 @@ func (e *partialTiles) needs(id int64) (needs bool) {
 		}
 	}
 	return needs
+}
+
+// warnOfDrops warns about older backups that may remain incomplete even after the damaged pack p
+// is rebuilt. They may need zips that the mirror has since deleted and can no longer supply. We
+// cannot be sure, because reading their catalogs requires the private key.
+func (m *maker) warnOfDrops(ctx context.Context, s *encryptedDir, c *checkedCatalog, p pack) error {
+	var last int64
+	for z, err := range c.Retention().Dropped(ctx) {
+		if err != nil {
+			return err
+		}
+		last = max(last, z.Seq)
+	}
+
+	for _, g := range s.index.Generations {
+		if p.From < g.Point.Seq && g.Point.Seq <= last {
+			m.reportDamage("generation %s may need dropped or removed zips from that pack: "+
+				"test it with modmirror restore --check --generation", g.Name)
+		}
+	}
+	return nil
 }

@@ -15,7 +15,7 @@ type Placed struct {
 	placement upkeep.Placement
 }
 
-// PlacedIn returns the placement of the stopped node that owns c and s.
+// PlacedIn returns the Placed for a stopped node, given its catalog and its blob store.
 func PlacedIn(ctx context.Context, c *catalog.Reader, s *store.Store) (Placed, error) {
 	origin := upkeep.OriginOf(s)
 	if origin == "" {
@@ -23,7 +23,7 @@ func PlacedIn(ctx context.Context, c *catalog.Reader, s *store.Store) (Placed, e
 	}
 
 	p, err := c.BucketProgress(ctx, origin)
-	return Placed{c, upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}}, err
+	return Placed{catalog: c, placement: upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}}, err
 }
 
 // MayLack reports whether artifact k of m may be absent from the node's disk. This is the case for

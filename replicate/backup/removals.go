@@ -10,11 +10,14 @@ import (
 	"modmirror/replicate"
 )
 
+// latestPolicy is the version number that selects a catalog's current policy.
+const latestPolicy = 0
+
 // listRemovals reports the removals, malware blocks and policy that a later catalog has and the
 // backup lacks.
 func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *replicate.Catalog) {
-	restored, _ := c.Policies().Policy(ctx, 0) // cannot fail, since all rows of c have been verified
-	if last, _ := later.Policies().Policy(ctx, 0); last.Text != restored.Text {
+	restored, _ := c.Policies().Policy(ctx, latestPolicy) // cannot fail, since all rows of c have been verified
+	if last, _ := later.Policies().Policy(ctx, latestPolicy); last.Text != restored.Text {
 		r.report.Policy = last.Version
 	}
 
@@ -25,10 +28,10 @@ func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *re
 		}
 	}
 
-	kept, _ := c.Blocks().All(ctx)
+	restoredBlocks, _ := c.Blocks().All(ctx)
 	blocks, _ := later.Blocks().All(ctx)
 	for _, b := range blocks {
-		if b.Stored && !slices.ContainsFunc(kept, func(k artifact.Block) bool { return k.Module == b.Module }) {
+		if b.Stored && !slices.ContainsFunc(restoredBlocks, func(k artifact.Block) bool { return k.Module == b.Module }) {
 			r.report.Unblocked = append(r.report.Unblocked, b.Module.String())
 		}
 	}
@@ -45,25 +48,4 @@ func (r RestoreReport) printRemovals(w io.Writer) {
 	for _, version := range r.Unblocked {
 		fmt.Fprintf(w, "! blocked as malware after the backup: run modmirror blocks --recheck %s\n", version)
 	}
-}
-
-// warnOfDrops warns about older backups that may remain incomplete even after the damaged archive p
-// is rebuilt. They may need zips that the mirror has since deleted and can no longer supply. We
-// cannot be sure, because reading their catalogs requires the private key.
-func (m *maker) warnOfDrops(ctx context.Context, s *encryptedDir, c *checkedCatalog, p pack) error {
-	var last int64
-	for z, err := range c.Retention().Dropped(ctx) {
-		if err != nil {
-			return err
-		}
-		last = max(last, z.Seq)
-	}
-
-	for _, g := range s.index.Generations {
-		if p.From < g.Point.Seq && g.Point.Seq <= last {
-			m.reportDamage("generation %s may need dropped or removed zips from that pack: "+
-				"test it with modmirror restore --check --generation", g.Name)
-		}
-	}
-	return nil
 }

@@ -56,7 +56,7 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 
 	// Files left behind by a crash do not count when deciding whether the directory is empty.
 	empty, err := isEmptyDir(r.Dir, func(name string) bool {
-		return isKept(name) || strings.HasPrefix(name, replicate.RestoringName+".")
+		return staysInPlace(name) || strings.HasPrefix(name, replicate.RestoringName+".")
 	})
 	if err != nil || empty {
 		return note, err
@@ -66,7 +66,7 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 			"or pass --replace to move its files aside", r.Dir)
 	}
 
-	inside, err := r.isMovedAside()
+	inside, err := r.wouldMoveBackup()
 	if err != nil {
 		return note, err
 	}
@@ -86,23 +86,20 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 	return note, nil
 }
 
-// isMovedAside reports whether the backup itself lies inside Dir, where it would be moved along
+// wouldMoveBackup reports whether the backup itself lies inside Dir, where it would be moved along
 // with the existing mirror.
-func (r *restore) isMovedAside() (bool, error) {
-	path, dir := r.From, r.Dir
-	if path == "-" || r.Bucket != nil {
+func (r *restore) wouldMoveBackup() (bool, error) {
+	if r.From == "-" || r.Bucket != nil {
 		return false, nil
 	}
 
-	for _, p := range []*string{&path, &dir} {
-		real, err := filepath.EvalSymlinks(*p)
-		if err == nil {
-			real, err = filepath.Abs(real)
-		}
-		if err != nil {
-			return false, err
-		}
-		*p = real
+	path, err := realPath(r.From)
+	if err != nil {
+		return false, err
+	}
+	dir, err := realPath(r.Dir)
+	if err != nil {
+		return false, err
 	}
 
 	rel, err := filepath.Rel(dir, path)
@@ -110,29 +107,38 @@ func (r *restore) isMovedAside() (bool, error) {
 		return false, nil // the backup is outside the data directory
 	}
 	first, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
-	return !isKept(first), nil
+	return !staysInPlace(first), nil
 }
 
-// isKept reports whether a restore leaves this entry of a data directory where it is.
-func isKept(name string) bool {
+// realPath resolves the symbolic links in path, and makes it absolute.
+func realPath(path string) (string, error) {
+	resolved, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return "", err
+	}
+	return filepath.Abs(resolved)
+}
+
+// staysInPlace reports whether a restore leaves this entry of a data directory where it is.
+func staysInPlace(name string) bool {
 	return name == replicate.RestoringName || name == "lost+found" ||
 		strings.HasPrefix(name, workPrefix) || strings.HasPrefix(name, asidePrefix)
 }
 
-// markDir writes the progress file into an empty data directory, before any other file. If the
+// createNote writes the progress file into an empty data directory, before any other file. If the
 // directory holds a mirror, moveAside writes the file later, once the backup's catalog has been
 // verified.
-func (r *restore) markDir(note restoreNote) error {
+func (r *restore) createNote(note restoreNote) error {
 	if r.hasNote() || note.Aside != "" {
 		return nil
 	}
-	r.marked = true
+	r.createdNote = true
 	return replicate.NoteRestore(r.Dir, note)
 }
 
-// unmarkDir undoes markDir.
-func (r *restore) unmarkDir() error {
-	if !r.marked {
+// removeCreatedNote undoes createNote.
+func (r *restore) removeCreatedNote() error {
+	if !r.createdNote {
 		return nil
 	}
 	return errors.Join(os.Remove(filepath.Join(r.Dir, replicate.RestoringName)), disk.SyncDir(r.Dir))
@@ -178,7 +184,7 @@ func (r *restore) moveAside(note restoreNote) error {
 		return err
 	}
 	for _, e := range entries {
-		if isKept(e.Name()) {
+		if staysInPlace(e.Name()) {
 			continue
 		}
 		if err := os.Rename(filepath.Join(r.Dir, e.Name()), filepath.Join(aside, e.Name())); err != nil {

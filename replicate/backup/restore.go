@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +66,7 @@ func (o RestoreOptions) openSource(ctx context.Context) (restoreSource, error) {
 		return openBucketSource(ctx, o)
 	}
 	if !o.At.IsZero() {
-		return nil, errNoMoments
+		return nil, errAtNeedsContinuous
 	}
 	return openRestoreSource(ctx, o.From, o.Generation, o.In, o.Identities)
 }
@@ -79,115 +78,14 @@ func newRestore(o RestoreOptions) *restore {
 // restore is the state of one call of [Restore].
 type restore struct {
 	RestoreOptions
-	marked  bool // markDir has created the progress file
-	isDrill bool
-	copier  copier
-	report  RestoreReport
+	createdNote bool // createNote has created the progress file
+	isDrill     bool
+	copier      copier
+	report      RestoreReport
 }
 
-// RestoreReport is the result of [Restore].
-type RestoreReport struct {
-	Dir      string   `json:"dataDir"`
-	Node     string   `json:"node"`
-	Cluster  string   `json:"cluster"`
-	Manifest Manifest `json:"manifest"`
-	Replaced string   `json:"replaced,omitempty"` // directory with the files of the replaced mirror
-	// Older describes the tree heads that the restore rolled back.
-	Older []string `json:"older,omitempty"`
-	// Tokens lists the tokens that the restore makes valid again, so that the operator can review
-	// them.
-	Tokens []RestoredToken `json:"tokens,omitempty"`
-	// Allowed lists the versions that were removed after the backup and will now be served again.
-	Allowed   []string `json:"allowed,omitempty"`
-	Unblocked []string `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
-	// Policy is the version of a newer policy that the restore undoes, or 0 if there is none.
-	Policy int64 `json:"policy,omitzero"`
-	// LiveBucket is the address of the old cluster's continuous backup (--bucket). It is set only
-	// when restoring from a different backup.
-	LiveBucket string            `json:"liveBucket,omitempty"`
-	OwnSumDB   Inherited         `json:"ownSumDB,omitempty"`
-	Continuous *ContinuousReport `json:"continuous,omitempty"`
-	Checked    FsckReport        `json:"checked"`
-	// Copy is the time spent copying, in seconds. It includes verifying the catalog and the blobs.
-	Copy    float64         `json:"copySeconds"`
-	Verify  float64         `json:"checkSeconds"`
-	Seconds float64         `json:"seconds"` // duration of the whole restore
-	audit   []catalog.Audit // entries to add to the new cluster's audit log
-}
-
-// Print writes the report in human-readable form.
-func (r RestoreReport) Print(w io.Writer) error {
-	r.printChecked(w)
-	for _, o := range r.Older {
-		fmt.Fprintf(w, "! rolled back: %s\n", o)
-	}
-	r.printTokens(w)
-	r.printRemovals(w)
-	r.OwnSumDB.Print(w)
-	PrintLiveBucket(w, r.LiveBucket)
-	if r.Replaced != "" {
-		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
-	}
-
-	flags := "--data-dir " + r.Dir
-	if r.Continuous != nil {
-		flags += " --bucket " + r.Continuous.Bucket
-		if slices.ContainsFunc(r.OwnSumDB, func(n InheritedName) bool { return n.Bucket == r.Continuous.Bucket }) {
-			flags += " --own-sumdb-bucket"
-		}
-		fmt.Fprintln(w, "the zips stay in the bucket: the node needs its usual settings with the same --bucket, "+
-			"and then takes the bucket over, unless the old cluster still runs")
-		fmt.Fprintln(w, "for a trial, add --bucket-read-only")
-	}
-
-	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
-		"start it with modmirror serve %s, and the others with empty directories\n",
-		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
-	return err
-}
-
-// PrintLiveBucket warns that a continuous backup exists at address, after a restore or recovery
-// from other data. If address is empty, it prints nothing.
-func PrintLiveBucket(w io.Writer, address string) {
-	if address != "" {
-		fmt.Fprintf(w, "! the continuous backup in %s may be newer, or older: start the node with that --bucket, and read modmirror status\n"+
-			"  the node takes later revocations, removals and policy from there, and says if modmirror restore %[1]s loses less\n",
-			artifact.PlainText(address))
-	}
-}
-
-func (r RestoreReport) printChecked(w io.Writer) {
-	m := r.Manifest
-	if r.Continuous != nil {
-		r.Continuous.printMoment(w, m.Point)
-		defer r.Continuous.printGaps(w, m.Blobs)
-	} else {
-		fmt.Fprintf(w, "backup of cluster %s at entry %d, made %s\n",
-			m.Point.Cluster, m.Point.Index, m.Made.Format(time.RFC3339))
-	}
-
-	fmt.Fprintf(w, "checked: catalog of %s, root %d:%s; %s, %s",
-		disk.Size(m.Catalog.Bytes), m.Point.Seq, m.Point.Root,
-		artifact.Count(r.Checked.Manifests, "module version"), artifact.Count(r.Checked.Records, "proven record"))
-	if r.Continuous == nil || r.Checked.Blobs > 0 {
-		fmt.Fprintf(w, "; %s of %s by SHA-256 and go.sum hash",
-			artifact.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
-	}
-	fmt.Fprintln(w)
-
-	for _, d := range m.Databases {
-		if r.Continuous != nil && slices.Contains(r.Continuous.NoHead, d.Name) {
-			fmt.Fprintf(w, "checked: %s, signed tree head of %d records\n", d.Name, d.Size)
-			continue
-		}
-		fmt.Fprintf(w, "checked: %s, signed tree head of %d records, and the tiles that lead to it\n", d.Name, d.Size)
-	}
-}
-
-func seconds(s float64) time.Duration {
-	return time.Duration(s * float64(time.Second)).Round(10 * time.Millisecond)
-}
-
+// run restores src into r.Dir. It verifies the backup's catalog, moves any existing mirror aside,
+// copies the blobs and tiles, and finally installs the catalog under a new cluster ID.
 func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	began := time.Now()
 	if err := os.MkdirAll(r.Dir, 0o700); err != nil {
@@ -206,7 +104,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := r.markDir(note); err != nil {
+	if err := r.createNote(note); err != nil {
 		return err
 	}
 
@@ -216,13 +114,13 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
 	if s, ok := src.(*continuousSource); ok {
-		defer s.closeLast() // close it before the work directory is removed
+		defer s.closeLatestCatalog() // close it before the work directory is removed
 	}
 
 	path := filepath.Join(work, catalog.Name)
 	c, err := r.open(ctx, src, path, note)
 	if err != nil {
-		return errors.Join(err, r.unmarkDir())
+		return errors.Join(err, r.removeCreatedNote())
 	}
 	defer c.Close()
 
@@ -255,7 +153,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 // open copies the catalog of the backup to path. It fails if the catalog is damaged or not
 // acceptable.
 func (r *restore) open(ctx context.Context, src restoreSource, path string, note restoreNote) (*checkedCatalog, error) {
-	r.copier.progress.Stage("catalog", -1)
+	r.copier.progress.Stage("catalog", unknownTotal)
 	if err := src.catalog(ctx, path); err != nil {
 		return nil, err
 	}
@@ -273,13 +171,16 @@ func (r *restore) open(ctx context.Context, src restoreSource, path string, note
 // accept checks whether the backup's catalog may be restored. It verifies the checksum database
 // keys and the manifest, guards against a rollback, and checks the free disk space.
 func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
-	if err := cmp.Or(r.checkKeys(c), src.matches(c.manifest)); err != nil {
+	if err := r.checkKeys(c); err != nil {
+		return err
+	}
+	if err := src.matches(c.manifest); err != nil {
 		return err
 	}
 
 	p := c.manifest.Point
-	r.report.audit = []catalog.Audit{r.Audit("restore", fmt.Sprintf("from a backup of cluster %s at entry %d, "+
-		"root %d:%s", p.Cluster, p.Index, p.Seq, p.Root))}
+	reason := fmt.Sprintf("from a backup of cluster %s at entry %d, root %d:%s", p.Cluster, p.Index, p.Seq, p.Root)
+	r.report.audit = []catalog.Audit{r.Audit("restore", reason)}
 	if err := r.refuseRollback(ctx, c, note); err != nil {
 		return err
 	}
@@ -306,7 +207,7 @@ func (r *restore) checkKeys(c *checkedCatalog) error {
 // checkSpace returns an error if the backup does not fit on the disk. The check is skipped when
 // resuming an interrupted restore, which may have copied most blobs already.
 func (r *restore) checkSpace(c *checkedCatalog) error {
-	if isResumed := !r.marked && r.hasNote(); isResumed {
+	if isResumed := !r.createdNote && r.hasNote(); isResumed {
 		return nil
 	}
 
@@ -365,7 +266,7 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string, c *checkedCatalog,
 	database string) error {
 	collect := func(from sumdb.Source) error {
-		return collectDatabase(ctx, r.Dir, c.Catalog, database, everyRecord, []sumdb.Source{from}, 0)
+		return collectDatabase(ctx, r.Dir, c.Catalog, database, everyRecord, []sumdb.Source{from}, noRetry)
 	}
 
 	root := work
@@ -383,8 +284,8 @@ func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string,
 	return errors.Join(collect(tiles.Source(sumdb.TilesDir(src.String(), database))), tiles.Close())
 }
 
-// verify checks every proof in the data directory, and reports all problems. f has checked the
-// blobs during the copy.
+// verify checks the records and tiles in the data directory. It reports their problems together
+// with those that f found in the blobs while they were being copied.
 func (r *restore) verify(ctx context.Context, f *checker, c *checkedCatalog) error {
 	if checked, all := f.report.Blobs, c.manifest.Blobs.Files; checked != all {
 		return fmt.Errorf("%d of %d blobs were checked, which is a bug in modmirror", checked, all)

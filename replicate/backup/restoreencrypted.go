@@ -62,7 +62,7 @@ func (s *encryptedSource) open(ctx context.Context, name string) (*tarSource, er
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}
-	return &tarSource{name: name, in: plain, close: f.Close}, nil
+	return &tarSource{name: name, stream: plain, close: f.Close}, nil
 }
 
 func (s *encryptedSource) catalog(ctx context.Context, path string) (err error) {
@@ -92,7 +92,7 @@ func (s *encryptedSource) matches(m Manifest) error { return s.manifest.checkAga
 // fill reads all packs, and skips the blobs that only other generations need.
 func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
 	c *checkedCatalog) (m Manifest, err error) {
-	in := packUnpacker{tarUnpacker{to: to, store: store, c: c}}
+	in := packUnpacker{tarUnpacker{copier: to, store: store, checkedCatalog: c}}
 	return s.manifest, in.run(ctx, work, func() error {
 		for _, p := range s.packs {
 			if err := s.read(p, &in); err != nil {
@@ -113,10 +113,10 @@ func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 	}
 	defer func() { err = errors.Join(err, t.Close()) }()
 
-	t.tar = tar.NewReader(&limitedReader{ctx: in.ctx, r: t.in})
+	t.tar = tar.NewReader(&limitedReader{ctx: in.ctx, r: t.stream})
 	in.tarSource = t
-	in.last = ""
-	if err := in.files(); err != nil {
+	in.prevName = ""
+	if err := in.unpackFiles(); err != nil {
 		return fmt.Errorf("%s: %w", t, err)
 	}
 	return nil
@@ -125,8 +125,8 @@ func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 // packUnpacker copies the files of packs into a data directory.
 type packUnpacker struct{ tarUnpacker }
 
-// files extracts the blobs and tiles that the restore needs from the current archive.
-func (in *packUnpacker) files() error {
+// unpackFiles extracts the blobs and tiles that the restore needs from the current pack.
+func (in *packUnpacker) unpackFiles() error {
 	for {
 		h, err := in.tar.Next()
 		// EOF cannot be the result of truncation here, because the decryption (package age)
@@ -134,7 +134,7 @@ func (in *packUnpacker) files() error {
 		if err == io.EOF {
 			return nil
 		}
-		if h, err = plainFile(h, err); err != nil {
+		if h, err = requireRegularFile(h, err); err != nil {
 			return err
 		}
 
@@ -142,23 +142,23 @@ func (in *packUnpacker) files() error {
 		case in.ctx.Err() != nil:
 			return context.Cause(in.ctx)
 		case strings.HasPrefix(h.Name, "blobs/"):
-			err = in.blob(h)
-		case in.stores[tilePrefixOf(h.Name)] != nil:
-			err = in.tile(h)
+			err = in.unpackBlob(h)
+		case in.tileStores[tilePrefixOf(h.Name)] != nil:
+			err = in.unpackTile(h)
 		}
 		if err != nil {
 			return err
 		}
-		in.last = h.Name
+		in.prevName = h.Name
 	}
 }
 
-func (in *packUnpacker) blob(h *tar.Header) error {
+func (in *packUnpacker) unpackBlob(h *tar.Header) error {
 	b, found, err := in.findBlob(h)
 	if err != nil || !found {
 		return err
 	}
-	if in.taken[b.index] {
+	if in.unpacked[b.index] {
 		return nil
 	}
 	if in.store.Has(b.ref) && in.store.Verify(in.ctx, b.ref) == nil { // already copied by an interrupted restore
@@ -170,20 +170,20 @@ func (in *packUnpacker) blob(h *tar.Header) error {
 // reuseStored verifies the blobs that were not extracted from any pack. They must already be in the
 // store from an interrupted restore, or else the backup is incomplete.
 func (in *packUnpacker) reuseStored() error {
-	for b, err := range in.c.blobs.all() {
+	for b, err := range in.checkedCatalog.blobs.all() {
 		switch {
 		case err != nil:
 			return err
 		case in.ctx.Err() != nil:
 			return context.Cause(in.ctx)
-		case in.taken[b.index]:
+		case in.unpacked[b.index]:
 			continue
 		case !in.store.Has(b.ref):
 			return fmt.Errorf("%s (%s) is missing in all packs: %w", blobFile(b.ref.Digest), b, artifact.ErrRefused)
 		}
 
 		in.commits.Go(func() error {
-			in.to.finishBlob(in.ctx, b, false)
+			in.copier.finishBlob(in.ctx, b, blobReused)
 			return nil
 		})
 	}

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
@@ -50,7 +49,7 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	}
 	if fi.IsDir() {
 		if mark, err := readFile(path, backupMark, maxManifest); err == nil && string(mark) == encryptedMarkText {
-			return openEncryptedSource(ctx, backupDir{path, encryptedMarkText}, name, ids)
+			return openEncryptedSource(ctx, backupDir{path: path, mark: encryptedMarkText}, name, ids)
 		}
 		return openDirSource(ctx, path, name)
 	}
@@ -76,7 +75,7 @@ type dirSource struct {
 }
 
 func openDirSource(ctx context.Context, path, name string) (s *dirSource, err error) {
-	s = &dirSource{backupDir: backupDir{path, backupMarkText}}
+	s = &dirSource{backupDir: backupDir{path: path, mark: backupMarkText}}
 	if err := checkMark(ctx, s, s.mark); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("not a backup directory: there is no file %s", backupMark)
 	} else if err != nil {
@@ -97,27 +96,6 @@ func openDirSource(ctx context.Context, path, name string) (s *dirSource, err er
 	s.store, err = store.OpenReadOnly(path)
 	return s, err
 }
-
-// chooseGeneration returns the generation with this name, or the newest one if name is "".
-func chooseGeneration(ctx context.Context, d files, name string) (generation, error) {
-	if name != "" {
-		if !filepath.IsLocal(name) || filepath.Base(name) != name || strings.HasPrefix(name, ".") {
-			return generation{}, usageError("--generation %q is not a valid name", name)
-		}
-		return readGeneration(ctx, d, name)
-	}
-
-	all, err := listGenerations(ctx, d)
-	if err != nil {
-		return generation{}, fmt.Errorf("%w; --generation takes another one", err)
-	}
-	if len(all) == 0 {
-		return generation{}, errNoGeneration
-	}
-	return all[len(all)-1], nil
-}
-
-var errNoGeneration = errors.New("it contains no complete backup")
 
 // checkEntries returns an error if dir contains anything but the known files and directories.
 func (d backupDir) checkEntries(dir string, known []string) error {
@@ -180,17 +158,22 @@ func (s *dirSource) matches(m Manifest) error { return s.manifest.checkAgainst(m
 
 // checkAgainst returns an error if m, the manifest stored in a backup, differs from the one that
 // the caller has computed from the backup's catalog.
-func (m Manifest) checkAgainst(found Manifest) error {
-	found.Made, found.Version, found.Node = m.Made, m.Version, m.Node
+func (m Manifest) checkAgainst(computed Manifest) error {
+	// These fields cannot be computed from the catalog, so exclude them from the comparison.
+	computed.Made = m.Made
+	computed.Version = m.Version
+	computed.Node = m.Node
+
 	a, errA := m.encode()
-	b, errB := found.encode()
+	b, errB := computed.encode()
 	if err := errors.Join(errA, errB); err != nil {
 		return err
 	}
 
 	// In a tar, the manifest is the last file, so the catalog's checksum could not be verified
 	// until now.
-	if got, want := found.Catalog, m.Catalog; got != want && found.Point == m.Point && found.Blobs == m.Blobs {
+	got, want := computed.Catalog, m.Catalog
+	if got != want && computed.Point == m.Point && computed.Blobs == m.Blobs {
 		return fmt.Errorf("%s is damaged: it has %d bytes with the SHA-256 %s, and %s says %d with %s: %w",
 			catalog.Name, got.Bytes, got.SHA256, manifestName, want.Bytes, want.SHA256, artifact.ErrRefused)
 	}
@@ -198,7 +181,8 @@ func (m Manifest) checkAgainst(found Manifest) error {
 		return fmt.Errorf("%s does not match the catalog: it says entry %d, root %d:%s, %d blobs of %d bytes; "+
 			"the catalog has entry %d, root %d:%s, %d blobs of %d bytes: %w", manifestName,
 			m.Point.Index, m.Point.Seq, m.Point.Root, m.Blobs.Files, m.Blobs.Bytes,
-			found.Point.Index, found.Point.Seq, found.Point.Root, found.Blobs.Files, found.Blobs.Bytes, artifact.ErrRefused)
+			computed.Point.Index, computed.Point.Seq, computed.Point.Root, computed.Blobs.Files, computed.Blobs.Bytes,
+			artifact.ErrRefused)
 	}
 	return nil
 }
@@ -210,7 +194,7 @@ func (s *dirSource) fill(ctx context.Context, to *copier, store *store.Store, _ 
 		return s.manifest, err
 	}
 
-	to.from = []blobSource{storeBlobs{s.store, s.path}}
+	to.sources = []blobSource{storeBlobs{Store: s.store, dir: s.path}}
 	return s.manifest, to.fillStore(ctx, store, c.blobs)
 }
 

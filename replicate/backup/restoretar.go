@@ -21,10 +21,10 @@ import (
 // tarSource reads a tar once, from start to end. It accepts only the files that the catalog names,
 // in the order in which [Make] writes them. It never uses a name from the tar as a path on disk.
 type tarSource struct {
-	name  string
-	in    io.Reader
-	close func() error
-	tar   *tar.Reader
+	name   string
+	stream io.Reader
+	close  func() error
+	tar    *tar.Reader
 }
 
 // openTarSource opens a tar, which may be encrypted. It takes ownership of the reader, and closes
@@ -34,7 +34,7 @@ func openTarSource(name string, in io.ReadCloser, ids Identities) (*tarSource, e
 	if err != nil {
 		return nil, errors.Join(err, in.Close())
 	}
-	return &tarSource{name: name, in: plain, close: in.Close}, nil
+	return &tarSource{name: name, stream: plain, close: in.Close}, nil
 }
 
 func (s *tarSource) String() string { return s.name }
@@ -48,12 +48,12 @@ func (s *tarSource) next() (*tar.Header, error) {
 	if err == io.EOF {
 		return nil, fmt.Errorf("it is cut short: there is no %s at the end: %w", manifestName, artifact.ErrRefused)
 	}
-	return plainFile(h, err)
+	return requireRegularFile(h, err)
 }
 
-// plainFile takes the results of [tar.Reader.Next] and returns an error unless the entry is a
-// regular file.
-func plainFile(h *tar.Header, err error) (*tar.Header, error) {
+// requireRegularFile takes the results of [tar.Reader.Next] and returns an error unless the entry
+// is a regular file.
+func requireRegularFile(h *tar.Header, err error) (*tar.Header, error) {
 	if errors.Is(err, artifact.ErrUnavailable) { // a bucket outage does not mean that the tar is damaged
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (s *tarSource) readError(name string, err error) error {
 }
 
 func (s *tarSource) catalog(ctx context.Context, path string) error {
-	s.tar = tar.NewReader(&limitedReader{ctx: ctx, r: s.in})
+	s.tar = tar.NewReader(&limitedReader{ctx: ctx, r: s.stream})
 	h, err := s.next()
 	if err != nil {
 		return err
@@ -101,9 +101,9 @@ func (s *tarSource) matches(Manifest) error { return nil }
 
 func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
 	c *checkedCatalog) (m Manifest, err error) {
-	in := &tarUnpacker{tarSource: s, to: to, store: store, c: c}
+	in := &tarUnpacker{tarSource: s, copier: to, store: store, checkedCatalog: c}
 	err = in.run(ctx, work, func() (err error) {
-		m, err = in.files()
+		m, err = in.unpackFiles()
 		return err
 	})
 	if err == nil {
@@ -115,38 +115,38 @@ func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, wo
 // tarUnpacker copies the files of a tar into a data directory.
 type tarUnpacker struct {
 	*tarSource
-	ctx   context.Context
-	to    *copier
-	store *store.Store
-	c     *checkedCatalog
+	ctx            context.Context
+	copier         *copier
+	store          *store.Store
+	checkedCatalog *checkedCatalog
 	// commits runs the goroutines that store and verify blobs while the rest of the tar is being
 	// read.
-	commits *errgroup.Group
-	blobs   int                         // number of blobs read so far
-	taken   []bool                      // which blobs have been read, indexed by listedBlob.index
-	due     int                         // index of the blob that must come next
-	stores  map[string]*sumdb.TileStore // temporary tile stores, keyed by tilePrefix
-	last    string                      // name of the previous file
+	commits    *errgroup.Group
+	blobCount  int                         // number of blobs read so far
+	unpacked   []bool                      // which blobs have been read, indexed by listedBlob.index
+	nextIndex  int                         // index of the blob that must come next
+	tileStores map[string]*sumdb.TileStore // temporary tile stores, keyed by tilePrefix
+	prevName   string                      // name of the previous file
 }
 
 // run prepares for unpacking, calls the given function, and waits until all blobs are durable.
 // Tiles go to temporary stores in the work directory, because they are not authenticated yet.
 func (in *tarUnpacker) run(ctx context.Context, work string, read func() error) (err error) {
-	in.to.progress.Stage("blobs", in.c.blobs.sum.Files)
-	in.taken = make([]bool, in.c.blobs.indexes())
+	in.copier.progress.Stage("blobs", in.checkedCatalog.blobs.sum.Files)
+	in.unpacked = make([]bool, in.checkedCatalog.blobs.indexLimit())
 
-	in.stores = map[string]*sumdb.TileStore{}
-	for _, db := range in.c.manifest.Databases {
-		tiles, errOpen := sumdb.OpenTiles(sumdb.TilesDir(work, db.Name))
-		if errOpen != nil {
-			return errOpen
+	in.tileStores = map[string]*sumdb.TileStore{}
+	for _, db := range in.checkedCatalog.manifest.Databases {
+		tiles, openErr := sumdb.OpenTiles(sumdb.TilesDir(work, db.Name))
+		if openErr != nil {
+			return openErr
 		}
 		defer func() { err = errors.Join(err, tiles.Close()) }()
-		in.stores[tilePrefix(db.Name)] = tiles
+		in.tileStores[tilePrefix(db.Name)] = tiles
 	}
 
 	in.commits, in.ctx = errgroup.WithContext(ctx)
-	in.commits.SetLimit(in.to.workers())
+	in.commits.SetLimit(in.copier.workers())
 	if err := errors.Join(read(), in.commits.Wait()); err != nil {
 		return err
 	}
@@ -154,8 +154,8 @@ func (in *tarUnpacker) run(ctx context.Context, work string, read func() error) 
 	return in.store.SyncPlaced()
 }
 
-// files copies all files before the manifest, and returns the manifest.
-func (in *tarUnpacker) files() (m Manifest, err error) {
+// unpackFiles copies all files before the manifest, and returns the manifest.
+func (in *tarUnpacker) unpackFiles() (m Manifest, err error) {
 	for {
 		h, err := in.next()
 		if err != nil {
@@ -166,21 +166,21 @@ func (in *tarUnpacker) files() (m Manifest, err error) {
 		case in.ctx.Err() != nil:
 			return m, context.Cause(in.ctx)
 		case h.Name == manifestName:
-			return in.manifest(h)
+			return in.readManifest(h)
 		case strings.HasPrefix(h.Name, "blobs/"):
-			err = in.blob(h)
+			err = in.unpackBlob(h)
 		default:
-			err = in.tile(h)
+			err = in.unpackTile(h)
 		}
 		if err != nil {
 			return m, err
 		}
-		in.last = h.Name
+		in.prevName = h.Name
 	}
 }
 
-// blob copies a blob from the tar. Blobs must appear in digest order, with none missing.
-func (in *tarUnpacker) blob(h *tar.Header) error {
+// unpackBlob copies a blob from the tar. Blobs must appear in digest order, with none missing.
+func (in *tarUnpacker) unpackBlob(h *tar.Header) error {
 	b, found, err := in.findBlob(h)
 	switch {
 	case err != nil:
@@ -188,12 +188,12 @@ func (in *tarUnpacker) blob(h *tar.Header) error {
 	case !found:
 		return fmt.Errorf("%q does not belong in this backup: no module version in it has such a file: %w",
 			h.Name, artifact.ErrRefused)
-	case b.index != in.due:
+	case b.index != in.nextIndex:
 		return fmt.Errorf("%s (%s) is out of order, or an earlier file is missing: %w", h.Name, b, artifact.ErrRefused)
 	}
 
-	in.blobs++
-	in.due += len(b.uses)
+	in.blobCount++
+	in.nextIndex += len(b.uses)
 	return in.commit(h, b)
 }
 
@@ -204,7 +204,7 @@ func (in *tarUnpacker) findBlob(h *tar.Header) (b listedBlob, found bool, err er
 	if err != nil {
 		return b, false, err
 	}
-	return in.c.blobs.find(d)
+	return in.checkedCatalog.blobs.find(d)
 }
 
 // commit reads the current tar entry, verifies it against b's digest, and adds it to the blob store
@@ -215,12 +215,12 @@ func (in *tarUnpacker) commit(h *tar.Header, b listedBlob) error {
 		return in.readError(fmt.Sprintf("%s (%s)", h.Name, b), err)
 	}
 
-	in.taken[b.index] = true
+	in.unpacked[b.index] = true
 	in.commits.Go(func() error {
 		if err := draft.Place(); err != nil {
 			return err
 		}
-		in.to.finishBlob(in.ctx, b, true)
+		in.copier.finishBlob(in.ctx, b, blobCopied)
 		return nil
 	})
 	return nil
@@ -229,11 +229,11 @@ func (in *tarUnpacker) commit(h *tar.Header, b listedBlob) error {
 // tilePrefixOf returns the [tilePrefix] in the name of a tile, and "" for other names.
 func tilePrefixOf(name string) string { return name[:strings.Index(name, "/tile/")+1] }
 
-// tile copies a tile. The tiles of a database must come in the order of their names.
-func (in *tarUnpacker) tile(h *tar.Header) error {
+// unpackTile copies a tile. The tiles of a database must come in the order of their names.
+func (in *tarUnpacker) unpackTile(h *tar.Header) error {
 	prefix := tilePrefixOf(h.Name)
-	store := in.stores[prefix]
-	isOutOfOrder := h.Name <= in.last && strings.HasPrefix(in.last, prefix)
+	store := in.tileStores[prefix]
+	isOutOfOrder := h.Name <= in.prevName && strings.HasPrefix(in.prevName, prefix)
 	if prefix == "" || store == nil || isOutOfOrder {
 		return fmt.Errorf("%q does not belong in this backup, or is out of order: %w", h.Name, artifact.ErrRefused)
 	}
@@ -249,8 +249,8 @@ func (in *tarUnpacker) tile(h *tar.Header) error {
 	return store.Put([]tlog.Tile{t}, [][]byte{data})
 }
 
-// manifest reads the manifest, which must be the last file.
-func (in *tarUnpacker) manifest(h *tar.Header) (m Manifest, err error) {
+// readManifest reads the manifest, which must be the last file.
+func (in *tarUnpacker) readManifest(h *tar.Header) (m Manifest, err error) {
 	b, err := io.ReadAll(io.LimitReader(in.tar, maxManifest+1))
 	if err != nil {
 		return m, in.readError(h.Name, err)
@@ -259,13 +259,14 @@ func (in *tarUnpacker) manifest(h *tar.Header) (m Manifest, err error) {
 		return m, err
 	}
 
-	for b, err := range in.c.blobs.all() {
+	for b, err := range in.checkedCatalog.blobs.all() {
 		if err != nil {
 			return m, err
 		}
-		if !in.taken[b.index] {
+		if !in.unpacked[b.index] {
 			return m, fmt.Errorf("%s missing; the first is %s (%s): %w",
-				artifact.Count(in.c.blobs.sum.Files-in.blobs, "blob"), blobFile(b.ref.Digest), b, artifact.ErrRefused)
+				artifact.Count(in.checkedCatalog.blobs.sum.Files-in.blobCount, "blob"),
+				blobFile(b.ref.Digest), b, artifact.ErrRefused)
 		}
 	}
 
@@ -282,7 +283,7 @@ func (in *tarUnpacker) manifest(h *tar.Header) (m Manifest, err error) {
 func (in *tarUnpacker) checkEnd() error {
 	buf := make([]byte, bufferSize)
 	for {
-		n, err := in.in.Read(buf)
+		n, err := in.stream.Read(buf)
 		if len(bytes.Trim(buf[:n], "\x00")) > 0 {
 			return fmt.Errorf("there is data after its end: %w", artifact.ErrRefused)
 		}

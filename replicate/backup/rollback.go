@@ -17,9 +17,9 @@ import (
 // evidence of a fork. The operator can override this by giving a reason, which is recorded in the
 // audit log.
 func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note restoreNote) error {
-	var older []string
+	var rollbacks []string
 	if note.ReadError != "" {
-		older = append(older, "the tree heads of the existing mirror are unknown: "+note.ReadError)
+		rollbacks = append(rollbacks, "the tree heads of the existing mirror are unknown: "+note.ReadError)
 	}
 	for _, old := range note.Heads {
 		why, err := c.whyBehind(ctx, old)
@@ -27,27 +27,27 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 			return err
 		}
 		if why != "" {
-			older = append(older, why)
+			rollbacks = append(rollbacks, why)
 		}
 	}
 
-	forgotten, err := c.unknownForks(ctx, note.Forks)
+	lostForks, err := c.unknownForks(ctx, note.Forks)
 	if err != nil {
 		return err
 	}
-	older = append(older, forgotten...)
+	rollbacks = append(rollbacks, lostForks...)
 
-	if len(older) == 0 {
+	if len(rollbacks) == 0 {
 		return nil
 	}
 	if r.Reason == "" {
 		return fmt.Errorf("the backup is older than this mirror: a tree head would go back (%s). Use a newer backup, "+
-			"or override with --force-older-head --reason TEXT: %w", strings.Join(older, "; "), artifact.ErrRefused)
+			"or override with --force-older-head --reason TEXT: %w", strings.Join(rollbacks, "; "), artifact.ErrRefused)
 	}
 
-	r.report.Older = older
+	r.report.Older = rollbacks
 	r.report.audit = append(r.report.audit,
-		r.Audit("restore an older tree head", r.Reason+" ("+strings.Join(older, "; ")+")"))
+		r.Audit("restore an older tree head", r.Reason+" ("+strings.Join(rollbacks, "; ")+")"))
 	return nil
 }
 
@@ -59,35 +59,35 @@ func (c *checkedCatalog) whyBehind(ctx context.Context, old Database) (why strin
 		return "", nil
 	}
 
-	now, err := headOf(ctx, c.Catalog, old.Name, math.MaxInt64)
+	newest, err := headOf(ctx, c.Catalog, old.Name, math.MaxInt64)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Sprintf("%s from %d records to none", old.Name, old.Size), nil
 	}
 	if err != nil {
 		return "", err
 	}
-	if now.N < old.Size {
-		return fmt.Sprintf("%s from %d records to %d", old.Name, old.Size, now.N), nil
+	if newest.N < old.Size {
+		return fmt.Sprintf("%s from %d records to %d", old.Name, old.Size, newest.N), nil
 	}
 
-	same, err := headOf(ctx, c.Catalog, old.Name, old.Size+1)
+	atOldSize, err := headOf(ctx, c.Catalog, old.Name, old.Size+1)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) || err == nil && same.N != old.Size:
+	case errors.Is(err, fs.ErrNotExist) || err == nil && atOldSize.N != old.Size:
 		return fmt.Sprintf("%s from %d records to %d, with no proof that the trees are consistent",
-			old.Name, old.Size, now.N), nil
+			old.Name, old.Size, newest.N), nil
 	case err != nil:
 		return "", err
-	case same.Hash.String() != old.Root:
+	case atOldSize.Hash.String() != old.Root:
 		return "", fmt.Errorf("%s has signed two trees of %d records, "+
 			"with the root %s in the existing mirror and %s in the backup: "+
 			"the history has forked: %w",
-			old.Name, old.Size, old.Root, same.Hash, artifact.ErrRefused)
+			old.Name, old.Size, old.Root, atOldSize.Hash, artifact.ErrRefused)
 	}
 	return "", nil
 }
 
-// unknownForks describes each of the forks that c lacks.
-func (c *checkedCatalog) unknownForks(ctx context.Context, forks []artifact.Fork) (lacks []string, err error) {
+// unknownForks returns a message for each of the given forks that is not recorded in c.
+func (c *checkedCatalog) unknownForks(ctx context.Context, forks []artifact.Fork) (messages []string, err error) {
 	var known []artifact.Fork
 	for _, acked := range []bool{false, true} {
 		some, err := c.Forks(ctx, acked)
@@ -102,11 +102,11 @@ func (c *checkedCatalog) unknownForks(ctx context.Context, forks []artifact.Fork
 			return k.Database == f.Database && bytes.Equal(k.A, f.A) && bytes.Equal(k.B, f.B)
 		}
 		if !slices.ContainsFunc(known, same) {
-			lacks = append(lacks, fmt.Sprintf("%s is frozen because it signed two histories, "+
+			messages = append(messages, fmt.Sprintf("%s is frozen because it signed two histories, "+
 				"and the backup does not know that", f.Database))
 		}
 	}
-	return lacks, nil
+	return messages, nil
 }
 
 // headsIn returns the newest tree heads and the unacknowledged forks of a stopped mirror.
@@ -117,7 +117,8 @@ func headsIn(ctx context.Context, dir string) (heads []Database, forks []artifac
 	}
 	heads, err = databasesOf(ctx, c)
 	if err == nil {
-		forks, err = c.Forks(ctx, false)
+		const acked = false
+		forks, err = c.Forks(ctx, acked)
 	}
 	return heads, forks, errors.Join(err, c.Close())
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -79,7 +78,7 @@ func FromStopped(ctx context.Context, dir string, cat *replicate.Catalog) (*Sour
 		return catalog.Receive(path, r, maxCatalog)
 	}
 	s.tiles = func(database string) ([]sumdb.Source, error) { return s.localTiles(dir, database) }
-	return s, s.localBlobs(dir)
+	return s, s.addLocalBlobs(dir)
 }
 
 // FromRunning returns a source that backs up nodes[0], whose ID is given. The other nodes supply
@@ -90,7 +89,7 @@ func FromRunning(id string, nodes []Node, dir string) (*Source, error) {
 	s.catalog = func(ctx context.Context, path string) error { return receiveFrom(ctx, nodes[0], path) }
 
 	if dir != "" {
-		if err := s.localBlobs(dir); err != nil {
+		if err := s.addLocalBlobs(dir); err != nil {
 			return nil, err
 		}
 	}
@@ -139,14 +138,14 @@ func receiveFrom(ctx context.Context, n Node, path string) error {
 	return nil
 }
 
-// localBlobs adds the store of a data directory to the sources of blobs.
-func (s *Source) localBlobs(dir string) error {
+// addLocalBlobs adds the store of a data directory to the sources of blobs.
+func (s *Source) addLocalBlobs(dir string) error {
 	store, err := store.OpenReadOnly(dir)
 	if err != nil {
 		return err
 	}
 	s.closers = append(s.closers, store.Close)
-	s.blobs = append(s.blobs, storeBlobs{store, dir})
+	s.blobs = append(s.blobs, storeBlobs{Store: store, dir: dir})
 	return nil
 }
 
@@ -171,30 +170,16 @@ func (s storeBlobs) String() string { return filepath.Join(s.dir, "blobs") }
 func (s storeBlobs) Blob(_ context.Context, ref artifact.Ref) (io.ReadCloser, error) {
 	f, err := s.OpenUnchecked(ref)
 	if err != nil {
-		return nil, orUnproven(s.Store, err) // avoid a non-nil interface that holds a nil *os.File
+		return nil, withUnprovenHint(s.Store, err) // avoid a non-nil interface that holds a nil *os.File
 	}
 	return f, nil
 }
 
-// orUnproven adds a hint to a "not found" error if the blob may be in the unproven/ directory,
-// where earlier releases kept blobs that had not been verified.
-func orUnproven(s *store.Store, err error) error {
+// withUnprovenHint adds a hint to a "not found" error if the blob may be in the unproven/
+// directory, where earlier releases kept blobs that had not been verified.
+func withUnprovenHint(s *store.Store, err error) error {
 	if errors.Is(err, fs.ErrNotExist) && s.HasUnproven() {
 		return fmt.Errorf("%w; it may be in unproven/: start the mirror, which checks these blobs first", err)
 	}
 	return err
-}
-
-// isEmptyDir reports whether dir is missing, or contains only lost+found and ignored names.
-func isEmptyDir(dir string, ignore func(name string) bool) (bool, error) {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return true, nil
-	}
-	for _, e := range entries {
-		if e.Name() != "lost+found" && !ignore(e.Name()) {
-			return false, nil
-		}
-	}
-	return err == nil, err
 }

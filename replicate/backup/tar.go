@@ -22,7 +22,7 @@ import (
 )
 
 // toFile writes a tar to a temporary file, and renames it to path once it is complete and durable.
-func (m *maker) toFile(ctx context.Context, path string, to *Recipients) (err error) {
+func (m *maker) toFile(ctx context.Context, path string, recipients *Recipients) (err error) {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -33,10 +33,10 @@ func (m *maker) toFile(ctx context.Context, path string, to *Recipients) (err er
 	}
 	defer os.Remove(f.Name()) // fails harmlessly after the rename
 
-	if to != nil {
+	if recipients != nil {
 		dir = "" // use os.TempDir, so that no unencrypted data reaches the destination
 	}
-	if err := errors.Join(m.toTar(ctx, f, dir, to), f.Close()); err != nil {
+	if err := errors.Join(m.toTar(ctx, f, dir, recipients), f.Close()); err != nil {
 		return err
 	}
 	return disk.Install(f.Name(), path)
@@ -47,30 +47,30 @@ func workPath(dir string) string { return filepath.Join(dir, ".modmirror-backup-
 
 // toTar writes a tar to w, encrypted if there are recipients. Its temporary files are below dir,
 // or below [os.TempDir] if dir is "".
-func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, to *Recipients) error {
-	if to != nil {
-		return to.encrypt(w, func(w io.Writer) error { return m.toTar(ctx, w, dir, nil) })
+func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, recipients *Recipients) error {
+	if recipients != nil {
+		return recipients.encrypt(w, func(w io.Writer) error { return m.toTar(ctx, w, dir, nil) })
 	}
 
 	work := workPath(cmp.Or(dir, os.TempDir()))
 	return m.withCatalog(ctx, work, func(c *checkedCatalog) error {
 		out := bufio.NewWriterSize(w, 1<<20)
-		t := tarWriter{tar.NewWriter(out), c.manifest.Made}
+		t := tarWriter{Writer: tar.NewWriter(out), made: c.manifest.Made}
 
-		if err := t.file(ctx, catalog.Name, filepath.Join(work, catalog.Name)); err != nil {
+		if err := t.addFile(ctx, catalog.Name, filepath.Join(work, catalog.Name)); err != nil {
 			return err
 		}
 		if err := m.tarBlobs(ctx, t, work, c.blobs); err != nil {
 			return err
 		}
-		if err := m.collectTiles(ctx, work, c, nil); err != nil {
+		if err := m.collectTiles(ctx, work, c); err != nil {
 			return err
 		}
-		if err := t.tiles(ctx, work, c.manifest.Databases); err != nil {
+		if err := t.addTiles(ctx, work, c.manifest.Databases); err != nil {
 			return err
 		}
 
-		return errors.Join(t.manifest(c.manifest), t.Close(), out.Flush())
+		return errors.Join(t.addManifest(c.manifest), t.Close(), out.Flush())
 	})
 }
 
@@ -98,7 +98,7 @@ func (m *maker) tarBlobs(ctx context.Context, t tarWriter, work string, blobs *b
 			return err
 		}
 
-		m.finishBlob(ctx, b, true)
+		m.finishBlob(ctx, b, blobCopied)
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (t tarWriter) add(name string, size int64, r io.Reader) error {
 	return t.Flush() // fails if r had too few bytes
 }
 
-func (t tarWriter) manifest(m Manifest) error {
+func (t tarWriter) addManifest(m Manifest) error {
 	text, err := m.encode()
 	if err != nil {
 		return err
@@ -128,8 +128,8 @@ func (t tarWriter) manifest(m Manifest) error {
 	return t.add(manifestName, int64(len(text)), bytes.NewReader(text))
 }
 
-// file adds the file at path.
-func (t tarWriter) file(ctx context.Context, name, path string) error {
+// addFile adds the file at path.
+func (t tarWriter) addFile(ctx context.Context, name, path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -143,15 +143,15 @@ func (t tarWriter) file(ctx context.Context, name, path string) error {
 	return t.add(name, fi.Size(), &limitedReader{ctx: ctx, r: f})
 }
 
-// tiles adds the tiles from the work directory, one database at a time, sorted by file name.
-func (t tarWriter) tiles(ctx context.Context, work string, databases []Database) error {
+// addTiles adds the tiles from the work directory, one database at a time, sorted by file name.
+func (t tarWriter) addTiles(ctx context.Context, work string, databases []Database) error {
 	for _, db := range databases {
 		dir := sumdb.TilesDir(work, db.Name)
 		err := fs.WalkDir(os.DirFS(dir), "tile", func(name string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err
 			}
-			return t.file(ctx, tilePrefix(db.Name)+name, filepath.Join(dir, filepath.FromSlash(name)))
+			return t.addFile(ctx, tilePrefix(db.Name)+name, filepath.Join(dir, filepath.FromSlash(name)))
 		})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a database without a head has no tiles
 			return err

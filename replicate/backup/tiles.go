@@ -13,11 +13,21 @@ import (
 	"modmirror/sumdb"
 )
 
-// collectTiles copies the tiles needed to verify c's records into dir. If the pick function is not
-// nil, it returns a filter that selects the records for each checksum database.
-func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog,
-	pick func(database string) func(artifact.Record) bool) error {
-	m.progress.Stage("tiles", -1)
+// A recordFilter selects the checksum records for which tiles are collected.
+type recordFilter func(artifact.Record) bool
+
+func everyRecord(artifact.Record) bool { return true }
+
+// collectTiles copies the tiles needed to verify all of c's records into dir.
+func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog) error {
+	return m.collectSelectedTiles(ctx, dir, c, func(string) recordFilter { return everyRecord })
+}
+
+// collectSelectedTiles copies the tiles needed to verify some of c's records into dir. It calls
+// filterFor once per checksum database to select the records.
+func (m *maker) collectSelectedTiles(ctx context.Context, dir string, c *checkedCatalog,
+	filterFor func(database string) recordFilter) error {
+	m.progress.Stage("tiles", unknownTotal)
 	for _, db := range c.manifest.Databases {
 		if db.Size == 0 {
 			continue
@@ -27,12 +37,7 @@ func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog,
 		if err != nil {
 			return err
 		}
-		wanted := everyRecord
-		if pick != nil {
-			wanted = pick(db.Name)
-		}
-
-		if err := collectDatabase(ctx, dir, c.Catalog, db.Name, wanted, from, tileTimeout); err != nil {
+		if err := collectDatabase(ctx, dir, c.Catalog, db.Name, filterFor(db.Name), from, tileTimeout); err != nil {
 			return fmt.Errorf("tiles of %s: %w", db.Name, err)
 		}
 	}
@@ -45,12 +50,13 @@ const tileTimeout = time.Minute
 // tileBatch is the number of checksum records for which tiles are collected at a time.
 const tileBatch = 256
 
-func everyRecord(artifact.Record) bool { return true }
+// noRetry is the timeout that makes [collectDatabase] fail as soon as a tile is missing.
+const noRetry time.Duration = 0
 
 // collectDatabase copies the tiles of one checksum database that verify the wanted records. It
 // retries missing tiles until the timeout.
 func collectDatabase(ctx context.Context, dir string, c *replicate.Catalog, name string,
-	wanted func(artifact.Record) bool, from []sumdb.Source, timeout time.Duration) (err error) {
+	wanted recordFilter, from []sumdb.Source, timeout time.Duration) (err error) {
 	head, err := headOf(ctx, c, name, math.MaxInt64)
 	if err != nil {
 		return err
@@ -126,7 +132,7 @@ const maxOlderHeads = 100
 // head for which the source has tiles, and copies that tree's tiles. It reports whether that head
 // is the newest one in the catalog.
 func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, name string,
-	source sumdb.Source) (newest bool, err error) {
+	source sumdb.Source) (isNewest bool, err error) {
 	// isFinal reports whether an error should abort the copy. Any other error indicates a missing
 	// or damaged tile, which is tolerated.
 	isFinal := func(err error) bool {
@@ -134,7 +140,7 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 	}
 
 	from := []sumdb.Source{source}
-	if err := collectDatabase(ctx, dir, c, name, everyRecord, from, 0); err == nil || isFinal(err) {
+	if err := collectDatabase(ctx, dir, c, name, everyRecord, from, noRetry); err == nil || isFinal(err) {
 		return true, err
 	}
 
@@ -144,6 +150,7 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 
+	// Go back from the newest tree head until the source has the tiles to verify one.
 	col := &sumdb.Collector{Store: store, From: from}
 	col.Head.N = math.MaxInt64
 	for older := 0; ; older++ {
@@ -154,10 +161,12 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 		if err != nil {
 			return false, err
 		}
-		if err := col.Edge(ctx, col.Head); isFinal(err) {
-			return false, err
-		} else if err == nil {
-			newest = older == 0
+		edgeErr := col.Edge(ctx, col.Head)
+		if isFinal(edgeErr) {
+			return false, edgeErr
+		}
+		if edgeErr == nil {
+			isNewest = older == 0
 			break
 		}
 	}
@@ -177,5 +186,5 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 	if err := collectEdges(ctx, c, name, col); isFinal(err) {
 		return false, err
 	}
-	return newest, nil
+	return isNewest, nil
 }

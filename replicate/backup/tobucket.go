@@ -21,9 +21,9 @@ import (
 
 // toBucket adds a generation to a prefix of a bucket, encrypted if there are recipients. The local
 // disk holds the catalog, the tiles, and the files that are being uploaded.
-func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Recipients) error {
+func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, recipients *Recipients) error {
 	mark := backupMarkText
-	if to != nil {
+	if recipients != nil {
 		mark = encryptedMarkText
 	}
 	d := bucketDir{store: s, temp: workPath(os.TempDir())}
@@ -42,8 +42,8 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Reci
 			return err
 		}
 
-		if to != nil {
-			return m.writeEncrypted(ctx, d, d.temp, keep, to)
+		if recipients != nil {
+			return m.writeEncrypted(ctx, d, d.temp, keep, recipients)
 		}
 		if err := d.removeUnfinished(ctx); err != nil {
 			return err
@@ -52,8 +52,9 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Reci
 	})
 }
 
-// sharedBucket returns a warning if both addresses have the same bucket name, and "" otherwise.
-func sharedBucket(backup, live string) string {
+// sharedBucketWarning returns a warning if both addresses have the same bucket name, and ""
+// otherwise.
+func sharedBucketWarning(backup, live string) string {
 	name := func(address string) string {
 		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
 		return name
@@ -70,7 +71,7 @@ const doctorProbe = "conditional-write-probe"
 // checkPrefix returns an error unless the prefix is empty, or its marker file has the given
 // content.
 func (d bucketDir) checkPrefix(ctx context.Context, mark string) (empty bool, err error) {
-	live, err := continuous.Is(ctx, d.store)
+	live, err := continuous.Exists(ctx, d.store)
 	if err != nil {
 		return false, err
 	}
@@ -87,7 +88,8 @@ func (d bucketDir) checkPrefix(ctx context.Context, mark string) (empty bool, er
 		if err != nil {
 			return false, err
 		}
-		if isFolder := o.Name == ""; !isFolder && !lockName.MatchString(o.Name) && o.Name != doctorProbe {
+		isFolder := o.Name == ""
+		if !isFolder && !lockName.MatchString(o.Name) && o.Name != doctorProbe {
 			return false, usageError("%s is not empty and is not a backup: name an empty prefix", d)
 		}
 	}
@@ -119,11 +121,12 @@ func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 	}
 	defer func() { err = errors.Join(err, drafts.Close()) }()
 
-	if err := m.copyAll(ctx, bucketTarget{&m.copier, d, sizes, drafts}, c.blobs); err != nil {
+	target := bucketTarget{copier: &m.copier, dir: d, sizes: sizes, drafts: drafts}
+	if err := m.copyAll(ctx, target, c.blobs); err != nil {
 		return err
 	}
 
-	if err := m.collectTiles(ctx, d.temp, c, nil); err != nil {
+	if err := m.collectTiles(ctx, d.temp, c); err != nil {
 		return err
 	}
 	for _, db := range c.manifest.Databases {
@@ -179,7 +182,7 @@ func (t bucketTarget) put(ctx context.Context, b listedBlob) error {
 func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) error {
 	prefix, dir := tilePrefix(database), sumdb.TilesDir(d.temp, database)
 	sizes := map[string]int64{}
-	for o, err := range d.below(ctx, prefix+"tile") {
+	for o, err := range d.listDir(ctx, prefix+"tile") {
 		if err != nil {
 			return err
 		}
@@ -202,10 +205,13 @@ func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) erro
 // object's size, or 0 if there is none.
 func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, size int64) error {
 	sum, err := sumOf(ctx, file)
-	if err != nil || size == sum.Bytes && !m.verify {
+	if err != nil {
 		return err
 	}
 	if size == sum.Bytes {
+		if !m.verify {
+			return nil
+		}
 		damage, err := m.checkFile(ctx, d, name, sum)
 		if damage == nil {
 			return err
@@ -213,21 +219,22 @@ func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, siz
 		m.reportDamage("%s was damaged in the backup, and is replaced: %v", name, damage)
 	}
 
-	// If we lost the lock, another backup may have written a wider tile that we must not overwrite.
+	// If we lost the lock, another backup may have written a version of this tile with more hashes,
+	// which we must not overwrite.
 	if err := d.lock.check(ctx); err != nil {
 		return err
 	}
 	return d.putFile(ctx, name, file, sum)
 }
 
-func (d bucketDir) publish(ctx context.Context, making string, m Manifest) (string, error) {
+func (d bucketDir) publish(ctx context.Context, stagingDir string, m Manifest) (string, error) {
 	text, err := m.encode()
 	if err != nil {
 		return "", err
 	}
 
 	name := m.Made.Format(nameTimeFormat)
-	err = d.putFile(ctx, generationFile(name, catalog.Name), filepath.Join(making, catalog.Name), m.Catalog)
+	err = d.putFile(ctx, generationFile(name, catalog.Name), filepath.Join(stagingDir, catalog.Name), m.Catalog)
 	if err != nil {
 		return "", err
 	}

@@ -274,7 +274,7 @@ func TestLostManifestInBucket(t *testing.T) {
 
 func TestSharedBucket(t *testing.T) {
 	for live, want := range map[string]bool{"": false, "s3://acme": true, "s3://acme/prod": true, "s3://acme2/copy": false} {
-		if got := sharedBucket("s3://acme/copy", live); (got != "") != want {
+		if got := sharedBucketWarning("s3://acme/copy", live); (got != "") != want {
 			t.Errorf("sharedBucket with %q = %q", live, got)
 		}
 	}

@@ -22,44 +22,51 @@ type RestoredToken struct {
 	Revoked bool   `json:"revoked"` // the old cluster revoked it after the backup
 }
 
-// listLostChanges reports the tokens that the backup makes valid again. If a later catalog is
-// readable, it also reports the changes there that the restore undoes.
+// listLostChanges adds to the report the tokens that the restore makes valid again. If a later
+// catalog than c is readable, it also lists the revocations, removals, blocks and policy that the
+// restore undoes. Such a catalog can come from the end of a continuous backup, or from the mirror
+// that is being replaced.
 func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
 	var later *replicate.Catalog
 	// If we can see every change made after the restore point, only the tokens revoked since then
 	// need reporting. Otherwise the operator must review all tokens.
-	known := false
+	allChangesKnown := false
 	s, isContinuous := src.(*continuousSource)
 	if isContinuous {
-		later, known = s.last, s.lastErr == nil
+		later, allChangesKnown = s.latestCatalog, s.latestErr == nil
 	}
 
 	if note.Aside != "" {
 		// Ignore an unreadable catalog, since its damage may be the very reason for the restore.
 		if replaced, err := OpenCatalog(r.report.Replaced); err == nil {
 			defer replaced.Close() // opened read-only, so the error can be ignored
-			ahead, same := compareStates(ctx, replaced, cmp.Or(later, c.Catalog))
+			ahead, sameCluster := compareStates(ctx, replaced, cmp.Or(later, c.Catalog))
 			if !isContinuous || ahead {
 				later = replaced
 			}
 			// If the replaced mirror has a different cluster ID, it may have changes that never
 			// reached the bucket.
-			known = known && same
+			allChangesKnown = allChangesKnown && sameCluster
 		}
 	}
 
-	var valid map[[sha256.Size]byte]bool // token hashes in the later catalog; nil if unknown
+	var laterTokens map[[sha256.Size]byte]bool // token hashes in the later catalog; nil if unknown
 	if later != nil {
 		r.listRemovals(ctx, c, later)
-		valid = tokenHashes(ctx, later)
-		known = known && valid != nil
+		laterTokens = tokenHashes(ctx, later)
+		allChangesKnown = allChangesKnown && laterTokens != nil
 	}
 
 	return c.EachToken(ctx, func(t catalog.Token) {
-		revoked := valid != nil && !valid[t.Hash]
-		if !t.Expired(time.Now()) && (revoked || !known) {
-			r.report.Tokens = append(r.report.Tokens, RestoredToken{Name: cmp.Or(t.Name, t.Owner), ID: t.ID(),
-				Kind: t.Kind.String(), Rights: t.Rights(), Revoked: revoked})
+		revoked := laterTokens != nil && !laterTokens[t.Hash]
+		if !t.Expired(time.Now()) && (revoked || !allChangesKnown) {
+			r.report.Tokens = append(r.report.Tokens, RestoredToken{
+				Name:    cmp.Or(t.Name, t.Owner),
+				ID:      t.ID(),
+				Kind:    t.Kind.String(),
+				Rights:  t.Rights(),
+				Revoked: revoked,
+			})
 		}
 	})
 }
@@ -85,7 +92,10 @@ func tokenHashes(ctx context.Context, c *replicate.Catalog) map[[sha256.Size]byt
 // printTokens lists the tokens that the restore makes valid, starting with those that had been
 // revoked. Personal tokens and sessions are only counted, unless they had been revoked.
 func (r RestoreReport) printTokens(w io.Writer) {
-	const maxPrinted = 100
+	const (
+		maxPrinted   = 100
+		maxRightsLen = 1200
+	)
 	printed := 0
 	for _, revoked := range []bool{true, false} {
 		for _, t := range r.Tokens {
@@ -103,7 +113,7 @@ func (r RestoreReport) printTokens(w io.Writer) {
 			if !isCI {
 				what = t.Kind + " token of " + t.Name
 			}
-			fmt.Fprintf(w, "%s: %s (%s), %s\n", state, what, t.ID, artifact.Truncate(t.Rights, 1200))
+			fmt.Fprintf(w, "%s: %s (%s), %s\n", state, what, t.ID, artifact.Truncate(t.Rights, maxRightsLen))
 		}
 	}
 

@@ -23,13 +23,17 @@ const (
 const lossShownFor = 24 * time.Hour
 
 func (c Cluster) audit(ctx context.Context, action, reason string) error {
-	return c.Replica.Proposer.Audit(ctx, catalog.Audit{Time: time.Now(), Actor: "node " + c.Replica.ID(), Action: action,
-		Reason: artifact.Truncate(artifact.PlainText(reason), catalog.MaxAuditReason/2)})
+	return c.Replica.Proposer.Audit(ctx, catalog.Audit{
+		Time:   time.Now(),
+		Actor:  "node " + c.Replica.ID(),
+		Action: action,
+		Reason: artifact.Truncate(artifact.PlainText(reason), catalog.MaxAuditReason/2),
+	})
 }
 
-// openLoss returns the audit entry for a recent loss of objects, unless an operator has checked the
-// bucket since.
-func (c Cluster) openLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
+// unresolvedLoss returns the audit entry for a recent loss of objects, unless an operator has
+// checked the bucket since.
+func (c Cluster) unresolvedLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
 	// The error can be ignored here, because the catalog logs any damage that it finds.
 	all, _ := c.Replica.Catalog.Audits(ctx)
 	for _, a := range slices.Backward(all) {
@@ -44,7 +48,7 @@ func (c Cluster) openLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
 // even if the leader rewrites them right away, because the cause may persist. The description must
 // not contain module paths.
 func (c Cluster) NoteLoss(ctx context.Context, what string) error {
-	if _, open := c.openLoss(ctx); open {
+	if _, open := c.unresolvedLoss(ctx); open {
 		return nil
 	}
 	return c.audit(ctx, actionLoss, what)
@@ -52,7 +56,7 @@ func (c Cluster) NoteLoss(ctx context.Context, what string) error {
 
 // NoteCheck records that an operator has checked the bucket, which clears a reported loss.
 func (c Cluster) NoteCheck(ctx context.Context) error {
-	if _, open := c.openLoss(ctx); !open {
+	if _, open := c.unresolvedLoss(ctx); !open {
 		return nil
 	}
 	return c.audit(ctx, actionCheck, "an operator has scrubbed the bucket after a loss")
@@ -68,7 +72,7 @@ type auditMark struct {
 
 func markOf(a catalog.Audit) *auditMark {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q %q %q", a.Time.UnixNano(), a.Actor, a.Action, a.Reason))
-	return &auditMark{a.Number, fmt.Sprintf("%.16x", sum)}
+	return &auditMark{Number: a.Number, Sum: fmt.Sprintf("%.16x", sum)}
 }
 
 func lastAudit(ctx context.Context, c *catalog.Reader) (*auditMark, error) {
@@ -98,4 +102,11 @@ func (m *auditMark) isIn(ctx context.Context, c *catalog.Reader) (has, known boo
 		return *markOf(all[i]) == *m, true, err
 	}
 	return false, len(all) == 0 || all[len(all)-1].Number < m.Number, err
+}
+
+// reportLoss records and logs that the bucket has lost objects. It returns no error, because the
+// repair should go ahead even if recording fails.
+func (w *Writer) reportLoss(ctx context.Context, what string) {
+	err := w.config.NoteLoss(ctx, what)
+	w.config.Log.Warn("the bucket has lost objects, and the leader writes them again", "what", what, "err", err)
 }

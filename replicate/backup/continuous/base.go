@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,18 +44,19 @@ type baseUpload struct {
 	err      error
 }
 
-func (s *shipper) chainBase() base {
-	if s.tip.intact == nil {
+// currentBase returns the base that the newest intact segment refers to, or the zero base.
+func (s *shipper) currentBase() base {
+	if s.tip.lastIntact == nil {
 		return base{}
 	}
-	return s.tip.intact.Base
+	return s.tip.lastIntact.Base
 }
 
 func (s *shipper) beginUpload(ctx context.Context) {
-	u := &baseUpload{replaces: s.chainBase().Name, done: make(chan struct{})}
+	u := &baseUpload{replaces: s.currentBase().Name, done: make(chan struct{})}
 	ctx, u.cancel = context.WithCancel(ctx)
 	after := s.tip.number
-	s.w.rebase.Store(false)
+	s.w.needsNewBase.Store(false)
 
 	go func() {
 		defer close(u.done)
@@ -63,8 +65,8 @@ func (s *shipper) beginUpload(ctx context.Context) {
 	s.upload = u
 }
 
-// dropUpload cancels the current base upload, if any, waits for it, and discards the result.
-func (s *shipper) dropUpload() {
+// cancelUpload cancels the current base upload, if any, waits for it, and discards the result.
+func (s *shipper) cancelUpload() {
 	if s.upload != nil {
 		s.upload.cancel()
 		<-s.upload.done
@@ -72,12 +74,13 @@ func (s *shipper) dropUpload() {
 	}
 }
 
-// planBase starts uploading a new catalog snapshot if one is due.
-func (s *shipper) planBase(ctx context.Context) {
-	t := s.tip.intact
+// startBaseIfDue starts uploading a new catalog snapshot if one is due.
+func (s *shipper) startBaseIfDue(ctx context.Context) {
+	newest := s.tip.lastIntact
 	maxAge := min(max(s.w.config.Keep, minBaseAge), maxBaseAge)
-	isDue := t.Weight > max(t.Base.Size, minBaseWeight) || s.w.rebase.Load() || time.Since(t.Base.Time) > maxAge
-	mayBegin := s.upload == nil && !s.stopping && time.Now().After(s.nextUpload)
+	replayTooLong := newest.Weight > max(newest.Base.Size, minBaseWeight)
+	isDue := replayTooLong || s.w.needsNewBase.Load() || time.Since(newest.Base.Time) > maxAge
+	mayBegin := s.upload == nil && !s.oneShot && time.Now().After(s.nextUpload)
 	if isDue && mayBegin {
 		s.beginUpload(ctx)
 	}
@@ -90,8 +93,8 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 		return b, false
 	}
 	// Discard the upload if the backup has switched to a different snapshot since it started.
-	if u.replaces != s.chainBase().Name {
-		s.dropUpload()
+	if u.replaces != s.currentBase().Name {
+		s.cancelUpload()
 		return b, false
 	}
 
@@ -103,8 +106,8 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 
 	s.w.health.report(jobBase, u.err)
 	if u.err != nil {
-		s.dropUpload()
-		s.w.rebase.Store(true)
+		s.cancelUpload()
+		s.w.needsNewBase.Store(true)
 		s.nextUpload = time.Now().Add(baseRetry)
 	}
 	return u.base, u.err == nil
@@ -113,8 +116,8 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 // awaitBase uploads a catalog snapshot from which the backup can start afresh, and waits for it. If
 // an earlier attempt uploaded one but failed to write its segment, that snapshot is reused.
 func (s *shipper) awaitBase(ctx context.Context) (base, error) {
-	if s.tip.intact == nil {
-		if err := s.forgetProgress(ctx); err != nil {
+	if s.tip.lastIntact == nil {
+		if err := s.resetProgressIfEmpty(ctx); err != nil {
 			return base{}, err
 		}
 	}
@@ -122,12 +125,12 @@ func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 		return b, nil
 	}
 
-	s.dropUpload()
+	s.cancelUpload()
 	s.beginUpload(ctx)
 	u, begin := s.upload, time.Now()
 	<-u.done
 	if u.err != nil {
-		s.dropUpload()
+		s.cancelUpload()
 		s.minWait = min(4*time.Since(begin), baseRetry) // back off, since copying a large catalog is expensive
 		return base{}, u.err
 	}
@@ -156,17 +159,17 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 	defer f.Close()
 
 	b = base{Name: fmt.Sprintf("%s%0*d-%s", basePrefix, numberWidth, after, rand.Text()), After: after}
-	sum, packed := sha256.New(), &countingWriter{to: f}
+	sum, compressed := sha256.New(), &countingWriter{to: f}
 	// NewWriterLevel fails only if the compression level is invalid.
-	zip, _ := gzip.NewWriterLevel(io.MultiWriter(packed, sum), gzip.BestSpeed)
-	plain := &countingWriter{to: zip}
+	gz, _ := gzip.NewWriterLevel(io.MultiWriter(compressed, sum), gzip.BestSpeed)
+	plain := &countingWriter{to: gz}
 	b.Index, err = w.config.Replica.Catalog.Copy(ctx, plain)
-	if err := errors.Join(err, zip.Close()); err != nil {
+	if err := errors.Join(err, gz.Close()); err != nil {
 		return b, fmt.Errorf("copy the catalog: %w", err)
 	}
 
 	b.Size, b.Time = plain.n, time.Now().UTC()
-	ref := artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: packed.n}
+	ref := artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: compressed.n}
 	if err := upload(ctx, store, b.Name, ref, io.NewSectionReader(f, 0, ref.Size)); err != nil {
 		// Clean up so that retries do not fill the bucket. If this fails, pruning deletes the
 		// object later.
@@ -180,7 +183,9 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 func parseBaseName(name string) (after int64, ok bool) {
 	digits, id, _ := strings.Cut(strings.TrimPrefix(name, basePrefix), "-")
 	after, ok = parseNumber(digits)
-	return after, ok && len(id) >= 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
+	// The ID comes from [rand.Text], which returns at least 26 base32 characters.
+	validID := len(id) >= 26 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") == ""
+	return after, ok && validID
 }
 
 type countingWriter struct {
@@ -192,4 +197,18 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	n, err := c.to.Write(p)
 	c.n += int64(n)
 	return n, err
+}
+
+// probeBase requests a new catalog snapshot if the current one is missing from the bucket.
+func (s *shipper) probeBase(ctx context.Context) {
+	if s.oneShot || time.Since(s.baseProbedAt) < probeEvery {
+		return
+	}
+
+	s.baseProbedAt = time.Now()
+	_, err := s.w.config.Bucket.Stat(ctx, s.currentBase().Name)
+	if errors.Is(err, fs.ErrNotExist) && s.upload == nil {
+		s.w.reportLoss(ctx, "the copy of the catalog in catalog/")
+		s.w.needsNewBase.Store(true)
+	}
 }

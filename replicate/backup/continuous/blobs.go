@@ -29,7 +29,7 @@ const (
 	blobBatch      = 1024             // maximum number of new changes per batch
 	batchTime      = 10 * time.Second // a batch starts no more uploads after this long
 	firstBlobRetry = 5 * time.Second
-	lastBlobRetry  = 10 * time.Minute
+	maxBlobRetry   = 10 * time.Minute
 )
 
 // errNoLocalCopy means that a blob cannot be uploaded because this node's copy is missing or
@@ -43,83 +43,88 @@ type blobUploader struct {
 	w *Writer
 	// retries records when to retry each failed upload, keyed by the seq of its catalog change.
 	retries map[int64]retry
-	// ahead is the seq of the next change to upload. It is used only while the catalog's list of
-	// failed uploads is full, because the stored progress cannot advance then.
-	ahead   int64
-	failing bool // the bucket failed during the last batch, so concurrency is reduced
+	// overflowSeq is the seq of the next change to upload. It is used only while the catalog's list
+	// of failed uploads is full, because the stored progress cannot advance then.
+	overflowSeq int64
+	failing     bool // the bucket failed during the last batch, so concurrency is reduced
 }
 
 type retry struct {
 	since time.Time // time of the first failure
 	at    time.Time // time of the next attempt
-	why   error
+	err   error
 }
 
 func newBlobUploader(w *Writer) *blobUploader { return &blobUploader{w: w} }
 
+// round uploads one batch of blobs, commits the progress, and returns the delay until the next
+// round. A batch consists of the failed changes that are due for a retry, followed by new changes.
 func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
-	replica, address := u.w.config.Replica, u.w.config.Bucket.String()
-	p, err := replica.Bucket.Progress(ctx, address)
+	replica := u.w.config.Replica
+	address := u.w.config.Bucket.String()
+	progress, err := replica.Bucket.Progress(ctx, address)
 	if err != nil {
 		return 0, err
 	}
-	if p.Address == "" {
-		if err := u.w.noteMove(ctx); err != nil {
+	if progress.Address == "" {
+		if err := u.w.recordMove(ctx); err != nil {
 			return 0, err
 		}
 	}
 
-	c := catalog.BucketCommand{Address: address, Begin: p.Address == "", From: p.Seq, To: p.Seq}
-	seqs := u.due(p.Missing)
-	retried := len(seqs)
+	cmd := catalog.BucketCommand{Address: address, Begin: progress.Address == "", From: progress.Seq, To: progress.Seq}
+	seqs := u.dueRetries(progress.Missing)
+	numRetries := len(seqs)
 
-	// When p.Missing is full, no more failures can be recorded, so p.Seq cannot advance. New blobs
-	// still need a backup, so keep uploading and track the position in u.ahead.
-	from, full := p.Seq, len(p.Missing) == catalog.MaxBucketMissing
-	if full {
-		from = max(from, u.ahead)
+	// When progress.Missing is full, no more failures can be recorded, so progress.Seq cannot
+	// advance. New blobs still need a backup, so keep uploading and track the position in memory.
+	from := progress.Seq
+	missingIsFull := len(progress.Missing) == catalog.MaxBucketMissing
+	if missingIsFull {
+		from = max(from, u.overflowSeq)
 	}
 	end, _ := replica.Catalog.Root()
 	for seq := from; seq < min(end, from+blobBatch); seq++ {
 		seqs = append(seqs, seq)
 	}
 
-	results, fault := u.uploadAll(ctx, seqs, retried)
+	results, bucketErr := u.uploadAll(ctx, seqs, numRetries)
 	if ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
 	for i, err := range results {
-		switch seq := seqs[i]; {
-		case i < retried && err == nil:
-			c.Found = append(c.Found, seq)
-		case i < retried:
+		seq := seqs[i]
+		switch {
+		case i < numRetries && err == nil:
+			cmd.Found = append(cmd.Found, seq)
+		case i < numRetries:
 			u.postpone(seq, err)
-		case full:
-			u.ahead = seq + 1
+		case missingIsFull:
+			u.overflowSeq = seq + 1
 		default:
-			c.To = seq + 1
+			cmd.To = seq + 1
 			if err != nil {
-				c.Missing = append(c.Missing, seq)
+				cmd.Missing = append(cmd.Missing, seq)
 				u.postpone(seq, err)
 			}
 		}
 	}
 
-	if c.Begin || c.To > c.From || len(c.Found) > 0 {
-		if err := replica.Bucket.Commit(ctx, c); err != nil && !errors.Is(err, artifact.ErrStale) {
+	if cmd.Begin || cmd.To > cmd.From || len(cmd.Found) > 0 {
+		if err := replica.Bucket.Commit(ctx, cmd); err != nil && !errors.Is(err, artifact.ErrStale) {
 			return 0, err
 		}
 	}
 
 	if len(results) < len(seqs) || from+blobBatch < end {
-		return 0, fault
+		return 0, bucketErr
 	}
-	return blobsEvery, fault
+	return blobsEvery, bucketErr
 }
 
-// due returns the failed changes that should be retried now. It also records the oldest failure for
-// the status.
-func (u *blobUploader) due(missing []int64) (seqs []int64) {
+// dueRetries returns the failed changes that should be retried now. It also records the oldest
+// failure for the status.
+func (u *blobUploader) dueRetries(missing []int64) (seqs []int64) {
 	now, retries := time.Now(), make(map[int64]retry, len(missing))
 	var oldest retry
 	for _, seq := range missing {
@@ -132,76 +137,82 @@ func (u *blobUploader) due(missing []int64) (seqs []int64) {
 		if !r.at.After(now) && len(seqs) < blobBatch {
 			seqs = append(seqs, seq)
 		}
-		if r.why != nil && (oldest.why == nil || r.since.Before(oldest.since)) {
+		if r.err != nil && (oldest.err == nil || r.since.Before(oldest.since)) {
 			oldest = r
 		}
 	}
 
 	u.retries = retries
-	u.w.health.stuck(oldest)
+	u.w.health.setOldestRetry(oldest)
 	return seqs
 }
 
 // postpone schedules a retry for a failed change. The delay doubles with each failure.
-func (u *blobUploader) postpone(seq int64, why error) {
+func (u *blobUploader) postpone(seq int64, err error) {
 	r, known := u.retries[seq]
 	if !known {
 		r.since = time.Now()
 	}
 
-	r.at = time.Now().Add(min(max(time.Since(r.since), firstBlobRetry), lastBlobRetry))
-	r.why = why
+	r.at = time.Now().Add(min(max(time.Since(r.since), firstBlobRetry), maxBlobRetry))
+	r.err = err
 	u.retries[seq] = r
 }
 
 // uploadAll uploads the blobs of the given catalog changes and returns one result per upload that
 // it started. It stops early after batchTime or if the bucket returns an error.
 //
-// The changes in seqs[:retried] are retries. Their errors may be specific to one object, so they
+// The changes in seqs[:numRetries] are retries. Their errors may be specific to one object, so they
 // stop the other uploads only if the bucket is unreachable.
-func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int) (results []error, fault error) {
+func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64,
+	numRetries int) (results []error, bucketErr error) {
 	var g errgroup.Group
 	var failed atomic.Bool
-	link := semaphore.NewWeighted(uploadingBytes)
+	budget := semaphore.NewWeighted(uploadingBytes)
 
 	results = make([]error, len(seqs))
 	begin, n := time.Now(), 0
 	for ; n < len(seqs) && !failed.Load() && time.Since(begin) < batchTime; n++ {
-		seq, result, isRetry := seqs[n], &results[n], n < retried
+		seq := seqs[n]
+		result := &results[n]
+		isRetry := n < numRetries
 		weight := u.weightOf(ctx, seq)
-		if link.Acquire(ctx, weight) != nil {
+		if budget.Acquire(ctx, weight) != nil {
 			break
 		}
 
 		g.Go(func() error {
-			defer link.Release(weight)
+			defer budget.Release(weight)
 
 			*result = u.uploadChange(ctx, seq)
 			if *result == nil || errors.Is(*result, errNoLocalCopy) {
 				return nil
 			}
-			if !isRetry || !Answers(ctx, u.w.config.Bucket) {
+			if !isRetry || !IsReachable(ctx, u.w.config.Bucket) {
 				failed.Store(true)
 			}
 			return *result
 		})
 	}
 
-	fault = g.Wait()
+	bucketErr = g.Wait()
 	u.failing = failed.Load()
-	return results[:n], fault
+	return results[:n], bucketErr
 }
 
 // weightOf returns how much of the uploadingBytes budget a change's upload uses.
 func (u *blobUploader) weightOf(ctx context.Context, seq int64) int64 {
-	const least, most = uploadingBytes / parallelUploads, uploadingBytes / parallelRequests
+	const (
+		minShare = uploadingBytes / parallelUploads
+		maxShare = uploadingBytes / parallelRequests
+	)
 	if u.failing {
-		return most
+		return maxShare
 	}
 
 	// The error is ignored because uploadChange repeats this lookup and reports it.
 	change, _, _ := u.w.config.Replica.Catalog.Change(ctx, seq)
-	return min(max(change.Manifest.Zip.Size, least), most)
+	return min(max(change.Manifest.Zip.Size, minShare), maxShare)
 }
 
 // uploadChange ensures that the blobs of a catalog change are in the bucket. It does nothing if the
@@ -230,7 +241,11 @@ func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind
 	c, ref := u.w.config, m.Ref(kind)
 	// The blob may already have been uploaded by an earlier leader or cluster, or for another
 	// change. Upload it only if the object is missing, damaged or unreadable.
-	if err := Verify(ctx, c.Bucket, ref); err == nil || !isLost(err) && !Answers(ctx, c.Bucket) {
+	err := Verify(ctx, c.Bucket, ref)
+	if err == nil {
+		return nil
+	}
+	if !isLost(err) && !IsReachable(ctx, c.Bucket) {
 		return err
 	}
 

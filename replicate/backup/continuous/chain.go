@@ -2,6 +2,8 @@ package continuous
 
 import (
 	"context"
+	"fmt"
+	"io/fs"
 	"iter"
 	"strings"
 	"time"
@@ -9,12 +11,16 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// numbers lists the log segments in the bucket and yields the segment numbers greater than the
-// given one. Objects that are not segments are skipped.
-func numbers(ctx context.Context, store bucket.Store, after int64) iter.Seq2[int64, error] {
+// segmentNumbers lists the log segments in the bucket and yields the segment numbers greater than
+// the given one. Objects that are not segments are skipped.
+func segmentNumbers(ctx context.Context, store bucket.Store, after int64) iter.Seq2[int64, error] {
 	return func(yield func(int64, error) bool) {
 		for o, err := range store.List(ctx, logPrefix, segmentName(after)) {
-			if n, ok := parseNumber(strings.TrimPrefix(o.Name, logPrefix)); (ok || err != nil) && !yield(n, err) {
+			n, isSegment := parseNumber(strings.TrimPrefix(o.Name, logPrefix))
+			if err == nil && !isSegment {
+				continue
+			}
+			if !yield(n, err) {
 				return
 			}
 		}
@@ -23,7 +29,7 @@ func numbers(ctx context.Context, store bucket.Store, after int64) iter.Seq2[int
 
 // firstNumber returns the number of the oldest segment, or 0.
 func firstNumber(ctx context.Context, store bucket.Store) (int64, error) {
-	for n, err := range numbers(ctx, store, 0) {
+	for n, err := range segmentNumbers(ctx, store, 0) {
 		return n, err
 	}
 	return 0, nil
@@ -40,7 +46,7 @@ func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, er
 	}
 
 	last = m.Segment
-	for n, err := range numbers(ctx, store, last) {
+	for n, err := range segmentNumbers(ctx, store, last) {
 		if err != nil {
 			return 0, m, err
 		}
@@ -80,3 +86,36 @@ func segmentAt(ctx context.Context, store bucket.Store, first, last int64, at ti
 	}
 	return found, nil
 }
+
+// A chain describes the sequence of segments in a bucket.
+type chain struct {
+	store       bucket.Store
+	first, last int64
+	markedOwner string   // the owning cluster's ID, according to the marker object
+	newest      *segment // the newest intact segment
+}
+
+func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
+	c.store = store
+	var m mark
+	if c.last, m, err = lastNumber(ctx, store); err != nil {
+		return c, err
+	}
+	c.markedOwner = m.Cluster
+	if c.last == 0 {
+		return c, fmt.Errorf("%s has no continuous backup: %w", store, fs.ErrNotExist)
+	}
+
+	if c.first, err = firstNumber(ctx, store); err != nil {
+		return c, err
+	}
+	c.newest, err = newestIntact(ctx, store, c.first, c.last)
+	if err == nil && c.newest == nil {
+		err = damaged(store, logPrefix, "no segment can be read")
+	}
+	return c, err
+}
+
+// lacksSegmentsFor reports whether restoring up to s would need segments that are older than the
+// oldest one left in the bucket.
+func (c chain) lacksSegmentsFor(s *segment) bool { return s.Base.After+1 < c.first }

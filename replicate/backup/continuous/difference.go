@@ -44,16 +44,22 @@ type Difference struct {
 	Forked   bool     `json:"forked,omitempty"` // the two clusters' own logs have diverged
 
 	related bool // the two clusters have a common ancestor
-	// younger is true if the clusters have a common ancestor and this one was restored or recovered
-	// more recently than the bucket's owner.
-	younger bool
+	// restoredAfterOwner is true if the clusters have a common ancestor and this one was restored
+	// or recovered more recently than the bucket's owner.
+	restoredAfterOwner bool
+
+	// These fields hold the data needed to commit the changes in Revoked, Removed, Blocked and
+	// Policy.
 	revoked []catalog.Token
 	removed []artifact.Removal
 	blocked []artifact.Block
 	policy  artifact.Policy
 }
 
-const maxListed = 20
+const (
+	maxListed    = 20 // maximum length of Difference.Some
+	latestPolicy = 0  // the version number that selects a catalog's current policy
+)
 
 // summary describes the missing versions and tokens, or returns "" if there are none. The text
 // contains no module paths.
@@ -75,8 +81,8 @@ func (d Difference) summary() string {
 func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 	c := w.config
 	d := Difference{Bucket: c.Bucket.String(), Owner: t.owner}
-	if t.intact != nil {
-		if err := c.Space.Err(t.intact.Base.Size); err != nil {
+	if t.lastIntact != nil {
+		if err := c.Space.Err(t.lastIntact.Base.Size); err != nil {
 			return d, fmt.Errorf("compare the catalog with that in the bucket: %w", err)
 		}
 	}
@@ -111,64 +117,88 @@ func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 	return d, err
 }
 
+// addFork sets d.Forked if the two clusters' own logs (their transparency logs of private versions)
+// have different root hashes at the same size.
 func (d *Difference) addFork(ctx context.Context, ours, theirs *catalog.Reader) error {
-	names, errNames := theirs.Own().Names(ctx)
-	st, err := ours.Own().State(ctx)
-	if err := cmp.Or(errNames, err); err != nil {
+	names, err := theirs.Own().Names(ctx)
+	if err != nil {
+		return err
+	}
+	ourLog, err := ours.Own().State(ctx)
+	if err != nil {
 		return err
 	}
 
-	for _, n := range names {
-		size := min(st.Size, n.Tree.N)
-		if n.Retired || size == 0 {
+	for _, name := range names {
+		size := min(ourLog.Size, name.Tree.N)
+		if name.Retired || size == 0 {
 			continue
 		}
-		a, errOurs := ours.LogRoot(ctx, size)
-		b, errTheirs := theirs.LogRoot(ctx, size)
-		if err := cmp.Or(errOurs, errTheirs); err != nil {
+		ourRoot, err := ours.LogRoot(ctx, size)
+		if err != nil {
 			return err
 		}
-		d.Forked = d.Forked || a != b
+		theirRoot, err := theirs.LogRoot(ctx, size)
+		if err != nil {
+			return err
+		}
+		if ourRoot != theirRoot {
+			d.Forked = true
+		}
 	}
 	return nil
 }
 
+// addRules records in d how the two clusters are related, and how their tokens, removals, blocks
+// and policies differ.
 func (d *Difference) addRules(ctx context.Context, ours, theirs *catalog.Reader) error {
-	we, errOurs := ours.Own().State(ctx)
-	they, errTheirs := theirs.Own().State(ctx)
-	last, errAudit := lastAudit(ctx, theirs)
-	related, errPast := ours.SharesPast(ctx, theirs)
-	if err := cmp.Or(errOurs, errTheirs, errAudit, errPast); err != nil {
+	ourState, err := ours.Own().State(ctx)
+	if err != nil {
+		return err
+	}
+	theirState, err := theirs.Own().State(ctx)
+	if err != nil {
+		return err
+	}
+	theirLastAudit, err := lastAudit(ctx, theirs)
+	if err != nil {
+		return err
+	}
+	related, err := ours.SharesPast(ctx, theirs)
+	if err != nil {
 		return err
 	}
 
 	d.related = related
-	d.younger = related && we.Refounded.After(they.Refounded)
+	d.restoredAfterOwner = related && ourState.Refounded.After(theirState.Refounded)
 	// Changes to tokens, removals and the policy are audited. If we have the bucket's latest audit
 	// entry, we have missed none of them.
-	if has, _, err := last.isIn(ctx, ours); has || err != nil {
+	if has, _, err := theirLastAudit.isIn(ctx, ours); has || err != nil {
 		return err
 	}
 
 	// A token that is missing from the bucket's catalog counts as revoked, but only if it was
 	// created before the two histories diverged. Work out when that was.
-	parted := d.Moment
-	began := slices.MaxFunc([]time.Time{we.Refounded, they.Refounded}, time.Time.Compare)
-	if we.Cluster != they.Cluster && !began.IsZero() && began.Before(parted) {
-		parted = began
+	divergedAt := d.Moment
+	restoredAt := slices.MaxFunc([]time.Time{ourState.Refounded, theirState.Refounded}, time.Time.Compare)
+	if ourState.Cluster != theirState.Cluster && !restoredAt.IsZero() && restoredAt.Before(divergedAt) {
+		divergedAt = restoredAt
 	}
-	return errors.Join(d.addTokens(ctx, ours, theirs, parted), d.addRefusals(ctx, ours, theirs))
+	return errors.Join(d.addTokens(ctx, ours, theirs, divergedAt), d.addRemovalsBlocksAndPolicy(ctx, ours, theirs))
 }
 
-func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader, parted time.Time) error {
+// addTokens records in d the tokens that the bucket's catalog has revoked, and its new CI tokens.
+// Our tokens created after divergedAt are skipped, since the other catalog never had them.
+func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader, divergedAt time.Time) error {
 	now, unmatched := time.Now(), map[string]catalog.Token{}
 	if err := theirs.EachToken(ctx, func(t catalog.Token) { unmatched[string(t.Hash[:])] = t }); err != nil {
 		return err
 	}
 
 	err := ours.EachToken(ctx, func(t catalog.Token) {
-		there, known := unmatched[string(t.Hash[:])]
-		if ended := !known || isCurtailed(t, there); ended && !t.Expired(now) && !t.Created.After(parted) {
+		theirToken, known := unmatched[string(t.Hash[:])]
+		isRevoked := !known || isRotatedOrRestricted(t, theirToken)
+		if isRevoked && !t.Expired(now) && !t.Created.After(divergedAt) {
 			d.revoked = append(d.revoked, t)
 			d.Revoked = append(d.Revoked, cmp.Or(t.Name, t.Owner))
 		}
@@ -184,22 +214,34 @@ func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader
 	return err
 }
 
-// isCurtailed reports whether the bucket's catalog has rotated the token or reduced its rights. No
-// command can replay such a change, so the caller revokes the token instead.
-func isCurtailed(ours, theirs catalog.Token) bool {
+// isRotatedOrRestricted reports whether the bucket's catalog has rotated the token or reduced its
+// rights. No command can replay such a change, so the caller revokes the token instead.
+func isRotatedOrRestricted(ours, theirs catalog.Token) bool {
 	rotated := ours.Kind == catalog.CI && theirs.Kind == catalog.Rotated
 	return rotated || ours.Admin && !theirs.Admin || !slices.Equal(ours.Read, theirs.Read)
 }
 
-// addRefusals records in d the version removals, malware blocks and policy update that are in the
-// bucket's catalog but not in ours.
-func (d *Difference) addRefusals(ctx context.Context, ours, theirs *catalog.Reader) error {
-	removals, errRemovals := theirs.Retention().Removals(ctx)
-	blocks, errBlocks := theirs.Blocks().All(ctx)
-	kept, errKept := ours.Blocks().All(ctx)
-	later, errLater := theirs.Policies().Policy(ctx, 0)
-	current, errCurrent := ours.Policies().Policy(ctx, 0)
-	if err := cmp.Or(errRemovals, errBlocks, errKept, errLater, errCurrent); err != nil {
+// addRemovalsBlocksAndPolicy records in d the version removals, malware blocks and policy update
+// that are in the bucket's catalog but not in ours.
+func (d *Difference) addRemovalsBlocksAndPolicy(ctx context.Context, ours, theirs *catalog.Reader) error {
+	removals, err := theirs.Retention().Removals(ctx)
+	if err != nil {
+		return err
+	}
+	theirBlocks, err := theirs.Blocks().All(ctx)
+	if err != nil {
+		return err
+	}
+	ourBlocks, err := ours.Blocks().All(ctx)
+	if err != nil {
+		return err
+	}
+	theirPolicy, err := theirs.Policies().Policy(ctx, latestPolicy)
+	if err != nil {
+		return err
+	}
+	ourPolicy, err := ours.Policies().Policy(ctx, latestPolicy)
+	if err != nil {
 		return err
 	}
 
@@ -210,16 +252,16 @@ func (d *Difference) addRefusals(ctx context.Context, ours, theirs *catalog.Read
 		}
 	}
 
-	for _, b := range blocks {
-		if !slices.ContainsFunc(kept, func(k artifact.Block) bool { return k.Module == b.Module }) {
+	for _, b := range theirBlocks {
+		if !slices.ContainsFunc(ourBlocks, func(k artifact.Block) bool { return k.Module == b.Module }) {
 			b.Stored = false
 			d.blocked = append(d.blocked, b)
 			d.Blocked = append(d.Blocked, b.Module.String())
 		}
 	}
 
-	if later.Text != current.Text && later.Time.After(current.Time) {
-		d.policy, d.Policy = later, later.Version
+	if theirPolicy.Text != ourPolicy.Text && theirPolicy.Time.After(ourPolicy.Time) {
+		d.policy, d.Policy = theirPolicy, theirPolicy.Version
 	}
 	return nil
 }
@@ -250,57 +292,4 @@ func (d *Difference) addVersions(ctx context.Context, ours, theirs *catalog.Read
 		}
 	}
 	return nil
-}
-
-// takeRestrictions applies the token revocations, version removals, malware blocks and policy
-// listed in d to this cluster.
-func (w *Writer) takeRestrictions(ctx context.Context, d Difference) error {
-	replica, by := w.config.Replica, "the backup in the bucket"
-	for _, t := range d.revoked {
-		var err error
-		if t.Owner == "" {
-			err = replica.Tokens.RevokeToken(ctx, t.ID(), by)
-		} else {
-			err = replica.Tokens.RevokeOwned(ctx, t.Owner, t.ID(), by)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // revoking its parent may have revoked it already
-			return err
-		}
-	}
-
-	for _, r := range d.removed {
-		if _, err := replica.Retention.Remove(ctx, r); err != nil {
-			return err
-		}
-	}
-
-	for _, b := range d.blocked {
-		if err := replica.Blocks.Block(ctx, b); err != nil {
-			return err
-		}
-	}
-
-	if err := w.takePolicy(ctx, d.policy); err != nil {
-		return err
-	}
-
-	if len(d.revoked)+len(d.removed)+len(d.blocked) > 0 || d.Policy > 0 {
-		w.config.Log.Warn("the bucket is newer than this cluster's data: its revocations, removals and policy are in force again",
-			"bucket", d.Bucket, "revoked", len(d.revoked), "removed", len(d.removed), "blocked", len(d.blocked), "policy", d.Policy)
-	}
-	return nil
-}
-
-func (w *Writer) takePolicy(ctx context.Context, p artifact.Policy) error {
-	policies := w.config.Replica.Policies
-	current, err := policies.Policy(ctx, 0)
-	if err != nil || p.Version == 0 {
-		return err
-	}
-
-	c := catalog.PolicyCommand{Version: current.Version + 1, By: p.By, Text: p.Text}
-	for _, rule := range p.Rules {
-		c.Keys = append(c.Keys, rule.Key)
-	}
-	return policies.Apply(ctx, c)
 }

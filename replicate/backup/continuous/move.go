@@ -11,8 +11,8 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// maxEarlier is the maximum number of previous bucket addresses that are searched for a blob.
-const maxEarlier = 3
+// maxOldAddresses is the maximum number of previous bucket addresses that are searched for a blob.
+const maxOldAddresses = 3
 
 // An Opener opens another bucket address, using the same settings as the node's own bucket.
 type Opener func(address string) (bucket.Store, error)
@@ -32,7 +32,7 @@ func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 		return body, o, err
 	}
 
-	for _, address := range m.Cluster.earlier(ctx, m.String()) {
+	for _, address := range m.Cluster.previousAddresses(ctx, m.String()) {
 		if old, err := m.Open(address); err == nil { // ignore errors: the old bucket may have been deleted
 			if body, o, err := old.Get(ctx, name); err == nil {
 				return body, o, nil
@@ -42,11 +42,12 @@ func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 	return nil, o, err
 }
 
-// earlier returns the addresses that the cluster used before the current one, the newest first.
-func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
+// previousAddresses returns the addresses that the cluster used before the current one, the newest
+// first.
+func (c Cluster) previousAddresses(ctx context.Context, current string) (all []string) {
 	add := func(address string) {
 		isOther := address != "" && address != current
-		if isOther && len(all) < maxEarlier && !slices.Contains(all, address) {
+		if isOther && len(all) < maxOldAddresses && !slices.Contains(all, address) {
 			all = append(all, address)
 		}
 	}
@@ -63,10 +64,10 @@ func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
 	return all
 }
 
-// learnFromLastPrefix is like [Writer.learnFromChain], but reads the address that was used before
-// --bucket changed. Otherwise, starting from old data with a new, empty bucket would bring revoked
-// tokens back.
-func (w *Writer) learnFromLastPrefix(ctx context.Context, timeout time.Duration) error {
+// catchUpFromOldAddress is like [Writer.catchUpReadOnly], but reads the address that was used
+// before --bucket changed. Otherwise, starting from old data with a new, empty bucket would bring
+// revoked tokens back.
+func (w *Writer) catchUpFromOldAddress(ctx context.Context, timeout time.Duration) error {
 	c := w.config
 	last, err := c.Replica.Catalog.BucketAddress(ctx)
 	if err != nil || last == "" || last == c.Bucket.String() {
@@ -77,33 +78,33 @@ func (w *Writer) learnFromLastPrefix(ctx context.Context, timeout time.Duration)
 	if err != nil {
 		return err
 	}
-	return NewWriter(c).learnFromChain(ctx, timeout)
+	return NewWriter(c).catchUpReadOnly(ctx, timeout)
 }
 
-// noteMove saves the previous bucket address in the audit log, before the new address overwrites it
-// in the catalog.
-func (w *Writer) noteMove(ctx context.Context) error {
+// recordMove saves the previous bucket address in the audit log, before the new address overwrites
+// it in the catalog.
+func (w *Writer) recordMove(ctx context.Context) error {
 	c := w.config
-	last, err := c.Replica.Catalog.BucketAddress(ctx)
-	if err != nil || last == "" || last == c.Bucket.String() {
+	oldAddress, err := c.Replica.Catalog.BucketAddress(ctx)
+	if err != nil || oldAddress == "" || oldAddress == c.Bucket.String() {
 		return err
 	}
 
 	// A failure is only a warning, because the old bucket may no longer exist.
-	if err := w.learnFromLastPrefix(ctx, maxRetryWait); err != nil {
+	if err := w.catchUpFromOldAddress(ctx, maxRetryWait); err != nil {
 		c.Log.Warn("the old prefix cannot be read: if this cluster started from older data, "+
-			"repeat the later revocations and removals", "old", last, "err", err)
+			"repeat the later revocations and removals", "old", oldAddress, "err", err)
 	}
-	if err := c.audit(ctx, actionMove, last); err != nil {
+	if err := c.audit(ctx, actionMove, oldAddress); err != nil {
 		return err
 	}
 	c.Log.Warn("the backup has a new address: keep the old prefix until modmirror status shows no unconfirmed changes, "+
-		"because nodes read missing zips from there", "old", last, "bucket", c.Bucket.String())
+		"because nodes read missing zips from there", "old", oldAddress, "bucket", c.Bucket.String())
 
 	// Leave a forwarding note at the old address, so that an operator does not restore from it by
 	// mistake. Skip this if the address is still in use, as it is when this cluster is only a test
 	// copy of the original.
-	old, err := c.Open(last)
+	old, err := c.Open(oldAddress)
 	if err != nil {
 		return nil
 	}
@@ -117,7 +118,7 @@ func (w *Writer) noteMove(ctx context.Context) error {
 		err = writeNote(ctx, old, movedName(t.number), c.Bucket.String())
 	}
 	if err != nil {
-		c.Log.Warn("the old prefix does not show that it is outdated", "old", last, "err", err)
+		c.Log.Warn("the old prefix does not show that it is outdated", "old", oldAddress, "err", err)
 	}
 	return nil
 }

@@ -59,51 +59,53 @@ func readNote(ctx context.Context, store bucket.Store, name string) (string, err
 	return artifact.PlainText(strings.TrimSpace(string(text))), err
 }
 
-// refuse rejects a cluster's claim, so that it cannot take over the prefix automatically.
-func refuse(ctx context.Context, store bucket.Store, cluster string) error {
+// refuseClaim rejects a cluster's claim, so that it cannot take over the prefix automatically.
+func refuseClaim(ctx context.Context, store bucket.Store, cluster string) error {
 	if err := writeNote(ctx, store, refusedNote+cluster, "the owner of this prefix was alive"); err != nil {
 		return err
 	}
 	return store.Delete(ctx, claimNote+cluster)
 }
 
-// answerClaims rejects other clusters' takeover claims until ctx is cancelled. The shipper normally
+// watchClaims rejects other clusters' takeover claims until ctx is cancelled. The shipper normally
 // does this, but after a failure it may back off for longer than [ClaimWait].
-func (w *Writer) answerClaims(ctx context.Context) {
-	for artifact.Sleep(ctx, lookAfter) {
-		if !w.holds.Load() || w.owned.Load() {
+func (w *Writer) watchClaims(ctx context.Context) {
+	for artifact.Sleep(ctx, tipCheckEvery) {
+		if !w.presumedOwner.Load() || w.confirmedOwner.Load() {
 			continue
 		}
 
-		looking, cancel := context.WithTimeout(ctx, shipEvery)
-		for o, err := range w.config.Bucket.List(looking, claimNote, "") {
+		listCtx, cancel := context.WithTimeout(ctx, shipEvery)
+		for o, err := range w.config.Bucket.List(listCtx, claimNote, "") {
 			// There is no need to report the error. The job that uploads the Raft log reports
 			// bucket failures.
 			if err != nil {
 				break
 			}
 			if cluster := strings.TrimPrefix(o.Name, claimNote); cluster != w.config.Replica.Cluster() {
-				_ = refuse(looking, w.config.Bucket, cluster)
+				_ = refuseClaim(listCtx, w.config.Bucket, cluster)
 			}
 		}
 		cancel()
 	}
 }
 
-// InUse reports whether a running cluster owns the prefix. It blocks for [ClaimWait]. A copy of a
-// data directory has the cluster id of the original, so the id alone cannot answer this.
+// InUse reports whether a running cluster owns the prefix. It writes a dummy claim, waits for
+// [ClaimWait], and checks whether the claim was refused. Comparing cluster IDs would not be enough:
+// the caller may run on a copy of the owner's data directory, and would then have the same ID.
 func InUse(ctx context.Context, store bucket.Store) (bool, error) {
-	asker := "question-" + rand.Text()
-	if err := writeNote(ctx, store, claimNote+asker, "a cluster with another --bucket asks whether this prefix is in use"); err != nil {
+	dummyID := "question-" + rand.Text()
+	const text = "a cluster with another --bucket asks whether this prefix is in use"
+	if err := writeNote(ctx, store, claimNote+dummyID, text); err != nil {
 		return false, err
 	}
 	if !artifact.Sleep(ctx, ClaimWait) {
 		return false, context.Cause(ctx)
 	}
 
-	answer, err := readNote(ctx, store, refusedNote+asker)
-	_ = store.Delete(ctx, claimNote+asker) // a leftover note is harmless
-	_ = store.Delete(ctx, refusedNote+asker)
+	answer, err := readNote(ctx, store, refusedNote+dummyID)
+	_ = store.Delete(ctx, claimNote+dummyID) // a leftover note is harmless
+	_ = store.Delete(ctx, refusedNote+dummyID)
 	return answer != "", err
 }
 
@@ -118,7 +120,8 @@ func MovedTo(ctx context.Context, store bucket.Store) (string, error) {
 	return readNote(ctx, store, movedName(last))
 }
 
-// Displaced returns the id of a cluster that has lost the prefix to another one and still runs, or "".
+// Displaced returns the id of a cluster that has lost the prefix to another one and still runs, or
+// "".
 func Displaced(ctx context.Context, store bucket.Store) (string, error) {
 	for o, err := range store.List(ctx, displacedNote, "") {
 		if err != nil {

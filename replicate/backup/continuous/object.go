@@ -23,9 +23,9 @@ func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Read
 	return upload(ctx, store, bucket.BlobName(ref.Digest), ref, r)
 }
 
-// Answers reports whether the bucket is reachable. After a failed request, callers use it to
+// IsReachable reports whether the bucket is reachable. After a failed request, callers use it to
 // distinguish a problem with one object from an outage.
-func Answers(ctx context.Context, store bucket.Store) bool {
+func IsReachable(ctx context.Context, store bucket.Store) bool {
 	_, err := store.Stat(ctx, markName)
 	return err == nil || errors.Is(err, fs.ErrNotExist)
 }
@@ -33,7 +33,7 @@ func Answers(ctx context.Context, store bucket.Store) bool {
 // IsUnreadable reports whether err means that a working bucket denies access to one particular
 // object, for example because it is archived.
 func IsUnreadable(ctx context.Context, store bucket.Store, err error) bool {
-	return errors.Is(err, fs.ErrPermission) && Answers(ctx, store)
+	return errors.Is(err, fs.ErrPermission) && IsReachable(ctx, store)
 }
 
 func verify(ctx context.Context, store bucket.Store, name string, ref artifact.Ref) error {

@@ -59,10 +59,10 @@ func WrittenBy(ctx context.Context, store bucket.Store, c Cluster) bool {
 type tip struct {
 	number int64  // 0 if there are no segments
 	owner  string // the id of the cluster that wrote last
-	// marked is the segment number stored in the bucket's marker object, which is updated only
-	// periodically and may lag behind.
-	marked int64
-	intact *segment // the newest segment that can be read; may be nil
+	// markedNumber is the segment number stored in the bucket's marker object, which is updated
+	// only periodically and may lag behind.
+	markedNumber int64
+	lastIntact   *segment // the newest segment that can be read; may be nil
 }
 
 // findTip locates the newest segment. The error matches [ErrForeign] unless it was written by c, or
@@ -73,22 +73,15 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		return t, err
 	}
 	if last == 0 {
-		_, err = store.Stat(ctx, backupMark)
-		if err == nil {
-			return t, fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix",
-				store, ErrForeign)
-		} else if errors.Is(err, fs.ErrNotExist) {
-			err = nil
-		}
-		return t, err
+		return t, checkNoOtherBackup(ctx, store)
 	}
 
-	t = tip{number: last, marked: m.Segment, owner: m.Cluster}
-	if t.intact, err = newestIntact(ctx, store, 1, last); err != nil {
+	t = tip{number: last, markedNumber: m.Segment, owner: m.Cluster}
+	if t.lastIntact, err = newestIntact(ctx, store, 1, last); err != nil {
 		return t, err
 	}
-	if t.intact != nil && t.intact.Number >= m.Segment {
-		t.owner = t.intact.Cluster
+	if t.lastIntact != nil && t.lastIntact.Number >= m.Segment {
+		t.owner = t.lastIntact.Cluster
 	}
 
 	switch t.owner {
@@ -96,7 +89,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		return t, damaged(store, logPrefix, "no segment can be read, so the owner is unknown; "+
 			"if that lasts and no other cluster uses the prefix, run modmirror bucket take-over")
 	case c.Replica.Cluster():
-		return t, checkHistory(ctx, store, c, t.intact)
+		return t, checkHistory(ctx, store, c, t.lastIntact)
 	}
 
 	if ok, err := c.Replica.Catalog.Succeeds(ctx, t.owner); err != nil || ok {
@@ -107,6 +100,18 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		store, t.owner, ErrForeign)
 }
 
+// checkNoOtherBackup returns an error matching [ErrForeign] if "modmirror backup" uses the prefix.
+func checkNoOtherBackup(ctx context.Context, store bucket.Store) error {
+	_, err := store.Stat(ctx, backupMark)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix", store, ErrForeign)
+}
+
 // checkHistory returns an error if log segment s was written by this cluster but contains entries
 // that the cluster no longer has. That means the cluster has lost commits, such as token
 // revocations.
@@ -115,43 +120,56 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 		return nil
 	}
 
-	p, err := c.Replica.Catalog.Point(ctx)
-	if err == nil && p.Index < s.Last { // this node may simply be lagging behind the leader
-		err = c.Sync(ctx)
-		if err == nil {
-			p, err = c.Replica.Catalog.Point(ctx)
-		}
+	hasEntries, err := c.hasEntriesOf(ctx, s)
+	if err != nil {
+		return err
 	}
+	hasAudit, auditKnown, err := s.Audit.isIn(ctx, c.Replica.Catalog.Reader)
 	if err != nil {
 		return err
 	}
 
-	e, err := c.Replica.Bucket.Entry(s.Last)
-	// Applying an empty Raft entry does not always advance p.Index, so it is enough to find such an
-	// entry in the log.
-	reached := p.Index >= s.Last || err == nil && len(e.Data) == 0
-	sameEntry := err != nil || s.LastSum == "" || entrySum(e) == s.LastSum
-	sameRoot := s.Point == nil || p.Seq > s.Point.Seq || p.Root == s.Point.Root
-	// If the entry is no longer in the Raft log and the catalog has grown since, recompute the
-	// Merkle root that the catalog had at the time of the segment.
-	if err != nil && s.Point != nil && p.Seq > s.Point.Seq {
-		root, err := c.Replica.Catalog.RootAt(ctx, s.Point.Seq)
-		if err != nil {
-			return err
-		}
-		sameRoot = root == s.Point.Root
-	}
-
-	hasRules, rulesKnown, err := s.Audit.isIn(ctx, c.Replica.Catalog.Reader)
-	if err != nil {
-		return err
-	}
-
-	sameEntries := reached && sameEntry && sameRoot
-	if sameEntries && (hasRules || !rulesKnown) {
+	if hasEntries && (hasAudit || !auditKnown) {
 		return nil
 	}
 	return fmt.Errorf("%s has commits that this cluster lacks, so %w; the data directory is an old copy: "+
 		"to get them, stop all nodes and run modmirror restore %[1]s into an empty directory, which undoes the changes made here; "+
-		"to go on without them, as after a trial on a copy of this directory, run modmirror bucket take-over", store, ErrForeign)
+		"to go on without them, as after a trial on a copy of this directory, run modmirror bucket take-over",
+		store, ErrForeign)
+}
+
+// hasEntriesOf reports whether the cluster has applied the same Raft entries that segment s holds.
+// It compares the segment's last entry and its Merkle root, as far as these are available.
+func (c Cluster) hasEntriesOf(ctx context.Context, s *segment) (bool, error) {
+	local, err := c.Replica.Catalog.Point(ctx)
+	if err != nil {
+		return false, err
+	}
+	if local.Index < s.Last { // this node may simply be lagging behind the leader
+		if err := c.Sync(ctx); err != nil {
+			return false, err
+		}
+		if local, err = c.Replica.Catalog.Point(ctx); err != nil {
+			return false, err
+		}
+	}
+
+	entry, err := c.Replica.Bucket.Entry(s.Last)
+	inRaftLog := err == nil
+	// Applying an empty Raft entry does not always advance local.Index, so it is enough to find
+	// such an entry in the log.
+	isApplied := local.Index >= s.Last || inRaftLog && len(entry.Data) == 0
+	sameEntry := !inRaftLog || s.LastSum == "" || entrySum(entry) == s.LastSum
+	sameRoot := s.Point == nil || local.Seq > s.Point.Seq || local.Root == s.Point.Root
+
+	// If the entry is no longer in the Raft log and the catalog has grown since, recompute the
+	// Merkle root that the catalog had at the time of the segment.
+	if !inRaftLog && s.Point != nil && local.Seq > s.Point.Seq {
+		root, err := c.Replica.Catalog.RootAt(ctx, s.Point.Seq)
+		if err != nil {
+			return false, err
+		}
+		sameRoot = root == s.Point.Root
+	}
+	return isApplied && sameEntry && sameRoot, nil
 }

@@ -62,7 +62,7 @@ func TestOrdinaryBackupIsRefused(t *testing.T) {
 	bubble(t, func(t *testing.T, b *buckettest.Memory) {
 		b.Set(backupMark, []byte("modmirror backup 1\n"))
 		newSite(t, b).wantFenced("holds a backup")
-		if is, err := Is(t.Context(), b); is || err != nil || changes(b) > 0 {
+		if is, err := Exists(t.Context(), b); is || err != nil || changes(b) > 0 {
 			t.Errorf("Is() = %v, %v after %d writes", is, err, changes(b))
 		}
 	})

@@ -23,17 +23,17 @@ const (
 func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	c := w.config
 	t, err := findTip(ctx, c.Bucket, c.Cluster)
-	if err != nil || t.intact == nil || t.owner != c.Replica.Cluster() {
+	if err != nil || t.lastIntact == nil || t.owner != c.Replica.Cluster() {
 		return firstPrune, err
 	}
 
 	mark, err := c.Bucket.Stat(ctx, markName)
 	if err == nil {
-		err = w.checkPresent(ctx, t.intact)
+		err = w.checkPresent(ctx, t.lastIntact)
 	}
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
-			w.rebase.Store(true)
+			w.needsNewBase.Store(true)
 			err = errors.Join(err, c.NoteLoss(ctx, "objects in log/ or catalog/"))
 		}
 		return firstPrune, err
@@ -49,7 +49,7 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 
 	oldest, err := segmentAt(ctx, c.Bucket, first, t.number, cutoff)
 	if err == nil && oldest != nil {
-		err = w.deleteBefore(ctx, oldest.Base.After)
+		err = w.deleteThrough(ctx, oldest.Base.After)
 	}
 	if err != nil {
 		return firstPrune, err
@@ -61,7 +61,7 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 // the error matches [fs.ErrNotExist].
 func (w *Writer) checkPresent(ctx context.Context, s *segment) error {
 	store, want := w.config.Bucket, s.Base.After+1
-	for n, err := range numbers(ctx, store, s.Base.After) {
+	for n, err := range segmentNumbers(ctx, store, s.Base.After) {
 		if err != nil {
 			return err
 		}
@@ -78,21 +78,21 @@ func (w *Writer) checkPresent(ctx context.Context, s *segment) error {
 	return err
 }
 
-// deleteBefore deletes the segments up to and including the given number, and the catalog snapshots
-// that depend on them. Segments are deleted first, so that an interruption never leaves a restore
-// point without its snapshot.
-func (w *Writer) deleteBefore(ctx context.Context, after int64) error {
+// deleteThrough deletes the segments up to and including the given number, and the catalog
+// snapshots that depend on them. Segments are deleted first, so that an interruption never leaves a
+// restore point without its snapshot.
+func (w *Writer) deleteThrough(ctx context.Context, last int64) error {
 	store := w.config.Bucket
-	g, deleting := errgroup.WithContext(ctx)
+	g, groupCtx := errgroup.WithContext(ctx)
 	g.SetLimit(parallelRequests)
-	for n, err := range numbers(deleting, store, 0) {
+	for n, err := range segmentNumbers(groupCtx, store, 0) {
 		if err != nil {
 			return errors.Join(g.Wait(), err)
 		}
-		if n > after {
+		if n > last {
 			break
 		}
-		g.Go(func() error { return store.Delete(deleting, segmentName(n)) })
+		g.Go(func() error { return store.Delete(groupCtx, segmentName(n)) })
 	}
 	if err := g.Wait(); err != nil {
 		return err
@@ -100,13 +100,13 @@ func (w *Writer) deleteBefore(ctx context.Context, after int64) error {
 
 	if first, err := firstNumber(ctx, store); err != nil {
 		return err
-	} else if first <= after {
+	} else if first <= last {
 		return fmt.Errorf("%s/%s is still there after its deletion: %w",
 			store, segmentName(first), artifact.ErrUnavailable)
 	}
 
 	for o, err := range store.List(ctx, basePrefix, "") {
-		if n, ok := parseBaseName(o.Name); err == nil && ok && n < after {
+		if n, ok := parseBaseName(o.Name); err == nil && ok && n < last {
 			err = store.Delete(ctx, o.Name)
 		}
 		if err != nil {

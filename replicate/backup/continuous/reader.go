@@ -20,8 +20,8 @@ import (
 // between. For example, if segment 120 refers to a base taken after segment 100, segments 101 to
 // 120 are replayed. A "moment" is a point in time that can be restored this way.
 
-// Is reports whether store has a continuous backup.
-func Is(ctx context.Context, store bucket.Store) (bool, error) {
+// Exists reports whether store has a continuous backup.
+func Exists(ctx context.Context, store bucket.Store) (bool, error) {
 	if _, err := store.Stat(ctx, markName); !errors.Is(err, fs.ErrNotExist) {
 		return err == nil, err
 	}
@@ -49,43 +49,14 @@ func Moments(ctx context.Context, store bucket.Store) (Span, error) {
 	// still refer to the previous base, which may have been pruned. Skip them.
 	for n := c.first; n < c.newest.Number; n++ {
 		s, err := readSegment(ctx, store, n)
-		if err == nil && s.Base.After+1 >= c.first {
-			return Span{s.Time, c.newest.Time}, nil
+		if err == nil && !c.lacksSegmentsFor(s) {
+			return Span{First: s.Time, Last: c.newest.Time}, nil
 		}
 		if err != nil && !isLost(err) {
 			return Span{}, err
 		}
 	}
-	return Span{c.newest.Time, c.newest.Time}, nil
-}
-
-// A chain describes the sequence of segments in a bucket.
-type chain struct {
-	store       bucket.Store
-	first, last int64
-	marked      string   // the owning cluster's ID, according to the marker object
-	newest      *segment // the newest intact segment
-}
-
-func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
-	c.store = store
-	var m mark
-	if c.last, m, err = lastNumber(ctx, store); err != nil {
-		return c, err
-	}
-	c.marked = m.Cluster
-	if c.last == 0 {
-		return c, fmt.Errorf("%s has no continuous backup: %w", store, fs.ErrNotExist)
-	}
-
-	if c.first, err = firstNumber(ctx, store); err != nil {
-		return c, err
-	}
-	c.newest, err = newestIntact(ctx, store, c.first, c.last)
-	if err == nil && c.newest == nil {
-		err = damaged(store, logPrefix, "no segment can be read")
-	}
-	return c, err
+	return Span{First: c.newest.Time, Last: c.newest.Time}, nil
 }
 
 // Moment describes a catalog that was read from a bucket.
@@ -114,7 +85,8 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 			return Moment{}, err
 		}
 	}
-	isTooEarly := target == nil || target.Base.After+1 < c.first && c.first > 1
+	wasPruned := c.first > 1
+	isTooEarly := target == nil || wasPruned && c.lacksSegmentsFor(target)
 	if !at.IsZero() && isTooEarly {
 		span, err := Moments(ctx, store)
 		if err != nil {
@@ -125,7 +97,7 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 	}
 
 	if err := receiveBase(ctx, store, target.Base, path); err != nil {
-		return Moment{}, c.explain(ctx, lostBase{err}, target.Base, target.Number)
+		return Moment{}, c.addRestoreAdvice(ctx, baseError{err}, target.Base, target.Number)
 	}
 	m, err := c.replay(ctx, path, target, at)
 	if err != nil {
@@ -161,33 +133,59 @@ func receiveBase(ctx context.Context, store bucket.Store, b base, path string) e
 // entries in later segments that are no newer than the requested time.
 func (c chain) replay(ctx context.Context, path string, target *segment, at time.Time) (m Moment, err error) {
 	db := catalog.New(path, nil)
-	if err := db.Open(false); err != nil {
+	const readOnly = false
+	if err := db.Open(readOnly); err != nil {
 		return m, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 
 	r := replayer{store: c.store, db: db, cluster: target.Cluster}
 	if n, err := r.applyUpTo(ctx, target); err != nil {
-		return m, c.explain(ctx, err, target.Base, n)
+		return m, c.addRestoreAdvice(ctx, err, target.Base, n)
 	}
 	m.Time = target.Time
 
-	// Later segments can still contain entries from before the requested time, for example after a
-	// bucket outage.
-	for s := target; s.Number < c.last; {
-		next, err := readSegment(ctx, c.store, s.Number+1)
-		if isLost(err) && !at.IsZero() && !at.After(s.Time) {
-			break
-		} else if err != nil {
-			return m, c.explain(ctx, err, target.Base, s.Number+1)
+	appliedMore, err := c.replayRemainder(ctx, db, target, at)
+	if err != nil {
+		return m, err
+	}
+	if appliedMore {
+		m.Time = at
+	}
+
+	if m.Point, err = db.Point(ctx); err != nil {
+		return m, err
+	}
+
+	// Record the bucket's owner as a predecessor, which allows the restored cluster to take over.
+	for _, owner := range []string{c.newest.Cluster, c.markedOwner} {
+		if owner != "" {
+			err = errors.Join(err, db.AddPredecessor(owner), db.AddPredecessor(chainEnd(owner, c.last)))
 		}
-		// If this segment is not newer than the requested time, the earlier search should have
-		// picked it. It must have been temporarily unreadable then.
+	}
+	return m, err
+}
+
+// replayRemainder applies the entries that were committed by the requested time, but are stored in
+// segments after target. Such entries exist if their upload was delayed, for example by a bucket
+// outage. It reports whether it applied any.
+func (c chain) replayRemainder(ctx context.Context, db *catalog.DB, target *segment, at time.Time) (bool, error) {
+	applied := false
+	for prev := target; prev.Number < c.last; {
+		next, err := readSegment(ctx, c.store, prev.Number+1)
+		if isLost(err) && !at.IsZero() && !at.After(prev.Time) {
+			break
+		}
+		if err != nil {
+			return false, c.addRestoreAdvice(ctx, err, target.Base, prev.Number+1)
+		}
+		// The caller chose target as the last readable segment up to the requested time. If next
+		// also qualifies, it must have been temporarily unreadable during that search.
 		if at.IsZero() || !next.Time.After(at) {
-			return m, fmt.Errorf("%s/%s was unreadable a moment ago, so the bucket is unreliable; try again: %w",
+			return false, fmt.Errorf("%s/%s was unreadable a moment ago, so the bucket is unreliable; try again: %w",
 				c.store, segmentName(next.Number), artifact.ErrUnavailable)
 		}
-		if next.Cluster != s.Cluster || next.Prev != s.Last {
+		if next.Cluster != prev.Cluster || next.Prev != prev.Last {
 			break
 		}
 
@@ -196,56 +194,47 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 			entries = entries[:i]
 		}
 		if err := db.Replay(entries); err != nil {
-			return m, err
+			return false, err
 		}
 		if len(entries) > 0 {
-			m.Time = at
+			applied = true
 		}
 		if len(entries) < len(next.entries) {
 			break
 		}
-		s = next
+		prev = next
 	}
-
-	if m.Point, err = db.Point(ctx); err != nil {
-		return m, err
-	}
-
-	for _, owner := range []string{c.newest.Cluster, c.marked} {
-		if owner != "" {
-			err = errors.Join(err, db.AddPredecessor(owner), db.AddPredecessor(chainEnd(owner, c.last)))
-		}
-	}
-	return m, err
+	return applied, nil
 }
 
-// explain adds advice to an error about a missing or damaged object: the latest time to which the
-// backup can still be restored. The last argument is the number of the first log segment that
+// addRestoreAdvice adds advice to an error about a missing or damaged object: the latest time to
+// which the backup can still be restored. badSegment is the number of the first log segment that
 // cannot be replayed on top of snapshot b.
-func (c chain) explain(ctx context.Context, lost error, b base, bad int64) error {
-	if !isLost(lost) {
-		return lost
+func (c chain) addRestoreAdvice(ctx context.Context, replayErr error, b base, badSegment int64) error {
+	if !isLost(replayErr) {
+		return replayErr
 	}
 
 	advice := "no earlier moment is left"
-	_, isBase := errors.AsType[lostBase](lost)
-	for n := bad - 1; n >= c.first; n-- {
+	_, isBase := errors.AsType[baseError](replayErr)
+	for n := badSegment - 1; n >= c.first; n-- {
 		s, err := readSegment(ctx, c.store, n)
 		if isLost(err) {
 			continue
 		}
 		if err != nil {
-			return errors.Join(lost, err)
+			return errors.Join(replayErr, err)
 		}
-		if s.Base.After+1 >= c.first && (!isBase || s.Base.Name != b.Name) {
+		needsLostBase := isBase && s.Base.Name == b.Name
+		if !c.lacksSegmentsFor(s) && !needsLostBase {
 			advice = "the last moment before the damage is " + formatTime(s.Time) + ": restore that one"
 			break
 		}
 	}
-	return fmt.Errorf("the backup is incomplete (%v); %s: %w", lost, advice, artifact.ErrDamaged)
+	return fmt.Errorf("the backup is incomplete (%v); %s: %w", replayErr, advice, artifact.ErrDamaged)
 }
 
-// lostBase marks an error as concerning a catalog snapshot rather than a segment.
-type lostBase struct{ error }
+// baseError marks an error as concerning a catalog snapshot rather than a segment.
+type baseError struct{ error }
 
-func (e lostBase) Unwrap() error { return e.error }
+func (e baseError) Unwrap() error { return e.error }

@@ -46,7 +46,7 @@ func TestEarlierMoments(t *testing.T) {
 		if _, err := readAt(t, b, time.Now().Add(-time.Hour)); !errors.Is(err, artifact.ErrRefused) {
 			t.Errorf("before the first moment: %v", err)
 		}
-		if is, err := Is(t.Context(), b); !is || err != nil || changes(b) != before {
+		if is, err := Exists(t.Context(), b); !is || err != nil || changes(b) != before {
 			t.Errorf("Is() = %v, %v, and the reader has made %d writes", is, err, changes(b)-before)
 		}
 	})
@@ -58,7 +58,7 @@ func TestDamageIsNeverSilent(t *testing.T) {
 		s := newSite(t, b)
 		oldBase := b.Names(basePrefix)[0]
 		for i := range 4 {
-			s.writer.rebase.Store(i == 1)
+			s.writer.needsNewBase.Store(i == 1)
 			s.publish(fmt.Sprint("m", i))
 			pass(time.Minute)
 		}

@@ -25,7 +25,8 @@ type replayer struct {
 func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, err error) {
 	index := target.Base.Index
 	if p, err := r.db.Point(ctx); err != nil || p.Cluster != r.cluster || p.Index != index {
-		return target.Number, lostBase{damaged(r.store, target.Base.Name, "it is not the catalog that its segment names")}
+		baseErr := damaged(r.store, target.Base.Name, "it is not the catalog that its segment names")
+		return target.Number, baseError{baseErr}
 	}
 
 	for first := target.Base.After + 1; first <= target.Number; first += readAhead {
@@ -44,7 +45,8 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 			}
 			// Segments must be contiguous. A gap is allowed only between the base and its first
 			// segment, where the skipped entries can only be no-ops.
-			if s.Cluster != r.cluster || s.Prev > index && s.Number > target.Base.After+1 {
+			hasGap := s.Prev > index && s.Number > target.Base.After+1
+			if s.Cluster != r.cluster || hasGap {
 				return s.Number, damaged(r.store, segmentName(s.Number), "it does not continue the segment before it")
 			}
 			entries = append(entries, s.entries...)

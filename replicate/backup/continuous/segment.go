@@ -76,7 +76,8 @@ func parseNumber(digits string) (n int64, ok bool) {
 	return int64(u), err == nil && len(digits) == numberWidth
 }
 
-// entrySum returns a fingerprint of an entry, which distinguishes two histories of one cluster.
+// entrySum returns a fingerprint of a Raft entry. It reveals whether two copies of a cluster have
+// committed different entries at the same index.
 func entrySum(e catalog.Entry) string { return fmt.Sprintf("%d-%.16x", e.Term, sha256.Sum256(e.Data)) }
 
 // seal encodes a segment or the marker object, and appends a checksum.
@@ -149,8 +150,13 @@ func readSegment(ctx context.Context, store bucket.Store, number int64) (*segmen
 	index := s.Prev
 	for len(d.Rest) > 0 && d.Err == nil {
 		index++
-		s.entries = append(s.entries, catalog.Entry{Index: index, Term: uint64(d.Int()), Type: d.Byte(),
-			At: time.UnixMicro(d.Int()).UTC(), Data: d.Bytes()})
+		s.entries = append(s.entries, catalog.Entry{
+			Index: index,
+			Term:  uint64(d.Int()),
+			Type:  d.Byte(),
+			At:    time.UnixMicro(d.Int()).UTC(),
+			Data:  d.Bytes(),
+		})
 	}
 
 	validBody := d.Err == nil && index == s.Last

@@ -23,9 +23,9 @@ import (
 
 const (
 	shipEvery = 4 * time.Second // the time between two segments
-	// lookAfter is how often an idle leader checks whether another cluster has written to the
+	// tipCheckEvery is how often an idle leader checks whether another cluster has written to the
 	// bucket or asked to take it over.
-	lookAfter = 6 * time.Second
+	tipCheckEvery = 6 * time.Second
 	// checkEvery is how often the leader updates the marker object. If another cluster owns the
 	// bucket prefix, it is how often the leader checks whether that has changed.
 	checkEvery = 30 * time.Second
@@ -40,76 +40,81 @@ const (
 	minBaseWeight = 64 << 20
 )
 
-// errMoved means that the newest log segment in the bucket is no longer the one that this node saw
-// last.
-var errMoved = fmt.Errorf("the chain of segments has changed meanwhile: %w", artifact.ErrUnavailable)
+// errTipChanged means that the newest log segment in the bucket is no longer the one that this node
+// saw last.
+var errTipChanged = fmt.Errorf("the chain of segments has changed meanwhile: %w", artifact.ErrUnavailable)
 
 // A shipper writes committed Raft log entries to the bucket. It is not safe for concurrent use.
 type shipper struct {
-	w        *Writer
-	stopping bool // the node is about to stop
+	w *Writer
+	// oneShot is set if the shipper is used only once, at shutdown or for a takeover. It then
+	// starts no background uploads, and updates the marker object without delay.
+	oneShot bool
 
 	// tip describes the newest log segment in the bucket. It is reset to nil after any error, which
 	// forces a fresh lookup.
 	tip *tip
-	// checked is when the bucket was last checked for segments from another writer.
-	checked time.Time
-	marked  time.Time   // when the marker object was last written
-	probed  time.Time   // when probeBase last ran
-	upload  *baseUpload // the pending upload of a catalog snapshot, or nil
+	// tipCheckedAt is when the bucket was last checked for segments from another writer.
+	tipCheckedAt  time.Time
+	markWrittenAt time.Time   // when the marker object was last written
+	baseProbedAt  time.Time   // when probeBase last ran
+	upload        *baseUpload // the pending upload of a catalog snapshot, or nil
 	// nextUpload is the earliest time at which a failed snapshot upload may be retried.
 	nextUpload time.Time
 	minWait    time.Duration // minimum delay before retrying, if the current attempt fails
 
-	foreign error // the ErrForeign from the last ownership check, if any
-	audited int64 // number of the newest audit entry when ownership was last rechecked
+	foreignErr      error // the ErrForeign from the last ownership check, if any
+	lastAuditNumber int64 // number of the newest audit entry when ownership was last rechecked
 }
 
+// round backs up the newly committed entries, and returns the delay until the next round.
 func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
 	s.minWait = 0
-	if s.foreign != nil && s.stillForeign(ctx) != nil {
-		return shipEvery, s.foreign
+	if s.foreignErr != nil && s.cachedForeignErr(ctx) != nil {
+		return shipEvery, s.foreignErr
 	}
 
 	err := s.ship(ctx)
-	if errors.Is(err, errMoved) { // for example, a delayed write by the previous leader arrived
+	if errors.Is(err, errTipChanged) { // for example, a delayed write by the previous leader arrived
 		s.tip = nil
 		err = s.ship(ctx)
 	}
 
-	s.w.owned.Store(err == nil)
+	s.w.confirmedOwner.Store(err == nil)
 	if err != nil {
 		s.tip = nil // a write may have succeeded despite the error
 		switch {
-		case errors.Is(err, errClaiming):
-			return min(shipEvery, ClaimWait-time.Since(s.w.succession.claimed)), nil
+		case errors.Is(err, errClaimPending):
+			return min(shipEvery, ClaimWait-time.Since(s.w.takeover.claimedAt)), nil
 		case errors.Is(err, ErrForeign):
-			s.w.holds.Store(false)
-			s.dropUpload()
-			s.foreign, s.checked = err, time.Now()
+			s.w.presumedOwner.Store(false)
+			s.cancelUpload()
+			s.foreignErr = err
+			s.tipCheckedAt = time.Now()
 			return shipEvery, err
 		}
 		return s.minWait, err
 	}
 
-	s.w.holds.Store(true)
-	s.w.endDisplacement(ctx)
-	s.w.succession = succession{wrote: true}
-	s.w.health.shipped(begin)
+	s.w.presumedOwner.Store(true)
+	s.w.deleteDisplacedNote(ctx)
+	s.w.takeover = takeoverState{wasOwner: true}
+	s.w.health.setBackedUpTo(begin)
 	return shipEvery - time.Since(begin), nil
 }
 
-// stillForeign returns the cached ownership error, or nil if it is time to check the bucket again.
-// Any new audit entry triggers a check, because that is how the leader notices a takeover that an
-// operator ran on another node.
-func (s *shipper) stillForeign(ctx context.Context) error {
+// cachedForeignErr returns the cached ownership error, or nil if it is time to check the bucket
+// again. Any new audit entry triggers a check, because that is how the leader notices a takeover
+// that an operator ran on another node.
+func (s *shipper) cachedForeignErr(ctx context.Context) error {
 	// The error can be ignored here, because the catalog logs any damage that it finds.
 	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader)
-	if last.Number != s.audited || time.Since(s.checked) >= checkEvery {
-		s.foreign, s.audited = nil, last.Number
+	if last.Number != s.lastAuditNumber || time.Since(s.tipCheckedAt) >= checkEvery {
+		s.foreignErr = nil
+		s.lastAuditNumber = last.Number
 	}
-	return s.foreign
+	return s.foreignErr
 }
 
 // ship writes segments until the bucket has all entries that were applied before the call.
@@ -121,67 +126,63 @@ func (s *shipper) ship(ctx context.Context) error {
 
 	if s.tip == nil {
 		t, err := findTip(ctx, c.Bucket, c.Cluster)
-		if err := s.w.admit(ctx, t, err); err != nil {
+		if err := s.w.acquirePrefix(ctx, t, err); err != nil {
 			return err
 		}
-		if t.owner == c.Replica.Cluster() && (t.intact == nil || t.intact.Number < t.number) {
-			s.w.noteLoss(ctx, "the newest commits in log/")
+		if t.owner == c.Replica.Cluster() && (t.lastIntact == nil || t.lastIntact.Number < t.number) {
+			s.w.reportLoss(ctx, "the newest commits in log/")
 		}
-		s.tip, s.checked = &t, time.Time{}
+		s.tip = &t
+		s.tipCheckedAt = time.Time{}
 	}
 
-	goal, err := c.Replica.Catalog.Applied(ctx)
-	for err == nil {
-		var next *segment
-		next, err = s.next(ctx)
-		if next != nil && err == nil {
-			err = s.append(ctx, next)
-		}
-		if s.tip.intact != nil && s.tip.intact.Last >= goal {
-			break
-		}
-	}
-	if err == nil && time.Since(s.checked) >= lookAfter {
-		err = s.checkTip(ctx)
-	}
+	applied, err := c.Replica.Catalog.Applied(ctx)
 	if err != nil {
 		return err
 	}
+	if err := s.shipUpTo(ctx, applied); err != nil {
+		return err
+	}
+	if time.Since(s.tipCheckedAt) >= tipCheckEvery {
+		if err := s.checkTip(ctx); err != nil {
+			return err
+		}
+	}
 
 	s.probeBase(ctx)
-	s.planBase(ctx)
+	s.startBaseIfDue(ctx)
 	return s.writeMark(ctx)
 }
 
-// probeBase requests a new catalog snapshot if the current one is missing from the bucket.
-func (s *shipper) probeBase(ctx context.Context) {
-	if s.stopping || time.Since(s.probed) < probeEvery {
-		return
-	}
+// shipUpTo writes segments until the backup includes the Raft entry with the given index.
+func (s *shipper) shipUpTo(ctx context.Context, index uint64) error {
+	for {
+		next, err := s.nextSegment(ctx)
+		if err != nil {
+			return err
+		}
+		if next != nil {
+			if err := s.append(ctx, next); err != nil {
+				return err
+			}
+		}
 
-	s.probed = time.Now()
-	if _, err := s.w.config.Bucket.Stat(ctx, s.chainBase().Name); errors.Is(err, fs.ErrNotExist) && s.upload == nil {
-		s.w.noteLoss(ctx, "the copy of the catalog in catalog/")
-		s.w.rebase.Store(true)
+		if newest := s.tip.lastIntact; newest != nil && newest.Last >= index {
+			return nil
+		}
 	}
 }
 
-// noteLoss records and logs that the bucket has lost objects. It returns no error, because the
-// repair should go ahead even if recording fails.
-func (w *Writer) noteLoss(ctx context.Context, what string) {
-	err := w.config.NoteLoss(ctx, what)
-	w.config.Log.Warn("the bucket has lost objects, and the leader writes them again", "what", what, "err", err)
-}
-
-// next returns the next segment, or nil if there is nothing to write.
-func (s *shipper) next(ctx context.Context) (*segment, error) {
-	replica, prev := s.w.config.Replica, s.tip.intact
+// nextSegment returns the next segment, or nil if there is nothing to write.
+func (s *shipper) nextSegment(ctx context.Context) (*segment, error) {
+	replica := s.w.config.Replica
+	prev := s.tip.lastIntact
 	if prev != nil && prev.Number == s.tip.number && prev.Cluster == replica.Cluster() {
 		next := &segment{Prev: prev.Last, Base: prev.Base, Weight: prev.Weight}
 		if b, ok := s.finishedBase(); ok {
 			next.Base, next.Weight = b, 0
 		}
-		err := s.fill(ctx, next)
+		err := s.addEntries(ctx, next)
 		// If the new snapshot includes entries beyond the end of this segment, the segment must
 		// keep referring to the old snapshot.
 		if next.Base.Index > next.Last {
@@ -198,38 +199,39 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 
 	// Start over from a new catalog snapshot. Either there is no previous segment, or it is damaged
 	// or from an earlier cluster, or the Raft log no longer has the entry that follows it.
-	return s.begin(ctx)
+	return s.segmentWithNewBase(ctx)
 }
 
-// begin uploads a fresh catalog snapshot and returns a log segment that builds on it. That segment
-// can be restored without any earlier ones.
-func (s *shipper) begin(ctx context.Context) (*segment, error) {
+// segmentWithNewBase uploads a fresh catalog snapshot and returns a log segment that builds on it.
+// That segment can be restored without any earlier ones.
+func (s *shipper) segmentWithNewBase(ctx context.Context) (*segment, error) {
 	b, err := s.awaitBase(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	next := &segment{Prev: b.Index, Base: b, Time: b.Time}
-	if err := s.fill(ctx, next); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.addEntries(ctx, next); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	return next, nil
 }
 
-// fill copies the Raft entries after index next.Prev into the segment. If an entry is no longer in
-// the Raft log, the error matches [fs.ErrNotExist].
-func (s *shipper) fill(ctx context.Context, next *segment) error {
+// addEntries copies the Raft entries after index next.Prev into the segment. If an entry is no
+// longer in the Raft log, the error matches [fs.ErrNotExist].
+func (s *shipper) addEntries(ctx context.Context, next *segment) error {
 	replica := s.w.config.Replica
-	// The audit mark must cover all entries of the segment. With an older mark, a copy of the data
-	// directory that lacks the newest revocation would look current.
-	p, audits, err := replica.Catalog.PointWithAudits(ctx)
+	// Read the catalog's position and its audit log together. The segment records the newest audit
+	// entry, which a cluster later looks up in its own catalog to see whether it is up to date. If
+	// the segment recorded an older entry, a catalog without the last revocation would pass.
+	point, audits, err := replica.Catalog.PointWithAudits(ctx)
 	if err != nil {
 		return err
 	}
 
 	now, size := time.Now(), 0
 	next.Last = next.Prev
-	for next.Last < p.Index && size < segmentBytes {
+	for next.Last < point.Index && size < segmentBytes {
 		e, err := replica.Bucket.Entry(next.Last + 1)
 		if err != nil {
 			return err
@@ -240,8 +242,10 @@ func (s *shipper) fill(ctx context.Context, next *segment) error {
 		size += len(e.Data)
 	}
 
-	if next.Last >= p.Index {
-		next.Point, next.Audit, next.Time = &p, markOfLast(audits), now
+	if next.Last >= point.Index {
+		next.Point = &point
+		next.Audit = markOfLast(audits)
+		next.Time = now
 	}
 	next.Weight += int64(max(size, minWeight))
 	return nil
@@ -251,7 +255,9 @@ func (s *shipper) fill(ctx context.Context, next *segment) error {
 func (s *shipper) append(ctx context.Context, next *segment) error {
 	c := s.w.config
 	next.Number, next.Cluster = s.tip.number+1, c.Replica.Cluster()
-	if prev := s.tip.intact; prev != nil && next.Time.Before(prev.Time) {
+
+	// A restore finds segments by their time, so times must increase even if the clock goes back.
+	if prev := s.tip.lastIntact; prev != nil && next.Time.Before(prev.Time) {
 		next.Time = prev.Time
 	}
 	next.Time = next.Time.Truncate(time.Second).Add(time.Second).UTC()
@@ -270,7 +276,7 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 	}
 	name := segmentName(next.Number)
 	if err := c.Bucket.Create(ctx, name, data); errors.Is(err, bucket.ErrExists) {
-		return errMoved
+		return errTipChanged
 	} else if err != nil {
 		return err
 	}
@@ -279,16 +285,19 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 	}
 
 	if s.tip.owner != next.Cluster {
-		c.Log.Info("this cluster now writes its backup to the bucket", "bucket", c.Bucket.String(), "before", s.tip.owner)
-		s.marked = time.Time{}
+		c.Log.Info("this cluster now writes its backup to the bucket",
+			"bucket", c.Bucket.String(), "before", s.tip.owner)
+		s.markWrittenAt = time.Time{}
 	}
 	next.entries = nil
-	s.tip.number, s.tip.owner, s.tip.intact = next.Number, next.Cluster, next
+	s.tip.number = next.Number
+	s.tip.owner = next.Cluster
+	s.tip.lastIntact = next
 	return nil
 }
 
-// checkTip returns errMoved if the bucket has a newer segment than s.tip, or has lost that one. If
-// this cluster owns the prefix, it also rejects other clusters' takeover claims.
+// checkTip returns errTipChanged if s.tip is no longer the newest segment, or has vanished from the
+// bucket. If this cluster owns the prefix, it also rejects other clusters' takeover claims.
 func (s *shipper) checkTip(ctx context.Context) error {
 	t, found := s.tip, false
 	var claims []string
@@ -298,7 +307,7 @@ func (s *shipper) checkTip(ctx context.Context) error {
 		}
 		if n, ok := parseNumber(strings.TrimPrefix(o.Name, logPrefix)); ok {
 			if n != t.number {
-				return errMoved
+				return errTipChanged
 			}
 			found = true
 		} else if cluster, ok := strings.CutPrefix(o.Name, claimNote); ok {
@@ -306,63 +315,69 @@ func (s *shipper) checkTip(ctx context.Context) error {
 		}
 	}
 
-	own := t.owner == s.w.config.Replica.Cluster()
-	if !found && t.intact != nil && t.intact.Number == t.number {
-		if own {
-			s.w.noteLoss(ctx, "commits in log/, or the whole prefix")
+	isOwner := t.owner == s.w.config.Replica.Cluster()
+	if !found && t.lastIntact != nil && t.lastIntact.Number == t.number {
+		if isOwner {
+			s.w.reportLoss(ctx, "commits in log/, or the whole prefix")
 		}
-		return errMoved
+		return errTipChanged
 	}
-	if own {
-		s.answer(ctx, claims)
+	if isOwner {
+		s.refuseClaims(ctx, claims)
 	}
-	s.checked = time.Now()
+	s.tipCheckedAt = time.Now()
 	return nil
 }
 
-// answer rejects other clusters' requests to take over the bucket. Errors are ignored, because the
-// next call to checkTip will find the requests again.
-func (s *shipper) answer(ctx context.Context, claims []string) {
+// refuseClaims rejects other clusters' requests to take over the bucket. Errors are ignored,
+// because the next call to checkTip will find the requests again.
+func (s *shipper) refuseClaims(ctx context.Context, claims []string) {
 	c := s.w.config
 	for _, cluster := range claims {
 		if cluster == s.tip.owner {
 			_ = c.Bucket.Delete(ctx, claimNote+cluster)
-		} else if refuse(ctx, c.Bucket, cluster) == nil {
+		} else if refuseClaim(ctx, c.Bucket, cluster) == nil {
 			c.Log.Warn("a copy of this cluster has asked for its bucket, and was refused", "cluster", cluster)
 		}
 	}
 }
 
+// writeMark points the marker object at the newest segment. Unless s.oneShot is set, it does so at
+// most once per checkEvery.
 func (s *shipper) writeMark(ctx context.Context) error {
-	if s.tip.marked == s.tip.number || !s.stopping && time.Since(s.marked) < checkEvery {
+	isDue := s.oneShot || time.Since(s.markWrittenAt) >= checkEvery
+	if s.tip.markedNumber == s.tip.number || !isDue {
 		return nil
 	}
 
-	data, err := seal(mark{s.tip.owner, s.tip.number}, nil)
-	if err == nil {
-		err = uploadBytes(ctx, s.w.config.Bucket, markName, data)
+	data, err := seal(mark{Cluster: s.tip.owner, Segment: s.tip.number}, nil)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		s.tip.marked, s.marked = s.tip.number, time.Now()
+	if err := uploadBytes(ctx, s.w.config.Bucket, markName, data); err != nil {
+		return err
 	}
-	return err
+
+	s.tip.markedNumber = s.tip.number
+	s.markWrittenAt = time.Now()
+	return nil
 }
 
-// forgetProgress resets the upload progress for blobs and tiles if the prefix contains no segments,
-// since that suggests that it has been emptied.
-func (s *shipper) forgetProgress(ctx context.Context) error {
+// resetProgressIfEmpty resets the upload progress for blobs and tiles if the prefix contains no
+// segments, since that suggests that it has been emptied.
+func (s *shipper) resetProgressIfEmpty(ctx context.Context) error {
 	c := s.w.config
 	if first, err := firstNumber(ctx, c.Bucket); err != nil || first > 0 {
 		return err
 	}
 
-	s.w.relist.Store(true)
+	s.w.needsTileList.Store(true)
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err != nil || p.Address == "" {
 		return err
 	}
 
-	s.w.noteLoss(ctx, "commits in log/, or the whole prefix")
+	s.w.reportLoss(ctx, "commits in log/, or the whole prefix")
 	if p.Seq == 0 {
 		return nil
 	}

@@ -22,8 +22,8 @@ const (
 	jobPrune
 )
 
-// jobFaults holds the message to report when each job keeps failing.
-var jobFaults = [...]string{
+// failureMessages holds the message to report when each job keeps failing.
+var failureMessages = [...]string{
 	jobCatalog: "the backup to the bucket has stopped",
 	jobBase:    "a new copy of the catalog cannot be written to the bucket",
 	jobBlobs:   "blobs cannot be uploaded to the bucket",
@@ -48,12 +48,12 @@ type health struct {
 }
 
 type termState struct {
-	began time.Time // when this node became the leader; zero if it is not the leader
-	// current is the time up to which all commits have been backed up. It starts out as the time at
-	// which this node became the leader.
-	current  time.Time
-	failures [len(jobFaults)]failure
-	oldest   retry // the upload that has been failing for the longest time
+	leaderSince time.Time // when this node became the leader; zero if it is not the leader
+	// backedUpTo is the time up to which all commits have been backed up. It starts out as the time
+	// at which this node became the leader.
+	backedUpTo  time.Time
+	failures    [len(failureMessages)]failure
+	oldestRetry retry // the upload that has been failing for the longest time
 }
 
 type failure struct {
@@ -74,12 +74,14 @@ func (h *health) read() termState {
 }
 
 func (h *health) begin() {
-	h.update(func(s *termState) { *s = termState{began: time.Now(), current: time.Now()} })
+	h.update(func(s *termState) { *s = termState{leaderSince: time.Now(), backedUpTo: time.Now()} })
 }
 
-func (h *health) end()                 { h.update(func(s *termState) { *s = termState{} }) }
-func (h *health) shipped(at time.Time) { h.update(func(s *termState) { s.current = at }) }
-func (h *health) stuck(oldest retry)   { h.update(func(s *termState) { s.oldest = oldest }) }
+func (h *health) end()                       { h.update(func(s *termState) { *s = termState{} }) }
+func (h *health) setBackedUpTo(at time.Time) { h.update(func(s *termState) { s.backedUpTo = at }) }
+func (h *health) setOldestRetry(oldest retry) {
+	h.update(func(s *termState) { s.oldestRetry = oldest })
+}
 
 // report records the result of running a job. It logs only when the job starts failing or recovers.
 func (h *health) report(j job, err error) {
@@ -95,9 +97,9 @@ func (h *health) report(j job, err error) {
 
 	switch {
 	case err != nil && (before == nil || errors.Is(err, ErrForeign) != errors.Is(before, ErrForeign)):
-		h.log.Warn(jobFaults[j], "err", err)
+		h.log.Warn(failureMessages[j], "err", err)
 	case err == nil && before != nil:
-		h.log.Info("a fault of the backup to the bucket has ended", "fault", jobFaults[j])
+		h.log.Info("a fault of the backup to the bucket has ended", "fault", failureMessages[j])
 	}
 }
 
@@ -119,8 +121,8 @@ func (w *Writer) Status(ctx context.Context) Status {
 	p, _ := w.config.Replica.Bucket.Progress(ctx, st.Address)
 	end, _ := w.config.Replica.Catalog.Root()
 	st.Unconfirmed = max(end-p.Seq, 0) + int64(len(p.Missing))
-	if s := w.health.read(); !s.began.IsZero() && s.current.After(s.began) {
-		st.Current = s.current.UTC().Truncate(time.Second)
+	if s := w.health.read(); !s.leaderSince.IsZero() && s.backedUpTo.After(s.leaderSince) {
+		st.Current = s.backedUpTo.UTC().Truncate(time.Second)
 	}
 	return st
 }
@@ -128,28 +130,28 @@ func (w *Writer) Status(ctx context.Context) Status {
 // Problems calls add for each persistent problem with the backup. Only the leader reports any. The
 // messages never contain module paths.
 func (w *Writer) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
-	s := w.health.read()
-	if s.began.IsZero() {
+	state := w.health.read()
+	if state.leaderSince.IsZero() {
 		return
 	}
-	if err := s.failures[jobCatalog].err; errors.Is(err, ErrForeign) {
+	if err := state.failures[jobCatalog].err; errors.Is(err, ErrForeign) {
 		add("bucket-owner", "there is no backup: %v", err)
 		return
 	}
-	if loss, open := w.config.openLoss(ctx); open {
+	if loss, open := w.config.unresolvedLoss(ctx); open {
 		defer add("bucket", "at %s, the bucket had lost %s; the leader writes again what the cluster still has; "+
 			"find the cause, such as a lifecycle rule, and then run modmirror scrub", formatTime(loss.Time), loss.Reason)
 	}
 
-	for j, f := range s.failures {
+	for j, f := range state.failures {
 		if f.err != nil && time.Since(f.since) >= failingLimit {
-			add("bucket", "%s: %v", jobFaults[j], f.err)
+			add("bucket", "%s: %v", failureMessages[j], f.err)
 			// Report only this failure. Any other problem is either a consequence of it or will be
 			// reported once it is fixed.
 			return
 		}
 	}
-	if time.Since(s.current) >= catalogLimit {
+	if time.Since(state.backedUpTo) >= catalogLimit {
 		add("bucket-behind", "the catalog in the bucket is more than a minute behind; check the bucket and the network")
 	}
 
@@ -158,9 +160,9 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 	if err != nil {
 		return
 	}
-	if len(p.Missing) > 0 && s.oldest.why != nil && time.Since(s.oldest.since) >= missingLimit {
+	if len(p.Missing) > 0 && state.oldestRetry.err != nil && time.Since(state.oldestRetry.since) >= missingLimit {
 		add("bucket-behind", "the bucket lacks the blobs of %s; the oldest: %v; if no node has them, "+
-			"run modmirror import with a backup", artifact.Count(len(p.Missing), "version"), s.oldest.why)
+			"run modmirror import with a backup", artifact.Count(len(p.Missing), "version"), state.oldestRetry.err)
 	}
 	if next, _, err := replica.Catalog.Change(ctx, p.Seq); err == nil && time.Since(next.At) >= backlogLimit {
 		add("bucket-behind",
@@ -181,8 +183,8 @@ func (w *Writer) Metrics() *metric.Set {
 
 func (w *Writer) lagSeconds() float64 {
 	s := w.health.read()
-	if s.began.IsZero() {
+	if s.leaderSince.IsZero() {
 		return 0
 	}
-	return time.Since(s.current).Seconds()
+	return time.Since(s.backedUpTo).Seconds()
 }

@@ -18,11 +18,11 @@ import (
 const (
 	tilePrefix = "sumdb/"
 	tilesEvery = 4 * time.Second
-	// tilesFollow is how long to keep scanning for new tiles after a commit, since the node may
+	// tileScanWindow is how long to keep scanning for new tiles after a commit, since the node may
 	// still be downloading them.
-	tilesFollow = time.Minute
-	tilesIdle   = 10 * time.Minute // how often the directory is searched while there are no commits
-	tilesRelist = 24 * time.Hour   // how often the bucket is listed, to find lost tiles
+	tileScanWindow    = time.Minute
+	idleTileScanEvery = 10 * time.Minute // how often the directory is searched while there are no commits
+	tileListEvery     = 24 * time.Hour   // how often the bucket is listed, to find lost tiles
 
 	maxTileFailures = 8 // uploadAll gives up after this many failed uploads
 )
@@ -33,30 +33,34 @@ type tileUploader struct {
 	w     *Writer
 	sizes map[string]int64 // the size of each tile in the bucket, by name
 	// applied is the catalog's Raft index as of the previous run. It is used to detect new commits.
-	applied uint64
-	changed time.Time // when a new commit was last detected
-	listed  time.Time // when the bucket was last listed
-	walked  time.Time // when the last successful scan for local tiles started
-	probed  time.Time // when the bucket was last spot-checked for a missing tile
+	applied      uint64
+	lastCommitAt time.Time // when a new commit was last detected
+	listedAt     time.Time // when the bucket was last listed
+	scannedAt    time.Time // when the last successful scan for local tiles started
+	probedAt     time.Time // when the bucket was last spot-checked for a missing tile
 }
 
+// round uploads the tiles that are new or have grown, and returns the delay until the next round.
 func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	applied, err := u.w.config.Replica.Catalog.Applied(ctx)
 	if err != nil {
 		return 0, err
 	}
 
-	if u.w.relist.Swap(false) {
-		u.applied, u.listed = 0, time.Time{}
+	if u.w.needsTileList.Swap(false) {
+		u.applied = 0
+		u.listedAt = time.Time{}
 	}
 	if applied != u.applied {
-		u.applied, u.changed = applied, time.Now()
+		u.applied = applied
+		u.lastCommitAt = time.Now()
 	}
-	if u.walked.Sub(u.changed) > tilesFollow && time.Since(u.walked) < tilesIdle {
+	isIdle := u.scannedAt.Sub(u.lastCommitAt) > tileScanWindow
+	if isIdle && time.Since(u.scannedAt) < idleTileScanEvery {
 		return tilesEvery, nil
 	}
 
-	if time.Since(u.listed) > tilesRelist || u.isOneLost(ctx) {
+	if time.Since(u.listedAt) > tileListEvery || u.isRandomTileLost(ctx) {
 		if err := u.list(ctx); err != nil {
 			return 0, err
 		}
@@ -66,23 +70,25 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	names, err := u.search(ctx, dir)
 	// Wait long enough that scanning the directory uses at most 2% of one CPU.
 	wait := max(tilesEvery, 50*time.Since(begin))
-	if err == nil {
-		err = u.uploadAll(ctx, dir, names)
+	if err != nil {
+		return wait, err
 	}
-	if err == nil {
-		u.walked = begin
+	if err := u.uploadAll(ctx, dir, names); err != nil {
+		return wait, err
 	}
-	return wait, err
+
+	u.scannedAt = begin
+	return wait, nil
 }
 
-// isOneLost spot-checks a random uploaded tile, and reports whether it is missing from the bucket.
-// It checks at most once per probeEvery.
-func (u *tileUploader) isOneLost(ctx context.Context) bool {
-	if time.Since(u.probed) < probeEvery {
+// isRandomTileLost spot-checks a random uploaded tile, and reports whether it is missing from the
+// bucket. It checks at most once per probeEvery.
+func (u *tileUploader) isRandomTileLost(ctx context.Context) bool {
+	if time.Since(u.probedAt) < probeEvery {
 		return false
 	}
 
-	u.probed = time.Now()
+	u.probedAt = time.Now()
 	for name := range u.sizes { // map iteration picks a random tile
 		_, err := u.w.config.Bucket.Stat(ctx, name)
 		return errors.Is(err, fs.ErrNotExist)
@@ -90,6 +96,7 @@ func (u *tileUploader) isOneLost(ctx context.Context) bool {
 	return false
 }
 
+// list refreshes u.sizes from a listing of the bucket, and records a loss if a tile has vanished.
 func (u *tileUploader) list(ctx context.Context) error {
 	sizes := map[string]int64{}
 	for o, err := range u.w.config.Bucket.List(ctx, tilePrefix, "") {
@@ -101,11 +108,12 @@ func (u *tileUploader) list(ctx context.Context) error {
 
 	for name := range u.sizes {
 		if _, ok := sizes[name]; !ok {
-			u.w.noteLoss(ctx, "tiles in sumdb/")
+			u.w.reportLoss(ctx, "tiles in sumdb/")
 			break
 		}
 	}
-	u.sizes, u.listed = sizes, time.Now()
+	u.sizes = sizes
+	u.listedAt = time.Now()
 	return nil
 }
 

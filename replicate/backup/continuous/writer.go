@@ -32,15 +32,17 @@ type Config struct {
 // A Writer writes the continuous backup while its node leads. It keeps no state on disk: the bucket
 // and the catalog tell the next leader where to continue.
 type Writer struct {
-	config     Config
-	health     health
-	succession succession
-	owned      atomic.Bool // the last check confirmed that this cluster wrote the newest segment
-	// holds is true while this cluster is believed to own the bucket prefix. Unlike the field
-	// above, it stays true after a transient error.
-	holds  atomic.Bool
-	rebase atomic.Bool // requests a new catalog snapshot, for example after an object was lost
-	relist atomic.Bool // requests a new listing of the bucket's tiles, which may have been lost
+	config   Config
+	health   health
+	takeover takeoverState
+
+	// confirmedOwner is true if the last check found that this cluster wrote the newest segment.
+	confirmedOwner atomic.Bool
+	// presumedOwner is true while this cluster is believed to own the bucket prefix. Unlike
+	// confirmedOwner, it stays true after a transient error.
+	presumedOwner atomic.Bool
+	needsNewBase  atomic.Bool // requests a new catalog snapshot, for example after an object was lost
+	needsTileList atomic.Bool // requests a new listing of the bucket's tiles, which may have been lost
 
 	stopOnce sync.Once
 	stop     chan struct{} // closed by Flush
@@ -99,22 +101,22 @@ func (w *Writer) lead(ctx context.Context) {
 
 	w.health.begin()
 	defer w.health.end()
-	defer w.owned.Store(false)
-	defer w.holds.Store(false)
+	defer w.confirmedOwner.Store(false)
+	defer w.presumedOwner.Store(false)
 
-	term, cancel := context.WithCancel(ctx)
+	leaderCtx, cancel := context.WithCancel(ctx)
 	shipper := &shipper{w: w}
 	var g sync.WaitGroup
 	g.Go(func() {
-		w.repeat(term, jobCatalog, shipper.round)
-		shipper.dropUpload()
+		w.repeat(leaderCtx, jobCatalog, shipper.round)
+		shipper.cancelUpload()
 	})
-	g.Go(func() { w.answerClaims(term) })
-	g.Go(func() { w.repeat(term, jobBlobs, newBlobUploader(w).round) })
-	g.Go(func() { w.repeat(term, jobTiles, (&tileUploader{w: w}).round) })
+	g.Go(func() { w.watchClaims(leaderCtx) })
+	g.Go(func() { w.repeat(leaderCtx, jobBlobs, newBlobUploader(w).round) })
+	g.Go(func() { w.repeat(leaderCtx, jobTiles, (&tileUploader{w: w}).round) })
 	g.Go(func() {
-		if artifact.Sleep(term, firstPrune) {
-			w.repeat(term, jobPrune, w.prune)
+		if artifact.Sleep(leaderCtx, firstPrune) {
+			w.repeat(leaderCtx, jobPrune, w.prune)
 		}
 	})
 
@@ -135,7 +137,7 @@ type round func(context.Context) (time.Duration, error)
 func (w *Writer) repeat(ctx context.Context, j job, run round) {
 	retry := firstRetry
 	for wait := time.Duration(0); ctx.Err() == nil && artifact.Sleep(ctx, wait); {
-		if j != jobCatalog && !w.owned.Load() {
+		if j != jobCatalog && !w.confirmedOwner.Load() {
 			wait = leaderCheckEvery
 			continue
 		}
@@ -170,17 +172,17 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 	if !w.config.Replica.IsActiveLeader() {
 		return nil
 	}
-	defer w.endDisplacement(ctx)
+	defer w.deleteDisplacedNote(ctx)
 
-	shipper := &shipper{w: w, stopping: true}
-	if _, err := shipper.round(ctx); err != nil || !w.owned.Load() {
+	shipper := &shipper{w: w, oneShot: true}
+	if _, err := shipper.round(ctx); err != nil || !w.confirmedOwner.Load() {
 		return err
 	}
 
 	// Uploading blobs commits a progress update, so run the shipper again to back that up too.
 	for _, run := range []round{newBlobUploader(w).round, shipper.round, (&tileUploader{w: w}).round} {
-		_, failed := run(ctx)
-		err = errors.Join(err, failed)
+		_, roundErr := run(ctx)
+		err = errors.Join(err, roundErr)
 	}
 	return err
 }

@@ -234,7 +234,7 @@ func TestExceptions(t *testing.T) {
 		seq, err := s.replica.Catalog.SeqOf(t.Context(), present.Version)
 		must(t, err)
 		must(t, s.replica.Bucket.Lost(t.Context(), b.String(), seq))
-		pass(lastBlobRetry)
+		pass(maxBlobRetry)
 		s.wantBackedUp(absent, present)
 		if st := s.writer.Status(t.Context()); st.Unconfirmed != 0 {
 			t.Errorf("Status() = %+v", st)
@@ -294,7 +294,7 @@ func TestTiles(t *testing.T) {
 		s.writeFile(dir+".cursor", tile(1))
 		s.writeFile(dir+"tile/8/0/002", []byte("damaged"))
 		for width := 1; width <= 2; width++ {
-			pass(2 * tilesFollow)
+			pass(2 * tileScanWindow)
 			s.publish(fmt.Sprint("m", width))
 			pass(promised) // a node fetches tiles after the commit
 			s.writeFile(dir+"tile/8/0/001", tile(width))
@@ -311,7 +311,7 @@ func TestTiles(t *testing.T) {
 		}
 
 		b.Set(dir+"tile/8/0/001", nil)
-		pass(tilesIdle + 2*tilesFollow)
+		pass(idleTileScanEvery + 2*tileScanWindow)
 		if s.wantLoss(); !bytes.Equal(b.Bytes(dir+"tile/8/0/001"), tile(2)) {
 			t.Error("the lost tile was not written again")
 		}

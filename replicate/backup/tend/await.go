@@ -41,35 +41,35 @@ func (mt *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version
 	}
 
 	var zips []artifact.Digest
-	e := &Erasure{Bucket: mt.config.Bucket.String()}
+	erasure := &Erasure{Bucket: mt.config.Bucket.String()}
 	for z, err := range mt.config.Replica.Retention.Dropped(ctx) {
 		if err != nil {
 			return nil, err
 		}
 		if slices.Contains(removed, z.Module) {
 			zips = append(zips, z.Ref.Digest)
-			e.Objects = append(e.Objects, bucket.BlobName(z.Ref.Digest))
+			erasure.Objects = append(erasure.Objects, bucket.BlobName(z.Ref.Digest))
 		}
 	}
 	if len(zips) == 0 {
 		return nil, nil
 	}
 
-	for _, name := range e.Objects {
+	for _, name := range erasure.Objects {
 		if err := mt.awaitGone(ctx, name); err != nil {
-			return e, fmt.Errorf("the zip is not erased in %s yet (%v); the leader keeps trying: "+
-				"see modmirror cluster status, and repeat this command to check", e.Bucket, err)
+			return erasure, fmt.Errorf("the zip is not erased in %s yet (%v); the leader keeps trying: "+
+				"see modmirror cluster status, and repeat this command to check", erasure.Bucket, err)
 		}
 	}
-	e.Erased = true
+	erasure.Erased = true
 
 	for _, d := range zips {
-		if err := mt.findRemains(ctx, d, e); err != nil {
-			return e, fmt.Errorf("cannot tell whether %s keeps other copies or object versions of the zip: %w",
-				e.Bucket, err)
+		if err := mt.findRemains(ctx, d, erasure); err != nil {
+			return erasure, fmt.Errorf("cannot tell whether %s keeps other copies or object versions of the zip: %w",
+				erasure.Bucket, err)
 		}
 	}
-	return e, nil
+	return erasure, nil
 }
 
 func (mt *Maintainer) awaitGone(ctx context.Context, name string) error {
@@ -88,9 +88,10 @@ func (mt *Maintainer) awaitGone(ctx context.Context, name string) error {
 // object versions kept by the bucket. It records what it finds in e.
 func (mt *Maintainer) findRemains(ctx context.Context, d artifact.Digest, e *Erasure) error {
 	versions := 0
-	switch o, err := mt.config.Bucket.Stat(ctx, trashName(d)); {
+	o, err := mt.config.Bucket.Stat(ctx, trashName(d))
+	switch {
 	case err == nil:
-		versions-- // the current object is not an old version
+		versions-- // Bucket.Versions will count this object too, but it is not an old version
 		e.Trash = append(e.Trash, o.Name)
 		e.Until = o.Written.Add(mt.config.TrashKeep).UTC()
 	case !errors.Is(err, fs.ErrNotExist):

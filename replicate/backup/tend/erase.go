@@ -3,24 +3,22 @@ package tend
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math"
 	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
-	"modmirror/replicate/backup/continuous"
 )
 
 const (
 	// batchSize is the number of zips processed together. Each batch requires a scan of all
 	// manifests to see which zips are still in use.
-	batchSize  = 1 << 14
-	lateUpload = time.Minute // time allowed for a previous leader's uploads to finish
-	sweepEvery = time.Hour
-	// lossSweep is how long to wait after a blob is lost before looking for it in the trash. By
-	// then, the leader has usually uploaded its own copy.
-	lossSweep = 30 * time.Second
+	batchSize         = 1 << 14
+	uploadGracePeriod = time.Minute // time allowed for a previous leader's uploads to finish
+	sweepEvery        = time.Hour
+	// sweepDelayAfterLoss is how long to wait after a blob is lost before looking for it in the
+	// trash. By then, the leader has usually uploaded its own copy.
+	sweepDelayAfterLoss = 30 * time.Second
 )
 
 // An eraser runs on the leader. It moves dropped zips to the bucket's trash, and periodically
@@ -32,46 +30,46 @@ const (
 // all such uploads must have finished.
 type eraser struct {
 	*Maintainer
-	erasure, sweep schedule
-	// thorough makes the next trash cleanup examine all zips, not just the expired ones.
-	thorough bool
-	// missing is the number of catalog changes whose blobs were missing from the bucket at the
-	// previous check. An increase triggers an early search of the trash.
-	missing int
+	erasure schedule // when to look for dropped zips
+	sweep   schedule // when to sweep the trash
+	// sweepAll makes the next sweep examine all zips in the trash, not just the expired ones.
+	sweepAll bool
+	// lastMissingCount is the number of catalog changes whose blobs were missing from the bucket at
+	// the previous check. An increase triggers an early search of the trash.
+	lastMissingCount int
 
 	state *state // saved progress; not loaded until the catalog has a dropped zip
-	epoch uint64 // the last seen value of Retention.Epoch
-	// looked tracks the progress of erasing. Every zip that the catalog dropped before this seq has
-	// been erased from the bucket at least once.
-	looked int64
-	// again is the seq up to which dropped zips will be erased a second time, in case a late upload
-	// has recreated them.
-	again int64
-	// againAt is when the second erasure is due, or zero if none is scheduled.
-	againAt time.Time
+	epoch uint64 // the last seen value of Retention.Epoch; a change triggers an erasure
+	// firstPassEnd is the seq before which every dropped zip has been erased at least once.
+	firstPassEnd int64
+	// secondPassEnd is the seq at which the scheduled second pass stops. That pass starts at
+	// state.Erased.
+	secondPassEnd int64
+	// secondPassAt is when the second erasure is due, or zero if none is scheduled.
+	secondPassAt time.Time
 }
 
 // lead moves dropped zips to the trash and cleans up the trash for as long as this node is the
 // leader.
 func (e *eraser) lead(ctx context.Context) {
-	defer e.report(jobErase, nil)
-	defer e.report(jobSweep, nil)
+	defer e.recordResult(jobErase, nil)
+	defer e.recordResult(jobSweep, nil)
 
 	for e.config.Replica.IsActiveLeader() {
 		e.watchLosses(ctx)
 
 		epoch := e.config.Replica.Retention.Epoch()
-		if epoch != e.epoch || e.leftover.Load() != nil || e.erasure.isDue() {
+		if epoch != e.epoch || e.leftoverSeq.Load() != nil || e.erasure.isDue() {
 			e.epoch = epoch
 			err := e.eraseDue(ctx)
-			e.erasure.next(e.nextLook(), err)
-			e.report(jobErase, err)
+			e.erasure.next(e.nextErasureDelay(), err)
+			e.recordResult(jobErase, err)
 		}
 
 		if e.sweep.isDue() {
 			err := e.sweepTrash(ctx)
 			e.sweep.next(sweepEvery, err)
-			e.report(jobSweep, err)
+			e.recordResult(jobSweep, err)
 		}
 
 		if !artifact.Sleep(ctx, tick) {
@@ -85,26 +83,19 @@ func (e *eraser) lead(ctx context.Context) {
 func (e *eraser) watchLosses(ctx context.Context) {
 	// The error can be ignored here, because the catalog logs any damage that it finds.
 	p, _ := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String())
-	if soon := time.Now().Add(lossSweep); len(p.Missing) > e.missing && soon.Before(e.sweep.at) {
+	if soon := time.Now().Add(sweepDelayAfterLoss); len(p.Missing) > e.lastMissingCount && soon.Before(e.sweep.at) {
 		e.sweep.at = soon
 	}
-	e.missing = len(p.Missing)
+	e.lastMissingCount = len(p.Missing)
 }
 
-// isObjectFault reports whether err affects only one object, such as a locked or archived one. Work
-// on the other objects should then continue.
-func (mt *Maintainer) isObjectFault(ctx context.Context, err error) bool {
-	if errors.Is(err, errInterrupted) || isNotOwner(err) {
-		return false
-	}
-	return errors.Is(err, errKept) || continuous.Answers(ctx, mt.config.Bucket)
-}
-
-func (e *eraser) nextLook() time.Duration {
-	if e.againAt.IsZero() {
+// nextErasureDelay returns how long to wait before calling eraseDue again, if no new zip is
+// dropped.
+func (e *eraser) nextErasureDelay() time.Duration {
+	if e.secondPassAt.IsZero() {
 		return sweepEvery
 	}
-	return lateUpload
+	return uploadGracePeriod
 }
 
 // eraseDue erases the zips that were recently dropped from the catalog. After a delay, it erases
@@ -112,38 +103,44 @@ func (e *eraser) nextLook() time.Duration {
 // the catalog lists no dropped zips.
 func (e *eraser) eraseDue(ctx context.Context) error {
 	c := e.config
-	leftover := e.leftover.Swap(nil)
+	leftover := e.leftoverSeq.Swap(nil)
 	if e.state == nil {
-		if err := e.loadState(ctx); e.state == nil {
+		if err := e.loadState(ctx); err != nil {
 			return err
 		}
-		e.looked = e.state.Erased
+		if e.state == nil { // the catalog has no dropped zips
+			return nil
+		}
+		e.firstPassEnd = e.state.Erased
 	}
 	if leftover != nil {
-		e.looked = min(e.looked, *leftover)
+		e.firstPassEnd = min(e.firstPassEnd, *leftover)
 	}
 
 	// eraseRange iterates in module order, not seq order, so it may miss a drop that is committed
-	// while it runs. Do not advance e.looked beyond the catalog's current end.
+	// while it runs. The next call must find such a drop, so do not advance beyond the catalog's
+	// current end.
 	end, _ := c.Replica.Catalog.Root()
-	next, err := e.eraseRange(ctx, e.looked, math.MaxInt64)
+	next, err := e.eraseRange(ctx, e.firstPassEnd, math.MaxInt64)
 	if err != nil {
 		return err
 	}
-	e.looked = min(next, end)
+	e.firstPassEnd = min(next, end)
 
-	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
-	isSecondPassDue := !e.againAt.IsZero() && !time.Now().Before(e.againAt) && p.Seq >= e.again
+	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
+	// The second pass waits for a previous leader's uploads to time out, and for this leader's
+	// uploads to get past the drops.
+	isSecondPassDue := !e.secondPassAt.IsZero() && !time.Now().Before(e.secondPassAt) && progress.Seq >= e.secondPassEnd
 	if err == nil && isSecondPassDue {
-		if _, err := e.eraseRange(ctx, e.state.Erased, e.again); err != nil {
+		if _, err := e.eraseRange(ctx, e.state.Erased, e.secondPassEnd); err != nil {
 			return err
 		}
-		e.state.Erased, e.againAt = e.again, time.Time{}
+		e.state.Erased, e.secondPassAt = e.secondPassEnd, time.Time{}
 		err = e.save(ctx, eraseState, *e.state)
 	}
 
-	if e.againAt.IsZero() && e.looked > e.state.Erased {
-		e.again, e.againAt = e.looked, time.Now().Add(lateUpload)
+	if e.secondPassAt.IsZero() && e.firstPassEnd > e.state.Erased {
+		e.secondPassEnd, e.secondPassAt = e.firstPassEnd, time.Now().Add(uploadGracePeriod)
 	}
 	return err
 }
@@ -165,7 +162,7 @@ func (e *eraser) loadState(ctx context.Context) error {
 
 // eraseRange erases the zips that were dropped by the catalog changes in [from, to). It returns the
 // seq that follows the last such change.
-func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, failed error) {
+func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, eraseErr error) {
 	var batch []artifact.DroppedZip
 	next = from
 	for z, err := range e.config.Replica.Retention.Dropped(ctx) {
@@ -177,23 +174,28 @@ func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, fa
 		}
 		next = max(next, z.Seq+1)
 
-		if found, err := e.exists(ctx, bucket.BlobName(z.Ref.Digest)); err != nil && e.isObjectFault(ctx, err) {
-			failed = err
-		} else if err != nil {
-			return from, err
-		} else if found {
+		found, err := e.exists(ctx, bucket.BlobName(z.Ref.Digest))
+		if err != nil {
+			if !e.affectsOneObject(ctx, err) {
+				return from, err
+			}
+			eraseErr = err
+		}
+		if found {
 			batch = append(batch, z)
 		}
 
 		if len(batch) == batchSize {
-			failed = cmp.Or(failed, e.eraseBatch(ctx, batch))
+			eraseErr = cmp.Or(eraseErr, e.eraseBatch(ctx, batch))
 			batch = nil
 		}
 	}
-	return next, cmp.Or(failed, e.eraseBatch(ctx, batch))
+	return next, cmp.Or(eraseErr, e.eraseBatch(ctx, batch))
 }
 
-func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) (kept error) {
+// eraseBatch erases the zips in batch that no manifest refers to. If an error affects only one zip,
+// it continues with the others, and returns the last such error.
+func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) error {
 	if len(batch) == 0 {
 		return nil
 	}
@@ -206,21 +208,22 @@ func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) (k
 		return err
 	}
 
+	var objectErr error
 	for _, z := range batch {
-		switch err := e.erase(ctx, z, refs); {
-		case err != nil && e.isObjectFault(ctx, err):
-			kept = err
-		case err != nil:
-			return err
+		if err := e.erase(ctx, z, refs); err != nil {
+			if !e.affectsOneObject(ctx, err) {
+				return err
+			}
+			objectErr = err
 		}
 	}
-	return kept
+	return objectErr
 }
 
 // erase moves a zip to the trash, unless it is in use again.
 func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *references) error {
 	d := z.Ref.Digest
-	if free, err := refs.isFree(ctx, z); !free {
+	if free, err := refs.isErasable(ctx, z); !free {
 		return err
 	}
 	if err := e.checkOwner(ctx); err != nil {
@@ -234,16 +237,16 @@ func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *referen
 		e.sweep.at = expires
 	}
 
-	if free, err := refs.isFree(ctx, z); !free { // check again, since copying may have taken minutes
+	if free, err := refs.isErasable(ctx, z); !free { // check again, since copying may have taken minutes
 		return err
 	}
 	err := e.delete(ctx, bucket.BlobName(d))
 	// The zip may have been published again just before the delete. Check even after an error,
 	// because the delete may still have taken effect.
-	if free, _ := refs.isFree(ctx, z); !free {
+	if free, _ := refs.isErasable(ctx, z); !free {
 		// Process the trash right away, so that the zip is restored from it.
 		e.sweep.at = time.Time{}
-		e.thorough = true
+		e.sweepAll = true
 	}
 
 	if err == nil {

@@ -206,9 +206,9 @@ func TestUploadEndsAfterRemoval(t *testing.T) {
 		s.commit(z)
 		pass(soon)
 		s.remove(z)
-		pass(10 * lateUpload)
+		pass(10 * uploadGracePeriod)
 		release()
-		pass(2 * lateUpload)
+		pass(2 * uploadGracePeriod)
 		s.want(z, "trash")
 
 		s.bucket.Set(z.blob, []byte(z.data)) // by a former leader, much later
@@ -222,10 +222,10 @@ func TestNewLeaderSkipsErasedZips(t *testing.T) {
 	run(t, func(s *site) {
 		z := s.publish("m")
 		s.remove(z)
-		pass(3 * lateUpload)
+		pass(3 * uploadGracePeriod)
 		s.on(buckettest.Stat, z.blob, func() error { s.Error("the zip was looked for again"); return nil })
 		s.restart()
-		pass(3 * lateUpload)
+		pass(3 * uploadGracePeriod)
 	})
 }
 

@@ -16,12 +16,14 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
 )
 
 const (
 	trashPrefix = "trash/sha256/"
 	eraseState  = "upkeep/erase.json"
 	scrubState  = "upkeep/scrub.json"
+	stateFormat = 1
 	maxState    = 4 << 10 // bytes
 )
 
@@ -96,8 +98,8 @@ func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Dige
 	return mt.verify(ctx, to, got.Digest)
 }
 
-// errKept means that an object still exists even though the bucket reported deleting it.
-var errKept = errors.New("the bucket reported the delete as done, and still has the object")
+// errNotDeleted means that an object still exists even though the bucket reported deleting it.
+var errNotDeleted = errors.New("the bucket reported the delete as done, and still has the object")
 
 // delete deletes an object if this cluster owns the prefix, and checks that it is gone.
 func (mt *Maintainer) delete(ctx context.Context, name string) error {
@@ -110,7 +112,7 @@ func (mt *Maintainer) delete(ctx context.Context, name string) error {
 
 	found, err := mt.exists(ctx, name)
 	if found {
-		return fmt.Errorf("%s/%s: %w; check its retention and permissions", mt.config.Bucket, name, errKept)
+		return fmt.Errorf("%s/%s: %w; check its retention and permissions", mt.config.Bucket, name, errNotDeleted)
 	}
 	return err
 }
@@ -130,6 +132,8 @@ type state struct {
 	Sample int64 `json:"sample,omitzero"`
 }
 
+// load reads a saved state. It returns the zero state if the object is missing, malformed or from
+// another cluster.
 func (mt *Maintainer) load(ctx context.Context, name string) (s state, err error) {
 	r, _, err := mt.config.Bucket.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -143,14 +147,15 @@ func (mt *Maintainer) load(ctx context.Context, name string) (s state, err error
 	if err != nil {
 		return state{}, err
 	}
-	if json.Unmarshal(data, &s) != nil || s.Format != 1 || s.Cluster != mt.config.Replica.Cluster() {
+	if json.Unmarshal(data, &s) != nil || s.Format != stateFormat || s.Cluster != mt.config.Replica.Cluster() {
 		return state{}, nil
 	}
 	return s, nil
 }
 
 func (mt *Maintainer) save(ctx context.Context, name string, s state) error {
-	s.Format, s.Cluster = 1, mt.config.Replica.Cluster()
+	s.Format = stateFormat
+	s.Cluster = mt.config.Replica.Cluster()
 	data, err := json.Marshal(s)
 	if err != nil {
 		return err
@@ -160,4 +165,13 @@ func (mt *Maintainer) save(ctx context.Context, name string, s state) error {
 		return err
 	}
 	return mt.config.Bucket.Put(ctx, name, bytes.NewReader(data), int64(len(data)))
+}
+
+// affectsOneObject reports whether err affects only one object, such as a locked or archived one.
+// Work on the other objects should then continue.
+func (mt *Maintainer) affectsOneObject(ctx context.Context, err error) bool {
+	if errors.Is(err, errInterrupted) || isNotOwner(err) {
+		return false
+	}
+	return errors.Is(err, errNotDeleted) || continuous.IsReachable(ctx, mt.config.Bucket)
 }

@@ -7,8 +7,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// pauseForEach is the number of manifests to read between pauses.
-const pauseForEach = 4096
+// manifestsPerPause is the number of manifests to read between pauses.
+const manifestsPerPause = 4096
 
 // references tracks which blobs of a batch are still in use by a manifest.
 type references struct {
@@ -39,7 +39,7 @@ func (r *references) read(ctx context.Context) error {
 		r.add(man)
 
 		count++
-		if count%pauseForEach == 0 {
+		if count%manifestsPerPause == 0 {
 			artifact.Sleep(ctx, time.Millisecond) // yield the CPU to client requests
 		}
 	}
@@ -69,14 +69,14 @@ func (r *references) catchUp(ctx context.Context) error {
 
 func (r *references) add(man artifact.Manifest) {
 	for _, ref := range blobsOf(man) {
-		if _, asked := r.live[ref.Digest]; asked {
+		if _, tracked := r.live[ref.Digest]; tracked {
 			r.live[ref.Digest] = true
 		}
 	}
 }
 
-// isFree reports whether z is still dropped, and no manifest references it.
-func (r *references) isFree(ctx context.Context, z artifact.DroppedZip) (bool, error) {
+// isErasable reports whether z is still dropped, and no manifest references it.
+func (r *references) isErasable(ctx context.Context, z artifact.DroppedZip) (bool, error) {
 	if err := r.catchUp(ctx); err != nil {
 		return false, err
 	}

@@ -1,7 +1,6 @@
 package tend
 
 import (
-	"cmp"
 	"context"
 	"hash/maphash"
 	"math/rand/v2"
@@ -38,9 +37,9 @@ const namesInPart = 1 << 18
 func (mt *Maintainer) AskScrub(start bool) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
-	wasRunning := mt.asked.Swap(start)
+	wasRunning := mt.scrubRequested.Swap(start)
 	if start && !wasRunning {
-		mt.scrubbed = Status{Done: mt.scrubbed.Done}
+		mt.scrubStatus = Status{Done: mt.scrubStatus.Done}
 	}
 }
 
@@ -62,33 +61,33 @@ func (mt *Maintainer) runScrubs(ctx context.Context) {
 		}
 
 		switch {
-		case mt.asked.Load():
-			mt.runAskedScrub(ctx)
+		case mt.scrubRequested.Load():
+			mt.runManualScrub(ctx)
 		case mt.config.ScrubEvery == 0 || !mt.config.Replica.IsActiveLeader():
 			due = schedule{at: time.Now().Add(firstScrub)}
-			mt.report(jobScrub, nil)
+			mt.recordResult(jobScrub, nil)
 		case due.isDue():
-			s := &scrub{Maintainer: mt, early: early, part: namesInPart, sample: sampleBlobs}
+			s := &scrub{Maintainer: mt, early: early, partSize: namesInPart, sampleSize: sampleBlobs}
 			err := s.run(ctx)
 			early = early && err != nil
 			due.next(time.Until(s.state.Done.Add(mt.config.ScrubEvery)), err)
-			mt.report(jobScrub, err)
+			mt.recordResult(jobScrub, err)
 		}
 	}
 }
 
-// runAskedScrub runs the scrub that an operator has asked for.
-func (mt *Maintainer) runAskedScrub(ctx context.Context) {
-	s := &scrub{Maintainer: mt, asked: true, part: namesInPart, sample: sampleBlobs}
+// runManualScrub runs the scrub that an operator has asked for.
+func (mt *Maintainer) runManualScrub(ctx context.Context) {
+	s := &scrub{Maintainer: mt, manual: true, partSize: namesInPart, sampleSize: sampleBlobs}
 	err := s.run(ctx)
 	if err == nil {
 		err = mt.config.NoteCheck(ctx)
 	}
 
 	if err != nil {
-		mt.update(func(st *Status) { st.Error = err.Error() })
+		mt.updateStatus(func(st *Status) { st.Error = err.Error() })
 	}
-	mt.asked.Store(false)
+	mt.scrubRequested.Store(false)
 }
 
 // probe picks a confirmed blob at random, and reports whether the bucket has lost it. One blob is
@@ -115,10 +114,10 @@ func (mt *Maintainer) probe(ctx context.Context) (lost bool) {
 // A scrub is one comparison of the bucket with the catalog.
 type scrub struct {
 	*Maintainer
-	asked  bool // an operator has asked for this scrub
-	early  bool // started ahead of schedule because a spot check found a missing blob
-	part   int  // number of object names to compare per pass over the catalog
-	sample int  // the number of blobs to read in full
+	manual     bool // an operator has asked for this scrub
+	early      bool // started ahead of schedule because a spot check found a missing blob
+	partSize   int  // number of object names to compare per pass over the catalog
+	sampleSize int  // the number of blobs to read in full
 
 	state state
 	pause time.Duration // the pause between two requests
@@ -136,13 +135,13 @@ func (s *scrub) run(ctx context.Context) (err error) {
 
 	age := time.Since(s.state.Done)
 	isRecent := age >= 0 && age < s.config.ScrubEvery
-	if isRecent && !s.asked && !s.early {
-		s.update(func(st *Status) { st.Done = s.state.Done })
+	if isRecent && !s.manual && !s.early {
+		s.updateStatus(func(st *Status) { st.Done = s.state.Done })
 		return nil
 	}
 
-	s.update(func(st *Status) { *st = Status{Done: s.state.Done} })
-	if s.asked || s.early {
+	s.updateStatus(func(st *Status) { *st = Status{Done: s.state.Done} })
+	if s.manual || s.early {
 		s.state.Listed = ""
 	} else {
 		// Spread the requests over half of the period.
@@ -168,15 +167,18 @@ func (s *scrub) run(ctx context.Context) (err error) {
 		}
 	}
 
-	if err := s.readSample(ctx); err != nil || s.readErr != nil {
-		return cmp.Or(err, s.readErr)
+	if err := s.readSample(ctx); err != nil {
+		return err
+	}
+	if s.readErr != nil {
+		return s.readErr
 	}
 
 	s.state.Done = time.Now().UTC()
 	if err := s.save(ctx, scrubState, s.state); err != nil {
 		return err
 	}
-	s.update(func(st *Status) { st.Done, st.Complete = s.state.Done, true })
+	s.updateStatus(func(st *Status) { st.Done, st.Complete = s.state.Done, true })
 	return nil
 }
 
@@ -185,9 +187,9 @@ func (s *scrub) wait(ctx context.Context) error {
 	for left := s.pause; ; left -= tick {
 		// The two flags differ if an operator has canceled this scrub, or has requested a
 		// full-speed scrub while a scheduled one is running.
-		isOverruled := s.asked != s.Maintainer.asked.Load()
-		lostLeadership := !s.asked && !s.config.Replica.IsActiveLeader()
-		if isOverruled || lostLeadership || ctx.Err() != nil {
+		requestChanged := s.manual != s.scrubRequested.Load()
+		lostLeadership := !s.manual && !s.config.Replica.IsActiveLeader()
+		if requestChanged || lostLeadership || ctx.Err() != nil {
 			return errInterrupted
 		}
 		if left <= 0 {
@@ -207,7 +209,7 @@ func (s *scrub) comparePart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l, err := s.list(ctx)
+	listed, err := s.list(ctx)
 	if err != nil {
 		return err
 	}
@@ -217,7 +219,7 @@ func (s *scrub) comparePart(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		lacks := func(ref artifact.Ref) bool { return l.covers(ref) && !l.has(ref) }
+		lacks := func(ref artifact.Ref) bool { return listed.covers(ref) && !listed.has(ref) }
 		if progress.Confirmed(change.Seq) && slices.ContainsFunc(blobsOf(change.Manifest), lacks) {
 			lost = append(lost, change.Seq)
 		}
@@ -231,19 +233,19 @@ func (s *scrub) comparePart(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if first := s.leftover.Load(); l.has(z.Ref) && (first == nil || z.Seq < *first) {
-			s.leftover.Store(&z.Seq)
+		if first := s.leftoverSeq.Load(); listed.has(z.Ref) && (first == nil || z.Seq < *first) {
+			s.leftoverSeq.Store(&z.Seq)
 		}
 	}
 
-	s.state.Listed = l.last
+	s.state.Listed = listed.last
 	return nil
 }
 
 // reportLost marks the blobs of these changes as lost, so that the leader uploads them again.
 func (s *scrub) reportLost(ctx context.Context, seqs ...int64) error {
 	n, err := s.markLost(ctx, seqs)
-	s.update(func(st *Status) { st.Found += n })
+	s.updateStatus(func(st *Status) { st.Found += n })
 	return err
 }
 
@@ -265,6 +267,7 @@ func (l *listing) has(ref artifact.Ref) bool {
 	return ok
 }
 
+// list lists at most s.partSize objects in blobs/, starting after the name s.state.Listed.
 func (s *scrub) list(ctx context.Context) (*listing, error) {
 	l := &listing{after: s.state.Listed, seed: s.seed}
 	names := 0
@@ -274,11 +277,11 @@ func (s *scrub) list(ctx context.Context) (*listing, error) {
 		}
 		if d, ok := digestOf(o.Name, bucket.BlobName); ok {
 			l.hashes = append(l.hashes, maphash.Comparable(l.seed, artifact.Ref{Digest: d, Size: o.Size}))
-			s.update(func(st *Status) { st.Listed++ })
+			s.updateStatus(func(st *Status) { st.Listed++ })
 		}
 
 		names++
-		if names == s.part {
+		if names == s.partSize {
 			l.last = o.Name
 			break
 		}
@@ -303,10 +306,13 @@ func (s *scrub) readSample(ctx context.Context) error {
 	}
 
 	blobs, bytes := 0, int64(0)
-	ranges := []struct{ from, to int64 }{{s.state.Sample, progress.Seq}, {0, s.state.Sample}}
+	ranges := []struct{ from, to int64 }{
+		{from: s.state.Sample, to: progress.Seq},
+		{from: 0, to: s.state.Sample},
+	}
 	for _, seqs := range ranges {
 		for change, err := range c.Replica.Catalog.Changes(ctx, seqs.from) {
-			if err != nil || blobs >= s.sample || bytes >= sampleBytes {
+			if err != nil || blobs >= s.sampleSize || bytes >= sampleBytes {
 				return err
 			}
 			if change.Seq >= seqs.to {
@@ -329,6 +335,8 @@ func (s *scrub) readSample(ctx context.Context) error {
 	return nil
 }
 
+// readBlob verifies one blob of the catalog change seq. A blob that is missing, damaged or
+// inaccessible is marked as lost. Other errors that affect only this blob are saved in s.readErr.
 func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error {
 	if err := s.wait(ctx); err != nil {
 		return err
@@ -336,14 +344,14 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 
 	err := s.verify(ctx, bucket.BlobName(ref.Digest), ref.Digest)
 	if err != nil && !isLost(err) && !continuous.IsUnreadable(ctx, s.config.Bucket, err) {
-		if !s.isObjectFault(ctx, err) {
+		if !s.affectsOneObject(ctx, err) {
 			return err
 		}
 		s.readErr = err
 		return nil
 	}
 
-	s.update(func(st *Status) { st.Read++ })
+	s.updateStatus(func(st *Status) { st.Read++ })
 	if err == nil {
 		return nil
 	}

@@ -99,8 +99,8 @@ func TestScrubInParts(t *testing.T) {
 			for _, z := range all[part%2*6:][:6] {
 				s.bucket.Set(z.blob, nil)
 			}
-			s.maintainer.update(func(st *Status) { *st = Status{} })
-			scrub := &scrub{Maintainer: s.maintainer, part: part, seed: maphash.MakeSeed()}
+			s.maintainer.updateStatus(func(st *Status) { *st = Status{} })
+			scrub := &scrub{Maintainer: s.maintainer, partSize: part, seed: maphash.MakeSeed()}
 			s.bucket.Fail(buckettest.ErrDown, buckettest.Put) // no repair during the comparison
 			for more := true; more; more = scrub.state.Listed != "" {
 				s.must(scrub.comparePart(s.Context()))
@@ -222,7 +222,7 @@ func TestSampleRotates(t *testing.T) {
 			s.bucket.Set(z.blob, []byte(strings.ToUpper(z.data)))
 		}
 		for round, want := range []string{"++---", "++++-", "+++++"} {
-			s.must((&scrub{Maintainer: s.maintainer, part: namesInPart, sample: 2}).run(s.Context()))
+			s.must((&scrub{Maintainer: s.maintainer, partSize: namesInPart, sampleSize: 2}).run(s.Context()))
 			pass(soon)
 			got := ""
 			for _, z := range all {

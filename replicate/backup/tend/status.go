@@ -29,8 +29,8 @@ type Status struct {
 // Status returns the state of the scrub without contacting the bucket.
 func (mt *Maintainer) Status(ctx context.Context) *Status {
 	mt.mu.Lock()
-	st, lostTo := mt.scrubbed, mt.lostTo
-	st.Asked = mt.asked.Load()
+	st, lostTo := mt.scrubStatus, mt.lostEndSeq
+	st.Asked = mt.scrubRequested.Load()
 	mt.mu.Unlock()
 
 	// The error can be ignored here, because the catalog logs any damage that it finds.
@@ -41,12 +41,12 @@ func (mt *Maintainer) Status(ctx context.Context) *Status {
 	return &st
 }
 
-func (mt *Maintainer) update(f func(*Status)) {
+func (mt *Maintainer) updateStatus(f func(*Status)) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
-	f(&mt.scrubbed)
-	if !mt.scrubbed.Done.IsZero() {
-		mt.metrics.scrubbed.Set(float64(mt.scrubbed.Done.Unix()))
+	f(&mt.scrubStatus)
+	if !mt.scrubStatus.Done.IsZero() {
+		mt.metrics.scrubbed.Set(float64(mt.scrubStatus.Done.Unix()))
 	}
 }
 
@@ -59,7 +59,7 @@ const (
 	jobScrub
 )
 
-var jobFaults = [...]string{
+var failureMessages = [...]string{
 	jobErase: "removed or dropped zips are not erased in the bucket yet",
 	jobSweep: "the trash of the bucket cannot be swept",
 	jobScrub: "the scrub of the bucket fails",
@@ -73,16 +73,17 @@ type failure struct {
 	since time.Time
 }
 
-// report records the result of a job, and logs the start of a failure.
-func (mt *Maintainer) report(j job, err error) {
+// recordResult records the result of a job, and logs the start of a failure.
+func (mt *Maintainer) recordResult(j job, err error) {
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
-	switch f := &mt.failures[j]; {
+	f := &mt.failures[j]
+	switch {
 	case err == nil || errors.Is(err, errInterrupted) || errors.Is(err, context.Canceled):
 		*f = failure{}
 	case f.err == nil:
-		*f = failure{err, time.Now()}
-		mt.config.Log.Info(jobFaults[j], "err", err)
+		*f = failure{err: err, since: time.Now()}
+		mt.config.Log.Info(failureMessages[j], "err", err)
 	default:
 		f.err = err
 	}
@@ -99,9 +100,9 @@ func (mt *Maintainer) Problems(add func(kind, format string, args ...any)) {
 			continue
 		}
 		if errors.Is(f.err, artifact.ErrDamaged) { // the error text may reveal a private module path
-			add("bucket", "%s: the catalog or an object is damaged; see the leader's log", jobFaults[j])
+			add("bucket", "%s: the catalog or an object is damaged; see the leader's log", failureMessages[j])
 		} else {
-			add("bucket", "%s: %v", jobFaults[j], f.err)
+			add("bucket", "%s: %v", failureMessages[j], f.err)
 		}
 	}
 }

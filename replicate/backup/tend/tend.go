@@ -5,7 +5,8 @@
 //	upkeep/erase.json      {"format":1,"cluster":"c1","erased":1200}
 //	upkeep/scrub.json      {"format":1,"cluster":"c1","done":"2026-01-02T03:04:05Z","sample":1000}
 //
-// The two JSON files only save work. A file that is unreadable, or from another cluster, is ignored.
+// The two JSON files record progress, so that a new leader need not start over. A file that is
+// unreadable, or from another cluster, is ignored.
 //
 // # Scrub
 //
@@ -17,20 +18,21 @@
 //
 // # Erasure
 //
-// The leader erases a zip only if the catalog names it as removed or dropped, no manifest references
-// it, and this cluster owns the prefix. It copies the zip to the trash, reads the copy back, deletes
-// the zip, and checks that it is gone. After a crash, the next leader repeats these steps.
+// The leader erases a zip only if the catalog names it as removed or dropped, no manifest
+// references it, and this cluster owns the prefix. It copies the zip to the trash, reads the copy
+// back, deletes the zip, and checks that it is gone. After a crash, the next leader repeats these
+// steps.
 //
 // A bucket has no transactions, so two races remain:
 //
-//   - An upload ends after the erasure. The leader looks again once the uploads have passed the
-//     drop, and each scrub looks for such zips too.
+//   - A slow upload recreates the zip after the erasure. The leader therefore erases it again once
+//     all earlier uploads have finished, and each scrub looks for such zips too.
 //   - The zip is published again just before the delete. The trash then has it. A sweep of the trash
 //     copies back every zip that the catalog references. That also serves a cluster that was
 //     restored to a moment before the removal.
 //
-// The sweep deletes an expired zip if the catalog still names it as erased, or blobs/ has it intact.
-// An object that the catalog does not know is never deleted, in blobs/ or in trash/.
+// The sweep deletes an expired zip if the catalog still names it as erased, or blobs/ has it
+// intact. An object that the catalog does not know is never deleted, in blobs/ or in trash/.
 package tend
 
 import (
@@ -66,22 +68,23 @@ type Config struct {
 	Metrics    prometheus.Registerer
 }
 
-// A Maintainer scrubs the bucket and erases zips in it. Each node has one. It is safe for concurrent use.
+// A Maintainer scrubs the bucket and erases zips in it. Each node has one. It is safe for
+// concurrent use.
 type Maintainer struct {
 	config  Config
 	metrics metrics
 	reports chan module.Version
-	// leftover is set when a scrub finds zips that should already have been erased. It holds the
+	// leftoverSeq is set when a scrub finds zips that should already have been erased. It holds the
 	// seq of the earliest change that dropped one of them, and erasing restarts from there.
-	leftover atomic.Pointer[int64]
-	asked    atomic.Bool // an operator has requested a scrub
+	leftoverSeq    atomic.Pointer[int64]
+	scrubRequested atomic.Bool // an operator has requested a scrub
 
-	mu       sync.Mutex
-	scrubbed Status // guarded by mu
-	// lostTo is the seq following the latest catalog change whose blobs were reported lost. It is
-	// guarded by mu.
-	lostTo   int64
-	failures [len(jobFaults)]failure // guarded by mu
+	mu          sync.Mutex
+	scrubStatus Status // guarded by mu
+	// lostEndSeq is the seq following the latest catalog change whose blobs were reported lost. It
+	// is guarded by mu.
+	lostEndSeq int64
+	failures   [len(failureMessages)]failure // guarded by mu
 }
 
 const (
@@ -108,7 +111,8 @@ func (mt *Maintainer) Run(ctx context.Context) {
 
 	for artifact.Sleep(ctx, tick) {
 		if mt.config.Replica.IsActiveLeader() {
-			(&eraser{Maintainer: mt, thorough: true}).lead(ctx)
+			e := &eraser{Maintainer: mt, sweepAll: true}
+			e.lead(ctx)
 		}
 	}
 }
@@ -159,14 +163,14 @@ func (mt *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
 	if err := c.Replica.Bucket.Lost(ctx, c.Bucket.String(), seqs...); err != nil {
 		return 0, err
 	}
-	errNote := c.NoteLoss(ctx, "objects in blobs/")
+	noteErr := c.NoteLoss(ctx, "objects in blobs/")
 	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs),
-		"err", errNote)
+		"err", noteErr)
 	mt.metrics.lost.Add(float64(len(seqs)))
 
 	mt.mu.Lock()
 	defer mt.mu.Unlock()
-	mt.lostTo = max(mt.lostTo, slices.Max(seqs)+1)
+	mt.lostEndSeq = max(mt.lostEndSeq, slices.Max(seqs)+1)
 	return len(seqs), nil
 }
 

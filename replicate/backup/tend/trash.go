@@ -10,7 +10,7 @@ import (
 )
 
 // sweepTrash copies back the zips that are in use again, and deletes expired ones.
-func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
+func (e *eraser) sweepTrash(ctx context.Context) (sweepErr error) {
 	p, err := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String())
 	if err != nil {
 		return err
@@ -18,7 +18,7 @@ func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
 
 	// If blobs are missing from the bucket, examine the whole trash, since it may contain copies of
 	// them.
-	all := e.thorough || len(p.Missing) > 0
+	all := e.sweepAll || len(p.Missing) > 0
 	batch := map[artifact.Digest]time.Time{}
 	for o, err := range e.config.Bucket.List(ctx, trashPrefix, "") {
 		if err != nil {
@@ -28,27 +28,27 @@ func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
 			batch[d] = o.Written
 		}
 		if len(batch) == batchSize {
-			failed = cmp.Or(failed, e.sweepBatch(ctx, batch))
+			sweepErr = cmp.Or(sweepErr, e.sweepBatch(ctx, batch))
 			clear(batch)
 		}
 	}
 
-	failed = cmp.Or(failed, e.sweepBatch(ctx, batch))
-	if failed == nil {
-		e.thorough = false
+	sweepErr = cmp.Or(sweepErr, e.sweepBatch(ctx, batch))
+	if sweepErr == nil {
+		e.sweepAll = false
 	}
-	return failed
+	return sweepErr
 }
 
 // sweepBatch processes a batch of zips in the trash, restoring those that are needed again and
 // deleting expired ones. The map gives the time at which each zip was moved to the trash.
-func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]time.Time) (kept error) {
-	if len(written) == 0 {
+func (e *eraser) sweepBatch(ctx context.Context, trashedAt map[artifact.Digest]time.Time) error {
+	if len(trashedAt) == 0 {
 		return nil
 	}
 
 	refs := e.newReferences()
-	for d := range written {
+	for d := range trashedAt {
 		refs.live[d] = false
 	}
 	if err := refs.read(ctx); err != nil {
@@ -60,7 +60,7 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 		if err != nil {
 			return err
 		}
-		if _, ok := written[z.Ref.Digest]; ok {
+		if _, ok := trashedAt[z.Ref.Digest]; ok {
 			drops[z.Ref.Digest] = z
 		}
 	}
@@ -69,29 +69,34 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 	if err != nil {
 		return err
 	}
-	for d, at := range written {
+
+	var objectErr error
+	for d, at := range trashedAt {
 		z, dropped := drops[d]
 		expired := now.Sub(at) >= e.config.TrashKeep
-		needless := false
+		canDelete := false
 		switch {
+		case refs.live[d] && expired:
+			canDelete, err = e.verifyOrRestore(ctx, d)
 		case refs.live[d]:
-			needless, err = e.copyBack(ctx, d, expired)
+			err = e.restoreIfMissing(ctx, d)
 		case dropped && expired:
-			needless, err = refs.isFree(ctx, z)
+			canDelete, err = refs.isErasable(ctx, z)
 		default:
 			continue
 		}
 
-		if needless && expired {
+		if canDelete {
 			err = e.delete(ctx, trashName(d))
 		}
-		if err != nil && e.isObjectFault(ctx, err) {
-			kept = err
-		} else if err != nil {
-			return err
+		if err != nil {
+			if !e.affectsOneObject(ctx, err) {
+				return err
+			}
+			objectErr = err
 		}
 	}
-	return kept
+	return objectErr
 }
 
 // serverTime returns the bucket server's current time, by writing an object and reading its
@@ -104,30 +109,40 @@ func (e *eraser) serverTime(ctx context.Context) (time.Time, error) {
 	return o.Written, err
 }
 
-// copyBack restores a zip from the trash if blobs/ lacks it. If verify is true, it also checks an
-// existing object and replaces it if damaged. The result is true only if the existing object was
-// checked and found intact.
-func (e *eraser) copyBack(ctx context.Context, d artifact.Digest, verify bool) (intact bool, err error) {
-	if !verify {
-		if found, err := e.exists(ctx, bucket.BlobName(d)); found || err != nil {
-			return false, err
-		}
-	} else if err := e.verify(ctx, bucket.BlobName(d), d); !isLost(err) {
-		return err == nil, err
+// restoreIfMissing restores a zip from the trash if blobs/ lacks it.
+func (e *eraser) restoreIfMissing(ctx context.Context, d artifact.Digest) error {
+	if found, err := e.exists(ctx, bucket.BlobName(d)); found || err != nil {
+		return err
 	}
+	return e.restore(ctx, d)
+}
 
-	if err := e.verify(ctx, trashName(d), d); isLost(err) {
-		return false, nil // the trash copy is unusable too; the scrub will report the loss
-	} else if err != nil {
-		return false, err
+// verifyOrRestore reports whether blobs/ already had an intact copy of a zip. If that copy is
+// missing or damaged, it restores the zip from the trash.
+func (e *eraser) verifyOrRestore(ctx context.Context, d artifact.Digest) (wasIntact bool, err error) {
+	err = e.verify(ctx, bucket.BlobName(d), d)
+	if isLost(err) {
+		return false, e.restore(ctx, d)
+	}
+	return err == nil, err
+}
+
+// restore copies a zip from the trash back to blobs/.
+func (e *eraser) restore(ctx context.Context, d artifact.Digest) error {
+	err := e.verify(ctx, trashName(d), d)
+	if isLost(err) {
+		return nil // the trash copy is unusable too; the scrub will report the loss
+	}
+	if err != nil {
+		return err
 	}
 	if err := e.checkOwner(ctx); err != nil {
-		return false, err
+		return err
 	}
 
-	err = e.copy(ctx, trashName(d), bucket.BlobName(d), d)
-	if err == nil {
-		e.config.Log.Info("a zip is in use again, and was copied back from the trash of the bucket", "digest", d)
+	if err := e.copy(ctx, trashName(d), bucket.BlobName(d), d); err != nil {
+		return err
 	}
-	return false, err
+	e.config.Log.Info("a zip is in use again, and was copied back from the trash of the bucket", "digest", d)
+	return nil
 }

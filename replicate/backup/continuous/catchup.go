@@ -1,0 +1,253 @@
+package continuous
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/catalog"
+)
+
+// A cluster that starts from old data, such as last week's backup, lacks the restrictions that were
+// committed since: token revocations, version removals, malware blocks and policy changes. This
+// file reads them from the continuous backup in the bucket and commits them again.
+//
+// The backup is a numbered sequence of log segments. The newest segment is called the tip, and the
+// cluster that wrote it is the owner of the bucket prefix.
+
+// These timeouts limit how long CatchUp can delay a node's startup.
+const (
+	startTipTimeout     = 3 * time.Second  // for finding the newest log segment in the bucket
+	startCompareTimeout = 30 * time.Second // for comparing the bucket's catalog with ours
+)
+
+// CatchUp commits the revocations, removals, blocks and policy that are in the bucket but missing
+// from the cluster. It does nothing unless this node is the leader. Call it before [Writer.Run] and
+// before serving, so that a revoked token never works again. If it fails, Run retries the work.
+func (w *Writer) CatchUp(ctx context.Context) {
+	c := w.config
+	if !c.Replica.IsActiveLeader() || w.isNewCluster(ctx) {
+		return
+	}
+
+	tipCtx, cancel := context.WithTimeout(ctx, startTipTimeout)
+	defer cancel()
+	t, err := findTip(tipCtx, c.Bucket, c.Cluster)
+
+	ctx, cancel = context.WithTimeout(ctx, startCompareTimeout)
+	defer cancel()
+
+	// Checking for a takeover also commits the missed restrictions, which is all that is needed
+	// here. Run repeats the check and reports its error.
+	_ = w.acquirePrefix(ctx, t, err)
+	if err == nil {
+		_ = w.catchUpFromOldAddress(ctx, startTipTimeout)
+	}
+}
+
+// RunReadOnly is used instead of [Writer.Run] in a test copy of a cluster. It retries the work of
+// [Writer.CatchUp] until that succeeds or ctx is cancelled.
+func (w *Writer) RunReadOnly(ctx context.Context) {
+	for wait := firstRetry; artifact.Sleep(ctx, wait); {
+		if !w.config.Replica.IsActiveLeader() {
+			continue
+		}
+
+		err := w.catchUpReadOnly(ctx, maxRetryWait)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		w.config.Log.Warn("this trial lacks the bucket's later revocations and removals, and asks again", "err", err)
+		wait = min(2*wait, maxRetryWait)
+	}
+}
+
+// catchUpReadOnly reads the backup in the bucket, and commits to this cluster's Raft log any
+// revocations, removals, blocks and policy that the cluster lacks. It never writes to the bucket.
+//
+// tipTimeout limits the search for the backup's newest log segment, so that an unreachable bucket
+// fails quickly. Downloading and comparing the catalog can take longer, and is limited only by ctx.
+func (w *Writer) catchUpReadOnly(ctx context.Context, tipTimeout time.Duration) error {
+	c := w.config
+	tipCtx, cancel := context.WithTimeout(ctx, tipTimeout)
+	defer cancel()
+	t, err := findTip(tipCtx, c.Bucket, c.Cluster)
+	isForeign := errors.Is(err, ErrForeign)
+	if err != nil && !isForeign {
+		return err
+	}
+
+	if t.number == 0 || w.isNewCluster(ctx) {
+		return nil
+	}
+	if isForeign {
+		return w.catchUpWithOwner(ctx, t, ownerForeign)
+	}
+	if t.owner == c.Replica.Cluster() {
+		return nil
+	}
+
+	relation, err := w.predecessorRelation(ctx, t)
+	if err != nil {
+		return err
+	}
+	return w.catchUpWithOwner(ctx, t, relation)
+}
+
+// An ownerRelation describes how the cluster that wrote the newest segment (the owner) is related
+// to this cluster.
+type ownerRelation int
+
+const (
+	// ownerForeign means that this cluster may not continue the owner's backup. See [ErrForeign].
+	ownerForeign ownerRelation = iota
+	// ownerPredecessor means that this cluster was restored or recovered from the owner, possibly
+	// from data that is older than the backup in the bucket.
+	ownerPredecessor
+	// ownerRestoreSource means that this cluster was restored from this very bucket, and that the
+	// owner has added no segment since. The operator chose the restore point, and thereby accepted
+	// the loss of any later changes.
+	ownerRestoreSource
+)
+
+// predecessorRelation returns ownerRestoreSource if that applies to t.owner, and ownerPredecessor
+// otherwise. This cluster must have been restored or recovered from t.owner.
+func (w *Writer) predecessorRelation(ctx context.Context, t tip) (ownerRelation, error) {
+	restoredAtTip, err := w.config.Replica.Catalog.Succeeds(ctx, chainEnd(t.owner, t.number))
+	if err != nil || !restoredAtTip {
+		return ownerPredecessor, err
+	}
+	return ownerRestoreSource, nil
+}
+
+// isNewCluster reports whether the cluster has neither a predecessor nor an earlier backup in a
+// bucket.
+func (w *Writer) isNewCluster(ctx context.Context) bool {
+	// The error can be ignored here, because the catalog logs any damage that it finds.
+	used, _ := w.config.Replica.Catalog.BucketAddress(ctx)
+	st, _ := w.config.Replica.Own.State(ctx)
+	return used == "" && st.Refounded.IsZero()
+}
+
+// catchUpWithOwner compares this cluster's catalog with the one in the bucket, and commits the
+// restrictions that the cluster has missed. It records the result in w.takeover, and does nothing
+// when it is called again for the same owner.
+func (w *Writer) catchUpWithOwner(ctx context.Context, t tip, relation ownerRelation) error {
+	state := &w.takeover
+	if state.owner == t.owner {
+		return nil
+	}
+
+	missed, err := w.missedChanges(ctx, t, relation)
+	if err != nil {
+		return err
+	}
+
+	// Adopt restrictions only from an owner that came before this cluster. An owner that was
+	// created later, or that took the bucket over from this process, may be just a test copy.
+	rolledBack := t.owner == w.config.Replica.Cluster()
+	ownerCameFirst := relation != ownerForeign || rolledBack || missed.restoredAfterOwner
+	if ownerCameFirst && !state.wasOwner {
+		if err := w.commitRestrictions(ctx, missed); err != nil {
+			return err
+		}
+	}
+
+	state.owner = t.owner
+	state.tipNumber = t.number
+	state.missed = missed
+	state.claimedAt = time.Time{}
+	return nil
+}
+
+// missedChanges returns the changes that are in the bucket but not in this cluster. Changes that
+// the operator left out by choosing a restore point do not count.
+func (w *Writer) missedChanges(ctx context.Context, t tip, relation ownerRelation) (Difference, error) {
+	switch relation {
+	case ownerRestoreSource:
+		return Difference{}, nil
+	case ownerPredecessor:
+		if upToDate, err := w.isUpToDate(ctx, t); err != nil || upToDate {
+			return Difference{}, err
+		}
+	}
+	return w.compare(ctx, t)
+}
+
+// isUpToDate reports whether the newest segment alone proves that this cluster has every version
+// and audited change in the bucket, which saves downloading the catalog.
+func (w *Writer) isUpToDate(ctx context.Context, t tip) (bool, error) {
+	s := t.lastIntact
+	ours := w.config.Replica.Catalog
+	if s == nil || s.Number != t.number || s.Point == nil {
+		return false, nil
+	}
+
+	if seq, _ := ours.Root(); s.Point.Seq > seq {
+		return false, nil
+	}
+	if has, _, err := s.Audit.isIn(ctx, ours.Reader); !has || err != nil {
+		return false, err
+	}
+	root, err := ours.RootAt(ctx, s.Point.Seq)
+	return root == s.Point.Root, err
+}
+
+// commitRestrictions applies the token revocations, version removals, malware blocks and policy
+// listed in d to this cluster.
+func (w *Writer) commitRestrictions(ctx context.Context, d Difference) error {
+	const by = "the backup in the bucket" // the actor in the audit log
+	replica := w.config.Replica
+	for _, t := range d.revoked {
+		var err error
+		if t.Owner == "" {
+			err = replica.Tokens.RevokeToken(ctx, t.ID(), by)
+		} else {
+			err = replica.Tokens.RevokeOwned(ctx, t.Owner, t.ID(), by)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // revoking its parent may have revoked it already
+			return err
+		}
+	}
+
+	for _, r := range d.removed {
+		if _, err := replica.Retention.Remove(ctx, r); err != nil {
+			return err
+		}
+	}
+
+	for _, b := range d.blocked {
+		if err := replica.Blocks.Block(ctx, b); err != nil {
+			return err
+		}
+	}
+
+	if err := w.commitPolicy(ctx, d.policy); err != nil {
+		return err
+	}
+
+	if len(d.revoked)+len(d.removed)+len(d.blocked) > 0 || d.Policy > 0 {
+		w.config.Log.Warn(
+			"the bucket is newer than this cluster's data: its revocations, removals and policy are in force again",
+			"bucket", d.Bucket, "revoked", len(d.revoked), "removed", len(d.removed),
+			"blocked", len(d.blocked), "policy", d.Policy)
+	}
+	return nil
+}
+
+// commitPolicy commits p as this cluster's next policy version, unless p is the zero Policy.
+func (w *Writer) commitPolicy(ctx context.Context, p artifact.Policy) error {
+	policies := w.config.Replica.Policies
+	current, err := policies.Policy(ctx, latestPolicy)
+	if err != nil || p.Version == 0 {
+		return err
+	}
+
+	c := catalog.PolicyCommand{Version: current.Version + 1, By: p.By, Text: p.Text}
+	for _, rule := range p.Rules {
+		c.Keys = append(c.Keys, rule.Key)
+	}
+	return policies.Apply(ctx, c)
+}

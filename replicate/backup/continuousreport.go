@@ -1,0 +1,99 @@
+package backup
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/backup/continuous"
+	"modmirror/replicate/catalog"
+)
+
+// ContinuousReport is the part of a [RestoreReport] about a continuous backup.
+type ContinuousReport struct {
+	Bucket string          `json:"bucket"`
+	Moment time.Time       `json:"moment"`
+	Span   continuous.Span `json:"span"`
+	// Earlier is true if the backup was restored to a point before its latest state.
+	Earlier bool   `json:"earlier,omitempty"`
+	Unread  string `json:"unread,omitempty"` // why the latest catalog could not be read
+	// Unconfirmed is the number of blobs whose upload the old cluster had not yet verified.
+	Unconfirmed int `json:"unconfirmed"`
+	// Trashed is the number of blobs found only in the bucket's trash. The restored node will move
+	// them back.
+	Trashed int `json:"trashed,omitempty"`
+	// Rescued is the number of blobs that were missing from the bucket and were copied from the old
+	// data directory instead.
+	Rescued int `json:"rescued,omitempty"`
+	// Missing lists the artifacts that should be in the bucket but are not.
+	Missing []string `json:"missing,omitempty"`
+	// Erased lists the artifacts that were deliberately deleted after the restore point.
+	Erased []string `json:"erased,omitempty"`
+	// Untiled is the number of checksum records that cannot be verified because a tile is missing.
+	Untiled int `json:"untiled,omitempty"`
+	// NoHead lists the checksum databases for which tiles of the latest tree head are missing.
+	NoHead []string `json:"noHead,omitempty"`
+
+	absent map[artifact.Digest]bool // digests of the blobs listed in Missing and Erased
+}
+
+// incomplete describes what is missing from the backup, or returns "" if it is complete.
+func (r *ContinuousReport) incomplete() string {
+	switch {
+	case len(r.Missing) > 0:
+		return fmt.Sprintf("it lacks %s, the first is the %s", artifact.Count(len(r.Missing), "blob"), r.Missing[0])
+	case len(r.NoHead) > 0:
+		return "it lacks tiles of the newest tree head of " + r.NoHead[0]
+	case r.Untiled > 0:
+		return "it lacks the tiles of " + artifact.Count(r.Untiled, "record")
+	}
+	return ""
+}
+
+func formatMoment(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// printMoment prints the point in time that was restored, and which changes may be lost.
+func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
+	fmt.Fprintf(w, "continuous backup of cluster %s at entry %d, as of %s", p.Cluster, p.Index, formatMoment(r.Moment))
+	if r.Earlier {
+		fmt.Fprintf(w, "; the changes up to %s are left out\n", formatMoment(r.Span.Last))
+	} else {
+		fmt.Fprintln(w, ", its last moment, with revocations, removals and policy")
+		fmt.Fprintln(w,
+			"if the cluster ran on without its bucket, make its later revocations, removals and policy changes again")
+	}
+}
+
+// printGaps prints how many blobs the bucket holds, and which objects are missing.
+func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
+	fmt.Fprintf(w, "the catalog names %s, of which the bucket lists %d; %d not confirmed by the old cluster\n",
+		artifact.Count(blobs.Files, "blob"), blobs.Files-r.Rescued-len(r.absent), r.Unconfirmed)
+	if r.Trashed > 0 {
+		fmt.Fprintf(w, "in the bucket's trash: %s, which the node moves back\n", artifact.Count(r.Trashed, "blob"))
+	}
+	if r.Rescued > 0 {
+		fmt.Fprintf(w, "copied from the old data: %s that the bucket lacks\n", artifact.Count(r.Rescued, "blob"))
+	}
+
+	printSome(w, "! not in the bucket, so it must come from its upstream again", r.Missing)
+	printSome(w, "! erased after this moment, so it must come from its upstream again", r.Erased)
+	if r.Untiled > 0 || len(r.NoHead) > 0 {
+		fmt.Fprintf(w, "! the bucket lacks tiles: the node fetches them, and until then the lookups of %s can fail\n",
+			artifact.Count(r.Untiled, "record"))
+	}
+	if r.Unread != "" {
+		fmt.Fprintf(w, "! repeat the removals and policy changes made after this moment, which cannot be listed: %s\n",
+			r.Unread)
+	}
+}
+
+func printSome(w io.Writer, what string, all []string) {
+	const maxPrinted = 20
+	for _, one := range all[:min(len(all), maxPrinted)] {
+		fmt.Fprintf(w, "%s: %s\n", what, one)
+	}
+	if more := len(all) - maxPrinted; more > 0 {
+		fmt.Fprintf(w, "%s: %d more; restore --json lists all\n", what, more)
+	}
+}

@@ -1,0 +1,94 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"modmirror/replicate/catalog"
+)
+
+// generation is one backup in a directory.
+type generation struct {
+	name     string
+	manifest Manifest
+}
+
+// listGenerations returns the complete generations, oldest first. A damaged manifest is an error.
+func listGenerations(ctx context.Context, d files) (all []generation, err error) {
+	names, err := d.generationNames(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, name := range names {
+		g, err := readGeneration(ctx, d, name)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, g)
+	}
+
+	slices.SortFunc(all, func(a, b generation) int {
+		return cmp.Or(cmp.Compare(a.manifest.Point.Index, b.manifest.Point.Index), cmp.Compare(a.name, b.name))
+	})
+	return all, nil
+}
+
+// readGeneration reads the manifest of a generation.
+func readGeneration(ctx context.Context, d files, name string) (g generation, err error) {
+	b, err := readAll(ctx, d, generationFile(name, manifestName), maxManifest)
+	if err == nil {
+		g.manifest, err = parseManifest(b)
+	}
+	if err != nil {
+		return generation{}, fmt.Errorf("generation %q: %w", name, err)
+	}
+	return generation{name: name, manifest: g.manifest}, nil
+}
+
+func generationFile(generation, file string) string {
+	return generationsDir + "/" + generation + "/" + file
+}
+
+// checkOrder returns an error if a new backup cannot follow the previous one, because it comes from
+// another cluster, is older, or has diverged.
+func checkOrder(last, next catalog.Point) error {
+	switch {
+	case next.Cluster != last.Cluster:
+		return fmt.Errorf("the directory has backups of cluster %s, but this is cluster %s: name another directory",
+			last.Cluster, next.Cluster)
+	case next.Index < last.Index || next.Seq < last.Seq:
+		return fmt.Errorf("the newest backup there ends at entry %d, and this node has only %d: it is behind, "+
+			"so back up another node", last.Index, next.Index)
+	case next.Seq == last.Seq && next.Root != last.Root:
+		return fmt.Errorf("the newest backup there has the root %v of %d leaves, and this node %v: "+
+			"the catalogs differ; run modmirror fsck", last.Root, last.Seq, next.Root)
+	}
+	return nil
+}
+
+// chooseGeneration returns the generation with this name, or the newest one if name is "".
+func chooseGeneration(ctx context.Context, d files, name string) (generation, error) {
+	if name != "" {
+		if !filepath.IsLocal(name) || filepath.Base(name) != name || strings.HasPrefix(name, ".") {
+			return generation{}, usageError("--generation %q is not a valid name", name)
+		}
+		return readGeneration(ctx, d, name)
+	}
+
+	all, err := listGenerations(ctx, d)
+	if err != nil {
+		return generation{}, fmt.Errorf("%w; --generation takes another one", err)
+	}
+	if len(all) == 0 {
+		return generation{}, errNoGeneration
+	}
+	return all[len(all)-1], nil
+}
+
+var errNoGeneration = errors.New("it contains no complete backup")

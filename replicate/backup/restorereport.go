@@ -1,0 +1,115 @@
+package backup
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/replicate/catalog"
+)
+
+// RestoreReport is the result of [Restore].
+type RestoreReport struct {
+	Dir      string   `json:"dataDir"`
+	Node     string   `json:"node"`
+	Cluster  string   `json:"cluster"`
+	Manifest Manifest `json:"manifest"`
+	Replaced string   `json:"replaced,omitempty"` // directory with the files of the replaced mirror
+	// Older describes the tree heads that the restore rolled back.
+	Older []string `json:"older,omitempty"`
+	// Tokens lists the tokens that the restore makes valid again, so that the operator can review
+	// them.
+	Tokens []RestoredToken `json:"tokens,omitempty"`
+	// Allowed lists the versions that were removed after the backup and will now be served again.
+	Allowed   []string `json:"allowed,omitempty"`
+	Unblocked []string `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
+	// Policy is the version of a newer policy that the restore undoes, or 0 if there is none.
+	Policy int64 `json:"policy,omitzero"`
+	// LiveBucket is the address of the old cluster's continuous backup (--bucket). It is set only
+	// when restoring from a different backup.
+	LiveBucket string            `json:"liveBucket,omitempty"`
+	OwnSumDB   Inherited         `json:"ownSumDB,omitempty"`
+	Continuous *ContinuousReport `json:"continuous,omitempty"`
+	Checked    FsckReport        `json:"checked"`
+	// Copy is the time spent copying, in seconds. It includes verifying the catalog and the blobs.
+	Copy    float64         `json:"copySeconds"`
+	Verify  float64         `json:"checkSeconds"`
+	Seconds float64         `json:"seconds"` // duration of the whole restore
+	audit   []catalog.Audit // entries to add to the new cluster's audit log
+}
+
+// Print writes the report in human-readable form.
+func (r RestoreReport) Print(w io.Writer) error {
+	r.printChecked(w)
+	for _, o := range r.Older {
+		fmt.Fprintf(w, "! rolled back: %s\n", o)
+	}
+	r.printTokens(w)
+	r.printRemovals(w)
+	r.OwnSumDB.Print(w)
+	PrintLiveBucket(w, r.LiveBucket)
+	if r.Replaced != "" {
+		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
+	}
+
+	flags := "--data-dir " + r.Dir
+	if r.Continuous != nil {
+		flags += " --bucket " + r.Continuous.Bucket
+		if slices.ContainsFunc(r.OwnSumDB, func(n InheritedName) bool { return n.Bucket == r.Continuous.Bucket }) {
+			flags += " --own-sumdb-bucket"
+		}
+		fmt.Fprintln(w, "the zips stay in the bucket: the node needs its usual settings with the same --bucket, "+
+			"and then takes the bucket over, unless the old cluster still runs")
+		fmt.Fprintln(w, "for a trial, add --bucket-read-only")
+	}
+
+	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
+		"start it with modmirror serve %s, and the others with empty directories\n",
+		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
+	return err
+}
+
+// PrintLiveBucket warns that a continuous backup exists at address, after a restore or recovery
+// from other data. If address is empty, it prints nothing.
+func PrintLiveBucket(w io.Writer, address string) {
+	if address != "" {
+		fmt.Fprintf(w, "! the continuous backup in %s may be newer, or older: start the node with that --bucket, and read modmirror status\n"+
+			"  the node takes later revocations, removals and policy from there, and says if modmirror restore %[1]s loses less\n",
+			artifact.PlainText(address))
+	}
+}
+
+func (r RestoreReport) printChecked(w io.Writer) {
+	m := r.Manifest
+	if r.Continuous != nil {
+		r.Continuous.printMoment(w, m.Point)
+		defer r.Continuous.printGaps(w, m.Blobs)
+	} else {
+		fmt.Fprintf(w, "backup of cluster %s at entry %d, made %s\n",
+			m.Point.Cluster, m.Point.Index, m.Made.Format(time.RFC3339))
+	}
+
+	fmt.Fprintf(w, "checked: catalog of %s, root %d:%s; %s, %s",
+		disk.Size(m.Catalog.Bytes), m.Point.Seq, m.Point.Root,
+		artifact.Count(r.Checked.Manifests, "module version"), artifact.Count(r.Checked.Records, "proven record"))
+	if r.Continuous == nil || r.Checked.Blobs > 0 {
+		fmt.Fprintf(w, "; %s of %s by SHA-256 and go.sum hash",
+			artifact.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
+	}
+	fmt.Fprintln(w)
+
+	for _, d := range m.Databases {
+		if r.Continuous != nil && slices.Contains(r.Continuous.NoHead, d.Name) {
+			fmt.Fprintf(w, "checked: %s, signed tree head of %d records\n", d.Name, d.Size)
+			continue
+		}
+		fmt.Fprintf(w, "checked: %s, signed tree head of %d records, and the tiles that lead to it\n", d.Name, d.Size)
+	}
+}
+
+func seconds(s float64) time.Duration {
+	return time.Duration(s * float64(time.Second)).Round(10 * time.Millisecond)
+}
