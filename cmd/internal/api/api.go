@@ -1,6 +1,6 @@
 // Package api is the operator API: the JSON that commands and nodes exchange, and the handlers for
-// tokens, removals, the policy, malware blocks and the ledger. The route table in package server says
-// on which ports each handler is offered.
+// tokens, removals, the policy, malware blocks and the ledger. The route table in package server
+// says on which ports each handler is offered.
 //
 // Commands send requests to the internal port with the cluster token. Requests about the rules of
 // the cluster may also go to the client port with an admin token; see [ClientPort]. For example:
@@ -16,7 +16,7 @@
 // The command creates the secret of a token, so no node sees a secret before its first use.
 // A policy is one entry of the Raft log, so a crash cannot leave half of it in force.
 //
-// Package edges, below it, is the centre's end of the link to its edges.
+// The subpackage edges handles the requests that edge caches send to this mirror.
 package api
 
 import (
@@ -42,6 +42,12 @@ type Request struct {
 	// Caller identifies the sender. On the internal port, it is an unnamed admin.
 	Caller *auth.Reader
 }
+
+// Size limits for request bodies, in bytes.
+const (
+	maxSmallBody = 4 << 10
+	maxBody      = 8 << 10
+)
 
 // decode reads the JSON body, of at most limit bytes, into v.
 func (r Request) decode(limit int64, v any) error {

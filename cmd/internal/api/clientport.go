@@ -23,8 +23,8 @@ type ClientPort struct {
 	Proxies fairshare.Proxies // trusted load balancers
 	Mirror  *mirror.Mirror    // used to write error responses
 
-	handlers map[string]map[string]Handler // by path and method
-	own      map[string]bool               // paths that do not require the admin role
+	handlers      map[string]map[string]Handler // by path and method
+	nonAdminPaths map[string]bool               // paths that do not require the admin role
 }
 
 // Handle adds a route. It must be called before the first request.
@@ -40,10 +40,10 @@ func (p *ClientPort) Handle(method, path string, h Handler) {
 
 // HandleOwn is like Handle, but the route accepts any valid token, not only an admin's.
 func (p *ClientPort) HandleOwn(method, path string, h Handler) {
-	if p.own == nil {
-		p.own = map[string]bool{}
+	if p.nonAdminPaths == nil {
+		p.nonAdminPaths = map[string]bool{}
 	}
-	p.own[path] = true
+	p.nonAdminPaths[path] = true
 	p.Handle(method, path, h)
 }
 
@@ -76,7 +76,7 @@ func (p *ClientPort) answer(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !reader.Admin && !p.own[r.URL.Path] {
+	if !reader.Admin && !p.nonAdminPaths[r.URL.Path] {
 		hint := ""
 		if reader.Person != "" {
 			hint = "; an admin gets a token with that role from modmirror login --admin"
@@ -87,17 +87,19 @@ func (p *ClientPort) answer(r *http.Request) (any, error) {
 
 	methods := p.handlers[r.URL.Path]
 	if h := methods[r.Method]; h != nil {
-		return h(Request{r, reader})
+		return h(Request{Request: r, Caller: reader})
 	}
 	allowed := strings.Join(slices.Sorted(maps.Keys(methods)), " or ")
 	return nil, fmt.Errorf("%.20s %s: use %s: %w", r.Method, r.URL.Path, allowed, artifact.ErrBadRequest)
 }
 
-// crossOrigin refuses cross-site requests, to which a browser would add its user's login.
+// crossOrigin refuses cross-site requests. A browser attaches its user's credentials to them, so
+// another site could otherwise act as that user.
 var crossOrigin = http.NewCrossOriginProtection()
 
-// IsConfidential reports whether the client uses TLS, to this node or a trusted proxy, or is on
-// this machine. A TCP load balancer adds no header, so this node's own TLS counts.
+// IsConfidential reports whether the client connects over TLS or from this machine. Behind a
+// trusted proxy, the X-Forwarded-Proto header decides. Without that header, as behind a TCP load
+// balancer, the connection to this node decides.
 func IsConfidential(r *http.Request, proxies fairshare.Proxies) bool {
 	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" && proxies.TrustsConn(r) {
 		return proto == "https"

@@ -65,53 +65,44 @@ func originOf(ctx context.Context, c Catalog, mv module.Version) (Origin, error)
 	// The error is ignored: without a valid .info file, the origin simply stays unknown.
 	info, _ := artifact.ParseInfo(body)
 	rev, _ := module.PseudoVersionRev(mv.Version) // rev is empty unless this is a pseudo-version
-	return Origin{cmp.Or(rev, info.Commit()), c.ReadAs(mv.Path, info)}, nil
+	return Origin{Commit: cmp.Or(rev, info.Commit()), ReadAs: c.ReadAs(mv.Path, info)}, nil
 }
 
-// content is a set of stored versions that contain the same code under different names.
-type content struct {
+// equivalents is a set of stored versions that contain the same code under different names.
+type equivalents struct {
 	// keys contains the [names.Key] of the requested version and of every equivalent version.
 	keys    map[module.Version]bool
 	commits map[string]bool
 	// stored lists the equivalent versions that are present in the catalog.
-	stored []module.Version
-	paths  map[string]bool // canonical paths of the module, and of its source repositories
-	known  bool            // true if any version of the module is stored
+	stored       []module.Version
+	paths        map[string]bool // canonical paths of the module, and of its source repositories
+	moduleStored bool            // true if any version of the module is stored
 	// parent is a stored module with the same version number whose path is a prefix of the
 	// requested one, if any. It suggests that the user named a package instead of a module.
 	parent module.Version
 }
 
-// contentOf finds the stored versions that are equivalent to mv, because they differ only in
+// findEquivalents finds the stored versions that are equivalent to mv, because they differ only in
 // spelling or share its commit. If mv was read from another repository, that repository's path is
 // searched too. So are the candidates in aliases that were read from the same repository as mv.
-func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []module.Version) (content, error) {
+func findEquivalents(ctx context.Context, c Catalog, mv module.Version, aliases []module.Version) (equivalents, error) {
 	key := names.Key(mv)
-	found := content{keys: map[module.Version]bool{key: true}, commits: map[string]bool{},
-		paths: map[string]bool{key.Path: true}}
+	found := equivalents{
+		keys:    map[module.Version]bool{key: true},
+		commits: map[string]bool{},
+		paths:   map[string]bool{key.Path: true},
+	}
 	if rev, err := module.PseudoVersionRev(mv.Version); err == nil {
 		found.commits[rev] = true
 	}
 
-	all := map[module.Version]Origin{}
-	above, err := addSpellings(ctx, c, key.Path, all)
+	candidates := map[module.Version]Origin{}
+	parents, err := addSpellings(ctx, c, key.Path, candidates)
 	if err != nil {
 		return found, err
 	}
 
-	// Collect the module's other paths: that of the repository it was fetched from, and any others
-	// under which the private module configuration serves it.
-	for other, o := range all {
-		if o.ReadAs != "" && (found.commits[o.Commit] || names.VersionKey(other.Version) == key.Version) {
-			found.paths[names.Canonical(o.ReadAs)] = true
-		}
-	}
-	for path := range found.paths {
-		for _, twin := range c.Twins(path) {
-			found.paths[twin] = true
-			found.keys[module.Version{Path: twin, Version: key.Version}] = true
-		}
-	}
+	found.addOtherPaths(c, key.Version, candidates)
 
 	// Add the versions stored under those other paths, and any aliases that were fetched from the
 	// same repositories.
@@ -119,7 +110,7 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 		if path == key.Path {
 			continue
 		}
-		if _, err := addSpellings(ctx, c, path, all); err != nil {
+		if _, err := addSpellings(ctx, c, path, candidates); err != nil {
 			return found, err
 		}
 	}
@@ -129,30 +120,14 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 			return found, err
 		}
 		if found.paths[names.Canonical(o.ReadAs)] {
-			all[other] = o
+			candidates[other] = o
 		}
 	}
 
-	// Select the versions that share mv's version number or commit.
-	for other, o := range all {
-		if o.Commit != "" && names.VersionKey(other.Version) == key.Version {
-			found.commits[o.Commit] = true
-		}
-	}
-	for other, o := range all {
-		if found.commits[o.Commit] || names.VersionKey(other.Version) == key.Version {
-			found.keys[names.Key(other)] = true
-		}
-	}
-	for other := range all {
-		if found.has(other) {
-			found.stored = append(found.stored, other)
-		}
-	}
-	module.Sort(found.stored)
-	found.known = len(all) > 0
+	found.selectVersions(key.Version, candidates)
+	found.moduleStored = len(candidates) > 0
 
-	for _, path := range above {
+	for _, path := range parents {
 		parent := module.Version{Path: path, Version: mv.Version}
 		if _, err := c.Manifest(ctx, parent); err == nil {
 			found.parent = parent
@@ -161,17 +136,61 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 	return found, nil
 }
 
-func (c content) has(mv module.Version) bool {
+// addOtherPaths adds the module's other paths to c: the path of the repository from which the
+// requested version was fetched, and any paths under which the private module configuration also
+// serves the module. versionKey is the [names.VersionKey] of the requested version.
+func (c *equivalents) addOtherPaths(catalog Catalog, versionKey string, candidates map[module.Version]Origin) {
+	for mv, origin := range candidates {
+		if origin.ReadAs != "" && (c.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey) {
+			c.paths[names.Canonical(origin.ReadAs)] = true
+		}
+	}
+
+	for path := range c.paths {
+		for _, otherPath := range catalog.Twins(path) {
+			c.paths[otherPath] = true
+			c.keys[module.Version{Path: otherPath, Version: versionKey}] = true
+		}
+	}
+}
+
+// selectVersions adds to c the candidates that have the requested version's number or commit.
+func (c *equivalents) selectVersions(versionKey string, candidates map[module.Version]Origin) {
+	// Find the commits that the version number stands for.
+	for mv, origin := range candidates {
+		if origin.Commit != "" && names.VersionKey(mv.Version) == versionKey {
+			c.commits[origin.Commit] = true
+		}
+	}
+
+	// Find the other version numbers of those commits.
+	for mv, origin := range candidates {
+		if c.commits[origin.Commit] || names.VersionKey(mv.Version) == versionKey {
+			c.keys[names.Key(mv)] = true
+		}
+	}
+
+	for mv := range candidates {
+		if c.has(mv) {
+			c.stored = append(c.stored, mv)
+		}
+	}
+	module.Sort(c.stored)
+}
+
+// has reports whether mv, which need not be stored, is equivalent to the requested version.
+func (c equivalents) has(mv module.Version) bool {
 	key := names.Key(mv)
 	rev, _ := module.PseudoVersionRev(mv.Version) // rev is empty unless this is a pseudo-version
 	return c.keys[key] || c.paths[key.Path] && c.commits[rev]
 }
 
-// addSpellings adds the stored versions of each spelling of a canonical path to the map all. It
-// returns the stored modules above that path.
+// addSpellings finds the stored versions of every module path that normalizes to canonical, and
+// adds them to the given map. It returns the stored modules whose paths are parent directories of
+// canonical.
 func addSpellings(ctx context.Context, c Catalog, canonical string,
-	all map[module.Version]Origin) (above []string, err error) {
-	spellings, above, err := pathsOf(ctx, c, canonical)
+	all map[module.Version]Origin) (parents []string, err error) {
+	spellings, parents, err := pathsOf(ctx, c, canonical)
 	if err != nil {
 		return nil, err
 	}
@@ -185,23 +204,27 @@ func addSpellings(ctx context.Context, c Catalog, canonical string,
 			all[module.Version{Path: path, Version: v}] = o
 		}
 	}
-	return above, nil
+	return parents, nil
 }
 
 // pathsOf returns the stored module paths that normalize to canonical, and those that normalize to
 // one of its parent directories.
-func pathsOf(ctx context.Context, c Catalog, canonical string) (spellings, above []string, err error) {
+func pathsOf(ctx context.Context, c Catalog, canonical string) (spellings, parents []string, err error) {
+	const (
+		anyPrefix       = ""
+		defaultPageSize = 0
+	)
 	for after := ""; ; {
-		page, err := c.Modules(ctx, "", after, 0)
+		page, err := c.Modules(ctx, anyPrefix, after, defaultPageSize)
 		if err != nil || len(page) == 0 {
-			return spellings, above, err
+			return spellings, parents, err
 		}
 
 		for _, path := range page {
 			if p := names.Canonical(path); p == canonical {
 				spellings = append(spellings, path)
 			} else if names.IsInside(canonical, p) {
-				above = append(above, path)
+				parents = append(parents, path)
 			}
 		}
 		after = page[len(page)-1]

@@ -73,7 +73,7 @@ func TestContentUnderOtherNames(t *testing.T) {
 	}
 	const want = "[a.io/Lib@v1.0.0 a.io/lib@v1.0.0-rc.1 a.io/lib@v1.0.0 a.io/old@" + pseudo + " a.io/old@v1.0.0]"
 	for _, path := range []string{"a.io/LIB", "a.io/old"} {
-		found, err := contentOf(t.Context(), c, module.Version{Path: path, Version: "v1.0.0"}, slices.Collect(maps.Keys(c)))
+		found, err := findEquivalents(t.Context(), c, module.Version{Path: path, Version: "v1.0.0"}, slices.Collect(maps.Keys(c)))
 		if got := fmt.Sprint(found.stored); err != nil || got != want {
 			t.Errorf("%s: got %s, %v, want %s", path, got, err, want)
 		}

@@ -10,7 +10,6 @@ import (
 	"io"
 	"iter"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -27,9 +26,10 @@ const (
 	nodePath = "/v1/ledger"
 	feedPath = "/v1/advisories"
 
-	nodeTimeout = 8 * time.Second
-	maxMessage  = 128 << 20
-	maxSkew     = time.Minute
+	nodeTimeout  = 8 * time.Second
+	maxMessage   = 128 << 20 // bytes
+	maxErrorText = 200
+	maxSkew      = time.Minute // smaller differences between the clocks of nodes are ignored
 )
 
 // nodeQuery asks one node about its own ledger.
@@ -46,19 +46,19 @@ type nodeAnswer struct {
 	Versions []module.Version `json:"versions,omitempty"`
 }
 
-// who returns the ledger rows of all nodes that match the query and the optional keep filter. The
-// filter is called once per version, never concurrently. The result warns about nodes that did not
-// respond and, unless sites is nil, about edges whose rows may be missing.
-func (s *Recorder) who(
-	ctx context.Context, q ledger.Query, keep func(module.Version) bool, sites *edges.Server,
+// queryCluster returns the ledger rows of all nodes that match the query and the optional keep
+// filter. The filter is called once per version, never concurrently. The result warns about nodes
+// that did not respond and, unless edgeServer is nil, about edges whose rows may be missing.
+func (s *Recorder) queryCluster(
+	ctx context.Context, q ledger.Query, keep func(module.Version) bool, edgeServer *edges.Server,
 ) (ledger.Answer, error) {
 	if err := q.Check(); err != nil {
 		return ledger.Answer{}, badRequest(err)
 	}
 
 	select {
-	case s.queries <- struct{}{}:
-		defer func() { <-s.queries }()
+	case s.querySlots <- struct{}{}:
+		defer func() { <-s.querySlots }()
 	case <-ctx.Done():
 		return ledger.Answer{}, ctx.Err()
 	case <-time.After(2 * nodeTimeout):
@@ -76,7 +76,8 @@ func (s *Recorder) who(
 		g.Go(func() {
 			a, err := s.rowsOf(ctx, m, q, keep)
 			if err != nil {
-				a = ledger.Answer{Warnings: []string{"no answer, so its rows are missing: " + artifact.PublicText(err, 200)}}
+				warning := "no answer, so its rows are missing: " + artifact.PublicText(err, maxErrorText)
+				a = ledger.Answer{Warnings: []string{warning}}
 			}
 			for j, w := range a.Warnings {
 				a.Warnings[j] = fmt.Sprintf("node %s: %s", cmp.Or(m.Name, cluster.ShortID(m.ID)), w)
@@ -85,12 +86,12 @@ func (s *Recorder) who(
 		})
 	}
 
-	var ofEdges ledger.Answer
-	if sites != nil {
-		ofEdges.Warnings = sites.Warnings(ctx)
+	var edgeAnswer ledger.Answer
+	if edgeServer != nil {
+		edgeAnswer.Warnings = edgeServer.Warnings(ctx)
 	}
 	g.Wait()
-	return ledger.Merge(append(answers, ofEdges)...), ctx.Err()
+	return ledger.Merge(append(answers, edgeAnswer)...), ctx.Err()
 }
 
 func memoize(keep func(module.Version) bool) func(module.Version) bool {
@@ -106,26 +107,39 @@ func memoize(keep func(module.Version) bool) func(module.Version) bool {
 	}
 }
 
-// rowsOf returns one node's rows. If keep is set, it first asks for the versions, which are far
-// fewer than the rows.
+// rowsOf returns one node's rows. If keep is set, it first asks the node for its list of versions,
+// which is far shorter than its list of rows. It then requests only the rows of the versions that
+// keep accepts.
 func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query,
 	keep func(module.Version) bool) (ledger.Answer, error) {
-	a, err := s.ask(ctx, m, nodeQuery{Query: q, Versions: keep != nil})
-	if err == nil && keep != nil {
-		only := slices.DeleteFunc(a.Versions, func(v module.Version) bool { return ctx.Err() != nil || !keep(v) })
-		a, err = s.ask(ctx, m, nodeQuery{Query: q, Only: append([]module.Version{}, only...)})
+	if keep == nil {
+		answer, err := s.queryNode(ctx, m, nodeQuery{Query: q})
+		return answer.Answer, err
 	}
-	return a.Answer, err
+
+	answer, err := s.queryNode(ctx, m, nodeQuery{Query: q, Versions: true})
+	if err != nil {
+		return answer.Answer, err
+	}
+	selected := []module.Version{} // must not be nil, which would select all versions
+	for _, version := range answer.Versions {
+		if ctx.Err() == nil && keep(version) {
+			selected = append(selected, version)
+		}
+	}
+
+	answer, err = s.queryNode(ctx, m, nodeQuery{Query: q, Only: selected})
+	return answer.Answer, err
 }
 
-// ask sends q to a node. A member without an id is this node.
-func (s *Recorder) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
+// queryNode sends q to the node m. If m.ID is empty, it queries this node's ledger directly.
+func (s *Recorder) queryNode(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 
 	q.Now = time.Now()
 	if m.ID == "" {
-		return s.local(ctx, q)
+		return s.queryLocal(ctx, q)
 	}
 
 	b, err := json.Marshal(q)
@@ -143,7 +157,9 @@ func (s *Recorder) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeA
 }
 
 func (s *Recorder) send(ctx context.Context, m peer.Member, req peer.Request) (io.ReadCloser, error) {
-	req.Node, req.Addr, req.Bulk = m.ID, m.Address, true
+	req.Node = m.ID
+	req.Addr = m.Address
+	req.Bulk = true
 	resp, err := s.config.Link.Do(ctx, req)
 	if err != nil {
 		return nil, err
@@ -165,14 +181,15 @@ func (s *Recorder) AnswerPeer(r Request) (any, error) {
 	if err := cluster.ReadJSON(r.Request, maxMessage, &q); err != nil {
 		return nil, err
 	}
-	return s.local(r.Context(), q)
+	return s.queryLocal(r.Context(), q)
 }
 
-func (s *Recorder) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err error) {
-	rows, query, why := s.ledgerFor(q.Query)
-	if rows == nil {
-		a.Warnings = []string{why}
-		return a, nil
+// queryLocal runs a query against this node's ledger.
+func (s *Recorder) queryLocal(ctx context.Context, q nodeQuery) (answer nodeAnswer, err error) {
+	source, query, why := s.ledgerFor(q.Query)
+	if source == nil {
+		answer.Warnings = []string{why}
+		return answer, nil
 	}
 	q.Query = query
 
@@ -181,30 +198,31 @@ func (s *Recorder) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err er
 		q.Since = q.Since.Add(skew)
 	}
 	if q.Versions {
-		a.Versions, err = rows.Versions(ctx, q.Query)
-		return a, err
+		answer.Versions, err = source.Versions(ctx, q.Query)
+		return answer, err
 	}
 
 	only := make(map[module.Version]bool, len(q.Only))
 	for _, m := range q.Only {
 		only[m] = true
 	}
-	a.Answer, err = rows.Rows(ctx, q.Query, func(m module.Version) bool { return q.Only == nil || only[m] })
+	answer.Answer, err = source.Rows(ctx, q.Query, func(m module.Version) bool { return q.Only == nil || only[m] })
 	if skew.Abs() > maxSkew {
-		a.Warnings = append(a.Warnings,
+		answer.Warnings = append(answer.Warnings,
 			fmt.Sprintf("its clock differs by %v, and so do the times of its rows", skew.Round(time.Minute)))
 	}
-	return a, err
+	return answer, err
 }
 
-// feedCopies implements [advisory.Config.Peers].
+// feedCopies asks the other nodes in turn for their copies of an advisory feed, and yields the
+// response bodies. It implements [advisory.Config.Peers].
 func (s *Recorder) feedCopies(ctx context.Context, key, have string) iter.Seq[io.ReadCloser] {
 	return func(yield func(io.ReadCloser) bool) {
 		for _, m := range s.config.Members.Others() {
 			ctx, cancel := context.WithCancel(ctx)
-			silent := time.AfterFunc(nodeTimeout, cancel)
+			timeout := time.AfterFunc(nodeTimeout, cancel)
 			body, err := s.send(ctx, m, peer.Request{Path: feedPath + "?key=" + key + "&have=" + have})
-			silent.Stop()
+			timeout.Stop()
 			done := err == nil && !yield(body)
 			cancel()
 			if done {

@@ -29,6 +29,8 @@ type search struct {
 	failed bool // true if the catalog could not be read
 }
 
+// selects reports whether the query matches m under any of its names. It also remembers the path of
+// m, from which [search.warnings] suggests corrections for patterns that match nothing.
 func (s *search) selects(ctx context.Context, m module.Version) bool {
 	s.paths[names.Canonical(m.Path)] = true
 	if s.selector.Contains(m) {
@@ -44,24 +46,13 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 // the stored tags of its commit. For a private module, they include the same versions under the
 // path of the repository that it was read from.
 func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version {
-	all, pseudo := []module.Version{m}, module.IsPseudoVersion(m.Version)
+	all := []module.Version{m}
+	pseudo := module.IsPseudoVersion(m.Version)
 	if s.ledger.catalog == nil || !pseudo && !s.ledger.config.Private(m.Path) {
 		return all
 	}
 
-	origins, ok := s.origins[m.Path]
-	if !ok {
-		var err error
-		origins, err = originsOf(ctx, s.ledger.catalog, m.Path)
-		s.origins[m.Path], s.failed = origins, s.failed || err != nil
-
-		for v, o := range origins {
-			if !module.IsPseudoVersion(v) {
-				commit := module.Version{Path: m.Path, Version: o.Commit}
-				s.tags[commit] = append(s.tags[commit], module.Version{Path: m.Path, Version: v})
-			}
-		}
-	}
+	origins := s.loadOrigins(ctx, m.Path)
 	if pseudo {
 		rev, _ := module.PseudoVersionRev(m.Version) // cannot fail for a pseudo-version
 		all = append(all, s.tags[module.Version{Path: m.Path, Version: rev}]...)
@@ -76,6 +67,28 @@ func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version
 	return all
 }
 
+// loadOrigins returns the origins of a module's stored versions. The first call for a path reads
+// them from the catalog, and fills in s.origins and s.tags.
+func (s *search) loadOrigins(ctx context.Context, path string) map[string]Origin {
+	if origins, ok := s.origins[path]; ok {
+		return origins
+	}
+
+	origins, err := originsOf(ctx, s.ledger.catalog, path)
+	if err != nil {
+		s.failed = true
+	}
+	s.origins[path] = origins
+
+	for version, origin := range origins {
+		if !module.IsPseudoVersion(version) {
+			commit := module.Version{Path: path, Version: origin.Commit}
+			s.tags[commit] = append(s.tags[commit], module.Version{Path: path, Version: version})
+		}
+	}
+	return origins
+}
+
 // warnings returns messages that tell the user why the search results may be incomplete.
 func (s *search) warnings() (all []string) {
 	if s.failed {
@@ -85,11 +98,11 @@ func (s *search) warnings() (all []string) {
 	paths := slices.Sorted(maps.Keys(s.paths))
 	for _, p := range s.selector.Patterns {
 		prefix := p.Prefix()
-		if !s.reader.Admin && s.ledger.entries.IsPrivate(prefix) && !s.reader.MayRead(prefix) {
+		if !s.reader.Admin && s.ledger.private.IsPrivate(prefix) && !s.reader.MayRead(prefix) {
 			all = append(all,
 				fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token", p))
-		} else if meant := suggestModule(p, paths); meant != "" {
-			all = append(all, fmt.Sprintf("%s matches no module in the ledger; try %s", p, meant))
+		} else if suggestion := suggestModule(p, paths); suggestion != "" {
+			all = append(all, fmt.Sprintf("%s matches no module in the ledger; try %s", p, suggestion))
 		}
 	}
 	return all
@@ -97,7 +110,7 @@ func (s *search) warnings() (all []string) {
 
 // suggestModule returns the module that a pattern without matches probably means, or "". The
 // pattern may name a package of the module, or lack the first path elements.
-func suggestModule(p names.Pattern, paths []string) (meant string) {
+func suggestModule(p names.Pattern, paths []string) (suggestion string) {
 	if slices.ContainsFunc(paths, p.Match) {
 		return ""
 	}
@@ -106,13 +119,13 @@ func suggestModule(p names.Pattern, paths []string) (meant string) {
 	for _, path := range paths {
 		if path == prefix || names.IsInside(prefix, path) {
 			// The paths are sorted, so the last match is the longest.
-			meant = path
+			suggestion = path
 		}
 		for _, rest, ok := strings.Cut(path, "/"); ok; _, rest, ok = strings.Cut(rest, "/") {
 			if p.Match(rest) {
-				meant = cmp.Or(meant, path)
+				suggestion = cmp.Or(suggestion, path)
 			}
 		}
 	}
-	return meant
+	return suggestion
 }

@@ -44,7 +44,7 @@ func TestNoFalseAllClear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := open(t)
 		var err error
-		if s.entries, err = private.New(private.Entry{Match: secret.Path}); err != nil {
+		if s.private, err = private.New(private.Entry{Match: secret.Path}); err != nil {
 			t.Fatal(err)
 		}
 		s.catalog = origins{

@@ -9,7 +9,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Me is the answer to GET /v1/me: the caller's credential.
+// Me is the response body of GET /v1/me. It describes the caller's credential.
 type Me struct {
 	// Name is the caller's name as it appears in the audit log and the ledger.
 	Name    string    `json:"name"`
@@ -25,8 +25,15 @@ type Me struct {
 // Me describes the caller.
 func (s Rules) Me(r Request) (any, error) {
 	c := r.Caller
-	me := Me{Name: c.Name, Person: c.Person, Kind: "jwt", ID: c.Token, Read: append([]string{}, c.Read...),
-		Admin: c.Admin, Expires: c.Expires}
+	me := Me{
+		Name:    c.Name,
+		Person:  c.Person,
+		Kind:    "jwt",
+		ID:      c.Token,
+		Read:    append([]string{}, c.Read...),
+		Admin:   c.Admin,
+		Expires: c.Expires,
+	}
 	if c.Token == "" {
 		return me, nil
 	}
@@ -45,11 +52,11 @@ func (s Rules) OwnTokens(r Request) (any, error) {
 	return s.tokensOf(r, all), err
 }
 
-// RevokeOwn answers a [Revocation] of one of the caller's personal tokens or sessions, by its id.
-// Without an id, it revokes the caller's credential.
+// RevokeOwn revokes the caller's personal token or session whose ID is given in a [Revocation]. If
+// the ID is empty, it revokes the credential that was used for this request.
 func (s Rules) RevokeOwn(r Request) (any, error) {
 	var q Revocation
-	if err := r.decode(4<<10, &q); err != nil {
+	if err := r.decode(maxSmallBody, &q); err != nil {
 		return nil, err
 	}
 	if q.Person != "" {

@@ -35,7 +35,7 @@ type ScrubRequest struct {
 	Stop  bool  `json:"stop"`
 }
 
-// ScrubStarted is the answer to a [ScrubRequest].
+// ScrubStarted is the response to a [ScrubRequest].
 type ScrubStarted struct {
 	Asked time.Time `json:"asked"` // identifies the scrub in its reports
 }
@@ -182,10 +182,19 @@ type Source struct {
 	Time   time.Time `json:"lastErrorTime,omitzero"`
 }
 
-// NewDatabase converts st. It leaves out the evidence of forks.
+// NewDatabase converts the status of a checksum database to its API form. It leaves the fields Fork
+// and Evidence empty.
 func NewDatabase(st sumdb.Status) Database {
-	s := Database{Name: st.Name, Key: st.Key, Size: st.Size, Root: st.Root, Checked: st.Checked,
-		Forked: st.Forked, Anchors: []int64{}, Sources: []Source{}}
+	s := Database{
+		Name:    st.Name,
+		Key:     st.Key,
+		Size:    st.Size,
+		Root:    st.Root,
+		Checked: st.Checked,
+		Forked:  st.Forked,
+		Anchors: []int64{},
+		Sources: []Source{},
+	}
 	for _, n := range []int64{st.Deep, st.Anchor} {
 		if n > 0 && !slices.Contains(s.Anchors, n) {
 			s.Anchors = append(s.Anchors, n)
@@ -195,7 +204,8 @@ func NewDatabase(st sumdb.Status) Database {
 	for _, src := range st.Sources {
 		out := Source{Name: src.Name, Usable: src.Usable}
 		if src.LastError != nil {
-			out.Error, out.Time = src.LastError.Error(), src.LastAt
+			out.Error = src.LastError.Error()
+			out.Time = src.LastAt
 		}
 		s.Sources = append(s.Sources, out)
 	}

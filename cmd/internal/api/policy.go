@@ -11,19 +11,46 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/advisory"
-	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/guard/policy"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 )
+
+// Policies provides the API handlers that show, test and change the cluster's policy.
+type Policies struct {
+	*policy.Enforcer
+
+	guard     *guard.Guard // used to evaluate a policy without applying it
+	site      *sites.Site  // decides whether this mirror may change its own policy
+	raft      *cluster.RaftLog
+	retention replicate.Retention
+	feeds     *advisory.Feeds
+	ledger    *Ledger
+
+	// parseMu allows only one policy to be parsed at a time, because parsing YAML can use many
+	// times more memory than the input.
+	parseMu sync.Mutex
+}
+
+// NewPolicies returns the Policies of a node.
+func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *Ledger) *Policies {
+	return &Policies{
+		Enforcer:  e,
+		guard:     g,
+		site:      site,
+		raft:      raft,
+		retention: raft.Replica.Retention,
+		feeds:     l.Feeds,
+		ledger:    l,
+	}
+}
 
 // PolicyRequest is the body of POST /v1/policy.
 type PolicyRequest struct {
@@ -50,92 +77,43 @@ type Policy struct {
 	Confirmation
 }
 
-// PolicyReport is the result of testing a policy without applying it.
-type PolicyReport struct {
-	// Refused lists the recent downloads that the policy would refuse, each with the responsible
-	// rule.
-	Refused []ledger.Row `json:"refused"`
-	// Warnings explains to the user why Refused may be incomplete.
-	Warnings []string `json:"warnings,omitempty"`
-	// Notes points out side effects, such as modules left without an allowed version, and
-	// advisories that may fail to match a stored module.
-	Notes []string `json:"notes,omitempty"`
-}
-
-const testPeriod = 30 * 24 * time.Hour
-
-// NewEnforcer returns the part that enforces the policy of the cluster, or of its centre, on this
-// node. The caller runs it.
-func NewEnforcer(
-	log *cluster.RaftLog, feeds *advisory.Feeds, site *sites.Site, metrics prometheus.Registerer,
-) *policy.Enforcer {
-	e := &policy.Enforcer{
-		Facts: policy.Facts{Now: log.Members.Now, Match: feeds.Match, Names: feeds.Names,
-			Fixes: feeds.Fixes, IsFix: feeds.IsFix},
-		Catalog:     site.Policies(log.Replica.Policies),
-		SetFeeds:    feeds.Set,
-		FeedChanges: feeds.Changes,
-	}
-
-	var set metric.Set
-	set.GaugeFunc("modmirror_policy_version", "Version of the policy in force on this node; 0: none.",
-		func() float64 { return float64(e.Version()) })
-	set.MustRegister(metrics)
-	return e
-}
-
-// Policies provides the API handlers that show, test and change the cluster's policy.
-type Policies struct {
-	*policy.Enforcer
-
-	guard     *guard.Guard // used to evaluate a policy without applying it
-	site      *sites.Site  // decides whether this mirror may change its own policy
-	log       *cluster.RaftLog
-	retention replicate.Retention
-	feeds     *advisory.Feeds
-	ledger    *Ledger
-
-	// parsing allows only one policy to be parsed at a time, because parsing YAML can use many
-	// times more memory than the input.
-	parsing sync.Mutex
-}
-
-// NewPolicies returns the Policies of a node.
-func NewPolicies(log *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *Ledger) *Policies {
-	return &Policies{Enforcer: e, guard: g, site: site, log: log, retention: log.Replica.Retention,
-		feeds: l.Feeds, ledger: l}
-}
+// currentPolicy is the version number that selects the policy in force.
+const currentPolicy = 0
 
 // Apply handles a [PolicyRequest], which either applies or tests a policy.
 func (s *Policies) Apply(r Request) (any, error) {
 	ctx := r.Context()
-	var q PolicyRequest
+	var body PolicyRequest
 	// The limit allows for JSON escaping, which turns a character such as "<" into six bytes.
-	unread := cluster.ReadJSON(r.Request, 8*artifact.MaxPolicyText, &q)
-	s.parsing.Lock()
-	rules, err := policy.Parse([]byte(q.Text))
-	s.parsing.Unlock()
-	if err := cmp.Or(unread, err); err != nil {
+	if err := r.decode(8*artifact.MaxPolicyText, &body); err != nil {
+		return nil, err
+	}
+
+	s.parseMu.Lock()
+	rules, err := policy.Parse([]byte(body.Text))
+	s.parseMu.Unlock()
+	if err != nil {
 		return nil, badRequest(err)
 	}
 
-	if q.Test {
+	if body.Test {
 		return s.test(ctx, rules)
 	}
 
 	if err := s.site.CheckOwnPolicy(); err != nil {
 		return nil, err
 	}
-	feeds, err := s.feedsOf(ctx, rules, q.SkipFeedCheck)
+	feeds, err := s.feedsOf(ctx, rules, body.SkipFeedCheck)
 	if err != nil {
 		return nil, err
 	}
 
-	v, err := s.apply(ctx, rules, r.actor(q.By), q.Replaces)
-	if err == nil { // the review comes last, because an urgent rule must not wait for it
-		v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
+	result, err := s.commit(ctx, rules, r.actor(body.By), body.Replaces)
+	if err == nil {
+		// The review can take seconds. It runs last, so that it cannot delay an urgent rule.
+		result.Warnings = append(result.Warnings, s.newReview(rules, feeds).notes(ctx)...)
 	}
-	return &v, err
+	return &result, err
 }
 
 // Show returns the policy in force on this node, or with ?version=N an earlier one.
@@ -147,30 +125,33 @@ func (s *Policies) Show(r Request) (any, error) {
 		return Policy{}, fmt.Errorf("%.20q is not the number of a version: %w", number, artifact.ErrBadRequest)
 	}
 
-	behind := syncWarnings(ctx, s.log) != nil
-	v, err := s.view(ctx, version)
+	behind := syncOrWarn(ctx, s.raft) != nil
+	result, err := s.view(ctx, version)
 	if behind {
-		v.Warnings = append(v.Warnings, "this node cannot reach a leader, so other nodes may have a newer policy")
+		result.Warnings = append(result.Warnings,
+			"this node cannot reach a leader, so other nodes may have a newer policy")
 	}
 
-	if version == 0 {
-		v.Feeds = s.feeds.Status()
+	if version == currentPolicy {
+		result.Feeds = s.feeds.Status()
 		// Review the policy again, because its feeds may have changed since it was applied.
 		if rules, _ := s.Current(ctx); rules != nil && len(rules.Feeds()) > 0 {
-			feeds, _ := s.feedsOf(ctx, rules, true)
-			v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
+			const skipCheck = true
+			feeds, _ := s.feedsOf(ctx, rules, skipCheck) // only the check can fail
+			result.Warnings = append(result.Warnings, s.newReview(rules, feeds).notes(ctx)...)
 		}
 	}
 
-	if _, err := policy.Parse([]byte(v.Text)); err != nil && v.Text != "" {
-		v.Warnings = append(v.Warnings,
+	if _, err := policy.Parse([]byte(result.Text)); err != nil && result.Text != "" {
+		result.Warnings = append(result.Warnings,
 			fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v", err))
 	}
-	return v, err
+	return result, err
 }
 
+// view reads a version of the policy from the catalog, and adds a warning for each expired waiver.
 func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
-	p, err := s.log.Replica.Policies.Policy(ctx, version)
+	p, err := s.raft.Replica.Policies.Policy(ctx, version)
 	if err == nil && p.Version < version {
 		err = fmt.Errorf("there is no policy %d; the cluster keeps the last 100: %w", version, artifact.ErrPolicy)
 	}
@@ -184,9 +165,12 @@ func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
 	return v, err
 }
 
-// feedsOf returns this node's copies of a policy's feeds. Unless skipCheck is set, it loads new
-// feeds, because a mistyped source would refuse nothing. A known feed that is down must not delay
-// an urgent rule, so its copy may be nil.
+// feedsOf returns this node's copies of a policy's advisory feeds, by source.
+//
+// Unless skipCheck is set, it downloads the feeds that the current policy does not use, and fails
+// if it cannot. This catches a mistyped source, whose rule would silently refuse nothing. Feeds
+// that are already in use are not downloaded, so that their outage cannot delay an urgent change.
+// The copy of a feed that was not downloaded may be nil.
 func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
 	skipCheck bool) (map[string]*advisory.Index, error) {
 	current, _ := s.Current(ctx) // on error, every feed is treated as new
@@ -205,15 +189,15 @@ func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
 	return feeds, nil
 }
 
-// checkLevel returns an error if a node may be too old to parse a policy. That node would refuse
-// all versions.
+// checkLevel returns an error if the policy uses syntax that is newer than the cluster's feature
+// level. An older node could not parse such a policy, and would then refuse all versions.
 func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
 	form, needed := rules.NewForm()
 	if form == "" {
 		return nil
 	}
 
-	level, err := s.log.Replica.Levels.Level(ctx)
+	level, err := s.raft.Replica.Levels.Level(ctx)
 	if err != nil || level.Now >= needed {
 		return err
 	}
@@ -221,40 +205,47 @@ func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
 		form, needed, level.Now, artifact.ErrPolicy)
 }
 
-func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, replaces *int64) (Policy, error) {
-	if err := s.log.Sync(ctx); err != nil {
+// commit commits rules as the next version of the policy, unless the same text is already in force.
+// If replaces is not nil, it must be the number of the current version.
+func (s *Policies) commit(ctx context.Context, rules *policy.Policy, by string, replaces *int64) (Policy, error) {
+	if err := s.raft.Sync(ctx); err != nil {
 		return Policy{}, err
 	}
 	if err := s.checkLevel(ctx, rules); err != nil {
 		return Policy{}, err
 	}
 
-	last, err := s.view(ctx, 0)
-	last.Unchanged = last.Text == rules.Text
-	if err != nil || last.Unchanged {
-		return last, err
+	current, err := s.view(ctx, currentPolicy)
+	current.Unchanged = current.Text == rules.Text
+	if err != nil || current.Unchanged {
+		return current, err
 	}
-	if replaces != nil && *replaces != last.Version {
+	if replaces != nil && *replaces != current.Version {
 		return Policy{}, fmt.Errorf("the policy has changed meanwhile: version %d is in force, not %d: %w",
-			last.Version, *replaces, artifact.ErrPolicy)
+			current.Version, *replaces, artifact.ErrPolicy)
 	}
 
-	dropped := s.droppedWaivers(ctx, rules)
-	err = s.log.Replica.Policies.Apply(ctx, catalog.PolicyCommand{Version: last.Version + 1, By: by, Text: rules.Text, Keys: rules.Keys()})
+	dropped := s.droppedWaiverWarnings(ctx, rules)
+	err = s.raft.Replica.Policies.Apply(ctx, catalog.PolicyCommand{
+		Version: current.Version + 1,
+		By:      by,
+		Text:    rules.Text,
+		Keys:    rules.Keys(),
+	})
 	if errors.Is(err, artifact.ErrStale) {
 		// Do not retry: that would silently overwrite the policy that another operator just
 		// applied.
 		return Policy{}, fmt.Errorf("another policy was applied at the same time; see modmirror policy show: %w",
 			artifact.ErrPolicy)
 	}
-	if err == nil {
-		err = s.log.Sync(ctx)
-	}
 	if err != nil {
 		return Policy{}, err
 	}
+	if err := s.raft.Sync(ctx); err != nil {
+		return Policy{}, err
+	}
 
-	v, err := s.view(ctx, last.Version+1)
+	v, err := s.view(ctx, current.Version+1)
 	v.Warnings = append(v.Warnings, dropped...)
 	return v, err
 }
@@ -262,8 +253,8 @@ func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, r
 // History lists the versions that the cluster keeps, newest first, without their texts.
 func (s *Policies) History(r Request) (any, error) {
 	all := []Policy{}
-	for version := int64(0); ; {
-		p, err := s.log.Replica.Policies.Policy(r.Context(), version)
+	for version := int64(currentPolicy); ; {
+		p, err := s.raft.Replica.Policies.Policy(r.Context(), version)
 		if err != nil || p.Version == 0 {
 			return all, err
 		}
@@ -276,42 +267,27 @@ func (s *Policies) History(r Request) (any, error) {
 	}
 }
 
-// test lists the recent downloads that rules would refuse. It ignores holds, because they never
-// refuse a stored zip.
-func (s *Policies) test(ctx context.Context, rules *policy.Policy) (PolicyReport, error) {
-	feeds := map[string]*advisory.Index{}
-	for _, source := range rules.Feeds() {
-		var err error
-		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
-			return PolicyReport{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
-		}
+// NewEnforcer returns the enforcer that applies the cluster's policy on this node. If the mirror
+// takes its rules from a centre, it applies the centre's policy. The caller must run the enforcer.
+func NewEnforcer(
+	raft *cluster.RaftLog, feeds *advisory.Feeds, site *sites.Site, metrics prometheus.Registerer,
+) *policy.Enforcer {
+	e := &policy.Enforcer{
+		Facts: policy.Facts{
+			Now:   raft.Members.Now,
+			Match: feeds.Match,
+			Names: feeds.Names,
+			Fixes: feeds.Fixes,
+			IsFix: feeds.IsFix,
+		},
+		Catalog:     site.Policies(raft.Replica.Policies),
+		SetFeeds:    feeds.Set,
+		FeedChanges: feeds.Changes,
 	}
 
-	review := s.newReview(rules, feeds)
-	var unread error
-	refusedBy := map[module.Version]string{}
-	recent := ledger.Query{Since: s.Now().Add(-testPeriod), Kind: ledger.Fetched}
-	answer, err := s.ledger.who(ctx, recent, func(mv module.Version) bool {
-		rule, err := review.trial.Rule(ctx, mv, review.mayAsk())
-		unread = cmp.Or(unread, err)
-		if rule != "" {
-			refusedBy[mv] = rule
-		}
-		return rule != ""
-	}, s.ledger.edges)
-
-	report := PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
-	if rules.HasFixable() && !review.mayAsk() {
-		report.Warnings = append(report.Warnings, "the search for fixes took too long; repeat the command")
-	}
-	report.Notes = append(s.droppedWaivers(ctx, rules), review.notes(ctx)...)
-	if err := s.checkLevel(ctx, rules); err != nil {
-		report.Notes = append(report.Notes, err.Error())
-	}
-
-	for _, row := range answer.Rows {
-		row.Refused = refusedBy[module.Version{Path: row.Module, Version: row.Version}]
-		report.Refused = append(report.Refused, row)
-	}
-	return report, cmp.Or(err, unread)
+	var set metric.Set
+	set.GaugeFunc("modmirror_policy_version", "Version of the policy in force on this node; 0: none.",
+		func() float64 { return float64(e.Version()) })
+	set.MustRegister(metrics)
+	return e
 }

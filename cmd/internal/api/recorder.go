@@ -49,8 +49,9 @@ type Link interface {
 	Do(context.Context, peer.Request) (*http.Response, error)
 }
 
-// Recorder records which client got which version from this node, and keeps the advisory feeds.
-// Each node has its own rows, outside the Raft log. [Ledger] answers queries about those of all nodes.
+// Recorder maintains this node's ledger, which records which client downloaded which version. It
+// also keeps the advisory feeds up to date. Ledgers are not replicated through Raft, so [Ledger]
+// asks every node when it answers a query.
 type Recorder struct {
 	Feeds *advisory.Feeds
 
@@ -58,17 +59,23 @@ type Recorder struct {
 	ledger *ledger.Ledger // nil if the ledger is disabled
 	// wanted records the requests that an offline node could not serve. It is nil on other nodes,
 	// and if the ledger is disabled.
-	wanted    *ledger.Ledger
-	notifiers []*ledger.Notifier
-	clients   *clientNames
-	queries   chan struct{} // semaphore for running queries
-	stop      context.CancelFunc
-	workers   sync.WaitGroup
+	wanted     *ledger.Ledger
+	notifiers  []*ledger.Notifier
+	clients    *clientNames
+	querySlots chan struct{} // semaphore for running queries
+	stop       context.CancelFunc
+	workers    sync.WaitGroup
 }
+
+const maxConcurrentQueries = 2
 
 // OpenRecorder opens the ledger and the advisory feeds, and starts their background work.
 func OpenRecorder(c RecorderConfig) (*Recorder, error) {
-	s := &Recorder{config: c, clients: newClients(c.Access, c.Proxies), queries: make(chan struct{}, 2)}
+	s := &Recorder{
+		config:     c,
+		clients:    newClientNames(c.Access, c.Proxies),
+		querySlots: make(chan struct{}, maxConcurrentQueries),
+	}
 	for _, target := range c.RefusalsTo {
 		n, err := ledger.NewNotifier(target)
 		if err != nil {
@@ -78,13 +85,25 @@ func OpenRecorder(c RecorderConfig) (*Recorder, error) {
 	}
 
 	if c.Keep > 0 {
-		s.ledger = ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "ledger"),
-			Keep: time.Duration(c.Keep), Size: int64(c.Size), CheckSpace: c.CheckSpace, Log: c.Log})
+		s.ledger = ledger.Open(ledger.Config{
+			Dir:        filepath.Join(c.DataDir, "ledger"),
+			Keep:       time.Duration(c.Keep),
+			Size:       int64(c.Size),
+			CheckSpace: c.CheckSpace,
+			Log:        c.Log,
+		})
 	}
 	s.wanted = openWanted(c)
-	s.Feeds = advisory.Open(advisory.Config{Dir: filepath.Join(c.DataDir, "advisories"), VulnDB: c.VulnDB,
+	s.Feeds = advisory.Open(advisory.Config{
+		Dir:        filepath.Join(c.DataDir, "advisories"),
+		VulnDB:     c.VulnDB,
 		NoUpstream: c.NoUpstream,
-		Transport:  c.Transport, CheckSpace: c.CheckSpace, Alarm: c.Alarm, Log: c.Log, Peers: s.feedCopies})
+		Transport:  c.Transport,
+		CheckSpace: c.CheckSpace,
+		Alarm:      c.Alarm,
+		Log:        c.Log,
+		Peers:      s.feedCopies,
+	})
 
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
@@ -137,7 +156,8 @@ func (s *Recorder) stats() (st recorderStats) {
 	return st
 }
 
-// Metrics returns the metrics of the ledger and the feeds. /metrics is public, so no label names a feed.
+// Metrics returns the metrics of the ledger and the advisory feeds. Anyone can read /metrics, so
+// they do not reveal the sources of the feeds.
 func (s *Recorder) Metrics() *metric.Set {
 	set := new(metric.Set)
 	stats := metric.OnScrape(set, func() (recorderStats, bool) { return s.stats(), true })

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +16,6 @@ import (
 	"modmirror/replicate"
 	"modmirror/replicate/backup/tend"
 	"modmirror/replicate/catalog"
-	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
 )
 
@@ -50,8 +48,12 @@ type Removal struct {
 }
 
 func (q Removal) removal() artifact.Removal {
-	return artifact.Removal{Module: module.Version{Path: q.Module, Version: q.Version}, Time: q.Time, By: q.By,
-		Reason: q.Reason}
+	return artifact.Removal{
+		Module: module.Version{Path: q.Module, Version: q.Version},
+		Time:   q.Time,
+		By:     q.By,
+		Reason: q.Reason,
+	}
 }
 
 // Check returns an error if no node would accept q.
@@ -89,47 +91,57 @@ func (s Rules) Remove(r Request) (any, error) {
 	ctx := r.Context()
 	retention := s.Log.Replica.Retention
 
-	var q Removal
-	err := cluster.ReadJSON(r.Request, 8<<10, &q)
-	q = Removal{Module: q.Module, Version: q.Version, Reason: q.Reason, Undo: q.Undo, By: r.actor(q.By),
-		Time: time.Now().UTC().Round(0)}
-	removal, invalid := q.parse()
-	if err := cmp.Or(err, invalid); err != nil {
+	var body Removal
+	if err := r.decode(maxBody, &body); err != nil {
+		return nil, err
+	}
+	// The request doubles as the response, so drop any response fields that the caller has set.
+	body = Removal{
+		Module:  body.Module,
+		Version: body.Version,
+		Reason:  body.Reason,
+		Undo:    body.Undo,
+		By:      r.actor(body.By),
+		Time:    time.Now().UTC().Round(0),
+	}
+	removal, err := body.parse()
+	if err != nil {
 		return nil, badRequest(err)
 	}
 
 	if err := s.Log.Sync(ctx); err != nil { // another node may have stored or removed the version a moment ago
 		return nil, err
 	}
-	aliases, err := possibleAliases(ctx, retention, q.Undo)
+	aliases, err := possibleAliases(ctx, retention, body.Undo)
 	if err != nil {
 		return nil, err
 	}
-	found, err := contentOf(ctx, s.Catalog, removal.Module, aliases)
+	found, err := findEquivalents(ctx, s.Catalog, removal.Module, aliases)
 	if err != nil {
 		return nil, err
 	}
 
-	if q.Undo {
-		err = q.undo(ctx, retention, s.Site, removal, found)
+	if body.Undo {
+		err = body.undo(ctx, retention, s.Site, removal, found)
 	} else {
-		err = q.remove(ctx, retention, removal, found)
+		err = body.remove(ctx, retention, removal, found)
 	}
 
-	if err == nil && !q.Undo && s.Bucket != nil {
-		erasure, incomplete := s.Bucket.AwaitErasure(ctx, append(found.stored, removal.Module))
-		q.Bucket = erasure
-		if incomplete != nil {
-			q.Warning = strings.TrimPrefix(q.Warning+"; "+incomplete.Error(), "; ")
+	if err == nil && !body.Undo && s.Bucket != nil {
+		erasure, erasureErr := s.Bucket.AwaitErasure(ctx, append(found.stored, removal.Module))
+		body.Bucket = erasure
+		if erasureErr != nil {
+			body.Warning = strings.TrimPrefix(body.Warning+"; "+erasureErr.Error(), "; ")
 		}
 	}
 
-	q.Module, q.Version = removal.Module.Path, removal.Module.Version
-	return &q, err
+	body.Module, body.Version = removal.Module.Path, removal.Module.Version
+	return &body, err
 }
 
-// possibleAliases returns the versions that may have been read from another path's repository. For
-// a removal, these are the stored private versions. For an undo, they are the removed versions.
+// possibleAliases returns the versions that could hold the same code under an unrelated module
+// path, because they may have been fetched from the same repository. For a removal, these are the
+// stored private versions. For an undo, they are the removed versions.
 func possibleAliases(ctx context.Context, retention replicate.Retention, undo bool) (all []module.Version, err error) {
 	if undo {
 		removals, err := retention.Removals(ctx)
@@ -152,35 +164,37 @@ func possibleAliases(ctx context.Context, retention replicate.Retention, undo bo
 
 // remove removes a version under every name that it is stored as, and fills in the response fields
 // of q. Each name needs its own Raft command to delete its zip.
-func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r artifact.Removal, found content) error {
-	named := r.Module
-	if semver.Build(named.Version) != "" && !strings.Contains(q.Version, "+") && len(found.stored) == 0 {
+func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r artifact.Removal,
+	found equivalents) error {
+	requested := r.Module
+	if semver.Build(requested.Version) != "" && !strings.Contains(q.Version, "+") && len(found.stored) == 0 {
 		return fmt.Errorf("no such version is stored; write %s/%s@%s, or %s if the module has no go.mod: %w",
-			named.Path, semver.Major(named.Version), names.VersionKey(named.Version), named, artifact.ErrBadRequest)
+			requested.Path, semver.Major(requested.Version), names.VersionKey(requested.Version), requested,
+			artifact.ErrBadRequest)
 	}
 
-	q.Again = errors.Is(retention.CheckRemoved(ctx, named), artifact.ErrPolicy)
-	others := slices.DeleteFunc(slices.Clone(found.stored), func(mv module.Version) bool { return mv == named })
-	for _, mv := range append([]module.Version{named}, others...) {
+	q.Again = errors.Is(retention.CheckRemoved(ctx, requested), artifact.ErrPolicy)
+	others := slices.DeleteFunc(slices.Clone(found.stored), func(mv module.Version) bool { return mv == requested })
+	for _, mv := range append([]module.Version{requested}, others...) {
 		r.Module = mv
 		zip, err := retention.Remove(ctx, r)
-		if err != nil && r.Module != named {
+		if err != nil && r.Module != requested {
 			return fmt.Errorf("%s is refused, but its copy %s is not deleted; repeat the command: %w",
-				named, r.Module, err)
+				requested, r.Module, err)
 		}
 		if err != nil {
 			return err
 		}
 
 		q.Bytes += zip.Size
-		if r.Module != named {
+		if r.Module != requested {
 			q.Also = append(q.Also, r.Module.String())
 		}
 	}
 
-	if !found.known && found.parent.Path != "" {
+	if !found.moduleStored && found.parent.Path != "" {
 		q.Warning = fmt.Sprintf("no module %s is stored; if it is a package, remove %s, which is still served",
-			named.Path, found.parent)
+			requested.Path, found.parent)
 	}
 	return nil
 }
@@ -190,7 +204,13 @@ func (s Rules) Removals(r Request) (any, error) {
 	all, err := s.Log.Replica.Retention.Removals(r.Context())
 	out := []Removal{}
 	for _, r := range all {
-		out = append(out, Removal{Module: r.Module.Path, Version: r.Module.Version, Reason: r.Reason, By: r.By, Time: r.Time.Truncate(time.Second)})
+		out = append(out, Removal{
+			Module:  r.Module.Path,
+			Version: r.Module.Version,
+			Reason:  r.Reason,
+			By:      r.By,
+			Time:    r.Time.Truncate(time.Second),
+		})
 	}
 	return out, err
 }
@@ -198,16 +218,16 @@ func (s Rules) Removals(r Request) (any, error) {
 // undo reverts the removal of a version and of all its aliases. If one of those removals remained,
 // it would keep blocking the code under every name.
 func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site *sites.Site, r artifact.Removal,
-	found content) error {
+	found equivalents) error {
 	all, err := retention.Removals(ctx)
 	if err != nil {
 		return err
 	}
 
-	named := r.Module
+	requested := r.Module
 	all = slices.DeleteFunc(all, func(old artifact.Removal) bool { return !found.has(old.Module) })
 	if len(all) == 0 {
-		return fmt.Errorf("%s is not removed; see modmirror remove --list: %w", named, artifact.ErrPolicy)
+		return fmt.Errorf("%s is not removed; see modmirror remove --list: %w", requested, artifact.ErrPolicy)
 	}
 	for _, old := range all {
 		if err := site.CheckUndo(old); err != nil {
@@ -220,7 +240,7 @@ func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site 
 		if err := retention.Undo(ctx, r); err != nil {
 			return err
 		}
-		if old.Module != named {
+		if old.Module != requested {
 			q.Also = append(q.Also, old.Module.String())
 		}
 	}

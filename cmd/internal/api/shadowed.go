@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -14,7 +13,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Decision is the body of a POST to /v1/shadowed.
+// Decision is the body of POST /v1/shadowed. With it, an operator declares that [Shadowed] versions
+// are the company's own code ("adopted"), or that they are not ("disowned").
 type Decision struct {
 	// Match contains module patterns, optionally followed by "@" and versions. Without versions, it
 	// never reverses an earlier decision, so adopting a whole organisation cannot bring back code
@@ -46,7 +46,7 @@ type ShadowedReport struct {
 // ListShadowed returns the stored public versions whose paths match a private module pattern.
 func (s *Blocks) ListShadowed(r Request) (any, error) {
 	ctx := r.Context()
-	warnings := syncWarnings(ctx, s.config.Log)
+	warnings := syncOrWarn(ctx, s.config.Log)
 	all, err := s.Shadowed.All(ctx)
 	return shadowedReport(all, warnings), err
 }
@@ -54,10 +54,13 @@ func (s *Blocks) ListShadowed(r Request) (any, error) {
 // Decide handles a [Decision] and returns the versions that it applied to.
 func (s *Blocks) Decide(r Request) (any, error) {
 	ctx := r.Context()
-	warnings := syncWarnings(ctx, s.config.Log)
+	warnings := syncOrWarn(ctx, s.config.Log)
 	all, err := s.Shadowed.All(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var q Decision
-	if err := cmp.Or(err, r.decode(8<<10, &q)); err != nil {
+	if err := r.decode(maxBody, &q); err != nil {
 		return nil, err
 	}
 
@@ -69,7 +72,11 @@ func (s *Blocks) Decide(r Request) (any, error) {
 func shadowedReport(all []shadow.Version, warnings []string) *ShadowedReport {
 	report := &ShadowedReport{Versions: []Shadowed{}, Warnings: warnings}
 	for _, v := range all {
-		report.Versions = append(report.Versions, Shadowed{v.Module.Path, v.Module.Version, v.Ownership.String()})
+		report.Versions = append(report.Versions, Shadowed{
+			Module:    v.Module.Path,
+			Version:   v.Module.Version,
+			Ownership: v.Ownership.String(),
+		})
 	}
 	return report
 }
@@ -95,23 +102,25 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 		return nil, fmt.Errorf("no undecided public version under a private entry matches %.200q; see modmirror private shadowed, "+
 			"and name the version to reverse a decision: %w", q.Match, artifact.ErrPolicy)
 	}
-	if err := s.checkHarmless(ctx, chosen); err != nil && ownership == artifact.Adopted {
+	if err := s.checkNotBlocked(ctx, chosen); err != nil && ownership == artifact.Adopted {
 		return nil, err
 	}
 
 	// Commit in batches, because each Raft command covers a single module and at most
 	// catalog.MaxOwnership versions.
-	c := catalog.OwnershipCommand{Ownership: ownership, Time: time.Now().UTC().Round(0), By: q.By}
+	command := catalog.OwnershipCommand{Ownership: ownership, Time: time.Now().UTC().Round(0), By: q.By}
 	for i, v := range chosen {
 		chosen[i].Ownership = ownership
-		c.Path, c.Versions = v.Module.Path, append(c.Versions, v.Module.Version)
-		if i+1 < len(chosen) && chosen[i+1].Module.Path == c.Path && len(c.Versions) < catalog.MaxOwnership {
+		command.Path = v.Module.Path
+		command.Versions = append(command.Versions, v.Module.Version)
+		nextHasSamePath := i+1 < len(chosen) && chosen[i+1].Module.Path == command.Path
+		if nextHasSamePath && len(command.Versions) < catalog.MaxOwnership {
 			continue
 		}
-		if err := s.config.Log.Replica.Blocks.Decide(ctx, c); err != nil {
+		if err := s.config.Log.Replica.Blocks.Decide(ctx, command); err != nil {
 			return nil, err
 		}
-		c.Versions = nil
+		command.Versions = nil
 	}
 
 	if err := s.config.Log.Sync(ctx); err != nil {
@@ -120,9 +129,10 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 	return chosen, s.Shadowed.Count(ctx)
 }
 
-// checkHarmless returns an error if one of the versions is blocked. Blocks do not apply to private
-// modules, so adopting the version would serve it.
-func (s *Blocks) checkHarmless(ctx context.Context, versions []shadow.Version) error {
+// checkNotBlocked returns an error if one of the versions is blocked as malware. An adopted version
+// counts as private, and blocks do not apply to private modules, so the mirror would serve it
+// again.
+func (s *Blocks) checkNotBlocked(ctx context.Context, versions []shadow.Version) error {
 	blocks, err := s.All(ctx)
 	for _, b := range blocks {
 		if slices.ContainsFunc(versions, func(v shadow.Version) bool { return v.Module == b.Module }) {

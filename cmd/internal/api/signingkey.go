@@ -2,8 +2,8 @@ package api
 
 import "modmirror/replicate/sites"
 
-// SigningKeyPath is the route of [SigningKeyHandler]. It takes only POST, because the first request
-// makes the key.
+// SigningKeyPath is the route of [SigningKeyHandler]. Even reading the key requires POST, because
+// the key is generated if it does not exist yet.
 const SigningKeyPath = "/v1/signing-key"
 
 // SigningKeyRequest is the body of a request to [SigningKeyPath].
@@ -24,15 +24,15 @@ type SigningKey struct {
 func SigningKeyHandler(centre *sites.Centre) Handler {
 	return func(r Request) (_ any, err error) {
 		var q SigningKeyRequest
-		if err := r.decode(4<<10, &q); err != nil {
+		if err := r.decode(maxSmallBody, &q); err != nil {
 			return nil, err
 		}
 
 		var answer SigningKey
 		if !q.Replace {
 			answer.Key, err = centre.Key(r.Context())
-			// Only a pointer implements [Change]. Return a value, because a read needs no
-			// confirmation from other nodes.
+			// Return a value. A pointer would implement [Change], and the server would then wait
+			// for the other nodes to confirm a request that only reads the key.
 			return answer, err
 		}
 		answer.Key, err = centre.ReplaceKey(r.Context(), r.actor(q.By))

@@ -100,10 +100,22 @@ type PersonRevoked struct {
 func (r Request) tokenOf(t catalog.Token) *Token {
 	_, name, _ := strings.Cut(t.Holder(), " ")
 	return &Token{
-		ID: t.ID(), Name: name, Kind: t.Kind.String(), Owner: t.Owner, Person: t.Person(), Label: t.Label,
-		Read: append([]string{}, t.Read...), Admin: t.Admin, Created: t.Created.Truncate(time.Second),
-		By: cmp.Or(t.By, t.Owner), Expires: t.Expires, Expired: t.Expired(time.Now()), Used: t.Used,
-		Edge: t.Edge, Parent: t.Parent, Current: t.Hash == r.Caller.Hash,
+		ID:      t.ID(),
+		Name:    name,
+		Kind:    t.Kind.String(),
+		Owner:   t.Owner,
+		Person:  t.Person(),
+		Label:   t.Label,
+		Read:    append([]string{}, t.Read...),
+		Admin:   t.Admin,
+		Created: t.Created.Truncate(time.Second),
+		By:      cmp.Or(t.By, t.Owner),
+		Expires: t.Expires,
+		Expired: t.Expired(time.Now()),
+		Used:    t.Used,
+		Edge:    t.Edge,
+		Parent:  t.Parent,
+		Current: t.Hash == r.Caller.Hash,
 	}
 }
 
@@ -118,14 +130,19 @@ func (s Rules) tokensOf(r Request, stored []catalog.Token) []*Token {
 	return all
 }
 
-// Tokens lists the CI tokens with their former secrets, or the tokens that the query selects:
+// Tokens lists tokens. By default it lists the CI tokens, with an extra entry for each secret that
+// was replaced by a rotation. These query parameters select other tokens:
 //
 //	kind=ci|personal|session|all  person=alice@example.com  expiring=1
 func (s Rules) Tokens(r Request) (any, error) {
-	query, now := r.URL.Query(), time.Now()
-	kind, person, expiring := query.Get("kind"), query.Get("person"), query.Get("expiring") != ""
+	now := time.Now()
+	query := r.URL.Query()
+	kind := query.Get("kind")
+	person := query.Get("person")
+	expiring := query.Get("expiring") != ""
 	if person != "" {
-		kind, person = cmp.Or(kind, "all"), personOf(person)
+		kind = cmp.Or(kind, "all")
+		person = personOf(person)
 	}
 	kind = cmp.Or(kind, "ci")
 	if !slices.Contains([]string{"ci", "personal", "session", "all"}, kind) {
@@ -135,11 +152,13 @@ func (s Rules) Tokens(r Request) (any, error) {
 	var found []catalog.Token
 	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
 		isOfKind := kind == t.Kind.String() || kind == "ci" && t.Kind == catalog.Rotated
-		switch {
-		case kind != "all" && !isOfKind:
-		case person != "" && !strings.EqualFold(person, t.Person()):
-		case expiring && !s.Expiry.Warns(t, now):
-		default:
+		if kind != "all" && !isOfKind {
+			return
+		}
+		if person != "" && !strings.EqualFold(person, t.Person()) {
+			return
+		}
+		if !expiring || s.Expiry.Warns(t, now) {
 			found = append(found, t)
 		}
 	})
@@ -164,7 +183,7 @@ func personOf(text string) string {
 // AddToken creates the token that a [TokenRequest] describes.
 func (s Rules) AddToken(r Request) (any, error) {
 	var q TokenRequest
-	if err := r.decode(8<<10, &q); err != nil {
+	if err := r.decode(maxBody, &q); err != nil {
 		return nil, err
 	}
 
@@ -173,44 +192,44 @@ func (s Rules) AddToken(r Request) (any, error) {
 	if err != nil {
 		return nil, badRequest(err)
 	}
-	if err := s.checkMaker(r, t); err != nil {
+	if err := s.checkCreator(r, t); err != nil {
 		return nil, err
 	}
 
-	made, err := s.withKey(r, t)
+	response, err := s.newTokenResponse(r, t)
 	if err != nil {
 		return nil, err
 	}
 	for _, text := range t.Read {
 		if p, err := names.Compile(text); err == nil && text != private.All && !s.Private.Serves(p) {
-			made.Warnings = append(made.Warnings, text+" matches no private modules that this mirror serves")
+			response.Warnings = append(response.Warnings, text+" matches no private modules that this mirror serves")
 		}
 	}
-	return made, s.Log.Replica.Tokens.AddToken(r.Context(), t)
+	return response, s.Log.Replica.Tokens.AddToken(r.Context(), t)
 }
 
-// withKey builds the response for a created or rotated token. If the token is for an edge, the
-// response includes the cluster's public key.
-func (s Rules) withKey(r Request, t catalog.Token) (made *Token, err error) {
-	made = r.tokenOf(t)
+// newTokenResponse builds the response for a created or rotated token. If the token is for an edge,
+// the response includes the cluster's public key.
+func (s Rules) newTokenResponse(r Request, t catalog.Token) (response *Token, err error) {
+	response = r.tokenOf(t)
 	if t.Edge {
-		made.Key, err = s.Centre.Key(r.Context())
+		response.Key, err = s.Centre.Key(r.Context())
 	}
-	return made, err
+	return response, err
 }
 
-// checkMaker forbids creating or rotating an admin token with a personal token, or with a session
+// checkCreator forbids creating or rotating an admin token with a personal token, or with a session
 // derived from one. Otherwise, a stolen personal token could be turned into permanent access.
-func (s Rules) checkMaker(r Request, t catalog.Token) error {
+func (s Rules) checkCreator(r Request, t catalog.Token) error {
 	if !t.Admin || r.Caller.Token == "" {
 		return nil
 	}
 
-	maker, err := s.Log.Replica.Catalog.TokenByID(r.Context(), r.Caller.Token)
-	if err == nil && maker.Kind == catalog.Session && maker.Parent != "" {
-		maker, err = s.Log.Replica.Catalog.TokenByID(r.Context(), maker.Parent)
+	creator, err := s.Log.Replica.Catalog.TokenByID(r.Context(), r.Caller.Token)
+	if err == nil && creator.Kind == catalog.Session && creator.Parent != "" {
+		creator, err = s.Log.Replica.Catalog.TokenByID(r.Context(), creator.Parent)
 	}
-	if errors.Is(err, fs.ErrNotExist) || maker.Kind == catalog.Personal {
+	if errors.Is(err, fs.ErrNotExist) || creator.Kind == catalog.Personal {
 		return fmt.Errorf("a personal token cannot make or rotate an admin token; "+
 			"sign in to the mirror's page, or run the command on a node: %w", artifact.ErrPolicy)
 	}
@@ -220,7 +239,7 @@ func (s Rules) checkMaker(r Request, t catalog.Token) error {
 // RotateToken handles a [Rotation] and returns the updated token.
 func (s Rules) RotateToken(r Request) (any, error) {
 	var q Rotation
-	if err := r.decode(4<<10, &q); err != nil {
+	if err := r.decode(maxSmallBody, &q); err != nil {
 		return nil, err
 	}
 
@@ -229,7 +248,8 @@ func (s Rules) RotateToken(r Request) (any, error) {
 	case err != nil:
 		return nil, err
 	case old.Kind != catalog.CI || old.Name != q.Name:
-		// An ID is not accepted, because the client needs the token's name to generate the new secret.
+		// An ID is not accepted, because the client needs the token's name to generate the new
+		// secret.
 		return nil, artifact.BadRequest("give the name of a CI token, not an id")
 	case q.Overlap < 0 || q.Overlap > int64(MaxTokenLifetime/time.Second):
 		return nil, artifact.BadRequest("the overlap is %d seconds; want 0 to 100 years", q.Overlap)
@@ -245,16 +265,18 @@ func (s Rules) RotateToken(r Request) (any, error) {
 	if err != nil {
 		return nil, badRequest(err)
 	}
-	t.Read, t.Admin, t.Edge = old.Read, old.Admin, old.Edge
+	t.Read = old.Read
+	t.Admin = old.Admin
+	t.Edge = old.Edge
 
-	if err := s.checkMaker(r, t); err != nil {
+	if err := s.checkCreator(r, t); err != nil {
 		return nil, err
 	}
-	made, err := s.withKey(r, t)
+	response, err := s.newTokenResponse(r, t)
 	if err != nil {
 		return nil, err
 	}
-	return made, s.Log.Replica.Tokens.Rotate(r.Context(), catalog.RotateCommand{Token: t, Overlap: q.Overlap})
+	return response, s.Log.Replica.Tokens.Rotate(r.Context(), catalog.RotateCommand{Token: t, Overlap: q.Overlap})
 }
 
 // findToken looks up a token by name or ID.
@@ -276,7 +298,7 @@ func (s Rules) findToken(r Request, nameOrID string) (catalog.Token, error) {
 // request names a person.
 func (s Rules) RevokeToken(r Request) (any, error) {
 	var q Revocation
-	if err := r.decode(4<<10, &q); err != nil {
+	if err := r.decode(maxSmallBody, &q); err != nil {
 		return nil, err
 	}
 	switch {
@@ -299,19 +321,22 @@ func (s Rules) RevokeToken(r Request) (any, error) {
 // revokePerson revokes all of a person's tokens and sessions. The name is matched
 // case-insensitively, unless that is ambiguous.
 func (s Rules) revokePerson(r Request, person, by string) (any, error) {
-	answer, spellings := &PersonRevoked{Person: person}, map[string]bool{}
-	var ci []catalog.Token
+	answer := &PersonRevoked{Person: person}
+	spellings := map[string]bool{} // the stored names that equal person, ignoring case
+	var ciTokens []catalog.Token
 	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
 		if strings.EqualFold(t.Person(), person) {
 			spellings[t.Person()] = true
 		} else if t.Kind == catalog.CI {
-			ci = append(ci, t)
+			ciTokens = append(ciTokens, t)
 		}
 	})
-
-	switch all := slices.Sorted(maps.Keys(spellings)); {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+
+	all := slices.Sorted(maps.Keys(spellings))
+	switch {
 	case len(all) == 1:
 		answer.Person = all[0]
 	case len(all) > 1 && !spellings[person]:
@@ -319,23 +344,25 @@ func (s Rules) revokePerson(r Request, person, by string) (any, error) {
 	}
 
 	revoked, err := s.People.RevokePerson(r.Context(), answer.Person, by)
-	answer.Revoked, answer.Made = s.tokensOf(r, revoked), madeBy(ci, catalog.OwnerOf(person))
+	answer.Revoked = s.tokensOf(r, revoked)
+	answer.Made = madeBy(ciTokens, catalog.OwnerOf(person))
 	return answer, err
 }
 
-// madeBy returns the names of the tokens that an actor has made or rotated, directly or with one of
-// these tokens.
+// madeBy returns the names of the tokens that actor has created or rotated. The search is
+// transitive: if actor created token A, and A was used to create token B, it returns both.
 func madeBy(all []catalog.Token, actor string) []string {
-	made := []string{}
+	tokenNames := []string{}
 	for actors := []string{actor}; len(actors) > 0; actors = actors[1:] {
 		for _, t := range all {
-			if strings.EqualFold(t.By, actors[0]) && !slices.Contains(made, t.Name) {
-				made, actors = append(made, t.Name), append(actors, t.Holder())
+			if strings.EqualFold(t.By, actors[0]) && !slices.Contains(tokenNames, t.Name) {
+				tokenNames = append(tokenNames, t.Name)
+				actors = append(actors, t.Holder())
 			}
 		}
 	}
-	slices.Sort(made)
-	return made
+	slices.Sort(tokenNames)
+	return tokenNames
 }
 
 // Token returns the token that the request describes.

@@ -28,8 +28,13 @@ func openWanted(c RecorderConfig) *ledger.Ledger {
 	if !c.Offline || c.Keep == 0 {
 		return nil
 	}
-	return ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "wanted"),
-		Keep: min(wantedKeep, time.Duration(c.Keep)), Size: wantedSize, CheckSpace: c.CheckSpace, Log: c.Log})
+	return ledger.Open(ledger.Config{
+		Dir:        filepath.Join(c.DataDir, "wanted"),
+		Keep:       min(wantedKeep, time.Duration(c.Keep)),
+		Size:       wantedSize,
+		CheckSpace: c.CheckSpace,
+		Log:        c.Log,
+	})
 }
 
 // Missed records a request that an offline mirror could not answer. It does not block.
@@ -52,9 +57,10 @@ func (s *Recorder) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, 
 	return s.wanted, q, "records no unanswered requests, because it does not run with --offline"
 }
 
-// stillWanted returns the unanswered requests of all nodes, without those that are stored by now.
+// stillWanted returns the requests that the offline nodes could not serve. It omits requests for
+// files that the mirror has stored since then.
 func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.Query) (ledger.Answer, error) {
-	a, err := s.whoFor(ctx, reader, q, nil)
+	a, err := s.visibleRows(ctx, reader, q, nil)
 	if err != nil || !s.config.Offline {
 		return a, err
 	}
@@ -63,9 +69,10 @@ func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.
 		module.Version
 		need mirror.Need
 	}
-	lacks, rows := map[want]bool{}, a.Rows[:0]
+	lacks := map[want]bool{} // caches the results of Mirror.Lacks
+	rows := a.Rows[:0]
 	for _, r := range a.Rows {
-		w := want{module.Version{Path: r.Module, Version: r.Version}, mirror.Need(r.Refused)}
+		w := want{Version: module.Version{Path: r.Module, Version: r.Version}, need: mirror.Need(r.Refused)}
 		if _, known := lacks[w]; !known {
 			if lacks[w], err = s.mirror.Lacks(ctx, w.Version, w.need); err != nil {
 				return ledger.Answer{}, err

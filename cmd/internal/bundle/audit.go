@@ -68,15 +68,15 @@ type Part struct {
 }
 
 const (
-	partForm     = "bundle %s part %d of %d"
-	unsignedMark = ", without the exporter's key"
+	partFormat     = "bundle %s part %d of %d"
+	unsignedSuffix = ", without the exporter's key"
 )
 
 // String returns the text of the audit entry for the import of p.
 func (p Part) String() string {
-	text := fmt.Sprintf(partForm, p.ID, p.Number, p.Of)
+	text := fmt.Sprintf(partFormat, p.ID, p.Number, p.Of)
 	if p.Unsigned {
-		text += unsignedMark
+		text += unsignedSuffix
 	}
 	return text
 }
@@ -84,8 +84,8 @@ func (p Part) String() string {
 // ImportedParts returns the parts whose import is recorded in the audit log.
 func ImportedParts(audit []catalog.Audit) (parts []Part) {
 	for _, a := range audit {
-		p := Part{Unsigned: strings.HasSuffix(a.Reason, unsignedMark)}
-		if _, err := fmt.Sscanf(a.Reason, partForm, &p.ID, &p.Number, &p.Of); err == nil && a.Action == ActionImport {
+		p := Part{Unsigned: strings.HasSuffix(a.Reason, unsignedSuffix)}
+		if _, err := fmt.Sscanf(a.Reason, partFormat, &p.ID, &p.Number, &p.Of); err == nil && a.Action == ActionImport {
 			parts = append(parts, p)
 		}
 	}

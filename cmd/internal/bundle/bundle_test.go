@@ -105,7 +105,7 @@ func readAll(t testing.TB, archive []byte) (complete int, err error) {
 
 func TestCutArchiveKeepsItsCompleteFiles(t *testing.T) {
 	archive, last := sample(t), 0
-	if len(archive)%record != 0 {
+	if len(archive)%recordSize != 0 {
 		t.Errorf("the archive has %d bytes, which are no whole records", len(archive))
 	}
 	for end := 0; end < len(archive); end += 101 {
@@ -134,8 +134,8 @@ func TestAlteredFileCannotBeRead(t *testing.T) {
 
 func TestForeignEntryRefusesTheBundle(t *testing.T) {
 	archive := sample(t)
-	end := (len(bytes.TrimRight(archive, "\x00"))/block + 1) * block
-	withoutLast := end - 2*block
+	end := (len(bytes.TrimRight(archive, "\x00"))/blockSize + 1) * blockSize
+	withoutLast := end - 2*blockSize
 	for want, tt := range map[string]struct {
 		at int
 		tar.Header

@@ -93,23 +93,23 @@ type File struct {
 // that a later export can continue from the ID alone.
 type ID string
 
-const idTime = "20060102T150405.000000Z"
+const idTimeLayout = "20060102T150405.000000Z"
 
-var idForm = regexp.MustCompile(`^[0-9]{8}T[0-9]{6}\.[0-9]{6}Z-[0-9a-f]{6}$`)
+var idPattern = regexp.MustCompile(`^[0-9]{8}T[0-9]{6}\.[0-9]{6}Z-[0-9a-f]{6}$`)
 
 // NewID returns a new ID for an export that covers the catalog up to the given time.
 func NewID(through time.Time) ID {
 	var random [3]byte
 	rand.Read(random[:])
-	return ID(fmt.Sprintf("%s-%x", through.UTC().Format(idTime), random))
+	return ID(fmt.Sprintf("%s-%x", through.UTC().Format(idTimeLayout), random))
 }
 
 // Through returns the time in id, or an error if id is malformed.
 func (id ID) Through() (time.Time, error) {
-	if !idForm.MatchString(string(id)) {
+	if !idPattern.MatchString(string(id)) {
 		return time.Time{}, fmt.Errorf("%.60q is not the id of a bundle", string(id))
 	}
-	return time.Parse(idTime, string(id[:len(idTime)]))
+	return time.Parse(idTimeLayout, string(id[:len(idTimeLayout)]))
 }
 
 // Text formats the header of the CONTENTS file, which precedes the lines produced by [File.Line].
@@ -128,7 +128,7 @@ func (c Contents) Text() []byte {
 // Line formats f as a line of the CONTENTS file.
 func (f File) Line() []byte { return fmt.Appendf(nil, "%s %d %s\n", f.Digest, f.Size, f.Name) }
 
-var header = regexp.MustCompile(`^` + magic + `1\nid (\S+)\ncreated (\S+)\npart ([0-9]{1,4}) of ([0-9]{1,4})\n` +
+var headerPattern = regexp.MustCompile(`^` + magic + `1\nid (\S+)\ncreated (\S+)\npart ([0-9]{1,4}) of ([0-9]{1,4})\n` +
 	`(?:since (\S+)\n)?((?:database [!-~]+ [0-9]{1,18}\n)*)\n`)
 
 // parseContents parses a CONTENTS file and adds the listed files to an index. It accepts only the
@@ -167,7 +167,7 @@ func parseContents(text io.Reader, files Index) (c Contents, err error) {
 // parseHeader sets c from the header at the start of text, and returns the lines after it.
 func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 	malformed := fmt.Errorf("the header of %s is malformed", ContentsName)
-	m := header.FindStringSubmatch(string(text))
+	m := headerPattern.FindStringSubmatch(string(text))
 	if m == nil {
 		return nil, malformed
 	}
@@ -179,14 +179,14 @@ func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 	for line := range strings.Lines(m[6]) {
 		words := strings.Fields(line)
 		size, _ := strconv.ParseInt(words[2], 10, 64)
-		c.Databases = append(c.Databases, Database{words[1], size})
+		c.Databases = append(c.Databases, Database{Name: words[1], Size: size})
 	}
 
-	_, errID := c.ID.Through()
-	if c.Since != "" && errID == nil {
-		_, errID = c.Since.Through()
+	_, idErr := c.ID.Through()
+	if c.Since != "" && idErr == nil {
+		_, idErr = c.Since.Through()
 	}
-	valid := err == nil && errID == nil && 1 <= c.Part && c.Part <= c.Parts
+	valid := err == nil && idErr == nil && 1 <= c.Part && c.Part <= c.Parts
 	if !valid || string(c.Text()) != m[0] {
 		return nil, malformed
 	}
@@ -210,8 +210,8 @@ func (c *Contents) parseFile(line []byte) (f File, err error) {
 	}
 
 	p, err := ParseName(f.Name, c.Databases)
-	if err == nil && f.Size > p.limit() {
-		err = fmt.Errorf("such a file has at most %d bytes", p.limit())
+	if err == nil && f.Size > p.maxSize() {
+		err = fmt.Errorf("such a file has at most %d bytes", p.maxSize())
 	}
 	return f, err
 }

@@ -30,7 +30,7 @@ func plaintext(f *os.File, keys []age.Identity) (_ *bufio.Reader, encrypted bool
 		return nil, true, ErrKey
 	}
 	plain, err := age.Decrypt(in, keys...)
-	if _, other := errors.AsType[*age.NoIdentityMatchError](err); other {
+	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
 		return nil, true, fmt.Errorf("the keys of --identity do not fit; %w", ErrKey)
 	}
 	return bufio.NewReader(plain), true, err
@@ -57,8 +57,8 @@ func IsFile(name string, keys []age.Identity) (bool, error) {
 		return false, nil
 	}
 
-	head, _ := in.Peek(block + len(magic))
-	return begins(head), nil
+	head, _ := in.Peek(blockSize + len(magic))
+	return isBundleStart(head), nil
 }
 
 // ReadHeader reads only the header of a bundle's CONTENTS file.
@@ -85,54 +85,90 @@ func ReadHeader(name string, keys []age.Identity) (c Contents, err error) {
 	return c, err
 }
 
-// OpenFile opens a bundle. It keeps the index, and any decrypted copy, in the directory work.
-func OpenFile(ctx context.Context, name string, keys []age.Identity, work string) (_ *Bundle, close func(), err error) {
+// OpenFile opens the named bundle file, and decrypts it with keys if necessary. It creates
+// temporary files in tempDir for the bundle's index and for the decrypted archive. The caller must
+// call cleanup, which closes the bundle and removes those files.
+func OpenFile(
+	ctx context.Context, name string, keys []age.Identity, tempDir string,
+) (_ *Bundle, cleanup func(), _ error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, nil, err
 	}
 	// The file is read-only, so an error from Close does not matter.
-	data, close := f, func() { _ = f.Close() }
+	closeFile := func() { _ = f.Close() }
 
 	in, encrypted, err := plaintext(f, keys)
-	var cut error
-	if err == nil && encrypted {
-		defer f.Close()
-		if data, err = os.CreateTemp(work, "*.tar"); err != nil {
-			return nil, nil, err
-		}
-		// Errors do not matter here, because the whole work directory is removed later.
-		close = func() { _, _ = data.Close(), os.Remove(data.Name()) }
-		cut, err = decrypt(ctx, data, in)
-	}
-
-	index, closeData := NewIndex(work), close
-	close = func() { index.Close(); closeData() }
-
-	var size int64
-	if err == nil {
-		size, err = data.Seek(0, io.SeekEnd)
-	}
-	var b *Bundle
-	if err == nil {
-		b, err = Read(ctx, data, size, index)
-	}
 	if err != nil {
-		close()
+		closeFile()
+		return nil, nil, err
+	}
+	if encrypted {
+		defer closeFile()
+		return openDecrypted(ctx, in, tempDir)
+	}
+	return openArchive(ctx, f, closeFile, tempDir)
+}
+
+// openDecrypted copies a decrypted stream to a temporary file, and opens the copy. The copy is
+// needed because a [Bundle] reads its files in any order.
+func openDecrypted(ctx context.Context, plain io.Reader, tempDir string) (_ *Bundle, cleanup func(), _ error) {
+	temp, err := os.CreateTemp(tempDir, "*.tar")
+	if err != nil {
+		return nil, nil, err
+	}
+	removeTemp := func() {
+		// Errors do not matter here, because the whole temporary directory is removed later.
+		_ = temp.Close()
+		_ = os.Remove(temp.Name())
+	}
+
+	damageErr, err := decrypt(ctx, temp, plain)
+	if err != nil {
+		removeTemp()
 		return nil, nil, err
 	}
 
-	if cut != nil {
-		b.Cut = cut
+	b, cleanup, err := openArchive(ctx, temp, removeTemp, tempDir)
+	if err != nil {
+		return nil, nil, err
 	}
-	return b, close, nil
+	if damageErr != nil {
+		b.Cut = damageErr
+	}
+	return b, cleanup, nil
+}
+
+// openArchive indexes the unencrypted tar file f. If it fails, it calls closeFile. Otherwise, the
+// returned cleanup function does.
+func openArchive(
+	ctx context.Context, f *os.File, closeFile func(), tempDir string,
+) (_ *Bundle, cleanup func(), _ error) {
+	index := NewIndex(tempDir)
+	cleanup = func() {
+		index.Close()
+		closeFile()
+	}
+
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		cleanup()
+		return nil, nil, err
+	}
+	b, err := Read(ctx, f, size, index)
+	if err != nil {
+		cleanup()
+		return nil, nil, err
+	}
+	return b, cleanup, nil
 }
 
 // decrypt copies the decrypted stream to a file. If the ciphertext is damaged, the data up to that
-// point is still valid, and the decryption error is returned as cut rather than as err.
-func decrypt(ctx context.Context, to *os.File, plain io.Reader) (cut, err error) {
+// point is still valid, and the decryption error is returned as damageErr rather than as err.
+func decrypt(ctx context.Context, to *os.File, plain io.Reader) (damageErr, err error) {
+	const chunkSize = 16 << 20 // bytes to copy between checks of ctx
 	for ctx.Err() == nil {
-		_, err := io.CopyN(to, plain, 16<<20)
+		_, err := io.CopyN(to, plain, chunkSize)
 		if e, ok := errors.AsType[*fs.PathError](err); ok && e.Path == to.Name() {
 			return nil, fmt.Errorf("decrypt: %w; if the disk is full, name another directory with --temp-dir", err)
 		}

@@ -13,7 +13,8 @@ type Entry struct {
 	Offset int64
 }
 
-// Index is a table of entries, by name.
+// Index is a [Table] that maps file names to entries. Each value holds the offset and the size, as
+// big-endian 8-byte integers, followed by the digest.
 type Index struct{ *Table }
 
 // NewIndex returns an empty Index whose temporary file will be in dir. The caller must call Close.
@@ -48,5 +49,5 @@ func (x Index) Entries(from, to int64) iter.Seq[Entry] {
 
 func parseEntry(name string, value []byte) Entry {
 	ref := artifact.Ref{Size: int64(binary.BigEndian.Uint64(value[8:])), Digest: artifact.Digest(value[16:])}
-	return Entry{File{name, ref}, int64(binary.BigEndian.Uint64(value))}
+	return Entry{File: File{Name: name, Ref: ref}, Offset: int64(binary.BigEndian.Uint64(value))}
 }

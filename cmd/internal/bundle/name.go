@@ -79,7 +79,7 @@ func (p Place) Name() string {
 
 func nameOf(req artifact.Request) string { return strings.TrimPrefix(req.Path(), "/") }
 
-func (p Place) limit() int64 {
+func (p Place) maxSize() int64 {
 	switch p.Role {
 	case Artifact:
 		return p.Kind.Limit()
@@ -122,7 +122,8 @@ func ParseName(name string, databases []Database) (Place, error) {
 
 // candidates returns the possible parses of a file name. The caller checks which one round-trips.
 func candidates(name string, databases []Database) (places []Place) {
-	switch dir, _, _ := strings.Cut(name, "/"); dir {
+	dir, _, _ := strings.Cut(name, "/")
+	switch dir {
 	case "rules":
 		// The error can be ignored: a malformed digest does not round-trip, so ParseName rejects
 		// it.
@@ -138,8 +139,12 @@ func candidates(name string, databases []Database) (places []Place) {
 	}
 
 	req, err := artifact.ParseRequest("/" + name)
-	role := map[artifact.Op]Role{artifact.OpArtifact: Artifact, artifact.OpList: List, artifact.OpLatest: Latest}[req.Op]
-	if err != nil || role == 0 {
+	if err != nil {
+		return nil
+	}
+	roles := map[artifact.Op]Role{artifact.OpArtifact: Artifact, artifact.OpList: List, artifact.OpLatest: Latest}
+	role, ok := roles[req.Op]
+	if !ok {
 		return nil
 	}
 	return []Place{{Role: role, Module: req.Module, Kind: req.Kind}}

@@ -37,17 +37,18 @@ type Bundle struct {
 // ErrMissing means that a file is listed, but not in the archive.
 var ErrMissing = errors.New("the file is listed in " + ContentsName + ", but is not in the archive")
 
-// begins reports whether head is the start of a bundle.
-func begins(head []byte) bool {
-	return len(head) >= block+len(magic) && bytes.HasPrefix(head, []byte(ContentsName+"\x00")) &&
-		bytes.HasPrefix(head[block:], []byte(magic))
+// isBundleStart reports whether head is the start of a bundle.
+func isBundleStart(head []byte) bool {
+	return len(head) >= blockSize+len(magic) && bytes.HasPrefix(head, []byte(ContentsName+"\x00")) &&
+		bytes.HasPrefix(head[blockSize:], []byte(magic))
 }
 
 // Read scans the archive in data, and records the offset of each file in index, which must be
 // empty.
 func Read(ctx context.Context, data io.ReaderAt, size int64, index Index) (*Bundle, error) {
-	at := io.NewSectionReader(data, 0, size)
-	t, b := tar.NewReader(at), &Bundle{data: data, entries: index}
+	archive := io.NewSectionReader(data, 0, size)
+	t := tar.NewReader(archive)
+	b := &Bundle{data: data, entries: index}
 	if err := b.readContents(t); err != nil {
 		return nil, err
 	}
@@ -62,7 +63,7 @@ func Read(ctx context.Context, data io.ReaderAt, size int64, index Index) (*Bund
 			return b, b.Err()
 		}
 
-		offset, _ := at.Seek(0, io.SeekCurrent) // cannot fail
+		offset, _ := archive.Seek(0, io.SeekCurrent) // cannot fail
 		if err := b.locate(h, offset, size); err != nil {
 			err = fmt.Errorf("the entry %.200q %v, so modmirror export did not write this file", h.Name, err)
 			return nil, cmp.Or(b.Err(), err)
@@ -82,7 +83,8 @@ func (b *Bundle) readContents(t *tar.Reader) error {
 	if err != nil {
 		return err
 	}
-	b.digest, b.listEnd = [sha256.Size]byte(sum.Sum(nil)), b.entries.End()
+	b.digest = [sha256.Size]byte(sum.Sum(nil))
+	b.listEnd = b.entries.End()
 
 	return readEntry(t, SignatureName, rules.MaxSigned, func() (err error) {
 		b.signature, err = io.ReadAll(t)
@@ -93,22 +95,25 @@ func (b *Bundle) readContents(t *tar.Reader) error {
 // readEntry advances to the next tar entry, which must have the given name, and calls read. If the
 // entry is truncated or damaged, it reports that instead of the callback's error.
 func readEntry(t *tar.Reader, name string, limit int64, read func() error) error {
+	damaged := func(err error) error {
+		return fmt.Errorf("it is cut short or damaged in %s (%v); copy it again", name, err)
+	}
+
 	h, err := t.Next()
-	if err == nil && (h.Name != name || h.Typeflag != tar.TypeReg || h.Size > limit) {
+	if err != nil {
+		return damaged(err)
+	}
+	if h.Name != name || h.Typeflag != tar.TypeReg || h.Size > limit {
 		return fmt.Errorf("it has the entry %.200q of %d bytes in place of %s", h.Name, h.Size, name)
 	}
 
-	var errRead error
-	if err == nil {
-		errRead = read()
-		// Drain the entry. This also reveals an I/O error that the callback ran into, because a
-		// tar.Reader keeps returning its first error.
-		_, err = io.Copy(io.Discard, t)
+	readErr := read()
+	// Drain the entry. This also reveals an I/O error that the callback ran into, because a
+	// tar.Reader keeps returning its first error.
+	if _, err := io.Copy(io.Discard, t); err != nil {
+		return damaged(err)
 	}
-	if err != nil {
-		return fmt.Errorf("it is cut short or damaged in %s (%v); copy it again", name, err)
-	}
-	return errRead
+	return readErr
 }
 
 // locate checks a tar entry against CONTENTS and records its offset in the index. A truncated entry
@@ -125,7 +130,7 @@ func (b *Bundle) locate(h *tar.Header, offset, end int64) error {
 	case h.Size != e.Size:
 		return fmt.Errorf("has %d bytes in place of %d", h.Size, e.Size)
 	case offset+h.Size <= end:
-		b.entries.Add(Entry{e.File, offset})
+		b.entries.Add(Entry{File: e.File, Offset: offset})
 	}
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	buckets   = 1 << 18 // about 4 rows per hash bucket at a million rows
-	rowHeader = 32
+	buckets       = 1 << 18 // about 4 rows per hash bucket at a million rows
+	rowHeaderSize = 32
 	// maxTail is the size of the in-memory write buffer. A table that fits in it never creates a
 	// file.
 	maxTail = 256 << 10
@@ -55,7 +55,8 @@ func NewTable(dir string) *Table {
 func (t *Table) Close() {
 	if t.file != nil {
 		// Errors are ignored, because the file's contents are no longer needed.
-		_, _ = t.file.Close(), os.Remove(t.file.Name())
+		_ = t.file.Close()
+		_ = os.Remove(t.file.Name())
 	}
 }
 
@@ -77,12 +78,13 @@ func (t *Table) Put(key string, value []byte) {
 		return
 	}
 
-	chain, start := t.chain(key), t.End()
+	chain := t.chain(key)
+	start := t.End()
 	for _, n := range []int64{chain.offset, chain.size, int64(len(key)), int64(len(value))} {
 		t.tail = binary.BigEndian.AppendUint64(t.tail, uint64(n))
 	}
 	t.tail = append(append(t.tail, key...), value...)
-	*chain = link{start, t.End() - start}
+	*chain = link{offset: start, size: t.End() - start}
 
 	if len(t.tail) >= maxTail {
 		if err := t.flush(); err != nil {
@@ -101,7 +103,8 @@ func (t *Table) flush() (err error) {
 		return err
 	}
 
-	t.written, t.tail = t.End(), t.tail[:0]
+	t.written = t.End()
+	t.tail = t.tail[:0]
 	return nil
 }
 
@@ -115,7 +118,7 @@ func (t *Table) Get(key string) (value []byte, ok bool) {
 		}
 
 		next, keySize, _ := parseRowHeader(row)
-		row = row[rowHeader:]
+		row = row[rowHeaderSize:]
 		if string(row[:keySize]) == key {
 			return row[keySize:], true
 		}
@@ -142,7 +145,7 @@ func (t *Table) Range(from, to int64) iter.Seq2[string, []byte] {
 			if err != nil || !yield(key, value) {
 				return
 			}
-			at += int64(rowHeader + len(key) + len(value))
+			at += int64(rowHeaderSize + len(key) + len(value))
 		}
 	}
 }
@@ -161,18 +164,18 @@ func (t *Table) ReadAt(p []byte, offset int64) (n int, err error) {
 }
 
 func readRow(in *bufio.Reader) (key string, value []byte, err error) {
-	header, err := in.Peek(rowHeader)
+	header, err := in.Peek(rowHeaderSize)
 	if err != nil {
 		return "", nil, err
 	}
 
 	_, keySize, valueSize := parseRowHeader(header)
-	row := make([]byte, rowHeader+keySize+valueSize)
+	row := make([]byte, rowHeaderSize+keySize+valueSize)
 	_, err = io.ReadFull(in, row)
-	return string(row[rowHeader:][:keySize]), row[rowHeader+keySize:], err
+	return string(row[rowHeaderSize:][:keySize]), row[rowHeaderSize+keySize:], err
 }
 
 func parseRowHeader(row []byte) (next link, keySize, valueSize int64) {
 	field := func(i int) int64 { return int64(binary.BigEndian.Uint64(row[8*i:])) }
-	return link{field(0), field(1)}, field(2), field(3)
+	return link{offset: field(0), size: field(1)}, field(2), field(3)
 }

@@ -25,10 +25,17 @@ type Signed struct {
 // Write writes a bundle. It calls open for each file of c in order, and reads exactly the listed
 // number of bytes from the result.
 func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
-	out := &counter{w: w}
-	t, buffer := tar.NewWriter(out), make([]byte, 256<<10)
+	out := &countingWriter{w: w}
+	t := tar.NewWriter(out)
+	buffer := make([]byte, 256<<10)
 	add := func(name string, size int64, r io.Reader) error {
-		err := t.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o644, ModTime: c.Created})
+		err := t.WriteHeader(&tar.Header{
+			Typeflag: tar.TypeReg,
+			Name:     name,
+			Size:     size,
+			Mode:     0o644,
+			ModTime:  c.Created,
+		})
 		if err == nil {
 			_, err = io.CopyBuffer(t, r, buffer)
 		}
@@ -55,23 +62,24 @@ func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
 	if err := t.Close(); err != nil {
 		return err
 	}
-	_, err := w.Write(make([]byte, (record-out.n%record)%record))
+	padding := (recordSize - out.n%recordSize) % recordSize
+	_, err := w.Write(make([]byte, padding))
 	return err
 }
 
 // The tar block and record sizes, in bytes. Bundles are padded to a whole record, because "tar
 // --delete" corrupts an archive that is not.
 const (
-	block  = 512
-	record = 20 * block
+	blockSize  = 512
+	recordSize = 20 * blockSize
 )
 
-type counter struct {
+type countingWriter struct {
 	w io.Writer
 	n int64
 }
 
-func (c *counter) Write(p []byte) (int, error) {
+func (c *countingWriter) Write(p []byte) (int, error) {
 	n, err := c.w.Write(p)
 	c.n += int64(n)
 	return n, err
@@ -80,12 +88,18 @@ func (c *counter) Write(p []byte) (int, error) {
 // Cost returns upper bounds for the number of bytes that f adds to the whole bundle and to
 // CONTENTS.
 func (f File) Cost() (total, listed int64) {
-	blocks := func(size int64) int64 { return (size + block - 1) / block * block }
-	name := int64(len(f.Name))
-	listed = name + 2*sha256.Size + 16
-	total = block + blocks(f.Size) + listed
-	if name > 100 { // a longer name may need an extended header
-		total += block + blocks(name+32)
+	const (
+		lineOverhead     = 2*sha256.Size + 16 // the digest in hex, the size and the separators
+		maxShortName     = 100                // a longer name may need an extended tar header
+		extendedOverhead = 32                 // the bytes of that header besides the name
+	)
+
+	padded := func(size int64) int64 { return (size + blockSize - 1) / blockSize * blockSize }
+	nameSize := int64(len(f.Name))
+	listed = nameSize + lineOverhead
+	total = blockSize + padded(f.Size) + listed
+	if nameSize > maxShortName {
+		total += blockSize + padded(nameSize+extendedOverhead)
 	}
 	return total, listed
 }
@@ -95,26 +109,28 @@ var ErrAltered = errors.New("its SHA-256 is not the one in " + ContentsName)
 
 // verify returns a reader for the next f.Size bytes of r. Its last Read fails with [ErrAltered] if
 // they do not match f.Digest.
-func (f File) verify(r io.Reader) io.Reader { return &verifier{r, sha256.New(), f.Digest, f.Size} }
+func (f File) verify(r io.Reader) io.Reader {
+	return &verifier{r: r, sum: sha256.New(), want: f.Digest, remaining: f.Size}
+}
 
 type verifier struct {
-	r    io.Reader
-	sum  hash.Hash
-	want artifact.Digest
-	left int64
+	r         io.Reader
+	sum       hash.Hash
+	want      artifact.Digest
+	remaining int64
 }
 
 func (v *verifier) Read(p []byte) (n int, err error) {
-	if v.left > 0 {
-		n, err = v.r.Read(p[:min(int64(len(p)), v.left)])
+	if v.remaining > 0 {
+		n, err = v.r.Read(p[:min(int64(len(p)), v.remaining)])
 		v.sum.Write(p[:n])
-		v.left -= int64(n)
+		v.remaining -= int64(n)
 	}
 
 	switch {
-	case v.left > 0 && err == io.EOF:
+	case v.remaining > 0 && err == io.EOF:
 		return n, io.ErrUnexpectedEOF
-	case v.left > 0:
+	case v.remaining > 0:
 		return n, err
 	case artifact.Digest(v.sum.Sum(nil)) != v.want:
 		return 0, ErrAltered

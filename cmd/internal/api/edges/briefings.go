@@ -18,13 +18,14 @@ import (
 )
 
 const (
-	// maxSurveys limits how many [edge.Briefing] values are computed concurrently, across all
-	// edges.
-	maxSurveys = 16
-	// lookUpTime limits how long one request for briefings may spend querying other hosts.
-	lookUpTime = 3 * time.Second
+	// maxConcurrentBriefings limits how many [edge.Briefing] values are computed concurrently,
+	// across all edges.
+	maxConcurrentBriefings = 16
+	// lookupTimeout limits how long one request for briefings may spend querying other hosts.
+	lookupTimeout = 3 * time.Second
 
-	// Briefings are cached, because all edges ask about the same modules after a change of the rules.
+	// Briefings are cached, because all edges ask about the same modules after a change of the
+	// rules.
 	briefingsBytes = 32 << 20
 	briefingTTL    = 25 * time.Second
 )
@@ -38,9 +39,9 @@ type cachedBriefing struct {
 	began time.Time
 }
 
-// briefings handles an [edge.Modules] request. It returns a summary ([edge.Briefing]) of each
+// handleModules handles an [edge.Modules] request. It returns a summary ([edge.Briefing]) of each
 // module for which the edge's copy is out of date.
-func (s *Server) briefings(r request) (any, error) {
+func (s *Server) handleModules(r request) (any, error) {
 	var q edge.Modules
 	if err := r.decode(&q); err != nil {
 		return nil, err
@@ -52,22 +53,23 @@ func (s *Server) briefings(r request) (any, error) {
 	if _, _, err := s.awaitMark(r.Context(), q.Mark); err != nil {
 		return nil, err
 	}
-	s.noteChanges(r.Context()) // update the journal first: the edge may just have fetched a version
+	s.updateJournal(r.Context()) // update the journal first: the edge may just have fetched a version
 
-	a, deadline := edge.Briefings{Modules: map[string]edge.Briefing{}}, time.Now().Add(lookUpTime)
+	response := edge.Briefings{Modules: map[string]edge.Briefing{}}
+	deadline := time.Now().Add(lookupTimeout)
 	var mu sync.Mutex
 	var g errgroup.Group
-	g.SetLimit(maxSurveys / 2)
-	for path, have := range q.Have {
+	g.SetLimit(maxConcurrentBriefings / 2)
+	for path, edgeDigest := range q.Have {
 		g.Go(func() error {
 			b, err := s.briefing(r, path, deadline)
 
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				a.Failed = append(a.Failed, path)
-			} else if b.Digest != have {
-				a.Modules[path] = b
+				response.Failed = append(response.Failed, path)
+			} else if b.Digest != edgeDigest {
+				response.Modules[path] = b
 			}
 			return err
 		})
@@ -75,25 +77,29 @@ func (s *Server) briefings(r request) (any, error) {
 
 	if err := g.Wait(); err != nil && r.Context().Err() == nil {
 		s.config.Log.Info("cannot describe some modules to an edge",
-			"edge", r.name(), "count", len(a.Failed), "err", err)
+			"edge", r.name(), "count", len(response.Failed), "err", err)
 	}
-	return a, nil
+	return response, nil
 }
 
+// briefing returns the summary of one module, from the cache if neither the rules nor the module
+// have changed. The summary of an invalid path is empty.
 func (s *Server) briefing(r request, path string, deadline time.Time) (b edge.Briefing, err error) {
 	if module.CheckPath(path) != nil {
 		return b, nil
 	}
 
-	ctx, g := r.Context(), s.config.Mirror.Guard()
-	leave, err := s.surveys.Take(fairshare.For(ctx, r.edge.Name))
+	ctx := r.Context()
+	g := s.config.Mirror.Guard()
+	release, err := s.briefingSlots.Take(fairshare.For(ctx, r.edge.Name))
 	if err != nil {
 		return b, err
 	}
-	defer leave()
+	defer release()
 
-	epoch, began := g.Epoch(), time.Now()
-	if c, ok := s.briefed.Get(path); ok && c.epoch == epoch && s.config.Journal.isQuiet(path, c.began) {
+	epoch := g.Epoch()
+	began := time.Now()
+	if c, ok := s.briefingCache.Get(path); ok && c.epoch == epoch && s.config.Journal.isUnchanged(path, c.began) {
 		return c.Briefing, nil
 	}
 
@@ -107,52 +113,58 @@ func (s *Server) briefing(r request, path string, deadline time.Time) (b edge.Br
 
 	body, err := json.Marshal(b)
 	b.Digest = edge.DigestOf(json.RawMessage(body))
-	if audience, refused := g.AudienceOf(path); audience == guard.Public && refused == nil && err == nil {
-		s.briefed.Put(path, cachedBriefing{b, epoch, began}, int64(2*len(body)+512), briefingTTL)
+	audience, audienceErr := g.AudienceOf(path)
+	if audience == guard.Public && audienceErr == nil && err == nil {
+		entry := cachedBriefing{Briefing: b, epoch: epoch, began: began}
+		estimatedBytes := int64(2*len(body) + 512)
+		s.briefingCache.Put(path, entry, estimatedBytes, briefingTTL)
 	}
 	return b, err
 }
 
-// tail tracks how much of the catalog's change log has been copied to the journal.
-type tail struct {
+// journalCursor tracks how much of the catalog's change log has been copied to the journal.
+type journalCursor struct {
 	mu      sync.Mutex // guards all fields
 	started bool
-	next    int64
-	// entries is the last seen change counter of the private module list. When it advances, the
-	// journal is reset.
-	entries uint64
+	next    int64 // sequence number of the next change to copy
+	// privateEpoch is the last seen change counter of the private module list. When it advances,
+	// the journal is reset.
+	privateEpoch uint64
 }
 
-// noteChanges adds the modules with new files to the journal.
-func (s *Server) noteChanges(ctx context.Context) {
-	t, journal := &s.tail, s.config.Journal
-	t.mu.Lock()
-	defer t.mu.Unlock()
+// updateJournal adds the modules with new files to the journal.
+func (s *Server) updateJournal(ctx context.Context) {
+	cursor := &s.cursor
+	journal := s.config.Journal
+	cursor.mu.Lock()
+	defer cursor.mu.Unlock()
 
 	end, _ := s.config.Replica.Catalog.Root()
-	entries := s.config.Private.Epoch()
-	if !t.started || entries != t.entries || end-t.next > maxJournal {
+	privateEpoch := s.config.Private.Epoch()
+	if !cursor.started || privateEpoch != cursor.privateEpoch || end-cursor.next > maxJournal {
 		journal.start()
-		t.started, t.next, t.entries = true, end, entries
+		cursor.started = true
+		cursor.next = end
+		cursor.privateEpoch = privateEpoch
 	}
-	if t.next >= end {
+	if cursor.next >= end {
 		return
 	}
 
-	for c, err := range s.config.Replica.Catalog.Changes(context.WithoutCancel(ctx), t.next) {
+	for c, err := range s.config.Replica.Catalog.Changes(context.WithoutCancel(ctx), cursor.next) {
 		if err != nil {
-			t.started = false
+			cursor.started = false
 			return
 		}
 		journal.Note(c.Manifest.Module.Path)
-		t.next = c.Seq + 1
+		cursor.next = c.Seq + 1
 	}
 }
 
 // addChanges adds to news the modules that have changed since the given time. It omits those that
 // the edge is not allowed to read.
 func (s *Server) addChanges(r request, since time.Time, news *edge.News) {
-	paths, ok := s.config.Journal.after(since)
+	paths, ok := s.config.Journal.changedSince(since)
 	news.AllChanged = !ok
 	news.Changed = slices.DeleteFunc(paths, func(path string) bool {
 		audience, err := s.config.Mirror.Guard().MayRead(r.Request, path)

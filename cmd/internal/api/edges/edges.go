@@ -1,4 +1,6 @@
-// Package edges is the centre's end of the link to its edges. Package edge has the protocol.
+// Package edges handles the requests that edges send to their centre. An edge is a cache outside
+// the cluster that enforces the rules of a main mirror, its centre. Package edge defines the
+// protocol.
 //
 // Promises:
 //
@@ -6,7 +8,7 @@
 //   - An edge changes nothing but its own ledger rows and its own line in the status. It also marks
 //     versions and tokens as used, as their clients would.
 //   - An edge learns nothing about private modules beyond the patterns of its token.
-//   - An open poll costs no processor time, and ends when the node begins to drain.
+//   - A waiting long poll uses no CPU time, and ends when the node begins to drain.
 package edges
 
 import (
@@ -60,7 +62,7 @@ type Config struct {
 	Members   *cluster.Members
 	Link      *peer.Link
 
-	// Requested notes that a client has used a stored zip.
+	// Requested is called for each stored zip that a client has recently downloaded from an edge.
 	Requested func(module.Version)
 }
 
@@ -81,20 +83,26 @@ type Issuers interface {
 
 // Server answers the requests of edges, and knows their state.
 type Server struct {
-	config  Config
-	marks   marks
-	roster  roster
-	batches *fairshare.Pool // bounds the memory for ledger rows, and divides it among edges
+	config     Config
+	marks      markCache
+	roster     roster
+	batchSlots *fairshare.Pool // bounds the memory for ledger rows, and divides it among edges
 
-	tail    tail
-	surveys *fairshare.Pool
-	briefed *lru.Cache[string, cachedBriefing] // by module path
+	cursor        journalCursor
+	briefingSlots *fairshare.Pool                    // limits how many module summaries are computed at once
+	briefingCache *lru.Cache[string, cachedBriefing] // by module path
 }
+
+const maxConcurrentBatches = 8
 
 // New returns a Server.
 func New(c Config) *Server {
-	s := &Server{config: c, batches: fairshare.New(8), surveys: fairshare.New(maxSurveys),
-		briefed: lru.New[string, cachedBriefing](briefingsBytes)}
+	s := &Server{
+		config:        c,
+		batchSlots:    fairshare.New(maxConcurrentBatches),
+		briefingSlots: fairshare.New(maxConcurrentBriefings),
+		briefingCache: lru.New[string, cachedBriefing](briefingsBytes),
+	}
 	s.marks.init()
 	s.roster.init()
 	return s
@@ -103,22 +111,24 @@ func New(c Config) *Server {
 // request is an authenticated request from an edge.
 type request struct {
 	*http.Request
-	edge     *auth.Reader
-	question []byte
+	edge *auth.Reader
+	body []byte
 }
 
 // name returns the name of the edge's token.
 func (r request) name() string { return strings.TrimPrefix(r.edge.Name, "token ") }
 
 func (r request) decode(v any) error {
-	if err := json.Unmarshal(r.question, v); err != nil {
+	if err := json.Unmarshal(r.body, v); err != nil {
 		return artifact.BadRequest("the question of the edge: %.200s", err.Error())
 	}
 	return nil
 }
 
+// binding returns a string that identifies this request. The centre signs it together with the
+// response, so that the response cannot be replayed for another request.
 func (r request) binding() string {
-	return edge.Binding(r.edge.Hash, r.URL.Path, r.Header.Get(edge.NonceHeader), r.question)
+	return edge.Binding(r.edge.Hash, r.URL.Path, r.Header.Get(edge.NonceHeader), r.body)
 }
 
 // Size limits for request bodies, in bytes.
@@ -130,9 +140,9 @@ const (
 )
 
 const (
-	readTime = 30 * time.Second
-	sendTime = 2 * time.Minute
-	feedTime = 30 * time.Minute
+	readTimeout = 30 * time.Second
+	sendTimeout = 2 * time.Minute
+	feedTimeout = 30 * time.Minute
 )
 
 // ServeHTTP handles all routes under /v1/edge/.
@@ -141,13 +151,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	deadlines := http.NewResponseController(w)
 	// The error is ignored, because not every ResponseWriter supports deadlines.
-	_ = deadlines.SetReadDeadline(time.Now().Add(readTime))
+	_ = deadlines.SetReadDeadline(time.Now().Add(readTimeout))
 
 	if err := s.serve(w, r); err != nil && r.Context().Err() == nil {
 		if mirror.StatusOf(err) == http.StatusInternalServerError {
 			s.config.Log.Warn("cannot answer an edge", "path", r.URL.Path, "err", err)
 		}
-		_ = deadlines.SetWriteDeadline(time.Now().Add(sendTime))
+		_ = deadlines.SetWriteDeadline(time.Now().Add(sendTimeout))
 		s.config.Mirror.SendError(w, r, err)
 	}
 }
@@ -164,26 +174,31 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		return artifact.BadRequest("%.20s %s: use POST", r.Method, r.URL.Path)
 	}
 
-	q, limit, answer := request{Request: r, edge: reader}, int64(maxSmall), s.poll
+	req := request{Request: r, edge: reader}
+	handle := s.handlePoll
+	limit := int64(maxSmall)
 	switch r.URL.Path {
 	case edge.SumsPath:
-		answer = s.sums
+		handle = s.handleSums
 	case edge.ReadersPath:
-		limit, answer = maxCredentials, s.readers
+		handle = s.handleReaders
+		limit = maxCredentials
 	case edge.ModulesPath:
-		limit, answer = maxModules, s.briefings
+		handle = s.handleModules
+		limit = maxModules
 	case edge.LedgerPath:
-		ctx, cancel := context.WithTimeout(fairshare.For(r.Context(), reader.Name), readTime/2)
+		ctx, cancel := context.WithTimeout(fairshare.For(r.Context(), reader.Name), readTimeout/2)
 		defer cancel()
-		leave, err := s.batches.Take(ctx)
+		release, err := s.batchSlots.Take(ctx)
 		if err != nil {
 			return fmt.Errorf("too many edges send their ledgers now: %w", artifact.ErrUnavailable)
 		}
-		defer leave()
-		limit, answer = maxBatch, s.receive
+		defer release()
+		handle = s.handleLedger
+		limit = maxBatch
 	}
 
-	if q.question, err = io.ReadAll(http.MaxBytesReader(w, r.Body, limit)); err != nil {
+	if req.body, err = io.ReadAll(http.MaxBytesReader(w, r.Body, limit)); err != nil {
 		return artifact.BadRequest("the question of the edge is cut short, or longer than %d bytes", limit)
 	}
 	deadlines := http.NewResponseController(w)
@@ -191,13 +206,13 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 	_ = deadlines.SetReadDeadline(time.Time{})
 
 	if r.URL.Path == edge.FeedPath {
-		return s.sendFeed(w, q)
+		return s.sendFeed(w, req)
 	}
-	v, err := answer(q)
+	v, err := handle(req)
 	if err != nil {
 		return err
 	}
-	return s.sendSigned(w, q, v)
+	return s.sendSigned(w, req, v)
 }
 
 func (s *Server) sendSigned(w http.ResponseWriter, q request, v any) error {
@@ -213,7 +228,7 @@ func (s *Server) sendSigned(w http.ResponseWriter, q request, v any) error {
 	w.Header().Set(edge.StatementHeader, base64.StdEncoding.EncodeToString(signed))
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTime))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTimeout))
 	// A write error needs no handling, because the edge will detect the truncated body.
 	_, _ = w.Write(body)
 	return nil
@@ -237,7 +252,7 @@ func (s *Server) sendFeed(w http.ResponseWriter, r request) error {
 
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTime))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTimeout))
 	// A copy error needs no handling, because the edge will detect the truncated body.
 	_, _ = io.Copy(w, feed)
 	return nil

@@ -13,18 +13,19 @@ const (
 )
 
 // Journal remembers which modules have changed recently on this node. An edge asks for the changes
-// of the last N milliseconds, so it can ask any node, and the clocks need not agree. The zero Journal
-// records nothing until the first edge polls.
+// of the last N milliseconds, so it can ask any node, and the clocks need not agree. The zero
+// Journal records nothing until the first edge polls.
 type Journal struct {
 	mu sync.Mutex // guards all fields
 	// since is the time after which the journal is complete. Earlier changes may be missing.
 	since   time.Time
 	changes []change // the oldest first
 
-	// at maps a module path to the time of its most recent change.
-	at map[string]time.Time
-	// below maps a path to the time of the most recent change to any module nested under it.
-	below map[string]time.Time
+	// lastChange maps a module path to the time of its most recent change.
+	lastChange map[string]time.Time
+	// lastNestedChange maps a path to the time of the most recent change to any module nested under
+	// it.
+	lastNestedChange map[string]time.Time
 }
 
 type change struct {
@@ -42,37 +43,43 @@ func (j *Journal) Note(modulePath string) {
 	case j.since.IsZero():
 		return
 	case modulePath == "":
-		j.keep(time.Now(), nil)
+		j.reset(time.Now(), nil)
 		return
 	case len(j.changes) == maxJournal:
-		j.keep(j.changes[maxJournal/2].at, j.changes[maxJournal/2:])
+		j.reset(j.changes[maxJournal/2].at, j.changes[maxJournal/2:])
 	}
-	j.add(change{modulePath, time.Now()})
+	j.add(change{path: modulePath, at: time.Now()})
 }
 
+// start empties the journal and enables recording.
 func (j *Journal) start() {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.keep(time.Now(), nil)
+	j.reset(time.Now(), nil)
 }
 
-// keep replaces the contents of the journal with the given changes. The caller holds mu.
-func (j *Journal) keep(since time.Time, changes []change) {
-	j.since, j.changes, j.at, j.below = since, nil, map[string]time.Time{}, map[string]time.Time{}
+// reset replaces the contents of the journal with the given changes. The caller holds mu.
+func (j *Journal) reset(since time.Time, changes []change) {
+	j.since = since
+	j.changes = nil
+	j.lastChange = map[string]time.Time{}
+	j.lastNestedChange = map[string]time.Time{}
 	for _, c := range changes {
 		j.add(c)
 	}
 }
 
 func (j *Journal) add(c change) {
-	j.changes, j.at[c.path] = append(j.changes, c), c.at
+	j.changes = append(j.changes, c)
+	j.lastChange[c.path] = c.at
 	for p := path.Dir(c.path); len(p) > 1; p = path.Dir(p) {
-		j.below[p] = c.at
+		j.lastNestedChange[p] = c.at
 	}
 }
 
-// after returns the paths that have changed since a time. ok is false if they are unknown or too many.
-func (j *Journal) after(t time.Time) (paths []string, ok bool) {
+// changedSince returns the module paths that have changed since t. If the journal does not reach
+// back to t, or the list would exceed maxChanged, ok is false.
+func (j *Journal) changedSince(t time.Time) (paths []string, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if !j.covers(t) {
@@ -85,7 +92,7 @@ func (j *Journal) after(t time.Time) (paths []string, ok bool) {
 			return paths, true
 		case len(paths) == maxChanged:
 			return nil, false
-		case j.at[c.path].Equal(c.at):
+		case j.lastChange[c.path].Equal(c.at):
 			paths = append(paths, c.path)
 		}
 	}
@@ -94,16 +101,16 @@ func (j *Journal) after(t time.Time) (paths []string, ok bool) {
 
 func (j *Journal) covers(t time.Time) bool { return !j.since.IsZero() && t.After(j.since) }
 
-// isQuiet reports whether the module, its parent paths and the modules nested in it are all known
-// to be unchanged since the given time.
-func (j *Journal) isQuiet(modulePath string, since time.Time) bool {
+// isUnchanged reports whether the module, its parent paths and the modules nested in it are all
+// known to be unchanged since the given time.
+func (j *Journal) isUnchanged(modulePath string, since time.Time) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
 	for p := modulePath; len(p) > 1; p = path.Dir(p) {
-		if !j.at[p].Before(since) {
+		if !j.lastChange[p].Before(since) {
 			return false
 		}
 	}
-	return j.covers(since) && j.below[modulePath].Before(since)
+	return j.covers(since) && j.lastNestedChange[modulePath].Before(since)
 }

@@ -18,14 +18,14 @@ func TestJournal(t *testing.T) {
 
 		since := later()
 		j.Note("a.test/m/sub")
-		if paths, ok := j.after(since); !ok || !slices.Equal(paths, []string{"a.test/m/sub"}) {
+		if paths, ok := j.changedSince(since); !ok || !slices.Equal(paths, []string{"a.test/m/sub"}) {
 			t.Errorf("after = %q, %v", paths, ok)
 		}
-		if _, ok := j.after(before); ok {
+		if _, ok := j.changedSince(before); ok {
 			t.Error("the journal claims to know the time before its start")
 		}
 		for path, want := range map[string]bool{"a.test/m": false, "a.test/m/sub/x": false, "a.test/n": true, "old.test/m": true} {
-			if got := j.isQuiet(path, since); got != want {
+			if got := j.isUnchanged(path, since); got != want {
 				t.Errorf("isQuiet(%s) = %v", path, got)
 			}
 		}
@@ -34,7 +34,7 @@ func TestJournal(t *testing.T) {
 			later()
 			j.Note(fmt.Sprint("b.test/", i%10))
 		}
-		if _, ok := j.after(since); ok || j.isQuiet("a.test/m", since) || len(j.changes) > maxJournal {
+		if _, ok := j.changedSince(since); ok || j.isUnchanged("a.test/m", since) || len(j.changes) > maxJournal {
 			t.Error("a full journal hides the changes that it has dropped")
 		}
 	})

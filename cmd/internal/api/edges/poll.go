@@ -32,29 +32,30 @@ const (
 	markWait = time.Second
 )
 
-// marks caches this node's position in the audit log (an [edge.Mark]), and notifies waiting long
-// polls of changes.
-type marks struct {
+// markCache caches this node's position in the audit log (an [edge.Mark]), and notifies waiting
+// long polls of changes.
+type markCache struct {
 	polled   chan struct{} // closed by the first poll
-	onPolled func()
+	onPolled func()        // closes polled; may be called repeatedly
 
-	mu   sync.Mutex
-	last edge.Mark // guarded by mu
-	read time.Time // guarded by mu; when the cached mark was loaded
-	// changes is the catalog's token change counter when the cache was filled. It is guarded by mu.
-	changes uint64
-	// news is closed and replaced to wake all waiting long polls. It is guarded by mu.
-	news chan struct{}
+	mu       sync.Mutex
+	last     edge.Mark // guarded by mu
+	loadedAt time.Time // guarded by mu; when the cached mark was loaded
+	// tokenChanges is the catalog's token change counter when the cache was filled. It is guarded
+	// by mu.
+	tokenChanges uint64
+	// wake is closed and replaced to wake all waiting long polls. It is guarded by mu.
+	wake chan struct{}
 }
 
-func (m *marks) init() {
+func (m *markCache) init() {
 	m.polled = make(chan struct{})
 	m.onPolled = sync.OnceFunc(func() { close(m.polled) })
-	m.news = make(chan struct{})
+	m.wake = make(chan struct{})
 }
 
-// Run wakes the open polls when tokens or rules change, or the node drains, until ctx ends. One
-// goroutine watches for all polls.
+// Run watches the tokens and rules on behalf of all waiting long polls, until ctx ends. It wakes
+// the polls when either changes, or when the node begins to shut down.
 func (s *Server) Run(ctx context.Context) {
 	m := &s.marks
 	select {
@@ -64,8 +65,9 @@ func (s *Server) Run(ctx context.Context) {
 	}
 
 	defer m.wakeAll()
-	for seen := (rulesState{}); artifact.Sleep(ctx, watchEvery); {
-		s.noteChanges(ctx)
+	var seen rulesState
+	for artifact.Sleep(ctx, watchEvery) {
+		s.updateJournal(ctx)
 		if now := s.rulesNow(ctx); now != seen || s.config.Mirror.Draining() {
 			seen = now
 			m.wakeAll()
@@ -83,14 +85,14 @@ type rulesState struct {
 func (s *Server) rulesNow(ctx context.Context) rulesState {
 	// The error is ignored here, because each poll reads the rules again and reports it.
 	all, _ := s.config.Centre.Rules(ctx, []string{private.All})
-	return rulesState{s.config.Replica.Catalog.TokenChanges(), all.Digest}
+	return rulesState{tokens: s.config.Replica.Catalog.TokenChanges(), rules: all.Digest}
 }
 
-func (m *marks) wakeAll() {
+func (m *markCache) wakeAll() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	close(m.news)
-	m.news = make(chan struct{})
+	close(m.wake)
+	m.wake = make(chan struct{})
 }
 
 // mark returns this node's position in the audit log, which is never ahead of the token changes
@@ -101,37 +103,39 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if changes := s.config.Replica.Catalog.TokenChanges(); changes != m.changes || time.Since(m.read) >= maxAge {
+	if changes := s.config.Replica.Catalog.TokenChanges(); changes != m.tokenChanges || time.Since(m.loadedAt) >= maxAge {
 		audit, err := s.config.Replica.Catalog.Audits(ctx)
 		if err != nil {
 			return edge.Mark{}, nil, err
 		}
-		m.last, m.read, m.changes = edge.Mark{Cluster: s.config.Replica.Cluster()}, time.Now(), changes
+		m.last = edge.Mark{Cluster: s.config.Replica.Cluster()}
+		m.loadedAt = time.Now()
+		m.tokenChanges = changes
 		if len(audit) > 0 {
 			m.last.Audit = audit[len(audit)-1].Number
 		}
 	}
-	return m.last, m.news, nil
+	return m.last, m.wake, nil
 }
 
 // awaitMark is like [Server.mark], but if the edge has seen a later audit entry than this node has,
 // it waits briefly for the node to catch up. It fails if the node is still behind.
 func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-chan struct{}, error) {
-	mark, woken, err := s.mark(ctx, markAge)
+	mark, changed, err := s.mark(ctx, markAge)
 	for limit := time.Now().Add(markWait); err == nil && mark.Before(seen); {
 		if time.Now().After(limit) || !artifact.Sleep(ctx, watchEvery) {
 			return mark, nil, fmt.Errorf("this node lacks a change that the edge has seen; if the centre's data was "+
 				"rolled back, restart the edge with an empty data directory: %w", artifact.ErrUnavailable)
 		}
-		mark, woken, err = s.mark(ctx, watchEvery)
+		mark, changed, err = s.mark(ctx, watchEvery)
 	}
-	return mark, woken, err
+	return mark, changed, err
 }
 
 var errDraining = fmt.Errorf("this node is about to stop: %w", artifact.ErrUnavailable)
 
-// poll answers an [edge.Poll].
-func (s *Server) poll(r request) (any, error) {
+// handlePoll answers an [edge.Poll].
+func (s *Server) handlePoll(r request) (any, error) {
 	var q edge.Poll
 	if err := r.decode(&q); err != nil {
 		return nil, err
@@ -142,14 +146,14 @@ func (s *Server) poll(r request) (any, error) {
 
 	since := time.Now().Add(-time.Duration(q.Changes) * time.Millisecond)
 	s.marks.onPolled()
-	s.roster.note(r.name(), q.Report, time.Now())
+	s.roster.update(r.name(), q.Report, time.Now())
 
-	var have [sha256.Size]byte
-	if len(q.Rules) == 2*len(have) {
+	var edgeDigest [sha256.Size]byte
+	if len(q.Rules) == 2*len(edgeDigest) {
 		// A malformed digest matches no rules, so the edge simply receives the current ones.
-		_, _ = hex.Decode(have[:], []byte(q.Rules))
+		_, _ = hex.Decode(edgeDigest[:], []byte(q.Rules))
 	}
-	if err := s.awaitNews(r, q, have); err != nil {
+	if err := s.awaitChange(r, q, edgeDigest); err != nil {
 		return nil, err
 	}
 
@@ -168,6 +172,7 @@ func (s *Server) poll(r request) (any, error) {
 	}
 
 	news := edge.News{Name: r.name(), Read: r.edge.Read, Mark: mark, Protocol: rules.Protocol}
+	// These fields were added in version 2 of the protocol.
 	if q.Report.Protocol >= 2 {
 		news.Stamp = fmt.Sprintf("%.4x", s.rulesNow(ctx).rules)
 		s.addChanges(r, since, &news)
@@ -177,7 +182,7 @@ func (s *Server) poll(r request) (any, error) {
 		}
 	}
 
-	if current.Digest != have {
+	if current.Digest != edgeDigest {
 		s.config.Centre.NoteOtherRules()
 		news.Rules = current.Body
 		news.Signed, err = s.config.Centre.SignRules(ctx, current, r.binding())
@@ -185,17 +190,19 @@ func (s *Server) poll(r request) (any, error) {
 	return news, artifact.NotAbsent(err)
 }
 
-// awaitNews blocks until the rules or tokens change, or the timeout requested by the edge expires.
-func (s *Server) awaitNews(r request, q edge.Poll, have [sha256.Size]byte) error {
-	mark, woken, err := s.awaitMark(r.Context(), q.Mark)
+// awaitChange blocks until the rules or tokens change, or the timeout requested by the edge
+// expires.
+func (s *Server) awaitChange(r request, q edge.Poll, edgeDigest [sha256.Size]byte) error {
+	mark, changed, err := s.awaitMark(r.Context(), q.Mark)
 	hasMark := err == nil && mark == q.Mark
 	if hasMark && q.Wait > 0 && !s.config.Mirror.Draining() {
 		// An error can be ignored here, because the caller reads the rules again and reports it.
-		if current, err := s.config.Centre.Rules(r.Context(), r.edge.Read); err == nil && current.Digest == have {
+		if current, err := s.config.Centre.Rules(r.Context(), r.edge.Read); err == nil && current.Digest == edgeDigest {
+			seconds := min(q.Wait, int(maxWait/time.Second))
 			select {
-			case <-woken:
+			case <-changed:
 			case <-r.Context().Done():
-			case <-time.After(time.Duration(min(q.Wait, int(maxWait/time.Second))) * time.Second):
+			case <-time.After(time.Duration(seconds) * time.Second):
 			}
 		}
 	}

@@ -16,9 +16,12 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-// readers verifies the client credentials that an edge forwards. Invalid ones do not count as
+// maxErrorText limits the length of the explanation why a credential is invalid.
+const maxErrorText = 200
+
+// handleReaders verifies the client credentials that an edge forwards. Invalid ones do not count as
 // failed logins of the edge, so one client cannot lock out the others.
-func (s *Server) readers(r request) (any, error) {
+func (s *Server) handleReaders(r request) (any, error) {
 	var q edge.Credentials
 	if err := r.decode(&q); err != nil {
 		return nil, err
@@ -36,10 +39,11 @@ func (s *Server) readers(r request) (any, error) {
 	}
 
 	a := edge.Readers{Mark: mark, List: make([]edge.Reader, len(q.List))}
+	isSingle := len(q.List) == 1
 	for i, c := range q.List {
 		if c.JWT == "" {
-			a.List[i], err = s.tokenReader(ctx, c, len(q.List) == 1)
-		} else if len(q.List) == 1 {
+			a.List[i], err = s.tokenReader(ctx, c, isSingle)
+		} else if isSingle {
 			a.List[i], err = s.jwtReader(ctx, c.JWT)
 		} else {
 			err = artifact.BadRequest("a JWT needs a question of its own")
@@ -51,7 +55,7 @@ func (s *Server) readers(r request) (any, error) {
 	return a, nil
 }
 
-func grant(r auth.Reader) edge.Reader {
+func toEdgeReader(r auth.Reader) edge.Reader {
 	return edge.Reader{Name: r.Name, Person: r.Person, Read: r.Read, Expires: r.Expires}
 }
 
@@ -59,13 +63,14 @@ func (s *Server) jwtReader(ctx context.Context, jwt string) (edge.Reader, error)
 	if catalog.IsToken(jwt) {
 		return edge.Reader{}, nil
 	}
-	switch reader, err := s.config.Access.Relayed(ctx, jwt); {
+	reader, err := s.config.Access.Relayed(ctx, jwt)
+	switch {
 	case err == nil:
-		return grant(reader), nil
+		return toEdgeReader(reader), nil
 	case errors.Is(err, artifact.ErrUnavailable), ctx.Err() != nil:
 		return edge.Reader{}, err
 	default:
-		return edge.Reader{Invalid: artifact.PublicText(err, 200)}, nil
+		return edge.Reader{Invalid: artifact.PublicText(err, maxErrorText)}, nil
 	}
 }
 
@@ -96,14 +101,14 @@ func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bo
 	case errors.Is(err, artifact.ErrUnavailable):
 		return edge.Reader{}, err
 	case err != nil:
-		return edge.Reader{Invalid: artifact.PublicText(err, 200)}, nil
+		return edge.Reader{Invalid: artifact.PublicText(err, maxErrorText)}, nil
 	}
 
 	reader := tokens.ReaderOf(t)
 	if c.Used {
 		s.config.Access.NoteUse(reader)
 	}
-	return grant(reader), nil
+	return toEdgeReader(reader), nil
 }
 
 // findToken is like [catalog.Reader.TokenOf], but takes the secret's hash.
@@ -115,6 +120,7 @@ func (s *Server) findToken(ctx context.Context, c edge.Credential) (catalog.Toke
 	}
 	copy(want.Hash[:], hash)
 
+	// A token's ID is either part of the secret's prefix or derived from its hash. Try both.
 	_, id, _ := strings.Cut(strings.TrimSuffix(c.Prefix, "_"), "_")
 	for _, id := range []string{id, catalog.HashID(want.Hash)} {
 		t, err := s.config.Replica.Catalog.TokenByID(ctx, id)

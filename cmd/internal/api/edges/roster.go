@@ -22,12 +22,19 @@ const (
 	// maxInstances limits how many edge instances are tracked per token.
 	maxInstances = 1000
 
-	gatherEvery = time.Second
-	gatherTime  = time.Second
+	gatherEvery   = time.Second
+	gatherTimeout = time.Second
 )
 
-// sighting is the last poll of one instance of an edge.
-type sighting struct {
+// Limits to which the values in an edge's report are clamped.
+const (
+	maxVersionLength = 40
+	maxRequestCount  = 1 << 50
+	maxLagSeconds    = 1 << 30
+)
+
+// lastPoll is the last poll of one instance of an edge.
+type lastPoll struct {
 	edge.Report
 	Name string        `json:"name"`
 	Age  time.Duration `json:"age"` // nodes exchange the age, because their clocks may differ
@@ -37,42 +44,43 @@ type sighting struct {
 // roster holds the latest poll of each edge instance, received by this node or a peer. It is not
 // persisted, because running edges poll again within seconds.
 type roster struct {
-	started   time.Time
-	gathering task.Semaphore // used as a cancelable mutex that guards gathered
-	gathered  time.Time
+	started    time.Time
+	gathering  task.Semaphore // used as a cancelable mutex that guards gatheredAt
+	gatheredAt time.Time
 
 	mu sync.Mutex
 	// byName is keyed by token name and then by instance ID. It is guarded by mu.
-	byName map[string]map[string]sighting
+	byName map[string]map[string]lastPoll
 }
 
 func (r *roster) init() {
 	r.started = time.Now()
 	r.gathering = make(task.Semaphore, 1)
-	r.byName = map[string]map[string]sighting{}
+	r.byName = map[string]map[string]lastPoll{}
 }
 
-// note records a report, unless a newer one is known.
-func (r *roster) note(name string, report edge.Report, at time.Time) {
-	report.Version = artifact.PlainText(artifact.Truncate(report.Version, 40))
+// update stores the report of an edge instance that uses the named token, unless the roster has a
+// newer report from that instance.
+func (r *roster) update(name string, report edge.Report, at time.Time) {
+	report.Version = artifact.PlainText(artifact.Truncate(report.Version, maxVersionLength))
 	for _, n := range []*int64{&report.Hits, &report.Misses} {
-		*n = min(max(*n, 0), 1<<50)
+		*n = min(max(*n, 0), maxRequestCount)
 	}
 	for _, n := range []*int64{&report.Behind, &report.Backlog} {
-		*n = min(max(*n, 0), 1<<30)
+		*n = min(max(*n, 0), maxLagSeconds)
 	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	instances := r.byName[name]
 	if instances == nil {
-		instances = map[string]sighting{}
+		instances = map[string]lastPoll{}
 		r.byName[name] = instances
 	}
 	if last, known := instances[report.Instance]; known && at.Before(last.at) {
 		return
 	}
-	instances[report.Instance] = sighting{Report: report, Name: name, at: at}
+	instances[report.Instance] = lastPoll{Report: report, Name: name, at: at}
 
 	if len(instances) > maxInstances {
 		oldest := instances[report.Instance]
@@ -85,9 +93,9 @@ func (r *roster) note(name string, report edge.Report, at time.Time) {
 	}
 }
 
-// of returns the latest poll of each instance that uses the named token. It drops entries older
-// than forgetAfter, but always keeps the newest.
-func (r *roster) of(name string) (all []sighting) {
+// instancesOf returns the latest poll of each instance that uses the named token. It drops entries
+// older than forgetAfter, but always keeps the newest.
+func (r *roster) instancesOf(name string) (all []lastPoll) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -113,9 +121,9 @@ func (r *roster) of(name string) (all []sighting) {
 // their view of the edges.
 func (s *Server) Sightings(ctx context.Context) (any, error) {
 	tokens, err := s.edgeTokens(ctx)
-	all := []sighting{}
+	all := []lastPoll{}
 	for _, t := range tokens {
-		all = append(all, s.roster.of(t.Name)...)
+		all = append(all, s.roster.instancesOf(t.Name)...)
 	}
 	return all, err
 }
@@ -129,26 +137,26 @@ func (s *Server) gather(ctx context.Context) {
 	}
 	defer r.gathering.Release()
 
-	if time.Since(r.gathered) < gatherEvery {
+	if time.Since(r.gatheredAt) < gatherEvery {
 		return
 	}
 
 	// Peers report ages, not times. Subtract them from the time before the request, so that a poll
 	// never appears more recent than it was.
 	asked := time.Now()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gatherTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gatherTimeout)
 	defer cancel()
 	for _, answer := range s.askPeers(ctx) {
-		var all []sighting
+		var all []lastPoll
 		// If the response is unusable, the edges that poll that peer merely appear silent.
 		_ = json.Unmarshal(answer, &all)
 		for _, seen := range all {
 			if ledger.IsInstance(seen.Instance) {
-				r.note(seen.Name, seen.Report, asked.Add(-seen.Age))
+				r.update(seen.Name, seen.Report, asked.Add(-seen.Age))
 			}
 		}
 	}
-	r.gathered = time.Now()
+	r.gatheredAt = time.Now()
 }
 
 const maxSightings = 16 << 20 // bytes

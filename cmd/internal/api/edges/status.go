@@ -27,7 +27,8 @@ const (
 	Unused = "unused"
 )
 
-// Edge is the state of all edges that share a token. Every client may read it.
+// Edge is the combined state of all edge processes, called instances, that share one token. It is
+// visible to every client.
 type Edge struct {
 	Name    string `json:"name"`
 	State   string `json:"state"`
@@ -101,66 +102,77 @@ func (s *Server) edgeTokens(ctx context.Context) ([]catalog.Token, error) {
 
 // List returns the edges of the whole cluster. It waits up to a second for the other nodes.
 func (s *Server) List(ctx context.Context) (all []Edge) {
-	// The error is ignored, because a damaged catalog raises its own alarm.
+	// An error means that the catalog is damaged, which is reported as a separate problem.
 	tokens, _ := s.edgeTokens(ctx)
 	if len(tokens) > 0 {
 		s.gather(ctx)
 	}
 	for _, t := range tokens {
-		all = append(all, summarize(t, s.roster.of(t.Name), time.Since(s.roster.started)))
+		all = append(all, summarize(t, s.roster.instancesOf(t.Name), time.Since(s.roster.started)))
 	}
 	return all
 }
 
 const (
 	maxVersions = 4
-	// grace is how many seconds an edge may lag in applying rules or uploading its ledger before it
-	// is reported as behind.
-	grace = 10
+	// graceSeconds is how many seconds an edge may lag in applying rules or uploading its ledger
+	// before it is reported as behind.
+	graceSeconds = 10
 )
 
 // summarize returns the combined state of all edge instances that use token t. The uptime argument
 // is how long this node has been running.
-func summarize(t catalog.Token, instances []sighting, uptime time.Duration) Edge {
-	e := Edge{Name: t.Name, State: Current, Versions: []string{}}
+func summarize(t catalog.Token, instances []lastPoll, uptime time.Duration) Edge {
+	summary := Edge{Name: t.Name, State: Current, Versions: []string{}}
 	if len(instances) == 0 {
-		e.State = Unused
+		summary.State = Unused
 		if !t.Used.IsZero() {
-			e.State, e.Lag, e.Backlog = Silent, int64(uptime/time.Second), int64(uptime/time.Second)
+			// The token was used in the past, but no poll is known since this node started.
+			summary.State = Silent
+			summary.Lag = int64(uptime / time.Second)
+			summary.Backlog = summary.Lag
 		}
-		return e
+		return summary
 	}
 
-	newest := slices.MaxFunc(instances, func(a, b sighting) int { return a.at.Compare(b.at) })
-	e.Seen = newest.at.UTC().Truncate(time.Second)
-	for _, i := range instances {
-		e.Hits, e.Misses = e.Hits+i.Hits, e.Misses+i.Misses
-		switch {
-		case i.Stopped:
-		case i.Age > silentAfter:
-			e.Silent++
-		default:
-			e.Running, e.Lag, e.Backlog = e.Running+1, max(e.Lag, i.Behind), max(e.Backlog, i.Backlog)
-			e.Versions = append(e.Versions, i.Version)
-			if i.Protocol < rules.Protocol {
-				e.Outdated++
-			}
+	newest := slices.MaxFunc(instances, func(a, b lastPoll) int { return a.at.Compare(b.at) })
+	summary.Seen = newest.at.UTC().Truncate(time.Second)
+	for _, instance := range instances {
+		summary.Hits += instance.Hits
+		summary.Misses += instance.Misses
+		if instance.Stopped {
+			continue
+		}
+		if instance.Age > silentAfter {
+			summary.Silent++
+			continue
+		}
+
+		summary.Running++
+		summary.Lag = max(summary.Lag, instance.Behind)
+		summary.Backlog = max(summary.Backlog, instance.Backlog)
+		summary.Versions = append(summary.Versions, instance.Version)
+		if instance.Protocol < rules.Protocol {
+			summary.Outdated++
 		}
 	}
 
-	slices.Sort(e.Versions)
-	e.Versions = slices.Compact(e.Versions)
-	e.Versions = e.Versions[:min(len(e.Versions), maxVersions)]
+	slices.Sort(summary.Versions)
+	summary.Versions = slices.Compact(summary.Versions)
+	summary.Versions = summary.Versions[:min(len(summary.Versions), maxVersions)]
 
-	switch age := int64(newest.Age / time.Second); {
-	case e.Running == 0 && newest.Stopped:
-		e.State = Stopped
-	case e.Running == 0:
-		e.State, e.Lag, e.Backlog = Silent, age+newest.Behind, age+newest.Backlog
-	case max(e.Lag, e.Backlog) > grace:
-		e.State = Behind
+	switch {
+	case summary.Running == 0 && newest.Stopped:
+		summary.State = Stopped
+	case summary.Running == 0:
+		age := int64(newest.Age / time.Second)
+		summary.State = Silent
+		summary.Lag = age + newest.Behind
+		summary.Backlog = age + newest.Backlog
+	case max(summary.Lag, summary.Backlog) > graceSeconds:
+		summary.State = Behind
 	}
-	return e
+	return summary
 }
 
 // Warnings returns a message for each edge whose recent downloads may be missing from the ledger.
@@ -172,7 +184,7 @@ func warningsOf(edges []Edge) (all []string) {
 		if e.State == Silent {
 			all = append(all, fmt.Sprintf("edge %s: silent for at least %v, so its newest rows are missing; "+
 				"if it is gone, revoke its token", e.Name, late))
-		} else if e.Backlog > grace {
+		} else if e.Backlog > graceSeconds {
 			all = append(all, fmt.Sprintf("edge %s: its rows have not arrived for %v; see its log", e.Name, late))
 		}
 	}

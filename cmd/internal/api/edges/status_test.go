@@ -32,15 +32,15 @@ func TestStateOfAnEdge(t *testing.T) {
 			r.init()
 			for i, p := range polls {
 				p.Instance, p.Protocol = fmt.Sprint(i), rules.Protocol
-				r.note("paris", p.Report, time.Now().Add(-p.ago))
-				r.note("paris", edge.Report{Instance: p.Instance}, time.Now().Add(-p.ago-time.Second)) // from another node
+				r.update("paris", p.Report, time.Now().Add(-p.ago))
+				r.update("paris", edge.Report{Instance: p.Instance}, time.Now().Add(-p.ago-time.Second)) // from another node
 			}
-			if got := summarize(catalog.Token{Name: "paris"}, r.of("paris"), time.Hour).String(); got != want {
+			if got := summarize(catalog.Token{Name: "paris"}, r.instancesOf("paris"), time.Hour).String(); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		})
 	}
-	if e := summarize(catalog.Token{}, []sighting{{}}, time.Hour); e.Outdated != 1 {
+	if e := summarize(catalog.Token{}, []lastPoll{{}}, time.Hour); e.Outdated != 1 {
 		t.Errorf("an edge that names no protocol: %+v", e)
 	}
 	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour); e.State != Silent || e.Lag != 3600 {
@@ -61,11 +61,11 @@ func TestInstancesAreBounded(t *testing.T) {
 	t.Parallel()
 	var r roster
 	r.init()
-	r.note("paris", edge.Report{}, time.Now().Add(-time.Minute))
+	r.update("paris", edge.Report{}, time.Now().Add(-time.Minute))
 	for i := range maxInstances + 10 {
-		r.note("stolen", edge.Report{Instance: fmt.Sprint(i)}, time.Now())
+		r.update("stolen", edge.Report{Instance: fmt.Sprint(i)}, time.Now())
 	}
-	if stolen, paris := len(r.of("stolen")), len(r.of("paris")); stolen != maxInstances || paris != 1 {
+	if stolen, paris := len(r.instancesOf("stolen")), len(r.instancesOf("paris")); stolen != maxInstances || paris != 1 {
 		t.Errorf("there are %d and %d instances", stolen, paris)
 	}
 }

@@ -24,12 +24,12 @@ import (
 )
 
 // Before the export command writes a bundle, it needs the size and hash of every file. It sends the
-// node a [question] that lists the versions and version lists to export, each as a [want]. The node
-// fetches any missing files, and returns one [answer] for each. An answer contains the record,
-// go.mod and info, but only the size and digest of the zip, which is streamed later.
+// node a [describeRequest] that lists the versions and version lists to export, each as a [want].
+// The node fetches any missing files, and returns one [answer] for each. An answer contains the
+// record, go.mod and info, but only the size and digest of the zip, which is streamed later.
 
-// question is the request body of [Server.Describe].
-type question struct {
+// describeRequest is the request body of [Server.Describe].
+type describeRequest struct {
 	Wants   []want   `json:"wants"`
 	Private []string `json:"private"` // patterns of the private modules that may be exported
 	Jobs    int      `json:"jobs"`
@@ -48,8 +48,8 @@ type want struct {
 	NoZip bool `json:"noZip,omitzero"`
 }
 
-// answer is the node's response to question.Wants[Index]. It contains the small files that the
-// guard allows.
+// answer is the node's response to describeRequest.Wants[Index]. It contains the small files that
+// the guard allows.
 type answer struct {
 	Index int `json:"index"`
 	// Status is 0 on success. If a file could not be obtained, it is the HTTP status that a client
@@ -59,9 +59,11 @@ type answer struct {
 	// FaultAge is the value of [retry.AgeHeader] that would accompany that error response.
 	FaultAge string `json:"faultAge,omitzero"`
 	// Private is true for a private module. The other fields are then filled in only if the module
-	// matches a pattern in question.Private.
+	// matches a pattern in describeRequest.Private.
 	Private bool `json:"private,omitzero"`
 
+	// Database, ID and Record are the checksum database of a public version, and the number and
+	// text of the version's record in it.
 	Database string `json:"database,omitzero"`
 	ID       int64  `json:"id,omitzero"`
 	Record   []byte `json:"record,omitzero"`
@@ -77,13 +79,17 @@ type answer struct {
 func (a *answer) setError(err error) {
 	h := http.Header{}
 	retry.SetAge(h, err)
-	a.Status, a.Reason, a.FaultAge = mirror.StatusOf(err), mirror.Reason(err), h.Get(retry.AgeHeader)
+	a.Status = mirror.StatusOf(err)
+	a.Reason = mirror.Reason(err)
+	a.FaultAge = h.Get(retry.AgeHeader)
 }
 
-// Describe reads a [question], and streams one line of JSON for each requested item, in any order.
+// Describe reads a [describeRequest], and streams one line of JSON for each requested item, in any
+// order.
 func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
-	var q question
-	if err := cluster.ReadJSON(r, 4<<20, &q); err != nil {
+	const maxBody = 4 << 20
+	var q describeRequest
+	if err := cluster.ReadJSON(r, maxBody, &q); err != nil {
 		cluster.SendError(w, err)
 		return
 	}
@@ -144,7 +150,9 @@ func (s *Server) describeVersion(ctx context.Context, w want, a *answer) error {
 		return fmt.Errorf("it was stored as a private module, and is no longer one: %w", artifact.ErrPolicy)
 	}
 	if !a.Private {
-		a.Database, a.ID, a.Record = man.Record.Database, man.Record.ID, man.Record.Text
+		a.Database = man.Record.Database
+		a.ID = man.Record.ID
+		a.Record = man.Record.Text
 	}
 	// Include the go.mod even if the zip is refused below, because builds may still need it.
 	a.Mod = mod
@@ -216,7 +224,8 @@ func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]by
 		defer c.Close()
 	}
 
-	if w.Fresh && (artifact.IsFailure(err) || err == nil && c.Outage) {
+	upstreamDown := artifact.IsFailure(err) || err == nil && c.Outage
+	if w.Fresh && upstreamDown {
 		return s.readVersions(ctx, want{Module: w.Module}, op)
 	}
 	if err != nil {
@@ -248,7 +257,12 @@ func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error
 // first, because a regular request would also trigger prefetching.
 func (s *Server) open(ctx context.Context, mv module.Version, k artifact.Kind) (*mirror.Content, error) {
 	operator := auth.OperatorRequest(ctx)
-	c, err := s.Mirror.Get(ctx, operator, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true})
+	c, err := s.Mirror.Get(ctx, operator, artifact.Request{
+		Op:         artifact.OpArtifact,
+		Module:     mv,
+		Kind:       k,
+		CachedOnly: true,
+	})
 	if err != nil {
 		c, err = s.Mirror.Open(ctx, operator, mv, k)
 	}

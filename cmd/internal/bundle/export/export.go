@@ -24,18 +24,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/disk"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/warm/modlist"
 	"modmirror/replicate/backup"
@@ -62,61 +57,6 @@ type Config struct {
 	Progress   func(done, total int)
 }
 
-// Report is the result of an export.
-type Report struct {
-	ID       bundle.ID `json:"id"`
-	Files    []string  `json:"files"`
-	Key      string    `json:"key"`
-	Versions int       `json:"versions"`
-	NoZip    int       `json:"noZip"`
-	Private  int       `json:"private"`
-	// Withheld counts the private versions that were skipped because they do not match
-	// --with-private.
-	Withheld int `json:"withheld"`
-	// Refused counts the zips that were skipped because the mirror refuses to serve them.
-	Refused    int            `json:"refused"`
-	Toolchains []string       `json:"toolchains"`
-	Bytes      int64          `json:"bytes"`
-	Seconds    float64        `json:"seconds"`
-	Problems   []warm.Problem `json:"problems"`
-}
-
-func (r *Report) count(v version) {
-	r.Versions++
-	if v.Database == "" {
-		r.Private++
-	}
-	if v.Files[len(v.Files)-1].Offset != onNode {
-		r.NoZip++
-	} else if name, ok := strings.CutPrefix(v.Module.String(), toolchain+"@v0.0.1-"); ok {
-		r.Toolchains = append(r.Toolchains, name)
-	}
-}
-
-// Print writes the report in human-readable form.
-func (r Report) Print(w io.Writer) error {
-	var b strings.Builder
-	for _, p := range r.Problems {
-		fmt.Fprintf(&b, "left out %s: %s\n", module.Version{Path: p.Module, Version: p.Version}, p.Reason)
-	}
-
-	fmt.Fprintf(&b, "wrote %s (%s) in %.1f s\n", strings.Join(r.Files, ", "), disk.Size(r.Bytes), r.Seconds)
-	fmt.Fprintf(&b, "versions: %d, of which %d private and %d without a zip\n", r.Versions, r.Private, r.NoZip)
-	if len(r.Toolchains) > 0 {
-		fmt.Fprintf(&b, "toolchains: %s\n", strings.Join(r.Toolchains, ", "))
-	}
-	if r.Withheld > 0 {
-		fmt.Fprintf(&b, "not included: %s; see --with-private\n", artifact.Count(r.Withheld, "private version"))
-	}
-	if r.Refused > 0 {
-		fmt.Fprintf(&b, "not included: %s that the mirror refuses\n", artifact.Count(r.Refused, "zip"))
-	}
-
-	fmt.Fprintf(&b, "next export: --since %s\nimport with: --exporter-key %s\n", r.ID, r.Key)
-	_, err := io.WriteString(w, b.String())
-	return err
-}
-
 // run is the state of one export.
 type run struct {
 	Config
@@ -138,9 +78,15 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	defer os.Remove(f.Name())
 	defer f.Close()
 
-	r := &run{Config: c, node: node{c.Conn}, spool: &spool{file: f},
-		selection: newSelection(c.TempDir), proofs: map[string]*proofs{}, tiles: bundle.NewIndex(c.TempDir),
-		report: Report{Toolchains: []string{}, Problems: []warm.Problem{}}}
+	r := &run{
+		Config:    c,
+		node:      node{c.Conn},
+		spool:     &spool{file: f},
+		selection: newSelection(c.TempDir),
+		proofs:    map[string]*proofs{},
+		tiles:     bundle.NewIndex(c.TempDir),
+		report:    Report{Toolchains: []string{}, Problems: []warm.Problem{}},
+	}
 	defer r.selection.Close()
 	defer r.tiles.Close()
 
@@ -167,7 +113,8 @@ func (r *run) export(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.report.ID, r.report.Key = bundle.NewID(st.Through), st.Key
+	r.report.ID = bundle.NewID(st.Through)
+	r.report.Key = st.Key
 
 	if err := r.addChanges(ctx); err != nil {
 		return err
@@ -186,9 +133,4 @@ func (r *run) export(ctx context.Context) error {
 		return err
 	}
 	return r.write(ctx, l)
-}
-
-func (r *run) problem(mv module.Version, reason string) {
-	r.report.Problems = append(r.report.Problems, warm.Problem{Module: artifact.PlainText(mv.Path),
-		Version: artifact.PlainText(mv.Version), Reason: artifact.PlainLine(reason)})
 }

@@ -15,8 +15,8 @@ import (
 
 const (
 	maxSurveys = 8 // maximum number of concurrent Mirror.Survey calls
-	// lookUpTime limits how long those calls may spend querying other hosts during one export.
-	lookUpTime = 10 * time.Minute
+	// lookupTimeout limits how long those calls may spend querying other hosts during one export.
+	lookupTimeout = 10 * time.Minute
 )
 
 // findings returns the [guard.Findings] that the importing mirror needs to apply the rules offline.
@@ -28,12 +28,13 @@ func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, pa
 		return nil, 0, err
 	}
 
-	all, deadline := map[string]*guard.Findings{}, time.Now().Add(lookUpTime)
+	all := map[string]*guard.Findings{}
+	deadline := time.Now().Add(lookupTimeout)
 	var mu sync.Mutex
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxSurveys)
 	for _, path := range paths {
-		if _, refused := s.Mirror.Guard().AudienceOf(path); refused != nil {
+		if _, err := s.Mirror.Guard().AudienceOf(path); err != nil {
 			continue
 		}
 
@@ -56,9 +57,10 @@ func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, pa
 	return all, partial, err
 }
 
-// withoutHolds drops the findings that would change when the policy's hold on a new version
-// expires. The air-gapped mirror could not fetch the fixed version at that point, so a build that
-// works today would break.
+// withoutHolds drops the findings that depend on a hold, a rule that refuses a version while it is
+// new. When the hold on a security fix expires, the policy may begin to refuse the vulnerable
+// version. The air-gapped mirror cannot fetch the fix then, so a build that works today would
+// break.
 func withoutHolds(f guard.Findings) guard.Findings {
 	maps.DeleteFunc(f.Fixes, func(_ string, from time.Time) bool { return !from.IsZero() })
 	maps.DeleteFunc(f.Refused, func(_ string, v guard.Verdict) bool { return strings.HasPrefix(v.Rule, "hold ") })

@@ -87,7 +87,7 @@ func TestZipsGoOnWhereTheyWere(t *testing.T) {
 
 func TestEachWantGetsOneAnswer(t *testing.T) {
 	n := fakeNode(t, func(call int, w http.ResponseWriter, r *http.Request) {
-		var q question
+		var q describeRequest
 		_ = json.NewDecoder(r.Body).Decode(&q)
 		for i, want := range q.Wants {
 			a := answer{Index: i, Reason: want.Module.Path}
@@ -105,7 +105,7 @@ func TestEachWantGetsOneAnswer(t *testing.T) {
 		}
 	})
 
-	var q question
+	var q describeRequest
 	for _, path := range []string{"stored", "outage", "election", "malformed"} {
 		q.Wants = append(q.Wants, want{Module: module.Version{Path: path}})
 	}

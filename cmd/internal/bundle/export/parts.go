@@ -23,9 +23,9 @@ type layout struct {
 
 	// files holds the files of all parts, in order. Lookups by name are reset for each new part, so
 	// Find searches only the current one.
-	files        bundle.Index
-	parts        []int64 // the position in files at which each part begins
-	size, listed int64   // current sizes of the last part and its CONTENTS, in bytes
+	files              bundle.Index
+	parts              []int64 // the position in files at which each part begins
+	size, contentsSize int64   // current sizes of the last part and its CONTENTS, in bytes
 }
 
 // headroom is the space reserved in each part for the CONTENTS header, the encryption header, the
@@ -35,7 +35,8 @@ const headroom = 32 << 10
 func newLayout(split int64, tempDir string) *layout {
 	l := &layout{limit: math.MaxInt64, files: bundle.NewIndex(tempDir)}
 	if split > 0 {
-		l.limit = split - split>>11 - headroom // encryption adds 16 bytes per 64 KiB
+		// Encryption adds 16 bytes per 64 KiB, or 1/4096. Reserve twice as much.
+		l.limit = split - split/2048 - headroom
 	}
 	return l
 }
@@ -58,6 +59,7 @@ func (r *run) layOut(ctx context.Context, l *layout, earlier bundle.Trees) error
 	l.common = append(l.common, rules...)
 
 	l.startPart()
+	// Placing an empty group checks that the common files alone fit in a part.
 	if err := l.place("the proofs and rules of each part", nil); err != nil {
 		return err
 	}
@@ -68,7 +70,10 @@ func (r *run) layOut(ctx context.Context, l *layout, earlier bundle.Trees) error
 	}
 
 	for _, path := range r.selection.paths() {
-		if err := cmp.Or(r.placeModule(l, path), context.Cause(ctx)); err != nil {
+		if err := r.placeModule(l, path); err != nil {
+			return err
+		}
+		if err := context.Cause(ctx); err != nil {
 			return err
 		}
 	}
@@ -98,8 +103,8 @@ func (r *run) placeModule(l *layout, path string) (err error) {
 func (l *layout) startPart() {
 	l.files.Forget()
 	l.parts = append(l.parts, l.files.End())
-	l.size, l.listed = 0, 0
-	l.add(l.lacking(l.common))
+	l.size, l.contentsSize = 0, 0
+	l.add(l.missingFiles(l.common))
 }
 
 // filesOf yields the files of the part with index i.
@@ -110,9 +115,9 @@ func (l *layout) filesOf(i int) iter.Seq[file] {
 	return l.files.Entries(l.parts[i], l.files.End())
 }
 
-// lacking returns the files in group that the current part does not contain yet, without
+// missingFiles returns the files in group that the current part does not contain yet, without
 // duplicates.
-func (l *layout) lacking(group []file) (files []file) {
+func (l *layout) missingFiles(group []file) (files []file) {
 	for _, f := range group {
 		if _, has := l.files.Find(f.Name); !has && !slices.Contains(files, f) {
 			files = append(files, f)
@@ -123,14 +128,16 @@ func (l *layout) lacking(group []file) (files []file) {
 
 // place adds a group of files to the current part, or starts a new part if they do not fit.
 func (l *layout) place(what string, group []file) error {
-	files := l.lacking(group)
+	files := l.missingFiles(group)
 	if _, fits := l.fits(files); !fits {
 		l.startPart()
-		files = l.lacking(group)
+		files = l.missingFiles(group)
 	}
 
 	if size, fits := l.fits(files); !fits {
-		return fmt.Errorf("a part with %s needs %s; raise --split", what, disk.Size(size+size>>10+2*headroom))
+		// Suggest a size that is still enough after newLayout has subtracted its reserves.
+		suggestedSize := size + size/1024 + 2*headroom
+		return fmt.Errorf("a part with %s needs %s; raise --split", what, disk.Size(suggestedSize))
 	}
 	if len(l.parts) > bundle.MaxParts {
 		return fmt.Errorf("the bundle needs more than %d parts; raise --split", bundle.MaxParts)
@@ -142,18 +149,20 @@ func (l *layout) place(what string, group []file) error {
 // fits returns the size that the last part would have with the files added, and reports whether it
 // would stay within the limits.
 func (l *layout) fits(files []file) (size int64, ok bool) {
-	size, listed := l.size, l.listed
+	size, contentsSize := l.size, l.contentsSize
 	for _, f := range files {
 		total, line := f.Cost()
-		size, listed = size+total, listed+line
+		size += total
+		contentsSize += line
 	}
-	return size, size <= l.limit && listed <= bundle.MaxContents-headroom
+	return size, size <= l.limit && contentsSize <= bundle.MaxContents-headroom
 }
 
 func (l *layout) add(files []file) {
 	for _, f := range files {
 		total, line := f.Cost()
-		l.size, l.listed = l.size+total, l.listed+line
+		l.size += total
+		l.contentsSize += line
 		l.files.Add(f)
 	}
 }

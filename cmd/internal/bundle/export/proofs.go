@@ -21,9 +21,9 @@ import (
 // set proves that the tree includes each exported record. The other proves that the tree extends
 // the trees of earlier exports, one of which the inner mirror already trusts.
 
-// maxEarlier is the number of earlier exports for which a bundle includes consistency proofs. Each
-// proof takes up to 32 KiB.
-const maxEarlier = 256
+// maxEarlierExports is the number of earlier exports for which a bundle includes consistency
+// proofs. Each proof takes up to 32 KiB.
+const maxEarlierExports = 256
 
 // proofs collects the tree head and tiles that a bundle needs from one checksum database.
 type proofs struct {
@@ -47,8 +47,8 @@ func (r *run) proofsOf(database string) *proofs {
 	return r.proofs[database]
 }
 
-// need records that the bundle must contain an inclusion proof for v.
-func (p *proofs) need(v version) {
+// addRecord records that the bundle must contain an inclusion proof for v.
+func (p *proofs) addRecord(v version) {
 	p.leaves[v.ID/leafRecords] = true
 	if v.ID >= p.newest.ID {
 		p.newest = v
@@ -88,10 +88,12 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 		return nil, err
 	}
 
-	for _, size := range slices.Concat(earlier[max(0, len(earlier)-maxEarlier):], r.InnerTrees) {
+	recentSizes := earlier[max(0, len(earlier)-maxEarlierExports):]
+	for _, size := range slices.Concat(recentSizes, r.InnerTrees) {
 		path := sumdb.PathTiles(p.size, size-1)
 		if err := r.addTiles(ctx, p, path); err != nil {
-			r.problem(module.Version{Path: database}, fmt.Sprintf("the tiles for a mirror whose tree has %d records: %v", size, err))
+			r.addProblem(module.Version{Path: database},
+				fmt.Sprintf("the tiles for a mirror whose tree has %d records: %v", size, err))
 			continue
 		}
 		common = append(common, path...)
@@ -107,7 +109,7 @@ func (r *run) addRecordTiles(ctx context.Context, p *proofs) error {
 		return fmt.Errorf("the node does not have the tiles for %s yet; try again", p.newest.Module)
 	}
 
-	for leaves := range slices.Chunk(slices.Sorted(maps.Keys(p.leaves)), questionSize) {
+	for leaves := range slices.Chunk(slices.Sorted(maps.Keys(p.leaves)), batchSize) {
 		var tiles []tlog.Tile
 		for _, n := range leaves {
 			tiles = append(tiles, sumdb.PathTiles(p.size, n*leafRecords)...)

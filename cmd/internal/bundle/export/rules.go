@@ -47,7 +47,7 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	}
 	all.Digest = sha256.Sum256(all.Body)
 	signed, err := s.Centre.SignRules(r.Context(), all, rules.ForBundle)
-	return signedRules{all.Body, signed, partial}, err
+	return signedRules{Body: all.Body, Signed: signed, Partial: partial}, err
 }
 
 // Feed sends the advisory feed whose SHA-256 is in the parameter "digest".
@@ -78,7 +78,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 		return nil, nil, err
 	}
 	if s.Partial > 0 {
-		r.problem(module.Version{Path: "findings"}, "the sources of "+artifact.Count(s.Partial, "module")+" do not answer, "+
+		r.addProblem(module.Version{Path: "findings"}, "the sources of "+artifact.Count(s.Partial, "module")+" do not answer, "+
 			"so the inner mirror may serve versions that this one refuses; export the rules again later")
 	}
 
@@ -88,7 +88,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 	for _, source := range slices.Sorted(maps.Keys(all.Feeds)) {
 		digest, err := artifact.ParseDigest(all.Feeds[source])
 		if err != nil {
-			r.problem(module.Version{Path: source}, "the mirror has no copy of this advisory feed yet")
+			r.addProblem(module.Version{Path: source}, "the mirror has no copy of this advisory feed yet")
 			continue
 		}
 		f, err := r.addFeed(ctx, digest)
@@ -101,7 +101,8 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 }
 
 func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (f file, err error) {
-	f.Name, f.Digest = bundle.Place{Role: bundle.Feed, Digest: digest}.Name(), digest
+	f.Name = bundle.Place{Role: bundle.Feed, Digest: digest}.Name()
+	f.Digest = digest
 	path := "/feed?digest=" + digest.String()
 
 	err = r.Conn.Host.Do(ctx, path, func(ctx context.Context) error {

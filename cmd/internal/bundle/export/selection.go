@@ -25,24 +25,24 @@ type version struct {
 // selection holds the versions and version lists chosen for an export. Only the module paths stay
 // in memory. The rest is stored as JSON in an on-disk table, under these keys:
 //
-//	asked PATH@VERSION    the last want for which the node has answered
+//	asked PATH@VERSION    the last [want] that the node has described
 //	version PATH NUMBER   a version; a later one with the same name replaces it
 //	list PATH             the files of the list and @latest
 type selection struct {
 	*bundle.Table
-	modules map[string]selected // by path
-	asked   int                 // number of versions that the node has described
-	err     error               // the first JSON encoding or decoding error
+	modules        map[string]moduleSummary // by path
+	describedCount int                      // number of versions that the node has described
+	err            error                    // the first JSON encoding or decoding error
 }
 
-// selected describes the versions of one module.
-type selected struct {
-	rows  int32
-	fresh bool // at least one version was requested with [want.Fresh]
+// moduleSummary describes the versions of one module.
+type moduleSummary struct {
+	rows  int32 // number of "version" keys that the module has in the table
+	fresh bool  // at least one version was requested with [want.Fresh]
 }
 
 func newSelection(tempDir string) *selection {
-	return &selection{Table: bundle.NewTable(tempDir), modules: map[string]selected{}}
+	return &selection{Table: bundle.NewTable(tempDir), modules: map[string]moduleSummary{}}
 }
 
 // Err returns the first error. After an error, rows may appear to be missing.
@@ -62,8 +62,8 @@ func (s *selection) get(key string, v any) bool {
 	return ok
 }
 
-func (s *selection) noteAsked(w want) {
-	s.asked++
+func (s *selection) markDescribed(w want) {
+	s.describedCount++
 	s.put("asked "+w.Module.String(), w)
 }
 
@@ -85,7 +85,7 @@ func (s *selection) add(v version, fresh bool) {
 	path := v.Module.Path
 	m := s.modules[path]
 	s.put(versionKey(path, m.rows), v)
-	s.modules[path] = selected{m.rows + 1, m.fresh || fresh}
+	s.modules[path] = moduleSummary{rows: m.rows + 1, fresh: m.fresh || fresh}
 }
 
 // paths returns the module paths, sorted.

@@ -1,7 +1,6 @@
 package export
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -67,9 +66,12 @@ func (s *Server) State(r api.Request) (any, error) {
 		return nil, err
 	}
 
-	through, errClock := s.Catalog.Clock(ctx)
+	through, err := s.Catalog.Clock(ctx)
+	if err != nil {
+		return nil, err
+	}
 	audit, err := s.Catalog.Audits(ctx)
-	return state{key, through, bundle.ExportedTrees(audit)}, cmp.Or(errClock, err)
+	return state{Key: key, Through: through, Earlier: bundle.ExportedTrees(audit)}, err
 }
 
 // changes is a page of the versions that were published after a time.
@@ -78,7 +80,7 @@ type changes struct {
 	Last  time.Time `json:"last"` // publication time of the last version in Wants
 }
 
-const changesPage = 5000
+const changesPageSize = 5000
 
 // Changes returns one page of the versions that were published after the time in the "after" query
 // parameter.
@@ -94,7 +96,7 @@ func (s *Server) Changes(r api.Request) (any, error) {
 
 	var page changes
 	for c, err := range s.Catalog.Changes(r.Context(), from) {
-		if err != nil || len(page.Wants) == changesPage {
+		if err != nil || len(page.Wants) == changesPageSize {
 			return page, err
 		}
 		page.Wants = append(page.Wants, want{Module: c.Manifest.Module, Zip: !c.Manifest.Zip.IsZero()})
@@ -154,6 +156,7 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 		}
 
 		fmt.Fprintln(w)
+		// The wrapper hides the ReadFrom method of w, so that CopyBuffer uses the large buffer.
 		_, err = io.CopyBuffer(struct{ io.Writer }{w}, io.NewSectionReader(c, 0, c.Size), buffer)
 		c.Close()
 		if err != nil {
@@ -166,7 +169,8 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 // Sign signs the CONTENTS file in the request body.
 func (s *Server) Sign(r api.Request) (any, error) {
 	sum := sha256.New()
-	switch n, err := io.Copy(sum, io.LimitReader(r.Body, bundle.MaxContents+1)); {
+	n, err := io.Copy(sum, io.LimitReader(r.Body, bundle.MaxContents+1))
+	switch {
 	case err != nil:
 		return nil, fmt.Errorf("read the request: %w: %w", err, artifact.ErrUnavailable)
 	case n > bundle.MaxContents:

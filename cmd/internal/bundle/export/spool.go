@@ -39,7 +39,8 @@ func (s *spool) add(files []file, p bundle.Place, data []byte) []file {
 
 // addContents writes a CONTENTS file for the given files to the spool.
 func (s *spool) addContents(c bundle.Contents, files iter.Seq[file]) (file, error) {
-	text, w := file{Offset: s.size}, bufio.NewWriter(s)
+	text := file{Offset: s.size}
+	w := bufio.NewWriter(s)
 	_, _ = w.Write(c.Text()) // Flush returns the error
 	for f := range files {
 		_, _ = w.Write(f.Line())

@@ -25,28 +25,34 @@ const toolchain = "golang.org/toolchain"
 // request is a [want] that also records whether the operator asked for it explicitly.
 type request struct {
 	want
-	// named is true if the operator asked for this version, in which case a refusal is reported as
-	// a problem.
-	named bool
+	// explicit is true if the operator asked for this version, in which case a refusal is reported
+	// as a problem.
+	explicit bool
 }
 
 // addBuilds adds the versions that the operator's files and arguments need.
 func (r *run) addBuilds(ctx context.Context) error {
-	needs, err := warm.Plan(ctx, warm.Config{Source: warm.Remote{Send: r.node.get, Host: r.Conn.Host},
-		List: r.Builds, Platforms: r.Platforms, Jobs: r.Jobs})
+	needs, err := warm.Plan(ctx, warm.Config{
+		Source:    warm.Remote{Send: r.node.get, Host: r.Conn.Host},
+		List:      r.Builds,
+		Platforms: r.Platforms,
+		Jobs:      r.Jobs,
+	})
 	if err != nil {
 		return err
 	}
 
 	var requests []request
 	for _, n := range needs {
-		switch malformed := modlist.Check(n.Module); {
+		syntaxErr := modlist.Check(n.Module)
+		switch {
 		case n.Err != nil:
-			r.problem(n.Module, n.Err.Error())
-		case malformed == nil:
-			requests = append(requests, request{want{Module: n.Module, Zip: n.Zip, Info: n.Info, Fresh: true}, !n.Optional})
+			r.addProblem(n.Module, n.Err.Error())
+		case syntaxErr == nil:
+			w := want{Module: n.Module, Zip: n.Zip, Info: n.Info, Fresh: true}
+			requests = append(requests, request{want: w, explicit: !n.Optional})
 		case !n.Optional:
-			r.problem(n.Module, malformed.Error())
+			r.addProblem(n.Module, syntaxErr.Error())
 		}
 	}
 	return r.addVersions(ctx, requests)
@@ -54,8 +60,12 @@ func (r *run) addBuilds(ctx context.Context) error {
 
 // addChanges adds the versions that the mirror has stored after the earlier export.
 func (r *run) addChanges(ctx context.Context) error {
+	if r.Since == "" && !r.All {
+		return nil
+	}
+
 	after, _ := r.Since.Through() // with All, Since is empty and this is the zero time
-	for more := r.Since != "" || r.All; more; {
+	for {
 		var page changes
 		path := "/changes?after=" + url.QueryEscape(after.Format(time.RFC3339Nano))
 		if err := r.node.ask(ctx, http.MethodGet, path, nil, &page); err != nil {
@@ -74,25 +84,29 @@ func (r *run) addChanges(ctx context.Context) error {
 			return err
 		}
 
-		after, more = page.Last, len(page.Wants) == changesPage
+		if len(page.Wants) != changesPageSize {
+			return nil
+		}
+		after = page.Last
 	}
-	return nil
 }
 
 // describe calls f with the answer to each request.
 func (r *run) describe(ctx context.Context, requests []request, f func(request, answer) error) error {
-	q := question{Private: r.Private, Jobs: r.Jobs, Wants: make([]want, len(requests))}
+	q := describeRequest{Private: r.Private, Jobs: r.Jobs, Wants: make([]want, len(requests))}
 	for i, req := range requests {
 		q.Wants[i] = req.want
 	}
 	return r.node.describe(ctx, q, func(i int, a answer) error { return f(requests[i], a) })
 }
 
+// addVersions asks the node to describe the requested versions, and adds those that can be
+// exported.
 func (r *run) addVersions(ctx context.Context, requests []request) error {
-	total := r.selection.asked + len(requests)
+	total := r.selection.describedCount + len(requests)
 	return r.describe(ctx, requests, func(req request, a answer) error {
-		r.selection.noteAsked(req.want)
-		r.Progress(r.selection.asked, total)
+		r.selection.markDescribed(req.want)
+		r.Progress(r.selection.describedCount, total)
 		if !r.accept(req, a) {
 			return nil
 		}
@@ -103,15 +117,16 @@ func (r *run) addVersions(ctx context.Context, requests []request) error {
 // accept reports whether the version in the node's answer should be exported. It also records in
 // the report why any files were left out.
 func (r *run) accept(req request, a answer) bool {
-	withheld := a.Private && a.Status == 0 && a.Mod == nil
+	failed := a.Status != 0
+	withheld := a.Private && !failed && a.Mod == nil
 	switch {
-	case withheld && req.named:
-		r.problem(req.Module, "it is private; include it with --with-private")
+	case withheld && req.explicit:
+		r.addProblem(req.Module, "it is private; include it with --with-private")
 	case withheld:
 		r.report.Withheld++
-	case a.Status != 0 && (req.named || a.Status >= http.StatusInternalServerError):
-		r.problem(req.Module, fmt.Sprintf("%d %s: %s", a.Status, http.StatusText(a.Status), a.Reason))
-	case a.Status != 0 && req.Zip:
+	case failed && (req.explicit || a.Status >= http.StatusInternalServerError):
+		r.addProblem(req.Module, fmt.Sprintf("%d %s: %s", a.Status, http.StatusText(a.Status), a.Reason))
+	case failed && req.Zip:
 		r.report.Refused++
 	}
 
@@ -120,11 +135,12 @@ func (r *run) accept(req request, a answer) bool {
 	}
 	differences, usable := r.Builds.Versions[req.Module].Compare("the mirror", a.ModSum, a.ZipSum)
 	if differences != nil {
-		r.problem(req.Module, strings.Join(differences, "; "))
+		r.addProblem(req.Module, strings.Join(differences, "; "))
 	}
 	return usable
 }
 
+// add selects a version for the bundle, and saves its .info and go.mod files in the spool.
 func (r *run) add(w want, a answer) error {
 	mv := w.Module
 	v := version{Module: mv, Database: a.Database, ID: a.ID, Record: a.Record}
@@ -137,7 +153,7 @@ func (r *run) add(w want, a answer) error {
 
 	r.selection.add(v, w.Fresh)
 	if v.Database != "" {
-		r.proofsOf(v.Database).need(v)
+		r.proofsOf(v.Database).addRecord(v)
 	}
 	return cmp.Or(r.spool.err, r.selection.Err())
 }
@@ -145,7 +161,7 @@ func (r *run) add(w want, a answer) error {
 // addLists adds the list and @latest of each module. It also adds the go.mod of the newest version,
 // because the go command reads retractions and deprecations there.
 func (r *run) addLists(ctx context.Context) error {
-	for paths := range slices.Chunk(r.selection.paths(), questionSize) {
+	for paths := range slices.Chunk(r.selection.paths(), batchSize) {
 		if err := r.addListsOf(ctx, paths); err != nil {
 			return err
 		}
@@ -165,7 +181,7 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 	err := r.describe(ctx, lists, func(req request, a answer) error {
 		path := req.Module.Path
 		if a.Status >= http.StatusInternalServerError {
-			r.problem(req.Module, "its list: "+a.Reason)
+			r.addProblem(req.Module, "its list: "+a.Reason)
 		}
 
 		files := r.spool.add(nil, bundle.Place{Role: bundle.List, Module: req.Module}, a.List)

@@ -46,8 +46,13 @@ func CheckFile(name string) error {
 
 // write writes all parts under temporary names, records the export, and renames them.
 func (r *run) write(ctx context.Context, l *layout) error {
-	c := bundle.Contents{ID: r.report.ID, Created: time.Now().UTC().Truncate(time.Second), Parts: len(l.parts),
-		Since: r.Since, Databases: l.databases}
+	c := bundle.Contents{
+		ID:        r.report.ID,
+		Created:   time.Now().UTC().Truncate(time.Second),
+		Parts:     len(l.parts),
+		Since:     r.Since,
+		Databases: l.databases,
+	}
 	for i := range l.parts {
 		r.report.Files = append(r.report.Files, partName(r.File, i+1, c.Parts))
 		if err := CheckFile(r.report.Files[i]); err != nil {
@@ -63,7 +68,8 @@ func (r *run) write(ctx context.Context, l *layout) error {
 		}
 		defer os.Remove(f.Name())
 
-		c.Part, temporary[i] = i+1, f.Name()
+		c.Part = i + 1
+		temporary[i] = f.Name()
 		err = r.writePart(ctx, f, c, l.filesOf(i))
 		// The error is ignored, because the size is used only in the report.
 		size, _ := f.Seek(0, io.SeekCurrent)
@@ -74,7 +80,7 @@ func (r *run) write(ctx context.Context, l *layout) error {
 	}
 
 	audit := client.AuditNow(bundle.ActionExport, bundle.ExportReason(c.ID, r.report.Versions, l.databases, r.Private))
-	if err := r.node.ask(ctx, http.MethodPost, "", audit, nil); err != nil {
+	if err := r.node.ask(ctx, http.MethodPost, rootPath, audit, nil); err != nil {
 		return fmt.Errorf("record the export in the audit: %w", err)
 	}
 
@@ -96,9 +102,9 @@ func (r *run) writePart(ctx context.Context, f *os.File, c bundle.Contents, file
 		return fmt.Errorf("sign the list of contents: %w", err)
 	}
 
-	more, stop := iter.Pull(zipGroups(files))
+	more, stop := iter.Pull(zipBatches(files))
 	defer stop()
-	zips := &zipStream{ctx: ctx, node: r.node, more: more}
+	zips := &zipStream{ctx: ctx, node: r.node, nextBatch: more}
 	defer zips.close()
 
 	signed := bundle.Signed{Created: c.Created, Text: r.spool.open(text), Signature: signature, Files: files}

@@ -23,20 +23,20 @@ type zipStream struct {
 	ctx  context.Context
 	node node
 	// versions lists the unfinished zips of the current batch, starting with the one being read.
-	versions []module.Version
-	more     func() ([]module.Version, bool) // returns the next batch
-	begun    bool                            // true once next has been called
-	offset   int64                           // bytes of the current zip that were read
+	versions  []module.Version
+	nextBatch func() ([]module.Version, bool) // returns the next batch
+	begun     bool                            // true once next has been called
+	offset    int64                           // bytes of the current zip that were read
 
 	body io.Closer // the current response body, or nil
 	in   *bufio.Reader
-	// inside is true if the reader is past the zip's header line and positioned at offset.
-	inside bool
+	// inZipData is true if the reader is past the zip's header line and positioned at offset.
+	inZipData bool
 }
 
-// zipGroups yields the module versions of all zips in files, in batches small enough for one
+// zipBatches yields the module versions of all zips in files, in batches small enough for one
 // request.
-func zipGroups(files iter.Seq[file]) iter.Seq[[]module.Version] {
+func zipBatches(files iter.Seq[file]) iter.Seq[[]module.Version] {
 	return func(yield func([]module.Version) bool) {
 		var group []module.Version
 		for f := range files {
@@ -46,7 +46,7 @@ func zipGroups(files iter.Seq[file]) iter.Seq[[]module.Version] {
 
 			place, _ := bundle.ParseName(f.Name, nil) // cannot fail: the name came from Place.Name
 			group = append(group, place.Module)
-			if len(group) == questionSize {
+			if len(group) == batchSize {
 				if !yield(group) {
 					return
 				}
@@ -65,10 +65,12 @@ func (z *zipStream) next() io.Reader {
 	}
 	if len(z.versions) == 0 {
 		z.close()
-		z.versions, _ = z.more() // if no group is left, the next Read fails
+		z.versions, _ = z.nextBatch() // if no group is left, the next Read fails
 	}
 
-	z.begun, z.offset, z.inside = true, 0, false
+	z.begun = true
+	z.offset = 0
+	z.inZipData = false
 	return z
 }
 
@@ -89,8 +91,8 @@ func (z *zipStream) readOnce(p []byte) (int, error) {
 			return 0, err
 		}
 	}
-	if !z.inside {
-		if err := z.enter(); err != nil {
+	if !z.inZipData {
+		if err := z.seekToData(); err != nil {
 			return 0, err
 		}
 	}
@@ -98,7 +100,7 @@ func (z *zipStream) readOnce(p []byte) (int, error) {
 	n, err := z.in.Read(p)
 	// If data arrived together with an error, return the data. The next call will fail again.
 	if n == 0 && err != nil {
-		return 0, brokeOff(err)
+		return 0, truncationError(err)
 	}
 	return n, nil
 }
@@ -113,28 +115,31 @@ func (z *zipStream) open() error {
 	if err != nil {
 		return err
 	}
-	z.body, z.in = body, bufio.NewReaderSize(body, 64<<10)
+	z.body = body
+	z.in = bufio.NewReaderSize(body, 64<<10)
 	return nil
 }
 
-// enter reads the header line of the current zip, and skips the bytes that were already delivered.
-func (z *zipStream) enter() error {
+// seekToData reads the header line of the current zip, and skips the bytes that were already
+// delivered. The line is empty if the zip follows. Otherwise, it says why the node cannot send the
+// zip.
+func (z *zipStream) seekToData() error {
 	reason, err := z.in.ReadSlice('\n')
 	if err != nil {
-		return brokeOff(err)
+		return truncationError(err)
 	}
 	reason = bytes.TrimSpace(reason)
 	if len(reason) > 0 {
 		err := fmt.Errorf("the mirror no longer serves it: %s", artifact.PlainText(string(reason)))
 		var a answer
 		_ = json.NewDecoder(z.in).Decode(&a) // older releases send only the reason
-		return a.mark(err)
+		return a.markRetryable(err)
 	}
 
 	if _, err := io.CopyN(io.Discard, z.in, z.offset); err != nil {
-		return brokeOff(err)
+		return truncationError(err)
 	}
-	z.inside = true
+	z.inZipData = true
 	return nil
 }
 
@@ -142,5 +147,6 @@ func (z *zipStream) close() {
 	if z.body != nil {
 		z.body.Close()
 	}
-	z.body, z.inside = nil, false
+	z.body = nil
+	z.inZipData = false
 }

@@ -1,7 +1,6 @@
 package receive
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,16 +25,19 @@ type checker struct {
 	heads     map[string]*sumdb.Checker // the current part's tree heads, by database name
 }
 
-// tileCache is the size in bytes of the cache for tiles, which many records share.
-const tileCache = 4 << 20
+// tileCacheSize is the size in bytes of the cache for tiles, which many records share.
+const tileCacheSize = 4 << 20
 
 func (c *checker) state(context.Context) (state, error)      { return state{}, nil }
 func (c *checker) record(context.Context, bundle.Part) error { return nil }
-func (c *checker) takeList(context.Context, listing) error   { return nil }
+func (c *checker) importList(context.Context, listing) error { return nil }
 
-func (c *checker) takeRules(_ context.Context, p *part, offer ruleOffer) (string, error) {
+func (c *checker) importRules(_ context.Context, p *part, offer ruleOffer) (string, error) {
 	all, err := rules.Decode(offer.Body)
-	if err := cmp.Or(err, all.CheckProtocol()); err != nil {
+	if err != nil {
+		return "", err
+	}
+	if err := all.CheckProtocol(); err != nil {
 		return "", err
 	}
 
@@ -45,13 +47,13 @@ func (c *checker) takeRules(_ context.Context, p *part, offer ruleOffer) (string
 			_, err = io.Copy(io.Discard, r)
 		}
 		if err != nil {
-			p.problem(kindOf(err), feed.Name(), err.Error())
+			p.reportProblem(kindOf(err), feed.Name(), err.Error())
 		}
 	}
 	return rulesValid, nil
 }
 
-func (c *checker) takeProofs(_ context.Context, p *part, database string) error {
+func (c *checker) importProofs(_ context.Context, p *part, database string) error {
 	i := slices.IndexFunc(c.databases, func(s sumdb.Spec) bool { return s.Name == database })
 	if i < 0 {
 		return errors.New("its key is unknown; name it with --sumdb")
@@ -61,21 +63,22 @@ func (c *checker) takeProofs(_ context.Context, p *part, database string) error 
 		return err
 	}
 
-	for batch := range slices.Chunk(p.tiles[database], tileBatch) {
-		_, bad := p.readTiles(database, batch)
-		for _, err := range bad {
-			p.problem(kindOf(err), database, err.Error())
+	for batch := range slices.Chunk(p.tiles[database], tileBatchSize) {
+		_, readErrs := p.readTiles(database, batch)
+		for _, err := range readErrs {
+			p.reportProblem(kindOf(err), database, err.Error())
 		}
 	}
 
-	cache := lru.New[tlog.Tile, []byte](tileCache)
+	cache := lru.New[tlog.Tile, []byte](tileCacheSize)
 	read := func(t tlog.Tile) ([]byte, error) {
 		if data, ok := cache.Get(t); ok {
 			return data, nil
 		}
 		data, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Tile, Database: database, Tile: t})
 		if err == nil {
-			cache.Put(t, data, int64(cap(data)), 0)
+			const noExpiry = 0
+			cache.Put(t, data, int64(cap(data)), noExpiry)
 		}
 		return data, err
 	}
@@ -87,7 +90,7 @@ func (c *checker) takeProofs(_ context.Context, p *part, database string) error 
 	return err
 }
 
-func (c *checker) target(p *part) importer.Target { return checkedPart{c, p} }
+func (c *checker) target(p *part) importer.Target { return checkedPart{checker: c, part: p} }
 
 // checkedPart is the [importer.Target] for a dry run. It verifies only public versions, because
 // package importer has already checked the private ones.
@@ -103,7 +106,8 @@ func (c checkedPart) State(_ context.Context, mv module.Version) (importer.State
 }
 
 func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
-	mv, database := o.Module, c.part.database(o.Module)
+	mv := o.Module
+	database := c.part.database(mv)
 	if database == "" {
 		return c.part.err()
 	}
@@ -118,11 +122,14 @@ func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
 	}
 
 	zipSum, modSum, err := r.Sums(mv)
-	if got := artifact.ModSum(o.Mod); err == nil && got != modSum {
-		err = mismatch("go.mod", got, modSum, r)
-	}
-	if err != nil || o.Zip == nil {
+	if err != nil {
 		return err
+	}
+	if got := artifact.ModSum(o.Mod); got != modSum {
+		return mismatch("go.mod", got, modSum, r)
+	}
+	if o.Zip == nil {
+		return nil
 	}
 
 	// The type assertions are safe, because o.Zip always comes from files.OpenZip.

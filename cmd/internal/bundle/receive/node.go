@@ -25,8 +25,8 @@ import (
 type node struct{ conn *client.Conn }
 
 const (
-	tileBatch   = 256
-	feedTimeout = 15 * time.Minute
+	tileBatchSize = 256
+	feedTimeout   = 15 * time.Minute
 )
 
 // ask sends a request, and retries after a temporary fault.
@@ -38,6 +38,12 @@ func (n *node) ask(ctx context.Context, method, path string, request, response a
 
 func (n *node) post(ctx context.Context, path string, request, response any) error {
 	return n.ask(ctx, http.MethodPost, "/v1/import/"+path, request, response)
+}
+
+// postToEach sends a request to each node in turn, and returns the nodes that accepted it. It
+// modifies nodes in place.
+func postToEach(ctx context.Context, nodes []*node, path string, request any) []*node {
+	return slices.DeleteFunc(nodes, func(n *node) bool { return n.post(ctx, path, request, nil) != nil })
 }
 
 func (n *node) state(ctx context.Context) (st state, err error) {
@@ -53,14 +59,15 @@ func (n *node) record(ctx context.Context, p bundle.Part) error {
 	return n.post(ctx, "bundles", client.AuditNow(bundle.ActionImport, p.String()), nil)
 }
 
-func (n *node) takeList(ctx context.Context, l listing) error { return n.post(ctx, "list", l, nil) }
+func (n *node) importList(ctx context.Context, l listing) error { return n.post(ctx, "list", l, nil) }
 
-// takeRules sends the rules and advisory feeds to the node. It also sends them to the other nodes,
-// which would otherwise keep serving refused versions until they next copy the feeds. A node that
-// is unreachable now catches up at that time.
-func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string, error) {
+// importRules sends the rules and advisory feeds to the node. It also sends them to the other
+// nodes, which would otherwise keep serving refused versions until they next copy the feeds. A node
+// that is unreachable now catches up at that time.
+func (n *node) importRules(ctx context.Context, p *part, offer ruleOffer) (string, error) {
 	var a ruleAnswer
-	switch err := n.post(ctx, "rules", offer, &a); {
+	err := n.post(ctx, "rules", offer, &a)
+	switch {
 	case err != nil:
 		return "", err
 	case a.Older:
@@ -69,18 +76,18 @@ func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string,
 		return rulesAdopted, nil
 	}
 
-	others := slices.DeleteFunc(n.others(ctx), func(o *node) bool { return o.post(ctx, "rules", offer, nil) != nil })
+	others := postToEach(ctx, n.others(ctx), "rules", offer)
 	for _, feed := range p.feeds {
-		if err := n.takeFeed(ctx, p.bundle, feed); err != nil {
-			p.problem(kindOf(err), feed.Name(), err.Error())
+		if err := n.importFeed(ctx, p.bundle, feed); err != nil {
+			p.reportProblem(kindOf(err), feed.Name(), err.Error())
 			continue
 		}
-		others = slices.DeleteFunc(others, func(o *node) bool { return o.takeFeed(ctx, p.bundle, feed) != nil })
+		others = slices.DeleteFunc(others, func(o *node) bool { return o.importFeed(ctx, p.bundle, feed) != nil })
 	}
 	return rulesAdopted, nil
 }
 
-func (n *node) takeFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
+func (n *node) importFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
 	path := "/v1/import/feed?digest=" + feed.Digest.String()
 	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
 		body, _, err := b.Open(feed)
@@ -103,9 +110,9 @@ func (n *node) takeFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place
 	})
 }
 
-// takeProofs first sends the bundle's tree head, with the tiles that prove it consistent with the
+// importProofs first sends the bundle's tree head, with the tiles that prove it consistent with the
 // mirror's tree. Then it sends all tiles in batches.
-func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
+func (n *node) importProofs(ctx context.Context, p *part, database string) error {
 	st, err := n.state(ctx)
 	if err != nil {
 		return err
@@ -120,8 +127,8 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 		return fmt.Errorf("its tree head is malformed: %w", artifact.ErrRefused)
 	}
 
-	inner := st.Trees[database]
-	connecting := slices.Concat(sumdb.EdgeTiles(tree.N), sumdb.PathTiles(tree.N, inner-1))
+	mirrorTreeSize := st.Trees[database]
+	connecting := slices.Concat(sumdb.EdgeTiles(tree.N), sumdb.PathTiles(tree.N, mirrorTreeSize-1))
 	first, _ := p.readTiles(database, connecting) // the loop below reports unreadable tiles
 	first.Head = head
 	var a tileAnswer
@@ -129,19 +136,21 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 		return err
 	}
 	if a.Gap {
-		p.problem(Gap, database, fmt.Sprintf("the bundle does not connect to this mirror's tree; export it again with --inner-tree %d", inner))
+		p.reportProblem(Gap, database,
+			fmt.Sprintf("the bundle does not connect to this mirror's tree; export it again with --inner-tree %d",
+				mirrorTreeSize))
 	}
 
 	others := n.others(ctx)
-	for batch := range slices.Chunk(p.tiles[database], tileBatch) {
-		offer, bad := p.readTiles(database, batch)
-		for _, err := range bad {
-			p.problem(kindOf(err), database, err.Error())
+	for batch := range slices.Chunk(p.tiles[database], tileBatchSize) {
+		offer, readErrs := p.readTiles(database, batch)
+		for _, err := range readErrs {
+			p.reportProblem(kindOf(err), database, err.Error())
 		}
 		if err := n.post(ctx, "tiles", offer, nil); err != nil {
 			return err
 		}
-		others = slices.DeleteFunc(others, func(o *node) bool { return o.post(ctx, "tiles", offer, nil) != nil })
+		others = postToEach(ctx, others, "tiles", offer)
 	}
 	return nil
 }
@@ -154,7 +163,8 @@ func (n *node) others(ctx context.Context) (all []*node) {
 	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // an error leaves view empty
 	for _, m := range view.Nodes {
 		if m.Alive && m.ID != n.conn.Node.ID {
-			all = append(all, &node{&client.Conn{Link: n.conn.Link, Node: peer.Member{ID: m.ID, Address: m.Address}}})
+			conn := &client.Conn{Link: n.conn.Link, Node: peer.Member{ID: m.ID, Address: m.Address}}
+			all = append(all, &node{conn: conn})
 		}
 	}
 	return all
@@ -162,19 +172,21 @@ func (n *node) others(ctx context.Context) (all []*node) {
 
 // readTiles reads tiles from the bundle into a request for the node. It skips unreadable tiles and
 // returns their errors.
-func (p *part) readTiles(database string, tiles []tlog.Tile) (offer tileOffer, bad []error) {
+func (p *part) readTiles(database string, tiles []tlog.Tile) (offer tileOffer, readErrs []error) {
 	offer = tileOffer{Database: database, Tiles: map[string][]byte{}}
 	for _, t := range tiles {
 		if data, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Tile, Database: database, Tile: t}); err != nil {
-			bad = append(bad, err)
+			readErrs = append(readErrs, err)
 		} else {
 			offer.Tiles[t.Path()] = data
 		}
 	}
-	return offer, bad
+	return offer, readErrs
 }
 
-func (n *node) target(p *part) importer.Target { return target{importer.NewRemote(n.conn, p.Jobs), p} }
+func (n *node) target(p *part) importer.Target {
+	return target{Remote: importer.NewRemote(n.conn, p.Jobs), part: p}
+}
 
 // target wraps [importer.Remote] so that each public version is sent together with its checksum
 // database record.
@@ -225,7 +237,10 @@ func (t target) Import(ctx context.Context, o gate.Offer) error {
 		_ = t.ImportProven(ctx, gate.Offer{Module: o.Module, Mod: o.Mod}, database, lookup)
 	}
 	if errors.Is(err, artifact.ErrUnrecorded) {
-		return &importer.KindError{Kind: Gap, Reason: "the tiles do not connect its record to this mirror's tree; export it again"}
+		return &importer.KindError{
+			Kind:   Gap,
+			Reason: "the tiles do not connect its record to this mirror's tree; export it again",
+		}
 	}
 	return err
 }

@@ -35,7 +35,7 @@ type part struct {
 	// a public version, the value is the name of its checksum database.
 	names *bundle.Table
 	// These fields count the versions, version lists and .info files in the bundle.
-	versions, lists, infos int
+	versionCount, listCount, infoCount int
 }
 
 // newPart prepares b for import. It indexes the bundle's versions and version lists in names, which
@@ -49,10 +49,10 @@ func newPart(r *run, file string, b *bundle.Bundle, names *bundle.Table) *part {
 		case bundle.Feed:
 			p.feeds = append(p.feeds, place)
 		case bundle.List, bundle.Latest, bundle.Artifact:
-			p.note(place.Module)
+			p.addName(place.Module)
 		}
 		if place.Role == bundle.Artifact && place.Kind == artifact.Info {
-			p.infos++
+			p.infoCount++
 		}
 	}
 
@@ -62,14 +62,14 @@ func newPart(r *run, file string, b *bundle.Bundle, names *bundle.Table) *part {
 	return p
 }
 
-// note adds mv to p.names. An empty mv.Version stands for the module's list.
-func (p *part) note(mv module.Version) {
+// addName adds mv to p.names. An empty mv.Version stands for the module's list.
+func (p *part) addName(mv module.Version) {
 	if _, seen := p.names.Get(mv.String()); seen {
 		return
 	}
 	if mv.Version == "" {
 		p.names.Put(mv.Path, nil)
-		p.lists++
+		p.listCount++
 		return
 	}
 
@@ -80,12 +80,12 @@ func (p *part) note(mv module.Version) {
 		}
 	}
 	p.names.Put(mv.String(), []byte(database))
-	p.versions++
+	p.versionCount++
 }
 
-// noted yields every entry of p.names. An entry with an empty Version stands for a module's version
-// list.
-func (p *part) noted(yield func(module.Version) bool) {
+// allNames yields every entry of p.names. An entry with an empty Version stands for a module's
+// version list.
+func (p *part) allNames(yield func(module.Version) bool) {
 	for name := range p.names.Range(0, p.names.End()) {
 		path, version, _ := strings.Cut(name, "@")
 		if !yield(module.Version{Path: path, Version: version}) {
@@ -100,7 +100,7 @@ func (p *part) err() error { return cmp.Or(p.bundle.Err(), p.names.Err()) }
 
 func (p *part) importAll(ctx context.Context) error {
 	if cut := p.bundle.Cut; cut != nil {
-		p.problem(importer.Incomplete, p.file, fmt.Sprintf("the archive is cut short or damaged (%v)", cut))
+		p.reportProblem(importer.Incomplete, p.file, fmt.Sprintf("the archive is cut short or damaged (%v)", cut))
 	}
 
 	if !p.signed {
@@ -109,17 +109,23 @@ func (p *part) importAll(ctx context.Context) error {
 		return fmt.Errorf("rules: %w", err)
 	}
 	for _, db := range p.bundle.Databases {
-		if err := p.to.takeProofs(ctx, p, db.Name); err != nil {
+		if err := p.dest.importProofs(ctx, p, db.Name); err != nil {
 			return fmt.Errorf("proofs of %s: %w", db.Name, err)
 		}
 	}
 
-	report, err := importer.Run(ctx, importer.Config{Source: versions{p}, Target: p.to.target(p), Sums: p.pins(), Jobs: p.Jobs,
-		Problem: p.count, Progress: func(done int) {
+	report, err := importer.Run(ctx, importer.Config{
+		Source:  versionSource{p},
+		Target:  p.dest.target(p),
+		Sums:    p.expectedSums(),
+		Jobs:    p.Jobs,
+		Problem: p.addProblem,
+		Progress: func(done int) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.Progress(done, p.versions)
-		}})
+			p.Progress(done, p.versionCount)
+		},
+	})
 	p.report.add(report)
 	if err != nil || !p.signed {
 		return err
@@ -137,15 +143,15 @@ func (p *part) reportUnsigned() {
 		}
 	}
 
-	add(p.infos, ".info file")
-	add(p.lists, "version list")
+	add(p.infoCount, ".info file")
+	add(p.listCount, "version list")
 	add(len(p.feeds), "advisory feed")
 	if p.bundle.Lists(bundle.Place{Role: bundle.Rules}) {
 		all = append(all, "the rules")
 	}
 
 	if len(all) > 0 {
-		p.problem(Unsigned, p.file, "left out without the exporter's key: "+strings.Join(all, ", "))
+		p.reportProblem(Unsigned, p.file, "left out without the exporter's key: "+strings.Join(all, ", "))
 	}
 }
 
@@ -154,20 +160,21 @@ func (p *part) importRules(ctx context.Context) (err error) {
 		return nil
 	}
 
-	body, errBody := p.bundle.ReadFile(bundle.Place{Role: bundle.Rules})
-	signed, errSigned := p.bundle.ReadFile(bundle.Place{Role: bundle.RulesSignature})
-	if err := errors.Join(errBody, errSigned); err != nil {
-		p.problem(kindOf(err), "rules", err.Error())
+	body, bodyErr := p.bundle.ReadFile(bundle.Place{Role: bundle.Rules})
+	signed, signatureErr := p.bundle.ReadFile(bundle.Place{Role: bundle.RulesSignature})
+	if err := errors.Join(bodyErr, signatureErr); err != nil {
+		p.reportProblem(kindOf(err), "rules", err.Error())
 		return nil
 	}
 
 	st, err := rules.Open(signed, p.key, rules.KindRules)
-	if err == nil {
-		err = st.Check(body)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		p.report.Rules, err = p.to.takeRules(ctx, p, ruleOffer{Key: p.Key, Signed: signed, Body: body})
+	if err := st.Check(body); err != nil {
+		return err
 	}
+	p.report.Rules, err = p.dest.importRules(ctx, p, ruleOffer{Key: p.Key, Signed: signed, Body: body})
 	return err
 }
 
@@ -175,7 +182,7 @@ func (p *part) importLists(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(p.Jobs)
 	var done atomic.Int32
-	for mv := range p.noted {
+	for mv := range p.allNames {
 		if mv.Version != "" {
 			continue
 		}
@@ -188,7 +195,7 @@ func (p *part) importLists(ctx context.Context) error {
 			case ctx.Err() != nil, errors.Is(err, artifact.ErrUnavailable):
 				return err
 			default:
-				p.problem(kindOf(err), mv.Path, err.Error())
+				p.reportProblem(kindOf(err), mv.Path, err.Error())
 			}
 			return nil
 		})
@@ -216,5 +223,5 @@ func (p *part) importList(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	return p.to.takeList(ctx, listing{path, list, latest, p.bundle.Created})
+	return p.dest.importList(ctx, listing{Path: path, List: list, Latest: latest, At: p.bundle.Created})
 }

@@ -1,4 +1,4 @@
-// Package receive takes bundles into a running mirror, or checks them without one.
+// Package receive imports bundles into a running mirror, or checks them without one.
 //
 // The command reads the files, and sends each part to the internal port in this order: rules and
 // advisories, the head and tiles of each checksum database, versions, lists. Package importer sends
@@ -7,12 +7,12 @@
 // # Promises
 //
 //   - A public version needs no signature. The node proves its record against a signed tree head,
-//     and verifies its files in the gate.
+//     and verifies its files against that record.
 //   - Infos, lists, private versions, rules and advisories are used only if the operator's key has
 //     signed the list of contents.
 //   - A version that is public in the bundle never becomes the content of a private module.
 //   - Every step can be repeated. An older bundle never replaces a newer head, list or rule.
-//   - Whatever is left out is a problem in the report.
+//   - Everything that is not imported is reported as a problem.
 package receive
 
 import (
@@ -58,23 +58,24 @@ type destination interface {
 	// state returns the bundle parts that were already imported, and the size of each checksum
 	// database's tree.
 	state(ctx context.Context) (state, error)
-	// takeRules imports the rules and the part's advisory feeds. It returns a value for
+	// importRules imports the rules and the part's advisory feeds. It returns a value for
 	// Report.Rules.
-	takeRules(ctx context.Context, p *part, offer ruleOffer) (string, error)
-	// takeProofs imports the tree head and tiles of a checksum database. An error aborts the
+	importRules(ctx context.Context, p *part, offer ruleOffer) (string, error)
+	// importProofs imports the tree head and tiles of a checksum database. An error aborts the
 	// import.
-	takeProofs(ctx context.Context, p *part, database string) error
+	importProofs(ctx context.Context, p *part, database string) error
 	// target returns the [importer.Target] to which the module versions in p are sent.
 	target(p *part) importer.Target
-	takeList(ctx context.Context, l listing) error
+	importList(ctx context.Context, l listing) error
 	// record marks a part as fully imported.
 	record(ctx context.Context, p bundle.Part) error
 }
 
+// run is the state of one import, which may cover several bundle files.
 type run struct {
 	Config
-	to  destination
-	key note.Verifier // nil if no exporter key was given
+	dest destination
+	key  note.Verifier // nil if no exporter key was given
 
 	mu     sync.Mutex // guards report.Counts and the callbacks
 	report Report
@@ -83,15 +84,16 @@ type run struct {
 // Run imports the files. An error means that it stopped early. The report is valid in both cases.
 func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
-	r := &run{Config: c, to: &checker{databases: c.Databases}}
+	r := &run{Config: c, dest: &checker{databases: c.Databases}}
 	if c.Conn != nil {
-		r.to = &node{conn: c.Conn}
+		r.dest = &node{conn: c.Conn}
 	}
 	r.report.DryRun = c.Conn == nil
 	r.report.Counts = map[importer.Kind]int{}
 
 	err := r.importAll(ctx)
-	r.report.Complete, r.report.Seconds = err == nil, time.Since(start).Seconds()
+	r.report.Complete = err == nil
+	r.report.Seconds = time.Since(start).Seconds()
 	return r.report, err
 }
 
@@ -114,7 +116,7 @@ func (r *run) importAll(ctx context.Context) (err error) {
 		if err != nil {
 			return fmt.Errorf("%s: %w", file, err)
 		}
-		all = append(all, header{file, c})
+		all = append(all, header{file: file, Contents: c})
 	}
 	slices.SortStableFunc(all, func(a, b header) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Part, b.Part))
@@ -126,7 +128,7 @@ func (r *run) importAll(ctx context.Context) (err error) {
 		}
 	}
 
-	st, err := r.to.state(ctx)
+	st, err := r.dest.state(ctx)
 	if err == nil {
 		r.findGaps(all, append(st.Parts, r.report.Bundles...))
 	}
@@ -134,11 +136,11 @@ func (r *run) importAll(ctx context.Context) (err error) {
 }
 
 func (r *run) importFile(ctx context.Context, file string) error {
-	b, close, err := bundle.OpenFile(ctx, file, r.Identities, r.Work)
+	b, cleanup, err := bundle.OpenFile(ctx, file, r.Identities, r.Work)
 	if err != nil {
 		return err
 	}
-	defer close()
+	defer cleanup()
 
 	if r.key != nil {
 		if err := b.Verify(r.key); err != nil {
@@ -153,30 +155,33 @@ func (r *run) importFile(ctx context.Context, file string) error {
 	names := bundle.NewTable(r.Work)
 	defer names.Close()
 	p := newPart(r, file, b, names)
-	before := r.losses()
-	if err := cmp.Or(p.importAll(ctx), p.err()); err != nil {
+	before := r.recoverableProblems()
+	if err := p.importAll(ctx); err != nil {
+		return err
+	}
+	if err := p.err(); err != nil {
 		return err
 	}
 
-	if r.losses() > before {
+	if r.recoverableProblems() > before {
 		// Some files were not imported, so do not record the part as complete in the audit log.
 		return nil
 	}
-	return r.to.record(ctx, id)
+	return r.dest.record(ctx, id)
 }
 
-// losses counts the problems that could be fixed by retrying the import or using an intact copy of
-// the bundle.
-func (r *run) losses() int {
+// recoverableProblems counts the problems that could be fixed by retrying the import or using an
+// intact copy of the bundle.
+func (r *run) recoverableProblems() int {
 	n := r.report.Counts
 	return n[Gap] + n[importer.Incomplete] + n[importer.Invalid] + n[importer.Failed]
 }
 
 // findGaps reports the parts of the given bundles that have not been imported. For an incremental
 // bundle, it also checks the preceding bundle.
-func (r *run) findGaps(given []header, have []bundle.Part) {
+func (r *run) findGaps(given []header, imported []bundle.Part) {
 	if r.key != nil {
-		have = slices.DeleteFunc(have, func(p bundle.Part) bool { return p.Unsigned })
+		imported = slices.DeleteFunc(imported, func(p bundle.Part) bool { return p.Unsigned })
 	}
 
 	seen := map[bundle.ID]bool{}
@@ -189,12 +194,13 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 			}
 			seen[id] = true
 
-			switch missing, known := missingParts(id, have); {
+			missing, known := missingParts(id, imported)
+			switch {
 			case !known:
-				r.problem(Gap, "bundle "+string(id), fmt.Sprintf("%s continues it, and this mirror has not imported it, "+
+				r.reportProblem(Gap, "bundle "+string(id), fmt.Sprintf("%s continues it, and this mirror has not imported it, "+
 					"or only a part of its files; import it, or export with --since an earlier bundle", h.file))
 			case len(missing) > 0:
-				r.problem(Gap, "bundle "+string(id), "these parts are still missing: "+strings.Join(missing, ", "))
+				r.reportProblem(Gap, "bundle "+string(id), "these parts are still missing: "+strings.Join(missing, ", "))
 			}
 		}
 	}
@@ -202,11 +208,13 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 
 // missingParts returns the part numbers of bundle id that are not among the given parts. If none of
 // its parts is there, known is false.
-func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known bool) {
-	has, count := map[int]bool{}, 0
-	for _, p := range have {
+func missingParts(id bundle.ID, imported []bundle.Part) (missing []string, known bool) {
+	has := map[int]bool{}
+	count := 0
+	for _, p := range imported {
 		if p.ID == id {
-			has[p.Number], count = true, min(p.Of, bundle.MaxParts)
+			has[p.Number] = true
+			count = min(p.Of, bundle.MaxParts)
 		}
 	}
 
@@ -218,12 +226,13 @@ func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known boo
 	return missing, count > 0
 }
 
-// problem reports a problem with something other than a version, such as a file or a database.
-func (r *run) problem(kind importer.Kind, subject, reason string) {
-	r.count(importer.Problem{Kind: kind, Module: artifact.PlainText(subject), Reason: artifact.PlainLine(reason)})
+// reportProblem reports a problem with something other than a version, such as a file or a
+// database.
+func (r *run) reportProblem(kind importer.Kind, subject, reason string) {
+	r.addProblem(importer.Problem{Kind: kind, Module: artifact.PlainText(subject), Reason: artifact.PlainLine(reason)})
 }
 
-func (r *run) count(p importer.Problem) {
+func (r *run) addProblem(p importer.Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.report.Counts[p.Kind]++

@@ -32,7 +32,14 @@ type Server struct {
 	Raft      *cluster.RaftLog
 }
 
-// state describes the imports of a mirror so far.
+// Size limits for request bodies, in bytes.
+const (
+	maxAuditBody = 8 << 10
+	maxTilesBody = 8 << 20
+	maxListBody  = 32 << 20
+)
+
+// state is the response body of [Server.State].
 type state struct {
 	Trees map[string]int64 `json:"trees"` // the size of the newest head, by checksum database
 	Parts []bundle.Part    `json:"parts"`
@@ -41,7 +48,8 @@ type state struct {
 // State returns the size of each checksum database's tree, and the bundle parts imported so far. It
 // fails if the cluster has no quorum.
 func (s *Server) State(r api.Request) (_ any, err error) {
-	ctx, st := r.Context(), state{Trees: map[string]int64{}}
+	ctx := r.Context()
+	st := state{Trees: map[string]int64{}}
 	if err := s.Raft.Sync(ctx); err != nil {
 		return nil, err
 	}
@@ -60,7 +68,7 @@ func (s *Server) State(r api.Request) (_ any, err error) {
 // Record adds an audit entry for the import that the request body describes.
 func (s *Server) Record(r api.Request) (any, error) {
 	var a catalog.Audit
-	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {
+	if err := cluster.ReadJSON(r.Request, maxAuditBody, &a); err != nil {
 		return nil, err
 	}
 
@@ -71,7 +79,8 @@ func (s *Server) Record(r api.Request) (any, error) {
 func (s *Server) database(name string) (*sumdb.DB, error) {
 	i := slices.IndexFunc(s.Databases, func(db *sumdb.DB) bool { return db.Name() == name })
 	if i < 0 {
-		return nil, fmt.Errorf("the mirror does not trust the checksum database %.200q; see --sumdb: %w", name, artifact.ErrPolicy)
+		return nil, fmt.Errorf("the mirror does not trust the checksum database %.200q; see --sumdb: %w",
+			name, artifact.ErrPolicy)
 	}
 	return s.Databases[i], nil
 }
@@ -93,7 +102,7 @@ type tileAnswer struct {
 // Tiles passes the tree head and tiles in the request to [sumdb.DB.OfferTiles].
 func (s *Server) Tiles(r api.Request) (any, error) {
 	var offer tileOffer
-	if err := cluster.ReadJSON(r.Request, 8<<20, &offer); err != nil {
+	if err := cluster.ReadJSON(r.Request, maxTilesBody, &offer); err != nil {
 		return nil, err
 	}
 	db, err := s.database(offer.Database)
@@ -116,7 +125,8 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 		return tileAnswer{Gap: true}, nil
 	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil:
 		// Retrying will not help while the database is frozen, so return a permanent error.
-		return nil, fmt.Errorf("%s: %w", strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error()), artifact.ErrRefused)
+		reason := strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error())
+		return nil, fmt.Errorf("%s: %w", reason, artifact.ErrRefused)
 	}
 	return tileAnswer{}, err
 }
@@ -146,7 +156,7 @@ type listing struct {
 // List passes the version list in the request to [fetch.Importer.ImportListing].
 func (s *Server) List(r api.Request) (any, error) {
 	var l listing
-	if err := cluster.ReadJSON(r.Request, 32<<20, &l); err != nil {
+	if err := cluster.ReadJSON(r.Request, maxListBody, &l); err != nil {
 		return nil, err
 	}
 	return []byte{}, s.Importer.ImportListing(r.Context(), l.Path, l.List, l.Latest, l.At)

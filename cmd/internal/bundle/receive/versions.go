@@ -16,15 +16,15 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// versions implements [source.Source] for a part.
-type versions struct{ *part }
+// versionSource implements [source.Source] for a part.
+type versionSource struct{ *part }
 
-func (s versions) Describe() (string, int) { return "a bundle", s.versions }
-func (s versions) Close() error            { return nil }
+func (s versionSource) Describe() (string, int) { return "a bundle", s.versionCount }
+func (s versionSource) Close() error            { return nil }
 
-func (s versions) Versions(context.Context) iter.Seq2[source.Version, error] {
+func (s versionSource) Versions(context.Context) iter.Seq2[source.Version, error] {
 	return func(yield func(source.Version, error) bool) {
-		for mv := range s.noted {
+		for mv := range s.allNames {
 			if mv.Version != "" && !yield(s.version(mv), s.err()) {
 				return
 			}
@@ -32,22 +32,41 @@ func (s versions) Versions(context.Context) iter.Seq2[source.Version, error] {
 	}
 }
 
-func (s versions) version(mv module.Version) source.Version {
+func (s versionSource) version(mv module.Version) source.Version {
 	zip := artifactAt(mv, artifact.Zip)
-	v := source.Version{Module: mv, Mod: true, Zip: s.bundle.Lists(zip), Private: s.isPrivate(mv), Files: files{s.part, mv}}
+	v := source.Version{
+		Module:  mv,
+		Mod:     true,
+		Zip:     s.bundle.Lists(zip),
+		Private: s.isPrivate(mv),
+		Files:   versionFiles{part: s.part, mv: mv},
+	}
 	switch {
 	case v.Private && !s.signed:
-		v.Err = &importer.KindError{Kind: Unsigned, Reason: "it is private, so only the exporter's signature vouches for it"}
+		v.Err = &importer.KindError{
+			Kind:   Unsigned,
+			Reason: "it is private, so only the exporter's signature vouches for it",
+		}
 	case v.Private && !v.Zip && s.hasInfo(mv):
 		info, err := s.bundle.ReadFile(artifactAt(mv, artifact.Info))
 		v.ZipSum, v.Err = bundle.SumIn(info), withKind(err)
-	case !v.Private && v.Zip && !s.bundle.Has(zip) && s.bundle.Has(artifactAt(mv, artifact.Mod)):
+	case !v.Private && v.Zip && s.hasModWithoutZip(mv):
 		// The zip is missing. Import the go.mod anyway, because builds of other versions may need
 		// it.
 		v.Zip = false
-		s.count(importer.Problem{Kind: importer.Incomplete, Module: mv.Path, Version: mv.Version, Reason: "its zip is not in the archive"})
+		s.addProblem(importer.Problem{
+			Kind:    importer.Incomplete,
+			Module:  mv.Path,
+			Version: mv.Version,
+			Reason:  "its zip is not in the archive",
+		})
 	}
 	return v
+}
+
+// hasModWithoutZip reports whether the archive contains the go.mod of mv but not its zip.
+func (p *part) hasModWithoutZip(mv module.Version) bool {
+	return !p.bundle.Has(artifactAt(mv, artifact.Zip)) && p.bundle.Has(artifactAt(mv, artifact.Mod))
 }
 
 func (p *part) isPrivate(mv module.Version) bool { return p.database(mv) == "" }
@@ -70,9 +89,9 @@ func (p *part) lookup(database string, mv module.Version) ([]byte, error) {
 	return b, withKind(err)
 }
 
-// pins returns the operator-supplied go.sum entries for the versions in this part. It drops the
-// other entries, because their versions may be in a different part.
-func (p *part) pins() *modlist.List {
+// expectedSums returns the operator-supplied go.sum entries for the versions in this part. It drops
+// the other entries, because their versions may be in a different part.
+func (p *part) expectedSums() *modlist.List {
 	l := &modlist.List{Versions: map[module.Version]*modlist.Entry{}}
 	for mv, e := range p.Sums.Versions {
 		if _, listed := p.names.Get(mv.String()); listed {
@@ -86,13 +105,13 @@ func artifactAt(mv module.Version, k artifact.Kind) bundle.Place {
 	return bundle.Place{Role: bundle.Artifact, Module: mv, Kind: k}
 }
 
-// files implements [source.Files].
-type files struct {
+// versionFiles implements [source.Files].
+type versionFiles struct {
 	*part
 	mv module.Version
 }
 
-func (f files) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
+func (f versionFiles) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
 	if k == artifact.Info && !f.hasInfo(f.mv) {
 		return nil, fs.ErrNotExist
 	}
@@ -100,25 +119,32 @@ func (f files) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
 	return b, withKind(err)
 }
 
-// maxHeldZip is the size in bytes of the largest zip that is buffered in memory. It is small
+// maxBufferedZip is the size in bytes of the largest zip that is buffered in memory. It is small
 // because hundreds of zips may be waiting in batches.
-const maxHeldZip = 32 << 10
+const maxBufferedZip = 32 << 10
 
 // OpenZip returns a copy of the zip, so that changes to the bundle file cannot affect it after it
 // has been verified.
-func (f files) OpenZip(context.Context) (z *source.Zip, err error) {
+func (f versionFiles) OpenZip(context.Context) (*source.Zip, error) {
 	place := artifactAt(f.mv, artifact.Zip)
-	r, size, err := f.bundle.Open(place)
-	switch {
-	case err != nil:
-	case size <= maxHeldZip && f.Conn != nil && !f.isPrivate(f.mv):
-		// A public zip is checked by the node and not by this process, so it needs no local file.
-		z, err = source.HoldZip(r, size)
-	default:
-		z, err = source.CopyZip(f.Work, r)
-	}
+	zip, err := f.copyZip(place)
 	if errors.Is(err, bundle.ErrMissing) || errors.Is(err, bundle.ErrAltered) {
 		return nil, withKind(fmt.Errorf("%s: %w", place.Name(), err))
 	}
-	return z, err
+	return zip, err
+}
+
+// copyZip copies a zip from the bundle into memory or into a temporary file.
+func (f versionFiles) copyZip(place bundle.Place) (*source.Zip, error) {
+	r, size, err := f.bundle.Open(place)
+	if err != nil {
+		return nil, err
+	}
+
+	// This process needs a file only to verify a zip itself, which it does in a dry run and for
+	// private versions. Other zips are verified by the node.
+	if size <= maxBufferedZip && f.Conn != nil && !f.isPrivate(f.mv) {
+		return source.HoldZip(r, size)
+	}
+	return source.CopyZip(f.Work, r)
 }
