@@ -15,10 +15,17 @@ import (
 	"modmirror/mirror/remote/edge"
 )
 
+// An edge is a cache at a remote site that applies the rules of a central mirror. To keep working
+// while the central mirror is unreachable, the edge requests a briefing about each module in
+// advance. A briefing holds the decisions about the module's versions, its list and @latest, and
+// the related paths that are not modules. Brief runs on the central mirror, and TakeBriefing on the
+// edge.
+
 // Survey checks the stored versions of a module against the rules, and returns the results. It
 // covers only versions that the client may read. Any lookups on other hosts stop at the deadline.
 func (m *Mirror) Survey(r *http.Request, path string, deadline time.Time) (s guard.Survey, err error) {
-	versions, err := Viewer{m}.Versions(r, path, false)
+	const onlyHeld = false
+	versions, err := m.Viewer().Versions(r, path, onlyHeld)
 	if err != nil || len(versions) == 0 {
 		return s, err
 	}
@@ -40,16 +47,17 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 		return nil, err
 	}
 
-	held, err := Viewer{m}.Versions(r, path, true)
+	const onlyHeld = true
+	held, err := m.Viewer().Versions(r, path, onlyHeld)
 	if err != nil {
 		return nil, err
 	}
 
 	// Update the cached list first, because a version may have been stored a moment ago.
 	m.resolver.UpdateLists(r.Context(), path)
-	list, err := m.lastAnswer(r, artifact.OpList, path)
+	list, err := m.cachedAnswer(r, artifact.OpList, path)
 	if err != nil {
-		return nil, onlyFault(err)
+		return nil, ignoreExpected(err)
 	}
 
 	listed := map[string]bool{}
@@ -64,8 +72,8 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 	return retracted, nil
 }
 
-// lastAnswer returns the cached list or @latest of a module, filtered for the client that sent r.
-func (m *Mirror) lastAnswer(r *http.Request, op artifact.Op, path string) ([]byte, error) {
+// cachedAnswer returns the cached list or @latest of a module, filtered for the client that sent r.
+func (m *Mirror) cachedAnswer(r *http.Request, op artifact.Op, path string) ([]byte, error) {
 	rd := &reader{request: r, stopper: stopFunc(func() {})}
 	defer rd.watch.End()
 	if err := m.mayRead(rd, path); err != nil {
@@ -81,20 +89,23 @@ func (m *Mirror) lastAnswer(r *http.Request, op artifact.Op, path string) ([]byt
 }
 
 // Brief returns the briefing about a module for the edge that sent r. For a public module, all
-// edges get the same briefing. The below argument lists the module's subpaths that have a listing
+// edges get the same briefing. The caller supplies the subpaths that have a listing
 // in the catalog.
-func (m *Mirror) Brief(r *http.Request, path string, below []string, deadline time.Time) (b edge.Briefing, err error) {
+func (m *Mirror) Brief(r *http.Request, path string, subpaths []string,
+	deadline time.Time) (b edge.Briefing, err error) {
 	ctx := r.Context()
 	audience, err := m.guard.MayRead(r, path)
 	if err != nil || m.resolver.IsUnlisted(path) {
-		return b, onlyFault(err)
+		return b, ignoreExpected(err)
 	}
 
 	if b.Survey, err = m.Survey(r, path, deadline); err != nil {
 		return b, err
 	}
 
-	b.Absent = slices.DeleteFunc(m.resolver.AbsencesNear(ctx, path, below), func(mv module.Version) bool {
+	// Omit the paths that this edge may not read. All edges share the briefing about a public
+	// module, so it must not name any private path.
+	b.Absent = slices.DeleteFunc(m.resolver.AbsencesNear(ctx, path, subpaths), func(mv module.Version) bool {
 		other, err := m.guard.MayRead(r, mv.Path)
 		return err != nil || audience == guard.Public && other != guard.Public
 	})
@@ -104,9 +115,9 @@ func (m *Mirror) Brief(r *http.Request, path string, below []string, deadline ti
 // briefListing adds the module's version list and @latest to the briefing. It also records the
 // newest listed version if its go.mod is stored, because that file declares the retractions.
 func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) error {
-	var errList, errLatest error
-	b.List, errList = m.lastAnswer(r, artifact.OpList, path)
-	b.Latest, errLatest = m.lastAnswer(r, artifact.OpLatest, path)
+	var listErr, latestErr error
+	b.List, listErr = m.cachedAnswer(r, artifact.OpList, path)
+	b.Latest, latestErr = m.cachedAnswer(r, artifact.OpLatest, path)
 
 	if listed := artifact.ParseList(b.List, path); len(listed) > 0 {
 		man, err := m.resolver.Manifest(r.Context(), resolve.Newest(path, listed))
@@ -114,12 +125,12 @@ func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) er
 			b.Newest = man.Module.Version
 		}
 	}
-	return errors.Join(onlyFault(errList), onlyFault(b.Refuse(guard.Latest, errLatest)))
+	return errors.Join(ignoreExpected(listErr), ignoreExpected(b.Refuse(guard.Latest, latestErr)))
 }
 
-// onlyFault returns err if it is a real failure. It returns nil for the expected outcomes: a
+// ignoreExpected returns err if it is a real failure. It returns nil for the expected outcomes: a
 // refusal, "not found", or a version of unknown age.
-func onlyFault(err error) error {
+func ignoreExpected(err error) error {
 	status := StatusOf(err)
 	if status == http.StatusForbidden || status == http.StatusNotFound || errors.Is(err, guard.ErrUndated) {
 		return nil
@@ -135,7 +146,8 @@ func (m *Mirror) TakeBriefing(ctx context.Context, path string, b edge.Briefing)
 	}
 
 	if b.Newest != "" {
-		errs = append(errs, onlyFault(m.fetcher.Acquire(ctx, module.Version{Path: path, Version: b.Newest}, artifact.Mod)))
+		err := m.fetcher.Acquire(ctx, module.Version{Path: path, Version: b.Newest}, artifact.Mod)
+		errs = append(errs, ignoreExpected(err))
 	}
 	return errors.Join(errs...)
 }

@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	errMethod = errors.New("method not allowed")
-	errUnmet  = errors.New("the ETag of the file does not match If-Match")
+	errMethod       = errors.New("method not allowed")
+	errPrecondition = errors.New("the ETag of the file does not match If-Match")
 )
 
 // StatusOf is the one place that turns an error into an HTTP status. "Not found" comes last: after
@@ -29,7 +29,7 @@ func StatusOf(err error) int {
 		return http.StatusOK
 	case errors.Is(err, errMethod):
 		return http.StatusMethodNotAllowed
-	case errors.Is(err, errUnmet):
+	case errors.Is(err, errPrecondition):
 		return http.StatusPreconditionFailed
 	case errors.Is(err, artifact.ErrBadRequest):
 		return http.StatusBadRequest
@@ -62,7 +62,7 @@ func Reason(err error) string {
 		// An operator wrote this text for clients, so it is sent unchanged, including any URLs.
 		return removed.Error()
 	}
-	if text := verbatim(err); text != "" {
+	if text := centreMessage(err); text != "" {
 		return text
 	}
 	if StatusOf(err) == http.StatusInternalServerError {
@@ -71,8 +71,9 @@ func Reason(err error) string {
 	return artifact.PublicText(err, artifact.MaxReason)
 }
 
-// verbatim returns the centre's own message if err is a refusal by this site's centre, or "".
-func verbatim(err error) string {
+// centreMessage returns the original message if err is a refusal by the central mirror on which
+// this node depends. Otherwise it returns "".
+func centreMessage(err error) string {
 	var e interface{ Verbatim() string }
 	if !errors.As(err, &e) {
 		return ""
@@ -92,7 +93,7 @@ var advice = map[int]string{
 // hasOwnAdvice reports whether the text of err already tells the client what to do.
 func hasOwnAdvice(err error) bool {
 	return errors.Is(err, guard.ErrPrivate) || errors.As(err, new(*guard.AccessError)) ||
-		errors.As(err, new(*artifact.RefusedError)) || verbatim(err) != ""
+		errors.As(err, new(*artifact.RefusedError)) || centreMessage(err) != ""
 }
 
 // absentCacheControl returns the Cache-Control header for a 404 that this mirror caches for ttl.
@@ -105,22 +106,23 @@ func absentCacheControl(ttl time.Duration) []string {
 	return noStore
 }
 
-// SendError answers with an error as the mirror does, for handlers that [Mirror.Wrap] does not
-// wrap.
+// SendError sends an error response in the mirror's usual format. It is for handlers that do not
+// use [Mirror.Wrap].
 func (m *Mirror) SendError(w http.ResponseWriter, r *http.Request, err error) {
 	// A policy error already says what to do. Wrapping it suppresses the generic advice.
 	if errors.Is(err, artifact.ErrPolicy) {
 		err = &guard.AccessError{Err: err}
 	}
-	m.writeError(w, r, m.ids.of(r), err)
+	m.writeError(w, r, m.ids.forRequest(r), err)
 }
 
 // reasonWithLink is like [Reason], but adds a link to the page about a refused or removed version.
 // It omits the link if the text would be too long for the go command to print.
 func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
 	// This size limit, in bytes, leaves space for the advice and the request id that follow.
-	const removalRoom = 540
-	text, link := Reason(err), m.config.RefusalLink
+	const maxRemovalText = 540
+	text := Reason(err)
+	link := m.config.RefusalLink
 	if link == nil {
 		return text
 	}
@@ -129,7 +131,7 @@ func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
 		return e.ExplainWith("details and waiver: " + link(r, e.Module))
 	}
 	if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
-		if longer := text + "\ndetails: " + link(r, e.Module); len(longer) <= removalRoom {
+		if longer := text + "\ndetails: " + link(r, e.Module); len(longer) <= maxRemovalText {
 			return longer
 		}
 	}
@@ -153,7 +155,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 	a := newAnswer([]byte(m.reasonWithLink(r, err)+"\n"+remedy+"request id: "+id+"\n"), typeText, noStore)
 	switch {
 	case status == http.StatusNotFound && errors.As(err, new(*resolve.CacheableError)):
-		a.cacheFor = m.absentFor
+		a.cacheControl = m.notFoundCacheControl
 	case status == http.StatusMethodNotAllowed:
 		w.Header().Set("Allow", "GET, HEAD")
 	case status == http.StatusUnauthorized:

@@ -41,9 +41,9 @@ func WithConn(ctx context.Context, conn net.Conn) context.Context {
 // that sendfile keeps working. Only the goroutine that handles the request may access its fields.
 type gatherConn struct {
 	*net.TCPConn
-	// buffer provides the storage for the held field. It is non-nil only during writeGathered.
+	// buffer provides the storage for the unsent field. It is non-nil only during writeGathered.
 	buffer *[httpBuffer]byte
-	held   []byte // data that Write has accepted but not yet sent
+	unsent []byte // data that Write has accepted but not yet sent
 }
 
 // gatherBuffers are shared, so that idle connections have no buffer.
@@ -61,9 +61,9 @@ func writeGathered(r *http.Request, w io.Writer, p []byte) (int, error) {
 
 	c.buffer = gatherBuffers.Get().(*[httpBuffer]byte)
 	n, err := w.Write(p)
-	if c.held != nil {
-		if _, failed := c.Write(nil); failed != nil {
-			n, err = 0, failed
+	if c.unsent != nil {
+		if _, flushErr := c.Write(nil); flushErr != nil {
+			n, err = 0, flushErr
 			// net/http believes that the buffered data was sent. Close the connection, so that it
 			// cannot continue after the gap.
 			_ = c.Close()
@@ -77,13 +77,13 @@ func writeGathered(r *http.Request, w io.Writer, p []byte) (int, error) {
 
 func (c *gatherConn) Write(p []byte) (int, error) {
 	switch {
-	case c.held != nil:
-		held := c.held
-		c.held = nil
+	case c.unsent != nil:
+		held := c.unsent
+		c.unsent = nil
 		n, err := (&net.Buffers{held, p}).WriteTo(c.TCPConn)
 		return max(int(n)-len(held), 0), err
 	case c.buffer != nil && len(p) <= httpBuffer:
-		c.held = append(c.buffer[:0], p...)
+		c.unsent = append(c.buffer[:0], p...)
 		return len(p), nil
 	}
 	return c.TCPConn.Write(p)

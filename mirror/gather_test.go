@@ -29,8 +29,8 @@ func TestGatheredAnswersAreWhole(t *testing.T) {
 		}
 		for _, p := range [][]byte{data[:size], data[size : 2*size]} {
 			n, err := writeGathered(r, w, p)
-			if c := r.Context().Value(connKey{}).(*gatherConn); n != size || err != nil || c.held != nil || c.buffer != nil {
-				t.Errorf("write of %d bytes = %d, %v; %d are held back", size, n, err, len(c.held))
+			if c := r.Context().Value(connKey{}).(*gatherConn); n != size || err != nil || c.unsent != nil || c.buffer != nil {
+				t.Errorf("write of %d bytes = %d, %v; %d are held back", size, n, err, len(c.unsent))
 			}
 		}
 	}))

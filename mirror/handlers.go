@@ -36,7 +36,7 @@ type Options struct {
 // returns an error, it must not have written anything, because Wrap sends the error response.
 func (m *Mirror) Wrap(o Options, serve func(http.ResponseWriter, *http.Request) error) http.Handler {
 	return m.handler(o, classPage, func(w *response, r *http.Request) error {
-		w.hidden = o.NamesModule && !m.config.Private.IsEmpty()
+		w.hidePath = o.NamesModule && !m.config.Private.IsEmpty()
 		if o.Stream {
 			w.class = classEvents
 			// Background work yields to active requests, so do not count a long-lived stream as
@@ -63,7 +63,7 @@ func (m *Mirror) handler(o Options, c class, handle func(*response, *http.Reques
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m.serve(w, r, o, func(w *response, r *http.Request) error {
 			w.class = c
-			m.watch(&w.reader)
+			m.watchCredential(&w.reader)
 			return handle(w, r)
 		})
 	})
@@ -136,7 +136,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	}
 
 	p.SetHeader(w.Header())
-	sendWithin(w, sendTime(int64(len(p.Lines))))
+	setWriteTimeout(w, sendTime(int64(len(p.Lines))))
 	return w.send(newAnswer(p.Lines, typeLines, noStore))
 }
 
@@ -145,7 +145,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 func (m *Mirror) Proofs(prove func(context.Context, module.Version) (any, error)) http.Handler {
 	return m.handler(Options{}, classPage, func(w *response, r *http.Request) error {
 		// Keep the path out of the log until the access checks have passed.
-		w.hidden = !m.config.Private.IsEmpty()
+		w.hidePath = !m.config.Private.IsEmpty()
 		mv, err := parseProofPath(r.URL.EscapedPath())
 		if err != nil {
 			return err
@@ -160,7 +160,7 @@ func (m *Mirror) Proofs(prove func(context.Context, module.Version) (any, error)
 		if err := m.guard.CheckShadowed(r.Context(), mv); err != nil {
 			return err
 		}
-		w.hidden = false
+		w.hidePath = false
 
 		proof, err := prove(r.Context(), mv)
 		if err != nil {

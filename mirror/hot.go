@@ -16,8 +16,8 @@ const maxHot = 64 << 10
 // hotCache holds ready-made responses for small committed artifacts, indexed by hotKey.
 type hotCache struct {
 	*lru.Cache[string, *hotAnswer]
-	guard     *guard.Guard
-	requested func(module.Version) // called when a zip is served from the cache
+	guard        *guard.Guard
+	onZipRequest func(module.Version) // called when a zip is served from the cache
 }
 
 type hotAnswer struct {
@@ -45,23 +45,24 @@ func (c hotCache) get(key string) (*hotAnswer, bool) {
 	}
 
 	if a.zip != nil {
-		c.requested(*a.zip)
+		c.onZipRequest(*a.zip)
 	}
 	return a, true
 }
 
 // put caches the response for an artifact of mv. The epoch must have been read from the guard
 // before the request was checked.
-func (c hotCache) put(key string, a *answer, of class, mv module.Version, epoch uint64) {
+func (c hotCache) put(key string, a *answer, requestClass class, mv module.Version, epoch uint64) {
 	const overhead = 256 // approximate size of a hotAnswer, including its headers
 
-	hot := &hotAnswer{answer: *a, class: of, epoch: epoch}
+	hot := &hotAnswer{answer: *a, class: requestClass, epoch: epoch}
 	cost := int64(cap(a.body)) + overhead
 	// Clone the strings, which could otherwise keep a long request line in memory.
-	if of == classZip {
+	if requestClass == classZip {
 		hot.zip = &module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}
 		cost += 2 * int64(len(key)) // approximate memory use of the cloned strings
 	}
 
-	c.Put(key, hot, cost, 0)
+	const noExpiry = 0
+	c.Put(key, hot, cost, noExpiry)
 }

@@ -24,11 +24,15 @@ type Ledger interface {
 	Missed(r *http.Request, m module.Version, need Need, at time.Time)
 }
 
-// recordInLedger records an answered request. A 304 counts, because the client has the zip.
+// recordInLedger records an answered request. A 304 counts as a download, because it shows that the
+// client has the zip.
 func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
+	if m.config.Ledger == nil {
+		return
+	}
+
 	succeeded := w.status != 0 && w.status < http.StatusBadRequest
 	switch {
-	case m.config.Ledger == nil:
 	case w.status == http.StatusForbidden:
 		m.config.Ledger.Refused(r, w.err, at)
 	case w.status == http.StatusNotFound && m.resolver.IsOffline():
@@ -51,12 +55,14 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 		return
 	}
 
-	path, reason := artifact.Truncate(r.URL.Path, 512), ""
+	path := artifact.Truncate(r.URL.Path, 512)
+	reason := ""
 	if w.err != nil {
 		reason = artifact.Truncate(w.err.Error(), 2<<10)
 	}
-	if w.hidden || w.class == classBad && !m.config.Private.IsEmpty() { // a malformed path could be private too
-		path, reason = "(private)", ""
+	if w.hidePath || w.class == classBad && !m.config.Private.IsEmpty() { // a malformed path could be private too
+		path = "(private)"
+		reason = ""
 	}
 
 	m.config.Log.LogAttrs(r.Context(), level, "request", slog.String("id", w.id),
@@ -73,8 +79,9 @@ type requestIDs struct {
 
 func newRequestIDs() *requestIDs { return &requestIDs{prefix: rand.Text()[:10] + "-"} }
 
-// of returns the request's X-Request-Id header if it is safe to log, and otherwise a new id.
-func (s *requestIDs) of(r *http.Request) string {
+// forRequest returns the request's X-Request-Id header if it is safe to log, and otherwise a new
+// id.
+func (s *requestIDs) forRequest(r *http.Request) string {
 	if v := r.Header["X-Request-Id"]; len(v) == 1 && isValidID(v[0]) {
 		return v[0]
 	}

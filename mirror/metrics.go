@@ -38,6 +38,12 @@ var classNames = [numClass]string{
 
 func (c class) String() string { return classNames[c] }
 
+// isArtifact reports whether the request is for an info, a go.mod or a zip.
+func (c class) isArtifact() bool { return classInfo <= c && c <= classZip }
+
+// isFromGoCommand reports whether the request belongs to the GOPROXY or checksum database protocol.
+func (c class) isFromGoCommand() bool { return classInfo <= c && c <= classSumDB }
+
 func classOf(req artifact.Request) class {
 	switch {
 	case req.Op == artifact.OpList:
@@ -70,8 +76,8 @@ func outcomeOf(status int) artifact.Outcome {
 // codes lists the HTTP statuses that get their own metric label. The rest are counted as "other".
 var codes = [...]int{200, 206, 304, 400, 401, 403, 404, 405, 416, 429, 500, 502, 503, 504}
 
-// metrics counts requests, and implements [fetch.Load]. Each series is looked up only once, so
-// that a warm request does not hash labels.
+// metrics counts requests, and implements [fetch.Load]. It keeps each Prometheus series in an
+// array, to avoid the cost of looking it up by its labels on every request.
 type metrics struct {
 	requests    *prometheus.CounterVec
 	counters    [numClass][artifact.NumOutcomes][len(codes) + 1]atomic.Pointer[prometheus.Counter]
@@ -135,20 +141,26 @@ func registerCaches(reg prometheus.Registerer, sizes ...map[string]func() int64)
 
 // observe counts one answered request.
 func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, took time.Duration) {
-	if classInfo <= c && c <= classSumDB {
+	if c.isFromGoCommand() {
 		m.answered.Add(1)
 	}
-	switch {
-	case c < classInfo || c > classZip:
-	case o == artifact.OutcomeHit:
-		m.hits.Add(1)
-	case o == artifact.OutcomeFetched || o == artifact.OutcomeJoined:
-		m.misses.Add(1)
+	if c.isArtifact() {
+		switch o {
+		case artifact.OutcomeHit:
+			m.hits.Add(1)
+		case artifact.OutcomeFetched, artifact.OutcomeJoined:
+			m.misses.Add(1)
+		}
 	}
 
 	m.bytes[c].Add(float64(sent))
 	m.seconds[c][o].Observe(took.Seconds())
 
+	m.requestCounter(c, o, status).Inc()
+}
+
+// requestCounter returns the counter with the given labels, and creates it on first use.
+func (m *metrics) requestCounter(c class, o artifact.Outcome, status int) prometheus.Counter {
 	// An unlisted status yields -1, and so uses the counter at index 0.
 	i := slices.Index(codes[:], status)
 	p := &m.counters[c][o][i+1]
@@ -161,7 +173,7 @@ func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, t
 		counter = new(m.requests.WithLabelValues(c.String(), o.String(), label))
 		p.Store(counter)
 	}
-	(*counter).Inc()
+	return *counter
 }
 
 // Answered returns how many requests from go commands have been answered so far. Health checks and

@@ -36,7 +36,7 @@
 //     check of a go.mod or zip is 403. A malformed info or list, which has no checksum, is 502. An
 //     outage is 503, and a timeout 504. See [StatusOf].
 //   - A request that hits a transient failure of another host is repeated, because the go command
-//     never does that; see [Config.Retry]. A stored answer never waits.
+//     never does that; see [Config.Retry]. Retries never delay the delivery of stored data.
 //   - Clients may cache a list or @latest for one minute beyond its age in package resolve.
 //   - Every request ends within ClientWait and the time to send the answer: a minute, and a second
 //     for each 32 KiB. The go command itself has no timeout. Every queue, cache and body is
@@ -48,161 +48,46 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"net/http"
 	"os"
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/offer"
 	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/guard/policy"
-	"modmirror/mirror/guard/shadow"
-	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/repack"
 )
-
-// Peers are the other nodes of the cluster. Their responses are verified like those of an upstream.
-type Peers interface {
-	fetch.Peers
-	resolve.Peers
-}
-
-// Config configures a Mirror. Index and Store are required.
-type Config struct {
-	flight.Limits
-	resolve.Settings
-	fetch.Upkeep
-	fetch.Site
-
-	Index resolve.Index
-	Store *store.Store
-	// If Upstream is nil, the mirror is offline and returns 404 for artifacts that it does not
-	// have.
-	Upstream  fetch.Upstream
-	Checksums gate.Checksums // required with Upstream
-	Peers     Peers          // nil if the node has no peers
-	Proofs    gate.Prover    // required with Peers
-	OwnSumDB  OwnSumDB       // nil if the cluster runs no checksum database
-
-	// The rules of the guard; see [guard.Config]. The caller may replace the entries of Private.
-	Private  *private.List
-	Access   guard.Access
-	Removals guard.Removals
-	Blocks   guard.Blocks
-	Policy   *policy.Enforcer
-	Shadowed *shadow.Finder
-	Centre   guard.Centre
-
-	// Retry configures how client requests are retried. New sets its Limit to ClientWait.
-	Retry retry.Loop
-
-	RequireLogin bool // all requests need a login, except those of routes with Options.NoLogin
-	// CentreRequiresLogin has the effect of RequireLogin while it reports true. It may be nil.
-	CentreRequiresLogin func() bool
-
-	// LoginAdvice returns one line that says how to get a token, for each 401. It may be nil.
-	LoginAdvice func(*http.Request) string
-	// OnQuorumLoss says how to handle new artifacts while there is no quorum. With "passthrough",
-	// they are verified and sent without being committed. With "fail" or "", the client gets a 503.
-	OnQuorumLoss string
-	NoLookAhead  bool  // fetch an artifact only when a client asks for it
-	HotBytes     int64 // memory for infos, go.mod files and small zips; default 64 MiB
-
-	Uncompressed repack.Settings // configures the cache behind /uncompressed
-
-	// CheckSpace returns [artifact.ErrNoSpace] if the disk has no space for the given number of
-	// bytes. An argument of 0 asks whether the disk is full. It must not block on disk I/O. If it
-	// is nil, space is not checked.
-	CheckSpace func(need int64) error
-	// Starved returns an error while this node cannot receive commits, because its disk is too full
-	// even for those, or because it has no contact with a leader ([artifact.ErrNoQuorum]). It may
-	// be nil.
-	Starved func() error
-
-	// All of these may be nil. The functions must not block.
-	Ledger    Ledger
-	Requested func(module.Version)                             // called for each zip that a client gets
-	Answered  func(r *http.Request, id, class, outcome string) // called after each request
-	// RefusalLink returns the URL of the web page that explains why a version is refused, as the
-	// requesting client should see it.
-	RefusalLink func(r *http.Request, mv module.Version) string
-
-	OnEvent func(gate.Event)  // called for each event, not necessarily in order
-	Step    func(step string) // called after each step of an ingest or a read, for tests
-	Log     *slog.Logger
-	Metrics prometheus.Registerer
-}
-
-const passThrough = "passthrough"
-
-// complete validates c and sets its defaults.
-func (c *Config) complete() error {
-	switch {
-	case c.Index == nil || c.Store == nil || c.Upstream != nil && c.Checksums == nil:
-		return errors.New("need Index, Store and, with an Upstream, Checksums")
-	case c.Peers != nil && c.Proofs == nil:
-		return errors.New("with Peers, Proofs are needed")
-	case c.OnQuorumLoss != "" && c.OnQuorumLoss != passThrough && c.OnQuorumLoss != "fail":
-		return fmt.Errorf("OnQuorumLoss is %q, not %q or %q", c.OnQuorumLoss, passThrough, "fail")
-	}
-
-	c.HotBytes = cmp.Or(max(c.HotBytes, 0), 64<<20)
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	if c.CheckSpace == nil {
-		c.CheckSpace = func(int64) error { return nil }
-	}
-	if c.CentreRequiresLogin == nil {
-		c.CentreRequiresLogin = func() bool { return false }
-	}
-	if c.Starved == nil {
-		c.Starved = func() error { return nil }
-	}
-	if c.Requested == nil {
-		c.Requested = func(module.Version) {}
-	}
-	if c.Step == nil {
-		c.Step = func(string) {}
-	}
-	return nil
-}
 
 // Mirror is the [http.Handler] of the GOPROXY protocol. It also answers the requests of peers.
 type Mirror struct {
 	*transfer.Server // handles blob requests from peers
 
-	config     Config
-	metrics    *metrics
-	ids        *requestIDs
-	hot        hotCache
-	absentFor  []string // Cache-Control of a cacheable 404
-	flights    *flight.Group
-	sources    *fetch.Sources
-	guard      *guard.Guard
-	filter     *offer.Filter
-	resolver   *resolve.Resolver
-	fetcher    *fetch.Fetcher
-	prefetcher *prefetch.Prefetcher
-	repacked   *repack.Cache
+	config               Config
+	metrics              *metrics
+	ids                  *requestIDs
+	hot                  hotCache
+	notFoundCacheControl []string // Cache-Control of a cacheable 404
+	flights              *flight.Group
+	sources              *fetch.Sources
+	guard                *guard.Guard
+	filter               *offer.Filter
+	resolver             *resolve.Resolver
+	fetcher              *fetch.Fetcher
+	prefetcher           *prefetch.Prefetcher
+	repacked             *repack.Cache
 
-	stopped  atomic.Pointer[error] // see StopServing
+	stopErr  atomic.Pointer[error] // see StopServing
 	draining context.Context       // cancelled by Drain
 	drain    context.CancelFunc
 }
@@ -223,7 +108,7 @@ func New(c Config) (*Mirror, error) {
 
 	events := newReporter(&c, metrics)
 	sources := fetch.NewSources(c.Upstream, c.Private, events, c.Metrics)
-	sources.Repeated = c.Retry.Window > 0
+	sources.CallerRetries = c.Retry.Window > 0
 	if c.Upstream != nil && c.Private != nil {
 		c.Upstream = sources
 	}
@@ -231,43 +116,75 @@ func New(c Config) (*Mirror, error) {
 	// The fetcher depends on the resolver, but the resolver also needs the fetcher to open zips. A
 	// closure over this variable breaks the cycle.
 	var fetcher *fetch.Fetcher
-	resolver := resolve.New(resolve.Config{Settings: c.Settings, Index: c.Index, Upstream: c.Upstream, Peers: c.Peers,
-		Private: c.Private, Shadowed: c.Shadowed, Flights: flights, Retry: c.Retry,
-		Events: events, Log: c.Log, Metrics: c.Metrics,
-		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
-			return fetcher.OpenZip(ctx, man)
-		},
-		CannotLog: func(ctx context.Context) bool { return c.gosumdb(ctx) != "" && c.Starved() != nil }})
+	openZip := func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
+		return fetcher.OpenZip(ctx, man)
+	}
+	resolver := newResolver(&c, flights, events, openZip)
 
 	guard := newGuard(&c, resolver)
-	fetcher, err = fetch.New(fetch.Config{Upkeep: c.Upkeep, Site: c.Site, Index: c.Index, Store: c.Store,
-		Upstream: c.Upstream, Checksums: c.Checksums, Peers: c.Peers, Proofs: c.Proofs, Private: c.Private,
-		Resolver: resolver, Guard: guard, Flights: flights, Load: metrics, RetryFor: c.Retry.Window,
-		PassThrough: c.OnQuorumLoss == passThrough, CheckSpace: c.CheckSpace, Starved: c.Starved,
-		Events: events, Log: c.Log, Metrics: c.Metrics, Step: c.Step})
+	fetcher, err = fetch.New(fetch.Config{
+		Upkeep:      c.Upkeep,
+		SiteConfig:  c.SiteConfig,
+		Index:       c.Index,
+		Store:       c.Store,
+		Upstream:    c.Upstream,
+		Checksums:   c.Checksums,
+		Peers:       c.Peers,
+		Proofs:      c.Proofs,
+		Private:     c.Private,
+		Resolver:    resolver,
+		Guard:       guard,
+		Flights:     flights,
+		Load:        metrics,
+		RetryFor:    c.Retry.Window,
+		PassThrough: c.OnQuorumLoss == passThrough,
+		CheckSpace:  c.CheckSpace,
+		Starved:     c.Starved,
+		Events:      events,
+		Log:         c.Log,
+		Metrics:     c.Metrics,
+		Step:        c.Step,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
 
-	filter := offer.New(offer.Config{Guard: guard, Resolver: resolver, Fetcher: fetcher, Private: c.Private,
-		OwnSumDB: c.OwnSumDB, Starved: c.Starved, ClientWait: flights.ClientWait, Retry: c.Retry})
-	prefetcher := prefetch.New(prefetch.Config{Fetch: fetcher.FetchAhead, Flights: flights, Private: c.Private,
-		Metrics: c.Metrics, Off: c.Upstream == nil || c.NoLookAhead})
+	filter := offer.New(offer.Config{
+		Guard:      guard,
+		Resolver:   resolver,
+		Fetcher:    fetcher,
+		Private:    c.Private,
+		OwnSumDB:   c.OwnSumDB,
+		Starved:    c.Starved,
+		ClientWait: flights.ClientWait,
+		Retry:      c.Retry,
+	})
+	prefetcher := prefetch.New(prefetch.Config{
+		Fetch:   fetcher.FetchAhead,
+		Flights: flights,
+		Private: c.Private,
+		Metrics: c.Metrics,
+		Off:     c.Upstream == nil || c.NoLookAhead,
+	})
 
 	m := &Mirror{
-		Server:     fetcher.Blobs,
-		config:     c,
-		metrics:    metrics,
-		ids:        newRequestIDs(),
-		hot:        hotCache{lru.New[string, *hotAnswer](c.HotBytes), guard, c.Requested},
-		absentFor:  absentCacheControl(resolver.Settings().NegativeTTL),
-		flights:    flights,
-		sources:    sources,
-		guard:      guard,
-		filter:     filter,
-		resolver:   resolver,
-		fetcher:    fetcher,
-		prefetcher: prefetcher,
+		Server:  fetcher.Blobs,
+		config:  c,
+		metrics: metrics,
+		ids:     newRequestIDs(),
+		hot: hotCache{
+			Cache:        lru.New[string, *hotAnswer](c.HotBytes),
+			guard:        guard,
+			onZipRequest: c.Requested,
+		},
+		notFoundCacheControl: absentCacheControl(resolver.Settings().NegativeTTL),
+		flights:              flights,
+		sources:              sources,
+		guard:                guard,
+		filter:               filter,
+		resolver:             resolver,
+		fetcher:              fetcher,
+		prefetcher:           prefetcher,
 	}
 	m.draining, m.drain = context.WithCancel(context.Background())
 	m.repacked = newRepacked(&c, resolver, fetcher)
@@ -278,14 +195,45 @@ func New(c Config) (*Mirror, error) {
 }
 
 func newReporter(c *Config, m *metrics) *gate.Reporter {
-	return &gate.Reporter{Log: c.Log, OnEvent: c.OnEvent, Failures: m.failures,
-		Private: func(modulePath string) bool { return resolve.IsPrivate(c.Private, c.Index, modulePath) }}
+	return &gate.Reporter{
+		Log:      c.Log,
+		OnEvent:  c.OnEvent,
+		Failures: m.failures,
+		Private:  func(modulePath string) bool { return resolve.IsPrivate(c.Private, c.Index, modulePath) },
+	}
+}
+
+func newResolver(c *Config, flights *flight.Group, events *gate.Reporter,
+	openZip func(context.Context, artifact.Manifest) (*os.File, error)) *resolve.Resolver {
+	return resolve.New(resolve.Config{
+		Settings:        c.Settings,
+		Index:           c.Index,
+		Upstream:        c.Upstream,
+		Peers:           c.Peers,
+		Private:         c.Private,
+		Shadowed:        c.Shadowed,
+		Flights:         flights,
+		Retry:           c.Retry,
+		Events:          events,
+		Log:             c.Log,
+		Metrics:         c.Metrics,
+		OpenZip:         openZip,
+		SumDBIsReadOnly: func(ctx context.Context) bool { return c.gosumdb(ctx) != "" && c.Starved() != nil },
+	})
 }
 
 func newGuard(c *Config, r *resolve.Resolver) *guard.Guard {
 	view := r.ForGuard(c.Checksums)
-	g := guard.Config{Private: c.Private, Access: c.Access, Removals: c.Removals, Blocks: c.Blocks, Policy: c.Policy,
-		Shadowed: c.Shadowed, Catalog: view, Wait: r.Settings().StaleWait}
+	g := guard.Config{
+		Private:  c.Private,
+		Access:   c.Access,
+		Removals: c.Removals,
+		Blocks:   c.Blocks,
+		Policy:   c.Policy,
+		Shadowed: c.Shadowed,
+		Catalog:  view,
+		Wait:     r.Settings().StaleWait,
+	}
 	if c.Policy != nil {
 		g.Centre = c.Centre
 	}
@@ -322,7 +270,7 @@ func (m *Mirror) QueryForPeer(ctx context.Context, op artifact.Op, path, query s
 
 // StopServing makes all further requests fail with err, except on routes with Options.AfterStop. It
 // is for a node whose data can no longer be trusted. Only the first call has an effect.
-func (m *Mirror) StopServing(err error) { m.stopped.CompareAndSwap(nil, &err) }
+func (m *Mirror) StopServing(err error) { m.stopErr.CompareAndSwap(nil, &err) }
 
 // Drain makes /readyz return 503, so that load balancers stop sending requests. Requests that still
 // arrive are served normally.

@@ -143,7 +143,7 @@ func TestRefusedZipIsNotStored(t *testing.T) {
 	g := newRuled(t)
 	for _, rules := range []string{weekHold, "rules: [{deny: example.com}]"} {
 		g.apply(rules)
-		_, _, forAhead := g.fetcher.FetchAhead(fetch.Ahead{Module: helloV, Kind: artifact.Zip, Slots: make(task.Semaphore, 1),
+		_, _, forAhead := g.fetcher.FetchAhead(fetch.PrefetchRequest{Module: helloV, Kind: artifact.Zip, Slots: make(task.Semaphore, 1),
 			Stop: t.Context(), Wanted: func() bool { return false }})
 		_, forPeer := g.FetchForPeer(t.Context(), helloV, artifact.Zip)
 		forImport := fetch.NewImporter(g.fetcher).ImportOne(t.Context(), fetch.Upload{Offer: gate.Offer{Module: helloV}})

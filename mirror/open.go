@@ -52,12 +52,13 @@ func (m *Mirror) Get(ctx context.Context, r *http.Request, req artifact.Request)
 func (m *Mirror) get(ctx context.Context, rd *reader, req artifact.Request) (c *Content, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	rd.id, rd.stopper = m.ids.of(rd.request), stopFunc(cancel)
+	rd.id = m.ids.forRequest(rd.request)
+	rd.stopper = stopFunc(cancel)
 	defer rd.watch.End()
 
 	loop := m.config.Retry
 	// Do not retry for a web page. The user sees the error immediately and can reload.
-	if rd.looking {
+	if rd.fromWebPage {
 		loop.Window = 0
 	}
 	err = loop.Do(ctx, func(ctx context.Context) (err error) {
@@ -87,19 +88,22 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 		out.Manifest, err = m.resolver.Manifest(ctx, parsed.Module)
 	}
 
-	switch {
-	case err != nil:
+	if err != nil {
 		c.Close()
+		// If the credential was revoked, report that instead of the cancellation that it caused.
 		return nil, cmp.Or(rd.watch.Err(), err)
-	case c.answer != nil:
+	}
+
+	if c.answer != nil {
 		c.Bytes = c.answer.Body
 	}
-	return out.with(c.Artifact), nil
+	return out.withArtifact(c.Artifact), nil
 }
 
-// with makes c read from the given artifact, and returns c.
-func (c *Content) with(a fetch.Artifact) *Content {
-	c.File, c.Size = memoryFile{bytes.NewReader(a.Bytes)}, int64(len(a.Bytes))
+// withArtifact makes c read from the given artifact, and returns c.
+func (c *Content) withArtifact(a fetch.Artifact) *Content {
+	c.File = memoryFile{bytes.NewReader(a.Bytes)}
+	c.Size = int64(len(a.Bytes))
 	if a.File != nil {
 		c.File, c.Size = a.File, a.Ref.Size
 	}
@@ -114,14 +118,14 @@ type memoryFile struct{ *bytes.Reader }
 
 func (memoryFile) Close() error { return nil }
 
-// content is the answer to a request of the GOPROXY protocol.
-type content struct {
+// openResult is the answer to a request of the GOPROXY protocol.
+type openResult struct {
 	// Artifact is the requested file. Its Ref is zero if answer is set.
 	fetch.Artifact
 	// answer is the response to a list, @latest or query, or a fallback for an unpublished info.
-	answer  *resolve.Answer
-	reduced bool // whether versions were omitted from answer because of an outage
-	lasting bool // whether the artifact may be cached until the rules change
+	answer    *resolve.Answer
+	reduced   bool // whether versions were omitted from answer because of an outage
+	cacheable bool // whether the artifact may be cached until the rules change
 	// epoch identifies the rules that were in effect when the checks began, so that a change during
 	// the request can be detected.
 	epoch uint64
@@ -132,23 +136,27 @@ type content struct {
 // open applies the rules and returns the requested content. It is shared by [Mirror.Get] and the
 // HTTP handler. The caller must have called mayRead, and must close the content even after an
 // error.
-func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (content, error) {
+func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (openResult, error) {
 	for {
 		c, err := m.openOnce(ctx, rd, req)
-		if !m.entriesChanged(rd) {
+		if !m.privateConfigChanged(rd) {
 			return c, err
 		}
 
+		// The configuration of private modules has changed, so check access again and start over.
 		c.Close()
-		if err := cmp.Or(m.mayRead(rd, req.Module.Path), ctx.Err()); err != nil {
-			return content{}, err
+		if err := m.mayRead(rd, req.Module.Path); err != nil {
+			return openResult{}, err
+		}
+		if err := ctx.Err(); err != nil {
+			return openResult{}, err
 		}
 	}
 }
 
-func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request) (c content, err error) {
+func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	rd.watch.AllowExpiry()
-	m.watch(rd)
+	m.watchCredential(rd)
 
 	if req.Op == artifact.OpArtifact {
 		c, err = m.openArtifact(ctx, rd, req)
@@ -161,23 +169,16 @@ func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request)
 	if err == nil && c.Outcome != artifact.OutcomeHit {
 		err = rd.watch.Check()
 	}
-	if err == nil && req.Kind == artifact.Zip && !rd.looking {
+	if err == nil && req.Kind == artifact.Zip && !rd.fromWebPage {
 		m.config.Requested(req.Module)
 	}
 	return c, m.checkAbsence(ctx, rd, req, err)
 }
 
 // openVersions returns a list, @latest or the info of a query.
-func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Request) (c content, err error) {
+func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	if req.Op == artifact.OpQuery {
-		var fallback *resolve.Answer
-		c, fallback, err = resolve.WithFallback(ctx, m.resolver, req, func(ctx context.Context) (c content, err error) {
-			c.answer, c.Outcome, err = m.resolver.Query(ctx, req.Module, req.CachedOnly)
-			return c, err
-		})
-		if fallback != nil {
-			c.answer, c.Outcome = fallback, artifact.OutcomeStale
-		}
+		c, err = m.resolveQuery(ctx, req)
 	} else {
 		c.answer, c.Outcome, c.reduced, err = m.filter.Deliverable(ctx, req)
 	}
@@ -185,27 +186,49 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 		return c, err
 	}
 
+	// A private module may be hosted in a repository with a different path, called its alias.
 	alias, err := m.answerAlias(ctx, rd, req, c.answer)
-	if err == nil && rd.audience != guard.Public && m.isListFromProxy(req) {
-		alias, err = m.filter.NewestAlias(ctx, req.Module.Path)
+	if err != nil {
+		return c, err
+	}
+	if rd.audience != guard.Public && m.isListFromProxy(req) {
+		if alias, err = m.filter.NewestAlias(ctx, req.Module.Path); err != nil {
+			return c, err
+		}
 	}
 
-	if err == nil {
-		c.answer, err = m.filter.Allowed(ctx, req, guard.Alias{}, c.answer)
+	// Apply the rules for the module's own path, and then those for the alias.
+	if c.answer, err = m.filter.Allowed(ctx, req, guard.Alias{}, c.answer); err != nil {
+		return c, err
 	}
-	if err == nil && alias.Path != "" {
+	if alias.Path != "" {
 		c.answer, err = m.filter.Allowed(ctx, req, alias, c.answer)
 	}
 	return c, err
 }
 
+// resolveQuery returns the info for a query, such as a branch name. During an outage, it may use a
+// substitute that is derived from the catalog.
+func (m *Mirror) resolveQuery(ctx context.Context, req artifact.Request) (openResult, error) {
+	query := func(ctx context.Context) (c openResult, err error) {
+		c.answer, c.Outcome, err = m.resolver.Query(ctx, req.Module, req.CachedOnly)
+		return c, err
+	}
+
+	c, fallback, err := resolve.WithFallback(ctx, m.resolver, req, query)
+	if fallback != nil {
+		c.answer, c.Outcome = fallback, artifact.OutcomeStale
+	}
+	return c, err
+}
+
 // openArtifact returns an info, a go.mod or a zip.
-func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Request) (c content, err error) {
+func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Request) (c openResult, err error) {
 	c.epoch = m.guard.Epoch()
 	if err := m.filter.CheckShadowed(ctx, req); err != nil {
 		return c, err
 	}
-	if c.lasting, err = m.filter.CheckRequest(ctx, req, guard.Alias{}, rd.id); err != nil {
+	if c.cacheable, err = m.filter.CheckRequest(ctx, req, guard.Alias{}, rd.id); err != nil {
 		return c, err
 	}
 
@@ -219,10 +242,14 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	}
 
 	alias, err := m.storedAlias(ctx, rd, req.Module)
+	if err != nil {
+		return c, err
+	}
+
 	// If the module is hosted in a repository with a different path (its alias), the rules for that
 	// path apply as well.
-	if err == nil && alias.Path != "" {
-		c.lasting = false
+	if alias.Path != "" {
+		c.cacheable = false
 		if req.Kind == artifact.Info {
 			_, err = m.filter.CheckInfo(ctx, req, alias, c.Bytes)
 		} else {
@@ -239,7 +266,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 
 // openInfo reads the requested info into c. During an outage, it may use a substitute that is
 // derived from the catalog.
-func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request, c *content) (err error) {
+func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request, c *openResult) (err error) {
 	read := func(ctx context.Context) (fetch.Artifact, error) { return m.read(ctx, req, rd.id) }
 	c.Artifact, c.answer, err = resolve.WithFallback(ctx, m.resolver, req, read)
 	if c.answer != nil {
@@ -247,7 +274,7 @@ func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request,
 	}
 
 	if err == nil {
-		c.lasting, err = m.filter.CheckInfo(ctx, req, guard.Alias{}, c.Bytes)
+		c.cacheable, err = m.filter.CheckInfo(ctx, req, guard.Alias{}, c.Bytes)
 	}
 	return err
 }

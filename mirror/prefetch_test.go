@@ -218,7 +218,7 @@ func TestLookAheadClosesWhatIsHeld(t *testing.T) {
 	before := files()
 	for range 20 {
 		for mv, parsed := range map[module.Version]bool{big: true, huge: false} {
-			goMod, outcome, err := g.fetcher.FetchAhead(fetch.Ahead{Module: mv, Kind: artifact.Mod})
+			goMod, outcome, err := g.fetcher.FetchAhead(fetch.PrefetchRequest{Module: mv, Kind: artifact.Mod})
 			if err != nil || outcome != artifact.OutcomeHit || bytes.Contains(goMod, []byte("module ")) != parsed {
 				t.Fatalf("%s: %d bytes, %v, %v", mv, len(goMod), outcome, err)
 			}
@@ -245,7 +245,7 @@ func TestLookAheadIgnoresPrivateGoMod(t *testing.T) {
 // mayPrefetch reports whether mv is fetched ahead when a public go.mod requires it.
 func (g *rig) mayPrefetch(mv module.Version) (fetched bool) {
 	p := prefetch.New(prefetch.Config{Flights: g.flights, Private: g.config.Private,
-		Fetch: func(fetch.Ahead) ([]byte, artifact.Outcome, error) {
+		Fetch: func(fetch.PrefetchRequest) ([]byte, artifact.Outcome, error) {
 			fetched = true
 			return nil, artifact.OutcomeFetched, nil
 		}})

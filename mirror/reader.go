@@ -17,16 +17,16 @@ type reader struct {
 	request  *http.Request  // carries the credential
 	id       string         // the request id, for logs
 	audience guard.Audience // the clients that may read the requested module
-	// entries is the version of the private configuration that the access check used. If it
+	// privateEpoch is the version of the private configuration that the access check used. If it
 	// changes, the check must be repeated.
-	entries  uint64
-	personal bool // the answer depends on the login, so no shared cache may keep it
-	hidden   bool // the path must not be logged
-	// looking is true for a request from a web page. Unlike a download, it does not postpone the
-	// zip's eviction.
-	looking bool
-	watch   guard.Watch   // rechecks the credential while the response is in progress
-	stopper guard.Stopper // aborts the response when the credential becomes invalid
+	privateEpoch   uint64
+	dependsOnLogin bool // the answer depends on the login, so no shared cache may keep it
+	hidePath       bool // the path must not be logged
+	// fromWebPage is true for a request from a web page. Unlike a download, it does not postpone
+	// the zip's eviction.
+	fromWebPage bool
+	watch       guard.Watch   // rechecks the credential while the response is in progress
+	stopper     guard.Stopper // aborts the response when the credential becomes invalid
 
 	uncompressed bool // the request path starts with /uncompressed
 }
@@ -37,43 +37,46 @@ type reader struct {
 func (m *Mirror) checkLogin(rd *reader) error {
 	r := rd.request
 	isProbe := r.Method == http.MethodHead && r.URL.Path == "/" && r.Header["Authorization"] != nil
-	asks := isProbe && len(m.config.Private.Served()) > 0
-	if !asks && !m.config.RequireLogin && !m.config.CentreRequiresLogin() {
+	mustAnswerProbe := isProbe && len(m.config.Private.Served()) > 0
+	if !mustAnswerProbe && !m.config.RequireLogin && !m.config.CentreRequiresLogin() {
 		return nil
 	}
 
-	rd.personal = true
+	rd.dependsOnLogin = true
 	return m.guard.LoggedIn(r, "")
 }
 
 // mayRead calls [guard.Guard.MayRead], and notes the result in rd.
 func (m *Mirror) mayRead(rd *reader, modulePath string) (err error) {
-	rd.entries = m.config.Private.Epoch()
+	rd.privateEpoch = m.config.Private.Epoch()
 	rd.audience, err = m.guard.MayRead(rd.request, modulePath)
-	rd.personal = rd.personal || rd.audience == guard.Readers
-	rd.hidden = rd.hidden || err != nil
+	rd.dependsOnLogin = rd.dependsOnLogin || rd.audience == guard.Readers
+	rd.hidePath = rd.hidePath || err != nil
 	return err
 }
 
-// entriesChanged reports whether the private configuration has changed since mayRead was called. If
-// so, the request may have reached a source that the client may not read, and must be restarted.
-func (m *Mirror) entriesChanged(rd *reader) bool { return rd.entries != m.config.Private.Epoch() }
+// privateConfigChanged reports whether the private configuration has changed since mayRead was
+// called. If so, the request may have reached a source that the client may not read, and must be
+// restarted.
+func (m *Mirror) privateConfigChanged(rd *reader) bool {
+	return rd.privateEpoch != m.config.Private.Epoch()
+}
 
 // logIn checks that the client is authenticated and has the given right (see [guard.Access.May]).
 // It then watches the credential for revocation.
 func (m *Mirror) logIn(rd *reader, right string) error {
-	rd.personal = true
+	rd.dependsOnLogin = true
 	err := m.guard.LoggedIn(rd.request, right)
 	if err == nil {
-		m.watch(rd)
+		m.watchCredential(rd)
 	}
 	return err
 }
 
-// watch arranges for the response to be aborted if it depends on a credential that becomes invalid.
-// Call it before any slow step.
-func (m *Mirror) watch(rd *reader) {
-	if rd.personal {
+// watchCredential arranges for the response to be aborted if it depends on a credential that
+// becomes invalid. Call it before any slow step.
+func (m *Mirror) watchCredential(rd *reader) {
+	if rd.dependsOnLogin {
 		m.guard.Watch(&rd.watch, rd.request, rd.stopper)
 	}
 }
@@ -86,13 +89,13 @@ func (m *Mirror) mayReadAs(rd *reader, modulePath string, alias guard.Alias) err
 	}
 
 	login, err := m.guard.MayReadAs(rd.request, modulePath, alias)
-	rd.personal = rd.personal || login
+	rd.dependsOnLogin = rd.dependsOnLogin || login
 	if err != nil {
-		rd.hidden = true
+		rd.hidePath = true
 		return err
 	}
 
-	m.watch(rd)
+	m.watchCredential(rd)
 	return nil
 }
 
@@ -146,6 +149,6 @@ func (m *Mirror) checkAbsence(ctx context.Context, rd *reader, req artifact.Requ
 	}
 
 	req.Op = artifact.OpList
-	_, refused := m.answerAlias(ctx, rd, req, nil)
-	return cmp.Or(refused, err)
+	_, accessErr := m.answerAlias(ctx, rd, req, nil)
+	return cmp.Or(accessErr, err)
 }

@@ -48,10 +48,10 @@ type response struct {
 
 	// fromGit is true if the module comes from git. Its lists, queries and 404s must not be cached,
 	// because a push can change them at any time.
-	fromGit    bool
-	clientLost bool // a write to the client has failed
-	inContent  bool // http.ServeContent is running
-	unmet      bool // whether http.ServeContent found that a precondition failed
+	fromGit            bool
+	writeFailed        bool // a write to the client has failed
+	inServeContent     bool // http.ServeContent is running
+	preconditionFailed bool // whether http.ServeContent found that a precondition failed
 
 	sending atomic.Bool                        // whether a 2xx response has been started
 	cancel  atomic.Pointer[context.CancelFunc] // see untilStopped
@@ -59,26 +59,31 @@ type response struct {
 
 // answer is a body in memory with its headers.
 type answer struct {
-	body                          []byte
-	contentType, cacheFor, length []string
-	etag                          []string // nil unless the body is an artifact
+	body                              []byte
+	contentType, cacheControl, length []string
+	etag                              []string // nil unless the body is an artifact
 }
 
-func newAnswer(body []byte, contentType, cacheFor []string) *answer {
-	return &answer{body: body, contentType: contentType, cacheFor: cacheFor, length: []string{strconv.Itoa(len(body))}}
+func newAnswer(body []byte, contentType, cacheControl []string) *answer {
+	return &answer{
+		body:         body,
+		contentType:  contentType,
+		cacheControl: cacheControl,
+		length:       []string{strconv.Itoa(len(body))},
+	}
 }
 
-func setHeaders(w http.ResponseWriter, contentType, cacheFor []string) http.Header {
+func setHeaders(w http.ResponseWriter, contentType, cacheControl []string) http.Header {
 	h := w.Header()
 	h["Content-Type"] = contentType
 	h["X-Content-Type-Options"] = nosniff
-	h["Cache-Control"] = cacheFor
+	h["Cache-Control"] = cacheControl
 	return h
 }
 
 // write sends the response with the given status. It ignores range and conditional headers.
 func (a *answer) write(w http.ResponseWriter, r *http.Request, status int) {
-	setHeaders(w, a.contentType, a.cacheFor)["Content-Length"] = a.length
+	setHeaders(w, a.contentType, a.cacheControl)["Content-Length"] = a.length
 	w.WriteHeader(status)
 	if r.Method != http.MethodHead {
 		_, _ = w.Write(a.body) // the client detects truncation from Content-Length
@@ -89,13 +94,13 @@ func (a *answer) write(w http.ResponseWriter, r *http.Request, status int) {
 // returns an error, nothing was written.
 func (w *response) send(a *answer) error {
 	if len(a.body) > 64<<10 { // the default deadline is enough for a smaller body
-		sendWithin(w, sendTime(int64(len(a.body))))
+		setWriteTimeout(w, sendTime(int64(len(a.body))))
 	}
 
 	if a.etag != nil {
 		w.Header()["Etag"] = a.etag
 		if hasRangeOrCondition(w.request.Header) {
-			setHeaders(w, a.contentType, a.cacheFor)
+			setHeaders(w, a.contentType, a.cacheControl)
 			return w.serveContent(bytes.NewReader(a.body))
 		}
 	}
@@ -114,29 +119,29 @@ func sendTime(size int64) time.Duration {
 	return time.Minute + time.Duration(size/slowest)*time.Second
 }
 
-// sendWithin sets a write deadline, so that a stalled client cannot keep the response in memory.
-// The HTTP server clears the deadline before the next request.
-func sendWithin(w http.ResponseWriter, d time.Duration) {
+// setWriteTimeout sets a write deadline, so that a stalled client cannot keep the response in
+// memory. The HTTP server clears the deadline before the next request.
+func setWriteTimeout(w http.ResponseWriter, d time.Duration) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(d)) // not every writer has deadlines
 }
 
 // serveContent is like [http.ServeContent], but if a precondition fails, it writes nothing and
 // returns an error.
 func (w *response) serveContent(content io.ReadSeeker) error {
-	w.inContent = true
+	w.inServeContent = true
 	http.ServeContent(w, w.request, "", time.Time{}, content)
-	w.inContent = false
+	w.inServeContent = false
 
-	if w.unmet {
+	if w.preconditionFailed {
 		w.Header().Del("Etag") // otherwise caches could mistake the error for the artifact
-		return errUnmet
+		return errPrecondition
 	}
 	return nil
 }
 
-// isShort reports whether the content had fewer readable bytes than the header announced.
-func (w *response) isShort() bool {
-	if w.clientLost || w.request.Context().Err() != nil {
+// isTruncated reports whether the content had fewer readable bytes than the header announced.
+func (w *response) isTruncated() bool {
+	if w.writeFailed || w.request.Context().Err() != nil {
 		return false
 	}
 	if w.request.Method == http.MethodHead || w.status != http.StatusOK && w.status != http.StatusPartialContent {
@@ -154,7 +159,7 @@ func (w *response) Stop() {
 		(*cancel)()
 	}
 	if w.sending.Load() {
-		sendWithin(w.ResponseWriter, -time.Second)
+		setWriteTimeout(w.ResponseWriter, -time.Second) // a deadline in the past aborts a blocked write
 	}
 }
 
@@ -166,8 +171,8 @@ func (w *response) untilStopped(ctx context.Context) (context.Context, context.C
 }
 
 func (w *response) WriteHeader(status int) {
-	if w.inContent && status == http.StatusPreconditionFailed {
-		w.unmet = true
+	if w.inServeContent && status == http.StatusPreconditionFailed {
+		w.preconditionFailed = true
 		return
 	}
 
@@ -183,16 +188,18 @@ func (w *response) begin(status int) {
 	w.status = status
 	w.sending.Store(status < http.StatusMultipleChoices)
 
-	changes := status == http.StatusNotFound || w.class == classList || w.class == classLatest || w.class == classQuery
-	if w.fromGit && changes {
+	isAboutVersions := w.class == classList || w.class == classLatest || w.class == classQuery
+	isMutable := isAboutVersions || status == http.StatusNotFound
+	if w.fromGit && isMutable {
 		w.Header()["Cache-Control"] = noStore
 	}
-	if !w.personal {
+	if !w.dependsOnLogin {
 		return
 	}
 
 	h := w.Header()
-	switch old := h["Cache-Control"]; {
+	old := h["Cache-Control"]
+	switch {
 	case len(old) == 0:
 		h["Cache-Control"] = []string{"private"}
 	case !strings.Contains(old[0], "no-store"):
@@ -240,7 +247,7 @@ func (w *response) Write(p []byte) (n int, err error) {
 
 // ReadFrom forwards to the underlying writer's ReadFrom, so that io.Copy can use sendfile.
 func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
-	defer func() { w.clientLost = err != nil && !isReadError(err) }()
+	defer func() { w.writeFailed = err != nil && !isReadError(err) }()
 	if err := w.beforeWrite(); err != nil {
 		return 0, err
 	}

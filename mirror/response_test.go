@@ -40,7 +40,7 @@ func TestShortAnswerBlamesTheRightSide(t *testing.T) {
 		if err := w.serveContent(strings.NewReader("a zip")); err != nil {
 			t.Fatal(err)
 		}
-		if w.isShort() != disk {
+		if w.isTruncated() != disk {
 			t.Errorf("after %v: the disk is blamed: %v, want %v", err, !disk, disk)
 		}
 	}

@@ -43,10 +43,12 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	handle func(*response, *http.Request) error) {
 	start := time.Now()
 	w := &response{ResponseWriter: out}
-	w.request, w.id, w.stopper = r, m.ids.of(r), w
+	w.request = r
+	w.id = m.ids.forRequest(r)
+	w.stopper = w
 	out.Header()["X-Request-Id"] = []string{w.id}
 
-	sendWithin(out, m.flights.ClientWait+sendTime(0)) // a large answer gets more time later
+	setWriteTimeout(out, m.flights.ClientWait+sendTime(0)) // a large answer gets more time later
 	if o.Form {
 		r.Body = http.MaxBytesReader(out, r.Body, maxForm)
 		_ = http.NewResponseController(out).SetReadDeadline(start.Add(formWait)) // not every writer has deadlines
@@ -57,23 +59,11 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 
 	m.metrics.inFlight.Inc()
 	m.metrics.serving.Add(1)
-	defer func() {
-		w.watch.End()
-		m.metrics.inFlight.Dec()
-		m.metrics.serving.Add(-1)
-
-		took := time.Since(start)
-		m.metrics.observe(w.class, w.outcome, w.status, w.sent, took)
-		m.logRequest(w, r, took)
-		m.recordInLedger(w, r, start)
-		if m.config.Answered != nil {
-			m.config.Answered(r, w.id, w.class.String(), w.outcome.String())
-		}
-	}()
+	defer m.finishRequest(w, r, start)
 
 	err := checkMethod(r, o)
 	if err == nil {
-		err = m.repeat(w, r, o, handle)
+		err = m.handleWithRetries(w, r, o, handle)
 	}
 	if err == nil {
 		return
@@ -81,16 +71,35 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 
 	w.err = cmp.Or(w.watch.Err(), err)
 	if r.Context().Err() != nil {
-		w.err, w.outcome = fmt.Errorf("the client is gone: %w", w.err), artifact.OutcomeGone
+		w.err = fmt.Errorf("the client is gone: %w", w.err)
+		w.outcome = artifact.OutcomeGone
 		return
 	}
 	w.outcome = outcomeOf(StatusOf(w.err))
 	m.writeError(w, r, w.id, w.err)
 }
 
-// repeat authenticates and handles a request. If o.Repeat is set, it retries after transient
-// failures. Each attempt includes the authentication, which can also depend on another host.
-func (m *Mirror) repeat(w *response, r *http.Request, o Options, handle func(*response, *http.Request) error) error {
+// finishRequest stops watching the request's credential, and reports the request to the metrics,
+// the log and the ledger.
+func (m *Mirror) finishRequest(w *response, r *http.Request, start time.Time) {
+	w.watch.End()
+	m.metrics.inFlight.Dec()
+	m.metrics.serving.Add(-1)
+
+	took := time.Since(start)
+	m.metrics.observe(w.class, w.outcome, w.status, w.sent, took)
+	m.logRequest(w, r, took)
+	m.recordInLedger(w, r, start)
+	if m.config.Answered != nil {
+		m.config.Answered(r, w.id, w.class.String(), w.outcome.String())
+	}
+}
+
+// handleWithRetries authenticates and handles a request. If o.Repeat is set, it retries after
+// transient failures. Each attempt includes the authentication, which can also depend on another
+// host.
+func (m *Mirror) handleWithRetries(w *response, r *http.Request, o Options,
+	handle func(*response, *http.Request) error) error {
 	var loop retry.Loop
 	if o.Repeat {
 		loop = m.config.Retry
@@ -129,12 +138,14 @@ func (m *Mirror) admit(rd *reader, o Options) error {
 		}
 	}
 
-	if stopped := m.stopped.Load(); stopped != nil && !o.AfterStop {
+	if stopped := m.stopErr.Load(); stopped != nil && !o.AfterStop {
 		return *stopped
 	}
 	return nil
 }
 
+// serveModule answers a GOPROXY request. It tries the in-memory cache of small artifacts (m.hot)
+// first, and otherwise opens or fetches the content.
 func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	path := r.URL.EscapedPath()
 
@@ -190,7 +201,12 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	if c.reduced {
 		w.Header().Set("Modmirror-Outage", "true")
 	}
-	a := answer{body: c.answer.Body, length: c.answer.Length, contentType: typeOf(req), cacheFor: shortCached}
+	a := answer{
+		body:         c.answer.Body,
+		length:       c.answer.Length,
+		contentType:  contentTypeOf(req),
+		cacheControl: shortCached,
+	}
 	return w.send(&a)
 }
 
@@ -204,7 +220,7 @@ func fetchDisabled(r *http.Request) bool {
 	return disabled
 }
 
-func typeOf(req artifact.Request) []string {
+func contentTypeOf(req artifact.Request) []string {
 	switch {
 	case req.Kind == artifact.Zip:
 		return typeZip
@@ -214,39 +230,41 @@ func typeOf(req artifact.Request) []string {
 	return typeJSON
 }
 
-func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c *content) error {
+// sendArtifact sends an info, a go.mod or a zip. If the artifact is small and may be cached, it
+// also keeps the response in memory under path, the escaped path of the request.
+func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c *openResult) error {
 	if req.Kind == artifact.Zip {
 		w.zip = new(req.Module)
 	}
 	if c.Uncommitted {
-		m.sendUncommitted(w, typeOf(req), c.Artifact)
+		m.sendUncommitted(w, contentTypeOf(req), c.Artifact)
 		return nil
 	}
 
 	etag := []string{cmp.Or(c.etag, `"sha256:`+c.Ref.Digest.String()+`"`)}
-	cacheFor := immutable
-	if !c.lasting {
-		cacheFor = shortCached
+	cacheControl := immutable
+	if !c.cacheable {
+		cacheControl = shortCached
 	}
 
 	if c.File == nil {
-		a := newAnswer(c.Bytes, typeOf(req), cacheFor)
+		a := newAnswer(c.Bytes, contentTypeOf(req), cacheControl)
 		a.etag = etag
 
 		// A path can be percent-encoded in many ways. Cache only the two forms that clients use, so
 		// that copies of one artifact cannot fill the cache.
-		if p := req.Path(); c.lasting && (path == p || path == strings.ReplaceAll(p, "!", "%21")) {
+		if p := req.Path(); c.cacheable && (path == p || path == strings.ReplaceAll(p, "!", "%21")) {
 			m.hot.put(hotKey(w.audience, w.hotPath(path)), a, w.class, req.Module, c.epoch)
 		}
 		return w.send(a)
 	}
 
-	setHeaders(w, typeOf(req), cacheFor)["Etag"] = etag
-	sendWithin(w, sendTime(c.Ref.Size))
+	setHeaders(w, contentTypeOf(req), cacheControl)["Etag"] = etag
+	setWriteTimeout(w, sendTime(c.Ref.Size))
 	err := w.serveContent(c.File)
 	// A short read suggests a damaged blob. Skip repacked zips (c.etag is set), because their cache
 	// checks its own files.
-	if err == nil && w.isShort() && c.etag == "" {
+	if err == nil && w.isTruncated() && c.etag == "" {
 		m.fetcher.ReportShortRead(c.Ref.Digest)
 	}
 	return err
@@ -257,12 +275,12 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 func (m *Mirror) sendUncommitted(w *response, contentType []string, a fetch.Artifact) {
 	w.Header().Set("Modmirror-Committed", "false")
 	m.metrics.uncommitted.Inc()
-	w.sendOnce(contentType, a)
+	w.sendUncacheable(contentType, a)
 }
 
-// sendOnce sends an artifact whose bytes may differ on a later request. The response therefore has
-// no ETag, does not support ranges, and must not be cached.
-func (w *response) sendOnce(contentType []string, a fetch.Artifact) {
+// sendUncacheable sends an artifact whose bytes may differ on a later request. The response
+// therefore has no ETag, does not support ranges, and must not be cached.
+func (w *response) sendUncacheable(contentType []string, a fetch.Artifact) {
 	body := io.Reader(bytes.NewReader(a.Bytes))
 	if a.File != nil {
 		body = a.File
@@ -270,7 +288,7 @@ func (w *response) sendOnce(contentType []string, a fetch.Artifact) {
 
 	h := setHeaders(w, contentType, noStore)
 	h.Set("Content-Length", strconv.FormatInt(a.Ref.Size, 10))
-	sendWithin(w, sendTime(a.Ref.Size))
+	setWriteTimeout(w, sendTime(a.Ref.Size))
 	w.WriteHeader(http.StatusOK)
 	if w.request.Method != http.MethodHead {
 		_, _ = io.Copy(w, body) // the client detects truncation from Content-Length

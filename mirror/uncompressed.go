@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"errors"
 	"net/http"
 	"strings"
@@ -16,9 +15,14 @@ import (
 const UncompressedPrefix = "/uncompressed"
 
 func newRepacked(c *Config, r *resolve.Resolver, f *fetch.Fetcher) *repack.Cache {
-	return repack.New(repack.Config{Settings: c.Uncompressed, Manifest: r.Manifest, OpenZip: f.OpenZip,
-		IsLocal: func(ref artifact.Ref) bool { return c.Store.BlobSize(ref.Digest) > 0 },
-		Log:     c.Log, Metrics: c.Metrics})
+	return repack.New(repack.Config{
+		Settings: c.Uncompressed,
+		Manifest: r.Manifest,
+		OpenZip:  f.OpenZip,
+		IsLocal:  func(ref artifact.Ref) bool { return c.Store.BlobSize(ref.Digest) > 0 },
+		Log:      c.Log,
+		Metrics:  c.Metrics,
+	})
 }
 
 // Repacked returns the cache of uncompressed zips. The caller is responsible for calling its Run
@@ -30,16 +34,16 @@ func (m *Mirror) Repacked() *repack.Cache { return m.repacked }
 // because that could bypass a load balancer that blocks them by path.
 func (m *Mirror) Uncompressed(sumDB http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		below, u := *r, *r.URL
+		stripped, u := *r, *r.URL
 		u.Path = strings.TrimPrefix(u.Path, UncompressedPrefix)
 		u.RawPath = strings.TrimPrefix(u.RawPath, UncompressedPrefix)
-		below.URL = &u
+		stripped.URL = &u
 
 		if strings.HasPrefix(strings.TrimPrefix(u.EscapedPath(), artifact.CachedOnlyPrefix), "/sumdb/") {
-			sumDB.ServeHTTP(w, &below)
+			sumDB.ServeHTTP(w, &stripped)
 			return
 		}
-		m.serve(w, &below, Options{Repeat: true}, m.serveUncompressed)
+		m.serve(w, &stripped, Options{Repeat: true}, m.serveUncompressed)
 	})
 }
 
@@ -73,43 +77,51 @@ func (w *response) hotPath(path string) string {
 }
 
 // sendRepacked sends the repacked form of a committed zip, or else the original.
-func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, original *content) error {
+func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, original *openResult) error {
 	ctx := w.request.Context()
-	z, err := m.repacked.Open(ctx, req.Module, original.Ref.Digest)
-	c := *original
-	c.Bytes, c.File, c.Ref.Size, c.etag = nil, z.File, z.Size, z.ETag
-	defer func() { c.Close() }()
+	zip, repackErr := m.repacked.Open(ctx, req.Module, original.Ref.Digest)
+	repacked := *original
+	repacked.Bytes = nil
+	repacked.File = zip.File
+	repacked.Ref.Size = zip.Size
+	repacked.etag = zip.ETag
+	// Use a closure, so that Close sees the changes that Load makes below.
+	defer func() { repacked.Close() }()
 
-	suspect := errors.Is(err, artifact.ErrDamaged)
+	suspect := errors.Is(repackErr, artifact.ErrDamaged)
 	if suspect {
 		m.config.Store.Doubt(original.Ref.Digest) // make m.open below verify and repair the original
 	}
 	if suspect || original.epoch != m.guard.Epoch() { // the rules may have changed during the repacking
-		again, err := m.open(ctx, &w.reader, req)
+		reopened, err := m.open(ctx, &w.reader, req)
 		if err != nil {
-			again.Close() // the file may be open even though there is an error
+			reopened.Close() // the file may be open even though there is an error
 			return err
 		}
-		defer again.Close()
-		original = &again
+		defer reopened.Close()
+		original = &reopened
 	}
-	if err := cmp.Or(ctx.Err(), w.watch.Err()); err != nil {
+
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := w.watch.Err(); err != nil {
 		return err
 	}
 
-	if err == nil {
-		err = c.Load(maxHot)
+	if repackErr == nil {
+		repackErr = repacked.Load(maxHot)
 	}
 	switch {
-	case err == nil:
-		return m.sendArtifact(w, req, path, &c)
-	case errors.Is(err, repack.ErrUnchanged):
+	case repackErr == nil:
+		return m.sendArtifact(w, req, path, &repacked)
+	case errors.Is(repackErr, repack.ErrUnchanged):
 		return m.sendArtifact(w, req, path, original)
 	}
 
 	// Repacking failed, so send the original. It must not be cached, because other nodes and later
 	// requests will serve the repacked zip at this URL.
 	w.zip = new(req.Module)
-	w.sendOnce(typeZip, original.Artifact)
+	w.sendUncacheable(typeZip, original.Artifact)
 	return nil
 }

@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,7 +18,7 @@ import (
 // Viewer gives web pages access to the stored modules, with the same permission checks as a
 // download. Only Fetch and OpenRefused contact the upstream. Viewing a zip does not postpone its
 // eviction.
-type Viewer struct{ m *Mirror }
+type Viewer struct{ mirror *Mirror }
 
 // Viewer returns the Viewer of m.
 func (m *Mirror) Viewer() Viewer { return Viewer{m} }
@@ -27,7 +26,7 @@ func (m *Mirror) Viewer() Viewer { return Viewer{m} }
 // MayRead returns nil if the client may read a module path. The result does not depend on whether
 // the module exists.
 func (v Viewer) MayRead(r *http.Request, path string) error {
-	_, err := v.m.guard.MayRead(r, path)
+	_, err := v.mirror.guard.MayRead(r, path)
 	return err
 }
 
@@ -35,66 +34,71 @@ func (v Viewer) MayRead(r *http.Request, path string) error {
 // policy forbids downloading it.
 func (v Viewer) Shows(r *http.Request, mv module.Version) bool {
 	man, _, err := v.manifest(r, mv)
-	return err == nil && !man.Record.IsZero() && v.m.guard.CheckShadowed(r.Context(), mv) == nil
+	return err == nil && !man.Record.IsZero() && v.mirror.guard.CheckShadowed(r.Context(), mv) == nil
 }
 
 // manifest returns the manifest and the alias of mv, if the client may read both the module's path
-// and its alias.
+// and its alias. The alias is the path of the repository that hosts a private module.
 func (v Viewer) manifest(r *http.Request, mv module.Version) (man artifact.Manifest, alias guard.Alias, err error) {
-	audience, err := v.m.guard.MayRead(r, mv.Path)
-	if err == nil && audience != guard.Public {
-		alias, err = v.m.guard.AliasOf(r.Context(), mv)
-		if err == nil {
-			_, err = v.m.guard.MayReadAs(r, mv.Path, alias)
+	audience, err := v.mirror.guard.MayRead(r, mv.Path)
+	if err != nil {
+		return man, alias, err
+	}
+
+	if audience != guard.Public {
+		if alias, err = v.mirror.guard.AliasOf(r.Context(), mv); err != nil {
+			return man, alias, err
+		}
+		if _, err := v.mirror.guard.MayReadAs(r, mv.Path, alias); err != nil {
+			return man, alias, err
 		}
 	}
 
-	if err == nil {
-		man, err = v.m.resolver.Manifest(r.Context(), mv)
-	}
+	man, err = v.mirror.resolver.Manifest(r.Context(), mv)
 	return man, alias, err
 }
 
-// Versions returns the versions of path that the client may see, in any order. If held is true, it
-// returns only those whose go.mod and zip are stored. The caller owns the slice.
-func (v Viewer) Versions(r *http.Request, path string, held bool) (versions []string, err error) {
-	audience, err := v.m.guard.MayRead(r, path)
+// Versions returns the versions of path that the client may see, in any order. If onlyHeld is true,
+// it returns only those whose go.mod and zip are stored. The caller owns the slice.
+func (v Viewer) Versions(r *http.Request, path string, onlyHeld bool) (versions []string, err error) {
+	audience, err := v.mirror.guard.MayRead(r, path)
 	switch {
 	case err != nil:
 		return nil, err
-	case held:
-		versions, err = v.m.resolver.Index.Held(r.Context(), path, nil)
+	case onlyHeld:
+		versions, err = v.mirror.resolver.Index.Held(r.Context(), path, nil)
 	default:
-		versions, err = v.m.resolver.Index.Versions(r.Context(), path)
+		versions, err = v.mirror.resolver.Index.Versions(r.Context(), path)
 	}
 	if err != nil && !artifact.IsAbsent(err) {
 		return nil, err
 	}
 
-	hasRight := func(alias string) bool { return v.m.guard.LoggedIn(r, alias) == nil }
+	hasRight := func(alias string) bool { return v.mirror.guard.LoggedIn(r, alias) == nil }
 	return slices.DeleteFunc(slices.Clone(versions), func(version string) bool {
 		mv := module.Version{Path: path, Version: version}
-		return audience != guard.Public && !v.m.guard.Shows(r.Context(), mv, hasRight)
+		return audience != guard.Public && !v.mirror.guard.Shows(r.Context(), mv, hasRight)
 	}), nil
 }
 
 // Listed returns the versions in the most recent list received from the module's source. They are
 // not necessarily stored.
 func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
-	audience, err := v.m.guard.MayRead(r, path)
+	audience, err := v.mirror.guard.MayRead(r, path)
 	if err != nil {
 		return nil, err
 	}
 
-	l, err := v.m.resolver.Index.Listing(r.Context(), path)
+	l, err := v.mirror.resolver.Index.Listing(r.Context(), path)
 	if artifact.IsAbsent(err) {
 		return nil, nil
 	}
 
 	// The client also needs access to the repository that hosts the module. A list does not
 	// identify the repository, so take it from @latest.
-	if audience != guard.Public && v.m.config.Private.IsFromGit(path) {
-		if _, refused := v.m.guard.MayReadAs(r, path, guard.AliasIn(l.Latest)); refused != nil || l.Latest == nil {
+	if audience != guard.Public && v.mirror.config.Private.IsFromGit(path) {
+		_, accessErr := v.mirror.guard.MayReadAs(r, path, guard.AliasIn(l.Latest))
+		if accessErr != nil || l.Latest == nil {
 			return nil, err
 		}
 	}
@@ -122,7 +126,7 @@ func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error)
 	}
 
 	s.Manifest = man
-	if info, err := artifact.ParseInfo(v.m.resolver.InfoOf(ctx, mv).Body); err == nil {
+	if info, err := artifact.ParseInfo(v.mirror.resolver.InfoOf(ctx, mv).Body); err == nil {
 		s.Released = info.Time
 	}
 
@@ -133,17 +137,19 @@ func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error)
 
 	removed, isRemoved := errors.AsType[*artifact.RemovedError](err)
 	switch {
-	case errors.Is(err, guard.ErrUndated), isRemoved && v.m.resolver.IsUnlisted(removed.Module.Path):
+	case errors.Is(err, guard.ErrUndated):
+		return s, nil // the rules cannot decide until the version's age is known
+	case isRemoved && v.mirror.resolver.IsUnlisted(removed.Module.Path):
+		return s, nil // the error would reveal a private module that this node must hide
 	case guard.IsRefusal(err):
 		s.Refusal = err
-	default:
-		return s, err
+		return s, nil
 	}
-	return s, nil
+	return s, err
 }
 
 func (v Viewer) check(ctx context.Context, mv module.Version, alias guard.Alias) error {
-	rules, err := v.m.guard.ModuleAs(ctx, mv.Path, alias)
+	rules, err := v.mirror.guard.ModuleAs(ctx, mv.Path, alias)
 	if err == nil {
 		_, err = rules.Check(ctx, guard.Question{Version: mv.Version, Zip: true})
 	}
@@ -153,7 +159,7 @@ func (v Viewer) check(ctx context.Context, mv module.Version, alias guard.Alias)
 // Open is like [Mirror.Open], but never fetches from the upstream.
 func (v Viewer) Open(r *http.Request, mv module.Version, k artifact.Kind) (*Content, error) {
 	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true}
-	return v.m.get(r.Context(), &reader{request: r, looking: true}, req)
+	return v.mirror.get(r.Context(), &reader{request: r, fromWebPage: true}, req)
 }
 
 // OpenRefused opens a verified zip although the rules refuse its version. If the zip is not stored,
@@ -168,7 +174,7 @@ func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error
 		return nil, err
 	}
 
-	a, err := v.readRefused(r.Context(), man, v.m.ids.of(r))
+	a, err := v.readRefused(r.Context(), man, v.mirror.ids.forRequest(r))
 	// A fetch can take minutes, so check the permissions again.
 	if err == nil {
 		_, err = v.mayReview(r, mv)
@@ -179,7 +185,7 @@ func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error
 	}
 
 	man.Zip = a.Ref
-	return (&Content{Manifest: man}).with(a), nil
+	return (&Content{Manifest: man}).withArtifact(a), nil
 }
 
 // Fetch stores a version as if the client had downloaded it, and returns the canonical version. The
@@ -189,21 +195,24 @@ func (v Viewer) Fetch(r *http.Request, mv module.Version) (string, error) {
 	if mv.Version == "" {
 		req.Op = artifact.OpLatest
 	}
-	c, err := v.m.Get(r.Context(), r, req)
+	c, err := v.mirror.Get(r.Context(), r, req)
 	if err != nil {
 		return "", err
 	}
 
 	body, err := io.ReadAll(c)
 	c.Close()
-	info, malformed := artifact.ParseInfo(body)
-	if err := cmp.Or(err, malformed); err != nil {
+	if err != nil {
+		return "", err
+	}
+	info, err := artifact.ParseInfo(body)
+	if err != nil {
 		return "", err
 	}
 
 	mv.Version = info.Version
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		if c, err = v.m.Open(r.Context(), r, mv, k); err != nil {
+		if c, err = v.mirror.Open(r.Context(), r, mv, k); err != nil {
 			return mv.Version, err
 		}
 		c.Close()

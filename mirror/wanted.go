@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Need says what a client requested from an offline mirror that did not have it.
+// Need is the kind of data that a client requested and an offline mirror could not supply.
 type Need string
 
 // The values of [Need].
@@ -77,5 +77,7 @@ func (m *Mirror) Lacks(ctx context.Context, mv module.Version, need Need) (bool,
 	}
 
 	man, err := m.resolver.Manifest(ctx, mv)
-	return need == NeedZip && man.Zip.IsZero() || need == NeedMod && man.Mod.IsZero(), err
+	lacksZip := need == NeedZip && man.Zip.IsZero()
+	lacksMod := need == NeedMod && man.Mod.IsZero()
+	return lacksZip || lacksMod, err
 }

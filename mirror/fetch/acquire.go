@@ -24,8 +24,8 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 		return err
 	}
 
-	// Check this here, because the mirror that we follow and peers that run an older release may
-	// treat a private module as public.
+	// Do not rely on the caller to leave out private modules. The followed mirror, or a peer that
+	// runs an older release, may treat them as public.
 	if f.config.Sums == nil && f.config.Private.IsServed(mv.Path) {
 		return fmt.Errorf("%s is private, and fetched when a client asks for it: %w", mv, artifact.ErrPolicy)
 	}
@@ -43,20 +43,21 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	ctx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
 
-	key, budget := flight.Key(k, mv), f.config.Flights.Budget(k)
+	key := flight.Key(k, mv)
+	budget := f.config.Flights.Budget(k)
 	if f.acquireLimit != nil && k == artifact.Zip {
 		budget += time.Duration(artifact.MaxZip/MinAcquireLimit) * time.Second
 	}
 	job := f.config.Flights.Job(key, budget, f.config.Flights.Slots(k))
 	job.Wait = budget
 
-	got, _, err := flight.Do(ctx, job, func(ctx context.Context) (fetched, error) {
+	got, _, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 		if f.acquireLimit == nil {
 			return f.ingest(ctx, mv, k, "follow", nil)
 		}
 		b, end := f.priorities.begin(key)
 		defer end()
-		return f.ingest(ctx, mv, k, "follow", transfer.UntilHurried(b, f.acquireLimit.WaitN))
+		return f.ingest(ctx, mv, k, "follow", transfer.UntilPromoted(b, f.acquireLimit.WaitN))
 	})
 	if err == nil && got.man.Ref(k).IsZero() {
 		err = artifact.ErrUnavailable
@@ -69,33 +70,33 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 
 // AcquireZips returns how many zips can be acquired concurrently so that each gets a bandwidth of
 // at least MinAcquireLimit. The argument caps the result.
-func (f *Fetcher) AcquireZips(most int) int {
+func (f *Fetcher) AcquireZips(maxZips int) int {
 	if limit := f.config.AcquireLimit; limit > 0 {
-		return min(max(int(limit/MinAcquireLimit), 1), most)
+		return min(max(int(limit/MinAcquireLimit), 1), maxZips)
 	}
-	return most
+	return maxZips
 }
 
 // priorities lifts the rate limit of a background fetch as soon as a client or a peer waits for it.
 type priorities struct {
 	mu      sync.Mutex     // guards both maps, which are indexed by flight key
 	waiting map[string]int // number of waiting requests
-	// paced holds the rate-limited fetches that are currently running.
-	paced map[string]*artifact.Background
+	// throttled holds the rate-limited fetches that are currently running.
+	throttled map[string]*artifact.Background
 }
 
 func newPriorities() *priorities {
-	return &priorities{waiting: map[string]int{}, paced: map[string]*artifact.Background{}}
+	return &priorities{waiting: map[string]int{}, throttled: map[string]*artifact.Background{}}
 }
 
-// wait records that a request is waiting for the fetch with the given key, which lifts the fetch's
-// rate limit. The caller must call done when it stops waiting.
-func (p *priorities) wait(key string) (done func()) {
+// addWaiter records that a request is waiting for the fetch with the given key, which lifts the
+// fetch's rate limit. The caller must call done when it stops waiting.
+func (p *priorities) addWaiter(key string) (done func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	p.waiting[key]++
-	p.paced[key].Promote()
+	p.throttled[key].Promote()
 
 	return func() {
 		p.mu.Lock()
@@ -113,7 +114,7 @@ func (p *priorities) begin(key string) (b *artifact.Background, end func()) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.paced[key] = b
+	p.throttled[key] = b
 	if p.waiting[key] > 0 {
 		b.Promote()
 	}
@@ -121,6 +122,6 @@ func (p *priorities) begin(key string) (b *artifact.Background, end func()) {
 	return b, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		delete(p.paced, key)
+		delete(p.throttled, key)
 	}
 }

@@ -18,8 +18,8 @@ func TestHurried(t *testing.T) {
 		}
 	}
 	h := newPriorities()
-	done := h.wait("a")
-	other := h.wait("a")
+	done := h.addWaiter("a")
+	other := h.addWaiter("a")
 	done()
 	b, end := h.begin("a")
 	if !isHurried(b) {
@@ -31,16 +31,16 @@ func TestHurried(t *testing.T) {
 	if isHurried(b) {
 		t.Error("who has gone hurries")
 	}
-	h.wait("b")()
+	h.addWaiter("b")()
 	if isHurried(b) {
 		t.Error("who waits for something else hurries")
 	}
-	h.wait("a")()
+	h.addWaiter("a")()
 	if !isHurried(b) {
 		t.Error("who comes later is not noticed")
 	}
 	end()
-	if len(h.waiting)+len(h.paced) > 0 {
-		t.Errorf("it remembers %v, %v", h.waiting, h.paced)
+	if len(h.waiting)+len(h.throttled) > 0 {
+		t.Errorf("it remembers %v, %v", h.waiting, h.throttled)
 	}
 }

@@ -11,20 +11,21 @@ import (
 	"modmirror/mirror/base/flight"
 )
 
-// Ahead is a fetch that no client has asked for yet; see package prefetch.
-type Ahead struct {
+// PrefetchRequest is a fetch that no client has asked for yet; see package prefetch.
+type PrefetchRequest struct {
 	Module module.Version
 	Kind   artifact.Kind
 	Slots  fairshare.Taker // limits concurrency, separately from the fetches for clients
 	Stop   context.Context // cancelling Stop aborts the fetch, unless Wanted reports true
-	Wanted func() bool
+	Wanted func() bool     // reports whether a client has requested the artifact in the meantime
 }
 
 // FetchAhead fetches an artifact unless it is already published. The outcome is OutcomeFetched if
 // this call did the fetching. The contents are returned only for a go.mod that is small enough to
 // parse.
-func (f *Fetcher) FetchAhead(a Ahead) (goMod []byte, _ artifact.Outcome, _ error) {
-	mv, k, flights := a.Module, a.Kind, f.config.Flights
+func (f *Fetcher) FetchAhead(a PrefetchRequest) (goMod []byte, _ artifact.Outcome, _ error) {
+	mv, k := a.Module, a.Kind
+	flights := f.config.Flights
 	ctx, cancel := context.WithTimeout(flights.Context(), flights.Budget(k))
 	defer cancel()
 
@@ -44,24 +45,32 @@ func (f *Fetcher) FetchAhead(a Ahead) (goMod []byte, _ artifact.Outcome, _ error
 		job = f.askJob(mv, k, a.Slots)
 	}
 
-	got, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (got fetched, err error) {
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		defer context.AfterFunc(a.Stop, func() {
-			if !a.Wanted() {
-				cancel(flight.ErrClosing)
-			}
-		})()
-
-		if f.config.Peers != nil {
-			got, err = f.askOwnerOrUpstream(ctx, mv, k, "look-ahead")
-		} else {
-			got, err = f.ingest(ctx, mv, k, "look-ahead", nil)
-		}
-		if err != nil && context.Cause(ctx) == flight.ErrClosing {
-			err = flight.ErrClosing
-		}
-		return got, err
+	got, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
+		return f.fetchUntilStopped(ctx, a)
 	})
 	return got.bytes, outcome, err
+}
+
+// fetchUntilStopped performs a prefetch. It returns [flight.ErrClosing] if a.Stop aborts the fetch.
+func (f *Fetcher) fetchUntilStopped(ctx context.Context, a PrefetchRequest) (got fetchResult, err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	unregister := context.AfterFunc(a.Stop, func() {
+		if !a.Wanted() {
+			cancel(flight.ErrClosing)
+		}
+	})
+	defer unregister()
+
+	const requestID = "look-ahead"
+	if f.config.Peers != nil {
+		got, err = f.askOwnerOrUpstream(ctx, a.Module, a.Kind, requestID)
+	} else {
+		got, err = f.ingest(ctx, a.Module, a.Kind, requestID, nil)
+	}
+	if err != nil && context.Cause(ctx) == flight.ErrClosing {
+		return got, flight.ErrClosing
+	}
+	return got, err
 }

@@ -81,6 +81,9 @@ type Upkeep struct {
 	Origin    string
 }
 
+// maxInspections is how many blobs that seem damaged are checked concurrently.
+const maxInspections = 4
+
 // Load reports client activity, so that background work can yield to it.
 type Load interface {
 	// Busy reports whether a request is being answered.
@@ -92,7 +95,7 @@ type Load interface {
 // Config configures a Fetcher. A field is required unless its comment says that it may be nil.
 type Config struct {
 	Upkeep
-	Site
+	SiteConfig
 	Index     resolve.Index
 	Store     *store.Store
 	Upstream  gate.Upstream  // nil if the mirror is offline
@@ -127,7 +130,7 @@ type Fetcher struct {
 	catalog      resolve.Catalog
 	gate         *gate.Gate
 	puller       *transfer.Puller
-	pending      *pending
+	pending      *pendingQueue
 	reviews      reviews
 	priorities   *priorities
 	acquireLimit *rate.Limiter  // may be nil
@@ -139,10 +142,10 @@ func New(c Config) (_ *Fetcher, err error) {
 	f := &Fetcher{
 		config:       c,
 		catalog:      resolve.Catalog{Index: c.Index},
-		pending:      newPending(c.Log),
+		pending:      newPendingQueue(c.Log),
 		priorities:   newPriorities(),
 		acquireLimit: transfer.NewLimiter(c.AcquireLimit),
-		inspections:  make(task.Semaphore, 4),
+		inspections:  make(task.Semaphore, maxInspections),
 	}
 
 	c.Garbage.Store = c.Store
@@ -216,7 +219,7 @@ func (f *Fetcher) gateConfig() gate.Config {
 
 func (f *Fetcher) syncerConfig() upkeep.SyncerConfig {
 	c := &f.config
-	k := upkeep.SyncerConfig{
+	syncer := upkeep.SyncerConfig{
 		Store:     c.Store,
 		Gate:      f.gate,
 		Catalog:   c.Changes,
@@ -224,7 +227,7 @@ func (f *Fetcher) syncerConfig() upkeep.SyncerConfig {
 		Databases: c.Databases,
 		Manifest:  f.catalog.Manifest,
 		Pull:      f.refill,
-		Read:      f.published,
+		Read:      f.notePublished,
 		Placement: c.Placement,
 		Origin:    c.Origin,
 		Scrub:     c.Scrub,
@@ -234,12 +237,12 @@ func (f *Fetcher) syncerConfig() upkeep.SyncerConfig {
 		Step:      c.Step,
 	}
 
-	k.Scrub.Busy = c.Load.Busy
+	syncer.Scrub.Busy = c.Load.Busy
 	if c.Garbage.Names != nil {
-		k.Settle = c.Garbage.Names.Settle
+		syncer.Settle = c.Garbage.Names.Settle
 	}
 	if _, ok := c.Peers.(transfer.BulkPeers); ok {
-		k.PullZips = f.puller.RefillZips
+		syncer.PullZips = f.puller.RefillZips
 	}
-	return k
+	return syncer
 }

@@ -30,8 +30,7 @@ import (
 // If the zip is published but no intact copy is available, it is "lost". This node then downloads
 // it again itself.
 //
-// Concurrent requests for an artifact share a single fetch, called a flight. Variables named "have"
-// hold the manifest as it was before the fetch.
+// Concurrent requests for an artifact share a single fetch, called a flight.
 
 // Artifact is a verified artifact, in memory or in a file. The receiver must call Close.
 type Artifact struct {
@@ -55,7 +54,8 @@ func (a *Artifact) Load(limit int64) error {
 		return nil
 	}
 
-	file, b := a.File, make([]byte, a.Ref.Size)
+	file := a.File
+	b := make([]byte, a.Ref.Size)
 	a.File = nil
 	defer file.Close()
 
@@ -66,9 +66,9 @@ func (a *Artifact) Load(limit int64) error {
 	return nil
 }
 
-// fetched is the result of a fetch. It holds the updated manifest, and the artifact's contents if
-// they are in memory.
-type fetched struct {
+// fetchResult is the result of a fetch. It holds the updated manifest, and the artifact's contents
+// if they are in memory.
+type fetchResult struct {
 	man   artifact.Manifest
 	bytes []byte
 }
@@ -92,13 +92,19 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		defer f.config.Room.Pin(mv)()
 	}
 
-	a, missing := f.openPublished(ctx, man, k)
-	isNew, isLost := artifact.IsAbsent(missing), errors.Is(missing, artifact.ErrDamaged)
-	switch {
-	case isNew && f.config.Upstream == nil:
+	a, openErr := f.openPublished(ctx, man, k)
+	isNew := artifact.IsAbsent(openErr)
+	isLost := errors.Is(openErr, artifact.ErrDamaged)
+	if !isNew && !isLost {
+		return a, openErr // either the artifact is open, or a fetch would not help
+	}
+
+	isOffline := f.config.Upstream == nil
+	if isNew && isOffline {
 		return a, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
-	case !isNew && !isLost, f.config.Upstream == nil, req.CachedOnly:
-		return a, missing
+	}
+	if isOffline || req.CachedOnly {
+		return a, openErr
 	}
 
 	if v := f.pending.get(k, mv); v != nil {
@@ -114,12 +120,12 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 	if isLost && (artifact.IsAbsent(err) || artifact.IsRefusal(err)) {
 		// The artifact was published, so it exists. If the upstream now answers "not found", or
 		// sends different bytes with the same sum, report an outage by not wrapping that error.
-		err = fmt.Errorf("%w; the upstream: %v", missing, err)
+		err = fmt.Errorf("%w; the upstream: %v", openErr, err)
 	}
 	// A retry can succeed as soon as either the upstream or a source of copies (a peer or the
 	// bucket) recovers, so the retry advice takes both errors into account.
 	if isLost {
-		err = retry.Either(err, missing)
+		err = retry.Either(err, openErr)
 	}
 	return a, err
 }
@@ -161,32 +167,32 @@ func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool
 // kindToFetch returns which kind of artifact to fetch in order to obtain kind k. This is normally
 // k. However, the first fetch of a private version stores all three artifacts at once, and is
 // treated as a zip fetch for deduplication, timeouts and concurrency limits.
-func (f *Fetcher) kindToFetch(have artifact.Manifest, k artifact.Kind) artifact.Kind {
-	if have.Record.IsZero() && f.config.Sums == nil && f.config.Private.IsServed(have.Module.Path) {
+func (f *Fetcher) kindToFetch(current artifact.Manifest, k artifact.Kind) artifact.Kind {
+	if current.Record.IsZero() && f.config.Sums == nil && f.config.Private.IsServed(current.Module.Path) {
 		return artifact.Zip
 	}
 	return k
 }
 
 // knownAbsent returns the cached "not found" of an artifact, or nil.
-func (f *Fetcher) knownAbsent(have artifact.Manifest, k artifact.Kind) error {
-	err := f.config.Resolver.Absent(flight.Key(f.kindToFetch(have, k), have.Module))
+func (f *Fetcher) knownAbsent(current artifact.Manifest, k artifact.Kind) error {
+	err := f.config.Resolver.Absent(flight.Key(f.kindToFetch(current, k), current.Module))
 	if err == nil || k != artifact.Zip && artifact.IsNoZip(err) {
 		return nil
 	}
-	return fmt.Errorf("%s %s: %w", have.Module, k, err)
+	return fmt.Errorf("%s %s: %w", current.Module, k, err)
 }
 
 // fetchMissing fetches and opens an artifact for a client, given the version's current manifest.
-func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k artifact.Kind,
+func (f *Fetcher) fetchMissing(ctx context.Context, current artifact.Manifest, k artifact.Kind,
 	id string) (Artifact, error) {
-	with := f.kindToFetch(have, k)
-	got, outcome, err := f.fetchOnce(ctx, have, with, id)
+	fetchKind := f.kindToFetch(current, k)
+	got, outcome, err := f.fetchOnce(ctx, current, fetchKind, id)
 	// If the version has no valid zip, its other artifacts were still committed. Ask for the one
 	// that the client wants.
-	if with != k && artifact.IsNoZip(err) {
-		with = k
-		got, outcome, err = f.fetchOnce(ctx, have, k, id)
+	if fetchKind != k && artifact.IsNoZip(err) {
+		fetchKind = k
+		got, outcome, err = f.fetchOnce(ctx, current, k, id)
 	}
 
 	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
@@ -195,11 +201,11 @@ func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k ar
 	switch {
 	case err != nil:
 		return Artifact{}, err
-	case with != k && got.man.Ref(k).IsZero():
-		// Fetching a private zip normally stores the info too. This time it did not, so fetch the info
-		// separately.
+	case fetchKind != k && got.man.Ref(k).IsZero():
+		// Fetching a private zip normally stores the info too. This time it did not, so fetch the
+		// info separately.
 		return f.fetchMissing(ctx, got.man, k, id)
-	case with == k && got.bytes != nil:
+	case fetchKind == k && got.bytes != nil:
 		return Artifact{Ref: got.man.Ref(k), Bytes: got.bytes, Outcome: outcome}, nil
 	}
 
@@ -211,18 +217,19 @@ func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k ar
 // fetchOnce starts a fetch of an artifact, or joins one in progress. A new artifact is requested
 // from its owner. If the manifest already lists the artifact, no peer could supply a copy, so this
 // node goes directly to the upstream.
-func (f *Fetcher) fetchOnce(ctx context.Context, have artifact.Manifest, k artifact.Kind,
-	id string) (got fetched, outcome artifact.Outcome, err error) {
-	mv := have.Module
+func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k artifact.Kind,
+	id string) (got fetchResult, outcome artifact.Outcome, err error) {
+	mv := current.Module
 	ctx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
 
 	err = f.config.Store.Err()
 	switch {
-	case err != nil: // the store cannot write, so a fetch would be pointless
-	case f.config.Peers != nil && have.Ref(k).IsZero():
+	case err != nil:
+		// The store cannot write, so skip the fetch and report its error below.
+	case f.config.Peers != nil && current.Ref(k).IsZero():
 		job := f.askJob(mv, k, f.config.Flights.Asks)
-		got, outcome, err = flight.Do(ctx, job, func(ctx context.Context) (fetched, error) {
+		got, outcome, err = flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 			return f.askOwnerOrUpstream(ctx, mv, k, id)
 		})
 	default:
@@ -242,14 +249,15 @@ func (f *Fetcher) fetchOnce(ctx context.Context, have artifact.Manifest, k artif
 // fetchUpstream starts a download from the upstream, or joins one in progress. If it joins a
 // background download, it lifts the rate limit.
 func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifact.Kind,
-	id string) (fetched, artifact.Outcome, error) {
-	key, flights := flight.Key(k, mv), f.config.Flights
-	defer f.priorities.wait(key)()
+	id string) (fetchResult, artifact.Outcome, error) {
+	key := flight.Key(k, mv)
+	flights := f.config.Flights
+	defer f.priorities.addWaiter(key)()
 	job := flights.Job(key, flights.Budget(k), flights.Slots(k))
-	return flight.Do(ctx, job, func(ctx context.Context) (fetched, error) {
+	return flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 		// A fetch for a peer may have finished in the meantime and be waiting for a quorum.
 		if err := f.pending.errorOf(k, mv); err != nil {
-			return fetched{}, err
+			return fetchResult{}, err
 		}
 		return f.ingest(ctx, mv, k, id, nil)
 	})
@@ -258,46 +266,46 @@ func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifa
 // ingest downloads, verifies and publishes an artifact, unless it was stored in the meantime. It
 // caches a "not found" error. A nil pace means no rate limit.
 func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind, id string,
-	pace gate.Pacer) (_ fetched, err error) {
+	pace gate.Pacer) (_ fetchResult, err error) {
 	defer func() { err = f.config.Resolver.NoteAbsent(flight.Key(k, mv), mv.Path, err) }()
 
-	have, err := f.catalog.Manifest(ctx, mv)
+	current, err := f.catalog.Manifest(ctx, mv)
 	if err != nil {
-		return fetched{}, err
+		return fetchResult{}, err
 	}
-	if err := f.config.Guard.MayStore(ctx, have, k); err != nil {
-		return fetched{}, err
+	if err := f.config.Guard.MayStore(ctx, current, k); err != nil {
+		return fetchResult{}, err
 	}
 
 	// Stop if the artifact is stored by now. Also stop if it is forged (the published bytes do not
 	// match the checksum record), because fetching again cannot repair that.
-	if a, err := f.openStored(ctx, have, k); err == nil || gate.IsForged(err) {
+	if a, err := f.openStored(ctx, current, k); err == nil || gate.IsForged(err) {
 		a.Close()
-		return fetched{have, a.Bytes}, err
+		return fetchResult{man: current, bytes: a.Bytes}, err
 	}
 	// This node has no source configured for this private module. Falling back to the public
 	// upstream would leak the module path.
-	if resolve.IsUnlisted(f.config.Private, have) {
-		return fetched{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
+	if resolve.IsUnlisted(f.config.Private, current) {
+		return fetchResult{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
 			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
 	}
 
-	man, b, err := f.ingestOrReplace(ctx, have, k, id, pace)
-	if errors.Is(err, artifact.ErrConflict) && have.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
+	man, b, err := f.ingestOrReplace(ctx, current, k, id, pace)
+	if errors.Is(err, artifact.ErrConflict) && current.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
 		return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
 	}
 	if err != nil {
-		return fetched{}, f.keepUncommitted(err)
+		return fetchResult{}, f.keepUncommitted(err)
 	}
 
-	if have.Ref(k).IsZero() {
-		f.published(ctx, mv)
+	if current.Ref(k).IsZero() {
+		f.notePublished(ctx, mv)
 	}
-	return fetched{man, b}, nil
+	return fetchResult{man: man, bytes: b}, nil
 }
 
-// published is called after an artifact of mv has reached this node's catalog.
-func (f *Fetcher) published(ctx context.Context, mv module.Version) {
+// notePublished is called after an artifact of mv has reached this node's catalog.
+func (f *Fetcher) notePublished(ctx context.Context, mv module.Version) {
 	f.config.Resolver.Published(ctx, mv)
-	f.pending.wake.Notify() // there is a quorum, so retry any pending commits
+	f.pending.wake.Notify() // the commit proves that there is a quorum, so retry pending commits
 }

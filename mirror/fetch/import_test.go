@@ -20,7 +20,7 @@ func TestImportYieldsToClients(t *testing.T) {
 			start := time.Now()
 			counts.answered.Add(requests)
 			for range 1000 {
-				im.yield(t.Context())
+				im.yieldToClients(t.Context())
 			}
 			if got := time.Since(start); got != want {
 				t.Errorf("after %d requests, imports paused for %v, want %v", requests, got, want)
@@ -30,7 +30,7 @@ func TestImportYieldsToClients(t *testing.T) {
 			took, start := make(chan time.Duration, 1), time.Now()
 			counts.answered.Add(1)
 			go func() {
-				im.yield(t.Context())
+				im.yieldToClients(t.Context())
 				took <- time.Since(start)
 			}()
 			for len(took) == 0 {

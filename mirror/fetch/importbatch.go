@@ -18,12 +18,13 @@ import (
 const batchTime = 5 * time.Second
 
 var (
-	errBatchOver      = fmt.Errorf("its batch has run out of time; send it again: %w", artifact.ErrUnavailable)
-	errPrivacyChanged = fmt.Errorf("the entries under `private` have changed; send it again: %w", artifact.ErrUnavailable)
+	errBatchTimeout   = fmt.Errorf("its batch has run out of time; send it again: %w", artifact.ErrUnavailable)
+	errPrivacyChanged = fmt.Errorf("the entries under `private` have changed; send it again: %w",
+		artifact.ErrUnavailable)
 )
 
-// batched is the state of one version of a batch.
-type batched struct {
+// batchItem is the state of one version of a batch.
+type batchItem struct {
 	Upload
 	private bool         // the module was private when the checks began
 	staged  *gate.Staged // nil if the version has failed the checks
@@ -34,21 +35,21 @@ type batched struct {
 // argument limits the number of concurrent checks. The result has one error per upload, which is
 // nil if the version was committed.
 func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int) []error {
-	open, cancel := context.WithTimeout(ctx, batchTime)
+	batchCtx, cancel := context.WithTimeout(ctx, batchTime)
 	defer cancel()
 
-	batch := make([]batched, len(uploads))
+	batch := make([]batchItem, len(uploads))
 	fairshare.Each(len(batch), min(max(jobs, 1), MaxImports), func(i int) {
 		b := &batch[i]
-		b.Upload, b.err = uploads[i], errBatchOver
+		b.Upload, b.err = uploads[i], errBatchTimeout
 
-		im.yield(open)
-		if open.Err() == nil {
-			b.err = im.inFlight(ctx, func(ctx context.Context) error { return im.stage(ctx, b) })
+		im.yieldToClients(batchCtx)
+		if batchCtx.Err() == nil {
+			b.err = im.runInSlot(ctx, func(ctx context.Context) error { return im.stage(ctx, b) })
 		}
 	})
 
-	err := im.inFlight(ctx, func(ctx context.Context) error {
+	err := im.runInSlot(ctx, func(ctx context.Context) error {
 		im.publishBatch(ctx, batch)
 		return nil
 	})
@@ -63,17 +64,17 @@ func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int)
 	return errs
 }
 
-func (im *Importer) stage(ctx context.Context, b *batched) error {
+func (im *Importer) stage(ctx context.Context, b *batchItem) error {
 	b.private = im.IsPrivate(b.Module.Path)
-	have, err := im.begin(ctx, b.Upload)
+	current, err := im.begin(ctx, b.Upload)
 	if err == nil {
-		b.staged, err = im.f.gate.Stage(ctx, have, b.Offer)
+		b.staged, err = im.fetcher.gate.Stage(ctx, current, b.Offer)
 	}
 	return err
 }
 
 // publishBatch publishes the staged versions, and sets their errors.
-func (im *Importer) publishBatch(ctx context.Context, batch []batched) {
+func (im *Importer) publishBatch(ctx context.Context, batch []batchItem) {
 	var staged []*gate.Staged
 	for i := range batch {
 		b := &batch[i]
@@ -85,7 +86,7 @@ func (im *Importer) publishBatch(ctx context.Context, batch []batched) {
 		}
 	}
 
-	im.f.gate.PublishStaged(ctx, staged)
+	im.fetcher.gate.PublishStaged(ctx, staged)
 
 	for i := range batch {
 		b := &batch[i]
@@ -98,13 +99,13 @@ func (im *Importer) publishBatch(ctx context.Context, batch []batched) {
 			b.err = flight.ErrClosing
 		}
 		if b.err == nil {
-			im.f.published(ctx, b.Module)
+			im.fetcher.notePublished(ctx, b.Module)
 		}
 	}
 }
 
 // readmit applies the rules again, because they may have changed while b waited for its batch.
-func (im *Importer) readmit(ctx context.Context, b *batched) error {
+func (im *Importer) readmit(ctx context.Context, b *batchItem) error {
 	if im.IsPrivate(b.Module.Path) != b.private {
 		return errPrivacyChanged
 	}

@@ -1,7 +1,6 @@
 package fetch
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,39 +28,42 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 		return artifact.Manifest{}, err
 	}
 
-	have, err := f.catalog.Manifest(ctx, mv)
-	if err != nil || !have.Ref(k).IsZero() {
-		return have, err
+	current, err := f.catalog.Manifest(ctx, mv)
+	if err != nil || !current.Ref(k).IsZero() {
+		return current, err
 	}
 
 	if f.config.Upstream == nil {
-		return have, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
+		return current, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
 	}
-	if err := cmp.Or(f.pending.errorOf(k, mv), f.knownAbsent(have, k)); err != nil {
-		return have, err
+	if err := f.pending.errorOf(k, mv); err != nil {
+		return current, err
 	}
-	if err := cmp.Or(f.config.Store.Err(), f.config.CheckSpace(0)); err != nil {
-		return have, fmt.Errorf("%s %s: %w", mv, k, err)
+	if err := f.knownAbsent(current, k); err != nil {
+		return current, err
+	}
+	if err := f.checkWritable(); err != nil {
+		return current, fmt.Errorf("%s %s: %w", mv, k, err)
 	}
 
-	writing, cancel := f.gate.WhileWriting(ctx)
+	writeCtx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
 
-	with := f.kindToFetch(have, k)
-	got, _, err := f.fetchUpstream(writing, mv, with, "peer")
+	fetchKind := f.kindToFetch(current, k)
+	got, _, err := f.fetchUpstream(writeCtx, mv, fetchKind, "peer")
 	// If the version has no valid zip, its other artifacts were still committed. Ask for the one
 	// that the peer wants.
-	if with != k && artifact.IsNoZip(err) {
-		with = k
-		got, _, err = f.fetchUpstream(writing, mv, k, "peer")
+	if fetchKind != k && artifact.IsNoZip(err) {
+		fetchKind = k
+		got, _, err = f.fetchUpstream(writeCtx, mv, k, "peer")
 	}
 	if err != nil {
-		return have, fmt.Errorf("%s %s: %w", mv, k, err)
+		return current, fmt.Errorf("%s %s: %w", mv, k, err)
 	}
 
 	// Fetching a private zip normally stores the info too. If it did not, fetch the info
 	// separately.
-	if with != k && got.man.Ref(k).IsZero() {
+	if fetchKind != k && got.man.Ref(k).IsZero() {
 		return f.FetchForPeer(ctx, mv, k)
 	}
 	return got.man, nil
@@ -70,8 +72,20 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 // checkRequest returns an error if the module path or version is invalid, or if this mirror does
 // not serve the module to anyone.
 func (f *Fetcher) checkRequest(mv module.Version, k artifact.Kind) error {
-	_, refused := f.config.Guard.AudienceOf(mv.Path)
-	return cmp.Or(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k}.Validate(), refused)
+	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k}
+	if err := req.Validate(); err != nil {
+		return err
+	}
+	_, err := f.config.Guard.AudienceOf(mv.Path)
+	return err
+}
+
+// checkWritable returns an error if the store has failed or the disk is full.
+func (f *Fetcher) checkWritable() error {
+	if err := f.config.Store.Err(); err != nil {
+		return err
+	}
+	return f.config.CheckSpace(0)
 }
 
 // askJob returns the job under which askOwnerOrUpstream runs. Its timeout is long enough to try the
@@ -80,8 +94,10 @@ func (f *Fetcher) askJob(mv module.Version, k artifact.Kind, slots fairshare.Tak
 	return f.config.Flights.Job("ask "+flight.Key(k, mv), 2*f.config.Flights.Budget(k)+catalogWait, slots)
 }
 
+// askOwnerOrUpstream gets an artifact through its owner, the node that downloads this version for
+// the whole cluster. If no peer takes the request, this node downloads the artifact itself.
 func (f *Fetcher) askOwnerOrUpstream(ctx context.Context, mv module.Version, k artifact.Kind,
-	id string) (fetched, error) {
+	id string) (fetchResult, error) {
 	got, done, ownerErr := f.askOwner(ctx, mv, k)
 	if done || ctx.Err() != nil {
 		return got, ownerErr
@@ -94,21 +110,21 @@ func (f *Fetcher) askOwnerOrUpstream(ctx context.Context, mv module.Version, k a
 // for example because it is the owner itself. That also happens if there is no quorum and this node
 // is allowed to serve the artifact uncommitted.
 func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
-	k artifact.Kind) (got fetched, done bool, err error) {
-	have, err := f.catalog.Manifest(ctx, mv)
+	k artifact.Kind) (got fetchResult, done bool, err error) {
+	current, err := f.catalog.Manifest(ctx, mv)
 	if err != nil {
 		return got, true, err
 	}
 	// The artifact may have been published since the caller read the catalog.
-	if !have.Ref(k).IsZero() {
+	if !current.Ref(k).IsZero() {
 		got, err = f.awaitCommit(ctx, mv, k)
 		return got, true, err
 	}
 
 	budget := f.config.Flights.Budget(k)
-	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
-	man, ok, err := f.config.Peers.Resolve(asking, mv, k)
-	err = artifact.ExplainTimeout(asking, f.config.Log, "another node", err)
+	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	man, ok, err := f.config.Peers.Resolve(askCtx, mv, k)
+	err = artifact.ExplainTimeout(askCtx, f.config.Log, "another node", err)
 	cancel()
 
 	switch {
@@ -124,7 +140,7 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 	}
 
 	if errors.Is(err, artifact.ErrNoQuorum) && f.ServesUncommitted(mv.Path) {
-		return fetched{}, false, nil
+		return fetchResult{}, false, nil
 	}
 	return got, true, err
 }
@@ -141,7 +157,7 @@ func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 
 // awaitCommit waits until an artifact that a peer has committed appears in the local catalog. The
 // local catalog, not the peer's response, determines which bytes clients receive.
-func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact.Kind) (fetched, error) {
+func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact.Kind) (fetchResult, error) {
 	budget := f.config.Flights.Budget(k) + catalogWait
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: catalogWait})
 	defer cancel()
@@ -153,34 +169,39 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 			changed = f.config.Changes.Wake()
 		}
 
-		have, err := f.catalog.Manifest(ctx, mv)
+		current, err := f.catalog.Manifest(ctx, mv)
 		if err != nil {
-			return fetched{}, err
+			return fetchResult{}, err
 		}
-		if !have.Ref(k).IsZero() {
-			f.published(ctx, mv)
-			// Do not copy the zip to this node yet. A private version is always fetched as a zip,
-			// even if the waiting clients want only its info.
-			if k == artifact.Zip {
-				return fetched{man: have}, nil
-			}
-			a, err := f.openPublished(ctx, have, k)
-			// The waiting clients cannot share one file, so each opens its own.
-			a.Close()
-			return fetched{have, a.Bytes}, artifact.NotAbsent(err)
+		if !current.Ref(k).IsZero() {
+			f.notePublished(ctx, mv)
+			return f.loadCommitted(ctx, current, k)
 		}
 
 		if err := f.config.Starved(); err != nil {
-			return fetched{}, err
+			return fetchResult{}, err
 		}
 		select {
 		case <-changed:
 		case <-time.After(catalogPoll):
 		case <-timeout:
-			return fetched{}, fmt.Errorf("another node has committed it, and it has not arrived here within %v: %w",
+			return fetchResult{}, fmt.Errorf("another node has committed it, and it has not arrived here within %v: %w",
 				catalogWait, artifact.ErrUnavailable)
 		case <-ctx.Done():
-			return fetched{}, context.Cause(ctx)
+			return fetchResult{}, context.Cause(ctx)
 		}
 	}
+}
+
+// loadCommitted returns the result of a fetch for an artifact that a peer has committed.
+func (f *Fetcher) loadCommitted(ctx context.Context, man artifact.Manifest, k artifact.Kind) (fetchResult, error) {
+	// Do not copy a zip to this node yet, because it may not be needed. A private version is always
+	// fetched as a zip, even if the waiting clients want only its info.
+	if k == artifact.Zip {
+		return fetchResult{man: man}, nil
+	}
+
+	a, err := f.openPublished(ctx, man, k)
+	a.Close() // the waiting clients cannot share one file, so each opens its own
+	return fetchResult{man: man, bytes: a.Bytes}, artifact.NotAbsent(err)
 }

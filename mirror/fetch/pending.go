@@ -26,14 +26,16 @@ const (
 	maxPending      = 1024
 	maxPendingBytes = 64 << 20
 
-	firstCommitRetry, lastCommitRetry = time.Second, 30 * time.Second
+	// The delay between attempts to commit doubles from the minimum up to the maximum.
+	minCommitDelay = time.Second
+	maxCommitDelay = 30 * time.Second
 )
 
-// pending holds the verified artifacts that are waiting for a quorum. The list is kept only in
+// pendingQueue holds the verified artifacts that are waiting for a quorum. The list is kept only in
 // memory, because anything read back from disk would have to be verified again. After a restart,
 // the next request refetches the artifact. Until then no manifest refers to its blob, which may be
 // garbage collected.
-type pending struct {
+type pendingQueue struct {
 	log  *slog.Logger
 	wake task.Signal // makes CommitPending try again now
 
@@ -42,7 +44,9 @@ type pending struct {
 	bytes int64
 }
 
-func newPending(log *slog.Logger) *pending { return &pending{log: log, wake: task.NewSignal()} }
+func newPendingQueue(log *slog.Logger) *pendingQueue {
+	return &pendingQueue{log: log, wake: task.NewSignal()}
+}
 
 // removePendingFiles removes the files in which earlier releases kept the pending artifacts.
 func removePendingFiles(s *store.Store, log *slog.Logger) {
@@ -56,7 +60,7 @@ func removePendingFiles(s *store.Store, log *slog.Logger) {
 // cost returns the approximate memory use of v, in bytes.
 func cost(v *gate.Verified) int64 { return int64(len(v.Small)+len(v.Manifest.Record.Text)) + 1<<10 }
 
-func (p *pending) add(v *gate.Verified) {
+func (p *pendingQueue) add(v *gate.Verified) {
 	mv := v.Manifest.Module
 	p.mu.Lock()
 	known := p.find(v.Kind, mv) != nil
@@ -67,22 +71,24 @@ func (p *pending) add(v *gate.Verified) {
 	}
 	p.mu.Unlock()
 
-	switch {
-	case known:
-	case full:
-		p.logOf(v).Warn("served uncommitted and not kept: too many files are waiting for a quorum")
-	default:
-		p.wake.Notify()
-		p.logOf(v).Info("served uncommitted, and kept until there is a quorum", "digest", v.Ref.Digest)
+	if known {
+		return
 	}
+	if full {
+		p.logOf(v).Warn("served uncommitted and not kept: too many files are waiting for a quorum")
+		return
+	}
+
+	p.wake.Notify()
+	p.logOf(v).Info("served uncommitted, and kept until there is a quorum", "digest", v.Ref.Digest)
 }
 
-func (p *pending) logOf(v *gate.Verified) *slog.Logger {
+func (p *pendingQueue) logOf(v *gate.Verified) *slog.Logger {
 	return p.log.With("module", v.Manifest.Module.Path, "version", v.Manifest.Module.Version, "kind", v.Kind)
 }
 
 // find is like get, but the caller must hold p.mu.
-func (p *pending) find(k artifact.Kind, mv module.Version) *gate.Verified {
+func (p *pendingQueue) find(k artifact.Kind, mv module.Version) *gate.Verified {
 	for _, v := range p.items {
 		if v.Kind == k && v.Manifest.Module == mv {
 			return v
@@ -91,27 +97,27 @@ func (p *pending) find(k artifact.Kind, mv module.Version) *gate.Verified {
 	return nil
 }
 
-func (p *pending) get(k artifact.Kind, mv module.Version) *gate.Verified {
+func (p *pendingQueue) get(k artifact.Kind, mv module.Version) *gate.Verified {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.find(k, mv)
 }
 
 // errorOf returns a [gate.UncommittedError] if an artifact is pending.
-func (p *pending) errorOf(k artifact.Kind, mv module.Version) error {
+func (p *pendingQueue) errorOf(k artifact.Kind, mv module.Version) error {
 	if v := p.get(k, mv); v != nil {
 		return &gate.UncommittedError{Verified: v, Err: fmt.Errorf("%s %s: %w", mv, k, artifact.ErrNoQuorum)}
 	}
 	return nil
 }
 
-func (p *pending) hasBlob(d artifact.Digest) bool {
+func (p *pendingQueue) hasBlob(d artifact.Digest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(p.items, func(v *gate.Verified) bool { return v.Small == nil && v.Ref.Digest == d })
 }
 
-func (p *pending) drop(v *gate.Verified) {
+func (p *pendingQueue) drop(v *gate.Verified) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if i := slices.Index(p.items, v); i >= 0 {
@@ -164,47 +170,47 @@ func (f *Fetcher) Pending() []*gate.Verified {
 // CommitPending commits the pending artifacts whenever there is a quorum, until ctx is done. An
 // artifact that conflicts with a peer's commit raises an alarm and is dropped.
 func (f *Fetcher) CommitPending(ctx context.Context) {
-	for wait := firstCommitRetry; ctx.Err() == nil; {
-		var again <-chan time.Time
+	for wait := minCommitDelay; ctx.Err() == nil; {
+		var retryTimer <-chan time.Time
 		if f.CommitOnce(ctx) {
-			wait = firstCommitRetry
+			wait = minCommitDelay
 		} else {
-			again = time.After(wait)
-			wait = min(2*wait, lastCommitRetry)
+			retryTimer = time.After(wait)
+			wait = min(2*wait, maxCommitDelay)
 		}
 
 		select {
 		case <-ctx.Done():
 		case <-f.pending.wake:
-		case <-again:
+		case <-retryTimer:
 		}
 	}
 }
 
 // CommitOnce tries to commit each pending artifact, and stops early if there is no quorum. It
-// reports whether all of them were dealt with.
+// reports whether every artifact was either committed or dropped after a permanent error.
 func (f *Fetcher) CommitOnce(ctx context.Context) bool {
-	left := false
+	needsRetry := false
 	for _, v := range f.Pending() {
-		committing, cancel := context.WithTimeout(ctx, f.config.Flights.Budget(v.Kind))
-		man, err := f.gate.Publish(committing, v)
+		commitCtx, cancel := context.WithTimeout(ctx, f.config.Flights.Budget(v.Kind))
+		man, err := f.gate.Publish(commitCtx, v)
 		cancel()
 		if err == nil {
 			f.pending.logOf(v).Info("committed a file that was served uncommitted", "first", man.Ref(v.Kind) == v.Ref)
 			f.config.Resolver.UpdateLists(ctx, v.Manifest.Module.Path)
 		}
 
-		isHopeless := artifact.IsRefusal(err) || errors.Is(err, artifact.ErrPolicy) || errors.Is(err, gate.ErrLost)
-		if err == nil || isHopeless {
+		isPermanent := artifact.IsRefusal(err) || errors.Is(err, artifact.ErrPolicy) || errors.Is(err, gate.ErrLost)
+		if err == nil || isPermanent {
 			f.pending.drop(v)
 			continue
 		}
 
-		left = true
+		needsRetry = true
 		if errors.Is(err, artifact.ErrNoQuorum) || ctx.Err() != nil {
 			break
 		}
 		f.pending.logOf(v).Info("cannot commit a served file yet", "err", err)
 	}
-	return !left
+	return !needsRetry
 }

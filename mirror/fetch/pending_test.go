@@ -14,7 +14,7 @@ import (
 
 // The pending artifacts are bounded. One that does not fit is still served.
 func TestPendingIsBounded(t *testing.T) {
-	f := &Fetcher{config: Config{PassThrough: true}, pending: newPending(slog.New(slog.DiscardHandler))}
+	f := &Fetcher{config: Config{PassThrough: true}, pending: newPendingQueue(slog.New(slog.DiscardHandler))}
 	var mv module.Version
 	for i := range maxPending + 1 {
 		mv = module.Version{Path: "example.com/x", Version: fmt.Sprintf("v1.0.%d", i)}

@@ -24,7 +24,7 @@ func (im *Importer) admitProven(ctx context.Context, o gate.Offer) (man artifact
 			return man, err
 		}
 	}
-	return im.f.catalog.Manifest(ctx, o.Module)
+	return im.fetcher.catalog.Manifest(ctx, o.Module)
 }
 
 // admitGoMod is the part of [Importer.admit] for a private version that is uploaded without its
@@ -36,7 +36,8 @@ func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.
 		return man, artifact.BadRequest("want a go.mod, and no zip")
 	}
 	if !im.IsPrivate(mv.Path) {
-		return man, fmt.Errorf("it is private in the source; give it a `match` entry under `private`: %w", artifact.ErrPolicy)
+		return man, fmt.Errorf("it is private in the source; give it a `match` entry under `private`: %w",
+			artifact.ErrPolicy)
 	}
 
 	man, err := artifact.NewManifest(mv, artifact.NewOwnRecord(mv, o.ZipSum, artifact.ModSum(o.Mod)))
@@ -44,18 +45,18 @@ func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.
 		return man, err
 	}
 
-	have, err := im.f.catalog.Manifest(ctx, mv)
-	if err != nil || have.Record.IsZero() {
+	current, err := im.fetcher.catalog.Manifest(ctx, mv)
+	if err != nil || current.Record.IsZero() {
 		return man, err
 	}
-	return have.Merge(man)
+	return current.Merge(man)
 }
 
 // checkAllowed returns an error if the rules refuse the zip of mv. It accepts a version of unknown
 // age, because an offline mirror could not fetch it later, once it is old enough. The minimum age
 // no longer applies when the zip is stored.
 func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
-	m, err := im.f.config.Guard.Module(ctx, mv.Path)
+	m, err := im.fetcher.config.Guard.Module(ctx, mv.Path)
 	if err == nil {
 		_, err = m.Check(ctx, guard.Question{Version: mv.Version, Zip: true})
 	}
@@ -67,5 +68,5 @@ func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 
 // ImportListing calls [resolve.Resolver.ImportListing].
 func (im *Importer) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
-	return im.f.config.Resolver.ImportListing(ctx, path, list, latest, at)
+	return im.fetcher.config.Resolver.ImportListing(ctx, path, list, latest, at)
 }

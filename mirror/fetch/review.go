@@ -45,7 +45,8 @@ func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Art
 	}
 
 	flights := f.config.Flights
-	_, _, err = flight.Do(ctx, flights.Job(key, flights.ZipBudget, flights.Zips), func(ctx context.Context) (any, error) {
+	job := flights.Job(key, flights.ZipBudget, flights.Zips)
+	_, _, err = flight.Do(ctx, job, func(ctx context.Context) (any, error) {
 		zip, err := f.gate.Review(ctx, man, id)
 		if err == nil {
 			f.reviews.add(flights.Context(), key, zip)
@@ -69,9 +70,9 @@ type reviews struct {
 }
 
 type reviewCopy struct {
-	key  string
-	zip  gate.Temporary
-	drop context.CancelFunc
+	key   string
+	zip   gate.Temporary
+	evict context.CancelFunc
 }
 
 func (r *reviews) open(key string) (Artifact, bool) {
@@ -93,7 +94,7 @@ func (r *reviews) add(ctx context.Context, key string, zip gate.Temporary) {
 	defer r.mu.Unlock()
 
 	ctx, drop := context.WithTimeout(ctx, reviewTime)
-	added := &reviewCopy{key, zip, drop}
+	added := &reviewCopy{key: key, zip: zip, evict: drop}
 	r.copies = append(r.copies, added)
 	context.AfterFunc(ctx, func() { r.remove(added) })
 
@@ -101,7 +102,7 @@ func (r *reviews) add(ctx context.Context, key string, zip gate.Temporary) {
 	for i, c := range slices.Backward(r.copies) {
 		size += c.zip.Size()
 		if size > maxReviewBytes || len(r.copies)-i > maxReviews {
-			c.drop()
+			c.evict()
 		}
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// Site configures a node at a remote site, which fetches only from a central mirror and applies
-// that mirror's rules. All other nodes use the zero value.
-type Site struct {
+// SiteConfig configures a node at a remote site, which fetches only from a central mirror and
+// applies that mirror's rules. All other nodes use the zero value.
+type SiteConfig struct {
 	// Sums gets the go.sum hashes of a private version from the centre.
 	Sums gate.Sums
 	// Room limits the disk space that zips may use. If it is nil, the node keeps all zips.
@@ -27,18 +27,18 @@ type Site struct {
 
 // ingestOrReplace is like [gate.Gate.Ingest], but lets an edge replace a zip that it has evicted.
 // The centre may by now have different bytes with the same sum, for example after a restore.
-func (f *Fetcher) ingestOrReplace(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string,
+func (f *Fetcher) ingestOrReplace(ctx context.Context, current artifact.Manifest, k artifact.Kind, id string,
 	pace gate.Pacer) (artifact.Manifest, []byte, error) {
-	man, b, err := f.gate.Ingest(ctx, have, k, id, pace)
+	man, b, err := f.gate.Ingest(ctx, current, k, id, pace)
 	if !errors.Is(err, gate.ErrOtherBytes) {
 		return man, b, err
 	}
 
-	if err := f.config.ForgetZip(ctx, have.Module); err != nil {
-		return have, nil, err
+	if err := f.config.ForgetZip(ctx, current.Module); err != nil {
+		return current, nil, err
 	}
-	have.Zip = artifact.Ref{}
-	return f.gate.Ingest(ctx, have, k, id, pace)
+	current.Zip = artifact.Ref{}
+	return f.gate.Ingest(ctx, current, k, id, pace)
 }
 
 // gateUpstream returns the upstream for the gate. On an edge, it reserves disk space for each zip
@@ -47,21 +47,22 @@ func (c *Config) gateUpstream() gate.Upstream {
 	if c.Room == nil || c.Upstream == nil {
 		return c.Upstream
 	}
-	return withinRoom{c.Upstream, c.Room}
+	return edgeUpstream{Upstream: c.Upstream, cache: c.Room}
 }
 
-type withinRoom struct {
+// edgeUpstream is an upstream whose zip downloads stay within the size limit of an edge's cache.
+type edgeUpstream struct {
 	gate.Upstream
-	room *upkeep.EdgeCache
+	cache *upkeep.EdgeCache
 }
 
-func (u withinRoom) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+func (u edgeUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	accept func(body io.Reader, size int64, source string) error) error {
 	if k != artifact.Zip {
 		return u.Upstream.Fetch(ctx, m, k, accept)
 	}
 	return u.Upstream.Fetch(ctx, m, k, func(body io.Reader, size int64, source string) error {
-		return u.room.Download(ctx, body, size, func(body io.Reader) error { return accept(body, size, source) })
+		return u.cache.Download(ctx, body, size, func(body io.Reader) error { return accept(body, size, source) })
 	})
 }
 

@@ -31,9 +31,9 @@ type Upstream interface {
 // access, the mirror's credentials are at fault rather than the client's. The client therefore gets
 // a 502, which is not cached, and the operator is alerted.
 type Sources struct {
-	// Repeated indicates that the caller retries failed requests, in which case an isolated failure
+	// CallerRetries indicates that the caller retries failed requests, in which case an isolated failure
 	// raises no alarm. Set it before the first use.
-	Repeated bool
+	CallerRetries bool
 
 	upstream Upstream
 	private  *private.List
@@ -42,12 +42,12 @@ type Sources struct {
 
 	// mu guards the fields below. Both maps are keyed by the module pattern with which a private
 	// source is configured.
-	mu      sync.Mutex
-	alarmed map[string]time.Time // when each source last caused an alarm
-	refused map[string]refusal   // the last request that each source denied
-	// followed identifies the version of the private configuration that followEntries last
+	mu          sync.Mutex
+	lastAlarm   map[string]time.Time // when each source last caused an alarm
+	lastRefusal map[string]refusal   // the last request that each source denied
+	// syncedEpoch identifies the version of the private configuration that syncConfig last
 	// processed. It is the epoch plus 1, so that 0 means none.
-	followed uint64
+	syncedEpoch uint64
 }
 
 type refusal struct {
@@ -72,24 +72,30 @@ func NewSources(up Upstream, l *private.List, events *gate.Reporter, metrics pro
 		"reason", "match")
 	set.MustRegister(metrics)
 
-	s := &Sources{upstream: up, private: l, events: events, failures: failures,
-		alarmed: map[string]time.Time{}, refused: map[string]refusal{}}
-	s.followEntries()
+	s := &Sources{
+		upstream:    up,
+		private:     l,
+		events:      events,
+		failures:    failures,
+		lastAlarm:   map[string]time.Time{},
+		lastRefusal: map[string]refusal{},
+	}
+	s.syncConfig()
 	return s
 }
 
-// followEntries catches up with changes to the private configuration. It forgets the refusals of
+// syncConfig catches up with changes to the private configuration. It forgets the refusals of
 // removed entries. It creates zero counters for new ones, so that Prometheus sees their first
 // failure as an increase. The caller must hold s.mu, except during construction.
-func (s *Sources) followEntries() {
+func (s *Sources) syncConfig() {
 	epoch := s.private.Epoch() + 1
-	if epoch == s.followed || s.upstream == nil {
+	if epoch == s.syncedEpoch || s.upstream == nil {
 		return
 	}
-	s.followed = epoch
+	s.syncedEpoch = epoch
 
 	served := s.private.Served()
-	maps.DeleteFunc(s.refused, func(match string, _ refusal) bool { return !slices.Contains(served, match) })
+	maps.DeleteFunc(s.lastRefusal, func(match string, _ refusal) bool { return !slices.Contains(served, match) })
 	for _, match := range served {
 		s.failures.WithLabelValues("refused", match)
 		s.failures.WithLabelValues("failed", match)
@@ -102,8 +108,8 @@ func (s *Sources) Refusing() (patterns []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.followEntries()
-	for match, r := range s.refused {
+	s.syncConfig()
+	for match, r := range s.lastRefusal {
 		if time.Since(r.at) < refusalTTL {
 			patterns = append(patterns, match)
 		}
@@ -116,12 +122,12 @@ func (s *Sources) Refusing() (patterns []string) {
 // Fetch implements [Upstream].
 func (s *Sources) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	accept func(io.Reader, int64, string) error) error {
-	var rejected error
+	var acceptErr error
 	err := s.upstream.Fetch(ctx, m, k, func(body io.Reader, size int64, source string) error {
-		rejected = accept(body, size, source)
-		return rejected
+		acceptErr = accept(body, size, source)
+		return acceptErr
 	})
-	if rejected != nil {
+	if acceptErr != nil {
 		// The source did respond, and it was we who rejected the download. That does not count as a
 		// failure of the source.
 		return err
@@ -156,31 +162,34 @@ func (s *Sources) Pushed(root string) {
 
 // observe notes the result of a request to a source, and returns the error for the client.
 func (s *Sources) observe(ctx context.Context, path string, err error) error {
-	e := s.private.Of(path)
-	if e == nil || e.Public {
+	entry := s.private.Of(path)
+	if entry == nil || entry.Public {
 		return err
 	}
 	if errors.Is(err, artifact.ErrWithheld) && !artifact.IsAbsent(err) {
 		return err
 	}
 
-	answered, refused := err == nil || artifact.IsAbsent(err), errors.Is(err, artifact.ErrPolicy)
+	answered := err == nil || artifact.IsAbsent(err)
+	refused := errors.Is(err, artifact.ErrPolicy)
 	s.mu.Lock()
 	if refused {
-		s.refused[e.Match] = refusal{path, time.Now()}
-	} else if answered && s.refused[e.Match].modulePath == path {
-		delete(s.refused, e.Match)
+		s.lastRefusal[entry.Match] = refusal{modulePath: path, at: time.Now()}
+	} else if answered && s.lastRefusal[entry.Match].modulePath == path {
+		delete(s.lastRefusal, entry.Match)
 	}
 	s.mu.Unlock()
 
 	switch {
 	case answered || errors.Is(ctx.Err(), context.Canceled):
-	case s.Repeated && retry.IsSingle(err):
+		return err // the source is not at fault
+	case s.CallerRetries && retry.IsSingle(err):
+		return err // raise an alarm only if the retry fails too
 	case refused:
-		s.alarm(e.Match, "refused", "refuses this mirror; renew the credentials of the entry", err)
-		return &credentialsError{e.Match}
+		s.alarm(entry.Match, "refused", "refuses this mirror; renew the credentials of the entry", err)
+		return &credentialsError{entry.Match}
 	default:
-		s.alarm(e.Match, "failed", "does not answer as it should", err)
+		s.alarm(entry.Match, "failed", "does not answer as it should", err)
 	}
 	return err
 }
@@ -190,9 +199,9 @@ func (s *Sources) alarm(match, reason, problem string, err error) {
 	s.failures.WithLabelValues(reason, match).Inc()
 
 	s.mu.Lock()
-	due := time.Since(s.alarmed[match]) >= alarmInterval
+	due := time.Since(s.lastAlarm[match]) >= alarmInterval
 	if due {
-		s.alarmed[match] = time.Now()
+		s.lastAlarm[match] = time.Now()
 	}
 	s.mu.Unlock()
 

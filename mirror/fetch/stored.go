@@ -22,13 +22,15 @@ func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k ar
 		return a, err
 	}
 
-	f.setAside(ctx, man, k, err)
+	f.quarantine(ctx, man, k, err)
 	// Try again, in case the error was transient or the blob has just been repaired.
 	if a, err := f.openStored(ctx, man, k); err == nil {
 		return a, nil
 	}
 
-	if f.config.Peers == nil && f.config.Bucket == nil || f.config.Room != nil { // an edge has no peers
+	hasOtherCopies := f.config.Peers != nil || f.config.Bucket != nil
+	isEdge := f.config.Room != nil // an edge gets missing blobs only from its upstream
+	if !hasOtherCopies || isEdge {
 		return a, err
 	}
 	return f.fetchFromPeer(ctx, man, k, err)
@@ -49,7 +51,7 @@ func (f *Fetcher) openStored(ctx context.Context, man artifact.Manifest, k artif
 
 	a.File, err = f.gate.Open(ctx, man, k)
 	if errors.Is(err, fs.ErrNotExist) && f.config.Placement != nil && k == artifact.Zip {
-		err = notCached{}
+		err = notCachedError{}
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = upkeep.ErrMissing
 	}
@@ -59,25 +61,25 @@ func (f *Fetcher) openStored(ctx context.Context, man artifact.Manifest, k artif
 	return a, nil
 }
 
-// notCached is the error for a missing zip on a node that keeps only some zips. It wraps
+// notCachedError is the error for a missing zip on a node that keeps only some zips. It wraps
 // [upkeep.ErrMissing], so that the zip is fetched in the same way as a lost one.
-type notCached struct{}
+type notCachedError struct{}
 
-func (notCached) Error() string { return "published, but not in this node's cache" }
-func (notCached) Unwrap() error { return upkeep.ErrMissing }
+func (notCachedError) Error() string { return "published, but not in this node's cache" }
+func (notCachedError) Unwrap() error { return upkeep.ErrMissing }
 
 // fetchFromPeer copies a blob from a peer or the bucket, and opens it. If none has the blob, it
 // wraps the given error, which says why the local copy could not be opened.
 func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k artifact.Kind,
-	lost error) (Artifact, error) {
+	openErr error) (Artifact, error) {
 	if f.config.Placement != nil {
 		defer f.config.Store.Reserve(man.Ref(k).Digest)() // prevent eviction until the blob is open
 	}
 
-	unstored, err := f.puller.Pull(ctx, man, k)
+	contents, err := f.puller.Pull(ctx, man, k)
 	switch {
-	case unstored != nil:
-		return Artifact{Ref: man.Ref(k), Bytes: unstored}, nil
+	case contents != nil:
+		return Artifact{Ref: man.Ref(k), Bytes: contents}, nil
 	case err == nil:
 		return f.openStored(ctx, man, k)
 	case gate.IsForged(err) || flight.IsWaitError(err) || ctx.Err() != nil:
@@ -86,7 +88,7 @@ func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k ar
 
 	f.config.Log.Info("no other node has the bytes that are missing here",
 		"module", man.Module.Path, "version", man.Module.Version, "kind", k, "digest", man.Ref(k).Digest, "err", err)
-	return Artifact{}, retry.Either(fmt.Errorf("%w; other nodes: %v", lost, err), err)
+	return Artifact{}, retry.Either(fmt.Errorf("%w; other nodes: %v", openErr, err), err)
 }
 
 // OpenZip opens the zip of a held version. The file is nil if this node has no disk space for it.
@@ -111,8 +113,8 @@ func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.
 		return err
 	}
 
-	if _, _, uerr := f.fetchUpstream(ctx, man.Module, k, "heal"); uerr != nil {
-		return fmt.Errorf("other nodes: %v; upstream: %w", err, uerr)
+	if _, _, upstreamErr := f.fetchUpstream(ctx, man.Module, k, "heal"); upstreamErr != nil {
+		return fmt.Errorf("other nodes: %v; upstream: %w", err, upstreamErr)
 	}
 	return nil
 }
@@ -121,17 +123,17 @@ func (f *Fetcher) damageJob(d artifact.Digest) flight.Job {
 	return f.config.Flights.Job("damaged "+d.String(), f.config.Flights.ZipBudget, f.inspections)
 }
 
-// setAside has the syncer check an unreadable blob and quarantine it, and waits for the result.
+// quarantine has the syncer check an unreadable blob and quarantine it, and waits for the result.
 // Errors are ignored: if the blob cannot be moved, the repair overwrites it.
-func (f *Fetcher) setAside(ctx context.Context, man artifact.Manifest, k artifact.Kind, why error) {
+func (f *Fetcher) quarantine(ctx context.Context, man artifact.Manifest, k artifact.Kind, readErr error) {
 	_, _, _ = flight.Do(ctx, f.damageJob(man.Ref(k).Digest), func(ctx context.Context) (any, error) {
-		return nil, f.Syncer.Unreadable(ctx, man, k, why)
+		return nil, f.Syncer.Unreadable(ctx, man, k, readErr)
 	})
 }
 
 // reportDamage asks the syncer to check and repair a blob. It does not wait.
-func (f *Fetcher) reportDamage(d artifact.Digest, by upkeep.Finder, why error) {
-	flight.Start(f.damageJob(d), func(ctx context.Context) (any, error) { return f.Syncer.Condemn(ctx, d, by, why) })
+func (f *Fetcher) reportDamage(d artifact.Digest, by upkeep.Finder, cause error) {
+	flight.Start(f.damageJob(d), func(ctx context.Context) (any, error) { return f.Syncer.Condemn(ctx, d, by, cause) })
 }
 
 // ReportShortRead requests a check of a blob after a response ended early. It does not wait.

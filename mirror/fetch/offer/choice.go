@@ -3,51 +3,40 @@ package offer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
-	"sync"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
 
-// alwaysDated is how many of a list's newest versions have their age looked up in advance.
-const alwaysDated = 8
-
-// choice holds the state for filtering the versions of a module during one request.
+// choice holds the state for filtering the versions of a module during one request. Its main
+// method, choose, removes three kinds of versions:
 //
-// The policy can put a hold on new versions, which refuses them until they reach a minimum age.
-// Finding a version's age ("dating" it) takes a checksum database lookup, and some modules have
-// thousands of versions. Only those that the go command might pick are therefore dated.
-//
-// The search goes from the newest version down to the first allowed one. It does so in each major
-// version, and in each minor version that has a stored zip. Any other version that is too young
-// stays in the list, and is refused when it is requested.
+//   - versions that a rule denies,
+//   - versions that have not reached the policy's minimum age (minage.go), and
+//   - versions that are retracted in the go.mod of a refused version (retractions.go).
 type choice struct {
 	rules
-	cachedOnly bool
+	cachedOnly bool     // the request must not use the network
 	stored     []string // allowed versions whose go.mod and zip are stored
-	// asking is the context for network requests. Its deadline is shorter than that of the client's
-	// request.
-	asking context.Context
-	// fault is the first error that occurred while looking up a version's age or retractions.
-	fault error
-	// own is set when filtering by the rules of an alias (the path of the hosting repository). It
-	// applies the rules of the module's own path first.
-	own *choice
+	// lookupCtx is the context for network requests. Its deadline is shorter than that of the
+	// client's request.
+	lookupCtx context.Context
+	// lookupErr is the first error that occurred while looking up a version's age or retractions.
+	lookupErr error
+	// ownPath is set when filtering by the rules of an alias (the path of the hosting repository).
+	// It holds the rules of the module's own path, which choose applies first.
+	ownPath *choice
 }
 
 func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context.CancelFunc, error) {
-	stored, err := r.held(ctx)
+	stored, err := r.heldVersions(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -56,12 +45,12 @@ func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context
 	if len(stored) > 0 {
 		wait = min(wait, r.LookupWait())
 	}
-	asking, cancel := context.WithTimeout(ctx, wait)
-	return &choice{rules: r, cachedOnly: cachedOnly, stored: stored, asking: asking}, cancel, nil
+	lookupCtx, cancel := context.WithTimeout(ctx, wait)
+	return &choice{rules: r, cachedOnly: cachedOnly, stored: stored, lookupCtx: lookupCtx}, cancel, nil
 }
 
-// held returns the allowed versions whose go.mod and zip are stored.
-func (r rules) held(ctx context.Context) ([]string, error) {
+// heldVersions returns the allowed versions whose go.mod and zip are stored.
+func (r rules) heldVersions(ctx context.Context) ([]string, error) {
 	const versionCost = 64 // approximate bytes
 
 	in := r.inputs(nil)
@@ -76,7 +65,7 @@ func (r rules) held(ctx context.Context) ([]string, error) {
 
 	// IsDenied reads the catalog, so it cannot be passed to Held as a callback: the reads would
 	// nest.
-	allowed := only(all, func(v string) bool { return !r.IsDenied(ctx, v) })
+	allowed := filterVersions(all, func(v string) bool { return !r.IsDenied(ctx, v) })
 	if ctx.Err() == nil {
 		r.allowedHeld.put(in, allowed, len(all)*versionCost, len(all))
 	}
@@ -86,7 +75,7 @@ func (r rules) held(ctx context.Context) ([]string, error) {
 // isComplete reports whether the filtering finished without errors. Only then may its result be
 // cached for other requests.
 func (c *choice) isComplete(ctx context.Context) bool {
-	return c.fault == nil && ctx.Err() == nil && (c.own == nil || c.own.fault == nil)
+	return c.lookupErr == nil && ctx.Err() == nil && (c.ownPath == nil || c.ownPath.lookupErr == nil)
 }
 
 // list returns the given version list with the refused versions removed.
@@ -102,7 +91,7 @@ func (r rules) list(ctx context.Context, all *resolve.Answer, cachedOnly bool) (
 	}
 	defer cancel()
 
-	end, err := c.reserve(ctx, all.Body)
+	end, err := c.reserveMemory(ctx, all.Body)
 	if err != nil {
 		return nil, err
 	}
@@ -150,10 +139,10 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 		if own.rules, err = r.rulesOf(ctx, r.path, guard.Alias{}); err != nil {
 			return nil, err
 		}
-		c.own = &own
+		c.ownPath = &own
 	}
 
-	refusal := c.datedVerdict(ctx, info.Version)
+	refusal := c.checkVersion(ctx, info.Version)
 	if refusal == nil {
 		_, refusal = c.Check(ctx, withInfo)
 		if !guard.IsRefusal(refusal) {
@@ -170,28 +159,15 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	return c.config.Resolver.InfoOf(ctx, c.At(newest)), nil
 }
 
-// reserve waits until there is enough memory to filter a list, which takes about 15 times the
+// reserveMemory waits until there is enough memory to filter a list, which takes about 15 times the
 // list's size. The caller must call end to release the reservation.
-func (c *choice) reserve(ctx context.Context, list []byte) (end func(), err error) {
+func (c *choice) reserveMemory(ctx context.Context, list []byte) (end func(), err error) {
 	// Short lists use so little memory that they need not wait.
 	if len(list) <= fairshare.LargeSize {
 		return func() {}, nil
 	}
 	ctx, end = c.longLists.Task(ctx)
 	return end, fairshare.Reserve(ctx, int64(len(list)))
-}
-
-// datedVerdict returns nil if a version may be offered. If that depends on the version's age and
-// the age is unknown, it looks the age up when possible.
-func (c *choice) datedVerdict(ctx context.Context, version string) error {
-	err := c.verdict(ctx, version, false)
-	if errors.Is(err, guard.ErrUndated) && !c.cachedOnly && c.fault == nil {
-		err = c.verdict(c.asking, version, true)
-	}
-	if err != nil && !guard.IsRefusal(err) && !errors.Is(err, guard.ErrUndated) {
-		c.fault = cmp.Or(c.fault, err)
-	}
-	return err
 }
 
 // newest returns the allowed version that @latest prefers, or "" if there is none.
@@ -203,13 +179,13 @@ func (c *choice) newest(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	in := c.inputs(list, c.cachedOnly, c.own != nil)
+	in := c.inputs(list, c.cachedOnly, c.ownPath != nil)
 	newest, ok := c.newestAllowed.get(in)
 	if ok {
 		return newest, nil
 	}
 
-	end, err := c.reserve(ctx, list)
+	end, err := c.reserveMemory(ctx, list)
 	if err != nil {
 		return "", err
 	}
@@ -246,7 +222,7 @@ func (c *choice) knownCommits(ctx context.Context) (all, allowed []string, err e
 		return nil, nil, err
 	}
 
-	all = only(published, module.IsPseudoVersion)
+	all = filterVersions(published, module.IsPseudoVersion)
 	allowed, err = c.choose(ctx, all)
 	return all, allowed, err
 }
@@ -255,177 +231,49 @@ func (c *choice) knownCommits(ctx context.Context) (all, allowed []string, err e
 func (c *choice) release(version string) string { return names.Release(c.At(version)) }
 
 // compare orders versions as the go command prefers them. Among the toolchains of one release, it
-// prefers linux-amd64, whose record is the oldest in practice.
+// prefers linux-amd64. That platform usually enters the checksum database first, so its record
+// gives the best estimate of the release's age.
 func (c *choice) compare(a, b string) int {
-	linux := func(v string) int { return len(v) - len(strings.TrimSuffix(v, ".linux-amd64")) }
-	return cmp.Or(resolve.CompareLatest(c.release(a), c.release(b)), linux(a)-linux(b))
+	if order := resolve.CompareLatest(c.release(a), c.release(b)); order != 0 {
+		return order
+	}
+	return platformRank(a) - platformRank(b)
+}
+
+// platformRank returns 1 for a toolchain for linux-amd64, and 0 for any other version.
+func platformRank(version string) int {
+	if strings.HasSuffix(version, ".linux-amd64") {
+		return 1
+	}
+	return 0
 }
 
 // choose filters out the versions that are refused, or that a refused version retracts. During an
 // outage it also omits versions of unknown age, so that go commands continue with stored versions.
 func (c *choice) choose(ctx context.Context, versions []string) ([]string, error) {
-	if c.own != nil {
+	if c.ownPath != nil {
 		var err error
-		if versions, err = c.own.choose(ctx, versions); err != nil {
+		if versions, err = c.ownPath.choose(ctx, versions); err != nil {
 			return nil, err
 		}
 	}
 
-	kept := only(versions, func(v string) bool { return !c.IsDenied(ctx, v) && !c.IsRetracted(v) })
-	mayHold := only(kept, func(v string) bool { return c.Rule(v).MayHold() })
-	if len(kept) == 0 || len(mayHold) == 0 && len(kept) == len(versions) {
+	kept := filterVersions(versions, func(v string) bool { return !c.IsDenied(ctx, v) && !c.IsRetracted(v) })
+	withMinAge := filterVersions(kept, func(v string) bool { return c.Rule(v).MayHold() })
+	allAllowed := len(withMinAge) == 0 && len(kept) == len(versions)
+	if len(kept) == 0 || allAllowed {
 		return kept, nil
 	}
 
-	slices.SortFunc(mayHold, func(a, b string) int { return c.compare(b, a) })
-	c.lookUp(ctx, mayHold[:min(len(mayHold), alwaysDated)])
-	retracted := c.hiddenRetractions(ctx, versions).Contains
-	young := c.young(ctx, slices.DeleteFunc(mayHold, retracted))
-	kept = slices.DeleteFunc(kept, func(v string) bool { return young[v] || retracted(v) })
+	slices.SortFunc(withMinAge, func(a, b string) int { return c.compare(b, a) }) // newest first
+	c.lookUpAges(ctx, withMinAge[:min(len(withMinAge), eagerAgeLookups)])
+	isRetracted := c.hiddenRetractions(ctx, versions).Contains
+	tooYoung := c.findTooYoung(ctx, slices.DeleteFunc(withMinAge, isRetracted))
+	kept = slices.DeleteFunc(kept, func(v string) bool { return tooYoung[v] || isRetracted(v) })
 
-	if c.fault != nil && (len(c.stored) == 0 || ctx.Err() != nil) {
-		return nil, artifact.NotAbsent(c.fault)
+	// A failed lookup is tolerated as long as the client can fall back on a stored version.
+	if c.lookupErr != nil && (len(c.stored) == 0 || ctx.Err() != nil) {
+		return nil, artifact.NotAbsent(c.lookupErr)
 	}
 	return kept, nil
-}
-
-// lookUp looks up the ages of the versions concurrently, so that the guard has them cached. It
-// ignores errors, because datedVerdict encounters and reports them later.
-func (c *choice) lookUp(ctx context.Context, versions []string) {
-	var g sync.WaitGroup
-	for _, v := range versions {
-		if !c.cachedOnly && c.release(v) == v && errors.Is(c.verdict(ctx, v, false), guard.ErrUndated) {
-			g.Go(func() { _ = c.verdict(c.asking, v, true) })
-		}
-	}
-	g.Wait()
-}
-
-// young returns the set of versions to hide because they have not reached the minimum age. The
-// input must be sorted with the most preferred version first.
-func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
-	young := map[string]bool{}
-	// settled holds the series, such as "v1" and "v1.2", in which an allowed version has been
-	// found.
-	settled := map[string]bool{}
-	// used holds the minor series, such as "v1.2", for which a zip is stored.
-	used := map[string]bool{}
-	for _, v := range c.stored {
-		used[semver.MajorMinor(c.release(v))] = true
-	}
-
-	var last, highest string // the previous release, and the highest allowed one
-	var releases int
-	var hidden bool
-	for _, v := range versions {
-		// Decide once per release, because all platforms of a Go toolchain are allowed or refused
-		// together.
-		if release := c.release(v); release != last {
-			major, minor := semver.Major(release), semver.MajorMinor(release)
-			mayBePicked := !settled[major] || used[minor] && !settled[minor] || semver.Compare(release, highest) > 0
-			isRecent := releases < alwaysDated
-			// The ages of recent versions were looked up in advance, except for toolchains.
-			isToolchain := release != v
-
-			if mayBePicked || isRecent && isToolchain {
-				hidden = c.datedVerdict(ctx, v) != nil
-			} else {
-				// The go command will not pick this version, so use only what is already known. A
-				// failed lookup for an older tag must not make the whole list fail.
-				hidden = isRecent && guard.IsRefusal(c.verdict(ctx, v, false))
-			}
-
-			if !hidden {
-				settled[major], settled[minor] = true, true
-				highest = slices.MaxFunc([]string{highest, release}, semver.Compare)
-			}
-			last = release
-			releases++
-		}
-
-		if hidden {
-			young[v] = true
-		}
-	}
-
-	for _, v := range c.stored {
-		delete(young, v)
-	}
-	return young
-}
-
-// hiddenRetractions returns the retractions of the newest version, if that version is hidden. The
-// go command would miss them, because it reads only those of the newest listed version
-// (go.dev/ref/mod#go-mod-file-retract).
-func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod.Retractions {
-	withGoMod := only(versions, func(v string) bool { return semver.Build(v) == "" && c.release(v) == v })
-	if len(withGoMod) == 0 {
-		return nil
-	}
-
-	newest := resolve.Newest(c.path, withGoMod).Version
-	if c.CentreRetracts(newest) {
-		return nil
-	}
-	if c.datedVerdict(ctx, newest) == nil {
-		return nil
-	}
-
-	found, err := c.retractionsOf(ctx, c.At(newest), true)
-	if err != nil && !c.cachedOnly && c.fault == nil {
-		found, err = retry.Briefly(c.asking, c.config.Retry, func(ctx context.Context) (gomod.Retractions, error) {
-			return c.retractionsOf(ctx, c.At(newest), false)
-		})
-		if artifact.IsFailure(err) {
-			c.fault = err
-		}
-	}
-	return found
-}
-
-func goModOf(mv module.Version, cachedOnly bool) artifact.Request {
-	return artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Mod, CachedOnly: cachedOnly}
-}
-
-// retractionsOf returns the retractions in the go.mod of mv. A malformed or huge file has none.
-func (f *Filter) retractionsOf(ctx context.Context, mv module.Version, cachedOnly bool) (gomod.Retractions, error) {
-	if err := f.config.Guard.CheckShadowed(ctx, mv); err != nil {
-		return nil, err
-	}
-
-	key, req := mv.String(), goModOf(mv, cachedOnly)
-	if known, ok := f.retracted.Get(key); ok {
-		return known, nil
-	}
-
-	man, err := f.config.Fetcher.Lookup(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	goMod, err := f.config.Fetcher.Get(ctx, req, man, "policy")
-	if err != nil {
-		return nil, err
-	}
-	// Use a closure, so that Close sees the changes that Load makes to goMod.
-	defer func() { goMod.Close() }()
-
-	leave, err := f.parsing.Take(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer leave()
-
-	known, ok := f.retracted.Get(key)
-	if ok {
-		return known, nil
-	}
-
-	if err := goMod.Load(gomod.MaxRead); err != nil {
-		return nil, err
-	}
-	if parsed, err := gomod.Parse(goMod.Bytes); err == nil {
-		known = parsed.Retract
-	}
-	f.retracted.Put(key, known, known.Size(), 0)
-	return known, nil
 }

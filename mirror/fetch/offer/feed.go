@@ -53,9 +53,9 @@ func (x filteredFeed) Changes(ctx context.Context, from int64) iter.Seq2[artifac
 	}
 }
 
-// filterChange removes the refused artifacts from c, and reports whether clients may see c.
-func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible bool, err error) {
-	man := &c.Manifest
+// filterChange removes the refused artifacts from a change, and reports whether clients may see it.
+func (f *Filter) filterChange(ctx context.Context, change *artifact.Change) (visible bool, err error) {
+	man := &change.Manifest
 	var alias guard.Alias
 	if man.Record.IsOwn() {
 		alias, err = f.config.Guard.AliasOf(ctx, man.Module)
@@ -63,8 +63,8 @@ func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible 
 			return false, err
 		}
 
-		may, _ := ctx.Value(aliasRightKey{}).(AliasRight)
-		if alias.Path != "" && (may == nil || !may(man.Module.Path, alias)) {
+		mayRead, _ := ctx.Value(aliasRightKey{}).(AliasRight)
+		if alias.Path != "" && (mayRead == nil || !mayRead(man.Module.Path, alias)) {
 			return false, nil
 		}
 	}
@@ -73,12 +73,12 @@ func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible 
 		return false, nil
 	}
 
-	err = f.storedVerdict(ctx, man.Module, guard.Alias{})
+	err = f.checkStored(ctx, man.Module, guard.Alias{})
 	if err == nil && alias.Path != "" {
-		err = f.storedVerdict(ctx, man.Module, alias)
+		err = f.checkStored(ctx, man.Module, alias)
 	}
 	if err != nil && guard.IsRefusal(err) {
-		c.Refused = true
+		change.Refused = true
 		man.Info, man.Zip = artifact.Ref{}, artifact.Ref{}
 		err = nil
 	}
@@ -87,10 +87,11 @@ func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible 
 	return !empty && !resolve.IsUnlisted(f.config.Private, *man), err
 }
 
-func (f *Filter) storedVerdict(ctx context.Context, mv module.Version, alias guard.Alias) error {
+// checkStored returns nil if the rules allow a stored version. It does not use the network.
+func (f *Filter) checkStored(ctx context.Context, mv module.Version, alias guard.Alias) error {
 	r, err := f.rulesOf(ctx, mv.Path, alias)
 	if err != nil {
 		return err
 	}
-	return r.verdict(ctx, mv.Version, false)
+	return r.checkLocally(ctx, mv.Version)
 }

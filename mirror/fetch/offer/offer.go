@@ -42,7 +42,7 @@ type Signer interface {
 		prove func(context.Context) (artifact.Record, error)) bool
 }
 
-// Config configures a Filter. A field is required unless its comment says what nil means.
+// Config configures a Filter. All fields are required, except Private and OwnSumDB.
 type Config struct {
 	Guard      *guard.Guard
 	Resolver   *resolve.Resolver
@@ -56,36 +56,36 @@ type Config struct {
 
 // Filter filters the answers of one node. It is safe for concurrent use.
 type Filter struct {
-	config    Config
-	staleWait time.Duration
-	failed    *lru.Cache[string, failedFetch]       // by module path
-	retracted *lru.Cache[string, gomod.Retractions] // by path@version
-	parsing   task.Semaphore                        // one slot; held while a go.mod is read and parsed
+	config        Config
+	staleWait     time.Duration
+	failedFetches *lru.Cache[string, failedFetch]       // by module path
+	retractions   *lru.Cache[string, gomod.Retractions] // by path@version
+	parsing       task.Semaphore                        // one slot; held while a go.mod is read and parsed
 	// longLists limits how many long version lists are filtered concurrently.
 	longLists *fairshare.Large
 
 	// Results that are reused for modules with many versions; see reuse.go.
-	allowedLists  results[*resolve.Answer]
-	allowedHeld   results[[]string]
-	newestAllowed results[string]
-	newestKnown   results[string] // the newest version, whether or not the rules allow it
+	allowedLists  resultCache[*resolve.Answer]
+	allowedHeld   resultCache[[]string]
+	newestAllowed resultCache[string]
+	newestKnown   resultCache[string] // the newest version, whether or not the rules allow it
 }
 
 // New returns a Filter.
 func New(c Config) *Filter {
 	const cacheBytes = 4 << 20
 	return &Filter{
-		config:    c,
-		staleWait: c.Resolver.Settings().StaleWait,
-		failed:    lru.New[string, failedFetch](cacheBytes),
-		retracted: lru.New[string, gomod.Retractions](cacheBytes),
-		parsing:   make(task.Semaphore, 1),
-		longLists: fairshare.NewLarge(2),
+		config:        c,
+		staleWait:     c.Resolver.Settings().StaleWait,
+		failedFetches: lru.New[string, failedFetch](cacheBytes),
+		retractions:   lru.New[string, gomod.Retractions](cacheBytes),
+		parsing:       make(task.Semaphore, 1),
+		longLists:     fairshare.NewLarge(2),
 
-		allowedLists:  newResults[*resolve.Answer](),
-		allowedHeld:   newResults[[]string](),
-		newestAllowed: newResults[string](),
-		newestKnown:   newResults[string](),
+		allowedLists:  newResultCache[*resolve.Answer](),
+		allowedHeld:   newResultCache[[]string](),
+		newestAllowed: newResultCache[string](),
+		newestKnown:   newResultCache[string](),
 	}
 }
 
@@ -93,28 +93,39 @@ func New(c Config) *Filter {
 type rules struct {
 	*Filter
 	guard.Module
-	path, alias string
-	state       state
+	path string
+	// alias is the path of the repository that hosts the module, if the snapshot holds the rules
+	// for that repository. It is empty if the snapshot holds the rules for path itself.
+	alias string
+	state state // identifies the snapshot in the caches of results
 }
 
+// rulesOf returns the current rules for a module's alias, or for its own path if alias is zero.
 func (f *Filter) rulesOf(ctx context.Context, path string, alias guard.Alias) (rules, error) {
 	// Capture the state before reading the rules. If they change in between, results cached under
 	// this state are already out of date and will not be reused.
 	state := f.stateOf(path)
 	m, err := f.config.Guard.ModuleAs(ctx, path, alias)
-	return rules{f, m, path, alias.Path, state}, err
+	return rules{Filter: f, Module: m, path: path, alias: alias.Path, state: state}, err
 }
 
 // inputs returns the cache key for the result of applying these rules to an upstream answer.
 func (r rules) inputs(answer []byte, options ...bool) inputs {
-	in := inputs{fmt.Sprintln(r.path, r.alias, options), r.state, answer}
+	in := inputs{key: fmt.Sprintln(r.path, r.alias, options), state: r.state, answer: answer}
 	in.state.nextWaiverEnd = r.NextWaiverEnd().Unix()
 	return in
 }
 
-// verdict returns nil if a version may be offered; see [guard.Module.Check].
-func (r rules) verdict(ctx context.Context, version string, lookUp bool) error {
-	_, err := r.Check(ctx, guard.Question{Version: version, LookUp: lookUp})
+// checkLocally returns nil if a version may be offered. It does not use the network, so it returns
+// [guard.ErrUndated] if the decision depends on the version's age and this node does not know it.
+func (r rules) checkLocally(ctx context.Context, version string) error {
+	_, err := r.Check(ctx, guard.Question{Version: version})
+	return err
+}
+
+// checkWithLookup is like checkLocally, but asks other hosts for missing facts, such as the age.
+func (r rules) checkWithLookup(ctx context.Context, version string) error {
+	_, err := r.Check(ctx, guard.Question{Version: version, LookUp: true})
 	return err
 }
 
@@ -127,7 +138,7 @@ func (f *Filter) CheckShadowed(ctx context.Context, req artifact.Request) error 
 	refusal := f.config.Guard.CheckShadowed(ctx, req.Module)
 	mayAsk := req.Kind == artifact.Info && !req.CachedOnly && !f.config.Resolver.IsOffline()
 	if refusal != nil && guard.IsRefusal(refusal) && mayAsk {
-		if _, _, err := f.config.Resolver.Query(ctx, req.Module, false); artifact.IsAbsent(err) {
+		if _, _, err := f.config.Resolver.Query(ctx, req.Module, resolve.AllowNetwork); artifact.IsAbsent(err) {
 			return fmt.Errorf("%v; its private source lacks it: %w", refusal, err)
 		}
 	}
@@ -135,12 +146,13 @@ func (f *Filter) CheckShadowed(ctx context.Context, req artifact.Request) error 
 }
 
 // CheckRequest returns an error if the rules refuse the requested artifact. It is called before the
-// artifact is opened or fetched. If lasting is false, the response must not be cached.
+// artifact is opened or fetched. cacheable reports whether the decision is valid until the rules
+// change. If it is false, the next request must be checked again.
 //
 // Most info requests are checked later by CheckInfo, because a request for a version that does not
 // exist must get a 404 rather than a refusal.
 func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias guard.Alias,
-	id string) (lasting bool, err error) {
+	id string) (cacheable bool, err error) {
 	if req.Kind == artifact.Mod {
 		return true, nil
 	}
@@ -155,31 +167,31 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 	}
 
 	q := guard.Question{Version: mv.Version, Zip: req.Kind == artifact.Zip}
-	lasting, err = r.Check(ctx, q)
+	cacheable, err = r.Check(ctx, q)
 	if errors.Is(err, guard.ErrUndated) {
 		// The version's age comes from its checksum record. Fetch the go.mod, which stores that
 		// record. If this fails, it gives the same 404 or 503 as fetching the zip would.
-		err = f.config.Fetcher.Ensure(ctx, goModOf(mv, req.CachedOnly), id)
+		err = f.config.Fetcher.Ensure(ctx, goModRequest(mv, req.CachedOnly), id)
 		if err == nil && req.CachedOnly {
-			lasting, err = r.Check(ctx, q)
+			cacheable, err = r.Check(ctx, q)
 		}
 	}
 
-	if err == nil && !lasting && !req.CachedOnly {
+	if err == nil && !cacheable && !req.CachedOnly {
 		q.LookUp = true
-		lasting, err = r.Check(ctx, q)
+		cacheable, err = r.Check(ctx, q)
 	}
 
 	if err != nil {
 		return false, r.explain(ctx, err, req.CachedOnly)
 	}
-	return lasting, nil
+	return cacheable, nil
 }
 
 // CheckInfo is like [Filter.CheckRequest], but checks the version named in body, which is the info
 // that will be sent in response to req.
 func (f *Filter) CheckInfo(ctx context.Context, req artifact.Request, alias guard.Alias,
-	body []byte) (lasting bool, err error) {
+	body []byte) (cacheable bool, err error) {
 	r, err := f.rulesOf(ctx, req.Module.Path, alias)
 	if err != nil || r.AllowsAll() {
 		return true, err
@@ -189,8 +201,8 @@ func (f *Filter) CheckInfo(ctx context.Context, req artifact.Request, alias guar
 	if err != nil {
 		return false, err
 	}
-	lasting, err = r.Check(ctx, guard.Question{Version: info.Version, Info: info, LookUp: !req.CachedOnly})
-	return lasting, r.explain(ctx, err, req.CachedOnly)
+	cacheable, err = r.Check(ctx, guard.Question{Version: info.Version, Info: info, LookUp: !req.CachedOnly})
+	return cacheable, r.explain(ctx, err, req.CachedOnly)
 }
 
 // Allowed returns the answer to a list, @latest or query without refused versions.
@@ -242,6 +254,7 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 		return err
 	}
 
+	// The suggestion is optional, so do not keep the client waiting for long.
 	ctx, stop := context.WithTimeout(ctx, r.LookupWait())
 	defer stop()
 	if c, cancel, err := r.newChoice(ctx, cachedOnly); err == nil {
@@ -261,8 +274,8 @@ func (f *Filter) LookupWait() time.Duration {
 	return 3 * f.staleWait
 }
 
-// only returns a new slice of the versions for which keep reports true.
-func only(versions []string, keep func(string) bool) []string {
+// filterVersions returns a new slice of the versions for which keep reports true.
+func filterVersions(versions []string, keep func(string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return !keep(v) })
 }
 

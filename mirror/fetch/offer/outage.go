@@ -3,8 +3,6 @@ package offer
 import (
 	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -12,7 +10,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -23,38 +20,8 @@ import (
 //
 // "Offered" versions are those in the upstream's answer. "Held" versions have a stored go.mod and
 // zip. "Usable" versions are those that a client can download and verify right now. Deliverable
-// gets the answer, calls usable to detect an outage, and then calls reduce to shorten the answer.
-
-// failedFetch is a client's request for an artifact that failed because of an outage.
-type failedFetch struct {
-	req artifact.Request
-	at  time.Time
-	// single is true if only one attempt has failed so far, so the next one may well succeed.
-	single bool
-}
-
-// failedFetchTTL is how long a failed fetch is remembered if no client asks for the module's list.
-const failedFetchTTL = time.Hour
-
-// NoteFetch must be called with the result of each request for an artifact. It reports whether err
-// indicates an outage. That is a 503 or 504 whose cause is neither this particular client nor a
-// missing checksum record.
-func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
-	if req.CachedOnly || !isOutage(err) {
-		return false
-	}
-
-	f.remember(failedFetch{req, time.Now(), f.config.Retry.Window > 0 && retry.IsSingle(err)})
-	return true
-}
-
-func isOutage(err error) bool {
-	if !artifact.IsFailure(err) || artifact.IsUnknown(err) {
-		return false
-	}
-	return !errors.Is(err, artifact.ErrMalformed) && !errors.Is(err, context.Canceled) &&
-		!errors.Is(err, artifact.ErrUnrecorded)
-}
+// gets the answer, calls usableVersions to detect an outage, and then calls reduce to shorten the
+// answer. The individual tests for an outage are in probe.go.
 
 // Deliverable returns the list or @latest that req asks for, so that "go get MODULE@latest" works
 // in an outage. reduced reports whether versions were left out.
@@ -63,16 +30,18 @@ func isOutage(err error) bool {
 // that one. So while new versions are unavailable, the answer leaves out the versions that it
 // would prefer to a stored one. New versions are unavailable if:
 //
-//   - the source does not answer for the list or @latest,
-//   - the last fetch of a listed version met an outage, and still does when it is repeated,
-//   - this node cannot commit, unless the version may be sent without a commit, or
-//   - the own checksum database does not sign. Then signed versions count instead of stored ones.
+//   - the module's source does not respond to the request for the list or @latest,
+//   - the last fetch of a listed version failed because of an outage, and a retry fails too,
+//   - this node cannot commit, and is not allowed to serve the module uncommitted, or
+//   - the cluster's checksum database cannot sign new records. In this case, clients can use only
+//     the versions that are already signed.
 //
 // If no version can be delivered, the answer is left unchanged, and the client sees the error on
 // its next request. The caches and the catalog always keep the complete answer.
 func (f *Filter) Deliverable(ctx context.Context,
 	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, reduced bool, err error) {
-	resolver, start := f.config.Resolver, time.Now()
+	resolver := f.config.Resolver
+	start := time.Now()
 	if req.Op == artifact.OpList {
 		a, outcome, err = resolver.List(ctx, req.Module.Path, req.CachedOnly)
 	} else {
@@ -88,12 +57,16 @@ func (f *Filter) Deliverable(ctx context.Context,
 		a = f.newestCommit(ctx, req.Module.Path, a)
 	}
 
-	if offered, usable := f.usable(ctx, req, a, stale, start); len(usable) > 0 {
-		if less := f.reduce(ctx, req, a, offered, usable); !bytes.Equal(less.Body, a.Body) {
-			return less, artifact.OutcomeStale, true, nil
-		}
+	offered, usable := f.usableVersions(ctx, req, a, stale, start)
+	if len(usable) == 0 {
+		return a, outcome, false, nil
 	}
-	return a, outcome, false, nil
+
+	shortened := f.reduce(ctx, req, a, offered, usable)
+	if bytes.Equal(shortened.Body, a.Body) {
+		return a, outcome, false, nil
+	}
+	return shortened, artifact.OutcomeStale, true, nil
 }
 
 // newestCommit returns the info of HEAD, which is what @latest means when the go command uses git
@@ -110,84 +83,110 @@ func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.
 		defer cancel()
 	}
 
-	head, _, err := f.config.Resolver.Query(ctx, module.Version{Path: path, Version: "HEAD"}, false)
+	head, _, err := f.config.Resolver.Query(ctx, module.Version{Path: path, Version: "HEAD"}, resolve.AllowNetwork)
 	if err != nil {
 		return tagged
 	}
 	return head
 }
 
-// usable returns the versions in the answer, and those that clients can download and verify during
-// an outage. The second result is empty if the answer can be sent unchanged. For a stale answer,
-// start is the time at which its refresh began.
-func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.Answer, stale bool,
+// usableVersions returns the versions in the answer, and those that clients can download and verify
+// during an outage. The second result is empty if the answer can be sent unchanged. For a stale
+// answer, start is the time at which its refresh began.
+func (f *Filter) usableVersions(ctx context.Context, req artifact.Request, a *resolve.Answer, stale bool,
 	start time.Time) (offered, usable []string) {
-	path, c := req.Module.Path, &f.config
+	path := req.Module.Path
+	ownSumDB := f.config.OwnSumDB
 
 	// If the cluster runs its own checksum database, clients can verify only committed versions.
-	own := c.OwnSumDB != nil && c.OwnSumDB.GOSUMDB(ctx) != ""
-	cannotCommit := (own || !c.Fetcher.ServesUncommitted(path)) && c.Starved() != nil
-	onlySigned := own && cannotCommit
+	hasOwnSumDB := ownSumDB != nil && ownSumDB.GOSUMDB(ctx) != ""
+	needsCommit := hasOwnSumDB || !f.config.Fetcher.ServesUncommitted(path)
+	cannotCommit := needsCommit && f.config.Starved() != nil
+	cannotSign := hasOwnSumDB && cannotCommit
+
+	// Normally there is no sign of an outage, and the expensive steps below are skipped.
 	if !stale && !cannotCommit && !f.hasFailedFetch(ctx, path, a) {
-		if !own || f.signsNewest(ctx, req, a) {
+		if !hasOwnSumDB || f.canSignNewest(ctx, req, a) {
 			return nil, nil
 		}
-		onlySigned = true
+		cannotSign = true
 	}
 
-	offered = versionsIn(req.Op, a)
-	held, err := c.Resolver.Held(ctx, path, nil)
-	held = c.Fetcher.Cached(ctx, path, held)
-	if err != nil || len(held) == 0 || len(offered) == 0 {
-		// Send the answer unchanged. A catalog error is no reason to fail the request.
-		return nil, nil
-	}
-
-	// Do not fall back on refused versions. Clients cannot download their zips, and other sites do
-	// not have them.
-	if stale {
-		offered, held = f.onlyAllowed(ctx, req, offered, held)
-	}
+	offered, held := f.offeredAndHeld(ctx, req, a, stale)
 	if len(held) == 0 || len(offered) == 0 {
 		return nil, nil
 	}
 
+	// Can clients download the offered versions that are not stored?
 	slices.Sort(held)
-	isHeld := func(v string) bool { _, ok := slices.BinarySearch(held, v); return ok }
-	isSigned := func(v string) bool { return c.OwnSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
-
-	missing := only(offered, func(v string) bool { return !isHeld(v) })
-	onlyHeld := cannotCommit
-	if !onlyHeld && len(missing) > 0 {
-		onlyHeld = stale && f.listFails(ctx, req, missing, start) || f.fetchesFail(ctx, path, offered, isHeld)
+	isHeld := func(v string) bool {
+		_, found := slices.BinarySearch(held, v)
+		return found
+	}
+	missing := filterVersions(offered, func(v string) bool { return !isHeld(v) })
+	cannotFetch := cannotCommit
+	if !cannotFetch && len(missing) > 0 {
+		sourceIsDown := stale && f.listFails(ctx, req, missing, start)
+		cannotFetch = sourceIsDown || f.fetchesFail(ctx, path, offered, isHeld)
 	}
 
-	versions := held
-	if !onlyHeld {
-		versions = slices.Concat(offered, held)
+	downloadable := held
+	if !cannotFetch {
+		downloadable = slices.Concat(offered, held)
+	}
+
+	// Can clients verify the versions that they download?
+	if hasOwnSumDB && !cannotSign {
+		cannotSign = !f.canSign(ctx, resolve.Newest(path, downloadable))
 	}
 
 	switch {
-	case onlySigned || own && !f.signs(ctx, resolve.Newest(path, versions)):
-		return offered, only(versions, isSigned)
-	case onlyHeld:
+	case cannotSign:
+		isSigned := func(v string) bool { return ownSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
+		return offered, filterVersions(downloadable, isSigned)
+	case cannotFetch:
 		return offered, held
 	}
 	return offered, nil
 }
 
+// offeredAndHeld returns the versions in the answer, and the stored versions on which clients could
+// fall back. If either result is empty, the answer must be sent unchanged.
+func (f *Filter) offeredAndHeld(ctx context.Context, req artifact.Request, a *resolve.Answer,
+	stale bool) (offered, held []string) {
+	path := req.Module.Path
+	held, err := f.config.Resolver.Held(ctx, path, nil)
+	if err != nil {
+		return nil, nil // a catalog error is no reason to fail the request
+	}
+
+	offered = versionsIn(req.Op, a)
+	held = f.config.Fetcher.Cached(ctx, path, held)
+
+	// Do not fall back on refused versions. Clients cannot download their zips, and other sites do
+	// not have them.
+	if stale && len(held) > 0 && len(offered) > 0 {
+		return f.onlyAllowed(ctx, req, offered, held)
+	}
+	return offered, held
+}
+
 // onlyAllowed removes refused versions from both slices, without using the network. After an error
 // it may leave some in, which is safe because [Filter.Allowed] runs later.
-func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request, offered, held []string) (_, _ []string) {
-	path, listed := req.Module.Path, offered
+func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request,
+	offered, held []string) (allowedOffered, allowedHeld []string) {
+	path := req.Module.Path
+	listed := offered
 	if req.Op == artifact.OpLatest {
-		list, _, err := f.config.Resolver.List(ctx, path, true)
+		list, _, err := f.config.Resolver.List(ctx, path, resolve.CachedOnly)
 		if err != nil {
 			return offered, held
 		}
 		listed = versionsIn(artifact.OpList, list)
 	}
 
+	// Apply the rules for the module's own path (the zero Alias). If a repository with a different
+	// path hosts the module, apply the rules for that path too.
 	alias, _ := f.config.Guard.AliasOf(ctx, resolve.Newest(path, held))
 	for _, alias := range slices.Compact([]guard.Alias{{}, alias}) {
 		r, err := f.rulesOf(ctx, path, alias)
@@ -195,12 +194,12 @@ func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request, offered,
 			continue
 		}
 
-		c := &choice{rules: r, cachedOnly: true, stored: held, asking: ctx}
+		c := &choice{rules: r, cachedOnly: true, stored: held, lookupCtx: ctx}
 		retracted := c.hiddenRetractions(ctx, listed).Contains
 		allowed := func(v string) bool {
-			return !guard.IsRefusal(r.verdict(ctx, v, false)) && !retracted(v) && !r.IsRetracted(v)
+			return !guard.IsRefusal(r.checkLocally(ctx, v)) && !retracted(v) && !r.IsRetracted(v)
 		}
-		listed, held = only(listed, allowed), only(held, allowed)
+		listed, held = filterVersions(listed, allowed), filterVersions(held, allowed)
 	}
 
 	if req.Op == artifact.OpLatest {
@@ -231,118 +230,15 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 	// can be refused or excluded. Remove every unusable version above that one.
 	oldest := slices.MinFunc(usable, resolve.CompareLatest)
 	isUsable := setOf(usable)
-	kept := only(offered, func(v string) bool {
+	kept := filterVersions(offered, func(v string) bool {
 		return isUsable[v] || resolve.CompareLatest(v, oldest) < 0
 	})
-	// If the outage removes nothing beyond what the policy does, the answer is not reduced.
+	// offered may already lack the refused versions. If the outage removes no others, return the
+	// original answer, so that the caller does not report it as reduced.
 	if len(kept) == len(offered) {
 		return a
 	}
 	return resolve.NewAnswer(artifact.FormatList(kept))
-}
-
-// listFails reports whether the source is down, after req got a stale answer. A single failure with
-// a Retry-After header does not prove an outage. In that case listFails records the newest missing
-// version as failed, so that fetchesFail probes the source by fetching it.
-func (f *Filter) listFails(ctx context.Context, req artifact.Request, missing []string, start time.Time) bool {
-	down := f.config.Resolver.IsDown(ctx, req, start)
-	if !down || !f.config.Resolver.IsPaused(req) {
-		return down
-	}
-
-	if _, known := f.failed.Get(req.Module.Path); !known {
-		f.remember(failedFetch{goModOf(resolve.Newest(req.Module.Path, missing), false), time.Now(), true})
-	}
-	return false
-}
-
-func (f *Filter) remember(failed failedFetch) {
-	mv := failed.req.Module
-	f.failed.Put(mv.Path, failed, int64(128+len(mv.String())), failedFetchTTL)
-}
-
-// hasFailedFetch reports whether the answer contains a version that failed to download and is still
-// missing. It reads only one manifest, so it serves as a cheap check before fetchesFail.
-func (f *Filter) hasFailedFetch(ctx context.Context, path string, a *resolve.Answer) bool {
-	last, ok := f.failed.Get(path)
-	mv := last.req.Module
-	if !ok || !bytes.Contains(a.Body, []byte(mv.Version)) {
-		return false
-	}
-
-	man, err := f.config.Resolver.Manifest(ctx, mv)
-	return err != nil || !man.IsHeld() || len(f.config.Fetcher.Cached(ctx, path, []string{mv.Version})) == 0
-}
-
-// fetchesFail reports whether a fetch of an offered version has failed, and still fails.
-func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string, isHeld func(string) bool) bool {
-	last, ok := f.failed.Get(path)
-	if v := last.req.Module.Version; !ok || isHeld(v) || !slices.Contains(offered, v) {
-		return false
-	}
-	if time.Since(last.at) < resolve.RetryWait && !last.single {
-		return true
-	}
-
-	trying, cancel := context.WithTimeout(ctx, f.staleWait)
-	defer cancel()
-	_, err := retry.Briefly(trying, f.config.Retry, func(ctx context.Context) (any, error) {
-		if _, err := f.CheckRequest(ctx, last.req, guard.Alias{}, ""); err != nil {
-			return nil, err
-		}
-		return nil, f.config.Fetcher.Ensure(ctx, last.req, "")
-	})
-
-	// After only one failure, a timeout here is not an outage: a large zip may still be
-	// downloading.
-	if last.single && trying.Err() != nil && ctx.Err() == nil {
-		return false
-	}
-	if paused, sent := f.config.Retry.IsPaused(err); last.single && paused && !sent {
-		return false
-	}
-	if f.NoteFetch(last.req, err) || ctx.Err() != nil {
-		f.remember(failedFetch{last.req, time.Now(), ctx.Err() != nil && last.single})
-		return true
-	}
-
-	f.failed.Delete(path)
-	return false
-}
-
-// signsNewest calls [Filter.signs] for the newest version that is offered or stored. It reports
-// true if there is no stored version to fall back on.
-func (f *Filter) signsNewest(ctx context.Context, req artifact.Request, a *resolve.Answer) bool {
-	path := req.Module.Path
-	in := inputs{fmt.Sprintln(path, req.Op), f.stateOf(path), a.Body}
-	newest, ok := f.newestKnown.get(in)
-	if !ok {
-		held, err := f.config.Resolver.Held(ctx, path, nil)
-		if err != nil {
-			return true
-		}
-
-		offered, cached := versionsIn(req.Op, a), f.config.Fetcher.Cached(ctx, path, held)
-		if len(offered) > 0 && len(cached) > 0 {
-			newest = strings.Clone(resolve.Newest(path, slices.Concat(offered, cached)).Version)
-		}
-		if ctx.Err() == nil {
-			f.newestKnown.put(in, newest, len(newest), len(offered)+len(held))
-		}
-	}
-	return newest == "" || f.signs(ctx, module.Version{Path: path, Version: newest})
-}
-
-// signs reports whether the cluster's checksum database can currently sign new records. It tests
-// this with the newest version, which the go command is about to look up anyway to read its
-// retractions.
-func (f *Filter) signs(ctx context.Context, newest module.Version) bool {
-	record := func(ctx context.Context) (artifact.Record, error) {
-		return f.config.Fetcher.Record(ctx, newest, false, "")
-	}
-	return f.config.OwnSumDB.Signs(ctx, newest, f.staleWait, func(ctx context.Context) (artifact.Record, error) {
-		return retry.Briefly(ctx, f.config.Retry, record)
-	})
 }
 
 // versionsIn returns the versions in the answer to a list or @latest.

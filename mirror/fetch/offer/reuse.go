@@ -22,14 +22,15 @@ const (
 // state identifies the rules and the stored versions from which a result was computed. The cached
 // result is valid only while the state stays the same.
 type state struct {
-	epoch, moduleEpoch uint64
+	rulesEpoch  uint64 // increases when the rules change
+	moduleEpoch uint64 // increases when the module's manifests or listing change
 	// nextWaiverEnd is the Unix time at which the next waiver expires. It is set only for results
 	// that depend on the rules.
 	nextWaiverEnd int64
 }
 
 func (f *Filter) stateOf(path string) state {
-	return state{epoch: f.config.Guard.Epoch(), moduleEpoch: f.config.Resolver.Index.ModuleEpoch(path)}
+	return state{rulesEpoch: f.config.Guard.Epoch(), moduleEpoch: f.config.Resolver.Index.ModuleEpoch(path)}
 }
 
 // inputs holds everything that a cached result depends on.
@@ -40,8 +41,8 @@ type inputs struct {
 	answer []byte
 }
 
-// results caches one kind of result. Requests share the values, so they must not change them.
-type results[V any] struct{ cache *lru.Cache[string, result[V]] }
+// resultCache caches one kind of result. Requests share the values, so they must not change them.
+type resultCache[V any] struct{ cache *lru.Cache[string, result[V]] }
 
 type result[V any] struct {
 	value  V
@@ -49,9 +50,12 @@ type result[V any] struct {
 	answer []byte
 }
 
-func newResults[V any]() results[V] { return results[V]{lru.New[string, result[V]](8 << 20)} }
+func newResultCache[V any]() resultCache[V] {
+	const maxBytes = 8 << 20
+	return resultCache[V]{cache: lru.New[string, result[V]](maxBytes)}
+}
 
-func (r results[V]) get(in inputs) (value V, ok bool) {
+func (r resultCache[V]) get(in inputs) (value V, ok bool) {
 	known, ok := r.cache.Get(in.key)
 	if !ok || known.state != in.state || !bytes.Equal(known.answer, in.answer) {
 		return value, false
@@ -60,8 +64,9 @@ func (r results[V]) get(in inputs) (value V, ok bool) {
 }
 
 // put caches a value of the given size, but only if the module has at least manyVersions versions.
-func (r results[V]) put(in inputs, value V, size, versions int) {
+func (r resultCache[V]) put(in inputs, value V, size, versions int) {
 	if versions >= manyVersions {
-		r.cache.Put(in.key, result[V]{value, in.state, in.answer}, int64(size+cap(in.answer)), reuseFor)
+		entry := result[V]{value: value, state: in.state, answer: in.answer}
+		r.cache.Put(in.key, entry, int64(size+cap(in.answer)), reuseFor)
 	}
 }

@@ -13,9 +13,9 @@ import (
 const (
 	// A prefetch counts as useless if no client requests the file within usefulFor.
 	usefulFor = 10 * time.Minute
-	// maxUnasked limits how many prefetches are tracked. Beyond it, the oldest are forgotten, and
+	// maxTracked limits how many prefetches are tracked. Beyond it, the oldest are forgotten, and
 	// count as useless unless they were requested.
-	maxUnasked = 4096
+	maxTracked = 4096
 )
 
 // demand tracks recent client requests, and counts useful and useless prefetches.
@@ -25,19 +25,23 @@ type demand struct {
 
 	mu          sync.Mutex // guards the fields below
 	lastRequest time.Time
-	// unasked holds the prefetched files that no client has requested yet.
-	unasked map[string]bool
-	order   []prefetched // all recent prefetches, requested or not, oldest first
+	// unrequested holds the prefetched files that no client has requested yet.
+	unrequested map[string]bool
+	order       []prefetchedFile // all recent prefetches, requested or not, oldest first
 }
 
-type prefetched struct {
+type prefetchedFile struct {
 	key string
 	at  time.Time
 }
 
 func newDemand(results *prometheus.CounterVec) *demand {
-	return &demand{useful: results.WithLabelValues("useful"), useless: results.WithLabelValues("useless"),
-		requested: lru.New[string, bool](namesBytes), unasked: map[string]bool{}}
+	return &demand{
+		useful:      results.WithLabelValues("useful"),
+		useless:     results.WithLabelValues("useless"),
+		requested:   lru.New[string, bool](keyCacheBytes),
+		unrequested: map[string]bool{},
+	}
 }
 
 func keyOf(f File) string { return flight.Key(f.Kind, f.Module) }
@@ -52,9 +56,9 @@ func (d *demand) noteRequest(f File) (useful bool) {
 
 	key := keyOf(f)
 	d.requested.Put(key, true, 0, usefulFor)
-	useful = d.unasked[key]
+	useful = d.unrequested[key]
 	if useful {
-		delete(d.unasked, key)
+		delete(d.unrequested, key)
 		d.useful.Inc()
 	}
 	return useful
@@ -80,17 +84,18 @@ func (d *demand) notePrefetched(f File) {
 		return
 	}
 
-	now, key := time.Now(), keyOf(f)
-	d.unasked[key] = true
-	d.order = append(d.order, prefetched{key, now})
+	now := time.Now()
+	key := keyOf(f)
+	d.unrequested[key] = true
+	d.order = append(d.order, prefetchedFile{key: key, at: now})
 	d.expire(now)
 }
 
 // expire counts the files that no client has requested in time as useless. The caller must hold mu.
 func (d *demand) expire(now time.Time) {
-	for len(d.order) > maxUnasked || len(d.order) > 0 && now.Sub(d.order[0].at) > usefulFor {
-		if oldest := d.order[0].key; d.unasked[oldest] {
-			delete(d.unasked, oldest)
+	for len(d.order) > maxTracked || len(d.order) > 0 && now.Sub(d.order[0].at) > usefulFor {
+		if oldest := d.order[0].key; d.unrequested[oldest] {
+			delete(d.unrequested, oldest)
 			d.useless.Inc()
 		}
 		d.order = d.order[1:]

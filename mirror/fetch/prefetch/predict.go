@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// window is the maximum number of list entries to predict ahead of the client.
-	window = 32
+	// maxPredictions is the maximum number of list entries to predict ahead of the client.
+	maxPredictions = 32
 	// maxRunBytes bounds the memory of a Run. It is enough for about 4,000 versions, and a full Run
 	// ignores further ones.
 	maxRunBytes = 1 << 20
 
-	versionBytes = 200 // memory use per version, excluding its strings
-	evidence     = 3   // number of matching requests needed to recognize a pattern
-	growth       = 4   // number of entries to predict per entry already requested
+	versionBytes          = 200 // memory use per version, excluding its strings
+	minMatches            = 3   // number of matching requests needed to recognize a pattern
+	predictionsPerRequest = 4   // number of entries to predict per entry already requested
 )
 
 // File is one artifact of a version.
@@ -43,7 +43,7 @@ type File struct {
 // A request does not name its command. So a Run works like the read-ahead of a file system: it
 // predicts the next entries of a list only after the client has begun to walk that list. It never
 // predicts a zip for a client that has asked for none. A client that leaves a list wastes at most
-// window entries of it.
+// maxPredictions entries of it.
 //
 // A Run does no I/O and reads no clock. The zero value is ready to use, and safe for concurrent
 // use.
@@ -67,7 +67,7 @@ type Run struct {
 // runVersion is the state of a module version in a Run.
 type runVersion struct {
 	module.Version
-	asked, predicted kinds
+	requested, predicted kindSet
 
 	loaded   bool // whether the version is in Run.graph
 	selected bool // whether the version is in Run.build
@@ -76,11 +76,11 @@ type runVersion struct {
 	transitive bool
 }
 
-// kinds is a set of kinds of artifacts.
-type kinds uint8
+// kindSet is a set of kinds of artifacts.
+type kindSet uint8
 
-func (s kinds) has(k artifact.Kind) bool { return s&(1<<k) != 0 }
-func (s *kinds) add(k artifact.Kind)     { *s |= 1 << k }
+func (s kindSet) has(k artifact.Kind) bool { return s&(1<<k) != 0 }
+func (s *kindSet) add(k artifact.Kind)     { *s |= 1 << k }
 
 // Asked notes a request, and returns the files that the client will probably ask for soon, in that
 // order. It returns no file twice.
@@ -89,11 +89,11 @@ func (r *Run) Asked(f File) []File {
 	defer r.mu.Unlock()
 
 	v := r.version(f.Module)
-	if v == nil || v.asked.has(f.Kind) {
+	if v == nil || v.requested.has(f.Kind) {
 		return nil
 	}
 
-	v.asked.add(f.Kind)
+	v.requested.add(f.Kind)
 	switch f.Kind {
 	case artifact.Mod:
 		return r.afterMod(v)
@@ -103,12 +103,14 @@ func (r *Run) Asked(f File) []File {
 	return r.afterZip(v)
 }
 
+// afterMod handles a request for the go.mod of v. The files of v that the client requested earlier
+// reveal its phase: it is building (zip), listing modules (info), or loading the graph (none).
 func (r *Run) afterMod(v *runVersion) []File {
 	switch {
-	case v.asked.has(artifact.Zip):
+	case v.requested.has(artifact.Zip):
 		r.modsAfterZip++
-	case v.asked.has(artifact.Info):
-		return ahead(r.build, v, artifact.Mod)
+	case v.requested.has(artifact.Info):
+		return predictNext(r.build, v, artifact.Mod)
 	default:
 		v.loaded = true
 		r.graph = append(r.graph, v)
@@ -117,31 +119,35 @@ func (r *Run) afterMod(v *runVersion) []File {
 	return nil
 }
 
+// afterInfo predicts the infos that follow the info of v. The client is walking either the zips
+// that it has downloaded, the whole build list, or the requirements of its main module.
 func (r *Run) afterInfo(v *runVersion) []File {
-	if v.asked.has(artifact.Zip) {
-		return ahead(r.zips, v, artifact.Info)
+	if v.requested.has(artifact.Zip) {
+		return predictNext(r.zips, v, artifact.Info)
 	}
 
 	r.infos = append(r.infos, v)
 	r.listsAll = r.listsAll || v.selected && !v.loaded
 	if r.listsAll {
-		return ahead(r.build, v, artifact.Info)
+		return predictNext(r.build, v, artifact.Info)
 	}
 
 	roots := slices.DeleteFunc(slices.Clone(r.graph), func(v *runVersion) bool { return v.transitive || !v.selected })
-	return ahead(roots, v, artifact.Info)
+	return predictNext(roots, v, artifact.Info)
 }
 
+// afterZip handles a request for the zip of v. "go mod download" has requested the info before, and
+// continues with the next zips. "go build" has not, and continues with the go.mod of v.
 func (r *Run) afterZip(v *runVersion) []File {
-	if v.asked.has(artifact.Info) {
-		return ahead(r.infos, v, artifact.Zip)
+	if v.requested.has(artifact.Info) {
+		return predictNext(r.infos, v, artifact.Zip)
 	}
 
 	r.zips = append(r.zips, v)
-	if r.modsAfterZip < evidence {
+	if r.modsAfterZip < minMatches {
 		return nil
 	}
-	return missing([]*runVersion{v}, artifact.Mod)
+	return markPredicted([]*runVersion{v}, artifact.Mod)
 }
 
 // Requires records the requirements in the go.mod of mv, and whether that file enables graph
@@ -152,19 +158,19 @@ func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) bo
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	by := r.versions[mv]
-	if by == nil {
+	parent := r.versions[mv]
+	if parent == nil {
 		return true
 	}
-	if !by.loaded {
-		isListing := r.listsAll && by.selected
-		isBuilding := r.modsAfterZip >= evidence
+	if !parent.loaded {
+		isListing := r.listsAll && parent.selected
+		isBuilding := r.modsAfterZip >= minMatches
 		return !isListing && !isBuilding
 	}
 
 	for _, required := range list {
 		if v := r.version(required); v != nil {
-			v.transitive = v.transitive || by.transitive || !pruned
+			v.transitive = v.transitive || parent.transitive || !pruned
 			r.addToBuild(v)
 		}
 	}
@@ -191,7 +197,8 @@ func (r *Run) version(mv module.Version) *runVersion {
 // addToBuild adds v to the build list, unless the list already contains a higher version of the
 // same module.
 func (r *Run) addToBuild(v *runVersion) {
-	i, found := slices.BinarySearchFunc(r.build, v, func(a, b *runVersion) int { return strings.Compare(a.Path, b.Path) })
+	byPath := func(a, b *runVersion) int { return strings.Compare(a.Path, b.Path) }
+	i, found := slices.BinarySearchFunc(r.build, v, byPath)
 	switch {
 	case !found:
 		r.build = slices.Insert(r.build, i, v)
@@ -204,31 +211,32 @@ func (r *Run) addToBuild(v *runVersion) {
 	v.selected = true
 }
 
-// ahead returns the files of kind k that follow v in list, if the client is walking the list. That
-// is assumed once the client has asked for three quarters of the entries up to v. The last quarter
-// allows for reordered requests, and for files in the client's own cache.
-func ahead(list []*runVersion, v *runVersion, k artifact.Kind) []File {
-	position, asked := slices.Index(list, v)+1, 0
+// predictNext returns the files of kind k that follow v in list, if the client is walking the list.
+// That is assumed once the client has asked for three quarters of the entries up to v. The last
+// quarter allows for reordered requests, and for files in the client's own cache.
+func predictNext(list []*runVersion, v *runVersion, k artifact.Kind) []File {
+	position := slices.Index(list, v) + 1
+	asked := 0
 	for _, earlier := range list[:position] {
-		if earlier.asked.has(k) {
+		if earlier.requested.has(k) {
 			asked++
 		}
 	}
-	if asked < evidence || 4*asked < 3*position {
+	if asked < minMatches || 4*asked < 3*position {
 		return nil
 	}
 
 	rest := list[position:]
-	return missing(rest[:min(len(rest), growth*asked, window)], k)
+	return markPredicted(rest[:min(len(rest), predictionsPerRequest*asked, maxPredictions)], k)
 }
 
-// missing returns the files of kind k in list that have not been requested or predicted yet, and
-// marks them as predicted.
-func missing(list []*runVersion, k artifact.Kind) (files []File) {
+// markPredicted returns the files of kind k in list that have not been requested or predicted yet,
+// and marks them as predicted.
+func markPredicted(list []*runVersion, k artifact.Kind) (files []File) {
 	for _, v := range list {
-		if !v.asked.has(k) && !v.predicted.has(k) {
+		if !v.requested.has(k) && !v.predicted.has(k) {
 			v.predicted.add(k)
-			files = append(files, File{v.Version, k})
+			files = append(files, File{Module: v.Version, Kind: k})
 		}
 	}
 	return files

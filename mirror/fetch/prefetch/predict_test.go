@@ -23,7 +23,7 @@ func (c *client) ask(list []module.Version, kinds ...artifact.Kind) {
 		for _, k := range kinds {
 			if f := (File{mv, k}); c.unused[f] > 0 {
 				c.unused[f]--
-			} else if v := c.versions[mv]; v == nil || !v.asked.has(k) {
+			} else if v := c.versions[mv]; v == nil || !v.requested.has(k) {
 				c.waited[k]++
 			}
 			for _, f := range c.Asked(File{mv, k}) {
@@ -66,8 +66,8 @@ func TestCommands(t *testing.T) {
 		{"go build", func(c *client) { c.ask(roots, zip, mod); c.ask(roots, info) }, 3, 3, 50, 0},
 		{"go mod tidy", func(c *client) { c.ask(roots, zip, mod) }, 0, 3, 50, 0},
 		{"one version after the other", func(c *client) { c.ask(roots, info, mod, zip); c.ask(all, info) }, 100, 50, 50, 0},
-		{"interrupted early", func(c *client) { c.ask(all, info); c.ask(all[:3], zip) }, 100, 0, 3, 3 * growth},
-		{"interrupted late", func(c *client) { c.ask(all, info); c.ask(all[:40], zip) }, 100, 0, 3, window},
+		{"interrupted early", func(c *client) { c.ask(all, info); c.ask(all[:3], zip) }, 100, 0, 3, 3 * predictionsPerRequest},
+		{"interrupted late", func(c *client) { c.ask(all, info); c.ask(all[:40], zip) }, 100, 0, 3, maxPredictions},
 	} {
 		c := &client{unused: map[File]int{}, waited: map[artifact.Kind]int{}}
 		tt.play(c)

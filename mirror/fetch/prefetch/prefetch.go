@@ -36,11 +36,11 @@ import (
 )
 
 const (
-	maxFetches = 16               // maximum number of concurrent fetches
-	maxQueued  = 2048             // maximum number of queued files; more are dropped
-	idleAfter  = 10 * time.Second // the queue is dropped after this time without a client's request
-	namesBytes = 3 << 20          // size limit of the caches Prefetcher.seen and demand.requested
-	maxRuns    = 32               // maximum number of clients tracked at a time
+	maxFetches    = 16               // maximum number of concurrent fetches
+	maxQueued     = 2048             // maximum number of queued files; more are dropped
+	idleAfter     = 10 * time.Second // the queue is dropped after this time without a client's request
+	keyCacheBytes = 3 << 20          // size limit of the caches Prefetcher.seen and demand.requested
+	maxRuns       = 32               // maximum number of clients tracked at a time
 	// maxParses limits how many go.mod files are being parsed or waiting to be parsed. Further
 	// files are ignored.
 	maxParses = 64
@@ -48,7 +48,7 @@ const (
 
 // Config configures a Prefetcher.
 type Config struct {
-	Fetch   func(fetch.Ahead) ([]byte, artifact.Outcome, error) // [fetch.Fetcher.FetchAhead]
+	Fetch   func(fetch.PrefetchRequest) ([]byte, artifact.Outcome, error) // [fetch.Fetcher.FetchAhead]
 	Flights *flight.Group
 	Private *private.List         // if nil, all modules are public
 	Metrics prometheus.Registerer // may be nil
@@ -66,21 +66,21 @@ type Prefetcher struct {
 	seen  *lru.Cache[string, bool] // recently queued files
 	runs  *lru.Cache[string, *Run] // by client
 
-	// parses limits how many go.mod files are being parsed or waiting to be parsed.
-	parses task.Semaphore
-	// parsing is held while a go.mod is parsed, so that parsing uses at most one CPU core.
-	parsing sync.Mutex
+	// parseSlots limits how many go.mod files are being parsed or waiting to be parsed.
+	parseSlots task.Semaphore
+	// parseMu is held while a go.mod is parsed, so that parsing uses at most one CPU core.
+	parseMu sync.Mutex
 
 	mu      sync.Mutex // guards queue, active and running.Add
-	queue   []queued
+	queue   []queuedFile
 	active  int // running fetches
 	running sync.WaitGroup
 
-	open context.Context // cancelled by Stop
-	stop context.CancelFunc
+	stopCtx context.Context // cancelled by Stop
+	stop    context.CancelFunc
 }
 
-type queued struct {
+type queuedFile struct {
 	File
 	// inGraph is true if the file is a go.mod whose requirements the client will load too.
 	inGraph bool
@@ -98,15 +98,15 @@ func New(c Config) *Prefetcher {
 	metrics.MustRegister(c.Metrics)
 
 	p := &Prefetcher{
-		config:  c,
-		demand:  newDemand(results),
-		results: results,
-		slots:   make(task.Semaphore, maxFetches),
-		parses:  make(task.Semaphore, maxParses),
-		seen:    lru.New[string, bool](namesBytes),
-		runs:    lru.New[string, *Run](maxRuns * maxRunBytes),
+		config:     c,
+		demand:     newDemand(results),
+		results:    results,
+		slots:      make(task.Semaphore, maxFetches),
+		parseSlots: make(task.Semaphore, maxParses),
+		seen:       lru.New[string, bool](keyCacheBytes),
+		runs:       lru.New[string, *Run](maxRuns * maxRunBytes),
 	}
-	p.open, p.stop = context.WithCancel(context.Background())
+	p.stopCtx, p.stop = context.WithCancel(context.Background())
 	return p
 }
 
@@ -132,10 +132,10 @@ func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 		return nil
 	}
 
-	var files []queued
+	var files []queuedFile
 	for _, next := range run.Asked(f) {
 		if p.isNew(next) {
-			files = append(files, queued{File: next})
+			files = append(files, queuedFile{File: next})
 		}
 	}
 
@@ -182,17 +182,17 @@ func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.open.Err() != nil {
+	if p.stopCtx.Err() != nil {
 		return
 	}
-	if !p.parses.TryAcquire() {
+	if !p.parseSlots.TryAcquire() {
 		p.countDropped(1)
 		return
 	}
 
 	p.running.Go(func() {
 		p.queueRequirements(run, mv, goMod)
-		p.parses.Release()
+		p.parseSlots.Release()
 		p.dispatch()
 	})
 }
@@ -204,26 +204,26 @@ func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte
 		return
 	}
 
-	p.parsing.Lock()
-	defer p.parsing.Unlock()
+	p.parseMu.Lock()
+	defer p.parseMu.Unlock()
 	f, err := gomod.Parse(goMod)
 	if err != nil {
 		return
 	}
 
-	isFollowed := run == nil || run.Requires(mv, f.Require, f.Pruned())
-	if !isFollowed || f.Pruned() {
+	clientWillLoad := run == nil || run.Requires(mv, f.Require, f.Pruned())
+	if !clientWillLoad || f.Pruned() {
 		return
 	}
 
-	var files []queued
+	var files []queuedFile
 	for i, r := range f.Require {
 		if len(files) == maxQueued {
 			p.countDropped(len(f.Require) - i)
 			break
 		}
 		if file := (File{Module: r, Kind: artifact.Mod}); p.isNew(file) {
-			files = append(files, queued{file, true})
+			files = append(files, queuedFile{File: file, inGraph: true})
 		}
 	}
 	p.enqueue(files)
@@ -231,12 +231,12 @@ func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte
 
 func (p *Prefetcher) countDropped(n int) { p.results.WithLabelValues("dropped").Add(float64(n)) }
 
-func (p *Prefetcher) enqueue(files []queued) {
+func (p *Prefetcher) enqueue(files []queuedFile) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	n := min(len(files), maxQueued-len(p.queue))
-	if p.open.Err() != nil {
+	if p.stopCtx.Err() != nil {
 		n = 0
 	}
 	p.countDropped(len(files) - n)
@@ -257,7 +257,7 @@ func (p *Prefetcher) dispatch() {
 		p.queue = nil
 	}
 
-	for p.open.Err() == nil && len(p.queue) > 0 && p.active < maxFetches && !p.clientsAreBusy() {
+	for p.stopCtx.Err() == nil && len(p.queue) > 0 && p.active < maxFetches && !p.clientsAreBusy() {
 		f := p.queue[0]
 		p.queue = p.queue[1:]
 		p.active++
@@ -279,9 +279,14 @@ func (p *Prefetcher) clientsAreBusy() bool {
 	return f.Small.Held() > f.MaxFetches/2 || f.Zips.Held() > f.MaxZipFetches/2
 }
 
-func (p *Prefetcher) fetch(f queued) {
-	goMod, outcome, err := p.config.Fetch(fetch.Ahead{Module: f.Module, Kind: f.Kind, Slots: p.slots,
-		Stop: p.open, Wanted: func() bool { return p.demand.wasRequested(f.File) }})
+func (p *Prefetcher) fetch(f queuedFile) {
+	goMod, outcome, err := p.config.Fetch(fetch.PrefetchRequest{
+		Module: f.Module,
+		Kind:   f.Kind,
+		Slots:  p.slots,
+		Stop:   p.stopCtx,
+		Wanted: func() bool { return p.demand.wasRequested(f.File) },
+	})
 
 	switch {
 	case err != nil:

@@ -34,7 +34,7 @@ type bench struct {
 func newBench(t *testing.T) *bench {
 	b := &bench{t: t, reg: prometheus.NewRegistry()}
 	b.Prefetcher = New(Config{Flights: flight.NewGroup(flight.Limits{MaxFetches: 4}), Metrics: b.reg,
-		Fetch: func(fetch.Ahead) ([]byte, artifact.Outcome, error) {
+		Fetch: func(fetch.PrefetchRequest) ([]byte, artifact.Outcome, error) {
 			b.fetches.Add(1)
 			return nil, artifact.OutcomeFetched, nil
 		}})
@@ -71,14 +71,14 @@ func TestLookAheadEndsWithTheBurst(t *testing.T) {
 // A client waits neither for the parsing of its own go.mod, nor for that of another.
 func TestLookAheadParsesBesideTheClient(t *testing.T) {
 	a := newBench(t)
-	a.parsing.Lock() // as for a go.mod that takes long
+	a.parseMu.Lock() // as for a go.mod that takes long
 	for range maxParses + 1 {
 		a.Served(a.Asked(t.Context(), modFile(helloV), false), helloV, requiring(1))
 	}
-	if n, dropped := len(a.parses), a.count("dropped"); n != maxParses || dropped != 1 {
+	if n, dropped := len(a.parseSlots), a.count("dropped"); n != maxParses || dropped != 1 {
 		t.Errorf("%d wait, %v were dropped", n, dropped)
 	}
-	a.parsing.Unlock()
+	a.parseMu.Unlock()
 	if a.Wait(); a.fetches.Load() != 1 {
 		t.Errorf("the requirement was fetched %d times", a.fetches.Load())
 	}

@@ -28,13 +28,13 @@ type CacheableError struct{ error }
 
 func (e *CacheableError) Unwrap() error { return e.error }
 
-// isCertain reports whether err is a "not found" that may be cached.
-func isCertain(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
+// isDefiniteNotFound reports whether err is a "not found" that may be cached.
+func isDefiniteNotFound(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
 
 // Absent returns the "not found" error that is cached under the given key, or nil if there is none.
 func (r *Resolver) Absent(key string) error {
-	if why, ok := r.absent.Get(key); ok {
-		return &CacheableError{why}
+	if err, ok := r.absent.Get(key); ok {
+		return &CacheableError{err}
 	}
 	return nil
 }
@@ -42,7 +42,7 @@ func (r *Resolver) Absent(key string) error {
 // NoteAbsent caches err under the given key if it is a definite "not found". It returns the error
 // to send to the client.
 func (r *Resolver) NoteAbsent(key, path string, err error) error {
-	if !isCertain(err) {
+	if !isDefiniteNotFound(err) {
 		return err
 	}
 	r.putAbsent(key, err, r.config.ttlOf(path, r.config.NegativeTTL))
@@ -52,7 +52,7 @@ func (r *Resolver) NoteAbsent(key, path string, err error) error {
 // ForgetAbsent removes the "not found" error that is cached under the given key.
 func (r *Resolver) ForgetAbsent(key string) { r.absent.Delete(key) }
 
-func (r *Resolver) putAbsent(key string, why error, ttl time.Duration) {
-	text := absence(artifact.Truncate(why.Error(), artifact.MaxReason))
+func (r *Resolver) putAbsent(key string, err error, ttl time.Duration) {
+	text := absence(artifact.Truncate(err.Error(), artifact.MaxReason))
 	r.absent.Put(key, text, int64(len(text)), ttl)
 }

@@ -1,16 +1,13 @@
 package resolve
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
@@ -124,10 +121,11 @@ func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []
 // UnretractedBy is like [Catalog.Unretracted], but the caller supplies the newest version.
 func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held []string) []string {
 	man, err := c.Manifest(ctx, newest)
-	// The manifest alone is not enough, because an edge may have evicted the zip.
-	offered := man.IsHeld() && slices.Contains(held, newest.Version)
+	// If clients are offered the newest version, the go command reads its retractions itself. Check
+	// held as well as the manifest, because an edge keeps the manifest after it evicts the zip.
+	isOffered := man.IsHeld() && slices.Contains(held, newest.Version)
 	hasInlineGoMod := !man.Mod.IsZero() && man.Mod.Size <= artifact.MaxInline
-	if err != nil || offered || !hasInlineGoMod {
+	if err != nil || isOffered || !hasInlineGoMod {
 		return held
 	}
 
@@ -188,56 +186,4 @@ func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.
 
 	man, err := c.Manifest(ctx, mv)
 	return man, err == nil && man.IsHeld()
-}
-
-// Newest returns the version of path that @latest prefers. versions must not be empty.
-func Newest(path string, versions []string) module.Version {
-	newest := preferenceOf(versions[0])
-	for _, v := range versions[1:] {
-		// Only a release can beat a release, so skip the cost of parsing anything else.
-		if newest.rank == release && semver.Prerelease(v) != "" {
-			continue
-		}
-		if p := preferenceOf(v); p.compare(newest) > 0 {
-			newest = p
-		}
-	}
-	return module.Version{Path: path, Version: newest.version}
-}
-
-// CompareLatest orders versions as @latest prefers them: releases over pre-releases over
-// pseudo-versions. It orders pseudo-versions by time.
-func CompareLatest(a, b string) int { return preferenceOf(a).compare(preferenceOf(b)) }
-
-// preference is a version that is parsed for [CompareLatest].
-type preference struct {
-	version string
-	rank    int
-	// time is the timestamp of a pseudo-version. It is zero if the date is invalid, which makes the
-	// version sort as the oldest.
-	time time.Time
-}
-
-// The ranks of versions.
-const (
-	pseudoVersion = iota
-	preRelease
-	release
-)
-
-func preferenceOf(version string) preference {
-	if semver.Prerelease(version) == "" {
-		return preference{version: version, rank: release}
-	}
-	if at, err := module.PseudoVersionTime(version); err == nil || module.IsPseudoVersion(version) {
-		return preference{version: version, rank: pseudoVersion, time: at}
-	}
-	return preference{version: version, rank: preRelease}
-}
-
-func (p preference) compare(other preference) int {
-	if c := cmp.Or(p.rank-other.rank, p.time.Compare(other.time)); c != 0 {
-		return c
-	}
-	return semver.Compare(p.version, other.version)
 }

@@ -16,12 +16,12 @@ import (
 
 // AbsencesNear returns the "not found" answers that this node would give during an outage for the
 // parent paths and subpaths of a module. An empty version means that the path is not a module at
-// all. The below argument lists the subpaths that have a listing in the catalog.
-func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, below []string) (all []module.Version) {
-	for above := path.Dir(modulePath); above != "."; above = path.Dir(above) {
-		below = append(below, above)
+// all. The caller supplies the subpaths that have a listing in the catalog.
+func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, subpaths []string) (all []module.Version) {
+	for parent := path.Dir(modulePath); parent != "."; parent = path.Dir(parent) {
+		subpaths = append(subpaths, parent)
 	}
-	for _, p := range below {
+	for _, p := range subpaths {
 		if r.isListedAsNoModule(ctx, p) {
 			all = append(all, module.Version{Path: p})
 		}
@@ -41,8 +41,8 @@ func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, below []
 func (n *noModules) near(modulePath string) (all []module.Version) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for mv := range n.heard {
-		if mv.Version != "" && (isBelow(mv.Path, modulePath) || isBelow(modulePath, mv.Path)) {
+	for mv := range n.notFound {
+		if mv.Version != "" && (isSubpath(mv.Path, modulePath) || isSubpath(modulePath, mv.Path)) {
 			all = append(all, mv)
 		}
 	}
@@ -56,7 +56,7 @@ func (r *Resolver) AdoptAbsence(ctx context.Context, mv module.Version) error {
 		return nil
 	}
 
-	at := r.longAgo()
+	at := r.expiredTime()
 	return r.Index.PublishListing(ctx, artifact.Listing{Path: mv.Path, Listed: at, Latested: at})
 }
 
@@ -68,10 +68,11 @@ func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest [
 
 	l := artifact.Listing{Path: path}
 	if list != nil {
-		l.Versions, l.Listed = forCatalog(artifact.ParseList(list, path)), r.longAgo()
+		l.Versions = trimToFit(artifact.ParseList(list, path))
+		l.Listed = r.expiredTime()
 	}
 	if latest != nil {
-		l.Latested = r.longAgo()
+		l.Latested = r.expiredTime()
 		if l.Latest, err = parseResolved(latest, path); err != nil {
 			return err
 		}
@@ -79,9 +80,9 @@ func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest [
 	return r.Index.PublishListing(ctx, l)
 }
 
-// longAgo returns the timestamp for an answer of unknown age. It is old enough to count as expired,
-// so clients get the answer only if a refresh fails.
-func (r *Resolver) longAgo() time.Time {
+// expiredTime returns the timestamp for an answer of unknown age. It is old enough to count as
+// expired, so clients get the answer only if a refresh fails.
+func (r *Resolver) expiredTime() time.Time {
 	return time.Unix(max(time.Now().Add(-2*r.config.ListTTL).Unix(), 1), 0).UTC()
 }
 
@@ -98,20 +99,21 @@ func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest 
 	}
 
 	at = at.UTC().Truncate(time.Second)
-	l := artifact.Listing{Path: path}
+	listing := artifact.Listing{Path: path}
 	if list != nil && !at.Before(known.Listed) {
-		l.Versions, l.Listed = forCatalog(artifact.ParseList(list, path)), at
+		listing.Versions = trimToFit(artifact.ParseList(list, path))
+		listing.Listed = at
 	}
 	if latest != nil && !at.Before(known.Latested) {
-		if l.Latest, err = parseResolved(latest, path); err != nil {
+		if listing.Latest, err = parseResolved(latest, path); err != nil {
 			return err
 		}
-		l.Latested = at
+		listing.Latested = at
 	}
-	if l.Listed.IsZero() && l.Latested.IsZero() {
+	if listing.Listed.IsZero() && listing.Latested.IsZero() {
 		return nil
 	}
 
 	defer r.UpdateLists(ctx, path)
-	return r.Index.PublishListing(ctx, l)
+	return r.Index.PublishListing(ctx, listing)
 }

@@ -10,23 +10,27 @@ import (
 // epochCache is a cache that is invalidated whenever the configuration of private modules changes,
 // because that configuration determines each module's source. The epoch counts those changes.
 type epochCache[V any] struct {
-	*lru.Cache[string, stamped[V]]
-	entries *private.List
+	*lru.Cache[string, epochValue[V]]
+	private *private.List
 }
 
-type stamped[V any] struct {
+// noExpiry is the TTL of a cache entry that stays until it is evicted or deleted.
+const noExpiry = 0
+
+// epochValue is a cached value with the epoch in which it was cached.
+type epochValue[V any] struct {
 	value V
 	epoch uint64
 }
 
 func newEpochCache[V any](entries *private.List, maxBytes int64) epochCache[V] {
-	return epochCache[V]{lru.New[string, stamped[V]](maxBytes), entries}
+	return epochCache[V]{Cache: lru.New[string, epochValue[V]](maxBytes), private: entries}
 }
 
 // Get is like [lru.Cache.Get], but ignores values from an earlier epoch.
 func (c epochCache[V]) Get(key string) (v V, ok bool) {
 	s, ok := c.Cache.Get(key)
-	if !ok || s.epoch != c.entries.Epoch() {
+	if !ok || s.epoch != c.private.Epoch() {
 		return v, false
 	}
 	return s.value, true
@@ -35,5 +39,5 @@ func (c epochCache[V]) Get(key string) (v V, ok bool) {
 // Put caches v under the current epoch. If v came from a network request, the caller must check
 // that the epoch has not changed since the request began.
 func (c epochCache[V]) Put(key string, v V, cost int64, ttl time.Duration) {
-	c.Cache.Put(key, stamped[V]{v, c.entries.Epoch()}, cost, ttl)
+	c.Cache.Put(key, epochValue[V]{value: v, epoch: c.private.Epoch()}, cost, ttl)
 }

@@ -8,7 +8,7 @@ import (
 
 const (
 	MaxListing = maxListing
-	MaxHeard   = maxHeard
+	MaxHeard   = maxNotFound
 )
 
 // MergeList returns the list of path after the upstream has listed versions, and whether it may be
@@ -30,5 +30,5 @@ func (r *Resolver) Hear(mv module.Version) int {
 	r.noModules.add(mv)
 	r.noModules.mu.Lock()
 	defer r.noModules.mu.Unlock()
-	return len(r.noModules.heard)
+	return len(r.noModules.notFound)
 }

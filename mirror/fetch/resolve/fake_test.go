@@ -225,8 +225,8 @@ type bench struct {
 
 func newBench(t *testing.T, up *lister, index *memIndex, options ...func(*resolve.Config)) *bench {
 	c := resolve.Config{Index: index, Flights: flight.NewGroup(flight.Limits{}), Log: slog.New(slog.DiscardHandler),
-		OpenZip:   func(context.Context, artifact.Manifest) (*os.File, error) { return nil, nil },
-		CannotLog: func(context.Context) bool { return false }}
+		OpenZip:         func(context.Context, artifact.Manifest) (*os.File, error) { return nil, nil },
+		SumDBIsReadOnly: func(context.Context) bool { return false }}
 	if up != nil {
 		c.Upstream = up
 	}

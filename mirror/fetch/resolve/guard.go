@@ -15,29 +15,29 @@ import (
 type GuardView struct {
 	// Catalog includes the private versions that are hidden from clients; see [IsUnlisted].
 	Catalog
-	sums gate.Checksums
-	r    *Resolver
+	sums     gate.Checksums
+	resolver *Resolver
 }
 
 // ForGuard returns the guard's view of the catalog, the upstream and the checksum database.
 func (r *Resolver) ForGuard(sums gate.Checksums) GuardView {
-	return GuardView{Catalog{r.config.Index}, sums, r}
+	return GuardView{Catalog: Catalog{Index: r.config.Index}, sums: sums, resolver: r}
 }
 
-// Record returns the record of a version. It tries again after a single failure, because a version
-// of unknown age is left out of lists.
+// Record returns the checksum record of a version, from which the guard derives the version's age.
+// It retries after an isolated failure, because a version of unknown age is left out of lists.
 func (v GuardView) Record(ctx context.Context, mv module.Version) (artifact.Record, error) {
-	return retry.Briefly(ctx, v.r.config.Retry, func(ctx context.Context) (artifact.Record, error) {
+	return retry.Briefly(ctx, v.resolver.config.Retry, func(ctx context.Context) (artifact.Record, error) {
 		return v.sums.Record(ctx, mv)
 	})
 }
 
 // IsUnlisted calls [Resolver.IsUnlisted].
-func (v GuardView) IsUnlisted(path string) bool { return v.r.IsUnlisted(path) }
+func (v GuardView) IsUnlisted(path string) bool { return v.resolver.IsUnlisted(path) }
 
 // Versions returns the published versions of a module that clients may see.
 func (v GuardView) Versions(ctx context.Context, path string) ([]string, error) {
-	return v.r.Index.Versions(ctx, path)
+	return v.resolver.Index.Versions(ctx, path)
 }
 
 // ModuleEpoch calls [Index.ModuleEpoch].
@@ -45,7 +45,7 @@ func (v GuardView) ModuleEpoch(path string) uint64 { return v.Index.ModuleEpoch(
 
 // Listed returns the versions in the most recent list received from the module's source.
 func (v GuardView) Listed(ctx context.Context, path string) ([]string, error) {
-	l, err := v.r.Index.Listing(ctx, path)
+	l, err := v.resolver.Index.Listing(ctx, path)
 	return l.Versions, err
 }
 
@@ -54,7 +54,7 @@ func (v GuardView) Resolve(ctx context.Context, mv module.Version) ([]byte, erro
 	if v.IsUnlisted(mv.Path) { // a query would leak the private path to the public upstream
 		return nil, artifact.NotExist("%s: not found", mv)
 	}
-	a, _, err := v.r.Query(ctx, mv, false)
+	a, _, err := v.resolver.Query(ctx, mv, AllowNetwork)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func (v GuardView) Tags(ctx context.Context, path string) ([]string, error) {
 	if v.IsUnlisted(path) {
 		return nil, nil
 	}
-	a, _, err := v.r.List(ctx, path, false)
+	a, _, err := v.resolver.List(ctx, path, AllowNetwork)
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,6 @@ package resolve
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"time"
 
@@ -13,10 +12,10 @@ import (
 type latestSource struct{ *Resolver }
 
 func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
-	asking, validAt := artifact.WithAge(ctx)
-	body, err := r.config.Upstream.Latest(asking, path)
+	askCtx, validAt := artifact.WithAge(ctx)
+	body, err := r.config.Upstream.Latest(askCtx, path)
 	if artifact.IsAbsent(err) {
-		return r.askList(ctx, path, err)
+		return r.deriveFromList(ctx, path, err)
 	}
 	if err != nil {
 		return nil, err
@@ -29,18 +28,20 @@ func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
 	return r.publish(ctx, path, info, upstreamOnly, validAt()), nil
 }
 
-// publish puts the upstream's @latest into the catalog, and returns its entry.
-func (r latestSource) publish(ctx context.Context, path string, info []byte, counted int, at time.Time) *entry {
+// publish puts the upstream's @latest into the catalog, and returns a cache entry for it. heldCount
+// is the number of stored versions that were considered for the answer, or upstreamOnly.
+func (r latestSource) publish(ctx context.Context, path string, info []byte, heldCount int, at time.Time) *entry {
 	l := artifact.Listing{Path: path, Latest: info, Latested: at.UTC().Truncate(time.Second)}
-	r.publishListing(ctx, l, 0, func(known artifact.Listing) bool { return bytes.Equal(known.Latest, info) })
-	return &entry{answer: NewAnswer(info), counted: counted, at: at}
+	const omitted = 0 // only a version list can be too long for the catalog
+	r.publishListing(ctx, l, omitted, func(known artifact.Listing) bool { return bytes.Equal(known.Latest, info) })
+	return &entry{answer: NewAnswer(info), heldCount: heldCount, validAt: at}
 }
 
-// askList derives @latest from the list if the upstream does not serve it, as with a plain
+// deriveFromList derives @latest from the list if the upstream does not serve it, as with a plain
 // directory. The go command has a similar fallback to the newest listed pseudo-version
 // (proxyRepo.Latest in cmd/go/internal/modfetch), but the mirror omits pseudo-versions from its
 // lists. Stored versions are also considered, because a stored commit may be newer than the list.
-func (r latestSource) askList(ctx context.Context, path string, absent error) (*entry, error) {
+func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundErr error) (*entry, error) {
 	body, err := r.upstreamList(ctx, path)
 	if err != nil {
 		return nil, err
@@ -55,7 +56,7 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 		all = append(all, v)
 	}
 	if len(all) == 0 {
-		return nil, absent
+		return nil, notFoundErr
 	}
 
 	mv := Newest(path, all)
@@ -72,50 +73,57 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 		return r.publish(ctx, path, info, len(held), time.Now()), nil
 	case artifact.IsAbsent(err):
 		// The caller then falls back on a stored version.
-		return nil, absent
+		return nil, notFoundErr
 	}
 	return nil, err
 }
 
-// last returns the @latest that is saved in the catalog. If there is none, it falls back on the
-// newest version with a stored go.mod and zip, and then on the newest with any published artifact.
-func (r latestSource) last(ctx context.Context, path string) (*entry, error) {
+// lastKnown returns the @latest that is saved in the catalog. If there is none, it falls back on
+// the newest version with a stored go.mod and zip, and then on the newest with any published
+// artifact.
+func (r latestSource) lastKnown(ctx context.Context, path string) (*entry, error) {
 	l, err := r.Index.Listing(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {
 		return nil, err
 	}
 	if len(l.Latest) > 0 {
-		return &entry{answer: NewAnswer(l.Latest), counted: upstreamOnly, at: notAfterNow(l.Latested)}, nil
+		return &entry{answer: NewAnswer(l.Latest), heldCount: upstreamOnly, validAt: notAfterNow(l.Latested)}, nil
 	}
 
 	if e, err := r.fromHeld(ctx, path); !artifact.IsAbsent(err) {
 		return e, err
 	}
 	if isNoModule(l) {
-		return &entry{absent: wasNoModule(path, "latest"), at: notAfterNow(l.Latested)}, nil
+		return &entry{notFoundErr: noModuleError(path, "latest"), validAt: notAfterNow(l.Latested)}, nil
 	}
 
 	published, err := r.Index.Versions(ctx, path)
-	if err != nil || len(published) == 0 {
-		return nil, cmp.Or(err, artifact.NotExist("%s: no version is stored here", path))
+	if err != nil {
+		return nil, err
+	}
+	if len(published) == 0 {
+		return nil, artifact.NotExist("%s: no version is stored here", path)
 	}
 	return &entry{answer: r.InfoOf(ctx, Newest(path, published))}, nil
 }
 
 func (r latestSource) fromHeld(ctx context.Context, path string) (*entry, error) {
 	held, err := r.Held(ctx, path, nil)
-	if err != nil || len(held) == 0 {
-		return nil, cmp.Or(err, artifact.NotExist("%s: no version is stored here", path))
+	if err != nil {
+		return nil, err
 	}
-	return &entry{answer: r.InfoOf(ctx, Newest(path, held)), counted: len(held)}, nil
+	if len(held) == 0 {
+		return nil, artifact.NotExist("%s: no version is stored here", path)
+	}
+	return &entry{answer: r.InfoOf(ctx, Newest(path, held)), heldCount: len(held)}, nil
 }
 
 // merge returns e unchanged. It reports e as not cacheable if e was derived from the stored
 // versions and their number has since changed.
 func (r latestSource) merge(ctx context.Context, path string, e *entry) (*entry, bool, error) {
-	if e.counted == upstreamOnly {
+	if e.heldCount == upstreamOnly {
 		return e, true, nil
 	}
 	held, err := r.Held(ctx, path, nil)
-	return e, len(held) == e.counted, err
+	return e, len(held) == e.heldCount, err
 }

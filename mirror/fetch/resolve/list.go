@@ -2,7 +2,6 @@ package resolve
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -18,18 +17,19 @@ import (
 type listSource struct{ *Resolver }
 
 func (r listSource) ask(ctx context.Context, path string) (*entry, error) {
-	asking, validAt := artifact.WithAge(ctx)
-	body, err := r.upstreamList(asking, path)
+	askCtx, validAt := artifact.WithAge(ctx)
+	body, err := r.upstreamList(askCtx, path)
 	if err != nil {
 		return nil, err
 	}
 
-	versions, at := artifact.ParseList(body, path), validAt()
-	l := artifact.Listing{Path: path, Versions: forCatalog(versions), Listed: at.UTC().Truncate(time.Second)}
+	versions := artifact.ParseList(body, path)
+	at := validAt()
+	l := artifact.Listing{Path: path, Versions: trimToFit(versions), Listed: at.UTC().Truncate(time.Second)}
 	r.publishListing(ctx, l, len(versions)-len(l.Versions), func(known artifact.Listing) bool {
 		return !known.Listed.IsZero() && slices.Equal(known.Versions, l.Versions)
 	})
-	return &entry{versions: versions, at: at}, nil
+	return &entry{versions: versions, validAt: at}, nil
 }
 
 func (r *Resolver) upstreamList(ctx context.Context, path string) ([]byte, error) {
@@ -53,8 +53,8 @@ func checkList(body []byte) error {
 // the path and the length of each version.
 const maxListing = 448 << 10
 
-// forCatalog drops the oldest of the sorted versions until the rest fit into maxListing.
-func forCatalog(versions []string) []string {
+// trimToFit drops the oldest of the sorted versions until the rest fit into maxListing.
+func trimToFit(versions []string) []string {
 	first := len(versions)
 	for size := maxListing; first > 0 && size > len(versions[first-1]); {
 		first--
@@ -98,10 +98,11 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 	}
 }
 
-// last returns the version list that is saved in the catalog. If there is none, it falls back on
-// the versions with a stored go.mod and zip, and then on those with any published artifact. This
-// keeps "go list -m -u all" working during an outage, even if nobody has requested the list before.
-func (r listSource) last(ctx context.Context, path string) (*entry, error) {
+// lastKnown returns the version list that is saved in the catalog. If there is none, it falls back
+// on the versions with a stored go.mod and zip, and then on those with any published artifact. This
+// keeps "go list -m -u all" working during an outage, even if no client has requested the list
+// before.
+func (r listSource) lastKnown(ctx context.Context, path string) (*entry, error) {
 	l, err := r.Index.Listing(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {
 		return nil, err
@@ -113,15 +114,18 @@ func (r listSource) last(ctx context.Context, path string) (*entry, error) {
 		}
 
 		published, err := r.Index.Versions(ctx, path)
-		if err != nil || len(published) == 0 {
-			return nil, cmp.Or(err, artifact.NotExist("%s: no version list is stored here", path))
+		if err != nil {
+			return nil, err
+		}
+		if len(published) == 0 {
+			return nil, artifact.NotExist("%s: no version list is stored here", path)
 		}
 		return &entry{versions: slices.DeleteFunc(slices.Clone(published), module.IsPseudoVersion)}, nil
 	}
 
-	e := &entry{versions: l.Versions, at: notAfterNow(l.Listed)}
+	e := &entry{versions: l.Versions, validAt: notAfterNow(l.Listed)}
 	if isNoModule(l) {
-		e.absent = wasNoModule(path, "list")
+		e.notFoundErr = noModuleError(path, "list")
 	}
 	if e.versions == nil {
 		e.versions = []string{}
@@ -132,8 +136,11 @@ func (r listSource) last(ctx context.Context, path string) (*entry, error) {
 // fromHeld returns an empty list, to which merge adds the held versions.
 func (r listSource) fromHeld(ctx context.Context, path string) (*entry, error) {
 	held, err := r.Held(ctx, path, nil)
-	if err != nil || len(held) == 0 {
-		return nil, cmp.Or(err, artifact.NotExist("%s: no version list is stored here", path))
+	if err != nil {
+		return nil, err
+	}
+	if len(held) == 0 {
+		return nil, artifact.NotExist("%s: no version list is stored here", path)
 	}
 	return &entry{versions: []string{}}, nil
 }
@@ -162,13 +169,14 @@ func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, b
 	}
 
 	merged := *e
-	merged.counted, merged.outdated = len(held), false
-	if e.absent != nil {
+	merged.heldCount = len(held)
+	merged.outdated = false
+	if e.notFoundErr != nil {
 		if len(held) == 0 {
 			return &merged, true, nil
 		}
 		// A version has been stored since the "not found", so the module does exist.
-		merged.absent, merged.versions = nil, []string{}
+		merged.notFoundErr, merged.versions = nil, []string{}
 	}
 
 	held = slices.DeleteFunc(held, module.IsPseudoVersion)

@@ -28,25 +28,34 @@ type noModules struct {
 	lists  *pathCache
 
 	mu sync.Mutex // guards the fields below
-	// heard holds the versions for which the upstream responded with a 404. An empty version means
-	// that the whole module was not found.
-	heard   map[module.Version]bool
-	todo    map[string]module.Version // the 404s that the workers have yet to confirm, by path
-	workers int                       // number of running worker goroutines
+	// notFound holds the versions for which the upstream responded with a 404. An empty version
+	// means that the whole module was not found.
+	notFound    map[module.Version]bool
+	unconfirmed map[string]module.Version // the 404s that the workers have yet to confirm, by path
+	workers     int                       // number of running worker goroutines
 }
 
 const (
-	// maxHeard limits how many 404s are kept in memory. Beyond it, random ones are forgotten until
-	// a client requests them again.
-	maxHeard   = 8192
-	maxTodo    = 1024
-	maxWorkers = 8
+	// maxNotFound limits how many 404s are kept in memory. Beyond it, random ones are forgotten
+	// until a client requests them again.
+	maxNotFound    = 8192
+	maxUnconfirmed = 1024
+	maxWorkers     = 8
 )
 
 func newNoModules(c *Config, lists *pathCache) *noModules {
-	dirs := &directories{Catalog{c.Index}, c, lru.New[string, map[string]bool](dirsBytes)}
-	return &noModules{config: c, dirs: dirs, lists: lists,
-		heard: map[module.Version]bool{}, todo: map[string]module.Version{}}
+	dirs := &directories{
+		Catalog: Catalog{Index: c.Index},
+		config:  c,
+		memory:  lru.New[string, map[string]bool](dirsBytes),
+	}
+	return &noModules{
+		config:      c,
+		dirs:        dirs,
+		lists:       lists,
+		notFound:    map[module.Version]bool{},
+		unconfirmed: map[string]module.Version{},
+	}
 }
 
 // isNoModule reports whether l says that the upstream has no such module.
@@ -65,10 +74,11 @@ func (c Catalog) isListedAsNoModule(ctx context.Context, path string) bool {
 	return err == nil && isNoModule(l)
 }
 
-// wasNoModule returns the "not found" error for a path that the catalog records as not being a
+// noModuleError returns the "not found" error for a path that the catalog records as not being a
 // module.
-func wasNoModule(path, name string) error {
-	return &CacheableError{artifact.NotExist("%s %s: the upstream had no such module when it was last asked", path, name)}
+func noModuleError(path, name string) error {
+	return &CacheableError{artifact.NotExist("%s %s: the upstream had no such module when it was last asked",
+		path, name)}
 }
 
 // add records that the upstream responded with a 404 for mv.
@@ -76,56 +86,57 @@ func (n *noModules) add(mv module.Version) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	for old := range n.heard {
-		if len(n.heard) < maxHeard {
+	// If the map is full, forget an arbitrary entry.
+	for old := range n.notFound {
+		if len(n.notFound) < maxNotFound {
 			break
 		}
-		delete(n.heard, old)
+		delete(n.notFound, old)
 	}
 
-	n.heard[mv] = true
+	n.notFound[mv] = true
 	n.queue(mv)
 }
 
 func (n *noModules) has(mv module.Version) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.heard[mv]
+	return n.notFound[mv]
 }
 
 func (n *noModules) drop(mv module.Version) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	delete(n.heard, mv)
+	delete(n.notFound, mv)
 }
 
-// published is called when an artifact of mv is published. It queues the remembered 404s for the
-// module's parent paths and subpaths, which may now be worth recording.
-func (n *noModules) published(mv module.Version) {
+// notePublished is called when an artifact of mv is published. It queues the remembered 404s for
+// the module's parent paths and subpaths, which may now be worth recording.
+func (n *noModules) notePublished(mv module.Version) {
 	n.dirs.forget(mv)
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for near := range n.heard {
-		if isBelow(near.Path, mv.Path) || isBelow(mv.Path, near.Path) {
+	for near := range n.notFound {
+		if isSubpath(near.Path, mv.Path) || isSubpath(mv.Path, near.Path) {
 			n.queue(near)
 		}
 	}
 }
 
-func isBelow(path, above string) bool {
-	return len(path) > len(above) && path[len(above)] == '/' && path[:len(above)] == above
+func isSubpath(path, parent string) bool {
+	return len(path) > len(parent) && path[len(parent)] == '/' && path[:len(parent)] == parent
 }
 
 // queue hands a 404 to a background worker, which confirms it with the upstream. If the queue is
-// full or the upstream is down, the 404 stays in n.heard and may be queued again later. The caller
-// must hold n.mu.
+// full or the upstream is down, the 404 stays in n.notFound and may be queued again later. The
+// caller must hold n.mu.
 func (n *noModules) queue(mv module.Version) {
-	if len(n.todo) == maxTodo {
+	if len(n.unconfirmed) == maxUnconfirmed {
 		return
 	}
 
-	n.todo[mv.Path] = mv
+	n.unconfirmed[mv.Path] = mv
 	if n.workers < maxWorkers {
 		n.workers++
 		go n.work()
@@ -149,37 +160,41 @@ func (n *noModules) work() {
 func (n *noModules) next() (module.Version, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for path, mv := range n.todo {
-		delete(n.todo, path)
+	for path, mv := range n.unconfirmed {
+		delete(n.unconfirmed, path)
 		return mv, true
 	}
 	n.workers--
 	return module.Version{}, false
 }
 
-// confirm records in the catalog that mv.Path is not a module, provided that a stored module needs
-// this answer and the upstream confirms it. It reports whether the catalog now contains the answer.
+// confirm records in the catalog that mv.Path is not a module, if the upstream confirms that. It
+// skips paths that the go command would not try while it searches for a package of a stored module.
+// It reports whether the catalog now contains the answer.
 func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 	known, err := n.config.Index.Listing(ctx, mv.Path)
 	if err == nil && isNoModule(known) {
 		return true
 	}
-	if err != nil && !artifact.IsAbsent(err) || !n.dirs.isAskedAbout(ctx, mv) {
+	if err != nil && !artifact.IsAbsent(err) {
+		return false
+	}
+	if !n.dirs.isOnSearchPath(ctx, mv) {
 		return false
 	}
 
 	// The 404 may have applied to one version only, so check that the list is missing too.
-	if _, _, err := n.lists.get(ctx, mv.Path, false); !isCertain(err) {
+	if _, _, err := n.lists.get(ctx, mv.Path, AllowNetwork); !isDefiniteNotFound(err) {
 		return false
 	}
-	return n.publish(ctx, mv.Path, true) == nil
+	return n.publish(ctx, mv.Path, artifact.OpList) == nil
 }
 
-// publish records in the catalog that path has no @latest and, if list is true, no versions either.
-// It logs any error.
-func (n *noModules) publish(ctx context.Context, path string, list bool) error {
+// publish records in the catalog that the upstream responded to op with a 404. For OpLatest, this
+// means that path has no @latest. For OpList, it has no versions either. publish logs any error.
+func (n *noModules) publish(ctx context.Context, path string, op artifact.Op) error {
 	l := artifact.Listing{Path: path, Latested: time.Now().UTC().Truncate(time.Second)}
-	if list {
+	if op == artifact.OpList {
 		l.Listed = l.Latested
 	}
 

@@ -13,95 +13,101 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// retrying is an Upstream that retries after an isolated failure. Otherwise its callers would fall
-// back on a stale answer, and the go command would silently select an older version.
-type retrying struct {
+// retryingUpstream is an Upstream that retries after an isolated failure. Otherwise its callers
+// would fall back on a stale answer, and the go command would silently select an older version.
+type retryingUpstream struct {
 	upstream Upstream
 	retry    retry.Loop
 }
 
-func (b retrying) Versions(ctx context.Context, path string) ([]byte, error) {
+func (b retryingUpstream) Versions(ctx context.Context, path string) ([]byte, error) {
 	ask := func(ctx context.Context) ([]byte, error) { return b.upstream.Versions(ctx, path) }
 	return retry.Briefly(ctx, b.retry, ask)
 }
 
-func (b retrying) Latest(ctx context.Context, path string) ([]byte, error) {
+func (b retryingUpstream) Latest(ctx context.Context, path string) ([]byte, error) {
 	ask := func(ctx context.Context) ([]byte, error) { return b.upstream.Latest(ctx, path) }
 	return retry.Briefly(ctx, b.retry, ask)
 }
 
-func (b retrying) Query(ctx context.Context, path, query string) ([]byte, error) {
+func (b retryingUpstream) Query(ctx context.Context, path, query string) ([]byte, error) {
 	ask := func(ctx context.Context) ([]byte, error) { return b.upstream.Query(ctx, path, query) }
 	return retry.Briefly(ctx, b.retry, ask)
 }
 
 // Pushed passes the event on to an upstream that caches the refs of repositories.
-func (b retrying) Pushed(root string) {
+func (b retryingUpstream) Pushed(root string) {
 	if cached, ok := b.upstream.(interface{ Pushed(root string) }); ok {
 		cached.Pushed(root)
 	}
 }
 
 // WithFallback calls ask, which must request the info for req, and returns its result. If the
-// upstream does not respond within [Settings.StaleWait], it returns the catalog's answer if there
-// is one: either a fallback info or a "not found" error. For the next RetryWait, it answers from
-// the catalog without calling ask.
+// upstream fails or does not respond within [Settings.StaleWait], it returns the catalog's answer
+// if there is one: either a fallback info or a "not found" error. Further requests for the version
+// then get the catalog's answer without a call of ask, until RetryWait has passed.
 func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
-	ask func(context.Context) (T, error)) (out T, fallback *Answer, err error) {
-	mv, start := req.Module, time.Now()
-	if _, silent := r.silent.Get(mv.String()); silent {
-		if fallback, err := r.fallback(ctx, mv, artifact.ErrSilent); fallback != nil || artifact.IsAbsent(err) {
-			return out, fallback, err
+	ask func(context.Context) (T, error)) (result T, fallback *Answer, err error) {
+	mv := req.Module
+	start := time.Now()
+	if _, failedRecently := r.failedInfos.Get(mv.String()); failedRecently {
+		info, catalogErr := r.fallback(ctx, mv, artifact.ErrSilent)
+		if info != nil || artifact.IsAbsent(catalogErr) {
+			return result, info, catalogErr
 		}
 	}
 
 	// The first attempt has a short timeout. If it expires and the catalog has no fallback, a
 	// second attempt waits for the remaining time.
-	total := r.config.Flights.ClientWait
-	first := min(r.config.StaleWait, total)
-	for _, wait := range []time.Duration{first, total} {
-		timeout := &flight.WaitError{Wait: wait}
-		asking, cancel := context.WithTimeoutCause(ctx, wait-time.Since(start), timeout)
-		out, err = retry.Briefly(asking, r.config.Retry, ask)
+	totalWait := r.config.Flights.ClientWait
+	firstWait := min(r.config.StaleWait, totalWait)
+	for _, wait := range []time.Duration{firstWait, totalWait} {
+		timeoutErr := &flight.WaitError{Wait: wait}
+		askCtx, cancel := context.WithTimeoutCause(ctx, wait-time.Since(start), timeoutErr)
+		result, err = retry.Briefly(askCtx, r.config.Retry, ask)
 		cancel()
 		if err == nil || ctx.Err() != nil {
-			return out, nil, err
+			return result, nil, err
 		}
 
-		fallback, ownErr := r.fallback(ctx, mv, err)
-		again := errors.Is(err, timeout) && wait == first
-		wasAbsent := artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err)
-		isOnlySlow := again && r.hasAnswered(start)
-		if fallback != nil || wasAbsent && !isOnlySlow {
+		info, catalogErr := r.fallback(ctx, mv, err)
+		canWaitLonger := errors.Is(err, timeoutErr) && wait == firstWait
+
+		// A slow upstream may be fetching a new module, so an old "not found" could be wrong.
+		isOnlySlow := canWaitLonger && r.hasRespondedSince(start)
+		useOldNotFound := artifact.IsAbsent(catalogErr) && !artifact.IsAbsent(err) && !isOnlySlow
+		if info != nil || useOldNotFound {
 			if !req.CachedOnly { // a cached-only request says nothing about the upstream
-				r.silent.Put(mv.String(), true, 0, RetryWait)
+				r.failedInfos.Put(mv.String(), true, 0, RetryWait)
 			}
-			return out, fallback, ownErr
+			return result, info, catalogErr
 		}
 
-		if !again {
+		if !canWaitLonger {
 			break
 		}
 	}
 
-	if isCertain(err) && !req.CachedOnly && !r.IsOffline() {
+	// Remember the upstream's 404, so that this node can repeat it during an outage.
+	if isDefiniteNotFound(err) && !req.CachedOnly && !r.IsOffline() {
 		r.noModules.add(mv)
 	}
-	return out, nil, err
+	return result, nil, err
 }
 
-// NoteAnswer must be called with the result of each request to the upstream or to an owner.
+// NoteAnswer records when the upstream last responded. It must be called with the result of each
+// request to the upstream, including those that a peer makes on behalf of this node.
 func (r *Resolver) NoteAnswer(err error) {
 	if !artifact.IsFailure(err) {
-		r.answered.Store(new(time.Now()))
+		r.lastResponse.Store(new(time.Now()))
 	}
 }
 
-// hasAnswered reports whether the upstream has answered any request since start, which means that
-// it is slow rather than down. An upstream can take several seconds to fetch a new module, and
+// hasRespondedSince reports whether the upstream has answered any request since start, which means
+// that it is slow rather than down. An upstream can take several seconds to fetch a new module, and
 // falling back on an old "no such module" would then be wrong.
-func (r *Resolver) hasAnswered(start time.Time) bool {
-	last := r.answered.Load()
+func (r *Resolver) hasRespondedSince(start time.Time) bool {
+	last := r.lastResponse.Load()
 	return last != nil && last.After(start)
 }
 
@@ -110,9 +116,9 @@ func (r *Resolver) hasAnswered(start time.Time) bool {
 // one is enough.
 func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (*Answer, error) {
 	down := artifact.IsFailure(err) || r.IsOffline()
-	man, merr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
+	man, manifestErr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
 	hasContent := !man.Mod.IsZero() || !man.Zip.IsZero()
-	exists := merr == nil && (man.IsHeld() || down && hasContent)
+	exists := manifestErr == nil && (man.IsHeld() || down && hasContent)
 	// If this exact version has a published info, the request failed because that info is damaged.
 	// Do not substitute a different one in that case.
 	if exists && (man.Info.IsZero() || man.Module != mv) {
@@ -121,13 +127,16 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 
 	// An upstream that refuses requests counts as down: the mirror's credentials may have expired.
 	if (down || errors.Is(err, artifact.ErrPolicy)) && r.isKnownAbsent(ctx, mv) {
-		return nil, &CacheableError{artifact.NotExist("%s: the upstream had no such version when it was last asked", mv)}
+		return nil, &CacheableError{artifact.NotExist("%s: the upstream had no such version when it was last asked",
+			mv)}
 	}
 	return nil, err
 }
 
-// isKnownAbsent reports whether the upstream last said that mv does not exist, and a stored module
-// needs that answer. Finding the path as a directory in a zip is not enough: the zip of
+// isKnownAbsent reports whether the upstream last said that mv does not exist, and the go command
+// may request mv while it searches for a package of a stored module.
+//
+// The upstream's 404 is required even if the path is a plain directory in a stored zip. The zip of
 // hashicorp/consul@v1.1.0 contains api/ without a go.mod, yet consul/api@v1.1.0 exists.
 func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 	man, err := r.Manifest(ctx, mv)
@@ -141,37 +150,38 @@ func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 		return false
 	}
 
-	heard := r.noModules.has(mv) || r.noModules.has(module.Version{Path: mv.Path})
-	return (heard || isNoModule(l)) && r.noModules.dirs.isAskedAbout(ctx, mv)
+	gotNotFound := r.noModules.has(mv) || r.noModules.has(module.Version{Path: mv.Path})
+	return (gotNotFound || isNoModule(l)) && r.noModules.dirs.isOnSearchPath(ctx, mv)
 }
 
 // IsDown reports whether a module's source is unreachable. Call it after List or Latest has
 // returned a stale answer to req. It waits for the refresh to finish, for up to
 // [Settings.StaleWait] measured from start.
 func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.Time) bool {
-	p, path := r.cacheOf(req.Op), req.Module.Path
-	e, _ := p.memory.Get(path)
-	failed := e != nil && !e.failed.IsZero()
+	path := req.Module.Path
+	cache := r.cacheOf(req.Op)
+	e, _ := cache.memory.Get(path)
+	failed := e != nil && !e.failedAt.IsZero()
 	switch {
 	case failed && e.hasJustFailed():
 		return true
-	case e != nil && !failed && time.Since(e.at) < r.config.ListTTL: // the refresh has ended meanwhile
+	case e != nil && !failed && time.Since(e.validAt) < r.config.ListTTL: // the refresh has ended meanwhile
 		return false
 	}
 
-	start = p.waitingSince(path, start)
-	e, _, err := p.refreshWithin(ctx, path, max(0, r.config.StaleWait-time.Since(start)))
+	start = cache.waitingSince(path, start)
+	e, _, err := cache.refreshWithin(ctx, path, max(0, r.config.StaleWait-time.Since(start)))
 	// The refresh is still running. If the upstream has answered other requests, it is only slow.
 	// That does not apply to a private module, which comes from a different host.
 	if flight.IsWaitError(err) {
-		return failed || r.config.Private.IsServed(path) || !r.hasAnswered(start)
+		return failed || r.config.Private.IsServed(path) || !r.hasRespondedSince(start)
 	}
-	return err != nil || !e.failed.IsZero()
+	return err != nil || !e.failedAt.IsZero()
 }
 
 // IsPaused reports whether the refresh for req has failed only once, and was not retried because
 // the source sent a Retry-After header.
 func (r *Resolver) IsPaused(req artifact.Request) bool {
 	e, _ := r.cacheOf(req.Op).memory.Get(req.Module.Path)
-	return e != nil && !e.failed.IsZero() && e.paused
+	return e != nil && !e.failedAt.IsZero() && e.paused
 }

@@ -26,19 +26,20 @@ const (
 	dirCost   = 32      // approximate memory overhead per directory, in bytes
 )
 
-// isAskedAbout reports whether the go command may request mv while it searches for a package of a
+// isOnSearchPath reports whether the go command may request mv while it searches for a package of a
 // stored module. This is the case if mv.Path is a parent path of that module, or a directory in its
 // zip at the same version.
-func (d *directories) isAskedAbout(ctx context.Context, mv module.Version) bool {
-	if d.isInStored(ctx, mv) {
+func (d *directories) isOnSearchPath(ctx context.Context, mv module.Version) bool {
+	if d.isDirInStoredZip(ctx, mv) {
 		return true
 	}
 	below, err := d.Index.Modules(ctx, mv.Path+"/", "", 1)
 	return err == nil && len(below) > 0
 }
 
-// isInStored reports whether mv.Path is a directory inside a module that is stored at mv.Version.
-func (d *directories) isInStored(ctx context.Context, mv module.Version) bool {
+// isDirInStoredZip reports whether mv.Path is a directory inside a module that is stored at
+// mv.Version.
+func (d *directories) isDirInStoredZip(ctx context.Context, mv module.Version) bool {
 	for i := strings.LastIndexByte(mv.Path, '/'); i > 0; i = strings.LastIndexByte(mv.Path[:i], '/') {
 		if d.has(ctx, module.Version{Path: mv.Path[:i], Version: mv.Version}, mv.Path[i+1:]) {
 			return true
@@ -134,7 +135,7 @@ func (d *directories) forget(mv module.Version) {
 // stored module. The go command tries every prefix of a package path, so mv may be the stored
 // module itself, a directory in it, or a parent path. An empty version means the newest.
 func (r *Resolver) EndsSearch(ctx context.Context, mv module.Version) (bool, error) {
-	if r.noModules.dirs.isInStored(ctx, mv) {
+	if r.noModules.dirs.isDirInStoredZip(ctx, mv) {
 		return true, nil
 	}
 

@@ -1,11 +1,9 @@
 package resolve
 
 import (
-	"bytes"
 	"context"
 	"hash/fnv"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,9 +26,9 @@ import (
 // Errors are not cached, with two exceptions. While there is an older answer, a failing upstream
 // is not asked again for RetryWait. "No such module" is cached for NegativeTTL.
 //
-// A refresh has three steps. askOrFallBack gets the upstream's answer (refresh.go), source.merge adds
-// the held versions, and put caches the result. Later changes of the catalog reach the cache through
-// published (a new version) and catchUp (another node's refresh).
+// A refresh (refresh.go) gets the upstream's answer, adds the held versions (those whose go.mod and
+// zip are stored), and caches the result. Between refreshes, the cache follows the catalog, which
+// changes when a version is published or when another node refreshes (update.go).
 //
 // The lock of a path is held from reading the catalog until the cache is updated. If a refresh
 // races with a publication, whichever runs second sees both changes, so no published version is
@@ -55,8 +53,8 @@ type pathCache struct {
 type source interface {
 	// ask returns the upstream's answer, after publishing it in the catalog.
 	ask(ctx context.Context, path string) (*entry, error)
-	// last returns the upstream's last answer from the catalog.
-	last(ctx context.Context, path string) (*entry, error)
+	// lastKnown returns the upstream's last answer from the catalog.
+	lastKnown(ctx context.Context, path string) (*entry, error)
 	// fromHeld makes an answer from the held versions. If there are none, the error is
 	// fs.ErrNotExist.
 	fromHeld(ctx context.Context, path string) (*entry, error)
@@ -69,41 +67,41 @@ type source interface {
 type entry struct {
 	// answer is the response body. It is nil if the module does not exist, or if a list has not yet
 	// been merged with the stored versions.
-	answer *Answer
-	absent error // the "not found", if the module does not exist
+	answer      *Answer
+	notFoundErr error // the "not found", if the module does not exist
 	// versions is the upstream's list, before the stored versions are added. It is nil for @latest.
 	versions []string
-	// counted is the number of stored versions from which the answer was built, or upstreamOnly.
-	counted int
+	// heldCount is the number of stored versions from which the answer was built, or upstreamOnly.
+	heldCount int
 	// outdated is true if a version was stored after this list was built, and may be missing from
 	// it.
 	outdated bool
-	// at is when the answer was last known to be current.
-	at time.Time
+	// validAt is when the answer was last known to be current.
+	validAt time.Time
 	// epoch is the path's counter in pathCache.epochs at the time the catalog was read.
 	epoch uint64
 
-	// failed is when the last refresh failed, or zero if it succeeded.
-	failed    time.Time
+	// failedAt is when the last refresh failed, or zero if it succeeded.
+	failedAt  time.Time
 	transient bool // whether that failure is retryable according to package retry
 	// paused is true if the refresh failed only once, and a Retry-After header prevented a retry.
 	paused bool
 }
 
-// upstreamOnly is the value of entry.counted for an answer that does not depend on which versions
+// upstreamOnly is the value of entry.heldCount for an answer that does not depend on which versions
 // are stored.
 const upstreamOnly = -1
 
 // RetryWait is the time before a failed request to the upstream is repeated.
 const RetryWait = 5 * time.Second
 
-// hasJustFailed reports whether it is too soon for another refresh. After a transient fault the wait
-// is short, because package retry already limits the requests to the host.
+// hasJustFailed reports whether it is too soon for another refresh. After a transient fault the
+// wait is short, because package retry already limits the requests to the host.
 func (e *entry) hasJustFailed() bool {
 	if e.transient {
-		return time.Since(e.failed) < time.Second
+		return time.Since(e.failedAt) < time.Second
 	}
-	return time.Since(e.failed) < RetryWait
+	return time.Since(e.failedAt) < RetryWait
 }
 
 // cost returns the approximate memory use of e, in bytes.
@@ -117,8 +115,13 @@ func (e *entry) cost() int64 {
 }
 
 func newPathCache(r *Resolver, op artifact.Op, name string, s source) *pathCache {
-	p := &pathCache{Resolver: r, op: op, name: name, source: s,
-		memory: newEpochCache[*entry](r.config.Private, r.config.ListBytes)}
+	p := &pathCache{
+		Resolver: r,
+		op:       op,
+		name:     name,
+		source:   s,
+		memory:   newEpochCache[*entry](r.config.Private, r.config.ListBytes),
+	}
 	for i := range p.locks {
 		p.locks[i] = make(task.Semaphore, 1)
 	}
@@ -146,14 +149,15 @@ func shard(path string, n int) int {
 func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
 	e, _ := p.memory.Get(path)
 	if e != nil && p.config.Peers != nil && e.epoch != p.epoch(path).Load() {
-		e = p.catchUp(ctx, path)
+		e = p.catchUp(ctx, path) // another node may have refreshed the answer
 	}
 	if e != nil && e.outdated {
 		e = p.mergeAgain(ctx, path)
 	}
 
 	if e != nil {
-		switch age := time.Since(e.at); {
+		age := time.Since(e.validAt)
+		switch {
 		case age < p.config.ListTTL || cachedOnly:
 			return e.answer, artifact.OutcomeHit, nil
 		case e.hasJustFailed():
@@ -174,44 +178,46 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 	if err != nil {
 		return nil, 0, err
 	}
-	return e.answer, artifact.OutcomeHit, e.absent
+	return e.answer, artifact.OutcomeHit, e.notFoundErr
 }
 
 // fromCatalog builds an answer from the catalog alone, without contacting the upstream.
 func (p *pathCache) fromCatalog(ctx context.Context, path string) (*entry, error) {
-	e, err := p.stored(ctx, path)
-	if err == nil {
-		e, _, err = p.source.merge(ctx, path, e)
+	e, err := p.readCatalog(ctx, path)
+	if err != nil {
+		return nil, err
 	}
+
+	e, _, err = p.source.merge(ctx, path, e)
 	if err != nil {
 		return nil, err
 	}
 	return e, nil
 }
 
-// stored returns the answer saved in the catalog, which the caller must still merge with the stored
-// versions. An offline mirror uses only the stored versions, if there are any, because clients
-// could not download the others.
-func (p *pathCache) stored(ctx context.Context, path string) (*entry, error) {
+// readCatalog returns the answer saved in the catalog, which the caller must still merge with the
+// stored versions. An offline mirror uses only the stored versions, if there are any, because
+// clients could not download the others.
+func (p *pathCache) readCatalog(ctx context.Context, path string) (*entry, error) {
 	if p.IsOffline() {
 		if e, err := p.source.fromHeld(ctx, path); !artifact.IsAbsent(err) {
 			return e, err
 		}
 	}
-	return p.source.last(ctx, path)
+	return p.source.lastKnown(ctx, path)
 }
 
 func (p *pathCache) serveStale(e *entry) (*Answer, artifact.Outcome, error) {
-	if e.absent != nil {
-		return nil, 0, e.absent
+	if e.notFoundErr != nil {
+		return nil, 0, e.notFoundErr
 	}
-	p.stale.WithLabelValues(p.name).Inc()
+	p.staleAnswers.WithLabelValues(p.name).Inc()
 	return e.answer, artifact.OutcomeStale, nil
 }
 
 // install merges the stored versions into e and caches the result. The last two arguments are the
 // epochs of the path and of the private configuration, read before e was requested.
-func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, entries uint64) (*entry, error) {
+func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, privateEpoch uint64) (*entry, error) {
 	defer p.lock(path)()
 
 	merged, cacheable, err := p.source.merge(ctx, path, e)
@@ -220,11 +226,14 @@ func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, e
 	}
 
 	merged.epoch = epoch
-	switch {
-	case entries != p.config.Private.Epoch(): // the path's source may have changed; do not cache
-	case cacheable:
+	if privateEpoch != p.config.Private.Epoch() {
+		// The module may have a different source by now, so do not cache the old source's answer.
+		return merged, nil
+	}
+
+	if cacheable {
 		p.put(path, merged)
-	default:
+	} else {
 		p.memory.Delete(path)
 		p.absent.Delete(p.key(path))
 	}
@@ -233,112 +242,18 @@ func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, e
 
 // put caches e as the only answer for path. The caller must hold the lock of the path.
 func (p *pathCache) put(path string, e *entry) {
-	if e.absent != nil {
+	if e.notFoundErr != nil {
 		p.memory.Delete(path)
 		ttl := p.config.ttlOf(path, p.config.NegativeTTL)
-		if !e.failed.IsZero() { // the refresh failed, so ask the upstream again soon
+		if !e.failedAt.IsZero() { // the refresh failed, so ask the upstream again soon
 			ttl = min(ttl, RetryWait)
 		}
-		p.putAbsent(p.key(path), e.absent, ttl)
+		p.putAbsent(p.key(path), e.notFoundErr, ttl)
 		return
 	}
 
 	p.absent.Delete(p.key(path))
 	p.noModules.drop(module.Version{Path: path})
 	// The entry never expires, because a stale answer is still needed during an outage.
-	p.memory.Put(path, e, e.cost(), 0)
-}
-
-// published updates the cache after mv was published. An empty version means that any number of the
-// module's versions may have changed.
-func (p *pathCache) published(ctx context.Context, mv module.Version) {
-	path := mv.Path
-	defer p.lock(path)()
-
-	p.absent.Delete(p.key(path))
-	e, ok := p.memory.Get(path)
-	if !ok || e.counted == upstreamOnly || e.outdated {
-		return
-	}
-
-	switch {
-	case e.versions == nil:
-		// This entry is an @latest answer, which the new version may have changed.
-		p.memory.Delete(path)
-	case module.IsPseudoVersion(mv.Version): // lists have no pseudo-versions
-	case !p.IsOffline() && slices.Contains(e.versions, mv.Version): // the list has the version already
-	default:
-		// Rebuild the list on the next request rather than now, because an import may publish thousands
-		// of versions.
-		marked := *e
-		marked.outdated = true
-		p.put(path, &marked)
-	}
-}
-
-// mergeAgain adds newly stored versions to the cached list and returns the result. It returns nil
-// if no list is cached or the update fails.
-func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
-	defer p.lock(path)()
-	e, ok := p.memory.Get(path)
-	if !ok || !e.outdated {
-		return e
-	}
-
-	// Finish even if this client disconnects, because other clients need the result too.
-	merged, _, err := p.source.merge(context.WithoutCancel(ctx), path, e)
-	if err != nil {
-		p.memory.Delete(path)
-		return nil
-	}
-
-	p.put(path, merged)
-	return merged
-}
-
-// catchUp updates the cached entry from the catalog, and returns it. If two nodes refreshed
-// concurrently, the answer that comes later in the Raft log wins, regardless of timestamps.
-func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
-	defer p.lock(path)()
-
-	e, ok := p.memory.Get(path)
-	epoch := p.epoch(path).Load()
-	if !ok || e.epoch == epoch {
-		return e
-	}
-
-	stored, err := p.stored(ctx, path)
-	if err != nil && !artifact.IsAbsent(err) {
-		return e
-	}
-
-	newer := *e
-	if err == nil && !stored.at.IsZero() && !p.isSame(e, stored) {
-		newer = *stored
-	}
-
-	merged, cacheable, err := p.source.merge(ctx, path, &newer)
-	if err != nil || !cacheable {
-		return e
-	}
-
-	merged.epoch = epoch
-	p.put(path, merged)
-	// The upstream told a peer that the module does not exist. The call above has cached that
-	// error, so there is no entry to return.
-	if merged.absent != nil {
-		return nil
-	}
-	return merged
-}
-
-// isSame reports whether a cached entry has the same answer as the catalog.
-func (p *pathCache) isSame(cached, stored *entry) bool {
-	switch {
-	case cached.absent != nil, stored.absent != nil:
-		return false
-	case p.op == artifact.OpList:
-		return slices.Equal(forCatalog(cached.versions), stored.versions)
-	}
-	return cached.counted != upstreamOnly || bytes.Equal(cached.answer.Body, stored.answer.Body)
+	p.memory.Put(path, e, e.cost(), noExpiry)
 }

@@ -14,7 +14,7 @@ import (
 // Developers expect "go get" to work right after "git push", so answers about modules from git have
 // their own maximum ages, listed below. The git source itself limits the requests to the git host.
 //
-//	a missing version or module, a branch   5s, of which the source uses artifact.SourceLag
+//	a missing version or module, a branch   5s, including the time in the git source's own cache
 //	a list, @latest                         ListTTL, counted from when the source read the tags
 //	after a push event                      0
 
@@ -39,6 +39,9 @@ func (c *Config) listBudget(modulePath string) time.Duration {
 // pushQuery is a special query that marks a peer's list request as a push notification. Nodes of
 // older releases reject it.
 const pushQuery = "pushed"
+
+// maxPushRefreshes is how many cached answers are refreshed concurrently after a push.
+const maxPushRefreshes = 8
 
 // Pushed makes the cluster forget its answers about a repository whose host has announced a push.
 // root is the module path of the repository. Pushed waits for [Settings.StaleWait] at most.
@@ -93,7 +96,7 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 	}
 
 	var g errgroup.Group
-	g.SetLimit(8)
+	g.SetLimit(maxPushRefreshes)
 	for _, refresh := range refreshes {
 		if ctx.Err() == nil {
 			g.Go(refresh)
@@ -107,12 +110,12 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 func (p *pathCache) expire(path string) bool {
 	defer p.lock(path)()
 	e, ok := p.memory.Get(path)
-	if !ok || time.Since(e.at) >= p.config.ListTTL {
+	if !ok || time.Since(e.validAt) >= p.config.ListTTL {
 		return false
 	}
 
 	old := *e
-	old.at = time.Now().Add(-p.config.ListTTL)
-	p.memory.Put(path, &old, old.cost(), 0)
+	old.validAt = time.Now().Add(-p.config.ListTTL)
+	p.memory.Put(path, &old, old.cost(), noExpiry)
 	return true
 }

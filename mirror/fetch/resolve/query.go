@@ -51,8 +51,8 @@ func (r *Resolver) queryOwner(ctx context.Context, mv module.Version) (*resolved
 	if r.config.Peers == nil {
 		return r.queryUpstream(ctx, mv)
 	}
-	here := func() (*resolvedQuery, error) { return r.queryHere(ctx, mv) }
-	return askOwner(ctx, r, artifact.OpQuery, mv, here, r.parsePeerQuery)
+	askUpstream := func() (*resolvedQuery, error) { return r.queryWithoutPeers(ctx, mv) }
+	return askOwner(ctx, r, artifact.OpQuery, mv, askUpstream, r.parsePeerQuery)
 }
 
 func (r *Resolver) parsePeerQuery(mv module.Version, body []byte, at time.Time) (*resolvedQuery, error) {
@@ -66,9 +66,9 @@ func (r *Resolver) parsePeerQuery(mv module.Version, body []byte, at time.Time) 
 	return q, err
 }
 
-// queryHere answers from the cache or the upstream, without asking a peer. Concurrent requests from
-// clients and peers share one upstream request.
-func (r *Resolver) queryHere(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
+// queryWithoutPeers answers from the cache or the upstream, without asking a peer. Concurrent
+// requests from clients and peers share one upstream request.
+func (r *Resolver) queryWithoutPeers(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
 	key := queryKey(mv)
 	if q, ok := r.queries.Get(key); ok {
 		return q, nil
@@ -85,7 +85,7 @@ func (r *Resolver) queryHere(ctx context.Context, mv module.Version) (*resolvedQ
 }
 
 func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
-	entries := r.config.Private.Epoch()
+	privateEpoch := r.config.Private.Epoch()
 	body, err := r.config.Upstream.Query(ctx, mv.Path, mv.Version)
 	err = artifact.ExplainTimeout(ctx, r.config.Log, "the upstream", err)
 	if err == nil {
@@ -98,7 +98,7 @@ func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resol
 	q := &resolvedQuery{NewAnswer(body), time.Now()}
 	// If the private configuration changed during the request, the module may now have a different
 	// source, so the answer must not be cached.
-	if entries == r.config.Private.Epoch() {
+	if privateEpoch == r.config.Private.Epoch() {
 		r.putQuery(mv, q)
 	}
 	return q, nil

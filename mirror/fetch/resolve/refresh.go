@@ -16,33 +16,35 @@ import (
 // to fall back on, and otherwise up to ClientWait. If the refresh fails, the client gets the stale
 // answer. A refusal is passed on to the client.
 func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (*Answer, artifact.Outcome, error) {
-	total, start := p.config.Flights.ClientWait, p.waitingSince(path, time.Now())
-	first := min(max(0, p.config.StaleWait-time.Since(start)), total)
-	e, outcome, err := p.refreshWithin(ctx, path, first)
+	totalWait := p.config.Flights.ClientWait
+	start := p.waitingSince(path, time.Now())
+	firstWait := min(max(0, p.config.StaleWait-time.Since(start)), totalWait)
+	e, outcome, err := p.refreshWithin(ctx, path, firstWait)
 
 	if ctx.Err() == nil && artifact.IsFailure(err) {
 		if old == nil {
 			old, _ = p.fromCatalog(ctx, path)
 		}
 
-		// If the upstream is only slow, an older "not found" is likely to be wrong.
+		// An upstream that answers other requests is probably busy fetching this module. An older
+		// "not found" would then be wrong, so keep waiting instead.
 		isRunning := flight.IsWaitError(err)
-		isOnlySlow := isRunning && p.hasAnswered(start)
-		if old != nil && (old.absent == nil || !isOnlySlow) {
+		isOnlySlow := isRunning && p.hasRespondedSince(start)
+		if old != nil && (old.notFoundErr == nil || !isOnlySlow) {
 			return p.serveStale(old)
 		}
 
 		if isRunning {
-			e, outcome, err = p.refreshWithin(ctx, path, total-first)
+			e, outcome, err = p.refreshWithin(ctx, path, totalWait-firstWait)
 		}
 	}
 
 	switch {
 	case err != nil:
 		return nil, 0, err
-	case e.absent != nil:
-		return nil, 0, e.absent
-	case !e.failed.IsZero():
+	case e.notFoundErr != nil:
+		return nil, 0, e.notFoundErr
+	case !e.failedAt.IsZero():
 		return p.serveStale(e)
 	case outcome == artifact.OutcomeFetched && p.IsOffline():
 		outcome = artifact.OutcomeHit
@@ -65,6 +67,8 @@ func (p *pathCache) refreshJob(path string) flight.Job {
 	return p.config.Flights.Job(p.key(path), p.config.listBudget(path)+10*time.Second, p.refreshSlots())
 }
 
+// refreshWithin starts or joins a refresh, and waits for its result. If the wait times out, the
+// refresh continues in the background.
 func (p *pathCache) refreshWithin(ctx context.Context, path string,
 	wait time.Duration) (*entry, artifact.Outcome, error) {
 	job := p.refreshJob(path)
@@ -81,34 +85,35 @@ func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
 	p.refreshing.Store(path, began)
 	defer p.refreshing.CompareAndDelete(path, began)
 
-	epoch, entries := p.epoch(path).Load(), p.config.Private.Epoch()
+	epoch := p.epoch(path).Load()
+	privateEpoch := p.config.Private.Epoch()
 	e, err := p.askOrFallBack(ctx, path)
 	if err != nil {
 		return nil, err
 	}
-	return p.install(ctx, path, e, epoch, entries)
+	return p.install(ctx, path, e, epoch, privateEpoch)
 }
 
 // askOrFallBack returns the upstream's answer. If the upstream fails, it returns the older answer,
 // marked as failed.
 func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, error) {
 	if p.IsOffline() {
-		return p.orAbsent(ctx, path, p.stored, artifact.ErrOffline)
+		return p.readOrNotFound(ctx, path, p.readCatalog, artifact.ErrOffline)
 	}
 
 	// While the cluster's checksum database cannot add records, keep serving the stored answer.
 	// Clients would otherwise select a newer version and then fail to verify it.
-	if p.config.CannotLog(ctx) {
-		if e, err := p.stored(ctx, path); err == nil && e.absent == nil && !e.at.IsZero() {
-			e.failed = time.Now()
+	if p.config.SumDBIsReadOnly(ctx) {
+		if e, err := p.readCatalog(ctx, path); err == nil && e.notFoundErr == nil && !e.validAt.IsZero() {
+			e.failedAt = time.Now()
 			return e, nil
 		}
 	}
 
 	budget := p.config.listBudget(path)
-	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
-	e, err := p.ask(asking, path)
-	err = artifact.ExplainTimeout(asking, p.config.Log, "the upstream", err)
+	askCtx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	e, err := p.ask(askCtx, path)
+	err = artifact.ExplainTimeout(askCtx, p.config.Log, "the upstream", err)
 	cancel()
 	p.NoteAnswer(err)
 
@@ -116,10 +121,10 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 		return e, nil
 	}
 	// The upstream does not have the module. Any versions stored here remain listed.
-	if isCertain(err) {
+	if isDefiniteNotFound(err) {
 		p.unpublish(ctx, path)
 		p.noModules.add(module.Version{Path: path})
-		return p.orAbsent(ctx, path, p.source.fromHeld, err)
+		return p.readOrNotFound(ctx, path, p.source.fromHeld, err)
 	}
 
 	p.config.Log.Info("no newer answer from upstream", "module", path, "class", p.name, "err", err)
@@ -130,14 +135,14 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*entry, error) {
 	old, _ := p.memory.Get(path)
 	if old == nil {
-		old, _ = p.stored(ctx, path)
+		old, _ = p.readCatalog(ctx, path)
 	}
 	if old == nil {
 		return nil, fmt.Errorf("%s %s: %w", path, p.name, err)
 	}
 
 	failed := *old
-	failed.failed = time.Now()
+	failed.failedAt = time.Now()
 	failed.transient = p.config.Retry.Window > 0 && retry.Of(err) != nil
 	failed.paused, _ = p.config.Retry.IsPaused(err)
 	return &failed, nil
@@ -152,39 +157,40 @@ func (p *pathCache) unpublish(ctx context.Context, path string) {
 		return
 	}
 	// If this fails, it is retried the next time the upstream responds with "not found".
-	_ = p.noModules.publish(ctx, path, p.op == artifact.OpList)
+	_ = p.noModules.publish(ctx, path, p.op)
 }
 
-// orAbsent calls read and marks the resulting entry as fresh. If read finds nothing, it returns a
-// "not found" entry that wraps the given error.
-func (p *pathCache) orAbsent(ctx context.Context, path string,
-	read func(context.Context, string) (*entry, error), why error) (*entry, error) {
+// readOrNotFound calls read and marks the resulting entry as fresh. If read finds nothing, it
+// returns a "not found" entry that wraps the given error.
+func (p *pathCache) readOrNotFound(ctx context.Context, path string,
+	read func(context.Context, string) (*entry, error), notFoundErr error) (*entry, error) {
 	e, err := read(ctx, path)
 	if artifact.IsAbsent(err) {
-		e = &entry{absent: &CacheableError{fmt.Errorf("%s %s: %w", path, p.name, why)}}
+		e = &entry{notFoundErr: &CacheableError{fmt.Errorf("%s %s: %w", path, p.name, notFoundErr)}}
 	} else if err != nil {
 		return nil, err
 	}
 
-	e.at = time.Now()
+	e.validAt = time.Now()
 	return e, nil
 }
 
-// ask returns the upstream's answer. In a cluster, the owner of the path asks the upstream.
+// ask returns the upstream's answer. In a cluster, the request goes through the path's owner, the
+// node that contacts the upstream on behalf of all nodes.
 func (p *pathCache) ask(ctx context.Context, path string) (*entry, error) {
 	if p.config.Peers == nil {
 		return p.source.ask(ctx, path)
 	}
-	here := func() (*entry, error) { return p.askUpstream(ctx, path) }
-	return askOwner(ctx, p.Resolver, p.op, module.Version{Path: path}, here, p.parsePeerAnswer)
+	askUpstream := func() (*entry, error) { return p.askUpstream(ctx, path) }
+	return askOwner(ctx, p.Resolver, p.op, module.Version{Path: path}, askUpstream, p.parsePeerAnswer)
 }
 
 func (p *pathCache) parsePeerAnswer(mv module.Version, body []byte, at time.Time) (*entry, error) {
 	if p.op == artifact.OpList {
-		return &entry{versions: artifact.ParseList(body, mv.Path), at: at}, checkList(body)
+		return &entry{versions: artifact.ParseList(body, mv.Path), validAt: at}, checkList(body)
 	}
 	info, err := parseResolved(body, mv.Path)
-	return &entry{answer: NewAnswer(info), counted: upstreamOnly, at: at}, err
+	return &entry{answer: NewAnswer(info), heldCount: upstreamOnly, validAt: at}, err
 }
 
 // askUpstream queries the upstream. Concurrent requests from clients and peers share one query.
@@ -203,18 +209,19 @@ func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error
 // answerPeer returns the upstream's answer for another node, from memory if that is fresh.
 func (p *pathCache) answerPeer(ctx context.Context, path string) (a artifact.Answer, err error) {
 	e, ok := p.memory.Get(path)
-	if !ok || e.absent != nil || time.Since(e.at) >= p.config.ListTTL {
-		epoch, entries := p.epoch(path).Load(), p.config.Private.Epoch()
+	if !ok || e.notFoundErr != nil || time.Since(e.validAt) >= p.config.ListTTL {
+		epoch := p.epoch(path).Load()
+		privateEpoch := p.config.Private.Epoch()
 		if e, err = p.askUpstream(ctx, path); err != nil {
 			return a, fmt.Errorf("%s %s: %w", path, p.name, err)
 		}
-		if _, err := p.install(ctx, path, e, epoch, entries); err != nil {
+		if _, err := p.install(ctx, path, e, epoch, privateEpoch); err != nil {
 			return a, err
 		}
 	}
 
 	if p.op == artifact.OpList {
-		return artifact.Answer{Body: artifact.FormatList(e.versions), Age: time.Since(e.at)}, nil
+		return artifact.Answer{Body: artifact.FormatList(e.versions), Age: time.Since(e.validAt)}, nil
 	}
-	return artifact.Answer{Body: e.answer.Body, Age: time.Since(e.at)}, nil
+	return artifact.Answer{Body: e.answer.Body, Age: time.Since(e.validAt)}, nil
 }

@@ -21,7 +21,6 @@ package resolve
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"os"
 	"strconv"
@@ -51,13 +50,6 @@ type Upstream interface {
 	Query(ctx context.Context, path, query string) ([]byte, error)
 }
 
-// Peers are the other nodes of the cluster. Their answers are checked like those of an upstream.
-type Peers interface {
-	// Ask calls [Resolver.QueryForPeer] on the owner of path, or on the next node that answers. If
-	// ok is false, this node must ask the upstream itself, and err may say why the peers failed.
-	Ask(ctx context.Context, op artifact.Op, path, query string) (a artifact.Answer, ok bool, err error)
-}
-
 // Settings holds the timeouts and cache sizes of a Resolver. A zero field selects the default.
 type Settings struct {
 	ListTTL     time.Duration // age at which a list, @latest or query is refreshed; default 1m
@@ -69,7 +61,7 @@ type Settings struct {
 	ListBytes int64
 }
 
-// Config configures a Resolver. A field is required unless its comment says what nil means.
+// Config configures a Resolver. A field is required unless its comment allows nil.
 type Config struct {
 	Settings
 	Index    Index
@@ -83,9 +75,9 @@ type Config struct {
 	// OpenZip opens the zip of a held version. The file is nil if this node has no disk space for
 	// it.
 	OpenZip func(context.Context, artifact.Manifest) (*os.File, error)
-	// CannotLog reports whether the cluster runs its own checksum database and currently cannot add
+	// SumDBIsReadOnly reports whether the cluster runs its own checksum database and currently cannot add
 	// records to it.
-	CannotLog func(context.Context) bool
+	SumDBIsReadOnly func(context.Context) bool
 
 	Events  *gate.Reporter
 	Log     *slog.Logger
@@ -94,17 +86,17 @@ type Config struct {
 
 // Resolver resolves and caches lists, @latest and queries. It is safe for concurrent use.
 type Resolver struct {
-	Catalog // the catalog as clients may see it
-	config  Config
-	visible visibleIndex
-	stale   *prometheus.CounterVec
+	Catalog      // the catalog as clients may see it
+	config       Config
+	visible      visibleIndex
+	staleAnswers *prometheus.CounterVec // counts the old answers that were served during outages
 
 	list, latest *pathCache
 	queries      epochCache[*resolvedQuery] // by queryKey
 	absent       epochCache[absence]        // "not found" errors, including for artifacts, by flight key
 	noModules    *noModules
-	silent       *lru.Cache[string, bool]  // versions whose info the upstream recently failed to send
-	answered     atomic.Pointer[time.Time] // when the upstream last answered any request
+	failedInfos  *lru.Cache[string, bool]  // versions whose info the upstream recently failed to send
+	lastResponse atomic.Pointer[time.Time] // when the upstream last answered any request
 }
 
 // New returns a Resolver.
@@ -115,7 +107,7 @@ func New(c Config) *Resolver {
 	c.NegativeTTL = min(cmp.Or(max(c.NegativeTTL, 0), 30*time.Second), MaxNegativeTTL)
 	c.ListBytes = cmp.Or(max(c.ListBytes, 0), 32<<20)
 	if c.Upstream != nil {
-		c.Upstream = retrying{c.Upstream, c.Retry}
+		c.Upstream = retryingUpstream{c.Upstream, c.Retry}
 	}
 
 	var metrics metric.Set
@@ -123,15 +115,15 @@ func New(c Config) *Resolver {
 		"Lists and @latest answered with an older state because the upstream did not answer.", "class")
 	metrics.MustRegister(c.Metrics)
 
-	visible := visibleIndex{c.Index, c.Private, c.Shadowed}
+	visible := visibleIndex{Index: c.Index, private: c.Private, shadowed: c.Shadowed}
 	r := &Resolver{
-		Catalog: Catalog{visible},
-		config:  c,
-		visible: visible,
-		queries: newEpochCache[*resolvedQuery](c.Private, c.ListBytes),
-		absent:  newEpochCache[absence](c.Private, negativeBytes),
-		silent:  lru.New[string, bool](negativeBytes),
-		stale:   stale,
+		Catalog:      Catalog{visible},
+		config:       c,
+		visible:      visible,
+		queries:      newEpochCache[*resolvedQuery](c.Private, c.ListBytes),
+		absent:       newEpochCache[absence](c.Private, negativeBytes),
+		failedInfos:  lru.New[string, bool](negativeBytes),
+		staleAnswers: stale,
 	}
 	r.list = newPathCache(r, artifact.OpList, "list", listSource{r})
 	r.latest = newPathCache(r, artifact.OpLatest, "latest", latestSource{r})
@@ -147,8 +139,12 @@ func (r *Resolver) IsOffline() bool { return r.config.Upstream == nil }
 
 // CacheSizes maps the metric label of each cache to a function that returns its size in bytes.
 func (r *Resolver) CacheSizes() map[string]func() int64 {
-	return map[string]func() int64{"list": r.list.memory.Bytes, "latest": r.latest.memory.Bytes,
-		"query": r.queries.Bytes, "absent": r.absent.Bytes}
+	return map[string]func() int64{
+		"list":   r.list.memory.Bytes,
+		"latest": r.latest.memory.Bytes,
+		"query":  r.queries.Bytes,
+		"absent": r.absent.Bytes,
+	}
 }
 
 // Answer is the body of a list or an info. Requests share it, so it must not be changed.
@@ -158,10 +154,18 @@ type Answer struct {
 }
 
 // NewAnswer returns the Answer with that body.
-func NewAnswer(body []byte) *Answer { return &Answer{body, []string{strconv.Itoa(len(body))}} }
+func NewAnswer(body []byte) *Answer {
+	return &Answer{Body: body, Length: []string{strconv.Itoa(len(body))}}
+}
 
 // cost returns the answer's approximate memory use, in bytes.
 func (a *Answer) cost() int64 { return int64(cap(a.Body)) + 128 }
+
+// Values for the cachedOnly argument of [Resolver.List], [Resolver.Latest] and [Resolver.Query].
+const (
+	CachedOnly   = true  // answer from memory or from the catalog
+	AllowNetwork = false // ask a peer or the upstream if necessary
+)
 
 // List returns the versions of a module, one per line. If cachedOnly is true, it does not use the
 // network.
@@ -184,15 +188,15 @@ func (r *Resolver) cacheOf(op artifact.Op) *pathCache {
 
 // Published must be called after an artifact of mv was published in this node's catalog.
 func (r *Resolver) Published(ctx context.Context, mv module.Version) {
-	r.list.published(ctx, mv)
-	r.latest.published(ctx, mv)
+	r.list.notePublished(ctx, mv)
+	r.latest.notePublished(ctx, mv)
 	// Stop here for a hidden private module. The requests below would leak its path to the
 	// upstream.
 	if r.visible.hides(ctx, mv) {
 		return
 	}
 
-	r.noModules.published(mv)
+	r.noModules.notePublished(mv)
 	if !r.IsOffline() && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
 	}
@@ -200,8 +204,8 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 
 // UpdateLists adds the newly held versions of a module to its cached list and @latest.
 func (r *Resolver) UpdateLists(ctx context.Context, path string) {
-	r.list.published(ctx, module.Version{Path: path})
-	r.latest.published(ctx, module.Version{Path: path})
+	r.list.notePublished(ctx, module.Version{Path: path})
+	r.latest.notePublished(ctx, module.Version{Path: path})
 }
 
 // Relisted must be called after a Raft log entry has changed the listing of path in the catalog. It
@@ -219,70 +223,12 @@ func (r *Resolver) Relisted(path string) {
 	}
 }
 
-// QueryForPeer answers [Peers.Ask] with the upstream's answer, from memory if that is fresh. It
-// asks no peer. mayRead must refuse the modules that this node does not serve.
-func (r *Resolver) QueryForPeer(ctx context.Context, op artifact.Op, mv module.Version,
-	mayRead func(path string) error) (artifact.Answer, error) {
-	req := artifact.Request{Op: op, Module: mv}
-	// The guard queries a canonical version to learn its tag's commit. Such a request must be
-	// validated as a request for an info.
-	if op == artifact.OpQuery && mv.Version != "" && artifact.IsCanonical(mv) {
-		req.Op, req.Kind = artifact.OpArtifact, artifact.Info
-	}
-	isPush := op == artifact.OpList && mv.Version == pushQuery
-	if isPush {
-		req.Module.Version = ""
-	}
-
-	switch err := cmp.Or(req.Validate(), mayRead(mv.Path)); {
-	case err != nil:
-		return artifact.Answer{}, err
-	case r.IsOffline():
-		return artifact.Answer{}, fmt.Errorf("%s: %w", mv.Path, artifact.ErrOffline)
-	case isPush:
-		r.forgetRepository(ctx, mv.Path)
-		return artifact.Answer{}, nil
-	case op == artifact.OpList || op == artifact.OpLatest:
-		return r.cacheOf(op).answerPeer(ctx, mv.Path)
-	}
-
-	q, err := r.queryHere(ctx, mv)
-	if err != nil {
-		return artifact.Answer{}, err
-	}
-	return artifact.Answer{Body: q.Body, Age: time.Since(q.at)}, nil
-}
-
 // refreshSlots returns the semaphore that limits refreshes. In a cluster, a refresh asks the owner
-// first and may then need a slot in Flights.Small to ask the upstream. It must not already hold one
-// of those.
+// first and may then need a slot in Flights.Small to ask the upstream. If refreshes held such slots
+// themselves, they could take them all and then wait for each other.
 func (r *Resolver) refreshSlots() fairshare.Taker {
 	if r.config.Peers != nil {
 		return r.config.Flights.Asks
 	}
 	return r.config.Flights.Small
-}
-
-// askOwner asks the node that owns a module path, and parses its answer. If this node is the owner,
-// or no peer responds, it calls the here function instead. An invalid answer raises an alarm.
-func askOwner[T any](ctx context.Context, r *Resolver, op artifact.Op, mv module.Version, here func() (*T, error),
-	parse func(mv module.Version, body []byte, at time.Time) (*T, error)) (*T, error) {
-	a, ok, err := r.config.Peers.Ask(ctx, op, mv.Path, mv.Version)
-	switch {
-	case !ok && ctx.Err() != nil:
-		return nil, context.Cause(ctx)
-	case !ok:
-		v, ownErr := here()
-		return v, retry.WithPeerError(ownErr, err)
-	case err != nil:
-		return nil, err
-	}
-
-	v, err := parse(mv, a.Body, time.Now().Add(-max(a.Age, 0)))
-	if err != nil {
-		err = fmt.Errorf("from peer %s: %w", a.From, err)
-		r.config.Events.Alarm("peer", gate.FailPeer, err, gate.Event{Module: module.Version{Path: mv.Path}, Source: a.From})
-		return nil, err
-	}
-	return v, nil
 }

@@ -21,7 +21,7 @@ func IsUnlisted(l *private.List, man artifact.Manifest) bool {
 
 // IsPrivate reports whether a module's path must be kept secret, either because it is configured as
 // private or because it was stored as private (see [IsUnlisted]).
-func IsPrivate(l *private.List, published interface {
+func IsPrivate(l *private.List, index interface {
 	FirstVersion(ctx context.Context, path string) (string, error)
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 }, modulePath string) bool {
@@ -31,12 +31,12 @@ func IsPrivate(l *private.List, published interface {
 
 	// Use a background context, so that the result cannot depend on a client's timeout.
 	ctx := context.Background()
-	first, err := published.FirstVersion(ctx, modulePath)
+	first, err := index.FirstVersion(ctx, modulePath)
 	if err != nil || first == "" {
 		return false
 	}
 
-	man, err := published.Manifest(ctx, module.Version{Path: modulePath, Version: first})
+	man, err := index.Manifest(ctx, module.Version{Path: modulePath, Version: first})
 	return err != nil || IsUnlisted(l, man) // if the manifest is unreadable, assume that it is private
 }
 

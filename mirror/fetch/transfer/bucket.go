@@ -41,15 +41,15 @@ type BucketConfig struct {
 
 // Bucket reads published blobs from the cluster's bucket. It is safe for concurrent use.
 type Bucket struct {
-	config BucketConfig
-	health *retry.Host
-	hangs  atomic.Int32 // number of consecutive requests that exceeded bucketWait
-	// hung is when a request last exceeded bucketWait. It is set only after two consecutive
+	config   BucketConfig
+	health   *retry.Host
+	timeouts atomic.Int32 // number of consecutive requests that exceeded bucketWait
+	// lastTimeout is when a request last exceeded bucketWait. It is set only after two consecutive
 	// timeouts, and makes later requests give up sooner.
-	hung  atomic.Pointer[time.Time]
-	reads *prometheus.CounterVec
-	bytes prometheus.Counter
-	lines *rate.Limiter // rate-limits logging, in case all objects are missing
+	lastTimeout atomic.Pointer[time.Time]
+	reads       *prometheus.CounterVec
+	bytes       prometheus.Counter
+	logLimiter  *rate.Limiter // rate-limits logging, in case all objects are missing
 
 	mu sync.Mutex
 	// firstFail and lastFail span the current run of failed requests. Both are reset when the
@@ -76,10 +76,11 @@ const (
 
 // NewBucket returns a Bucket. It makes no request.
 func NewBucket(c BucketConfig) *Bucket {
-	b := &Bucket{config: c, health: retry.NewHost(c.RetryFor, nil), lines: rate.NewLimiter(1, 20)}
+	b := &Bucket{config: c, health: retry.NewHost(c.RetryFor, nil), logLimiter: rate.NewLimiter(1, 20)}
 
 	var metrics metric.Set
-	b.reads = metrics.CounterVec("modmirror_bucket_reads_total", "Reads of blobs from the bucket, by outcome.", "outcome")
+	b.reads = metrics.CounterVec("modmirror_bucket_reads_total",
+		"Reads of blobs from the bucket, by outcome.", "outcome")
 	for _, outcome := range []string{"done", "absent", "lost", "damaged", "failed"} {
 		b.reads.WithLabelValues(outcome)
 	}
@@ -96,19 +97,23 @@ func (b *Bucket) IsFailing() bool {
 	return b.lastFail.Sub(b.firstFail) >= failingAfter && time.Since(b.lastFail) < failingFor
 }
 
-// note records whether the bucket responded to a request, for use by [Bucket.IsFailing].
-func (b *Bucket) note(answered bool) {
+// noteResponse records that the bucket has responded, which ends the current run of failures.
+func (b *Bucket) noteResponse() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.firstFail, b.lastFail = time.Time{}, time.Time{}
+}
+
+// noteFailure records a failed request, for use by [Bucket.IsFailing].
+func (b *Bucket) noteFailure() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	switch now := time.Now(); {
-	case answered:
-		b.firstFail, b.lastFail = time.Time{}, time.Time{}
-	case now.Sub(b.lastFail) >= failingFor:
-		b.firstFail, b.lastFail = now, now
-	default:
-		b.lastFail = now
+	now := time.Now()
+	if now.Sub(b.lastFail) >= failingFor {
+		b.firstFail = now
 	}
+	b.lastFail = now
 }
 
 // Verify reads a blob from the bucket, and returns nil if it has the right digest. If the object is
@@ -124,11 +129,11 @@ func (b *Bucket) Verify(ctx context.Context, mv module.Version, k artifact.Kind,
 func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Reader, string) error) error {
 	key := w.Ref.Digest.String()
 	if err := b.health.Admit(ctx, key); err != nil {
-		return &bucketError{"failed", err}
+		return &bucketError{outcome: "failed", cause: err}
 	}
 
-	// Check this before the request. An upload that completes in the meantime would otherwise make
-	// the object look lost.
+	// Ask the catalog before the bucket. In the opposite order, an upload could complete between
+	// the two steps, and the bucket's "not found" would be mistaken for a lost object.
 	confirmed := b.config.Confirmed(ctx, w.Module)
 	err := b.get(ctx, confirmed, w.Ref, accept)
 	if ctx.Err() == nil && isRemoteOutage(err) && !errors.Is(err, fs.ErrPermission) {
@@ -156,13 +161,13 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	if faulty {
 		b.config.Faulty(w.Module)
 	}
-	if (faulty || outcome == "failed") && b.lines.Allow() {
+	if (faulty || outcome == "failed") && b.logLimiter.Allow() {
 		b.config.Log.Warn("the bucket did not deliver a blob", "digest", w.Ref.Digest, "outcome", outcome, "err", err)
 	}
 
 	// Clients see this error, so hide the details, which include the bucket's address.
 	if err != nil {
-		err = &bucketError{outcome, err}
+		err = &bucketError{outcome: outcome, cause: err}
 	}
 	return err
 }
@@ -180,14 +185,17 @@ func (e *bucketError) Error() string {
 	return "the object is " + e.outcome
 }
 
-func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, accept func(io.Reader, string) error) error {
+// get requests an object, checks its size, and passes the body to accept. It gives up if the
+// response does not start in time. confirmed says whether the catalog records the blob as uploaded.
+func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref,
+	accept func(io.Reader, string) error) error {
 	store := b.config.Store
 	if !confirmed && b.config.Moving != nil {
 		store = b.config.Moving
 	}
 
 	wait := bucketWait
-	if at := b.hung.Load(); at != nil && time.Since(*at) < bucketHungFor {
+	if at := b.lastTimeout.Load(); at != nil && time.Since(*at) < bucketHungFor {
 		wait = bucketShortWait
 	}
 
@@ -201,19 +209,19 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, acce
 		defer cancel()
 	}
 
-	if !timer.Stop() {
-		if wait == bucketWait && b.hangs.Add(1) > 1 {
-			b.hung.Store(new(time.Now()))
+	if timedOut := !timer.Stop(); timedOut {
+		if wait == bucketWait && b.timeouts.Add(1) > 1 {
+			b.lastTimeout.Store(new(time.Now()))
 		}
-		b.note(false)
+		b.noteFailure()
 		return fmt.Errorf("no answer within %v: %w", wait, artifact.ErrUnavailable)
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		b.hangs.Store(0)
-		b.hung.Store(nil)
-		b.note(true)
+		b.timeouts.Store(0)
+		b.lastTimeout.Store(nil)
+		b.noteResponse()
 	} else if ctx.Err() == nil {
-		b.note(false)
+		b.noteFailure()
 	}
 
 	switch {

@@ -20,15 +20,16 @@ func NewLimiter(speed int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(speed), limitBurst)
 }
 
-// UntilHurried wraps a pacer so that it stops throttling once a client waits for the transfer.
-func UntilHurried(b *artifact.Background, pace gate.Pacer) gate.Pacer {
+// UntilPromoted wraps a pacer so that it stops throttling once a client waits for the transfer.
+func UntilPromoted(b *artifact.Background, pace gate.Pacer) gate.Pacer {
 	return func(ctx context.Context, n int) error {
 		return b.Throttle(ctx, func(ctx context.Context) error { return pace(ctx, n) })
 	}
 }
 
-// slowedBy combines a pacer, which may be nil, with the body's own pacer if it implements [Slowed].
-func slowedBy(pace gate.Pacer, body io.Reader) gate.Pacer {
+// withBodyPacer combines a pacer, which may be nil, with the body's own pacer if it implements
+// [Slowed].
+func withBodyPacer(pace gate.Pacer, body io.Reader) gate.Pacer {
 	s, ok := body.(Slowed)
 	switch {
 	case !ok:
@@ -37,9 +38,9 @@ func slowedBy(pace gate.Pacer, body io.Reader) gate.Pacer {
 		return s.Pace
 	}
 
-	// Stop throttling once a client waits for this body. A bulk pull would otherwise yield to the
-	// very client that it is holding up.
-	pace = UntilHurried(s.Background(), pace)
+	// Stop throttling once a client waits for this body. A bulk pull pauses while clients are
+	// waiting for blobs, which would only delay a client whose blob is part of this pull.
+	pace = UntilPromoted(s.Background(), pace)
 	return func(ctx context.Context, n int) error {
 		if err := s.Pace(ctx, n); err != nil {
 			return err

@@ -30,24 +30,24 @@ func TestRefillPace(t *testing.T) {
 		if d := took(10); d != 0 {
 			t.Errorf("waits %v for nothing", d)
 		}
-		r.urgent.Add(1)
+		r.clientPulls.Add(1)
 		if d := took(2); d != 2*refillYield {
 			t.Errorf("gives way for %v, want %v", d, 2*refillYield)
 		}
 		go func() {
 			time.Sleep(refillYield / 2)
-			r.urgent.Add(-1)
+			r.clientPulls.Add(-1)
 		}()
 		if d := took(1); d < refillYield/2 || d >= refillYield {
 			t.Errorf("goes on %v after a client's pull that took %v", d, refillYield/2)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		r.urgent.Add(1)
+		r.clientPulls.Add(1)
 		if err := r.paceRefill(ctx, 1); err == nil {
 			t.Error("heeds no context")
 		}
-		r.urgent.Add(-1)
+		r.clientPulls.Add(-1)
 		r.limit = NewLimiter(1 << 20)
 		took(limitBurst / gate.PaceStep)
 		if d := took(5 << 20 / gate.PaceStep).Round(time.Millisecond); d != 5*time.Second {
@@ -73,7 +73,7 @@ func TestHurry(t *testing.T) {
 	held := make(chan struct{})
 	done := make(chan error, 1)
 	go func() {
-		done <- UntilHurried(b, func(ctx context.Context, _ int) error {
+		done <- UntilPromoted(b, func(ctx context.Context, _ int) error {
 			close(held)
 			<-ctx.Done()
 			return context.Cause(ctx)
@@ -113,7 +113,7 @@ func (*slowed) Background() *artifact.Background      { return artifact.NewBackg
 func TestSlowedBy(t *testing.T) {
 	s, own := &slowed{}, 0
 	pace := func(_ context.Context, n int) error { own += n; return nil }
-	for _, p := range []gate.Pacer{slowedBy(nil, s), slowedBy(pace, s), slowedBy(pace, strings.NewReader(""))} {
+	for _, p := range []gate.Pacer{withBodyPacer(nil, s), withBodyPacer(pace, s), withBodyPacer(pace, strings.NewReader(""))} {
 		if err := p(t.Context(), 10); err != nil {
 			t.Error(err)
 		}
@@ -121,7 +121,7 @@ func TestSlowedBy(t *testing.T) {
 	if s.n != 20 || own != 20 {
 		t.Errorf("the way is told of %d bytes, the pull of %d", s.n, own)
 	}
-	if slowedBy(nil, strings.NewReader("")) != nil {
+	if withBodyPacer(nil, strings.NewReader("")) != nil {
 		t.Error("what nothing slows down is paced")
 	}
 }
@@ -138,8 +138,8 @@ func (b farBody) Background() *artifact.Background { return b.background }
 func TestHurriedPullDoesNotGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, body := &Puller{}, farBody{background: artifact.NewBackground()}
-		p.urgent.Add(1)
-		pace := slowedBy(p.paceRefill, body)
+		p.clientPulls.Add(1)
+		pace := withBodyPacer(p.paceRefill, body)
 		for _, want := range []time.Duration{refillYield, 0} {
 			start := time.Now()
 			if err := pace(t.Context(), 1); err != nil || time.Since(start) != want {

@@ -58,7 +58,7 @@ type Slowed interface {
 	Background() *artifact.Background
 }
 
-// Config configures a Puller. A field is required unless its comment says what nil or 0 means.
+// Config configures a Puller. A field is required unless its comment allows nil or 0.
 type Config struct {
 	Peers      Peers   // nil if the node has no peers
 	Bucket     *Bucket // may be nil; if Peers is nil too, only Relay may be called
@@ -83,8 +83,8 @@ type Puller struct {
 	// requests.
 	peerFaults   *retry.Host
 	slots        task.Semaphore // limits concurrent pulls on behalf of clients
-	unstored     task.Semaphore // allows one call of pullUnstored at a time
-	urgent       atomic.Int64   // number of running pulls that clients are waiting for
+	inMemorySlot task.Semaphore // allows one call of pullToMemory at a time
+	clientPulls  atomic.Int64   // number of running pulls that clients are waiting for
 	limit        *rate.Limiter  // nil if Config.Limit is 0
 	done, failed prometheus.Counter
 }
@@ -97,23 +97,23 @@ func NewPuller(c Config) *Puller {
 	metrics.MustRegister(c.Metrics)
 
 	return &Puller{
-		config:     c,
-		peerFaults: retry.NewHost(c.RetryFor, nil),
-		slots:      make(task.Semaphore, c.Flights.MaxZipFetches),
-		unstored:   make(task.Semaphore, 1),
-		limit:      NewLimiter(c.Limit),
-		done:       pulls.WithLabelValues("done"),
-		failed:     pulls.WithLabelValues("failed"),
+		config:       c,
+		peerFaults:   retry.NewHost(c.RetryFor, nil),
+		slots:        make(task.Semaphore, c.Flights.MaxZipFetches),
+		inMemorySlot: make(task.Semaphore, 1),
+		limit:        NewLimiter(c.Limit),
+		done:         pulls.WithLabelValues("done"),
+		failed:       pulls.WithLabelValues("failed"),
 	}
 }
 
-// maxUnstored is the size limit for blobs that a node serves from memory when its disk is full.
-const maxUnstored = 16 << 20
+// maxInMemory is the size limit for blobs that a node serves from memory when its disk is full.
+const maxInMemory = 16 << 20
 
 // Pull downloads, verifies and stores a published blob that a client is waiting for. Concurrent
 // calls share one download. If the disk is full, Pull returns the verified contents instead of
 // storing them.
-func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kind) (unstored []byte, err error) {
+func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kind) (contents []byte, err error) {
 	if err := p.config.Store.Err(); err != nil {
 		return nil, err
 	}
@@ -123,21 +123,21 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 
 	w := artifact.Want{Module: man.Module, Kind: k, Ref: man.Ref(k)}
 	job := p.config.Flights.Job("pull "+w.Ref.Digest.String(), p.config.Flights.ZipBudget, p.slots)
-	unstored, _, err = flight.Do(ctx, job, func(ctx context.Context) ([]byte, error) {
+	contents, _, err = flight.Do(ctx, job, func(ctx context.Context) ([]byte, error) {
 		if f, err := p.config.Gate.Open(ctx, man, k); err == nil { // another pull has just ended
 			_ = f.Close()
 			return nil, nil
 		}
 
-		p.urgent.Add(1)
-		defer p.urgent.Add(-1)
+		p.clientPulls.Add(1)
+		defer p.clientPulls.Add(-1)
 		err := p.pull(ctx, man, w, nil)
-		if errors.Is(err, artifact.ErrNoSpace) && w.Ref.Size <= maxUnstored {
-			return p.pullUnstored(ctx, man, w)
+		if errors.Is(err, artifact.ErrNoSpace) && w.Ref.Size <= maxInMemory {
+			return p.pullToMemory(ctx, man, w)
 		}
 		return nil, err
 	})
-	return unstored, err
+	return contents, err
 }
 
 // pull downloads a blob from the nearest source, verifies it and stores it. The pacer is nil if a
@@ -148,10 +148,10 @@ func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Wan
 	}
 
 	if pace != nil {
-		pace = UntilHurried(w.Background, pace)
+		pace = UntilPromoted(w.Background, pace)
 	}
 	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) error {
-		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, body, source, slowedBy(pace, body))
+		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, body, source, withBodyPacer(pace, body))
 	})
 
 	// Success without a call of our callback means that a concurrent pull received the blob. Check
@@ -162,13 +162,13 @@ func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Wan
 	return p.count(err)
 }
 
-// pullUnstored returns the verified bytes of a blob without storing them.
-func (p *Puller) pullUnstored(ctx context.Context, man artifact.Manifest, w artifact.Want) (b []byte, err error) {
-	leave, err := p.unstored.Take(ctx)
+// pullToMemory returns the verified bytes of a blob without storing them.
+func (p *Puller) pullToMemory(ctx context.Context, man artifact.Manifest, w artifact.Want) (b []byte, err error) {
+	release, err := p.inMemorySlot.Take(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer release()
 
 	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) (err error) {
 		b, err = p.config.Gate.Check(ctx, man, w.Kind, w.Ref, body, source)
@@ -191,33 +191,33 @@ func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 		return p.fromPeers(ctx, w, accept)
 	}
 
-	final := func(err error) bool {
+	isFinal := func(err error) bool {
 		return err == nil || ctx.Err() != nil || gate.IsForged(err) || errors.Is(err, artifact.ErrNoSpace)
 	}
 
 	w.Reach = artifact.ZonePeers
-	accepted, near := p.fromPeers(ctx, w, accept)
-	if final(near) {
-		return accepted, near
+	accepted, zoneErr := p.fromPeers(ctx, w, accept)
+	if isFinal(zoneErr) {
+		return accepted, zoneErr
 	}
 
-	inBucket := p.config.Bucket.fetch(ctx, w, accept)
-	if final(inBucket) {
-		return inBucket == nil, inBucket
+	bucketErr := p.config.Bucket.fetch(ctx, w, accept)
+	if isFinal(bucketErr) {
+		return bucketErr == nil, bucketErr
 	}
 
 	w.Reach = artifact.FarPeers
 	accepted, err = p.fromPeers(ctx, w, accept)
-	if final(err) {
+	if isFinal(err) {
 		return accepted, err
 	}
 
 	// Report "not found" only if the nodes in this zone said so too. If one of them failed, it may
 	// have the blob.
 	if errors.Is(err, fs.ErrNotExist) {
-		err = near
+		err = zoneErr
 	}
-	return false, retry.Either(fmt.Errorf("%w; the bucket: %v", err, inBucket), near, inBucket)
+	return false, retry.Either(fmt.Errorf("%w; the bucket: %v", err, bucketErr), zoneErr, bucketErr)
 }
 
 // fromPeers calls [Peers.Fetch] and checks the blob's size. It reports whether accept succeeded.

@@ -21,13 +21,13 @@ import (
 const (
 	refillClient  = "refill"    // all background pulls are scheduled as this one client
 	refillYield   = time.Second // how long each read may yield to pulls for clients
-	refillSlowest = 8 << 10     // minimum rate in bytes/s; slower pulls are restarted
+	minRefillRate = 8 << 10     // minimum rate in bytes/s; slower pulls are restarted
 )
 
 // RefillContext returns the context for a background pull of the given size. Its timeout allows for
 // the shared rate limit, and for the time spent yielding to clients.
 func (p *Puller) RefillContext(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
-	slowest := int64(refillSlowest)
+	slowest := int64(minRefillRate)
 	if p.limit != nil {
 		slowest = max(min(slowest, int64(p.limit.Limit())/(2*upkeep.Pulls)), 1)
 	}
@@ -48,7 +48,7 @@ func (p *Puller) paceRefill(ctx context.Context, n int) error {
 
 // paceBackground briefly yields to any pulls for clients, and then applies the rate limit.
 func (p *Puller) paceBackground(ctx context.Context, n int) error {
-	err := artifact.GiveWay(ctx, func() bool { return p.urgent.Load() > 0 }, refillYield, refillYield/20)
+	err := artifact.GiveWay(ctx, func() bool { return p.clientPulls.Load() > 0 }, refillYield, refillYield/20)
 	if err != nil || p.limit == nil {
 		return err
 	}
@@ -69,7 +69,7 @@ type BulkPeers interface {
 // RefillZips pulls many zips from [BulkPeers], and returns an error for each. Each zip passes the
 // same checks as a single one.
 func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []error {
-	b := &bulkPull{Puller: p, mans: mans, results: map[int]error{}}
+	b := &bulkPull{Puller: p, manifests: mans, results: map[int]error{}}
 	refs := make([]artifact.Ref, len(mans))
 	var size int64
 	for i, man := range mans {
@@ -82,7 +82,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 		ctx, cancel := p.RefillContext(ctx, size)
 		defer cancel()
 		take := func(asked []int, answer io.Reader, source string) artifact.BulkResult {
-			return b.take(ctx, asked, answer, source)
+			return b.readResponse(ctx, asked, answer, source)
 		}
 		err = p.config.Peers.(BulkPeers).FetchBulk(ctx, refs, take)
 	}
@@ -99,10 +99,10 @@ var errNotSent = fmt.Errorf("no peer sent it: %w", artifact.ErrUnavailable)
 // bulkPull holds the state of one call to RefillZips.
 type bulkPull struct {
 	*Puller
-	mans []artifact.Manifest
+	manifests []artifact.Manifest
 
 	mu sync.Mutex
-	// results maps an index in mans to the outcome for that zip. It is guarded by mu.
+	// results maps an index in manifests to the outcome for that zip. It is guarded by mu.
 	results map[int]error
 }
 
@@ -112,13 +112,14 @@ func (b *bulkPull) finish(i int, err error) {
 	b.results[i] = err
 }
 
-// take verifies the zips in the answer of one peer, and makes them durable.
-func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, source string) (t artifact.BulkResult) {
+// readResponse verifies the zips in the answer of one peer, and makes them durable.
+func (b *bulkPull) readResponse(ctx context.Context, asked []int, answer io.Reader,
+	source string) (result artifact.BulkResult) {
 	log := b.config.Log
 	refs := make([]artifact.Ref, len(asked))
 	var size int64
 	for i, n := range asked {
-		refs[i] = b.mans[n].Zip
+		refs[i] = b.manifests[n].Zip
 		size += refs[i].Size
 	}
 
@@ -126,16 +127,16 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 	defer timed.Close()
 
 	batch := b.config.Gate.NewBatch(source)
-	var added []int // for each blob in the batch, its index in b.mans
-	paced := gate.Paced(ctx, timed, slowedBy(b.paceRefill, answer))
+	var added []int // for each blob in the batch, its index in b.manifests
+	paced := gate.Paced(ctx, timed, withBodyPacer(b.paceRefill, answer))
 	err := artifact.ReadBulk(paced, refs, func(i int, body io.Reader, err error) error {
 		if errors.Is(err, fs.ErrNotExist) {
-			t.Absent = append(t.Absent, asked[i])
+			result.Absent = append(result.Absent, asked[i])
 		}
 		if err != nil {
 			err = fmt.Errorf("from peer %s: %w", source, err)
 		} else {
-			err = batch.Add(ctx, b.mans[asked[i]], artifact.Zip, body)
+			err = batch.Add(ctx, b.manifests[asked[i]], artifact.Zip, body)
 		}
 		if err == nil {
 			added = append(added, asked[i])
@@ -158,15 +159,15 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 	// The zips count as stored only once Commit has made them durable.
 	for i, err := range batch.Commit() {
 		if b.count(err) == nil {
-			t.Stored++
+			result.Stored++
 		}
 		b.finish(added[i], err)
 	}
 
-	log.Debug("blobs pulled in bulk", "source", source, "blobs", t.Stored)
+	log.Debug("blobs pulled in bulk", "source", source, "blobs", result.Stored)
 	if err != nil {
 		log.Info("a bulk pull was interrupted; retrying the rest",
-			"source", source, "blobs", len(refs), "came", t.Stored, "err", err)
+			"source", source, "blobs", len(refs), "came", result.Stored, "err", err)
 	}
-	return t
+	return result
 }

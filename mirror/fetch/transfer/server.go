@@ -25,13 +25,13 @@ const (
 
 // Server answers the requests of peers for blobs. It is safe for concurrent use.
 type Server struct {
-	puller  *Puller
-	damaged func(artifact.Digest, error)
-	busy    func() bool
+	puller       *Puller
+	reportDamage func(artifact.Digest, error)
+	busy         func() bool
 
-	// These limit the concurrent calls of [Server.Relay]. Sharing a limit with the pulls for
-	// clients could deadlock two nodes. Background relays are limited separately, so that they do
-	// not delay clients.
+	// These limit the concurrent calls of [Server.Relay]. If relays shared the slots of the pulls
+	// for clients, two nodes could fill them with pulls that wait for each other's relays.
+	// Background relays are limited separately, so that they do not delay clients.
 	relays, backgroundRelays task.Semaphore
 	bulkAnswers              task.Semaphore
 }
@@ -42,7 +42,7 @@ func NewServer(p *Puller, damaged func(artifact.Digest, error), busy func() bool
 	zips := p.config.Flights.MaxZipFetches
 	return &Server{
 		puller:           p,
-		damaged:          damaged,
+		reportDamage:     damaged,
 		busy:             busy,
 		relays:           make(task.Semaphore, zips),
 		backgroundRelays: make(task.Semaphore, zips),
@@ -61,7 +61,7 @@ func (s *Server) Admit(ctx context.Context, man artifact.Manifest, k artifact.Ki
 func (s *Server) OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, error) {
 	f, err := s.puller.config.Store.OpenContext(ctx, ref)
 	if errors.Is(err, artifact.ErrDamaged) {
-		s.damaged(ref.Digest, err)
+		s.reportDamage(ref.Digest, err)
 		err = fmt.Errorf("%v: %w", err, fs.ErrNotExist)
 	}
 	return f, err
@@ -72,13 +72,14 @@ func (s *Server) OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, erro
 // be set.
 func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Temporary, err error) {
 	c := &s.puller.config
-	leave, err := s.backgroundRelays.Take(ctx)
+	release, err := s.backgroundRelays.Take(ctx)
 	if err != nil {
 		return t, err
 	}
-	defer leave()
+	defer release()
 
-	err = c.Bucket.get(ctx, false, ref, func(body io.Reader, _ string) (err error) {
+	const confirmed = false // also search the bucket prefixes that the cluster used previously
+	err = c.Bucket.get(ctx, confirmed, ref, func(body io.Reader, _ string) (err error) {
 		t, err = c.Gate.Temporary(ctx, ref, body)
 		return err
 	})
@@ -100,7 +101,7 @@ func (s *Server) GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer)
 		return context.Cause(ctx)
 	}
 
-	out := bufio.NewWriterSize(&yieldingWriter{ctx, s.busy, w}, bulkBuffer)
+	out := bufio.NewWriterSize(&yieldingWriter{ctx: ctx, busy: s.busy, w: w}, bulkBuffer)
 	for _, ref := range refs {
 		if err := s.writeBlob(ctx, ref, out); err != nil {
 			return err
@@ -146,7 +147,8 @@ func (y *yieldingWriter) Write(p []byte) (int, error) {
 	return y.w.Write(p)
 }
 
-// relayBudget is the time limit of a background pull for a peer. Relay adds time for the blob's size.
+// relayBudget is the time limit of a background pull for a peer. Relay adds time for the blob's
+// size.
 const relayBudget = 10 * time.Minute
 
 // Relay pulls a published blob on behalf of a peer in this zone, and returns when it is stored. The
@@ -157,8 +159,9 @@ const relayBudget = 10 * time.Minute
 // rest of the zone pulls from there. A relay never asks another relay, so if two nodes choose each
 // other, both pull the blob.
 func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
-	p, c := s.puller, &s.puller.config
-	man, err := c.Manifest(ctx, w.Module)
+	puller := s.puller
+	config := &s.puller.config
+	man, err := config.Manifest(ctx, w.Module)
 	if err != nil {
 		return artifact.NotAbsent(err)
 	}
@@ -167,38 +170,40 @@ func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 			w.Module, w.Kind, w.Ref, artifact.ErrUnavailable)
 	}
 
-	if c.Store.DurableIntact(ctx, w.Ref) == nil {
+	if config.Store.DurableIntact(ctx, w.Ref) == nil {
 		return nil
 	}
-	if c.Peers == nil && c.Bucket == nil {
+	if config.Peers == nil && config.Bucket == nil {
 		return fmt.Errorf("this node has no other nodes to ask: %w", artifact.ErrUnavailable)
 	}
-	if err := c.Store.Err(); err != nil {
+	if err := config.Store.Err(); err != nil {
 		return err
 	}
 
 	w.Relayed = true
-	key, budget, slots := "relay ", c.Flights.ZipBudget, s.relays
+	key := "relay "
+	budget := config.Flights.ZipBudget
+	slots := s.relays
 	if w.Background != nil {
 		key, slots = "relay in the background ", s.backgroundRelays
-		budget = relayBudget + time.Duration(w.Ref.Size/refillSlowest)*time.Second
+		budget = relayBudget + time.Duration(w.Ref.Size/minRefillRate)*time.Second
 	}
 
-	ctx, cancel := c.Gate.WhileWriting(ctx)
+	ctx, cancel := config.Gate.WhileWriting(ctx)
 	defer cancel()
-	job := c.Flights.Job(key+w.Ref.Digest.String(), budget, slots)
+	job := config.Flights.Job(key+w.Ref.Digest.String(), budget, slots)
 	job.Wait = budget
 	_, _, err = flight.Do(ctx, job, func(ctx context.Context) (any, error) {
 		switch {
-		case c.Store.DurableIntact(ctx, w.Ref) == nil:
+		case config.Store.DurableIntact(ctx, w.Ref) == nil:
 			return nil, nil
 		case w.Background != nil:
-			return nil, p.pull(ctx, man, w, p.paceBackground)
+			return nil, puller.pull(ctx, man, w, puller.paceBackground)
 		}
 
-		p.urgent.Add(1)
-		defer p.urgent.Add(-1)
-		return nil, p.pull(ctx, man, w, nil)
+		puller.clientPulls.Add(1)
+		defer puller.clientPulls.Add(-1)
+		return nil, puller.pull(ctx, man, w, nil)
 	})
 	return err
 }

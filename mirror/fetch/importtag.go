@@ -1,0 +1,50 @@
+package fetch
+
+import (
+	"context"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/resolve"
+)
+
+// Pushed makes the cluster forget its cached answers about a repository after a git push. root is
+// the module path of the repository.
+func (im *Importer) Pushed(ctx context.Context, root string) {
+	im.fetcher.config.Resolver.Pushed(ctx, root)
+}
+
+// FetchTag fetches a private version from its source, ignoring any cached "not found". A push event
+// spells the path like the repository name. If the go.mod capitalizes it differently, FetchTag
+// retries with that spelling.
+func (im *Importer) FetchTag(ctx context.Context, mv module.Version) error {
+	ctx = fairshare.For(ctx, "webhook")
+	err := im.fetchTag(ctx, mv)
+	if !artifact.IsAbsent(err) {
+		return err
+	}
+
+	latest, _, latestErr := im.fetcher.config.Resolver.Latest(ctx, mv.Path, resolve.AllowNetwork)
+	if latestErr != nil {
+		return err
+	}
+	info, _ := artifact.ParseInfo(latest.Body) // the resolver has already validated the info
+	if path := info.Spelling(); path != "" && names.Canonical(path) == names.Canonical(mv.Path) {
+		return im.fetchTag(ctx, module.Version{Path: path, Version: mv.Version})
+	}
+	return err
+}
+
+func (im *Importer) fetchTag(ctx context.Context, mv module.Version) error {
+	current, err := im.Stored(ctx, mv)
+	if err != nil || current.IsHeld() {
+		return err
+	}
+
+	im.fetcher.config.Resolver.ForgetAbsent(flight.Key(artifact.Zip, mv))
+	return im.fetcher.Ensure(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip}, "webhook")
+}
