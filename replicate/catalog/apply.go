@@ -20,9 +20,8 @@ import (
 //   - Result.Err means that the command was refused, for example because a proof is invalid. Every
 //     node reaches the same verdict, so the entry counts as applied and the proposer receives the
 //     error. Anything the handler wrote, such as evidence of a conflict, is kept.
-//   - A result named bad is a refusal from a helper that does not return a Result. A helper that
-//     can fail in both ways returns (bad, err), and the handler passes these on as
-//     (Result{Err: bad}, err).
+//   - A helper that can fail in both ways but has no Result returns (refusalErr, err). The handler
+//     passes these on as (Result{Err: refusalErr}, err).
 //
 // Checks that do not read the catalog, such as checkManifest, can only refuse. They return a single
 // error, which the handler stores in Result.Err.
@@ -31,16 +30,16 @@ import (
 // configuration. It sets out[i] to a []Result with one element per command, unless entry i was
 // applied before. If an entry cannot be parsed, Apply applies nothing and returns an error.
 func (c *DB) Apply(logs []*raft.Log, out []any) error {
-	err := c.Update(func(s Tx) error { return s.ApplyLogs(logs, out) })
+	err := c.Update(func(tx Tx) error { return tx.ApplyLogs(logs, out) })
 	if err == nil {
-		c.countChanges(out)
+		c.advanceEpochs(out)
 	}
 	return err
 }
 
 // ApplyLogs is [DB.Apply] within a transaction. It returns ErrNoChange if no entry is new.
-func (s Tx) ApplyLogs(logs []*raft.Log, out []any) error {
-	index, term := s.Applied()
+func (tx Tx) ApplyLogs(logs []*raft.Log, out []any) error {
+	index, term := tx.Applied()
 	before := index
 	for i, l := range logs {
 		if l.Index <= index {
@@ -50,20 +49,13 @@ func (s Tx) ApplyLogs(logs []*raft.Log, out []any) error {
 		index, term = l.Index, l.Term
 		switch l.Type {
 		case raft.LogConfiguration:
-			if err := s.setMembers(l.Index, l.Data); err != nil {
+			if err := tx.setMembers(l.Index, l.Data); err != nil {
 				return err
 			}
 		case raft.LogCommand:
-			cmds, err := ParseEntry(l.Data)
+			results, err := tx.applyEntry(l.Data)
 			if err != nil {
 				return fmt.Errorf("log entry %d: %w", l.Index, err)
-			}
-
-			results := make([]Result, len(cmds))
-			for j, c := range cmds {
-				if results[j], err = s.apply(c); err != nil {
-					return fmt.Errorf("log entry %d: %w", l.Index, err)
-				}
 			}
 			out[i] = results
 		}
@@ -72,74 +64,90 @@ func (s Tx) ApplyLogs(logs []*raft.Log, out []any) error {
 	if index == before {
 		return ErrNoChange
 	}
-	if err := s.setApplied(index, term); err != nil {
+	if err := tx.setApplied(index, term); err != nil {
 		return err
 	}
 	fault.Point(fault.ApplyWritten)
 	return nil
 }
 
+// applyEntry applies the commands of an encoded Raft log entry, and returns one result for each.
+func (tx Tx) applyEntry(data []byte) ([]Result, error) {
+	cmds, err := ParseEntry(data)
+	if err != nil {
+		return nil, err
+	}
+
+	results := make([]Result, len(cmds))
+	for i, cmd := range cmds {
+		if results[i], err = tx.apply(cmd); err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
 // apply applies one command, deterministically. An error means that this node's catalog could not
 // be read or written. A refusal is in the Result.
-func (s Tx) apply(c Command) (Result, error) {
+func (tx Tx) apply(c Command) (Result, error) {
 	switch c := c.(type) {
 	case PublishCommand:
-		return s.applyPublish(c.Publication, 0)
+		return tx.applyPublish(c.Publication, neverDropped)
 	case LoggedCommand:
-		return s.ownDB().applyLogged(c.Publication)
+		return tx.ownDB().applyLogged(c.Publication)
 	case ListingCommand:
-		return s.applyListing(c.Listing)
+		return tx.applyListing(c.Listing)
 	case TrustCommand:
-		return s.checksums().applyTrust(c.Key)
+		return tx.checksums().applyTrust(c.Key)
 	case HeadCommand:
-		return s.checksums().applyHead(c)
+		return tx.checksums().applyHead(c)
 	case ForkCommand:
-		return s.checksums().applyFork(c.Fork)
+		return tx.checksums().applyFork(c.Fork)
 	case AckForkCommand:
-		return s.checksums().applyAckFork(c.Database)
+		return tx.checksums().applyAckFork(c.Database)
 	case ClusterCommand:
-		return s.applyCluster(c.ID)
+		return tx.applyCluster(c.ID)
 	case RegisterCommand:
-		return s.applyRegister(c.Peer)
+		return tx.applyRegister(c.Peer)
 	case ForgetCommand:
-		return s.applyForget(c.ID)
+		return tx.applyForget(c.ID)
 	case HoldCommand:
-		return s.applyHold(c)
+		return tx.applyHold(c)
 	case AuditCommand:
-		return s.applyAudit(c.Audit)
+		return tx.applyAudit(c.Audit)
 	case LevelCommand:
-		return s.applyLevel(c)
+		return tx.applyLevel(c)
 	case ClockCommand:
-		return s.applyClock(c)
+		return tx.applyClock(c)
 	case RebalanceCommand:
-		return s.applyRebalance(c.To)
+		return tx.applyRebalance(c.To)
 	case TokenCommand:
-		return tokens{s}.applyToken(c.Token)
+		return tokens{tx}.applyToken(c.Token)
 	case RevokeCommand:
-		return tokens{s}.applyRevoke(c)
+		return tokens{tx}.applyRevoke(c)
 	case UsedCommand:
-		return tokens{s}.applyUsed(c)
+		return tokens{tx}.applyUsed(c)
 	case IssueCommand, RevokeOwnedCommand, RotateCommand, SweepCommand:
-		return owned{s}.apply(c)
+		return ownedTokens{tx}.apply(c)
 	case AppendRecordCommand, CatchUpCommand, OwnHeadCommand, RetireCommand,
 		OwnBindCommand, OwnReleaseCommand, AdoptCommand:
-		return s.ownDB().apply(c)
+		return tx.ownDB().apply(c)
 	case AskCommand:
-		return waivers{s}.ask(c)
+		return waivers{tx}.applyAsk(c)
 	case DecideCommand:
-		return waivers{s}.decide(c)
+		return waivers{tx}.applyDecide(c)
 	case BucketCommand:
-		return s.applyBucket(c)
+		return tx.applyBucket(c)
 	case SigningKeyCommand:
-		return sites{s}.applyKey(c)
+		return sites{tx}.applyKey(c)
 	case AdoptRulesCommand:
-		return sites{s}.applyRules(c)
+		return sites{tx}.applyRules(c)
 	case BlockCommand:
-		return blocks{s}.apply(c)
+		return blocks{tx}.apply(c)
 	case OwnershipCommand:
-		return blocks{s}.applyOwnership(c)
+		return blocks{tx}.applyOwnership(c)
 	}
-	return s.retention().apply(c)
+	return tx.retention().apply(c)
 }
 
 // Result is the outcome of one command, for the proposer. Every node computes the same one.
@@ -161,31 +169,36 @@ type Result struct {
 	Index uint64
 }
 
+// refused returns the Result for a command that is invalid.
 func refused(format string, args ...any) Result {
 	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrRefused)...)}
 }
 
+// stale returns the Result for a command that was based on an outdated state of the catalog.
 func stale(format string, args ...any) Result {
 	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrStale)...)}
 }
 
+// denied returns the Result for a command that is not permitted.
 func denied(format string, args ...any) Result {
 	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrPolicy)...)}
 }
 
-func frozen(db string) Result {
+// refusedAsFrozen returns the Result for a command that needs a checksum database with an
+// unacknowledged fork.
+func refusedAsFrozen(db string) Result {
 	return Result{Err: fmt.Errorf("checksum database %s signed two histories and is frozen until the fork is acknowledged: %w",
 		db, artifact.ErrUnavailable)}
 }
 
-// maxCluster is the maximum length of a cluster ID.
-const maxCluster = 256
+// maxClusterID is the maximum length of a cluster ID.
+const maxClusterID = 256
 
-func (s Tx) applyCluster(id string) (Result, error) {
-	have := s.Cluster()
+func (tx Tx) applyCluster(id string) (Result, error) {
+	have := tx.Cluster()
 	renames := have != "" && have != id
-	if renames || id == "" || len(id) > maxCluster {
+	if renames || id == "" || len(id) > maxClusterID {
 		return refused("cluster %q cannot become %q", have, id), nil
 	}
-	return Result{}, s.bucket(bucketConfig).Put(keyCluster, []byte(id))
+	return Result{}, tx.bucket(bucketConfig).Put(keyCluster, []byte(id))
 }

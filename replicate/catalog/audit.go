@@ -37,7 +37,7 @@ const (
 // MaxAuditReason is the maximum length of [Audit.Reason], in bytes.
 const MaxAuditReason = 2 << 10
 
-// Rows of the audit in bucket cfg, in the order of the log:
+// auditPrefix is the key prefix of the audit log's entries in bucketConfig. Each row has this form:
 //
 //	audit/<number, 20 digits>  byte 1, uvarint nanoseconds since 1970, strings actor, action, reason
 const auditPrefix = "audit/"
@@ -60,7 +60,9 @@ func decodeAudit(d *artifact.Decoder) (a Audit) {
 		d.Fail("format %d of an audit is not known to this version of modmirror", f)
 	}
 	a.Time = time.Unix(0, d.Int()).UTC()
-	a.Actor, a.Action, a.Reason = d.Text(), d.Text(), d.Text()
+	a.Actor = d.Text()
+	a.Action = d.Text()
+	a.Reason = d.Text()
 	return a
 }
 
@@ -85,14 +87,19 @@ func (a Audit) Check() error {
 }
 
 // isPlain reports whether s is one line of UTF-8 without control or bidirectional characters. It
-// lists them itself, because the tables of package unicode change with Go releases, and all nodes
-// must agree.
+// does not use package unicode, whose tables change with Go releases. Nodes built with different
+// releases must accept the same commands.
 func isPlain(s string) bool {
 	for _, r := range s {
 		switch {
-		case r == utf8.RuneError, r < ' ', r >= 0x7f && r < 0xa0, // controls
-			r >= 0x200b && r <= 0x200f, r >= 0x2028 && r <= 0x202e, r >= 0x2060 && r <= 0x206f,
-			r == 0x061c, r == 0xfeff, r >= 0xe0000 && r <= 0xe007f:
+		case r == utf8.RuneError,
+			r < ' ', r >= 0x7f && r < 0xa0, // control characters
+			r == 0x061c,                  // Arabic letter mark
+			r >= 0x200b && r <= 0x200f,   // zero-width characters and direction marks
+			r >= 0x2028 && r <= 0x202e,   // line separators and direction overrides
+			r >= 0x2060 && r <= 0x206f,   // invisible formatting characters
+			r == 0xfeff,                  // byte order mark
+			r >= 0xe0000 && r <= 0xe007f: // tag characters
 			return false
 		}
 	}
@@ -112,19 +119,19 @@ func parseAudit(k, v []byte) (Audit, error) {
 	}
 	a.Number = number
 
-	again, err := appendAudit(nil, a)
-	if err != nil || !bytes.Equal(again, v) {
+	reencoded, err := appendAudit(nil, a)
+	if err != nil || !bytes.Equal(reencoded, v) {
 		return Audit{}, fmt.Errorf("not in canonical form (%v)", err)
 	}
 	return a, a.Check()
 }
 
 // audits returns the entries of the audit log, oldest first.
-func (s Tx) audits() ([]Audit, error) { return configRows(s.rows, auditPrefix, parseAudit) }
+func (tx Tx) audits() ([]Audit, error) { return configRows(tx.rows, auditPrefix, parseAudit) }
 
 // applyAudit appends an entry to the audit log. It does nothing if an identical entry exists,
 // because the same command may be submitted more than once.
-func (s Tx) applyAudit(a Audit) (Result, error) {
+func (tx Tx) applyAudit(a Audit) (Result, error) {
 	a.Number = 0
 	if err := a.Check(); err != nil {
 		return Result{Err: err}, nil
@@ -134,11 +141,11 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrRefused)}, nil
 	}
 
-	all, err := s.audits()
+	all, err := tx.audits()
 	if err != nil {
 		return Result{}, err
 	}
-	b := s.bucket(bucketConfig)
+	b := tx.bucket(bucketConfig)
 	var last int64
 	for _, have := range all {
 		last = have.Number
@@ -148,7 +155,7 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 	}
 
 	if isSelfService(a) {
-		if all, err = s.pruneSelfService(all); err != nil {
+		if all, err = tx.pruneSelfService(all); err != nil {
 			return Result{}, err
 		}
 	}
@@ -167,7 +174,7 @@ func isSelfService(a Audit) bool { return a.Action == actionRevokeOwn || a.Actio
 // pruneSelfService limits the number of audit entries that ordinary users can trigger, so that they
 // cannot push operators' entries out of the log. At the limit, it deletes the oldest such entry. It
 // returns the remaining entries.
-func (s Tx) pruneSelfService(all []Audit) ([]Audit, error) {
+func (tx Tx) pruneSelfService(all []Audit) ([]Audit, error) {
 	n := 0
 	for _, a := range all {
 		if isSelfService(a) {
@@ -179,7 +186,7 @@ func (s Tx) pruneSelfService(all []Audit) ([]Audit, error) {
 	}
 
 	i := slices.IndexFunc(all, isSelfService)
-	err := s.bucket(bucketConfig).Delete(auditKey(all[i].Number))
+	err := tx.bucket(bucketConfig).Delete(auditKey(all[i].Number))
 	return slices.Delete(all, i, i+1), err
 }
 
@@ -193,8 +200,8 @@ func (c AuditCommand) encode(b []byte) ([]byte, error) { return appendAudit(b, c
 
 // Audits returns the last 1000 entries of the audit log, oldest first.
 func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		all, err = s.audits()
+	err = c.Read(ctx, func(tx Tx) error {
+		all, err = tx.audits()
 		return err
 	})
 	return all, err
@@ -203,11 +210,11 @@ func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {
 // PointWithAudits returns the results of [Reader.Point] and [Reader.Audits] from one transaction,
 // so that both describe the same state.
 func (c *Reader) PointWithAudits(ctx context.Context) (p Point, all []Audit, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		if p, err = s.Point(); err != nil {
+	err = c.Read(ctx, func(tx Tx) error {
+		if p, err = tx.Point(); err != nil {
 			return err
 		}
-		all, err = s.audits()
+		all, err = tx.audits()
 		return err
 	})
 	return p, all, err

@@ -6,44 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
 )
-
-// Point identifies the state of a catalog after it has applied the Raft log up to Index.
-type Point struct {
-	Cluster   string    `json:"cluster"`
-	Index     uint64    `json:"index"` // the index of the last applied entry
-	Term      uint64    `json:"term"`  // the term of that entry
-	Seq       int64     `json:"seq"`   // the number of leaves in the Merkle tree
-	Root      tlog.Hash `json:"root"`  // the root of that tree
-	Manifests int64     `json:"manifests"`
-}
-
-// Point returns the current state of the catalog.
-func (s Tx) Point() (p Point, err error) {
-	p.Cluster = s.Cluster()
-	p.Index, p.Term = s.Applied()
-	p.Manifests = s.counter(keyManifests)
-
-	tree, err := s.merkle()
-	p.Seq, p.Root = tree.size, tree.root()
-	return p, err
-}
-
-// Point returns the current state of the catalog.
-func (c *Reader) Point(ctx context.Context) (p Point, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		p, err = s.Point()
-		return err
-	})
-	return p, err
-}
 
 // Send writes a copy of the catalog to w, followed by its SHA-256, for [Receive] to read. Avoid
 // slow writers: bbolt cannot reuse freed pages until the copy is done. Send refuses a catalog that
@@ -77,7 +45,7 @@ func (c *Reader) Copy(ctx context.Context, w io.Writer) (index uint64, err error
 }
 
 // Receive writes the output of [Reader.Send] to the new file path, and fsyncs it. The caller must
-// fsync the directory and check the rows. If the seal is wrong or the size exceeds limit, Receive
+// fsync the directory and check the rows. If the hash is wrong or the size exceeds limit, Receive
 // removes the file. After a crash, a partial file may remain, so path should be a temporary name.
 func Receive(path string, r io.Reader, limit int64) (err error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -105,12 +73,6 @@ func Receive(path string, r io.Reader, limit int64) (err error) {
 	return f.Sync()
 }
 
-// Name is the name of the catalog in a data directory.
-const Name = "catalog.db"
-
-// Path returns the path of the catalog in the data directory dir.
-func Path(dir string) string { return filepath.Join(dir, Name) }
-
 // Entry is a committed Raft log entry, in the form used for backups.
 type Entry struct {
 	Index, Term uint64
@@ -126,5 +88,5 @@ func (c *DB) Replay(entries []Entry) error {
 	for i, e := range entries {
 		logs[i] = &raft.Log{Index: e.Index, Term: e.Term, Type: raft.LogType(e.Type), Data: e.Data}
 	}
-	return Safely(true, func() error { return c.Apply(logs, make([]any, len(logs))) })
+	return Safely(recoverAllPanics, func() error { return c.Apply(logs, make([]any, len(logs))) })
 }

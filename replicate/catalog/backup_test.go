@@ -72,7 +72,7 @@ func TestReceiveCatalog(t *testing.T) {
 func TestDamagedCatalogIsNotSent(t *testing.T) {
 	t.Parallel()
 	m, _ := fullMachine(t)
-	m.catalog.damage.found(damaged(errors.New("a bit"), "a row"))
+	m.catalog.damage.report(damaged(errors.New("a bit"), "a row"))
 	if err := m.catalog.Send(t.Context(), new(bytes.Buffer)); !errors.Is(err, artifact.ErrDamaged) {
 		t.Errorf("Send() = %v, want %v", err, artifact.ErrDamaged)
 	}

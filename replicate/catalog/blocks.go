@@ -37,7 +37,12 @@ func appendBlock(b []byte, k artifact.Block) []byte {
 }
 
 func decodeBlock(d *artifact.Decoder) artifact.Block {
-	return artifact.Block{Module: decodeModule(d), Time: time.Unix(0, d.Int()).UTC(), Source: d.Text(), Reason: d.Text()}
+	return artifact.Block{
+		Module: decodeModule(d),
+		Time:   time.Unix(0, d.Int()).UTC(),
+		Source: d.Text(),
+		Reason: d.Text(),
+	}
 }
 
 // parseBlock parses a row of bucketBlocks. The value repeats the key, so that a damaged key cannot
@@ -79,8 +84,11 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 		return refused("block: %v", err), nil
 	}
 
-	key, rows := moduleKey(c.Module), s.tx.bucket(bucketBlocks)
-	if blocked := rows.Get(key) != nil; blocked != c.Lift { // already in the requested state
+	key := moduleKey(c.Module)
+	rows := s.tx.bucket(bucketBlocks)
+	isBlocked := rows.Get(key) != nil
+	wantBlocked := !c.Lift
+	if isBlocked == wantBlocked {
 		return Result{}, nil
 	}
 
@@ -95,12 +103,12 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 	// Only audit blocks of versions whose zip was stored. Any client can trigger the other blocks
 	// by requesting malware, and could then push older entries out of the audit log.
 	if s.hadZip(key, row) {
-		act := Audit{Time: c.Time, Actor: "upstream", Action: "block"}
-		act.Reason = artifact.Truncate(c.Module.String()+": "+c.Reason, MaxAuditReason)
+		entry := Audit{Time: c.Time, Actor: "upstream", Action: "block"}
+		entry.Reason = artifact.Truncate(c.Module.String()+": "+c.Reason, MaxAuditReason)
 		if c.Lift {
-			act.Action = "lift block"
+			entry.Action = "lift block"
 		}
-		if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
+		if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 			return res, err
 		}
 	}
@@ -116,29 +124,30 @@ func (s blocks) hadZip(key []byte, row manifestRow) bool {
 	return !row.Zip.IsZero() || s.tx.get(bucketDrops, key) != nil
 }
 
-func (k *checker) blockRow(key, value []byte) error {
+func (k *checker) checkBlockRow(key, value []byte) error {
 	if _, err := parseBlock(key, value); err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 	return nil
 }
 
 // Blocks reads malware blocks from the catalog.
-type Blocks struct{ c *Reader }
+type Blocks struct{ reader *Reader }
 
 // Blocks returns the reader of malware blocks.
 func (c *Reader) Blocks() Blocks { return Blocks{c} }
 
 // Epoch returns a counter that increases whenever a block is added or lifted. It is the same
 // counter as [Retention.Epoch].
-func (b Blocks) Epoch() uint64 { return b.c.Retention().Epoch() }
+func (b Blocks) Epoch() uint64 { return b.reader.Retention().Epoch() }
 
 // All returns the blocks, sorted by module path and version.
 func (b Blocks) All(ctx context.Context) ([]artifact.Block, error) {
-	return collect(walk(ctx, b.c, bucketBlocks, func(s Tx, k, v []byte) (artifact.Block, bool, error) {
+	return collect(walk(ctx, b.reader, bucketBlocks, func(tx Tx, k, v []byte) (artifact.Block, bool, error) {
 		block, err := parseBlock(k, v)
-		row, _, _ := s.manifest(k) // a damaged manifest must not lift the block
-		block.Stored = blocks{s}.hadZip(k, row)
+		// Ignore the error, so that a version stays blocked even if its manifest is damaged.
+		row, _, _ := tx.manifest(k)
+		block.Stored = blocks{tx}.hadZip(k, row)
 		return block, !row.Record.IsOwn(), err
 	}))
 }
@@ -146,21 +155,21 @@ func (b Blocks) All(ctx context.Context) ([]artifact.Block, error) {
 // Fetched iterates over the public versions that clients may have downloaded, that is, those whose
 // zip is or once was stored. If path is not empty, it covers only that module.
 func (b Blocks) Fetched(ctx context.Context, path string) iter.Seq2[artifact.Fetched, error] {
-	parse := func(s Tx, k, v []byte) (artifact.Fetched, bool, error) {
+	parse := func(tx Tx, k, v []byte) (artifact.Fetched, bool, error) {
 		row, err := parseManifestRow(v)
 		if err != nil {
 			return artifact.Fetched{}, false, damaged(err, "catalog row %q", k)
 		}
-		if row.Record.IsOwn() || !(blocks{s}).hadZip(k, row) {
+		if row.Record.IsOwn() || !(blocks{tx}).hadZip(k, row) {
 			return artifact.Fetched{}, false, nil
 		}
 
-		l, err := s.leaf(row.seq)
-		return artifact.Fetched{Module: row.Module, Changed: time.UnixMicro(l.at())}, true, err
+		l, err := tx.leaf(row.seq)
+		return artifact.Fetched{Module: row.Module, Changed: time.UnixMicro(l.unixMicro())}, true, err
 	}
 
 	if path != "" {
 		path += "@"
 	}
-	return walkPrefix(ctx, b.c, bucketManifests, []byte(path), parse)
+	return walkPrefix(ctx, b.reader, bucketManifests, []byte(path), parse)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	"modmirror/mirror/artifact"
@@ -14,7 +13,7 @@ import (
 // This file records how far it has got. For example, Seq 100 with Missing [42] means that the blobs
 // of changes 0 to 99 are uploaded and verified, except those of change 42.
 //
-// "Bucket" here means the object store, except in "bucket cfg", which is a bbolt bucket.
+// "Bucket" here means the object store, except for bucketConfig, which is a bbolt bucket.
 
 // keyBucket is the key of the [BucketProgress] in bucketConfig. It requires bucketLevel.
 var keyBucket = []byte("bucket")
@@ -105,26 +104,35 @@ type BucketCommand struct {
 func (BucketCommand) kind() byte { return kindBucket }
 
 func (c BucketCommand) encode(b []byte) ([]byte, error) {
-	if max(len(c.Missing), len(c.Found)) > MaxBucketMissing ||
-		slices.Min(slices.Concat(c.Missing, c.Found, []int64{c.From, c.To})) < 0 {
+	tooLong := max(len(c.Missing), len(c.Found)) > MaxBucketMissing
+	seqs := slices.Concat(c.Missing, c.Found, []int64{c.From, c.To})
+	if tooLong || slices.Min(seqs) < 0 {
 		return nil, errors.New("progress of the bucket out of range")
 	}
 
-	b = appendFlag(artifact.AppendString(b, c.Address), c.Begin)
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.From)), uint64(c.To))
-	return appendSeqs(appendSeqs(b, c.Missing), c.Found), nil
+	b = artifact.AppendString(b, c.Address)
+	b = appendFlag(b, c.Begin)
+	b = appendInts(b, c.From, c.To)
+	b = appendSeqs(b, c.Missing)
+	return appendSeqs(b, c.Found), nil
 }
 
 func decodeBucket(d *artifact.Decoder) BucketCommand {
-	return BucketCommand{Address: d.Text(), Begin: d.Flag(), From: d.Int(), To: d.Int(),
-		Missing: decodeSeqs(d), Found: decodeSeqs(d)}
+	return BucketCommand{
+		Address: d.Text(),
+		Begin:   d.Flag(),
+		From:    d.Int(),
+		To:      d.Int(),
+		Missing: decodeSeqs(d),
+		Found:   decodeSeqs(d),
+	}
 }
 
-func (s Tx) applyBucket(c BucketCommand) (Result, error) {
-	if s.Level() < bucketLevel {
+func (tx Tx) applyBucket(c BucketCommand) (Result, error) {
+	if tx.Level() < bucketLevel {
 		return refused("a bucket needs feature level %d", bucketLevel), nil
 	}
-	tree, err := s.merkle()
+	tree, err := tx.merkle()
 	if err != nil {
 		return Result{}, err
 	}
@@ -132,35 +140,47 @@ func (s Tx) applyBucket(c BucketCommand) (Result, error) {
 		return refused("progress of the bucket %.100q up to change %d of %d", c.Address, c.To, tree.size), nil
 	}
 
-	p, err := s.bucketProgress()
+	progress, err := tx.bucketProgress()
 	if err != nil {
 		return Result{}, err
 	}
 	if c.Begin {
-		p = BucketProgress{Address: c.Address}
+		progress = BucketProgress{Address: c.Address}
 	}
 	advances := c.To > c.From
-	if p.Address != c.Address || advances && p.Seq != c.From {
+	if progress.Address != c.Address || advances && progress.Seq != c.From {
 		return stale("the progress of the bucket has changed meanwhile"), nil
 	}
 	if advances {
-		p.Seq = c.To
+		progress.Seq = c.To
 	}
 
-	found := slices.Sorted(slices.Values(c.Found))
-	p.Missing = slices.DeleteFunc(p.Missing, func(seq int64) bool { _, ok := slices.BinarySearch(found, seq); return ok })
-	p.Missing = slices.DeleteFunc(append(p.Missing, c.Missing...), func(seq int64) bool { return seq >= p.Seq })
-	slices.Sort(p.Missing)
-	p.Missing = slices.Compact(p.Missing)
-	if len(p.Missing) > MaxBucketMissing {
-		p.Seq, p.Missing = p.Missing[MaxBucketMissing], p.Missing[:MaxBucketMissing]
-	}
-
-	return Result{}, s.bucket(bucketConfig).Put(keyBucket, p.encode())
+	progress.updateMissing(c.Missing, c.Found)
+	return Result{}, tx.bucket(bucketConfig).Put(keyBucket, progress.encode())
 }
 
-func (s Tx) bucketProgress() (BucketProgress, error) {
-	v := s.bucket(bucketConfig).Get(keyBucket)
+// updateMissing removes the seqs in found from p.Missing, and then adds the seqs in missing. It
+// keeps the list sorted, below p.Seq, and within the limit described at [BucketCommand].
+func (p *BucketProgress) updateMissing(missing, found []int64) {
+	found = slices.Sorted(slices.Values(found))
+	p.Missing = slices.DeleteFunc(p.Missing, func(seq int64) bool {
+		_, isFound := slices.BinarySearch(found, seq)
+		return isFound
+	})
+
+	p.Missing = append(p.Missing, missing...)
+	p.Missing = slices.DeleteFunc(p.Missing, func(seq int64) bool { return seq >= p.Seq })
+	slices.Sort(p.Missing)
+	p.Missing = slices.Compact(p.Missing)
+
+	if len(p.Missing) > MaxBucketMissing {
+		p.Seq = p.Missing[MaxBucketMissing]
+		p.Missing = p.Missing[:MaxBucketMissing]
+	}
+}
+
+func (tx Tx) bucketProgress() (BucketProgress, error) {
+	v := tx.bucket(bucketConfig).Get(keyBucket)
 	if v == nil {
 		return BucketProgress{}, nil
 	}
@@ -175,8 +195,8 @@ func (s Tx) bucketProgress() (BucketProgress, error) {
 // BucketProgress returns the upload progress for the bucket at address. It returns the zero value
 // if no progress is recorded for that bucket.
 func (c *Reader) BucketProgress(ctx context.Context, address string) (p BucketProgress, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		p, err = s.bucketProgress()
+	err = c.Read(ctx, func(tx Tx) error {
+		p, err = tx.bucketProgress()
 		return err
 	})
 	if err != nil || p.Address != address {
@@ -187,65 +207,10 @@ func (c *Reader) BucketProgress(ctx context.Context, address string) (p BucketPr
 
 // BucketAddress returns the address of the bucket that the cluster used last, or "".
 func (c *Reader) BucketAddress(ctx context.Context) (address string, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		p, err := s.bucketProgress()
+	err = c.Read(ctx, func(tx Tx) error {
+		p, err := tx.bucketProgress()
 		address = p.Address
 		return err
 	})
 	return address, err
-}
-
-// afterPrefix is the key prefix in bucketConfig for this cluster's predecessors: the clusters from
-// which it was restored or recovered. These rows require bucketLevel. A predecessor is always
-// older, so two clusters can never be each other's predecessor.
-//
-//	after/<cluster>            byte 1
-//	after/<cluster>/<segment>  byte 1; it was restored from a continuous backup that ended there
-const afterPrefix = "after/"
-
-func (s Tx) addPredecessor(cluster string) error {
-	if cluster == "" {
-		return nil
-	}
-	if len(cluster) > maxCluster {
-		return fmt.Errorf("a cluster id of %d bytes: %w", len(cluster), artifact.ErrRefused)
-	}
-	return s.bucket(bucketConfig).Put([]byte(afterPrefix+cluster), []byte{rowFormat})
-}
-
-// AddPredecessor records the given cluster as a predecessor, which allows a cluster restored from
-// this catalog to take over its bucket. Call it only on a copy of the catalog, never on a running
-// node.
-func (c *DB) AddPredecessor(cluster string) error {
-	return c.Update(func(s Tx) error { return s.addPredecessor(cluster) })
-}
-
-// SharesPast reports whether the clusters of two catalogs are the same, or descend from one cluster.
-func (c *Reader) SharesPast(ctx context.Context, other *Reader) (bool, error) {
-	ours, errOurs := c.lineage(ctx)
-	theirs, errTheirs := other.lineage(ctx)
-	shared := slices.ContainsFunc(ours, func(cluster string) bool { return slices.Contains(theirs, cluster) })
-	return shared, errors.Join(errOurs, errTheirs)
-}
-
-// lineage returns the ids of the cluster and its predecessors.
-func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		all = []string{s.Cluster()}
-		for k := range withPrefix(s.bucket(bucketConfig), []byte(afterPrefix)) {
-			all = append(all, string(k[len(afterPrefix):]))
-		}
-		return nil
-	})
-	return all, err
-}
-
-// Succeeds reports whether this cluster descends from the given one through one or more restores or
-// recoveries.
-func (c *Reader) Succeeds(ctx context.Context, cluster string) (ok bool, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		ok = s.get(bucketConfig, []byte(afterPrefix+cluster)) != nil
-		return nil
-	})
-	return ok, err
 }

@@ -6,14 +6,14 @@ import "bytes"
 // and time have changed which malformed input they accept, so this file parses both formats by
 // hand.
 
-// canonicalTime reports whether s is a time in UTC as time.RFC3339Nano prints it, and not Go's zero
-// time:
+// isCanonicalTime reports whether s is a time in UTC as time.RFC3339Nano prints it, and not Go's
+// zero time:
 //
 //	2024-05-06T07:08:09Z
 //	2024-05-06T07:08:09.000000001Z
 //
 // The fraction of a second has at most nine digits, and its last digit is not 0.
-func canonicalTime(s []byte) bool {
+func isCanonicalTime(s []byte) bool {
 	const form = "0000-00-00T00:00:00"
 	if len(s) < len(form)+1 || s[len(s)-1] != 'Z' {
 		return false
@@ -38,7 +38,8 @@ func canonicalTime(s []byte) bool {
 	if day < 1 || day > daysIn(year, month) {
 		return false
 	}
-	if number(11, 13) > 23 || number(14, 16) > 59 || number(17, 19) > 59 {
+	hour, minute, second := number(11, 13), number(14, 16), number(17, 19)
+	if hour > 23 || minute > 59 || second > 59 {
 		return false
 	}
 
@@ -73,31 +74,33 @@ func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 // maxNesting bounds the depth of objects and arrays.
 const maxNesting = 10000
 
-// compactObject reports whether s is one JSON object (RFC 8259) without any space outside of
+// isCompactObject reports whether s is one JSON object (RFC 8259) without any space outside of
 // strings. Strings may contain invalid UTF-8.
-func compactObject(s []byte) bool {
+func isCompactObject(s []byte) bool {
 	if len(s) == 0 || s[0] != '{' {
 		return false
 	}
-	rest, ok := jsonValue(s, 0)
+	rest, ok := skipValue(s, 0)
 	return ok && len(rest) == 0
 }
 
-// jsonValue consumes one value at the start of s.
-func jsonValue(s []byte, depth int) (rest []byte, ok bool) {
+// skipValue consumes the JSON value at the start of s. Like the other skip functions, it
+// returns the remaining input, and ok is false if the syntax is invalid.
+func skipValue(s []byte, depth int) (rest []byte, ok bool) {
 	if len(s) == 0 {
 		return nil, false
 	}
 
-	switch c := s[0]; {
+	c := s[0]
+	switch {
 	case c == '{':
-		return jsonList(s[1:], '}', depth+1, jsonMember)
+		return skipList(s[1:], '}', depth+1, skipMember)
 	case c == '[':
-		return jsonList(s[1:], ']', depth+1, jsonValue)
+		return skipList(s[1:], ']', depth+1, skipValue)
 	case c == '"':
-		return jsonString(s)
+		return skipString(s)
 	case c == '-' || isDigit(c):
-		return jsonNumber(s)
+		return skipNumber(s)
 	}
 
 	for _, word := range []string{"true", "false", "null"} {
@@ -108,8 +111,8 @@ func jsonValue(s []byte, depth int) (rest []byte, ok bool) {
 	return nil, false
 }
 
-// jsonList consumes a comma-separated list and its closing byte.
-func jsonList(s []byte, end byte, depth int, element func([]byte, int) ([]byte, bool)) (rest []byte, ok bool) {
+// skipList consumes a comma-separated list and its closing byte.
+func skipList(s []byte, end byte, depth int, element func([]byte, int) ([]byte, bool)) (rest []byte, ok bool) {
 	if depth > maxNesting {
 		return nil, false
 	}
@@ -133,21 +136,22 @@ func jsonList(s []byte, end byte, depth int, element func([]byte, int) ([]byte, 
 	}
 }
 
-func jsonMember(s []byte, depth int) (rest []byte, ok bool) {
-	s, ok = jsonString(s)
+func skipMember(s []byte, depth int) (rest []byte, ok bool) {
+	s, ok = skipString(s)
 	if !ok || len(s) == 0 || s[0] != ':' {
 		return nil, false
 	}
-	return jsonValue(s[1:], depth)
+	return skipValue(s[1:], depth)
 }
 
-func jsonString(s []byte) (rest []byte, ok bool) {
+func skipString(s []byte) (rest []byte, ok bool) {
 	if len(s) == 0 || s[0] != '"' {
 		return nil, false
 	}
 
 	for i := 1; i < len(s); i++ {
-		switch c := s[i]; {
+		c := s[i]
+		switch {
 		case c == '"':
 			return s[i+1:], true
 		case c < ' ':
@@ -170,17 +174,17 @@ func jsonString(s []byte) (rest []byte, ok bool) {
 	return nil, false
 }
 
-func jsonNumber(s []byte) (rest []byte, ok bool) {
+func skipNumber(s []byte) (rest []byte, ok bool) {
 	s = bytes.TrimPrefix(s, []byte("-"))
 	if len(s) > 1 && s[0] == '0' && isDigit(s[1]) {
 		return nil, false
 	}
-	if s, ok = digits(s); !ok {
+	if s, ok = skipDigits(s); !ok {
 		return nil, false
 	}
 
 	if len(s) > 0 && s[0] == '.' {
-		if s, ok = digits(s[1:]); !ok {
+		if s, ok = skipDigits(s[1:]); !ok {
 			return nil, false
 		}
 	}
@@ -190,13 +194,13 @@ func jsonNumber(s []byte) (rest []byte, ok bool) {
 		if len(s) > 0 && (s[0] == '+' || s[0] == '-') {
 			s = s[1:]
 		}
-		return digits(s)
+		return skipDigits(s)
 	}
 	return s, true
 }
 
-// digits consumes one or more digits.
-func digits(s []byte) (rest []byte, ok bool) {
+// skipDigits consumes one or more digits.
+func skipDigits(s []byte) (rest []byte, ok bool) {
 	rest = bytes.TrimLeft(s, "0123456789")
 	return rest, len(rest) < len(s)
 }

@@ -22,7 +22,7 @@ func FuzzCanonicalTime(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		when, err := time.Parse(time.RFC3339Nano, s)
 		want := err == nil && !when.IsZero() && when.UTC().Format(time.RFC3339Nano) == s
-		if got := canonicalTime([]byte(s)); got != want {
+		if got := isCanonicalTime([]byte(s)); got != want {
 			t.Errorf("canonicalTime(%q) = %v, want %v", s, got, want)
 		}
 	})
@@ -42,7 +42,7 @@ func FuzzCompactObject(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s []byte) {
 		var b bytes.Buffer
 		want := bytes.HasPrefix(s, []byte("{")) && json.Compact(&b, s) == nil && bytes.Equal(b.Bytes(), s)
-		if got := compactObject(s); got != want {
+		if got := isCompactObject(s); got != want {
 			t.Errorf("compactObject(%q) = %v, want %v", s, got, want)
 		}
 	})

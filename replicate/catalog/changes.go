@@ -22,8 +22,8 @@ func (c *Reader) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Cha
 	return func(yield func(artifact.Change, error) bool) {
 		for {
 			var page changePage
-			err := c.Read(ctx, func(s Tx) (err error) {
-				page, err = s.changesFrom(max(from, 0), c.accepted)
+			err := c.Read(ctx, func(tx Tx) (err error) {
+				page, err = tx.changesFrom(max(from, 0), c.accepted)
 				return err
 			})
 			if err != nil {
@@ -33,7 +33,7 @@ func (c *Reader) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Cha
 
 			for i, change := range page.changes {
 				if page.errs[i] != nil {
-					c.damage.found(page.errs[i])
+					c.damage.report(page.errs[i])
 				}
 				if !yield(change, page.errs[i]) {
 					return
@@ -56,22 +56,22 @@ type changePage struct {
 	next    int64   // the seq at which the next page starts
 }
 
-// changesFrom reads one page of changes, covering at most pageSize leaves from the given seq on.
-func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ error) {
-	tree, err := s.merkle()
+// changesFrom reads one page of changes, covering at most rowsPerPage leaves from the given seq on.
+func (tx Tx) changesFrom(seq int64, accepted Databases) (page changePage, _ error) {
+	tree, err := tx.merkle()
 	if err != nil {
 		return page, err
 	}
-	foreign := s.Foreign(accepted)
+	foreign := tx.Foreign(accepted)
 
-	cur := s.bucket(bucketLeaves).Cursor()
-	k, v := cur.Seek(bigEndian(next))
-	for end := next + pageSize; next < min(tree.size, end); next++ {
-		for k != nil && bytes.Compare(k, bigEndian(next)) < 0 {
+	cur := tx.bucket(bucketLeaves).Cursor()
+	k, v := cur.Seek(bigEndian(seq))
+	for end := seq + rowsPerPage; seq < min(tree.size, end); seq++ {
+		for k != nil && bytes.Compare(k, bigEndian(seq)) < 0 {
 			k, v = cur.Next()
 		}
 
-		change, ok, err := s.changeAt(next, k, v)
+		change, ok, err := tx.changeAt(seq, k, v)
 		if ok && foreign[change.Manifest.Record.Database] != "" {
 			// Skip versions from a checksum database that this node does not accept. The node never
 			// serves them, so it does not need their blobs.
@@ -88,8 +88,8 @@ func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ erro
 		}
 	}
 
-	page.more = next < tree.size
-	page.next = next
+	page.more = seq < tree.size
+	page.next = seq
 	return page, nil
 }
 
@@ -97,8 +97,8 @@ func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ erro
 // current is false if a later change supersedes it. If there is no such change, the error matches
 // [fs.ErrNotExist].
 func (c *Reader) Change(ctx context.Context, seq int64) (change artifact.Change, current bool, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		tree, err := s.merkle()
+	err = c.Read(ctx, func(tx Tx) error {
+		tree, err := tx.merkle()
 		if err != nil {
 			return err
 		}
@@ -106,8 +106,8 @@ func (c *Reader) Change(ctx context.Context, seq int64) (change artifact.Change,
 			return fmt.Errorf("change %d: %w", seq, fs.ErrNotExist)
 		}
 
-		k, v := s.bucket(bucketLeaves).Cursor().Seek(bigEndian(seq))
-		change, current, err = s.changeAt(seq, k, v)
+		k, v := tx.bucket(bucketLeaves).Cursor().Seek(bigEndian(seq))
+		change, current, err = tx.changeAt(seq, k, v)
 		return err
 	})
 	return change, current, err
@@ -115,7 +115,7 @@ func (c *Reader) Change(ctx context.Context, seq int64) (change artifact.Change,
 
 // changeAt returns the change with the given seq. ok is false if the same version has changed again
 // since. k and v must be the first row of bucketLeaves at or after seq, or nil if there is none.
-func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err error) {
+func (tx Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err error) {
 	c.Seq = seq
 	if !bytes.Equal(k, bigEndian(seq)) {
 		return c, false, damaged(errors.New("it is not there"), "catalog row s %x", bigEndian(seq))
@@ -125,7 +125,7 @@ func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err er
 		return c, false, damaged(err, "catalog row s %x", k)
 	}
 
-	row, ok, err := s.manifest(bytes.Clone(l.key))
+	row, ok, err := tx.manifest(bytes.Clone(l.key))
 	if err != nil {
 		return c, false, err
 	}
@@ -136,15 +136,15 @@ func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err er
 		return c, false, damaged(fmt.Errorf("its manifest is that of leaf %d", row.seq), "catalog row s %x", k)
 	}
 
-	c.Manifest, c.At = row.Manifest, time.UnixMicro(l.at()).UTC()
+	c.Manifest, c.At = row.Manifest, time.UnixMicro(l.unixMicro()).UTC()
 	return c, row.seq == seq, nil
 }
 
 // SeqOf returns the seq of the latest change to m's manifest. If m has no manifest, the error
 // matches [fs.ErrNotExist].
 func (c *Reader) SeqOf(ctx context.Context, m module.Version) (seq int64, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		row, ok, err := s.manifest(moduleKey(m))
+	err = c.Read(ctx, func(tx Tx) error {
+		row, ok, err := tx.manifest(moduleKey(m))
 		if err == nil && !ok {
 			err = fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)
 		}
@@ -152,11 +152,4 @@ func (c *Reader) SeqOf(ctx context.Context, m module.Version) (seq int64, err er
 		return err
 	})
 	return seq, err
-}
-
-func leafSeq(k []byte) (int64, error) {
-	if len(k) != 8 {
-		return 0, fmt.Errorf("key of %d bytes", len(k))
-	}
-	return fromBigEndian(k), nil
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -36,7 +35,7 @@ func checkManifest(m artifact.Manifest) error {
 // checkParts checks the info and go.mod in p against its manifest. A publication may omit a file
 // only if it is large enough to be a blob, or if lookup finds it. The first result is the reason to
 // refuse p, if any. The second is an error returned by lookup.
-func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bool, error)) (bad, err error) {
+func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bool, error)) (refusalErr, err error) {
 	parts := []struct {
 		kind artifact.Kind
 		ref  artifact.Ref
@@ -118,7 +117,7 @@ func checkInfo(data []byte) (version string, err error) {
 
 	if after, ok := bytes.CutPrefix(rest, []byte(`,"Time":"`)); ok {
 		t, after, _ := bytes.Cut(after, []byte(`"`))
-		if !canonicalTime(t) {
+		if !isCanonicalTime(t) {
 			return "", fmt.Errorf("time %q is not canonical", t)
 		}
 		rest = after
@@ -129,7 +128,7 @@ func checkInfo(data []byte) (version string, err error) {
 
 	origin, opened := bytes.CutPrefix(rest, []byte(`,"Origin":`))
 	origin, closed = bytes.CutSuffix(origin, []byte("}"))
-	if !opened || !closed || !compactObject(origin) {
+	if !opened || !closed || !isCompactObject(origin) {
 		return "", errors.New("not the canonical JSON of an info")
 	}
 	return version, nil
@@ -178,29 +177,13 @@ func compareVersions(a, b string) int {
 	return bytes.Compare([]byte(a), []byte(b))
 }
 
-// mergeListing updates the old listing with the version list and @latest from l, where present. A
-// difference in timestamps alone does not count as a change.
-func mergeListing(old, l artifact.Listing) (merged artifact.Listing, changed bool) {
-	merged = old
-	merged.Path = l.Path
-	if !l.Listed.IsZero() {
-		changed = old.Listed.IsZero() || !slices.Equal(old.Versions, l.Versions)
-		merged.Versions, merged.Listed = l.Versions, l.Listed
-	}
-	if !l.Latested.IsZero() {
-		changed = changed || old.Latested.IsZero() || !bytes.Equal(old.Latest, l.Latest)
-		merged.Latest, merged.Latested = l.Latest, l.Latested
-	}
-	return merged, changed
-}
-
 // DatabaseOf returns the name of the checksum database that a verifier key belongs to.
 func DatabaseOf(key string) (name string, err error) {
-	v, err := note.NewVerifier(key)
-	if err != nil || !validName(v.Name()) {
+	verifier, err := note.NewVerifier(key)
+	if err != nil || !validName(verifier.Name()) {
 		return "", fmt.Errorf("%q is not the key of a checksum database: %v: %w", key, err, artifact.ErrRefused)
 	}
-	return v.Name(), nil
+	return verifier.Name(), nil
 }
 
 // validName reports whether a checksum database's name can be part of a key.

@@ -19,7 +19,7 @@ import (
 type checksums struct{ tx Tx }
 
 // DatabaseKey returns the verifier key of checksum database db, or "" if the cluster has none.
-func (s Tx) DatabaseKey(db string) string { return string(s.bucket(bucketKeys).Get([]byte(db))) }
+func (tx Tx) DatabaseKey(db string) string { return string(tx.bucket(bucketKeys).Get([]byte(db))) }
 
 // verifier returns the verifier of a database that is trusted, or nil.
 func (s checksums) verifier(db string) (note.Verifier, error) {
@@ -31,24 +31,24 @@ func (s checksums) verifier(db string) (note.Verifier, error) {
 		return nil, nil
 	}
 
-	v, err := note.NewVerifier(string(key))
-	if err == nil && v.Name() != db {
-		err = fmt.Errorf("it is the key of %s", v.Name())
+	verifier, err := note.NewVerifier(string(key))
+	if err == nil && verifier.Name() != db {
+		err = fmt.Errorf("it is the key of %s", verifier.Name())
 	}
 	if err != nil {
 		return nil, damaged(err, "key of checksum database %q", db)
 	}
-	return v, nil
+	return verifier, nil
 }
 
-// trusted returns the signature verifier for a checksum database. If the cluster does not trust the
-// database, v is nil and the second result explains that.
-func (s checksums) trusted(db string) (v note.Verifier, bad, err error) {
-	v, err = s.verifier(db)
-	if err == nil && v == nil {
-		bad = refused("%q is not a trusted checksum database", db).Err
+// trustedVerifier returns the signature verifier for a checksum database. If the cluster does not
+// trust the database, the verifier is nil and the second result explains that.
+func (s checksums) trustedVerifier(db string) (verifier note.Verifier, refusalErr, err error) {
+	verifier, err = s.verifier(db)
+	if err == nil && verifier == nil {
+		refusalErr = refused("%q is not a trusted checksum database", db).Err
 	}
-	return v, bad, err
+	return verifier, refusalErr, err
 }
 
 // headRow is a tree head that is committed. Its signature was verified before it was stored.
@@ -68,7 +68,8 @@ func parseHeadRow(k, v []byte) (h headRow, err error) {
 	h.N = int64(binary.BigEndian.Uint64(k[len(k)-8:]))
 	h.Hash = tlog.Hash(v[:tlog.HashSize])
 	h.note = v[tlog.HashSize:]
-	if len(h.note) > 0 && h.note[0] == 0 { // a note never begins with byte 0
+	// A timestamp may precede the note. It begins with the byte 0, which a note never does.
+	if len(h.note) > 0 && h.note[0] == 0 {
 		if len(h.note) < stampLen {
 			return h, errors.New("malformed time")
 		}
@@ -77,21 +78,29 @@ func parseHeadRow(k, v []byte) (h headRow, err error) {
 	return h, nil
 }
 
-// checked returns h after confirming that its size and root hash agree with its signed note. A
-// mismatch or a non-nil err is reported as catalog damage. The signature itself is not verified
-// again.
-func (h headRow) checked(err error, db string) (headRow, bool, error) {
-	var said tlog.Tree
+// parseAndCheckHead parses a row of bucketHeads, and confirms that its size and root hash agree
+// with its signed note. It reports any failure as catalog damage. The signature itself is not
+// verified again.
+func parseAndCheckHead(db string, k, v []byte) (headRow, error) {
+	h, err := parseHeadRow(k, v)
 	if err == nil {
-		said, err = tlog.ParseTree(h.note)
-	}
-	if err == nil && said != h.Tree {
-		err = fmt.Errorf("its note says %d and %v", said.N, said.Hash)
+		err = h.checkMatchesNote()
 	}
 	if err != nil {
-		return headRow{}, false, damaged(err, "tree head of %s with %d records and root %v", db, h.N, h.Hash)
+		return headRow{}, damaged(err, "tree head of %s with %d records and root %v", db, h.N, h.Hash)
 	}
-	return h, true, nil
+	return h, nil
+}
+
+func (h headRow) checkMatchesNote() error {
+	signedTree, err := tlog.ParseTree(h.note)
+	if err != nil {
+		return err
+	}
+	if signedTree != h.Tree {
+		return fmt.Errorf("its note says %d and %v", signedTree.N, signedTree.Hash)
+	}
+	return nil
 }
 
 // head returns the committed tree head of size n.
@@ -101,38 +110,38 @@ func (s checksums) head(db string, n int64) (h headRow, ok bool, err error) {
 	if v == nil {
 		return h, false, nil
 	}
-	h, err = parseHeadRow(k, v)
-	return h.checked(err, db)
+	h, err = parseAndCheckHead(db, k, v)
+	return h, err == nil, err
 }
 
 // KnowsHead reports whether the catalog already contains msg, a signed tree head of checksum
 // database db. If msg is invalid, the second result explains why.
-func (s Tx) KnowsHead(db string, msg []byte) (known bool, bad, err error) {
-	v, bad, err := s.checksums().trusted(db)
-	if v == nil {
-		return false, bad, err
+func (tx Tx) KnowsHead(db string, msg []byte) (known bool, refusalErr, err error) {
+	verifier, refusalErr, err := tx.checksums().trustedVerifier(db)
+	if verifier == nil {
+		return false, refusalErr, err
 	}
-	tree, bad := artifact.OpenTreeHead(v, msg)
-	if bad != nil {
-		return false, bad, nil
+	tree, refusalErr := artifact.OpenTreeHead(verifier, msg)
+	if refusalErr != nil {
+		return false, refusalErr, nil
 	}
 
-	have, ok, err := s.checksums().head(db, tree.N)
+	have, ok, err := tx.checksums().head(db, tree.N)
 	return ok && have.Hash == tree.Hash, nil, err
 }
 
-// newest returns the largest committed tree head that is smaller than the given size.
-func (s checksums) newest(db string, below int64) (h headRow, ok bool, err error) {
-	k, v := s.newestRow(db, below)
+// headBefore returns the largest committed tree head that is smaller than the given size.
+func (s checksums) headBefore(db string, below int64) (h headRow, ok bool, err error) {
+	k, v := s.headRowBefore(db, below)
 	if k == nil {
 		return h, false, nil
 	}
-	h, err = parseHeadRow(k, v)
-	return h.checked(err, db)
+	h, err = parseAndCheckHead(db, k, v)
+	return h, err == nil, err
 }
 
-// newestRow is like [checksums.newest], but returns the raw row. k is nil if there is none.
-func (s checksums) newestRow(db string, below int64) (k, v []byte) {
+// headRowBefore is like [checksums.headBefore], but returns the raw row. k is nil if there is none.
+func (s checksums) headRowBefore(db string, below int64) (k, v []byte) {
 	prefix := headPrefix(db)
 	c := s.tx.bucket(bucketHeads).Cursor()
 	if beyond, _ := c.Seek(append(bytes.Clone(prefix), bigEndian(max(below, 0))...)); beyond == nil {
@@ -147,7 +156,9 @@ func (s checksums) newestRow(db string, below int64) (k, v []byte) {
 	return k, v
 }
 
-func (s checksums) last(db string) (headRow, bool, error) { return s.newest(db, math.MaxInt64) }
+func (s checksums) newestHead(db string) (headRow, bool, error) {
+	return s.headBefore(db, math.MaxInt64)
+}
 
 func (s checksums) putHead(db string, h headRow) error {
 	key := append(headPrefix(db), bigEndian(h.N)...)
@@ -160,13 +171,16 @@ type forkRow struct {
 	acked bool
 }
 
+func (r forkRow) encode() ([]byte, error) { return appendFork(appendFlag(nil, r.acked), r.Fork) }
+
 func parseForkRow(v []byte) (row forkRow, err error) {
 	d := artifact.Decoder{Rest: v}
 	row = forkRow{acked: d.Flag(), Fork: decodeFork(&d)}
 	return row, d.End()
 }
 
-func (s checksums) forks(db string, f func(key []byte, row forkRow) error) error {
+// eachFork calls f for each stored fork of checksum database db.
+func (s checksums) eachFork(db string, f func(key []byte, row forkRow) error) error {
 	for k, v := range withPrefix(s.tx.bucket(bucketForks), headPrefix(db)) {
 		row, err := parseForkRow(v)
 		if err != nil {
@@ -181,26 +195,26 @@ func (s checksums) forks(db string, f func(key []byte, row forkRow) error) error
 
 // AllForks returns all forks by key, including acknowledged ones. If one is damaged, it returns
 // the others together with the error.
-func (s Tx) AllForks() (map[string]artifact.Fork, error) {
+func (tx Tx) AllForks() (map[string]artifact.Fork, error) {
 	all := map[string]artifact.Fork{}
-	var bad error
-	err := s.bucket(bucketForks).ForEach(func(k, v []byte) error {
+	var damageErr error
+	err := tx.bucket(bucketForks).ForEach(func(k, v []byte) error {
 		row, err := parseForkRow(v)
 		if err != nil {
 			db, _, _ := bytes.Cut(k, []byte{0})
-			bad = damaged(err, "evidence of a fork of %q", db)
+			damageErr = damaged(err, "evidence of a fork of %q", db)
 			return nil
 		}
 		all[string(k)] = row.Fork
 		return nil
 	})
-	return all, errors.Join(err, bad)
+	return all, errors.Join(err, damageErr)
 }
 
-// frozen looks for a fork of the checksum database that no operator has acknowledged yet. As long
-// as there is one, no new records are accepted from that database.
-func (s checksums) frozen(db string) (fork artifact.Fork, ok bool, err error) {
-	err = s.forks(db, func(_ []byte, row forkRow) error {
+// unackedFork looks for a fork of the checksum database that no operator has acknowledged yet. As
+// long as there is one, no new records are accepted from that database.
+func (s checksums) unackedFork(db string) (fork artifact.Fork, ok bool, err error) {
+	err = s.eachFork(db, func(_ []byte, row forkRow) error {
 		if !row.acked && !ok {
 			fork, ok = row.Fork, true
 		}

@@ -31,8 +31,8 @@ func decodeSignIn(d *artifact.Decoder) IssueCommand {
 // renewClaims copies the claims from a new sign-in to the owner's existing tokens. If the owner has
 // moved to another group, the tokens then keep working after the sign-in rule for the old group is
 // deleted.
-func (s owned) renewClaims(signIn Token) error {
-	all, err := s.of(signIn.Owner)
+func (s ownedTokens) renewClaims(signIn Token) error {
+	all, err := s.byOwner(signIn.Owner)
 	if err != nil || signIn.Claims == "" {
 		return err
 	}

@@ -20,7 +20,7 @@ func times(t *testing.T, c *DB) (all []int64) {
 	if err := c.View(func(s Tx) error {
 		return s.bucket(bucketLeaves).ForEach(func(k, v []byte) error {
 			l, err := parseLeaf(k, v)
-			all = append(all, l.at())
+			all = append(all, l.unixMicro())
 			return err
 		})
 	}); err != nil {
@@ -55,7 +55,7 @@ func datedMachine(t testing.TB, level int64, count int) (*machine, []artifact.Pu
 func TestChangesHaveTimes(t *testing.T) {
 	t.Parallel()
 	const second = int64(time.Second / time.Microsecond)
-	m, p := datedMachine(t, fullLevel, 12)
+	m, p := datedMachine(t, clockLevel, 12)
 	now := int64(1_700_000_000) * second
 	for _, tt := range []struct {
 		name string
@@ -94,9 +94,9 @@ func TestChangesFromBeforeTimes(t *testing.T) {
 	m.apply(PublishCommand{p[0]}, PublishCommand{p[1]})
 	old := dump(t, m.catalog)
 	if r := m.apply(ClockCommand{5}); !errors.Is(r[0].Err, artifact.ErrRefused) {
-		t.Errorf("a clock below level %d: %v", fullLevel, r[0].Err)
+		t.Errorf("a clock below level %d: %v", clockLevel, r[0].Err)
 	}
-	m.apply(LevelCommand{fullLevel, "ID1"}, PublishCommand{p[2]}, ClockCommand{1000}, PublishCommand{p[3]})
+	m.apply(LevelCommand{clockLevel, "ID1"}, PublishCommand{p[2]}, ClockCommand{1000}, PublishCommand{p[3]})
 	if got, want := times(t, m.catalog), []int64{0, 1, 2, 1001}; !slices.Equal(got, want) {
 		t.Errorf("times %v, want %v", got, want)
 	}
@@ -115,7 +115,7 @@ func TestTimeIsInTheRoot(t *testing.T) {
 	t.Parallel()
 	roots := map[string]bool{}
 	for at := range int64(2) {
-		m, p := datedMachine(t, fullLevel, 1)
+		m, p := datedMachine(t, clockLevel, 1)
 		m.apply(ClockCommand{100 + at}, PublishCommand{p[0]})
 		_, root := m.catalog.Root()
 		roots[root.String()] = true
@@ -142,7 +142,7 @@ func TestDamagedTimes(t *testing.T) {
 		"clock not written": {func(s Tx) error { return s.bucket(bucketConfig).Put(keyClock, []byte{0x80, 0}) }, "is malformed"},
 		"clock of nobody":   {func(s Tx) error { return s.bucket(bucketConfig).Put(keyClock, binary.AppendUvarint(nil, 1<<63)) }, "is malformed"},
 	} {
-		m, p := datedMachine(t, fullLevel, 3)
+		m, p := datedMachine(t, clockLevel, 3)
 		m.apply(ClockCommand{1000}, PublishCommand{p[0]}, PublishCommand{p[1]}, PublishCommand{p[2]})
 		if err := m.catalog.Update(tt.plant); err != nil {
 			t.Fatal(err)

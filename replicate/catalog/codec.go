@@ -2,6 +2,8 @@ package catalog
 
 import (
 	"encoding/binary"
+	"errors"
+	"hash/crc32"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -94,4 +96,25 @@ func appendInts(b []byte, ints ...int64) []byte {
 		b = binary.AppendUvarint(b, uint64(n))
 	}
 	return b
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// appendChecksum appends the CRC-32C of key and value to value.
+func appendChecksum(key, value []byte) []byte {
+	return binary.BigEndian.AppendUint32(value, checksum(key, value))
+}
+
+func checksum(a, b []byte) uint32 {
+	return crc32.Update(crc32.Checksum(a, castagnoli), castagnoli, b)
+}
+
+// verifyChecksum verifies and strips the checksum added by appendChecksum, and returns a decoder
+// for the rest of the value.
+func verifyChecksum(key, value []byte) artifact.Decoder {
+	n := len(value) - crc32.Size
+	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {
+		return artifact.Decoder{Err: errors.New("the row is missing, or its checksum is wrong")}
+	}
+	return artifact.Decoder{Rest: value[:n]}
 }

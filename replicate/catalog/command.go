@@ -70,7 +70,8 @@ const (
 	newestKind = kindSignIn // the highest kind that ParseCommand knows
 )
 
-// Command is one change of the catalog: one of the types below. Its encoding is canonical.
+// Command is a change to the catalog, as carried by a Raft log entry. Each command has exactly one
+// valid encoding.
 type Command interface {
 	kind() byte
 	encode(b []byte) ([]byte, error)
@@ -286,7 +287,7 @@ func ParseEntry(data []byte) ([]Command, error) {
 
 	// Re-encode the commands while parsing them. The entry is canonical only if the result is
 	// identical to the input.
-	again := []byte{EntryFormat}
+	reencoded := []byte{EntryFormat}
 	var cmds []Command
 	for len(d.Rest) > 0 && d.Err == nil {
 		kind, body := d.Byte(), d.Bytes()
@@ -296,7 +297,7 @@ func ParseEntry(data []byte) ([]Command, error) {
 
 		c, err := ParseCommand(kind, body)
 		if err == nil {
-			again, err = AppendCommand(again, c)
+			reencoded, err = AppendCommand(reencoded, c)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("command %d of the entry: %w", len(cmds), err)
@@ -307,7 +308,7 @@ func ParseEntry(data []byte) ([]Command, error) {
 	if err := d.End(); err != nil {
 		return nil, err
 	}
-	if len(cmds) == 0 || !bytes.Equal(again, data) {
+	if len(cmds) == 0 || !bytes.Equal(reencoded, data) {
 		return nil, errors.New("entry is not in canonical form")
 	}
 	return cmds, nil

@@ -34,11 +34,11 @@ func (s rows) increment(key []byte) error {
 
 // CheckConfig validates the rows in bucketConfig. In particular, a corrupt applied index must not
 // be mistaken for a missing one, or the whole Raft log would be applied again.
-func (s Tx) CheckConfig() error {
-	if err := s.bucket(bucketConfig).ForEach(checkConfigRow); err != nil {
+func (tx Tx) CheckConfig() error {
+	if err := tx.bucket(bucketConfig).ForEach(checkConfigRow); err != nil {
 		return err
 	}
-	return checkApplied(s)
+	return checkApplied(tx)
 }
 
 func checkConfigRow(k, v []byte) error {
@@ -77,7 +77,7 @@ func checkConfigRow(k, v []byte) error {
 		_, err := parseBucketProgress(v)
 		ok = err == nil
 	case string(keyCluster):
-		ok = len(v) > 0 && len(v) <= maxCluster
+		ok = len(v) > 0 && len(v) <= maxClusterID
 	default:
 		return fmt.Errorf("catalog row cfg %q = %.100x is not known to this version of modmirror; if a later version wrote it, start that (docs/upgrade.md)",
 			k, v)
@@ -92,19 +92,20 @@ func checkConfigRow(k, v []byte) error {
 // checkTableRow validates a bucketConfig row whose type is identified by its key prefix, such as a
 // node or an audit entry. The first result is false if the prefix is not recognized.
 func checkTableRow(k, v []byte) (known bool, err error) {
-	switch key := string(k); {
+	key := string(k)
+	switch {
 	case strings.HasPrefix(key, nodePrefix):
 		_, err = parsePeer(k, v)
 	case strings.HasPrefix(key, auditPrefix):
 		_, err = parseAudit(k, v)
-	case strings.HasPrefix(key, wasPrefix):
+	case strings.HasPrefix(key, formerClusterPrefix):
 		_, err = parseFormerCluster(k, v)
-	case strings.HasPrefix(key, afterPrefix):
-		if key == afterPrefix || len(v) != 1 || v[0] != rowFormat {
+	case strings.HasPrefix(key, predecessorPrefix):
+		if key == predecessorPrefix || len(v) != 1 || v[0] != rowFormat {
 			err = errors.New("malformed")
 		}
-	case strings.HasPrefix(key, gonePrefix):
-		if !validName(key[len(gonePrefix):]) || len(v) != 1 || v[0] != rowFormat {
+	case strings.HasPrefix(key, removedNodePrefix):
+		if !validName(key[len(removedNodePrefix):]) || len(v) != 1 || v[0] != rowFormat {
 			err = errors.New("malformed")
 		}
 	default:
@@ -113,9 +114,16 @@ func checkTableRow(k, v []byte) (known bool, err error) {
 	return true, err
 }
 
-// isValidMembersRow reports whether v is a valid members row. Raft panics on a malformed one.
+// isValidMembersRow reports whether v is a valid value for keyMembers: an 8-byte log index followed
+// by a Raft configuration.
 func isValidMembersRow(v []byte) (ok bool) {
-	defer func() { ok = recover() == nil && ok }()
+	// raft.DecodeConfiguration panics on malformed input.
+	defer func() {
+		if recover() != nil {
+			ok = false
+		}
+	}()
+
 	conf := raft.DecodeConfiguration(bytes.Clone(v[8:]))
 	for _, s := range conf.Servers {
 		if s.ID == "" {
@@ -126,17 +134,17 @@ func isValidMembersRow(v []byte) (ok bool) {
 }
 
 // checkApplied returns an error unless the catalog is empty or has a plausible applied index.
-func checkApplied(s Tx) error {
-	if index, _ := s.Applied(); index > 0 {
-		if _, at := s.Members(); at > index {
+func checkApplied(tx Tx) error {
+	if index, _ := tx.Applied(); index > 0 {
+		if _, at := tx.Members(); at > index {
 			return fmt.Errorf("the catalog ends at index %d, but its members are those of index %d", index, at)
 		}
 		return nil
 	}
 
-	empty := s.Cluster() == "" && s.bucket(bucketConfig).Get(keyMembers) == nil
-	for _, name := range bucketsAt(s.Level()) {
-		k, _ := s.bucket(name).Cursor().First()
+	empty := tx.Cluster() == "" && tx.bucket(bucketConfig).Get(keyMembers) == nil
+	for _, name := range bucketsAt(tx.Level()) {
+		k, _ := tx.bucket(name).Cursor().First()
 		empty = empty && (k == nil || bytes.Equal(name, bucketConfig))
 	}
 	if !empty {
@@ -146,17 +154,17 @@ func checkApplied(s Tx) error {
 }
 
 // Applied returns index and term of the last entry that is in the catalog.
-func (s Tx) Applied() (index, term uint64) {
-	v := s.bucket(bucketConfig).Get(keyApplied)
+func (tx Tx) Applied() (index, term uint64) {
+	v := tx.bucket(bucketConfig).Get(keyApplied)
 	if len(v) != 16 {
 		return 0, 0
 	}
 	return binary.BigEndian.Uint64(v), binary.BigEndian.Uint64(v[8:])
 }
 
-func (s Tx) setApplied(index, term uint64) error {
+func (tx Tx) setApplied(index, term uint64) error {
 	v := binary.BigEndian.AppendUint64(nil, index)
-	return s.bucket(bucketConfig).Put(keyApplied, binary.BigEndian.AppendUint64(v, term))
+	return tx.bucket(bucketConfig).Put(keyApplied, binary.BigEndian.AppendUint64(v, term))
 }
 
 // Members returns the last configuration that was applied, and the index of its entry.
@@ -173,4 +181,4 @@ func (s nodeTable) setMembers(index uint64, data []byte) error {
 }
 
 // Cluster returns the cluster's ID, or "" if it is not set yet.
-func (s Tx) Cluster() string { return string(s.bucket(bucketConfig).Get(keyCluster)) }
+func (tx Tx) Cluster() string { return string(tx.bucket(bucketConfig).Get(keyCluster)) }

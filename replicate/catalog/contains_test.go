@@ -108,11 +108,11 @@ func TestReceivedBytesWithSimilarDigests(t *testing.T) {
 	other.Module.Version = "v1.0.1"
 	other.Info.Digest[8]++
 	for _, m := range []artifact.Manifest{other, one} {
-		if err := r.want(m); err != nil {
+		if err := r.expectFiles(m); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := r.inlineRow(one.Info.Digest[:], append([]byte{0, 0}, data...)); err != nil || r.next != 1 {
+	if err := r.checkInlineRow(one.Info.Digest[:], append([]byte{0, 0}, data...)); err != nil || r.next != 1 {
 		t.Errorf("inlineRow() = %v, with %d files found, want 1", err, r.next)
 	}
 }

@@ -26,42 +26,42 @@ func inlineDamaged(d artifact.Digest, format string, args ...any) error {
 type damageLog struct {
 	log *slog.Logger // may be nil
 
-	mu     sync.Mutex
-	first  error     // guarded by mu
-	logged time.Time // guarded by mu; time of the last log line
+	mu         sync.Mutex
+	firstErr   error     // guarded by mu
+	lastLogged time.Time // guarded by mu; time of the last log line
 }
 
 // damageLogInterval is the minimum time between log messages about corruption, since many requests
 // may read the same corrupt row.
 const damageLogInterval = 10 * time.Second
 
-func (d *damageLog) found(err error) {
-	if d.note(err) && d.log != nil {
+func (d *damageLog) report(err error) {
+	if d.record(err) && d.log != nil {
 		d.log.Error("the catalog is damaged: look at the disk, then run modmirror fsck", "err", Printable(err))
 	}
 }
 
-// note records err and reports whether to log it.
-func (d *damageLog) note(err error) bool {
+// record remembers err if it is the first unrepairable error, and reports whether to log it.
+func (d *damageLog) record(err error) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	isNew := d.first == nil && !errors.Is(err, errInlineDamaged)
+	isNew := d.firstErr == nil && !errors.Is(err, errInlineDamaged)
 	if isNew {
-		d.first = err
+		d.firstErr = err
 	}
 
-	if !isNew && time.Since(d.logged) < damageLogInterval {
+	if !isNew && time.Since(d.lastLogged) < damageLogInterval {
 		return false
 	}
-	d.logged = time.Now()
+	d.lastLogged = time.Now()
 	return true
 }
 
 func (d *damageLog) err() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.first
+	return d.firstErr
 }
 
 // quotedError wraps an error and escapes the unprintable characters in its message.
@@ -81,5 +81,5 @@ func Printable(err error) error {
 		return err
 	}
 	q := strconv.Quote(text)
-	return quotedError{err, strings.ReplaceAll(q[1:len(q)-1], `\"`, `"`)}
+	return quotedError{error: err, text: strings.ReplaceAll(q[1:len(q)-1], `\"`, `"`)}
 }

@@ -39,11 +39,11 @@ func branched(tb testing.TB) []byte {
 		tb.Fatal(err)
 	}
 	w := pageWalk{file: bytes.NewReader(b), size: int64(len(b))}
-	head, err := w.header()
+	head, err := w.loadMeta()
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return b[:head.pages*head.pageSize] // the rest is preallocated space
+	return b[:head.pageCount*head.pageSize] // the rest is preallocated space
 }
 
 // readDamaged opens, reads and checks a catalog with these bytes, and returns the errors.
@@ -59,7 +59,7 @@ func readDamaged(tb testing.TB, path string, file []byte) error {
 	}
 	defer c.Close()
 	errs := []error{c.View(func(s Tx) error {
-		for _, name := range buckets {
+		for _, name := range baseBuckets {
 			s.bucket(name).ForEach(func(k, v []byte) error {
 				_, err := io.Discard.Write(append(bytes.Clone(k), v...))
 				s.bucket(name).Get(k)
@@ -146,7 +146,7 @@ func TestWriteIntoDamagedPages(t *testing.T) {
 	}
 	defer f.Close()
 	for at := int64(2 * os.Getpagesize()); ; at += int64(os.Getpagesize()) {
-		head := make([]byte, pageHeader)
+		head := make([]byte, pageHeaderSize)
 		if _, err := f.ReadAt(head, at); err != nil {
 			break
 		}

@@ -12,11 +12,11 @@ var ErrForeignDatabase error = permanentRefusal("this node was never started wit
 
 // Accept restricts this node to serving records from the given checksum databases. It must be
 // called before the first read.
-func (c *DB) Accept(own Databases) { c.accepted = own }
+func (c *DB) Accept(accepted Databases) { c.accepted = accepted }
 
 // Trusted returns the verifier keys of the checksum databases that the cluster knows.
-func (s Tx) Trusted() (keys []string) {
-	c := s.bucket(bucketKeys).Cursor()
+func (tx Tx) Trusted() (keys []string) {
+	c := tx.bucket(bucketKeys).Cursor()
 	for db, key := c.First(); db != nil; db, key = c.Next() {
 		keys = append(keys, string(key))
 	}
@@ -25,11 +25,11 @@ func (s Tx) Trusted() (keys []string) {
 
 // Accepts returns nil if this node accepts records that the database db signs. Otherwise the error
 // matches ErrForeignDatabase.
-func (s Tx) Accepts(own Databases, db string) error {
-	if own == nil {
+func (tx Tx) Accepts(accepted Databases, db string) error {
+	if accepted == nil {
 		return nil
 	}
-	if key := s.bucket(bucketKeys).Get([]byte(db)); key != nil && !own[string(key)] {
+	if key := tx.bucket(bucketKeys).Get([]byte(db)); key != nil && !accepted[string(key)] {
 		return fmt.Errorf("checksum database %s (key %s): %w", db, key, ErrForeignDatabase)
 	}
 	return nil
@@ -37,15 +37,15 @@ func (s Tx) Accepts(own Databases, db string) error {
 
 // Foreign returns the verifier keys that the cluster trusts but that are missing from the given
 // set, keyed by database name.
-func (s Tx) Foreign(own Databases) map[string]string {
-	if own == nil {
+func (tx Tx) Foreign(accepted Databases) map[string]string {
+	if accepted == nil {
 		return nil
 	}
 
 	var out map[string]string
-	c := s.bucket(bucketKeys).Cursor()
+	c := tx.bucket(bucketKeys).Cursor()
 	for db, key := c.First(); db != nil; db, key = c.Next() {
-		if !own[string(key)] {
+		if !accepted[string(key)] {
 			if out == nil {
 				out = map[string]string{}
 			}

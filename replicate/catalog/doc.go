@@ -36,7 +36,7 @@
 //
 //	01 03 45 44 "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8"
 //
-// Every value has exactly one encoding, so nodes can compare bytes. catalog.go lists the buckets.
+// Every value has exactly one encoding, so nodes can compare bytes. schema.go lists the buckets.
 // Each change of a manifest appends a leaf to a Merkle tree (RFC 6962 §2.1). The leaf is the
 // encoded manifest and its time, and the leaf's number is the seq of the change. Two nodes with
 // the same [Reader.Root] at the same seq have the same manifests.

@@ -11,19 +11,19 @@ import (
 // To cache a result about a module, read the epoch before computing it. The result is valid as long
 // as the epoch stays the same. The epoch is odd while a change is being committed.
 func (c *Reader) ModuleEpoch(path string) uint64 {
-	return c.modules.of(path).Load() + 2*c.generation.Load()
+	return c.moduleEpochs.counter(path).Load() + 2*c.generation.Load()
 }
 
 // moduleEpochs holds the counters that tell caches when a module has changed. See
 // [Reader.ModuleEpoch].
 type moduleEpochs struct {
 	byHash   [1024]atomic.Uint64
-	changing []*atomic.Uint64 // counters that the current transaction has made odd; guarded by Reader.writing
+	changing []*atomic.Uint64 // counters that the current transaction has made odd; guarded by Reader.writeMu
 }
 
 var pathSeed = maphash.MakeSeed()
 
-func (e *moduleEpochs) of(path string) *atomic.Uint64 {
+func (e *moduleEpochs) counter(path string) *atomic.Uint64 {
 	return &e.byHash[maphash.String(pathSeed, path)%uint64(len(e.byHash))]
 }
 
@@ -34,7 +34,7 @@ func (e *moduleEpochs) begin(path string) {
 		return
 	}
 
-	if epoch := e.of(path); epoch.Load()%2 == 0 {
+	if epoch := e.counter(path); epoch.Load()%2 == 0 {
 		epoch.Add(1)
 		e.changing = append(e.changing, epoch)
 	}
@@ -50,21 +50,21 @@ func (e *moduleEpochs) end() {
 
 // TokenChanges returns a counter for invalidating token caches. It increases after a change to the
 // tokens has become visible to reads.
-func (c *Reader) TokenChanges() uint64 { return c.tokens.Load() + c.generation.Load() }
+func (c *Reader) TokenChanges() uint64 { return c.tokenEpoch.Load() + c.generation.Load() }
 
-// countChanges raises the counters of [Reader.TokenChanges], [Own.Epoch] and [Retention.Epoch].
-func (c *DB) countChanges(out []any) {
+// advanceEpochs raises the counters of [Reader.TokenChanges], [Own.Epoch] and [Retention.Epoch].
+func (c *DB) advanceEpochs(out []any) {
 	for _, results := range out {
 		results, _ := results.([]Result)
 		for _, r := range results {
 			if r.Tokens {
-				c.tokens.Add(1)
+				c.tokenEpoch.Add(1)
 			}
 			if r.Names {
-				c.names.Add(1)
+				c.namesEpoch.Add(1)
 			}
 			if r.Retention {
-				c.retention.Add(1)
+				c.retentionEpoch.Add(1)
 			}
 		}
 	}

@@ -57,7 +57,7 @@ func committedRows(dump string) string {
 // FuzzRows parses arbitrary bytes as rows of each bucket. Every accepted row must be canonical.
 func FuzzRows(f *testing.F) {
 	m := privateMachine(f)
-	buckets := slices.Concat(buckets, privateBuckets)
+	buckets := slices.Concat(baseBuckets, privateBuckets)
 	if err := m.catalog.View(func(s Tx) error {
 		for i, name := range buckets {
 			if err := s.bucket(name).ForEach(func(k, v []byte) error { f.Add(i, bytes.Clone(k), bytes.Clone(v)); return nil }); err != nil {

@@ -12,12 +12,17 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// This file applies the commands about checksum databases. A tree head is the signed size and root
+// hash of a database. A fork is a pair of signed heads of which neither extends the other. A fork
+// freezes its database: no new heads or records are accepted until an operator acknowledges it.
+
+// applyTrust adds a checksum database by its verifier key. A database's key can never change.
 func (s checksums) applyTrust(key string) (Result, error) {
 	name, err := DatabaseOf(key)
 	if err != nil {
 		return Result{Err: err}, nil
 	}
-	if own, _, err := s.tx.ownDB().name(name); err != nil || own.Name != "" {
+	if own, _, err := s.tx.ownDB().lookupName(name); err != nil || own.Name != "" {
 		return refused("%s is the cluster's own checksum database: remove it from --sumdb", name), err
 	}
 
@@ -31,37 +36,38 @@ func (s checksums) applyTrust(key string) (Result, error) {
 	return Result{}, b.Put([]byte(name), []byte(key))
 }
 
+// applyHead stores a signed tree head, provided it is consistent with the newest committed head.
 func (s checksums) applyHead(c HeadCommand) (Result, error) {
-	v, bad, err := s.trusted(c.Database)
-	if v == nil {
-		return Result{Err: bad}, err
+	verifier, refusalErr, err := s.trustedVerifier(c.Database)
+	if verifier == nil {
+		return Result{Err: refusalErr}, err
 	}
-	tree, err := artifact.OpenTreeHead(v, c.Note)
+	tree, err := artifact.OpenTreeHead(verifier, c.Note)
 	if err != nil {
 		return Result{Err: err}, nil
 	}
 
-	known, ok, err := s.head(c.Database, tree.N)
+	sameSize, ok, err := s.head(c.Database, tree.N)
 	if err != nil {
 		return Result{}, err
 	}
-	if ok && known.Hash == tree.Hash {
+	if ok && sameSize.Hash == tree.Hash {
 		return Result{}, nil
 	}
 	if ok { // two heads of the same size have different roots
-		f := artifact.Fork{Database: c.Database, A: bytes.Clone(known.note), B: c.Note}
+		f := artifact.Fork{Database: c.Database, A: bytes.Clone(sameSize.note), B: c.Note}
 		res := Result{Err: fmt.Errorf("%v: %w", f, artifact.ErrRefused), Forked: true}
-		return res, s.putFork(f, known.Tree, tree)
+		return res, s.putFork(f, sameSize.Tree, tree)
 	}
 
-	if _, isFrozen, err := s.frozen(c.Database); err != nil || isFrozen {
-		return frozen(c.Database), err
+	if _, isFrozen, err := s.unackedFork(c.Database); err != nil || isFrozen {
+		return refusedAsFrozen(c.Database), err
 	}
-	last, ok, err := s.last(c.Database)
+	last, ok, err := s.newestHead(c.Database)
 	if err != nil {
 		return Result{}, err
 	}
-	if err := checkAdvance(c, tree, last, ok); err != nil {
+	if err := checkConsistency(c, tree, last, ok); err != nil {
 		return Result{Err: err}, nil
 	}
 
@@ -69,11 +75,11 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{}, s.putHead(c.Database, headRow{tree, stamp, c.Note})
+	return Result{}, s.putHead(c.Database, headRow{Tree: tree, stamp: stamp, note: c.Note})
 }
 
-// checkAdvance returns an error unless the new tree is consistent with last, the newest head.
-func checkAdvance(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) error {
+// checkConsistency returns an error unless the new tree is consistent with last, the newest head.
+func checkConsistency(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) error {
 	if tree.N == 0 {
 		return fmt.Errorf("tree head of %s without any record: %w", c.Database, artifact.ErrRefused)
 	}
@@ -110,16 +116,16 @@ func checkAdvance(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) err
 const maxForks = 4
 
 func (s checksums) applyFork(f artifact.Fork) (Result, error) {
-	v, bad, err := s.trusted(f.Database)
-	if v == nil {
-		return Result{Err: bad}, err
+	verifier, refusalErr, err := s.trustedVerifier(f.Database)
+	if verifier == nil {
+		return Result{Err: refusalErr}, err
 	}
-	if err := f.Check(v); err != nil {
+	if err := f.Check(verifier); err != nil {
 		return Result{Err: err}, nil
 	}
 
-	a, errA := artifact.OpenTreeHead(v, f.A)
-	b, errB := artifact.OpenTreeHead(v, f.B)
+	a, errA := artifact.OpenTreeHead(verifier, f.A)
+	b, errB := artifact.OpenTreeHead(verifier, f.B)
 	if err := errors.Join(errA, errB); err != nil {
 		return Result{Err: err}, nil
 	}
@@ -139,45 +145,45 @@ func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
 	if s.tx.bucket(bucketForks).Get(key) != nil {
 		return nil
 	}
-	if known, err := s.acknowledged(f.Database, a, b); err != nil || known {
+	if known, err := s.isAcknowledged(f.Database, a, b); err != nil || known {
 		return err
 	}
 
-	open := 0
-	err := s.forks(f.Database, func(_ []byte, row forkRow) error {
+	unacked := 0
+	err := s.eachFork(f.Database, func(_ []byte, row forkRow) error {
 		if !row.acked {
-			open++
+			unacked++
 		}
 		return nil
 	})
-	if err != nil || open >= maxForks {
+	if err != nil || unacked >= maxForks {
 		return err
 	}
 
-	v, err := appendFork([]byte{0}, f)
+	v, err := forkRow{Fork: f}.encode()
 	if err != nil {
 		return err
 	}
 	return s.tx.bucket(bucketForks).Put(key, v)
 }
 
-// acknowledged reports whether an operator has already dealt with the conflict between trees a and
-// b. That is the case if one tree is committed and the other appears in a fork that the operator
-// has acknowledged.
-func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
-	other, ok, err := s.otherHistory(db, a, b)
+// isAcknowledged reports whether an operator has already dealt with the conflict between trees a
+// and b. That is the case if one tree is committed and the other appears in a fork that the
+// operator has acknowledged.
+func (s checksums) isAcknowledged(db string, a, b tlog.Tree) (bool, error) {
+	other, ok, err := s.uncommittedTree(db, a, b)
 	if err != nil || !ok {
 		return false, err
 	}
-	v, err := s.verifier(db)
+	verifier, err := s.verifier(db)
 	if err != nil {
 		return false, err
 	}
 
 	known := false
-	err = s.forks(db, func(_ []byte, row forkRow) error {
+	err = s.eachFork(db, func(_ []byte, row forkRow) error {
 		for _, msg := range [][]byte{row.A, row.B} {
-			tree, err := artifact.OpenTreeHead(v, msg)
+			tree, err := artifact.OpenTreeHead(verifier, msg)
 			if err != nil {
 				return fmt.Errorf("evidence of a fork of %s: %w", db, err)
 			}
@@ -190,9 +196,9 @@ func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
 	return known, err
 }
 
-// otherHistory returns whichever of the two trees has no committed head. ok is false if both or
+// uncommittedTree returns whichever of the two trees has no committed head. ok is false if both or
 // neither are committed.
-func (s checksums) otherHistory(db string, a, b tlog.Tree) (other tlog.Tree, ok bool, err error) {
+func (s checksums) uncommittedTree(db string, a, b tlog.Tree) (other tlog.Tree, ok bool, err error) {
 	headA, okA, errA := s.head(db, a.N)
 	headB, okB, errB := s.head(db, b.N)
 	committedA := okA && headA.Tree == a
@@ -207,11 +213,11 @@ func (s checksums) otherHistory(db string, a, b tlog.Tree) (other tlog.Tree, ok 
 
 func (s checksums) applyAckFork(db string) (Result, error) {
 	acks := map[string][]byte{}
-	err := s.forks(db, func(k []byte, row forkRow) error {
+	err := s.eachFork(db, func(k []byte, row forkRow) error {
 		if row.acked {
 			return nil
 		}
-		v, err := appendFork([]byte{1}, row.Fork)
+		v, err := forkRow{Fork: row.Fork, acked: true}.encode()
 		acks[string(k)] = v
 		return err
 	})

@@ -17,7 +17,7 @@ func (c *Reader) HeadBeyond(ctx context.Context, db string, n int64) (size int64
 		if err == nil && !ok {
 			err = fmt.Errorf("tree head of %s with more than %d records: %w", db, n, fs.ErrNotExist)
 		}
-		size, at = h.N, h.at()
+		size, at = h.N, h.commitTime()
 		return err
 	})
 	return size, at, err

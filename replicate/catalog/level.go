@@ -43,7 +43,7 @@ import (
 // If the leader dies before the command is committed, the next leader proposes it again.
 const (
 	firstLevel     = 1
-	fullLevel      = 4
+	clockLevel     = 4
 	privateLevel   = 5
 	retentionLevel = 6
 	signedLevel    = 7
@@ -82,11 +82,12 @@ func UnknownFormat(what string, have, known byte) error {
 
 // NeededLevel returns the lowest feature level at which c may be proposed.
 func NeededLevel(c Command) int {
-	switch kind := c.kind(); {
+	kind := c.kind()
+	switch {
 	case kind <= kindHold || kind == kindLevel:
 		return firstLevel
 	case kind <= kindRebalance:
-		return fullLevel
+		return clockLevel
 	case kind <= kindUsed:
 		return privateLevel
 	case kind <= kindPolicy:
@@ -144,7 +145,7 @@ func (s nodeTable) setLevel(level int) error {
 // bucketsAt returns the names of the bbolt buckets that exist at the given feature level.
 func bucketsAt(level int) [][]byte {
 	added := [newestLevel + 1][][]byte{
-		firstLevel:     buckets,
+		firstLevel:     baseBuckets,
 		privateLevel:   {bucketLog, bucketTokens},
 		retentionLevel: {bucketRemovals, bucketDrops, bucketRequests, bucketPolicies},
 		signedLevel:    {bucketIndex, bucketNames},
@@ -152,7 +153,8 @@ func bucketsAt(level int) [][]byte {
 		peopleLevel:    {bucketOwned, bucketOwners, bucketWaivers},
 		siteLevel:      {bucketSites},
 	}
-	return slices.Concat(added[:min(max(level, firstLevel), newestLevel)+1]...)
+	level = min(max(level, firstLevel), newestLevel)
+	return slices.Concat(added[:level+1]...)
 }
 
 // checkLevelRow returns an error if the level is malformed or not supported.
@@ -174,7 +176,8 @@ func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 		return Result{}, nil // the feature level is never lowered
 	}
 
-	waits, err := s.LevelWaits(int(min(c.Level, 1<<30)), c.By)
+	level := int(min(c.Level, 1<<30)) // capped so that it fits in a 32-bit int
+	waits, err := s.LevelWaits(level, c.By)
 	if err != nil {
 		return Result{}, err
 	}
@@ -202,8 +205,8 @@ func (s nodeTable) LevelWaits(level int, by string) (waits []string, err error) 
 	known := map[string]bool{by: true}
 	for _, p := range all {
 		known[p.ID] = true
-		if p.ID != by && p.supports() < level {
-			waits = append(waits, fmt.Sprintf("%s (%s) supports level %d", p.Name, p.Version, p.supports()))
+		if p.ID != by && p.supportedLevel() < level {
+			waits = append(waits, fmt.Sprintf("%s (%s) supports level %d", p.Name, p.Version, p.supportedLevel()))
 		}
 	}
 
@@ -218,27 +221,27 @@ func (s nodeTable) LevelWaits(level int, by string) (waits []string, err error) 
 	return waits, nil
 }
 
-// levelMark is used to append a node's highest supported feature level to its stored version
+// levelSeparator is used to append a node's highest supported feature level to its stored version
 // string, as in "<version>;level=12". The suffix is omitted for level 1.
-const levelMark = ";level="
+const levelSeparator = ";level="
 
-func (p Peer) markedVersion() string {
-	if p.supports() == firstLevel {
+func (p Peer) versionWithLevel() string {
+	if p.supportedLevel() == firstLevel {
 		return p.Version
 	}
-	return p.Version + levelMark + strconv.Itoa(p.Level)
+	return p.Version + levelSeparator + strconv.Itoa(p.Level)
 }
 
-func (p *Peer) setMarkedVersion(s string) {
+func (p *Peer) setVersionWithLevel(s string) {
 	p.Version = s
-	i := strings.LastIndex(s, levelMark)
+	i := strings.LastIndex(s, levelSeparator)
 	if i < 0 {
 		return
 	}
-	if n, err := strconv.ParseUint(s[i+len(levelMark):], 10, 16); err == nil && n > firstLevel {
+	if n, err := strconv.ParseUint(s[i+len(levelSeparator):], 10, 16); err == nil && n > firstLevel {
 		p.Version, p.Level = s[:i], int(n)
 	}
 }
 
-// supports returns the highest feature level that the node supports.
-func (p Peer) supports() int { return max(p.Level, firstLevel) }
+// supportedLevel returns the highest feature level that the node supports.
+func (p Peer) supportedLevel() int { return max(p.Level, firstLevel) }

@@ -87,7 +87,7 @@ func TestLevelOfTheFuture(t *testing.T) {
 func TestLevelInTheNodeTable(t *testing.T) {
 	t.Parallel()
 	p := somePeer()
-	if old := string(appendPeer(nil, p)); !strings.Contains(old, "v1.2.3") || strings.Contains(old, levelMark) {
+	if old := string(appendPeer(nil, p)); !strings.Contains(old, "v1.2.3") || strings.Contains(old, levelSeparator) {
 		t.Errorf("the row of a node of level 1 is %q", old)
 	}
 	p.Level = 2
@@ -120,13 +120,13 @@ func TestFormatsPage(t *testing.T) {
 			t.Errorf("it does not name kind %d", kind)
 		}
 	}
-	for _, name := range slices.Concat(buckets, privateBuckets, retentionBuckets, signedBuckets, blockBuckets, peopleBuckets, siteBuckets) {
+	for _, name := range slices.Concat(baseBuckets, privateBuckets, retentionBuckets, signedBuckets, blockBuckets, peopleBuckets, siteBuckets) {
 		if !strings.Contains(page, fmt.Sprintf("\n| `%s` | ", name)) {
 			t.Errorf("it does not name bucket %s", name)
 		}
 	}
 	for _, row := range [][]byte{keyFormat, keyApplied, keyMembers, keyMerkle, keyManifests, keyConflicts, keyCluster, keyLevel, keyClock, keyRebalance,
-		[]byte(nodePrefix + "<"), []byte(gonePrefix + "<"), []byte(auditPrefix + "<"), []byte(wasPrefix + "<")} {
+		[]byte(nodePrefix + "<"), []byte(removedNodePrefix + "<"), []byte(auditPrefix + "<"), []byte(formerClusterPrefix + "<")} {
 		if !strings.Contains(page, "`"+string(row)) {
 			t.Errorf("it does not name row %s", row)
 		}
@@ -138,7 +138,7 @@ func TestRebalanceNeedsLevel(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
 	p := Peer{ID: "ID1", Name: "one", Role: RoleVoter, Boot: "B", Starts: 1, Level: newestLevel}
-	r := m.apply(RegisterCommand{p}, RebalanceCommand{"ID1"}, LevelCommand{fullLevel, "ID1"}, RebalanceCommand{"ID2"}, RebalanceCommand{"ID1"})
+	r := m.apply(RegisterCommand{p}, RebalanceCommand{"ID1"}, LevelCommand{clockLevel, "ID1"}, RebalanceCommand{"ID2"}, RebalanceCommand{"ID1"})
 	for i, refused := range []bool{false, true, false, true, false} {
 		if (r[i].Err != nil) != refused {
 			t.Errorf("command %d: %v", i, r[i].Err)

@@ -11,14 +11,14 @@ import (
 )
 
 // compactTree is the right edge of an append-only Merkle tree (RFC 6962 §2.1). It holds the size
-// and the roots of the complete subtrees, largest first, one for each one-bit of size. Appending
-// needs nothing else.
+// and the roots of the complete subtrees, largest first. For example, a tree of 13 leaves consists
+// of subtrees of 8, 4 and 1 leaves. Their roots suffice to append a leaf and to compute the root.
 type compactTree struct {
 	size  int64
 	nodes []tlog.Hash
 }
 
-// add appends a leaf.
+// add appends a leaf. Subtrees of equal size are merged, like the carries in a binary addition.
 func (c *compactTree) add(leaf tlog.Hash) {
 	for n := c.size; n&1 == 1; n >>= 1 {
 		last := len(c.nodes) - 1
@@ -67,11 +67,22 @@ func parseCompact(b []byte) (c compactTree, err error) {
 	return c, nil
 }
 
+// Root returns the size and root hash of the catalog's Merkle tree (RFC 6962), which has one leaf
+// per manifest change. If two nodes have the same size but different roots, one of them is damaged.
+func (c *Reader) Root() (seq int64, root tlog.Hash) {
+	c.View(func(tx Tx) error {
+		tree, err := tx.merkle()
+		seq, root = tree.size, tree.root()
+		return err
+	})
+	return seq, root
+}
+
 // RootAt returns the root of the first seq leaves. It reads all of them.
 func (c *Reader) RootAt(ctx context.Context, seq int64) (tlog.Hash, error) {
 	var tree compactTree
-	err := c.Read(ctx, func(s Tx) error {
-		cur := s.bucket(bucketLeaves).Cursor()
+	err := c.Read(ctx, func(tx Tx) error {
+		cur := tx.bucket(bucketLeaves).Cursor()
 		for k, v := cur.First(); tree.size < seq; k, v = cur.Next() {
 			if n, err := leafSeq(k); err != nil || n != tree.size || len(v) < tlog.HashSize {
 				return damaged(errors.New("it is missing or malformed"), "catalog leaf %d", tree.size)
@@ -88,9 +99,9 @@ const maxRoots = 4096
 // Roots remembers the Merkle root for each of the last maxRoots tree sizes. The catalog itself
 // stores only the current tree.
 type Roots struct {
-	mu   sync.Mutex
-	tree compactTree         // guarded by mu
-	of   map[int64]tlog.Hash // root hash for each tree size; guarded by mu
+	mu     sync.Mutex
+	tree   compactTree         // guarded by mu
+	bySize map[int64]tlog.Hash // root hash for each tree size; guarded by mu
 }
 
 // At returns the root of the first seq leaves, if [Roots.Follow] has recorded it and it is still
@@ -98,7 +109,7 @@ type Roots struct {
 func (r *Roots) At(seq int64) (tlog.Hash, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	h, ok := r.of[seq]
+	h, ok := r.bySize[seq]
 	return h, ok
 }
 
@@ -106,32 +117,39 @@ func (r *Roots) At(seq int64) (tlog.Hash, bool) {
 func (r *Roots) Follow(c *DB) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return c.View(r.followIn)
+	return c.View(r.followLocked)
 }
 
-// followIn is Follow within a transaction. The caller must hold mu.
-func (r *Roots) followIn(s Tx) error {
-	now, err := s.merkle()
+// followLocked is Follow within a transaction. The caller must hold mu.
+func (r *Roots) followLocked(tx Tx) error {
+	current, err := tx.merkle()
 	if err != nil {
 		return err
 	}
-	if r.of == nil || now.size < r.tree.size || now.size-r.tree.size > maxRoots {
-		r.of, r.tree = map[int64]tlog.Hash{now.size: now.root()}, now
+	if r.bySize == nil || current.size < r.tree.size || current.size-r.tree.size > maxRoots {
+		r.reset(current)
 		return nil
 	}
 
-	cur := s.bucket(bucketLeaves).Cursor()
-	for k, v := cur.Seek(bigEndian(r.tree.size)); k != nil && r.tree.size < now.size; k, v = cur.Next() {
+	cur := tx.bucket(bucketLeaves).Cursor()
+	for k, v := cur.Seek(bigEndian(r.tree.size)); k != nil && r.tree.size < current.size; k, v = cur.Next() {
 		if seq, err := leafSeq(k); err != nil || seq != r.tree.size || len(v) < tlog.HashSize {
 			break
 		}
 		r.tree.add(tlog.Hash(v[:tlog.HashSize]))
-		r.of[r.tree.size] = r.tree.root()
-		delete(r.of, r.tree.size-maxRoots)
+		r.bySize[r.tree.size] = r.tree.root()
+		delete(r.bySize, r.tree.size-maxRoots)
 	}
 
-	if r.tree.size != now.size || r.tree.root() != now.root() { // the catalog was replaced, or a leaf is damaged
-		r.of, r.tree = map[int64]tlog.Hash{now.size: now.root()}, now
+	// A mismatch means that the catalog was replaced, or that a leaf is damaged.
+	if r.tree.size != current.size || r.tree.root() != current.root() {
+		r.reset(current)
 	}
 	return nil
+}
+
+// reset discards the recorded roots and starts again from tree. The caller must hold mu.
+func (r *Roots) reset(tree compactTree) {
+	r.tree = tree
+	r.bySize = map[int64]tlog.Hash{tree.size: tree.root()}
 }

@@ -328,7 +328,7 @@ func (m *model) add(p artifact.Publication, rightInfos [][]byte) verdict {
 // grow adds a leaf. Once changes have times, it is later than all leaves and the last
 // ClockCommand.
 func (m *model) grow(now artifact.Manifest) {
-	g := grown{Manifest: now, at: int64(len(m.leaves)), dated: m.level >= fullLevel}
+	g := grown{Manifest: now, at: int64(len(m.leaves)), dated: m.level >= clockLevel}
 	if g.dated {
 		if m.dated {
 			g.at = m.clock + 1
@@ -340,7 +340,7 @@ func (m *model) grow(now artifact.Manifest) {
 
 // date returns the verdict for a time from the leader's clock.
 func (m *model) date(at int64) verdict {
-	if m.level < fullLevel || at > maxClock {
+	if m.level < clockLevel || at > maxClock {
 		return refusal
 	}
 	if !m.dated && at >= int64(len(m.leaves)) || m.dated && at > m.clock {
@@ -395,7 +395,7 @@ func (m *model) listing(l artifact.Listing, wellFormed bool) verdict {
 }
 
 func (m *model) name(cluster string) verdict {
-	if cluster == "" || len(cluster) > maxCluster || m.cluster != "" && m.cluster != cluster {
+	if cluster == "" || len(cluster) > maxClusterID || m.cluster != "" && m.cluster != cluster {
 		return refusal
 	}
 	m.cluster = cluster
@@ -463,7 +463,7 @@ func (m *model) raise(level int, by string) verdict {
 }
 
 func (m *model) rebalance(to string) verdict {
-	if _, ok := m.nodes[to]; m.level < fullLevel || to != "" && !ok {
+	if _, ok := m.nodes[to]; m.level < clockLevel || to != "" && !ok {
 		return refusal
 	}
 	m.vote = to

@@ -384,7 +384,7 @@ func (s stepper) listing() step {
 }
 
 func (s stepper) cluster() step {
-	id := pick(s, "cluster", "one", "one", "two", "", strings.Repeat("x", maxCluster+1))
+	id := pick(s, "cluster", "one", "one", "two", "", strings.Repeat("x", maxClusterID+1))
 	return step{fmt.Sprintf("name the cluster %.8q", id), ClusterCommand{id}, func(m *model) verdict { return m.name(id) }}
 }
 

@@ -53,25 +53,28 @@ var (
 	ErrNameTaken error = permanentRefusal("the name belongs to another data directory")
 )
 
-// permanentRefusal matches artifact.ErrRefused, but omits its text, which is about artifacts.
+// permanentRefusal is an error that matches [artifact.ErrRefused] without including that error's
+// message. The message talks about artifacts, which would be confusing when a node is rejected.
 type permanentRefusal string
 
 func (e permanentRefusal) Error() string { return string(e) }
 func (e permanentRefusal) Unwrap() error { return artifact.ErrRefused }
 
-// Rows of the node table in bucket cfg:
+// Rows of the node table in bucketConfig:
 //
-//	node/<id>  byte 1, uvarint starts, byte held, strings name, address, zone, role, version (see levelMark), boot
+//	node/<id>  byte 1, uvarint starts, byte held, strings name, address, zone, role, version (see levelSeparator), boot
 //	gone/<id>  byte 1: the node was removed, and its id never comes back
 const (
-	nodePrefix = "node/"
-	gonePrefix = "gone/"
-	rowFormat  = 1
+	nodePrefix        = "node/"
+	removedNodePrefix = "gone/"
+	rowFormat         = 1
 )
 
 func appendPeer(b []byte, p Peer) []byte {
-	b = appendFlag(binary.AppendUvarint(append(b, rowFormat), p.Starts), p.Held)
-	for _, f := range []string{p.Name, p.Address, p.Zone, p.Role, p.markedVersion(), p.Boot} {
+	b = append(b, rowFormat)
+	b = binary.AppendUvarint(b, p.Starts)
+	b = appendFlag(b, p.Held)
+	for _, f := range []string{p.Name, p.Address, p.Zone, p.Role, p.versionWithLevel(), p.Boot} {
 		b = artifact.AppendString(b, f)
 	}
 	return b
@@ -82,12 +85,13 @@ func decodePeer(d *artifact.Decoder, id string) (p Peer) {
 		d.Err = cmp.Or(d.Err, UnknownFormat("a row of the node table", f, rowFormat))
 	}
 
-	p.ID, p.Starts = id, uint64(d.Int())
+	p.ID = id
+	p.Starts = uint64(d.Int())
 	p.Held = d.Flag()
 	for _, f := range []*string{&p.Name, &p.Address, &p.Zone, &p.Role, &p.Version, &p.Boot} {
 		*f = d.Text()
 	}
-	p.setMarkedVersion(p.Version)
+	p.setVersionWithLevel(p.Version)
 	return p
 }
 
@@ -117,8 +121,8 @@ func (p Peer) Check() error {
 		return fmt.Errorf("node %s has the unknown role %.100q: %w", p.ID, p.Role, artifact.ErrRefused)
 	}
 
-	for _, f := range []string{p.Address, p.Zone, p.markedVersion()} {
-		if f != "" && !validName(f) || strings.Contains(p.Version, levelMark) {
+	for _, f := range []string{p.Address, p.Zone, p.versionWithLevel()} {
+		if f != "" && !validName(f) || strings.Contains(p.Version, levelSeparator) {
 			return fmt.Errorf("node %s has the malformed address, zone or version %.100q: %w",
 				p.ID, f, artifact.ErrRefused)
 		}
@@ -144,22 +148,22 @@ func (s nodeTable) Peers() ([]Peer, error) { return configRows(s.rows, nodePrefi
 
 // Gone reports whether a node was removed.
 func (s nodeTable) Gone(id string) bool {
-	return s.bucket(bucketConfig).Get([]byte(gonePrefix+id)) != nil
+	return s.bucket(bucketConfig).Get([]byte(removedNodePrefix+id)) != nil
 }
 
 // CheckPeer checks whether the node table admits p to this cluster. If not, the first result says
 // why.
-func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
-	if bad := p.Check(); bad != nil {
-		return bad, nil
+func (s nodeTable) CheckPeer(p Peer) (refusalErr, err error) {
+	if refusalErr := p.Check(); refusalErr != nil {
+		return refusalErr, nil
 	}
 	if s.Gone(p.ID) {
 		return fmt.Errorf("node %s (%s): %w; to use its machine again, run modmirror cluster reset --keep-blobs and start it with --join",
 			p.Name, p.ID, ErrRemoved), nil
 	}
-	if level := s.Level(); p.supports() < level {
+	if level := s.Level(); p.supportedLevel() < level {
 		return fmt.Errorf("node %s (%s, %s) supports level %d, and the cluster is at level %d: %w; start the version that ran there before, or a later one (docs/upgrade.md)",
-			p.Name, p.ID, cmp.Or(p.Version, "of unknown version"), p.supports(), level, ErrTooOld), nil
+			p.Name, p.ID, cmp.Or(p.Version, "of unknown version"), p.supportedLevel(), level, ErrTooOld), nil
 	}
 
 	old, ok, err := s.Peer(p.ID)
@@ -188,9 +192,9 @@ func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
 // applyRegister adds or updates a node's entry when the node starts. If the same data directory
 // registers more than once, the most recent start takes precedence.
 func (s nodeTable) applyRegister(p Peer) (Result, error) {
-	bad, err := s.CheckPeer(p)
-	if bad != nil || err != nil {
-		return Result{Err: bad}, err
+	refusalErr, err := s.CheckPeer(p)
+	if refusalErr != nil || err != nil {
+		return Result{Err: refusalErr}, err
 	}
 
 	old, _, err := s.Peer(p.ID)
@@ -209,7 +213,7 @@ func (s nodeTable) applyForget(id string) (Result, error) {
 	b := s.bucket(bucketConfig)
 	return Result{Peers: true}, errors.Join(
 		b.Delete([]byte(nodePrefix+id)),
-		b.Put([]byte(gonePrefix+id), []byte{rowFormat}))
+		b.Put([]byte(removedNodePrefix+id), []byte{rowFormat}))
 }
 
 func (s nodeTable) applyHold(c HoldCommand) (Result, error) {
@@ -225,32 +229,32 @@ func (s nodeTable) applyHold(c HoldCommand) (Result, error) {
 // Check returns an error if p may not connect to this node. It matches [ErrRemoved], [ErrClone],
 // [ErrNameTaken] or [ErrTooOld].
 func (c *Reader) Check(p Peer) error {
-	var bad error
-	err := c.View(func(s Tx) (err error) {
-		bad, err = s.CheckPeer(p)
-		if bad != nil || err != nil {
+	var refusalErr error
+	err := c.View(func(tx Tx) (err error) {
+		refusalErr, err = tx.CheckPeer(p)
+		if refusalErr != nil || err != nil {
 			return err
 		}
 
-		old, ok, err := s.Peer(p.ID)
-		if ok && !p.follows(old) {
-			bad = fmt.Errorf("node %s (%s), start %d: %w: start %d, last at %s, is not in this directory's history",
+		old, ok, err := tx.Peer(p.ID)
+		if ok && !p.isLaterBootOf(old) {
+			refusalErr = fmt.Errorf("node %s (%s), start %d: %w: start %d, last at %s, is not in this directory's history",
 				p.Name, p.ID, p.Starts, ErrClone, old.Starts, old.Address)
 		}
 		return err
 	})
-	return errors.Join(bad, err)
+	return errors.Join(refusalErr, err)
 }
 
-// follows reports whether p could be a later boot of the same data directory as the registered row.
-// Either p.EarlierBoots must include the registered boot, or that boot must be too old to be
-// listed.
-func (p Peer) follows(old Peer) bool {
+// isLaterBootOf reports whether p could be a later boot of the same data directory as the
+// registered row. Either p.EarlierBoots must include the registered boot, or that boot must be too
+// old to be listed.
+func (p Peer) isLaterBootOf(old Peer) bool {
 	if p.EarlierBoots == "" || p.Boot == old.Boot {
 		return true
 	}
-	named := strings.Split(p.EarlierBoots, ",")
-	return slices.Contains(named, old.Boot) || old.Starts+uint64(len(named)) < p.Starts
+	boots := strings.Split(p.EarlierBoots, ",")
+	return slices.Contains(boots, old.Boot) || old.Starts+uint64(len(boots)) < p.Starts
 }
 
 // keyRebalance is the key in bucketConfig that stores the node ID from a pending
@@ -272,8 +276,8 @@ func (s nodeTable) Rebalancing() string { return string(s.bucket(bucketConfig).G
 
 func (s nodeTable) applyRebalance(to string) (Result, error) {
 	b := s.bucket(bucketConfig)
-	if s.Level() < fullLevel {
-		return refused("to move votes between zones needs feature level %d", fullLevel), nil
+	if s.Level() < clockLevel {
+		return refused("to move votes between zones needs feature level %d", clockLevel), nil
 	}
 	if to == "" {
 		return Result{}, b.Delete(keyRebalance)

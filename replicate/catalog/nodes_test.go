@@ -122,8 +122,8 @@ func TestPeerRowRefused(t *testing.T) {
 		"strange flag":     {key, append([]byte{1, 3, 2}, good[3:]...)},
 		"no id":            {[]byte(nodePrefix), good},
 		"nothing":          {key, nil},
-		"removed, long":    {[]byte(gonePrefix + "ID1"), []byte{1, 1}},
-		"removed, nothing": {[]byte(gonePrefix), []byte{1}},
+		"removed, long":    {[]byte(removedNodePrefix + "ID1"), []byte{1, 1}},
+		"removed, nothing": {[]byte(removedNodePrefix), []byte{1}},
 	} {
 		if err := checkConfigRow(tt.k, tt.v); err == nil {
 			t.Errorf("%s: checkConfigRow(%q, %x) accepts it", name, tt.k, tt.v)

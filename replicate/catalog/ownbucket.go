@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"strings"
@@ -19,7 +18,8 @@ import (
 //   - For a bound name, Apply accepts only heads that were written to its bucket.
 //   - If a restored cluster has inherited a bound name, it first adopts the missing records from
 //     the bucket. It appends no new record until it has committed a head that is in the bucket.
-//   - An adopted private record may have no manifest yet. The index still leads to its sums.
+//   - An adopted private record may have no manifest yet. It is added to bucketIndex, so that a
+//     later publication of the version can be checked against its sums.
 
 type (
 	// OwnBindCommand binds an active checksum database name to a bucket. Segment is the number of
@@ -39,7 +39,7 @@ type (
 	AdoptCommand struct{ Records []artifact.Logged }
 )
 
-// The first byte of a command of kindOwnBucket.
+// Several commands share kindOwnBucket. The first byte of the body tells them apart.
 const (
 	opBind byte = iota + 1
 	opRelease
@@ -83,9 +83,9 @@ func (c AdoptCommand) encode(b []byte) ([]byte, error) {
 func decodeOwnBucket(d *artifact.Decoder) Command {
 	switch op := d.Byte(); op {
 	case opBind:
-		return OwnBindCommand{d.Text(), d.Text(), d.Int()}
+		return OwnBindCommand{Name: d.Text(), Bucket: d.Text(), Segment: d.Int()}
 	case opRelease:
-		return OwnReleaseCommand{d.Text(), d.Text(), d.Int()}
+		return OwnReleaseCommand{Name: d.Text(), Bucket: d.Text(), Segment: d.Int()}
 	case opHead:
 		h := decodeOwnHead(d)
 		h.Bucket, h.Segment = d.Text(), d.Int()
@@ -109,7 +109,7 @@ func decodeOwnBucket(d *artifact.Decoder) Command {
 }
 
 func (s ownDB) applyBind(c OwnBindCommand) (Result, error) {
-	n, key, err := s.name(c.Name)
+	n, key, err := s.lookupName(c.Name)
 	if err != nil || n.Bucket == c.Bucket {
 		return Result{}, err
 	}
@@ -122,7 +122,7 @@ func (s ownDB) applyBind(c OwnBindCommand) (Result, error) {
 }
 
 func (s ownDB) applyRelease(c OwnReleaseCommand) (Result, error) {
-	n, key, err := s.name(c.Name)
+	n, key, err := s.lookupName(c.Name)
 	if err != nil || n.Bucket != c.Bucket {
 		return Result{}, err
 	}
@@ -130,7 +130,9 @@ func (s ownDB) applyRelease(c OwnReleaseCommand) (Result, error) {
 		return stale("%s was bound again after segment %d", n.Name, c.Segment), nil
 	}
 
-	n.Bucket, n.Segment, n.Saved = "", 0, false
+	n.Bucket = ""
+	n.Segment = 0
+	n.Saved = false
 	return s.putName(key, n)
 }
 
@@ -171,34 +173,39 @@ func (s ownDB) applyAdopt(c AdoptCommand) (Result, error) {
 	return Result{}, nil
 }
 
-func (s ownDB) adopt(l artifact.Logged) (Result, error) {
+// adopt appends a record that was read from a bucket. The record must be the next one in the log,
+// and must not contradict the sums that the catalog already has for its version.
+func (s ownDB) adopt(record artifact.Logged) (Result, error) {
 	tree := s.tx.ownTree()
-	e, err := tree.end()
+	meta, err := tree.meta()
 	if err != nil {
 		return Result{}, err
 	}
-	if l.ID != e.size {
-		return stale("the own log has %d records, not %d", e.size, l.ID), nil
+	if record.ID != meta.size {
+		return stale("the own log has %d records, not %d", meta.size, record.ID), nil
 	}
-	if !isValidRecord(l) {
-		return refused("record %d from the bucket is malformed", l.ID), nil
+	if !isValidRecord(record) {
+		return refused("record %d from the bucket is malformed", record.ID), nil
 	}
 
-	published, isPublished, errManifest := s.tx.manifest(moduleKey(l.Module))
-	first, isIndexed, errIndex := tree.indexed(l.Module)
-	if err := cmp.Or(errManifest, errIndex); err != nil {
+	published, isPublished, err := s.tx.manifest(moduleKey(record.Module))
+	if err != nil {
 		return Result{}, err
 	}
-	contradictsManifest := isPublished && !hasSums(l, published.ZipSum, published.ModSum)
-	contradictsLog := isIndexed && !hasSums(l, first.ZipSum, first.ModSum)
+	existing, isIndexed, err := tree.lookup(record.Module)
+	if err != nil {
+		return Result{}, err
+	}
+	contradictsManifest := isPublished && !hasSums(record, published.ZipSum, published.ModSum)
+	contradictsLog := isIndexed && !hasSums(record, existing.ZipSum, existing.ModSum)
 	if contradictsManifest || contradictsLog {
-		return refused("record %d from the bucket has other sums than this cluster has for its version", l.ID), nil
+		return refused("record %d from the bucket has other sums than this cluster has for its version", record.ID), nil
 	}
 
-	if _, err := tree.appendRow(logRow{Logged: l, adopted: true}); err != nil || isIndexed {
+	if _, err := tree.appendRow(logRow{Logged: record, adopted: true}); err != nil || isIndexed {
 		return Result{}, err
 	}
-	return Result{}, tree.index(l.Module, l.ID)
+	return Result{}, tree.addToIndex(record.Module, record.ID)
 }
 
 func hasSums(l artifact.Logged, zip, mod string) bool { return l.ZipSum == zip && l.ModSum == mod }
@@ -206,8 +213,12 @@ func hasSums(l artifact.Logged, zip, mod string) bool { return l.ZipSum == zip &
 // isValidRecord reports whether l is well-formed: it must fit in a row, and its fields must not
 // inject go.sum lines for another version.
 func isValidRecord(l artifact.Logged) bool {
-	m := artifact.Manifest{Module: l.Module, ZipSum: l.ZipSum, ModSum: l.ModSum,
-		Record: artifact.NewOwnRecord(l.Module, l.ZipSum, l.ModSum)}
+	m := artifact.Manifest{
+		Module: l.Module,
+		ZipSum: l.ZipSum,
+		ModSum: l.ModSum,
+		Record: artifact.NewOwnRecord(l.Module, l.ZipSum, l.ModSum),
+	}
 	if m.Validate() != nil || len(moduleKey(l.Module)) > maxKey {
 		return false
 	}

@@ -8,12 +8,14 @@ import (
 	"slices"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
 )
 
-// logRow checks a row of bucketLog against its hashes, the manifests and the index.
-func (k *checker) logRow(key, value []byte) error {
+// checkLogRow checks a row of bucketLog against its hashes, the manifests and the index.
+func (k *checker) checkLogRow(key, value []byte) error {
 	if err := k.tx.ownDB().checkRow(key, value); err != nil {
-		return k.bad("row %x of the cluster's own log: %w", key, err)
+		return k.report("row %x of the cluster's own log: %w", key, err)
 	}
 	return nil
 }
@@ -26,8 +28,12 @@ func checkLogRecord(key, value []byte) error {
 
 func (s ownDB) checkRow(key, value []byte) error {
 	tree := s.tx.ownTree()
-	end, err := tree.end()
-	if bytes.Equal(key, keyLogEnd) || err != nil {
+	end, err := tree.meta()
+	if err != nil {
+		return err
+	}
+	if bytes.Equal(key, keyLogMeta) {
+		// This row holds the log's size, not a record. Check that the last record exists.
 		if end.size > 0 {
 			_, err = tree.row(end.size - 1)
 		}
@@ -45,56 +51,89 @@ func (s ownDB) checkRow(key, value []byte) error {
 	}
 
 	hashes, err := tlog.StoredHashes(row.ID, row.Text(), tree)
-	if err != nil || !slices.Equal(hashes[1:], row.subtrees) {
-		return cmp.Or(err, errors.New("the records do not lead to its hashes"))
+	if err != nil {
+		return err
 	}
-	return s.checkVouched(row)
+	// hashes[0] is the hash of the record itself, which the row does not store.
+	if !slices.Equal(hashes[1:], row.subtrees) {
+		return errors.New("the records do not lead to its hashes")
+	}
+	return s.checkAgainstCatalog(row)
 }
 
-// checkVouched checks that a record in the cluster's own log is consistent with the rest of the
-// catalog. For a version that was looked up but never published, the inclusion proof cannot be
+// checkAgainstCatalog checks that a record in the cluster's own log is consistent with the rest of
+// the catalog. For a version that was looked up but never published, the inclusion proof cannot be
 // checked. It is not stored, because it would be four times the size of the record.
-func (s ownDB) checkVouched(row logRow) error {
-	l := row.Logged
-	m, published, err := s.tx.manifest(moduleKey(l.Module))
+func (s ownDB) checkAgainstCatalog(row logRow) error {
+	record := row.Logged
+	m, published, err := s.tx.manifest(moduleKey(record.Module))
 	if err != nil {
 		return err
 	}
 
-	needsManifest := l.IsPrivate() && !row.adopted
-	hasManifest := m.Record.IsOwn() && m.Record.ID == l.ID
-	switch {
-	case published && !hasSums(l, m.ZipSum, m.ModSum), needsManifest && !hasManifest:
-		return fmt.Errorf("no manifest has the sums %.300q", l.Text())
-	case row.adopted:
-		if first, _, err := s.tx.ownTree().indexed(l.Module); !hasSums(l, first.ZipSum, first.ModSum) {
-			return cmp.Or(err, errors.New("the index does not lead to its sums"))
-		}
-		return nil
-	case l.IsPrivate():
-		return nil
+	needsManifest := record.IsPrivate() && !row.adopted
+	hasManifest := m.Record.IsOwn() && m.Record.ID == record.ID
+	contradictsManifest := published && !hasSums(record, m.ZipSum, m.ModSum)
+	if contradictsManifest || needsManifest && !hasManifest {
+		return fmt.Errorf("no manifest has the sums %.300q", record.Text())
 	}
 
-	if _, ok, err := s.tx.checksums().head(l.Source.Database, l.Source.TreeSize); !ok {
-		return cmp.Or(err, fmt.Errorf("the head of %.300q with %d records is not committed",
-			l.Source.Database, l.Source.TreeSize))
+	if row.adopted {
+		return s.checkAdoptedRecord(record)
 	}
-	if indexed, _, err := s.tx.ownTree().indexed(l.Module); indexed != l {
-		return cmp.Or(err, errors.New("the index does not lead to it"))
+	if record.IsPrivate() {
+		return nil
+	}
+	return s.checkPublicRecord(record)
+}
+
+// checkAdoptedRecord checks a record that was recovered from an object store after a restore. The
+// index must map its version to a record with the same sums.
+func (s ownDB) checkAdoptedRecord(record artifact.Logged) error {
+	found, _, err := s.tx.ownTree().lookup(record.Module)
+	if err != nil {
+		return err
+	}
+	if !hasSums(record, found.ZipSum, found.ModSum) {
+		return errors.New("the index does not lead to its sums")
 	}
 	return nil
 }
 
-func (k *checker) indexRow(key, _ []byte) error {
+// checkPublicRecord checks a record that was copied from a public checksum database. The tree head
+// that it was verified against must be committed, and the index must map its version to it.
+func (s ownDB) checkPublicRecord(record artifact.Logged) error {
+	source := record.Source
+	_, ok, err := s.tx.checksums().head(source.Database, source.TreeSize)
+	if err != nil {
+		return err
+	}
+	if !ok {
+		return fmt.Errorf("the head of %.300q with %d records is not committed", source.Database, source.TreeSize)
+	}
+
+	found, _, err := s.tx.ownTree().lookup(record.Module)
+	if err != nil {
+		return err
+	}
+	if found != record {
+		return errors.New("the index does not lead to it")
+	}
+	return nil
+}
+
+func (k *checker) checkIndexRow(key, _ []byte) error {
 	if err := k.tx.ownTree().checkIndexRow(key); err != nil {
-		return k.bad("index row %x: %w", key, err)
+		return k.report("index row %x: %w", key, err)
 	}
 	return nil
 }
 
 // checkIndexRow checks a row of bucketIndex, and the record that it points to.
 func (s ownTree) checkIndexRow(key []byte) error {
-	_, _, err := s.neighbors(append(bytes.Clone(key), 0))
+	// Looking up the position just after key verifies the checksum that links this row to the next.
+	justAfter := append(bytes.Clone(key), 0)
+	_, _, err := s.neighbors(justAfter)
 	if err != nil || bytes.Equal(key, keyIndexStart) {
 		return err
 	}
@@ -110,34 +149,36 @@ func (s ownTree) checkIndexRow(key []byte) error {
 	return nil
 }
 
-func (k *checker) nameRow(key, _ []byte) error {
+// checkNameRow checks that the tree head in a row of bucketNames is correctly signed, and matches
+// the cluster's own log.
+func (k *checker) checkNameRow(key, _ []byte) error {
 	s := k.tx.ownDB()
 	all, err := s.names()
 	if err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 
 	name, tree, err := openOwnHead(all[fromBigEndian(key)].OwnHead)
 	if err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 	if res, err := s.checkOwnTree(name, tree); err != nil || res.Err != nil {
-		return k.bad("%w", cmp.Or(err, res.Err))
+		return k.report("%w", cmp.Or(err, res.Err))
 	}
 	return nil
 }
 
-// lacksName compares s, a received catalog, with the node's current one. It returns a checksum
-// database name that is missing or out of date in s, or "" if there is none.
-func (s ownDB) lacksName(have ownDB) string {
-	known, _ := have.names() // ignore damage, since the received catalog will replace these rows
-	got, _ := s.names()
+// firstOutdatedName compares s, a received catalog, with the node's current one. It returns a
+// checksum database name that is missing or out of date in s, or "" if there is none.
+func (s ownDB) firstOutdatedName(local ownDB) string {
+	known, _ := local.names() // ignore damage, since the received catalog will replace these rows
+	incoming, _ := s.names()
 
 	for i, n := range known {
-		if i >= len(got) || got[i].Key != n.Key {
+		if i >= len(incoming) || incoming[i].Key != n.Key {
 			return n.Name
 		}
-		if got[i].Tree.N < n.Tree.N || n.Retired && !got[i].Retired {
+		if incoming[i].Tree.N < n.Tree.N || n.Retired && !incoming[i].Retired {
 			return n.Name
 		}
 	}

@@ -266,7 +266,7 @@ func TestOwnDatabaseDamaged(t *testing.T) {
 				}
 				f.check(f.catalog.View(func(s Tx) error {
 					for i, p := range f.public {
-						if l, ok, err := s.ownTree().indexed(p.Manifest.Module); !errors.Is(err, artifact.ErrDamaged) && (!ok || l.ID != int64(i) || l.ZipSum != p.Manifest.ZipSum) {
+						if l, ok, err := s.ownTree().lookup(p.Manifest.Module); !errors.Is(err, artifact.ErrDamaged) && (!ok || l.ID != int64(i) || l.ZipSum != p.Manifest.ZipSum) {
 							t.Errorf("%s %x, %s: version %d is %+v, %v", bucket, row[0], how, i, l, err)
 						}
 					}
@@ -306,7 +306,7 @@ func (f *ownFixture) fill(n int) (last module.Version) {
 		f.check(f.catalog.Update(func(s Tx) (err error) {
 			for end := min(n, i+maxCatchUp); i < end && err == nil; i++ {
 				m.Module = module.Version{Path: fmt.Sprintf("example.com/organisation/module-%07d", i), Version: []string{"v1.23.10", "v0.0.0-20260102030405-0123456789ab"}[i%2]}
-				err = s.ownDB().logPublic(m)
+				err = s.ownDB().appendPublic(m)
 			}
 			return err
 		}))

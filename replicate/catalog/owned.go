@@ -42,18 +42,22 @@ const (
 )
 
 const (
-	personalMark = tokenMark + "p_"
-	sessionMark  = tokenMark + "s_"
+	personalSecretPrefix = tokenPrefix + "p_"
+	sessionSecretPrefix  = tokenPrefix + "s_"
 
 	personPrefix = "person "
 	ciPrefix     = "token "
 )
 
 // NewPersonalSecret returns the secret of a new personal token, and its hash.
-func NewPersonalSecret() (secret string, hash [sha256.Size]byte) { return newSecret(personalMark) }
+func NewPersonalSecret() (secret string, hash [sha256.Size]byte) {
+	return newSecret(personalSecretPrefix)
+}
 
 // NewSessionSecret returns the secret of a new session, and its hash.
-func NewSessionSecret() (secret string, hash [sha256.Size]byte) { return newSecret(sessionMark) }
+func NewSessionSecret() (secret string, hash [sha256.Size]byte) {
+	return newSecret(sessionSecretPrefix)
+}
 
 func newSecret(mark string) (string, [sha256.Size]byte) {
 	secret := mark + rand.Text()
@@ -62,7 +66,7 @@ func newSecret(mark string) (string, [sha256.Size]byte) {
 
 // IsOwnedSecret reports whether a credential has the form of a personal token or a session.
 func IsOwnedSecret(credential string) bool {
-	return strings.HasPrefix(credential, personalMark) || strings.HasPrefix(credential, sessionMark)
+	return strings.HasPrefix(credential, personalSecretPrefix) || strings.HasPrefix(credential, sessionSecretPrefix)
 }
 
 // HashID returns the ID of an owned token, given the hash of its secret.
@@ -105,7 +109,9 @@ func PersonName(claim string) string {
 
 	if len(name) > maxPerson {
 		sum := sha256.Sum256([]byte(claim))
-		name = fmt.Appendf(name[:maxPerson-33], "~%x", sum[:16])
+		const hashBytes = 16
+		const suffixLen = len("~") + 2*hashBytes
+		name = fmt.Appendf(name[:maxPerson-suffixLen], "~%x", sum[:hashBytes])
 	}
 	return string(name)
 }
@@ -118,7 +124,7 @@ func IsPersonName(name string) bool {
 // IsHolder reports whether a name has the form that [Token.Holder] returns.
 func IsHolder(owner string) bool {
 	if name, ok := strings.CutPrefix(owner, ciPrefix); ok {
-		return len(name) <= maxTokenName && validToken.MatchString(name)
+		return len(name) <= maxTokenName && validTokenName.MatchString(name)
 	}
 	person, ok := strings.CutPrefix(owner, personPrefix)
 	return ok && IsPersonName(person)
@@ -147,24 +153,24 @@ func (t Token) checkOwned() error {
 	validLabel := len(t.Label) <= maxLabel && isPlain(t.Label)
 	validParent := len(t.Parent) <= len(t.ID()) && isPlain(t.Parent)
 
-	var fault string
+	var problem string
 	switch {
 	case hasCIFields || !IsHolder(t.Owner):
-		fault = "it has no valid owner"
+		problem = "it has no valid owner"
 	case len(read) > MaxOwnedRead:
-		fault = fmt.Sprintf("its %d read patterns have more than %d bytes together", len(t.Read), MaxOwnedRead)
+		problem = fmt.Sprintf("its %d read patterns have more than %d bytes together", len(t.Read), MaxOwnedRead)
 	case !arePlainPatterns(t.Read):
-		fault = "a read pattern has a comma or a control character"
+		problem = "a read pattern has a comma or a control character"
 	case !validLabel || !validParent:
-		fault = "its label or parent is malformed"
+		problem = "its label or parent is malformed"
 	case len(t.Claims) > MaxClaims:
-		fault = fmt.Sprintf("its claims have more than %d bytes", MaxClaims)
+		problem = fmt.Sprintf("its claims have more than %d bytes", MaxClaims)
 	case t.Expires.Unix() <= 0:
-		fault = "it has no expiry"
+		problem = "it has no expiry"
 	default:
 		return nil
 	}
-	return fmt.Errorf("invalid %s token of %.200q: %s: %w", t.Kind, t.Owner, fault, artifact.ErrPolicy)
+	return fmt.Errorf("invalid %s token of %.200q: %s: %w", t.Kind, t.Owner, problem, artifact.ErrPolicy)
 }
 
 // Rows of bucketOwned:
@@ -192,7 +198,9 @@ func decodeOwned(d *artifact.Decoder) Token {
 	} else {
 		d.Fail("kind %d of a token is not known to this version of modmirror", byte(kind))
 	}
-	t.Owner, t.Label, t.Parent = d.Text(), d.Text(), d.Text()
+	t.Owner = d.Text()
+	t.Label = d.Text()
+	t.Parent = d.Text()
 	return t
 }
 
@@ -206,8 +214,8 @@ func parseOwned(id, row []byte) (Token, error) {
 		return Token{}, err
 	}
 
-	again, err := appendOwned(nil, t)
-	if err != nil || !bytes.Equal(appendClaims(again, t), row) || t.ID() != string(id) {
+	reencoded, err := appendOwned(nil, t)
+	if err != nil || !bytes.Equal(appendClaims(reencoded, t), row) || t.ID() != string(id) {
 		return Token{}, fmt.Errorf("not in canonical form (%v)", err)
 	}
 	return t, t.checkOwned()
@@ -215,10 +223,10 @@ func parseOwned(id, row []byte) (Token, error) {
 
 func ownerKey(owner, id string) []byte { return []byte(owner + "\x00" + id) }
 
-// owned reads and changes personal tokens, sessions and rotated tokens in a transaction.
-type owned struct{ tx Tx }
+// ownedTokens reads and changes personal tokens, sessions and rotated tokens in a transaction.
+type ownedTokens struct{ tx Tx }
 
-func (s owned) token(id string) (t Token, ok bool, err error) {
+func (s ownedTokens) token(id string) (t Token, ok bool, err error) {
 	row := s.tx.get(bucketOwned, []byte(id))
 	if row == nil {
 		return Token{}, false, nil
@@ -229,9 +237,10 @@ func (s owned) token(id string) (t Token, ok bool, err error) {
 	return t, true, nil
 }
 
-// of returns the tokens of an owner, oldest first.
-func (s owned) of(owner string) (all []Token, err error) {
-	b, prefix := s.tx.bucket(bucketOwners), ownerKey(owner, "")
+// byOwner returns the tokens of an owner, oldest first.
+func (s ownedTokens) byOwner(owner string) (all []Token, err error) {
+	b := s.tx.bucket(bucketOwners)
+	prefix := ownerKey(owner, "")
 	if b == nil {
 		return nil, nil
 	}
@@ -255,14 +264,14 @@ func (s owned) of(owner string) (all []Token, err error) {
 }
 
 // revokedAt returns when all tokens of an owner were last revoked, or the zero time.
-func (s owned) revokedAt(owner string) time.Time {
+func (s ownedTokens) revokedAt(owner string) time.Time {
 	if v := s.tx.get(bucketOwners, ownerKey(owner, "")); len(v) == 8 {
 		return time.Unix(0, fromBigEndian(v))
 	}
 	return time.Time{}
 }
 
-func (s owned) put(t Token) error {
+func (s ownedTokens) put(t Token) error {
 	row, err := appendOwned(nil, t)
 	if err != nil {
 		return err
@@ -272,7 +281,7 @@ func (s owned) put(t Token) error {
 		s.tx.bucket(bucketOwners).Put(ownerKey(t.Owner, t.ID()), []byte{byte(t.Kind)}))
 }
 
-func (s owned) delete(all ...Token) (err error) {
+func (s ownedTokens) delete(all ...Token) (err error) {
 	for _, t := range all {
 		err = errors.Join(err,
 			s.tx.bucket(bucketOwned).Delete([]byte(t.ID())),
@@ -282,36 +291,36 @@ func (s owned) delete(all ...Token) (err error) {
 }
 
 // deleteAll deletes the tokens of an owner. Below peopleLevel there are none.
-func (s owned) deleteAll(owner string) error {
-	all, err := s.of(owner)
+func (s ownedTokens) deleteAll(owner string) error {
+	all, err := s.byOwner(owner)
 	if err != nil {
 		return err
 	}
 	return s.delete(all...)
 }
 
-func (k *checker) ownedRow(id, row []byte) error {
+func (k *checker) checkOwnedRow(id, row []byte) error {
 	t, err := parseOwned(id, row)
 	if err != nil {
-		return k.bad("token %q: %w", id, err)
+		return k.report("token %q: %w", id, err)
 	}
 	if !bytes.Equal(k.tx.get(bucketOwners, ownerKey(t.Owner, t.ID())), []byte{byte(t.Kind)}) {
-		return k.bad("token %q: it is missing from the tokens of its owner", id)
+		return k.report("token %q: it is missing from the tokens of its owner", id)
 	}
 	return nil
 }
 
-func (k *checker) ownerRow(key, value []byte) error {
+func (k *checker) checkOwnerRow(key, value []byte) error {
 	owner, id, ok := strings.Cut(string(key), "\x00")
 	badRevocation := id == "" && len(value) != 8
 	if !ok || !IsHolder(owner) || badRevocation {
-		return k.bad("owner %q: malformed row", key)
+		return k.report("owner %q: malformed row", key)
 	}
 
-	t, ok, err := owned{k.tx}.token(id)
+	t, ok, err := ownedTokens{k.tx}.token(id)
 	missing := !ok || t.Owner != owner
 	if id != "" && err == nil && missing {
-		return k.bad("owner %q: its token is not there", key)
+		return k.report("owner %q: its token is not there", key)
 	}
 	return nil
 }

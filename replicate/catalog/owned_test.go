@@ -127,7 +127,7 @@ func (o *office) audits() []Audit {
 func (o *office) faults() (found []error) {
 	if err := o.catalog.View(func(s Tx) error {
 		k := &checker{tx: s, yield: func(err error) bool { found = append(found, err); return true }}
-		return errors.Join(s.bucket(bucketOwned).ForEach(k.ownedRow), s.bucket(bucketOwners).ForEach(k.ownerRow))
+		return errors.Join(s.bucket(bucketOwned).ForEach(k.checkOwnedRow), s.bucket(bucketOwners).ForEach(k.checkOwnerRow))
 	}); err != nil {
 		o.t.Fatal(err)
 	}

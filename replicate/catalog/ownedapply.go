@@ -81,12 +81,19 @@ func (c IssueCommand) encode(b []byte) ([]byte, error) {
 	}
 	c.Token.Edge = false // releases without edge tokens must be able to parse this command
 	b, err := appendOwned(b, c.Token)
-	b = appendInts(append(artifact.AppendString(b, c.From), c.FromHash[:]...), c.Began.UnixNano())
+	b = artifact.AppendString(b, c.From)
+	b = append(b, c.FromHash[:]...)
+	b = appendInts(b, c.Began.UnixNano())
 	return appendClaims(b, c.Token), err
 }
 
 func decodeIssue(d *artifact.Decoder) IssueCommand {
-	return IssueCommand{Token: decodeOwned(d), From: d.Text(), FromHash: decodeHash(d), Began: time.Unix(0, d.Int()).UTC()}
+	return IssueCommand{
+		Token:    decodeOwned(d),
+		From:     d.Text(),
+		FromHash: decodeHash(d),
+		Began:    time.Unix(0, d.Int()).UTC(),
+	}
 }
 
 func (c RevokeOwnedCommand) encode(b []byte) ([]byte, error) {
@@ -94,7 +101,8 @@ func (c RevokeOwnedCommand) encode(b []byte) ([]byte, error) {
 }
 
 func decodeRevokeOwned(d *artifact.Decoder) RevokeOwnedCommand {
-	owner, c := d.Text(), decodeRevoke(d)
+	owner := d.Text()
+	c := decodeRevoke(d)
 	return RevokeOwnedCommand{Owner: owner, ID: c.ID, At: c.At, By: c.By}
 }
 
@@ -119,7 +127,7 @@ func (c SweepCommand) encode(b []byte) ([]byte, error) {
 	return appendInts(b, c.At), nil
 }
 
-func (s owned) apply(c Command) (Result, error) {
+func (s ownedTokens) apply(c Command) (Result, error) {
 	if s.tx.Level() < peopleLevel {
 		return refused("personal tokens, sessions and rotation need feature level %d", peopleLevel), nil
 	}
@@ -135,13 +143,14 @@ func (s owned) apply(c Command) (Result, error) {
 	return Result{}, s.sweep(time.Unix(c.(SweepCommand).At, 0))
 }
 
-func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
+func (s ownedTokens) applyIssue(c IssueCommand) (res Result, err error) {
 	if c.Token.Claims != "" && s.tx.Level() < claimsLevel {
 		return refused("the claims of a sign-in need feature level %d", claimsLevel), nil
 	}
 
 	t := c.Token
-	t.Used, t.Parent = time.Time{}, ""
+	t.Used = time.Time{}
+	t.Parent = ""
 	if c.From != "" {
 		var ok bool
 		t, ok, err = s.derive(t, c)
@@ -166,7 +175,7 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 		return denied("this secret cannot be used; begin again with a new one"), nil
 	}
 
-	res, err = s.makeRoom(t)
+	res, err = s.enforceLimit(t)
 	if err != nil || res.Err != nil {
 		return res, err
 	}
@@ -174,7 +183,7 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 		if err := s.renewClaims(t); err != nil {
 			return Result{}, err
 		}
-		if res, err = s.shrink(t); err != nil {
+		if res, err = s.reduceRights(t); err != nil {
 			return res, err
 		}
 	}
@@ -186,28 +195,28 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 //
 // A token created from a session inherits the session's parent. A personal token can therefore
 // outlive the session that approved it, but not a token that was used to start that session.
-func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
-	from, ok, err := tokens(s).anyToken(c.From)
+func (s ownedTokens) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
+	requester, ok, err := tokens(s).anyToken(c.From)
 	if err != nil || !ok {
 		return t, false, err
 	}
-	if from.Hash != c.FromHash || from.Expired(t.Created) || from.Edge {
+	if requester.Hash != c.FromHash || requester.Expired(t.Created) || requester.Edge {
 		return t, false, nil
 	}
 
-	t.Owner = from.Holder()
-	t.Read = from.Read
-	t.Admin = t.Admin && from.Admin
-	t.Claims = from.Claims
+	t.Owner = requester.Holder()
+	t.Read = requester.Read
+	t.Admin = t.Admin && requester.Admin
+	t.Claims = requester.Claims
 
-	parent := from
-	if from.Kind == Session {
-		if from.Parent == "" {
+	parent := requester
+	if requester.Kind == Session {
+		if requester.Parent == "" {
 			// A session that comes from a sign-in may create only personal tokens. If it could
 			// create another session, it could be renewed forever.
 			return t, t.Kind == Personal, nil
 		}
-		parent, ok, err = tokens(s).anyToken(from.Parent)
+		parent, ok, err = tokens(s).anyToken(requester.Parent)
 		if err != nil || !ok {
 			return t, false, err
 		}
@@ -225,10 +234,10 @@ func earlier(expires, limit time.Time) time.Time {
 	return expires
 }
 
-// makeRoom enforces the per-owner limit on tokens of t's kind. At the limit, it deletes an expired
-// token or the oldest session, or else refuses t.
-func (s owned) makeRoom(t Token) (Result, error) {
-	all, err := s.of(t.Owner)
+// enforceLimit enforces the per-owner limit on tokens of t's kind. At the limit, it deletes an
+// expired token or the oldest session, or else refuses t.
+func (s ownedTokens) enforceLimit(t Token) (Result, error) {
+	all, err := s.byOwner(t.Owner)
 	if err != nil {
 		return Result{}, err
 	}
@@ -251,44 +260,44 @@ func (s owned) makeRoom(t Token) (Result, error) {
 	return denied("%s has %d %s tokens already; revoke one first", t.Owner, len(all), t.Kind), nil
 }
 
-// shrink removes from the owner's older tokens all rights that the new sign-in lacks.
-func (s owned) shrink(signIn Token) (Result, error) {
-	all, err := s.of(signIn.Owner)
+// reduceRights removes from the owner's older tokens all rights that the new sign-in lacks.
+func (s ownedTokens) reduceRights(signIn Token) (Result, error) {
+	all, err := s.byOwner(signIn.Owner)
 	if err != nil {
 		return Result{}, err
 	}
 
-	n := 0
+	reduced := 0
 	for _, t := range all {
 		read, admin := commonPatterns(t.Read, signIn.Read), t.Admin && signIn.Admin
 		if admin == t.Admin && slices.Equal(read, t.Read) {
 			continue
 		}
 
-		n++
+		reduced++
 		t.Read, t.Admin = read, admin
 		if err := s.put(t); err != nil {
 			return Result{}, err
 		}
 	}
-	if n == 0 {
+	if reduced == 0 {
 		return Result{}, nil
 	}
 
-	reason := fmt.Sprintf("signed in with fewer rights; older tokens and sessions that lost them: %d", n)
+	reason := fmt.Sprintf("signed in with fewer rights; older tokens and sessions that lost them: %d", reduced)
 	return s.audit(Audit{Time: signIn.Created, Actor: signIn.Owner, Action: actionShrink, Reason: reason})
 }
 
 // commonPatterns returns a conservative intersection of two pattern lists: any path that the result
 // matches is matched by both lists. All releases must compute the same result, so patterns are
 // compared literally, and only a lone "*" is treated as a wildcard.
-func commonPatterns(old, now []string) []string {
-	inOld, inNow := coveredBy(old), coveredBy(now)
-	common := slices.DeleteFunc(slices.Clone(old), func(p string) bool { return !inNow(p) })
+func commonPatterns(old, current []string) []string {
+	inOld, inCurrent := coveredBy(old), coveredBy(current)
+	common := slices.DeleteFunc(slices.Clone(old), func(p string) bool { return !inCurrent(p) })
 
 	inCommon := coveredBy(common)
 	size := len(strings.Join(common, ","))
-	for _, p := range now {
+	for _, p := range current {
 		if inOld(p) && !inCommon(p) && size+1+len(p) <= MaxOwnedRead {
 			common = append(common, p)
 			size += 1 + len(p)
@@ -297,7 +306,8 @@ func commonPatterns(old, now []string) []string {
 	return common
 }
 
-// coveredBy returns a function that reports whether patterns contains p, a parent path of p, or "*".
+// coveredBy returns a function that reports whether patterns contains p, a parent path of p, or
+// "*".
 func coveredBy(patterns []string) func(string) bool {
 	has := map[string]bool{}
 	for _, p := range patterns {
@@ -316,13 +326,13 @@ func coveredBy(patterns []string) func(string) bool {
 
 // audit records a token change in the audit log. Nodes compare their latest audit entries, which
 // lets a node that missed this change detect that it is out of date.
-func (s owned) audit(a Audit) (Result, error) {
+func (s ownedTokens) audit(a Audit) (Result, error) {
 	res, err := s.tx.applyAudit(a)
 	res.Tokens = true
 	return res, err
 }
 
-func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
+func (s ownedTokens) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 	a := Audit{Time: c.At, Actor: c.By, Action: actionRevoke, Reason: c.Owner + ": all tokens and sessions"}
 	if c.ID != "" {
 		a.Reason = c.Owner + ": " + c.ID
@@ -342,7 +352,7 @@ func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 		return Result{}, err
 	}
 
-	all, err := s.of(c.Owner)
+	all, err := s.byOwner(c.Owner)
 	if err != nil {
 		return Result{}, err
 	}
@@ -375,109 +385,4 @@ func withDescendants(all []Token, id string) (found []Token) {
 		}
 	}
 	return found
-}
-
-// applyRotate replaces a CI token's secret. During the overlap, the old secret remains valid as a
-// token of kind Rotated. Tokens created with any earlier secret expire by the end of the overlap.
-func (s owned) applyRotate(c RotateCommand) (Result, error) {
-	t := c.Token
-	old, ok, err := tokens(s).token(t.ID())
-	switch {
-	case err != nil:
-		return Result{}, err
-	case !ok:
-		return denied("there is no token %.100q; see modmirror token list", t.Name), nil
-	case old.Hash == t.Hash:
-		// The token already has the new secret, so this command is a retry.
-		return Result{}, nil
-	}
-
-	t.Read, t.Admin, t.Edge = old.Read, old.Admin, old.Edge
-	t.Used = time.Time{}
-	if err := t.Check(); err != nil {
-		return Result{Err: err}, nil
-	}
-
-	former := Token{
-		Kind:    Rotated,
-		Owner:   old.Holder(),
-		Hash:    old.Hash,
-		Read:    old.Read,
-		Admin:   old.Admin,
-		Edge:    old.Edge,
-		Created: old.Created,
-		Expires: earlier(time.Unix(t.Created.Unix()+c.Overlap, 0).UTC(), old.Expires),
-	}
-	if former.Expired(t.Created) {
-		err = s.deleteAll(former.Owner)
-	} else if res, err := s.keepFormer(former, t); err != nil || res.Err != nil {
-		return res, err
-	}
-	if err := errors.Join(err, tokens(s).put(t)); err != nil {
-		return Result{}, err
-	}
-
-	reason := fmt.Sprintf("%s %s; the former secret %s", t.Name, t.expiry(), former.expiry())
-	return s.audit(Audit{Time: t.Created, Actor: t.By, Action: actionRotate, Reason: reason})
-}
-
-// keepFormer stores the previous secret of CI token t as a separate token, and makes it the parent
-// of the tokens that were created with that secret.
-func (s owned) keepFormer(former, t Token) (Result, error) {
-	if _, exists, err := tokens(s).anyToken(former.ID()); err != nil || exists {
-		return denied("the former secret cannot be kept; rotate without an overlap"), err
-	}
-	res, err := s.makeRoom(Token{Kind: Rotated, Owner: former.Owner, Created: t.Created})
-	if err != nil || res.Err != nil {
-		return res, err
-	}
-
-	all, err := s.of(former.Owner)
-	for _, o := range all {
-		o.Expires = earlier(o.Expires, former.Expires)
-		if o.Parent == t.ID() {
-			o.Parent = former.ID()
-		}
-		err = errors.Join(err, s.put(o))
-	}
-	return Result{}, errors.Join(err, s.put(former))
-}
-
-// sweepAfter is how long an expired token is kept, so that its user can be told it has expired. The
-// record that an owner's tokens were revoked is kept just as long. Expired sessions are deleted by
-// the next sweep.
-const sweepAfter = 7 * 24 * time.Hour
-
-// sweepable returns the expired tokens and the keys of the revocation records that are old enough
-// to be deleted.
-func (s owned) sweepable(now time.Time) (expired []Token, revocations [][]byte, err error) {
-	cutoff := now.Add(-sweepAfter)
-	err = tokens(s).each(true, func(t Token) {
-		if t.Expired(cutoff) || t.Kind == Session && t.Expired(now) {
-			expired = append(expired, t)
-		}
-	})
-
-	for key, v := range withPrefix(s.tx.bucket(bucketOwners), nil) {
-		if len(v) == 8 && time.Unix(0, fromBigEndian(v)).Before(cutoff) {
-			revocations = append(revocations, slices.Clone(key))
-		}
-	}
-	return expired, revocations, err
-}
-
-func (s owned) sweep(now time.Time) error {
-	expired, revocations, err := s.sweepable(now)
-	for _, t := range expired {
-		if t.Kind == CI {
-			err = errors.Join(err, s.tx.bucket(bucketTokens).Delete([]byte(t.ID())))
-		} else {
-			err = errors.Join(err, s.delete(t))
-		}
-	}
-
-	for _, key := range revocations {
-		err = errors.Join(err, s.tx.bucket(bucketOwners).Delete(key))
-	}
-	return err
 }

@@ -59,7 +59,7 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 		return refused("no version is adopted or disowned"), nil
 	}
 
-	s.tx.modules.begin(c.Path)
+	s.tx.moduleEpochs.begin(c.Path)
 
 	var keys [][]byte
 	subject := c.Path
@@ -76,8 +76,8 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 		subject += " " + v
 	}
 
-	act := Audit{Time: c.Time, Actor: c.By, Action: action, Reason: artifact.Truncate(subject, MaxAuditReason)}
-	if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
+	entry := Audit{Time: c.Time, Actor: c.By, Action: action, Reason: artifact.Truncate(subject, MaxAuditReason)}
+	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err
 	}
 
@@ -100,12 +100,12 @@ func parseOwnership(key, value []byte) (artifact.Ownership, error) {
 	return 0, damaged(errors.New("malformed"), "ownership of %q", key)
 }
 
-func (k *checker) ownershipRow(key, value []byte) error {
+func (k *checker) checkOwnershipRow(key, value []byte) error {
 	if _, err := parseOwnership(key, value); err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 	if k.tx.bucket(bucketManifests).Get(key) == nil {
-		return k.bad("ownership of %q: the version has no manifest", key)
+		return k.report("ownership of %q: the version has no manifest", key)
 	}
 	return nil
 }
@@ -120,16 +120,16 @@ func (c *Reader) PublicVersions(ctx context.Context,
 	const versionCost = 96 // approximate memory per cached version, in bytes
 
 	epoch := c.ModuleEpoch(path)
-	err = c.Read(ctx, func(s Tx) (err error) {
-		decidable = s.Level() >= blockLevel
-		if known, ok := c.public.Get(path); ok && known.epoch == epoch {
+	err = c.Read(ctx, func(tx Tx) (err error) {
+		decidable = tx.Level() >= blockLevel
+		if known, ok := c.publicCache.Get(path); ok && known.epoch == epoch {
 			all = known.all
 			return nil
 		}
 
-		all, err = blocks{s}.publicVersions(path)
+		all, err = blocks{tx}.publicVersions(path)
 		if len(all) > 0 && epoch%2 == 0 { // an odd epoch means that a change is being committed
-			c.public.Put(path, publicVersions{epoch, all}, int64(len(all))*versionCost, 0)
+			c.publicCache.Put(path, publicVersions{epoch: epoch, all: all}, int64(len(all))*versionCost, 0)
 		}
 		return err
 	})

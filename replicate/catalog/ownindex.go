@@ -66,29 +66,34 @@ func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 	return bytes.Clone(before), bytes.Clone(next), nil
 }
 
-// indexed looks up m in the index, which covers public versions and records adopted from a bucket.
-func (s ownTree) indexed(m module.Version) (l artifact.Logged, ok bool, err error) {
+// lookup looks up m in the index, which covers public versions and records adopted from a bucket.
+func (s ownTree) lookup(m module.Version) (l artifact.Logged, ok bool, err error) {
 	if s.bucket(bucketIndex) == nil {
 		return l, false, nil
 	}
 
 	hash := indexHash(m)
-	for from := hash; ; { // two versions may have the same hash
+	// Different versions may have the same hash, so try every key that starts with it.
+	from := hash
+	for {
 		_, key, err := s.neighbors(from)
 		if err != nil || !bytes.HasPrefix(key, hash) {
 			return l, false, err
 		}
 
 		row, err := s.row(indexID(key))
-		if err != nil || row.Module == m {
-			return row.Logged, err == nil, err
+		if err != nil {
+			return l, false, err
 		}
-		from = append(key, 0)
+		if row.Module == m {
+			return row.Logged, true, nil
+		}
+		from = append(key, 0) // the smallest possible key after this one
 	}
 }
 
-// index adds an entry that maps version m to the given record ID.
-func (s ownTree) index(m module.Version, id int64) error {
+// addToIndex adds an entry that maps version m to the given record ID.
+func (s ownTree) addToIndex(m module.Version, id int64) error {
 	key := appendInts(indexHash(m), id)
 	before, next, err := s.neighbors(key)
 	if err != nil {

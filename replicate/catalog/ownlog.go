@@ -26,26 +26,35 @@ import (
 // log can be signed (ownnames.go), and then also gets public records (ownpublic.go). A restored or
 // recovered cluster continues the tree in its catalog.
 
+// ownDB reads and changes the cluster's own log in a transaction.
+type ownDB struct{ tx Tx }
+
 func (s rows) ownTree() ownTree { return ownTree{s} }
 
-// logPrivate appends the record of a private version, and returns it with its inclusion proof. If
-// the record was already adopted from a bucket after a restore, it is reused instead.
-func (s ownDB) logPrivate(m artifact.Manifest) (r artifact.Record, err error) {
-	adopted, ok, err := s.tx.ownTree().indexed(m.Module)
-	id := adopted.ID
-	if err == nil && !(ok && adopted.IsPrivate()) {
-		id, err = s.tx.ownTree().append(m)
+// appendPrivate appends the record of a private version, and returns it with its inclusion proof.
+// If the record was already adopted from a bucket after a restore, it is reused instead.
+func (s ownDB) appendPrivate(m artifact.Manifest) (r artifact.Record, err error) {
+	tree := s.tx.ownTree()
+	existing, ok, err := tree.lookup(m.Module)
+	if err != nil {
+		return artifact.Record{}, err
+	}
+	id := existing.ID
+	if !ok || !existing.IsPrivate() {
+		if id, err = tree.append(m); err != nil {
+			return artifact.Record{}, err
+		}
 	}
 
 	r = artifact.Record{Database: s.logName(), ID: id, Text: m.Record.Text, TreeSize: id + 1}
-	if err == nil && id > 0 { // a tree of one record needs no proof
-		r.Proof, err = tlog.ProveRecord(r.TreeSize, r.ID, s.tx.ownTree())
+	if id > 0 { // a tree of one record needs no proof
+		r.Proof, err = tlog.ProveRecord(r.TreeSize, r.ID, tree)
 	}
 	return r, err
 }
 
-// checkLogged checks the proof of a private record against the root of size r.TreeSize.
-func (s ownDB) checkLogged(r artifact.Record) (Result, error) {
+// checkInclusion checks the proof of a private record against the root of size r.TreeSize.
+func (s ownDB) checkInclusion(r artifact.Record) (Result, error) {
 	root, ok, err := s.tx.ownTree().root(r.TreeSize)
 	if err != nil {
 		return Result{}, err
@@ -76,7 +85,7 @@ func (s ownDB) applyLogged(p artifact.Publication) (Result, error) {
 	if err := checkNewOwn(p.Manifest); err != nil {
 		return Result{Err: err}, nil
 	}
-	return s.tx.add(p, 0)
+	return s.tx.addPublication(p, neverDropped)
 }
 
 // checkNewOwn returns an error unless m's record is exactly what [artifact.NewOwnRecord] produces.
@@ -91,30 +100,30 @@ func checkNewOwn(m artifact.Manifest) error {
 	return nil
 }
 
-// provenOwn implements [Reader.Proven] for records in the cluster's own log.
-func (s ownDB) provenOwn(man artifact.Manifest) error {
-	r := man.Record
+// verifyRecord implements [Reader.Proven] for records in the cluster's own log.
+func (s ownDB) verifyRecord(manifest artifact.Manifest) error {
+	r := manifest.Record
 	if r.TreeSize > 0 {
-		if e, err := s.tx.ownTree().end(); err == nil && r.TreeSize > e.size {
+		if meta, err := s.tx.ownTree().meta(); err == nil && r.TreeSize > meta.size {
 			return fmt.Errorf("%s with %d records is not committed here: %w",
 				r.Database, r.TreeSize, artifact.ErrUnavailable)
 		}
-		res, err := s.checkLogged(r)
+		res, err := s.checkInclusion(r)
 		return errors.Join(err, res.Err)
 	}
 
 	// The record is not in the log yet.
 	if s.tx.Level() < privateLevel {
 		return fmt.Errorf("record of %s: the cluster has no log of its own before feature level %d: %w",
-			man.Module, privateLevel, artifact.ErrUnavailable)
+			manifest.Module, privateLevel, artifact.ErrUnavailable)
 	}
-	if err := checkNewOwn(man); err != nil {
+	if err := checkNewOwn(manifest); err != nil {
 		return err
 	}
 
-	have, ok, err := s.tx.manifest(moduleKey(man.Module))
+	have, ok, err := s.tx.manifest(moduleKey(manifest.Module))
 	if err == nil && ok {
-		_, err = have.Merge(man)
+		_, err = have.Merge(manifest)
 	}
 	return err
 }
@@ -128,20 +137,20 @@ type OwnLog struct {
 
 // summary describes the cluster's own log. It returns nil if the log is empty.
 func (s ownDB) summary() (*OwnLog, error) {
-	e, err := s.tx.ownTree().end()
-	if err != nil || e.size == 0 {
+	meta, err := s.tx.ownTree().meta()
+	if err != nil || meta.size == 0 {
 		return nil, err
 	}
-	root, _, err := s.tx.ownTree().root(e.size)
-	return &OwnLog{Name: s.logName(), Size: e.size, Root: root}, err
+	root, _, err := s.tx.ownTree().root(meta.size)
+	return &OwnLog{Name: s.logName(), Size: meta.size, Root: root}, err
 }
 
 // LogRoot returns the root hash of the cluster's own log at the given size. If the log is shorter
 // than that, the error matches [fs.ErrNotExist].
 func (c *Reader) LogRoot(ctx context.Context, size int64) (root tlog.Hash, err error) {
-	err = c.Read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(tx Tx) error {
 		var ok bool
-		root, ok, err = s.ownTree().root(size)
+		root, ok, err = tx.ownTree().root(size)
 		if err == nil && !ok {
 			return fmt.Errorf("the cluster's own log with %d records: %w", size, fs.ErrNotExist)
 		}

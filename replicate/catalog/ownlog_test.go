@@ -167,7 +167,7 @@ func TestOwnLogNeedsLevel(t *testing.T) {
 	t.Parallel()
 	p := replicatetest.Private(t, "corp.example.com/p", "v1.0.0", "module corp.example.com/p\n")
 	for _, first := range [][]Command{
-		{ClusterCommand{"one"}, LevelCommand{fullLevel, "ID1"}},
+		{ClusterCommand{"one"}, LevelCommand{clockLevel, "ID1"}},
 		{LevelCommand{privateLevel, "ID1"}},
 	} {
 		m := newMachine(t)
@@ -286,7 +286,7 @@ func TestTurnedLogIsDamage(t *testing.T) {
 				if err := s.bucket(bucketLog).Put(k, bad); err != nil {
 					return err
 				}
-				if err := s.ownDB().provenOwn(last); err != nil {
+				if err := s.ownDB().verifyRecord(last); err != nil {
 					found++
 					if !errors.Is(err, artifact.ErrDamaged) || errors.Is(err, artifact.ErrRefused) {
 						t.Errorf("row %q, byte %d: %v", k, at, err)
@@ -297,7 +297,7 @@ func TestTurnedLogIsDamage(t *testing.T) {
 				return err
 			}
 		}
-		return s.ownDB().provenOwn(last)
+		return s.ownDB().verifyRecord(last)
 	}); err != nil || found == 0 {
 		t.Errorf("%d damaged rows are found, %v", found, err)
 	}
@@ -371,7 +371,7 @@ func TestTreeHeadTimes(t *testing.T) {
 		return HeadCommand{Database: db.Name, Note: db.Head(n), Base: base, Proof: db.Prove(max(n, base), min(n, base))}
 	}
 	at := func(n int64) ClockCommand { return ClockCommand{n * 1_000_000} }
-	for _, r := range m.apply(TrustCommand{db.Key}, LevelCommand{fullLevel, "ID1"}, at(10), head(2, 0), LevelCommand{privateLevel, "ID1"},
+	for _, r := range m.apply(TrustCommand{db.Key}, LevelCommand{clockLevel, "ID1"}, at(10), head(2, 0), LevelCommand{privateLevel, "ID1"},
 		at(20), head(4, 2), at(30), head(8, 4), at(40), head(6, 8), at(50), head(1, 8)) {
 		if r.Err != nil {
 			t.Fatal(r.Err)

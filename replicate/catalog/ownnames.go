@@ -28,8 +28,9 @@ import (
 //     name that has witnesses, by committing a head of the same size. It can also take over a name
 //     by committing a head that is in a bucket (ownbucket.go).
 //   - A majority of the last head's witnesses has cosigned it, and a majority of its own witnesses.
-//   - If it changes the witnesses, it is larger than the last head. Then the old witnesses are
-//     ahead of every backup that still names them.
+//   - If it changes the witnesses, it is larger than the last head. The old witnesses have then
+//     cosigned a larger head than is in any backup that still lists them. Witnesses never go back
+//     to a smaller head, so a cluster restored from such a backup cannot take over the name.
 
 type (
 	// OwnHeadCommand commits a signed head of the cluster's own log. The first head signed under a
@@ -99,10 +100,12 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 	}
 
 	err = b.ForEach(func(k, v []byte) error {
-		d := checksummed(k, v)
+		d := verifyChecksum(k, v)
 		n := artifact.OwnName{Retired: d.Flag(), OwnHead: decodeOwnHead(&d)}
 		if len(d.Rest) > 0 {
-			n.Saved, n.Bucket, n.Segment = d.Flag(), d.Text(), d.Int()
+			n.Saved = d.Flag()
+			n.Bucket = d.Text()
+			n.Segment = d.Int()
 		}
 		if !bytes.Equal(k, bigEndian(int64(len(all)))) {
 			d.Fail("the row before it is missing")
@@ -122,17 +125,18 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 		return nil
 	})
 
-	// Detect a lost last row. Its database name would otherwise be treated as new, and could be
-	// registered again without the cosignatures of its witnesses.
+	// The bucket's sequence number counts its rows, which reveals whether the last row was lost.
+	// The name in that row would otherwise be treated as new, and could be registered again without
+	// the cosignatures of its witnesses.
 	if err == nil && uint64(len(all)) != b.Sequence() {
 		err = damaged(errors.New("the last row is missing"), "names of the cluster's own log")
 	}
 	return all, err
 }
 
-// name looks up a checksum database name, and returns its state and row key. If the name is
+// lookupName looks up a checksum database name, and returns its state and row key. If the name is
 // unknown, it returns the zero value and the next unused key.
-func (s ownDB) name(name string) (n artifact.OwnName, key []byte, err error) {
+func (s ownDB) lookupName(name string) (n artifact.OwnName, key []byte, err error) {
 	all, err := s.names()
 	for i, n := range all {
 		if n.Name == name {
@@ -158,18 +162,18 @@ func (s ownDB) putName(key []byte, n artifact.OwnName) (Result, error) {
 
 // openOwnHead verifies the signatures of h.
 func openOwnHead(h artifact.OwnHead) (name string, tree tlog.Tree, err error) {
-	v, err := note.NewVerifier(h.Key)
-	if err != nil || !validName(v.Name()) {
+	verifier, err := note.NewVerifier(h.Key)
+	if err != nil || !validName(verifier.Name()) {
 		return "", tree, refused("%.300q is not the key of a checksum database", h.Key).Err
 	}
 
-	if tree, err = artifact.OpenTreeHead(v, h.Note); err != nil {
+	if tree, err = artifact.OpenTreeHead(verifier, h.Note); err != nil {
 		return "", tree, err
 	}
-	if second, err := artifact.OpenCheckpoint(v, h.Checkpoint); err != nil || second != tree {
-		return "", tree, errors.Join(err, refused("the checkpoint of %s does not match its head", v.Name()).Err)
+	if checkpointTree, err := artifact.OpenCheckpoint(verifier, h.Checkpoint); err != nil || checkpointTree != tree {
+		return "", tree, errors.Join(err, refused("the checkpoint of %s does not match its head", verifier.Name()).Err)
 	}
-	return v.Name(), tree, checkCosigned(h, h.Witnesses)
+	return verifier.Name(), tree, checkCosigned(h, h.Witnesses)
 }
 
 func checkCosigned(h artifact.OwnHead, witnesses []string) error {
@@ -190,10 +194,10 @@ func (s ownDB) checkOwnTree(name string, tree tlog.Tree) (Result, error) {
 }
 
 func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
-	name, tree, bad := openOwnHead(h)
+	name, tree, refusalErr := openOwnHead(h)
 	switch {
-	case bad != nil:
-		return Result{Err: bad}, nil
+	case refusalErr != nil:
+		return Result{Err: refusalErr}, nil
 	case h.Cluster == "" || h.Cluster != s.tx.Cluster():
 		return refused("the head of %s is of cluster %q, not of %q", name, h.Cluster, s.tx.Cluster()), nil
 	case s.tx.DatabaseKey(name) != "":
@@ -203,7 +207,7 @@ func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
 		return res, err
 	}
 
-	last, key, err := s.name(name)
+	last, key, err := s.lookupName(name)
 	if err != nil {
 		return Result{}, err
 	}
@@ -239,18 +243,23 @@ func checkNextHead(last artifact.OwnName, h artifact.OwnHead, tree tlog.Tree) er
 		return refused("%s belongs to the earlier cluster %s", last.Name, last.Cluster).Err
 	case tree.N < last.Tree.N:
 		return fmt.Errorf("%s has a larger head: %w", last.Name, artifact.ErrStale)
-	case checkBinding(last, h) != nil:
-		return checkBinding(last, h)
-	case len(last.Witnesses) == 0 || slices.Equal(h.Witnesses, last.Witnesses):
+	}
+	if err := checkBinding(last, h); err != nil {
+		return err
+	}
+
+	replacesWitnesses := len(last.Witnesses) > 0 && !slices.Equal(h.Witnesses, last.Witnesses)
+	if !replacesWitnesses {
 		return nil
-	case tree.N == last.Tree.N:
+	}
+	if tree.N == last.Tree.N {
 		return fmt.Errorf("the witnesses of %s change only with a larger head: %w", last.Name, artifact.ErrStale)
 	}
 	return checkCosigned(h, last.Witnesses)
 }
 
 func (s ownDB) applyRetire(c RetireCommand) (Result, error) {
-	n, key, err := s.name(c.Name)
+	n, key, err := s.lookupName(c.Name)
 	if err != nil || n.Retired {
 		return Result{}, err
 	}
@@ -273,8 +282,8 @@ func (s ownDB) audit(actor, action, key string) (Result, error) {
 	return s.tx.applyAudit(Audit{Time: time.UnixMicro(max(now, 1)), Actor: actor, Action: action, Reason: key})
 }
 
-// noteRefounded records the time of a restore or recovery. The time matters because a signing key
-// created before then may have signed heads that are missing from this catalog.
-func (s ownDB) noteRefounded(at time.Time) error {
-	return s.tx.ownTree().changeEnd(func(e *logEnd) { e.refounded = max(e.refounded, at.UnixMicro()) })
+// recordRestoreTime records the time of a restore or recovery. The time matters because a signing
+// key created before then may have signed heads that are missing from this catalog.
+func (s ownDB) recordRestoreTime(at time.Time) error {
+	return s.tx.ownTree().updateMeta(func(meta *logMeta) { meta.restoredAt = max(meta.restoredAt, at.UnixMicro()) })
 }

@@ -15,9 +15,6 @@ import (
 // commit. Instead, a record is appended as soon as a client looks it up, and the leader appends the
 // rest in batches.
 
-// ownDB reads and changes the cluster's own log in a transaction.
-type ownDB struct{ tx Tx }
-
 // maxCatchUp is the maximum number of catalog changes that one CatchUpCommand processes.
 const maxCatchUp = 512
 
@@ -90,19 +87,19 @@ func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
 	// If the version is already published, use its stored sums, since they match the files that
 	// clients download.
 	if ok {
-		return Result{}, s.logPublic(published.Manifest)
+		return Result{}, s.appendPublic(published.Manifest)
 	}
 
 	if res, err := s.tx.checksums().checkRecord(m.Record); err != nil || res.Err != nil {
 		return res, err
 	}
-	return Result{}, s.logPublic(m)
+	return Result{}, s.appendPublic(m)
 }
 
-// logPublic appends a public version's record to the cluster's own log, unless it is already there.
-// The record must have been verified.
-func (s ownDB) logPublic(m artifact.Manifest) error {
-	if _, known, err := s.tx.ownTree().indexed(m.Module); err != nil || known || m.Record.IsOwn() {
+// appendPublic appends a public version's record to the cluster's own log, unless it is already
+// there. The record must have been verified.
+func (s ownDB) appendPublic(m artifact.Manifest) error {
+	if _, known, err := s.tx.ownTree().lookup(m.Module); err != nil || known || m.Record.IsOwn() {
 		return err
 	}
 
@@ -110,7 +107,7 @@ func (s ownDB) logPublic(m artifact.Manifest) error {
 	if err != nil {
 		return err
 	}
-	return s.tx.ownTree().index(m.Module, id)
+	return s.tx.ownTree().addToIndex(m.Module, id)
 }
 
 func (s ownDB) applyCatchUp(to int64) (Result, error) {
@@ -118,64 +115,77 @@ func (s ownDB) applyCatchUp(to int64) (Result, error) {
 		return res, err
 	}
 
-	to, err := s.search(to, s.logPublic)
+	to, err := s.scanChanges(to, s.appendPublic)
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{}, s.tx.ownTree().changeEnd(func(e *logEnd) { e.searched = to })
+	return Result{}, s.tx.ownTree().updateMeta(func(meta *logMeta) { meta.nextScanSeq = to })
 }
 
-// search resumes scanning the catalog's changes where the last [CatchUpCommand] stopped, and passes
-// each current manifest to the callback. It stops at the given seq or after maxCatchUp changes, and
-// returns the seq at which to continue.
-func (s ownDB) search(to int64, found func(artifact.Manifest) error) (int64, error) {
-	e, err := s.tx.ownTree().end()
+// scanChanges resumes scanning the catalog's changes where the last [CatchUpCommand] stopped, and
+// passes each current manifest to the callback. It stops at the given seq or after maxCatchUp
+// changes, and returns the seq at which to continue.
+func (s ownDB) scanChanges(to int64, visit func(artifact.Manifest) error) (int64, error) {
+	meta, err := s.tx.ownTree().meta()
 	if err != nil {
 		return 0, err
 	}
 
+	seq := meta.nextScanSeq
 	changes, err := s.tx.merkle()
-	seq := e.searched
-	for ; err == nil && seq < min(to, changes.size, e.searched+maxCatchUp); seq++ {
-		var c artifact.Change
-		var newest bool
-		k := bigEndian(seq)
-		c, newest, err = s.tx.changeAt(seq, k, s.tx.bucket(bucketLeaves).Get(k))
-		if newest {
-			err = found(c.Manifest)
+	if err != nil {
+		return seq, err
+	}
+
+	end := min(to, changes.size, seq+maxCatchUp)
+	for seq < end {
+		key := bigEndian(seq)
+		change, isCurrent, err := s.tx.changeAt(seq, key, s.tx.bucket(bucketLeaves).Get(key))
+		seq++
+		if err != nil {
+			return seq, err
+		}
+		if !isCurrent {
+			continue
+		}
+		if err := visit(change.Manifest); err != nil {
+			return seq, err
 		}
 	}
-	return seq, err
+	return seq, nil
 }
 
-// admit decides whether a version may be published for the first time. It refuses if the own log
-// already has different sums for it, because clients would reject the files. It also refuses a
-// private version while no records can be appended (see [ownDB.checkAppend]).
-func (s ownDB) admit(m artifact.Manifest) (Result, error) {
-	l, ok, err := s.tx.ownTree().indexed(m.Module)
+// checkFirstPublication decides whether a version may be published for the first time. It refuses
+// if the own log already has different sums for it, because clients would reject the files. It also
+// refuses a private version while no records can be appended (see [ownDB.checkAppend]).
+func (s ownDB) checkFirstPublication(m artifact.Manifest) (Result, error) {
+	l, ok, err := s.tx.ownTree().lookup(m.Module)
+	if err != nil {
+		return Result{}, err
+	}
 	if ok && !hasSums(l, m.ZipSum, m.ModSum) {
 		return refused("%s has the sums %s and %s, but the cluster's own log has %s and %s from %s",
 			m.Module, m.ZipSum, m.ModSum, l.ZipSum, l.ModSum, cmp.Or(l.Source.Database, "before its restore")), nil
 	}
 
 	alreadyLogged := ok && l.IsPrivate()
-	if err != nil || !m.Record.IsOwn() || alreadyLogged {
-		return Result{}, err
+	if !m.Record.IsOwn() || alreadyLogged {
+		return Result{}, nil
 	}
 	return s.checkAppend()
 }
 
 // find returns the first record of a version.
 func (s ownDB) find(m module.Version) (l artifact.Logged, ok bool, err error) {
-	l, ok, err = s.tx.ownTree().indexed(m)
+	l, ok, err = s.tx.ownTree().lookup(m)
 	if err != nil || ok {
 		return l, ok, err
 	}
 
-	man, ok, err := s.tx.manifest(moduleKey(m))
-	if !ok || !man.Record.IsOwn() {
+	manifest, ok, err := s.tx.manifest(moduleKey(m))
+	if !ok || !manifest.Record.IsOwn() {
 		return l, false, err
 	}
-	row, err := s.tx.ownTree().row(man.Record.ID)
+	row, err := s.tx.ownTree().row(manifest.Record.ID)
 	return row.Logged, err == nil, err
 }

@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -16,18 +15,18 @@ import (
 )
 
 // Own reads the cluster's own log as a checksum database.
-type Own struct{ c *Reader }
+type Own struct{ reader *Reader }
 
 // Own returns the reader of the cluster's own log.
 func (c *Reader) Own() Own { return Own{c} }
 
 // Epoch returns a counter that increases whenever the result of [Own.Names] may have changed.
-func (o Own) Epoch() uint64 { return o.c.names.Load() + o.c.generation.Load() }
+func (o Own) Epoch() uint64 { return o.reader.namesEpoch.Load() + o.reader.generation.Load() }
 
 // Names returns the names under which the log is signed, the oldest first.
 func (o Own) Names(ctx context.Context) (all []artifact.OwnName, err error) {
-	err = o.c.Read(ctx, func(s Tx) error {
-		all, err = s.ownDB().names()
+	err = o.reader.Read(ctx, func(tx Tx) error {
+		all, err = tx.ownDB().names()
 		return err
 	})
 	return all, err
@@ -35,16 +34,16 @@ func (o Own) Names(ctx context.Context) (all []artifact.OwnName, err error) {
 
 // State returns the size of the log, and how far it lags behind the catalog.
 func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
-	err = o.c.Read(ctx, func(s Tx) error {
-		e, err := s.ownTree().end()
+	err = o.reader.Read(ctx, func(tx Tx) error {
+		meta, err := tx.ownTree().meta()
 		if err != nil {
 			return err
 		}
 
-		changes, err := s.merkle()
-		st = artifact.OwnState{Cluster: s.Cluster(), Size: e.size, Behind: changes.size - e.searched}
-		if e.refounded > 0 {
-			st.Refounded = time.UnixMicro(e.refounded).UTC()
+		changes, err := tx.merkle()
+		st = artifact.OwnState{Cluster: tx.Cluster(), Size: meta.size, Behind: changes.size - meta.nextScanSeq}
+		if meta.restoredAt > 0 {
+			st.Refounded = time.UnixMicro(meta.restoredAt).UTC()
 		}
 		return err
 	})
@@ -53,13 +52,16 @@ func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
 
 // Find returns the record of a version. An error matches [fs.ErrNotExist] if the log has none.
 func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err error) {
-	err = o.c.Read(ctx, func(s Tx) error {
+	err = o.reader.Read(ctx, func(tx Tx) error {
 		var ok bool
-		l, ok, err = s.ownDB().find(m)
-		if !ok {
-			return cmp.Or(err, fmt.Errorf("%s is not in the cluster's own log: %w", m, fs.ErrNotExist))
+		l, ok, err = tx.ownDB().find(m)
+		if err != nil {
+			return err
 		}
-		return s.Accepts(o.c.accepted, l.Source.Database)
+		if !ok {
+			return fmt.Errorf("%s is not in the cluster's own log: %w", m, fs.ErrNotExist)
+		}
+		return tx.Accepts(o.reader.accepted, l.Source.Database)
 	})
 	return l, err
 }
@@ -101,12 +103,15 @@ func (o Own) Hashes(ctx context.Context) tlog.HashReader {
 // readTree calls f in a read transaction. If the cluster's own log is smaller than the given size,
 // it instead returns an error matching [fs.ErrNotExist].
 func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) error {
-	return o.c.Read(ctx, func(s Tx) error {
-		if e, err := s.ownTree().end(); err != nil || e.size < size {
-			return cmp.Or(err, fmt.Errorf("the cluster's own log has %d records, not %d: %w",
-				e.size, size, fs.ErrNotExist))
+	return o.reader.Read(ctx, func(tx Tx) error {
+		meta, err := tx.ownTree().meta()
+		if err != nil {
+			return err
 		}
-		return f(s.ownTree())
+		if meta.size < size {
+			return fmt.Errorf("the cluster's own log has %d records, not %d: %w", meta.size, size, fs.ErrNotExist)
+		}
+		return f(tx.ownTree())
 	})
 }
 
@@ -114,9 +119,9 @@ func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) er
 // log. It reads the affected rows in advance, because hitting a corrupt row while applying the
 // command would stop all writes on this node.
 func (o Own) NextCatchUp(ctx context.Context) (c CatchUpCommand, err error) {
-	err = o.c.Read(ctx, func(s Tx) error {
-		c.To, err = s.ownDB().search(math.MaxInt64, func(m artifact.Manifest) error {
-			_, _, err := s.ownTree().indexed(m.Module)
+	err = o.reader.Read(ctx, func(tx Tx) error {
+		c.To, err = tx.ownDB().scanChanges(math.MaxInt64, func(m artifact.Manifest) error {
+			_, _, err := tx.ownTree().lookup(m.Module)
 			return err
 		})
 		return err

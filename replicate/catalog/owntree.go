@@ -3,9 +3,7 @@ package catalog
 import (
 	"bytes"
 	"encoding/base64"
-	"encoding/binary"
 	"errors"
-	"hash/crc32"
 	"math/bits"
 	"strings"
 
@@ -18,75 +16,55 @@ import (
 // row holds a record and the root hashes of the subtrees that end with it (one hash on average).
 // Leaf hashes are computed on demand.
 //
-// Each row has a checksum. A flipped bit must not get into a new hash, because the node may sign
-// it.
+// Each row has a checksum. New hashes are computed from stored ones, so undetected corruption would
+// lead to a wrong root hash, which the node might then sign.
 type ownTree struct{ rows }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// appendChecksum appends the CRC-32C of key and value to value.
-func appendChecksum(key, value []byte) []byte {
-	return binary.BigEndian.AppendUint32(value, checksum(key, value))
-}
-
-func checksum(a, b []byte) uint32 {
-	return crc32.Update(crc32.Checksum(a, castagnoli), castagnoli, b)
-}
-
-// checksummed verifies and strips the checksum added by appendChecksum, and returns a decoder for
-// the rest of the value.
-func checksummed(key, value []byte) artifact.Decoder {
-	n := len(value) - crc32.Size
-	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {
-		return artifact.Decoder{Err: errors.New("the row is missing, or its checksum is wrong")}
-	}
-	return artifact.Decoder{Rest: value[:n]}
-}
-
-// keyLogEnd is the key of the log's metadata. It sorts right after the newest record, so appending
+// keyLogMeta is the key of the log's metadata. It sorts right after the newest record, so appending
 // a record and updating the metadata touch the same bbolt page.
-var keyLogEnd = []byte{0xff}
+var keyLogMeta = []byte{0xff}
 
-// logEnd holds the size and other metadata of the cluster's own log. It is stored under keyLogEnd.
-type logEnd struct {
-	size      int64
-	searched  int64 // seq of the first catalog change not yet scanned for public versions
-	refounded int64 // time of the last restore or recovery, in microseconds since 1970
+// logMeta holds the size and other metadata of the cluster's own log. It is stored under
+// keyLogMeta.
+type logMeta struct {
+	size        int64
+	nextScanSeq int64 // seq of the first catalog change not yet scanned for public versions
+	restoredAt  int64 // time of the last restore or recovery, in microseconds since 1970
 }
 
-func (s ownTree) end() (e logEnd, err error) {
+func (s ownTree) meta() (meta logMeta, err error) {
 	b := s.bucket(bucketLog)
 	if b == nil {
-		return e, nil
+		return meta, nil
 	}
 	k, v := b.Cursor().Last()
 	if k == nil {
-		return e, nil
+		return meta, nil
 	}
 
-	d := checksummed(keyLogEnd, v)
-	e = logEnd{d.Int(), d.Int(), d.Int()}
-	if !bytes.Equal(k, keyLogEnd) {
+	d := verifyChecksum(keyLogMeta, v)
+	meta = logMeta{size: d.Int(), nextScanSeq: d.Int(), restoredAt: d.Int()}
+	if !bytes.Equal(k, keyLogMeta) {
 		d.Fail("the last key is %x", k)
 	}
 	if err := d.End(); err != nil {
-		return logEnd{}, damaged(err, "size of the cluster's own log")
+		return logMeta{}, damaged(err, "size of the cluster's own log")
 	}
-	return e, nil
+	return meta, nil
 }
 
-func (s ownTree) changeEnd(change func(*logEnd)) error {
-	e, err := s.end()
+func (s ownTree) updateMeta(change func(*logMeta)) error {
+	meta, err := s.meta()
 	if err != nil {
 		return err
 	}
-	change(&e)
+	change(&meta)
 
 	b := s.bucket(bucketLog)
 	// Rows are only ever appended, so bbolt does not need to leave room in its pages for
 	// insertions.
 	b.FillPercent = 1
-	return b.Put(keyLogEnd, appendChecksum(keyLogEnd, appendInts(nil, e.size, e.searched, e.refounded)))
+	return b.Put(keyLogMeta, appendChecksum(keyLogMeta, appendInts(nil, meta.size, meta.nextScanSeq, meta.restoredAt)))
 }
 
 // logRow is a stored record of the cluster's own log. It includes the hashes of the Merkle subtrees
@@ -114,7 +92,7 @@ func (r logRow) encode() (b []byte, err error) {
 	b = artifact.AppendString(b, r.Source.Database)
 	b = appendInts(b, r.Source.ID, r.Source.TreeSize)
 	if r.adopted {
-		b = appendFlag(b, true)
+		b = appendFlag(b, r.adopted)
 	}
 	return appendChecksum(bigEndian(r.ID), b), nil
 }
@@ -125,11 +103,14 @@ func parseLogRow(k, v []byte) (r logRow, err error) {
 	}
 	r.ID = fromBigEndian(k)
 
-	d := checksummed(k, v)
+	d := verifyChecksum(k, v)
+	// The nth record completes one subtree for each factor of 2 in n. For example, the 12th record
+	// completes subtrees of 2 and 4 records.
 	for range bits.TrailingZeros64(uint64(r.ID + 1)) {
 		r.subtrees = append(r.subtrees, decodeHash(&d))
 	}
-	r.ZipSum, r.ModSum = "h1:"+decodeHash(&d).String(), "h1:"+decodeHash(&d).String()
+	r.ZipSum = "h1:" + decodeHash(&d).String()
+	r.ModSum = "h1:" + decodeHash(&d).String()
 	r.Module = decodeModule(&d)
 	r.Source = artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()}
 	r.adopted = len(d.Rest) > 0 && d.Flag()
@@ -151,7 +132,9 @@ func (s ownTree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	hashes := make([]tlog.Hash, len(indexes))
 	for i, index := range indexes {
 		level, n := tlog.SplitStoredHashIndex(index)
-		r, err := s.row((n+1)<<level - 1)
+		// The hash of a subtree is stored in the row of the subtree's last record.
+		lastID := (n+1)<<level - 1
+		r, err := s.row(lastID)
 		switch {
 		case err != nil:
 			return nil, err
@@ -166,8 +149,8 @@ func (s ownTree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 
 // root returns the tree's root hash at the given size. ok is false if the log is shorter.
 func (s ownTree) root(size int64) (root tlog.Hash, ok bool, err error) {
-	e, err := s.end()
-	if err != nil || size < 0 || size > e.size {
+	meta, err := s.meta()
+	if err != nil || size < 0 || size > meta.size {
 		return root, false, err
 	}
 	root, err = tlog.TreeHash(size, s)
@@ -185,9 +168,9 @@ func (s ownTree) append(m artifact.Manifest) (id int64, err error) {
 
 // appendRow assigns r the next ID, computes its subtree hashes, and appends it to the log.
 func (s ownTree) appendRow(r logRow) (id int64, err error) {
-	err = s.changeEnd(func(e *logEnd) {
-		id = e.size
-		e.size++
+	err = s.updateMeta(func(meta *logMeta) {
+		id = meta.size
+		meta.size++
 	})
 	if err != nil {
 		return 0, err

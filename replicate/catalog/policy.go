@@ -18,6 +18,9 @@ import (
 // keptPolicies is how many versions of the policy the catalog keeps.
 const keptPolicies = 100
 
+// currentPolicy stands for the newest version when looking up a policy. Real versions start at 1.
+const currentPolicy = 0
+
 // PolicyCommand installs Text as the next version of the policy, and records that in the audit log.
 // Apply does not parse the text, because nodes running different releases must compute the same
 // state. All timestamps come from the catalog's clock.
@@ -35,7 +38,9 @@ func (c PolicyCommand) encode(b []byte) ([]byte, error) {
 	if c.Version < 0 || len(c.Keys) > artifact.MaxPolicyRules {
 		return nil, errors.New("version or number of rules out of range")
 	}
-	b = artifact.AppendString(artifact.AppendString(binary.AppendUvarint(b, uint64(c.Version)), c.By), c.Text)
+	b = appendInts(b, c.Version)
+	b = artifact.AppendString(b, c.By)
+	b = artifact.AppendString(b, c.Text)
 	return appendStrings(b, c.Keys), nil
 }
 
@@ -49,7 +54,7 @@ func decodePolicy(d *artifact.Decoder) PolicyCommand {
 }
 
 func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
-	last, err := s.policy(0)
+	last, err := s.policy(currentPolicy)
 	// If this policy is already installed, the command is a retry and there is nothing to do.
 	if err != nil || last.Text == c.Text && last.Version == c.Version {
 		return Result{}, err
@@ -68,8 +73,8 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 		return Result{}, err
 	}
 	reason := fmt.Sprintf("version %d, SHA-256 %x", c.Version, sha256.Sum256([]byte(c.Text)))
-	act := Audit{Time: time.UnixMicro(now), Actor: c.By, Action: "policy apply", Reason: reason}
-	if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
+	entry := Audit{Time: time.UnixMicro(now), Actor: c.By, Action: "policy apply", Reason: reason}
+	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err
 	}
 
@@ -95,7 +100,7 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 func (s retention) policy(version int64) (artifact.Policy, error) {
 	k := bigEndian(version)
 	v := s.tx.get(bucketPolicies, k)
-	if b := s.tx.bucket(bucketPolicies); b != nil && version == 0 {
+	if b := s.tx.bucket(bucketPolicies); b != nil && version == currentPolicy {
 		k, v = b.Cursor().Last()
 	}
 	if v == nil {
@@ -126,32 +131,32 @@ func parsePolicy(key, value []byte) (artifact.Policy, error) {
 	return p, nil
 }
 
-func (k *checker) policyRow(key, value []byte) error {
+func (k *checker) checkPolicyRow(key, value []byte) error {
 	if _, err := parsePolicy(key, value); err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 	return nil
 }
 
 // Policies reads the versions of the policy.
-type Policies struct{ c *Reader }
+type Policies struct{ reader *Reader }
 
 // Policies returns the reader of the policy.
 func (c *Reader) Policies() Policies { return Policies{c} }
 
 // Epoch returns a counter that increases whenever the policy changes.
-func (r Policies) Epoch() uint64 { return r.c.Retention().Epoch() }
+func (r Policies) Epoch() uint64 { return r.reader.Retention().Epoch() }
 
 // LastDrop is shorthand for [Retention.LastDrop].
 func (r Policies) LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error) {
-	return r.c.Retention().LastDrop(ctx, m)
+	return r.reader.Retention().LastDrop(ctx, m)
 }
 
 // Policy returns the given version of the policy, or the current one if version is 0. It returns
 // the zero Policy if there is no such version.
 func (r Policies) Policy(ctx context.Context, version int64) (p artifact.Policy, err error) {
-	err = r.c.Read(ctx, func(s Tx) error {
-		p, err = s.retention().policy(version)
+	err = r.reader.Read(ctx, func(tx Tx) error {
+		p, err = tx.retention().policy(version)
 		return err
 	})
 	return p, err
@@ -163,35 +168,23 @@ func (r Policies) Policy(ctx context.Context, version int64) (p artifact.Policy,
 // Heads without a timestamp predate every policy, so the oldest policy's time is used for them. We
 // cannot wait for a later head instead, because an idle database may never sign one.
 func (r Policies) DatedHead(ctx context.Context, db string, id int64) (size int64, at time.Time, err error) {
-	err = r.c.Read(ctx, func(s Tx) error {
-		var undated int64
-		// Heads from before feature level 5 have no time. There is one for each hour, and they all
-		// precede the dated heads, so use a binary search.
-		for low, high := id, int64(artifact.MaxTreeSize); low < high; id = low + (high-low)/2 {
-			h, ok, err := s.checksums().headAfter(db, id)
-			switch {
-			case err != nil:
-				return err
-			case !ok:
-				high = id
-			case h.at().IsZero():
-				low, undated = h.N, h.N
-			default:
-				size, at = h.N, h.at()
-				high = id
-			}
+	err = r.reader.Read(ctx, func(tx Tx) error {
+		var undatedSize int64
+		size, at, undatedSize, err = tx.checksums().firstDatedHead(db, id)
+		if err != nil {
+			return err
 		}
 
-		if undated == 0 || s.Level() < retentionLevel {
+		if undatedSize == 0 || tx.Level() < retentionLevel {
 			return nil
 		}
-		k, v := s.bucket(bucketPolicies).Cursor().First()
+		k, v := tx.bucket(bucketPolicies).Cursor().First()
 		if k == nil {
 			return nil
 		}
 		p, err := parsePolicy(k, v)
 		if at.IsZero() || p.Time.Before(at) {
-			size, at = undated, p.Time
+			size, at = undatedSize, p.Time
 		}
 		return err
 	})

@@ -41,7 +41,7 @@ func TestPolicyVersions(t *testing.T) {
 func TestDatedHead(t *testing.T) {
 	t.Parallel()
 	db, m := replicatetest.NewDatabase(t, "sum.example.com"), retentionMachine{machine: newMachine(t)}
-	m.want(nil, ClusterCommand{"C"}, LevelCommand{fullLevel, "N"}, TrustCommand{db.Key})
+	m.want(nil, ClusterCommand{"C"}, LevelCommand{clockLevel, "N"}, TrustCommand{db.Key})
 	for n := int64(1); n <= 6; n++ {
 		db.AddModule("example.com/m", fmt.Sprintf("v1.0.%d", n), "module example.com/m\n")
 		if n == 4 {

@@ -12,7 +12,7 @@ func TestVersionsEndWithContext(t *testing.T) {
 	t.Parallel()
 	c := newMachine(t).catalog
 	if err := c.Update(func(s Tx) error {
-		for i := range 2 * pageSize {
+		for i := range 2 * rowsPerPage {
 			if err := s.bucket(bucketManifests).Put(fmt.Appendf(nil, "example.com/m@v1.0.%d", i), []byte{0}); err != nil {
 				return err
 			}
@@ -21,12 +21,12 @@ func TestVersionsEndWithContext(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if all, err := c.Versions(t.Context(), "example.com/m"); err != nil || len(all) != 2*pageSize {
+	if all, err := c.Versions(t.Context(), "example.com/m"); err != nil || len(all) != 2*rowsPerPage {
 		t.Errorf("%d versions, %v", len(all), err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	if all, err := c.Versions(&leaving{ctx, cancel}, "example.com/m"); !errors.Is(err, context.Canceled) || len(all) > pageSize {
+	if all, err := c.Versions(&leaving{ctx, cancel}, "example.com/m"); !errors.Is(err, context.Canceled) || len(all) > rowsPerPage {
 		t.Errorf("for somebody who leaves: %d versions, %v", len(all), err)
 	}
 }

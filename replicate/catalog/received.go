@@ -22,12 +22,12 @@ func (c *DB) CheckReceived(path string, index uint64) error {
 	if err := CheckPages(path); err != nil {
 		return err
 	}
-	db, err := openDB(path, true)
+	db, err := openDB(path, openReadOnly)
 	if err != nil {
 		return err
 	}
 
-	err = Safely(true, func() error {
+	err = Safely(recoverAllPanics, func() error {
 		return db.View(func(tx *bbolt.Tx) error {
 			if err := c.checkReplacement(newTx(tx), index); err != nil {
 				return err
@@ -40,19 +40,19 @@ func (c *DB) CheckReceived(path string, index uint64) error {
 
 // checkReplacement returns an error unless the received catalog extends to the expected log index
 // and can safely replace c.
-func (c *DB) checkReplacement(got Tx, want uint64) error {
-	if index, _ := got.Applied(); index < want {
-		return fmt.Errorf("it ends at index %d, not at %d", index, want)
+func (c *DB) checkReplacement(incoming Tx, wantIndex uint64) error {
+	if index, _ := incoming.Applied(); index < wantIndex {
+		return fmt.Errorf("it ends at index %d, not at %d", index, wantIndex)
 	}
 
-	return c.View(func(have Tx) error {
-		if index, _ := have.Applied(); index > want {
-			return fmt.Errorf("it ends at index %d, and %d is applied here", want, index)
+	return c.View(func(local Tx) error {
+		if index, _ := local.Applied(); index > wantIndex {
+			return fmt.Errorf("it ends at index %d, and %d is applied here", wantIndex, index)
 		}
-		if a, b := have.Cluster(), got.Cluster(); a != "" && b != "" && a != b {
+		if a, b := local.Cluster(), incoming.Cluster(); a != "" && b != "" && a != b {
 			return fmt.Errorf("it is of cluster %s, this node is of cluster %s: %w", b, a, artifact.ErrRefused)
 		}
-		return checkContains(got, have)
+		return checkContains(incoming, local)
 	})
 }
 
@@ -63,106 +63,119 @@ func (c *DB) checkReplacement(got Tx, want uint64) error {
 type receivedChecker struct {
 	*checker
 	seed maphash.Seed
-	// wanted lists the files that the manifests expect to find in bucketInline. It is sorted by
+	// expected lists the files that the manifests expect to find in bucketInline. It is sorted by
 	// digest before that bucket is read, so the two can be compared in one pass.
-	wanted []wantedBytes
-	next   int // index of the first element of wanted that has not been found yet
+	expected []expectedFile
+	next     int // index of the first element of expected that has not been found yet
 }
 
-// wantedBytes describes an info or go.mod that a manifest refers to, and that must therefore be in
+// expectedFile describes an info or go.mod that a manifest refers to, and that must therefore be in
 // bucketInline.
-type wantedBytes struct {
+type expectedFile struct {
 	// digest is the first half of the file's digest. With a shorter prefix, an attacker could craft
 	// a collision that makes nodes refuse the catalog.
 	digest [16]byte
 	size   uint32
-	// info is a hash of the version that a .info file must contain. It is 0 for a go.mod file.
-	info uint32
+	// versionHash is a hash of the version that a .info file must contain. It is 0 for a go.mod
+	// file.
+	versionHash uint32
 }
 
 // checkRows returns the first problem of a received catalog.
-func checkRows(s Tx) (first error) {
-	k := &checker{tx: s, ctx: context.Background(), yield: func(err error) bool { first = err; return false }}
-	k.each = k.rows
-	r := &receivedChecker{checker: k, seed: maphash.MakeSeed()}
-	k.inlineOf = r.want
-
-	err := k.run(r.inlineRow)
-	if err == nil && r.next < len(r.wanted) {
-		err = fmt.Errorf("inline bytes %x… are missing: %w", r.wanted[r.next].digest, artifact.ErrDamaged)
+func checkRows(s Tx) (firstErr error) {
+	stopAtFirst := func(err error) bool {
+		firstErr = err
+		return false
 	}
-	return cmp.Or(first, err)
+	k := &checker{tx: s, ctx: context.Background(), yield: stopAtFirst}
+	k.forEachRow = k.walkRows
+	r := &receivedChecker{checker: k, seed: maphash.MakeSeed()}
+	k.checkInlineFiles = r.expectFiles
+
+	err := k.run(r.checkInlineRow)
+	if err == nil && r.next < len(r.expected) {
+		err = fmt.Errorf("inline bytes %x… are missing: %w", r.expected[r.next].digest, artifact.ErrDamaged)
+	}
+	return cmp.Or(firstErr, err)
 }
 
-// want adds m's inline info and go.mod to r.wanted.
-func (r *receivedChecker) want(m artifact.Manifest) error {
+// expectFiles adds m's inline info and go.mod to r.expected.
+func (r *receivedChecker) expectFiles(m artifact.Manifest) error {
 	if isInline(m.Mod) {
 		if sum := artifact.ModSumOf(m.Mod.Digest); sum != m.ModSum {
-			return r.bad("go.mod of %s has the sum %s, the checksum database says %s", m.Module, sum, m.ModSum)
+			return r.report("go.mod of %s has the sum %s, the checksum database says %s", m.Module, sum, m.ModSum)
 		}
-		r.wanted = append(r.wanted, wantedBytes{[16]byte(m.Mod.Digest[:16]), uint32(m.Mod.Size), 0})
+		r.expected = append(r.expected, expectedFile{
+			digest: [16]byte(m.Mod.Digest[:16]),
+			size:   uint32(m.Mod.Size),
+		})
 	}
 	if isInline(m.Info) {
-		version := r.hash(m.Module.Version)
-		r.wanted = append(r.wanted, wantedBytes{[16]byte(m.Info.Digest[:16]), uint32(m.Info.Size), version})
+		r.expected = append(r.expected, expectedFile{
+			digest:      [16]byte(m.Info.Digest[:16]),
+			size:        uint32(m.Info.Size),
+			versionHash: r.hashVersion(m.Module.Version),
+		})
 	}
 	return nil
 }
 
 func isInline(ref artifact.Ref) bool { return !ref.IsZero() && ref.Size <= artifact.MaxInline }
 
-func (r *receivedChecker) hash(version string) uint32 {
+// hashVersion returns a short hash of version. The result is never 0, which marks a go.mod file.
+func (r *receivedChecker) hashVersion(version string) uint32 {
 	return max(uint32(maphash.String(r.seed, version)), 1)
 }
 
-// inlineRow checks a file stored in the catalog against its digest and against the manifests that
-// refer to it.
-func (r *receivedChecker) inlineRow(key, value []byte) error {
+// checkInlineRow checks a file stored in the catalog against its digest and against the manifests
+// that refer to it.
+func (r *receivedChecker) checkInlineRow(key, value []byte) error {
 	if r.next == 0 {
-		slices.SortFunc(r.wanted, func(a, b wantedBytes) int { return bytes.Compare(a.digest[:], b.digest[:]) })
+		slices.SortFunc(r.expected, func(a, b expectedFile) int { return bytes.Compare(a.digest[:], b.digest[:]) })
 	}
 
 	row, err := parseInlineRow(value)
 	if err != nil || len(key) != len(artifact.Digest{}) {
-		return r.bad("inline bytes %x: malformed row", key)
+		return r.report("inline bytes %x: malformed row", key)
 	}
 	d := artifact.Digest(key)
 	if have := artifact.DigestOf(row.data); have != d {
-		return r.bad("inline bytes %v have the digest %v", d, have)
+		return r.report("inline bytes %v have the digest %v", d, have)
 	}
 
-	first, at := r.next, [16]byte(key)
-	for ; r.next < len(r.wanted) && r.wanted[r.next].digest == at; r.next++ {
-		w := r.wanted[r.next]
+	first := r.next
+	digestPrefix := [16]byte(key)
+	for ; r.next < len(r.expected) && r.expected[r.next].digest == digestPrefix; r.next++ {
+		w := r.expected[r.next]
 		if int(w.size) != len(row.data) {
-			return r.bad("inline bytes %v have the size %d, but a manifest says %d", d, len(row.data), w.size)
+			return r.report("inline bytes %v have the size %d, but a manifest says %d", d, len(row.data), w.size)
 		}
-		if w.info == 0 {
+		if w.versionHash == 0 {
 			continue
 		}
-		if version, err := checkInfo(row.data); err != nil || r.hash(version) != w.info {
-			return r.bad("info %v is of version %q, and named by a manifest of another one (%v)", d, version, err)
+		if version, err := checkInfo(row.data); err != nil || r.hashVersion(version) != w.versionHash {
+			return r.report("info %v is of version %q, and named by a manifest of another one (%v)", d, version, err)
 		}
 	}
 
 	if r.next == first {
-		return r.bad("inline bytes %v belong to no manifest, or some before them are missing", d)
+		return r.report("inline bytes %v belong to no manifest, or some before them are missing", d)
 	}
 	return nil
 }
 
-// checkContains returns an error unless the received catalog s contains everything in this node's
-// catalog: keys, tree heads, forks, the own log and all changes. Otherwise, installing s could
+// checkContains returns an error unless the received catalog contains everything in this node's
+// catalog: keys, tree heads, forks, the own log and all changes. Otherwise, installing it could
 // change published artifacts. If this node's catalog is the faulty one, the operator must reset the
 // node.
-func checkContains(s, have Tx) error {
-	if err := checkContainsRows(s, have); err != nil {
+func checkContains(incoming, local Tx) error {
+	if err := checkContainsRows(incoming, local); err != nil {
 		return err
 	}
-	if name := s.ownDB().lacksName(have.ownDB()); name != "" {
+	if name := incoming.ownDB().firstOutdatedName(local.ownDB()); name != "" {
 		return notContained("the head of %s", name)
 	}
-	return checkContainsChanges(s, have)
+	return checkContainsChanges(incoming, local)
 }
 
 func notContained(format string, args ...any) error {
@@ -172,44 +185,45 @@ func notContained(format string, args ...any) error {
 		fmt.Sprintf(format, args...), advice, artifact.ErrRefused)
 }
 
-// checkContainsRows checks that the received catalog s includes all of this node's keys, tree
+// checkContainsRows checks that the received catalog includes all of this node's keys, tree
 // heads, forks and own log records. Such rows are never deleted.
-func checkContainsRows(s, have Tx) error {
-	own := &checker{tx: have, yield: func(error) bool { return false }}
+func checkContainsRows(incoming, local Tx) error {
+	localChecker := &checker{tx: local, yield: func(error) bool { return false }}
 	permanent := []struct {
-		name  []byte
-		what  string
-		value bool // whether to compare values as well as keys
-		check func(k, v []byte) error
+		name          []byte
+		what          string
+		compareValues bool
+		check         func(k, v []byte) error
 	}{
-		{bucketKeys, "key of the checksum database", true, own.key},
-		{bucketHeads, "tree head", true, own.treeHead},
-		{bucketForks, "evidence of a fork", false, own.fork},
-		{bucketLog, "record of the cluster's own log", true, checkLogRecord},
+		{name: bucketKeys, what: "key of the checksum database", compareValues: true, check: localChecker.checkKeyRow},
+		{name: bucketHeads, what: "tree head", compareValues: true, check: localChecker.checkHeadRow},
+		// The value of a fork's row changes when an operator acknowledges the fork.
+		{name: bucketForks, what: "evidence of a fork", compareValues: false, check: localChecker.checkForkRow},
+		{name: bucketLog, what: "record of the cluster's own log", compareValues: true, check: checkLogRecord},
 	}
 
-	for _, b := range permanent {
-		if have.bucket(b.name) == nil {
+	for _, bucket := range permanent {
+		if local.bucket(bucket.name) == nil {
 			continue // the bucket does not exist at this node's feature level
 		}
 
-		c := have.bucket(b.name).Cursor()
+		c := local.bucket(bucket.name).Cursor()
 		for k, v := c.First(); k != nil; k, v = c.Next() {
-			got := s.get(b.name, k)
-			known := got != nil && (!b.value || bytes.Equal(got, v))
+			got := incoming.get(bucket.name, k)
+			contained := got != nil && (!bucket.compareValues || bytes.Equal(got, v))
 			// A difference is an error only if our own copy of the row is intact.
-			if !known && b.check(k, v) == nil {
-				return notContained("%s %.200q", b.what, k)
+			if !contained && bucket.check(k, v) == nil {
+				return notContained("%s %.200q", bucket.what, k)
 			}
 		}
 	}
 	return nil
 }
 
-// checkContainsChanges checks that the received catalog s includes all of this node's changes and
+// checkContainsChanges checks that the received catalog includes all of this node's changes and
 // does not contradict any of its manifests.
-func checkContainsChanges(s, have Tx) error {
-	root, err := have.merkle()
+func checkContainsChanges(incoming, local Tx) error {
+	localTree, err := local.merkle()
 	if err != nil {
 		// Our own Merkle tree is corrupt, so there is nothing to compare with. Installing the
 		// received catalog will repair it.
@@ -218,38 +232,38 @@ func checkContainsChanges(s, have Tx) error {
 
 	// This node's Merkle tree must be a prefix of the received one.
 	var tree compactTree
-	c := s.bucket(bucketLeaves).Cursor()
-	k, v := c.First()
-	for ; k != nil && tree.size < root.size; k, v = c.Next() {
+	cursor := incoming.bucket(bucketLeaves).Cursor()
+	k, v := cursor.First()
+	for ; k != nil && tree.size < localTree.size; k, v = cursor.Next() {
 		l, err := parseLeaf(k, v)
 		if err != nil {
 			return err
 		}
 		tree.add(l.hash)
 	}
-	if tree.size != root.size || tree.root() != root.root() {
-		return notContained("the root of %d changes is %v here, and %v there", root.size, root.root(), tree.root())
+	if tree.size != localTree.size || tree.root() != localTree.root() {
+		return notContained("the root of %d changes is %v here, and %v there", localTree.size, localTree.root(), tree.root())
 	}
 
 	// Later changes may only add to a manifest, or drop its zip.
-	for ; k != nil; k, v = c.Next() {
+	for ; k != nil; k, v = cursor.Next() {
 		l, err := parseLeaf(k, v)
 		if err != nil {
 			return err
 		}
-		old, known, err := have.manifest(l.key)
+		old, known, err := local.manifest(l.key)
 		if err != nil || !known {
 			continue // this node has no intact manifest to compare with
 		}
-		now, _, err := s.manifest(l.key)
+		updated, _, err := incoming.manifest(l.key)
 		if err != nil {
 			return err
 		}
 
-		if d, err := s.retention().drop(l.key); err == nil && d.seq > old.seq {
+		if d, err := incoming.retention().lastDrop(l.key); err == nil && d.seq > old.seq {
 			old.Zip = artifact.Ref{}
 		}
-		if merged, err := old.Merge(now.Manifest); err != nil || !sameParts(merged, now.Manifest) {
+		if merged, err := old.Merge(updated.Manifest); err != nil || !sameArtifacts(merged, updated.Manifest) {
 			return notContained("the manifest of %s", old.Module)
 		}
 	}

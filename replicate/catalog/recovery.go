@@ -19,22 +19,22 @@ import (
 // A recovery or a restore gives a catalog a new cluster ID. It drops the old members, and keeps
 // all committed data. Package replicate explains why the ID changes.
 
-// wasPrefix begins the rows of bucket cfg that list the clusters from which this one was
-// recovered:
+// formerClusterPrefix begins the rows of bucketConfig that list the clusters from which this one
+// was recovered:
 //
 //	was/<cluster>  byte 1, uvarint index, uvarint seconds since 1970
-const wasPrefix = "was/"
+const formerClusterPrefix = "was/"
 
 // formerCluster describes a cluster from which this one was recovered. It is stored under a key
-// starting with wasPrefix.
+// starting with formerClusterPrefix.
 type formerCluster struct {
 	cluster string
 	index   uint64 // log index of the recovery
 	at      time.Time
 }
 
-func (w formerCluster) encode() []byte {
-	return binary.AppendUvarint(binary.AppendUvarint([]byte{rowFormat}, w.index), uint64(w.at.Unix()))
+func (former formerCluster) encode() []byte {
+	return binary.AppendUvarint(binary.AppendUvarint([]byte{rowFormat}, former.index), uint64(former.at.Unix()))
 }
 
 func parseFormerCluster(k, v []byte) (formerCluster, error) {
@@ -42,8 +42,8 @@ func parseFormerCluster(k, v []byte) (formerCluster, error) {
 	if f := d.Byte(); f != rowFormat {
 		d.Err = cmp.Or(d.Err, UnknownFormat("a row of an earlier cluster", f, rowFormat))
 	}
-	w := formerCluster{
-		cluster: strings.TrimPrefix(string(k), wasPrefix),
+	former := formerCluster{
+		cluster: strings.TrimPrefix(string(k), formerClusterPrefix),
 		index:   uint64(d.Int()),
 		at:      time.Unix(d.Int(), 0).UTC(),
 	}
@@ -51,27 +51,27 @@ func parseFormerCluster(k, v []byte) (formerCluster, error) {
 		return formerCluster{}, err
 	}
 
-	if w.cluster == "" || !bytes.Equal(w.encode(), v) {
+	if former.cluster == "" || !bytes.Equal(former.encode(), v) {
 		return formerCluster{}, errors.New("not in canonical form")
 	}
-	return w, nil
+	return former, nil
 }
 
 // RecoveredFrom reports whether this node's cluster was recovered from the one with that id, and
 // when.
 func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
-	_ = c.View(func(s Tx) error {
-		k := []byte(wasPrefix + cluster)
-		v := s.get(bucketConfig, k)
+	_ = c.View(func(tx Tx) error {
+		k := []byte(formerClusterPrefix + cluster)
+		v := tx.get(bucketConfig, k)
 		if v == nil || cluster == "" {
 			return nil
 		}
 
-		w, err := parseFormerCluster(k, v)
+		former, err := parseFormerCluster(k, v)
 		if err != nil {
 			return damaged(err, "catalog row cfg %q", k)
 		}
-		at, ok = w.at, true
+		at, ok = former.at, true
 		return nil
 	})
 	return at, ok
@@ -79,26 +79,26 @@ func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
 
 // JustRecovered reports whether the cluster was recovered and has not applied any Raft entries
 // since.
-func (s Tx) JustRecovered() (bool, error) {
-	index, _ := s.Applied()
-	_, begun, err := recoveryAt(s, index)
+func (tx Tx) JustRecovered() (bool, error) {
+	index, _ := tx.Applied()
+	_, begun, err := recoveryAt(tx, index)
 	return begun, err
 }
 
 // RecoveredAt returns when the cluster was last recovered. It returns the zero time if there was no
 // recovery or the membership has changed since.
-func (s Tx) RecoveredAt() (at time.Time, err error) {
-	_, index := s.Members()
-	w, _, err := recoveryAt(s, index)
-	return w.at, err
+func (tx Tx) RecoveredAt() (at time.Time, err error) {
+	_, index := tx.Members()
+	former, _, err := recoveryAt(tx, index)
+	return former.at, err
 }
 
 // recoveryAt returns the cluster that was replaced by a recovery at the given Raft index, if any.
-func recoveryAt(s Tx, index uint64) (w formerCluster, ok bool, err error) {
-	all, err := configRows(s.rows, wasPrefix, parseFormerCluster)
-	for _, w := range all {
-		if w.index == index {
-			return w, true, nil
+func recoveryAt(tx Tx, index uint64) (former formerCluster, ok bool, err error) {
+	all, err := configRows(tx.rows, formerClusterPrefix, parseFormerCluster)
+	for _, former := range all {
+		if former.index == index {
+			return former, true, nil
 		}
 	}
 	return formerCluster{}, false, err
@@ -115,13 +115,13 @@ type Recovery struct {
 }
 
 // Recover moves the catalog to a new cluster. The caller must apply all log entries first.
-func (s Tx) Recover(r Recovery) error {
-	b := s.bucket(bucketConfig)
-	if s.Gone(r.Self.ID) {
+func (tx Tx) Recover(r Recovery) error {
+	b := tx.bucket(bucketConfig)
+	if tx.Gone(r.Self.ID) {
 		return errors.New("this node was removed from its cluster: it cannot be recovered")
 	}
 
-	all, err := s.Peers() // includes nodes that registered in the entries that were just applied
+	all, err := tx.Peers() // includes nodes that registered in the entries that were just applied
 	if err != nil {
 		return err
 	}
@@ -129,12 +129,12 @@ func (s Tx) Recover(r Recovery) error {
 		if p.ID == r.Self.ID {
 			continue
 		}
-		if _, err := s.applyForget(p.ID); err != nil {
+		if _, err := tx.applyForget(p.ID); err != nil {
 			return err
 		}
 	}
 
-	self, ok, err := s.Peer(r.Self.ID)
+	self, ok, err := tx.Peer(r.Self.ID)
 	if err != nil {
 		return err
 	}
@@ -146,18 +146,18 @@ func (s Tx) Recover(r Recovery) error {
 		}
 	}
 
-	if _, err := s.applyAudit(r.Audit); err != nil {
+	if _, err := tx.applyAudit(r.Audit); err != nil {
 		return err
 	}
-	w := formerCluster{cluster: r.From, index: r.Index, at: r.Audit.Time}
+	former := formerCluster{cluster: r.From, index: r.Index, at: r.Audit.Time}
 	return errors.Join(
-		s.setLevel(newestLevel), // safe, because this node is the only member
-		s.ownDB().noteRefounded(w.at),
-		b.Put([]byte(wasPrefix+w.cluster), w.encode()),
-		s.addPredecessor(r.From),
+		tx.setLevel(newestLevel), // safe, because this node is the only member
+		tx.ownDB().recordRestoreTime(former.at),
+		b.Put([]byte(formerClusterPrefix+former.cluster), former.encode()),
+		tx.addPredecessor(r.From),
 		b.Put(keyCluster, []byte(r.To)),
-		s.setMembers(w.index, soleVoter(r.Self.ID, r.Self.Address)),
-		s.setApplied(w.index, r.Term),
+		tx.setMembers(former.index, soleVoter(r.Self.ID, r.Self.Address)),
+		tx.setApplied(former.index, r.Term),
 	)
 }
 
@@ -171,23 +171,23 @@ func soleVoter(id, address string) []byte {
 // returns the applied index and term.
 func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err error) {
 	c := New(path, nil)
-	if err := c.Open(false); err != nil {
+	if err := c.Open(openReadWrite); err != nil {
 		return 0, 0, err
 	}
 
-	err = c.Update(func(s Tx) error {
-		index, term = s.Applied()
+	err = c.Update(func(tx Tx) error {
+		index, term = tx.Applied()
 		if index == 0 {
 			return fmt.Errorf("nothing was ever committed to this catalog: %w", artifact.ErrRefused)
 		}
 
-		if err := s.addPredecessor(s.Cluster()); err != nil {
+		if err := tx.addPredecessor(tx.Cluster()); err != nil {
 			return err
 		}
-		b := s.bucket(bucketConfig)
+		b := tx.bucket(bucketConfig)
 		err := errors.Join(
 			deleteAll(b, nodePrefix),
-			deleteAll(b, gonePrefix),
+			deleteAll(b, removedNodePrefix),
 			b.Delete(keyRebalance),
 			b.Put(keyCluster, []byte(cluster)),
 		)
@@ -196,18 +196,18 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		}
 
 		// The ID is a placeholder for the address, which the node registers when it starts.
-		if err := s.setMembers(index, soleVoter(node, node)); err != nil {
+		if err := tx.setMembers(index, soleVoter(node, node)); err != nil {
 			return err
 		}
-		if err := s.setLevel(newestLevel); err != nil { // safe, because this node is the only member
+		if err := tx.setLevel(newestLevel); err != nil { // safe, because this node is the only member
 			return err
 		}
 
 		for _, a := range audit {
-			if r, err := s.applyAudit(a); err != nil || r.Err != nil {
+			if r, err := tx.applyAudit(a); err != nil || r.Err != nil {
 				return errors.Join(err, r.Err)
 			}
-			if err := s.ownDB().noteRefounded(a.Time); err != nil {
+			if err := tx.ownDB().recordRestoreTime(a.Time); err != nil {
 				return err
 			}
 		}

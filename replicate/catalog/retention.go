@@ -29,7 +29,7 @@ import (
 // acks may be older than an erasure. A removed version cannot be reclaimed.
 type retention struct{ tx Tx }
 
-// apply applies a command of retentionLevel.
+// apply dispatches the commands about removals, dropped zips and the policy.
 func (s retention) apply(c Command) (Result, error) {
 	if s.tx.Level() < retentionLevel {
 		return refused("removals, drops and policies need feature level %d", retentionLevel), nil
@@ -88,11 +88,11 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 		return Result{}, nil
 	}
 
-	act := Audit{Time: c.Time, Actor: c.By, Action: "remove", Reason: c.Module.String() + ": " + c.Reason}
+	entry := Audit{Time: c.Time, Actor: c.By, Action: "remove", Reason: c.Module.String() + ": " + c.Reason}
 	if c.Undo {
-		act.Action = "undo remove"
+		entry.Action = "undo remove"
 	}
-	if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
+	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err
 	}
 
@@ -125,11 +125,11 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 	if row.Record.IsOwn() {
 		return refused("a private version is never dropped"), nil
 	}
-	if _, isFrozen, err := s.tx.checksums().frozen(row.Record.Database); err != nil || isFrozen {
-		return frozen(row.Record.Database), err
+	if _, isFrozen, err := s.tx.checksums().unackedFork(row.Record.Database); err != nil || isFrozen {
+		return refusedAsFrozen(row.Record.Database), err
 	}
 
-	used, err := s.used(row)
+	used, err := s.lastUsed(row)
 	if err != nil {
 		return Result{}, err
 	}
@@ -143,21 +143,22 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 // marks the zip for erasure on all nodes.
 func (s retention) dropZip(m artifact.Manifest) error {
 	key := moduleKey(m.Module)
-	d, err := s.drop(key)
+	drop, err := s.lastDrop(key)
 	if err != nil {
 		return err
 	}
 
 	if !m.Zip.IsZero() {
-		d.zip, m.Zip = m.Zip, artifact.Ref{}
+		drop.zip, m.Zip = m.Zip, artifact.Ref{}
 	}
-	d.seq, err = s.tx.putManifest(m, false)
-	if err != nil || d.zip.IsZero() {
+	const isNew = false
+	drop.seq, err = s.tx.putManifest(m, isNew)
+	if err != nil || drop.zip.IsZero() {
 		return err
 	}
 
-	d.erase = true
-	return errors.Join(s.tx.bucket(bucketDrops).Put(key, d.encode()), s.tx.bucket(bucketRequests).Delete(key))
+	drop.erase = true
+	return errors.Join(s.tx.bucket(bucketDrops).Put(key, drop.encode()), s.tx.bucket(bucketRequests).Delete(key))
 }
 
 // applyReclaim stops nodes from erasing a dropped zip, so that it can be published again.
@@ -167,7 +168,7 @@ func (s retention) applyReclaim(m module.Version) (Result, error) {
 		return res, err
 	}
 
-	d, err := s.drop(key)
+	d, err := s.lastDrop(key)
 	if err != nil || !d.erase {
 		return Result{}, err
 	}
@@ -175,10 +176,10 @@ func (s retention) applyReclaim(m module.Version) (Result, error) {
 	return Result{}, s.tx.bucket(bucketDrops).Put(key, d.encode())
 }
 
-// admit checks whether m's zip may be published. If the zip was dropped earlier, the publisher must
-// first commit a [ReclaimCommand], and the reclaimed argument must be the seq of that drop.
-// Otherwise it must be 0.
-func (s retention) admit(m artifact.Manifest, reclaimed int64) (Result, error) {
+// checkZipAllowed checks whether m's zip may be published. If the zip was dropped earlier, the
+// publisher must first commit a [ReclaimCommand], and dropSeq must be the seq of that drop.
+// Otherwise dropSeq must be neverDropped.
+func (s retention) checkZipAllowed(m artifact.Manifest, dropSeq int64) (Result, error) {
 	if m.Zip.IsZero() {
 		return Result{}, nil
 	}
@@ -187,8 +188,8 @@ func (s retention) admit(m artifact.Manifest, reclaimed int64) (Result, error) {
 		return refusal, err
 	}
 
-	d, err := s.drop(key)
-	if err == nil && (d.erase || d.seq != reclaimed) {
+	d, err := s.lastDrop(key)
+	if err == nil && (d.erase || d.seq != dropSeq) {
 		return stale("the zip of %s was dropped while it was fetched", m.Module), nil
 	}
 	return Result{}, err
@@ -223,14 +224,14 @@ func (s retention) applyRequested(modules []module.Version) (Result, error) {
 	return Result{}, nil
 }
 
-// used returns the later of a version's last change and the last request for its zip.
-func (s retention) used(row manifestRow) (time.Time, error) {
+// lastUsed returns the later of a version's last change and the last request for its zip.
+func (s retention) lastUsed(row manifestRow) (time.Time, error) {
 	l, err := s.tx.leaf(row.seq)
 	if err != nil {
 		return time.Time{}, err
 	}
 
-	at := l.at()
+	at := l.unixMicro()
 	if v := s.tx.get(bucketRequests, l.key); len(v) == 8 {
 		at = max(at, fromBigEndian(v))
 	} else if v != nil {
@@ -239,9 +240,9 @@ func (s retention) used(row manifestRow) (time.Time, error) {
 	return time.UnixMicro(at).UTC(), nil
 }
 
-// drop returns details of the last time a version's zip was dropped from the catalog, or the zero
-// value if it never was.
-func (s retention) drop(key []byte) (dropRow, error) {
+// lastDrop returns details of the last time a version's zip was dropped from the catalog, or the
+// zero value if it never was.
+func (s retention) lastDrop(key []byte) (dropRow, error) {
 	v := s.tx.get(bucketDrops, key)
 	if v == nil {
 		return dropRow{}, nil
@@ -249,34 +250,34 @@ func (s retention) drop(key []byte) (dropRow, error) {
 	return parseDropRow(key, v)
 }
 
-func (k *checker) removalRow(key, value []byte) error {
+func (k *checker) checkRemovalRow(key, value []byte) error {
 	if _, err := parseRemoval(key, value); err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
-	// The error is ignored, because [checker.manifestRow] already reports corrupt manifests.
+	// The error is ignored, because [checker.checkManifestRow] already reports corrupt manifests.
 	if row, _, _ := k.tx.manifest(key); !row.Zip.IsZero() {
-		return k.bad("%q is removed, and its manifest has a zip", key)
+		return k.report("%q is removed, and its manifest has a zip", key)
 	}
 	return nil
 }
 
-func (k *checker) dropRow(key, value []byte) error {
+func (k *checker) checkDropRow(key, value []byte) error {
 	d, err := parseDropRow(key, value)
 	if err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 
 	row, _, err := k.tx.manifest(key)
 	contradicts := row.seq < d.seq || d.erase && !row.Zip.IsZero()
 	if err == nil && contradicts {
-		return k.bad("the drop of %q contradicts its manifest", key)
+		return k.report("the drop of %q contradicts its manifest", key)
 	}
 	return nil
 }
 
-func (k *checker) requestRow(key, value []byte) error {
+func (k *checker) checkRequestRow(key, value []byte) error {
 	if len(value) != 8 || k.tx.bucket(bucketManifests).Get(key) == nil {
-		return k.bad("last request of %q: malformed row", key)
+		return k.report("last request of %q: malformed row", key)
 	}
 	return nil
 }

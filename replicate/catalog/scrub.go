@@ -3,13 +3,23 @@ package catalog
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
 
 	"modmirror/mirror/artifact"
 )
+
+// Scrub checks the catalog of a running node, using at most a quarter of one core. It reports
+// damage in the log and by [DB.Damaged]. An error means that it could not read the catalog.
+func (c *Reader) Scrub(ctx context.Context) error {
+	err := c.scrub(ctx)
+	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrUnavailable) {
+		return err
+	}
+	c.damage.report(fmt.Errorf("check of the catalog: %w", err))
+	return nil
+}
 
 // A scrub checks every row of the catalog while the node is running, since doing so at startup
 // would take too long. Corruption can make a row unreachable, so that its version appears not to
@@ -21,14 +31,15 @@ import (
 type scrub struct {
 	*checker
 	catalog *Reader
-	// began is the value of catalog.generation at the start of the scrub. If that changes, the file
-	// has been replaced and the scrub must start over.
-	began uint64
+	// generation is the value of catalog.generation at the start of the scrub. If that changes, the
+	// file has been replaced and the scrub must start over.
+	generation uint64
+	problems   int // number of problems found so far
 }
 
 const (
-	scrubRows = 512
-	scrubRest = 3 // after each batch, sleep this many times as long as the batch took
+	scrubBatchRows   = 512
+	scrubSleepFactor = 3 // after each batch, sleep this many times as long as the batch took
 )
 
 // errReplaced means that a snapshot has replaced the catalog, so the scrub must start again.
@@ -37,18 +48,8 @@ var errReplaced = errors.New("the catalog was replaced")
 // scrub runs until it finishes or ctx is cancelled. It reports problems to c.damage.
 func (c *Reader) scrub(ctx context.Context) error {
 	for {
-		problems := 0
-		s := &scrub{catalog: c, began: c.generation.Load()}
-		s.checker = &checker{ctx: ctx, each: s.rows, yield: func(err error) bool {
-			problems++
-			if !errors.Is(err, errInlineDamaged) {
-				// Format the cause with %v rather than %w, so that the result matches only
-				// ErrDamaged.
-				err = fmt.Errorf("%v: %w", err, artifact.ErrDamaged)
-			}
-			c.damage.found(err)
-			return problems < maxProblems
-		}}
+		s := &scrub{catalog: c, generation: c.generation.Load()}
+		s.checker = &checker{ctx: ctx, forEachRow: s.walkRows, yield: s.recordProblem}
 
 		err := s.run()
 		if errors.Is(err, errReplaced) {
@@ -64,16 +65,31 @@ func (c *Reader) scrub(ctx context.Context) error {
 // maxProblems is how many problems a scrub reports before it leaves the rest to fsck.
 const maxProblems = 10
 
+// recordProblem adds err to the catalog's damage log, and reports whether the scrub should go on.
+func (s *scrub) recordProblem(err error) bool {
+	s.problems++
+	if !errors.Is(err, errInlineDamaged) {
+		// Format the cause with %v rather than %w, so that the result matches only ErrDamaged.
+		err = fmt.Errorf("%v: %w", err, artifact.ErrDamaged)
+	}
+	s.catalog.damage.report(err)
+	return s.problems < maxProblems
+}
+
 func (s *scrub) run() error {
 	var want compactTree
-	checks := []check{
-		{bucketKeys, s.key}, {bucketHeads, s.treeHead}, {bucketManifests, s.manifestRow}, {bucketConflicts, s.conflict},
-		{bucketForks, s.fork}, {bucketListings, s.listingRow},
+	checks := []bucketCheck{
+		{bucketKeys, s.checkKeyRow},
+		{bucketHeads, s.checkHeadRow},
+		{bucketManifests, s.checkManifestRow},
+		{bucketConflicts, s.checkConflictRow},
+		{bucketForks, s.checkForkRow},
+		{bucketListings, s.checkListingRow},
 	}
-	err := s.catalog.View(func(st Tx) (err error) {
-		s.tx = st
+	err := s.catalog.View(func(tx Tx) (err error) {
+		s.tx = tx
 		checks = append(checks, s.levelChecks()...)
-		want, err = st.merkle()
+		want, err = tx.merkle()
 		return err
 	})
 	if err != nil {
@@ -81,34 +97,34 @@ func (s *scrub) run() error {
 	}
 
 	for _, check := range checks {
-		if err := s.rows(check.bucket, check.row); err != nil {
+		if err := s.walkRows(check.bucket, check.row); err != nil {
 			return err
 		}
 	}
 
-	tree, _, err := s.leaves(want.size)
+	tree, _, err := s.checkLeaves(want.size)
 	if err != nil {
 		return err
 	}
 	if !bytes.Equal(tree.encode(), want.encode()) {
-		return s.bad("Merkle tree: %d leaves have the root %v, the catalog says %d and %v",
+		return s.report("Merkle tree: %d leaves have the root %v, the catalog says %d and %v",
 			tree.size, tree.root(), want.size, want.root())
 	}
 	return nil
 }
 
-// rows is like [checker.rows], but uses short transactions and sleeps between them.
-func (s *scrub) rows(bucket []byte, row func(key, value []byte) error) error {
+// walkRows is like [checker.walkRows], but uses short transactions and sleeps between them.
+func (s *scrub) walkRows(bucket []byte, row func(key, value []byte) error) error {
 	var after []byte
 	for {
 		var more bool
 		begin := time.Now()
-		err := s.catalog.View(func(st Tx) (err error) {
-			if s.began != s.catalog.generation.Load() {
+		err := s.catalog.View(func(tx Tx) (err error) {
+			if s.generation != s.catalog.generation.Load() {
 				return errReplaced
 			}
-			s.tx = st
-			after, more, err = st.scan(bucket, after, scrubRows, row)
+			s.tx = tx
+			after, more, err = tx.scan(bucket, after, scrubBatchRows, row)
 			return err
 		})
 		if err != nil || !more {
@@ -116,78 +132,9 @@ func (s *scrub) rows(bucket []byte, row func(key, value []byte) error) error {
 		}
 
 		select {
-		case <-time.After(scrubRest * time.Since(begin)):
+		case <-time.After(scrubSleepFactor * time.Since(begin)):
 		case <-s.ctx.Done():
 			return s.ctx.Err()
 		}
 	}
-}
-
-// scan passes the callback up to n rows that follow the given key. It returns the last key visited,
-// and whether more rows remain.
-func (s rows) scan(bucket, after []byte, n int, row func(key, value []byte) error) (last []byte, more bool, err error) {
-	c := s.bucket(bucket).Cursor()
-	k, v := c.Seek(after)
-	if after != nil && bytes.Equal(k, after) {
-		k, v = c.Next()
-	}
-
-	for ; k != nil && n > 0; k, v = c.Next() {
-		if err := row(k, v); err != nil {
-			return after, false, err
-		}
-		after = bytes.Clone(k)
-		n--
-	}
-	return after, k != nil, nil
-}
-
-// errEndScan ends a scan early.
-var errEndScan = errors.New("end of the scan")
-
-// leaves rebuilds the Merkle tree from its first n leaves. It checks that each leaf has a manifest
-// and that the timestamps are in order.
-func (k *checker) leaves(n int64) (tree compactTree, last leaf, err error) {
-	err = k.each(bucketLeaves, func(key, value []byte) error {
-		seq := tree.size
-		if seq == n {
-			return errEndScan
-		}
-
-		l, err := parseLeaf(key, value)
-		if err != nil || l.seq != seq {
-			return k.bad("leaf %x of the Merkle tree: malformed or out of order, expected %d (%v)", key, seq, err)
-		}
-		tree.add(l.hash)
-
-		before := last
-		last = leaf{seq: seq, stamp: bytes.Clone(l.stamp)}
-		if err := last.follows(before); err != nil && seq > 0 {
-			if err := k.bad("leaf %d of the Merkle tree: %w", seq, err); err != nil {
-				return err
-			}
-		}
-
-		// Only the seq at the start of the manifest's row is needed. The rest was checked before.
-		newest, n := binary.Uvarint(k.tx.bucket(bucketManifests).Get(l.key))
-		if n <= 0 || int64(newest) < seq {
-			return k.bad("leaf %d of the Merkle tree names %q, whose manifest is missing or older", seq, l.key)
-		}
-		return nil
-	})
-	if errors.Is(err, errEndScan) {
-		err = nil
-	}
-	return tree, last, err
-}
-
-// Scrub checks the catalog of a running node, using at most a quarter of one core. It reports
-// damage in the log and by [DB.Damaged]. An error means that it could not read the catalog.
-func (c *Reader) Scrub(ctx context.Context) error {
-	err := c.scrub(ctx)
-	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrUnavailable) {
-		return err
-	}
-	c.damage.found(fmt.Errorf("check of the catalog: %w", err))
-	return nil
 }

@@ -50,7 +50,7 @@ func TestScrubInParts(t *testing.T) {
 	m, _ := fullMachine(t)
 	path := func(i int) string { return fmt.Sprintf("example.com/m%04d", i) }
 	var cmds []Command
-	for i := range 2*scrubRows + 10 {
+	for i := range 2*scrubBatchRows + 10 {
 		cmds = append(cmds, ListingCommand{artifact.Listing{Path: path(i), Versions: []string{"v1.0.0"}, Listed: time.Unix(1, 0)}})
 	}
 	m.apply(cmds...)
@@ -58,7 +58,7 @@ func TestScrubInParts(t *testing.T) {
 		t.Fatalf("scrub of a healthy catalog: %v, %v", err, m.catalog.damage.err())
 	}
 	if err := m.catalog.Update(func(s Tx) error {
-		return s.bucket(bucketListings).Put([]byte(path(2*scrubRows+1)), []byte("x"))
+		return s.bucket(bucketListings).Put([]byte(path(2*scrubBatchRows+1)), []byte("x"))
 	}); err != nil {
 		t.Fatal(err)
 	}

@@ -59,12 +59,12 @@ func (u *Unsealer) Write(p []byte) (int, error) {
 	}
 
 	u.tail = append(u.tail, p...)
-	if more := len(u.tail) - sha256.Size; more > 0 {
-		u.sum.Write(u.tail[:more])
-		if _, err := u.To.Write(u.tail[:more]); err != nil {
+	if excess := len(u.tail) - sha256.Size; excess > 0 {
+		u.sum.Write(u.tail[:excess])
+		if _, err := u.To.Write(u.tail[:excess]); err != nil {
 			return 0, err
 		}
-		u.tail = append(u.tail[:0], u.tail[more:]...)
+		u.tail = append(u.tail[:0], u.tail[excess:]...)
 	}
 	return n, nil
 }

@@ -16,7 +16,11 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Rows of bucketSites, each with a checksum:
+// A cluster can pass its rules, such as the policy and the removed versions, to other mirrors,
+// called sites. This file stores the key with which a cluster signs its rules, and the signed rules
+// that it has adopted from another cluster.
+
+// Keys in bucketSites. Each value consists of two strings and a checksum:
 //
 //	key    strings signer key and verifier key
 //	rules  strings statement and body
@@ -79,7 +83,7 @@ func (c SigningKeyCommand) encode(b []byte) ([]byte, error) {
 
 func decodeSigningKey(d *artifact.Decoder) SigningKeyCommand {
 	return SigningKeyCommand{
-		SigningKey: SigningKey{d.Text(), d.Text()},
+		SigningKey: SigningKey{Signer: d.Text(), Verifier: d.Text()},
 		Replaces:   d.Text(),
 		Time:       time.Unix(0, d.Int()).UTC(),
 		By:         d.Text(),
@@ -104,13 +108,13 @@ func (a Adopted) append(b []byte) []byte {
 }
 
 func decodeAdopted(d *artifact.Decoder) Adopted {
-	return Adopted{bytes.Clone(d.Bytes()), bytes.Clone(d.Bytes())}
+	return Adopted{Statement: bytes.Clone(d.Bytes()), Body: bytes.Clone(d.Bytes())}
 }
 
 func (k SigningKey) check() error {
-	signer, errSigner := note.NewSigner(k.Signer)
-	verifier, errVerifier := note.NewVerifier(k.Verifier)
-	if errSigner != nil || errVerifier != nil || signer.KeyHash() != verifier.KeyHash() {
+	signer, signerErr := note.NewSigner(k.Signer)
+	verifier, verifierErr := note.NewVerifier(k.Verifier)
+	if signerErr != nil || verifierErr != nil || signer.KeyHash() != verifier.KeyHash() {
 		return errors.New("the two parts of the signing key are no pair")
 	}
 	return nil
@@ -143,11 +147,11 @@ func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
 		return stale("another signing key was made meanwhile"), nil
 	}
 
-	act := Audit{Time: c.Time, Actor: c.By, Action: "signing-key make", Reason: c.Verifier}
+	entry := Audit{Time: c.Time, Actor: c.By, Action: "signing-key make", Reason: c.Verifier}
 	if c.Replaces != "" {
-		act.Action = "signing-key replace"
+		entry.Action = "signing-key replace"
 	}
-	if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
+	if res, err := s.tx.applyAudit(entry); err != nil || res.Err != nil {
 		return res, err
 	}
 	return Result{Retention: true}, s.put(keySigning, c.SigningKey.append(nil))
@@ -184,8 +188,8 @@ func parseSigningKey(row []byte) (SigningKey, error) {
 		return SigningKey{}, nil
 	}
 
-	d := checksummed(keySigning, row)
-	k := SigningKey{d.Text(), d.Text()}
+	d := verifyChecksum(keySigning, row)
+	k := SigningKey{Signer: d.Text(), Verifier: d.Text()}
 	if err := errors.Join(d.End(), k.check()); err != nil {
 		return SigningKey{}, damaged(err, "signing key")
 	}
@@ -197,7 +201,7 @@ func parseAdopted(row []byte) (Adopted, error) {
 		return Adopted{}, nil
 	}
 
-	d := checksummed(keyAdopted, row)
+	d := verifyChecksum(keyAdopted, row)
 	a := decodeAdopted(&d)
 	if err := errors.Join(d.End(), a.check()); err != nil {
 		return Adopted{}, damaged(err, "adopted rules")
@@ -205,7 +209,7 @@ func parseAdopted(row []byte) (Adopted, error) {
 	return a, nil
 }
 
-func (k *checker) siteRow(key, value []byte) (err error) {
+func (k *checker) checkSiteRow(key, value []byte) (err error) {
 	switch {
 	case bytes.Equal(key, keySigning):
 		_, err = parseSigningKey(value)
@@ -215,27 +219,27 @@ func (k *checker) siteRow(key, value []byte) (err error) {
 		err = damaged(errors.New("unknown key"), "row %.100q about other sites", key)
 	}
 	if err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 	return nil
 }
 
 // Sites reads the state that a cluster needs in order to exchange rules with other sites.
-type Sites struct{ c *Reader }
+type Sites struct{ reader *Reader }
 
 // Sites returns the reader of the signing key and the adopted rules.
 func (c *Reader) Sites() Sites { return Sites{c} }
 
 // Epoch returns a counter that increases whenever the signing key, the adopted rules or the
 // [Decisions] change. It is the same counter as [Retention.Epoch].
-func (r Sites) Epoch() uint64 { return r.c.Retention().Epoch() }
+func (r Sites) Epoch() uint64 { return r.reader.Retention().Epoch() }
 
 // SigningKey returns the signing key, which is zero if the cluster has none, and the cluster's id
 // and log index.
 func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err error) {
-	err = r.c.Read(ctx, func(s Tx) error {
-		at = positionOf(s)
-		k, err = sites{s}.key()
+	err = r.reader.Read(ctx, func(tx Tx) error {
+		at = positionOf(tx)
+		k, err = sites{tx}.key()
 		return err
 	})
 	return k, at, err
@@ -243,8 +247,8 @@ func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err e
 
 // Adopted returns the adopted rules. They are zero if there are none.
 func (r Sites) Adopted(ctx context.Context) (a Adopted, err error) {
-	err = r.c.Read(ctx, func(s Tx) error {
-		a, err = sites{s}.adopted()
+	err = r.reader.Read(ctx, func(tx Tx) error {
+		a, err = sites{tx}.adopted()
 		return err
 	})
 	return a, err
@@ -256,9 +260,9 @@ type Position struct {
 	Index   uint64
 }
 
-func positionOf(s Tx) Position {
-	index, _ := s.Applied()
-	return Position{s.Cluster(), index}
+func positionOf(tx Tx) Position {
+	index, _ := tx.Applied()
+	return Position{Cluster: tx.Cluster(), Index: index}
 }
 
 // Decisions holds the catalog state that determines which versions are refused or allowed.
@@ -272,36 +276,35 @@ type Decisions struct {
 // Decisions returns the current decisions and Raft log position. Other sites use the position to
 // determine which rules are newer, so both are read in one transaction.
 func (r Sites) Decisions(ctx context.Context) (d Decisions, at Position, err error) {
-	err = r.c.Read(ctx, func(s Tx) error {
-		at = positionOf(s)
+	err = r.reader.Read(ctx, func(tx Tx) error {
+		at = positionOf(tx)
 		d = Decisions{Ownership: map[module.Version]artifact.Ownership{}}
-		d.Policy, err = s.retention().policy(0)
+		var policyErr error
+		d.Policy, policyErr = tx.retention().policy(currentPolicy)
 
-		return errors.Join(err,
-			s.eachRow(bucketRemovals, func(k, v []byte) error {
-				removal, err := parseRemoval(k, v)
-				d.Removals = append(d.Removals, removal)
-				return err
-			}),
-			s.eachRow(bucketBlocks, func(k, v []byte) error {
-				block, err := parseBlock(k, v)
-				d.Blocks = append(d.Blocks, block)
-				return err
-			}),
-			s.eachRow(bucketOwnership, func(k, v []byte) (err error) {
-				path, version, _ := strings.Cut(string(k), "@")
-				d.Ownership[module.Version{Path: path, Version: version}], err = parseOwnership(k, v)
-				return err
-			}))
+		removalsErr := tx.eachRow(bucketRemovals, d.addRemoval)
+		blocksErr := tx.eachRow(bucketBlocks, d.addBlock)
+		ownershipErr := tx.eachRow(bucketOwnership, d.addOwnership)
+		return errors.Join(policyErr, removalsErr, blocksErr, ownershipErr)
 	})
 	return d, at, err
 }
 
-// eachRow calls f for each row in a bbolt bucket. It does nothing if the bucket does not exist at
-// the current feature level.
-func (s rows) eachRow(bucket []byte, f func(k, v []byte) error) error {
-	if b := s.bucket(bucket); b != nil {
-		return b.ForEach(f)
-	}
-	return nil
+func (d *Decisions) addRemoval(key, value []byte) error {
+	removal, err := parseRemoval(key, value)
+	d.Removals = append(d.Removals, removal)
+	return err
+}
+
+func (d *Decisions) addBlock(key, value []byte) error {
+	block, err := parseBlock(key, value)
+	d.Blocks = append(d.Blocks, block)
+	return err
+}
+
+func (d *Decisions) addOwnership(key, value []byte) error {
+	path, version, _ := strings.Cut(string(key), "@")
+	ownership, err := parseOwnership(key, value)
+	d.Ownership[module.Version{Path: path, Version: version}] = ownership
+	return err
 }

@@ -373,7 +373,7 @@ func (r *run) logs() map[string][]string {
 			return nil
 		}
 		return s.bucket(bucketLog).ForEach(func(k, v []byte) error {
-			if bytes.Equal(k, keyLogEnd) {
+			if bytes.Equal(k, keyLogMeta) {
 				return nil
 			}
 			log := s.ownDB().logName()
@@ -394,7 +394,7 @@ func (r *run) forks() map[string]map[string]bool {
 	r.View(func(s Tx) error {
 		for db := range r.model.keys {
 			all[db] = map[string]bool{}
-			if err := s.checksums().forks(db, func(_ []byte, row forkRow) error {
+			if err := s.checksums().eachFork(db, func(_ []byte, row forkRow) error {
 				a, b := r.model.w.treeOf(r.t, row.A), r.model.w.treeOf(r.t, row.B)
 				if a.n == b.n && a.history > b.history {
 					a, b = b, a

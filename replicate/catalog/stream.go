@@ -38,12 +38,17 @@ func (c *Reader) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error)
 		return nil, nil, errClosed
 	}
 
-	tx, err := c.db.Begin(false)
+	const writable = false
+	tx, err := c.db.Begin(writable)
 	if err != nil {
 		return nil, nil, err
 	}
 	var meta *raft.SnapshotMeta
-	if err := Safely(true, func() error { meta = newTx(tx).Snapshot(); return nil }); err != nil {
+	err = Safely(recoverAllPanics, func() error {
+		meta = newTx(tx).Snapshot()
+		return nil
+	})
+	if err != nil {
 		return nil, nil, errors.Join(err, tx.Rollback())
 	}
 	meta.Size += streamSealLen
@@ -84,7 +89,7 @@ func (c *DB) EndStreams() {
 // synced to disk. After a crash or an error, either the old or the new catalog is in place. Reads
 // and transfers keep using the old file in the meantime, so they do not wait for the disk.
 func (c *DB) Replace(path string) error {
-	db, err := OpenBolt(path, *catalogOptions(false))
+	db, err := OpenBolt(path, *catalogOptions(openReadWrite))
 	if err != nil {
 		return err
 	}
@@ -108,8 +113,8 @@ func (c *DB) Replace(path string) error {
 
 // swap waits for all readers, installs db, and returns the database that the caller must close.
 func (c *DB) swap(db *bbolt.DB) (old *bbolt.DB, err error) {
-	c.writing.Lock()
-	defer c.writing.Unlock()
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.db == nil {
@@ -122,23 +127,23 @@ func (c *DB) swap(db *bbolt.DB) (old *bbolt.DB, err error) {
 }
 
 // Snapshot returns the Raft snapshot metadata for the catalog, leaving the ID empty.
-func (s Tx) Snapshot() *raft.SnapshotMeta {
-	m := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Size: s.bolt.Size()}
-	m.Index, m.Term = s.Applied()
-	m.Configuration, m.ConfigurationIndex = s.Members()
+func (tx Tx) Snapshot() *raft.SnapshotMeta {
+	m := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Size: tx.bolt.Size()}
+	m.Index, m.Term = tx.Applied()
+	m.Configuration, m.ConfigurationIndex = tx.Members()
 	return m
 }
 
 // AdvanceTo sets the applied index and the members to those of meta, without applying entries. It
 // returns ErrNoChange if the catalog is that far already.
-func (s Tx) AdvanceTo(meta raft.SnapshotMeta) error {
-	if index, _ := s.Applied(); index >= meta.Index {
+func (tx Tx) AdvanceTo(meta raft.SnapshotMeta) error {
+	if index, _ := tx.Applied(); index >= meta.Index {
 		return ErrNoChange
 	}
-	if _, index := s.Members(); index < meta.ConfigurationIndex {
-		if err := s.setMembers(meta.ConfigurationIndex, raft.EncodeConfiguration(meta.Configuration)); err != nil {
+	if _, index := tx.Members(); index < meta.ConfigurationIndex {
+		if err := tx.setMembers(meta.ConfigurationIndex, raft.EncodeConfiguration(meta.Configuration)); err != nil {
 			return err
 		}
 	}
-	return s.setApplied(meta.Index, meta.Term)
+	return tx.setApplied(meta.Index, meta.Term)
 }

@@ -4,11 +4,8 @@ import (
 	"bytes"
 	"crypto/rand"
 	"crypto/sha256"
-	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"fmt"
-	"io/fs"
 	"math"
 	"regexp"
 	"strings"
@@ -57,10 +54,10 @@ const (
 	MaxUsed = 4096
 )
 
-const tokenMark = "mmt_"
+const tokenPrefix = "mmt_"
 
 // IsToken reports whether a credential has the form of a token's secret.
-func IsToken(credential string) bool { return strings.HasPrefix(credential, tokenMark) }
+func IsToken(credential string) bool { return strings.HasPrefix(credential, tokenPrefix) }
 
 // TokenID returns the ID of the CI token with the given name.
 func TokenID(name string) string {
@@ -78,7 +75,7 @@ func (t Token) ID() string {
 
 // NewSecret returns a new secret for the CI token t, and sets the hash of t.
 func (t *Token) NewSecret() string {
-	secret := tokenMark + t.ID() + "_" + rand.Text()
+	secret := tokenPrefix + t.ID() + "_" + rand.Text()
 	t.Hash = sha256.Sum256([]byte(secret))
 	return secret
 }
@@ -86,7 +83,7 @@ func (t *Token) NewSecret() string {
 // Expired reports whether t has expired at the given time.
 func (t Token) Expired(now time.Time) bool { return !t.Expires.IsZero() && !now.Before(t.Expires) }
 
-var validToken = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._@+-]*[A-Za-z0-9])?$`)
+var validTokenName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._@+-]*[A-Za-z0-9])?$`)
 
 // Check returns an error that matches [artifact.ErrPolicy] if t is malformed.
 func (t Token) Check() error {
@@ -94,8 +91,9 @@ func (t Token) Check() error {
 		return fmt.Errorf(format+": %w", append(args, artifact.ErrPolicy)...)
 	}
 
-	switch read := strings.Join(t.Read, ","); {
-	case !validToken.MatchString(t.Name) || len(t.Name) > maxTokenName:
+	read := strings.Join(t.Read, ",")
+	switch {
+	case !validTokenName.MatchString(t.Name) || len(t.Name) > maxTokenName:
 		return refuse("a token's name %.100q: want at most %d letters, digits, and . _ @ + - between them",
 			t.Name, maxTokenName)
 	case len(read) > maxTokenRead || !arePlainPatterns(t.Read):
@@ -160,9 +158,11 @@ func appendToken(b []byte, t Token) ([]byte, error) {
 
 	b = artifact.AppendString(append(b, rowFormat), t.Name)
 	b = append(b, t.Hash[:]...)
-	b = append(appendStrings(b, t.Read), t.role())
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(t.Created.UnixNano())), uint64(expires))
-	return binary.AppendUvarint(artifact.AppendString(b, t.By), uint64(used)), nil
+	b = appendStrings(b, t.Read)
+	b = append(b, t.role())
+	b = appendInts(b, t.Created.UnixNano(), expires)
+	b = artifact.AppendString(b, t.By)
+	return appendInts(b, used), nil
 }
 
 const secondsPerDay = 24 * 60 * 60
@@ -200,7 +200,7 @@ func parseToken(id, row []byte) (Token, error) {
 		return Token{}, err
 	}
 
-	if again, err := appendToken(nil, t); err != nil || !bytes.Equal(again, row) || t.ID() != string(id) {
+	if reencoded, err := appendToken(nil, t); err != nil || !bytes.Equal(reencoded, row) || t.ID() != string(id) {
 		return Token{}, fmt.Errorf("not in canonical form (%v)", err)
 	}
 	return t, t.Check()
@@ -226,115 +226,19 @@ func (s tokens) anyToken(id string) (t Token, ok bool, err error) {
 	if ok || err != nil {
 		return t, ok, err
 	}
-	return owned(s).token(id)
+	return ownedTokens(s).token(id)
 }
 
 // put writes a token of any kind.
 func (s tokens) put(t Token) error {
 	if t.Kind != CI {
-		return owned(s).put(t)
+		return ownedTokens(s).put(t)
 	}
 	row, err := appendToken(nil, t)
 	if err != nil {
 		return err
 	}
 	return s.tx.bucket(bucketTokens).Put([]byte(t.ID()), row)
-}
-
-type (
-	// TokenCommand adds a token, or replaces one that is expired.
-	TokenCommand struct{ Token }
-
-	// RevokeCommand removes a token.
-	RevokeCommand struct {
-		ID string
-		At time.Time // according to the proposer's clock
-		By string
-	}
-
-	// UsedCommand records that the listed tokens were used on the given day.
-	UsedCommand struct {
-		Day int64 // days since 1970
-		IDs []string
-	}
-)
-
-func (RevokeCommand) kind() byte { return kindRevoke }
-func (UsedCommand) kind() byte   { return kindUsed }
-
-func (c TokenCommand) kind() byte {
-	if c.Edge {
-		return kindEdgeToken
-	}
-	return kindToken
-}
-
-func (c TokenCommand) encode(b []byte) ([]byte, error) { return appendToken(b, c.Token) }
-
-func (c RevokeCommand) encode(b []byte) ([]byte, error) {
-	if !isEncodable(c.At) {
-		return nil, fmt.Errorf("revocation of %q: time out of range", c.ID)
-	}
-	return artifact.AppendString(binary.AppendUvarint(artifact.AppendString(b, c.ID), uint64(c.At.UnixNano())), c.By), nil
-}
-
-// NewUsed returns the command that records a use of at most [MaxUsed] tokens.
-func NewUsed(at time.Time, ids []string) UsedCommand {
-	return UsedCommand{Day: at.Unix() / secondsPerDay, IDs: ids}
-}
-
-func (c UsedCommand) encode(b []byte) ([]byte, error) {
-	if c.Day < 0 || len(c.IDs) > MaxUsed {
-		return nil, errors.New("use of tokens out of range")
-	}
-	return appendStrings(appendInts(b, c.Day), c.IDs), nil
-}
-
-func decodeRevoke(d *artifact.Decoder) RevokeCommand {
-	return RevokeCommand{ID: d.Text(), At: time.Unix(0, d.Int()).UTC(), By: d.Text()}
-}
-
-func decodeUsed(d *artifact.Decoder) UsedCommand {
-	return UsedCommand{Day: d.Int(), IDs: decodeStrings(d, MaxUsed, "tokens")}
-}
-
-// applyToken adds a token and its audit row.
-func (s tokens) applyToken(t Token) (Result, error) {
-	if err := t.Check(); err != nil {
-		return Result{Err: err}, nil
-	}
-	if s.tx.Level() < privateLevel {
-		return refused("tokens need feature level %d", privateLevel), nil
-	}
-	if t.Edge && s.tx.Level() < siteLevel {
-		return refused("tokens for edges need feature level %d", siteLevel), nil
-	}
-
-	t.Used = time.Time{}
-	old, ok, err := s.token(t.ID())
-	switch {
-	case err != nil:
-		return Result{}, err
-	case ok && old.Hash == t.Hash:
-		// This exact token already exists, so the command is a retry.
-		return Result{}, nil
-	case ok && !old.Expired(t.Created):
-		return denied("there is a token %s already; choose another name, or revoke it first", old.Name), nil
-	}
-
-	if err := owned(s).deleteAll(t.Holder()); err != nil {
-		return Result{}, err
-	}
-	row, err := appendToken(nil, t)
-	if err != nil {
-		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrRefused)}, nil
-	}
-	if err := s.tx.bucket(bucketTokens).Put([]byte(t.ID()), row); err != nil {
-		return Result{}, err
-	}
-
-	reason := t.Name + " " + t.auditedRights()
-	return owned(s).audit(Audit{Time: t.Created, Actor: t.By, Action: "token add", Reason: reason})
 }
 
 // Rights describes the rights and the expiry of t.
@@ -349,18 +253,18 @@ func (t Token) Rights() string {
 // because all releases must write identical rows.
 func (t Token) auditedRights() string { return t.rights(", administers tokens") }
 
-func (t Token) rights(admin string) string {
-	words := "reads public modules only"
+func (t Token) rights(adminText string) string {
+	text := "reads public modules only"
 	if len(t.Read) > 0 {
-		words = "reads " + strings.Join(t.Read, ", ")
+		text = "reads " + strings.Join(t.Read, ", ")
 	}
 	if t.Admin {
-		words += admin
+		text += adminText
 	}
 	if t.Edge {
-		words += ", is for an edge"
+		text += ", is for an edge"
 	}
-	return words + ", " + t.expiry()
+	return text + ", " + t.expiry()
 }
 
 func (t Token) expiry() string {
@@ -370,66 +274,9 @@ func (t Token) expiry() string {
 	return "expires " + t.Expires.UTC().Format(time.RFC3339)
 }
 
-// applyRevoke removes a token. It recognizes a retried command by its entry in the audit log.
-func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
-	if s.tx.Level() < privateLevel {
-		return refused("tokens need feature level %d", privateLevel), nil
-	}
-
-	t, ok, err := s.token(c.ID)
-	if err != nil {
-		return Result{}, err
-	}
-	if !ok {
-		all, err := s.tx.audits()
-		for _, a := range all {
-			if a.Action == actionRevoke && a.Time.Equal(c.At) && a.Actor == c.By {
-				return Result{}, err
-			}
-		}
-		return Result{Err: fmt.Errorf("token %.100q: %w", c.ID, fs.ErrNotExist)}, err
-	}
-
-	a := Audit{Time: c.At, Actor: c.By, Action: actionRevoke, Reason: t.Name}
-	if err := a.Check(); err != nil {
-		return Result{Err: err}, nil
-	}
-
-	if err := s.tx.bucket(bucketTokens).Delete([]byte(c.ID)); err != nil {
-		return Result{}, err
-	}
-	if err := owned(s).deleteAll(t.Holder()); err != nil {
-		return Result{}, err
-	}
-	return owned(s).audit(a)
-}
-
-// actionRevoke is the [Audit.Action] for revoking a token.
-const actionRevoke = "token revoke"
-
-// applyUsed records the last use of tokens. It skips those that were revoked meanwhile.
-func (s tokens) applyUsed(c UsedCommand) (Result, error) {
-	for _, id := range c.IDs {
-		t, ok, err := s.anyToken(id)
-		if err != nil {
-			return Result{}, err
-		}
-		used := time.Unix(c.Day*secondsPerDay, 0).UTC()
-		if !ok || c.Day >= 1<<32 || !used.After(t.Used) {
-			continue
-		}
-
-		t.Used = used
-		if err := s.put(t); err != nil {
-			return Result{}, err
-		}
-	}
-	return Result{}, nil
-}
-
-func (k *checker) tokenRow(id, row []byte) error {
+func (k *checker) checkTokenRow(id, row []byte) error {
 	if _, err := parseToken(id, row); err != nil {
-		return k.bad("token %q: %w", id, err)
+		return k.report("token %q: %w", id, err)
 	}
 	return nil
 }

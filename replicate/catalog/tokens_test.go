@@ -46,7 +46,7 @@ func TestTokens(t *testing.T) {
 	if got, err := m.catalog.TokenOf(t.Context(), secret); err != nil || !reflect.DeepEqual(got, ci) {
 		t.Errorf("TokenOf() = %+v, %v, want %+v", got, err, ci)
 	}
-	for _, wrong := range []string{"", "mmt_", secret[:len(secret)-1], secret + "x", strings.ToLower(secret), tokenMark + TokenID("other") + "_x", tokenMark + ci.ID() + "_", "mmt_\x00_", "x" + secret} {
+	for _, wrong := range []string{"", "mmt_", secret[:len(secret)-1], secret + "x", strings.ToLower(secret), tokenPrefix + TokenID("other") + "_x", tokenPrefix + ci.ID() + "_", "mmt_\x00_", "x" + secret} {
 		if got, err := m.catalog.TokenOf(t.Context(), wrong); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("TokenOf(%q) = %+v, %v", wrong, got, err)
 		}
@@ -106,7 +106,7 @@ func TestTokenRefused(t *testing.T) {
 	if all, err := old.catalog.Tokens(t.Context()); err != nil || all != nil {
 		t.Errorf("Tokens() at an older level = %v, %v", all, err)
 	}
-	if _, err := old.catalog.TokenOf(t.Context(), tokenMark+TokenID("ci")+"_x"); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := old.catalog.TokenOf(t.Context(), tokenPrefix+TokenID("ci")+"_x"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("TokenOf() at an older level: %v", err)
 	}
 	m := tokenMachine(t)

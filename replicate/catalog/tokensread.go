@@ -15,18 +15,18 @@ var errNoToken = fmt.Errorf("token: %w", fs.ErrNotExist)
 // TokenOf returns the token with the given secret, even if it has expired. If there is none, the
 // error matches [fs.ErrNotExist].
 func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error) {
-	id, _, ok := strings.Cut(strings.TrimPrefix(secret, tokenMark), "_")
+	id, _, ok := strings.Cut(strings.TrimPrefix(secret, tokenPrefix), "_")
 	wellFormed := len(id) == len(TokenID("")) || IsOwnedSecret(secret)
 	if !ok || !IsToken(secret) || !wellFormed {
 		return Token{}, errNoToken
 	}
 
 	hash := sha256.Sum256([]byte(secret))
-	err = c.Read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(tx Tx) error {
 		// Try both possible IDs. A CI token's ID is embedded in its secret, while other tokens
 		// derive their ID from the secret's hash.
 		for _, id := range []string{id, HashID(hash)} {
-			found, ok, err := tokens{s}.anyToken(id)
+			found, ok, err := tokens{tx}.anyToken(id)
 			if err != nil || ok && subtle.ConstantTimeCompare(hash[:], found.Hash[:]) == 1 {
 				t = found
 				return err
@@ -40,9 +40,9 @@ func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error
 // TokenByID returns the token with the given ID, whatever its kind. If there is none, the error
 // matches [fs.ErrNotExist].
 func (c *Reader) TokenByID(ctx context.Context, id string) (t Token, err error) {
-	err = c.Read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(tx Tx) error {
 		var ok bool
-		t, ok, err = tokens{s}.anyToken(id)
+		t, ok, err = tokens{tx}.anyToken(id)
 		if err == nil && !ok {
 			return errNoToken
 		}
@@ -53,19 +53,20 @@ func (c *Reader) TokenByID(ctx context.Context, id string) (t Token, err error) 
 
 // Tokens returns all CI tokens, including expired ones, sorted by ID.
 func (c *Reader) Tokens(ctx context.Context) (all []Token, err error) {
-	err = c.Read(ctx, func(s Tx) error { return tokens{s}.each(false, func(t Token) { all = append(all, t) }) })
+	add := func(t Token) { all = append(all, t) }
+	err = c.Read(ctx, func(tx Tx) error { return tokens{tx}.eachInBucket(bucketTokens, parseToken, add) })
 	return all, err
 }
 
 // EachToken calls f for the tokens of all kinds, CI tokens first. f must not block.
 func (c *Reader) EachToken(ctx context.Context, f func(Token)) error {
-	return c.Read(ctx, func(s Tx) error { return tokens{s}.each(true, f) })
+	return c.Read(ctx, func(tx Tx) error { return tokens{tx}.each(f) })
 }
 
 // OwnedTokens returns the tokens of owner, oldest first.
 func (c *Reader) OwnedTokens(ctx context.Context, owner string) (all []Token, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		all, err = owned{s}.of(owner)
+	err = c.Read(ctx, func(tx Tx) error {
+		all, err = ownedTokens{tx}.byOwner(owner)
 		return err
 	})
 	return all, err
@@ -74,36 +75,33 @@ func (c *Reader) OwnedTokens(ctx context.Context, owner string) (all []Token, er
 // SweepIsDue reports whether a [SweepCommand] would remove anything: an expired session, or a token
 // that expired 7 days ago.
 func (c *Reader) SweepIsDue(ctx context.Context, now time.Time) (due bool, err error) {
-	err = c.Read(ctx, func(s Tx) error {
-		if s.Level() < peopleLevel {
+	err = c.Read(ctx, func(tx Tx) error {
+		if tx.Level() < peopleLevel {
 			return nil
 		}
-		expired, revocations, err := owned{s}.sweepable(now)
+		expired, revocations, err := ownedTokens{tx}.sweepable(now)
 		due = len(expired)+len(revocations) > 0
 		return err
 	})
 	return due, err
 }
 
-// each calls f for the CI tokens, and then for the owned ones if withOwned is set.
-func (s tokens) each(withOwned bool, f func(Token)) error {
-	walk := func(bucket []byte, parse func(id, row []byte) (Token, error)) error {
-		b := s.tx.bucket(bucket)
-		if b == nil {
-			return nil
-		}
-		return b.ForEach(func(id, row []byte) error {
-			t, err := parse(id, row)
-			if err != nil {
-				return damaged(err, "token %q", id)
-			}
-			f(t)
-			return nil
-		})
-	}
-
-	if err := walk(bucketTokens, parseToken); err != nil || !withOwned {
+// each calls f for the CI tokens, and then for the tokens of all other kinds.
+func (s tokens) each(f func(Token)) error {
+	if err := s.eachInBucket(bucketTokens, parseToken, f); err != nil {
 		return err
 	}
-	return walk(bucketOwned, parseOwned)
+	return s.eachInBucket(bucketOwned, parseOwned, f)
+}
+
+// eachInBucket parses the rows of a bbolt bucket, and calls f for each token.
+func (s tokens) eachInBucket(bucket []byte, parse func(id, row []byte) (Token, error), f func(Token)) error {
+	return s.tx.eachRow(bucket, func(id, row []byte) error {
+		t, err := parse(id, row)
+		if err != nil {
+			return damaged(err, "token %q", id)
+		}
+		f(t)
+		return nil
+	})
 }

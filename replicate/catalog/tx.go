@@ -18,7 +18,7 @@ import (
 // is damaged ([artifact.ErrDamaged]). A missing row is not an error.
 type Tx struct {
 	nodeTable
-	modules *moduleEpochs // nil outside of [DB.Update]
+	moduleEpochs *moduleEpochs // nil outside of [DB.Update]
 }
 
 // rows gives raw access to the catalog's buckets in a transaction.
@@ -29,9 +29,9 @@ type nodeTable struct{ rows }
 
 func newTx(tx *bbolt.Tx) Tx { return Tx{nodeTable: nodeTable{rows{tx}}} }
 
-func (s Tx) checksums() checksums { return checksums{s} }
-func (s Tx) retention() retention { return retention{s} }
-func (s Tx) ownDB() ownDB         { return ownDB{s} }
+func (tx Tx) checksums() checksums { return checksums{tx} }
+func (tx Tx) retention() retention { return retention{tx} }
+func (tx Tx) ownDB() ownDB         { return ownDB{tx} }
 
 // damaged returns the error for a damaged row. It deliberately does not wrap the cause, which could
 // match a sentinel error that blames the module rather than this node's copy.
@@ -73,14 +73,14 @@ type manifestRow struct {
 
 // manifest reads a manifest and verifies it against its hash in the Merkle tree, so that corrupt
 // data is never served or merged into an update.
-func (s Tx) manifest(key []byte) (row manifestRow, ok bool, err error) {
-	v := s.bucket(bucketManifests).Get(key)
+func (tx Tx) manifest(key []byte) (row manifestRow, ok bool, err error) {
+	v := tx.bucket(bucketManifests).Get(key)
 	if v == nil {
 		return row, false, nil
 	}
 
 	row, err = parseManifestRow(v)
-	if err == nil && !s.isLeaf(row.seq, key, v[uvarintLen(uint64(row.seq)):]) {
+	if err == nil && !tx.matchesLeaf(row.seq, key, v[uvarintLen(uint64(row.seq)):]) {
 		err = fmt.Errorf("it does not match leaf %d of the Merkle tree", row.seq)
 	}
 	if err != nil {
@@ -89,10 +89,11 @@ func (s Tx) manifest(key []byte) (row manifestRow, ok bool, err error) {
 	return row, true, nil
 }
 
-// isLeaf reports whether the Merkle leaf at the given seq matches a manifest's key and encoding.
-func (s Tx) isLeaf(seq int64, key, enc []byte) bool {
+// matchesLeaf reports whether the Merkle leaf at the given seq matches a manifest's key and
+// encoding.
+func (tx Tx) matchesLeaf(seq int64, key, enc []byte) bool {
 	k := bigEndian(seq)
-	l, err := parseLeaf(k, s.bucket(bucketLeaves).Get(k))
+	l, err := parseLeaf(k, tx.bucket(bucketLeaves).Get(k))
 	return err == nil && l.hash == leafHash(enc, l.stamp) && bytes.Equal(l.key, key)
 }
 
@@ -108,18 +109,18 @@ func parseManifestRow(v []byte) (row manifestRow, err error) {
 }
 
 // putManifest stores m as the newest leaf of the tree, and counts it if it is new.
-func (s Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) {
-	s.modules.begin(m.Module.Path)
+func (tx Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) {
+	tx.moduleEpochs.begin(m.Module.Path)
 
 	enc, err := m.AppendBinary(nil)
 	if err != nil {
 		return 0, err
 	}
-	tree, err := s.merkle()
+	tree, err := tx.merkle()
 	if err != nil {
 		return 0, err
 	}
-	stamp, err := s.stamp()
+	stamp, err := tx.nextStamp()
 	if err != nil {
 		return 0, err
 	}
@@ -129,29 +130,31 @@ func (s Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) 
 	hash := leafHash(enc, stamp)
 	tree.add(hash)
 	err = errors.Join(
-		s.bucket(bucketManifests).Put(key, append(binary.AppendUvarint(nil, uint64(seq)), enc...)),
-		s.bucket(bucketLeaves).Put(bigEndian(seq), slices.Concat(hash[:], key, stamp)),
-		s.setMerkle(tree),
+		tx.bucket(bucketManifests).Put(key, append(binary.AppendUvarint(nil, uint64(seq)), enc...)),
+		tx.bucket(bucketLeaves).Put(bigEndian(seq), slices.Concat(hash[:], key, stamp)),
+		tx.setMerkle(tree),
 	)
 	if err != nil {
 		return 0, err
 	}
 
 	if isNew {
-		err = s.increment(keyManifests)
+		err = tx.increment(keyManifests)
 	}
 	return seq, err
 }
 
-func (s Tx) merkle() (compactTree, error) {
-	c, err := parseCompact(s.bucket(bucketConfig).Get(keyMerkle))
+func (tx Tx) merkle() (compactTree, error) {
+	c, err := parseCompact(tx.bucket(bucketConfig).Get(keyMerkle))
 	if err != nil {
 		return c, damaged(err, "catalog row cfg %q", keyMerkle)
 	}
 	return c, nil
 }
 
-func (s Tx) setMerkle(c compactTree) error { return s.bucket(bucketConfig).Put(keyMerkle, c.encode()) }
+func (tx Tx) setMerkle(c compactTree) error {
+	return tx.bucket(bucketConfig).Put(keyMerkle, c.encode())
+}
 
 // inlineRow is an info or go.mod stored in the catalog, with the seq of the change that added it.
 type inlineRow struct {
@@ -167,11 +170,11 @@ func parseInlineRow(v []byte) (row inlineRow, err error) {
 	if n <= 0 || int64(seq) < 0 || n != uvarintLen(seq) {
 		return row, errors.New("malformed row")
 	}
-	return inlineRow{int64(seq), v[1+n:]}, nil
+	return inlineRow{seq: int64(seq), data: v[1+n:]}, nil
 }
 
-func (s Tx) inline(d artifact.Digest) (row inlineRow, ok bool, err error) {
-	v := s.bucket(bucketInline).Get(d[:])
+func (tx Tx) inline(d artifact.Digest) (row inlineRow, ok bool, err error) {
+	v := tx.bucket(bucketInline).Get(d[:])
 	if v == nil {
 		return row, false, nil
 	}
@@ -186,37 +189,23 @@ func (s Tx) inline(d artifact.Digest) (row inlineRow, ok bool, err error) {
 	return row, true, nil
 }
 
-func (s Tx) putInline(d artifact.Digest, seq int64, data []byte) error {
-	if s.bucket(bucketInline).Get(d[:]) != nil {
+func (tx Tx) putInline(d artifact.Digest, seq int64, data []byte) error {
+	if tx.bucket(bucketInline).Get(d[:]) != nil {
 		return nil
 	}
-	return s.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(seq)), data...))
+	return tx.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(seq)), data...))
 }
 
 // HealInline replaces the damaged info or go.mod that has digest d. If the row's seq is damaged
 // too, it is taken from m's manifest, which must refer to d.
-func (s Tx) HealInline(d artifact.Digest, m module.Version, data []byte) error {
-	old, err := parseInlineRow(s.bucket(bucketInline).Get(d[:]))
-	if err != nil || s.bucket(bucketLeaves).Get(bigEndian(old.seq)) == nil {
-		row, _, err := s.manifest(moduleKey(m))
+func (tx Tx) HealInline(d artifact.Digest, m module.Version, data []byte) error {
+	old, err := parseInlineRow(tx.bucket(bucketInline).Get(d[:]))
+	if err != nil || tx.bucket(bucketLeaves).Get(bigEndian(old.seq)) == nil {
+		row, _, err := tx.manifest(moduleKey(m))
 		if err != nil {
 			return err
 		}
 		old.seq = row.seq
 	}
-	return s.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(old.seq)), data...))
-}
-
-func (s Tx) listing(path string) (l artifact.Listing, ok bool, err error) {
-	v := s.bucket(bucketListings).Get([]byte(path))
-	if v == nil {
-		return l, false, nil
-	}
-
-	d := artifact.Decoder{Rest: v}
-	l = decodeListing(&d)
-	if err := d.End(); err != nil {
-		return l, false, damaged(err, "listing of %s", path)
-	}
-	return l, true, nil
+	return tx.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(old.seq)), data...))
 }

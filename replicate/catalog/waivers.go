@@ -66,17 +66,23 @@ func (w Waiver) keptUntil() time.Time {
 
 // Check returns an error if w is malformed.
 func (w Waiver) Check() error {
-	isLine := func(s string, most int) bool { return s != "" && len(s) <= most && isPlain(s) }
+	const (
+		idLen        = 8
+		maxModuleLen = 1000
+		maxRuleLen   = 100
+	)
+
+	isLine := func(s string, maxLen int) bool { return s != "" && len(s) <= maxLen && isPlain(s) }
 	m := w.Module
 	declined := !w.IsOpen() && w.Until.IsZero()
 	badAnswer := (w.Answer != "" || declined) && !isLine(w.Answer, MaxWaiverReason)
 
 	switch {
-	case len(w.ID) != 8 || strings.Trim(w.ID, "0123456789abcdef") != "" || w.Asked.IsZero():
+	case len(w.ID) != idLen || strings.Trim(w.ID, "0123456789abcdef") != "" || w.Asked.IsZero():
 		return errors.New("the id or the time is malformed")
-	case len(moduleKey(m)) > 1000 || m.Version == "" || module.CanonicalVersion(m.Version) != m.Version:
+	case len(moduleKey(m)) > maxModuleLen || m.Version == "" || module.CanonicalVersion(m.Version) != m.Version:
 		return fmt.Errorf("%.200q is too long, or not an exact version", m)
-	case len(w.Rules) == 0 || slices.ContainsFunc(w.Rules, func(r string) bool { return !isLine(r, 100) }):
+	case len(w.Rules) == 0 || slices.ContainsFunc(w.Rules, func(r string) bool { return !isLine(r, maxRuleLen) }):
 		return errors.New("the rules are missing or malformed")
 	case !isLine(w.Owner, maxAuditField) || !w.IsOpen() && !isLine(w.By, maxAuditField):
 		return fmt.Errorf("a name must be one line of 1 to %d bytes", maxAuditField)
@@ -87,7 +93,7 @@ func (w Waiver) Check() error {
 }
 
 // AskCommand adds an open waiver request and deletes expired ones. It is not audited, because any
-// reader with a token can trigger it.
+// user with a token can trigger it, and could otherwise push older entries out of the audit log.
 type AskCommand struct{ Waiver }
 
 // DecideCommand approves or declines a waiver request and records the decision in the audit log. An
@@ -175,9 +181,9 @@ func parseWaiver(key, value []byte) (Waiver, error) {
 	return w, nil
 }
 
-func (k *checker) waiverRow(key, value []byte) error {
+func (k *checker) checkWaiverRow(key, value []byte) error {
 	if _, err := parseWaiver(key, value); err != nil {
-		return k.bad("%w", err)
+		return k.report("%w", err)
 	}
 	return nil
 }
@@ -206,7 +212,7 @@ func (s waivers) put(w Waiver) error {
 	return s.tx.bucket(bucketWaivers).Put([]byte(w.ID), append(sum[:], row...))
 }
 
-func (s waivers) ask(c AskCommand) (Result, error) {
+func (s waivers) applyAsk(c AskCommand) (Result, error) {
 	if s.tx.Level() < peopleLevel {
 		return refused("requests for waivers need feature level %d", peopleLevel), nil
 	}
@@ -220,35 +226,37 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 	}
 	slices.SortStableFunc(all, func(a, b Waiver) int { return a.keptUntil().Compare(b.keptUntil()) })
 
-	var gone []string
-	var open, own int
+	var toDelete []string
+	var openTotal, openByOwner int
 	for _, w := range all {
+		expired := !c.Asked.Before(w.keptUntil())
+		atLimit := len(all)-len(toDelete) >= maxWaivers
 		switch {
 		case w.ID == c.ID:
 			// This request is already stored, so the command is a retry.
 			return Result{}, nil
-		case !c.Asked.Before(w.keptUntil()), !w.IsOpen() && len(all)-len(gone) >= maxWaivers:
-			gone = append(gone, w.ID)
+		case expired || atLimit && !w.IsOpen():
+			toDelete = append(toDelete, w.ID)
 		case w.IsOpen() && w.Owner == c.Owner && w.Module == c.Module:
-			// The user already has an open request for this version, for example after submitting the
-			// form twice.
+			// The user already has an open request for this version, for example after submitting
+			// the form twice.
 			return Result{}, nil
 		case w.IsOpen():
-			open++
+			openTotal++
 			if w.Owner == c.Owner {
-				own++
+				openByOwner++
 			}
 		}
 	}
 
-	if own >= maxOpenPerOwner {
-		return refused("you have %d open requests; wait until an admin decides on one", own), nil
+	if openByOwner >= maxOpenPerOwner {
+		return refused("you have %d open requests; wait until an admin decides on one", openByOwner), nil
 	}
-	if open >= maxOpenWaivers {
-		return refused("the mirror has %d open requests; ask an admin to decide on some", open), nil
+	if openTotal >= maxOpenWaivers {
+		return refused("the mirror has %d open requests; ask an admin to decide on some", openTotal), nil
 	}
 
-	for _, id := range gone {
+	for _, id := range toDelete {
 		if err := s.tx.bucket(bucketWaivers).Delete([]byte(id)); err != nil {
 			return Result{}, err
 		}
@@ -256,7 +264,7 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 	return Result{}, s.put(c.Waiver)
 }
 
-func (s waivers) decide(c DecideCommand) (res Result, err error) {
+func (s waivers) applyDecide(c DecideCommand) (res Result, err error) {
 	row := s.tx.get(bucketWaivers, []byte(c.ID))
 	if row == nil {
 		return refused("there is no request %.20q", c.ID), nil
@@ -271,14 +279,14 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 	}
 
 	w.Decision = c.Decision
-	act := Audit{Time: c.Decided, Actor: c.By, Action: "waiver decline"}
-	act.Reason = fmt.Sprintf("request %s of %s for %s", w.ID, w.Owner, w.Module)
+	entry := Audit{Time: c.Decided, Actor: c.By, Action: "waiver decline"}
+	entry.Reason = fmt.Sprintf("request %s of %s for %s", w.ID, w.Owner, w.Module)
 	if !c.Until.IsZero() {
-		act.Action = "waiver approve"
-		act.Reason += fmt.Sprintf(" until %s, policy %d", c.Until.UTC().Format(time.RFC3339), c.Policy.Version)
+		entry.Action = "waiver approve"
+		entry.Reason += fmt.Sprintf(" until %s, policy %d", c.Until.UTC().Format(time.RFC3339), c.Policy.Version)
 	}
-	act.Reason = artifact.Truncate(act.Reason+": "+cmp.Or(c.Answer, w.Reason), MaxAuditReason)
-	if err := cmp.Or(w.Check(), act.Check()); err != nil || w.IsOpen() {
+	entry.Reason = artifact.Truncate(entry.Reason+": "+cmp.Or(c.Answer, w.Reason), MaxAuditReason)
+	if err := cmp.Or(w.Check(), entry.Check()); err != nil || w.IsOpen() {
 		return refused("decision on a waiver: %v", cmp.Or(err, errors.New("it has no time"))), nil
 	}
 
@@ -289,7 +297,7 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 		}
 	}
 	// The Result can be ignored, because the audit entry was validated above and cannot be refused.
-	if _, err := s.tx.applyAudit(act); err != nil {
+	if _, err := s.tx.applyAudit(entry); err != nil {
 		return res, err
 	}
 	return res, s.put(w)
@@ -298,8 +306,8 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 // Waivers returns the requests for waivers, newest first. A request is forgotten 30 days after it
 // was made or declined, or after its waiver ended.
 func (r Policies) Waivers(ctx context.Context, now time.Time) (all []Waiver, err error) {
-	err = r.c.Read(ctx, func(s Tx) error {
-		all, err = waivers{s}.all()
+	err = r.reader.Read(ctx, func(tx Tx) error {
+		all, err = waivers{tx}.all()
 		return err
 	})
 	all = slices.DeleteFunc(all, func(w Waiver) bool { return !now.Before(w.keptUntil()) })

@@ -1,0 +1,120 @@
+package catalog
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	"modmirror/mirror/artifact"
+)
+
+// Listing returns the version list and @latest that the upstream last reported for a module path.
+// If the catalog has neither, the error matches [fs.ErrNotExist].
+func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, err error) {
+	err = c.Read(ctx, func(tx Tx) (err error) {
+		var ok bool
+		l, ok, err = tx.listing(path)
+		if err == nil && !ok {
+			err = fmt.Errorf("listing of %s: %w", path, fs.ErrNotExist)
+		}
+		return err
+	})
+	return l, err
+}
+
+// HasLongListing reports whether the stored listing for path is larger than an empty listing could
+// be. This avoids decoding the listing, which may contain thousands of versions.
+func (c *Reader) HasLongListing(ctx context.Context, path string) (long bool) {
+	const maxOverhead = 5 * binary.MaxVarintLen64 // maximum overhead of two timestamps and three lengths
+
+	// A read error is ignored here and left for [Reader.Listing] to report.
+	_ = c.Read(ctx, func(tx Tx) error {
+		long = len(tx.bucket(bucketListings).Get([]byte(path))) > len(path)+maxOverhead
+		return nil
+	})
+	return long
+}
+
+// KnowsListing reports whether l is committed, apart from its times. It fails if l is malformed.
+func (c *DB) KnowsListing(ctx context.Context, l artifact.Listing) (known bool, err error) {
+	if err := checkListing(l); err != nil {
+		return false, err
+	}
+
+	have, err := c.Listing(ctx, l.Path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	_, changed := mergeListing(have, l)
+	return !changed, nil
+}
+
+// ListedBelow returns the first [MaxModules] paths below a module path that have a listing.
+func (c *Reader) ListedBelow(ctx context.Context, path string) (paths []string, err error) {
+	prefix := []byte(path + "/")
+	err = c.Read(ctx, func(tx Tx) error {
+		cur := tx.bucket(bucketListings).Cursor()
+		for k, _ := cur.Seek(prefix); bytes.HasPrefix(k, prefix) && len(paths) < MaxModules; k, _ = cur.Next() {
+			paths = append(paths, string(k))
+		}
+		return nil
+	})
+	return paths, err
+}
+
+func (tx Tx) listing(path string) (l artifact.Listing, ok bool, err error) {
+	v := tx.bucket(bucketListings).Get([]byte(path))
+	if v == nil {
+		return l, false, nil
+	}
+
+	d := artifact.Decoder{Rest: v}
+	l = decodeListing(&d)
+	if err := d.End(); err != nil {
+		return l, false, damaged(err, "listing of %s", path)
+	}
+	return l, true, nil
+}
+
+func (tx Tx) applyListing(l artifact.Listing) (Result, error) {
+	if err := checkListing(l); err != nil {
+		return Result{Err: err}, nil
+	}
+
+	old, _, err := tx.listing(l.Path)
+	if err != nil {
+		return Result{}, err
+	}
+	merged, changed := mergeListing(old, l)
+	if !changed {
+		return Result{}, nil
+	}
+
+	v, err := appendListing(nil, merged)
+	if err != nil {
+		return Result{Err: err}, nil
+	}
+
+	tx.moduleEpochs.begin(l.Path)
+	return Result{Listed: l.Path}, tx.bucket(bucketListings).Put([]byte(l.Path), v)
+}
+
+// mergeListing updates the old listing with the version list and @latest from l, where present. A
+// difference in timestamps alone does not count as a change.
+func mergeListing(old, l artifact.Listing) (merged artifact.Listing, changed bool) {
+	merged = old
+	merged.Path = l.Path
+	if !l.Listed.IsZero() {
+		changed = old.Listed.IsZero() || !slices.Equal(old.Versions, l.Versions)
+		merged.Versions, merged.Listed = l.Versions, l.Listed
+	}
+	if !l.Latested.IsZero() {
+		changed = changed || old.Latested.IsZero() || !bytes.Equal(old.Latest, l.Latest)
+		merged.Latest, merged.Latested = l.Latest, l.Latested
+	}
+	return merged, changed
+}

@@ -1,0 +1,68 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"modmirror/mirror/artifact"
+)
+
+// predecessorPrefix is the key prefix in bucketConfig for this cluster's predecessors: the clusters
+// from which it was restored or recovered. These rows require bucketLevel. A predecessor is always
+// older, so two clusters can never be each other's predecessor.
+//
+//	after/<cluster>            byte 1
+//	after/<cluster>/<segment>  byte 1
+//
+// The second form records a restore from a continuous backup that ended with the given segment.
+const predecessorPrefix = "after/"
+
+func (tx Tx) addPredecessor(cluster string) error {
+	if cluster == "" {
+		return nil
+	}
+	if len(cluster) > maxClusterID {
+		return fmt.Errorf("a cluster id of %d bytes: %w", len(cluster), artifact.ErrRefused)
+	}
+	return tx.bucket(bucketConfig).Put([]byte(predecessorPrefix+cluster), []byte{rowFormat})
+}
+
+// AddPredecessor records the given cluster as a predecessor, which allows a cluster restored from
+// this catalog to take over its bucket. Call it only on a copy of the catalog, never on a running
+// node.
+func (c *DB) AddPredecessor(cluster string) error {
+	return c.Update(func(tx Tx) error { return tx.addPredecessor(cluster) })
+}
+
+// SharesPast reports whether the clusters of two catalogs are the same, or descend from one
+// cluster.
+func (c *Reader) SharesPast(ctx context.Context, other *Reader) (bool, error) {
+	ours, oursErr := c.lineage(ctx)
+	theirs, theirsErr := other.lineage(ctx)
+	shared := slices.ContainsFunc(ours, func(cluster string) bool { return slices.Contains(theirs, cluster) })
+	return shared, errors.Join(oursErr, theirsErr)
+}
+
+// lineage returns the ids of the cluster and its predecessors.
+func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
+	err = c.Read(ctx, func(tx Tx) error {
+		all = []string{tx.Cluster()}
+		for k := range withPrefix(tx.bucket(bucketConfig), []byte(predecessorPrefix)) {
+			all = append(all, string(k[len(predecessorPrefix):]))
+		}
+		return nil
+	})
+	return all, err
+}
+
+// Succeeds reports whether this cluster descends from the given one through one or more restores or
+// recoveries.
+func (c *Reader) Succeeds(ctx context.Context, cluster string) (ok bool, err error) {
+	err = c.Read(ctx, func(tx Tx) error {
+		ok = tx.get(bucketConfig, []byte(predecessorPrefix+cluster)) != nil
+		return nil
+	})
+	return ok, err
+}

@@ -1,0 +1,165 @@
+package catalog
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+type (
+	// TokenCommand adds a token, or replaces one that is expired.
+	TokenCommand struct{ Token }
+
+	// RevokeCommand removes a token.
+	RevokeCommand struct {
+		ID string
+		At time.Time // according to the proposer's clock
+		By string
+	}
+
+	// UsedCommand records that the listed tokens were used on the given day.
+	UsedCommand struct {
+		Day int64 // days since 1970
+		IDs []string
+	}
+)
+
+func (RevokeCommand) kind() byte { return kindRevoke }
+func (UsedCommand) kind() byte   { return kindUsed }
+
+func (c TokenCommand) kind() byte {
+	if c.Edge {
+		return kindEdgeToken
+	}
+	return kindToken
+}
+
+func (c TokenCommand) encode(b []byte) ([]byte, error) { return appendToken(b, c.Token) }
+
+func (c RevokeCommand) encode(b []byte) ([]byte, error) {
+	if !isEncodable(c.At) {
+		return nil, fmt.Errorf("revocation of %q: time out of range", c.ID)
+	}
+	b = artifact.AppendString(b, c.ID)
+	b = appendInts(b, c.At.UnixNano())
+	return artifact.AppendString(b, c.By), nil
+}
+
+// NewUsed returns the command that records a use of at most [MaxUsed] tokens.
+func NewUsed(at time.Time, ids []string) UsedCommand {
+	return UsedCommand{Day: at.Unix() / secondsPerDay, IDs: ids}
+}
+
+func (c UsedCommand) encode(b []byte) ([]byte, error) {
+	if c.Day < 0 || len(c.IDs) > MaxUsed {
+		return nil, errors.New("use of tokens out of range")
+	}
+	return appendStrings(appendInts(b, c.Day), c.IDs), nil
+}
+
+func decodeRevoke(d *artifact.Decoder) RevokeCommand {
+	return RevokeCommand{ID: d.Text(), At: time.Unix(0, d.Int()).UTC(), By: d.Text()}
+}
+
+func decodeUsed(d *artifact.Decoder) UsedCommand {
+	return UsedCommand{Day: d.Int(), IDs: decodeStrings(d, MaxUsed, "tokens")}
+}
+
+// applyToken adds a token and its audit row.
+func (s tokens) applyToken(t Token) (Result, error) {
+	if err := t.Check(); err != nil {
+		return Result{Err: err}, nil
+	}
+	if s.tx.Level() < privateLevel {
+		return refused("tokens need feature level %d", privateLevel), nil
+	}
+	if t.Edge && s.tx.Level() < siteLevel {
+		return refused("tokens for edges need feature level %d", siteLevel), nil
+	}
+
+	t.Used = time.Time{}
+	old, ok, err := s.token(t.ID())
+	switch {
+	case err != nil:
+		return Result{}, err
+	case ok && old.Hash == t.Hash:
+		// This exact token already exists, so the command is a retry.
+		return Result{}, nil
+	case ok && !old.Expired(t.Created):
+		return denied("there is a token %s already; choose another name, or revoke it first", old.Name), nil
+	}
+
+	if err := ownedTokens(s).deleteAll(t.Holder()); err != nil {
+		return Result{}, err
+	}
+	row, err := appendToken(nil, t)
+	if err != nil {
+		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrRefused)}, nil
+	}
+	if err := s.tx.bucket(bucketTokens).Put([]byte(t.ID()), row); err != nil {
+		return Result{}, err
+	}
+
+	reason := t.Name + " " + t.auditedRights()
+	return ownedTokens(s).audit(Audit{Time: t.Created, Actor: t.By, Action: "token add", Reason: reason})
+}
+
+// applyRevoke removes a token. It recognizes a retried command by its entry in the audit log.
+func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
+	if s.tx.Level() < privateLevel {
+		return refused("tokens need feature level %d", privateLevel), nil
+	}
+
+	t, ok, err := s.token(c.ID)
+	if err != nil {
+		return Result{}, err
+	}
+	if !ok {
+		all, err := s.tx.audits()
+		for _, a := range all {
+			if a.Action == actionRevoke && a.Time.Equal(c.At) && a.Actor == c.By {
+				return Result{}, err
+			}
+		}
+		return Result{Err: fmt.Errorf("token %.100q: %w", c.ID, fs.ErrNotExist)}, err
+	}
+
+	a := Audit{Time: c.At, Actor: c.By, Action: actionRevoke, Reason: t.Name}
+	if err := a.Check(); err != nil {
+		return Result{Err: err}, nil
+	}
+
+	if err := s.tx.bucket(bucketTokens).Delete([]byte(c.ID)); err != nil {
+		return Result{}, err
+	}
+	if err := ownedTokens(s).deleteAll(t.Holder()); err != nil {
+		return Result{}, err
+	}
+	return ownedTokens(s).audit(a)
+}
+
+// actionRevoke is the [Audit.Action] for revoking a token.
+const actionRevoke = "token revoke"
+
+// applyUsed records the last use of tokens. It skips those that were revoked meanwhile.
+func (s tokens) applyUsed(c UsedCommand) (Result, error) {
+	for _, id := range c.IDs {
+		t, ok, err := s.anyToken(id)
+		if err != nil {
+			return Result{}, err
+		}
+		used := time.Unix(c.Day*secondsPerDay, 0).UTC()
+		if !ok || c.Day >= 1<<32 || !used.After(t.Used) {
+			continue
+		}
+
+		t.Used = used
+		if err := s.put(t); err != nil {
+			return Result{}, err
+		}
+	}
+	return Result{}, nil
+}

@@ -1,0 +1,110 @@
+package catalog
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"iter"
+)
+
+// walk parses and yields the rows of a bbolt bucket, skipping those for which the parse function
+// returns false. Rows are read in batches, so the loop body may block without holding a transaction
+// open. Iteration stops at the first error.
+func walk[T any](ctx context.Context, c *Reader, bucket []byte,
+	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
+	return walkPrefix(ctx, c, bucket, nil, parse)
+}
+
+// walkPrefix is like [walk], but visits only keys that start with prefix and are longer than it.
+func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
+	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		after := prefix
+		for more := true; more; {
+			var page []T
+			err := c.Read(ctx, func(tx Tx) (err error) {
+				page, after, more, err = readPage(tx, bucket, prefix, after, parse)
+				return err
+			})
+			if err != nil {
+				var none T
+				yield(none, err)
+				return
+			}
+
+			for _, item := range page {
+				if !yield(item, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// readPage reads one batch for [walkPrefix], starting after the given key. It also returns the last
+// key that it visited, and whether another batch may follow.
+func readPage[T any](tx Tx, bucket, prefix, after []byte,
+	parse func(tx Tx, k, v []byte) (T, bool, error)) (page []T, last []byte, more bool, err error) {
+	if tx.bucket(bucket) == nil {
+		return nil, after, false, nil
+	}
+
+	last, more, err = tx.scan(bucket, after, rowsPerPage, func(k, v []byte) error {
+		if !bytes.HasPrefix(k, prefix) {
+			return errEndScan
+		}
+		item, ok, err := parse(tx, k, v)
+		if ok {
+			page = append(page, item)
+		}
+		return err
+	})
+	if errors.Is(err, errEndScan) {
+		err = nil
+	}
+	return page, last, more, err
+}
+
+// rowsPerPage is how many rows are read in one transaction of an iteration.
+const rowsPerPage = 256
+
+// scan passes the callback up to n rows that follow the given key. It returns the last key visited,
+// and whether more rows remain.
+func (s rows) scan(bucket, after []byte, n int, row func(key, value []byte) error) (last []byte, more bool, err error) {
+	c := s.bucket(bucket).Cursor()
+	k, v := c.Seek(after)
+	if after != nil && bytes.Equal(k, after) {
+		k, v = c.Next()
+	}
+
+	for ; k != nil && n > 0; k, v = c.Next() {
+		if err := row(k, v); err != nil {
+			return after, false, err
+		}
+		after = bytes.Clone(k)
+		n--
+	}
+	return after, k != nil, nil
+}
+
+// errEndScan ends a scan early.
+var errEndScan = errors.New("end of the scan")
+
+// eachRow calls f for each row in a bbolt bucket. It does nothing if the bucket does not exist at
+// the current feature level.
+func (s rows) eachRow(bucket []byte, f func(k, v []byte) error) error {
+	if b := s.bucket(bucket); b != nil {
+		return b.ForEach(f)
+	}
+	return nil
+}
+
+func collect[T any](items iter.Seq2[T, error]) (all []T, err error) {
+	for item, err := range items {
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, item)
+	}
+	return all, nil
+}
