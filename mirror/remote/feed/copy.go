@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -99,16 +100,29 @@ func (f *Follower) acquireInSlot(ctx context.Context, e Entry) error {
 
 // acquire copies each published part of an entry (info, go.mod, zip) to the target.
 func (f *Follower) acquire(ctx context.Context, e Entry) (err error) {
+	var partErrs []error
 	defer func() {
 		if p := recover(); p != nil { // a bug with one entry must not stop the others
-			err = errors.Join(err, fmt.Errorf("panic: %v", p))
+			err = joinPartErrors(append(partErrs, fmt.Errorf("panic: %v", p)))
 		}
 	}()
 
 	for _, k := range e.Kinds() {
-		err = errors.Join(err, f.acquirePart(ctx, e, k))
+		if err := f.acquirePart(ctx, e, k); err != nil {
+			partErrs = append(partErrs, err)
+		}
 	}
-	return err
+	return joinPartErrors(partErrs)
+}
+
+// joinPartErrors combines the errors of an entry's parts. The follower skips an entry whose error
+// matches [artifact.ErrPolicy]. If a part has failed temporarily, the entry must be retried
+// instead, so the policy errors of the other parts are left out.
+func joinPartErrors(errs []error) error {
+	if slices.ContainsFunc(errs, isFailure) {
+		errs = slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, artifact.ErrPolicy) })
+	}
+	return errors.Join(errs...)
 }
 
 func (f *Follower) acquirePart(ctx context.Context, e Entry, k artifact.Kind) error {

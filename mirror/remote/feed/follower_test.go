@@ -349,6 +349,36 @@ func TestOwedGrows(t *testing.T) {
 	}
 }
 
+// An entry with an excluded part is retried while another of its parts fails temporarily.
+func TestExcludedPartHidesNoFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mod, zip = "example.com/a@v1.0.0 mod", "example.com/a@v1.0.0 zip"
+		p := newPlace(t, t.TempDir())
+		p.publish("example.com/a", "info", "mod", "zip")
+		p.broken[mod] = artifact.ErrUnavailable
+		p.broken[zip] = artifact.ErrPolicy
+
+		f := p.follower(nil)
+		f.minPause = time.Hour // only a retry can fetch the go.mod, not a recheck
+		stop := p.run(f)
+		defer stop()
+
+		time.Sleep(time.Minute)
+		if st := f.Status(); st.Failed != 1 || st.Skipped != 0 {
+			t.Errorf("while the go.mod fails: %d failed, %d skipped; want 1, 0", st.Failed, st.Skipped)
+		}
+
+		p.set(func() { delete(p.broken, mod) })
+		time.Sleep(maxRetryWait)
+		if !p.has(mod) {
+			t.Error("the go.mod was not copied")
+		}
+		if st := f.Status(); st.Failed != 0 || st.Skipped != 1 {
+			t.Errorf("after the retry: %d failed, %d skipped; want 0, 1", st.Failed, st.Skipped)
+		}
+	})
+}
+
 // During an outage no entry is skipped, and the follower backs off.
 func TestNothingCanBeHad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
