@@ -426,3 +426,22 @@ func TestJoinLogsEachRefusal(t *testing.T) {
 	n.logs.wait(t, "cannot join the cluster yet", "the cause")
 	n.logs.wait(t, "cannot join the cluster yet", "the remedy")
 }
+
+// A redirect to the leader is understood even if its body arrives in several parts.
+func TestJoinReadsWholeRedirect(t *testing.T) {
+	follower := start(t, "follower", nil)
+	follower.handleOpen("POST /v1/join", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusConflict)
+		io.WriteString(w, `{"Leader":{"id":"leader",`)
+		http.NewResponseController(w).Flush()
+		time.Sleep(50 * time.Millisecond) // simulates a delayed packet
+		io.WriteString(w, `"address":"leader.invalid:3001"}}`)
+	}))
+
+	n := start(t, "new", func(_ *Config, h *Hello) { h.Cluster = "" })
+	got, err := n.askToJoin(t.Context(), "c1", follower.Self().Member())
+	want := Member{ID: "leader", Address: "leader.invalid:3001"}
+	if _, ok := errors.AsType[*NotLeader](err); !ok || got != want {
+		t.Errorf("askToJoin = %+v, %v, want a redirect to %+v", got, err, want)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"time"
@@ -122,13 +123,13 @@ func (l *Link) askToJoin(ctx context.Context, cluster string, m Member) (leader 
 		return leader, nil
 	}
 
-	b := make([]byte, maxText)
-	n, _ := resp.Body.Read(b)
+	// A read error is ignored, because the status code has already shown that the request failed.
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxText))
 	if resp.StatusCode == http.StatusConflict {
 		var e NotLeader
-		if json.Unmarshal(b[:n], &e) == nil && (e.Leader.ID == "" || e.Leader.check() == nil) {
+		if json.Unmarshal(body, &e) == nil && (e.Leader.ID == "" || e.Leader.check() == nil) {
 			return e.Leader, &e
 		}
 	}
-	return leader, &StatusError{resp.StatusCode, string(b[:n])}
+	return leader, &StatusError{Code: resp.StatusCode, Text: string(body)}
 }
