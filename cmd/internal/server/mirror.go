@@ -55,6 +55,13 @@ func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
 	if n.mirror, err = mirror.New(mirrorConfig(n)); err != nil {
 		return nil, err
 	}
+	n.parts.onClose(func() {
+		ctx, cancel := context.WithCancel(context.Background())
+		// Close without waiting, because drain has already given running fetches time to finish.
+		cancel()
+		_ = n.mirror.Close(ctx)
+	})
+
 	if n.eraser, err = newEraser(n.clusterLayer, n.mirror); err != nil {
 		return nil, err
 	}
@@ -66,12 +73,7 @@ func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
 	f := m.Fetcher()
 	n.parts.add(part{run: f.Garbage.Run}, part{run: f.Syncer.Run}, part{run: f.Syncer.Scrubber().Run})
 	n.parts.onRun(n.evictor.Run, n.eraser.Run, m.Repacked().Run, f.CommitPending)
-	n.parts.onClose(func() {
-		ctx, cancel := context.WithCancel(context.Background())
-		// Close without waiting, because drain has already given running fetches time to finish.
-		cancel()
-		_ = m.Close(ctx)
-	})
+
 	return n, nil
 }
 
