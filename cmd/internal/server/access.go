@@ -16,10 +16,10 @@ import (
 
 // credentials holds the verifiers of client credentials: the cluster's tokens and the OIDC issuers.
 type credentials struct {
-	access  *auth.Access // checks a credential of either kind
-	people  *tokens.Tokens
-	expiry  *tokens.Expiry
-	issuers issuers
+	access         *auth.Access   // checks a credential of either kind
+	personalTokens *tokens.Tokens // issues personal tokens and browser sessions
+	expiry         *tokens.Expiry // watches for tokens that are about to expire
+	issuers        issuers
 }
 
 func openCredentials(n *clusterLayer) (*credentials, error) {
@@ -32,11 +32,15 @@ func openCredentials(n *clusterLayer) (*credentials, error) {
 	c.issuers.use(v)
 	n.parts.onClose(func() { c.issuers.use(nil) })
 
-	c.people = tokens.New(tokens.Config{
-		Catalog: n.replica.Tokens, Sync: n.cluster.Raft.Sync, Log: n.log, Limit: c.issuers.limit,
-		Max: time.Duration(n.config.Access.PersonalMax), Session: time.Duration(n.config.Access.Session),
+	c.personalTokens = tokens.New(tokens.Config{
+		Catalog: n.replica.Tokens,
+		Sync:    n.cluster.Raft.Sync,
+		Log:     n.log,
+		Limit:   c.issuers.limit,
+		Max:     time.Duration(n.config.Access.PersonalMax),
+		Session: time.Duration(n.config.Access.Session),
 	})
-	c.access = newAccess(n, c.people, &c.issuers)
+	c.access = newAccess(n, c.personalTokens, &c.issuers)
 	c.expiry = tokens.NewExpiry(n.replica.Tokens, c.access.HasUnrecordedUse, n.log)
 
 	n.metrics.MustRegister(c.expiry)
@@ -44,13 +48,15 @@ func openCredentials(n *clusterLayer) (*credentials, error) {
 	return c, nil
 }
 
+// newAccess returns the authenticator of clients. An edge has its centre verify credentials. Any
+// other node checks them against the cluster's tokens and the OIDC issuers.
 func newAccess(n *clusterLayer, people *tokens.Tokens, issuers *issuers) *auth.Access {
-	if n.obeyed != nil {
+	if n.centreSource != nil {
 		centre := centreVerifier{&n.later.centreLink}
 		return auth.New(auth.Config{Verifiers: []auth.Verifier{centre}, Changes: centre.changes})
 	}
 
-	current := currentTokens{n.replica.Catalog, n.cluster.Freshness, people}
+	current := currentTokens{catalog: n.replica.Catalog, freshness: n.cluster.Freshness, people: people}
 	return auth.New(auth.Config{
 		Verifiers: []auth.Verifier{current, issuers},
 		Changes:   func() uint64 { return current.changes() + issuers.epoch.Load() },
@@ -68,15 +74,15 @@ func (v centreVerifier) Verify(ctx context.Context, credential string) (auth.Rea
 
 func (v centreVerifier) changes() uint64 { return v.link.Load().Changes() }
 
-// usesEvery is how often the node records token usage in the catalog. The use of any one token is
-// recorded at most once a day.
-const usesEvery = 5 * time.Minute
+// tokenUseInterval is how often the node records token usage in the catalog. The use of any one
+// token is recorded at most once a day.
+const tokenUseInterval = 5 * time.Minute
 
 // recordTokenUses periodically writes the last-used date of tokens to the catalog. It runs until
 // ctx is done.
 func recordTokenUses(ctx context.Context, a *auth.Access, tokens replicate.Tokens, log *slog.Logger) {
 	commit := func(ids []string) error { return tokens.TokensUsed(ctx, time.Now(), ids) }
-	for artifact.Sleep(ctx, usesEvery) {
+	for artifact.Sleep(ctx, tokenUseInterval) {
 		var err error
 		for more := true; more && err == nil; {
 			more, err = a.RecordUses(catalog.MaxUsed, commit)

@@ -14,11 +14,16 @@ func withAccessLog(n *Node) (http.Handler, error) {
 		return n.router, nil
 	}
 
-	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Health: &n.logs.access,
-		Private:    n.modules,
-		IsUnlisted: func(path string) bool { return n.modules.Of(path) == nil && n.isPrivate(path) },
-		Proxies:    n.config.Access.Proxies(),
-		Identify:   n.ledger.Identify}
+	c := accesslog.Config{
+		File:        settings.File,
+		ShowPrivate: settings.Private,
+		Log:         n.log,
+		Health:      &n.logs.access,
+		Private:     n.privateModules,
+		IsUnlisted:  func(path string) bool { return n.privateModules.Of(path) == nil && n.isPrivate(path) },
+		Proxies:     n.config.Access.Proxies(),
+		Identify:    n.ledger.Identify,
+	}
 	for _, route := range n.router.table {
 		c.Routes = append(c.Routes, route.Path())
 	}

@@ -28,9 +28,16 @@ type accounts struct {
 
 func (n *Node) openAccounts() *accounts {
 	a := &accounts{n: n}
-	a.Pages = account.New(account.Config{Site: n.site, Access: n.access, People: n.people,
-		Providers: n.issuers.providers, Proxies: n.config.Access.Proxies(),
-		Setup: a.setup, Ask: a.askPeers, Programs: account.Programs{Dir: n.config.ProgramDir}})
+	a.Pages = account.New(account.Config{
+		Site:      n.site,
+		Access:    n.access,
+		People:    n.personalTokens,
+		Providers: n.issuers.providers,
+		Proxies:   n.config.Access.Proxies(),
+		Setup:     a.setup,
+		Ask:       a.askPeers,
+		Programs:  account.Programs{Dir: n.config.ProgramDir},
+	})
 	return a
 }
 
@@ -41,7 +48,8 @@ const (
 	maxSignInPacket = 256 << 10
 )
 
-// askPeers implements [account.Config.Ask].
+// askPeers sends m to all other nodes at once, and returns an answer that is not null. If there is
+// none, it returns the errors of the nodes that failed. It implements [account.Config.Ask].
 func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.RawMessage, error) {
 	body, err := json.Marshal(m)
 	if err != nil {
@@ -52,7 +60,8 @@ func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.Ra
 	defer cancel()
 
 	others := a.n.members.Others()
-	answers, errs := make([]json.RawMessage, len(others)), make([]error, len(others))
+	answers := make([]json.RawMessage, len(others))
+	errs := make([]error, len(others))
 	var g sync.WaitGroup
 	for i, other := range others {
 		g.Go(func() {
@@ -85,8 +94,11 @@ func (a *accounts) answerPeer(r api.Request) (any, error) {
 // setup returns the client settings that modmirror login applies. It leaves Check, the module for a
 // test download, empty.
 func (a *accounts) setup(r *http.Request) account.Setup {
-	return account.Setup{GOSUMDB: a.n.gosumdb(r.Context()), Private: append([]string{}, a.n.modules.Served()...),
-		SignIn: len(a.n.issuers.providers()) > 0}
+	return account.Setup{
+		GOSUMDB: a.n.gosumdb(r.Context()),
+		Private: append([]string{}, a.n.privateModules.Served()...),
+		SignIn:  len(a.n.issuers.providers()) > 0,
+	}
 }
 
 // serveSetup answers GET /v1/setup.
@@ -94,10 +106,11 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 	// Reject an invalid token. Otherwise modmirror login would take the reduced settings for
 	// anonymous clients to be the complete ones.
 	reader, err := a.n.access.Reader(r)
-	if err != nil && r.Header.Get("Authorization") != "" {
+	anonymous := err != nil
+	if anonymous && r.Header.Get("Authorization") != "" {
 		return err
 	}
-	if err != nil && a.n.config.Access.RequireLogin {
+	if anonymous && a.n.config.Access.RequireLogin {
 		return mirror.SendJSON(w, r, account.Setup{Private: []string{}, SignIn: len(a.n.issuers.providers()) > 0})
 	}
 
@@ -105,14 +118,18 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 
 	// Prefer a private module for the download check, because it also proves that the token works.
 	var patterns []string
-	if err == nil {
-		setup.Served = a.n.modules.WhollyServed(reader.Read)
-		patterns = slices.Concat(reader.Read[:min(len(reader.Read), 8)], setup.Private[:min(len(setup.Private), 8)])
+	if !anonymous {
+		setup.Served = a.n.privateModules.WhollyServed(reader.Read)
+		readable := reader.Read[:min(len(reader.Read), maxSampledPatterns)]
+		private := setup.Private[:min(len(setup.Private), maxSampledPatterns)]
+		patterns = slices.Concat(readable, private)
 	}
 
+	// The empty pattern at the end is the fallback: it selects from all modules.
 	for _, pattern := range append(patterns, "") {
-		prefix := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
-		if setup.Check == "" && (prefix != "" || pattern == "") {
+		prefix := literalPrefix(pattern)
+		startsWithWildcard := prefix == "" && pattern != ""
+		if setup.Check == "" && !startsWithWildcard {
 			setup.Check = a.smallModule(r, prefix)
 		}
 	}
@@ -120,16 +137,35 @@ func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
 	return mirror.SendJSON(w, r, setup)
 }
 
+// literalPrefix returns the part of a glob pattern before its first special character.
+func literalPrefix(pattern string) string {
+	if i := strings.IndexAny(pattern, `*?[\`); i >= 0 {
+		return pattern[:i]
+	}
+	return pattern
+}
+
+// These constants limit the search for a module that a client can download to test its setup.
+const (
+	maxSampledPatterns = 8  // from each list of patterns
+	maxSampledModules  = 20 // for each pattern
+	maxTestZipSize     = 16 << 20
+)
+
 // smallModule picks a version for the client's test download. It samples a few stored modules with
 // the given path prefix, and returns the smallest one that the client may download, or "" if there
 // is none.
 func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
-	smallest := int64(16 << 20)
+	const (
+		firstPage   = ""
+		onlyWithZip = true
+	)
+	smallest := int64(maxTestZipSize)
 
 	// The error can be ignored: if no module is found, the client skips its test download.
-	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, "", 20)
+	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, firstPage, maxSampledModules)
 	for _, path := range paths {
-		held, _ := a.n.stored.Versions(r, path, true) // empty if the client may not read the module
+		held, _ := a.n.stored.Versions(r, path, onlyWithZip) // empty if the client may not read the module
 		if len(held) == 0 {
 			continue
 		}
@@ -138,7 +174,8 @@ func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
 		s, err := a.n.stored.Status(r, mv)
 		servesZip := err == nil && s.Refusal == nil && !s.Zip.IsZero()
 		if servesZip && s.Zip.Size < smallest {
-			found, smallest = mv.String(), s.Zip.Size
+			found = mv.String()
+			smallest = s.Zip.Size
 		}
 	}
 	return found

@@ -16,7 +16,9 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// agreement compares the settings that must be equal on all nodes of a cluster.
+// agreement compares the settings that must be equal on all nodes of a cluster. Each node puts a
+// hash of each such setting into the status that it sends to its peers. It also sends its private
+// module patterns in full, so that a peer with other patterns can still keep those paths secret.
 type agreement struct {
 	mu sync.Mutex // guards the fields below
 	// digests maps each flag name to a hash of its value on this node. The map is shared with
@@ -25,27 +27,27 @@ type agreement struct {
 	// entries lists this node's private module patterns; see [cluster.Status.Entries].
 	entries []string
 	// others holds the private module patterns of the other nodes, by node ID.
-	others map[string]otherEntries
+	others map[string]peerPatterns
 }
 
-// otherEntries holds another node's private module patterns, both as text and compiled.
-type otherEntries struct {
+// peerPatterns holds another node's private module patterns, both as text and compiled.
+type peerPatterns struct {
 	patterns []string
 	list     *private.List
 }
 
-// maxEntriesText limits the total size of the private patterns in a node's status. If they are
+// maxPatternBytes limits the total size of the private patterns in a node's status. If they are
 // larger, the node sends only their digest.
-const maxEntriesText = 16 << 10
+const maxPatternBytes = 16 << 10
 
 func newAgreement(c config.Node) *agreement {
-	a := &agreement{others: map[string]otherEntries{}}
+	a := &agreement{others: map[string]peerPatterns{}}
 	a.set(c)
 	return a
 }
 
-// own returns the hashes of this node's settings, and its private module patterns.
-func (a *agreement) own() (digests map[string]string, entries []string) {
+// local returns the hashes of this node's settings, and its private module patterns.
+func (a *agreement) local() (digests map[string]string, entries []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.digests, a.entries
@@ -84,12 +86,13 @@ func (a *agreement) set(c config.Node) {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.digests, a.entries = map[string]string{}, c.Private.Patterns()
+	a.digests = map[string]string{}
+	a.entries = c.Private.Patterns()
 	for flag, value := range values {
 		text, _ := json.Marshal(value) // marshaling these types cannot fail
 		a.digests[flag] = fmt.Sprintf("%.6x", sha256.Sum256(text))
 	}
-	if len(strings.Join(a.entries, ",")) > maxEntriesText {
+	if len(strings.Join(a.entries, ",")) > maxPatternBytes {
 		a.entries = nil
 	}
 }
@@ -110,7 +113,7 @@ func (a *agreement) record(s *cluster.Status) {
 	}
 	// The error is ignored, because the other node has already validated its patterns.
 	list, _ := private.New(entries...)
-	a.others[s.ID] = otherEntries{s.Entries, list}
+	a.others[s.ID] = peerPatterns{patterns: s.Entries, list: list}
 }
 
 // hiddenBy returns the IDs of the nodes that treat path as private. It considers only nodes whose
@@ -129,7 +132,7 @@ func (a *agreement) hiddenBy(path string) (ids []string) {
 // differences returns a sentence for each setting in which the nodes differ. Nodes that reach the
 // same members return the same sentences.
 func (a *agreement) differences(self string, others []cluster.Status) (all []string) {
-	digests, _ := a.own()
+	digests, _ := a.local()
 	for _, flag := range slices.Sorted(maps.Keys(digests)) {
 		names := map[string][]string{digests[flag]: {self}}
 		for _, s := range others {

@@ -25,14 +25,14 @@ import (
 
 // baseLayer holds the parts of a node that need neither the data directory nor another host.
 type baseLayer struct {
-	config  config.Node                 // the settings at startup
-	running atomic.Pointer[config.Node] // the current settings, including reloads
-	modules *private.List               // decides which modules are private
-	env     environment
-	started time.Time
+	config         config.Node                 // the settings at startup
+	currentConfig  atomic.Pointer[config.Node] // the current settings, including reloads
+	privateModules *private.List               // decides which modules are private
+	env            environment
+	started        time.Time
 
 	parts parts
-	later later
+	later lateParts
 
 	log      *slog.Logger
 	logs     *logHealth
@@ -50,10 +50,10 @@ type baseLayer struct {
 	diskWatch diskWatch
 }
 
-// later breaks dependency cycles: it lets a part call another part that is opened after it. Each
-// field is nil until its part is open. Only the internal port and Raft are active that early, so
-// only their callbacks need to check for nil.
-type later struct {
+// lateParts breaks dependency cycles: it lets a part call another part that is opened after it.
+// Each field is nil until its part is open. Callbacks from the internal port and from Raft can run
+// while the node is still opening, so they must check for nil. Other callers need not.
+type lateParts struct {
 	identity   atomic.Pointer[replicate.Identity] // set before the internal port opens
 	replica    atomic.Pointer[replicate.Node]
 	store      atomic.Pointer[storeLayer]
@@ -62,7 +62,7 @@ type later struct {
 	reporter   atomic.Pointer[reporter]
 }
 
-// clientPort serves client requests. During startup, it responds with what the node is waiting for.
+// clientPort serves client requests. During startup, it answers 503 with the reason for the delay.
 type clientPort struct {
 	listener.Port
 
@@ -83,18 +83,25 @@ type environment struct {
 }
 
 func newBaseLayer(c config.Node, log *slog.Logger) *baseLayer {
-	modules, metrics := c.Private.Modules(), newRegistry(c.Build)
+	modules := c.Private.Modules()
+	metrics := newRegistry(c.Build)
 	log = slog.New(modules.Handler(log.Handler()))
 
 	n := &baseLayer{
-		config: c, modules: modules, started: time.Now(),
-		log: log, logs: newLogHealth(c, metrics), metrics: metrics,
-		members: cluster.Members{Zone: c.Cluster.Zone}, agreement: newAgreement(c),
-		disk: disk.NewSpace(c.DataDir, c.LowDisk.Of, log), health: disk.NewHealth(),
+		config:         c,
+		privateModules: modules,
+		started:        time.Now(),
+		log:            log,
+		logs:           newLogHealth(c, metrics),
+		metrics:        metrics,
+		members:        cluster.Members{Zone: c.Cluster.Zone},
+		agreement:      newAgreement(c),
+		disk:           disk.NewSpace(c.DataDir, c.LowDisk.Of, log),
+		health:         disk.NewHealth(),
 	}
-	n.running.Store(&n.config)
+	n.currentConfig.Store(&n.config)
 
-	n.diskWatch = diskWatch{c.DataDir, n.health, log, &n.activity}
+	n.diskWatch = diskWatch{dataDir: c.DataDir, health: n.health, log: log, activity: &n.activity}
 	n.health.OnFailure(n.diskWatch.onFault)
 	n.parts.onRun(n.disk.Run, n.diskWatch.watchHangs, n.diskWatch.watchDataFiles)
 	return n

@@ -33,35 +33,41 @@ func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
 	}
 	b := &bucketFeature{n: n}
 
-	faulty := func(module.Version) {}
+	reportDamage := func(module.Version) {}
 	if !n.config.Bucket.ReadOnly {
-		b.writer, b.maintainer = newBackupWriter(n), newMaintainer(n)
+		b.writer = newBackupWriter(n)
+		b.maintainer = newMaintainer(n)
 		if err := b.writer.Metrics().Register(n.metrics); err != nil {
 			return nil, err
 		}
-		faulty = b.maintainer.Report
+		reportDamage = b.maintainer.Report
 	}
 
 	b.source = transfer.NewBucket(transfer.BucketConfig{
 		Store:     n.bucket,
-		Moving:    continuous.Moving{Store: n.bucket, Cluster: n.continuous(), Open: n.buckets.openOther},
+		Moving:    continuous.Moving{Store: n.bucket, Cluster: n.backupCluster(), Open: n.buckets.openOther},
 		Confirmed: b.isConfirmed,
-		Faulty:    faulty,
+		Faulty:    reportDamage,
 		RetryFor:  n.config.Limits.RetryFor,
 		Log:       n.log,
 		Metrics:   n.metrics,
 	})
 
 	if size := n.config.Bucket.CacheSize; size != 0 {
-		b.cache, err = upkeep.NewZipCache(upkeep.ZipCacheConfig{Store: n.store, Limit: int64(size),
-			Origin: bucketOrigin{b}, Log: n.log, Metrics: n.metrics})
+		b.cache, err = upkeep.NewZipCache(upkeep.ZipCacheConfig{
+			Store:   n.store,
+			Limit:   int64(size),
+			Origin:  bucketOrigin{b},
+			Log:     n.log,
+			Metrics: n.metrics,
+		})
 	}
 	return b, err
 }
 
 func newBackupWriter(n *storeLayer) *continuous.Writer {
 	return continuous.NewWriter(continuous.Config{
-		Cluster: n.continuous(),
+		Cluster: n.backupCluster(),
 		Open:    n.buckets.openOther,
 		Bucket:  n.bucket,
 		Keep:    n.config.Bucket.Keep,
@@ -78,7 +84,7 @@ func newBackupWriter(n *storeLayer) *continuous.Writer {
 
 func newMaintainer(n *storeLayer) *tend.Maintainer {
 	return tend.New(tend.Config{
-		Cluster:    n.continuous(),
+		Cluster:    n.backupCluster(),
 		Settle:     garbageCatalog{n.replica.Catalog, n.clusterLayer}.Settle,
 		Bucket:     n.bucket,
 		TempDir:    filepath.Join(n.store.Dir(), "tmp"),
@@ -89,23 +95,25 @@ func newMaintainer(n *storeLayer) *tend.Maintainer {
 	})
 }
 
-func (n *clusterLayer) continuous() continuous.Cluster {
+// backupCluster returns this cluster in the form that the continuous backup works with.
+func (n *clusterLayer) backupCluster() continuous.Cluster {
 	return continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync}
 }
 
 // writes reports whether the node writes to a bucket. b may be nil.
 func (b *bucketFeature) writes() bool { return b != nil && b.writer != nil }
 
-// hasCache reports whether the node keeps only some zips, and leaves the others to the bucket. b may
-// be nil.
+// hasCache reports whether the node keeps only some zips, and leaves the others to the bucket. b
+// may be nil.
 func (b *bucketFeature) hasCache() bool { return b != nil && b.cache != nil }
 
-// configureMirror makes the bucket a source of published blobs. With --cache-size, it also tells the
-// mirror which zips it need not store.
+// configureMirror makes the bucket a source of published blobs. With --cache-size, it also tells
+// the mirror which zips it need not store.
 func (b *bucketFeature) configureMirror(c *mirror.Config) {
 	c.Bucket = b.source
 	if b.hasCache() {
-		c.Placement, c.Origin = bucketOrigin{b}.placement, b.n.bucket.String()
+		c.Placement = bucketOrigin{b}.placement
+		c.Origin = b.n.bucket.String()
 	}
 }
 
@@ -145,7 +153,8 @@ func (b *bucketFeature) flush(ctx context.Context) {
 func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
 	s.Cache = b.cache.Status()
 	if b.writes() {
-		s.Bucket, s.BucketScrub = new(b.writer.Status(ctx)), b.maintainer.Status(ctx)
+		s.Bucket = new(b.writer.Status(ctx))
+		s.BucketScrub = b.maintainer.Status(ctx)
 	}
 }
 
@@ -173,8 +182,9 @@ func (b *bucketFeature) isConfirmed(ctx context.Context, mv module.Version) bool
 // change in the catalog.
 func (b *bucketFeature) confirmedAt(ctx context.Context, mv module.Version) (seq int64, confirmed bool) {
 	p, err := b.n.replica.Bucket.Progress(ctx, b.n.bucket.String())
-	if err == nil {
-		seq, err = b.n.replica.Catalog.SeqOf(ctx, mv)
+	if err != nil {
+		return 0, false
 	}
+	seq, err = b.n.replica.Catalog.SeqOf(ctx, mv)
 	return seq, err == nil && p.Confirmed(seq)
 }

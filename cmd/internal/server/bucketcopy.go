@@ -16,19 +16,20 @@ import (
 // so the copy would break the original's backup. Larger clusters are not at risk: a copied member
 // cannot reach a quorum, and so writes nothing.
 
-// placeFile records the host, boot and path on which a node with a bucket is running. The node
+// locationFile records the host, boot and path on which a node with a bucket is running. The node
 // removes the file on a clean shutdown.
-const placeFile = "running.txt"
+const locationFile = "running.txt"
 
 // refuseCopy returns an error if the data directory was copied from a single node that still writes
-// to the same bucket. It contacts the bucket only if it finds a placeFile from another host, boot
-// or path.
+// to the same bucket. It contacts the bucket only if it finds a locationFile from another host,
+// boot or path.
 func refuseCopy(ctx context.Context, n *clusterLayer) error {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
 	}
 
-	file, here := filepath.Join(n.config.DataDir, placeFile), placeOf(n.config.DataDir)
+	file := filepath.Join(n.config.DataDir, locationFile)
+	here := locationOf(n.config.DataDir)
 	before, err := os.ReadFile(file)
 	moved := err == nil && string(before) != here
 	if moved && n.isAlone() && originalRuns(ctx, n) {
@@ -46,24 +47,24 @@ func refuseCopy(ctx context.Context, n *clusterLayer) error {
 // originalRuns reports whether another process is writing this cluster's backup. It reports false
 // if the bucket is unreachable, because a node must be able to start during such an outage.
 func originalRuns(ctx context.Context, n *clusterLayer) bool {
-	looking, cancel := context.WithTimeout(ctx, probeTime)
+	probeCtx, cancel := context.WithTimeout(ctx, bucketProbeTimeout)
 	defer cancel()
 	// If the backup belongs to another cluster, this node will not write to it anyway.
-	if !continuous.WrittenBy(looking, n.bucket, n.continuous()) {
+	if !continuous.WrittenBy(probeCtx, n.bucket, n.backupCluster()) {
 		return false
 	}
 
 	n.log.Info("this node did not stop cleanly, and is now on another machine or boot; "+
 		"asking whether its original still runs", "wait", continuous.ClaimWait)
-	asking, cancel := context.WithTimeout(ctx, continuous.ClaimWait+2*probeTime)
+	claimCtx, cancel := context.WithTimeout(ctx, continuous.ClaimWait+2*bucketProbeTimeout)
 	defer cancel()
-	inUse, _ := continuous.InUse(asking, n.bucket)
+	inUse, _ := continuous.InUse(claimCtx, n.bucket)
 	return inUse
 }
 
-// placeOf returns a string that identifies the host, its current boot and the directory. The string
-// differs between any two running nodes.
-func placeOf(dir string) string {
+// locationOf returns a string that identifies the host, its current boot and the directory. The
+// string differs between any two running nodes.
+func locationOf(dir string) string {
 	host, _ := os.Hostname()
 	// This file exists only on Linux. Elsewhere, the boot ID stays empty.
 	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")

@@ -15,9 +15,10 @@ const lostAfter = 20 * time.Second
 // checkLostBlobs reports a problem if this node cannot get some blobs and every other node is
 // missing blobs too. That explains to the operator why a new node is not promoted to voter.
 func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
-	n, others := r.n, r.n.members.Reachable()
-	p := n.mirror.Fetcher().Syncer.Progress()
-	if !p.Failing || time.Since(p.Since) < lostAfter {
+	n := r.n
+	others := r.n.members.Reachable()
+	progress := n.mirror.Fetcher().Syncer.Progress()
+	if !progress.Failing || time.Since(progress.Since) < lostAfter {
 		return
 	}
 
@@ -26,8 +27,9 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 		return
 	}
 
-	address, _ := n.replica.Catalog.BucketAddress(ctx) // catalog damage is reported elsewhere
-	if in, _ := n.replica.Bucket.Progress(ctx, address); in.Confirmed(p.Watermark) {
+	// The error is ignored here, because the readiness check reports a damaged catalog.
+	address, _ := n.replica.Catalog.BucketAddress(ctx)
+	if uploads, _ := n.replica.Bucket.Progress(ctx, address); uploads.Confirmed(progress.Watermark) {
 		// The blob is not lost. It is in the bucket, which is currently unreachable or not
 		// configured.
 		return
@@ -41,20 +43,22 @@ func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
 // --bucket although its cluster has used one. A node with peers first gets time to copy the zips
 // from them.
 func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
-	n, alone := r.n, len(r.n.members.Reachable()) == 0
-	p := n.mirror.Fetcher().Syncer.Progress()
-	mayStillCopy := !alone && time.Since(p.Since) < 10*time.Minute
-	if n.bucket != nil || p.Missing == 0 || mayStillCopy {
+	n := r.n
+	alone := len(r.n.members.Reachable()) == 0
+	progress := n.mirror.Fetcher().Syncer.Progress()
+	mayStillCopy := !alone && time.Since(progress.Since) < 10*time.Minute
+	if n.bucket != nil || progress.Missing == 0 || mayStillCopy {
 		return
 	}
 
-	address, _ := n.replica.Catalog.BucketAddress(ctx) // catalog damage is reported elsewhere
+	// The error is ignored here, because the readiness check reports a damaged catalog.
+	address, _ := n.replica.Catalog.BucketAddress(ctx)
 	if address == "" {
 		return
 	}
 
 	l.add("settings", "this node lacks %s and has no --bucket; after a restore, or with --cache-size, "+
-		"zips are only in the bucket: start it with the --bucket that its log names", artifact.Count(p.Missing, "blob"))
+		"zips are only in the bucket: start it with the --bucket that its log names", artifact.Count(progress.Missing, "blob"))
 	r.bucketWarning.Do(func() {
 		n.log.Warn("zips are missing because this node has no --bucket: start it with the bucket of its data",
 			"bucket", address)

@@ -26,11 +26,15 @@ func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
 }
 
 // Has reports whether a zip is safely stored in the bucket, so that the local cache may evict it.
-// The syncer must also know that the zip was uploaded. Otherwise it would not restore the local
-// copy if the bucket later loses the zip.
+// The syncer, which downloads missing blobs, must also have learned of the upload. Otherwise it
+// would not restore the local copy if the bucket later loses the zip.
 func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool {
 	seq, confirmed := o.confirmedAt(ctx, mv)
-	if !confirmed || o.n.later.mirror.Load().Fetcher().Syncer.Placement().Wants(seq, artifact.Zip) {
+	if !confirmed {
+		return false
+	}
+	syncer := o.n.later.mirror.Load().Fetcher().Syncer
+	if syncer.Placement().Wants(seq, artifact.Zip) {
 		return false
 	}
 
@@ -40,13 +44,13 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 	}
 
 	// If the sequence number is unchanged, the manifest just read is the one that was confirmed.
-	now, err := o.n.replica.Catalog.SeqOf(ctx, mv)
-	return err == nil && now == seq
+	currentSeq, err := o.n.replica.Catalog.SeqOf(ctx, mv)
+	return err == nil && currentSeq == seq
 }
 
 // Ready returns an error if evicting zips is unsafe because another cluster has taken over the
-// bucket prefix and may delete objects. A read-only trial node can afford to lose zips, so it is
-// always ready.
+// bucket prefix and may delete objects. A node with --bucket-read-only is a disposable copy, so it
+// is always ready.
 func (o bucketOrigin) Ready(ctx context.Context) error {
 	if o.n.config.Bucket.ReadOnly {
 		return nil
@@ -54,7 +58,7 @@ func (o bucketOrigin) Ready(ctx context.Context) error {
 
 	ctx, cancel := context.WithTimeout(ctx, o.n.config.Limits.Fetch)
 	defer cancel()
-	return continuous.Owner(ctx, o.n.bucket, o.n.continuous())
+	return continuous.Owner(ctx, o.n.bucket, o.n.backupCluster())
 }
 
 // Verify checks the bucket's copy of a zip by reading all of it. Comparing sizes would not detect

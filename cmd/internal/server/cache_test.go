@@ -381,7 +381,7 @@ func TestCacheWithDiskFaultIsNotReady(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		n := c.nodes[0].serving().n
 		_ = n.store.Fault("write a blob", syscall.EIO)
-		if err := n.ready(t.Context(), false); err == nil || !strings.Contains(err.Error(), "only the zips in its cache") {
+		if err := n.ready(t.Context(), forReads); err == nil || !strings.Contains(err.Error(), "only the zips in its cache") {
 			t.Errorf("ready = %v", err)
 		}
 		c.nodes[0].stop()

@@ -16,8 +16,13 @@ import (
 // newCentre returns the component that signs this cluster's rules for edges and other mirrors.
 func newCentre(n *mirrorLayer) *sites.Centre {
 	return sites.NewCentre(sites.CentreConfig{
-		Host: centreHost{n}, Replica: n.replica, Feeds: n.recorder.Feeds, Private: n.modules,
-		Databases: keysOf(n.specs), RequireLogin: n.config.Access.RequireLogin, NoBlocks: n.config.Malware.Off,
+		Host:         centreHost{n},
+		Replica:      n.replica,
+		Feeds:        n.recorder.Feeds,
+		Private:      n.privateModules,
+		Databases:    keysOf(n.specs),
+		RequireLogin: n.config.Access.RequireLogin,
+		NoBlocks:     n.config.Malware.Off,
 	})
 }
 
@@ -41,10 +46,20 @@ func (h centreHost) AliasOf(ctx context.Context, m module.Version) string {
 // openEdges sets up the server that handles requests from this mirror's edges.
 func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
 	s := edges.New(edges.Config{
-		Centre: centre, Mirror: n.mirror, Private: n.modules, Journal: &n.changed, Recorder: n.recorder,
-		Access: n.access, People: n.people, Issuers: &n.issuers,
-		Replica: n.replica, Freshness: n.cluster.Freshness, Members: &n.members, Link: n.membership.link,
-		Requested: n.requested, Log: n.log,
+		Centre:    centre,
+		Mirror:    n.mirror,
+		Private:   n.privateModules,
+		Journal:   &n.changedModules,
+		Recorder:  n.recorder,
+		Access:    n.access,
+		People:    n.personalTokens,
+		Issuers:   &n.issuers,
+		Replica:   n.replica,
+		Freshness: n.cluster.Freshness,
+		Members:   &n.members,
+		Link:      n.membership.link,
+		Requested: n.markRequested,
+		Log:       n.log,
 	})
 
 	n.parts.onRun(s.Run)
@@ -53,22 +68,34 @@ func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
 
 // edgeRows returns the edges for the health page.
 func edgeRows(list []edges.Edge) (all []web.Edge) {
-	states := map[string]layout.State{edges.Behind: layout.Warn, edges.Silent: layout.Warn,
-		edges.Stopped: layout.Note, edges.Unused: layout.Note}
+	states := map[string]layout.State{
+		edges.Behind:  layout.Warn,
+		edges.Silent:  layout.Warn,
+		edges.Stopped: layout.Note,
+		edges.Unused:  layout.Note,
+	}
 
 	for _, e := range list {
-		row := web.Edge{Name: e.Name, State: states[e.State], Label: e.State, Running: e.Running,
-			Lag: e.LagText(), HitRate: e.HitRate(), Versions: strings.Join(e.Versions, ", ")}
+		row := web.Edge{
+			Name:     e.Name,
+			State:    states[e.State],
+			Label:    e.State,
+			Running:  e.Running,
+			Lag:      e.LagText(),
+			HitRate:  e.HitRate(),
+			Versions: strings.Join(e.Versions, ", "),
+		}
 		if e.Outdated > 0 {
-			row.State, row.Label = layout.Warn, e.State+", needs an upgrade"
+			row.State = layout.Warn
+			row.Label = e.State + ", needs an upgrade"
 		}
 		all = append(all, row)
 	}
 	return all
 }
 
-// admitsEdges reports whether a route of the client port accepts the token of an edge. Routes refuse
-// it by default, because an edge runs in a place that the centre does not control.
+// admitsEdges reports whether a route of the client port accepts the token of an edge. Routes
+// refuse it by default, because an edge runs in a place that the centre does not control.
 func (r Route) admitsEdges() bool {
 	path := r.Path()
 	for _, prefix := range []string{"MODULE/", "/sumdb/", "/cached-only/sumdb/", "/vulndb", "/v1/edge/"} {

@@ -17,18 +17,22 @@ import (
 type clusterLayer struct {
 	*sourceLayer
 
-	membership *membership
-	replica    *replicate.Node
-	cluster    *cluster.Cluster
-	evidence   *forkEvidence
-	changed    edges.Journal // recently changed modules, which edges must refresh
+	membership     *membership
+	replica        *replicate.Node
+	cluster        *cluster.Cluster
+	evidence       *forkEvidence
+	changedModules edges.Journal // recently changed modules, which edges must refresh
 }
 
 // openClusterLayer opens the internal port and the catalog, and waits until this node is a member.
 func openClusterLayer(ctx context.Context, sources *sourceLayer) (_ *clusterLayer, err error) {
 	n := &clusterLayer{sourceLayer: sources}
-	n.evidence = &forkEvidence{dataDir: n.config.DataDir, log: n.log, activity: &n.activity,
-		files: map[string][]string{}}
+	n.evidence = &forkEvidence{
+		dataDir:  n.config.DataDir,
+		log:      n.log,
+		activity: &n.activity,
+		files:    map[string][]string{},
+	}
 
 	if err := makeDataDir(n.config.DataDir); err != nil {
 		return nil, err
@@ -78,7 +82,7 @@ func newCluster(n *clusterLayer) *cluster.Cluster {
 		// outages separately.
 		Fetches:    func() bool { return n.upstream != nil && writable() == nil },
 		Silent:     n.sources.Silent,
-		IsPrivate:  n.modules.IsPrivate,
+		IsPrivate:  n.privateModules.IsPrivate,
 		Entry:      n.entryOf,
 		Repository: n.repository,
 	})
@@ -89,8 +93,12 @@ func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*rep
 	defer cancel()
 
 	c.Databases = keysOf(n.specs)
-	c.Dir, c.Log, c.Metrics, c.Health = n.config.DataDir, n.log, n.metrics, n.health
-	c.OnFork, c.OnListing = n.evidence.keep, n.relisted
+	c.Dir = n.config.DataDir
+	c.Log = n.log
+	c.Metrics = n.metrics
+	c.Health = n.health
+	c.OnFork = n.evidence.save
+	c.OnListing = n.onListChanged
 	c.OnForeignDatabase = func(name, key string) {
 		n.activity.Alarm("another node had the cluster accept the checksum database %s (%s), with which this node was never started: its records are refused here. Name it in --sumdb of every node, or of none", name, key)
 	}
@@ -108,19 +116,20 @@ func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*rep
 	return replica, nil
 }
 
-// relisted is called when a module's version list changes in the catalog. It notifies the resolver
-// and the edges.
-func (n *clusterLayer) relisted(path string) {
+// onListChanged is called when a module's version list changes in the catalog. It notifies the
+// resolver and the edges.
+func (n *clusterLayer) onListChanged(path string) {
 	if m := n.later.mirror.Load(); m != nil {
 		m.Resolver().Relisted(path)
 	}
-	n.changed.Note(path)
+	n.changedModules.Note(path)
 }
 
 // watchLeader records each leader change in the activity feed until ctx is cancelled.
 func (n *clusterLayer) watchLeader(ctx context.Context) error {
-	for last := ""; ; {
-		id, _, moved := n.replica.Leader()
+	last := ""
+	for {
+		id, _, leaderChanged := n.replica.Leader()
 		if id != last {
 			text := "no leader is known: nothing new can be committed"
 			if id != "" {
@@ -134,7 +143,7 @@ func (n *clusterLayer) watchLeader(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-moved:
+		case <-leaderChanged:
 		}
 	}
 }

@@ -18,21 +18,33 @@ import (
 // console returns the admin web interface, which also serves the page that explains a refused
 // version.
 func (n *Node) console() *console.Console {
-	return console.New(console.Config{Site: n.site, Stored: n.stored, Call: n.callAPI,
-		Guard: n.mirror.Guard(), Access: n.access, Replica: n.replica, Freshness: n.cluster.Freshness})
+	return console.New(console.Config{
+		Site:      n.site,
+		Stored:    n.stored,
+		Call:      n.callAPI,
+		Guard:     n.mirror.Guard(),
+		Access:    n.access,
+		Replica:   n.replica,
+		Freshness: n.cluster.Freshness,
+	})
 }
 
-// callAPI implements [console.Config.Call] with the handlers of the route table.
+// callAPI calls an operator API route, such as "GET /v1/tokens?kind=all", for the user who sent the
+// page request r. It bypasses the router, so it checks the user's rights itself. It implements
+// [console.Config.Call].
 func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	pattern, _, _ := strings.Cut(target, "?")
 	i := slices.IndexFunc(n.router.table, func(route Route) bool {
 		return route.Pattern == pattern && route.handler.api != nil
 	})
 	method, path, _ := strings.Cut(target, " ")
-	if i < 0 || method != http.MethodGet && r.Method != http.MethodPost {
+	changesState := method != http.MethodGet
+	// Only a submitted form may change state, because only forms are checked for cross-site
+	// forgery.
+	if i < 0 || changesState && r.Method != http.MethodPost {
 		return fmt.Errorf("a page calls %s in answer to %s", pattern, r.Method)
 	}
-	if method != http.MethodGet && !api.IsConfidential(r, n.config.Access.Proxies()) {
+	if changesState && !api.IsConfidential(r, n.config.Access.Proxies()) {
 		return errPlainHTTP
 	}
 
@@ -42,7 +54,7 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 		return err
 	}
 	if route.right >= adminToken && !caller.Admin {
-		return refusal(caller.Name + " is not an admin of this mirror")
+		return policyError(caller.Name + " is not an admin of this mirror")
 	}
 
 	data, err := json.Marshal(body)
@@ -53,12 +65,14 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	if err != nil {
 		return err
 	}
-	call.Header["Authorization"], call.RemoteAddr = r.Header["Authorization"], r.RemoteAddr
+	call.Header["Authorization"] = r.Header["Authorization"]
+	call.RemoteAddr = r.RemoteAddr
 
 	result, err := route.handler.api(api.Request{Request: call, Caller: caller})
-	if err == nil {
-		data, err = json.Marshal(result)
+	if err != nil {
+		return err
 	}
+	data, err = json.Marshal(result)
 	if err != nil {
 		return err
 	}

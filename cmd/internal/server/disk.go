@@ -45,7 +45,8 @@ func (d diskWatch) onFault(err error) {
 
 // watchHangs logs a message whenever the disk hangs or recovers. It runs until ctx is done.
 func (d diskWatch) watchHangs(ctx context.Context) {
-	for hung := false; artifact.Sleep(ctx, 2*time.Second); {
+	hung := false
+	for artifact.Sleep(ctx, 2*time.Second) {
 		err := d.health.Hanging()
 		switch {
 		case err != nil && !hung:
@@ -61,11 +62,12 @@ func (d diskWatch) watchHangs(ctx context.Context) {
 
 const dataFilesEvery = 2 * time.Second
 
-// watchDataFiles stops the node's writes when one of its databases is deleted. Writes to an open file
-// would still succeed, and vanish with the process.
+// watchDataFiles stops the node's writes when one of its databases is deleted. Writes to an open
+// file would still succeed, and vanish with the process.
 func (d diskWatch) watchDataFiles(ctx context.Context) {
 	names := []string{catalog.Name, "raft/raft.db", "node.json"}
-	for missed := ""; artifact.Sleep(ctx, dataFilesEvery); {
+	missingBefore := ""
+	for artifact.Sleep(ctx, dataFilesEvery) {
 		missing := ""
 		for _, name := range names {
 			if _, err := os.Stat(filepath.Join(d.dataDir, name)); errors.Is(err, fs.ErrNotExist) {
@@ -74,12 +76,12 @@ func (d diskWatch) watchDataFiles(ctx context.Context) {
 		}
 
 		// A file can be absent briefly while it is replaced, so it must be missing twice in a row.
-		if missing != "" && missing == missed {
+		if missing != "" && missing == missingBefore {
 			_ = d.health.Fail(fmt.Errorf("%s was deleted from the data directory; if this is the only node, keep it running, "+
 				"run modmirror backup DIRECTORY, and restore that; otherwise replace the node: %w", missing, artifact.ErrUnavailable))
 			return
 		}
-		missed = missing
+		missingBefore = missing
 	}
 }
 
@@ -100,10 +102,10 @@ func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) erro
 	return fmt.Errorf("the disk failed, and --exit-on-disk-fault is set: %w", d.health.Err())
 }
 
-// unlessHung calls wait and returns its result. Once the context is cancelled, it checks the disk
-// each time limit elapses, and stops waiting if the disk has failed or hangs. The process must be
-// able to exit even if a system call never returns.
-func (d diskWatch) unlessHung(stopping context.Context, limit time.Duration, what string, wait func() error) error {
+// waitUnlessHung calls wait and returns its result. Once the context is cancelled, it checks the
+// disk each time limit elapses, and stops waiting if the disk has failed or hangs. The process must
+// be able to exit even if a system call never returns.
+func (d diskWatch) waitUnlessHung(stopping context.Context, limit time.Duration, what string, wait func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- wait() }()
 	select {
@@ -129,9 +131,10 @@ func (d diskWatch) unlessHung(stopping context.Context, limit time.Duration, wha
 
 // close calls closeParts, but stops waiting for it if the disk has failed or hangs.
 func (d diskWatch) close(closeParts func() error) error {
-	now, cancel := context.WithCancel(context.Background())
+	// The node is already stopping, so pass a cancelled context to start the timeout at once.
+	stopping, cancel := context.WithCancel(context.Background())
 	cancel()
-	return d.unlessHung(now, closeWait, "a part of this mirror", closeParts)
+	return d.waitUnlessHung(stopping, closeWait, "a part of this mirror", closeParts)
 }
 
 // makeDataDir creates dir and checks that it is writable, so that the operator gets one clear

@@ -20,7 +20,7 @@ func TestCatalogFaultStopsTheStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	if err := n.ready(t.Context(), true); err != nil {
+	if err := n.ready(t.Context(), forWrites); err != nil {
 		t.Fatal(err)
 	}
 	_ = n.health.Fail(errors.New("input/output error"))
@@ -32,10 +32,10 @@ func TestCatalogFaultStopsTheStore(t *testing.T) {
 			t.Errorf("the %s go on writing", part)
 		}
 	}
-	if err := n.ready(t.Context(), true); err == nil || !strings.Contains(err.Error(), "input/output error") {
+	if err := n.ready(t.Context(), forWrites); err == nil || !strings.Contains(err.Error(), "input/output error") {
 		t.Errorf("ready to write: %v", err)
 	}
-	if err := n.ready(t.Context(), false); err != nil {
+	if err := n.ready(t.Context(), forReads); err != nil {
 		t.Errorf("ready to read: %v", err)
 	}
 	if n.health.Err() == nil {

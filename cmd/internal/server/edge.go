@@ -21,33 +21,35 @@ import (
 	"modmirror/sumdb/relay"
 )
 
-// edgeFeature connects an edge to its centre. It exists only on edges. With --keep-all, an edge has
-// no size limit, and also copies all versions in the centre's feed (see follow.go).
+// edgeFeature makes a node an edge: a cache that gets its modules and its rules from another
+// mirror, called the centre. With --keep-all, an edge has no size limit, and also copies all
+// versions in the centre's feed (see follow.go).
 //
 //	edge.go          connecting to the centre, and using it as the upstream
 //	edgecache.go     enforcing the cache size limit
-//	edgefindings.go  applying what the centre knows about the stored modules
+//	edgefindings.go  applying the centre's findings about the stored modules
+//	edgelogin.go     forwarding modmirror login to the centre
 //	edgerights.go    deciding which private modules the edge may serve and store
 //	edgeroutes.go    referring clients to the centre for routes that only it can serve
 //	edgestatus.go    reporting problems and metrics
 //	edgesumdb.go     keeping a copy of the centre's own checksum database
 type edgeFeature struct {
-	n      *ruleLayer
-	centre string // the centre's URL, without a trailing slash
-	link   *edge.Client
-	rights *edgeRights
-	sumDB  *relay.DB
-	cache  *upkeep.EdgeCache // nil with --keep-all
+	n         *ruleLayer
+	centreURL string // the centre's URL, without a trailing slash
+	link      *edge.Client
+	rights    *edgeRights
+	sumDB     *relay.DB
+	cache     *upkeep.EdgeCache // nil with --keep-all
 }
 
-// obeyedCentre is the centre from which an edge fetches its modules.
-type obeyedCentre struct {
+// centreSource is the centre from which an edge fetches its modules.
+type centreSource struct {
 	upstream *upstream.List // an upstream list that contains only the centre
 	token    *credential.File
 }
 
-// below returns an endpoint for a path on the centre. Its requests carry the edge's token.
-func (c *obeyedCentre) below(path string) *upstream.Endpoint {
+// endpoint returns an endpoint for a path on the centre. Its requests carry the edge's token.
+func (c *centreSource) endpoint(path string) *upstream.Endpoint {
 	return c.upstream.Entries()[0].Below(path)
 }
 
@@ -67,7 +69,7 @@ func (n *sourceLayer) openCentre() error {
 		secret, _, _ := edge.ParseToken(token.Login().Secret())
 		return secret
 	}
-	if n.upstream, n.sources, err = upstream.OpenCentre(url, bearer, n.modules, n.upstreamConfig()); err != nil {
+	if n.upstream, n.sources, err = upstream.OpenCentre(url, bearer, n.privateModules, n.upstreamConfig()); err != nil {
 		return config.Errorf("%s: %v", flag, err)
 	}
 	n.parts.onClose(n.sources.Close)
@@ -75,23 +77,23 @@ func (n *sourceLayer) openCentre() error {
 	// The centre serves public modules even to an edge whose token is revoked, so the edge has to
 	// stop fetching by itself.
 	n.sources.CheckPublic = func(string) error { return n.later.centreLink.Load().Revoked() }
-	n.obeyed = &obeyedCentre{n.upstream, token}
+	n.centreSource = &centreSource{upstream: n.upstream, token: token}
 	return nil
 }
 
 // openEdgeFeature sets up the connection to the centre. It returns nil if this node is not an edge.
 func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
-	if n.obeyed == nil {
+	if n.centreSource == nil {
 		return nil, nil
 	}
-	o := &edgeFeature{n: n, centre: strings.TrimRight(n.upstream.String(), "/")}
+	o := &edgeFeature{n: n, centreURL: strings.TrimRight(n.upstream.String(), "/")}
 
-	if o.link, err = openCentreLink(n, o.centre); err != nil {
+	if o.link, err = openCentreLink(n, o.centreURL); err != nil {
 		return nil, err
 	}
 	n.later.centreLink.Store(o.link)
 
-	o.rights = &edgeRights{modules: n.modules, link: o.link, centre: o.centre}
+	o.rights = &edgeRights{modules: n.privateModules, link: o.link, centreURL: o.centreURL}
 	o.sumDB = o.openSumDB()
 	if n.config.IsCache() {
 		o.cache, err = o.openCache()
@@ -102,13 +104,13 @@ func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
 func openCentreLink(n *ruleLayer, url string) (*edge.Client, error) {
 	return edge.New(edge.Config{
 		URL:           url,
-		Token:         func() string { return n.obeyed.token.Login().Secret() },
+		Token:         func() string { return n.centreSource.token.Login().Secret() },
 		Dir:           filepath.Join(n.config.DataDir, "edge"),
 		Transport:     n.env.upstream,
 		RetryFor:      n.config.Limits.RetryFor,
 		OfflineTokens: time.Duration(n.config.Edge.OfflineTokens),
-		Adopt:         n.adopter.Adopt,
-		Site:          newBriefedSite(n),
+		Adopt:         n.centreRules.Adopt,
+		Site:          newEdgeSite(n),
 		CopiesAhead:   n.config.KeepsAll(),
 		Ledger:        n.recorder.Own(),
 		Counters:      func() (hits, misses int64) { return n.later.mirror.Load().Hits() },
@@ -120,9 +122,12 @@ func openCentreLink(n *ruleLayer, url string) (*edge.Client, error) {
 // configureMirror makes the mirror rely on the centre for private checksums and access rights, and
 // applies the cache's size limit.
 func (o *edgeFeature) configureMirror(c *mirror.Config) {
-	c.OwnSumDB, c.Sums = o.sumDB, o.link.Sums
-	c.Access, c.CentreRequiresLogin = edgeAccess{o.n.access, o.rights}, o.rights.requireLogin
-	c.RefusalLink, c.Centre = o.refusalLink, centreFindings{o.link, o.n.adopter}
+	c.OwnSumDB = o.sumDB
+	c.Sums = o.link.Sums
+	c.Access = edgeAccess{o.n.access, o.rights}
+	c.CentreRequiresLogin = o.rights.requireLogin
+	c.RefusalLink = o.refusalLink
+	c.Centre = centreFindings{o.link, o.n.centreRules}
 
 	if o.cache != nil {
 		o.configureCache(c)
@@ -142,30 +147,39 @@ const firstAnswerWait = 700 * time.Millisecond
 // reported to the centre.
 func (o *edgeFeature) start(ctx context.Context) error {
 	n := o.n
-	n.adopter.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})
+	n.centreRules.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})
 	n.parts.start(ctx, o.link.Run)
 	n.parts.start(ctx, o.rights.watchRevocation)
 
-	reported := ""
-	for began := time.Now(); ; {
-		st := o.link.Status()
-		doneWaiting := st.Current || st.Error != "" || time.Since(began) > firstAnswerWait
-		if o.rights.known() && doneWaiting {
-			break
-		}
-
-		if !o.rights.known() && st.Error != reported {
-			reported = st.Error
-			n.port.Waiting("it serves nothing before it has the rules of its centre: %s", reported)
-		}
-		if !artifact.Sleep(ctx, 10*time.Millisecond) {
-			return ctx.Err()
-		}
+	if err := o.awaitRules(ctx); err != nil {
+		return err
 	}
 
 	n.parts.start(ctx, o.sumDB.Run)
 	o.runCache(ctx)
 	return nil
+}
+
+// awaitRules blocks until the edge has rules from its centre. Rules saved by an earlier run are
+// enough if the centre fails, or does not answer within firstAnswerWait.
+func (o *edgeFeature) awaitRules(ctx context.Context) error {
+	began := time.Now()
+	lastError := ""
+	for {
+		status := o.link.Status()
+		doneWaiting := status.Current || status.Error != "" || time.Since(began) > firstAnswerWait
+		if o.rights.hasRules() && doneWaiting {
+			return nil
+		}
+
+		if !o.rights.hasRules() && status.Error != lastError {
+			lastError = status.Error
+			o.n.port.Waiting("it serves nothing before it has the rules of its centre: %s", lastError)
+		}
+		if !artifact.Sleep(ctx, 10*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
 }
 
 // edgeMarker is the file that marks the data directory of an edge.
@@ -177,7 +191,8 @@ const edgeMarker = "edge.txt"
 func checkKindOfDir(c config.Node) error {
 	marker := filepath.Join(c.DataDir, edgeMarker)
 	_, err := os.Stat(marker)
-	switch marked := err == nil; {
+	marked := err == nil
+	switch {
 	case !marked && !errors.Is(err, fs.ErrNotExist):
 		return dataDirError(c.DataDir, err)
 	case marked == c.IsCache():
@@ -187,6 +202,7 @@ func checkKindOfDir(c config.Node) error {
 			c.DataDir)
 	}
 
+	// This is a caching edge on an unmarked directory. Mark it, unless a mirror has used it.
 	for _, name := range []string{"node.json", "blobs"} {
 		if _, err := os.Stat(filepath.Join(c.DataDir, name)); !errors.Is(err, fs.ErrNotExist) {
 			return config.Errorf("--data-dir %s has the data of a mirror, whose zips an edge would delete: choose an empty directory, "+

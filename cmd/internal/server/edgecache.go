@@ -18,8 +18,8 @@ const (
 	// edgeOtherBytes is how much space such files may use before they count against --cache-size.
 	edgeOtherBytes      = 1e9
 	edgeQuarantineBytes = 64e6 // total size of files that failed verification
-	// edgeRepackedPart limits the uncompressed copies of zips to a quarter of --cache-size.
-	edgeRepackedPart = 4
+	// edgeRepackedDivisor limits the uncompressed copies of zips to a quarter of --cache-size.
+	edgeRepackedDivisor = 4
 )
 
 // openCache creates the cache that keeps an edge's stored zips within --cache-size.
@@ -33,7 +33,7 @@ func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 		Other:       edgeOtherBytes,
 		SetAsideDir: repackedDir,
 		CheckSpace:  n.disk.Err,
-		MayHold:     o.mayHold,
+		MayHold:     o.mayStore,
 		Epoch:       o.rights.epoch.Load,
 		Log:         n.log,
 		Metrics:     n.metrics,
@@ -45,8 +45,10 @@ func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 // in the catalog.
 func (o *edgeFeature) configureCache(c *mirror.Config) {
 	n := o.n
-	c.Room, c.Requested, c.Origin = o.cache, o.cache.Requested, o.centre
-	c.ForgetZip = n.adopter.ForgetZip
+	c.Room = o.cache
+	c.Requested = o.cache.Requested
+	c.Origin = o.centreURL
+	c.ForgetZip = n.centreRules.ForgetZip
 	c.Placement = func(context.Context) (upkeep.Placement, error) {
 		return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
 	}
@@ -57,19 +59,20 @@ func (o *edgeFeature) configureCache(c *mirror.Config) {
 	c.Uncompressed.Writable = func() error { return cmp.Or(n.checkWritable(), o.cache.SetAside(o.repackedLimit())) }
 }
 
+// repackedLimit returns the number of bytes that uncompressed ("repacked") copies of zips may use.
 func (o *edgeFeature) repackedLimit() int64 {
-	return int64(min(o.n.config.UncompressedSize, o.n.config.Bucket.CacheSize/edgeRepackedPart))
+	return int64(min(o.n.config.UncompressedSize, o.n.config.Bucket.CacheSize/edgeRepackedDivisor))
 }
 
-// mayHold reports whether the edge may keep a stored version. For a private module, the edge's
+// mayStore reports whether the edge may keep a stored version. For a private module, the edge's
 // token must be allowed to read both the module path and the repository that it came from.
-func (o *edgeFeature) mayHold(mv module.Version) bool {
+func (o *edgeFeature) mayStore(mv module.Version) bool {
 	if !o.n.isPrivate(mv.Path) {
 		return true
 	}
 
 	guard := o.n.later.mirror.Load().Guard()
-	return o.rights.mayHold(mv.Path) && guard.Shows(context.Background(), mv, o.rights.current.Load().mayRead)
+	return o.rights.mayStore(mv.Path) && guard.Shows(context.Background(), mv, o.rights.current.Load().mayRead)
 }
 
 // runCache starts the cache's background work, which continues until the node is closed. The edge
@@ -85,13 +88,19 @@ func (o *edgeFeature) runCache(ctx context.Context) {
 	}
 
 	o.n.parts.start(ctx, o.cache.Run)
-	o.n.parts.start(ctx, func(ctx context.Context) {
-		for done := uint64(0); artifact.Sleep(ctx, 2*time.Second); {
-			if epoch := o.rights.epoch.Load(); epoch != done && o.eraseRepacked(ctx) {
-				done = epoch
-			}
+	o.n.parts.start(ctx, o.watchRights)
+}
+
+// watchRights calls eraseRepacked after each change to the edge's rights, and repeats the call
+// until it succeeds. It runs until ctx is done.
+func (o *edgeFeature) watchRights(ctx context.Context) {
+	var handledEpoch uint64
+	for artifact.Sleep(ctx, 2*time.Second) {
+		epoch := o.rights.epoch.Load()
+		if epoch != handledEpoch && o.eraseRepacked(ctx) {
+			handledEpoch = epoch
 		}
-	})
+	}
 }
 
 // eraseRepacked deletes the uncompressed copies of private zips that the edge is no longer allowed
@@ -104,16 +113,16 @@ func (o *edgeFeature) eraseRepacked(ctx context.Context) bool {
 		return idle
 	}
 
-	var beyond []artifact.Removal
+	var forbidden []artifact.Removal
 	for z, err := range o.n.replica.Retention.Stored(ctx) {
 		if err != nil {
 			return false
 		}
-		if z.Private && !o.mayHold(z.Module) {
-			beyond = append(beyond, artifact.Removal{Module: z.Module})
+		if z.Private && !o.mayStore(z.Module) {
+			forbidden = append(forbidden, artifact.Removal{Module: z.Module})
 		}
 	}
 
-	left, err := repacked.Erase(ctx, beyond)
+	left, err := repacked.Erase(ctx, forbidden)
 	return idle && left == 0 && err == nil
 }

@@ -28,7 +28,8 @@ const (
 // forwardLogin proxies a login request to the centre. It sends the client's credential, never the
 // edge's token.
 func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
-	deadline, conn := time.Now().Add(loginTimeout), http.NewResponseController(w)
+	deadline := time.Now().Add(loginTimeout)
+	conn := http.NewResponseController(w)
 	// Errors are ignored, because not every ResponseWriter supports deadlines.
 	_ = conn.SetReadDeadline(deadline)
 	_ = conn.SetWriteDeadline(deadline.Add(time.Second))
@@ -43,26 +44,30 @@ func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 	// The error is ignored, because the centre will reject a malformed body.
 	_ = json.Unmarshal(body, &login)
 	if login.Admin {
-		http.Error(w, "an admin token must not pass through this node; run modmirror login "+o.centre+" --admin", http.StatusForbidden)
+		http.Error(w, "an admin token must not pass through this node; run modmirror login "+o.centreURL+" --admin",
+			http.StatusForbidden)
 		return
 	}
 
-	centre, _ := url.Parse(o.centre) // cannot fail: openCentre has validated the URL
+	centre, _ := url.Parse(o.centreURL) // cannot fail: openCentre has validated the URL
 	proxy := httputil.ReverseProxy{
 		Transport: o.n.env.upstream,
 		ErrorLog:  slog.NewLogLogger(o.n.log.Handler(), slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(centre)
-			p.Out.Body, p.Out.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+			p.Out.Body = io.NopCloser(bytes.NewReader(body))
+			p.Out.ContentLength = int64(len(body))
 			if len(body) == 0 {
 				p.Out.Body = nil
 			}
-			p.Out.Header = http.Header{"Authorization": r.Header["Authorization"],
-				"Content-Type": r.Header["Content-Type"]}
+			p.Out.Header = http.Header{
+				"Authorization": r.Header["Authorization"],
+				"Content-Type":  r.Header["Content-Type"],
+			}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			o.n.log.Debug("a login cannot be passed on to the centre", "err", err)
-			http.Error(w, "a login needs the centre at "+o.centre+", which does not answer; try again later",
+			http.Error(w, "a login needs the centre at "+o.centreURL+", which does not answer; try again later",
 				http.StatusServiceUnavailable)
 		},
 	}

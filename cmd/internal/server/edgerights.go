@@ -21,9 +21,9 @@ import (
 // edgeRights tracks which modules the centre declares private, and which of them the edge's own
 // token may read. A client gets a private module only if both its token and the edge's allow it.
 type edgeRights struct {
-	modules *private.List // the node's private entries, updated from the centre's rules
-	link    *edge.Client  // reports whether the edge's token has been revoked
-	centre  string
+	modules   *private.List // the node's private entries, updated from the centre's rules
+	link      *edge.Client  // reports whether the edge's token has been revoked
+	centreURL string
 
 	current atomic.Pointer[grant] // nil if the node has no rules yet
 	epoch   atomic.Uint64         // incremented whenever current is replaced
@@ -39,7 +39,7 @@ type grant struct {
 	requireLogin bool
 }
 
-func (s *edgeRights) known() bool { return s.current.Load() != nil }
+func (s *edgeRights) hasRules() bool { return s.current.Load() != nil }
 
 func (s *edgeRights) requireLogin() bool {
 	g := s.current.Load()
@@ -69,8 +69,8 @@ func (s *edgeRights) adopt(r *rules.Rules) {
 }
 
 // replaceEntries installs the grant's private entries on this node. While the node's token is
-// revoked, it clears their Anyone flags, so that every private module goes through edgeAccess and
-// is refused. The caller must hold mu.
+// revoked, edgeAccess refuses all private modules. An entry with the Anyone flag would skip that
+// check, so replaceEntries then clears the flag. The caller must hold mu.
 func (s *edgeRights) replaceEntries(g *grant) {
 	entries := g.entries.Entries()
 	if s.link.Revoked() != nil {
@@ -95,8 +95,8 @@ func (s *edgeRights) watchRevocation(ctx context.Context) {
 	}
 }
 
-// mayHold reports whether the node may store a private module.
-func (s *edgeRights) mayHold(modulePath string) bool {
+// mayStore reports whether the node may store a private module.
+func (s *edgeRights) mayStore(modulePath string) bool {
 	g := s.current.Load()
 	return g.entries.IsServed(modulePath) && (g.entries.Of(modulePath).Anyone || g.mayRead(modulePath))
 }
@@ -116,7 +116,8 @@ type edgeAccess struct {
 	rights  *edgeRights
 }
 
-// May implements [guard.Access].
+// May returns an error unless the sender of r may read the module. An empty modulePath checks only
+// the login. May implements [guard.Access].
 func (a edgeAccess) May(r *http.Request, modulePath string) error {
 	if modulePath == "" {
 		return a.clients.May(r, "")
@@ -134,31 +135,32 @@ func (a edgeAccess) May(r *http.Request, modulePath string) error {
 		return nil
 	}
 
-	err := beyondEdge{modulePath, a.rights.centre}
+	err := edgeDeniedError{modulePath: modulePath, centre: a.rights.centreURL}
 	path := names.Fold(modulePath)
 	if slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
-		return aboveEdge{err}
+		return parentDeniedError{err}
 	}
 	return err
 }
 
-// beyondEdge is the error for a module that the client's token may read but the edge's may not.
-type beyondEdge struct{ modulePath, centre string }
+// edgeDeniedError is the error for a module that the client's token may read but the edge's may
+// not.
+type edgeDeniedError struct{ modulePath, centre string }
 
-func (e beyondEdge) Error() string {
+func (e edgeDeniedError) Error() string {
 	return fmt.Sprintf("%s: the token of this edge has no right to read it", artifact.Truncate(e.modulePath, 200))
 }
 
-func (beyondEdge) Unwrap() error { return artifact.ErrPolicy }
+func (edgeDeniedError) Unwrap() error { return artifact.ErrPolicy }
 
 // Verbatim returns the message for the client, including the centre's URL. The URL cannot be part
 // of Error, because the mirror redacts URLs in error messages.
-func (e beyondEdge) Verbatim() string {
+func (e edgeDeniedError) Verbatim() string {
 	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this right"
 }
 
-// aboveEdge is the variant of [beyondEdge] for a parent of a readable path, such as example.com/a
-// when the edge may read only example.com/a/b. See guard.AsAbsent.
-type aboveEdge struct{ beyondEdge }
+// parentDeniedError is the variant of [edgeDeniedError] for a parent of a readable path, such as
+// example.com/a when the edge may read only example.com/a/b. See guard.AsAbsent.
+type parentDeniedError struct{ edgeDeniedError }
 
-func (aboveEdge) AboveRight() {}
+func (parentDeniedError) AboveRight() {}

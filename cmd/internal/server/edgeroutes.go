@@ -48,32 +48,39 @@ func (o *edgeFeature) isLocal(route Route) bool {
 // routes adapts the route table for an edge. Routes that only the centre can serve are replaced by
 // handlers that send the client there.
 func (o *edgeFeature) routes(table []Route) []Route {
-	var narrowed []Route
+	var adapted []Route
+	add := func(pattern string, ports Ports, needs right, h handler) {
+		adapted = append(adapted, Route{Pattern: pattern, Ports: ports, right: needs, handler: h})
+	}
+
 	for _, route := range table {
 		switch {
 		case slices.Contains(loginRoutes, route.Pattern):
-			narrowed = append(narrowed, Route{route.Pattern, ClientPort, anyone, complete(http.HandlerFunc(o.forwardLogin))})
+			add(route.Pattern, ClientPort, anyone, rawHandler(http.HandlerFunc(o.forwardLogin)))
 		case o.isLocal(route):
-			narrowed = append(narrowed, route)
+			adapted = append(adapted, route)
 		case route.Pattern == "/":
-			narrowed = append(narrowed, Route{"/", ClientPort, anyClient, get(mirror.Options{AfterStop: true}, o.serveHome)})
+			add("/", ClientPort, anyClient, get(mirror.Options{AfterStop: true}, o.serveHome))
 		default:
 			if route.Ports&ClientPort != 0 {
-				narrowed = append(narrowed, Route{route.Pattern, ClientPort, anyone, complete(http.HandlerFunc(o.pointToCentre))})
+				add(route.Pattern, ClientPort, anyone, rawHandler(http.HandlerFunc(o.pointToCentre)))
 			}
 			if route.Ports&InternalPort != 0 {
-				refuse := cluster.Answering(func(*http.Request) (any, error) {
-					return nil, fmt.Errorf("%s: %w", o.referralText(), artifact.ErrPolicy)
-				})
-				narrowed = append(narrowed, Route{route.Pattern, InternalPort, clusterToken, complete(refuse)})
+				add(route.Pattern, InternalPort, clusterToken, rawHandler(cluster.Answering(o.refuseCommand)))
 			}
 		}
 	}
-	return narrowed
+	return adapted
+}
+
+// refuseCommand tells the operator to run a command at the centre instead.
+func (o *edgeFeature) refuseCommand(*http.Request) (any, error) {
+	return nil, fmt.Errorf("%s: %w", o.referralText(), artifact.ErrPolicy)
 }
 
 func (o *edgeFeature) referralText() string {
-	return "this node obeys the mirror at " + o.centre + ", and leaves this to it; run the command there, or with --server " + o.centre
+	return "this node obeys the mirror at " + o.centreURL +
+		", and leaves this to it; run the command there, or with --server " + o.centreURL
 }
 
 // pointToCentre redirects browsers to the centre. Other clients get an explanatory 403, because
@@ -83,7 +90,7 @@ func (o *edgeFeature) pointToCentre(w http.ResponseWriter, r *http.Request) {
 	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 	isPage := !strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/index"
 	if isRead && isPage && r.Header.Get("Authorization") == "" {
-		http.Redirect(w, r, o.centre+r.URL.RequestURI(), http.StatusFound)
+		http.Redirect(w, r, o.centreURL+r.URL.RequestURI(), http.StatusFound)
 		return
 	}
 	http.Error(w, o.referralText(), http.StatusForbidden)
@@ -100,10 +107,10 @@ func (o *edgeFeature) serveHome(w http.ResponseWriter, r *http.Request) error {
 	mirror.SendText(w, r, fmt.Sprintf("This is an edge of the Go module mirror at %s.\n%s\n\n"+
 		"To use this edge:\n\n\tgo env -w GOPROXY=%s\n\nFor private modules:\n\n\tmodmirror login %[3]s\n\n"+
 		"Search, documentation, sign-in and tokens are at %[1]s.\n",
-		o.centre, link, layout.AddressOf(r)))
+		o.centreURL, link, layout.AddressOf(r)))
 	return nil
 }
 
 func (o *edgeFeature) refusalLink(_ *http.Request, mv module.Version) string {
-	return o.centre + layout.RefusedURL(mv.Path, mv.Version)
+	return o.centreURL + layout.RefusedURL(mv.Path, mv.Version)
 }

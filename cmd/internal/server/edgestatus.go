@@ -21,8 +21,8 @@ func (o *edgeFeature) describe(_ context.Context, s *api.Status) {
 	s.Cache = cmp.Or(o.cache.Status(), s.Cache)
 }
 
-// writable returns an error if the edge currently cannot fetch or store new artifacts.
-func (o *edgeFeature) writable() error {
+// checkWritable returns an error if the edge currently cannot fetch or store new artifacts.
+func (o *edgeFeature) checkWritable() error {
 	if st := o.link.Status(); st.Error != "" {
 		return fmt.Errorf("the link to the centre fails; stored modules are served: %s", st.Error)
 	}
@@ -31,7 +31,8 @@ func (o *edgeFeature) writable() error {
 
 // problems reports any problems with the cache or the connection to the centre.
 func (o *edgeFeature) problems(_ context.Context, l *problemList) {
-	switch st := o.link.Status(); {
+	st := o.link.Status()
+	switch {
 	case st.Revoked:
 		l.add("centre", "nothing is fetched, and no private modules are served: %v", edge.ErrRevoked)
 	case st.Error != "":
@@ -50,11 +51,11 @@ func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 	}
 }
 
-// missingDatabases returns the names of the centre's public checksum databases that this node lacks.
-// The node does not take their keys from the rules, so that it need not trust the centre about
-// public modules.
+// missingDatabases returns the names of the centre's public checksum databases that this node
+// lacks. The node does not take their keys from the rules, so that it need not trust the centre
+// about public modules.
 func (o *edgeFeature) missingDatabases() (missing []string) {
-	rules := o.n.adopter.Current()
+	rules := o.n.centreRules.Current()
 	// Peers can request this node's status before it has received any rules from the centre.
 	if rules == nil {
 		return nil

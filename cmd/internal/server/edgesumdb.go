@@ -11,8 +11,14 @@ import (
 // openSumDB opens the copy of the centre's own checksum database.
 func (o *edgeFeature) openSumDB() *relay.DB {
 	n := o.n
-	c := relay.Config{Dir: filepath.Join(n.config.DataDir, "own-sumdb"), Centre: n.obeyed.below(""),
-		Stored: n.replica.Catalog, Names: o.sumDBNames, Health: n.health, Log: n.log}
+	c := relay.Config{
+		Dir:    filepath.Join(n.config.DataDir, "own-sumdb"),
+		Centre: n.centreSource.endpoint(""),
+		Stored: n.replica.Catalog,
+		Names:  o.sumDBNames,
+		Health: n.health,
+		Log:    n.log,
+	}
 	for _, spec := range n.specs {
 		c.Public = append(c.Public, spec.Name)
 	}
@@ -24,7 +30,7 @@ func (o *edgeFeature) openSumDB() *relay.DB {
 
 // sumDBNames returns the names of the centre's own checksum database, from the signed rules.
 func (o *edgeFeature) sumDBNames() (names []relay.Name, err error) {
-	r := o.n.adopter.Current()
+	r := o.n.centreRules.Current()
 	if r == nil {
 		return nil, fmt.Errorf("this node has no rules of its centre yet: %w", artifact.ErrUnavailable)
 	}

@@ -47,14 +47,14 @@ func openFollower(n *mirrorLayer) (*followFeature, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &followFeature{follower, c}, nil
+	return &followFeature{Follower: follower, settings: c}, nil
 }
 
 // openFollowed returns the endpoint of the mirror that this node follows, or nil if there is none.
 func openFollowed(n *sourceLayer) (*upstream.Endpoint, error) {
 	switch {
 	case n.config.KeepsAll():
-		return n.obeyed.below(""), nil
+		return n.centreSource.endpoint(""), nil
 	case n.config.Follow.URL == "":
 		return nil, nil
 	}
@@ -105,20 +105,24 @@ func (c feedCatalog) Cluster() string { return c.n.replica.Cluster() }
 
 func (c feedCatalog) PolicyVersion(ctx context.Context) int64 { return c.n.policyVersion(ctx) }
 
-// feedCluster implements [feed.Cluster].
+// feedCluster lets the nodes of a cluster choose one of them to copy the other mirror, and share
+// its progress. It implements [feed.Cluster].
 type feedCluster struct{ *ruleLayer }
 
 func (o feedCluster) ID() string { return o.replica.Cluster() }
 
 func (o feedCluster) PolicyVersion(ctx context.Context) int64 { return o.policyVersion(ctx) }
 
-// ShouldFollow reports whether this node should follow the other mirror. The leader follows if it has
-// --follow. Otherwise, the reachable node with --follow and the lowest id follows. If two nodes
+// ShouldFollow reports whether this node should follow the other mirror. The leader follows if it
+// has --follow. Otherwise, the reachable node with --follow and the lowest id follows. If two nodes
 // follow for a while, they only duplicate work.
 func (o feedCluster) ShouldFollow() bool {
 	st, err := o.replica.Status(context.Background())
-	if err != nil || st.Leader == "" || st.Leader == st.ID {
-		return err == nil && st.Leader != ""
+	if err != nil || st.Leader == "" {
+		return false
+	}
+	if st.Leader == st.ID {
+		return true
 	}
 
 	for _, m := range o.members.Others() {

@@ -50,6 +50,7 @@ func (t currentTokens) Verify(ctx context.Context, credential string) (auth.Read
 		return reader, nil
 	}
 
+	// The token may be so new that this node has not applied it yet.
 	if err := t.freshness.Check(ctx, cluster.NewTokens); err != nil {
 		return auth.Reader{}, err
 	}

@@ -28,11 +28,16 @@ func (n *Node) openSearch() http.Handler {
 	file := filepath.Join(n.config.DataDir, "search.gz")
 	x := index.New(indexCatalog{n.replica.Retention, n.mirrorLayer}, file, n.mirror.Answered)
 	n.parts.onClose(x.Close)
-	return pages.NewSearch(pages.SearchConfig{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait,
-		Who: n.ledger.Page})
+	return pages.NewSearch(pages.SearchConfig{
+		Site:   n.site,
+		Stored: n.stored,
+		Index:  x,
+		Wait:   indexWait,
+		Who:    n.ledger.Page,
+	})
 }
 
-// indexCatalog implements [index.Catalog].
+// indexCatalog gives the search index access to the stored versions. It implements [index.Catalog].
 type indexCatalog struct {
 	replicate.Retention
 	n *mirrorLayer
@@ -52,11 +57,12 @@ func (c indexCatalog) TimeAt(ctx context.Context, seq int64) (time.Time, error) 
 }
 
 func (c indexCatalog) IsPrivate(man artifact.Manifest) bool {
-	return c.n.modules.IsPrivate(man.Module.Path) || resolve.IsUnlisted(c.n.modules, man)
+	return c.n.privateModules.IsPrivate(man.Module.Path) || resolve.IsUnlisted(c.n.privateModules, man)
 }
 
-func (c indexCatalog) PrivateEpoch() uint64 { return c.n.modules.Epoch() }
+func (c indexCatalog) PrivateEpoch() uint64 { return c.n.privateModules.Epoch() }
 
+// Served returns the manifest of a version, or the zero manifest if the mirror refuses to serve it.
 func (c indexCatalog) Served(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
 	refusal, err := c.n.mirror.Guard().Refusal(ctx, mv)
 	if refusal != "" || err != nil && !errors.Is(err, guard.ErrUndated) {

@@ -24,8 +24,13 @@ type issuers struct {
 // openIssuers returns the verifier of a list of issuers. It contacts none of them.
 func openIssuers(n *baseLayer, list config.Issuers) (*oidc.Verifier, error) {
 	dir := filepath.Join(n.config.DataDir, "oidc")
-	v, err := oidc.New(oidc.Config{Issuers: list, Dir: dir, Transport: n.env.upstream,
-		RetryFor: n.config.Limits.RetryFor, Log: n.log})
+	v, err := oidc.New(oidc.Config{
+		Issuers:   list,
+		Dir:       dir,
+		Transport: n.env.upstream,
+		RetryFor:  n.config.Limits.RetryFor,
+		Log:       n.log,
+	})
 	if err != nil {
 		return nil, config.Errorf("--oidc: %v", err)
 	}
@@ -65,7 +70,7 @@ func (i *issuers) Delegations() []oidc.Delegation {
 	return nil
 }
 
-// limit calls [oidc.Verifier.Limit] on the current verifier.
+// limit reduces a person's rights to those that the current OIDC settings allow.
 func (i *issuers) limit(r auth.Reader) (auth.Reader, error) {
 	if v := i.current.Load(); v != nil {
 		return v.Limit(r)
@@ -73,8 +78,8 @@ func (i *issuers) limit(r auth.Reader) (auth.Reader, error) {
 	return auth.Reader{}, fmt.Errorf("this node is stopping: %w", artifact.ErrUnavailable)
 }
 
-// auditTime is how long a reload waits for its audit record to be committed.
-const auditTime = 5 * time.Second
+// auditTimeout is how long a reload waits for its audit record to be committed.
+const auditTimeout = 5 * time.Second
 
 // replaceIssuers installs the OIDC issuers after a reload. If people sign in through the old or new
 // issuers, their rights may change, so it writes an audit record. That record also makes edges
@@ -86,11 +91,15 @@ func replaceIssuers(n *ruleLayer, v *oidc.Verifier) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), auditTime)
+	ctx, cancel := context.WithTimeout(context.Background(), auditTimeout)
 	defer cancel()
 
-	row := catalog.Audit{Time: time.Now().UTC().Round(0), Actor: "node " + n.replica.Registration.Self().Name,
-		Action: "sign-in rules", Reason: "a reload has changed the setting oidc"}
+	row := catalog.Audit{
+		Time:   time.Now().UTC().Round(0),
+		Actor:  "node " + n.replica.Registration.Self().Name,
+		Action: "sign-in rules",
+		Reason: "a reload has changed the setting oidc",
+	}
 	if err := n.replica.Proposer.Audit(ctx, row); err != nil {
 		n.log.Warn("the new sign-in rules are in force but not in the audit, and edges follow within 5 minutes",
 			"err", err)

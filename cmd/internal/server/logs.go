@@ -12,20 +12,20 @@ import (
 
 // logHealth tracks write errors and dropped lines in the node's main log and access log.
 type logHealth struct {
-	own    *logqueue.Health // the node's log on standard error
+	main   *logqueue.Health // the node's log on standard error
 	access logqueue.Health
 }
 
 func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
-	h := &logHealth{own: new(logqueue.Health)}
+	h := &logHealth{main: new(logqueue.Health)}
 	if c.Origin != nil && c.Origin.Log != nil {
-		h.own = &c.Origin.Log.Health
+		h.main = &c.Origin.Log.Health
 	}
 
 	var set metric.Set
 	set.CounterFunc("modmirror_log_dropped_total",
 		"Lines that the log lacks, because its reader or its disk did not take them.",
-		func() float64 { return float64(h.own.Dropped()) })
+		func() float64 { return float64(h.main.Dropped()) })
 	set.CounterFunc("modmirror_access_log_dropped_total",
 		"Lines that the access log lacks, because its file was too slow or could not be written.",
 		func() float64 { return float64(h.access.Dropped()) })
@@ -34,7 +34,7 @@ func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 }
 
 func (h *logHealth) problems(_ context.Context, l *problemList) {
-	if err := h.own.Err(); err != nil {
+	if err := h.main.Err(); err != nil {
 		l.add("log", "the log %v; check the program that reads the node's standard error, or the disk that it goes to", err)
 	}
 	if err := h.access.Err(); err != nil {

@@ -32,14 +32,15 @@ func tuneGC(ctx context.Context) {
 		return
 	}
 
-	var b burst
+	var b burstDetector
 	var limit int64
 	for {
 		live := liveBytes()
-		l := memoryLimit(live + heapBytes("/memory/classes/heap/stacks:bytes"))
-		if math.Abs(float64(l-limit)) > float64(limit)/20 && os.Getenv("GOMEMLIMIT") == "" {
-			debug.SetMemoryLimit(l)
-			limit = l
+		wanted := memoryLimit(live + heapBytes("/memory/classes/heap/stacks:bytes"))
+		tolerance := float64(limit) / 20 // ignore changes of up to 5%
+		if math.Abs(float64(wanted-limit)) > tolerance && os.Getenv("GOMEMLIMIT") == "" {
+			debug.SetMemoryLimit(wanted)
+			limit = wanted
 		}
 
 		if b.ended(heapBytes("/gc/heap/allocs:bytes"), live) {
@@ -52,14 +53,14 @@ func tuneGC(ctx context.Context) {
 	}
 }
 
-// burst detects the end of a period of heavy allocation, so that memory can be released promptly.
-// Left alone, an idle process collects garbage only every two minutes, and even then holds on to
-// the freed memory.
-type burst struct {
-	last    uint64 // total bytes allocated as of the previous call
-	size    uint64 // bytes allocated in the busy intervals of this burst
-	wait    int    // idle intervals remaining before the burst counts as over
-	started bool   // whether the initial burst at startup is over
+// burstDetector detects the end of a period of heavy allocation, so that memory can be released
+// promptly. Left alone, an idle process collects garbage only every two minutes, and even then
+// holds on to the freed memory.
+type burstDetector struct {
+	lastAllocated uint64 // total bytes allocated as of the previous call
+	size          uint64 // bytes allocated in the busy intervals of this burst
+	idleLeft      int    // idle intervals remaining before the burst counts as over
+	pastStartup   bool   // whether the initial burst at startup is over
 }
 
 const (
@@ -75,27 +76,31 @@ const (
 // ended reports whether a burst has just ended. It is called once per gcInterval with the total
 // bytes allocated so far. Bursts smaller than the live heap are ignored, so the extra collection
 // costs no more than the runtime's default pacing would.
-func (b *burst) ended(allocated, live uint64) bool {
-	added, size := allocated-b.last, b.size
-	b.last = allocated
+func (b *burstDetector) ended(allocated, live uint64) bool {
+	added := allocated - b.lastAllocated
+	size := b.size
+	b.lastAllocated = allocated
 
 	if added >= quietBytes {
-		b.size, b.wait = size+added, burstPause
+		b.size = size + added
+		b.idleLeft = burstPause
 		return false
 	}
 	// Wait for several idle intervals, except after startup, when memory is released at the first
 	// one.
-	if b.started && b.wait > 0 {
-		b.wait--
+	if b.pastStartup && b.idleLeft > 0 {
+		b.idleLeft--
 		return false
 	}
 
-	b.size, b.started = 0, true
+	b.size = 0
+	b.pastStartup = true
 	return size >= max(burstBytes, live)
 }
 
 func liveBytes() uint64 { return heapBytes("/gc/heap/live:bytes") }
 
+// heapBytes reads a runtime metric. It returns math.MaxUint64 if the runtime does not provide it.
 func heapBytes(metric string) uint64 {
 	s := []metrics.Sample{{Name: metric}}
 	metrics.Read(s)

@@ -50,7 +50,7 @@ func TestBurstEnds(t *testing.T) {
 		"small bursts":               {2000, []uint64{3000, 10, 3000, 10}, nil},
 		"a burst beside full caches": {64000, []uint64{9000, 10}, nil},
 	} {
-		var b burst
+		var b burstDetector
 		var allocated uint64
 		var got []int
 		for i, added := range test.added {

@@ -60,7 +60,8 @@ func missingFor(p upkeep.Progress) time.Duration {
 
 // countProblems returns the number of problems of each kind.
 func countProblems(n *Node) map[string]float64 {
-	// Outdated rules are not in the list of problems, because the status reports them as "not ready".
+	// Outdated rules are not in the list of problems, because the status reports them as "not
+	// ready".
 	counts := map[string]float64{"outdated": metric.Bool(n.cluster.Freshness.Err() != nil)}
 	for _, p := range n.reporter.problems(context.Background()) {
 		counts[p.Kind]++

@@ -27,9 +27,9 @@ import (
 type mirrorLayer struct {
 	*ruleLayer
 
-	backup *bucketFeature // nil without --bucket
-	own    *ownFeature
-	edge   *edgeFeature // nil unless this node is an edge
+	backup   *bucketFeature // nil without --bucket
+	ownSumDB *ownSumDBFeature
+	edge     *edgeFeature // nil unless this node is an edge
 
 	mirror  *mirror.Mirror
 	evictor *upkeep.Evictor
@@ -42,7 +42,7 @@ func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
 	if n.backup, err = openBucketFeature(n.storeLayer); err != nil {
 		return nil, err
 	}
-	if n.own, err = openOwnFeature(n.storeLayer); err != nil {
+	if n.ownSumDB, err = openOwnSumDB(n.storeLayer); err != nil {
 		return nil, err
 	}
 	if n.edge, err = openEdgeFeature(n.ruleLayer); err != nil {
@@ -79,27 +79,42 @@ func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
 
 func mirrorConfig(n *mirrorLayer) mirror.Config {
 	limits := n.config.Limits
+	publisher := cluster.Publisher{
+		Publisher: n.replica.Publisher,
+		Spreader:  n.peers.Spreader,
+		Commit:    n.sumDBs.Commit,
+		Tiles:     n.sumDBs.TilesToSend,
+	}
+
 	c := mirror.Config{
-		Limits: flight.Limits{ClientWait: limits.ClientWait, FetchBudget: limits.Fetch, ZipBudget: limits.Zip,
-			MaxFetches: limits.Fetches, MaxZipFetches: limits.Fetches, MaxQueue: limits.Waiting},
-		Settings: resolve.Settings{ListTTL: n.config.ListTTL, NegativeTTL: n.config.NotFoundTTL,
-			ListBytes: limits.ListBytes()},
+		Limits: flight.Limits{
+			ClientWait:    limits.ClientWait,
+			FetchBudget:   limits.Fetch,
+			ZipBudget:     limits.Zip,
+			MaxFetches:    limits.Fetches,
+			MaxZipFetches: limits.Fetches,
+			MaxQueue:      limits.Waiting,
+		},
+		Settings: resolve.Settings{
+			ListTTL:     n.config.ListTTL,
+			NegativeTTL: n.config.NotFoundTTL,
+			ListBytes:   limits.ListBytes(),
+		},
 		Upkeep: upkeepConfig(n.storeLayer),
 
-		Index: resumingPublisher{cluster.Publisher{Publisher: n.replica.Publisher, Spreader: n.peers.Spreader,
-			Commit: n.sumDBs.Commit, Tiles: n.sumDBs.TilesToSend}, n.own.db},
+		Index:     resumingPublisher{Publisher: publisher, db: n.ownSumDB.db},
 		Store:     n.store,
 		Checksums: n.sumDBs,
 		Peers:     n.peers,
 		Proofs:    n.replica.Catalog,
-		OwnSumDB:  n.own.db,
+		OwnSumDB:  n.ownSumDB.db,
 
-		Private:  n.modules,
+		Private:  n.privateModules,
 		Access:   n.access,
-		Removals: n.adopter.Removals(currentRemovals{n.replica.Retention, n.cluster.Freshness}),
-		Blocks:   n.adopter.Blocks(n.blocks.ForGuard()),
+		Removals: n.centreRules.Removals(currentRemovals{n.replica.Retention, n.cluster.Freshness}),
+		Blocks:   n.centreRules.Blocks(n.blocks.ForGuard()),
 		Policy:   n.enforcer,
-		Centre:   n.adopter.Bundled(n.enforcer.IsText),
+		Centre:   n.centreRules.Bundled(n.enforcer.IsText),
 		Shadowed: n.blocks.Shadowed,
 
 		Retry:        n.retry,
@@ -112,7 +127,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		CheckSpace:   n.disk.Err,
 		Starved:      func() error { return cmp.Or(n.replica.WritesPaused(), n.replica.Leaderless()) },
 		Ledger:       n.recorder,
-		Requested:    n.requested,
+		Requested:    n.markRequested,
 		Answered:     accessNote(n.config.AccessLog),
 		RefusalLink:  refusalLink,
 		OnEvent:      n.onEvent,
@@ -177,13 +192,17 @@ func repackSettings(n *storeLayer) repack.Settings {
 		return int64(s.Free) - int64(low+low/4) - repackMargin
 	}
 
-	return repack.Settings{Dir: filepath.Join(n.config.DataDir, repackedDir), Limit: int64(n.config.UncompressedSize),
-		Spare: spare, Writable: n.checkWritable}
+	return repack.Settings{
+		Dir:      filepath.Join(n.config.DataDir, repackedDir),
+		Limit:    int64(n.config.UncompressedSize),
+		Spare:    spare,
+		Writable: n.checkWritable,
+	}
 }
 
-// requested marks a zip as recently used, for the purpose of eviction. It is called on every
+// markRequested marks a zip as recently used, for the purpose of eviction. It is called on every
 // download.
-func (n *mirrorLayer) requested(mv module.Version) {
+func (n *mirrorLayer) markRequested(mv module.Version) {
 	n.evictor.Requested(mv)
 	if n.backup.hasCache() {
 		n.backup.cache.Requested(mv)
@@ -196,25 +215,31 @@ func (n *mirrorLayer) gosumdb(ctx context.Context) string {
 	if n.edge != nil {
 		return n.edge.sumDB.GOSUMDB(ctx)
 	}
-	return n.own.db.GOSUMDB(ctx)
+	return n.ownSumDB.db.GOSUMDB(ctx)
 }
 
 // onEvent adds a mirror event to the activity feed shown on the web pages. Events never name
 // private modules.
 func (n *baseLayer) onEvent(e gate.Event) {
-	h := web.Event{Label: string(e.What), Module: e.Module.Path, Version: e.Module.Version, Bytes: e.Bytes,
-		From: e.Source, Reason: e.Reason}
+	entry := web.Event{
+		Label:   string(e.What),
+		Module:  e.Module.Path,
+		Version: e.Module.Version,
+		Bytes:   e.Bytes,
+		From:    e.Source,
+		Reason:  e.Reason,
+	}
 	if e.Kind != 0 {
-		h.Kind = e.Kind.String()
+		entry.Kind = e.Kind.String()
 	}
 
 	switch e.What {
 	case gate.Healed:
-		h.Label = "repaired"
+		entry.Label = "repaired"
 	case gate.Refused:
-		h.State = layout.Bad
+		entry.State = layout.Bad
 	case gate.Damaged, gate.Failed:
-		h.State = layout.Warn
+		entry.State = layout.Warn
 	}
-	n.activity.Add(h)
+	n.activity.Add(entry)
 }

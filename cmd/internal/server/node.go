@@ -2,7 +2,7 @@
 // sumdb and replicate.
 //
 // A node opens in layers. One function makes each layer from the layer before it, which it embeds.
-// So a part can use all earlier parts, and reaches a later one only through the type later.
+// So a part can use all earlier parts, and reaches a later one only through [lateParts].
 //
 //	base.go      settings, logs, metrics and the state of the disk
 //	upstream.go  the sources: upstreams, git hosts, a centre and the bucket
@@ -47,7 +47,7 @@ import (
 )
 
 // Node is one running mirror. While it is opening, only baseLayer is set, which is enough to tell
-// clients what the node is waiting for.
+// clients why the node is not ready yet.
 type Node struct {
 	*baseLayer
 	*mirrorLayer
@@ -132,9 +132,15 @@ func (n *Node) openServices() (err error) {
 		return err
 	}
 
-	n.ledger = api.NewLedger(api.LedgerConfig{Recorder: n.recorder, Mirror: n.mirror, Private: n.modules,
-		Catalog: storedOrigins{n.replica.Catalog, n.modules}, Blocks: n.blocks, Edges: n.edges})
-	n.policy = api.NewPolicies(n.cluster.Raft, n.enforcer, n.mirror.Guard(), n.adopter, n.ledger)
+	n.ledger = api.NewLedger(api.LedgerConfig{
+		Recorder: n.recorder,
+		Mirror:   n.mirror,
+		Private:  n.privateModules,
+		Catalog:  storedOrigins{n.replica.Catalog, n.privateModules},
+		Blocks:   n.blocks,
+		Edges:    n.edges,
+	})
+	n.policy = api.NewPolicies(n.cluster.Raft, n.enforcer, n.mirror.Guard(), n.centreRules, n.ledger)
 
 	if n.website, err = openWebsite(n.mirrorLayer, n.ledger, pageSource{n}); err != nil {
 		return err

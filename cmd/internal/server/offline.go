@@ -22,7 +22,9 @@ func StartOffline(ctx context.Context, build config.Build, dir string,
 	sumdbs []string) (url string, stop func() error, err error) {
 	c := config.Node{Build: build}
 	c.Flags(pflag.NewFlagSet("", pflag.ContinueOnError))
-	c.DataDir, c.SumDB, c.Offline = dir, sumdbs, true
+	c.DataDir = dir
+	c.SumDB = sumdbs
+	c.Offline = true
 	// Pick a free port, because another mirror may be using the default one.
 	c.Cluster.PeerListen = "127.0.0.1:0"
 	c.Private = config.Private{{Entry: private.Entry{Match: "*", Public: true}}}
@@ -55,4 +57,9 @@ func StartOffline(ctx context.Context, build config.Build, dir string,
 
 // withoutRules disables all rules that refuse versions, so that a restore drill can verify every
 // stored version.
-func withoutRules(c *mirror.Config) { c.Policy, c.Removals, c.Blocks, c.Shadowed = nil, nil, nil, nil }
+func withoutRules(c *mirror.Config) {
+	c.Policy = nil
+	c.Removals = nil
+	c.Blocks = nil
+	c.Shadowed = nil
+}

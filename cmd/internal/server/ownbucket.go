@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"modmirror/cmd/internal/config"
@@ -11,25 +10,25 @@ import (
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/cluster"
-	"modmirror/replicate/peer"
 	"modmirror/sumdb/own"
 )
 
 const (
 	ownBucketFlag = "own-sumdb-bucket"
 
-	// probeTime limits how long an unresponsive bucket can delay startup. Giving up is safe,
-	// because the signer tests the bucket again before it writes.
-	probeTime = 3 * time.Second
+	// bucketProbeTimeout limits how long an unresponsive bucket can delay startup. Giving up is
+	// safe, because the signer tests the bucket again before it writes.
+	bucketProbeTimeout = 3 * time.Second
 )
 
-// checkOwnBucket refuses --own-sumdb-bucket if the server is known to ignore conditional writes.
+// checkOwnBucket refuses --own-sumdb-bucket if the bucket's server is known to ignore conditional
+// writes.
 func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) error {
 	if !c.OwnSumDB || store == nil || c.ReadOnly {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	ctx, cancel := context.WithTimeout(ctx, bucketProbeTimeout)
 	defer cancel()
 	if errors.Is(bucket.CheckConditional(ctx, store), bucket.ErrUnconditional) {
 		return config.Errorf("%v", own.ErrUnconditional)
@@ -44,49 +43,66 @@ func connectOwnBucket(n *clusterLayer, c *own.Config) {
 		return
 	}
 
-	c.Bucket, c.UseBucket = continuous.OwnBucket{Store: n.bucket}, n.config.Bucket.OwnSumDB
-	c.OpenBucket = func(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
-		store, err := n.buckets.openOther(address)
-		inUse := false
-		if err == nil && toWrite {
-			inUse, err = continuous.InUse(ctx, store)
-		}
-		if inUse {
-			err = own.ErrInUse
-		}
-		return continuous.OwnBucket{Store: store}, err
+	c.Bucket = continuous.OwnBucket{Store: n.bucket}
+	c.UseBucket = n.config.Bucket.OwnSumDB
+	c.OpenBucket = n.openOwnBucket
+	c.OwnsBucket = n.ownsBucket
+	c.OthersUseBucket = n.peersUseOwnBucket
+}
+
+// openOwnBucket opens the bucket at address for the cluster's own checksum database. If toWrite is
+// set, it returns [own.ErrInUse] while a running cluster writes its backup there.
+func (n *clusterLayer) openOwnBucket(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
+	store, err := n.buckets.openOther(address)
+	ownBucket := continuous.OwnBucket{Store: store}
+	if err != nil || !toWrite {
+		return ownBucket, err
 	}
 
-	c.OwnsBucket = func(ctx context.Context) (bool, error) {
-		err := continuous.Owner(ctx, n.bucket, n.continuous())
-		if errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed) {
-			return false, nil
-		}
-		return err == nil, err
+	inUse, err := continuous.InUse(ctx, store)
+	if inUse {
+		return ownBucket, own.ErrInUse
 	}
+	return ownBucket, err
+}
 
-	// This is called only on a node without --own-sumdb-bucket, so a different setting means that
-	// the other node has the flag.
-	c.OthersUseBucket = func() bool {
-		digests, _ := n.agreement.own()
-		return slices.ContainsFunc(n.members.Others(), func(m peer.Member) bool {
-			s, _, heard := n.members.LastStatus(m.ID)
-			setting, signs := s.Settings[ownBucketFlag]
-			return !heard || s.Settings == nil || signs && setting != digests[ownBucketFlag]
-		})
+// ownsBucket reports whether the backup in the configured bucket belongs to this cluster.
+func (n *clusterLayer) ownsBucket(ctx context.Context) (bool, error) {
+	err := continuous.Owner(ctx, n.bucket, n.backupCluster())
+	if errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed) {
+		return false, nil
 	}
+	return err == nil, err
+}
+
+// peersUseOwnBucket reports whether another node may be running with --own-sumdb-bucket. It is
+// called only on a node without that flag, so a peer whose setting differs must have the flag.
+func (n *clusterLayer) peersUseOwnBucket() bool {
+	digests, _ := n.agreement.local()
+	for _, member := range n.members.Others() {
+		status, _, ok := n.members.LastStatus(member.ID)
+		if !ok || status.Settings == nil {
+			return true // the peer's settings are unknown
+		}
+
+		// Only nodes with a signing key report this setting.
+		if digest, ok := status.Settings[ownBucketFlag]; ok && digest != digests[ownBucketFlag] {
+			return true
+		}
+	}
+	return false
 }
 
 // resumingPublisher delays the publication of new private versions until the own checksum database
 // has finished recovering its records from the bucket.
 type resumingPublisher struct {
 	cluster.Publisher
-	log *own.DB
+	db *own.DB
 }
 
 func (p resumingPublisher) Publish(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
 	if r := pub.Manifest.Record; r.IsOwn() && r.TreeSize == 0 {
-		if err := p.log.AwaitResumed(ctx); err != nil {
+		if err := p.db.AwaitResumed(ctx); err != nil {
 			return artifact.Manifest{}, err
 		}
 	}

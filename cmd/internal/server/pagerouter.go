@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/server/account"
@@ -26,10 +27,13 @@ type pageGuard struct {
 // them.
 var crossOrigin = http.NewCrossOriginProtection()
 
-// handler wraps a page's handler with session and access checks. isForm is true for POST routes.
-func (g pageGuard) handler(route Route, isForm bool) http.Handler {
+// handler wraps a page's handler with session and access checks.
+func (g pageGuard) handler(route Route) http.Handler {
+	isForm := strings.HasPrefix(route.Pattern, http.MethodPost+" ")
 	o := route.handler.options
-	o.NoLogin, o.OwnLogin, o.Form = route.right == anyone, route.right >= loggedIn, isForm
+	o.NoLogin = route.right == anyone
+	o.OwnLogin = route.right >= loggedIn
+	o.Form = isForm
 	h := g.mirror.Wrap(o, func(w http.ResponseWriter, r *http.Request) error {
 		if err := g.check(r, route.right, isForm); err != nil {
 			g.site.SendError(w, r, err)
@@ -63,9 +67,10 @@ func (g pageGuard) withSession(r *http.Request) *http.Request {
 	return signedIn
 }
 
+// check returns an error if r is a cross-site form, needs HTTPS but lacks it, or lacks the right.
 func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
 	if isForm && crossOrigin.Check(r) != nil {
-		return refusal("this form was sent from another site")
+		return policyError("this form was sent from another site")
 	}
 
 	sensitive := needs == adminToken || isForm && needs != anyClient // forms open to any client need no HTTPS
@@ -78,11 +83,11 @@ func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
 	}
 	reader, err := g.access.Reader(r)
 	if err == nil && needs == adminToken && !reader.Admin {
-		return refusal(reader.Name + " is not an admin of this mirror")
+		return policyError(reader.Name + " is not an admin of this mirror")
 	}
 	return err
 }
 
-var errPlainHTTP = refusal("this page works over https only; behind a balancer, the operator must set --trusted-proxies")
+var errPlainHTTP = policyError("this page works over https only; behind a balancer, the operator must set --trusted-proxies")
 
-func refusal(reason string) error { return fmt.Errorf("%s: %w", reason, artifact.ErrPolicy) }
+func policyError(reason string) error { return fmt.Errorf("%s: %w", reason, artifact.ErrPolicy) }

@@ -20,21 +20,34 @@ type website struct {
 }
 
 func openWebsite(n *mirrorLayer, ledger *api.Ledger, source web.Source) (*website, error) {
-	frame := layout.Config{Version: n.config.Build.Version, SignIn: true, Visitor: n.visitor,
-		Downloads: n.mirror.Answered}
+	frame := layout.Config{
+		Version:   n.config.Build.Version,
+		SignIn:    true,
+		Visitor:   n.visitor,
+		Downloads: n.mirror.Answered,
+	}
 	if n.config.Limits.PerAddress() || len(n.config.Access.Trusted) > 0 {
 		frame.Client = clientAddress
 	}
-	site, modules := layout.New(frame), storedModules(n)
+	site := layout.New(frame)
+	modules := storedModules(n)
 
-	pages, err := web.New(web.Config{Site: site, Source: source, Modules: modules, Private: n.isPrivate,
-		Entries: n.modules, RequireLogin: n.config.Access.RequireLogin, Who: ledger.Page, GOSUMDB: n.gosumdb})
+	pages, err := web.New(web.Config{
+		Site:         site,
+		Source:       source,
+		Modules:      modules,
+		Private:      n.isPrivate,
+		Entries:      n.privateModules,
+		RequireLogin: n.config.Access.RequireLogin,
+		Who:          ledger.Page,
+		GOSUMDB:      n.gosumdb,
+	})
 	if err != nil {
 		return nil, err
 	}
 	n.parts.onClose(pages.Close)
 
-	return &website{site, modules, pages}, nil
+	return &website{site: site, stored: modules, pages: pages}, nil
 }
 
 // visitor returns the signed-in user, for display in the navigation menu.

@@ -19,17 +19,22 @@ import (
 	"modmirror/sumdb/own"
 )
 
-// pageSource implements [web.Source]. Every client can read the pages, so its answers must not
-// contain the addresses of nodes.
+// pageSource supplies the state of the cluster to the web pages, as a [web.Source]. Every client
+// can read the pages, so its answers must not contain the addresses of nodes.
 type pageSource struct{ n *Node }
 
 func (s pageSource) Cluster(ctx context.Context) web.Cluster {
-	v := s.n.cluster.Observer.View(ctx)
-	q := v.Quorum()
-	c := web.Cluster{ID: v.Cluster, Self: v.NameOf(v.From), Voters: q.Voters, Alive: q.Alive,
-		Offline: s.n.config.Offline}
-	if v.Leader != "" {
-		c.Leader = v.NameOf(v.Leader)
+	view := s.n.cluster.Observer.View(ctx)
+	q := view.Quorum()
+	c := web.Cluster{
+		ID:      view.Cluster,
+		Self:    view.NameOf(view.From),
+		Voters:  q.Voters,
+		Alive:   q.Alive,
+		Offline: s.n.config.Offline,
+	}
+	if view.Leader != "" {
+		c.Leader = view.NameOf(view.Leader)
 	}
 	if st, err := s.n.replica.Status(ctx); err == nil {
 		c.Versions = st.Manifests
@@ -37,40 +42,52 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 		c.NotReady = listener.PublicText(err.Error())
 	}
 
-	c.Problems, c.Edges = publicProblems(v), edgeRows(s.n.edges.List(ctx))
-	if st, _ := s.n.own.monitor.Status(ctx); st != nil { // catalog damage is reported elsewhere
+	c.Problems = publicProblems(view)
+	c.Edges = edgeRows(s.n.edges.List(ctx))
+	// The error is ignored here, because the readiness check reports a damaged catalog.
+	if st, _ := s.n.ownSumDB.monitor.Status(ctx); st != nil {
 		for _, name := range st.Names {
 			addOwnName(&c, name)
 		}
 	}
 
-	now, complete := time.Now(), make(map[string]time.Time)
-	for _, z := range v.Zones {
-		complete[z.Zone] = z.Complete
-	}
-	for _, m := range v.Nodes {
-		if m.ID == v.From {
+	for _, m := range view.Nodes {
+		if m.ID == view.From {
 			c.NotReady = cmp.Or(c.NotReady, listener.PublicText(m.Ready))
 			c.WriteError = listener.PublicText(m.Writes)
 		}
+	}
+	c.Zones = groupByZone(view)
+	return c
+}
 
-		i := slices.IndexFunc(c.Zones, func(z web.Zone) bool { return z.Name == m.Zone })
-		if i < 0 {
-			i = len(c.Zones)
-			z := web.Zone{Name: m.Zone}
-			z.Complete, z.Current = completeness(now, complete[m.Zone])
-			c.Zones = append(c.Zones, z)
-		}
-		c.Zones[i].Nodes = append(c.Zones[i].Nodes, nodeCard(v, m))
+// groupByZone returns the zones of the cluster with their nodes, both sorted by name.
+func groupByZone(view cluster.View) []web.Zone {
+	now := time.Now()
+	completeThrough := make(map[string]time.Time)
+	for _, zone := range view.Zones {
+		completeThrough[zone.Zone] = zone.Complete
 	}
 
-	slices.SortFunc(c.Zones, func(a, b web.Zone) int { return cmp.Compare(a.Name, b.Name) })
-	for _, z := range c.Zones {
-		slices.SortFunc(z.Nodes, func(a, b web.Node) int {
+	var zones []web.Zone
+	for _, member := range view.Nodes {
+		i := slices.IndexFunc(zones, func(z web.Zone) bool { return z.Name == member.Zone })
+		if i < 0 {
+			i = len(zones)
+			zone := web.Zone{Name: member.Zone}
+			zone.Complete, zone.Current = completeness(now, completeThrough[member.Zone])
+			zones = append(zones, zone)
+		}
+		zones[i].Nodes = append(zones[i].Nodes, nodeCard(view, member))
+	}
+
+	slices.SortFunc(zones, func(a, b web.Zone) int { return cmp.Compare(a.Name, b.Name) })
+	for _, zone := range zones {
+		slices.SortFunc(zone.Nodes, func(a, b web.Node) int {
 			return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 		})
 	}
-	return c
+	return zones
 }
 
 func addOwnName(c *web.Cluster, n own.NameStatus) {
@@ -91,49 +108,65 @@ func addOwnName(c *web.Cluster, n own.NameStatus) {
 
 // nodeCard describes a member for the cluster map. It rounds numbers to the displayed precision, so
 // that changes too small to see do not trigger a page update.
-func nodeCard(v cluster.View, m cluster.MemberView) web.Node {
-	c := web.Node{
-		ID: m.ID, Name: m.Name, Version: m.Version, Role: m.Suffrage(), Self: m.ID == v.From,
-		Unreachable: !m.Alive, Lag: -1, Missing: -1, Scrubbed: m.Scrubbed,
-		Free: coarse(m.Free), Total: coarse(m.Total), Low: m.Disk == "low" || m.Disk == "full",
+func nodeCard(v cluster.View, member cluster.MemberView) web.Node {
+	const unknown = -1
+	card := web.Node{
+		ID:          member.ID,
+		Name:        member.Name,
+		Version:     member.Version,
+		Role:        member.Suffrage(),
+		Self:        member.ID == v.From,
+		Unreachable: !member.Alive,
+		Lag:         unknown,
+		Missing:     unknown,
+		Scrubbed:    member.Scrubbed,
+		Free:        truncateDigits(member.Free),
+		Total:       truncateDigits(member.Total),
+		Low:         member.Disk == "low" || member.Disk == "full",
 	}
 	if len(v.Nodes) == 1 {
-		c.Role = "single node"
+		card.Role = "single node"
 	}
 
-	c.Complete, c.Current = completeness(time.Now(), m.Complete)
-	c.State, c.Label, c.Detail = healthOf(m)
-	if c.Unreachable {
-		c.Seen = m.Seen
+	card.Complete, card.Current = completeness(time.Now(), member.Complete)
+	card.State, card.Label, card.Detail = healthOf(member)
+	if card.Unreachable {
+		card.Seen = member.Seen
 		// Never show an unreachable node as up to date, because it may have missed recent changes.
-		c.Complete, c.Current = m.Complete.Truncate(time.Second), false
+		card.Complete = member.Complete.Truncate(time.Second)
+		card.Current = false
 	} else {
-		c.RTT = m.RTT.Round(max(m.RTT/4, time.Millisecond))
+		card.RTT = member.RTT.Round(max(member.RTT/4, time.Millisecond))
 	}
 
-	if m.Lag != nil {
-		c.Lag = *m.Lag
+	if member.Lag != nil {
+		card.Lag = *member.Lag
 	}
-	if m.Alive || !m.Seen.IsZero() {
-		c.Missing = int64(m.Missing)
+	if member.Alive || !member.Seen.IsZero() {
+		card.Missing = int64(member.Missing)
 	}
-	if m.MissingBytes != nil {
-		c.MissingBytes = *m.MissingBytes
+	if member.MissingBytes != nil {
+		card.MissingBytes = *member.MissingBytes
 	}
 
-	for _, h := range m.Heads {
-		c.Heads = append(c.Heads, web.Head{Database: h.Database, Size: h.Size, Checked: h.Checked.Truncate(time.Second)})
+	for _, h := range member.Heads {
+		card.Heads = append(card.Heads, web.Head{
+			Database: h.Database,
+			Size:     h.Size,
+			Checked:  h.Checked.Truncate(time.Second),
+		})
 	}
-	return c
+	return card
 }
 
-// recent is the maximum age at which a node's data is shown as current. It is longer than a status
-// normally takes to arrive.
-const recent = 15 * time.Second
+// maxCurrentAge is the maximum age at which a node's data is shown as current. It is longer than a
+// status normally takes to arrive.
+const maxCurrentAge = 15 * time.Second
 
-// completeness reports whether data that is complete through t is current. If not, it returns t.
-func completeness(now, t time.Time) (time.Time, bool) {
-	if !t.IsZero() && now.Sub(t) < recent {
+// completeness decides how to show a node or zone that has all changes up to time t. If t is
+// recent, the page just says that it is current. Otherwise the page shows t, in whole seconds.
+func completeness(now, t time.Time) (through time.Time, current bool) {
+	if !t.IsZero() && now.Sub(t) < maxCurrentAge {
 		return time.Time{}, true
 	}
 	return t.Truncate(time.Second), false
@@ -144,7 +177,8 @@ const maxBlobWait = 15 * time.Minute
 
 // healthOf returns the state of a member, a short label, and the reason.
 func healthOf(m cluster.MemberView) (layout.State, string, string) {
-	switch health := m.Health(); {
+	health := m.Health()
+	switch {
 	case health == cluster.Unreachable:
 		return layout.Bad, "does not answer", listener.PublicText(lastCause(m.Error))
 	case health == cluster.NotReady:
@@ -158,7 +192,8 @@ func healthOf(m cluster.MemberView) (layout.State, string, string) {
 	case m.Unhealed != nil && *m.Unhealed > 0:
 		return layout.Warn, "damaged", artifact.Count(*m.Unhealed, "blob") + " damaged and not repaired yet"
 	case m.MissingFor != nil && *m.MissingFor > maxBlobWait:
-		return layout.Warn, "behind", "it has waited for blobs for " + artifact.Count(int(m.MissingFor.Minutes()), "minute")
+		return layout.Warn, "behind",
+			"it has waited for blobs for " + artifact.Count(int(m.MissingFor.Minutes()), "minute")
 	case len(m.Problems) > 0:
 		return layout.Warn, "has problems", m.Problems[0].Text
 	}
@@ -177,8 +212,8 @@ func lastCause(s string) string {
 	return s
 }
 
-// coarse truncates n to three significant digits.
-func coarse(n uint64) uint64 {
+// truncateDigits truncates n to three significant digits.
+func truncateDigits(n uint64) uint64 {
 	unit := uint64(1)
 	for n/unit >= 1000 {
 		unit *= 10
@@ -197,7 +232,7 @@ func (s pageSource) Changes(ctx context.Context, from int64) iter.Seq2[artifact.
 	return s.n.replica.Catalog.Changes(ctx, from)
 }
 
-// copies implements [pages.OverviewConfig.Copies].
+// copies returns, for each version, where it is stored and when it was committed.
 func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.Copies, error) {
 	holders, err := s.n.cluster.Holders(s.n.store).Of(ctx, s.n.cluster.Observer.View(ctx), mvs)
 	if err != nil {

@@ -63,7 +63,7 @@ func TestCardOfMember(t *testing.T) {
 			t.Errorf("%v away is shown as %v, want %v", m.RTT, got, want)
 		}
 	}
-	for ago, now := range map[time.Duration]bool{0: true, recent - time.Second: true, recent + time.Second: false, time.Hour: false} {
+	for ago, now := range map[time.Duration]bool{0: true, maxCurrentAge - time.Second: true, maxCurrentAge + time.Second: false, time.Hour: false} {
 		m.Complete = time.Now().Add(-ago)
 		if c := nodeCard(v, m); c.Current != now || c.Complete.IsZero() != now {
 			t.Errorf("complete through %v ago is shown as %v, now: %v", ago, c.Complete, c.Current)
@@ -81,7 +81,7 @@ func TestCardOfMember(t *testing.T) {
 		t.Errorf("card of a node that never said anything: %+v", unheard)
 	}
 	for n, want := range map[uint64]uint64{0: 0, 999: 999, 1234: 1230, 1<<64 - 1: 18_400_000_000_000_000_000} {
-		if got := coarse(n); got != want {
+		if got := truncateDigits(n); got != want {
 			t.Errorf("coarse(%d) = %d, want %d", n, got, want)
 		}
 	}

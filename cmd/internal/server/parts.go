@@ -22,7 +22,8 @@ type part struct {
 type feature interface {
 	// run does the background work until ctx is done. An error stops the node.
 	run(ctx context.Context) error
-	// describe adds the feature's state to s. Clients can read it, so it must name no private module.
+	// describe adds the feature's state to s. Clients can read it, so it must name no private
+	// module.
 	describe(ctx context.Context, s *api.Status)
 	// problems adds the feature's ongoing problems to l. It must not contact other nodes.
 	problems(ctx context.Context, l *problemList)

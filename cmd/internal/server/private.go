@@ -13,13 +13,13 @@ import (
 
 // isPrivate reports whether a module's name must be kept secret. The catalog must be open.
 func (n *baseLayer) isPrivate(modulePath string) bool {
-	return resolve.IsPrivate(n.modules, n.later.replica.Load().Catalog, modulePath)
+	return resolve.IsPrivate(n.privateModules, n.later.replica.Load().Catalog, modulePath)
 }
 
 // entryOf returns the configured private pattern that matches a module, or "" if the module is
 // public.
 func (n *baseLayer) entryOf(modulePath string) string {
-	if e := n.modules.Of(modulePath); e != nil && !e.Public {
+	if e := n.privateModules.Of(modulePath); e != nil && !e.Public {
 		return e.Match
 	}
 	return ""
@@ -27,13 +27,13 @@ func (n *baseLayer) entryOf(modulePath string) string {
 
 // repository calls [config.Private.Repository] with the most recently loaded settings.
 func (n *baseLayer) repository(match, modulePath string) string {
-	return n.running.Load().Private.Repository(match, modulePath)
+	return n.currentConfig.Load().Private.Repository(match, modulePath)
 }
 
 // checkPublic keeps private module paths from leaking to public hosts. It returns an error if the
 // path is public according to this node's configuration, but private elsewhere in the cluster.
 func (n *baseLayer) checkPublic(path string) error {
-	if n.modules.IsHidden(path) {
+	if n.privateModules.IsHidden(path) {
 		return nil
 	}
 
@@ -46,14 +46,18 @@ func (n *baseLayer) checkPublic(path string) error {
 
 	// Fall back to the catalog only while some node's private entries are unknown. This check is a
 	// last resort, because its result reveals whether a private module is stored.
-	unknown := func(m peer.Member) bool { s, _, _ := n.members.LastStatus(m.ID); return s.Settings == nil }
-	if n.modules.Of(path) != nil || !slices.ContainsFunc(n.members.Others(), unknown) {
+	settingsUnknown := func(m peer.Member) bool {
+		status, _, _ := n.members.LastStatus(m.ID)
+		return status.Settings == nil
+	}
+	if n.privateModules.Of(path) != nil || !slices.ContainsFunc(n.members.Others(), settingsUnknown) {
 		return nil
 	}
 
 	// Check every parent path too, because the go command also requests the paths of packages
 	// inside a module.
-	for prefix := path; ; {
+	prefix := path
+	for {
 		if n.isPrivate(prefix) {
 			return fmt.Errorf("%s: not found: %w", path, fs.ErrNotExist)
 		}

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"modmirror/cmd/internal/config"
@@ -54,7 +53,7 @@ func (r *reporter) checkCluster(ctx context.Context, l *problemList) {
 
 func (r *reporter) checkRules(ctx context.Context, l *problemList) {
 	r.n.blocks.Problems(ctx, l.add)
-	r.n.adopter.Problems(l.add)
+	r.n.centreRules.Problems(l.add)
 }
 
 func (r *reporter) checkAgreement(_ context.Context, l *problemList) {
@@ -69,11 +68,12 @@ func (r *reporter) checkPolicy(ctx context.Context, l *problemList) {
 	}
 
 	for _, f := range r.n.ledger.Feeds.Status() {
-		switch {
-		case f.Error == "":
-		case f.Advisories == 0:
+		if f.Error == "" {
+			continue
+		}
+		if f.Advisories == 0 {
 			l.add("advisories", "an advisory feed or --vulndb has no copy, so it refuses and serves nothing; see modmirror policy show: %s", f.Error)
-		default:
+		} else {
 			l.add("advisories", "an advisory feed or --vulndb is not refreshed, and its last copy is in force; see modmirror policy show: %s", f.Error)
 		}
 	}
@@ -120,7 +120,7 @@ func (r *reporter) checkCertificates(_ context.Context, l *problemList) {
 
 	// An unreadable certificate is not reported here, because it already shows up as connection
 	// failures.
-	if cert, err := r.n.membership.identityProof.Certificate(); err == nil {
+	if cert, err := r.n.membership.peerCredentials.Certificate(); err == nil {
 		if err := listener.Expiry(cert.Leaf, "internal port", time.Now()); err != nil {
 			l.add("certificate", "%v", err)
 		}
@@ -175,106 +175,5 @@ func publicProblems(v cluster.View) []string {
 		}
 		all = append(all, artifact.PublicText(errors.New(p), artifact.MaxPlainText))
 	}
-	return all
-}
-
-// delay describes background work that is behind. It is reported as a problem once it has lasted
-// for the allowed time, which matches the corresponding alert rule.
-type delay struct {
-	cluster.Problem
-	allowed time.Duration
-}
-
-// delays remembers when each delay began. The zero value is ready to use.
-type delays struct {
-	refreshed time.Time // used only by refresh
-
-	mu    sync.Mutex
-	late  []delay             // guarded by mu
-	since map[delay]time.Time // guarded by mu
-}
-
-const (
-	delaysEvery = 10 * time.Second // the time between two refreshes
-	// maxLag is how many catalog changes a node may trail the leader by before it counts as behind.
-	maxLag = 1000
-	// maxHeadAge is how long a tree head may go unconfirmed. Nodes normally check it every hour.
-	maxHeadAge = 2 * time.Hour
-)
-
-// refresh calls find to update the list of delayed work, at most once per delaysEvery.
-func (d *delays) refresh(find func() []delay) {
-	if time.Since(d.refreshed) < delaysEvery {
-		return
-	}
-
-	d.refreshed = time.Now()
-	late, since := find(), map[delay]time.Time{}
-
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, l := range late {
-		since[l] = d.since[l]
-		if since[l].IsZero() {
-			since[l] = d.refreshed
-		}
-	}
-	d.late, d.since = late, since
-}
-
-// overdue returns the delays that have lasted too long.
-func (d *delays) overdue() (all []cluster.Problem) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, l := range d.late {
-		if time.Since(d.since[l]) >= l.allowed {
-			all = append(all, l.Problem)
-		}
-	}
-	return all
-}
-
-// lateWork returns the background work that is currently behind. A delay's text is part of its map
-// key, so the text must stay the same while the delay lasts.
-func (r *reporter) lateWork(ctx context.Context) (all []delay) {
-	add := func(late bool, allowed time.Duration, kind, text string) {
-		if late {
-			all = append(all, delay{cluster.Problem{Kind: kind, Text: text}, allowed})
-		}
-	}
-
-	if leader, ok := r.n.members.LeaderStatus(); ok {
-		st, err := r.n.replica.Status(ctx)
-		add(err == nil && leader.Seq-st.Seq > maxLag, 10*time.Minute, "behind",
-			"the catalog has been far behind the leader's for 10 minutes; check the disk and the network")
-	}
-	add(max(r.n.slowestWrite(), r.n.replica.Slow()) > 0, 5*time.Minute, "slow-disk",
-		"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place; check the disk")
-
-	others := r.n.members.Reachable()
-	for _, db := range r.n.databases {
-		st, err := db.Status(ctx)
-		if err != nil { // catalog damage is reported elsewhere
-			continue
-		}
-		add(st.Follow.Behind > 0, 30*time.Minute, "behind",
-			"tiles of "+st.Name+" have been missing for 30 minutes, so lookups can fail in an outage; see the node's log")
-
-		isRecent := func(h cluster.Head) bool { return h.Database == st.Name && time.Since(h.Checked) < maxHeadAge }
-		checked := time.Since(r.n.started) < maxHeadAge || time.Since(st.Checked) < maxHeadAge ||
-			slices.ContainsFunc(others, func(s cluster.Status) bool { return slices.ContainsFunc(s.Heads, isRecent) })
-		add(!st.Offline && !checked, 5*time.Minute, "sumdb",
-			"no source has confirmed the tree head of "+st.Name+" for 2 hours; modmirror status has the last errors")
-	}
-
-	_, err := r.n.mirror.Fetcher().Garbage.Err()
-	add(err != nil, 6*time.Hour, "room", "garbage collection has failed for 6 hours; modmirror status on this node has the reason")
-	add(r.n.evictor.IsOver(), 6*time.Hour, "room", "the zips have exceeded --max-size for 6 hours; see the node's log")
-	if r.n.backup.hasCache() {
-		add(r.n.backup.cache.Status().Over != "", 5*time.Minute, "room",
-			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket; see modmirror status on this node")
-	}
-	add(r.n.eraser.Left() > 0, 12*time.Hour, "room",
-		"removed or dropped zips have not been deleted for 12 hours; see the node's log")
 	return all
 }

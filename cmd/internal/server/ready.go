@@ -16,6 +16,12 @@ import (
 // private module.
 const damagedCatalog = "the catalog is damaged: see this node's log, check the disk, then run modmirror fsck"
 
+// Values for the writes argument of [mirrorLayer.ready].
+const (
+	forReads  = false
+	forWrites = true
+)
+
 // ready returns an error if this node should not receive requests. If writes is true, the node must
 // also be able to store new artifacts. A running node is ready unless it cannot trust its catalog,
 // or knows that other nodes would serve clients better.
@@ -37,7 +43,7 @@ func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	if err := n.members.Refused(); err != nil {
 		return err
 	}
-	err = cmp.Or(n.cluster.CheckCaughtUp(), n.cluster.Freshness.Err(), leftBehind(st, n.members.Reachable))
+	err = cmp.Or(n.cluster.CheckCaughtUp(), n.cluster.Freshness.Err(), checkNotLeftBehind(st, n.members.Reachable))
 	if err != nil {
 		return err
 	}
@@ -75,22 +81,22 @@ func (n *mirrorLayer) readyToWrite(ctx context.Context, st replicate.Status) err
 		return fmt.Errorf("%w; stored modules are served", err)
 	}
 
-	if err := writable(st); err != nil {
+	if err := checkCanCommit(st); err != nil {
 		return err
 	}
 	if !n.cluster.QuorumLoss().Since.IsZero() {
 		return errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
 	}
 	if n.edge != nil {
-		return n.edge.writable()
+		return n.edge.checkWritable()
 	}
 	return nil
 }
 
-// leftBehind returns an error if this node cannot write its catalog and lacks versions that a
-// healthy node has. This node would answer 503 for them, so a load balancer should prefer the
+// checkNotLeftBehind returns an error if this node cannot write its catalog and lacks versions that
+// a healthy node has. This node would answer 503 for them, so a load balancer should prefer the
 // healthy node.
-func leftBehind(st replicate.Status, others func() []cluster.Status) error {
+func checkNotLeftBehind(st replicate.Status, others func() []cluster.Status) error {
 	if st.Fault == "" {
 		return nil
 	}
@@ -104,7 +110,8 @@ func leftBehind(st replicate.Status, others func() []cluster.Status) error {
 
 func isHealthy(s cluster.Status) bool { return s.Ready == "ok" && s.Writes == "ok" }
 
-func writable(st replicate.Status) error {
+// checkCanCommit returns an error if the replica's status shows that it cannot commit new versions.
+func checkCanCommit(st replicate.Status) error {
 	switch {
 	case st.Fault != "":
 		return errors.New(st.Fault)

@@ -41,7 +41,7 @@ func TestReadyOnceCaughtUp(t *testing.T) {
 		readyAfter := func() time.Duration {
 			begin := time.Now()
 			c1.start()
-			z.awaits("c1 is ready", func() bool { l := c1.serving(); return l != nil && l.n.ready(t.Context(), false) == nil })
+			z.awaits("c1 is ready", func() bool { l := c1.serving(); return l != nil && l.n.ready(t.Context(), forReads) == nil })
 			return time.Since(begin)
 		}
 		c1.stop()
@@ -87,7 +87,7 @@ func TestWritableNeedsALeader(t *testing.T) {
 		"disk":      {Leader: "x", Fault: "disk"},
 		"two":       {Leader: "x", Frozen: []string{"sum.example.org"}},
 	} {
-		if err := writable(st); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := checkCanCommit(st); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("writable(%+v) = %v, want %q", st, err, want)
 		}
 	}
@@ -119,7 +119,7 @@ func TestDamagedCatalogIsNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	harness.Soon(t, "the damage", func() bool { return n.ready(t.Context(), false) != nil })
+	harness.Soon(t, "the damage", func() bool { return n.ready(t.Context(), forReads) != nil })
 	for path, want := range map[string]string{"/readyz": "the catalog is damaged", "/status": "the catalog is damaged", "/example.com/other/@v/v1.0.0.mod": "the catalog is damaged",
 		"/index": "ask another node of its cluster"} {
 		w := httptest.NewRecorder()

@@ -19,7 +19,7 @@ func (m *membership) onRefused(err error) {
 	}
 
 	m.mu.Lock()
-	m.refused = err
+	m.refusalErr = err
 	m.mu.Unlock()
 	m.stopIfDiverged()
 }
@@ -28,7 +28,7 @@ func (m *membership) onRefused(err error) {
 // tell the mirror, because answers from the memory cache do not read the catalog.
 func (m *membership) stopIfDiverged() {
 	m.mu.Lock()
-	err := m.refused
+	err := m.refusalErr
 	m.mu.Unlock()
 
 	if mirror := m.later.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
@@ -36,7 +36,8 @@ func (m *membership) stopIfDiverged() {
 	}
 }
 
-// noteRefusal makes this node leave the cluster if err says that it is a copy of another member.
+// noteRefusal makes this node leave the cluster if err is a peer's refusal which says that this
+// node is a copy of another member.
 func (m *membership) noteRefusal(err error) {
 	var r *peer.Refusal
 	if !errors.As(err, &r) || r.By == "" {
@@ -51,24 +52,13 @@ func (m *membership) noteRefusal(err error) {
 	}
 }
 
-// Running reports whether the process that registered as p still answers at its address.
-func (m raftNetwork) Running(ctx context.Context, p catalog.Peer) bool {
-	if p.Address == "" {
-		return false
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	there, err := m.link.Probe(ctx, p.Address)
-	return err == nil && there.Node == p.ID && there.Boot == p.Boot
-}
-
 // watchRefusals logs when the other nodes begin to refuse this one, and when they accept it again.
 func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 
-	for logged := false; ; {
+	logged := false
+	for {
 		select {
 		case <-ctx.Done():
 			return
@@ -79,7 +69,8 @@ func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) {
 			m.noteRefusal(s.Err)
 		}
 
-		switch err := m.members.Refused(); {
+		err := m.members.Refused()
+		switch {
 		case err != nil && !logged:
 			m.log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)
 			m.activity.Alarm("the other nodes refuse this node: %v", err)

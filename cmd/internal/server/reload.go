@@ -23,9 +23,9 @@ import (
 // A reload has two steps. The first reads the configuration file and opens everything that it
 // refers to, and can fail. The second switches to the new components, and cannot fail.
 type reloader struct {
-	n       *mirrorLayer
-	restart atomic.Pointer[[]string] // changed settings that take effect only after a restart
-	failed  atomic.Bool              // whether the last reload failed
+	n           *mirrorLayer
+	needRestart atomic.Pointer[[]string] // changed settings that take effect only after a restart
+	failed      atomic.Bool              // whether the last reload failed
 
 	mu     sync.Mutex // held during a reload
 	closed bool       // guarded by mu
@@ -33,7 +33,7 @@ type reloader struct {
 
 func newReloader(n *mirrorLayer) *reloader {
 	r := &reloader{n: n}
-	r.restart.Store(new([]string))
+	r.needRestart.Store(new([]string))
 	n.parts.onRun(r.run)
 	return r
 }
@@ -47,7 +47,12 @@ func (r *reloader) close() {
 
 // run reloads after each SIGHUP until ctx is done.
 func (r *reloader) run(ctx context.Context) {
-	for origin := r.n.config.Origin; origin != nil; {
+	origin := r.n.config.Origin
+	if origin == nil { // the node was not started by modmirror serve
+		return
+	}
+
+	for {
 		select {
 		case <-origin.Signals:
 			r.reload()
@@ -57,8 +62,8 @@ func (r *reloader) run(ctx context.Context) {
 	}
 }
 
-// compareTime is how long a reload waits for other nodes to report their current settings.
-const compareTime = 5 * time.Second
+// compareTimeout is how long a reload waits for other nodes to report their current settings.
+const compareTimeout = 5 * time.Second
 
 // serve answers POST /v1/node/reload.
 func (r *reloader) serve(req api.Request) (any, error) {
@@ -72,10 +77,11 @@ func (r *reloader) serve(req api.Request) (any, error) {
 // differences returns the settings in which the nodes differ. Before it reports one, it waits for
 // new statuses, because the operator may just have reloaded the other nodes.
 func (r *reloader) differences(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, compareTime)
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 
-	n, began := r.n, time.Now()
+	n := r.n
+	began := time.Now()
 	isOld := func(s cluster.Status) bool {
 		_, seen, _ := n.members.LastStatus(s.ID)
 		return seen.Sent.Before(began)
@@ -97,20 +103,21 @@ func (r *reloader) reload() api.Reloaded {
 
 	result, err := r.apply()
 	r.failed.Store(err != nil)
-	log, status := r.n.log, "serving on "+r.n.config.Listen
+	log := r.n.log
+	status := "serving on " + r.n.config.Listen
 	if err != nil {
 		result.Error = config.HideCredentials(err.Error())
 		log.Error("the reload failed, and the settings stay as they were", "err", result.Error)
-		runfile.NotifyStarted(status + "; the reload failed: " + r.n.modules.Hide(result.Error))
+		runfile.NotifyStarted(status + "; the reload failed: " + r.n.privateModules.Hide(result.Error))
 		return result
 	}
 
 	log.Info("reloaded the settings", "changed", strings.Join(result.Changed, ","))
-	for _, doubt := range result.Warnings {
-		log.Warn("a setting may not do what it is meant to", "err", doubt)
+	for _, warning := range result.Warnings {
+		log.Warn("a setting may not do what it is meant to", "err", warning)
 	}
 
-	r.restart.Store(&result.Restart)
+	r.needRestart.Store(&result.Restart)
 	if len(result.Restart) > 0 {
 		log.Warn("changed settings need a restart", "settings", strings.Join(result.Restart, ","))
 		status += "; restart to apply " + strings.Join(result.Restart, ", ")
@@ -119,31 +126,33 @@ func (r *reloader) reload() api.Reloaded {
 	return result
 }
 
-// apply does both steps of a reload. The caller holds r.mu.
+// apply reads and validates the configuration, and then switches the node to it. The caller holds
+// r.mu.
 func (r *reloader) apply() (result api.Reloaded, err error) {
-	n, old := r.n, r.n.running.Load()
+	n := r.n
+	old := r.n.currentConfig.Load()
 	result = api.Reloaded{Changed: []string{}, Restart: []string{}}
 	if r.closed || old.Origin == nil {
 		return result, errors.New("this node is stopping, or was not started by modmirror serve")
 	}
 
-	read, err := old.Origin.Read(*old)
+	loaded, err := old.Origin.Read(*old)
 	if err != nil {
 		return result, err
 	}
-	next := &read.Node
+	next := &loaded.Node
 
 	keys, err := readSigningKeys(next)
 	if err != nil {
-		return result, read.Locate(err)
+		return result, loaded.Locate(err)
 	}
 	if err := r.checkKeys(keys); err != nil {
-		return result, read.Locate(err)
+		return result, loaded.Locate(err)
 	}
 
 	verifier, err := openIssuers(n.baseLayer, next.Access.OIDC)
 	if err != nil {
-		return result, read.Locate(err)
+		return result, loaded.Locate(err)
 	}
 	sources, err := n.openPrivateSources(next.Private)
 	if err != nil {
@@ -151,15 +160,9 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	}
 
 	// Nothing can fail from here on.
-	changed := func(name string, differs bool) bool {
-		if differs {
-			result.Changed = append(result.Changed, name)
-		}
-		return differs
-	}
-
-	r.n.running.Store(next)
-	if changed("private", !old.Private.Equal(next.Private)) {
+	n.currentConfig.Store(next)
+	if !old.Private.Equal(next.Private) {
+		result.Changed = append(result.Changed, "private")
 		n.usePrivate(next.Private, sources)
 	} else {
 		// The private settings are unchanged, so the new sources are not needed. Opening them only
@@ -169,34 +172,43 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		}
 	}
 
-	if changed("oidc", !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC)) {
+	if !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC) {
+		result.Changed = append(result.Changed, "oidc")
 		replaceIssuers(n.ruleLayer, verifier)
 	}
 
-	newKeys := changed("own-sumdb-key-file", !n.own.db.HasKeys(keys.db.Keys))
-	newWitnesses := changed("own-sumdb-witness", !slices.Equal(old.OwnSumDB.Witnesses, next.OwnSumDB.Witnesses))
+	newKeys := !n.ownSumDB.db.HasKeys(keys.db.Keys)
+	if newKeys {
+		result.Changed = append(result.Changed, "own-sumdb-key-file")
+	}
+	newWitnesses := !slices.Equal(old.OwnSumDB.Witnesses, next.OwnSumDB.Witnesses)
+	if newWitnesses {
+		result.Changed = append(result.Changed, "own-sumdb-witness")
+	}
 	if newKeys || newWitnesses {
-		n.own.replaceKeys(keys)
+		n.ownSumDB.replaceKeys(keys)
 	}
 
-	if changed("log-level", read.Level != old.Origin.Level.Level()) {
-		old.Origin.Level.Set(read.Level)
+	if loaded.Level != old.Origin.Level.Level() {
+		result.Changed = append(result.Changed, "log-level")
+		old.Origin.Level.Set(loaded.Level)
 	}
 
 	n.agreement.set(*next)
-	result.Restart, result.Warnings = append(result.Restart, read.Restart...), read.Warnings()
+	result.Restart = append(result.Restart, loaded.Restart...)
+	result.Warnings = loaded.Warnings()
 	return result, nil
 }
 
-// checkKeysTime bounds the check of new signing keys, which may read the bucket.
-const checkKeysTime = 10 * time.Second
+// checkKeysTimeout bounds the check of new signing keys, which may read the bucket.
+const checkKeysTimeout = 10 * time.Second
 
 // checkKeys returns an error if any of the newly loaded keys would be unusable for signing.
 func (r *reloader) checkKeys(k signingKeys) error {
-	ctx, cancel := context.WithTimeout(context.Background(), checkKeysTime)
+	ctx, cancel := context.WithTimeout(context.Background(), checkKeysTimeout)
 	defer cancel()
 
-	if err := r.n.own.db.CheckKeys(ctx, k.db.Keys, k.witnesses); err != nil {
+	if err := r.n.ownSumDB.db.CheckKeys(ctx, k.db.Keys, k.witnesses); err != nil {
 		return config.Errorf("--own-sumdb-key-file: %v", err)
 	}
 	return nil
@@ -208,7 +220,7 @@ func (r *reloader) problems(_ context.Context, l *problemList) {
 	if r.failed.Load() {
 		l.add("settings", "the last reload failed, so the node runs with its earlier settings; run modmirror reload on it to see why")
 	}
-	if restart := *r.restart.Load(); len(restart) > 0 {
+	if restart := *r.needRestart.Load(); len(restart) > 0 {
 		l.add("settings", "restart this node to apply its changed settings: %s", strings.Join(restart, ", "))
 	}
 }

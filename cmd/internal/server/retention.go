@@ -30,12 +30,13 @@ func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
 		KeepRecent: n.config.Retention.KeepRecent,
 		Catalog:    n.replica.Retention,
 		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
-		// Normally only the first-ranked node evicts zips. If all disks are full, no node is
-		// ranked, and every node with upstream access evicts.
+		// The cluster ranks the nodes that can fetch, and a node evicts zips only if no other node
+		// ranks ahead of it. If all disks are full, no node is ranked, and every node with upstream
+		// access evicts.
 		IsOwner:  func() bool { return n.upstream != nil && len(n.cluster.Owners.Of("max-size").Ahead) == 0 },
 		Upstream: n.upstream,
 		Budget:   n.config.Limits.Zip,
-		Private:  n.modules,
+		Private:  n.privateModules,
 		Log:      n.log,
 		Metrics:  n.metrics,
 	})
@@ -65,7 +66,8 @@ func (x garbageCatalog) Next(context.Context) (int64, error) {
 	return seq, nil
 }
 
-// Settle implements [upkeep.Names]. It refuses while this node's catalog cannot be trusted.
+// Settle waits until this node's catalog is current, so that the caller can tell which blobs are
+// unused. It fails while the catalog cannot be trusted. It implements [upkeep.Names].
 func (x garbageCatalog) Settle(ctx context.Context) error {
 	st, err := x.n.replica.Status(ctx)
 	switch {

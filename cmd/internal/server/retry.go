@@ -30,12 +30,15 @@ type clientRetries struct {
 // newRetryLoop returns the loop that retries client requests after temporary failures.
 func newRetryLoop(n *storeLayer) retry.Loop {
 	var set metric.Set
-	r := &clientRetries{n: n, repeated: set.Counter("modmirror_retried_requests_total",
-		"Requests of clients that met a passing fault of another host, and were repeated.")}
+	r := &clientRetries{
+		n: n,
+		repeated: set.Counter("modmirror_retried_requests_total",
+			"Requests of clients that met a passing fault of another host, and were repeated."),
+	}
 	set.MustRegister(n.metrics)
 
 	limits := n.config.Limits
-	return retry.Loop{Window: limits.RetryFor, Limit: limits.ClientWait, Judge: r.judge, Waits: r.count}
+	return retry.Loop{Window: limits.RetryFor, Limit: limits.ClientWait, Judge: r.classify, Waits: r.count}
 }
 
 func (r *clientRetries) count(_ error, attempts int) {
@@ -44,8 +47,8 @@ func (r *clientRetries) count(_ error, attempts int) {
 	}
 }
 
-// judge implements [retry.Loop.Judge]. It returns nil if the request should not be retried.
-func (r *clientRetries) judge(err error) *retry.Fault {
+// classify implements [retry.Loop.Judge]. It returns nil if the request should not be retried.
+func (r *clientRetries) classify(err error) *retry.Fault {
 	fault := retry.Of(err)
 	if fault == nil && !errors.Is(err, artifact.ErrNoQuorum) && !errors.Is(err, cluster.ErrNoFetcher) {
 		return nil
@@ -53,11 +56,14 @@ func (r *clientRetries) judge(err error) *retry.Fault {
 
 	loss := r.n.cluster.QuorumLoss()
 	switch {
-	case loss.Own && !retry.IsSingle(err): // fail fast, so that a load balancer tries another node
+	case loss.Own && !retry.IsSingle(err):
+		// Only this node seems to be cut off. Fail fast, so that a load balancer tries another
+		// node.
 		return nil
 	case fault != nil:
 		return fault
 	case r.n.checkWritable() != nil:
+		// This node cannot write to its own disk, so waiting for the cluster would not help.
 		return nil
 	case !loss.Since.IsZero():
 		return &retry.Fault{Err: err, Since: loss.Since}
@@ -76,7 +82,8 @@ func (r *clientRetries) failingSince() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if seq != r.seq || now.Sub(r.last) > forgetAfter {
-		r.seq, r.since = seq, now
+		r.seq = seq
+		r.since = now
 	}
 	r.last = now
 	return r.since

@@ -17,10 +17,10 @@ type ruleLayer struct {
 	*storeLayer
 	*credentials
 
-	recorder *api.Recorder // records downloads, and maintains the advisory feeds
-	blocks   *api.Blocks
-	adopter  *sites.Site // applies the rules received from a centre
-	enforcer *policy.Enforcer
+	recorder    *api.Recorder // records downloads, and maintains the advisory feeds
+	blocks      *api.Blocks
+	centreRules *sites.Site // applies the rules received from a centre
+	enforcer    *policy.Enforcer
 }
 
 func openRuleLayer(store *storeLayer) (_ *ruleLayer, err error) {
@@ -34,11 +34,11 @@ func openRuleLayer(store *storeLayer) (_ *ruleLayer, err error) {
 	}
 
 	n.blocks = newBlocks(n.clusterLayer, n.recorder)
-	n.adopter = sites.OpenSite(context.Background(),
+	n.centreRules = sites.OpenSite(context.Background(),
 		sites.SiteConfig{Replica: n.replica, Feeds: n.recorder.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
-	n.enforcer = api.NewEnforcer(n.cluster.Raft, n.recorder.Feeds, n.adopter, n.metrics)
+	n.enforcer = api.NewEnforcer(n.cluster.Raft, n.recorder.Feeds, n.centreRules, n.metrics)
 
-	n.parts.onRun(n.blocks.Run, n.adopter.Run, func(ctx context.Context) { n.enforcer.Run(ctx, n.replica.Wake) })
+	n.parts.onRun(n.blocks.Run, n.centreRules.Run, func(ctx context.Context) { n.enforcer.Run(ctx, n.replica.Wake) })
 	return n, nil
 }
 
@@ -60,7 +60,7 @@ func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
 		Alarm:      n.activity.Alarm,
 		Log:        n.log,
 	}
-	if n.obeyed != nil {
+	if n.centreSource != nil {
 		c.ToCentre = func(r ledger.Refusal) { n.later.centreLink.Load().Refused(r) }
 	}
 
@@ -73,16 +73,24 @@ func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
 }
 
 func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {
-	reportsMalware := n.upstream
+	malwareSource := n.upstream
 	// An edge gets its malware blocks with the centre's rules, and does not look for malware
 	// itself.
-	if n.obeyed != nil {
-		reportsMalware = nil
+	if n.centreSource != nil {
+		malwareSource = nil
 	}
 
-	return api.NewBlocks(api.BlocksConfig{Malware: n.config.Malware, DataDir: n.config.DataDir,
-		Log: n.cluster.Raft, Owners: n.cluster.Owners, Upstream: reportsMalware, Private: n.modules,
-		Recorder: recorder, Logger: n.log, Metrics: n.metrics})
+	return api.NewBlocks(api.BlocksConfig{
+		Malware:  n.config.Malware,
+		DataDir:  n.config.DataDir,
+		Log:      n.cluster.Raft,
+		Owners:   n.cluster.Owners,
+		Upstream: malwareSource,
+		Private:  n.privateModules,
+		Recorder: recorder,
+		Logger:   n.log,
+		Metrics:  n.metrics,
+	})
 }
 
 // policyVersion returns the version number of the latest policy that this node has loaded

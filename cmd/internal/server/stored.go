@@ -22,11 +22,17 @@ const libraryBytes = 64 << 20
 // storedModules returns the view of the stored modules that the web pages use.
 func storedModules(n *mirrorLayer) *stored.Modules {
 	s := &storedNode{n: n}
-	return stored.New(stored.Config{Viewer: n.mirror.Viewer(), Library: browse.NewLibrary(libraryBytes),
-		Node: s, Advisories: s.advisoriesOf, Admin: s.adminName, Audit: s.auditView})
+	return stored.New(stored.Config{
+		Viewer:     n.mirror.Viewer(),
+		Library:    browse.NewLibrary(libraryBytes),
+		Node:       s,
+		Advisories: s.advisoriesOf,
+		Admin:      s.adminName,
+		Audit:      s.auditView,
+	})
 }
 
-// storedNode implements [stored.Node].
+// storedNode answers the web pages' queries about stored modules. It implements [stored.Node].
 type storedNode struct {
 	n       *mirrorLayer
 	removed atomic.Pointer[removedVersions]
@@ -39,7 +45,8 @@ type removedVersions struct {
 }
 
 func (s *storedNode) Paths(ctx context.Context, prefix string, limit int) ([]string, error) {
-	return s.n.replica.Catalog.Modules(ctx, prefix, "", limit)
+	const firstPage = ""
+	return s.n.replica.Catalog.Modules(ctx, prefix, firstPage, limit)
 }
 
 func (s *storedNode) AllVersions(ctx context.Context, path string) ([]string, error) {
@@ -94,8 +101,8 @@ func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
 	defer c.Close()
 
 	body, err := io.ReadAll(c)
-	info, malformed := artifact.ParseInfo(body)
-	return info.Version, cmp.Or(err, malformed)
+	info, parseErr := artifact.ParseInfo(body)
+	return info.Version, cmp.Or(err, parseErr)
 }
 
 func (s *storedNode) advisoriesOf(mv module.Version) (list []stored.Advisory) {
@@ -117,5 +124,10 @@ func (s *storedNode) adminName(r *http.Request) string {
 func (s *storedNode) auditView(ctx context.Context, actor, action, reason string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	return s.n.replica.Proposer.Audit(ctx, catalog.Audit{Time: time.Now(), Actor: actor, Action: action, Reason: reason})
+	return s.n.replica.Proposer.Audit(ctx, catalog.Audit{
+		Time:   time.Now(),
+		Actor:  actor,
+		Action: action,
+		Reason: reason,
+	})
 }

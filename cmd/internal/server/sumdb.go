@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
-	"log/slog"
-	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -16,11 +14,11 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/upstream"
-	"modmirror/mirror/web"
 	"modmirror/replicate"
 	"modmirror/sumdb"
 )
 
+// openDatabase opens one public checksum database with its tile store, and adds both to n.
 func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	if err := n.trustDatabase(ctx, spec.Key); err != nil {
 		return err
@@ -38,7 +36,7 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		Key:     spec.Key,
 		Catalog: n.replica.SumDBs,
 		Tiles:   tiles,
-		Private: n.modules.IsHidden,
+		Private: n.privateModules.IsHidden,
 		MayAsk:  n.checkPublic,
 		Offline: n.config.Offline,
 		Log:     n.log,
@@ -54,8 +52,11 @@ func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		}
 		return out
 	}
-	c.Changes, c.Sync = sumChanges{n.replica.Catalog}, n.cluster.Raft.Sync
-	// A node without upstream access does not need this, because addSources already routes all of
+	c.Changes = sumChanges{n.replica.Catalog}
+	c.Sync = n.cluster.Raft.Sync
+
+	// Owner sends a lookup to the node that fetches the version for the cluster. A node without
+	// upstream access needs no Owner, because addSources already routes all of
 	// its requests to other nodes.
 	if n.upstream != nil {
 		c.Owner = func(m module.Version) sumdb.Source {
@@ -88,8 +89,8 @@ func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 		c.Direct = n.peers.SumDB(spec.Name)
 		return nil
 	}
-	if n.obeyed != nil {
-		c.Direct = n.obeyed.below("/sumdb/" + spec.Name)
+	if n.centreSource != nil {
+		c.Direct = n.centreSource.endpoint("/sumdb/" + spec.Name)
 		return nil
 	}
 
@@ -137,6 +138,7 @@ func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 	}
 }
 
+// retryTrust proposes the key of a checksum database until the cluster accepts it or ctx is done.
 func (n *storeLayer) retryTrust(ctx context.Context, key string) {
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
@@ -156,46 +158,10 @@ func (n *storeLayer) retryTrust(ctx context.Context, key string) {
 	}
 }
 
-// forkEvidence writes the evidence of forks to files.
-type forkEvidence struct {
-	dataDir  string
-	log      *slog.Logger
-	activity *web.Activity
-
-	mu    sync.Mutex
-	files map[string][]string // file paths by database name; guarded by mu
-}
-
-// keep writes the evidence of a fork to a file and, the first time, raises an alarm. It is called
-// for every fork that is committed to the catalog.
-func (e *forkEvidence) keep(f artifact.Fork) {
-	path, isNew, err := sumdb.WriteEvidence(e.dataDir, f)
-	if err != nil {
-		e.log.Error("the evidence of a fork is in the catalog, but not in a file",
-			"database", f.Database, "err", err, "evidence", f.String())
-		return
-	}
-	if isNew {
-		e.log.Error("a checksum database has signed two histories; the evidence is in a file, for the operator and the users of that database",
-			"database", f.Database, "file", path)
-		e.activity.Alarm("%s has signed two histories", f.Database)
-	}
-
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.files[f.Database] = append(e.files[f.Database], path)
-}
-
-func (e *forkEvidence) filesOf(database string) []string {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return append([]string{}, e.files[database]...)
-}
-
 // prove returns the checksum database proof for a stored version. The caller must already have
 // checked that the client may read it.
 func (n *clusterLayer) prove(ctx context.Context, m module.Version) (any, error) {
-	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.modules, man) {
+	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.privateModules, man) {
 		// Use the same message as for a missing version, so as not to reveal that this one exists.
 		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist)
 	}

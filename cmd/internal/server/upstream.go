@@ -22,12 +22,12 @@ import (
 type sourceLayer struct {
 	*baseLayer
 
-	specs    []sumdb.Spec     // the public checksum databases
-	upstream *upstream.List   // for public modules; nil without upstream access
-	sources  *upstream.Router // for all modules; nil without upstream access
-	obeyed   *obeyedCentre    // nil unless this node is an edge
-	bucket   bucket.Store     // nil without --bucket
-	buckets  *buckets
+	specs        []sumdb.Spec     // the public checksum databases
+	upstream     *upstream.List   // for public modules; nil without upstream access
+	sources      *upstream.Router // for all modules; nil without upstream access
+	centreSource *centreSource    // nil unless this node is an edge
+	bucket       bucket.Store     // nil without --bucket
+	buckets      *buckets
 }
 
 // openSourceLayer opens the upstreams and the bucket. It runs before the node joins its cluster, so
@@ -71,33 +71,34 @@ func (n *sourceLayer) openUpstream(ctx context.Context) error {
 		return n.openCentre()
 	}
 
-	list, saidBy, err := n.config.Build.Upstream(ctx, cmp.Or(n.config.Upstream, n.config.Follow.URL))
+	list, settingName, err := n.config.Build.Upstream(ctx, cmp.Or(n.config.Upstream, n.config.Follow.URL))
 	if err != nil {
 		return err
 	}
 	if n.config.Upstream == "" && n.config.Follow.URL != "" {
-		saidBy = "--follow"
+		settingName = "--follow"
 	}
 
 	// Git clones are stored in the data directory, so create it now if any source may use git.
-	if len(n.modules.Served()) > 0 || strings.Contains(n.config.Upstream, "direct") {
+	if len(n.privateModules.Served()) > 0 || strings.Contains(n.config.Upstream, "direct") {
 		if err := makeDataDir(n.config.DataDir); err != nil {
 			return err
 		}
 	}
 	n.upstream, err = upstream.Parse(list, n.upstreamConfig())
 	if err != nil {
-		return config.Errorf("upstream (from %s): %v", saidBy, err)
+		return config.Errorf("upstream (from %s): %v", settingName, err)
 	}
-	n.sources = upstream.NewRouter(n.upstream, n.modules)
+	n.sources = upstream.NewRouter(n.upstream, n.privateModules)
 	n.sources.CheckPublic = n.checkPublic
 	n.parts.onClose(n.sources.Close)
 
 	sources, err := n.openPrivateSources(n.config.Private)
-	if err == nil {
-		n.usePrivate(n.config.Private, sources)
+	if err != nil {
+		return err
 	}
-	return err
+	n.usePrivate(n.config.Private, sources)
+	return nil
 }
 
 // openPrivateSources opens the configured source of each private module pattern. It returns nil if
@@ -114,7 +115,7 @@ func (n *sourceLayer) openPrivateSources(entries config.Private) ([]*upstream.Pr
 // for them.
 func (n *sourceLayer) usePrivate(entries config.Private, sources []*upstream.Private) {
 	if n.sources == nil {
-		n.modules.Replace(entries.Modules())
+		n.privateModules.Replace(entries.Modules())
 		return
 	}
 	n.sources.Replace(entries.Modules(), sources...)
@@ -137,7 +138,9 @@ func (n *baseLayer) upstreamConfig() upstream.Config {
 
 func (n *baseLayer) gitConfig() git.Config {
 	c := config.Git(filepath.Join(n.config.DataDir, "git"))
-	c.Log, c.RefsTTL, c.FillAfter = n.log, n.config.ListTTL, 2*time.Second
+	c.Log = n.log
+	c.RefsTTL = n.config.ListTTL
+	c.FillAfter = 2 * time.Second
 	c.RetryFor = n.config.Limits.RetryFor
 	c.CheckSpace = func() error { return n.disk.Err(0) }
 
@@ -155,11 +158,11 @@ func (n *baseLayer) gitConfig() git.Config {
 	}
 	c.Removals = func(ctx context.Context) ([]artifact.Removal, error) {
 		all, err := n.later.replica.Load().Retention.Removals(ctx)
-		return guard.WithTwins(n.modules, all), err
+		return guard.WithTwins(n.privateModules, all), err
 	}
 
 	c.Refuses = func(modulePath string) bool {
-		e := n.modules.Of(modulePath)
+		e := n.privateModules.Of(modulePath)
 		return e != nil && !e.Public && !e.Served
 	}
 	// The alarm omits the module and tag, because any client can read alarms.

@@ -18,24 +18,26 @@ func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error 
 
 	// Reject an invalid token. Otherwise the client would mistake the public advisories for the
 	// complete list.
-	noLogin := guard.LoggedIn(r, "")
-	sentBadToken := noLogin != nil && r.Header["Authorization"] != nil
-	if sentBadToken && (needsLogin || errors.Is(noLogin, artifact.ErrUnavailable)) {
-		return noLogin
+	loginErr := guard.LoggedIn(r, "")
+	anonymous := loginErr != nil
+	lacksRequiredLogin := needsLogin && anonymous
+	sentBadToken := anonymous && r.Header["Authorization"] != nil
+	if sentBadToken && (needsLogin || errors.Is(loginErr, artifact.ErrUnavailable)) {
+		return loginErr
 	}
 
 	hides := func(modulePath string) bool {
-		entry := n.modules.Of(modulePath)
+		entry := n.privateModules.Of(modulePath)
 		// A module that was stored as private stays private, even if it no longer matches a
 		// configured pattern.
 		isOpen := !n.isPrivate(modulePath)
 		if entry != nil {
-			isOpen = entry.Public || entry.Anyone && (noLogin == nil || !needsLogin)
+			isOpen = entry.Public || entry.Anyone && !lacksRequiredLogin
 		}
-		return !isOpen && (noLogin != nil || guard.LoggedIn(r, modulePath) != nil)
+		return !isOpen && (anonymous || guard.LoggedIn(r, modulePath) != nil)
 	}
 
 	name := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/vulndb"), "/")
-	n.recorder.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: needsLogin && noLogin != nil, Hides: hides})
+	n.recorder.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: lacksRequiredLogin, Hides: hides})
 	return nil
 }

@@ -36,6 +36,12 @@ var templates = layout.NewTemplates(files, nil)
 
 const maxForm = 32 << 10 // maximum size of a form or JSON body, in bytes
 
+// These constants limit concurrent sign-in callbacks and, separately, downloads of the binary.
+const (
+	maxConcurrent          = 128
+	maxConcurrentPerClient = 32
+)
+
 // Config configures Pages. All fields must be set.
 type Config struct {
 	Site      *layout.Site
@@ -69,13 +75,19 @@ type Pages struct {
 
 // New returns the account pages for the given configuration.
 func New(c Config) *Pages {
-	p := &Pages{config: c, sealKey: []byte(rand.Text()), callbacks: c.Site.NewSlots(128, 32, "sign-ins")}
-	p.failures = lru.New[string, failure](maxFailures)
-	p.downloads = c.Site.NewSlots(128, 32, "downloads of the program")
-	p.logins = newDeviceLogins(loginsConfig{Issue: p.issueForDevice,
+	p := &Pages{
+		config:    c,
+		sealKey:   []byte(rand.Text()),
+		callbacks: c.Site.NewSlots(maxConcurrent, maxConcurrentPerClient, "sign-ins"),
+		failures:  lru.New[string, failure](maxFailures),
+		downloads: c.Site.NewSlots(maxConcurrent, maxConcurrentPerClient, "downloads of the program"),
+	}
+	p.logins = newDeviceLogins(loginsConfig{
+		Issue: p.issueForDevice,
 		Ask: func(ctx context.Context, m deviceMessage) (json.RawMessage, error) {
 			return c.Ask(ctx, PeerMessage{Device: &m})
-		}})
+		},
+	})
 
 	p.routes = map[string]func(http.ResponseWriter, *http.Request) error{
 		"GET /signin":          p.showSignIn,

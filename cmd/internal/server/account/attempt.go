@@ -16,8 +16,8 @@ import (
 )
 
 // attempt is an OIDC sign-in in progress. It is stored only in a browser cookie, so any node can
-// finish it. Editing the cookie can only break that one sign-in, because a [Seal] authenticates its
-// start time.
+// finish it. A sign-in fails if the person's access was revoked after it began, so a [Seal] keeps
+// the user from altering the start time. Other edits to the cookie can only break that sign-in.
 type attempt struct {
 	oidc.Attempt
 	Issuer string
@@ -35,7 +35,7 @@ type Seal struct {
 	MAC   []byte `json:"mac"`
 }
 
-func (a attempt) seal() Seal { return Seal{a.Nonce, a.Began.UnixNano(), a.MAC} }
+func (a attempt) seal() Seal { return Seal{Nonce: a.Nonce, Began: a.Began.UnixNano(), MAC: a.MAC} }
 
 func (p *Pages) macOf(s Seal) []byte {
 	mac := hmac.New(sha256.New, p.sealKey)
@@ -45,10 +45,10 @@ func (p *Pages) macOf(s Seal) []byte {
 
 func (p *Pages) hasSealed(s Seal) bool { return hmac.Equal(s.MAC, p.macOf(s)) }
 
-// beginningOf returns the start time of a sign-in. If no node can verify its seal, for example
+// startTimeOf returns the start time of a sign-in. If no node can verify its seal, for example
 // after a restart, it returns a time that precedes all revocations. The sign-in then fails only if
 // the person's access was revoked recently.
-func (p *Pages) beginningOf(ctx context.Context, a attempt) time.Time {
+func (p *Pages) startTimeOf(ctx context.Context, a attempt) time.Time {
 	if p.hasSealed(a.seal()) || p.peerConfirms(ctx, PeerMessage{Seal: new(a.seal())}) {
 		return a.Began
 	}
@@ -58,22 +58,24 @@ func (p *Pages) beginningOf(ctx context.Context, a attempt) time.Time {
 const (
 	// attemptCookie is the prefix of the cookie's name. The OAuth state is appended, so that
 	// several tabs can sign in at once.
-	attemptCookie = "modmirror-signin-"
-	attemptTime   = 15 * time.Minute
+	attemptCookie   = "modmirror-signin-"
+	attemptLifetime = 15 * time.Minute
 	// maxAttempts limits the number of sign-in cookies per browser, because load balancers limit
 	// the size of headers.
 	maxAttempts = 4
 	maxNext     = 1 << 10 // maximum length of attempt.Next
 )
 
+// save stores the attempt in a cookie, and deletes the browser's oldest attempts beyond
+// maxAttempts.
 func (a attempt) save(w http.ResponseWriter, r *http.Request) {
 	older := cookieNames(r, attemptCookie) // browsers send the oldest first
 	for _, name := range older[:max(len(older)-maxAttempts+1, 0)] {
-		setCookie(w, r, name, "", 0)
+		deleteCookie(w, r, name)
 	}
 
 	b, _ := json.Marshal(a) // marshaling these types cannot fail
-	setCookie(w, r, attemptCookie+a.State, base64.RawURLEncoding.EncodeToString(b), attemptTime)
+	setCookie(w, r, attemptCookie+a.State, base64.RawURLEncoding.EncodeToString(b), attemptLifetime)
 }
 
 // takeAttempt returns the browser's attempt for the state in the URL, and deletes its cookie.
@@ -84,9 +86,9 @@ func takeAttempt(w http.ResponseWriter, r *http.Request) (a attempt, ok bool) {
 		return attempt{}, false
 	}
 
-	setCookie(w, r, name, "", 0)
+	deleteCookie(w, r, name)
 	age := time.Since(a.Began)
-	return a, -time.Minute < age && age < attemptTime // allow for clock skew between nodes
+	return a, -time.Minute < age && age < attemptLifetime // allow for clock skew between nodes
 }
 
 // finishedStates holds the OAuth state values of the sign-ins that this node completed recently, to
@@ -103,7 +105,7 @@ func (f *finishedStates) add(state string) bool {
 	if f.at == nil {
 		f.at = map[string]time.Time{}
 	}
-	maps.DeleteFunc(f.at, func(_ string, at time.Time) bool { return time.Since(at) > 2*attemptTime })
+	maps.DeleteFunc(f.at, func(_ string, at time.Time) bool { return time.Since(at) > 2*attemptLifetime })
 
 	_, known := f.at[state]
 	f.at[state] = time.Now()
@@ -124,12 +126,12 @@ func (p *Pages) isReplay(ctx context.Context, a attempt) bool {
 }
 
 func (p *Pages) peerConfirms(ctx context.Context, m PeerMessage) bool {
-	return p.askBriefly(ctx, m) != nil
+	return p.askPeers(ctx, m) != nil
 }
 
-// askBriefly returns the answer of another node, or nil. The timeout is short because a user is
+// askPeers returns the answer of another node, or nil. The timeout is short because a user is
 // waiting for the page.
-func (p *Pages) askBriefly(ctx context.Context, m PeerMessage) json.RawMessage {
+func (p *Pages) askPeers(ctx context.Context, m PeerMessage) json.RawMessage {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	answer, _ := p.config.Ask(ctx, m)

@@ -44,12 +44,25 @@ func cookieValue(r *http.Request, name string) string {
 // setCookie sets a cookie with the given lifetime, or deletes it if that is 0. SameSite is Lax,
 // because the provider's redirect and links in chat messages are cross-site navigations.
 func setCookie(w http.ResponseWriter, r *http.Request, name, value string, lasts time.Duration) {
-	c := &http.Cookie{Name: fullCookieName(r, name), Value: value, Path: "/", MaxAge: int(lasts / time.Second),
-		Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode}
+	c := &http.Cookie{
+		Name:     fullCookieName(r, name),
+		Value:    value,
+		Path:     "/",
+		MaxAge:   int(lasts / time.Second),
+		Secure:   true,
+		HttpOnly: true,
+		SameSite: http.SameSiteLaxMode,
+	}
 	if c.MaxAge <= 0 {
 		c.MaxAge = -1
 	}
 	http.SetCookie(w, c)
+}
+
+// deleteCookie tells the browser to delete a cookie.
+func deleteCookie(w http.ResponseWriter, r *http.Request, name string) {
+	const expired = 0
+	setCookie(w, r, name, "", expired)
 }
 
 // cookieNames returns the names of the request's cookies that begin with prefix. It strips

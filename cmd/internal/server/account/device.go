@@ -82,8 +82,15 @@ func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s Dev
 		return nil, err
 	}
 
-	return &DeviceToken{Secret: secret, ID: t.ID(), Name: t.Holder(), Person: t.Person(),
-		Read: append([]string{}, t.Read...), Admin: t.Admin, Expires: t.Expires}, nil
+	return &DeviceToken{
+		Secret:  secret,
+		ID:      t.ID(),
+		Name:    t.Holder(),
+		Person:  t.Person(),
+		Read:    append([]string{}, t.Read...),
+		Admin:   t.Admin,
+		Expires: t.Expires,
+	}, nil
 }
 
 // devicePage is the data of the templates "code", "approve" and "decided".
@@ -117,7 +124,8 @@ func (p *Pages) showDevice(w http.ResponseWriter, r *http.Request) error {
 	if answered, err := p.askProviderAgain(w, r); answered || err != nil {
 		return err
 	}
-	return p.serveDevice(w, r, deviceKey{Link: r.URL.Query().Get("link")}, "", "")
+	const noDecision, noConfirmation = "", ""
+	return p.serveDevice(w, r, deviceKey{Link: r.URL.Query().Get("link")}, noDecision, noConfirmation)
 }
 
 func (p *Pages) decideDevice(w http.ResponseWriter, r *http.Request) error {
@@ -129,20 +137,29 @@ func (p *Pages) decideDevice(w http.ResponseWriter, r *http.Request) error {
 	return p.serveDevice(w, r, key, form.Get("decision"), form.Get("confirm"))
 }
 
+// serveDevice renders the next step in the approval of a login. Without a key, it asks for the user
+// code. Without a decision, it shows the login. Otherwise it approves or denies the login. The
+// typed argument is the confirmation phrase that the user entered.
 func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKey, decision, typed string) error {
 	reader, err := p.config.Access.Reader(r)
 	if err != nil {
 		return err
 	}
 
-	page := devicePage{Frame: p.config.Site.Frame(r, "Log in a computer"), Reader: reader, Key: key,
-		Browser: p.config.Proxies.Addr(r), Approved: decision == "approve"}
+	page := devicePage{
+		Frame:    p.config.Site.Frame(r, "Log in a computer"),
+		Reader:   reader,
+		Key:      key,
+		Browser:  p.config.Proxies.Addr(r),
+		Approved: decision == "approve",
+	}
 	if key == (deviceKey{}) {
 		return templates.Render(w, r, http.StatusOK, "code", page)
 	}
 
 	q, err := p.logins.Look(r.Context(), reader, key)
-	page.Request, page.Remote = q, q.IsRemote(key, page.Browser)
+	page.Request = q
+	page.Remote = q.IsRemote(key, page.Browser)
 	page.Until = page.Now.Add(time.Duration(q.Lifetime) * time.Second)
 
 	page.Reader = new(*reader) // modify a copy, because other requests share reader
@@ -155,17 +172,19 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 	page.MustConfirm = page.Remote || page.Reader.Admin && key.Link == ""
 	confirmed := strings.EqualFold(strings.Join(strings.Fields(typed), " "), page.Confirmation())
 
-	name, status := "approve", http.StatusOK
-	switch {
-	case err != nil, decision == "":
-	case page.Approved && page.MustConfirm && !confirmed:
-		status, page.Problem = http.StatusBadRequest, "to approve this request, type the words below"
-	default:
-		name = "decided"
-		page.Request, err = p.logins.Decide(r.Context(), page.Reader, key, page.Approved)
+	templateName := "approve"
+	status := http.StatusOK
+	if err == nil && decision != "" {
+		if page.Approved && page.MustConfirm && !confirmed {
+			status = http.StatusBadRequest
+			page.Problem = "to approve this request, type the words below"
+		} else {
+			templateName = "decided"
+			page.Request, err = p.logins.Decide(r.Context(), page.Reader, key, page.Approved)
+		}
 	}
 	if err != nil {
-		name = "code"
+		templateName = "code"
 		status, page.Problem = explain(deviceError(err))
 	}
 
@@ -175,5 +194,5 @@ func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKe
 		page.Deliver = fmt.Sprintf("http://127.0.0.1:%d/?proof=%s", q.Port, q.Proof)
 		w.Header().Set("Refresh", "0; url="+page.Deliver)
 	}
-	return templates.Render(w, r, status, name, page)
+	return templates.Render(w, r, status, templateName, page)
 }

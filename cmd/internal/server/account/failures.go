@@ -20,22 +20,22 @@ type failure struct {
 	Text   string `json:"text"`
 }
 
-// firstCause returns the error to show for a sign-in callback that failed with err. A load balancer
-// may retry a callback after a 5xx, possibly on another node. The retry then fails because the
-// authorization code is already spent, which would hide the real outage. So the original error is
-// saved and shown instead.
-func (p *Pages) firstCause(ctx context.Context, a attempt, err error) error {
+// originalError returns the error to show for a sign-in callback that failed with err. A load
+// balancer may retry a callback after a 5xx, possibly on another node. The retry then fails because
+// the authorization code is already spent, which would hide the real outage. So the original error
+// is saved and shown instead.
+func (p *Pages) originalError(ctx context.Context, a attempt, err error) error {
 	// The key includes the PKCE verifier, so only the browser that began the sign-in can retrieve
 	// the saved error.
 	key := fmt.Sprintf("%x", sha256.Sum256([]byte(a.State+" "+a.Verifier)))
 
 	if status, text := explain(err); status >= http.StatusInternalServerError {
-		p.failures.Put(key, failure{status, text}, int64(len(key)+len(text)), attemptTime)
+		p.failures.Put(key, failure{status, text}, int64(len(key)+len(text)), attemptLifetime)
 		return err
 	}
 
 	first, known := p.failures.Get(key)
-	if !known && json.Unmarshal(p.askBriefly(ctx, PeerMessage{Failed: key}), &first) != nil {
+	if !known && json.Unmarshal(p.askPeers(ctx, PeerMessage{Failed: key}), &first) != nil {
 		return err
 	}
 	return layout.Errorf(first.Status, "%s", first.Text)

@@ -53,26 +53,28 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 		return l.table.decide(m)
 	}
 
-	e, state := l.table.poll(*m.Poll)
+	login, state := l.table.poll(*m.Poll)
 	switch {
-	case e == nil:
+	case login == nil:
 		return nil
 	case state != Approved:
 		return &deviceAnswer{Polled: DevicePolled{State: state}}
 	}
 
-	token, err := l.config.Issue(ctx, e.approver, e.DeviceStart)
+	token, err := l.config.Issue(ctx, login.approver, login.DeviceStart)
 	if err == nil {
-		l.table.endDelivery(e, Expired)
+		l.table.endDelivery(login, Expired)
 		return &deviceAnswer{Polled: DevicePolled{Approved, token}}
 	}
 
-	a := &deviceAnswer{Problem: artifact.PublicText(err, artifact.MaxReason),
-		Temporary: !errors.Is(err, artifact.ErrPolicy)}
+	a := &deviceAnswer{
+		Problem:   artifact.PublicText(err, artifact.MaxReason),
+		Temporary: !errors.Is(err, artifact.ErrPolicy),
+	}
 	if a.Temporary {
-		l.table.endDelivery(e, Approved)
+		l.table.endDelivery(login, Approved)
 	} else {
-		l.table.endDelivery(e, Denied)
+		l.table.endDelivery(login, Denied)
 	}
 	return a
 }

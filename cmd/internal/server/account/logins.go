@@ -16,63 +16,6 @@ import (
 // loginLifetime is how long a login waits for its approval.
 const loginLifetime = 10 * time.Minute
 
-// DeviceStart is the body of POST /v1/device.
-type DeviceStart struct {
-	// Label is the client's self-reported host name.
-	Label string `json:"label"`
-	// Lifetime is the token's lifetime in seconds. Zero selects the default.
-	Lifetime int64 `json:"lifetime"`
-	// Port is the loopback port on which the client waits for the browser's one-time secret. If it
-	// is 0, the login can be approved only by typing the code.
-	Port uint16 `json:"port,omitempty"`
-	// Admin requests that the token get the admin role, if the approver has it.
-	Admin bool `json:"admin,omitempty"`
-}
-
-// DeviceStarted is the answer to a [DeviceStart].
-type DeviceStarted struct {
-	DeviceCode  string `json:"deviceCode"`
-	UserCode    string `json:"userCode"`
-	URL         string `json:"url"`
-	URLComplete string `json:"urlComplete,omitempty"`
-	Interval    int    `json:"interval"`  // seconds between polls
-	ExpiresIn   int    `json:"expiresIn"` // seconds
-}
-
-// DevicePoll is the body of POST /v1/device/poll.
-type DevicePoll struct {
-	DeviceCode string `json:"deviceCode"`
-	Proof      string `json:"proof,omitempty"`
-}
-
-// DevicePolled is the answer to a [DevicePoll].
-type DevicePolled struct {
-	State DeviceState `json:"state"`
-	*DeviceToken
-}
-
-// DeviceState is the state of a login.
-type DeviceState string
-
-// The states of a login. After its token is delivered, a login is expired.
-const (
-	Pending  DeviceState = "pending"
-	Approved DeviceState = "approved"
-	Denied   DeviceState = "denied"
-	Expired  DeviceState = "expired"
-)
-
-// DeviceToken is the personal token of an approved login.
-type DeviceToken struct {
-	Secret  string    `json:"token"`
-	ID      string    `json:"id"`
-	Name    string    `json:"name"`
-	Person  string    `json:"person"`
-	Read    []string  `json:"read"`
-	Admin   bool      `json:"admin"`
-	Expires time.Time `json:"expires"`
-}
-
 // deviceRequest holds the details of a login that are shown on the approval page.
 type deviceRequest struct {
 	DeviceStart
@@ -105,8 +48,8 @@ var (
 type loginsConfig struct {
 	// Issue makes a personal token with the rights of the approver.
 	Issue func(ctx context.Context, approver *auth.Reader, s DeviceStart) (*DeviceToken, error)
-	// Ask sends a message to [deviceLogins.Answer] of all other nodes, and returns the first answer that is
-	// not null. Without one, it returns an error if a node did not answer.
+	// Ask sends a message to [deviceLogins.Answer] of all other nodes, and returns the first answer
+	// that is not null. Without one, it returns an error if a node did not answer.
 	Ask func(ctx context.Context, m deviceMessage) (json.RawMessage, error)
 }
 
@@ -137,9 +80,11 @@ type deviceLogins struct {
 }
 
 func newDeviceLogins(c loginsConfig) *deviceLogins {
-	return &deviceLogins{config: c,
+	return &deviceLogins{
+		config:     c,
 		wrongCodes: fairshare.NewAttempts(10, time.Minute),
-		wrongPolls: fairshare.NewAttempts(100, 100*time.Millisecond)}
+		wrongPolls: fairshare.NewAttempts(100, 100*time.Millisecond),
+	}
 }
 
 // Start begins a login. The page argument is the URL at which the person approves it, and client
@@ -150,8 +95,13 @@ func (l *deviceLogins) Start(s DeviceStart, from netip.Addr, client, page string
 		return DeviceStarted{}, errTooMany
 	}
 
-	started := DeviceStarted{DeviceCode: e.deviceCode, UserCode: e.userCode[:4] + "-" + e.userCode[4:], URL: page,
-		Interval: 2, ExpiresIn: int(loginLifetime / time.Second)}
+	started := DeviceStarted{
+		DeviceCode: e.deviceCode,
+		UserCode:   e.userCode[:4] + "-" + e.userCode[4:],
+		URL:        page,
+		Interval:   2,
+		ExpiresIn:  int(loginLifetime / time.Second),
+	}
 	if s.Port != 0 {
 		started.URLComplete = page + "?link=" + e.link
 	}

@@ -74,19 +74,26 @@ func (t *loginTable) add(e *pendingLogin) bool {
 	}
 
 	if len(t.entries) >= maxLogins {
-		counts, most := map[string]int{}, ""
-		for _, other := range t.entries {
-			counts[other.client]++
-			if counts[other.client] > counts[most] {
-				most = other.client
-			}
-		}
-		i := slices.IndexFunc(t.entries, func(other *pendingLogin) bool { return other.client == most })
-		t.entries = slices.Delete(t.entries, i, i+1)
+		t.evictOne()
 	}
 
 	t.entries = append(t.entries, e)
 	return true
+}
+
+// evictOne drops the oldest login of the client that has the most. The caller holds mu.
+func (t *loginTable) evictOne() {
+	counts := map[string]int{}
+	busiest := ""
+	for _, login := range t.entries {
+		counts[login.client]++
+		if counts[login.client] > counts[busiest] {
+			busiest = login.client
+		}
+	}
+
+	i := slices.IndexFunc(t.entries, func(login *pendingLogin) bool { return login.client == busiest })
+	t.entries = slices.Delete(t.entries, i, i+1)
 }
 
 func (t *loginTable) dropExpired() {
@@ -115,29 +122,35 @@ func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.find(func(e *pendingLogin) bool {
-		return byLink && equal(e.link, m.Key.Link) || !byLink && equal(e.userCode, code)
+		if byLink {
+			return equal(e.link, m.Key.Link)
+		}
+		return equal(e.userCode, code)
 	})
-	switch {
-	case e == nil:
+	if e == nil {
 		return nil
-	case e.state == Approved && e.proof != "" && !byLink:
-		// The login was approved by link, but the browser has not delivered the proof. Let the
-		// person fall back to typing the code.
-	case e.state != Pending:
+	}
+
+	// If the login was approved by link, but the browser has not delivered the proof, the person
+	// may fall back to typing the code.
+	fallsBackToCode := e.state == Approved && e.proof != "" && !byLink
+	if e.state != Pending && !fallsBackToCode {
 		return &deviceAnswer{}
 	}
 
-	q := e.deviceRequest
+	request := e.deviceRequest
 	switch {
 	case m.Deny:
 		e.state = Denied
 	case m.Approver != nil:
 		if byLink {
-			q.Proof = rand.Text()
+			request.Proof = rand.Text()
 		}
-		e.state, e.approver, e.proof = Approved, m.Approver, q.Proof
+		e.state = Approved
+		e.approver = m.Approver
+		e.proof = request.Proof
 	}
-	return &deviceAnswer{Request: &q}
+	return &deviceAnswer{Request: &request}
 }
 
 // poll returns the login and the state to report to the client. If the state is Approved, the
@@ -156,12 +169,14 @@ func (t *loginTable) poll(p DevicePoll) (*pendingLogin, DeviceState) {
 		return e, Pending
 	}
 
-	e.proof, e.delivering = "", true
+	e.proof = ""
+	e.delivering = true
 	return e, Approved
 }
 
 func (t *loginTable) endDelivery(e *pendingLogin, next DeviceState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	e.state, e.delivering = next, false
+	e.state = next
+	e.delivering = false
 }

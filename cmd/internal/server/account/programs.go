@@ -28,8 +28,8 @@ type Programs struct {
 
 const (
 	programPath = "/v1/program/"
-	// programTime is the timeout for downloading a binary. It is sufficient even at 40 kB/s.
-	programTime = 20 * time.Minute
+	// downloadTimeout is the timeout for downloading a binary. It is sufficient even at 40 kB/s.
+	downloadTimeout = 20 * time.Minute
 )
 
 // platform is a GOOS and a GOARCH.
@@ -63,7 +63,8 @@ func (p platform) fileName() string {
 	return name
 }
 
-// locate returns the file for a platform. If the operator offers none, the error is [fs.ErrNotExist].
+// locate returns the file for a platform. If the operator offers none, the error is
+// [fs.ErrNotExist].
 func (p Programs) locate(target platform) (string, error) {
 	switch {
 	case target == ownPlatform && target.system == "linux":
@@ -136,11 +137,11 @@ func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 
-	free, err := p.downloads.Take(r)
+	release, err := p.downloads.Take(r)
 	if err != nil {
 		return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
 	}
-	defer free()
+	defer release()
 
 	f, err := p.config.Programs.open(name)
 	if err != nil {
@@ -153,7 +154,7 @@ func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
 	// The error is ignored, because not every ResponseWriter supports deadlines.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(programTime))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout))
 	http.ServeContent(w, r, "", time.Time{}, f)
 	return nil
 }

@@ -29,7 +29,8 @@ type redirector struct {
 
 func (w *redirector) WriteHeader(status int) {
 	if status == http.StatusUnauthorized {
-		r, h := w.request, w.Header()
+		r := w.request
+		h := w.Header()
 		to := layout.AddressOf(r).Root + "/signin"
 		if r.Method != http.MethodPost {
 			to += "?next=" + url.QueryEscape(r.URL.RequestURI())
@@ -39,7 +40,8 @@ func (w *redirector) WriteHeader(status int) {
 			h.Del(name)
 		}
 		h.Set("Location", to)
-		status, w.redirected = http.StatusSeeOther, true
+		status = http.StatusSeeOther
+		w.redirected = true
 	}
 	w.ResponseWriter.WriteHeader(status)
 }

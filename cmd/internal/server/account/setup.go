@@ -32,8 +32,8 @@ func (s Setup) goEnv(a layout.Address, quote func(string) string, ifUnset string
 	case s.GOSUMDB != "":
 		return line + " " + quote("GOSUMDB="+s.GOSUMDB)
 	case len(s.Private) > 0:
-		// Private modules are not in any public checksum database, so they must be exempted from the
-		// lookup.
+		// Private modules are not in any public checksum database, so they must be exempted from
+		// the lookup.
 		set := "go env -w " + quote("GONOSUMDB="+strings.Join(s.Private, ","))
 		return line + "\n" + strings.Replace(ifUnset, "COMMAND", set, 1)
 	}

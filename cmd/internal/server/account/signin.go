@@ -1,7 +1,6 @@
 package account
 
 import (
-	"cmp"
 	"errors"
 	"net/http"
 	"net/url"
@@ -28,8 +27,8 @@ type signInPage struct {
 
 type providerLink struct{ Issuer, Host string }
 
-// nextOf returns the page to open after a sign-in.
-func nextOf(next string) string {
+// redirectTarget returns the page to open after a sign-in.
+func redirectTarget(next string) string {
 	if next == "" || len(next) > maxNext || strings.HasPrefix(next, "/sign") {
 		return "/account"
 	}
@@ -75,10 +74,11 @@ func (p *Pages) provider(issuer string) *oidc.Provider {
 // follow a form submission, including the provider's.
 func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
 	q := r.URL.Query()
-	page := signInPage{Next: nextOf(q.Get("next")), SignedOut: q.Has("out")}
+	page := signInPage{Next: redirectTarget(q.Get("next")), SignedOut: q.Has("out")}
 	provider := p.provider(q.Get("with"))
 	if provider == nil {
-		switch reader, err := p.config.Access.Reader(r); {
+		reader, err := p.config.Access.Reader(r)
+		switch {
 		case err == nil && (reader.Session || q.Has("basic")):
 			layout.Redirect(w, r, page.Next)
 			return nil
@@ -110,20 +110,21 @@ var errNoAttempt = layout.BadRequest("this sign-in has expired, was already used
 // finishSignIn handles the browser's return from the provider.
 func (p *Pages) finishSignIn(w http.ResponseWriter, r *http.Request) error {
 	a, ok := takeAttempt(w, r)
-	page, provider := signInPage{Next: nextOf(a.Next)}, p.provider(a.Issuer)
+	page := signInPage{Next: redirectTarget(a.Next)}
+	provider := p.provider(a.Issuer)
 	if !ok || provider == nil {
 		return p.sendSignIn(w, r, page, errNoAttempt)
 	}
 
-	free, err := p.callbacks.Take(r)
+	release, err := p.callbacks.Take(r)
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
-	defer free()
+	defer release()
 
 	secret, expires, err := p.redeem(r, provider, a)
 	if err != nil {
-		return p.sendSignIn(w, r, page, p.firstCause(r.Context(), a, err))
+		return p.sendSignIn(w, r, page, p.originalError(r.Context(), a, err))
 	}
 
 	setCookie(w, r, sessionCookie, secret, time.Until(expires))
@@ -150,8 +151,13 @@ func (p *Pages) redeem(r *http.Request, provider *oidc.Provider,
 		return "", expires, err
 	}
 
-	identity := tokens.Identity{Name: person.Person, Read: person.Read, Admin: person.Admin, Claims: person.Claims,
-		Began: p.beginningOf(ctx, a)}
+	identity := tokens.Identity{
+		Name:   person.Person,
+		Read:   person.Read,
+		Admin:  person.Admin,
+		Claims: person.Claims,
+		Began:  p.startTimeOf(ctx, a),
+	}
 	secret, token, err := p.config.People.SignIn(ctx, identity, p.browserLabel(r))
 	return secret, token.Expires, err
 }
@@ -161,7 +167,7 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	page := signInPage{Next: nextOf(form.Get("next")), Pasted: true}
+	page := signInPage{Next: redirectTarget(form.Get("next")), Pasted: true}
 	pasted := strings.TrimSpace(form.Get("token"))
 	if pasted == "" {
 		return p.sendSignIn(w, r, page, layout.BadRequest("paste a token"))
@@ -183,10 +189,11 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 
 // signOut revokes the session. It deletes the cookie even if the revocation fails.
 func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
-	setCookie(w, r, sessionCookie, "", 0)
+	deleteCookie(w, r, sessionCookie)
 	reader, err := p.config.Access.Reader(r)
 	if err == nil && reader.Session {
-		_, err = p.config.People.Revoke(r.Context(), reader, "")
+		const currentSession = ""
+		_, err = p.config.People.Revoke(r.Context(), reader, currentSession)
 	} else if errors.Is(err, artifact.ErrPolicy) {
 		// The caller is not signed in, or uses an edge's token, so there is no session to revoke.
 		err = nil
@@ -203,11 +210,21 @@ func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
 
 // browserLabel describes a session to its owner, such as "Firefox at 192.0.2.7".
 func (p *Pages) browserLabel(r *http.Request) string {
-	name := ""
-	for _, b := range [][2]string{{"Edg/", "Edge"}, {"Firefox/", "Firefox"}, {"Chrome/", "Chrome"}, {"Safari/", "Safari"}} {
-		if name == "" && strings.Contains(r.UserAgent(), b[0]) {
-			name = b[1]
-		}
+	return browserName(r.UserAgent()) + " at " + p.config.Proxies.Addr(r).String()
+}
+
+// browserName returns the name of the browser with the given User-Agent header. The order of the
+// cases matters: Edge also claims to be Chrome, and Chrome claims to be Safari.
+func browserName(userAgent string) string {
+	switch {
+	case strings.Contains(userAgent, "Edg/"):
+		return "Edge"
+	case strings.Contains(userAgent, "Firefox/"):
+		return "Firefox"
+	case strings.Contains(userAgent, "Chrome/"):
+		return "Chrome"
+	case strings.Contains(userAgent, "Safari/"):
+		return "Safari"
 	}
-	return cmp.Or(name, "Browser") + " at " + p.config.Proxies.Addr(r).String()
+	return "Browser"
 }

@@ -51,9 +51,14 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 	}
 
 	standard, longest, _ := p.config.People.Lifetimes()
-	page := accountPage{Frame: p.config.Site.Frame(r, "Your account"), Reader: reader,
-		URL:  layout.AddressOf(r).String(),
-		Days: days(standard), MaxDays: days(longest), Revoked: r.URL.Query().Has("revoked")}
+	page := accountPage{
+		Frame:   p.config.Site.Frame(r, "Your account"),
+		Reader:  reader,
+		URL:     layout.AddressOf(r).String(),
+		Days:    days(standard),
+		MaxDays: days(longest),
+		Revoked: r.URL.Query().Has("revoked"),
+	}
 	page.Install = p.config.Programs.installation(page.URL)
 	if providers := p.config.Providers(); len(providers) > 0 {
 		page.Issuer = providers[0].URL()
@@ -98,21 +103,26 @@ func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	_, longest, _ := p.config.People.Lifetimes()
-	n, err := strconv.Atoi(form.Get("days"))
-	if err != nil || n < 1 || n > days(longest) {
+	lifetimeDays, err := strconv.Atoi(form.Get("days"))
+	if err != nil || lifetimeDays < 1 || lifetimeDays > days(longest) {
 		return p.sendAccount(w, r, layout.BadRequest("a token lasts from 1 to %d days", days(longest)))
 	}
 
 	setup := p.config.Setup(r)
 	secret, hash := catalog.NewPersonalSecret()
-	q := tokens.Request{Hash: hash, Label: form.Get("label"), Lifetime: time.Duration(n) * day}
+	q := tokens.Request{Hash: hash, Label: form.Get("label"), Lifetime: time.Duration(lifetimeDays) * day}
 	token, err := p.config.People.Issue(r.Context(), reader, q)
 	if err != nil {
 		return p.sendAccount(w, r, err)
 	}
 
 	a := layout.AddressOf(r)
-	return templates.Render(w, r, http.StatusOK, "token", tokenPage{Frame: p.config.Site.Frame(r, "Your new token"),
-		Token: token, Secret: secret, Sh: setup.sh(a, secret), PowerShell: setup.powerShell(a, secret),
-		PlainHTTP: a.Scheme == "http"})
+	return templates.Render(w, r, http.StatusOK, "token", tokenPage{
+		Frame:      p.config.Site.Frame(r, "Your new token"),
+		Token:      token,
+		Secret:     secret,
+		Sh:         setup.sh(a, secret),
+		PowerShell: setup.powerShell(a, secret),
+		PlainHTTP:  a.Scheme == "http",
+	})
 }

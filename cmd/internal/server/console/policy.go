@@ -32,12 +32,18 @@ type policyPage struct {
 
 type diffLine struct{ Class, Text string }
 
+// diffClasses maps the first character of a line in a unified diff to its CSS class.
+var diffClasses = map[byte]string{'+': "added", '-': "deleted", '@': "soft"}
+
+// currentPolicy is the version number that selects the policy in force.
+const currentPolicy = 0
+
 // diff returns a unified diff. It treats CRLF and LF line endings as equal.
 func diff(from, to string) (lines []diffLine) {
 	text := udiff.Unified("", "", unixLines(from), unixLines(to))
 	for i, line := range strings.Split(text, "\n") {
 		if i >= 2 && line != "" { // skip the "---" and "+++" header lines
-			lines = append(lines, diffLine{map[byte]string{'+': "added", '-': "deleted", '@': "soft"}[line[0]], line})
+			lines = append(lines, diffLine{Class: diffClasses[line[0]], Text: line})
 		}
 	}
 	return lines
@@ -47,13 +53,14 @@ func diff(from, to string) (lines []diffLine) {
 func unixLines(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
 
 // policy returns the given version of the policy, or the current one if version is 0.
-func (v *visit) policy(version int64) (p api.Policy, err error) {
+func (v *pageState) policy(version int64) (p api.Policy, err error) {
 	err = v.call(fmt.Sprint("GET /v1/policy?version=", version), nil, &p)
 	return p, err
 }
 
-// number parses a form field as a policy version number. An empty field yields the given default.
-func (v *visit) number(name string, otherwise int64) (int64, error) {
+// versionField parses a form field as a policy version number. An empty field yields the given
+// default.
+func (v *pageState) versionField(name string, otherwise int64) (int64, error) {
 	n, err := strconv.ParseInt(cmp.Or(v.field(name), fmt.Sprint(otherwise)), 10, 64)
 	if err != nil {
 		return 0, layout.BadRequest("%s: %.20q is not the number of a version", name, v.field(name))
@@ -64,15 +71,15 @@ func (v *visit) number(name string, otherwise int64) (int64, error) {
 // showPolicy renders the policy editor. Given ?version=N[&from=M], it instead renders version N and
 // its diff. After a failed submission, the editor keeps the user's draft, and shows any changes
 // that others made in the meantime.
-func showPolicy(v *visit) error {
-	d := &policyPage{Draft: unixLines(v.Form.Get("text")), Editing: v.field("version") == ""}
+func showPolicy(v *pageState) error {
+	data := &policyPage{Draft: unixLines(v.Form.Get("text")), Editing: v.field("version") == ""}
 	if v.Form.Has("text") {
 		// Set the page's data now, so that the draft is not lost if one of the calls below fails.
-		v.Data = d
-		d.Version, _ = v.number("replaces", 0)
+		v.Data = data
+		data.Version, _ = v.versionField("replaces", 0)
 	}
 
-	version, err := v.number("version", 0)
+	version, err := v.versionField("version", currentPolicy)
 	if err != nil {
 		return err
 	}
@@ -81,67 +88,71 @@ func showPolicy(v *visit) error {
 		return err
 	}
 
-	d.Policy, v.Data = p, d
+	data.Policy = p
+	v.Data = data
 	if !v.Form.Has("text") {
-		d.Draft = cmp.Or(p.Text, "rules: []\n")
+		data.Draft = cmp.Or(p.Text, "rules: []\n")
 	}
-	if d.Editing {
+	if data.Editing {
 		v.warn(p.Warnings)
 	}
 
-	if err := v.call("GET /v1/policy/history", nil, &d.History); err != nil {
+	if err := v.call("GET /v1/policy/history", nil, &data.History); err != nil {
 		return err
 	}
 
-	if d.Editing {
-		d.From, err = v.number("replaces", p.Version)
+	if data.Editing {
+		data.From, err = v.versionField("replaces", p.Version)
 	} else {
-		d.From, err = v.number("from", p.Version-1)
+		data.From, err = v.versionField("from", p.Version-1)
 	}
-	if err != nil || d.From == p.Version {
+	if err != nil || data.From == p.Version {
 		return err
 	}
 
 	var from api.Policy
 	// Version 0 stands for "no policy yet", so the diff is then against an empty text.
-	if d.From != 0 {
-		if from, err = v.policy(d.From); err != nil {
+	if data.From != 0 {
+		if from, err = v.policy(data.From); err != nil {
 			v.warn([]string{layout.ErrorOf(err).Text})
 			return nil
 		}
 	}
-	d.Diff = diff(from.Text, p.Text)
+	data.Diff = diff(from.Text, p.Text)
 	return nil
 }
 
 // testPolicy shows the diff and the dry run of a draft, with the button that applies it.
-func testPolicy(v *visit) (err error) {
-	d := &policyPage{Draft: unixLines(v.Form.Get("text"))}
-	if d.Policy, err = v.policy(0); err != nil {
+func testPolicy(v *pageState) (err error) {
+	data := &policyPage{Draft: unixLines(v.Form.Get("text"))}
+	if data.Policy, err = v.policy(currentPolicy); err != nil {
 		return err
 	}
-	if v.field("replaces") != fmt.Sprint(d.Version) {
-		return layout.Errorf(http.StatusConflict, "the policy has changed meanwhile: version %d is in force", d.Version)
+	if v.field("replaces") != fmt.Sprint(data.Version) {
+		return layout.Errorf(http.StatusConflict, "the policy has changed meanwhile: version %d is in force",
+			data.Version)
 	}
 
-	if err := v.call("POST /v1/policy", api.PolicyRequest{Text: d.Draft, Test: true}, &d.Report); err != nil {
+	if err := v.call("POST /v1/policy", api.PolicyRequest{Text: data.Draft, Test: true}, &data.Report); err != nil {
 		return err
 	}
-	rules, err := policy.Parse([]byte(d.Draft))
+	rules, err := policy.Parse([]byte(data.Draft))
 	if err != nil {
 		return err
 	}
 
 	v.warn(rules.Doubts)
-	v.warn(d.Report.Warnings)
-	v.warn(d.Report.Notes)
-	d.Diff, d.Report.Refused = diff(d.Text, rules.Text), firstRows(v, d.Report.Refused, "policy test FILE")
-	v.template, v.Data = "policyTest", d
+	v.warn(data.Report.Warnings)
+	v.warn(data.Report.Notes)
+	data.Diff = diff(data.Text, rules.Text)
+	data.Report.Refused = firstRows(v, data.Report.Refused, "policy test FILE")
+	v.template = "policyTest"
+	v.Data = data
 	return nil
 }
 
-func applyPolicy(v *visit) error {
-	replaces, err := v.number("replaces", -1)
+func applyPolicy(v *pageState) error {
+	replaces, err := v.versionField("replaces", -1)
 	if err != nil {
 		return err
 	}
@@ -153,9 +164,9 @@ func applyPolicy(v *visit) error {
 	}
 
 	if p.Unchanged {
-		v.report(layout.Note, p.Confirmation, "Nothing has changed: policy %d has this text already.", p.Version)
+		v.showOutcome(layout.Note, p.Confirmation, "Nothing has changed: policy %d has this text already.", p.Version)
 	} else {
-		v.done(p.Confirmation, "Policy %d is in force.", p.Version)
+		v.showSuccess(p.Confirmation, "Policy %d is in force.", p.Version)
 	}
 	v.warn(p.Warnings)
 	return nil

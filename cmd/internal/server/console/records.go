@@ -7,17 +7,17 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-func showLedger(v *visit) error {
+func showLedger(v *pageState) error {
 	return showRows(v, api.WhoPath+v.query("q", "client", "since", "kind"), "who")
 }
 
-func showAffected(v *visit) error {
+func showAffected(v *pageState) error {
 	return showRows(v, api.AffectedPath+v.query("q", "client", "since", "malicious"), "affected")
 }
 
 // showRows shows the result of a "who" or "affected" query. Both decode into [api.Affected]; a
 // "who" result just contains no advisories.
-func showRows(v *visit, path, command string) error {
+func showRows(v *pageState, path, command string) error {
 	var a api.Affected
 	if err := v.call("GET "+path, nil, &a); err != nil {
 		return err
@@ -29,7 +29,7 @@ func showRows(v *visit, path, command string) error {
 	return nil
 }
 
-func showAudit(v *visit) error {
+func showAudit(v *pageState) error {
 	var all []catalog.Audit
 	if err := v.call("GET /v1/audit", nil, &all); err != nil {
 		return err

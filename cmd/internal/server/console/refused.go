@@ -22,8 +22,8 @@ const (
 	maxChecked = 300 // maximum number of versions to examine for suggestions
 )
 
-// refusal is the data of the template "refused".
-type refusal struct {
+// refusedPage is the data of the template "refused".
+type refusedPage struct {
 	Module module.Version
 	Rules  []*artifact.RefusedError
 	// Final is the reason for a refusal that no waiver can override. It is empty otherwise.
@@ -47,18 +47,18 @@ func (c *Console) Refused() http.Handler { return c.config.Site.Handler(c.serveR
 
 func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 	mv, rest, err := layout.ParseTarget(r, "/refused/")
-	if err == nil && (rest != "" || !artifact.IsCanonical(mv)) {
-		err = layout.BadRequest("name a module and an exact version, such as /refused/example.com/m@v1.2.3")
-	}
-	if err == nil {
-		// The status is not needed. The call only checks that the user may see this version.
-		_, err = c.config.Stored.Status(r, mv)
-	}
 	if err != nil {
 		return err
 	}
+	if rest != "" || !artifact.IsCanonical(mv) {
+		return layout.BadRequest("name a module and an exact version, such as /refused/example.com/m@v1.2.3")
+	}
+	// The status is not needed. The call only checks that the user may see this version.
+	if _, err := c.config.Stored.Status(r, mv); err != nil {
+		return err
+	}
 
-	v, err := c.newVisit(w, r, mv.String()+": modmirror")
+	v, err := c.newPageState(w, r, mv.String()+": modmirror")
 	if err != nil {
 		return err
 	}
@@ -71,18 +71,21 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 			layout.Redirect(w, r, layout.RefusedURL(mv.Path, mv.Version))
 			return nil
 		}
-		v.fail(err)
+		v.showError(err)
 	}
 
-	d := &refusal{Module: mv}
+	d := &refusedPage{Module: mv}
 	if err := d.fill(v, check); err != nil {
 		return err
 	}
-	v.template, v.Data = "refused", d
+	v.template = "refused"
+	v.Data = d
 	return v.render(w)
 }
 
-func (d *refusal) fill(v *visit, lookUp bool) (err error) {
+// fill loads the reasons for the refusal, the waiver requests and the alternative versions. If
+// lookUp is false, it uses only local data.
+func (d *refusedPage) fill(v *pageState, lookUp bool) (err error) {
 	d.Rules, err = v.refusals(d.Module, lookUp)
 	switch {
 	case errors.Is(err, guard.ErrUndated):
@@ -111,15 +114,19 @@ func (d *refusal) fill(v *visit, lookUp bool) (err error) {
 
 // findAllowed looks for allowed versions to suggest. It considers the stored versions and those in
 // the source's most recent version list.
-func (d *refusal) findAllowed(v *visit) error {
+func (d *refusedPage) findAllowed(v *pageState) error {
+	const (
+		onlyWithZip = false
+		lookUp      = false // use only local data
+	)
 	path := d.Module.Path
-	held, err := v.config.Stored.Versions(v.r, path, false)
-	listed, unread := v.config.Stored.Listed(v.r, path)
-	if err := errors.Join(err, unread); err != nil {
+	storedVersions, err := v.config.Stored.Versions(v.r, path, onlyWithZip)
+	listed, listErr := v.config.Stored.Listed(v.r, path)
+	if err := errors.Join(err, listErr); err != nil {
 		return err
 	}
 
-	all := slices.Concat(held, listed)
+	all := slices.Concat(storedVersions, listed)
 	stored.Sort(all)
 	all = slices.Compact(all)
 
@@ -127,9 +134,11 @@ func (d *refusal) findAllowed(v *visit) error {
 		if len(d.Allowed) == maxAllowed {
 			break
 		}
-		rules, err := v.refusals(module.Version{Path: path, Version: version}, false)
+		rules, err := v.refusals(module.Version{Path: path, Version: version}, lookUp)
+		if version == d.Module.Version {
+			continue
+		}
 		switch {
-		case version == d.Module.Version:
 		case err == nil && len(rules) == 0:
 			d.Allowed = append(d.Allowed, version)
 		case errors.Is(err, guard.ErrUndated) && len(rules) == 1 && len(d.Unknown) < maxAllowed:
@@ -144,7 +153,7 @@ func (d *refusal) findAllowed(v *visit) error {
 }
 
 // refusals calls [modmirror/mirror/guard.Guard.Refusals] with a timeout.
-func (v *visit) refusals(mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
+func (v *pageState) refusals(mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
 	ctx, cancel := context.WithTimeout(v.r.Context(), 30*time.Second)
 	defer cancel()
 	return v.config.Guard.Refusals(ctx, mv, lookUp)

@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-func showRemovals(v *visit) error {
+func showRemovals(v *pageState) error {
 	var all []api.Removal
 	if err := v.call("GET /v1/removals", nil, &all); err != nil {
 		return err
@@ -18,40 +18,49 @@ func showRemovals(v *visit) error {
 	return nil
 }
 
-func changeRemoval(v *visit) error {
+func changeRemoval(v *pageState) error {
 	target := v.field("target")
-	q := api.Removal{Reason: v.field("reason"), Undo: v.Form.Has("undo")}
-	q.Module, q.Version, _ = strings.Cut(target, "@")
+	removal := api.Removal{Reason: v.field("reason"), Undo: v.Form.Has("undo")}
+	removal.Module, removal.Version, _ = strings.Cut(target, "@")
 
-	ask, result := question{"Remove " + target + "?",
-		"All nodes refuse this version and delete its zip. Builds that need it fail.", "Remove"}, "removed"
-	if q.Undo {
-		ask, result = question{"Undo the removal of " + target + "?",
-			"Clients get this version again, if its source still has it.", "Undo the removal"}, "no longer removed"
+	result := "removed"
+	prompt := question{
+		Title:  "Remove " + target + "?",
+		Effect: "All nodes refuse this version and delete its zip. Builds that need it fail.",
+		Button: "Remove",
+	}
+	if removal.Undo {
+		result = "no longer removed"
+		prompt = question{
+			Title:  "Undo the removal of " + target + "?",
+			Effect: "Clients get this version again, if its source still has it.",
+			Button: "Undo the removal",
+		}
 	}
 
-	valid := q
-	valid.By, valid.Time = v.actor(), v.Now
+	valid := removal
+	valid.By = v.actor()
+	valid.Time = v.Now
 	if err := valid.Check(); err != nil { // do not ask the visitor to confirm an invalid request
 		return layout.BadRequest("%v", err)
 	}
 
-	if !v.confirmed(ask) {
+	if !v.confirmed(prompt) {
 		return nil
 	}
-	if err := v.call("POST /v1/removals", q, &q); err != nil {
+	if err := v.call("POST /v1/removals", removal, &removal); err != nil {
 		return err
 	}
 
-	all := strings.Join(append([]string{q.Module + "@" + q.Version}, q.Also...), ", also as ")
+	all := strings.Join(append([]string{removal.Module + "@" + removal.Version}, removal.Also...), ", also as ")
 	switch {
-	case q.Warning != "":
+	case removal.Warning != "":
 		// Show this as an error, because "modmirror remove" also fails in this case.
-		v.report(layout.Bad, q.Confirmation, "%s is %s, but %s.", all, result, q.Warning)
-	case q.Again:
-		v.report(layout.Note, q.Confirmation, "%s was removed already. It now has your reason.", all)
+		v.showOutcome(layout.Bad, removal.Confirmation, "%s is %s, but %s.", all, result, removal.Warning)
+	case removal.Again:
+		v.showOutcome(layout.Note, removal.Confirmation, "%s was removed already. It now has your reason.", all)
 	default:
-		v.done(q.Confirmation, "%s is %s.", all, result)
+		v.showSuccess(removal.Confirmation, "%s is %s.", all, result)
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ type tokensPage struct {
 	People []string // all people with a token or a session, regardless of the filter
 }
 
-func showTokens(v *visit) error {
+func showTokens(v *pageState) error {
 	var all []api.Token
 	if err := v.call("GET /v1/tokens?kind=all", nil, &all); err != nil {
 		return err
@@ -47,9 +47,9 @@ func showTokens(v *visit) error {
 	return nil
 }
 
-// seconds parses a form field as a duration in seconds. The zero argument is the word that stands
-// for 0, such as "never".
-func (v *visit) seconds(name, zero string) (int64, error) {
+// secondsField parses a form field as a duration in seconds. The zero argument is the word that
+// stands for 0, such as "never".
+func (v *pageState) secondsField(name, zero string) (int64, error) {
 	if v.field(name) == zero {
 		return 0, nil
 	}
@@ -67,13 +67,17 @@ func newSecret(name string) (secret, hash string) {
 	return secret, hex.EncodeToString(t.Hash[:])
 }
 
-func addToken(v *visit) (err error) {
-	q := api.TokenRequest{Name: v.field("name"), Admin: v.Form.Has("admin"), Edge: v.Form.Has("edge"),
-		Read: strings.Fields(strings.ReplaceAll(v.field("read"), ",", " "))}
+func addToken(v *pageState) (err error) {
+	q := api.TokenRequest{
+		Name:  v.field("name"),
+		Admin: v.Form.Has("admin"),
+		Edge:  v.Form.Has("edge"),
+		Read:  strings.Fields(strings.ReplaceAll(v.field("read"), ",", " ")),
+	}
 	if len(q.Read) == 0 && !q.Admin && !q.Edge {
 		return layout.BadRequest("name the modules that the token may read, or make it an admin")
 	}
-	if q.Lifetime, err = v.seconds("lifetime", "never"); err != nil {
+	if q.Lifetime, err = v.secondsField("lifetime", "never"); err != nil {
 		return err
 	}
 
@@ -82,12 +86,17 @@ func addToken(v *visit) (err error) {
 	return v.showSecret("POST /v1/tokens", q, secret)
 }
 
-func rotate(v *visit) (err error) {
+func rotate(v *pageState) (err error) {
 	q := api.Rotation{Name: v.field("token")}
-	if !v.confirmed(question{"Rotate the token " + q.Name + "?", "It gets a new secret, and keeps its rights.", "Rotate"}) {
+	prompt := question{
+		Title:  "Rotate the token " + q.Name + "?",
+		Effect: "It gets a new secret, and keeps its rights.",
+		Button: "Rotate",
+	}
+	if !v.confirmed(prompt) {
 		return nil
 	}
-	if q.Overlap, err = v.seconds("overlap", "0"); err != nil {
+	if q.Overlap, err = v.secondsField("overlap", "0"); err != nil {
 		return err
 	}
 
@@ -98,25 +107,25 @@ func rotate(v *visit) (err error) {
 
 // showSecret commits a token and displays its secret. The secret is not stored, so this response is
 // the only chance to see it.
-func (v *visit) showSecret(route string, body any, secret string) error {
+func (v *pageState) showSecret(route string, body any, secret string) error {
 	var t api.Token
 	if err := v.call(route, body, &t); err != nil {
 		return err
 	}
 
-	v.done(t.Confirmation, "The token %s has the secret below. Copy it now: it is shown only once.", t.Name)
+	v.showSuccess(t.Confirmation, "The token %s has the secret below. Copy it now: it is shown only once.", t.Name)
 	v.warn(t.Warnings)
 	v.Secret = t.WithKey(secret)
 	return nil
 }
 
-func revoke(v *visit) error {
+func revoke(v *pageState) error {
 	q := api.Revocation{Token: v.field("token"), Person: v.field("person")}
 	what := "the token " + cmp.Or(v.field("about"), q.Token)
 	if v.Form.Has("person") {
 		what = "all tokens and sessions of " + q.Person
 	}
-	if !v.confirmed(question{"Revoke " + what + "?", "This cannot be undone.", "Revoke"}) {
+	if !v.confirmed(question{Title: "Revoke " + what + "?", Effect: "This cannot be undone.", Button: "Revoke"}) {
 		return nil
 	}
 
@@ -128,16 +137,16 @@ func revoke(v *visit) error {
 
 	switch {
 	case q.Person == "":
-		v.done(answer.Confirmation, "You have revoked %s.", what)
+		v.showSuccess(answer.Confirmation, "You have revoked %s.", what)
 	case len(answer.Revoked) == 0:
-		v.fail(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", answer.Person))
+		v.showError(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", answer.Person))
 	default:
-		v.done(answer.Confirmation, "You have revoked all tokens and sessions of %s: %d in all.",
+		v.showSuccess(answer.Confirmation, "You have revoked all tokens and sessions of %s: %d in all.",
 			answer.Person, len(answer.Revoked))
 	}
 
 	if len(answer.Made) > 0 {
-		v.say(layout.Warn, "This person may have the secrets of these CI tokens, which stay valid. "+
+		v.addNotice(layout.Warn, "This person may have the secrets of these CI tokens, which stay valid. "+
 			"Rotate them with the overlap 0, or revoke them: %s",
 			strings.Join(answer.Made, ", "))
 	}

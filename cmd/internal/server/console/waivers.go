@@ -9,13 +9,13 @@ import (
 )
 
 // waivers returns the matching waiver requests that the visitor may see, or none if the call fails.
-func (v *visit) waivers(match func(api.Waiver) bool) (all []api.Waiver) {
+func (v *pageState) waivers(match func(api.Waiver) bool) (all []api.Waiver) {
 	// The error is ignored, because the page is still useful without the list of waiver requests.
 	_ = v.call("GET /v1/waivers", nil, &all)
 	return slices.DeleteFunc(all, func(w api.Waiver) bool { return !match(w) })
 }
 
-func showWaivers(v *visit) error {
+func showWaivers(v *pageState) error {
 	var all []api.Waiver
 	if err := v.call("GET /v1/waivers", nil, &all); err != nil {
 		return err
@@ -38,10 +38,10 @@ func showWaivers(v *visit) error {
 	return nil
 }
 
-func approve(v *visit) error { return decide(v, "POST /v1/waivers/approve") }
-func decline(v *visit) error { return decide(v, "POST /v1/waivers/decline") }
+func approve(v *pageState) error { return decide(v, "POST /v1/waivers/approve") }
+func decline(v *pageState) error { return decide(v, "POST /v1/waivers/decline") }
 
-func decide(v *visit, route string) error {
+func decide(v *pageState, route string) error {
 	var w api.Waiver
 	err := v.call(route, api.WaiverDecision{ID: v.field("id"), Until: v.field("until"), Reason: v.field("reason")}, &w)
 	if err != nil {
@@ -52,7 +52,7 @@ func decide(v *visit, route string) error {
 	if w.State == api.WaiverOverruled {
 		verdict = layout.Warn
 	}
-	v.report(verdict, w.Confirmation, "The request for %s@%s is %s.", w.Module, w.Version, w.State)
+	v.showOutcome(verdict, w.Confirmation, "The request for %s@%s is %s.", w.Module, w.Version, w.State)
 	v.warn(w.Warnings)
 	return nil
 }

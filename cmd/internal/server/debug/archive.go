@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// partWait is the timeout for collecting one file, not counting the duration of a CPU profile.
-const partWait = 20 * time.Second
+// partTimeout is the timeout for collecting one file, not counting the duration of a CPU profile.
+const partTimeout = 20 * time.Second
 
 // Archive holds the diagnostic data collected from a node. Its exported fields are saved in the
 // archive as contents.json.
@@ -32,8 +32,12 @@ type Archive struct {
 // Collect gathers all diagnostic files using get, which sends a GET request to a node. If seconds
 // is 0, it omits the CPU and mutex profiles.
 func Collect(ctx context.Context, seconds int, get func(ctx context.Context, path string) ([]byte, error)) *Archive {
-	a := &Archive{Time: time.Now().UTC().Truncate(time.Second), Seconds: seconds,
-		Failed: map[string]string{}, files: map[string][]byte{}}
+	a := &Archive{
+		Time:    time.Now().UTC().Truncate(time.Second),
+		Seconds: seconds,
+		Failed:  map[string]string{},
+		files:   map[string][]byte{},
+	}
 
 	var mu sync.Mutex
 	ask := func(part, query string, wait time.Duration) {
@@ -54,14 +58,14 @@ func Collect(ctx context.Context, seconds int, get func(ctx context.Context, pat
 	}
 
 	// Dump the goroutines first, so that the dump does not show the requests for the other files.
-	ask(goroutines, "", partWait)
+	ask(goroutinesFile, "", partTimeout)
 	var g sync.WaitGroup
-	for _, part := range []string{heap, status, members, metrics, settings} {
-		g.Go(func() { ask(part, "", partWait) })
+	for _, part := range []string{heapFile, statusFile, clusterFile, metricsFile, settingsFile} {
+		g.Go(func() { ask(part, "", partTimeout) })
 	}
 	if seconds > 0 {
-		ask(cpu, fmt.Sprint("?seconds=", seconds), time.Duration(seconds)*time.Second+partWait)
-		ask(mutex, "", partWait)
+		ask(cpuFile, fmt.Sprint("?seconds=", seconds), time.Duration(seconds)*time.Second+partTimeout)
+		ask(mutexFile, "", partTimeout)
 	}
 	g.Wait()
 

@@ -43,14 +43,28 @@ func (c concealer) text(s string) string {
 	}
 
 	return word.ReplaceAllStringFunc(s, func(w string) string {
-		for rest, more := w, true; more; _, rest, more = strings.Cut(rest, "/") {
-			path, _, _ := strings.Cut(escapes.Replace(rest), "@")
-			if c.entries.IsHidden(strings.TrimRight(path, "/.")) {
-				return c.placeholder(w)
-			}
+		if c.containsPrivatePath(w) {
+			return c.placeholder(w)
 		}
 		return w
 	})
+}
+
+// containsPrivatePath reports whether a private module path begins at the start of s or after any
+// slash in it, as in "/pkg/corp.example/m@v1.0.0".
+func (c concealer) containsPrivatePath(s string) bool {
+	for {
+		path, _, _ := strings.Cut(escapes.Replace(s), "@")
+		if c.entries.IsHidden(strings.TrimRight(path, "/.")) {
+			return true
+		}
+
+		_, rest, found := strings.Cut(s, "/")
+		if !found {
+			return false
+		}
+		s = rest
+	}
 }
 
 // placeholder returns the replacement for a private name. Configured patterns are numbered, so that
@@ -68,12 +82,13 @@ var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 // json returns v as JSON, with each key and string concealed.
 func (c concealer) json(v any) ([]byte, error) {
 	b, err := json.MarshalIndent(v, "", "\t")
-	return append(jsonString.ReplaceAllFunc(b, func(quoted []byte) []byte {
+	b = jsonString.ReplaceAllFunc(b, func(quoted []byte) []byte {
 		var s string
 		_ = json.Unmarshal(quoted, &s)      // cannot fail: the input was just marshaled
 		quoted, _ = json.Marshal(c.text(s)) // marshaling a string cannot fail
 		return quoted
-	}), '\n'), err
+	})
+	return append(b, '\n'), err
 }
 
 // setting is one setting of a running node.
@@ -93,7 +108,7 @@ func settingsOf(running config.Node) (all []setting) {
 
 	fs.VisitAll(func(f *pflag.Flag) {
 		value := f.Value.String()
-		all = append(all, setting{f.Name, config.Redact(f.Name, value), value != f.DefValue})
+		all = append(all, setting{Name: f.Name, Value: config.Redact(f.Name, value), Changed: value != f.DefValue})
 	})
 	return all
 }

@@ -36,15 +36,25 @@ import (
 
 // Names of the files in the debug archive.
 const (
-	goroutines = "goroutines.txt"
-	heap       = "heap.pprof"
-	cpu        = "cpu.pprof"
-	mutex      = "mutex.pprof"
-	status     = "status.json"
-	members    = "cluster.json"
-	metrics    = "metrics.txt"
-	settings   = "settings.json"
+	goroutinesFile = "goroutines.txt"
+	heapFile       = "heap.pprof"
+	cpuFile        = "cpu.pprof"
+	mutexFile      = "mutex.pprof"
+	statusFile     = "status.json"
+	clusterFile    = "cluster.json"
+	metricsFile    = "metrics.txt"
+	settingsFile   = "settings.json"
 )
+
+// Values for the debug argument of [pprof.Profile.WriteTo].
+const (
+	formatProtobuf      = 0
+	formatGroupedStacks = 1
+	formatAllStacks     = 2
+)
+
+// maxListedGoroutines is the largest number of goroutines that a dump lists one by one.
+const maxListedGoroutines = 3000
 
 // MaxSeconds is the maximum duration of a CPU profile.
 const MaxSeconds = 300
@@ -65,31 +75,31 @@ type Node struct {
 func (n Node) Answer(r api.Request) (any, error) {
 	hide := concealer{n.Private}
 	part := r.PathValue("part")
-	needsOpenNode := part == status || part == members || part == metrics
+	needsOpenNode := part == statusFile || part == clusterFile || part == metricsFile
 	if n.Starting && needsOpenNode {
 		return nil, fmt.Errorf("the node is still starting: %w", artifact.ErrUnavailable)
 	}
 
 	switch part {
-	case goroutines:
+	case goroutinesFile:
 		return stacks(), nil
-	case heap, mutex:
+	case heapFile, mutexFile:
 		var b bytes.Buffer
-		err := pprof.Lookup(strings.TrimSuffix(part, ".pprof")).WriteTo(&b, 0)
+		err := pprof.Lookup(strings.TrimSuffix(part, ".pprof")).WriteTo(&b, formatProtobuf)
 		return b.Bytes(), err
-	case cpu:
+	case cpuFile:
 		seconds, err := strconv.Atoi(r.FormValue("seconds"))
 		if err != nil || seconds < 1 || seconds > MaxSeconds {
 			return nil, artifact.BadRequest("seconds: want 1 to %d", MaxSeconds)
 		}
 		return profileCPU(r.Context(), time.Duration(seconds)*time.Second)
-	case status:
+	case statusFile:
 		return hide.json(n.Status(r.Context()))
-	case members:
+	case clusterFile:
 		return hide.json(n.Cluster.View(r.Context()))
-	case settings:
+	case settingsFile:
 		return hide.json(settingsOf(*n.Settings.Load()))
-	case metrics:
+	case metricsFile:
 		return []byte(hide.text(metricsText(r.Context(), n.Metrics))), nil
 	default:
 		return nil, artifact.BadRequest("this release has no part %.40q", part)
@@ -104,9 +114,9 @@ var arguments = regexp.MustCompile(`(?m)\([^()\n]+\)$`)
 // too many, it lists each distinct stack once, with a count.
 func stacks() []byte {
 	var b bytes.Buffer
-	form := 2
-	if runtime.NumGoroutine() > 3000 {
-		form = 1
+	form := formatAllStacks
+	if runtime.NumGoroutine() > maxListedGoroutines {
+		form = formatGroupedStacks
 	}
 	_ = pprof.Lookup("goroutine").WriteTo(&b, form) // writing to a buffer cannot fail
 	return arguments.ReplaceAll(b.Bytes(), []byte("(...)"))
@@ -130,14 +140,14 @@ func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
 
 // metricsText returns the text of /metrics. It leaves out a collector that fails.
 func metricsText(ctx context.Context, g prometheus.Gatherer) string {
-	var w page
+	var w bodyRecorder
 	r := (&http.Request{Method: http.MethodGet, URL: &url.URL{}}).WithContext(ctx)
 	promhttp.HandlerFor(g, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(&w, r)
 	return w.String()
 }
 
-// page is an [http.ResponseWriter] that keeps only the body.
-type page struct{ bytes.Buffer }
+// bodyRecorder is an [http.ResponseWriter] that keeps only the body.
+type bodyRecorder struct{ bytes.Buffer }
 
-func (*page) Header() http.Header { return http.Header{} }
-func (*page) WriteHeader(int)     {}
+func (*bodyRecorder) Header() http.Header { return http.Header{} }
+func (*bodyRecorder) WriteHeader(int)     {}

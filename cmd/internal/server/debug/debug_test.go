@@ -44,16 +44,16 @@ func TestPartsFailAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := Collect(t.Context(), 10, func(ctx context.Context, path string) ([]byte, error) {
 			switch strings.TrimPrefix(path, "/v1/debug/") {
-			case status:
+			case statusFile:
 				<-ctx.Done()
 				return nil, ctx.Err()
-			case goroutines:
+			case goroutinesFile:
 				return nil, errors.New("broken")
 			}
 			return []byte("ok"), nil
 		})
-		failed := map[string]string{status: "no answer within 20s", goroutines: "broken"}
-		if !maps.Equal(a.Failed, failed) || !slices.Equal(a.Parts, []string{members, cpu, heap, metrics, mutex, settings}) {
+		failed := map[string]string{statusFile: "no answer within 20s", goroutinesFile: "broken"}
+		if !maps.Equal(a.Failed, failed) || !slices.Equal(a.Parts, []string{clusterFile, cpuFile, heapFile, metricsFile, mutexFile, settingsFile}) {
 			t.Errorf("the archive has %q, and lacks %q", a.Parts, a.Failed)
 		}
 	})

@@ -25,8 +25,8 @@ const (
 const (
 	// stallTime is the timeout of each write. HTTP/2's own deadlines cannot abort a response to a
 	// client that has stopped reading, because the stream reset queues behind the blocked write.
-	stallTime = 2 * time.Minute
-	closeTime = 5 * time.Second // timeout for the final flush, the same as in crypto/tls
+	stallTime    = 2 * time.Minute
+	closeTimeout = 5 * time.Second // timeout for the final flush, the same as in crypto/tls
 )
 
 var (
@@ -39,7 +39,7 @@ var (
 // goroutine.
 type batchConn struct {
 	net.Conn
-	on atomic.Bool
+	batching atomic.Bool
 	// pending mirrors batch != nil, but can be read without holding mu.
 	pending atomic.Bool
 
@@ -54,8 +54,8 @@ type batchConn struct {
 // [tls.Config.GetConfigForClient], but does not change the configuration. HTTP/1 needs no batching,
 // because it sends a small response in a single write.
 func batchIfHTTP2(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if c, ok := fairshare.Accepted(hello.Conn).(*conn); ok && slices.Contains(hello.SupportedProtos, "h2") {
-		c.on.Store(true)
+	if c, ok := fairshare.Accepted(hello.Conn).(*tlsOnlyConn); ok && slices.Contains(hello.SupportedProtos, "h2") {
+		c.batching.Store(true)
 	}
 	return nil, nil
 }
@@ -64,7 +64,7 @@ func (c *batchConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	direct := !c.on.Load() || len(p) > batchSize
+	direct := !c.batching.Load() || len(p) > batchSize
 	if direct || len(c.batch)+len(p) > batchSize {
 		c.send()
 	}
@@ -81,7 +81,7 @@ func (c *batchConn) Write(p []byte) (int, error) {
 
 // writeNow writes p to the client. The caller holds mu.
 func (c *batchConn) writeNow(p []byte) (int, error) {
-	if c.on.Load() {
+	if c.batching.Load() {
 		// The error is ignored, because the write below would fail too.
 		_ = c.Conn.SetWriteDeadline(time.Now().Add(stallTime))
 	}
@@ -135,14 +135,14 @@ func (c *batchConn) send() {
 	c.batch = c.batch[:0]
 }
 
-// SetWriteDeadline sends the batch and ends batching, unless t is zero. With HTTP/2, only TLS sets a
-// deadline, just before it closes the connection. So an orderly close loses no bytes.
+// SetWriteDeadline sends the batch and ends batching, unless t is zero. With HTTP/2, only TLS sets
+// a deadline, just before it closes the connection. So an orderly close loses no bytes.
 func (c *batchConn) SetWriteDeadline(t time.Time) error {
 	if t.IsZero() {
 		return c.Conn.SetWriteDeadline(t)
 	}
 
-	c.on.Store(false)
+	c.batching.Store(false)
 	err := c.Conn.SetWriteDeadline(t)
 	if c.pending.Load() {
 		c.mu.Lock()
@@ -163,7 +163,7 @@ func (c *batchConn) Close() error {
 	go func() {
 		// Setting the deadline flushes the batch. Errors are dropped, because Close has already
 		// returned.
-		_ = c.SetWriteDeadline(time.Now().Add(closeTime))
+		_ = c.SetWriteDeadline(time.Now().Add(closeTimeout))
 		_ = c.Conn.Close()
 	}()
 	return nil

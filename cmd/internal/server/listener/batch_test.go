@@ -20,7 +20,7 @@ func batchPipe(t *testing.T) (*batchConn, net.Conn) {
 	near, far := net.Pipe()
 	t.Cleanup(func() { near.Close(); far.Close() })
 	c := &batchConn{Conn: near}
-	c.on.Store(true)
+	c.batching.Store(true)
 	return c, far
 }
 
@@ -122,13 +122,13 @@ func TestStalledClientIsClosed(t *testing.T) {
 
 func TestOnlyHTTP2IsBatched(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
-		conns := make(chan *conn, 1)
+		conns := make(chan *tlsOnlyConn, 1)
 		s := httptest.NewUnstartedServer(http.NotFoundHandler())
 		s.Listener, s.EnableHTTP2 = ExplainTLS(s.Listener), http2
 		s.TLS = &tls.Config{GetConfigForClient: new(Certificate).TLS().GetConfigForClient}
 		s.Config.ConnState = func(c net.Conn, state http.ConnState) {
 			if state == http.StateNew {
-				conns <- c.(*tls.Conn).NetConn().(*conn)
+				conns <- c.(*tls.Conn).NetConn().(*tlsOnlyConn)
 			}
 		}
 		s.StartTLS()
@@ -136,7 +136,7 @@ func TestOnlyHTTP2IsBatched(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if batched := (<-conns).on.Load(); batched != http2 {
+		if batched := (<-conns).batching.Load(); batched != http2 {
 			t.Errorf("%s: batched = %v", resp.Proto, batched)
 		}
 		resp.Body.Close()

@@ -37,15 +37,15 @@ type CertificateConfig struct {
 type Certificate struct {
 	config  CertificateConfig
 	current atomic.Pointer[tls.Certificate]
-	// stuck is true if the files on disk have changed but cannot be loaded, so the old certificate
-	// is still in use.
-	stuck atomic.Bool
+	// reloadFailing is true if the files on disk have changed but cannot be loaded, so the old
+	// certificate is still in use.
+	reloadFailing atomic.Bool
 
 	// Only reload uses these fields.
 	cert, key []byte // the PEM data of the current certificate
-	failed    string // the error of the last load, or ""
-	// reported is the last error that raised an alarm. It prevents duplicate alarms.
-	reported string
+	lastError string // the error of the last load, or ""
+	// reportedError is the last error that raised an alarm. It prevents duplicate alarms.
+	reportedError string
 }
 
 // OpenCertificate loads the certificate and key files. It fails if the key does not match the
@@ -85,7 +85,7 @@ func (p *Certificate) TLS() *tls.Config {
 // file names.
 func (p *Certificate) Err(now time.Time) error {
 	leaf := p.current.Load().Leaf
-	if p.stuck.Load() && !now.After(leaf.NotAfter) {
+	if p.reloadFailing.Load() && !now.After(leaf.NotAfter) {
 		return errors.New("the new certificate of the client port cannot be used, and the old one stays in use; see the node's log")
 	}
 	return Expiry(leaf, "client port", now)
@@ -96,7 +96,8 @@ func (p *Certificate) Err(now time.Time) error {
 // it expires.
 func Expiry(leaf *x509.Certificate, port string, now time.Time) error {
 	const day = 24 * time.Hour
-	left, at := leaf.NotAfter.Sub(now), leaf.NotAfter.Format(time.RFC3339)
+	left := leaf.NotAfter.Sub(now)
+	at := leaf.NotAfter.Format(time.RFC3339)
 	switch {
 	case left < 0:
 		return fmt.Errorf("the certificate of the %s expired at %s; renew it", port, at)
@@ -117,20 +118,21 @@ func (p *Certificate) Run(ctx context.Context) {
 func (p *Certificate) reload() {
 	err := p.load()
 	if err == nil {
-		p.failed, p.reported = "", ""
-		p.stuck.Store(false)
+		p.lastError = ""
+		p.reportedError = ""
+		p.reloadFailing.Store(false)
 		return
 	}
 
 	text := err.Error()
-	if text == p.failed && text != p.reported {
-		p.reported = text
-		p.stuck.Store(true)
+	if text == p.lastError && text != p.reportedError {
+		p.reportedError = text
+		p.reloadFailing.Store(true)
 		p.config.Log.Error("the new certificate of the client port cannot be used, the old one stays in use",
 			"until", p.current.Load().Leaf.NotAfter, "err", err)
 		p.config.Alarm("the new certificate of the client port cannot be used, the old one stays in use: %v", err)
 	}
-	p.failed = text
+	p.lastError = text
 }
 
 func (p *Certificate) load() error {
@@ -151,6 +153,7 @@ func (p *Certificate) load() error {
 	if p.current.Swap(&pair) != nil {
 		p.config.Log.Info("the certificate of the client port was read again", "until", pair.Leaf.NotAfter)
 	}
-	p.cert, p.key = cert, key
+	p.cert = cert
+	p.key = key
 	return nil
 }

@@ -13,26 +13,26 @@ const plainAnswer = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; chars
 const plainWait = time.Second
 
 // ExplainTLS wraps the listener of a TLS server, so that plain HTTP requests get an explanation.
-func ExplainTLS(ln net.Listener) net.Listener { return explained{ln} }
+func ExplainTLS(ln net.Listener) net.Listener { return tlsOnlyListener{ln} }
 
-type explained struct{ net.Listener }
+type tlsOnlyListener struct{ net.Listener }
 
-func (l explained) Accept() (net.Conn, error) {
+func (l tlsOnlyListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &conn{batchConn: batchConn{Conn: c}}, nil
+	return &tlsOnlyConn{batchConn: batchConn{Conn: c}}, nil
 }
 
-// conn detects plain HTTP on a TLS port by the first byte received. TLS starts with the byte 22
-// (RFC 8446, section 5.1), whereas an HTTP method starts with a capital letter.
-type conn struct {
+// tlsOnlyConn detects plain HTTP on a TLS port by the first byte received. TLS starts with the byte
+// 22 (RFC 8446, section 5.1), whereas an HTTP method starts with a capital letter.
+type tlsOnlyConn struct {
 	batchConn
 	begun bool // true once Read has inspected the first byte
 }
 
-func (c *conn) Read(b []byte) (int, error) {
+func (c *tlsOnlyConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if c.begun || n == 0 {
 		return n, err

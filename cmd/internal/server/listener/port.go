@@ -129,8 +129,8 @@ func MaxConnections(wanted int, log *slog.Logger) int {
 		return wanted
 	}
 
-	most := int(files / 4 * 3)
+	limit := int(files / 4 * 3)
 	log.Warn("fewer connections than --max-connections: the limit of open files (ulimit -n) is too low",
-		"wanted", wanted, "connections", most, "files", files)
-	return most
+		"wanted", wanted, "connections", limit, "files", files)
+	return limit
 }

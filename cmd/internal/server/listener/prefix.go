@@ -19,7 +19,8 @@ func StripPrefixes(prefixes config.Prefixes, next http.Handler) http.Handler {
 		for _, p := range prefixes {
 			if rest, ok := strings.CutPrefix(path, p); ok && (rest == "" || rest[0] == '/') {
 				r = r.Clone(r.Context())
-				r.URL.Path, r.URL.RawPath = "/"+strings.TrimPrefix(r.URL.Path[len(p):], "/"), rest
+				r.URL.Path = "/" + strings.TrimPrefix(r.URL.Path[len(p):], "/")
+				r.URL.RawPath = rest
 				r.Header.Add("X-Forwarded-Prefix", p)
 				break
 			}

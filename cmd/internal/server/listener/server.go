@@ -36,9 +36,9 @@ type Server struct {
 	New    func() *http.Server
 	Failed func(error) // called if Accept fails permanently
 
-	// all lists the HTTP servers started so far. Only the last one may still be accepting
+	// generations lists the HTTP servers started so far. Only the last one may still be accepting
 	// connections.
-	all []*generation
+	generations []*generation
 }
 
 // generation is one of the successive HTTP servers on the socket. Only Shutdown closes HTTP/2
@@ -59,10 +59,10 @@ func (s *Server) Start() {
 	g := &generation{Server: s.New(), paused: make(chan struct{}), fresh: map[net.Conn]http.ConnState{}}
 	next := g.ConnState
 	g.ConnState = func(conn net.Conn, state http.ConnState) {
-		g.note(conn, state)
+		g.trackState(conn, state)
 		next(conn, state)
 	}
-	s.all = append(s.all, g)
+	s.generations = append(s.generations, g)
 
 	s.Socket.Reopen()
 	go func() {
@@ -80,7 +80,7 @@ func (g *generation) serve(ln net.Listener) error {
 	return g.ServeTLS(ln, "", "")
 }
 
-func (g *generation) note(conn net.Conn, state http.ConnState) {
+func (g *generation) trackState(conn net.Conn, state http.ConnState) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -132,7 +132,7 @@ func (g *generation) closeUnused() {
 // resumes accepting until they are done, and then tries again.
 func (s *Server) HandOver(ctx context.Context) error {
 	for {
-		g := s.all[len(s.all)-1]
+		g := s.generations[len(s.generations)-1]
 		_ = s.Socket.Close()
 		<-g.paused
 
@@ -158,7 +158,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.Socket.Release()
 
 	var errs []error
-	for _, g := range slices.Backward(s.all) {
+	for _, g := range slices.Backward(s.generations) {
 		errs = append(errs, g.Shutdown(ctx))
 		<-g.paused
 	}
@@ -170,7 +170,7 @@ func (s *Server) Close() error {
 	s.Socket.Release()
 
 	var errs []error
-	for _, g := range s.all {
+	for _, g := range s.generations {
 		errs = append(errs, g.Close())
 		<-g.paused
 	}

@@ -1,0 +1,155 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/web/layout"
+)
+
+// pageState holds the state of one page request. It is also the data passed to the page's template.
+type pageState struct {
+	layout.Frame
+	Tab     string   // the name of the current tab
+	Open    int      // number of waiver requests awaiting a decision
+	Notices []notice // the messages at the top of the page
+	// Form holds the query parameters or submitted fields. It is kept after an error, so that the
+	// user can correct the form.
+	Form   url.Values
+	Secret string // the secret of a new token
+	Data   any    // page-specific data; nil if loading it failed
+
+	config   Config
+	r        *http.Request
+	status   int
+	template string
+}
+
+type notice struct {
+	State layout.State
+	Text  string
+}
+
+func (c *Console) newPageState(w http.ResponseWriter, r *http.Request, title string) (v *pageState, err error) {
+	v = &pageState{
+		Frame:  c.config.Site.Frame(r, title),
+		Form:   r.URL.Query(),
+		config: c.config,
+		r:      r,
+		status: http.StatusOK,
+	}
+	if r.Method == http.MethodPost {
+		v.Form, err = layout.ReadForm(w, r, maxForm)
+	}
+	return v, err
+}
+
+// Tabs returns the admin pages, for use in templates.
+func (*pageState) Tabs() []tab { return tabs }
+
+func (v *pageState) render(w http.ResponseWriter) error {
+	if err := cmp.Or(v.config.Freshness.Err(), v.config.Replica.Leaderless()); err != nil {
+		v.addNotice(layout.Warn, "This node may show outdated data, and cannot make changes now: %s",
+			layout.ErrorOf(err).Text)
+	}
+	return templates.Render(w, v.r, v.status, v.template, v)
+}
+
+func (v *pageState) call(route string, body, answer any) error {
+	return v.config.Call(v.r, route, body, answer)
+}
+
+func (v *pageState) field(name string) string { return strings.TrimSpace(v.Form.Get(name)) }
+
+func (v *pageState) addNotice(s layout.State, format string, args ...any) {
+	if n := (notice{s, fmt.Sprintf(format, args...)}); !slices.Contains(v.Notices, n) {
+		v.Notices = append(v.Notices, n)
+	}
+}
+
+func (v *pageState) warn(texts []string) {
+	for _, text := range texts {
+		v.addNotice(layout.Warn, "%s", text)
+	}
+}
+
+// showError displays err at the top of the current page rather than on an error page, so that the
+// user's input is not lost. It does nothing if err is nil.
+func (v *pageState) showError(err error) {
+	if err != nil {
+		e := layout.ErrorOf(err)
+		v.status = e.Status
+		v.addNotice(layout.Bad, "%s", e.Text)
+	}
+}
+
+// showSuccess shows a success message, warns about nodes that have not applied the change, and
+// clears the form.
+func (v *pageState) showSuccess(c api.Confirmation, format string, args ...any) {
+	v.showOutcome(layout.OK, c, format, args...)
+}
+
+// showOutcome is like showSuccess, but lets the caller choose the severity, for requests that had
+// no effect or only partly succeeded.
+func (v *pageState) showOutcome(s layout.State, c api.Confirmation, format string, args ...any) {
+	v.Form = nil
+	v.addNotice(s, format, args...)
+
+	for _, n := range c.Unconfirmed {
+		why := "It does not answer. If it runs, it keeps its old rules until it reaches the cluster again."
+		if n.Answers {
+			why = "It is behind in the log."
+		}
+		v.addNotice(layout.Warn, "Node %s does not have this change yet. %s", n.Name, why)
+	}
+}
+
+// question is the data of the template "confirm".
+type question struct{ Title, Effect, Button string }
+
+// confirmed reports whether the user has confirmed the action. If not, it switches to a
+// confirmation page that displays the given question.
+func (v *pageState) confirmed(q question) bool {
+	if v.Form.Has("confirmed") {
+		return true
+	}
+	v.template = "confirm"
+	v.Data = q
+	return false
+}
+
+// firstRows returns at most maxRows rows, and adds a notice to the page if there are more.
+func firstRows[T any](v *pageState, rows []T, command string) []T {
+	if len(rows) > maxRows {
+		v.addNotice(layout.Note, "This page shows %d of %d rows. Narrow the search, or run: modmirror %s",
+			maxRows, len(rows), command)
+	}
+	return rows[:min(len(rows), maxRows)]
+}
+
+// matches reports whether the texts contain the search term in the form field "q", ignoring case.
+func (v *pageState) matches(texts ...string) bool {
+	return strings.Contains(strings.ToLower(strings.Join(texts, " ")), strings.ToLower(v.field("q")))
+}
+
+// query encodes the named form fields as a URL query string.
+func (v *pageState) query(names ...string) string {
+	q := url.Values{}
+	for _, name := range names {
+		q.Set(name, v.field(name))
+	}
+	return "?" + q.Encode()
+}
+
+// actor returns the user's name as it appears in the audit log, or "" if the user is not signed in.
+func (v *pageState) actor() string {
+	if reader, err := v.config.Access.Reader(v.r); err == nil {
+		return reader.Name
+	}
+	return ""
+}

@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"modmirror/replicate/cluster"
+)
+
+// delay describes background work that is behind. It is reported as a problem once it has lasted
+// for the allowed time, which matches the corresponding alert rule.
+type delay struct {
+	cluster.Problem
+	gracePeriod time.Duration
+}
+
+// delays remembers when each delay began. The zero value is ready to use.
+type delays struct {
+	refreshed time.Time // used only by refresh
+
+	mu      sync.Mutex
+	current []delay             // guarded by mu
+	since   map[delay]time.Time // guarded by mu
+}
+
+const (
+	delaysEvery = 10 * time.Second // the time between two refreshes
+	// maxLag is how many catalog changes a node may trail the leader by before it counts as behind.
+	maxLag = 1000
+	// maxHeadAge is how long a tree head may go unconfirmed. Nodes normally check it every hour.
+	maxHeadAge = 2 * time.Hour
+)
+
+// refresh calls find to update the list of delayed work, at most once per delaysEvery.
+func (d *delays) refresh(find func() []delay) {
+	if time.Since(d.refreshed) < delaysEvery {
+		return
+	}
+
+	d.refreshed = time.Now()
+	late := find()
+	since := map[delay]time.Time{}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, l := range late {
+		since[l] = d.since[l]
+		if since[l].IsZero() {
+			since[l] = d.refreshed
+		}
+	}
+	d.current = late
+	d.since = since
+}
+
+// overdue returns the delays that have lasted too long.
+func (d *delays) overdue() (all []cluster.Problem) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, l := range d.current {
+		if time.Since(d.since[l]) >= l.gracePeriod {
+			all = append(all, l.Problem)
+		}
+	}
+	return all
+}
+
+// findDelays returns the background work that is currently behind. A delay's text is part of its
+// map key, so the text must stay the same while the delay lasts.
+func (r *reporter) findDelays(ctx context.Context) (all []delay) {
+	n := r.n
+	reportAfter := func(allowed time.Duration, kind, text string) {
+		all = append(all, delay{Problem: cluster.Problem{Kind: kind, Text: text}, gracePeriod: allowed})
+	}
+
+	if leader, ok := n.members.LeaderStatus(); ok {
+		if self, err := n.replica.Status(ctx); err == nil && leader.Seq-self.Seq > maxLag {
+			reportAfter(10*time.Minute, "behind",
+				"the catalog has been far behind the leader's for 10 minutes; check the disk and the network")
+		}
+	}
+	if max(n.slowestWrite(), n.replica.Slow()) > 0 {
+		reportAfter(5*time.Minute, "slow-disk",
+			"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place; check the disk")
+	}
+
+	others := n.members.Reachable()
+	for _, db := range n.databases {
+		st, err := db.Status(ctx)
+		// The error is ignored here, because the readiness check reports a damaged catalog.
+		if err != nil {
+			continue
+		}
+		if st.Follow.Behind > 0 {
+			reportAfter(30*time.Minute, "behind",
+				"tiles of "+st.Name+" have been missing for 30 minutes, so lookups can fail in an outage; see the node's log")
+		}
+
+		justStarted := time.Since(n.started) < maxHeadAge
+		confirmed := time.Since(st.Checked) < maxHeadAge || hasRecentHead(others, st.Name)
+		if !st.Offline && !justStarted && !confirmed {
+			reportAfter(5*time.Minute, "sumdb",
+				"no source has confirmed the tree head of "+st.Name+" for 2 hours; modmirror status has the last errors")
+		}
+	}
+
+	if _, err := n.mirror.Fetcher().Garbage.Err(); err != nil {
+		reportAfter(6*time.Hour, "room",
+			"garbage collection has failed for 6 hours; modmirror status on this node has the reason")
+	}
+	if n.evictor.IsOver() {
+		reportAfter(6*time.Hour, "room", "the zips have exceeded --max-size for 6 hours; see the node's log")
+	}
+	if n.backup.hasCache() && n.backup.cache.Status().Over != "" {
+		reportAfter(5*time.Minute, "room",
+			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket; see modmirror status on this node")
+	}
+	if n.eraser.Left() > 0 {
+		reportAfter(12*time.Hour, "room",
+			"removed or dropped zips have not been deleted for 12 hours; see the node's log")
+	}
+	return all
+}
+
+// hasRecentHead reports whether any of the nodes has confirmed the tree head of the checksum
+// database within maxHeadAge.
+func hasRecentHead(nodes []cluster.Status, database string) bool {
+	for _, node := range nodes {
+		for _, head := range node.Heads {
+			if head.Database == database && time.Since(head.Checked) < maxHeadAge {
+				return true
+			}
+		}
+	}
+	return false
+}

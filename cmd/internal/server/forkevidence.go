@@ -1,0 +1,47 @@
+package server
+
+import (
+	"log/slog"
+	"sync"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web"
+	"modmirror/sumdb"
+)
+
+// forkEvidence saves the proof of a fork, which means that a checksum database has signed two
+// conflicting histories, in files that the operator can pass on.
+type forkEvidence struct {
+	dataDir  string
+	log      *slog.Logger
+	activity *web.Activity
+
+	mu    sync.Mutex
+	files map[string][]string // file paths by database name; guarded by mu
+}
+
+// save writes the evidence of a fork to a file and, the first time, raises an alarm. It is called
+// for every fork that is committed to the catalog.
+func (e *forkEvidence) save(f artifact.Fork) {
+	path, isNew, err := sumdb.WriteEvidence(e.dataDir, f)
+	if err != nil {
+		e.log.Error("the evidence of a fork is in the catalog, but not in a file",
+			"database", f.Database, "err", err, "evidence", f.String())
+		return
+	}
+	if isNew {
+		e.log.Error("a checksum database has signed two histories; the evidence is in a file, for the operator and the users of that database",
+			"database", f.Database, "file", path)
+		e.activity.Alarm("%s has signed two histories", f.Database)
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.files[f.Database] = append(e.files[f.Database], path)
+}
+
+func (e *forkEvidence) filesOf(database string) []string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return append([]string{}, e.files[database]...)
+}

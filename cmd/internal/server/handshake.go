@@ -1,0 +1,101 @@
+package server
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+)
+
+// hello returns the message with which this node identifies itself when two nodes connect. It
+// includes a random id of the current process (a "boot") and the number of starts so far. With
+// these, the cluster can detect a node that runs on a copy of another node's data directory.
+func (m *membership) hello() peer.Hello {
+	c := m.config.Cluster
+	id := m.later.identity.Load()
+	h := peer.Hello{
+		Cluster: id.Cluster,
+		Node:    id.Node,
+		Name:    cmp.Or(c.NodeName, cluster.ShortID(id.Node)),
+		Boot:    m.boot,
+		Zone:    c.Zone,
+		Role:    c.Role,
+		Version: m.config.Build.Version,
+		Level:   catalog.NewestLevel,
+	}
+
+	// Raft makes its first connections before replicate.Open has returned the replica. Until then,
+	// use the entry that was saved when this start was counted.
+	if self := m.selfEntry.Load(); self != nil {
+		h.Boot = self.Boot
+		h.Starts = self.Starts
+		h.Earlier = self.EarlierBoots
+	}
+	if r := m.later.replica.Load(); r != nil {
+		self := r.Registration.Self()
+		h.Boot = self.Boot
+		h.Earlier = self.EarlierBoots
+		h.Starts = announcedStarts(self.Starts, r.Registration.Counted())
+		h.Cluster = cmp.Or(r.Cluster(), id.Cluster)
+	}
+	return h
+}
+
+// announcedStarts returns the number of times this node has started, for reporting to other nodes.
+// It returns 0 if a full disk prevented the counter from being updated. A stale count would make
+// the cluster mistake the node for a clone, and tell the operator to discard its data.
+func announcedStarts(starts uint64, counted bool) uint64 {
+	if !counted {
+		return 0
+	}
+	return starts
+}
+
+// checkPeer returns an error if the catalog refuses a node that connects to this one.
+func (m *membership) checkPeer(h peer.Hello) error {
+	r := m.later.replica.Load()
+	// There is nothing to check before the catalog is open, or if the caller is a CLI command,
+	// which has no role.
+	if r == nil || h.Role == "" {
+		return nil
+	}
+
+	p := catalog.Peer{
+		ID:           h.Node,
+		Name:         h.Name,
+		Address:      h.Address,
+		Zone:         h.Zone,
+		Role:         h.Role,
+		Version:      h.Version,
+		Boot:         h.Boot,
+		Starts:       max(h.Starts, 1),
+		EarlierBoots: h.Earlier,
+		Level:        h.Level,
+	}
+	err := r.Catalog.Check(p)
+	switch {
+	case errors.Is(err, catalog.ErrRemoved):
+		return peer.RefuseRemoved(h)
+	case errors.Is(err, catalog.ErrTooOld):
+		return peer.Refuse(peer.TooOld, "%v", err)
+	case errors.Is(err, catalog.ErrClone) && h.Starts == 0:
+		return peer.RefuseStarting(h)
+	case errors.Is(err, catalog.ErrClone):
+		return peer.RefuseClone(h, m.members.Find(func(o catalog.Peer) bool { return o.ID == h.Node }))
+	case errors.Is(err, catalog.ErrNameTaken):
+		return peer.RefuseName(h, m.members.Find(func(o catalog.Peer) bool { return o.Name == h.Name }))
+	}
+	return err
+}
+
+// recoveredFrom reports whether and when this cluster was recovered from the data of the cluster
+// with the given id.
+func (m *membership) recoveredFrom(cluster string) (at time.Time, ok bool) {
+	if r := m.later.replica.Load(); r != nil {
+		return r.Catalog.RecoveredFrom(cluster)
+	}
+	return at, false
+}

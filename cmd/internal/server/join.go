@@ -1,0 +1,207 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+)
+
+// formCluster finds or founds a cluster, if this node has none. It blocks until there is one, or
+// ctx ends. The result is the configuration with which the catalog must be opened.
+func (m *membership) formCluster(ctx context.Context) (founding replicate.Config, err error) {
+	c := m.config.Cluster
+	id := m.later.identity.Load()
+	standalone := c.Expect <= 1 && len(c.Join) == 0
+	if !id.Fresh || standalone {
+		return founding, nil
+	}
+
+	if c.Expect > 1 {
+		m.port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster", c.Expect)
+	} else {
+		m.port.Waiting("it is looking for a node of the cluster in --join")
+	}
+	formation, err := m.findCluster(ctx, c.Expect)
+	if err != nil {
+		return founding, err
+	}
+
+	if c.Profile == replicate.ProfileAuto {
+		founding.FirstTrip = m.link.LongestTrip(ctx, slices.Concat(formation.Servers, formation.Ask))
+	}
+
+	// In a new cluster, the first of the agreed servers founds it, and the others join.
+	if formation.Servers != nil && formation.Servers[0].ID == id.Node {
+		founding.Found = &replicate.Founding{Cluster: formation.Cluster}
+		for _, s := range formation.Servers {
+			founding.Found.Servers = append(founding.Found.Servers,
+				replicate.Member{ID: s.ID, Address: s.Address, Voter: true})
+		}
+		return founding, nil
+	}
+
+	founding.Join = true
+	m.joinVia = formation.Ask
+	return founding, nil
+}
+
+// findCluster agrees with other nodes on a new cluster, or finds an existing one. It remembers the
+// cluster id, which the node presents in later handshakes.
+func (m *membership) findCluster(ctx context.Context, expect int) (peer.Formation, error) {
+	c := m.config
+	f, err := peer.Form(ctx, peer.FormConfig{
+		Expect: expect,
+		Join:   c.Cluster.Join,
+		File:   filepath.Join(c.DataDir, "formed.json"),
+		Link:   m.link,
+		Log:    m.log,
+	})
+	if err != nil {
+		return f, fmt.Errorf("find the other nodes: %w", err)
+	}
+
+	id := *m.later.identity.Load()
+	id.Cluster = f.Cluster
+	m.later.identity.Store(&id)
+	return f, nil
+}
+
+// enter starts handling join requests from other nodes, and blocks until this node is itself a
+// member of the cluster.
+func (m *membership) enter(ctx context.Context, c *cluster.Cluster) error {
+	m.parts.onRun(m.confirmMembership, m.checkSeeds, func(ctx context.Context) { m.watchRefusals(ctx, c.Table) })
+
+	m.link.HandleJoin(m)
+	if err := m.resumeJoin(ctx); err != nil {
+		return err
+	}
+	if seeds, err := peer.ParseSeeds(m.config.Cluster.Join); err == nil && len(m.config.Cluster.Join) > 0 {
+		m.parts.start(ctx, func(ctx context.Context) { c.Raft.FindMoved(ctx, seeds, m.log) })
+	}
+	return m.join(ctx, c.Raft)
+}
+
+// resumeJoin continues a join that an earlier process left unfinished: the Raft log exists, but is
+// still empty. Without this, the node would have no cluster id. The cluster would then refuse the
+// node, although the quorum may need its vote.
+func (m *membership) resumeJoin(ctx context.Context) error {
+	known := cmp.Or(m.later.identity.Load().Cluster, m.later.replica.Load().Cluster())
+	if known != "" || len(m.config.Cluster.Join) == 0 {
+		return nil
+	}
+
+	m.port.Waiting("it is looking for the cluster that it was about to join when it was stopped")
+	// A node that already has a Raft log must not found a new cluster.
+	const joinOnly = 0
+	f, err := m.findCluster(ctx, joinOnly)
+	m.joinVia = f.Ask
+	return err
+}
+
+// join asks for membership, and blocks until this node is a member with a current catalog.
+func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
+	if m.joinVia == nil {
+		return nil
+	}
+
+	m.port.Waiting("it has found its cluster and asks to become a member")
+	if err := m.link.Join(ctx, m.later.identity.Load().Cluster, m.joinVia); err != nil {
+		return fmt.Errorf("join the cluster: %w", err)
+	}
+	return m.catchUp(ctx, raft)
+}
+
+// catchUp waits until a new node has the catalog as of its join. Until then, it would give clients
+// worse answers than any other node.
+func (m *membership) catchUp(ctx context.Context, raft *cluster.RaftLog) error {
+	m.port.Waiting("it has joined the cluster and is receiving the catalog")
+	for try := 0; ; try++ {
+		// Limit each attempt, because the leader may change while this node is waiting.
+		syncCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		err := raft.Sync(syncCtx)
+		cancel()
+		if err == nil {
+			return nil
+		}
+
+		if try%10 == 0 {
+			m.log.Info("receiving the catalog", "err", err)
+		}
+		if !artifact.Sleep(ctx, 500*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+}
+
+// confirmMembership asks for membership again if an earlier process ended before its join was
+// committed. A leader sends its log to a new node at once, and the next leader may discard the
+// entry that added the node. No leader would then contact the node again.
+func (m *membership) confirmMembership(ctx context.Context) {
+	r := m.later.replica.Load()
+	unconfirmed, err := r.Registration.Unconfirmed()
+	if unconfirmed {
+		var peers []peer.Member
+		for _, other := range r.Table.Members() {
+			if other.ID != r.ID() {
+				peers = append(peers, peer.Member{ID: other.ID, Address: other.Address})
+			}
+		}
+		err = m.link.Join(ctx, m.hello().Cluster, peers)
+	}
+
+	if err != nil && ctx.Err() == nil {
+		m.log.Error("cannot confirm that this node is a member; see modmirror cluster status", "err", err)
+	}
+}
+
+// checkSeeds warns of nodes in --join that belong to another cluster. A member ignores --join.
+// Without the warning, an operator who tries to move it to another cluster would not notice.
+func (m *membership) checkSeeds(ctx context.Context) {
+	seeds, err := peer.ParseSeeds(m.config.Cluster.Join)
+	if err != nil {
+		return // unreachable: --join was validated at startup
+	}
+
+	addrs, _ := seeds.Resolve(ctx, net.DefaultResolver)
+	for _, addr := range addrs {
+		probeCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		_, err := m.link.Probe(probeCtx, addr)
+		cancel()
+		switch peer.ClassOf(err) {
+		case "", peer.Busy, peer.Fresh:
+			continue
+		}
+		m.log.Warn("a node in --join does not belong to this node's cluster; a node that has a cluster stays in it: to join another one, move its data directory away",
+			"address", addr, "err", err)
+	}
+}
+
+// Join handles another node's request to become a member. It implements [peer.Joiner].
+func (m *membership) Join(ctx context.Context, h peer.Hello) error {
+	if err := m.checkLeader(); err != nil {
+		return err
+	}
+	if err := m.checkPeer(h); err != nil {
+		return err
+	}
+
+	m.log.Info("a node joins", "node", h.Node, "name", h.Name, "address", h.Address)
+	err := m.later.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
+	if err != nil {
+		for _, o := range m.members.Others() {
+			if o.Address == h.Address && o.ID != h.Node {
+				return peer.RefuseAddress(h, o)
+			}
+		}
+	}
+	return err
+}

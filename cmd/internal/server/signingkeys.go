@@ -1,0 +1,80 @@
+package server
+
+import (
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/sumdb/own"
+	"modmirror/sumdb/witness"
+)
+
+// signingKeys holds the signing keys and witnesses that are configured for the cluster's own
+// checksum database.
+type signingKeys struct {
+	// db is a partial configuration that contains the signing keys and the names of the public
+	// databases.
+	db        own.Config
+	witnesses []witness.Spec
+}
+
+func readSigningKeys(c *config.Node) (k signingKeys, err error) {
+	if k.db, k.witnesses, err = c.OwnSumDB.Read(c.SumDB); err != nil {
+		return k, err
+	}
+	// A node with --bucket-read-only is a test copy, and must not sign with the production keys.
+	if c.Bucket.ReadOnly {
+		k.db.Keys = nil
+	}
+
+	for _, key := range k.db.Keys {
+		// hideFiles redacts these paths in messages. Make them absolute, because a relative name
+		// such as "key" could match an ordinary word.
+		if key.File, err = filepath.Abs(key.File); err != nil {
+			return k, err
+		}
+	}
+	return k, nil
+}
+
+// signers holds the parts of the own checksum database that a reload replaces.
+type signers struct {
+	witnesses *witness.Group
+	// files lists every key file used so far. Replaced files are kept, because error messages may
+	// still mention them.
+	files    map[string]bool
+	redactor atomic.Pointer[strings.Replacer]
+}
+
+// open creates the witness clients, without contacting them, and records the key files that
+// hideFiles must redact.
+func (s *signers) open(n *baseLayer, k signingKeys) {
+	s.witnesses = witness.New(witness.Config{
+		Witnesses: k.witnesses,
+		Transport: n.env.upstream,
+		UserAgent: n.config.Build.UserAgent(),
+		Log:       n.log,
+		Metrics:   n.metrics,
+	})
+
+	if s.files == nil {
+		s.files = map[string]bool{}
+	}
+	for _, key := range k.db.Keys {
+		s.files[key.File] = true
+	}
+
+	var pairs []string
+	// Use reverse order, so that a path such as "key2" is replaced before its prefix "key" can
+	// match.
+	for _, file := range slices.Backward(slices.Sorted(maps.Keys(s.files))) {
+		pairs = append(pairs, file, "(key file)")
+	}
+	s.redactor.Store(strings.NewReplacer(pairs...))
+}
+
+// hideFiles hides the names of the key files in text, because /status and the page are public.
+func (s *signers) hideFiles(text string) string { return s.redactor.Load().Replace(text) }
