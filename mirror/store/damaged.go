@@ -53,15 +53,16 @@ type Damaged struct {
 
 // Condemn reads the blob d again and, if it is still damaged, moves it to quarantine/damaged. It
 // returns Intact if the caller's failed read was transient, or if the blob was replaced meanwhile.
-// Open files stay readable. Afterwards the blob is missing, so this node does not acknowledge it.
+// Open files stay readable. After the move the blob counts as missing, so this node no longer
+// tells its peers that it has a copy.
 //
-// The damaged file is kept at least until the blob is replaced. It takes no extra space, may be the
-// last copy, and may become readable again. After that, DamagedFiles and DamagedBytes apply. These
-// limits are separate from those for rejected downloads, so that neither kind of file evicts the
-// other.
+// The damaged file is kept at least until the blob is replaced: it occupies no more space than
+// before, may be the last copy, and may become readable again. Once the blob is replaced, the file
+// counts towards DamagedFiles and DamagedBytes. These limits are separate from those for rejected
+// downloads, so that neither kind of file evicts the other.
 //
-// The description is written before the rename, so no file lacks one. After a crash before the
-// rename, the blob is still in place, and the damage is found again.
+// The [Damaged] metadata is written before the file is moved, so every quarantined file has
+// metadata. After a crash in between, the blob is still in place, and the damage is found again.
 func (s *Store) Condemn(ctx context.Context, d artifact.Digest, reason string) (Damage, error) {
 	damage, id, err := s.damaged.inspect(ctx, d)
 	if err != nil || damage == Intact || damage == Missing {
@@ -71,19 +72,24 @@ func (s *Store) Condemn(ctx context.Context, d artifact.Digest, reason string) (
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
 
-	about := Damaged{Time: time.Now().UTC(), Damage: damage, Reason: artifact.Clip(reason, maxReason),
-		Digest: d.String(), Size: id.size}
-	now, err := s.damaged.add(d, id, about)
-	if err != nil || now != damage {
-		return now, err
+	meta := Damaged{
+		Time:   time.Now().UTC(),
+		Damage: damage,
+		Reason: artifact.Clip(reason, maxReason),
+		Digest: d.String(),
+		Size:   id.size,
+	}
+	current, err := s.damaged.add(d, id, meta)
+	if err != nil || current != damage {
+		return current, err
 	}
 	return damage, s.damaged.trim()
 }
 
 // inspect reads a blob, and returns the kind of damage and the identity of the file that it read.
 // Both are meaningless if there is an error.
-func (q *damagedShelf) inspect(ctx context.Context, d artifact.Digest) (Damage, fileID, error) {
-	s := q.s
+func (area *damagedArea) inspect(ctx context.Context, d artifact.Digest) (Damage, fileID, error) {
+	s := area.store
 	fi, err := s.root.Lstat(blobName(d))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -108,7 +114,7 @@ func (q *damagedShelf) inspect(ctx context.Context, d artifact.Digest) (Damage, 
 	}
 	defer f.Close()
 
-	got, err := digestAll(ctx, s.content(f, fi.Size()))
+	got, err := digestAll(ctx, s.blobReader(f, fi.Size()))
 	switch {
 	case ctx.Err() != nil:
 		return Intact, fileID{}, context.Cause(ctx)
@@ -132,38 +138,39 @@ func (s *Store) Damaged() ([]Damaged, error) {
 func (s *Store) MarkUnneeded(d artifact.Digest) error {
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
-	about, err := readDescription[Damaged](&s.damaged.shelf, d.String())
-	if err != nil || about.Unnamed {
+	meta, err := readMetadata[Damaged](&s.damaged.holdingArea, d.String())
+	if err != nil || meta.Unnamed {
 		return err
 	}
 
-	about.Unnamed = true
-	if err := s.damaged.describe(about.Digest, about); err != nil {
+	meta.Unnamed = true
+	if err := s.damaged.writeMetadata(meta.Digest, meta); err != nil {
 		return err
 	}
 	return s.damaged.trim()
 }
 
-// damagedShelf is the directory quarantine/damaged. It is created on first use.
-type damagedShelf struct{ shelf }
+// damagedArea is the directory quarantine/damaged. It is created on first use.
+type damagedArea struct{ holdingArea }
 
 // add moves a blob to quarantine/damaged, provided that it is still the file identified by id. It
-// returns the blob's current state.
-func (q *damagedShelf) add(d artifact.Digest, id fileID, about Damaged) (Damage, error) {
-	if err := q.s.Err(); err != nil {
-		return about.Damage, err
+// returns Missing if the file has since been deleted, Intact if it has been replaced, and
+// otherwise meta.Damage.
+func (area *damagedArea) add(d artifact.Digest, id fileID, meta Damaged) (Damage, error) {
+	if err := area.store.Err(); err != nil {
+		return meta.Damage, err
 	}
-	if err := q.s.makeDirs(damagedDir); err != nil {
-		return about.Damage, err
+	if err := area.store.makeDirs(damagedDir); err != nil {
+		return meta.Damage, err
 	}
-	if err := q.describe(about.Digest, about); err != nil {
-		return about.Damage, err
+	if err := area.writeMetadata(meta.Digest, meta); err != nil {
+		return meta.Damage, err
 	}
 
-	q.s.renaming.Lock()
-	defer q.s.renaming.Unlock()
+	area.store.renameMu.Lock()
+	defer area.store.renameMu.Unlock()
 	name := blobName(d)
-	fi, err := q.s.root.Lstat(name)
+	fi, err := area.store.root.Lstat(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return Missing, nil
@@ -172,55 +179,55 @@ func (q *damagedShelf) add(d artifact.Digest, id fileID, about Damaged) (Damage,
 		return Intact, nil
 	}
 
-	q.s.verified.forget(d)
-	if err := q.s.disk.Rename(name, q.file(about.Digest)); err != nil {
-		return about.Damage, q.s.writeError("move a damaged blob out of the way", err)
+	area.store.verified.forget(d)
+	if err := area.store.disk.Rename(name, area.file(meta.Digest)); err != nil {
+		return meta.Damage, area.store.writeError("move a damaged blob out of the way", err)
 	}
-	return about.Damage, q.s.syncMove(damagedDir, path.Dir(name))
+	return meta.Damage, area.store.syncMove(damagedDir, path.Dir(name))
 }
 
 // list returns the metadata of the damaged files, oldest first. Files with malformed metadata sort
 // first.
-func (q *damagedShelf) list() ([]Damaged, error) {
-	digests, err := q.digests()
+func (area *damagedArea) list() ([]Damaged, error) {
+	digests, err := area.digests()
 	if err != nil {
 		return nil, err
 	}
 
-	var held []Damaged
+	var files []Damaged
 	for _, d := range digests {
-		about, _ := readDescription[Damaged](&q.shelf, d.String())
-		about.Digest = d.String()
-		_, err = q.s.root.Lstat(blobName(d))
-		about.Replaced = err == nil
-		held = append(held, about)
+		meta, _ := readMetadata[Damaged](&area.holdingArea, d.String())
+		meta.Digest = d.String()
+		_, err = area.store.root.Lstat(blobName(d))
+		meta.Replaced = err == nil
+		files = append(files, meta)
 	}
 
-	slices.SortStableFunc(held, func(a, b Damaged) int {
+	slices.SortStableFunc(files, func(a, b Damaged) int {
 		return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Digest, b.Digest))
 	})
-	return held, nil
+	return files, nil
 }
 
 // trim deletes the oldest replaced or unneeded files until the rest are within the limits.
-func (q *damagedShelf) trim() error {
-	held, err := q.list()
+func (area *damagedArea) trim() error {
+	files, err := area.list()
 	if err != nil {
 		return fmt.Errorf("list damaged blobs: %v: %w", err, artifact.ErrUnavailable)
 	}
 
-	held = slices.DeleteFunc(held, func(d Damaged) bool { return !d.Replaced && !d.Unnamed })
+	files = slices.DeleteFunc(files, func(d Damaged) bool { return !d.Replaced && !d.Unnamed })
 	size := int64(0)
-	for _, d := range held {
+	for _, d := range files {
 		size += max(d.Size, 0)
 	}
 
-	for len(held) > q.maxFiles || len(held) > 0 && size > q.maxBytes {
-		if err := q.drop(held[0].Digest); err != nil {
+	for len(files) > area.maxFiles || len(files) > 0 && size > area.maxBytes {
+		if err := area.drop(files[0].Digest); err != nil {
 			return fmt.Errorf("remove an old damaged blob: %v: %w", err, artifact.ErrUnavailable)
 		}
-		size -= max(held[0].Size, 0)
-		held = held[1:]
+		size -= max(files[0].Size, 0)
+		files = files[1:]
 	}
 	return nil
 }

@@ -17,20 +17,21 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// directory is the data directory of a [Store]. It knows whether the disk may be written to.
+// directory is the data directory of a [Store]. It tracks disk faults, and refuses writes after a
+// fault.
 //
-// It also holds the node's small files, such as cursors. After a crash, each has its old content
-// or its new one. If a write of such a file fails or hangs, the store stops writing, as for a
-// blob.
+// Besides blobs, the directory holds small state files, such as scrub.json. They are replaced
+// atomically, so a crash leaves either the old or the new contents. If writing a state file fails
+// or hangs, the store stops accepting writes, just as it does for a blob.
 type directory struct {
-	dir     string
-	root    *os.Root
-	disk    disk.Disk
-	latched *disk.Latch
-	onAdd   atomic.Pointer[func(artifact.Digest)] // see [Store.OnAdd]
+	dir   string
+	root  *os.Root
+	disk  disk.Disk
+	latch *disk.Latch
+	onAdd atomic.Pointer[func(artifact.Digest)] // see [Store.OnAdd]
 
-	mu   sync.Mutex
-	full time.Time // guarded by mu; see Full
+	mu       sync.Mutex
+	lastFull time.Time // guarded by mu; see Full
 }
 
 // Dir returns the data directory.
@@ -38,61 +39,63 @@ func (d *directory) Dir() string { return d.dir }
 
 // Share connects the store to the shared health state of its disk; see [disk.Latch.Share]. It must
 // be called before the store is used.
-func (d *directory) Share(f *disk.Health) { d.latched.Share(f) }
+func (d *directory) Share(health *disk.Health) { d.latch.Share(health) }
 
 // Fault disables all further writes because of err, and returns the store's first fault. Running
 // out of file descriptors or memory is transient, and does not disable writes. Other packages that
 // write to the data directory call Fault too.
-func (d *directory) Fault(what string, err error) error {
+func (d *directory) Fault(op string, err error) error {
 	if disk.IsTransient(err) {
-		return fmt.Errorf("%s: %v: %w", what, err, artifact.ErrUnavailable)
+		return fmt.Errorf("%s: %v: %w", op, err, artifact.ErrUnavailable)
 	}
-	fault := fmt.Errorf("the store %s stopped writing: %s: %v: %w", d.dir, what, err, artifact.ErrUnavailable)
-	return d.latched.Fail(fault)
+	fault := fmt.Errorf("the store %s stopped writing: %s: %v: %w", d.dir, op, err, artifact.ErrUnavailable)
+	return d.latch.Fail(fault)
 }
 
 // Writing returns a context that is cancelled when the store stops accepting writes, even
 // temporarily. Its cause is the result of Err. Callers use it to stop waiting for downloads that
 // could not be stored anyway.
-func (d *directory) Writing() context.Context { return d.latched.Writing() }
+func (d *directory) Writing() context.Context { return d.latch.Writing() }
 
-// Full returns when a write last failed for lack of space, or the zero time. It reveals an
-// exhausted disk quota, which the amount of free space does not.
+// Full returns when a write last failed for lack of space, or the zero time. Callers use it to
+// detect an exhausted disk quota, under which writes fail although the disk reports free space.
 func (d *directory) Full() time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.full
+	return d.lastFull
 }
 
 // Watch runs write, which changes a file in the data directory. While write hangs, the store
 // refuses other writes.
-func (d *directory) Watch(what string, write func() error) error {
-	return d.latched.Watch(what, write)
+func (d *directory) Watch(op string, write func() error) error {
+	return d.latch.Watch(op, write)
 }
 
-// Slow calls [disk.Latch.Slow].
-func (d *directory) Slow() time.Duration { return d.latched.Slow() }
+// Slow returns the time spent in recent slow disk operations, or 0; see [disk.Latch.Slow].
+func (d *directory) Slow() time.Duration { return d.latch.Slow() }
 
 // Err returns nil while the store accepts writes. Otherwise it names the fault or the hanging
 // write, and matches [artifact.ErrUnavailable].
-func (d *directory) Err() error { return d.latched.Err() }
+func (d *directory) Err() error { return d.latch.Err() }
 
 // writeError returns the error for a failed write, and stops all writes unless the disk is only
-// full. It does not wrap err: a missing directory must not look like a missing artifact.
-func (d *directory) writeError(what string, err error) error {
+// full. The result does not wrap err. If a directory is missing, err matches fs.ErrNotExist, which
+// callers would take to mean that the artifact does not exist.
+func (d *directory) writeError(op string, err error) error {
 	if disk.IsFull(err) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.full = time.Now()
-		return fmt.Errorf("%w: %s: %v", artifact.ErrNoSpace, what, err)
+		d.lastFull = time.Now()
+		return fmt.Errorf("%w: %s: %v", artifact.ErrNoSpace, op, err)
 	}
 	if errors.Is(err, fs.ErrClosed) {
-		return fmt.Errorf("%s: the store is closed: %w", what, artifact.ErrUnavailable)
+		return fmt.Errorf("%s: the store is closed: %w", op, artifact.ErrUnavailable)
 	}
-	return d.Fault(what, err)
+	return d.Fault(op, err)
 }
 
-// makeDirs creates directories durably and in order, unless the last one exists.
+// makeDirs durably creates nested directories, which must be listed outermost first. It does
+// nothing if the innermost directory exists.
 func (d *directory) makeDirs(names ...string) error {
 	if _, err := d.root.Lstat(names[len(names)-1]); err == nil {
 		return nil
@@ -130,8 +133,8 @@ func (d *directory) unlink(names ...string) error {
 	return nil
 }
 
-// names returns the names in a directory, sorted.
-func (d *directory) names(dir string) ([]string, error) {
+// readDirNames returns the names in a directory, sorted.
+func (d *directory) readDirNames(dir string) ([]string, error) {
 	entries, err := fs.ReadDir(d.root.FS(), dir)
 	names := make([]string, len(entries))
 	for i, e := range entries {
@@ -167,12 +170,12 @@ func (d *directory) ReadJSON(name string, limit int64, v any) error {
 
 // WriteFile replaces a small file, durably.
 func (d *directory) WriteFile(name string, data []byte) error {
-	return d.change("write "+name, func() error { return disk.ReplaceIn(d.root, name, data) })
+	return d.changeFile("write "+name, func() error { return disk.ReplaceIn(d.root, name, data) })
 }
 
 // RemoveFile removes a small file durably, if there is one.
 func (d *directory) RemoveFile(name string) error {
-	return d.change("remove "+name, func() error {
+	return d.changeFile("remove "+name, func() error {
 		if err := d.root.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -180,19 +183,19 @@ func (d *directory) RemoveFile(name string) error {
 	})
 }
 
-// change runs f, which changes a small file, unless the store has stopped writing. A failure stops
-// all writes, unless the disk is full or the store is closed.
-func (d *directory) change(what string, f func() error) error {
+// changeFile runs f, which changes a small file, unless the store has stopped writing. A failure
+// stops all writes, unless the disk is full or the store is closed.
+func (d *directory) changeFile(op string, f func() error) error {
 	if err := d.Err(); err != nil {
 		return err
 	}
 
-	err := d.Watch(what, f)
+	err := d.Watch(op, f)
 	switch {
 	case err == nil:
 		return nil
 	case disk.IsFull(err) || errors.Is(err, fs.ErrClosed):
-		return fmt.Errorf("%s: %v: %w", what, err, artifact.ErrUnavailable)
+		return fmt.Errorf("%s: %v: %w", op, err, artifact.ErrUnavailable)
 	}
-	return d.Fault(what, err)
+	return d.Fault(op, err)
 }

@@ -34,8 +34,8 @@ import (
 //	// check d.Ref, and the bytes through d.ReadAt
 //	ref, err := d.Commit()
 type Draft struct {
-	s    *Store
-	name string // the name of the temporary file; "" if there is none to remove
+	store *Store
+	name  string // the name of the temporary file; "" if there is none to remove
 	// f holds the data, either in memory or in a temporary file. It is nil once the draft is
 	// closed.
 	f     disk.File
@@ -52,7 +52,7 @@ type Draft struct {
 // [artifact.ErrRefused] above the limit, and [artifact.ErrUnavailable] for a full or faulty disk.
 func (d *Draft) Write(p []byte) (int, error) {
 	if d.f == nil {
-		return 0, d.closed("write")
+		return 0, d.closedError("write")
 	}
 	if d.err != nil {
 		return 0, d.err
@@ -81,7 +81,7 @@ func (d *Draft) Write(p []byte) (int, error) {
 		err = io.ErrShortWrite
 	}
 	if err != nil {
-		d.err = d.s.writeError(fmt.Sprintf("need up to %d bytes, wrote %d", d.limit, d.size), err)
+		d.err = d.store.writeError(fmt.Sprintf("need up to %d bytes, wrote %d", d.limit, d.size), err)
 		return n, d.err
 	}
 	return n, nil
@@ -102,8 +102,8 @@ func (d *Draft) ReadFrom(r io.Reader) (int64, error) {
 			filled += n
 		}
 
-		if _, werr := d.Write(buf[:filled]); werr != nil || err == io.EOF {
-			return d.size - start, werr
+		if _, writeErr := d.Write(buf[:filled]); writeErr != nil || err == io.EOF {
+			return d.size - start, writeErr
 		}
 		if err != nil {
 			return d.size - start, err
@@ -116,32 +116,35 @@ type buffer [128 << 10]byte
 
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
-// memory is a [disk.File] in memory.
-type memory struct{ b []byte }
+// memoryFile is a [disk.File] in memory.
+type memoryFile struct{ b []byte }
 
-func (m *memory) Write(p []byte) (int, error) {
+func (m *memoryFile) Write(p []byte) (int, error) {
 	m.b = append(m.b, p...)
 	return len(p), nil
 }
 
-func (m *memory) ReadAt(p []byte, off int64) (int, error) { return bytes.NewReader(m.b).ReadAt(p, off) }
-func (m *memory) Sync() error                             { return nil }
-func (m *memory) Close() error                            { return nil }
+func (m *memoryFile) ReadAt(p []byte, off int64) (int, error) {
+	return bytes.NewReader(m.b).ReadAt(p, off)
+}
+func (m *memoryFile) Sync() error  { return nil }
+func (m *memoryFile) Close() error { return nil }
 
 // spill moves a draft from memory to a temporary file.
 func (d *Draft) spill() error {
-	m, ok := d.f.(*memory)
+	m, ok := d.f.(*memoryFile)
 	if !ok {
 		return nil
 	}
 
-	name, f, err := d.s.create()
+	name, f, err := d.store.createTempFile()
 	if err != nil {
 		return err
 	}
 	d.name, d.f = name, f
 	if n, err := f.Write(m.b); err != nil || n < len(m.b) {
-		return d.s.writeError(fmt.Sprintf("need up to %d bytes, wrote %d", d.limit, n), cmp.Or(err, io.ErrShortWrite))
+		return d.store.writeError(fmt.Sprintf("need up to %d bytes, wrote %d", d.limit, n),
+			cmp.Or(err, io.ErrShortWrite))
 	}
 	return nil
 }
@@ -150,32 +153,34 @@ func (d *Draft) spill() error {
 // The data is durable only after Commit.
 //
 // Flush does nothing if maxSyncs flushes are already running, because each occupies a thread. It
-// also skips an in-memory draft, whose file is created later and would wrongly be considered
-// synced.
+// also does nothing for an in-memory draft. Commit creates the file of such a draft, and would skip
+// the file's fsync if a flush were pending.
 func (d *Draft) Flush() {
 	if d.f == nil || d.err != nil || d.flush != nil {
 		return
 	}
-	if _, ok := d.f.(*memory); ok {
+	if _, ok := d.f.(*memoryFile); ok {
 		return
 	}
-	if !d.s.flushes.TryAcquire() {
+	if !d.store.flushes.TryAcquire() {
 		return
 	}
 
-	f, size, flush := d.f, d.size, make(chan error, 1)
+	f, size := d.f, d.size
+	flush := make(chan error, 1)
 	d.flush = flush
 	go func() {
-		defer d.s.flushes.Release()
-		err := d.s.fsync(f)
+		defer d.store.flushes.Release()
+		err := d.store.fsync(f)
 		// Record the failure immediately, so that other drafts stop writing to this disk.
 		if err != nil {
-			err = d.s.writeError(fmt.Sprintf("fsync %d bytes", size), err)
+			err = d.store.writeError(fmt.Sprintf("fsync %d bytes", size), err)
 		}
 		flush <- err
 	}()
 }
 
+// awaitFlush waits for the fsync that Flush started, if any, and returns its result.
 func (d *Draft) awaitFlush() error {
 	if d.flush == nil {
 		return nil
@@ -190,8 +195,8 @@ func (d *Draft) sync() error {
 	if d.flush != nil {
 		return d.awaitFlush()
 	}
-	if err := d.s.fsync(d.f); err != nil {
-		return d.s.writeError(fmt.Sprintf("fsync %d bytes", d.size), err)
+	if err := d.store.fsync(d.f); err != nil {
+		return d.store.writeError(fmt.Sprintf("fsync %d bytes", d.size), err)
 	}
 	return nil
 }
@@ -209,10 +214,10 @@ func (s *Store) fsync(f disk.File) error {
 	return err
 }
 
-// ReadAt reads what was written.
+// ReadAt implements [io.ReaderAt] for the data written so far.
 func (d *Draft) ReadAt(p []byte, off int64) (int, error) {
 	if d.f == nil {
-		return 0, d.closed("read")
+		return 0, d.closedError("read")
 	}
 	return d.f.ReadAt(p, off)
 }
@@ -220,28 +225,29 @@ func (d *Draft) ReadAt(p []byte, off int64) (int, error) {
 // Size returns the number of bytes written.
 func (d *Draft) Size() int64 { return d.size }
 
-// Ref returns the digest and size of what was written so far.
+// Ref returns the digest and size of the data written so far.
 func (d *Draft) Ref() artifact.Ref {
 	return artifact.Ref{Digest: artifact.Digest(d.hash.Sum(nil)), Size: d.size}
 }
 
 // Name returns the path of the temporary file, which [artifact.CheckZip] needs. For a draft in
 // memory, the result is meaningless.
-func (d *Draft) Name() string { return d.s.pathOf(d.name) }
+func (d *Draft) Name() string { return d.store.pathOf(d.name) }
 
 // Commit stores the bytes durably under their digest, and ends the draft even if it fails. It
-// fsyncs the file, reads it back, renames it, and fsyncs the directory. An existing blob is read,
-// and stays untouched if it is intact. The error matches [artifact.ErrUnavailable], or is that of
-// an earlier Write.
+// fsyncs the file, reads it back, renames it, and fsyncs the directory. If the blob already exists,
+// Commit verifies it, and replaces it only if it is damaged. If an earlier Write failed, Commit
+// returns that error. Other errors match [artifact.ErrUnavailable].
 func (d *Draft) Commit() (artifact.Ref, error) {
-	if err := d.s.CommitAll([]*Draft{d})[0]; err != nil {
+	if err := d.store.CommitAll([]*Draft{d})[0]; err != nil {
 		return artifact.Ref{}, err
 	}
 	return d.Ref(), nil
 }
 
-// maxSyncs limits the concurrent fsyncs of one CommitAll, and those of all Flush calls. The file
-// system covers concurrent fsyncs with one journal commit.
+// maxSyncs limits the concurrent fsyncs of each CommitAll call, and separately those of all Flush
+// calls together. Running fsyncs concurrently lets the file system merge them into one journal
+// commit.
 const maxSyncs = 32
 
 // CommitAll is like [Draft.Commit] for many drafts, but fsyncs each directory only once. It returns
@@ -263,11 +269,11 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 		}
 	}
 
-	synced := make([]error, len(touched))
-	fairshare.Each(len(touched), maxSyncs, func(i int) { synced[i] = s.shards[touched[i]].sync() })
+	syncErrs := make([]error, len(touched))
+	fairshare.Each(len(touched), maxSyncs, func(i int) { syncErrs[i] = s.shards[touched[i]].sync() })
 	for i, d := range drafts {
 		if errs[i] == nil {
-			errs[i] = synced[slices.Index(touched, d.Ref().Digest[0])]
+			errs[i] = syncErrs[slices.Index(touched, d.Ref().Digest[0])]
 		}
 	}
 	return errs
@@ -277,12 +283,12 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 // the directory.
 func (d *Draft) install() error {
 	if d.f == nil {
-		return d.closed("commit")
+		return d.closedError("commit")
 	}
 	if d.err != nil {
 		return d.err
 	}
-	if err := d.s.Err(); err != nil {
+	if err := d.store.Err(); err != nil {
 		return err
 	}
 
@@ -290,11 +296,11 @@ func (d *Draft) install() error {
 		return err
 	}
 	ref := d.Ref()
-	if err := d.s.shard(ref.Digest).create(); err != nil {
+	if err := d.store.shard(ref.Digest).create(); err != nil {
 		return err
 	}
 
-	if d.s.intact(ref, true) {
+	if d.store.isIntact(ref, d.store.verify) {
 		return nil
 	}
 	return d.syncAndRename(ref)
@@ -308,25 +314,25 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 		return err
 	}
 
-	d.s.renaming.Lock()
-	defer d.s.renaming.Unlock()
-	if d.s.intact(ref, false) { // a concurrent commit has already stored the blob
+	d.store.renameMu.Lock()
+	defer d.store.renameMu.Unlock()
+	if d.store.isIntact(ref, d.store.verifyOnce) { // a concurrent commit has already stored the blob
 		return nil
 	}
 
-	err := d.s.Watch("rename a file", func() error {
+	err := d.store.Watch("rename a file", func() error {
 		if err := fault.Error(fault.BlobRename); err != nil {
 			return err
 		}
-		return d.s.shard(ref.Digest).add(d.name, ref.Digest)
+		return d.store.shard(ref.Digest).add(d.name, ref.Digest)
 	})
 	if err != nil {
-		return d.s.writeError("rename a draft", err)
+		return d.store.writeError("rename a draft", err)
 	}
 
 	d.name = ""
-	if fi, err := d.s.stat(ref.Digest); err == nil {
-		d.s.verified.add(ref.Digest, fileIDOf(fi)) // readBack has verified the digest
+	if fi, err := d.store.stat(ref.Digest); err == nil {
+		d.store.verified.add(ref.Digest, fileIDOf(fi)) // readBack has verified the digest
 	}
 	return nil
 }
@@ -339,7 +345,7 @@ func (d *Draft) readBack() error {
 		err = fmt.Errorf("wrote %v, read %v", ref, got)
 	}
 	if err != nil {
-		return d.s.writeError("read a draft back", err)
+		return d.store.writeError("read a draft back", err)
 	}
 	return nil
 }
@@ -354,12 +360,13 @@ func (d *Draft) Discard() {
 	_ = d.f.Close()    // safe to ignore: the data is either fsynced or unwanted
 	d.f = nil
 	if d.name != "" {
-		_ = d.s.disk.Remove(d.name) // on failure, the next Open removes it
+		_ = d.store.disk.Remove(d.name) // on failure, the next Open removes it
 		d.name = ""
 	}
 }
 
-// closed returns the error for using a draft that was already committed, quarantined or discarded.
-func (d *Draft) closed(what string) error {
-	return fmt.Errorf("%s a draft that has ended: %w", what, errors.Join(fs.ErrClosed, artifact.ErrUnavailable))
+// closedError returns the error for using a draft that was already committed, quarantined or
+// discarded.
+func (d *Draft) closedError(op string) error {
+	return fmt.Errorf("%s a draft that has ended: %w", op, errors.Join(fs.ErrClosed, artifact.ErrUnavailable))
 }

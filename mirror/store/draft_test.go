@@ -41,7 +41,7 @@ func TestHold(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if left, err := s.names(tmpDir); err != nil || len(left) != c.files {
+				if left, err := s.readDirNames(tmpDir); err != nil || len(left) != c.files {
 					t.Errorf("tmp holds %q, %v, want %d", left, err, c.files)
 				}
 				if got := make([]byte, len(want)); d.Ref() != artifact.RefOf(want) {
@@ -68,7 +68,7 @@ func TestHold(t *testing.T) {
 				if _, err := d.Write([]byte("x")); !errors.Is(err, fs.ErrClosed) {
 					t.Errorf("write after %s: %v", end, err)
 				}
-				if left, err := s.names(tmpDir); err != nil || len(left) > 0 {
+				if left, err := s.readDirNames(tmpDir); err != nil || len(left) > 0 {
 					t.Errorf("after %s tmp holds %q, %v", end, left, err)
 				}
 			}
@@ -104,7 +104,7 @@ func TestHoldOnFaultyDisk(t *testing.T) {
 				t.Errorf("%v at %s: %s = %v, the store says %v", c.errno, c.op, what, err, s.Err())
 			}
 			draft.Discard()
-			if left, err := s.names(tmpDir); err != nil || len(left) > 0 {
+			if left, err := s.readDirNames(tmpDir); err != nil || len(left) > 0 {
 				t.Errorf("%v at %s: tmp holds %q, %v", c.errno, c.op, left, err)
 			}
 		}
@@ -199,8 +199,8 @@ func TestFailedFlush(t *testing.T) {
 		"commit":     func(d *Draft) error { _, err := d.Commit(); return err },
 		"quarantine": func(d *Draft) error { return d.Quarantine("bad") },
 		"write":      func(d *Draft) error { _, err := d.Write([]byte("x")); return err },
-		"discard":    func(d *Draft) error { d.Discard(); return d.s.Err() },
-		"nothing":    func(d *Draft) error { d.flush <- <-d.flush; return d.s.Err() },
+		"discard":    func(d *Draft) error { d.Discard(); return d.store.Err() },
+		"nothing":    func(d *Draft) error { d.flush <- <-d.flush; return d.store.Err() },
 	} {
 		s, d := openUnsafe(t, t.TempDir())
 		draft, err := s.Create(artifact.MaxZip)

@@ -9,18 +9,19 @@ import (
 )
 
 // Durable returns nil once r is stored durably. It fsyncs the directory if needed, because another
-// commit or a crashed process may have renamed the blob without doing so. It checks only the size,
-// and restores a blob from the trash. The error matches [fs.ErrNotExist], [artifact.ErrDamaged],
-// or [artifact.ErrUnavailable] if the store has stopped writing.
+// commit or a crashed process may have renamed the blob without doing so. It checks the size but
+// not the digest. A blob that is in the trash is restored first. The error matches
+// [fs.ErrNotExist], [artifact.ErrDamaged], or [artifact.ErrUnavailable] if the store has stopped
+// writing.
 func (s *Store) Durable(r artifact.Ref) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
 	defer s.Reserve(r.Digest)()
 
-	// Fast path for a missing blob, since a new node calls this for every blob. Check the trash
-	// first: a reserved blob can move from the trash to the store but not back, so this order
-	// cannot miss it.
+	// Fast path for a missing blob, which is common: a new node calls Durable for every blob in the
+	// catalog. Check the trash first: a reserved blob can move from the trash to the store but not
+	// back, so this order cannot miss it.
 	if s.isAbsent(trashName(r.Digest)) && s.isAbsent(blobName(r.Digest)) {
 		return fmt.Errorf("open %v: %w", r, fs.ErrNotExist)
 	}
@@ -29,7 +30,7 @@ func (s *Store) Durable(r artifact.Ref) error {
 	if err != nil {
 		return err
 	}
-	_ = f.Close() // nothing was read
+	_ = f.Close() // closing a read-only file cannot lose data
 
 	if err := s.shard(r.Digest).create(); err != nil {
 		return err
@@ -44,6 +45,6 @@ func (s *Store) DurableIntact(ctx context.Context, r artifact.Ref) error {
 	if err != nil {
 		return err
 	}
-	_ = f.Close() // it was only read
+	_ = f.Close() // closing a read-only file cannot lose data
 	return s.Durable(r)
 }

@@ -79,21 +79,21 @@ func TestDurableNamesAreNotFsyncedAgain(t *testing.T) {
 }
 
 func TestShardNames(t *testing.T) {
-	var n shardNames
+	var n renameCounter
 	if _, durable := n.state(); durable {
 		t.Error("names are durable before the first fsync")
 	}
-	n.synced(0)
+	n.markSynced(0)
 	if _, durable := n.state(); !durable {
 		t.Error("names are not durable after the first fsync")
 	}
-	n.adding = 1
+	n.running = 1
 	seen, durable := n.state()
 	if durable {
 		t.Error("names are durable during a rename")
 	}
-	n.adding, n.added = 0, 1
-	n.synced(seen) // an fsync that began before the end of the rename
+	n.running, n.completed = 0, 1
+	n.markSynced(seen) // an fsync that began before the end of the rename
 	if _, durable := n.state(); durable {
 		t.Error("a name is durable by an fsync that may not have seen it")
 	}

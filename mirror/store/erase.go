@@ -20,79 +20,121 @@ type EraseFilter func(d artifact.Digest, mv module.Version) bool
 // unproven/. It returns how many of them could not be deleted. Blobs in the trash can still be
 // restored, so their deletion is subject to the confirm callback; see [Trash.Drop].
 func (s *Store) EraseStrays(ctx context.Context, mustErase EraseFilter, confirm func() bool) (left int, err error) {
-	count := func(gone bool, failed error) {
-		if !gone || failed != nil {
-			left++
-			err = errors.Join(err, failed)
-		}
-	}
-
-	for _, q := range []*shelf{&s.quarantine.shelf, &s.damaged.shelf} {
-		digests, failed := q.digests()
-		if failed != nil {
-			count(false, failed)
-		}
-		for _, d := range digests {
-			name := d.String()
-			if mustErase(d, s.versionAt(q.file(name), 0)) || mustErase(d, s.quarantine.versionOf(name)) {
-				count(true, q.erase(name))
-			}
-		}
-	}
-
+	e := &erasure{store: s, mustErase: mustErase}
+	e.eraseQuarantined(&s.quarantine.holdingArea)
+	e.eraseQuarantined(&s.damaged.holdingArea)
 	for shard := 0; shard < Shards && ctx.Err() == nil; shard++ {
-		digests, failed := s.Trash.Digests(byte(shard))
-		if failed != nil {
-			count(false, failed)
-		}
-		for _, d := range digests {
-			if mustErase(d, s.versionAt(trashName(d), 0)) {
-				count(s.Trash.Drop(d, confirm))
-			}
-		}
+		e.eraseTrash(byte(shard), confirm)
 	}
+	e.eraseUnproven()
 
-	files, failed := s.Unproven()
-	if failed != nil {
-		count(false, failed)
-	}
-	for _, f := range files {
-		for ref, offset := range f.Blobs {
-			switch {
-			case !mustErase(ref.Digest, s.versionAt(f.name, offset)):
-			case len(f.Blobs) > 1:
-				// This file contains several blobs, and may hold the last copy of one of the others. It
-				// is deleted later, when the files in unproven/ are verified.
-				left++
-			default:
-				count(true, f.Remove())
-			}
-		}
-	}
-
-	return left, errors.Join(err, ctx.Err())
+	return e.left, errors.Join(e.err, ctx.Err())
 }
 
-func (q *shelf) erase(digest string) error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
+// erasure holds the state of one call to [Store.EraseStrays], which continues after errors.
+type erasure struct {
+	store     *Store
+	mustErase EraseFilter
+	left      int   // number of files not deleted, plus directories that could not be listed
+	err       error // all errors so far
+}
 
-	if err := q.s.Err(); err != nil {
+// addFailure counts a file or directory that remains. err is nil if it was skipped deliberately.
+func (e *erasure) addFailure(err error) {
+	e.left++
+	e.err = errors.Join(e.err, err)
+}
+
+func (e *erasure) eraseQuarantined(area *holdingArea) {
+	digests, err := area.digests()
+	if err != nil {
+		e.addFailure(err)
+	}
+
+	for _, d := range digests {
+		name := d.String()
+		selected := e.mustErase(d, e.store.versionAt(area.file(name), startOfFile)) ||
+			e.mustErase(d, e.store.quarantine.versionOf(name))
+		if !selected {
+			continue
+		}
+		if err := area.erase(name); err != nil {
+			e.addFailure(err)
+		}
+	}
+}
+
+func (e *erasure) eraseTrash(shard byte, confirm func() bool) {
+	digests, err := e.store.Trash.Digests(shard)
+	if err != nil {
+		e.addFailure(err)
+	}
+
+	for _, d := range digests {
+		if !e.mustErase(d, e.store.versionAt(trashName(d), startOfFile)) {
+			continue
+		}
+		if removed, err := e.store.Trash.Drop(d, confirm); !removed || err != nil {
+			e.addFailure(err)
+		}
+	}
+}
+
+func (e *erasure) eraseUnproven() {
+	files, err := e.store.Unproven()
+	if err != nil {
+		e.addFailure(err)
+	}
+
+	for _, f := range files {
+		for ref, offset := range f.Blobs {
+			if !e.mustErase(ref.Digest, e.store.versionAt(f.name, offset)) {
+				continue
+			}
+			if len(f.Blobs) > 1 {
+				// The file may hold the last copy of another blob, so keep it for now. It is
+				// deleted later, when the files in unproven/ are verified.
+				e.left++
+				continue
+			}
+			if err := f.Remove(); err != nil {
+				e.addFailure(err)
+			}
+		}
+	}
+}
+
+func (area *holdingArea) erase(digest string) error {
+	area.mu.Lock()
+	defer area.mu.Unlock()
+
+	if err := area.store.Err(); err != nil {
 		return err
 	}
-	if err := q.drop(digest); err != nil {
-		return fmt.Errorf("erase %s: %v: %w", q.file(digest), err, artifact.ErrUnavailable)
+	if err := area.drop(digest); err != nil {
+		return fmt.Errorf("erase %s: %v: %w", area.file(digest), err, artifact.ErrUnavailable)
 	}
 	return nil
 }
 
 // VersionOf returns the module version named inside a stored zip, or the zero value.
-func (s *Store) VersionOf(d artifact.Digest) module.Version { return s.versionAt(blobName(d), 0) }
+func (s *Store) VersionOf(d artifact.Digest) module.Version {
+	return s.versionAt(blobName(d), startOfFile)
+}
 
-// versionAt returns the version of the zip that begins at offset in a file, or zero for other
-// bytes. It reads only the name of the first entry, so a truncated zip works too.
+// startOfFile is the offset to pass to versionAt for a file that holds a single blob.
+const startOfFile = 0
+
+// versionAt returns the module version of the zip that begins at offset in a file, or zero if there
+// is no zip. It reads only the name of the first entry, which starts with "path@version/", so a
+// truncated zip works too.
 func (s *Store) versionAt(file string, offset int64) module.Version {
-	const magic, headerSize, maxName = "PK\x03\x04", 30, 2 << 10
+	const (
+		magic      = "PK\x03\x04" // the signature of a zip entry's header
+		headerSize = 30           // the entry's name follows the header
+		maxName    = 2 << 10
+	)
+
 	f, err := s.root.Open(file)
 	if err != nil {
 		return module.Version{}
@@ -111,15 +153,16 @@ func (s *Store) versionAt(file string, offset int64) module.Version {
 
 // versionOf returns the module version to which a quarantined download belongs. It parses the
 // recorded reason, which package gate always starts with "path@version".
-func (q *quarantineShelf) versionOf(digest string) module.Version {
-	about, _ := readDescription[Quarantined](&q.shelf, digest)
-	first, _, _ := strings.Cut(about.Reason, " ")
+func (area *quarantineArea) versionOf(digest string) module.Version {
+	meta, _ := readMetadata[Quarantined](&area.holdingArea, digest)
+	first, _, _ := strings.Cut(meta.Reason, " ")
 	path, version, _ := strings.Cut(first, "@")
 	return module.Version{Path: path, Version: version}
 }
 
-// Erase deletes d from the store and the trash, under the conditions of [Trash.Add]. It needs no
-// free space. A power failure can undo it, so the caller must check again after a restart.
+// Erase deletes d from the store and the trash, unless d is reserved or confirm returns false; see
+// [Trash.Add]. It needs no free space. The deletion is not fsynced and may be undone by a power
+// failure, so the caller must check again after a restart.
 func (s *Store) Erase(d artifact.Digest, confirm func() bool) error {
 	done, ok, err := s.beginRemoval(d)
 	if !ok {

@@ -15,35 +15,41 @@ import (
 )
 
 // All yields every blob in the order of digests, with the size of its file. It yields an error for
-// an unreadable directory, and continues. Any other file under blobs/ yields an error that matches
-// [artifact.ErrDamaged], because only the store writes there.
+// an unreadable directory, and continues. A file under blobs/ that is not a blob yields an error
+// that matches [artifact.ErrDamaged], because only the store writes there.
 func (s *Store) All() iter.Seq2[artifact.Ref, error] {
 	return func(yield func(artifact.Ref, error) bool) {
-		names, err := s.names(blobDir)
+		names, err := s.readDirNames(blobDir)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !yield(artifact.Ref{}, listError(err)) {
 			return
 		}
 
 		for _, dir := range names {
-			if b, err := hex.DecodeString(dir); err != nil || len(b) != 1 || hex.EncodeToString(b) != dir {
-				if !yield(artifact.Ref{}, stray(blobDir+"/"+dir, "not a directory of blobs")) {
+			if !isShardDir(dir) {
+				if !yield(artifact.Ref{}, strayFileError(blobDir+"/"+dir, "not a directory of blobs")) {
 					return
 				}
-			} else if !s.allIn(dir, yield) {
+			} else if !s.yieldShard(dir, yield) {
 				return
 			}
 		}
 	}
 }
 
-// Shard is like [Store.All], but yields only the blobs whose digest begins with the byte b.
-func (s *Store) Shard(b byte) iter.Seq2[artifact.Ref, error] {
-	return func(yield func(artifact.Ref, error) bool) { s.allIn(hex.EncodeToString([]byte{b}), yield) }
+// isShardDir reports whether name consists of two lowercase hex digits.
+func isShardDir(name string) bool {
+	b, err := hex.DecodeString(name)
+	return err == nil && len(b) == 1 && hex.EncodeToString(b) == name
 }
 
-// allIn yields the blobs in one directory, and reports whether to continue.
-func (s *Store) allIn(dir string, yield func(artifact.Ref, error) bool) bool {
-	names, err := s.names(blobDir + "/" + dir)
+// Shard is like [Store.All], but yields only the blobs whose digest begins with the byte b.
+func (s *Store) Shard(b byte) iter.Seq2[artifact.Ref, error] {
+	return func(yield func(artifact.Ref, error) bool) { s.yieldShard(hex.EncodeToString([]byte{b}), yield) }
+}
+
+// yieldShard yields the blobs in one directory, and reports whether to continue.
+func (s *Store) yieldShard(dir string, yield func(artifact.Ref, error) bool) bool {
+	names, err := s.readDirNames(blobDir + "/" + dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !yield(artifact.Ref{}, listError(err)) {
 		return false
 	}
@@ -52,7 +58,7 @@ func (s *Store) allIn(dir string, yield func(artifact.Ref, error) bool) bool {
 		file := blobDir + "/" + dir + "/" + name
 		d, err := artifact.ParseDigest(name)
 		if err != nil || name[:2] != dir {
-			if !yield(artifact.Ref{}, stray(file, "not the name of a blob in this directory")) {
+			if !yield(artifact.Ref{}, strayFileError(file, "not the name of a blob in this directory")) {
 				return false
 			}
 			continue
@@ -65,7 +71,7 @@ func (s *Store) allIn(dir string, yield func(artifact.Ref, error) bool) bool {
 		case err != nil:
 			err = listError(err)
 		case !fi.Mode().IsRegular():
-			err = stray(file, fmt.Sprintf("not a regular file, but %v", fi.Mode().Type()))
+			err = strayFileError(file, fmt.Sprintf("not a regular file, but %v", fi.Mode().Type()))
 		}
 
 		ref := artifact.Ref{}
@@ -83,7 +89,7 @@ func listError(err error) error {
 	return fmt.Errorf("list blobs: %v: %w", err, artifact.ErrUnavailable)
 }
 
-func stray(name, why string) error {
+func strayFileError(name, why string) error {
 	return fmt.Errorf("stray %q: %s: %w", name, why, artifact.ErrDamaged)
 }
 
@@ -92,10 +98,12 @@ func stray(name, why string) error {
 func (s *Store) ShardDigests(shard byte) ([]artifact.Digest, error) { return s.digests(blobDir, shard) }
 
 // Digests is like [Store.ShardDigests], but lists the trash.
-func (t *Trash) Digests(shard byte) ([]artifact.Digest, error) { return t.s.digests(trashDir, shard) }
+func (t *Trash) Digests(shard byte) ([]artifact.Digest, error) {
+	return t.store.digests(trashDir, shard)
+}
 
 func (s *Store) digests(dir string, shard byte) ([]artifact.Digest, error) {
-	names, err := s.names(dir + "/" + hex.EncodeToString([]byte{shard}))
+	names, err := s.readDirNames(dir + "/" + hex.EncodeToString([]byte{shard}))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -116,7 +124,7 @@ func (s *Store) digests(dir string, shard byte) ([]artifact.Digest, error) {
 func (s *Store) BlobSize(d artifact.Digest) int64 { return s.sizeOf(blobName(d)) }
 
 // Size returns the file size of a blob in the trash, or 0 if it is not there.
-func (t *Trash) Size(d artifact.Digest) int64 { return t.s.sizeOf(trashName(d)) }
+func (t *Trash) Size(d artifact.Digest) int64 { return t.store.sizeOf(trashName(d)) }
 
 func (d *directory) sizeOf(name string) int64 {
 	fi, err := d.root.Lstat(name)
@@ -138,6 +146,6 @@ func (s *Store) DescribeZip(d artifact.Digest) (mv module.Version, size int64, w
 		return mv, 0, written
 	}
 	// The strings in mv point into a large buffer, so return copies.
-	mv = s.versionAt(blobName(d), 0)
+	mv = s.VersionOf(d)
 	return module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}, fi.Size(), fi.ModTime()
 }

@@ -4,5 +4,5 @@ package store
 
 import "os"
 
-// forgetPages does nothing on this platform, so reads may be served from the page cache.
-func forgetPages(*os.File) {}
+// dropPageCache does nothing on this platform, so reads may be served from the page cache.
+func dropPageCache(*os.File) {}

@@ -2,8 +2,12 @@ package store
 
 import (
 	"cmp"
+
 	"modmirror/mirror/base/fairshare"
 )
+
+// maxVerifiedToFill is how many verified blobs a store from [OpenToFill] remembers.
+const maxVerifiedToFill = 4096
 
 // OpenToFill is like [Open], for callers that touch each blob only once, such as a restore. To save
 // memory, the store remembers only a few blobs as verified.
@@ -13,7 +17,7 @@ func OpenToFill(dir string) (*Store, error) {
 		return nil, err
 	}
 
-	s.verified.max = 4096
+	s.verified.max = maxVerifiedToFill
 	return s, nil
 }
 
@@ -22,7 +26,7 @@ func OpenToFill(dir string) (*Store, error) {
 // partial one.
 func (d *Draft) Place() error {
 	defer d.Discard()
-	defer d.s.Reserve(d.Ref().Digest)()
+	defer d.store.Reserve(d.Ref().Digest)()
 	return d.install()
 }
 

@@ -23,7 +23,7 @@ func (s *Store) LimitQuarantine(bytes int64) {
 	s.damaged.maxBytes = min(bytes, DamagedBytes)
 }
 
-// Quarantined describes a file in the quarantine. It is stored next to it, in <digest>.json.
+// Quarantined describes a file in the quarantine. It is saved beside that file as <digest>.json.
 type Quarantined struct {
 	Time   time.Time `json:"time"` // the time of the first failed check
 	Reason string    `json:"reason"`
@@ -31,19 +31,19 @@ type Quarantined struct {
 	Size   int64     `json:"size"`
 }
 
-// maxReason bounds the reason that is kept, in bytes.
+// maxReason is the maximum length of a saved reason, in bytes.
 const maxReason = 4 << 10
 
 // Quarantine closes the draft and keeps its data together with the reason, so that an operator can
-// see what an upstream sent. The data is never served. Identical data is kept only once, with the
-// first reason. A draft that exceeded its limit is kept truncated. The description is written
-// first, so that every file has one even after a crash.
+// inspect a rejected download. The data is never served. Identical data is kept only once, with the
+// first reason. A draft that exceeded its limit is kept truncated. The [Quarantined] metadata is
+// written before the data is moved, so that a crash cannot leave a file without metadata.
 func (d *Draft) Quarantine(reason string) error {
 	defer d.Discard()
 	if d.f == nil {
-		return d.closed("quarantine")
+		return d.closedError("quarantine")
 	}
-	if err := d.s.Err(); err != nil {
+	if err := d.store.Err(); err != nil {
 		return err
 	}
 
@@ -54,87 +54,92 @@ func (d *Draft) Quarantine(reason string) error {
 	if err := d.sync(); err != nil {
 		return err
 	}
-	return d.s.quarantine.add(d, reason)
+	return d.store.quarantine.add(d, reason)
 }
 
-// Quarantined returns the descriptions of the quarantined files, oldest first.
+// Quarantined returns the metadata of the quarantined files, oldest first.
 func (s *Store) Quarantined() ([]Quarantined, error) {
 	s.quarantine.mu.Lock()
 	defer s.quarantine.mu.Unlock()
 	return s.quarantine.list()
 }
 
-// quarantineShelf manages the quarantine/ directory.
-type quarantineShelf struct{ shelf }
+// quarantineArea manages the quarantine/ directory.
+type quarantineArea struct{ holdingArea }
 
 // add moves a draft's file into the quarantine, unless an identical file is already there.
-func (q *quarantineShelf) add(d *Draft, reason string) error {
+func (area *quarantineArea) add(d *Draft, reason string) error {
 	ref := d.Ref()
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if ref.Size > q.maxBytes {
-		return fmt.Errorf("quarantine %v: more than the limit of %d bytes: %w", ref, q.maxBytes, artifact.ErrUnavailable)
+	area.mu.Lock()
+	defer area.mu.Unlock()
+	if ref.Size > area.maxBytes {
+		return fmt.Errorf("quarantine %v: more than the limit of %d bytes: %w",
+			ref, area.maxBytes, artifact.ErrUnavailable)
 	}
 
-	held, err := q.list()
+	files, err := area.list()
 	if err != nil {
 		return fmt.Errorf("list quarantine: %v: %w", err, artifact.ErrUnavailable)
 	}
-	about := Quarantined{Time: time.Now().UTC(), Reason: artifact.Clip(reason, maxReason),
-		Digest: ref.Digest.String(), Size: ref.Size}
-	if slices.ContainsFunc(held, func(h Quarantined) bool { return h.Digest == about.Digest }) {
+	meta := Quarantined{
+		Time:   time.Now().UTC(),
+		Reason: artifact.Clip(reason, maxReason),
+		Digest: ref.Digest.String(),
+		Size:   ref.Size,
+	}
+	if slices.ContainsFunc(files, func(h Quarantined) bool { return h.Digest == meta.Digest }) {
 		return nil
 	}
 
-	size := total(held)
-	for len(held) > 0 && (len(held) >= q.maxFiles || size+ref.Size > q.maxBytes) {
-		if err := q.drop(held[0].Digest); err != nil {
+	size := totalSize(files)
+	for len(files) > 0 && (len(files) >= area.maxFiles || size+ref.Size > area.maxBytes) {
+		if err := area.drop(files[0].Digest); err != nil {
 			return fmt.Errorf("remove an old file from the quarantine: %v: %w", err, artifact.ErrUnavailable)
 		}
-		size -= held[0].Size
-		held = held[1:]
+		size -= files[0].Size
+		files = files[1:]
 	}
 
-	if err := q.describe(about.Digest, about); err != nil {
+	if err := area.writeMetadata(meta.Digest, meta); err != nil {
 		return err
 	}
-	if err := q.s.disk.Rename(d.name, q.file(about.Digest)); err != nil {
-		return q.s.writeError("rename a draft", err)
+	if err := area.store.disk.Rename(d.name, area.file(meta.Digest)); err != nil {
+		return area.store.writeError("rename a draft", err)
 	}
 	d.name = ""
-	if err := q.s.disk.SyncDir(quarantineDir); err != nil {
-		return q.s.writeError("fsync the quarantine", err)
+	if err := area.store.disk.SyncDir(quarantineDir); err != nil {
+		return area.store.writeError("fsync the quarantine", err)
 	}
 	return nil
 }
 
 // list returns the metadata of the quarantined files, oldest first. Files with malformed metadata
 // sort first.
-func (q *quarantineShelf) list() ([]Quarantined, error) {
-	digests, err := q.digests()
+func (area *quarantineArea) list() ([]Quarantined, error) {
+	digests, err := area.digests()
 	if err != nil {
 		return nil, err
 	}
 
-	var held []Quarantined
+	var files []Quarantined
 	for _, d := range digests {
-		fi, err := q.s.root.Lstat(q.file(d.String()))
+		fi, err := area.store.root.Lstat(area.file(d.String()))
 		if err != nil {
 			return nil, err
 		}
-		about, _ := readDescription[Quarantined](&q.shelf, d.String())
-		about.Digest, about.Size = d.String(), fi.Size()
-		held = append(held, about)
+		meta, _ := readMetadata[Quarantined](&area.holdingArea, d.String())
+		meta.Digest, meta.Size = d.String(), fi.Size()
+		files = append(files, meta)
 	}
 
-	slices.SortStableFunc(held, func(a, b Quarantined) int {
+	slices.SortStableFunc(files, func(a, b Quarantined) int {
 		return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Digest, b.Digest))
 	})
-	return held, nil
+	return files, nil
 }
 
-func total(held []Quarantined) (n int64) {
-	for _, h := range held {
+func totalSize(files []Quarantined) (n int64) {
+	for _, h := range files {
 		n += h.Size
 	}
 	return n

@@ -71,7 +71,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 				t.Errorf("%s: %d is %+v, want %s", what, i, list[i], name)
 			}
 		}
-		if files, err := s.names(quarantineDir); err != nil || len(files) != 2*len(names) {
+		if files, err := s.readDirNames(quarantineDir); err != nil || len(files) != 2*len(names) {
 			t.Errorf("%s: quarantine holds %q, %v", what, files, err)
 		}
 	}
@@ -115,7 +115,7 @@ func TestQuarantineSurvivesPowerLoss(t *testing.T) {
 			s.Close()
 			s = openTestStore(t, dir)
 			list, lerr := s.Quarantined()
-			files, ferr := s.names(quarantineDir)
+			files, ferr := s.readDirNames(quarantineDir)
 			if lerr != nil || ferr != nil || len(files) != 2*len(list) || err == nil && len(list) != 1 {
 				t.Errorf("power lost before step %d: %v, then %d described, files %q", budget, err, len(list), files)
 			}

@@ -6,54 +6,54 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// reservations keep a blob from being deleted after this node has found it and before it has
-// acknowledged it to a peer. Moving a blob to the trash, or deleting it from there, requires
-// exclusive access.
+// reservations is a set of readers-writer locks, one per blob. A node takes the shared lock before
+// it looks for a blob that it is going to acknowledge to a peer, so that the blob cannot vanish in
+// between. Moving a blob to the trash, or deleting it from there, requires the exclusive lock.
 type reservations struct {
-	mu sync.Mutex
-	of map[artifact.Digest]*reservation // guarded by mu
+	mu       sync.Mutex
+	byDigest map[artifact.Digest]*reservation // guarded by mu
 }
 
 // reservation is a lock on one blob. It is either shared by the callers of [Store.Reserve], or held
 // exclusively in order to remove the blob.
 type reservation struct {
 	holders int
-	// busy is non-nil if the lock is held exclusively, and is closed when the lock is released.
-	busy chan struct{}
+	// unlocked is non-nil if the lock is held exclusively, and is closed when the lock is released.
+	unlocked chan struct{}
 }
 
 // Reserve keeps d from being moved to the trash or deleted there, until release is called. The
 // blob need not exist. Reservations are shared and may nest. Reserve waits while the blob is being
 // moved.
 func (s *Store) Reserve(d artifact.Digest) (release func()) {
-	all := &s.reserved
+	rs := &s.reservations
 	for {
-		all.mu.Lock()
-		r := all.of[d]
+		rs.mu.Lock()
+		r := rs.byDigest[d]
 		if r == nil {
 			r = &reservation{}
-			all.of[d] = r
+			rs.byDigest[d] = r
 		}
 
-		if r.busy == nil {
+		if r.unlocked == nil {
 			r.holders++
-			all.mu.Unlock()
-			return sync.OnceFunc(func() { all.release(d, r) })
+			rs.mu.Unlock()
+			return sync.OnceFunc(func() { rs.release(d, r) })
 		}
 
-		wait := r.busy
-		all.mu.Unlock()
+		wait := r.unlocked
+		rs.mu.Unlock()
 		<-wait
 	}
 }
 
-func (all *reservations) release(d artifact.Digest, r *reservation) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
+func (rs *reservations) release(d artifact.Digest, r *reservation) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
 
 	r.holders--
 	if r.holders == 0 {
-		delete(all.of, d)
+		delete(rs.byDigest, d)
 	}
 }
 
@@ -64,24 +64,24 @@ func (s *Store) beginRemoval(d artifact.Digest) (done func(), ok bool, err error
 		return nil, false, err
 	}
 
-	done, ok = s.reserved.exclusive(d)
+	done, ok = s.reservations.tryLockExclusive(d)
 	return done, ok, nil
 }
 
-// exclusive blocks all reservations of d until done is called. It fails if d is reserved.
-func (all *reservations) exclusive(d artifact.Digest) (done func(), ok bool) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.of[d] != nil {
+// tryLockExclusive blocks all reservations of d until done is called. It fails if d is reserved.
+func (rs *reservations) tryLockExclusive(d artifact.Digest) (done func(), ok bool) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.byDigest[d] != nil {
 		return nil, false
 	}
 
-	r := &reservation{busy: make(chan struct{})}
-	all.of[d] = r
+	r := &reservation{unlocked: make(chan struct{})}
+	rs.byDigest[d] = r
 	return func() {
-		all.mu.Lock()
-		defer all.mu.Unlock()
-		delete(all.of, d)
-		close(r.busy)
+		rs.mu.Lock()
+		defer rs.mu.Unlock()
+		delete(rs.byDigest, d)
+		close(r.unlocked)
 	}, true
 }

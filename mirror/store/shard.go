@@ -18,15 +18,15 @@ const Shards = 256
 
 // shard is one directory of blobs.
 type shard struct {
-	parent *directory
-	name   string
-	names  shardNames
-	root   atomic.Pointer[os.Root] // the cached directory handle, opened on first use
+	parent  *directory
+	name    string
+	renames renameCounter
+	root    atomic.Pointer[os.Root] // the cached directory handle, opened on first use
 
 	mu disk.Mutex
-	// made is true once the directory has been created and will survive a crash. It is guarded by
-	// mu.
-	made bool
+	// created is true once the directory has been created and will survive a crash. It is guarded
+	// by mu.
+	created bool
 }
 
 func shardName(b byte) string { return blobDir + "/" + hex.EncodeToString([]byte{b}) }
@@ -38,7 +38,7 @@ func (s *Store) shard(d artifact.Digest) *shard { return &s.shards[d[0]] }
 func (sh *shard) create() error {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	if sh.made {
+	if sh.created {
 		return nil
 	}
 
@@ -48,7 +48,7 @@ func (sh *shard) create() error {
 	if err := sh.parent.disk.SyncDir(blobDir); err != nil {
 		return sh.parent.Fault("fsync "+blobDir, err)
 	}
-	sh.made = true
+	sh.created = true
 	return nil
 }
 
@@ -70,17 +70,17 @@ func (sh *shard) open() *os.Root {
 	return sh.root.Load()
 }
 
-// add moves a file into the shard as the blob with digest d. The caller must hold Store.renaming.
+// add moves a file into the shard as the blob with digest d. The caller must hold Store.renameMu.
 func (sh *shard) add(file string, d artifact.Digest) error {
-	n := &sh.names
+	n := &sh.renames
 	n.mu.Lock()
-	n.adding++
+	n.running++
 	n.mu.Unlock()
 	defer func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.adding--
-		n.added++
+		n.running--
+		n.completed++
 	}()
 
 	err := sh.parent.disk.Rename(file, blobName(d))
@@ -93,7 +93,7 @@ func (sh *shard) add(file string, d artifact.Digest) error {
 // sync fsyncs the directory, unless all its entries are already durable. A commit calls it even if
 // the blob already existed, because the commit that added the blob may not have fsynced yet.
 func (sh *shard) sync() error {
-	seen, durable := sh.names.state()
+	renames, durable := sh.renames.state()
 	if durable {
 		return nil
 	}
@@ -110,32 +110,33 @@ func (sh *shard) sync() error {
 		return sh.parent.Fault("fsync the directory of a blob", err)
 	}
 
-	sh.names.synced(seen)
+	sh.renames.markSynced(renames)
 	fault.Point(fault.BlobDurable)
 	return nil
 }
 
-// shardNames counts the renames into a shard, so that redundant fsyncs can be skipped. Directory
+// renameCounter counts the renames into a shard, so that redundant fsyncs can be skipped. Directory
 // entries from an earlier process are assumed not to be durable.
-type shardNames struct {
-	mu     sync.Mutex // guards all fields
-	adding int        // number of renames in progress
-	added  int        // number of completed renames
+type renameCounter struct {
+	mu        sync.Mutex // guards all fields
+	running   int        // number of renames in progress
+	completed int        // number of completed renames
 	// durable is the number of renames that an fsync has made durable, plus 1. Zero means that this
 	// process has not fsynced the directory yet.
 	durable int
 }
 
 // state returns the number of finished renames, and whether all entries are durable. If they are
-// not, the caller must fsync the directory and then pass that number to [shardNames.synced].
-func (n *shardNames) state() (seen int, durable bool) {
+// not, the caller must fsync the directory and then pass that number to [renameCounter.markSynced].
+func (n *renameCounter) state() (renames int, durable bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.added, n.adding == 0 && n.durable == n.added+1
+	return n.completed, n.running == 0 && n.durable == n.completed+1
 }
 
-func (n *shardNames) synced(seen int) {
+// markSynced records that an fsync has made the given number of renames durable.
+func (n *renameCounter) markSynced(renames int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.durable = max(n.durable, seen+1)
+	n.durable = max(n.durable, renames+1)
 }

@@ -119,7 +119,7 @@ func TestStoreSurvivesPowerLoss(t *testing.T) {
 			default:
 				t.Errorf("power lost before step %d: Commit = %v, %v, then Open: %d bytes, %v", budget, ref, err, len(got), gerr)
 			}
-			if left, err := s.names(tmpDir); err != nil || len(left) > 0 {
+			if left, err := s.readDirNames(tmpDir); err != nil || len(left) > 0 {
 				t.Errorf("power lost before step %d: tmp holds %q, %v", budget, left, err)
 			}
 			if _, err := tryPut(s, want); err != nil {
@@ -229,7 +229,7 @@ func TestFullDiskIsForgiven(t *testing.T) {
 			}
 			d.note(func() { d.fail = nil })
 			put(t, s, []byte("some zip"))
-			if left, _ := s.names(tmpDir); len(left) > 0 {
+			if left, _ := s.readDirNames(tmpDir); len(left) > 0 {
 				t.Errorf("%v at %s leaves %q", errno, op, left)
 			}
 		}
@@ -352,7 +352,7 @@ func TestDraftAfterItsEnd(t *testing.T) {
 			t.Errorf("after %s: Has = %v", name, name != "Commit")
 		}
 	}
-	if left, _ := s.names(tmpDir); len(left) > 0 || s.Err() != nil {
+	if left, _ := s.readDirNames(tmpDir); len(left) > 0 || s.Err() != nil {
 		t.Errorf("tmp holds %q, fault %v", left, s.Err())
 	}
 }
@@ -391,7 +391,7 @@ func TestCommitNeverRewrites(t *testing.T) {
 	if err != nil || !os.SameFile(before, after) {
 		t.Errorf("the second commit replaced the file (%v)", err)
 	}
-	if left, _ := s.names(tmpDir); len(left) > 0 {
+	if left, _ := s.readDirNames(tmpDir); len(left) > 0 {
 		t.Errorf("tmp holds %q", left)
 	}
 }
@@ -417,7 +417,7 @@ func TestConcurrentCommitsNeverRewrite(t *testing.T) {
 	if after, err := s.root.Stat(blobName(ref.Digest)); err != nil || !os.SameFile(before, after) {
 		t.Errorf("the slower commit replaced the file (%v)", err)
 	}
-	if left, _ := s.names(tmpDir); len(left) > 0 {
+	if left, _ := s.readDirNames(tmpDir); len(left) > 0 {
 		t.Errorf("tmp holds %q", left)
 	}
 }
@@ -548,7 +548,7 @@ func TestStoreConcurrently(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if left, _ := s.names(tmpDir); len(left) > 0 || s.Err() != nil {
+	if left, _ := s.readDirNames(tmpDir); len(left) > 0 || s.Err() != nil {
 		t.Errorf("tmp holds %q, fault %v", left, s.Err())
 	}
 }
@@ -564,7 +564,7 @@ func TestOpenStoreSweepsDraftsOnly(t *testing.T) {
 	}
 	s.Close()
 	s = openTestStore(t, dir)
-	if left, err := s.names(tmpDir); err != nil || len(left) != 1 || left[0] != "snapshot" {
+	if left, err := s.readDirNames(tmpDir); err != nil || len(left) != 1 || left[0] != "snapshot" {
 		t.Errorf("tmp holds %q, %v, want the snapshot", left, err)
 	}
 	s.Close()

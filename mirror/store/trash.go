@@ -20,10 +20,10 @@ import (
 //
 // Moving or deleting a blob requires exclusive access, which [Store.Reserve] prevents. A caller
 // that reserves a blob and then finds it can therefore rely on it until it releases the
-// reservation. For the same reason, the result of a confirm callback is still valid when the blob
-// is moved.
+// reservation. [Trash.Add] and [Trash.Drop] ask their confirm callback while they have exclusive
+// access, so no caller can start to rely on the blob between the confirmation and the removal.
 type Trash struct {
-	s        *Store
+	store    *Store
 	restored atomic.Int64
 }
 
@@ -37,7 +37,7 @@ func trashName(d artifact.Digest) string {
 // Add moves the blob d to the trash, durably. It does nothing if d is reserved or missing, or if
 // confirm returns false. confirm runs last, with exclusive access, and must not reserve a blob.
 func (t *Trash) Add(d artifact.Digest, confirm func() bool) (moved bool, err error) {
-	s := t.s
+	s := t.store
 	done, ok, err := s.beginRemoval(d)
 	if !ok {
 		return false, err
@@ -63,7 +63,7 @@ func (t *Trash) Add(d artifact.Digest, confirm func() bool) (moved bool, err err
 // Drop deletes a blob from the trash, under the same conditions as [Trash.Add]. It does not fsync,
 // because it is harmless if the file reappears after a power failure.
 func (t *Trash) Drop(d artifact.Digest, confirm func() bool) (removed bool, err error) {
-	s := t.s
+	s := t.store
 	done, ok, err := s.beginRemoval(d)
 	if !ok {
 		return false, err
@@ -81,10 +81,10 @@ func (t *Trash) Drop(d artifact.Digest, confirm func() bool) (removed bool, err 
 	return true, nil
 }
 
-// restore moves r back to the blobs. The error matches [fs.ErrNotExist] if the trash has no intact
+// restore moves r back to blobs/. The error matches [fs.ErrNotExist] if the trash has no intact
 // copy. The caller must hold a reservation.
 func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
-	s := t.s
+	s := t.store
 	f, err := openIn(s.root, trashName(r.Digest), r)
 	if errors.Is(err, artifact.ErrDamaged) {
 		err = fmt.Errorf("open %v: the copy in the trash is damaged: %w", r, fs.ErrNotExist)
@@ -94,7 +94,8 @@ func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 	}
 	defer f.Close()
 
-	switch got, err := digestAll(ctx, s.content(f, r.Size)); {
+	got, err := digestAll(ctx, s.blobReader(f, r.Size))
+	switch {
 	case ctx.Err() != nil:
 		return fmt.Errorf("open %v: %w", r, context.Cause(ctx))
 	case err != nil || got != r:
@@ -109,8 +110,8 @@ func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 		return err
 	}
 
-	s.renaming.Lock()
-	defer s.renaming.Unlock()
+	s.renameMu.Lock()
+	defer s.renameMu.Unlock()
 	if fi, err := s.root.Lstat(blobName(r.Digest)); err == nil && fi.Size() == r.Size {
 		return nil // a concurrent caller has already restored it
 	}
@@ -124,12 +125,12 @@ func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 // openRestored is like open, but first restores the blob from the trash if necessary. If the store
 // no longer accepts writes, it opens the file directly in the trash.
 func (s *Store) openRestored(ctx context.Context, r artifact.Ref) (*os.File, error) {
-	f, missing := s.open(r)
-	if !errors.Is(missing, fs.ErrNotExist) {
-		return f, missing
+	f, openErr := s.open(r)
+	if !errors.Is(openErr, fs.ErrNotExist) {
+		return f, openErr
 	}
 	if _, err := s.root.Lstat(trashDir); errors.Is(err, fs.ErrNotExist) {
-		return nil, missing // there is no trash to restore the blob from
+		return nil, openErr // there is no trash to restore the blob from
 	}
 
 	defer s.Reserve(r.Digest)()
@@ -142,7 +143,7 @@ func (s *Store) openRestored(ctx context.Context, r artifact.Ref) (*os.File, err
 	case err == nil:
 		return s.open(r)
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, missing
+		return nil, openErr
 	case s.Err() != nil:
 		return openIn(s.root, trashName(r.Digest), r)
 	}

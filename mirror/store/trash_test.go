@@ -111,8 +111,8 @@ func TestReserved(t *testing.T) {
 	if removed, err := s.Trash.Drop(ref.Digest, yes); !removed || err != nil || s.Trash.Size(ref.Digest) != 0 {
 		t.Errorf("Drop = %v, %v", removed, err)
 	}
-	if len(s.reserved.of) != 0 {
-		t.Errorf("%d reservations are left", len(s.reserved.of))
+	if len(s.reservations.byDigest) != 0 {
+		t.Errorf("%d reservations are left", len(s.reservations.byDigest))
 	}
 }
 

@@ -11,12 +11,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Earlier releases kept blobs from a bulk pull here, until they had checked their go.sum hashes:
+// unprovenDir is where earlier releases kept the blobs that they had copied from a peer in bulk,
+// but had not yet checked against their go.sum hashes:
 //
 //	unproven/ab01…   the blob with the SHA-256 ab01…
 //	unproven/….pack  several blobs: for each its SHA-256, its size in 64 bits, big-endian, and its bytes
 //
-// This release writes nothing there. The caller checks the remaining files, and removes them.
+// This release writes nothing there. Package upkeep checks the remaining files, and removes them.
 const unprovenDir = "unproven"
 
 // maxPacked is the maximum size in bytes of one blob in a .pack file.
@@ -24,7 +25,7 @@ const maxPacked = 1 << 20
 
 // UnprovenFile is a file in unproven/.
 type UnprovenFile struct {
-	s     *Store
+	store *Store
 	name  string
 	Blobs map[artifact.Ref]int64 // the offset of each blob in the file
 }
@@ -50,9 +51,13 @@ func (s *Store) Unproven() (files []UnprovenFile, err error) {
 		if !e.Type().IsRegular() {
 			continue
 		}
-		f := UnprovenFile{s, unprovenDir + "/" + e.Name(), map[artifact.Ref]int64{}}
-		if ferr := f.find(e.Name()); ferr != nil {
-			err = fmt.Errorf("read %s: %v: %w", f.name, ferr, artifact.ErrUnavailable)
+		f := UnprovenFile{
+			store: s,
+			name:  unprovenDir + "/" + e.Name(),
+			Blobs: map[artifact.Ref]int64{},
+		}
+		if readErr := f.indexBlobs(e.Name()); readErr != nil {
+			err = fmt.Errorf("read %s: %v: %w", f.name, readErr, artifact.ErrUnavailable)
 			continue
 		}
 		files = append(files, f)
@@ -60,9 +65,9 @@ func (s *Store) Unproven() (files []UnprovenFile, err error) {
 	return files, err
 }
 
-// find fills u.Blobs. name is the base name of the file.
-func (u UnprovenFile) find(name string) error {
-	fi, err := u.s.root.Lstat(u.name)
+// indexBlobs fills u.Blobs. name is the base name of the file.
+func (u UnprovenFile) indexBlobs(name string) error {
+	fi, err := u.store.root.Lstat(u.name)
 	if err != nil {
 		return err
 	}
@@ -74,28 +79,30 @@ func (u UnprovenFile) find(name string) error {
 }
 
 // readPack indexes a .pack file, which contains several blobs, and adds their offsets to u.Blobs.
-// The argument is the file's size. It stops at the first malformed header.
-func (u UnprovenFile) readPack(end int64) error {
-	f, err := u.s.root.Open(u.name)
+// It stops at the first malformed header.
+func (u UnprovenFile) readPack(fileSize int64) error {
+	f, err := u.store.root.Open(u.name)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 
-	var head [len(artifact.Digest{}) + 8]byte
+	const digestLen = len(artifact.Digest{})
+	var header [digestLen + 8]byte // the blob's digest, and its size as a uint64
 	for off := int64(0); ; {
-		if _, err := u.s.disk.Blob(f).ReadAt(head[:], off); err == io.EOF {
+		if _, err := u.store.disk.Blob(f).ReadAt(header[:], off); err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
 		}
 
-		off += int64(len(head))
-		size := binary.BigEndian.Uint64(head[len(artifact.Digest{}):])
-		if size > maxPacked || int64(size) > end-off {
+		off += int64(len(header))
+		digest := artifact.Digest(header[:digestLen])
+		size := binary.BigEndian.Uint64(header[digestLen:])
+		if size > maxPacked || int64(size) > fileSize-off {
 			return nil
 		}
-		u.Blobs[artifact.Ref{Digest: artifact.Digest(head[:len(artifact.Digest{})]), Size: int64(size)}] = off
+		u.Blobs[artifact.Ref{Digest: digest, Size: int64(size)}] = off
 		off += int64(size)
 	}
 }
@@ -103,13 +110,13 @@ func (u UnprovenFile) readPack(end int64) error {
 // Read verifies one of the file's blobs, and passes its contents to the callback. The error matches
 // [artifact.ErrDamaged] for a wrong digest, and [artifact.ErrUnavailable] for a failed read.
 func (u UnprovenFile) Read(ctx context.Context, r artifact.Ref, use func(io.Reader) error) error {
-	f, err := u.s.root.Open(u.name)
+	f, err := u.store.root.Open(u.name)
 	if err != nil {
 		return fmt.Errorf("open unproven %v: %v: %w", r, err, artifact.ErrUnavailable)
 	}
 	defer f.Close()
 
-	got, err := digestAll(ctx, io.NewSectionReader(u.s.disk.Blob(f), u.Blobs[r], r.Size))
+	got, err := digestAll(ctx, io.NewSectionReader(u.store.disk.Blob(f), u.Blobs[r], r.Size))
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
@@ -124,12 +131,12 @@ func (u UnprovenFile) Read(ctx context.Context, r artifact.Ref, use func(io.Read
 
 // Remove removes the file. After the last file, it removes the directory too.
 func (u UnprovenFile) Remove() error {
-	if err := u.s.Err(); err != nil {
+	if err := u.store.Err(); err != nil {
 		return err
 	}
-	if err := u.s.unlink(u.name); err != nil {
+	if err := u.store.unlink(u.name); err != nil {
 		return fmt.Errorf("remove %s: %v: %w", u.name, err, artifact.ErrUnavailable)
 	}
-	_ = u.s.disk.Remove(unprovenDir) // fails harmlessly if the directory is not empty
+	_ = u.store.disk.Remove(unprovenDir) // fails harmlessly if the directory is not empty
 	return nil
 }

@@ -1,93 +1,80 @@
 package store
 
 import (
+	"bufio"
 	"context"
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"sync"
 
 	"modmirror/mirror/artifact"
 )
 
-// maxVerified bounds how many blobs are remembered as verified, at about 100 bytes each.
-const maxVerified = 1 << 18
-
-// verified remembers the blobs whose digest this process has checked. All others are checked
-// before they are served. Later corruption is found by a scrub, by fsck, or by the go command.
-type verified struct {
-	mu    sync.Mutex
-	blobs map[artifact.Digest]fileID   // guarded by mu
-	reads map[artifact.Digest]*reading // verifications in progress; guarded by mu
-	max   int
+// Verify checks the digest of r. The error matches [artifact.ErrDamaged] for wrong or unreadable
+// bytes, and [fs.ErrNotExist] for a missing blob.
+func (s *Store) Verify(ctx context.Context, r artifact.Ref) error {
+	f, err := s.open(r)
+	if errors.Is(err, fs.ErrNotExist) && s.Trash.Size(r.Digest) == r.Size {
+		return fmt.Errorf("%w; it is in the trash, and a running mirror restores it", err)
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return s.verify(ctx, f, r)
 }
 
-// reading is a verification in progress. Concurrent callers share its result.
-type reading struct {
-	file fileID
-	done chan struct{} // closed when the verification has finished
-	err  error         // set before done is closed
-}
+// Rehash is like [Store.Verify], but bypasses the page cache where possible, and does not block
+// Open. It reads at most chunkSize bytes at a time, and calls pace after each read.
+func (s *Store) Rehash(ctx context.Context, r artifact.Ref, chunkSize int,
+	pace func(ctx context.Context, n int) error) error {
+	f, err := s.open(r)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
 
-// fileID identifies a file, so that replacing it can usually be detected.
-type fileID struct {
-	node     uint64 // inode number, or 0 if the platform has none
-	modified int64
-	size     int64
-}
-
-func fileIDOf(fi fs.FileInfo) fileID {
-	return fileID{node: inode(fi), modified: fi.ModTime().UnixNano(), size: fi.Size()}
-}
-
-func (v *verified) add(d artifact.Digest, id fileID) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if _, ok := v.blobs[d]; !ok && len(v.blobs) >= v.max {
-		for other := range v.blobs { // evict an arbitrary entry; at worst it is verified again
-			delete(v.blobs, other)
-			break
+	dropPageCache(f)
+	in := s.blobReader(f, r.Size)
+	paced := readerFunc(func(p []byte) (int, error) {
+		n, err := in.Read(p)
+		if n > 0 {
+			if paceErr := pace(ctx, n); paceErr != nil {
+				return n, paceErr
+			}
 		}
-	}
-	v.blobs[d] = id
+		return n, err
+	})
+
+	bufSize := int(min(int64(chunkSize), r.Size+1))
+	return s.verifyFrom(ctx, f, bufio.NewReaderSize(paced, bufSize), r)
 }
 
-func (v *verified) forget(d artifact.Digest) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	delete(v.blobs, d)
+// digestAll reads r until EOF, and returns the digest and size of the data.
+func digestAll(ctx context.Context, r io.Reader) (artifact.Ref, error) {
+	h := sha256.New()
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+
+	n, err := io.CopyBuffer(h, readerFunc(func(p []byte) (int, error) {
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+		return r.Read(p)
+	}), buf[:])
+	return artifact.Ref{Digest: artifact.Digest(h.Sum(nil)), Size: n}, err
 }
 
-// begin starts or joins the verification of a file. It returns nil if the file is already verified.
-// If the second result is true, the caller must do the verification and then call [verified.end].
-func (v *verified) begin(d artifact.Digest, id fileID) (check *reading, mine bool) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
+type readerFunc func([]byte) (int, error)
 
-	if have, ok := v.blobs[d]; ok && have == id {
-		return nil, false
-	}
-	if check, ok := v.reads[d]; ok {
-		return check, false
-	}
-
-	check = &reading{file: id, done: make(chan struct{})}
-	v.reads[d] = check
-	return check, true
-}
-
-func (v *verified) end(d artifact.Digest, check *reading, err error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	check.err = err
-	close(check.done)
-	delete(v.reads, d)
-}
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // verifyOnce verifies an open blob, unless this process has already done so. The first caller reads
-// the file and ignores ctx, because concurrent callers need the result. Those wait for it until
-// their own context is cancelled.
+// the whole file even if its ctx is cancelled, because concurrent callers share the result. Each of
+// the other callers waits until the result is ready or its own ctx is cancelled.
 func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err error) {
 	fi, err := f.Stat()
 	if err != nil {
@@ -95,11 +82,11 @@ func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err
 	}
 
 	for {
-		check, mine := s.verified.begin(r.Digest, fileIDOf(fi))
+		check, started := s.verified.begin(r.Digest, fileIDOf(fi))
 		switch {
 		case check == nil:
 			return nil
-		case mine:
+		case started:
 			defer func() { s.verified.end(r.Digest, check, err) }()
 			return s.verify(context.Background(), f, r)
 		}
@@ -119,12 +106,12 @@ func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err
 // verify checks the digest of an open blob, and records the result. It does not change the file
 // offset.
 func (s *Store) verify(ctx context.Context, f *os.File, r artifact.Ref) error {
-	return s.verifyFrom(ctx, f, s.content(f, r.Size), r)
+	return s.verifyFrom(ctx, f, s.blobReader(f, r.Size), r)
 }
 
-// content returns a reader for up to size+1 bytes of f. The extra byte makes verification fail if
-// the file is too long.
-func (s *Store) content(f *os.File, size int64) io.Reader {
+// blobReader returns a reader for up to size+1 bytes of f. The extra byte makes verification fail
+// if the file is too long.
+func (s *Store) blobReader(f *os.File, size int64) io.Reader {
 	return io.NewSectionReader(s.disk.Blob(f), 0, size+1)
 }
 
@@ -151,9 +138,9 @@ func (s *Store) verifyFrom(ctx context.Context, f *os.File, in io.Reader, r arti
 	return fmt.Errorf("verify %v: the file is %v: %w", r, got, artifact.ErrDamaged)
 }
 
-// intact reports whether r is stored with the correct digest. If the second argument is true, it
-// reads the blob even if it was verified before.
-func (s *Store) intact(r artifact.Ref, again bool) bool {
+// isIntact reports whether r is stored with the correct digest. Pass [Store.verify] to read the
+// blob in any case, or [Store.verifyOnce] to trust an earlier verification.
+func (s *Store) isIntact(r artifact.Ref, verify func(context.Context, *os.File, artifact.Ref) error) bool {
 	if s.isAbsent(blobName(r.Digest)) { // fast path for the usual case; open is slower
 		return false
 	}
@@ -164,19 +151,16 @@ func (s *Store) intact(r artifact.Ref, again bool) bool {
 	}
 	defer f.Close()
 
-	if again {
-		return s.verify(context.Background(), f, r) == nil
-	}
-	return s.verifyOnce(context.Background(), f, r) == nil
+	return verify(context.Background(), f, r) == nil
 }
 
 // Doubt makes the next Open verify the blob again. A caller uses it after a failed read.
 func (s *Store) Doubt(d artifact.Digest) { s.verified.forget(d) }
 
-// CheckOf applies [artifact.CheckOf] to a stored blob. It reads the whole blob only if the first
-// bytes are inconclusive. It verifies the digest before refusing a blob, so that disk corruption is
-// reported as [artifact.ErrDamaged] instead. For a missing blob, the error matches
-// [io/fs.ErrNotExist].
+// CheckOf checks that a stored blob belongs to the manifest's version; see [artifact.CheckOf]. It
+// reads the whole blob only if the first bytes do not confirm the version. It verifies the digest
+// before refusing a blob, so that disk corruption is reported as [artifact.ErrDamaged] instead. For
+// a missing blob, the error matches [io/fs.ErrNotExist].
 func (s *Store) CheckOf(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
 	if k != artifact.Zip {
 		return artifact.CheckOf(ctx, nil, man, k)
@@ -189,9 +173,11 @@ func (s *Store) CheckOf(ctx context.Context, man artifact.Manifest, k artifact.K
 	defer f.Close()
 
 	head := make([]byte, min(artifact.HeadLen, man.Zip.Size))
-	if n, err := s.disk.Blob(f).ReadAt(head, 0); err != nil && err != io.EOF {
+	n, err := s.disk.Blob(f).ReadAt(head, 0)
+	if err != nil && err != io.EOF {
 		return fmt.Errorf("read the first bytes of %v: %v: %w", man.Zip, err, artifact.ErrDamaged)
-	} else if said, err := artifact.CheckZipHead(head[:n], man); said && err == nil {
+	}
+	if conclusive, err := artifact.CheckZipHead(head[:n], man); conclusive && err == nil {
 		return nil
 	}
 

@@ -240,7 +240,7 @@ func TestFirstOpensAreJoined(t *testing.T) {
 			left.Wait()
 			s.verified.end(ref.Digest, now, tt.verdict)
 			wg.Wait()
-			if len(s.verified.reads) > 0 {
+			if len(s.verified.running) > 0 {
 				t.Errorf("%s: a read never ends", tt.name)
 			}
 		})

@@ -15,7 +15,8 @@ import (
 	"modmirror/mirror/store"
 )
 
-// FromBucket names the bucket as the source of a blob. The gate checks it like a blob from a peer.
+// FromBucket is the source name of a blob that comes from the cluster's object store. The gate
+// checks such a blob as if it came from a peer.
 const FromBucket = "the bucket"
 
 // Admit verifies and stores a blob that a peer has pushed to this node, or that this node is
@@ -24,7 +25,8 @@ const FromBucket = "the bucket"
 //
 //	record    man has the sums of its record, and a committed tree head includes the record.
 //	          If the catalog knows the version, its sums must match instead. The record of a new
-//	          private version is in no log yet, so the module must be private on this node
+//	          private version cannot be proven yet, and is accepted only if this node's own
+//	          configuration lists the module as private
 //	download  size and SHA-256 match ref
 //	check     the zip is a valid module zip with the record's h1, or the go.mod has its sum
 //	store     the blob is durable, so this node may give an ack (see package upkeep)
@@ -33,7 +35,7 @@ const FromBucket = "the bucket"
 //
 // After a failed check, it logs the source, quarantines the bytes and returns artifact.ErrRefused.
 // It returns ErrUnavailable if the body is truncated or too slow, or the record cannot be proven
-// yet. It returns ErrStale if other bytes are committed.
+// yet. It returns ErrStale if the catalog already lists a different digest for this artifact.
 func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader, source string, pace Pacer) error {
 	// Fail early, so that the sender can ask another node.
@@ -43,16 +45,23 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 
 	// The calls that hold the admission slots may be stuck in disk I/O, so stop waiting for a slot
 	// if the store stops accepting writes.
-	waiting, cancel := g.WhileWriting(ctx)
+	waitCtx, cancel := g.WhileWriting(ctx)
 	defer cancel()
-	leave, err := g.admits.Take(waiting)
+	releaseSlot, err := g.admitSlots.Take(waitCtx)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer releaseSlot()
 
-	a := &admission{g: g, mv: man.Module, kind: k, ref: ref, source: source, pace: pace}
-	if err := a.prove(ctx, man); err != nil {
+	a := &admission{
+		gate:   g,
+		mv:     man.Module,
+		kind:   k,
+		ref:    ref,
+		source: source,
+		pace:   pace,
+	}
+	if err := a.checkManifest(ctx, man); err != nil {
 		return a.refuse(nil, err)
 	}
 
@@ -63,9 +72,10 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	// Even after the release, the garbage collector keeps the blob for another 24 hours.
 	defer release()
 
-	switch err := g.config.Store.DurableIntact(ctx, ref); {
-	case err == nil && a.known:
-		return g.Genuine(ctx, a.blob(), k)
+	err = g.config.Store.DurableIntact(ctx, ref)
+	switch {
+	case err == nil && a.inCatalog:
+		return g.Genuine(ctx, a.blobManifest(), k)
 	case err == nil:
 		if err := a.checkStored(ctx); err != nil {
 			return a.refuse(nil, err)
@@ -79,20 +89,20 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	}
 
 	start := time.Now()
-	d, err := g.config.Store.Create(ref.Size + 1)
+	draft, err := g.config.Store.Create(ref.Size + 1)
 	if err != nil {
 		return err
 	}
-	defer d.Discard()
-	if err := a.receiveTimed(ctx, d, body); err != nil {
-		return a.refuse(d, err)
+	defer draft.Discard()
+	if err := a.receiveTimed(ctx, draft, body); err != nil {
+		return a.refuse(draft, err)
 	}
 
-	if _, err := d.Commit(); err != nil {
+	if _, err := draft.Commit(); err != nil {
 		return err
 	}
-	g.config.Stored(ref.Digest, false)
-	a.stored(time.Since(start))
+	g.config.Stored(ref.Digest, storedFromPeer)
+	a.reportStored(time.Since(start))
 	return nil
 }
 
@@ -100,8 +110,14 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 // it when its disk is full.
 func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.Reader, source string) ([]byte, error) {
-	a := &admission{g: g, mv: man.Module, kind: k, ref: ref, source: source}
-	if err := a.prove(ctx, man); err != nil {
+	a := &admission{
+		gate:   g,
+		mv:     man.Module,
+		kind:   k,
+		ref:    ref,
+		source: source,
+	}
+	if err := a.checkManifest(ctx, man); err != nil {
 		return nil, a.refuse(nil, err)
 	}
 
@@ -120,24 +136,27 @@ func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind
 func (g *Gate) WhileWriting(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(g.config.Store.Writing(), func() { cancel(g.config.Store.Err()) })
-	return ctx, func() { stop(); cancel(context.Canceled) }
+	return ctx, func() {
+		stop()
+		cancel(context.Canceled)
+	}
 }
 
 // admission holds the state for receiving and verifying one blob from a peer or the bucket.
 type admission struct {
-	g      *Gate
-	mv     module.Version
-	kind   artifact.Kind
-	ref    artifact.Ref
-	source string
-	pace   Pacer
-	sums   artifact.Manifest // the verified record with the expected go.sum hashes
-	known  bool              // whether the catalog already lists this blob for this version
+	gate      *Gate
+	mv        module.Version
+	kind      artifact.Kind
+	ref       artifact.Ref
+	source    string
+	pace      Pacer
+	expected  artifact.Manifest // the verified record with the expected go.sum hashes
+	inCatalog bool              // whether the catalog already lists this blob for this version
 }
 
-// blob returns a manifest that refers only to the blob being admitted.
-func (a *admission) blob() artifact.Manifest {
-	man := withoutParts(a.sums)
+// blobManifest returns a manifest that refers only to the blob being admitted.
+func (a *admission) blobManifest() artifact.Manifest {
+	man := withoutArtifacts(a.expected)
 	if a.kind == artifact.Zip {
 		man.Zip = a.ref
 	} else {
@@ -149,70 +168,71 @@ func (a *admission) blob() artifact.Manifest {
 // checkStored verifies that a blob that is already on disk belongs to this version. This is
 // necessary because it may have been stored for a different module.
 func (a *admission) checkStored(ctx context.Context) error {
-	leave, err := a.g.config.Checks.Take(ctx)
+	release, err := a.gate.config.Checks.Take(ctx)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
 
-	f, err := a.g.config.Store.OpenContext(ctx, a.ref)
+	f, err := a.gate.config.Store.OpenContext(ctx, a.ref)
 	if err != nil {
 		return artifact.NotAbsent(err)
 	}
 	defer f.Close()
 
 	if a.kind == artifact.Mod {
-		return artifact.CheckOf(ctx, f, a.blob(), a.kind)
+		return artifact.CheckOf(ctx, f, a.blobManifest(), a.kind)
 	}
 	sums, err := artifact.CheckZip(ctx, f, a.ref.Size, a.mv)
 	if err != nil {
 		return err
 	}
-	return compareSums(sums, a.sums)
+	return compareSums(sums, a.expected)
 }
 
-// prove validates the sender's manifest and the blob's size before the blob is read. It sets a.sums
-// and a.known.
-func (a *admission) prove(ctx context.Context, man artifact.Manifest) error {
-	blob := a.kind == artifact.Zip || a.kind == artifact.Mod && a.ref.Size > artifact.MaxInline
-	if !blob || a.ref.Size < 0 || a.ref.Size > a.kind.Limit() {
+// checkManifest validates the sender's manifest and the blob's size before the blob is read. It
+// sets a.expected and a.inCatalog.
+func (a *admission) checkManifest(ctx context.Context, man artifact.Manifest) error {
+	isBlob := a.kind == artifact.Zip || a.kind == artifact.Mod && a.ref.Size > artifact.MaxInline
+	if !isBlob || a.ref.Size < 0 || a.ref.Size > a.kind.Limit() {
 		return fmt.Errorf("a %s of %d bytes is no blob: %w", a.kind, a.ref.Size, artifact.ErrRefused)
 	}
 	if err := man.Validate(); err != nil {
 		return fmt.Errorf("manifest: %w: %w", err, artifact.ErrRefused)
 	}
 
-	have, err := a.g.config.Catalog.Manifest(ctx, man.Module)
+	current, err := a.gate.config.Catalog.Manifest(ctx, man.Module)
 	if err != nil && !artifact.IsAbsent(err) {
 		return fmt.Errorf("%s: catalog: %w", man.Module, err)
 	}
 
-	a.sums = man
-	if have.Record.IsZero() {
-		return a.g.proven(ctx, man)
+	a.expected = man
+	if current.Record.IsZero() {
+		return a.gate.proveRecord(ctx, man)
 	}
 
-	if have.ZipSum != man.ZipSum || have.ModSum != man.ModSum {
+	if current.ZipSum != man.ZipSum || current.ModSum != man.ModSum {
 		return fmt.Errorf("manifest: committed zip %s and go.mod %s, not zip %s and go.mod %s: %w",
-			have.ZipSum, have.ModSum, man.ZipSum, man.ModSum, artifact.ErrConflict)
+			current.ZipSum, current.ModSum, man.ZipSum, man.ModSum, artifact.ErrConflict)
 	}
-	committed := have.Ref(a.kind)
+	committed := current.Ref(a.kind)
 	if !committed.IsZero() && committed != a.ref {
 		return fmt.Errorf("%v is committed already, not %v: %w", committed, a.ref, artifact.ErrStale)
 	}
-	a.known = !committed.IsZero()
+	a.inCatalog = !committed.IsZero()
 	return nil
 }
 
-// proven returns nil if a tree head known to this node includes the manifest's record.
-func (g *Gate) proven(ctx context.Context, man artifact.Manifest) error {
+// proveRecord returns nil if a tree head known to this node includes the manifest's record.
+func (g *Gate) proveRecord(ctx context.Context, man artifact.Manifest) error {
 	if g.config.Prover == nil {
 		return fmt.Errorf("this node cannot check records: %w", artifact.ErrUnavailable)
 	}
-	// No public checksum database confirms a record in the cluster's own log. Accept one only for a
-	// private module, or a peer could make up the hashes of any public module.
+	// No public checksum database confirms a record in the cluster's own log. Accept such a record
+	// only for a private module. Otherwise a peer could make up the hashes of any public module.
 	if man.Record.IsOwn() && !g.isPrivate(man.Module.Path) {
-		return fmt.Errorf("no entry of this node's configuration says that the module is private; give all nodes the same entries: %w", artifact.ErrUnavailable)
+		return fmt.Errorf("no entry of this node's configuration says that the module is private; give all nodes the same entries: %w",
+			artifact.ErrUnavailable)
 	}
 	if err := g.config.Prover.Proven(ctx, man); err != nil {
 		return fmt.Errorf("record: %w", artifact.NotAbsent(err))
@@ -230,7 +250,7 @@ func (a *admission) receiveTimed(ctx context.Context, d *store.Draft, body io.Re
 // receive reads the bytes from body into d, and checks them.
 func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader) error {
 	// One extra byte reveals a body that is too long.
-	if err := download(d, io.LimitReader(body, a.ref.Size+1), -1, a.kind); err != nil {
+	if err := download(d, io.LimitReader(body, a.ref.Size+1), unknownSize, a.kind); err != nil {
 		return err
 	}
 	if d.Size() < a.ref.Size {
@@ -242,50 +262,60 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 
 	var err error
 	if a.kind == artifact.Zip {
-		err = a.g.checkZip(ctx, d, a.sums)
+		err = a.gate.checkZip(ctx, d, a.expected)
 	} else {
-		_, err = checkMod(d, a.sums)
+		_, err = checkMod(d, a.expected)
 	}
-	if a.known && artifact.IsRefusal(err) {
+	if a.inCatalog && artifact.IsRefusal(err) {
 		// The bytes match the committed digest but not the record. So the sender is not at fault:
 		// the cluster has committed the wrong digest.
-		err = &forged{a.ref, err}
-		a.g.forgeries.add(a.blob(), a.kind, err)
+		err = &forgedError{ref: a.ref, cause: err}
+		a.gate.forgeries.add(a.blobManifest(), a.kind, err)
 	}
 	return err
 }
 
-// refuse adds the source to err. If the source is at fault, it raises the alarm and quarantines d,
-// which may be nil.
-func (a *admission) refuse(d *store.Draft, err error) error {
+// refuse adds the sender's name to err. If the sender is at fault, refuse also reports a
+// verification failure and quarantines the draft, which is nil if no data has been received.
+func (a *admission) refuse(draft *store.Draft, err error) error {
 	from, reason := "peer "+a.source, FailPeer
 	if a.source == FromBucket {
 		from, reason = a.source, FailBucket
 	}
 	err = fmt.Errorf("%s %s: from %s: %w", a.mv, a.kind, from, err)
-	if !artifact.IsRefusal(err) || errors.Is(err, artifact.ErrConflict) && a.sums.Record.IsOwn() {
-		// The sender is not at fault. If two nodes computed different hashes for a private version,
-		// the one whose commit fails reports that.
+
+	// If two nodes computed different hashes for a private version, the sender is not at fault. The
+	// node whose commit fails reports the conflict.
+	privateConflict := errors.Is(err, artifact.ErrConflict) && a.expected.Record.IsOwn()
+	if !artifact.IsRefusal(err) || privateConflict {
 		return err
 	}
 
 	e := Event{Module: a.mv, Kind: a.kind, Source: a.source, Bytes: a.ref.Size}
-	a.g.config.Reporter.Alarm(reason, reason, err, e, "digest", a.ref.Digest)
+	a.gate.config.Reporter.Alarm(reason, reason, err, e, "digest", a.ref.Digest)
 
-	if d == nil || d.Size() == 0 {
+	if draft == nil || draft.Size() == 0 {
 		return err
 	}
-	if qerr := d.Quarantine(err.Error()); qerr != nil {
-		a.g.log.Warn("cannot quarantine the bytes from a peer", append(e.attrs(), "digest", a.ref.Digest, "err", qerr)...)
+	if quarantineErr := draft.Quarantine(err.Error()); quarantineErr != nil {
+		a.gate.log.Warn("cannot quarantine the bytes from a peer",
+			append(e.attrs(), "digest", a.ref.Digest, "err", quarantineErr)...)
 	}
 	return err
 }
 
-// stored reports the stored blob in the metrics and as an event.
-func (a *admission) stored(took time.Duration) {
+// reportStored reports the stored blob in the metrics and as an event.
+func (a *admission) reportStored(took time.Duration) {
 	if a.source != FromBucket {
-		a.g.peerBytes.Add(float64(a.ref.Size))
+		a.gate.peerBytes.Add(float64(a.ref.Size))
 	}
-	e := Event{What: Stored, Module: a.mv, Kind: a.kind, Bytes: a.ref.Size, Took: took, Source: a.source}
-	a.g.config.Reporter.Happened(e, nil)
+	e := Event{
+		What:   Stored,
+		Module: a.mv,
+		Kind:   a.kind,
+		Bytes:  a.ref.Size,
+		Took:   took,
+		Source: a.source,
+	}
+	a.gate.config.Reporter.Happened(e, nil)
 }

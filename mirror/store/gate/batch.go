@@ -11,20 +11,28 @@ import (
 // Batch stores blobs from one peer together, so that they share the fsyncs of directories. Each
 // blob gets the same checks as in [Gate.Admit].
 type Batch struct {
-	g          *Gate
+	gate       *Gate
 	source     string
 	drafts     []*store.Draft
 	admissions []*admission // admissions[i] describes drafts[i]
 }
 
 // NewBatch returns an empty Batch for blobs from the named peer. The caller must call Commit.
-func (g *Gate) NewBatch(source string) *Batch { return &Batch{g: g, source: source} }
+func (g *Gate) NewBatch(source string) *Batch { return &Batch{gate: g, source: source} }
 
 // Add verifies a blob against its manifest, and keeps it for Commit. The manifest is trusted, so it
 // must come from this node's catalog.
 func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind, body io.Reader) error {
-	a := &admission{g: b.g, mv: man.Module, kind: k, ref: man.Ref(k), source: b.source, sums: man, known: true}
-	d, err := b.g.config.Store.Create(a.ref.Size)
+	a := &admission{
+		gate:      b.gate,
+		mv:        man.Module,
+		kind:      k,
+		ref:       man.Ref(k),
+		source:    b.source,
+		expected:  man,
+		inCatalog: true,
+	}
+	d, err := b.gate.config.Store.Create(a.ref.Size)
 	if err != nil {
 		return err
 	}
@@ -41,10 +49,10 @@ func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 // Commit stores the blobs. It returns one error for each added blob; nil means that the blob is
 // durable.
 func (b *Batch) Commit() []error {
-	errs := b.g.config.Store.CommitAll(b.drafts)
+	errs := b.gate.config.Store.CommitAll(b.drafts)
 	for i, err := range errs {
 		if err == nil {
-			b.admissions[i].stored(0)
+			b.admissions[i].reportStored(0) // the blobs of a batch are not timed individually
 		}
 	}
 	return errs

@@ -25,16 +25,18 @@ const (
 	Failed  What = "failed"  // a source of private modules failed
 )
 
-// Event tells the health page what happened to an artifact on this node. Unknown fields are zero.
+// Event records that an artifact was stored, refused, damaged or repaired on this node, or that its
+// source failed. The health page shows these events. Fields whose value is unknown are zero.
 type Event struct {
 	What What
-	// Module is zero for a private module. Otherwise its Version may be empty.
+	// Module is zero for a private module, whose name must not be shown. For a public module, the
+	// Version is empty if unknown.
 	Module module.Version
 	Kind   artifact.Kind
 	Bytes  int64
 	Took   time.Duration
-	Source string // the upstream or node that sent it
-	Reason string // why it was refused, or is damaged
+	Source string // the upstream or node that sent the artifact
+	Reason string // why the artifact was refused, or how it is damaged
 }
 
 func (e Event) attrs() (out []any) {
@@ -96,7 +98,9 @@ func (r *Reporter) Happened(e Event, err error) {
 // Alarm counts, logs and reports a failed check. id identifies the request that caused it.
 func (r *Reporter) Alarm(id string, reason string, err error, e Event, attrs ...any) {
 	r.Failures.WithLabelValues(reason).Inc()
-	r.Log.Error("verification failed", slices.Concat(e.attrs(), attrs, []any{"reason", reason, "err", err, "id", id})...)
+	attrs = slices.Concat(e.attrs(), attrs, []any{"reason", reason, "err", err, "id", id})
+	r.Log.Error("verification failed", attrs...)
+
 	e.What = Refused
 	r.Happened(e, err)
 }

@@ -12,90 +12,98 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A malicious node can invent acks, and so make the cluster commit the digest of another version's
-// zip. Such a blob is forged. So every open of a blob checks that it belongs to the requested
-// version (artifact.CheckOf), which needs no state and also finds old forgeries. A forged blob is
+// Peers verify a blob before they acknowledge it. But a malicious node can invent these
+// acknowledgements, and so make the cluster commit, say, the digest of the zip of v1.0.0 for
+// v1.1.0. We then call the blob of v1.1.0 forged.
+//
+// To detect this, the gate checks that a blob belongs to the requested version whenever it opens
+// the blob (see artifact.CheckOf). The check needs no saved state, so it also finds old forgeries.
+// A forged blob is
 //
 //	refused    with 403 for this version, and still served for its real version
 //	reported   once per process, as a failed check
 //	missing    for this version, so the node does not report that it has all blobs
 //
-// It is checked again daily. Peers and the upstream are not asked: no other bytes have that
-// digest.
+// Package upkeep checks a forged blob again daily. Downloading it again would not help, because any
+// copy with the committed digest has the same wrong contents.
 
-// forged means that the blob committed for a version does not belong to that version.
-type forged struct {
-	ref artifact.Ref
-	why error
+// forgedError means that the blob committed for a version does not belong to that version.
+type forgedError struct {
+	ref   artifact.Ref
+	cause error
 }
 
-func (e *forged) Error() string {
-	return fmt.Sprintf("the cluster has committed %v for it, which is not what its record says: %v", e.ref, e.why)
+func (e *forgedError) Error() string {
+	return fmt.Sprintf("the cluster has committed %v for it, which is not what its record says: %v", e.ref, e.cause)
 }
-func (e *forged) Unwrap() error { return artifact.ErrRefused }
+func (e *forgedError) Unwrap() error { return artifact.ErrRefused }
 
 // IsForged reports whether err says that a blob is forged. No source can repair such a blob.
 func IsForged(err error) bool {
-	var f *forged
+	var f *forgedError
 	return errors.As(err, &f)
 }
 
-// forgeries caches the blobs that were found not to belong to their version. Entries never expire,
-// because the contents for a given digest cannot change.
-type forgeries struct {
-	mu  sync.RWMutex
-	all map[forgery]error // guarded by mu; the values have type *forged
+// forgeryCache caches the blobs that were found not to belong to their version. Entries never
+// expire, because the contents for a given digest cannot change.
+type forgeryCache struct {
+	mu   sync.RWMutex
+	errs map[forgeryKey]error // guarded by mu; the values have type *forgedError
 }
 
-type forgery struct {
+type forgeryKey struct {
 	module module.Version
 	kind   artifact.Kind
 	digest artifact.Digest
 }
 
+func forgeryKeyOf(man artifact.Manifest, k artifact.Kind) forgeryKey {
+	return forgeryKey{module: man.Module, kind: k, digest: man.Ref(k).Digest}
+}
+
 // maxForgeries limits the number of cached forgeries. Any others are checked again on each request.
 const maxForgeries = 1 << 12
 
-func (fs *forgeries) of(man artifact.Manifest, k artifact.Kind) error {
+func (fs *forgeryCache) lookup(man artifact.Manifest, k artifact.Kind) error {
 	fs.mu.RLock()
 	defer fs.mu.RUnlock()
-	return fs.all[forgery{man.Module, k, man.Ref(k).Digest}]
+	return fs.errs[forgeryKeyOf(man, k)]
 }
 
 // add adds a forgery, and reports whether it is new.
-func (fs *forgeries) add(man artifact.Manifest, k artifact.Kind, err error) bool {
+func (fs *forgeryCache) add(man artifact.Manifest, k artifact.Kind, err error) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 
-	key := forgery{man.Module, k, man.Ref(k).Digest}
-	if fs.all[key] != nil || len(fs.all) >= maxForgeries {
+	key := forgeryKeyOf(man, k)
+	if fs.errs[key] != nil || len(fs.errs) >= maxForgeries {
 		return false
 	}
 
-	if fs.all == nil {
-		fs.all = map[forgery]error{}
+	if fs.errs == nil {
+		fs.errs = map[forgeryKey]error{}
 	}
-	fs.all[key] = err
+	fs.errs[key] = err
 	return true
 }
 
 // Genuine returns nil if the stored blob of kind k really belongs to the manifest's version.
-// Otherwise it raises the alarm and returns an error that satisfies [IsForged]. If the blob is
+// Otherwise it reports the forgery and returns an error that satisfies [IsForged]. If the blob is
 // damaged, it returns artifact.ErrDamaged.
 func (g *Gate) Genuine(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
-	if err := g.forgeries.of(man, k); err != nil {
+	if err := g.forgeries.lookup(man, k); err != nil {
 		return err
 	}
 
-	why := g.config.Store.CheckOf(ctx, man, k)
-	if !errors.Is(why, artifact.ErrRefused) {
-		return why
+	checkErr := g.config.Store.CheckOf(ctx, man, k)
+	if !errors.Is(checkErr, artifact.ErrRefused) {
+		return checkErr
 	}
 
-	err := &forged{man.Ref(k), why}
+	err := &forgedError{ref: man.Ref(k), cause: checkErr}
 	if g.forgeries.add(man, k, err) {
 		e := Event{Module: man.Module, Kind: k, Bytes: man.Ref(k).Size}
-		g.config.Reporter.Alarm("committed", reasonOf(why), err, e, "digest", man.Ref(k).Digest)
+		g.config.Reporter.Alarm("committed", reasonOf(checkErr), err, e, "digest", man.Ref(k).Digest)
 		g.config.Forged(man, k)
 	}
 	return err
@@ -103,7 +111,7 @@ func (g *Gate) Genuine(ctx context.Context, man artifact.Manifest, k artifact.Ki
 
 // Open opens the manifest's blob of kind k. It fails if the blob is forged.
 func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind) (*os.File, error) {
-	if err := g.forgeries.of(man, k); err != nil {
+	if err := g.forgeries.lookup(man, k); err != nil {
 		return nil, err
 	}
 
@@ -112,7 +120,8 @@ func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind)
 		return f, err
 	}
 
-	_ = f.Close() // it was only read
+	// The check has failed. Find out whether the blob is forged or merely damaged.
+	_ = f.Close() // closing a read-only file cannot lose data
 	if err := artifact.NotAbsent(g.Genuine(ctx, man, k)); err != nil {
 		return nil, err
 	}
@@ -122,5 +131,5 @@ func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind)
 // IsKnownForgery reports whether this process has already found the manifest's blob of kind k to be
 // forged.
 func (g *Gate) IsKnownForgery(man artifact.Manifest, k artifact.Kind) bool {
-	return g.forgeries.of(man, k) != nil
+	return g.forgeries.lookup(man, k) != nil
 }

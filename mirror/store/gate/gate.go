@@ -12,9 +12,9 @@
 //	5 spread     copy to voters, during steps 3 and 4    the same, also on peers, which check it too
 //	6 publish    commit the manifest                     a published artifact
 //
-// So an artifact is complete or absent. The next request repeats the missing steps, and there is
-// no repair code. The hashes are known before a zip is downloaded. An info or go.mod is fetched
-// during step 1 (early.go), and never causes the download of a zip.
+// So an artifact is either fully published or absent. A crash needs no recovery, because the next
+// request repeats the missing steps. The hashes are known before a zip is downloaded. An info or
+// go.mod is fetched during step 1 (early.go), and never causes the download of a zip.
 //
 // No checksum database knows a private version. Its first ingest fetches go.mod, info and zip
 // together, and computes the record after step 3 (private.go). One command publishes all of them.
@@ -23,8 +23,8 @@
 // Two nodes may accept different bytes, such as an info with another time, or a repacked zip with
 // the same h1. The catalog keeps the first. Without a quorum, Ingest returns an [UncommittedError]
 // with the verified artifact. The caller can serve it, and call [Gate.Publish] later. Private
-// artifacts are never returned that way, because two halves of a cluster could serve different
-// bytes.
+// artifacts are never returned that way, because no checksum database fixes their hashes. The two
+// sides of a network partition could otherwise serve different contents.
 package gate
 
 import (
@@ -48,9 +48,9 @@ import (
 type Catalog interface {
 	// Manifest returns the manifest of m, or an error that matches [io/fs.ErrNotExist].
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
-	// Publish commits p, and returns the merged manifest once this node has applied it. Parts that
-	// were published earlier win. An error matches artifact.ErrConflict, ErrRefused or
-	// ErrUnavailable.
+	// Publish commits p, and returns the merged manifest once this node has applied it. Artifacts
+	// that were published earlier are not replaced. An error matches artifact.ErrConflict,
+	// ErrRefused or ErrUnavailable.
 	Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error)
 }
 
@@ -96,14 +96,14 @@ type Config struct {
 	// If Prover is nil, Admit accepts blobs only for versions that are already in the catalog.
 	Prover Prover
 
-	// Private lists the private modules. The cluster computes the checksums of those that it
-	// serves. If it is nil, all modules are public.
+	// Private lists the private modules. For the private modules that the mirror serves, the gate
+	// computes the checksums itself. If Private is nil, all modules are public.
 	Private *private.List
-	// Sums is set if the upstream is a centre. The checksums of private versions then come from the
-	// centre instead of being computed here; see signed.go.
+	// Sums is set if the upstream is a centre, that is, the company's main mirror. The checksums of
+	// private versions then come from the centre instead of being computed here; see signed.go.
 	Sums Sums
-	// If Replaces is true, a zip that the upstream has repacked since its publication raises no
-	// alarm. The caller gets [ErrOtherBytes], and must handle it.
+	// Replaces is true if the caller handles zips that the upstream has repacked since they were
+	// published. Ingest then returns [ErrOtherBytes] instead of reporting a verification failure.
 	Replaces bool
 
 	// CheckSpace returns artifact.ErrNoSpace if the given number of bytes would not fit on the
@@ -131,26 +131,33 @@ type Config struct {
 	Step     func(step string)     // called after each step, for tests; may be nil
 }
 
+// Values for the fromUpstream argument of [Config.Stored]. An import counts as an upstream, and the
+// bucket as a peer.
+const (
+	storedFromUpstream = true
+	storedFromPeer     = false
+)
+
 // Gate verifies and stores artifacts. It is safe for concurrent use.
 type Gate struct {
-	config    Config
-	log       *slog.Logger
-	stages    stages
-	peerBytes prometheus.Counter
-	admits    task.Semaphore
-	forgeries forgeries
+	config     Config
+	log        *slog.Logger
+	stages     stages
+	peerBytes  prometheus.Counter
+	admitSlots task.Semaphore
+	forgeries  forgeryCache
 }
 
 // New returns a Gate.
 func New(c Config) (*Gate, error) {
-	g := &Gate{config: c, log: c.Log, admits: make(task.Semaphore, c.Admissions)}
-	if err := g.register(c.Metrics); err != nil {
+	g := &Gate{config: c, log: c.Log, admitSlots: make(task.Semaphore, c.Admissions)}
+	if err := g.registerMetrics(c.Metrics); err != nil {
 		return nil, fmt.Errorf("gate: %w", err)
 	}
 	return g, nil
 }
 
-func (g *Gate) reached(step string) {
+func (g *Gate) stepDone(step string) {
 	if g.config.Step != nil {
 		g.config.Step(step)
 	}

@@ -33,17 +33,19 @@ func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error 
 	// Drop all other entries, because the zip may also contain a directory named go.mod.
 	z.File = slices.DeleteFunc(z.File, func(f *zip.File) bool { return f.Name != name })
 	inZip := len(z.File) > 0
-	whole := fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(mv.Path))
+	want := fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(mv.Path))
 	if inZip {
-		if whole, err = fs.ReadFile(z, name); err != nil {
+		if want, err = fs.ReadFile(z, name); err != nil {
 			return err
 		}
 	}
 
-	whole, mod = bytes.ReplaceAll(whole, []byte("\r"), nil), bytes.ReplaceAll(mod, []byte("\r"), nil)
+	want = bytes.ReplaceAll(want, []byte("\r"), nil)
+	mod = bytes.ReplaceAll(mod, []byte("\r"), nil)
 	switch {
-	case bytes.Equal(whole, mod):
-	case bytes.HasPrefix(whole, bytes.TrimRight(mod, "\x00")):
+	case bytes.Equal(want, mod):
+		return nil
+	case bytes.HasPrefix(want, bytes.TrimRight(mod, "\x00")):
 		return ErrModCutShort
 	case inZip:
 		return ErrModDiffers

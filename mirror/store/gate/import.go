@@ -38,7 +38,7 @@ func (o Offer) body(k artifact.Kind) (io.Reader, int64) {
 	return nil, 0
 }
 
-// importSource names an import in logs and events.
+// importSource is the source name of imported files in logs and events.
 const importSource = "import"
 
 // ImportRecord returns a manifest that contains only the version's record, which it looks up if
@@ -47,12 +47,12 @@ const importSource = "import"
 // If the checksum database does not know a public version, ImportRecord returns
 // artifact.ErrUnrecorded at once. Imported versions are not fresh releases, so waiting for the
 // database to catch up would not help.
-func (g *Gate) ImportRecord(ctx context.Context, have artifact.Manifest) (artifact.Manifest, error) {
-	if !have.Record.IsZero() || g.isPrivate(have.Module.Path) {
-		return withoutParts(have), nil
+func (g *Gate) ImportRecord(ctx context.Context, current artifact.Manifest) (artifact.Manifest, error) {
+	if !current.Record.IsZero() || g.isPrivate(current.Module.Path) {
+		return withoutArtifacts(current), nil
 	}
 
-	man, err := g.lookUp(ctx, have.Module, importSource)
+	man, err := g.lookUp(ctx, current.Module, importSource)
 	if artifact.IsAbsent(err) {
 		err = artifact.ErrUnrecorded
 	}
@@ -60,8 +60,8 @@ func (g *Gate) ImportRecord(ctx context.Context, have artifact.Manifest) (artifa
 }
 
 // Import imports a single version by calling [Gate.Stage] and then [Gate.PublishStaged].
-func (g *Gate) Import(ctx context.Context, have artifact.Manifest, o Offer) error {
-	s, err := g.Stage(ctx, have, o)
+func (g *Gate) Import(ctx context.Context, current artifact.Manifest, o Offer) error {
+	s, err := g.Stage(ctx, current, o)
 	if err != nil {
 		return err
 	}
@@ -72,26 +72,34 @@ func (g *Gate) Import(ctx context.Context, have artifact.Manifest, o Offer) erro
 }
 
 // Stage verifies the offered files that the current manifest lacks, and puts their blobs into the
-// store. The caller must release the result. A file that fails verification causes no alarm or
-// quarantine, because the operator sees the error and still has the original.
-func (g *Gate) Stage(ctx context.Context, have artifact.Manifest, o Offer) (*Staged, error) {
+// store. The caller must release the result. A file that fails verification is neither reported nor
+// quarantined, because the operator sees the error and still has the original.
+func (g *Gate) Stage(ctx context.Context, current artifact.Manifest, offer Offer) (*Staged, error) {
 	s := &Staged{start: time.Now()}
-	man, err := g.ImportRecord(ctx, have)
+	man, err := g.ImportRecord(ctx, current)
 	if err != nil {
 		return nil, err
 	}
-	if man.Record.IsZero() && (o.Mod == nil || o.Zip == nil) {
+	if man.Record.IsZero() && (offer.Mod == nil || offer.Zip == nil) {
 		return nil, fmt.Errorf("a private version needs its go.mod and its zip: %w", artifact.ErrBadRequest)
 	}
 
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		body, size := o.body(k)
-		if body == nil || !have.Ref(k).IsZero() {
+		body, size := offer.body(k)
+		if body == nil || !current.Ref(k).IsZero() {
 			continue
 		}
 
-		in := &intake{g: g, kind: k, man: man, id: importSource, mute: true, local: true, staged: true}
-		in.modSum = func(context.Context) (string, error) { return artifact.ModSum(o.Mod), nil }
+		in := &intake{
+			gate:      g,
+			kind:      k,
+			man:       man,
+			requestID: importSource,
+			quiet:     true,
+			noSpread:  true,
+			staged:    true,
+		}
+		in.modSum = func(context.Context) (string, error) { return artifact.ModSum(offer.Mod), nil }
 		s.parts = append(s.parts, in)
 		if err := in.accept(ctx, body, size, importSource); err != nil {
 			s.Release()
@@ -103,8 +111,8 @@ func (g *Gate) Stage(ctx context.Context, have artifact.Manifest, o Offer) (*Sta
 
 // importError rewords the error for an imported file, so that it does not blame an upstream.
 func importError(k artifact.Kind, err error) error {
-	if m, ok := errors.AsType[*mismatch](err); ok {
-		return fmt.Errorf("the %s has %s, and %s has %s: %w", m.line, m.got, m.by, m.want, artifact.ErrRefused)
+	if m, ok := errors.AsType[*mismatchError](err); ok {
+		return fmt.Errorf("the %s has %s, and %s has %s: %w", m.line, m.got, m.wantFrom, m.want, artifact.ErrRefused)
 	}
 	return fmt.Errorf("%s: %w", k, err)
 }

@@ -25,7 +25,7 @@ var stageNames = [numStage]string{"record", "download", "check", "store", "publi
 // stages holds one duration histogram for each stage.
 type stages [numStage]prometheus.Observer
 
-func (g *Gate) register(reg prometheus.Registerer) error {
+func (g *Gate) registerMetrics(reg prometheus.Registerer) error {
 	var set metric.Set
 	seconds := set.HistogramVec("modmirror_mirror_ingest_seconds", "Time of each stage of an ingest.",
 		[]float64{.001, .005, .02, .1, .5, 2, 10, 60, 300}, "stage")
@@ -37,10 +37,10 @@ func (g *Gate) register(reg prometheus.Registerer) error {
 	return set.Register(reg)
 }
 
-// done records the duration of a stage. It returns the current time, for use as the start of the
+// observe records the duration of a stage. It returns the current time, for use as the start of the
 // next stage.
-func (s *stages) done(of stage, start time.Time) time.Time {
+func (s *stages) observe(finished stage, start time.Time) time.Time {
 	now := time.Now()
-	s[of].Observe(now.Sub(start).Seconds())
+	s[finished].Observe(now.Sub(start).Seconds())
 	return now
 }

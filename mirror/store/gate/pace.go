@@ -16,20 +16,20 @@ func Paced(ctx context.Context, body io.Reader, pace Pacer) io.Reader {
 	if pace == nil {
 		return body
 	}
-	return &paced{ctx, body, pace}
+	return &pacedReader{ctx: ctx, r: body, pace: pace}
 }
 
-type paced struct {
+type pacedReader struct {
 	ctx  context.Context
 	r    io.Reader
 	pace Pacer
 }
 
-func (p *paced) Read(b []byte) (int, error) {
+func (p *pacedReader) Read(b []byte) (int, error) {
 	n, err := p.r.Read(b[:min(len(b), PaceStep)])
 	if n > 0 {
-		if perr := p.pace(p.ctx, n); perr != nil {
-			return n, perr
+		if paceErr := p.pace(p.ctx, n); paceErr != nil {
+			return n, paceErr
 		}
 	}
 	return n, err

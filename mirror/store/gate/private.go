@@ -30,22 +30,31 @@ func (g *Gate) isPrivate(modulePath string) bool {
 var errEntryChanged = fmt.Errorf("the module's private entry changed during the fetch; try again: %w",
 	artifact.ErrUnavailable)
 
-// ingestPrivate ingests a whole private version that has no record. If other sums were committed
-// first, it raises the alarm and returns artifact.ErrConflict. A version that cannot have a zip is
-// committed without one, and the error satisfies artifact.IsNoZip.
+// ingestPrivate ingests all artifacts of a private version that has no record yet. If another node
+// has committed different hashes first, it reports the conflict and returns artifact.ErrConflict.
+// If no valid zip can be built for the version, ingestPrivate commits the other artifacts, and
+// returns their manifest together with an error that satisfies artifact.IsNoZip.
 func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, pace Pacer) (artifact.Manifest, error) {
 	start := time.Now()
-	part := func(k artifact.Kind) *intake {
-		return &intake{g: g, kind: k, man: artifact.Manifest{Module: mv}, id: id, pace: pace}
+	newIntake := func(k artifact.Kind) *intake {
+		return &intake{
+			gate:      g,
+			kind:      k,
+			man:       artifact.Manifest{Module: mv},
+			requestID: id,
+			pace:      pace,
+		}
 	}
-	zip, mod, info := part(artifact.Zip), part(artifact.Mod), part(artifact.Info)
+	zip := newIntake(artifact.Zip)
+	mod := newIntake(artifact.Mod)
+	info := newIntake(artifact.Info)
 	for _, in := range []*intake{zip, mod, info} {
 		defer in.unreserve()
 		defer in.endSpread()
 	}
 
-	zip.with = []*intake{mod}
-	noZip, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
+	zip.siblings = []*intake{mod}
+	noZipErr, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
 	if err != nil {
 		err = artifact.ExplainTimeout(ctx, g.log, "the source of this module", err)
 		if errors.Is(err, artifact.ErrRefused) {
@@ -59,9 +68,10 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		return artifact.Manifest{}, errEntryChanged
 	}
 
-	first := zip
-	if noZip != nil {
-		first = mod
+	// One intake publishes all the artifacts in a single commit.
+	publisher := zip
+	if noZipErr != nil {
+		publisher = mod
 		record := artifact.NewOwnRecord(mv, artifact.NoZipSum, artifact.ModSumOf(mod.ref.Digest))
 		if zip.man, err = artifact.NewManifest(mv, record); err != nil {
 			return artifact.Manifest{}, err
@@ -75,49 +85,49 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		}
 	}
 	if !info.ref.IsZero() {
-		first.with = append(first.with, info)
+		publisher.siblings = append(publisher.siblings, info)
 	}
 
-	won, err := first.publish(ctx)
+	published, err := publisher.publish(ctx)
 	if err != nil {
 		return artifact.Manifest{}, err
 	}
-	for _, in := range append(first.with, first) {
-		if won.Ref(in.kind) == in.ref {
-			in.stored(start)
+	for _, in := range append(publisher.siblings, publisher) {
+		if published.Ref(in.kind) == in.ref {
+			in.reportStored(start)
 		}
 	}
-	return won, noZip
+	return published, noZipErr
 }
 
 // fetchPrivate fetches the three artifacts concurrently, and stores the computed record in zip.man.
 // If the zip or go.mod fails, all fetches are canceled. If the info is missing, or lags more than
-// graceTime behind the others, it is left for a later request. A non-nil noZip explains why the
+// graceTime behind the others, it is left for a later request. A non-nil noZipErr explains why the
 // version cannot have a zip.
-func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip, err error) {
-	asking, cancel := context.WithCancel(ctx)
-	defer cancel()
+func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZipErr, err error) {
+	infoCtx, cancelInfo := context.WithCancel(ctx)
+	defer cancelInfo()
 	infoDone := make(chan error, 1)
-	go func() { infoDone <- info.fetch(ctx, asking) }()
+	go func() { infoDone <- info.fetch(ctx, infoCtx) }()
 
-	all, fetching := errgroup.WithContext(ctx)
-	summed := make(chan struct{}) // closed when the hash of the go.mod is known
+	group, groupCtx := errgroup.WithContext(ctx)
+	modDone := make(chan struct{}) // closed when the hash of the go.mod is known
 	zip.modSum = func(ctx context.Context) (string, error) {
 		select {
-		case <-summed:
+		case <-modDone:
 			return artifact.ModSumOf(mod.ref.Digest), nil
-		case <-fetching.Done():
+		case <-groupCtx.Done():
 			// Report an outage, so that the zip is not rejected merely because the go.mod is
 			// unavailable.
 			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w",
-				context.Cause(fetching), artifact.ErrUnavailable)
+				context.Cause(groupCtx), artifact.ErrUnavailable)
 		}
 	}
 
-	all.Go(func() error {
-		err := zip.fetch(ctx, fetching)
+	group.Go(func() error {
+		err := zip.fetch(ctx, groupCtx)
 		if artifact.IsNoZip(err) {
-			noZip = err
+			noZipErr = err
 			return nil
 		}
 		if !artifact.IsAbsent(err) {
@@ -126,52 +136,55 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 		// The source has no zip. Wait for the go.mod fetch, and report "not found" only if the
 		// go.mod is missing too.
 		select {
-		case <-summed:
+		case <-modDone:
 			return fmt.Errorf("its source has the go.mod of this version, and no zip; the record needs both, so put the zip back there: %v: %w",
 				err, artifact.ErrUnavailable)
-		case <-fetching.Done():
+		case <-groupCtx.Done():
 			return err
 		}
 	})
 
-	all.Go(func() error {
-		err := mod.fetch(ctx, fetching)
+	group.Go(func() error {
+		err := mod.fetch(ctx, groupCtx)
 		if err == nil {
-			close(summed)
+			close(modDone)
 		}
 		return err
 	})
 
-	err = all.Wait()
+	err = group.Wait()
 	if err != nil {
-		cancel()
+		cancelInfo()
 	}
-	defer time.AfterFunc(graceTime, cancel).Stop()
+
+	infoTimeout := time.AfterFunc(graceTime, cancelInfo)
+	defer infoTimeout.Stop()
 	infoErr := <-infoDone
 	if err == nil && infoErr != nil {
 		g.log.Debug("a private version is published without its info",
 			"module", info.man.Module.Path, "version", info.man.Module.Version, "err", infoErr)
 	}
-	return noZip, err
+	return noZipErr, err
 }
 
-// fetch downloads, verifies and stores the artifact. The second context covers only the request to
+// fetch downloads, verifies and stores the artifact. requestCtx covers only the request to
 // the source. Copying to peers continues until ctx is canceled.
-func (in *intake) fetch(ctx, fetching context.Context) (err error) {
+func (in *intake) fetch(ctx, requestCtx context.Context) (err error) {
 	defer task.Recover(&err) // a bug must not end the process
 
 	accept := func(body io.Reader, size int64, source string) error { return in.accept(ctx, body, size, source) }
-	err = in.g.config.Upstream.Fetch(fetching, in.man.Module, in.kind, accept)
+	err = in.gate.config.Upstream.Fetch(requestCtx, in.man.Module, in.kind, accept)
 	if err == nil && in.ref.IsZero() {
 		err = fmt.Errorf("the source returned no file: %w", artifact.ErrUnavailable)
 	}
 	return err
 }
 
-// recordZip validates the zip of a new private version, and computes the version's record from it.
-func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
+// computeRecord validates the zip of a new private version, and computes the version's record from
+// it.
+func (in *intake) computeRecord(ctx context.Context, d *store.Draft) error {
 	mv := in.man.Module
-	sums, err := in.g.sumZip(ctx, d, mv)
+	sums, err := in.gate.sumZip(ctx, d, mv)
 	if artifact.IsRefusal(err) {
 		return fmt.Errorf("not a module zip: sha256:%v (%d bytes): %w", d.Ref().Digest, d.Size(), err)
 	}
@@ -179,29 +192,30 @@ func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 		return err
 	}
 
-	mod, err := in.modSum(ctx)
+	modSum, err := in.modSum(ctx)
 	if err != nil {
 		return err
 	}
-	// For an import, in.with is empty and this check is skipped. The importer compares the two
+	// For an import, in.siblings is empty and this check is skipped. The importer compares the two
 	// go.mod files itself, and accepts a mismatch if the operator's go.sum confirms the file.
-	if len(in.with) > 0 {
-		if err := in.checkWholeMod(ctx, d, in.with[0].small); err != nil {
+	if len(in.siblings) > 0 {
+		if err := in.checkModNotTruncated(ctx, d, in.siblings[0].data); err != nil {
 			return err
 		}
 	}
 
-	if in.man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, sums.H1, mod)); err != nil {
+	if in.man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, sums.H1, modSum)); err != nil {
 		return err
 	}
-	in.g.reached("record")
+	in.gate.stepDone("record")
 	return nil
 }
 
-// checkWholeMod rejects a go.mod that is a truncated copy of the one inside the zip. Like the go
-// command, it allows other differences, which the "ident" attribute in .gitattributes can cause.
-func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte) error {
-	done, err := in.g.config.Checks.Take(ctx)
+// checkModNotTruncated rejects a go.mod that is a truncated copy of the one inside the zip. Like
+// the go command, it allows other differences, which the "ident" attribute in .gitattributes can
+// cause.
+func (in *intake) checkModNotTruncated(ctx context.Context, d *store.Draft, mod []byte) error {
+	done, err := in.gate.config.Checks.Take(ctx)
 	if err != nil {
 		return err
 	}
@@ -213,9 +227,11 @@ func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte)
 	}
 	defer release()
 
-	switch err := CompareMod(d, d.Size(), in.man.Module, mod); {
+	err = CompareMod(d, d.Size(), in.man.Module, mod)
+	switch {
 	case errors.Is(err, ErrModCutShort):
-		return fmt.Errorf("%v; repair the version in its source, or import it with a go.sum that confirms it: %w", err, artifact.ErrRefused)
+		return fmt.Errorf("%v; repair the version in its source, or import it with a go.sum that confirms it: %w",
+			err, artifact.ErrRefused)
 	case errors.Is(err, ErrModDiffers):
 		return nil
 	default:
@@ -240,7 +256,8 @@ func checkNewMod(d *store.Draft) ([]byte, error) {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrRefused)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("not a go.mod: %s: %w", artifact.Truncate(err.Error(), 200), artifact.ErrRefused)
+		const maxErrorLen = 200
+		return nil, fmt.Errorf("not a go.mod: %s: %w", artifact.Truncate(err.Error(), maxErrorLen), artifact.ErrRefused)
 	}
 	return b, nil
 }

@@ -30,7 +30,7 @@ func (e *UncommittedError) Error() string { return e.Err.Error() }
 func (e *UncommittedError) Unwrap() error { return e.Err }
 
 func (in *intake) verified() *Verified {
-	v := &Verified{Kind: in.kind, Manifest: in.man, Ref: in.ref, Small: in.small}
+	v := &Verified{Kind: in.kind, Manifest: in.man, Ref: in.ref, Small: in.data}
 	if in.kind.IsBlob(in.ref.Size) {
 		v.Small = nil
 	}
@@ -42,7 +42,14 @@ var ErrLost = errors.New("its bytes are lost")
 
 // Publish copies a verified artifact to peers and commits it. It returns the committed manifest.
 func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, error) {
-	in := &intake{g: g, kind: v.Kind, man: v.Manifest, ref: v.Ref, small: v.Small, id: "pending"}
+	in := &intake{
+		gate:      g,
+		kind:      v.Kind,
+		man:       v.Manifest,
+		ref:       v.Ref,
+		data:      v.Small,
+		requestID: "pending",
+	}
 	defer in.endSpread()
 	defer in.unreserve()
 
@@ -65,17 +72,18 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 // publish waits for the peers to acknowledge their copies, and then commits the artifact.
 func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 	start := time.Now()
-	p, err := in.publication(ctx)
+	p, err := in.awaitPublication(ctx)
 	if err != nil {
-		return in.withoutAcks(ctx, err)
+		return in.handleSpreadError(ctx, err)
 	}
 	return in.commit(ctx, p, start)
 }
 
-// publication waits until peers have acknowledged all blobs, and returns the publication to commit.
-func (in *intake) publication(ctx context.Context) (artifact.Publication, error) {
+// awaitPublication waits until peers have acknowledged all blobs, and returns the publication to
+// commit.
+func (in *intake) awaitPublication(ctx context.Context) (artifact.Publication, error) {
 	p := artifact.Publication{Manifest: in.man}
-	for _, part := range append([]*intake{in}, in.with...) {
+	for _, part := range append([]*intake{in}, in.siblings...) {
 		part.addTo(&p)
 		acks, err := part.awaitAcks(ctx)
 		if err != nil {
@@ -88,16 +96,16 @@ func (in *intake) publication(ctx context.Context) (artifact.Publication, error)
 	return p, nil
 }
 
-// withoutAcks handles a failure to copy a blob to peers. The ingest still succeeds if another node
-// has published the same artifact in the meantime.
-func (in *intake) withoutAcks(ctx context.Context, err error) (artifact.Manifest, error) {
-	if won, ok := in.publishedByPeer(ctx); ok {
-		return won, nil
+// handleSpreadError handles a failure to copy a blob to peers. The ingest still succeeds if another
+// node has published the same artifact in the meantime.
+func (in *intake) handleSpreadError(ctx context.Context, err error) (artifact.Manifest, error) {
+	if published, ok := in.publishedByPeer(ctx); ok {
+		return published, nil
 	}
 	if in.man.Record.IsOwn() && errors.Is(err, artifact.ErrConflict) {
 		// Another node committed different hashes for this private version, and the peers had
 		// already applied that commit.
-		in.conflict(err)
+		in.reportConflict(err)
 	}
 	return artifact.Manifest{}, err
 }
@@ -105,39 +113,43 @@ func (in *intake) withoutAcks(ctx context.Context, err error) (artifact.Manifest
 // commit adds the publication to the catalog. The start time, which is used for metrics, is when
 // the wait for the peers began.
 func (in *intake) commit(ctx context.Context, p artifact.Publication, start time.Time) (artifact.Manifest, error) {
-	won, err := in.g.config.Catalog.Publish(ctx, p)
+	published, err := in.gate.config.Catalog.Publish(ctx, p)
 	if err != nil {
 		err = fmt.Errorf("publish: %w", err)
 		if artifact.IsRefusal(err) {
-			in.conflict(err)
+			in.reportConflict(err)
 		}
 		return artifact.Manifest{}, artifact.NotAbsent(err)
 	}
 
 	fault.Point(fault.PublishDone)
-	in.g.stages.done(stagePublish, start)
-	in.g.reached("publish")
-	return won, nil
+	in.gate.stages.observe(stagePublish, start)
+	in.gate.stepDone("publish")
+	return published, nil
 }
 
 func (in *intake) addTo(p *artifact.Publication) {
 	switch in.kind {
 	case artifact.Info:
-		p.Manifest.Info, p.Info = in.ref, in.small
+		p.Manifest.Info, p.Info = in.ref, in.data
 	case artifact.Mod:
 		p.Manifest.Mod = in.ref
 		if in.ref.Size <= artifact.MaxInline {
-			p.Mod = in.small
+			p.Mod = in.data
 		}
 	case artifact.Zip:
 		p.Manifest.Zip = in.ref
 	}
 }
 
-// conflict alerts the operator that the cluster has already committed a different file or different
-// hashes for this version.
-func (in *intake) conflict(err error) {
-	in.g.config.Reporter.Alarm(in.id, FailConflict, err, Event{Module: in.man.Module, Kind: in.kind, Source: in.source})
+// reportConflict alerts the operator that the cluster has already committed a different file or
+// different hashes for this version.
+func (in *intake) reportConflict(err error) {
+	in.gate.config.Reporter.Alarm(in.requestID, FailConflict, err, Event{
+		Module: in.man.Module,
+		Kind:   in.kind,
+		Source: in.source,
+	})
 }
 
 // republish restores an info or small go.mod whose contents are missing from the catalog. It only
@@ -147,7 +159,7 @@ func (in *intake) republish(ctx context.Context) {
 		return // the catalog does not hold the contents of blobs
 	}
 	if _, err := in.publish(ctx); err != nil {
-		in.g.log.Warn("cannot restore an artifact that the catalog has lost",
+		in.gate.log.Warn("cannot restore an artifact that the catalog has lost",
 			"module", in.man.Module.Path, "version", in.man.Module.Version, "kind", in.kind, "err", err)
 	}
 }

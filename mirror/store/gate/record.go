@@ -13,8 +13,9 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// The go command tries its next proxy after a 404, so only the upstream may say that a version
-// does not exist. If the upstream fails, the mirror passes its answer on:
+// A version's record holds its go.sum hashes, and comes from the checksum database. If the lookup
+// fails, the mirror must choose its status with care, because a 404 makes the go command move on to
+// its next proxy. The mirror therefore answers 404 only if the upstream lacks the version:
 //
 //	upstream        checksum database    answer
 //	404, 410        anything             404, without waiting for the database
@@ -22,45 +23,63 @@ import (
 //	has it          has no record        wait for the record, then 503
 //	has it          down                 503
 //
-// A missing record proves nothing. The database knows no private modules, lags up to minutes
-// behind the proxies (go.dev/issue/70042), and says 404 when its own search times out.
+// A version may exist even though it has no record. The database knows no private modules, can lag
+// minutes behind the proxies (go.dev/issue/70042), and answers 404 when its own search times out.
 
 // The backoff between lookups of a version that the database does not know yet.
-const firstRetry, lastRetry = 3 * time.Second, 20 * time.Second
+const (
+	minLookupBackoff = 3 * time.Second
+	maxLookupBackoff = 20 * time.Second
+)
 
 // getRecord returns a manifest that contains the record of mv, but no artifacts. It asks the
 // checksum database unless the record is already known.
-func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.Manifest, ahead *earlyFetch,
-	id string) (artifact.Manifest, error) {
+func (g *Gate) getRecord(ctx context.Context, mv module.Version, current artifact.Manifest, early *earlyFetch,
+	requestID string) (artifact.Manifest, error) {
 	start := time.Now()
-	if have.Record.IsZero() {
+	if current.Record.IsZero() {
 		var err error
-		if have, err = g.lookUp(ahead.needed, mv, id); err != nil {
-			var late <-chan time.Time
-			if !artifact.IsAbsent(err) {
-				late = time.After(graceTime)
-			}
-			upstreamErr := ahead.refused(late)
-			if artifact.IsAbsent(upstreamErr) || upstreamErr != nil && !artifact.IsRefusal(err) {
-				return artifact.Manifest{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", upstreamErr)
-			}
-		}
-
-		if artifact.IsAbsent(err) {
-			have, err = g.awaitRecord(ctx, mv, id)
-		}
+		current, err = g.fetchRecord(ctx, mv, early, requestID)
 		if err != nil {
 			return artifact.Manifest{}, err
 		}
 	}
 
-	g.stages.done(stageRecord, start)
-	g.reached("record")
-	return withoutParts(have), nil
+	g.stages.observe(stageRecord, start)
+	g.stepDone("record")
+	return withoutArtifacts(current), nil
 }
 
-func withoutParts(man artifact.Manifest) artifact.Manifest {
-	man.Info, man.Mod, man.Zip = artifact.Ref{}, artifact.Ref{}, artifact.Ref{}
+// fetchRecord looks up the record of mv. If the lookup fails, the upstream's response to the early
+// fetch decides the outcome, as the table at the top of this file shows.
+func (g *Gate) fetchRecord(ctx context.Context, mv module.Version, early *earlyFetch,
+	requestID string) (artifact.Manifest, error) {
+	man, lookupErr := g.lookUp(early.lookupCtx, mv, requestID)
+	if lookupErr == nil {
+		return man, nil
+	}
+	noRecord := artifact.IsAbsent(lookupErr)
+
+	var timeout <-chan time.Time // a nil channel never fires
+	if !noRecord {
+		timeout = time.After(graceTime)
+	}
+	upstreamErr := early.awaitError(timeout)
+
+	// A record that failed verification takes precedence over any upstream error but "not found".
+	if artifact.IsAbsent(upstreamErr) || upstreamErr != nil && !artifact.IsRefusal(lookupErr) {
+		return artifact.Manifest{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", upstreamErr)
+	}
+	if noRecord {
+		return g.awaitRecord(ctx, mv, requestID)
+	}
+	return artifact.Manifest{}, lookupErr
+}
+
+func withoutArtifacts(man artifact.Manifest) artifact.Manifest {
+	man.Info = artifact.Ref{}
+	man.Mod = artifact.Ref{}
+	man.Zip = artifact.Ref{}
 	return man
 }
 
@@ -88,22 +107,25 @@ func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man ar
 // awaitRecord polls the checksum database for up to Config.RecordWait. While it waits, it releases
 // its fetch slot so that other requests can run.
 func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (man artifact.Manifest, err error) {
-	leave, ok := g.config.Lagging.Try(ctx)
+	release, ok := g.config.Lagging.Try(ctx)
 	if !ok {
-		return man, fmt.Errorf("the checksum database does not know it yet, and %d other versions wait for that: %w", g.config.Lagging.Held(), artifact.ErrUnavailable)
+		return man, fmt.Errorf("the checksum database does not know it yet, and %d other versions wait for that: %w",
+			g.config.Lagging.Held(), artifact.ErrUnavailable)
 	}
-	defer leave()
+	defer release()
 
-	g.log.Info("the checksum database does not know a version of the upstream yet, waiting", "module", mv.Path, "version", mv.Version)
+	g.log.Info("the checksum database does not know a version of the upstream yet, waiting",
+		"module", mv.Path, "version", mv.Version)
 	slot := fairshare.Held(ctx)
 	slot.Leave()
 
-	waiting, cancel := context.WithTimeout(ctx, g.config.RecordWait)
+	waitCtx, cancel := context.WithTimeout(ctx, g.config.RecordWait)
 	defer cancel()
-	for wait := firstRetry; artifact.Sleep(waiting, wait); wait = min(2*wait, lastRetry) {
-		man, err = g.lookUp(waiting, mv, id)
+	for wait := minLookupBackoff; artifact.Sleep(waitCtx, wait); wait = min(2*wait, maxLookupBackoff) {
+		man, err = g.lookUp(waitCtx, mv, id)
 		switch {
-		case waiting.Err() != nil:
+		case waitCtx.Err() != nil:
+			continue // Sleep ends the loop
 		case err == nil:
 			return man, slot.Take(ctx)
 		case !artifact.IsAbsent(err) && !retry.IsSingle(err):

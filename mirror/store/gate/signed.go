@@ -10,39 +10,49 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Sums returns the go.sum hashes of a private version and its stored info, if any, as the centre of
-// this site has signed them. The error matches [io/fs.ErrNotExist] if there is no such version.
+// Sums asks the centre, the main mirror on which this site depends, for the signed go.sum hashes of
+// a private version. It also returns the .info file if the centre has stored one. The error matches
+// [io/fs.ErrNotExist] if there is no such version.
 type Sums func(ctx context.Context, mv module.Version) (zip, mod string, info []byte, err error)
 
 // ingestSigned ingests a new private version at a site whose upstream is a centre, using the hashes
 // that the centre has signed. Each artifact is fetched and checked separately, as for a public
 // version, so the go.mod is available even if the centre refuses the zip.
 //
-// The info is published first, because it names the repository that decides who may read the version.
-func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind, id string,
-	pace Pacer) (have artifact.Manifest, small []byte, err error) {
+// The info is published first. It names the version's repository, whose permissions determine which
+// clients may read the other artifacts.
+func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind, requestID string,
+	pace Pacer) (man artifact.Manifest, data []byte, err error) {
 	start := time.Now()
-	zip, mod, info, err := g.config.Sums(ctx, mv)
+	zipSum, modSum, info, err := g.config.Sums(ctx, mv)
 	if err != nil {
-		return have, nil, artifact.ExplainTimeout(ctx, g.log, "the centre", err)
+		return man, nil, artifact.ExplainTimeout(ctx, g.log, "the centre", err)
 	}
-	if have, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, zip, mod)); err != nil {
-		return have, nil, err
+	if man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, zipSum, modSum)); err != nil {
+		return man, nil, err
 	}
 
 	if len(info) > 0 {
 		if info, err = artifact.CanonicalInfo(info, mv); err != nil {
-			return have, nil, fmt.Errorf("the centre's info: %w", err)
+			return man, nil, fmt.Errorf("the centre's info: %w", err)
 		}
-		in := &intake{g: g, kind: artifact.Info, man: have, id: id, ref: artifact.RefOf(info), small: info, source: "the centre"}
-		if have, err = in.publish(ctx); err != nil {
-			return have, nil, err
+		in := &intake{
+			gate:      g,
+			kind:      artifact.Info,
+			man:       man,
+			requestID: requestID,
+			ref:       artifact.RefOf(info),
+			data:      info,
+			source:    "the centre",
 		}
-		in.stored(start)
+		if man, err = in.publish(ctx); err != nil {
+			return man, nil, err
+		}
+		in.reportStored(start)
 	}
 
-	if !have.Ref(k).IsZero() {
-		return have, nil, nil
+	if !man.Ref(k).IsZero() {
+		return man, nil, nil
 	}
-	return g.Ingest(ctx, have, k, id, pace)
+	return g.Ingest(ctx, man, k, requestID, pace)
 }

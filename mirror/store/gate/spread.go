@@ -10,9 +10,9 @@ import (
 	"modmirror/mirror/store"
 )
 
-// copies is a running transfer of a blob to peers. It uses its own file handle, because committing
-// the draft closes the draft's handle.
-type copies struct {
+// peerTransfer is a running transfer of a blob to peers. It uses its own file handle, because
+// committing the draft closes the draft's handle.
+type peerTransfer struct {
 	spreading artifact.Spreading
 	body      *os.File
 }
@@ -23,8 +23,9 @@ type copies struct {
 func (in *intake) spread(ctx context.Context, d *store.Draft) error {
 	// A download from a previous source may still be on its way to the peers, so cancel that first.
 	in.endSpread()
-	blob := in.kind == artifact.Zip || in.kind == artifact.Mod && d.Size() > artifact.MaxInline
-	if in.g.config.Spreader == nil || !blob || !in.want.IsZero() || in.local {
+	isBlob := in.kind == artifact.Zip || in.kind == artifact.Mod && d.Size() > artifact.MaxInline
+	isNewBlob := isBlob && in.want.IsZero()
+	if in.gate.config.Spreader == nil || !isNewBlob || in.noSpread {
 		return nil
 	}
 
@@ -32,31 +33,33 @@ func (in *intake) spread(ctx context.Context, d *store.Draft) error {
 	if err != nil {
 		return fmt.Errorf("read a draft back: %v: %w", err, artifact.ErrUnavailable)
 	}
-	in.copies = &copies{in.g.config.Spreader.Spread(ctx, in.man, in.kind, d.Ref(), f), f}
+	spreading := in.gate.config.Spreader.Spread(ctx, in.man, in.kind, d.Ref(), f)
+	in.transfer = &peerTransfer{spreading: spreading, body: f}
 	return nil
 }
 
 // spreadStored starts copying the stored blob to peers. It fails if the blob cannot be opened.
 func (in *intake) spreadStored(ctx context.Context) error {
-	f, err := in.g.config.Store.OpenContext(ctx, in.ref)
+	f, err := in.gate.config.Store.OpenContext(ctx, in.ref)
 	if err != nil {
 		return err
 	}
-	if in.g.config.Spreader == nil {
-		_ = f.Close() // it was only read
+	if in.gate.config.Spreader == nil {
+		_ = f.Close() // closing a read-only file cannot lose data
 		return nil
 	}
 
-	in.copies = &copies{in.g.config.Spreader.Spread(ctx, in.man, in.kind, in.ref, f), f}
+	spreading := in.gate.config.Spreader.Spread(ctx, in.man, in.kind, in.ref, f)
+	in.transfer = &peerTransfer{spreading: spreading, body: f}
 	return nil
 }
 
 // endSpread cancels the copying, if it is still under way.
 func (in *intake) endSpread() {
-	if c := in.copies; c != nil {
-		in.copies = nil
+	if c := in.transfer; c != nil {
+		in.transfer = nil
 		c.spreading.Cancel()
-		_ = c.body.Close() // it was only read
+		_ = c.body.Close() // closing a read-only file cannot lose data
 	}
 }
 
@@ -64,17 +67,17 @@ func (in *intake) endSpread() {
 // artifact.ErrNoQuorum, unless the peers rejected the blob or ctx was canceled. After an error, the
 // blob stays in the store for the next attempt.
 func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
-	c := in.copies
-	if c == nil {
+	pending := in.transfer
+	if pending == nil {
 		return nil, nil
 	}
-	in.copies = nil
-	defer c.body.Close()
+	in.transfer = nil
+	defer pending.body.Close()
 
 	budget := TransferTime(in.ref.Size)
-	waiting, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	waitCtx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	defer cancel()
-	acks, err := c.spreading.Wait(waiting)
+	acks, err := pending.spreading.Wait(waitCtx)
 	switch {
 	case err == nil || errors.Is(err, artifact.ErrStale):
 		// ErrStale means that a different copy was published first. That is not a failure, because
@@ -90,7 +93,7 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 
 // publishedByPeer returns the manifest if another node has published the same artifact meanwhile.
 func (in *intake) publishedByPeer(ctx context.Context) (artifact.Manifest, bool) {
-	have, err := in.g.config.Catalog.Manifest(ctx, in.man.Module)
-	same := have.ZipSum == in.man.ZipSum && have.ModSum == in.man.ModSum
-	return have, err == nil && same && !have.Ref(in.kind).IsZero()
+	current, err := in.gate.config.Catalog.Manifest(ctx, in.man.Module)
+	same := current.ZipSum == in.man.ZipSum && current.ModSum == in.man.ModSum
+	return current, err == nil && same && !current.Ref(in.kind).IsZero()
 }

@@ -19,9 +19,9 @@ type Staged struct {
 	// parts holds the version's imported files. The manifest of the last one contains the version's
 	// record.
 	parts []*intake
-	// acked is the publication to commit, once the peers have acknowledged its blobs. It is nil if
+	// publication is set once the peers have acknowledged all blobs. It stays nil if
 	// there is nothing to commit.
-	acked *artifact.Publication
+	publication *artifact.Publication
 }
 
 // The number of versions that one call of PublishStaged processes concurrently in each step.
@@ -35,9 +35,10 @@ const (
 	maxCommits = 128
 )
 
-// PublishStaged makes the blobs durable, copies them to peers, and commits the versions. All versions
-// begin each step together, so they share the fsyncs of directories and the entries of the Raft log.
-// Each version is a command of its own, so its failure does not affect the others.
+// PublishStaged makes the blobs durable, copies them to peers, and commits the versions. All
+// versions begin each step together, so they share the fsyncs of directories and the entries of the
+// Raft log. Within an entry, each version has a separate command, so a rejected version does not
+// affect the others. The result for each version is stored in [Staged.Err].
 func (g *Gate) PublishStaged(ctx context.Context, all []*Staged) {
 	eachStaged(ctx, all, maxSyncs, (*Staged).sync)
 
@@ -86,10 +87,10 @@ func (s *Staged) blobs() (blobs []*intake) {
 // version.
 func (s *Staged) sync(context.Context) error {
 	for _, in := range s.blobs() {
-		if err := in.g.config.Store.Durable(in.ref); err != nil {
+		if err := in.gate.config.Store.Durable(in.ref); err != nil {
 			return artifact.NotAbsent(err)
 		}
-		in.g.config.Stored(in.ref.Digest, true)
+		in.gate.config.Stored(in.ref.Digest, storedFromUpstream)
 	}
 	return nil
 }
@@ -97,7 +98,7 @@ func (s *Staged) sync(context.Context) error {
 // spread copies the blobs to peers, and waits for their acknowledgements.
 func (s *Staged) spread(ctx context.Context) error {
 	last := s.last()
-	last.with = s.parts[:len(s.parts)-1]
+	last.siblings = s.parts[:len(s.parts)-1]
 	for _, in := range s.blobs() {
 		in.man = last.man
 		defer in.endSpread()
@@ -106,25 +107,25 @@ func (s *Staged) spread(ctx context.Context) error {
 		}
 	}
 
-	p, err := last.publication(ctx)
+	p, err := last.awaitPublication(ctx)
 	if err != nil {
-		_, err = last.withoutAcks(ctx, err)
+		_, err = last.handleSpreadError(ctx, err)
 		return err
 	}
-	s.acked = &p
+	s.publication = &p
 	return nil
 }
 
 // commit adds the version to the catalog.
 func (s *Staged) commit(ctx context.Context, start time.Time) error {
-	if s.acked == nil {
+	if s.publication == nil {
 		return nil
 	}
 
 	last := s.last()
-	won, err := last.commit(ctx, *s.acked, start)
-	if err == nil && won.Ref(last.kind) == last.ref {
-		last.stored(s.start)
+	published, err := last.commit(ctx, *s.publication, start)
+	if err == nil && published.Ref(last.kind) == last.ref {
+		last.reportStored(s.start)
 	}
 	return err
 }
@@ -135,6 +136,6 @@ func (s *Staged) Release() {
 		in.unreserve()
 		// Let the store forget that the blob is verified. Remembering that costs memory, and no
 		// client is about to download an imported blob.
-		in.g.config.Store.Doubt(in.ref.Digest)
+		in.gate.config.Store.Doubt(in.ref.Digest)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
+	"os"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store"
@@ -22,6 +23,12 @@ func (t Temporary) Close() error {
 	return nil
 }
 
+// Open returns a new handle to the file, which stays readable after t is closed.
+func (t Temporary) Open() (*os.File, artifact.Ref, error) {
+	f, err := os.Open(t.draft.Name())
+	return f, t.draft.Ref(), err
+}
+
 // Temporary copies body to a temporary file, and verifies it against ref as [CheckDigest] does.
 func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) (Temporary, error) {
 	if err := g.config.CheckSpace(ref.Size); err != nil {
@@ -36,7 +43,7 @@ func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) 
 		d.Discard()
 		return Temporary{}, err
 	}
-	return Temporary{io.NewSectionReader(d, 0, ref.Size), d}, nil
+	return Temporary{SectionReader: io.NewSectionReader(d, 0, ref.Size), draft: d}, nil
 }
 
 // CheckDigest reads body within the time limits of a [TimedBody], and verifies it against ref. If
@@ -51,7 +58,8 @@ func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact
 	defer timed.Close()
 
 	h := sha256.New()
-	switch n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(timed, ref.Size+1)); {
+	n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(timed, ref.Size+1))
+	switch {
 	case err != nil || n < ref.Size:
 		return fmt.Errorf("cut short after %d of %d bytes: %v: %w", n, ref.Size, err, artifact.ErrUnavailable)
 	case artifact.Digest(h.Sum(nil)) != ref.Digest:

@@ -9,28 +9,30 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Time limits for a peer that sends a blob. Pauses of this node's own rate limit do not count.
+// Time limits for a peer that sends a blob. Time spent waiting for this node's own rate limit does
+// not count.
 const (
 	TransferStall   = 15 * time.Second // how long the peer may send nothing
-	slowestTransfer = 64 << 10         // minimum average rate, in bytes per second
+	minTransferRate = 64 << 10         // minimum average rate, in bytes per second
 )
 
 // TransferTime returns how long a peer may take to send size bytes.
 func TransferTime(size int64) time.Duration {
-	return TransferStall + time.Duration(size/slowestTransfer)*time.Second
+	return TransferStall + time.Duration(size/minTransferRate)*time.Second
 }
 
-// TimedBody fails a read if the sender is too slow, so that the caller can ask another peer. A
-// hanging Read continues in the background, so the body must end soon after its context.
+// TimedBody is a reader that fails if the sender is too slow, so that the caller can ask another
+// peer. A background goroutine reads the underlying body, and may still be blocked in Read after a
+// timeout. The body must therefore return soon after its context is canceled.
 type TimedBody struct {
-	ctx    context.Context
-	chunks chan chunk
-	free   chan []byte
-	stop   chan struct{}
-	left   time.Duration // how much longer we may wait for the sender in total
-	rest   []byte        // the unread part of buf
-	buf    []byte        // the most recently received chunk
-	err    error
+	ctx      context.Context
+	chunks   chan chunk    // data that the goroutine has read
+	free     chan []byte   // buffers for the goroutine to fill
+	stop     chan struct{} // closed by Close
+	timeLeft time.Duration // how much longer we may wait for the sender in total
+	rest     []byte        // the unread part of buf
+	buf      []byte        // the most recently received chunk
+	err      error
 }
 
 type chunk struct {
@@ -38,31 +40,43 @@ type chunk struct {
 	err error
 }
 
+// The read-ahead buffers of a [TimedBody].
+const (
+	numBuffers    = 3
+	minBufferSize = 4 << 10
+	maxBufferSize = 64 << 10
+)
+
 // NewTimedBody begins to read body, which has size bytes. The caller must call Close.
 func NewTimedBody(ctx context.Context, body io.Reader, size int64) *TimedBody {
-	p := &TimedBody{ctx: ctx, left: TransferTime(size),
-		chunks: make(chan chunk, 2), free: make(chan []byte, 3), stop: make(chan struct{})}
-	for range cap(p.free) {
-		p.free <- make([]byte, min(max(size/2, 4<<10), 64<<10))
+	t := &TimedBody{
+		ctx:      ctx,
+		timeLeft: TransferTime(size),
+		chunks:   make(chan chunk, numBuffers-1),
+		free:     make(chan []byte, numBuffers),
+		stop:     make(chan struct{}),
 	}
-	go p.pump(body)
-	return p
+	for range cap(t.free) {
+		t.free <- make([]byte, min(max(size/2, minBufferSize), maxBufferSize))
+	}
+	go t.pump(body)
+	return t
 }
 
 // pump fills the free buffers from body, and sends them to Read.
-func (p *TimedBody) pump(body io.Reader) {
+func (t *TimedBody) pump(body io.Reader) {
 	for {
 		var b []byte
 		select {
-		case b = <-p.free:
-		case <-p.stop:
+		case b = <-t.free:
+		case <-t.stop:
 			return
 		}
 
 		n, err := body.Read(b[:cap(b)])
 		select {
-		case p.chunks <- chunk{b[:n], err}:
-		case <-p.stop:
+		case t.chunks <- chunk{b: b[:n], err: err}:
+		case <-t.stop:
 			return
 		}
 		if err != nil {
@@ -71,39 +85,43 @@ func (p *TimedBody) pump(body io.Reader) {
 	}
 }
 
-func (p *TimedBody) Read(to []byte) (int, error) {
-	for len(p.rest) == 0 {
-		if p.err != nil {
-			return 0, p.err
+func (t *TimedBody) Read(to []byte) (int, error) {
+	for len(t.rest) == 0 {
+		if t.err != nil {
+			return 0, t.err
 		}
-		if p.buf != nil {
-			p.free <- p.buf // never blocks: the buffer came from p.free
-			p.buf = nil
+		if t.buf != nil {
+			t.free <- t.buf // never blocks: the buffer came from t.free
+			t.buf = nil
 		}
-		p.next()
+		t.awaitChunk()
 	}
 
-	n := copy(to, p.rest)
-	p.rest = p.rest[n:]
+	n := copy(to, t.rest)
+	t.rest = t.rest[n:]
 	return n, nil
 }
 
-// next waits for the next chunk, and deducts the time spent waiting from p.left.
-func (p *TimedBody) next() {
-	start, wait := time.Now(), min(p.left, TransferStall)
+// awaitChunk waits for the next chunk, and deducts the time spent waiting from t.timeLeft.
+func (t *TimedBody) awaitChunk() {
+	start := time.Now()
+	wait := min(t.timeLeft, TransferStall)
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 
 	select {
-	case c := <-p.chunks:
-		p.rest, p.buf, p.err = c.b, c.b, c.err
-		p.left -= time.Since(start)
-	case <-p.ctx.Done():
-		p.err = context.Cause(p.ctx)
+	case c := <-t.chunks:
+		t.buf = c.b
+		t.rest = c.b
+		t.err = c.err
+		t.timeLeft -= time.Since(start)
+	case <-t.ctx.Done():
+		t.err = context.Cause(t.ctx)
 	case <-timer.C:
-		p.err = fmt.Errorf("too slow: no further bytes within %v: %w", max(wait, 0).Round(time.Second), artifact.ErrUnavailable)
+		t.err = fmt.Errorf("too slow: no further bytes within %v: %w",
+			max(wait, 0).Round(time.Second), artifact.ErrUnavailable)
 	}
 }
 
 // Close stops the background goroutine, which exits once its current Read returns.
-func (p *TimedBody) Close() { close(p.stop) }
+func (t *TimedBody) Close() { close(t.stop) }

@@ -29,7 +29,7 @@ func (d *dripping) Read(b []byte) (int, error) {
 // Reading from a node that hangs or sends too slowly fails. The time that the reader itself takes
 // does not count.
 func TestTimedBody(t *testing.T) {
-	const size = 10 * slowestTransfer
+	const size = 10 * minTransferRate
 	read := func(body io.Reader, pause time.Duration) (time.Duration, error) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()

@@ -20,12 +20,12 @@ import (
 const (
 	// bulkPulls is the number of concurrent batches. Running several lets hashing overlap with disk
 	// I/O.
-	bulkPulls = 3
-	bulkBlobs = 256              // maximum number of blobs in a batch
-	bulkBytes = 32 << 20         // a batch is complete once it reaches this size
-	bulkAhead = 16 * bulkBlobs   // number of queued blobs to consider for a batch
-	bulkTries = 2                // bulk attempts before a blob is pulled individually
-	bulkRetry = 10 * time.Second // retry delay if no peer supports bulk requests
+	bulkPulls       = 3
+	maxBatchBlobs   = 256                // maximum number of blobs in a batch
+	maxBatchBytes   = 32 << 20           // a batch is complete once it reaches this size
+	bulkLookahead   = 16 * maxBatchBlobs // number of queued blobs to consider for a batch
+	maxBulkAttempts = 2                  // bulk attempts before a blob is pulled individually
+	bulkRetry       = 10 * time.Second   // retry delay if no peer supports bulk requests
 )
 
 // minBulk returns the minimum number of blobs for which a bulk pull is used.
@@ -37,27 +37,30 @@ func (p *puller) startBulk(ctx context.Context) {
 		return
 	}
 
-	for p.bulks < bulkPulls {
-		batch := p.gather(now)
+	for p.activeBulk < bulkPulls {
+		batch := p.nextBatch(now)
 		if batch == nil {
 			return
 		}
 		p.active++
-		p.bulks++
-		go func() { p.ended <- pulled{batch, p.pullBulk(ctx, batch), true} }()
+		p.activeBulk++
+		go func() {
+			errs := p.pullBulk(ctx, batch)
+			p.results <- pullResult{blobs: batch, errs: errs, bulk: true}
+		}()
 	}
 }
 
-// gather takes the next batch from the queue. It returns nil if too few blobs are due.
-func (p *puller) gather(now time.Time) (batch []*missing) {
+// nextBatch takes the next batch from the queue. It returns nil if too few blobs are due.
+func (p *puller) nextBatch(now time.Time) (batch []*missingBlob) {
 	due, others := p.takeDue(now)
-	if len(due) > bulkBlobs {
+	if len(due) > maxBatchBlobs {
 		sortByShard(due)
 	}
 
 	var size int64
 	for _, b := range due {
-		if len(batch) == bulkBlobs || size >= bulkBytes {
+		if len(batch) == maxBatchBlobs || size >= maxBatchBytes {
 			others = append(others, b)
 			continue
 		}
@@ -65,8 +68,8 @@ func (p *puller) gather(now time.Time) (batch []*missing) {
 		size += b.ref.Size
 	}
 
-	few := len(batch) < minBulk() && size < bulkBytes
-	if few {
+	tooFew := len(batch) < minBulk() && size < maxBatchBytes
+	if tooFew {
 		others = append(others, batch...)
 		batch = nil
 	}
@@ -75,19 +78,20 @@ func (p *puller) gather(now time.Time) (batch []*missing) {
 		p.queue.putBack(b)
 	}
 	for _, b := range batch {
-		b.bulk++
+		b.bulkAttempts++
 	}
 	return batch
 }
 
 // takeDue dequeues blobs whose next attempt is due. It returns those that are eligible for a batch,
 // and separately the others, which the caller must put back.
-func (p *puller) takeDue(now time.Time) (due, others []*missing) {
-	for len(due) < bulkAhead && len(others) < bulkBlobs {
-		switch b := p.queue.take(now); {
+func (p *puller) takeDue(now time.Time) (due, others []*missingBlob) {
+	for len(due) < bulkLookahead && len(others) < maxBatchBlobs {
+		b := p.queue.take(now)
+		switch {
 		case b == nil:
 			return due, others
-		case b.mayComeInBulk():
+		case b.canJoinBatch():
 			due = append(due, b)
 		default:
 			others = append(others, b)
@@ -99,35 +103,38 @@ func (p *puller) takeDue(now time.Time) (due, others []*missing) {
 // sortByShard groups blobs by their directory in the store, because a batch costs one fsync per
 // directory. The blob at the head of the queue stays first, so that it is not starved and
 // [Progress.Watermark] keeps advancing.
-func sortByShard(blobs []*missing) {
+func sortByShard(blobs []*missingBlob) {
 	first := blobs[0].ref.Digest[0]
-	slices.SortStableFunc(blobs, func(a, b *missing) int {
+	slices.SortStableFunc(blobs, func(a, b *missingBlob) int {
 		// Byte subtraction wraps around, so the order starts at the first blob's shard.
 		return cmp.Compare(a.ref.Digest[0]-first, b.ref.Digest[0]-first)
 	})
 }
 
-// mayComeInBulk reports whether b is eligible for a batch. It must be a zip that is not being
+// canJoinBatch reports whether b is eligible for a batch. It must be a zip that is not being
 // repaired, has not failed an individual pull, and has bulk attempts left.
-func (b *missing) mayComeInBulk() bool {
-	return !b.lost && b.wait == 0 && b.bulk < bulkTries && b.kind == artifact.Zip
+func (b *missingBlob) canJoinBatch() bool {
+	if b.kind != artifact.Zip || b.lost {
+		return false
+	}
+	return b.backoff == 0 && b.bulkAttempts < maxBulkAttempts
 }
 
-// notInBulk decides how to retry a blob that a bulk pull did not deliver. If the transfer merely
-// broke off, the blob may join another batch. If the blob was missing or invalid, it is pulled
-// individually.
-func (p *puller) notInBulk(b *missing, err error) {
+// handleBulkFailure decides how to retry a blob that a bulk pull did not deliver. If the transfer
+// merely broke off, the blob may join another batch. If the blob was missing or invalid, it is
+// pulled individually.
+func (p *puller) handleBulkFailure(b *missingBlob, err error) {
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
-		b.bulk--
+		b.bulkAttempts-- // no peer supports bulk requests, so this attempt does not count
 		p.bulkAt = time.Now().Add(bulkRetry)
 	case errors.Is(err, fs.ErrNotExist) || artifact.IsRefusal(err):
-		b.bulk = bulkTries
+		b.bulkAttempts = maxBulkAttempts
 	}
 }
 
 // pullBulk returns one error per blob, which is nil if the blob is durable or no longer needed.
-func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) {
+func (p *puller) pullBulk(ctx context.Context, batch []*missingBlob) (errs []error) {
 	defer func() {
 		// A panic must not stop the other pulls. Fail the whole batch: the retry skips any blobs
 		// that were stored.
@@ -140,26 +147,27 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 	var mans []artifact.Manifest // the zips to request
 	var indexes []int            // their positions in batch
 	for i, b := range batch {
-		if !p.needs(b, false) {
+		if !p.syncer.Placement().Wants(b.seq, b.kind) {
 			errs[i] = errNotNeeded
 			continue
 		}
 
 		man, err := p.syncer.config.Manifest(ctx, b.module)
-		switch {
-		case err != nil:
+		if err != nil {
 			errs[i] = artifact.NotAbsent(err)
-		case man.Ref(b.kind) != b.ref:
-			// The zip has left the catalog since it was queued, so there is nothing to pull.
-		default:
-			// Skip the zip if a client's request has stored it in the meantime.
-			if err := p.checkStored(ctx, man, b.kind); err == nil || gate.IsForged(err) {
-				errs[i] = err
-				continue
-			}
-			mans = append(mans, man)
-			indexes = append(indexes, i)
+			continue
 		}
+		if man.Ref(b.kind) != b.ref {
+			continue // the zip has left the catalog since it was queued
+		}
+
+		// Skip the zip if a client's request has stored it in the meantime.
+		if err := p.checkStored(ctx, man, b.kind); err == nil || gate.IsForged(err) {
+			errs[i] = err
+			continue
+		}
+		mans = append(mans, man)
+		indexes = append(indexes, i)
 	}
 
 	if len(mans) > 0 {

@@ -10,17 +10,17 @@ import (
 )
 
 func TestBatchesShareDirectories(t *testing.T) {
-	const blobs = 5 * bulkAhead
+	const blobs = 5 * bulkLookahead
 	var p puller
 	for seq := range int64(blobs) {
-		p.queue.add(&missing{seq: seq, kind: artifact.Zip, ref: artifact.RefOf(fmt.Append(nil, seq))})
+		p.queue.add(&missingBlob{seq: seq, kind: artifact.Zip, ref: artifact.RefOf(fmt.Append(nil, seq))})
 	}
 
 	fsyncs := 0
 	for p.queue.count > 0 {
-		batch := p.gather(time.Now())
-		if len(batch) != bulkBlobs || !slices.Contains(batch, p.queue.first()) {
-			t.Fatalf("a batch has %d blobs, want %d with the oldest", len(batch), bulkBlobs)
+		batch := p.nextBatch(time.Now())
+		if len(batch) != maxBatchBlobs || !slices.Contains(batch, p.queue.first()) {
+			t.Fatalf("a batch has %d blobs, want %d with the oldest", len(batch), maxBatchBlobs)
 		}
 
 		shards := map[byte]bool{}

@@ -1,9 +1,7 @@
 package upkeep
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -15,15 +13,6 @@ import (
 	"modmirror/mirror/store"
 )
 
-// This file deletes blobs to which no manifest refers, such as a zip that was stored just before a
-// crash and never published. Such a blob is called a leftover.
-//
-// Each pass reads the catalog into a refFilter, and then lists the store one shard at a time. A
-// blob that has been a leftover for 24 hours is moved to the trash, and a later pass deletes it
-// from there. Before it acts, a pass "settles" the catalog: it waits until this node has applied
-// every commit that could refer to the blobs it has listed. The package documentation explains why
-// that is safe.
-
 // Leftover is how long a blob must stay unreferenced before it is collected, not counting downtime.
 // A node that acknowledges a blob promises to keep it for this long.
 const Leftover = 24 * time.Hour
@@ -32,17 +21,17 @@ const (
 	// firstCollect is the delay before the first garbage collection. It is short, so that a node
 	// that restarts often still collects garbage.
 	firstCollect = 10 * time.Minute
-	// retryCollect is the delay after a collection that failed or freed too little space.
+	// retryCollect is the retry delay after a collection that failed or freed too little space.
 	retryCollect = 10 * time.Minute
 	// collectPause is how long to sleep after moving or deleting a blob. It is also the longest
 	// sleep between shards.
 	collectPause  = 25 * time.Millisecond
-	diskLowEvery  = time.Minute
-	settleTimeout = 30 * time.Second
+	diskLowEvery  = time.Minute      // how often to check whether the disk is nearly full
+	settleTimeout = 30 * time.Second // how long to wait for the catalog to catch up
 )
 
-// Garbage is the result of one garbage collection. After a dry run, it says what would have been
-// done.
+// Garbage is the result of one garbage collection. For a dry run, it counts the blobs that would
+// have been moved or deleted.
 type Garbage struct {
 	Time      time.Time `json:"time"`
 	DryRun    bool      `json:"dryRun,omitempty"`
@@ -86,7 +75,11 @@ type CollectorConfig struct {
 	Metrics   prometheus.Registerer // may be nil
 }
 
-// Collector collects the garbage of one store. It is safe for concurrent use.
+// Collector deletes the blobs to which no manifest refers, such as a zip that was stored just
+// before a crash and never published. Such a blob is called a leftover. After 24 hours a leftover
+// is moved to the trash, and a later collection deletes it from there.
+//
+// A Collector is safe for concurrent use.
 type Collector struct {
 	config    CollectorConfig
 	leftovers *leftovers // nil if garbage collection is disabled
@@ -95,12 +88,12 @@ type Collector struct {
 
 	removals func(context.Context) ([]artifact.Removal, error) // set by NewEraser; may be nil
 
-	pass sync.Mutex // held while a collection is running
+	passMu sync.Mutex // held while a collection is running
 
-	mu     sync.Mutex // guards the fields below
-	last   Garbage    // result of the last successful collection
-	err    error      // error from the last collection, if it failed
-	failed time.Time  // when a collection last failed
+	mu       sync.Mutex // guards the fields below
+	last     Garbage    // result of the last successful collection
+	err      error      // error from the last collection, if it failed
+	failedAt time.Time  // when a collection last failed
 }
 
 // NewCollector returns a Collector. It starts no goroutines.
@@ -140,7 +133,7 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 
 	next := time.Now().Add(min(firstCollect, c.config.Every))
-	var tried time.Time
+	var lastAttempt time.Time
 	tick := time.NewTicker(min(diskLowEvery, c.config.Every))
 	defer tick.Stop()
 
@@ -152,13 +145,15 @@ func (c *Collector) Run(ctx context.Context) error {
 		}
 
 		now := time.Now()
-		needsSpace := now.Sub(tried) >= retryCollect && c.Last().Trash.Blobs > 0 && c.config.DiskLow()
+		needsSpace := now.Sub(lastAttempt) >= retryCollect && c.Last().Trash.Blobs > 0 && c.config.DiskLow()
 		if now.Before(next) && !needsSpace {
 			continue
 		}
 
-		next, tried = now.Add(c.config.Every), now
-		if _, err := c.Collect(ctx, false); err != nil && ctx.Err() == nil {
+		lastAttempt = now
+		next = now.Add(c.config.Every)
+		const dryRun = false
+		if _, err := c.Collect(ctx, dryRun); err != nil && ctx.Err() == nil {
 			c.config.Log.Info("garbage collection failed, and will be retried", "err", err)
 			next = now.Add(min(retryCollect, c.config.Every))
 		}
@@ -177,7 +172,7 @@ func (c *Collector) Last() Garbage {
 func (c *Collector) Err() (since time.Time, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.failed, c.err
+	return c.failedAt, c.err
 }
 
 // Collect runs a garbage collection now. A dry run changes nothing.
@@ -185,230 +180,41 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
 	if c.leftovers == nil {
 		return Garbage{}, fmt.Errorf("this node has no data directory of its own: %w", ErrNoPass)
 	}
-	if !c.pass.TryLock() {
+	if !c.passMu.TryLock() {
 		return Garbage{}, fmt.Errorf("another pass is under way: %w", ErrNoPass)
 	}
-	defer c.pass.Unlock()
+	defer c.passMu.Unlock()
 
-	p := &pass{c: c, found: Garbage{Time: time.Now().UTC(), DryRun: dryRun}}
+	p := &pass{collector: c, result: Garbage{Time: time.Now().UTC(), DryRun: dryRun}}
 	err := p.run(ctx)
 	if dryRun {
-		return p.found, err
+		return p.result, err
 	}
 
 	c.mu.Lock()
 	c.err = err
 	if err == nil {
-		c.last = p.found
+		c.last = p.result
 	} else {
-		c.failed = time.Now()
+		c.failedAt = time.Now()
 	}
 	c.mu.Unlock()
 
-	c.metrics.count(p.found, err)
-	if g := p.found; g.Collected.Blobs+g.Removed.Blobs > 0 {
+	c.metrics.count(p.result, err)
+	if g := p.result; g.Collected.Blobs+g.Removed.Blobs > 0 {
 		c.config.Log.Info("garbage collected", "blobs", g.Collected.Blobs, "bytes", g.Collected.Bytes,
 			"removed", g.Removed.Blobs, "removedBytes", g.Removed.Bytes, "early", g.Early)
 	}
-	return p.found, err
-}
-
-// pass holds the state of one garbage collection.
-type pass struct {
-	c          *Collector
-	referenced *refFilter
-	found      Garbage
-
-	// unnamed lists the unreferenced blobs found so far, and trash the blobs found in the trash.
-	unnamed, trash []artifact.Digest
-}
-
-func (p *pass) run(ctx context.Context) error {
-	if err := p.c.config.Store.Err(); err != nil {
-		return fmt.Errorf("%w: %w", ErrNoPass, err)
-	}
-	// If the catalog cannot be brought up to date, fail now rather than after reading all of it.
-	if err := p.settle(ctx); err != nil {
-		return err
-	}
-
-	var err error
-	if p.referenced, err = readRefFilter(ctx, p.c.config.Names, p.pause); err != nil {
-		return fmt.Errorf("%w: read the catalog: %w", ErrNoPass, artifact.NotAbsent(err))
-	}
-
-	var bad error
-	for shard := range store.Shards {
-		start := time.Now()
-		err := p.shard(ctx, byte(shard))
-		isFinal := errors.Is(err, ErrNoPass) || ctx.Err() != nil || p.c.config.Store.Err() != nil
-		if err != nil && isFinal {
-			return err
-		}
-		// Continue after other errors. If the disk is full, emptying the trash of later shards may
-		// help.
-		bad = cmp.Or(bad, err)
-
-		// Pause no longer than the shard took, because an operator may be waiting for "modmirror
-		// gc".
-		if !artifact.Sleep(ctx, min(time.Since(start), p.c.pause)) {
-			return context.Cause(ctx)
-		}
-	}
-
-	if p.found.DryRun {
-		return bad
-	}
-	return cmp.Or(bad, p.c.leftovers.observe(p.unnamed, p.trash))
-}
-
-// pause sleeps briefly, so that other work can use the disk.
-func (p *pass) pause(ctx context.Context) error {
-	artifact.Sleep(ctx, p.c.pause)
-	return context.Cause(ctx)
-}
-
-func (p *pass) settle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
-	if err := p.c.config.Names.Settle(ctx); err != nil {
-		return fmt.Errorf("%w: %w", ErrNoPass, artifact.NotAbsent(err))
-	}
-	return nil
-}
-
-// shard collects the garbage in one blob directory, and deletes expired blobs from the
-// corresponding trash directory.
-func (p *pass) shard(ctx context.Context, shard byte) error {
-	all, err := p.c.config.Store.ShardDigests(shard)
-	if err != nil {
-		return err
-	}
-	trash, err := p.c.config.Store.Trash.Digests(shard)
-	if err != nil {
-		return err
-	}
-	p.found.Blobs += int64(len(all))
-
-	unnamed := p.free(all)
-	// Bring the catalog up to date after listing the shard, not before. Only then is it certain to
-	// contain the commits for the listed blobs.
-	if len(unnamed)+len(trash) > 0 {
-		if err := p.settle(ctx); err != nil {
-			return err
-		}
-		if err := p.referenced.catchUp(ctx); err != nil {
-			return fmt.Errorf("%w: read the catalog: %w", ErrNoPass, artifact.NotAbsent(err))
-		}
-		unnamed = p.free(unnamed)
-	}
-	p.unnamed = append(p.unnamed, unnamed...)
-	p.trash = append(p.trash, trash...)
-
-	// Empty the trash first, because that frees disk space.
-	for _, d := range trash {
-		if err := p.remove(ctx, d); err != nil {
-			return err
-		}
-	}
-	for _, d := range unnamed {
-		if err := p.collect(ctx, d); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// free returns the digests that neither a manifest nor a pending publication references.
-func (p *pass) free(all []artifact.Digest) (out []artifact.Digest) {
-	for _, d := range all {
-		if !p.referenced.has(d) && !p.c.config.Waits(d) {
-			out = append(out, d)
-		}
-	}
-	return out
-}
-
-// stillFree reports whether a blob is still unreferenced after reading the latest catalog changes.
-// The store calls it while it has exclusive access to the blob.
-func (p *pass) stillFree(ctx context.Context, d artifact.Digest) bool {
-	return p.referenced.catchUp(ctx) == nil && !p.referenced.has(d) && !p.c.config.Waits(d)
-}
-
-// collect moves a blob to the trash if it has been unreferenced for long enough.
-func (p *pass) collect(ctx context.Context, d artifact.Digest) error {
-	size := p.c.config.Store.BlobSize(d)
-	if !p.found.DryRun && p.isRemoved(ctx, d) {
-		gone, err := p.eraseRemoved(ctx, d)
-		if gone {
-			p.found.Removed.add(size)
-		}
-		return err
-	}
-
-	due := func() bool { age, _ := p.c.leftovers.age(d); return age >= Leftover }
-	if !due() {
-		p.found.Leftovers.add(size)
-		age, _ := p.c.leftovers.age(d)
-		p.found.Oldest = max(p.found.Oldest, int64(age/time.Second))
-		return nil
-	}
-
-	if p.found.DryRun {
-		p.found.Collected.add(size)
-		return nil
-	}
-
-	moved, err := p.c.config.Store.Trash.Add(d, func() bool { return due() && p.stillFree(ctx, d) })
-	if err != nil || !moved {
-		return err
-	}
-	p.trash = append(p.trash, d)
-	p.found.Collected.add(size)
-	p.found.Trash.add(size)
-	// Moving the blob took two fsyncs, so let other work use the disk.
-	return p.pause(ctx)
-}
-
-// remove deletes a blob from the trash once TrashKeep has passed. If a manifest now refers to the
-// blob and the store has no other copy, it restores the blob instead.
-func (p *pass) remove(ctx context.Context, d artifact.Digest) error {
-	s := p.c.config.Store
-	size := s.Trash.Size(d)
-	isNeeded := p.referenced.has(d) && s.BlobSize(d) == 0
-	if isNeeded && !p.found.DryRun && s.Durable(artifact.Ref{Digest: d, Size: size}) == nil {
-		return nil
-	}
-
-	_, age := p.c.leftovers.age(d)
-	due := age >= p.c.config.TrashKeep
-	early := !due && p.c.config.DiskLow()
-	if !due && !early {
-		p.found.Trash.add(size)
-		return nil
-	}
-
-	if p.found.DryRun {
-		p.found.Removed.add(size)
-		return nil
-	}
-
-	removed, err := s.Trash.Drop(d, func() bool { return p.stillFree(ctx, d) || s.BlobSize(d) > 0 })
-	if err != nil || !removed {
-		p.found.Trash.add(size)
-		return err
-	}
-	p.found.Removed.add(size)
-	p.found.Early = p.found.Early || early
-	return p.pause(ctx)
+	return p.result, err
 }
 
 // Reserve protects d from collection until release is called, and for at least [Leftover], even
-// across a crash. Reserve a blob before you look for it or store it. Release it before you give an
-// ack, or after your own publication has committed or failed.
+// across a crash. The caller must reserve a blob before looking for it or storing it. A caller that
+// stores the blob for a peer releases it before acknowledging it. A caller that publishes the blob
+// itself releases it after the commit has succeeded or failed.
 func (c *Collector) Reserve(d artifact.Digest) (release func(), err error) {
 	release = c.config.Store.Reserve(d)
-	if err := c.leftovers.forget(d); err != nil {
+	if err := c.leftovers.resetAge(d); err != nil {
 		release()
 		return nil, fmt.Errorf("keep sha256:%v from being collected: %w", d, err)
 	}

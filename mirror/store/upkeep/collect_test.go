@@ -237,9 +237,9 @@ func TestNoPass(t *testing.T) {
 		refused("settle: " + err.Error())
 		s.catalog.settle = nil
 	}
-	s.pass.Lock()
+	s.passMu.Lock()
 	refused("another pass")
-	s.pass.Unlock()
+	s.passMu.Unlock()
 	_ = s.store.Fault("test", errors.New("fsync"))
 	refused("a disk that failed")
 }

@@ -21,9 +21,9 @@ type Cache interface {
 	Erase(ctx context.Context, removed []artifact.Removal) (left int, err error)
 }
 
-// Copies deletes the unreferenced copies of removed versions: in caches, and in every directory of
-// the store. It reads all removals after each start, so a node that was down misses none. An
-// [Eraser] runs it.
+// Copies deletes the remaining copies of versions that an operator has removed. The catalog does
+// not list these copies, so Copies searches the caches and every directory of the store. It reads
+// all removals after each start, so a node that was down misses none. An [Eraser] runs it.
 type Copies struct {
 	Removals func(ctx context.Context) ([]artifact.Removal, error)
 	Caches   []Cache
@@ -31,16 +31,16 @@ type Copies struct {
 	// collector is used to search blobs/ for removed versions. It is set by NewEraser. If it is
 	// nil, that search is skipped.
 	collector *Collector
-	left      atomic.Int64
+	left      atomic.Int64 // number of copies that the last call to erase could not delete
 
 	// The fields below are accessed only by the goroutine that calls [Copies.run].
-	epoch   uint64
-	removed []artifact.Removal
-	due     time.Time // when to search the store next; zero means immediately
-	strays  int       // number of copies that the last search failed to delete
-	// swept is true once blobs/ has been searched and no unreferenced zip of a removed version is
-	// left there.
-	swept bool
+	epoch       uint64 // the value of Drops.Epoch when the removals were last read
+	removed     []artifact.Removal
+	nextSearch  time.Time // when to search the store next; zero means immediately
+	leftInStore int       // number of copies that the last search failed to delete
+	// blobsClean is true once blobs/ has been searched and no unreferenced zip of a removed version
+	// is left there.
+	blobsClean bool
 }
 
 // strayRetry is the retry delay after a search that could not delete every copy.
@@ -64,63 +64,99 @@ func (c *Copies) run(ctx context.Context, config CollectorConfig, drops Drops) {
 	}
 }
 
-func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err error) {
-	if epoch := drops.Epoch(); epoch != c.epoch || c.due.IsZero() {
-		removed, err := c.Removals(ctx)
-		if err != nil {
-			return err
-		}
-		// The epoch also changes when a zip is evicted. Search again only if the removals changed.
-		if !slices.Equal(removed, c.removed) {
-			c.due, c.swept = time.Time{}, false
-		}
-		c.epoch, c.removed = epoch, removed
+// erase deletes the copies in the caches and, if a search is due, those in the store.
+func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) error {
+	if err := c.reloadRemovals(ctx, drops); err != nil {
+		return err
 	}
 
-	if !time.Now().Before(c.due) {
-		c.strays, err = c.eraseStrays(ctx, s, drops)
-		if !c.swept && len(c.removed) > 0 && c.collector != nil {
-			left, failed := c.collector.eraseUncommitted(ctx, drops)
-			c.swept = left == 0 && failed == nil
-			c.strays += left
-			err = errors.Join(err, failed)
-		}
-
-		c.due = time.Now().Add(eraseAll)
-		if c.strays > 0 || err != nil {
-			c.due = time.Now().Add(strayRetry)
-		}
+	var err error
+	if !time.Now().Before(c.nextSearch) {
+		err = c.searchStore(ctx, s, drops)
 	}
 
-	left := c.strays
+	left := c.leftInStore
 	for _, cache := range c.Caches {
-		n, failed := cache.Erase(ctx, c.removed)
+		n, cacheErr := cache.Erase(ctx, c.removed)
 		left += n
-		err = errors.Join(err, failed)
+		err = errors.Join(err, cacheErr)
 	}
 	c.left.Store(int64(left))
 	return err
 }
 
+// reloadRemovals reads the list of removed versions if it may have changed.
+func (c *Copies) reloadRemovals(ctx context.Context, drops Drops) error {
+	epoch := drops.Epoch()
+	if epoch == c.epoch && !c.nextSearch.IsZero() {
+		return nil
+	}
+	removed, err := c.Removals(ctx)
+	if err != nil {
+		return err
+	}
+
+	// The epoch also changes when a zip is evicted. Search again only if the removals changed.
+	if !slices.Equal(removed, c.removed) {
+		c.nextSearch = time.Time{}
+		c.blobsClean = false
+	}
+	c.epoch = epoch
+	c.removed = removed
+	return nil
+}
+
+// searchStore deletes the copies in the store, and schedules the next search.
+func (c *Copies) searchStore(ctx context.Context, s *store.Store, drops Drops) error {
+	var err error
+	c.leftInStore, err = c.eraseStrays(ctx, s, drops)
+	if !c.blobsClean && len(c.removed) > 0 && c.collector != nil {
+		left, blobsErr := c.collector.eraseUncommitted(ctx, drops)
+		c.blobsClean = left == 0 && blobsErr == nil
+		c.leftInStore += left
+		err = errors.Join(err, blobsErr)
+	}
+
+	c.nextSearch = time.Now().Add(fullScanInterval)
+	if c.leftInStore > 0 || err != nil {
+		c.nextSearch = time.Now().Add(strayRetry)
+	}
+	return err
+}
+
+// eraseStrays deletes the copies in the quarantine, the trash and unproven/. It returns how many
+// remain.
 func (c *Copies) eraseStrays(ctx context.Context, s *store.Store, drops Drops) (left int, err error) {
 	if len(c.removed) == 0 {
 		return 0, nil
 	}
 
-	versions, digests := map[module.Version]bool{}, map[artifact.Digest]bool{}
+	versions := map[module.Version]bool{}
 	for _, r := range c.removed {
 		versions[names.Key(r.Module)] = true
 	}
+	digests, err := removedZipDigests(ctx, drops)
+	if err != nil {
+		return 0, err
+	}
+
+	mustErase := func(d artifact.Digest, mv module.Version) bool {
+		return digests[d] || versions[names.Key(mv)]
+	}
+	epochUnchanged := func() bool { return drops.Epoch() == c.epoch }
+	return s.EraseStrays(ctx, mustErase, epochUnchanged)
+}
+
+// removedZipDigests returns the digests of the published zips that an operator has removed.
+func removedZipDigests(ctx context.Context, drops Drops) (map[artifact.Digest]bool, error) {
+	digests := map[artifact.Digest]bool{}
 	for z, err := range drops.Dropped(ctx) {
 		if err != nil {
-			return 0, err
+			return nil, err
 		}
 		if z.Removed {
 			digests[z.Ref.Digest] = true
 		}
 	}
-
-	return s.EraseStrays(ctx, func(d artifact.Digest, mv module.Version) bool {
-		return digests[d] || versions[names.Key(mv)]
-	}, func() bool { return drops.Epoch() == c.epoch })
+	return digests, nil
 }

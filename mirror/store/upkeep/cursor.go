@@ -12,14 +12,23 @@ import (
 	"modmirror/mirror/store"
 )
 
-// cursor is the contents of follow.json: {"next":123,"node":"…"}.
+const (
+	cursorFile         = "follow.json"
+	maxCursor          = 4 << 10         // size limit of cursorFile, in bytes
+	cursorSaveInterval = 5 * time.Second // the shortest time between two periodic writes of cursorFile
+
+	maxLoggedNodeID = 100 // a node ID from a state file is truncated to this length in the log
+)
+
+// cursor is the position in the catalog at which the puller resumes after a restart. It is saved in
+// follow.json, for example as {"next":123,"node":"…"}.
 type cursor struct {
 	Format int    `json:"format,omitempty"` // a missing value means format 1
-	Next   int64  `json:"next"`
-	Node   string `json:"node,omitempty"` // the node that wrote it
-	// Doubt is true if another node wrote the stored blobs, so their digests must be verified
+	Next   int64  `json:"next"`             // see [Progress.Watermark]
+	Node   string `json:"node,omitempty"`   // the node that wrote the file
+	// Rehash is true if another node wrote the stored blobs, so their digests must be verified
 	// again.
-	Doubt bool `json:"doubt,omitempty"`
+	Rehash bool `json:"doubt,omitempty"`
 
 	// Databases is the value of [SyncerConfig.Databases]. If it changes, the catalog is read again
 	// from the start, because changes that were skipped may now be visible.
@@ -38,60 +47,84 @@ func OriginOf(s *store.Store) string {
 	return c.Origin
 }
 
-// load reads follow.json. If it is not valid for this node and configuration, the puller starts at 0.
-func (p *puller) load() {
+// validate returns an error if the given node cannot resume from c.
+func (c cursor) validate(node string) error {
+	switch {
+	case c.Format > 1:
+		return fmt.Errorf("it has format %d, and this version knows format 1", c.Format)
+	case c.Next < 0:
+		return fmt.Errorf("next is %d", c.Next)
+	case c.Node != node:
+		return fmt.Errorf("it belongs to node %q", artifact.Truncate(c.Node, maxLoggedNodeID))
+	}
+	return nil
+}
+
+// loadCursor reads follow.json. If the cursor is not valid for this node and configuration, the
+// puller starts at the beginning of the catalog.
+func (p *puller) loadCursor() {
+	config := &p.syncer.config
+
 	var c cursor
-	err := p.syncer.config.Store.ReadJSON(cursorFile, maxCursor, &c)
-	if err == nil && c.Format > 1 {
-		err = fmt.Errorf("it has format %d, and this version knows format 1", c.Format)
-	}
-	if err == nil && c.Next < 0 {
-		err = fmt.Errorf("next is %d", c.Next)
-	}
-	if err == nil && c.Node != p.syncer.config.Node {
-		err = fmt.Errorf("it belongs to node %q", artifact.Truncate(c.Node, 100))
+	err := config.Store.ReadJSON(cursorFile, maxCursor, &c)
+	if err == nil {
+		err = c.validate(config.Node)
 	}
 	if err != nil {
 		c.Next = 0
-		c.Doubt = c.Doubt || c.Node != "" && c.Node != p.syncer.config.Node
+		if c.Node != "" && c.Node != config.Node {
+			c.Rehash = true
+		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			p.syncer.log.Warn("cannot use the cursor of the blob puller; checking all blobs again",
 				"file", cursorFile, "err", err)
 		}
 	}
 
-	if c.Databases != p.syncer.config.Databases {
+	if c.Databases != config.Databases {
 		c.Next = 0
 	}
-	moved := c.Origin != p.syncer.config.Origin
-	if moved && c.Origin != "" {
+	originChanged := c.Origin != config.Origin
+	if originChanged && c.Origin != "" {
+		// Zips that were skipped because the old origin had them may now be needed.
 		c.Next = 0
 	}
 
-	p.next, p.saved = c.Next, c.Next
-	p.rehash = c.Doubt
+	p.nextSeq, p.savedSeq = c.Next, c.Next
+	p.rehash = c.Rehash
 	// The previous process may have evicted any zip before the cursor, so assume that none of them
 	// is stored locally.
-	p.checked = Placement{Elsewhere: c.Next}
-	if moved {
+	p.scanPlacement = Placement{Elsewhere: c.Next}
+	if originChanged {
 		// Make the next save write the file even if the position is unchanged, so that the new
 		// origin is recorded.
-		p.saved = -1
+		p.savedSeq = -1
 	}
-	p.report()
+	p.updateProgress()
 }
 
-// save writes the watermark to follow.json if it has changed. Writes are at least saveCursor apart,
-// unless the argument forces an immediate one.
-func (p *puller) save(now bool) {
-	if p.watermark() == p.saved || !now && time.Now().Before(p.saveAt) {
+// saveCursorIfDue is like saveCursor, but does nothing within cursorSaveInterval of the last write.
+func (p *puller) saveCursorIfDue() {
+	if !time.Now().Before(p.saveAt) {
+		p.saveCursor()
+	}
+}
+
+// saveCursor writes the watermark to follow.json if it has changed.
+func (p *puller) saveCursor() {
+	if p.watermark() == p.savedSeq {
 		return
 	}
-	p.saveAt = time.Now().Add(saveCursor)
+	p.saveAt = time.Now().Add(cursorSaveInterval)
 
 	w := p.watermark()
-	b, err := json.Marshal(cursor{Next: w, Node: p.syncer.config.Node, Doubt: p.rehash, Databases: p.syncer.config.Databases,
-		Origin: p.syncer.config.Origin})
+	b, err := json.Marshal(cursor{
+		Next:      w,
+		Node:      p.syncer.config.Node,
+		Rehash:    p.rehash,
+		Databases: p.syncer.config.Databases,
+		Origin:    p.syncer.config.Origin,
+	})
 	if err == nil {
 		fault.Point(fault.CursorSave)
 		err = p.syncer.config.Store.WriteFile(cursorFile, b)
@@ -102,5 +135,5 @@ func (p *puller) save(now bool) {
 	}
 
 	fault.Point(fault.CursorSaved)
-	p.saved = w
+	p.savedSeq = w
 }

@@ -16,21 +16,23 @@
 // So after a crash, the next process rereads some changes, and skips no blob.
 //
 // If follow.json is unreadable or belongs to another node, the Syncer starts at seq 0. In the
-// second case it also hashes each stored blob, because a failing disk may be the reason for the
-// new node.
+// second case it also hashes each stored blob, because the previous node in this directory may have
+// been replaced after a disk fault.
 //
 // # Damaged blobs
 //
 // A read, the scrub or a peer finds a damaged blob. The Syncer reads it again, and moves it into
-// quarantine. It then counts as missing: this node gives no ack for it, and the watermark moves
-// back. The Syncer finds its version in the catalog, and pulls it. A client's request repairs it
-// at once. The state after a crash is:
+// quarantine. The blob then counts as missing: the watermark moves back, and this node gives no ack
+// for it (an ack tells a peer that a blob is durable here). The Syncer looks up the blob's version
+// in the catalog, and pulls a new copy. If a client requests the blob first, it is repaired at
+// once. The state after a crash is:
 //
 //	before the quarantine  the damaged blob is in place, and the next read or scrub finds it
-//	after the quarantine   the next process resumes the repair from the note in the quarantine
+//	after the quarantine   the next process resumes the repair from the metadata in the quarantine
 //	after the repair       the store is intact; the quarantine keeps the bad bytes for operators
 //
-// A blob that vanishes leaves no note. The scrub finds it, because it checks the whole catalog.
+// A file that simply vanishes leaves nothing in the quarantine. The scrub notices the loss, because
+// it checks that every blob in the catalog exists.
 //
 // # Garbage
 //
@@ -46,7 +48,8 @@
 //	not pending   in a publication that waits for a quorum (Waits in [CollectorConfig])
 //	not reserved  by a running operation ([store.Store.Reserve])
 //
-// It checks all four again while it holds the blob exclusively. That is safe in each case:
+// The collector checks all four conditions again while it holds an exclusive lock on the blob. None
+// of these concurrent operations can therefore lose a blob:
 //
 //   - An ack. The node reserves the blob, finds or stores it, releases it, and gives the ack. If
 //     the collector came first, the node stores the blob again or restores it from the trash.
@@ -63,21 +66,23 @@
 //
 // After a crash, each blob is intact, in its place or in the trash. Ages may restart from zero
 // (see leftover.go). A node that has no leader, or does not trust its catalog, collects nothing.
-// Its garbage ages meanwhile, because a publication that waited so long needs new acks.
+// Its garbage keeps aging meanwhile. That is safe because acks expire: a delayed publication must
+// ask for new acks, which reset the blob's age.
 //
-// The collector leaves tiles (any may be requested again), the quarantine (it has its own limit),
+// The collector ignores tiles (any may be requested again), the quarantine (it has its own limit),
 // drafts (removed at the start) and foreign files under blobs/ (modmirror fsck lists them).
 //
 // # Size limit
 //
-// The [Evictor] of each node commits clients' requests for zips in batches. A crash loses the last
-// seconds of them. While the zips exceed the limit, one node drops the least recently requested
-// ones. It drops a zip only if it is public, was not requested recently, and the upstream has just
-// delivered the same bytes. The first outage ends the pass.
+// The [Evictor] of each node records which zips clients request, and commits these last-used times
+// in batches. A crash loses the last few seconds of them. While the zips exceed the limit, one node
+// drops the least recently requested zips from the catalog. It drops a zip only if the zip is
+// public, was not requested recently, and the upstream has just delivered the same bytes. If the
+// upstream is unavailable, the pass ends.
 //
 // The [Eraser] of each node deletes dropped and removed zips. It follows the rules for garbage,
 // but does not wait 24 hours, because a drop voids all acks for the zip (see package catalog). It
-// keeps no file, and checks all drops after each start. So a crash only delays it.
+// saves no state, and checks all dropped zips after each start, so a crash only delays deletion.
 //
 // # Cache
 //
@@ -88,8 +93,8 @@
 //
 // While the node's zips exceed its limit, the [ZipCache] deletes the least recently used ones. It
 // deletes a zip only if the origin has just delivered the same bytes. It checks again while it
-// holds the blob exclusively. So a reserved zip stays, and so does one with an ack for a
-// publication that the origin lacks. An open file stays readable.
+// holds an exclusive lock on the blob. So it never deletes a reserved zip, or a zip that this node
+// has acknowledged but that has not reached the origin yet. An open file stays readable.
 //
 // # Scrub
 //

@@ -50,91 +50,96 @@ type EdgeCacheConfig struct {
 // EdgeCache do nothing.
 //
 // For example, the limit is 100 MB, 90 MB are stored, and a running download has reserved 5 MB. A
-// new download of 20 MB first deletes 15 MB of old zips. If other downloads or pinned zips leave too
-// little space, it waits.
+// new download of 20 MB first deletes 15 MB of old zips. If other downloads or pinned zips leave
+// too little space, it waits.
 type EdgeCache struct {
 	config  EdgeCacheConfig
 	zips    *zipList
 	dropped prometheus.Counter
 	// excess is the number of bytes by which files other than zips exceed their allowance. It
 	// reduces the space available for zips.
-	excess atomic.Int64
-	aside  atomic.Int64   // bytes reserved by SetAside
-	listed chan struct{}  // closed once the initial listing of the store is complete
-	queue  task.Semaphore // downloads wait here in order, so that small ones cannot starve a large one
+	excess        atomic.Int64
+	setAsideBytes atomic.Int64   // bytes reserved by SetAside
+	listed        chan struct{}  // closed once the initial listing of the store is complete
+	queue         task.Semaphore // downloads wait here in order, so that small ones cannot starve a large one
 
-	mu      sync.Mutex // guards the fields below; also held to add or remove zips
-	pending int64      // number of bytes reserved by running downloads
-	oldest  []usedZip  // eviction candidates, least recently used first
+	mu            sync.Mutex    // guards reservedBytes and oldest; also held to add or remove zips
+	reservedBytes int64         // number of bytes reserved by running downloads
+	oldest        []zipSnapshot // eviction candidates, least recently used first
 
 	pinMu  sync.Mutex
-	pinned map[module.Version]int // guarded by pinMu
+	pinned map[module.Version]int // number of pins per version; guarded by pinMu
 }
 
 const (
-	roomPoll = 10 * time.Millisecond // how often a waiting download checks for space
-	// roomStep limits how much space a download of unknown size reserves at a time.
-	roomStep = 1 << 20
-	// roomMargin is the upper bound on the disk space that is kept free for the catalog.
-	roomMargin = 100 << 20
+	spacePollInterval = 10 * time.Millisecond // how often a waiting download checks for space
+	// maxReserveStep limits how much space a download of unknown size reserves at a time.
+	maxReserveStep = 1 << 20
+	// maxDiskMargin is the upper bound on the disk space that is kept free for the catalog.
+	maxDiskMargin = 100 << 20
 	// spaceLag is how long it can take for CheckSpace to notice that files were deleted.
 	spaceLag = 150 * time.Millisecond
 )
 
 // NewEdgeCache returns an EdgeCache. Downloads block until the caller has started Run.
 func NewEdgeCache(config EdgeCacheConfig) (*EdgeCache, error) {
-	r := &EdgeCache{config: config, zips: newZipList(config.Store, config.Log), listed: make(chan struct{}),
-		queue: make(task.Semaphore, 1), pinned: map[module.Version]int{}}
+	c := &EdgeCache{
+		config: config,
+		zips:   newZipList(config.Store, config.Log),
+		listed: make(chan struct{}),
+		queue:  make(task.Semaphore, 1),
+		pinned: map[module.Version]int{},
+	}
 	var err error
-	r.dropped, err = registerCache(config.Metrics, r.Status)
-	return r, err
+	c.dropped, err = registerCache(config.Metrics, c.Status)
+	return c, err
 }
 
 // Requested marks the zip of mv as recently used.
-func (r *EdgeCache) Requested(mv module.Version) {
-	if r != nil {
-		r.zips.touch(mv)
+func (c *EdgeCache) Requested(mv module.Version) {
+	if c != nil {
+		c.zips.touch(mv)
 	}
 }
 
 // Pin protects the zip of mv from eviction until unpin is called. The zip need not be stored yet.
-func (r *EdgeCache) Pin(mv module.Version) (unpin func()) {
-	if r == nil {
+func (c *EdgeCache) Pin(mv module.Version) (unpin func()) {
+	if c == nil {
 		return func() {}
 	}
-	r.addPins(mv, 1)
-	return func() { r.addPins(mv, -1) }
+	c.addPins(mv, 1)
+	return func() { c.addPins(mv, -1) }
 }
 
-func (r *EdgeCache) addPins(mv module.Version, more int) {
-	r.pinMu.Lock()
-	defer r.pinMu.Unlock()
+func (c *EdgeCache) addPins(mv module.Version, delta int) {
+	c.pinMu.Lock()
+	defer c.pinMu.Unlock()
 
-	r.pinned[mv] += more
-	if r.pinned[mv] == 0 {
-		delete(r.pinned, mv)
+	c.pinned[mv] += delta
+	if c.pinned[mv] == 0 {
+		delete(c.pinned, mv)
 	}
 }
 
-func (r *EdgeCache) isPinned(mv module.Version) bool {
-	r.pinMu.Lock()
-	defer r.pinMu.Unlock()
-	return r.pinned[mv] != 0
+func (c *EdgeCache) isPinned(mv module.Version) bool {
+	c.pinMu.Lock()
+	defer c.pinMu.Unlock()
+	return c.pinned[mv] != 0
 }
 
 // Status returns the state of the cache. It returns nil if the receiver is nil.
-func (r *EdgeCache) Status() *CacheStatus {
-	if r == nil {
+func (c *EdgeCache) Status() *CacheStatus {
+	if c == nil {
 		return nil
 	}
-	s := &CacheStatus{Limit: r.config.Limit, Other: r.config.Limit - r.capacity()}
-	s.Zips, s.Bytes = r.zips.total()
+	s := &CacheStatus{Limit: c.config.Limit, Other: c.config.Limit - c.capacity()}
+	s.Zips, s.Bytes = c.zips.total()
 	return s
 }
 
 // Err returns an [artifact.ErrNoSpace] if files other than zips have used up the whole limit.
-func (r *EdgeCache) Err() error {
-	if r == nil || r.capacity() > 0 {
+func (c *EdgeCache) Err() error {
+	if c == nil || c.capacity() > 0 {
 		return nil
 	}
 	return fmt.Errorf("%w: the catalog and the other files of this edge have used up its --cache-size; "+
@@ -142,168 +147,173 @@ func (r *EdgeCache) Err() error {
 }
 
 // capacity returns the part of the limit that zips and downloads may use.
-func (r *EdgeCache) capacity() int64 { return r.config.Limit - r.excess.Load() - r.aside.Load() }
+func (c *EdgeCache) capacity() int64 {
+	return c.config.Limit - c.excess.Load() - c.setAsideBytes.Load()
+}
 
 // SetAside permanently reserves part of the size limit for [EdgeCacheConfig.SetAsideDir]. Once it
 // has succeeded, further calls do nothing.
-func (r *EdgeCache) SetAside(size int64) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (c *EdgeCache) SetAside(size int64) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	if r.aside.Load() > 0 {
+	if c.setAsideBytes.Load() > 0 {
 		return nil
 	}
-	if left := r.capacity() - r.pending - size; left < 0 || !r.shrink(left) {
-		return errRoomBusy
+	if left := c.capacity() - c.reservedBytes - size; left < 0 || !c.shrink(left) {
+		return errCacheBusy
 	}
-	r.aside.Store(size)
+	c.setAsideBytes.Store(size)
 	return nil
 }
 
-var errRoomBusy = fmt.Errorf("%w: other downloads use all of this edge's --cache-size", artifact.ErrNoSpace)
+var errCacheBusy = fmt.Errorf("%w: other downloads use all of this edge's --cache-size", artifact.ErrNoSpace)
 
 // Download reserves size bytes, and calls write with the body. If the size is unknown, it is -1,
-// and the reservation grows as write reads. write must store or discard the bytes before it returns.
-func (r *EdgeCache) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
-	b := &roomBody{room: r, body: body}
+// and the reservation grows as write reads. write must store or discard the bytes before it
+// returns.
+func (c *EdgeCache) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
+	b := &reservingReader{cache: c, body: body}
 	defer b.release()
 
 	if size < 0 {
-		size = r.step()
+		size = c.reserveStep()
 	}
-	if err := r.await(ctx, size); err != nil {
+	if err := c.awaitSpace(ctx, size); err != nil {
 		return err
 	}
 	b.reserved = size
 
-	r.makeDiskSpace(ctx)
+	c.makeDiskSpace(ctx)
 	if err := write(b); err != nil {
 		return cmp.Or(b.err, err)
 	}
 	return nil
 }
 
-func (r *EdgeCache) step() int64 { return min(roomStep, r.config.Limit/cacheSlack+1) }
+// reserveStep returns how many bytes a download of unknown size reserves at a time.
+func (c *EdgeCache) reserveStep() int64 { return min(maxReserveStep, c.config.Limit/cacheSlack+1) }
 
-// await blocks until it has reserved size bytes.
-func (r *EdgeCache) await(ctx context.Context, size int64) error {
+// awaitSpace blocks until it has reserved size bytes.
+func (c *EdgeCache) awaitSpace(ctx context.Context, size int64) error {
 	select {
-	case <-r.listed:
+	case <-c.listed:
 	case <-ctx.Done():
 		return fmt.Errorf("this edge still lists its cache: %w", artifact.ErrUnavailable)
 	}
 
-	if !r.queue.Acquire(ctx) {
-		return errRoomBusy
+	if !c.queue.Acquire(ctx) {
+		return errCacheBusy
 	}
-	defer r.queue.Release()
+	defer c.queue.Release()
 
 	for {
-		if size > r.capacity() {
-			return cmp.Or(r.Err(), r.tooLarge())
+		if size > c.capacity() {
+			return cmp.Or(c.Err(), c.tooLargeError())
 		}
-		if r.reserve(size) {
+		if c.reserve(size) {
 			return nil
 		}
-		if !artifact.Sleep(ctx, roomPoll) {
-			return errRoomBusy
+		if !artifact.Sleep(ctx, spacePollInterval) {
+			return errCacheBusy
 		}
 	}
 }
 
-func (r *EdgeCache) tooLarge() error {
+func (c *EdgeCache) tooLargeError() error {
 	return fmt.Errorf("%w: the zip is larger than this edge's --cache-size of %s; its operator must raise that",
-		artifact.ErrNoSpace, disk.Size(r.config.Limit))
+		artifact.ErrNoSpace, disk.Size(c.config.Limit))
 }
 
 // reserve evicts zips until the given number of bytes fits, and reports whether it reserved them.
-func (r *EdgeCache) reserve(size int64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	left := r.capacity() - r.pending - size
-	if left < 0 || !r.shrink(left) {
+func (c *EdgeCache) reserve(size int64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	left := c.capacity() - c.reservedBytes - size
+	if left < 0 || !c.shrink(left) {
 		return false
 	}
-	r.pending += size
+	c.reservedBytes += size
 	return true
 }
 
 // makeDiskSpace evicts zips if the disk is too full for the running downloads, even though the
 // cache is within its size limit.
-func (r *EdgeCache) makeDiskSpace(ctx context.Context) {
-	r.mu.Lock()
-	pending := r.pending
-	r.mu.Unlock()
+func (c *EdgeCache) makeDiskSpace(ctx context.Context) {
+	c.mu.Lock()
+	pending := c.reservedBytes
+	c.mu.Unlock()
 
-	_, stored := r.zips.total()
-	need := pending + min(roomMargin, stored/cacheSlack)
-	if stored == 0 || r.config.CheckSpace(need) == nil {
+	_, stored := c.zips.total()
+	need := pending + min(maxDiskMargin, stored/cacheSlack)
+	if stored == 0 || c.config.CheckSpace(need) == nil {
 		return
 	}
 
-	r.mu.Lock()
-	r.shrink(stored - need)
-	r.mu.Unlock()
+	c.mu.Lock()
+	c.shrink(stored - need)
+	c.mu.Unlock()
 	artifact.Sleep(ctx, spaceLag)
 }
 
 // shrink evicts the least recently used zips until their total size is at most goal, and reports
-// whether it succeeded. The caller must hold r.mu.
-func (r *EdgeCache) shrink(goal int64) bool {
-	sorted := false // r.oldest is rebuilt at most once per call
+// whether it succeeded. The caller must hold c.mu.
+func (c *EdgeCache) shrink(goal int64) bool {
+	sorted := false // c.oldest is rebuilt at most once per call
 	for {
-		if _, bytes := r.zips.total(); bytes <= goal {
+		if _, bytes := c.zips.total(); bytes <= goal {
 			return true
 		}
 
-		if len(r.oldest) == 0 && !sorted {
-			r.oldest = r.zips.all()
-			slices.SortFunc(r.oldest, func(a, b usedZip) int { return cmp.Compare(a.at, b.at) })
+		if len(c.oldest) == 0 && !sorted {
+			c.oldest = c.zips.all()
+			slices.SortFunc(c.oldest, func(a, b zipSnapshot) int { return cmp.Compare(a.usedAt, b.usedAt) })
 			sorted = true
 		}
-		if len(r.oldest) == 0 {
+		if len(c.oldest) == 0 {
 			return false
 		}
 
-		z := r.oldest[0]
-		r.oldest = r.oldest[1:]
-		isStillUnused := z.used.Load() == z.at
-		if isStillUnused && r.zips.has(z.cachedZip) {
-			r.drop(z.cachedZip)
+		z := c.oldest[0]
+		c.oldest = c.oldest[1:]
+		isStillUnused := z.lastUsed.Load() == z.usedAt
+		if isStillUnused && c.zips.has(z.cachedZip) {
+			c.drop(z.cachedZip)
 		}
 	}
 }
 
 // drop deletes a zip unless it is pinned or reserved, and reports whether it did. The caller holds
 // mu.
-func (r *EdgeCache) drop(z *cachedZip) (dropped bool) {
-	err := r.config.Store.Erase(z.ref.Digest, func() bool {
-		dropped = !r.isPinned(z.module)
+func (c *EdgeCache) drop(z *cachedZip) (dropped bool) {
+	err := c.config.Store.Erase(z.ref.Digest, func() bool {
+		dropped = !c.isPinned(z.module)
 		return dropped
 	})
 	if !dropped || err != nil { // the store reports disk errors itself
 		return false
 	}
 
-	r.zips.remove(z)
-	r.dropped.Inc()
+	c.zips.remove(z)
+	c.dropped.Inc()
 	// If a damaged copy is in quarantine, it no longer needs repair. Usually there is none, so the
 	// error is ignored.
-	_ = r.config.Store.MarkUnneeded(z.ref.Digest)
+	_ = c.config.Store.MarkUnneeded(z.ref.Digest)
 	return true
 }
 
-// roomBody wraps the body of a download, and reserves more cache space if the body is longer than
-// expected.
-type roomBody struct {
-	room           *EdgeCache
+// reservingReader wraps the body of a download, and reserves more cache space if the body is longer
+// than expected.
+type reservingReader struct {
+	cache          *EdgeCache
 	body           io.Reader
 	read, reserved int64
 	err            error // set if more space was needed but could not be reserved
 }
 
-// Read fails instead of waiting for space, because two growing downloads could wait for each other.
-func (b *roomBody) Read(p []byte) (int, error) {
+// Read fails instead of waiting for space, because two downloads could deadlock, each waiting for
+// space that the other has reserved.
+func (b *reservingReader) Read(p []byte) (int, error) {
 	n, err := b.body.Read(p)
 	b.read += int64(n)
 
@@ -317,97 +327,99 @@ func (b *roomBody) Read(p []byte) (int, error) {
 }
 
 // grow extends the reservation by at least the given number of bytes, or sets b.err.
-func (b *roomBody) grow(missing int64) {
-	more := max(missing, b.room.step())
-	more = min(more, b.room.capacity()-b.reserved)
+func (b *reservingReader) grow(missing int64) {
+	more := max(missing, b.cache.reserveStep())
+	more = min(more, b.cache.capacity()-b.reserved)
 
 	switch {
 	case more < missing:
-		b.err = b.room.tooLarge()
-	case b.room.reserve(more):
+		b.err = b.cache.tooLargeError()
+	case b.cache.reserve(more):
 		b.reserved += more
 	default:
-		b.err = errRoomBusy
+		b.err = errCacheBusy
 	}
 }
 
 // release frees the space reserved for the download. If the zip was stored, its actual size now
 // counts toward the limit instead.
-func (b *roomBody) release() {
-	b.room.mu.Lock()
-	defer b.room.mu.Unlock()
-	b.room.zips.addArrived()
-	b.room.pending -= b.reserved
+func (b *reservingReader) release() {
+	b.cache.mu.Lock()
+	defer b.cache.mu.Unlock()
+	b.cache.zips.addArrived()
+	b.cache.reservedBytes -= b.reserved
 }
 
 // Run keeps the list of stored zips up to date, and deletes those that MayHold rejects, until ctx
 // is cancelled. Call it once.
-func (r *EdgeCache) Run(ctx context.Context) {
-	if r == nil {
+func (c *EdgeCache) Run(ctx context.Context) {
+	if c == nil {
 		return
 	}
 
-	r.relist(ctx, r.zips.load())
+	c.relist(ctx, c.zips.load())
 	if ctx.Err() != nil {
 		return // do not overwrite the saved list with an incomplete one
 	}
-	close(r.listed)
-	defer r.zips.save()
+	close(c.listed)
+	defer c.zips.save()
 
-	r.measureOther(ctx)
-	epoch := r.config.Epoch()
-	clean := r.sweep()
+	c.measureOther(ctx)
+	epoch := c.config.Epoch()
+	clean := c.sweep()
 
-	for listed := time.Now(); artifact.Sleep(ctx, cachePass); {
+	for listedAt := time.Now(); artifact.Sleep(ctx, cachePass); {
 		// Rescan the store periodically, because other parts of the node also delete blobs.
-		if time.Since(listed) >= cacheRelist {
-			r.relist(ctx, nil)
-			r.zips.save()
-			r.measureOther(ctx)
-			listed = time.Now()
+		if time.Since(listedAt) >= cacheRelist {
+			c.relist(ctx, nil)
+			c.zips.save()
+			c.measureOther(ctx)
+			listedAt = time.Now()
 			clean = false
 		}
-		if now := r.config.Epoch(); now != epoch || !clean {
-			epoch = now
-			clean = r.sweep()
+		if current := c.config.Epoch(); current != epoch || !clean {
+			epoch = current
+			clean = c.sweep()
 		}
 	}
 }
 
-func (r *EdgeCache) relist(ctx context.Context, used map[uint64]int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.zips.list(ctx, used)
-	r.shrink(r.capacity()) // the limit may have been lowered since the last start
+// relist rebuilds the list of zips from the store, and evicts zips if they exceed the limit. The
+// map holds saved last-used times, and may be nil.
+func (c *EdgeCache) relist(ctx context.Context, used map[uint64]int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.zips.rescan(ctx, used)
+	c.shrink(c.capacity()) // the limit may have been lowered since the last start
 }
 
 // sweep deletes the zips that MayHold rejects or that exceed the limit. It returns false if it
 // needs to run again.
-func (r *EdgeCache) sweep() (clean bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (c *EdgeCache) sweep() (clean bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
 	// A running download may still store a zip that MayHold rejects, in which case we must run
 	// again.
-	clean = r.pending == 0
-	for _, z := range r.zips.all() {
-		if !r.config.MayHold(z.module) && !r.drop(z.cachedZip) {
+	clean = c.reservedBytes == 0
+	for _, z := range c.zips.all() {
+		if !c.config.MayHold(z.module) && !c.drop(z.cachedZip) {
 			clean = false
 		}
 	}
-	return r.shrink(max(0, r.capacity()-r.pending)) && clean
+	return c.shrink(max(0, c.capacity()-c.reservedBytes)) && clean
 }
 
-// measureOther adds up the files that are neither zips nor downloads, and sets r.excess.
-func (r *EdgeCache) measureOther(ctx context.Context) {
-	dir := r.config.Store.Dir()
-	_, zips := r.zips.total()
+// measureOther adds up the files that are neither zips nor downloads, and sets c.excess.
+func (c *EdgeCache) measureOther(ctx context.Context) {
+	dir := c.config.Store.Dir()
+	_, zips := c.zips.total()
 	var all int64
 	_ = filepath.WalkDir(dir+string(filepath.Separator), func(name string, e fs.DirEntry, err error) error {
 		if err != nil { // files may be deleted during the walk
 			return nil
 		}
-		if name == filepath.Join(dir, "tmp") || name == filepath.Join(dir, r.config.SetAsideDir) {
+		if name == filepath.Join(dir, "tmp") || name == filepath.Join(dir, c.config.SetAsideDir) {
 			return fs.SkipDir
 		}
 		if info, err := e.Info(); err == nil && !e.IsDir() {
@@ -416,6 +428,8 @@ func (r *EdgeCache) measureOther(ctx context.Context) {
 		return ctx.Err()
 	})
 
-	_, zipsAfter := r.zips.total()
-	r.excess.Store(max(0, all-max(zips, zipsAfter)-r.config.Other))
+	// Zips may have been added or deleted during the walk. Subtract the larger total, so that they
+	// are not mistaken for other files.
+	_, zipsAfter := c.zips.total()
+	c.excess.Store(max(0, all-max(zips, zipsAfter)-c.config.Other))
 }

@@ -21,8 +21,8 @@ type Drops interface {
 	Epoch() uint64
 	// Dropped iterates over the zips that must be erased.
 	Dropped(ctx context.Context) iter.Seq2[artifact.DroppedZip, error]
-	// LastDrop reports whether the zip of m must be erased now. If so, this node's earlier
-	// acknowledgements no longer oblige it to keep the zip.
+	// LastDrop reports whether the zip of m must be erased now. If so, the zip may be deleted even
+	// though this node has promised a peer to keep it.
 	LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error)
 }
 
@@ -46,10 +46,10 @@ const (
 	eraseTick = time.Second
 	// eraseRetry is the maximum delay before retrying zips that could not be deleted.
 	eraseRetry = 10 * time.Minute
-	// eraseAll is how often all evicted and removed zips are checked again. This catches a zip
-	// whose download finished after it had left the catalog.
-	eraseAll    = time.Hour
-	backupQuiet = 10 * time.Minute // a backup that is idle for this long is considered finished
+	// fullScanInterval is how often all evicted and removed zips are checked again. This catches a
+	// zip whose download finished after it had left the catalog.
+	fullScanInterval  = time.Hour
+	backupIdleTimeout = 10 * time.Minute // a backup that is idle for this long is considered finished
 )
 
 // NewEraser returns an Eraser for the collector's store. The collector must have
@@ -87,9 +87,9 @@ func (e *Eraser) Run(ctx context.Context) {
 		from int64
 		// due is when to look again. If a zip leaves the catalog before then, we look immediately.
 		due time.Time
-		// full is when to start over from the beginning of the catalog.
-		full time.Time
-		wait time.Duration
+		// fullScanAt is when to start over from the beginning of the catalog.
+		fullScanAt time.Time
+		wait       time.Duration // the current retry delay
 	)
 	for artifact.Sleep(ctx, eraseTick) {
 		start := time.Now()
@@ -100,12 +100,13 @@ func (e *Eraser) Run(ctx context.Context) {
 			continue
 		}
 
-		if !start.Before(full) {
-			from, full = 0, start.Add(eraseAll)
+		if !start.Before(fullScanAt) {
+			from = 0
+			fullScanAt = start.Add(fullScanInterval)
 		}
 		next, done, err := e.erase(ctx, from)
 		from = next
-		due = full
+		due = fullScanAt
 		if !done {
 			wait = min(max(2*wait, eraseTick), eraseRetry)
 			due = start.Add(wait)
@@ -122,25 +123,27 @@ func (e *Eraser) Run(ctx context.Context) {
 // erase deletes the zips that were dropped at or after the given sequence number. It returns where
 // the next pass must start, and whether all of them were deleted.
 func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, err error) {
-	c := e.collector.config
-	if next, err = c.Names.Next(ctx); err != nil {
+	config := e.collector.config
+	if next, err = config.Names.Next(ctx); err != nil {
 		return from, false, err
 	}
 
-	p := &pass{c: e.collector}
+	p := &pass{collector: e.collector}
 	left := 0
 	for z, readErr := range e.drops.Dropped(ctx) {
 		if readErr != nil {
 			return from, false, readErr
 		}
-		if z.Seq < from || !e.has(z) {
+		if z.Seq < from || !e.isOnDisk(z) {
 			continue
 		}
 
-		if err == nil && (z.Removed || z.Seq < e.backupNeeds()) {
+		// After the first error, only count the remaining zips. An evicted zip is kept while a
+		// backup may need it, but a removed zip is not.
+		if err == nil && (z.Removed || z.Seq < e.backupPosition()) {
 			err = e.eraseOne(ctx, p, z)
 		}
-		if e.has(z) {
+		if e.isOnDisk(z) {
 			left++
 			next = min(next, z.Seq)
 		} else {
@@ -152,7 +155,7 @@ func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, 
 	return next, left == 0, err
 }
 
-func (e *Eraser) has(z artifact.DroppedZip) bool {
+func (e *Eraser) isOnDisk(z artifact.DroppedZip) bool {
 	s := e.collector.config.Store
 	return s.BlobSize(z.Ref.Digest)+s.Trash.Size(z.Ref.Digest) > 0
 }
@@ -160,21 +163,21 @@ func (e *Eraser) has(z artifact.DroppedZip) bool {
 // eraseOne deletes a zip from the disk. It keeps the zip if the catalog no longer marks it for
 // deletion, if it is reserved, or if another manifest refers to it.
 func (e *Eraser) eraseOne(ctx context.Context, p *pass, z artifact.DroppedZip) (err error) {
-	c := e.collector.config
+	config := e.collector.config
 	if p.referenced == nil {
 		if err := p.settle(ctx); err != nil {
 			return err
 		}
-		if p.referenced, err = readRefFilter(ctx, c.Names, p.pause); err != nil {
+		if p.referenced, err = readRefFilter(ctx, config.Names, p.pause); err != nil {
 			return err
 		}
 	}
 
 	confirm := func() bool {
 		_, erase, err := e.drops.LastDrop(ctx, z.Module)
-		return err == nil && erase && p.stillFree(ctx, z.Ref.Digest)
+		return err == nil && erase && p.stillUnreferenced(ctx, z.Ref.Digest)
 	}
-	return c.Store.Erase(z.Ref.Digest, confirm)
+	return config.Store.Erase(z.Ref.Digest, confirm)
 }
 
 // BackupStarts records that a backup is reading this node's catalog up to seq. Zips that are
@@ -183,7 +186,8 @@ func (e *Eraser) eraseOne(ctx context.Context, p *pass, z artifact.DroppedZip) (
 func (e *Eraser) BackupStarts(seq int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.backupSeq, e.backupAt = seq, e.collector.config.Clock()
+	e.backupSeq = seq
+	e.backupAt = e.collector.config.Clock()
 }
 
 // BackupReads records that the backup is still running.
@@ -193,13 +197,13 @@ func (e *Eraser) BackupReads() {
 	e.backupAt = e.collector.config.Clock()
 }
 
-// backupNeeds returns the catalog position of the running backup. Zips evicted at or after that
+// backupPosition returns the catalog position of the running backup. Zips evicted at or after that
 // position must be kept for the backup. It returns math.MaxInt64 if no backup is running or disk
 // space is low.
-func (e *Eraser) backupNeeds() int64 {
+func (e *Eraser) backupPosition() int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if c := e.collector.config; c.Clock().Sub(e.backupAt) > backupQuiet || c.DiskLow() {
+	if c := e.collector.config; c.Clock().Sub(e.backupAt) > backupIdleTimeout || c.DiskLow() {
 		return math.MaxInt64
 	}
 	return e.backupSeq

@@ -46,9 +46,9 @@ func TestErase(t *testing.T) {
 		},
 		"dropped during a backup": func(s *site, e *Eraser, d *oneDrop) func() {
 			e.BackupStarts(d.Seq)
-			s.lived += 2 * backupQuiet
+			s.lived += 2 * backupIdleTimeout
 			e.BackupReads()
-			return func() { s.lived += 2 * backupQuiet }
+			return func() { s.lived += 2 * backupIdleTimeout }
 		},
 		"dropped before a backup":  func(_ *site, e *Eraser, d *oneDrop) func() { e.BackupStarts(d.Seq + 1); return nil },
 		"removed during a backup":  func(_ *site, e *Eraser, d *oneDrop) func() { e.BackupStarts(d.Seq); d.Removed = true; return nil },

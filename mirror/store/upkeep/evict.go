@@ -54,16 +54,19 @@ type EvictorConfig struct {
 	Metrics  prometheus.Registerer // may be nil
 }
 
-// Evictor keeps the cluster's zips below a total size. See the package doc.
+// Evictor keeps the total size of the cluster's zips below a limit. Every node records in the
+// catalog when its clients last requested each zip. One node, the owner, drops the least recently
+// used public zips from the catalog, after checking that the upstream still serves them. The
+// [Eraser] of each node then deletes the files.
 type Evictor struct {
-	config EvictorConfig
-	every  time.Duration // how often to check the total size
-	grain  time.Duration // a zip's last-used time is updated at most this often
+	config         EvictorConfig
+	interval       time.Duration // how often to check the total size
+	usedResolution time.Duration // a zip's last-used time is updated at most this often
 
 	// failed records the zips that the upstream recently failed to deliver. Only the evicting
 	// goroutine accesses it.
-	failed map[module.Version]failure
-	over   atomic.Bool // whether the last eviction failed to get below the limit
+	failed    map[module.Version]probeFailure
+	overLimit atomic.Bool // whether the last eviction failed to get below the limit
 
 	size        prometheus.Gauge
 	drops, kept prometheus.Counter
@@ -72,8 +75,8 @@ type Evictor struct {
 	requested map[module.Version]bool // guarded by mu; zips requested since the last commit
 }
 
-// failure records that the upstream did not deliver a zip.
-type failure struct {
+// probeFailure records that the upstream did not deliver a zip.
+type probeFailure struct {
 	at   time.Time
 	gone bool // the upstream responded, but no longer serves this zip
 }
@@ -87,48 +90,54 @@ const (
 	// commitEvery is how often last-used times are committed. It is short, because until then other
 	// nodes consider a requested zip to be unused.
 	commitEvery = 5 * time.Second
-	// scanRest limits the load of scanning the catalog. The pause after a scan is at least this
-	// many times as long as the scan.
-	scanRest = 20
+	// scanPauseFactor limits the load of scanning the catalog. The pause after a scan is at least
+	// this many times as long as the scan.
+	scanPauseFactor = 20
 )
 
 // NewEvictor returns an Evictor. It starts no goroutines.
 func NewEvictor(c EvictorConfig) (*Evictor, error) {
-	l := &Evictor{config: c, every: min(c.KeepRecent/10, time.Minute), grain: c.KeepRecent / 4,
-		failed: map[module.Version]failure{}, requested: map[module.Version]bool{}}
+	e := &Evictor{
+		config:         c,
+		interval:       min(c.KeepRecent/10, time.Minute),
+		usedResolution: c.KeepRecent / 4,
+		failed:         map[module.Version]probeFailure{},
+		requested:      map[module.Version]bool{},
+	}
 
 	var set metric.Set
 	set.Gauge("modmirror_room_limit_bytes", "The value of --max-size.").Set(float64(c.MaxSize))
-	l.size = set.Gauge("modmirror_room_zip_bytes", "Bytes of all zips that the catalog names; 0 without --max-size.")
-	l.drops = set.Counter("modmirror_room_dropped_total", "Zips that this node has dropped for the cluster.")
-	l.kept = set.Counter("modmirror_room_kept_total",
+	e.size = set.Gauge("modmirror_room_zip_bytes", "Bytes of all zips that the catalog names; 0 without --max-size.")
+	e.drops = set.Counter("modmirror_room_dropped_total", "Zips that this node has dropped for the cluster.")
+	e.kept = set.Counter("modmirror_room_kept_total",
 		"Drops that were not made because the upstream did not deliver the same zip.")
-	return l, set.Register(c.Metrics)
+	return e, set.Register(c.Metrics)
 }
 
 // Requested records in memory that a client has requested the zip of m.
-func (l *Evictor) Requested(m module.Version) {
-	if l.config.MaxSize == 0 {
+func (e *Evictor) Requested(m module.Version) {
+	if e.config.MaxSize == 0 {
 		return
 	}
 
-	l.mu.RLock()
-	skip := l.requested[m] || len(l.requested) >= maxRequested
-	l.mu.RUnlock()
+	e.mu.RLock()
+	skip := e.requested[m] || len(e.requested) >= maxRequested
+	e.mu.RUnlock()
 	if skip {
 		return
 	}
 
-	// Copy the strings, because they may point into a long request line.
+	// Copy the strings, because they may be slices of a long URL that would otherwise stay in
+	// memory.
 	m = module.Version{Path: strings.Clone(m.Path), Version: strings.Clone(m.Version)}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.requested[m] = true
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.requested[m] = true
 }
 
 // Run commits last-used times and evicts zips until ctx is cancelled. Call it once.
-func (l *Evictor) Run(ctx context.Context) {
-	if l.config.MaxSize == 0 {
+func (e *Evictor) Run(ctx context.Context) {
+	if e.config.MaxSize == 0 {
 		return
 	}
 
@@ -136,46 +145,46 @@ func (l *Evictor) Run(ctx context.Context) {
 	defer commits.Wait()
 	// Commit last-used times in a separate goroutine, because an eviction pass can take hours.
 	commits.Go(func() {
-		for artifact.Sleep(ctx, min(l.every, commitEvery)) {
-			if err := l.commitRequests(ctx); err != nil {
-				l.config.Log.Debug("the last requests cannot be committed now", "err", err)
+		for artifact.Sleep(ctx, min(e.interval, commitEvery)) {
+			if err := e.commitRequests(ctx); err != nil {
+				e.config.Log.Debug("the last requests cannot be committed now", "err", err)
 			}
 		}
 	})
 
-	for wait := l.every; artifact.Sleep(ctx, wait); {
-		scan, err := l.pass(ctx)
-		if err != nil && !l.IsOver() && ctx.Err() == nil {
-			l.config.Log.Warn("the stored zips stay above --max-size for now", "err", err)
+	for wait := e.interval; artifact.Sleep(ctx, wait); {
+		scan, err := e.pass(ctx)
+		if err != nil && !e.IsOver() && ctx.Err() == nil {
+			e.config.Log.Warn("the stored zips stay above --max-size for now", "err", err)
 		}
-		l.over.Store(err != nil)
-		wait = max(l.every, scanRest*scan)
+		e.overLimit.Store(err != nil)
+		wait = max(e.interval, scanPauseFactor*scan)
 	}
 }
 
 // IsOver reports whether this node's last attempt at eviction failed to get the zips below the
 // limit.
-func (l *Evictor) IsOver() bool { return l.over.Load() }
+func (e *Evictor) IsOver() bool { return e.overLimit.Load() }
 
 // commitRequests updates the last-used times of recently requested zips in the catalog. After an
 // error it keeps them for the next attempt.
-func (l *Evictor) commitRequests(ctx context.Context) error {
-	l.mu.Lock()
-	modules := slices.Collect(maps.Keys(l.requested))
-	clear(l.requested)
-	l.mu.Unlock()
+func (e *Evictor) commitRequests(ctx context.Context) error {
+	e.mu.Lock()
+	modules := slices.Collect(maps.Keys(e.requested))
+	clear(e.requested)
+	e.mu.Unlock()
 
 	modules = slices.DeleteFunc(modules, func(m module.Version) bool {
-		used, stored, err := l.config.Catalog.Used(ctx, m)
-		return err == nil && (!stored || time.Since(used) < l.grain)
+		used, stored, err := e.config.Catalog.Used(ctx, m)
+		return err == nil && (!stored || time.Since(used) < e.usedResolution)
 	})
 
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	err := l.config.Catalog.Requested(ctx, modules)
+	err := e.config.Catalog.Requested(ctx, modules)
 	if err != nil {
 		for _, m := range modules {
-			l.Requested(m)
+			e.Requested(m)
 		}
 	}
 	return err
@@ -185,51 +194,52 @@ var errNoCandidates = errors.New("the remaining zips are private, were requested
 
 // pass evicts zips until their total size is within the limit. It returns how long scanning the
 // catalog took, and an error if it could not free enough space.
-func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
+func (e *Evictor) pass(ctx context.Context) (scanTime time.Duration, err error) {
 	start := time.Now()
-	total, oldest, err := l.candidates(ctx)
-	scan = time.Since(start)
+	total, oldest, err := e.candidates(ctx)
+	scanTime = time.Since(start)
 	if err != nil {
-		return scan, err
+		return scanTime, err
 	}
-	l.size.Set(float64(total))
-	if total <= l.config.MaxSize || !l.config.IsOwner() {
-		return scan, nil
+	e.size.Set(float64(total))
+	if total <= e.config.MaxSize || !e.config.IsOwner() {
+		return scanTime, nil
 	}
 
-	settling, cancel := context.WithTimeout(ctx, settleTimeout)
+	settleCtx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	if err := l.config.Settle(settling); err != nil {
-		return scan, err
+	if err := e.config.Settle(settleCtx); err != nil {
+		return scanTime, err
 	}
 
 	for _, z := range oldest {
-		gone, err := l.drop(ctx, z)
+		gone, err := e.drop(ctx, z)
 		if err != nil {
-			return scan, fmt.Errorf("drop %s: %w", z.Module, err)
+			return scanTime, fmt.Errorf("drop %s: %w", z.Module, err)
 		}
 		if gone {
 			total -= z.Ref.Size
-			l.size.Set(float64(total))
+			e.size.Set(float64(total))
 		}
-		if total <= l.config.MaxSize || !l.config.IsOwner() {
-			return scan, nil
+		if total <= e.config.MaxSize || !e.config.IsOwner() {
+			return scanTime, nil
 		}
 	}
 
 	if len(oldest) == maxCandidates {
-		return scan, nil
+		return scanTime, nil // there may be more candidates for the next pass
 	}
-	return scan, errNoCandidates
+	return scanTime, errNoCandidates
 }
 
 // candidates returns the total size of all zips, and the next zips to drop, in order.
-func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifact.StoredZip, err error) {
-	maps.DeleteFunc(l.failed, func(_ module.Version, f failure) bool { return time.Since(f.at) > recheckGone })
-	// Treat a failed probe like a recent use. This moves the zip to the back, so that one that
-	// always fails cannot block the others.
+func (e *Evictor) candidates(ctx context.Context) (total int64, oldest []artifact.StoredZip, err error) {
+	maps.DeleteFunc(e.failed, func(_ module.Version, f probeFailure) bool { return time.Since(f.at) > recheckGone })
+
+	// If the upstream failed to deliver a zip, rank the zip as if it had been used at that time. A
+	// failure ends the pass, so a zip that always fails must not stay first in line.
 	rank := func(z artifact.StoredZip) time.Time {
-		if at := l.failed[z.Module].at; at.After(z.Used) {
+		if at := e.failed[z.Module].at; at.After(z.Used) {
 			return at
 		}
 		return z.Used
@@ -239,17 +249,18 @@ func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 		oldest = oldest[:min(len(oldest), maxCandidates)]
 	}
 
-	recent := time.Now().Add(-l.config.KeepRecent - l.grain)
-	for z, err := range l.config.Catalog.Stored(ctx) {
+	// The catalog's last-used time can be older than the real one by up to e.usedResolution.
+	recent := time.Now().Add(-e.config.KeepRecent - e.usedResolution)
+	for z, err := range e.config.Catalog.Stored(ctx) {
 		if err != nil {
 			return 0, nil, err
 		}
 		total += z.Ref.Size
 
-		if z.Private || l.config.Private.IsPrivate(z.Module.Path) {
+		if z.Private || e.config.Private.IsPrivate(z.Module.Path) {
 			continue
 		}
-		if z.Used.After(recent) || l.failed[z.Module].gone {
+		if z.Used.After(recent) || e.failed[z.Module].gone {
 			continue
 		}
 
@@ -264,34 +275,35 @@ func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 
 // drop evicts z, provided that the upstream can still deliver it. It reports whether z is gone from
 // the catalog. An error indicates an outage.
-func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, err error) {
-	err = l.probe(ctx, z)
+func (e *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, err error) {
+	err = e.probe(ctx, z)
 	if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrRefused) || isMalware(err) {
-		l.noteFailure(z, true, err)
+		e.recordFailure(z, probeFailure{at: time.Now(), gone: true}, err)
 		return false, nil
 	}
 	if err != nil {
-		l.noteFailure(z, false, err)
+		e.recordFailure(z, probeFailure{at: time.Now()}, err)
 		return false, err
 	}
 
 	// Commit recent requests first. The catalog refuses to drop a zip that has just been used, but
 	// only if it knows about that use.
-	if err := l.commitRequests(ctx); err != nil {
+	if err := e.commitRequests(ctx); err != nil {
 		return false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	switch err := l.config.Catalog.Drop(ctx, z); {
+	err = e.config.Catalog.Drop(ctx, z)
+	switch {
 	case errors.Is(err, artifact.ErrStale):
-		_, stored, err := l.config.Catalog.Used(ctx, z.Module)
+		_, stored, err := e.config.Catalog.Used(ctx, z.Module)
 		return !stored, err
 	case err != nil:
 		return false, err
 	}
 
-	l.drops.Inc()
-	l.config.Log.Info("dropped a zip to stay below --max-size",
+	e.drops.Inc()
+	e.config.Log.Info("dropped a zip to stay below --max-size",
 		"module", z.Module.Path, "version", z.Module.Version, "bytes", z.Ref.Size, "used", z.Used)
 	return true, nil
 }
@@ -303,19 +315,19 @@ func isMalware(err error) bool {
 	return errors.As(err, &e) && e.IsMalware()
 }
 
-func (l *Evictor) noteFailure(z artifact.StoredZip, gone bool, why error) {
-	l.failed[z.Module] = failure{time.Now(), gone}
-	l.kept.Inc()
-	l.config.Log.Debug("a zip is not dropped", "module", z.Module.Path, "version", z.Module.Version, "err", why)
+func (e *Evictor) recordFailure(z artifact.StoredZip, f probeFailure, err error) {
+	e.failed[z.Module] = f
+	e.kept.Inc()
+	e.config.Log.Debug("a zip is not dropped", "module", z.Module.Path, "version", z.Module.Version, "err", err)
 }
 
-// probe returns nil if the upstream delivers exactly the bytes of z. A list or an info would not
-// prove that: proxies keep them after they have lost the zip. It writes nothing, so it works on a
-// full disk.
-func (l *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
-	ctx, cancel := context.WithTimeout(ctx, l.config.Budget)
+// probe returns nil if the upstream delivers exactly the bytes of z. It downloads the whole zip,
+// because a proxy may still list a version and serve its .info after losing the zip. The download
+// is only hashed and not stored, so probe works on a full disk.
+func (e *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
+	ctx, cancel := context.WithTimeout(ctx, e.config.Budget)
 	defer cancel()
-	return l.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, func(body io.Reader, _ int64, source string) error {
+	return e.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, func(body io.Reader, _ int64, source string) error {
 		if source == "direct" {
 			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w",
 				artifact.ErrRefused)

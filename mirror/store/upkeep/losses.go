@@ -29,7 +29,7 @@ const (
 
 var finderNames = [numFinder]string{"read", "scrub", "peer", "start"}
 
-// Unhealed describes a lost blob that is not repaired yet.
+// Unhealed describes a damaged or missing blob that is not repaired yet.
 type Unhealed struct {
 	Digest  string       `json:"digest"`
 	Module  string       `json:"module,omitempty"` // empty until the blob is found in the catalog
@@ -44,41 +44,48 @@ type Unhealed struct {
 
 // losses tracks the blobs that were stored and are now damaged or missing.
 type losses struct {
-	mu     sync.Mutex // guards the maps and the overflow flag below
-	open   map[artifact.Digest]*loss
-	bad    [numFinder]map[store.Damage]int64
-	healed map[string]int64 // number of repairs, keyed by where the good copy came from
+	mu         sync.Mutex // guards the maps and the overflow flag below
+	unrepaired map[artifact.Digest]*loss
+	detected   [numFinder]map[store.Damage]int64 // number of losses, by Finder and kind of damage
+	healed     map[string]int64                  // number of repairs, keyed by where the good copy came from
 
-	ask chan artifact.Digest // lost blobs whose version [Syncer.locate] must look up
-	// more is true if a digest did not fit into the ask channel. All unrepaired blobs must then be
+	toLocate chan artifact.Digest // lost blobs whose version [Syncer.locate] must look up
+	// overflowed is true if a digest did not fit into toLocate. All unrepaired blobs must then be
 	// looked up.
-	more    bool
-	lossLog *rate.Limiter // limits log lines about losses
-	pullLog *rate.Limiter // limits log lines about failed pulls, including repairs
+	overflowed bool
+	lossLog    *rate.Limiter // limits log lines about losses
+	pullLog    *rate.Limiter // limits log lines about failed pulls, including repairs
 }
 
+// loss describes one damaged or missing blob, and the attempts to repair it.
 type loss struct {
-	damage store.Damage
-	by     Finder
-	found  time.Time
-	reason string
+	damage  store.Damage
+	by      Finder
+	foundAt time.Time
+	reason  string
+
+	// module and kind are zero until the blob has been found in the catalog.
 	module module.Version
 	kind   artifact.Kind
-	tries  int
-	next   time.Time
-	err    error
+
+	tries       int // number of failed repair attempts
+	nextAttempt time.Time
+	err         error // why the last attempt failed
 }
 
 const (
 	// maxLosses limits how many damaged blobs are tracked. The next scrub rediscovers any others.
 	maxLosses   = 1 << 16
 	maxUnhealed = 100 // maximum length of Health.List
-	maxWhy      = 500 // maximum length of an error message in a status, in bytes
-	// lossLines is how many log lines may be written in a burst. After that, the limit is one per
+	maxErrorLen = 500 // maximum length of an error message in a status, in bytes
+	// logBurst is how many log lines may be written in a burst. After that, the limit is one per
 	// second.
-	lossLines = 20
+	logBurst = 20
+
+	locateQueueSize = 1024 // capacity of losses.toLocate
 )
 
+// The sources of a repaired blob, as they appear in metrics and logs.
 const (
 	fromNode     = "peer"
 	fromUpstream = "upstream"
@@ -86,26 +93,26 @@ const (
 
 func newLosses() *losses {
 	l := &losses{
-		open:    map[artifact.Digest]*loss{},
-		healed:  map[string]int64{fromNode: 0, fromUpstream: 0},
-		ask:     make(chan artifact.Digest, 1024),
-		lossLog: rate.NewLimiter(1, lossLines),
-		pullLog: rate.NewLimiter(1, lossLines),
+		unrepaired: map[artifact.Digest]*loss{},
+		healed:     map[string]int64{fromNode: 0, fromUpstream: 0},
+		toLocate:   make(chan artifact.Digest, locateQueueSize),
+		lossLog:    rate.NewLimiter(1, logBurst),
+		pullLog:    rate.NewLimiter(1, logBurst),
 	}
 	for by := range numFinder {
-		l.bad[by] = map[store.Damage]int64{store.Missing: 0, store.WrongBytes: 0, store.Unreadable: 0}
+		l.detected[by] = map[store.Damage]int64{store.Missing: 0, store.WrongBytes: 0, store.Unreadable: 0}
 	}
 	return l
 }
 
-// seek queues a lost blob, so that [Syncer.locate] looks up which version it belongs to.
-func (ls *losses) seek(d artifact.Digest) {
+// queueLocate queues a lost blob, so that [Syncer.locate] looks up which version it belongs to.
+func (ls *losses) queueLocate(d artifact.Digest) {
 	select {
-	case ls.ask <- d:
+	case ls.toLocate <- d:
 	default:
 		ls.mu.Lock()
 		defer ls.mu.Unlock()
-		ls.more = true
+		ls.overflowed = true
 	}
 }
 
@@ -113,42 +120,42 @@ func (ls *losses) seek(d artifact.Digest) {
 func (ls *losses) add(d artifact.Digest, l *loss) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.open[d] != nil || len(ls.open) >= maxLosses {
+	if ls.unrepaired[d] != nil || len(ls.unrepaired) >= maxLosses {
 		return false
 	}
-	l.found = time.Now()
-	ls.open[d] = l
+	l.foundAt = time.Now()
+	ls.unrepaired[d] = l
 	return true
 }
 
 func (ls *losses) count(l *loss) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	ls.bad[l.by][l.damage]++
+	ls.detected[l.by][l.damage]++
 }
 
-// located notes the version of a lost blob, and reports whether the blob is still lost.
-func (ls *losses) located(d artifact.Digest, mv module.Version, k artifact.Kind) bool {
+// setVersion notes the version of a lost blob, and reports whether the blob is still lost.
+func (ls *losses) setVersion(d artifact.Digest, mv module.Version, k artifact.Kind) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	l := ls.open[d]
+	l := ls.unrepaired[d]
 	if l != nil {
 		l.module, l.kind = mv, k
 	}
 	return l != nil
 }
 
-// tried records a failed repair attempt. It returns the number of attempts so far, or 0 if the blob
-// is not known to be lost.
-func (ls *losses) tried(d artifact.Digest, next time.Time, err error) (tries int) {
+// recordFailure records a failed repair attempt. It returns the number of attempts so far, or 0 if
+// the blob is not known to be lost.
+func (ls *losses) recordFailure(d artifact.Digest, next time.Time, err error) (tries int) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	l := ls.open[d]
+	l := ls.unrepaired[d]
 	if l == nil {
 		return 0
 	}
 	l.tries++
-	l.next, l.err = next, err
+	l.nextAttempt, l.err = next, err
 	return l.tries
 }
 
@@ -156,7 +163,7 @@ func (ls *losses) tried(d artifact.Digest, next time.Time, err error) (tries int
 func (ls *losses) has(d artifact.Digest) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	return ls.open[d] != nil
+	return ls.unrepaired[d] != nil
 }
 
 // Health summarizes this node's damaged blobs.
@@ -175,7 +182,7 @@ func (sy *Syncer) Health() Health {
 	defer ls.mu.Unlock()
 
 	h := Health{List: []Unhealed{}}
-	for _, by := range ls.bad {
+	for _, by := range ls.detected {
 		for _, n := range by {
 			h.Bad += n
 		}
@@ -184,32 +191,40 @@ func (sy *Syncer) Health() Health {
 		h.Healed += n
 	}
 
-	for d, l := range ls.open {
+	for d, l := range ls.unrepaired {
 		h.Unhealed++
 		if l.tries == 0 {
 			h.Untried++
 		}
 
-		u := Unhealed{Digest: d.String(), Damage: l.damage, Found: l.found.UTC().Truncate(time.Second),
-			Tries: l.tries, Module: l.module.Path, Version: l.module.Version}
+		u := Unhealed{
+			Digest:  d.String(),
+			Damage:  l.damage,
+			Found:   l.foundAt.UTC().Truncate(time.Second),
+			Tries:   l.tries,
+			Module:  l.module.Path,
+			Version: l.module.Version,
+		}
 		if l.kind != 0 {
 			u.Kind = l.kind.String()
 		}
 		if l.err != nil {
-			u.Error = artifact.Truncate(l.err.Error(), maxWhy)
-			u.Next = l.next.UTC().Truncate(time.Second)
+			u.Error = artifact.Truncate(l.err.Error(), maxErrorLen)
+			u.Next = l.nextAttempt.UTC().Truncate(time.Second)
 		}
 		h.List = append(h.List, u)
 	}
 
-	slices.SortFunc(h.List, func(a, b Unhealed) int { return cmp.Or(a.Found.Compare(b.Found), cmp.Compare(a.Digest, b.Digest)) })
+	slices.SortFunc(h.List, func(a, b Unhealed) int {
+		return cmp.Or(a.Found.Compare(b.Found), cmp.Compare(a.Digest, b.Digest))
+	})
 	h.List = h.List[:min(len(h.List), maxUnhealed)]
 	return h
 }
 
 // lossCounts is a copy of the counters in [losses].
 type lossCounts struct {
-	bad      [numFinder]map[store.Damage]int64
+	detected [numFinder]map[store.Damage]int64
 	healed   map[string]int64
 	unhealed int
 }
@@ -218,9 +233,9 @@ func (ls *losses) counts() lossCounts {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 
-	c := lossCounts{healed: maps.Clone(ls.healed), unhealed: len(ls.open)}
+	c := lossCounts{healed: maps.Clone(ls.healed), unhealed: len(ls.unrepaired)}
 	for by := range numFinder {
-		c.bad[by] = maps.Clone(ls.bad[by])
+		c.detected[by] = maps.Clone(ls.detected[by])
 	}
 	return c
 }
@@ -233,7 +248,7 @@ func (ls *losses) metrics() *metric.Set {
 		"Damaged stored blobs, by kind of damage and how it was found. Check the disk.",
 		[]string{"damage", "by"}, func(c lossCounts, emit metric.Emit) {
 			for by := range numFinder {
-				for damage, n := range c.bad[by] {
+				for damage, n := range c.detected[by] {
 					emit(float64(n), string(damage), finderNames[by])
 				}
 			}

@@ -1,10 +1,11 @@
 package upkeep
 
 import (
-	"modmirror/mirror/base/report/metric"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/base/report/metric"
 )
 
 // garbageMetrics are the metrics of a Collector.

@@ -28,12 +28,12 @@ func (p Placement) Wants(seq int64, k artifact.Kind) bool {
 	return k != artifact.Zip || seq >= p.Elsewhere || excepted
 }
 
-// Placement returns the current placement. A new placement that requires more zips becomes visible
-// here before the Syncer starts looking for those zips.
+// Placement returns the current placement. If a new placement requires more zips, Placement starts
+// returning it before the Syncer checks whether those zips are stored.
 func (sy *Syncer) Placement() Placement {
 	sy.puller.mu.Lock()
 	defer sy.puller.mu.Unlock()
-	return sy.puller.placed
+	return sy.puller.placement
 }
 
 // Wants reports whether the node must store the given artifact of a published version.
@@ -48,16 +48,16 @@ func (sy *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind)
 // placeRetry is the retry delay after a failure to load the [Placement].
 const placeRetry = time.Second
 
-// place reloads the [Placement], and rewinds the scan if zips that were skipped are now required.
-// It reports whether the scan may continue.
-func (p *puller) place(ctx context.Context) bool {
+// reloadPlacement reloads the [Placement], and rewinds the scan if zips that were skipped are now
+// required. It reports whether the scan may continue.
+func (p *puller) reloadPlacement(ctx context.Context) bool {
 	if p.syncer.config.Placement == nil {
 		return true
 	}
 
-	now, err := p.syncer.config.Placement(ctx)
+	placement, err := p.syncer.config.Placement(ctx)
 	if err == nil {
-		err = p.moveTo(ctx, now)
+		err = p.applyPlacement(ctx, placement)
 	}
 	if err != nil {
 		p.syncer.log.Debug("the blob puller does not know yet which zips this node needs", "err", err)
@@ -66,44 +66,51 @@ func (p *puller) place(ctx context.Context) bool {
 	return err == nil
 }
 
-// moveTo switches to a new [Placement]. It arranges to pull the zips that this node must now store
-// but previously skipped.
-func (p *puller) moveTo(ctx context.Context, now Placement) error {
-	if now.Elsewhere < p.checked.Elsewhere {
-		p.next = min(p.next, now.Elsewhere)
+// applyPlacement switches to a new [Placement]. It arranges to pull the zips that this node must
+// now store but previously skipped.
+func (p *puller) applyPlacement(ctx context.Context, placement Placement) error {
+	if placement.Elsewhere < p.scanPlacement.Elsewhere {
+		p.nextSeq = min(p.nextSeq, placement.Elsewhere)
 	}
-	p.checked.Elsewhere = now.Elsewhere
+	p.scanPlacement.Elsewhere = placement.Elsewhere
 
 	p.mu.Lock()
-	p.placed, p.isPlaced = now, true
-	p.progress.Looked = p.next
+	p.placement = placement
+	p.hasPlacement = true
+	p.progress.Looked = p.nextSeq
 	p.mu.Unlock()
 
-	for _, seq := range now.Except {
-		if seq >= p.next || p.checked.Wants(seq, artifact.Zip) {
+	for _, seq := range placement.Except {
+		if seq >= p.nextSeq || p.scanPlacement.Wants(seq, artifact.Zip) {
 			continue
 		}
-		for c, err := range p.syncer.config.Catalog.Changes(ctx, seq) {
-			// A different sequence number means that a later change has superseded this one.
-			if err == nil && c.Seq == seq {
-				err = p.queueMissing(ctx, c)
-			}
-			if err != nil {
-				// Forget which entries of Except were handled, so that the next attempt checks them
-				// all again.
-				p.checked.Except = nil
-				return err
-			}
-			break
+		if err := p.queueMissingAt(ctx, seq); err != nil {
+			// Forget which entries of Except were handled, so that the next attempt checks them all
+			// again.
+			p.scanPlacement.Except = nil
+			return err
 		}
 	}
 
-	p.checked = now
+	p.scanPlacement = placement
 	return nil
 }
 
-// needs reports whether the puller must still fetch b. A lost zip is repaired even if the placement
-// does not require it, because it was in use.
-func (p *puller) needs(b *missing, lost bool) bool {
+// queueMissingAt queues the missing blobs of the catalog change with the given sequence number.
+func (p *puller) queueMissingAt(ctx context.Context, seq int64) error {
+	for c, err := range p.syncer.config.Catalog.Changes(ctx, seq) {
+		// A different sequence number means that a later change has superseded this one.
+		if err != nil || c.Seq != seq {
+			return err
+		}
+		return p.queueMissing(ctx, c)
+	}
+	return nil
+}
+
+// needs reports whether the puller must still fetch b. lost is true if b was stored here and is now
+// damaged or gone. Such a blob was in use on this node, so it is repaired even if the placement
+// does not require it.
+func (p *puller) needs(b *missingBlob, lost bool) bool {
 	return lost || p.syncer.Placement().Wants(b.seq, b.kind)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -40,14 +39,10 @@ type Progress struct {
 }
 
 const (
-	cursorFile = "follow.json"
-	maxCursor  = 4 << 10 // bytes
-
-	maxMissing    = 1 << 16         // with this many blobs in its queue, the puller stops reading changes
-	saveCursor    = 5 * time.Second // the shortest time between two writes of cursorFile
-	rescan        = 10 * time.Second
-	firstPullWait = time.Second
-	maxPullWait   = time.Minute
+	maxMissing    = 1 << 16          // queue length at which the puller stops reading changes
+	scanRetry     = 10 * time.Second // retry delay after a scan of the catalog has failed
+	firstPullWait = time.Second      // retry delay after the first failed pull of a blob
+	maxPullWait   = time.Minute      // longest retry delay for a pull
 	// maxRepairWait is the longest retry delay for repairing a damaged blob. It exceeds maxPullWait
 	// because a repair may be a large download.
 	maxRepairWait = time.Hour
@@ -61,77 +56,74 @@ const Pulls = 4
 type puller struct {
 	syncer *Syncer
 
-	next int64 // the seq of the first unread change
+	nextSeq int64 // the seq of the first unread change
 	// rehash is true if stored blobs must be verified because another node wrote them. It is set
 	// only at startup.
 	rehash bool
-	// checked is the [Placement] that was used for the changes read so far. Comparing it with a new
-	// one shows which skipped zips are now needed.
-	checked Placement
-	queue   missingQueue
-	active  int           // number of running pulls
-	bulks   int           // how many of the running pulls are bulk pulls
-	ended   chan pulled   // results of finished pulls
-	found   chan *missing // lost blobs reported by other goroutines
-	saved   int64         // the catalog position last written to follow.json
-	saveAt  time.Time     // earliest time to save the cursor again
-	scanAt  time.Time     // earliest time to scan again after an error
-	bulkAt  time.Time     // earliest time to start another bulk pull
-	waiting bool          // whether any blobs are waiting for a bulk pull to finish
+	// scanPlacement is the [Placement] that was used for the changes read so far. Comparing it with
+	// a new one shows which skipped zips are now needed.
+	scanPlacement  Placement
+	queue          missingQueue
+	active         int               // number of running pulls
+	activeBulk     int               // how many of the running pulls are bulk pulls
+	results        chan pullResult   // results of finished pulls
+	repairs        chan *missingBlob // lost blobs reported by other goroutines
+	savedSeq       int64             // the catalog position last written to follow.json
+	saveAt         time.Time         // earliest time to save the cursor again
+	scanAt         time.Time         // earliest time to scan again after an error
+	bulkAt         time.Time         // earliest time to start another bulk pull
+	waitingForBulk bool              // whether any blobs are waiting for a bulk pull to finish
 
-	mu       sync.Mutex // guards the fields below
-	progress Progress
-	placed   Placement
-	isPlaced bool                    // whether the placement has been loaded yet
-	lacks    map[artifact.Digest]int // number of queue entries per digest, excluding forged blobs
+	mu           sync.Mutex // guards the fields below
+	progress     Progress
+	placement    Placement
+	hasPlacement bool                    // whether the placement has been loaded yet
+	missingCount map[artifact.Digest]int // number of queue entries per digest, excluding forged blobs
 }
 
-// pulled is the result of a pull, with one error per blob.
-type pulled struct {
-	what []*missing
-	errs []error
-	bulk bool
-}
-
-// seen returns the sequence number of the first catalog change that the puller has not read. It
-// returns 0 if the puller is not running, or does not know yet which zips this node must store.
-func (p *puller) seen() int64 {
+// scanPosition returns the sequence number of the first catalog change that the puller has not
+// read. It returns 0 if the puller is not running, or does not know yet which zips this node must
+// store.
+func (p *puller) scanPosition() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.syncer.config.Placement != nil && !p.isPlaced {
+	if p.syncer.config.Placement != nil && !p.hasPlacement {
 		return 0
 	}
 	return p.progress.Looked
 }
 
-// lacking reports whether the puller knows that d is missing.
-func (p *puller) lacking(d artifact.Digest) bool {
+// isMissing reports whether the puller knows that d is missing.
+func (p *puller) isMissing(d artifact.Digest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.lacks[d] > 0
+	return p.missingCount[d] > 0
 }
 
-func (p *puller) full() bool {
+func (p *puller) isFull() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.lacks) >= maxMissing
+	return len(p.missingCount) >= maxMissing
 }
 
-// want hands a lost blob to the puller's loop. It blocks until the loop takes it, or ctx is done.
-func (p *puller) want(ctx context.Context, b *missing) {
+// requestRepair hands a lost blob to the puller's loop. It blocks until the loop takes it, or ctx
+// is done.
+func (p *puller) requestRepair(ctx context.Context, b *missingBlob) {
 	select {
-	case p.found <- b:
+	case p.repairs <- b:
 	case <-ctx.Done():
 	}
 }
 
-// take queues a damaged or missing blob for repair. This moves [Progress.Watermark] back to the
-// catalog change that refers to the blob.
-func (p *puller) take(b *missing) {
+// acceptRepair queues a damaged or missing blob for repair. This moves [Progress.Watermark] back to
+// the catalog change that refers to the blob.
+func (p *puller) acceptRepair(b *missingBlob) {
 	known := false
-	for _, o := range p.queue.of[b.ref] {
-		o.lost = o.lost || b.lost
-		known = known || o.module == b.module && o.kind == b.kind
+	for _, queued := range p.queue.byRef[b.ref] {
+		queued.lost = queued.lost || b.lost
+		if queued.module == b.module && queued.kind == b.kind {
+			known = true
+		}
 	}
 	if known {
 		return
@@ -139,30 +131,30 @@ func (p *puller) take(b *missing) {
 
 	// If the scan has not reached this change yet, it will find the blob itself. If the queue is
 	// full, the next scrub will.
-	if b.seq >= p.next || p.queue.count >= maxMissing {
+	if b.seq >= p.nextSeq || p.queue.count >= maxMissing {
 		return
 	}
 	p.add(b)
 }
 
-func (p *puller) add(b *missing) {
+func (p *puller) add(b *missingBlob) {
 	p.queue.add(b)
 	if !b.forged {
 		p.countMissing(b.ref.Digest, 1)
 	}
 }
 
-// countMissing adds a positive or negative delta to p.lacks[d].
-func (p *puller) countMissing(d artifact.Digest, more int) {
+// countMissing adds a positive or negative delta to p.missingCount[d].
+func (p *puller) countMissing(d artifact.Digest, delta int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.lacks == nil {
-		p.lacks = map[artifact.Digest]int{}
+	if p.missingCount == nil {
+		p.missingCount = map[artifact.Digest]int{}
 	}
 
-	p.lacks[d] += more
-	if p.lacks[d] <= 0 {
-		delete(p.lacks, d)
+	p.missingCount[d] += delta
+	if p.missingCount[d] <= 0 {
+		delete(p.missingCount, d)
 	}
 }
 
@@ -171,52 +163,52 @@ func (p *puller) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		wake := p.syncer.config.Catalog.Wake()
 		p.scan(ctx)
-		p.start(ctx)
-		p.report()
-		p.save(false)
+		p.startPulls(ctx)
+		p.updateProgress()
+		p.saveCursorIfDue()
 
-		timer := time.NewTimer(p.idle())
+		timer := time.NewTimer(p.sleepTime())
 		select {
 		case <-ctx.Done():
 		case <-wake:
-		case r := <-p.ended:
+		case r := <-p.results:
 			p.finish(r)
-		case b := <-p.found:
-			p.take(b)
+		case b := <-p.repairs:
+			p.acceptRepair(b)
 		case <-timer.C:
 		}
 		timer.Stop()
 	}
 
 	for p.active > 0 {
-		p.finish(<-p.ended)
+		p.finish(<-p.results)
 	}
-	p.save(true)
-	p.report()
+	p.saveCursor()
+	p.updateProgress()
 }
 
 // scan reads new catalog changes, and queues the blobs that are missing from the store.
 func (p *puller) scan(ctx context.Context) {
-	if time.Now().Before(p.scanAt) || !p.place(ctx) || p.queue.count >= maxMissing {
+	if time.Now().Before(p.scanAt) || !p.reloadPlacement(ctx) || p.queue.count >= maxMissing {
 		return
 	}
 
-	for c, err := range p.syncer.config.Catalog.Changes(ctx, p.next) {
-		if err == nil && c.Seq < p.next {
-			err = fmt.Errorf("change %d instead of %d: %w", c.Seq, p.next, artifact.ErrDamaged)
+	for c, err := range p.syncer.config.Catalog.Changes(ctx, p.nextSeq) {
+		if err == nil && c.Seq < p.nextSeq {
+			err = fmt.Errorf("change %d instead of %d: %w", c.Seq, p.nextSeq, artifact.ErrDamaged)
 		}
 		if err == nil {
 			err = p.queueMissing(ctx, c)
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				p.syncer.log.Warn("cannot copy missing blobs for now", "seq", p.next, "err", err)
-				p.scanAt = time.Now().Add(rescan)
+				p.syncer.log.Warn("cannot copy missing blobs for now", "seq", p.nextSeq, "err", err)
+				p.scanAt = time.Now().Add(scanRetry)
 			}
 			return
 		}
 
-		p.next = c.Seq + 1
+		p.nextSeq = c.Seq + 1
 		if p.queue.count >= maxMissing {
 			return
 		}
@@ -226,7 +218,9 @@ func (p *puller) scan(ctx context.Context) {
 // queueMissing queues the blobs that a catalog change refers to, if they are needed and not stored.
 func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
-		queued := slices.ContainsFunc(p.queue.of[ref], func(b *missing) bool { return b.seq == c.Seq && b.kind == k })
+		queued := slices.ContainsFunc(p.queue.byRef[ref], func(b *missingBlob) bool {
+			return b.seq == c.Seq && b.kind == k
+		})
 		if queued || !p.syncer.Placement().Wants(c.Seq, k) {
 			continue
 		}
@@ -234,13 +228,14 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 		err := p.checkStored(ctx, c.Manifest, k)
 		switch {
 		case err == nil:
+			continue
 		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged):
-			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(),
-				lost: p.syncer.losses.has(ref.Digest)}
+			b := newMissingBlob(c.Seq, c.Manifest.Module, k, ref)
+			b.lost = p.syncer.losses.has(ref.Digest)
 			p.add(b)
 		case gate.IsForged(err):
-			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), forged: true}
-			b.putOff()
+			b := newMissingBlob(c.Seq, c.Manifest.Module, k, ref)
+			b.markForged()
 			p.add(b)
 		default:
 			return err
@@ -265,35 +260,40 @@ func (p *puller) checkStored(ctx context.Context, man artifact.Manifest, k artif
 	return p.syncer.config.Gate.Genuine(ctx, man, k)
 }
 
-// start starts the pulls that are due, up to [Pulls] at a time.
-func (p *puller) start(ctx context.Context) {
+// startPulls starts the pulls that are due, up to [Pulls] at a time.
+func (p *puller) startPulls(ctx context.Context) {
 	p.startBulk(ctx)
 
 	now := time.Now()
-	var left []*missing // blobs to leave for the next bulk pull
-	for p.active-p.bulks < Pulls && len(left) < Pulls {
+	var forBulk []*missingBlob // blobs to leave for the next bulk pull
+	for p.active-p.activeBulk < Pulls && len(forBulk) < Pulls {
 		b := p.queue.take(now)
 		if b == nil {
 			break
 		}
-		if p.bulks > 0 && b.mayComeInBulk() {
-			left = append(left, b)
+		if p.activeBulk > 0 && b.canJoinBatch() {
+			forBulk = append(forBulk, b)
 			continue
 		}
 
 		p.active++
 		// Copy the field, because the main loop may change it during the pull.
 		lost := b.lost
-		go func() { p.ended <- pulled{what: []*missing{b}, errs: []error{p.pull(ctx, b, lost)}} }()
+		go func() {
+			err := p.pull(ctx, b, lost)
+			p.results <- pullResult{blobs: []*missingBlob{b}, errs: []error{err}}
+		}()
 	}
 
-	for _, b := range left {
+	for _, b := range forBulk {
 		p.queue.putBack(b)
 	}
-	p.waiting = len(left) > 0
+	p.waitingForBulk = len(forBulk) > 0
 }
 
-func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
+// pull fetches and stores one blob. It runs in its own goroutine. lost is true if the blob was
+// stored here before, and is now damaged or gone.
+func (p *puller) pull(ctx context.Context, b *missingBlob, lost bool) (err error) {
 	defer func() {
 		if v := recover(); v != nil { // a bug must not stop the other pulls
 			err = fmt.Errorf("panic: %v", v)
@@ -325,98 +325,9 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 	if err := p.syncer.config.Pull(ctx, man, b.kind, lost); err != nil {
 		return err
 	}
-	// Check the blob against this version's record. The pull may have joined one for another
-	// version that refers to the same blob.
+	// Check the blob against this version's record. Concurrent pulls of one digest share a
+	// download, which may have been verified only for another version.
 	return p.syncer.config.Gate.Genuine(ctx, man, b.kind)
-}
-
-// errNotNeeded means that this node no longer has to store a queued blob, because the [Placement]
-// has changed.
-var errNotNeeded = errors.New("this node need not store it")
-
-// errStoredAgain means that a lost blob is back, but [Syncer.Stored] has not been called yet.
-var errStoredAgain = errors.New("it is here again")
-
-func (p *puller) finish(r pulled) {
-	p.active--
-	if r.bulk {
-		p.bulks--
-	}
-	for i, b := range r.what {
-		p.finishOne(b, r.errs[i], r.bulk)
-	}
-}
-
-func (p *puller) finishOne(b *missing, err error, bulk bool) {
-	switch {
-	case errors.Is(err, errNotNeeded) && p.needs(b, b.lost):
-		// The blob was skipped as unnecessary, but has since become necessary again.
-		p.queue.putBack(b)
-	case errors.Is(err, errStoredAgain) && b.wait == 0:
-		// A concurrent fetch has repaired the blob. Give it time to report that by calling
-		// Syncer.Stored.
-		b.wait = firstPullWait
-		b.at = time.Now().Add(b.wait)
-		p.queue.putBack(b)
-	case err == nil || errors.Is(err, errStoredAgain) || errors.Is(err, errNotNeeded):
-		p.queue.done(b)
-		if !b.forged {
-			p.countMissing(b.ref.Digest, -1)
-		}
-		if !errors.Is(err, errNotNeeded) {
-			p.syncer.Stored(b.ref.Digest, false) // no effect if Stored was called for it already
-		}
-	case gate.IsForged(err):
-		if !b.forged {
-			p.countMissing(b.ref.Digest, -1)
-		}
-		b.forged = true
-		b.putOff()
-		p.queue.putBack(b)
-	case bulk: // retry immediately, in another batch or individually
-		p.notInBulk(b, err)
-		p.queue.putBack(b)
-	default:
-		p.failed(b, err)
-		p.queue.putBack(b)
-	}
-}
-
-// putOff delays the next check of a forged blob by forgedRetry.
-func (b *missing) putOff() {
-	b.wait = forgedRetry
-	b.at = time.Now().Add(b.wait)
-}
-
-// failed schedules the next attempt after a failed pull, and logs the failure.
-func (p *puller) failed(b *missing, err error) {
-	before := b.wait
-	longest := maxPullWait
-	if b.lost {
-		longest = maxRepairWait
-	}
-	b.wait = min(max(2*b.wait, firstPullWait), longest)
-	b.at = time.Now().Add(b.wait/2 + rand.N(b.wait/2+1))
-	tries := p.syncer.losses.tried(b.ref.Digest, b.at, err)
-
-	// Log the first failure, and those after which the wait has reached its maximum.
-	isFirst := before == 0
-	isLasting := b.wait == maxPullWait && before < maxPullWait
-	if tries > 0 {
-		isLasting = b.wait == longest
-	}
-
-	switch {
-	case !isFirst && !isLasting || !p.syncer.losses.pullLog.Allow():
-	case tries > 0:
-		p.syncer.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
-			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest,
-			"tries", tries, "retry", b.wait, "err", err)
-	default:
-		p.syncer.log.Info("a blob is missing here and could not be pulled",
-			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest,
-			"retry", b.wait, "err", err)
-	}
 }
 
 // watermark returns the sequence number of the first catalog change that is unread or still has a
@@ -425,18 +336,20 @@ func (p *puller) watermark() int64 {
 	if b := p.queue.first(); b != nil {
 		return b.seq
 	}
-	return p.next
+	return p.nextSeq
 }
 
-// idle returns how long the loop may sleep if no event wakes it.
-func (p *puller) idle() time.Duration {
-	now, wait := time.Now(), time.Hour
-	at, isQueued := p.queue.due()
-	waitsForBulk := p.waiting && !at.After(now)
-	if isQueued && p.active-p.bulks < Pulls && !waitsForBulk {
+// sleepTime returns how long the loop may sleep if no event wakes it.
+func (p *puller) sleepTime() time.Duration {
+	now := time.Now()
+	wait := time.Hour
+
+	at, isQueued := p.queue.nextDue()
+	waitsForBulk := p.waitingForBulk && !at.After(now)
+	if isQueued && p.active-p.activeBulk < Pulls && !waitsForBulk {
 		wait = min(wait, at.Sub(now))
 	}
-	if p.watermark() != p.saved {
+	if p.watermark() != p.savedSeq {
 		wait = min(wait, p.saveAt.Sub(now))
 	}
 	if p.scanAt.After(now) {
@@ -445,17 +358,22 @@ func (p *puller) idle() time.Duration {
 	return max(wait, time.Millisecond)
 }
 
-// report updates the value that [Syncer.Progress] returns.
-func (p *puller) report() {
-	now := Progress{Watermark: p.watermark(), Looked: p.next, Missing: p.queue.count, Bytes: p.queue.bytes}
+// updateProgress updates the value that [Syncer.Progress] returns.
+func (p *puller) updateProgress() {
+	progress := Progress{
+		Watermark: p.watermark(),
+		Looked:    p.nextSeq,
+		Missing:   p.queue.count,
+		Bytes:     p.queue.bytes,
+	}
 	if b := p.queue.first(); b != nil {
-		now.Failing = b.wait > 0
+		progress.Failing = b.backoff > 0
 		// Blobs are queued in catalog order, so the first one has been missing the longest.
-		now.Since = b.since
+		progress.Since = b.since
 	}
 
 	p.mu.Lock()
-	p.progress = now
+	p.progress = progress
 	p.mu.Unlock()
 	p.syncer.config.Step("follow")
 }

@@ -1,7 +1,7 @@
 package upkeep
 
 import (
-	pq "container/heap"
+	"container/heap"
 	"slices"
 	"time"
 
@@ -10,92 +10,102 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// missing is a blob that the puller must get. Only the puller's loop touches it.
-type missing struct {
-	seq    int64 // sequence number of the change that refers to the blob
-	module module.Version
-	kind   artifact.Kind
-	ref    artifact.Ref
-	since  time.Time
-	at     time.Time // earliest time of the next attempt
-	wait   time.Duration
-	bulk   int  // number of attempts to pull the blob in a batch
-	lost   bool // the blob was stored here before, so this is a repair
-	// arrived is true once the blob no longer needs pulling. Its entry is removed from the bySeq
+// missingBlob is a blob that the puller must fetch. Only the puller's main loop may modify it.
+type missingBlob struct {
+	seq          int64 // sequence number of the change that refers to the blob
+	module       module.Version
+	kind         artifact.Kind
+	ref          artifact.Ref
+	since        time.Time     // when the blob was found to be missing
+	nextAttempt  time.Time     // earliest time of the next attempt
+	backoff      time.Duration // the current retry delay; 0 until a retry has been delayed
+	bulkAttempts int           // number of attempts to pull the blob in a batch
+	lost         bool          // the blob was stored here before, so this is a repair
+	// done is true once the blob no longer needs pulling. Its entry is removed from the bySeq
 	// heap when it reaches the top.
-	arrived bool
-	forged  bool // the blob does not match its checksum record; see gate.IsForged
+	done   bool
+	forged bool // the blob does not match its checksum record; see gate.IsForged
 }
 
-// missingQueue is the queue of missing blobs. It uses two heaps, because with 65,000 unavailable
-// blobs, a linear search after every pull would saturate a CPU core.
+func newMissingBlob(seq int64, mv module.Version, k artifact.Kind, ref artifact.Ref) *missingBlob {
+	return &missingBlob{
+		seq:    seq,
+		module: mv,
+		kind:   k,
+		ref:    ref,
+		since:  time.Now(),
+	}
+}
+
+// missingQueue is the queue of missing blobs. It uses two heaps, because it can hold about 65,000
+// blobs, and searching them after every pull would saturate a CPU core.
 type missingQueue struct {
-	bySeq  seqHeap                     // all blobs, in catalog order
-	byTime timeHeap                    // the blobs not being pulled, ordered by their next attempt
-	of     map[artifact.Ref][]*missing // entries by blob; several versions can share a go.mod
+	bySeq  seqHeap                         // all blobs, in catalog order
+	byTime timeHeap                        // the blobs not being pulled, ordered by their next attempt
+	byRef  map[artifact.Ref][]*missingBlob // entries by blob; several versions can share a go.mod
 	bytes  int64
 	count  int
 }
 
-func (w *missingQueue) add(b *missing) {
-	if w.of == nil {
-		w.of = map[artifact.Ref][]*missing{}
+func (q *missingQueue) add(b *missingBlob) {
+	if q.byRef == nil {
+		q.byRef = map[artifact.Ref][]*missingBlob{}
 	}
-	w.of[b.ref] = append(w.of[b.ref], b)
-	w.count++
-	w.bytes += b.ref.Size
-	pq.Push(&w.bySeq, b)
-	pq.Push(&w.byTime, b)
+	q.byRef[b.ref] = append(q.byRef[b.ref], b)
+	q.count++
+	q.bytes += b.ref.Size
+	heap.Push(&q.bySeq, b)
+	heap.Push(&q.byTime, b)
 }
 
 // first returns the blob with the lowest seq, or nil.
-func (w *missingQueue) first() *missing {
-	for w.bySeq.Len() > 0 {
-		if b := w.bySeq.blobHeap[0]; !b.arrived {
+func (q *missingQueue) first() *missingBlob {
+	for q.bySeq.Len() > 0 {
+		if b := q.bySeq.blobHeap[0]; !b.done {
 			return b
 		}
-		pq.Pop(&w.bySeq)
+		heap.Pop(&q.bySeq)
 	}
 	return nil
 }
 
-// due returns the time of the next attempt, or false if no blob is waiting.
-func (w *missingQueue) due() (at time.Time, ok bool) {
-	if w.byTime.Len() == 0 {
+// nextDue returns the time of the next attempt, or false if no blob is waiting.
+func (q *missingQueue) nextDue() (at time.Time, ok bool) {
+	if q.byTime.Len() == 0 {
 		return at, false
 	}
-	return w.byTime.blobHeap[0].at, true
+	return q.byTime.blobHeap[0].nextAttempt, true
 }
 
 // take removes and returns the next blob to pull, or nil if none is due. The caller must later pass
 // the blob to putBack or done.
-func (w *missingQueue) take(now time.Time) *missing {
-	if at, ok := w.due(); !ok || now.Before(at) {
+func (q *missingQueue) take(now time.Time) *missingBlob {
+	if at, ok := q.nextDue(); !ok || now.Before(at) {
 		return nil
 	}
-	return pq.Pop(&w.byTime).(*missing)
+	return heap.Pop(&q.byTime).(*missingBlob)
 }
 
 // putBack returns a taken blob to the queue.
-func (w *missingQueue) putBack(b *missing) { pq.Push(&w.byTime, b) }
+func (q *missingQueue) putBack(b *missingBlob) { heap.Push(&q.byTime, b) }
 
 // done removes a blob for good, after it was returned by [missingQueue.take].
-func (w *missingQueue) done(b *missing) {
-	b.arrived = true
-	w.count--
-	w.bytes -= b.ref.Size
-	w.of[b.ref] = slices.DeleteFunc(w.of[b.ref], func(o *missing) bool { return o == b })
-	if len(w.of[b.ref]) == 0 {
-		delete(w.of, b.ref)
+func (q *missingQueue) done(b *missingBlob) {
+	b.done = true
+	q.count--
+	q.bytes -= b.ref.Size
+	q.byRef[b.ref] = slices.DeleteFunc(q.byRef[b.ref], func(o *missingBlob) bool { return o == b })
+	if len(q.byRef[b.ref]) == 0 {
+		delete(q.byRef, b.ref)
 	}
 }
 
 // blobHeap implements heap.Interface, except for Less.
-type blobHeap []*missing
+type blobHeap []*missingBlob
 
 func (h blobHeap) Len() int      { return len(h) }
 func (h blobHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *blobHeap) Push(x any)   { *h = append(*h, x.(*missing)) }
+func (h *blobHeap) Push(x any)   { *h = append(*h, x.(*missingBlob)) }
 func (h *blobHeap) Pop() any {
 	last := len(*h) - 1
 	b := (*h)[last]
@@ -111,5 +121,5 @@ type timeHeap struct{ blobHeap }
 
 func (h *timeHeap) Less(i, j int) bool {
 	a, b := h.blobHeap[i], h.blobHeap[j]
-	return a.at.Before(b.at) || a.at.Equal(b.at) && a.seq < b.seq
+	return a.nextAttempt.Before(b.nextAttempt) || a.nextAttempt.Equal(b.nextAttempt) && a.seq < b.seq
 }

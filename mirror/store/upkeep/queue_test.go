@@ -14,10 +14,10 @@ func TestWants(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	now := time.Now()
 	var w missingQueue
-	all, out := map[*missing]bool{}, map[*missing]bool{}
+	all, out := map[*missingBlob]bool{}, map[*missingBlob]bool{}
 	check := func(step int) {
 		t.Helper()
-		var first *missing
+		var first *missingBlob
 		var bytes int64
 		for b := range all {
 			bytes += b.ref.Size
@@ -32,18 +32,18 @@ func TestWants(t *testing.T) {
 	for step := range 5000 {
 		switch r.IntN(4) {
 		case 0:
-			b := &missing{seq: int64(step), ref: artifact.RefOf(fmt.Append(nil, r.IntN(50))), at: now.Add(time.Duration(r.IntN(10)) * time.Second)}
+			b := &missingBlob{seq: int64(step), ref: artifact.RefOf(fmt.Append(nil, r.IntN(50))), nextAttempt: now.Add(time.Duration(r.IntN(10)) * time.Second)}
 			w.add(b)
 			all[b] = true
-			if len(w.of[b.ref]) == 0 {
+			if len(w.byRef[b.ref]) == 0 {
 				t.Fatal("what is added is not known")
 			}
 		case 1, 2:
 			at := now.Add(time.Duration(r.IntN(10)) * time.Second)
 			b := w.take(at)
-			var want *missing
+			var want *missingBlob
 			for o := range all {
-				if !out[o] && !o.at.After(at) && (want == nil || o.at.Before(want.at) || o.at.Equal(want.at) && o.seq < want.seq) {
+				if !out[o] && !o.nextAttempt.After(at) && (want == nil || o.nextAttempt.Before(want.nextAttempt) || o.nextAttempt.Equal(want.nextAttempt) && o.seq < want.seq) {
 					want = o
 				}
 			}
@@ -57,7 +57,7 @@ func TestWants(t *testing.T) {
 			for b := range out {
 				delete(out, b)
 				if r.IntN(2) == 0 {
-					b.at = now.Add(time.Duration(r.IntN(20)) * time.Second)
+					b.nextAttempt = now.Add(time.Duration(r.IntN(20)) * time.Second)
 					w.putBack(b)
 				} else {
 					w.done(b)
@@ -75,15 +75,15 @@ func BenchmarkWants(b *testing.B) {
 	var w missingQueue
 	later := time.Now().Add(time.Hour)
 	for i := range 60_000 {
-		w.add(&missing{seq: int64(i), ref: artifact.Ref{Size: int64(i)}, at: later})
+		w.add(&missingBlob{seq: int64(i), ref: artifact.Ref{Size: int64(i)}, nextAttempt: later})
 	}
 	now := time.Now()
 	for i := 0; b.Loop(); i++ {
-		w.add(&missing{seq: int64(100_000 + i), ref: artifact.Ref{Size: int64(100_000 + i)}, at: now})
+		w.add(&missingBlob{seq: int64(100_000 + i), ref: artifact.Ref{Size: int64(100_000 + i)}, nextAttempt: now})
 		if m := w.take(now); m != nil {
 			w.done(m)
 		}
 		w.first()
-		w.due()
+		w.nextDue()
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"iter"
 	"math/rand/v2"
 	"time"
 
@@ -31,21 +30,28 @@ var ErrMissing = fmt.Errorf("published, but its bytes are missing here: %w", art
 
 // Unreadable handles a failed read of a blob. If the blob is damaged, it quarantines the file and
 // schedules a repair. An error means that the file was not moved.
-func (sy *Syncer) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, why error) error {
+func (sy *Syncer) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, readErr error) error {
 	d := man.Ref(kind).Digest
 	// Note the puller's position before looking at the blob. If the puller had not reached the
 	// blob's change yet, a missing file is expected and is not a loss.
-	before := sy.puller.seen()
-	damage, err := sy.Condemn(ctx, d, ByRead, why)
-	if damage == store.Missing && sy.wasHere(ctx, man.Module, kind, d, before) && !sy.isDropped(ctx, man, kind) {
-		sy.lost(d, &loss{damage: damage, by: ByRead, reason: why.Error(), module: man.Module, kind: kind})
+	scanPos := sy.puller.scanPosition()
+	damage, err := sy.Condemn(ctx, d, ByRead, readErr)
+	if damage == store.Missing && sy.wasStored(ctx, man.Module, kind, d, scanPos) && !sy.isDropped(ctx, man, kind) {
+		sy.recordLoss(d, &loss{
+			damage: damage,
+			by:     ByRead,
+			reason: readErr.Error(),
+			module: man.Module,
+			kind:   kind,
+		})
 	}
 	return err
 }
 
-// foundByScrub quarantines a damaged blob. If the store cannot write, it only logs the loss.
-func (sy *Syncer) foundByScrub(ctx context.Context, d artifact.Digest, why error) error {
-	_, err := sy.Condemn(ctx, d, ByScrub, why)
+// condemnScrubbed quarantines a damaged blob that the scrub has found. If the store cannot write,
+// it only logs the loss.
+func (sy *Syncer) condemnScrubbed(ctx context.Context, d artifact.Digest, readErr error) error {
+	_, err := sy.Condemn(ctx, d, ByScrub, readErr)
 	if sy.config.Store.Err() != nil {
 		return nil
 	}
@@ -65,13 +71,15 @@ func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 		case err == nil:
 			continue
 		case errors.Is(err, artifact.ErrDamaged):
-			err = sy.foundByScrub(ctx, ref.Digest, err)
-		case errors.Is(err, fs.ErrNotExist) && (!sy.Placement().Wants(c.Seq, k) || sy.isDropped(ctx, c.Manifest, k)):
+			err = sy.condemnScrubbed(ctx, ref.Digest, err)
+		case !errors.Is(err, fs.ErrNotExist):
 			continue
-		case errors.Is(err, fs.ErrNotExist) && c.Seq < sy.puller.seen() && sy.isNewLoss(ref):
+		case !sy.Placement().Wants(c.Seq, k) || sy.isDropped(ctx, c.Manifest, k):
+			continue // the blob is expected to be missing
+		case c.Seq < sy.puller.scanPosition() && sy.isNewLoss(ref):
 			// The puller has already handled this change, so the blob was stored once and has since
 			// disappeared.
-			err = sy.lostAt(ctx, c, k, ref, ByScrub)
+			err = sy.recordLossAt(ctx, c, k, ref, ByScrub)
 		default:
 			continue
 		}
@@ -82,27 +90,27 @@ func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 	return nil
 }
 
-// spotEvery is how often a random zip is checked for existence.
-const spotEvery = 30 * time.Second
+// spotCheckInterval is how often a random zip is checked for existence.
+const spotCheckInterval = 30 * time.Second
 
 // spotCheck periodically checks that a random zip exists, and starts a scrub early if it does not.
-// This catches a cleanup in the wrong directory, which deletes many blobs while the next scrub may
-// be weeks away. It runs until ctx is cancelled.
+// This quickly detects the loss of many blobs, as when an operator deletes the wrong directory. The
+// next regular scrub may be weeks away. spotCheck runs until ctx is cancelled.
 func (sy *Syncer) spotCheck(ctx context.Context) {
-	for sy.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotEvery) {
-		stored := sy.Progress().Watermark
-		if stored <= 0 || sy.config.Store.Err() != nil {
+	for sy.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotCheckInterval) {
+		watermark := sy.Progress().Watermark
+		if watermark <= 0 || sy.config.Store.Err() != nil {
 			continue
 		}
-		if sy.isNextZipGone(ctx, stored) && sy.scrub.Status().Asked.IsZero() {
+		if sy.isRandomZipLost(ctx, watermark) && sy.scrub.Status().Asked.IsZero() {
 			sy.scrub.Start(sy.config.Scrub.Limit)
 		}
 	}
 }
 
-// isNextZipGone picks a random position in the catalog, before the given sequence number. It
+// isRandomZipLost picks a random position in the catalog, before the given sequence number. It
 // reports whether the first zip from there on is lost.
-func (sy *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
+func (sy *Syncer) isRandomZipLost(ctx context.Context, end int64) bool {
 	for c, err := range sy.config.Catalog.Changes(ctx, rand.N(end)) {
 		if err != nil || c.Seq >= end {
 			break
@@ -119,40 +127,46 @@ func (sy *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
 // the store last, so that a pull that has just finished is not mistaken for a loss.
 func (sy *Syncer) isNewLoss(ref artifact.Ref) bool {
 	known := sy.losses.has(ref.Digest)
-	return !known && !sy.puller.lacking(ref.Digest) && errors.Is(sy.config.Store.CheckEntry(ref), fs.ErrNotExist)
+	return !known && !sy.puller.isMissing(ref.Digest) && errors.Is(sy.config.Store.CheckEntry(ref), fs.ErrNotExist)
 }
 
 // isDropped reports whether a blob has been dropped from the catalog since the manifest was read,
 // in which case it is expected to be missing.
 func (sy *Syncer) isDropped(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
-	now, err := sy.config.Manifest(ctx, man.Module)
-	return err == nil && now.Ref(k) != man.Ref(k)
+	current, err := sy.config.Manifest(ctx, man.Module)
+	return err == nil && current.Ref(k) != man.Ref(k)
 }
 
-// wasHere reports whether a missing blob used to be in the store, as opposed to not having been
-// pulled yet. The before argument is the puller's position in the catalog.
-func (sy *Syncer) wasHere(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest, before int64) bool {
-	if before == 0 || sy.puller.lacking(d) {
+// wasStored reports whether a missing blob used to be in the store, as opposed to not having been
+// pulled yet. scanPos is the puller's position in the catalog before the blob was looked for.
+func (sy *Syncer) wasStored(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest,
+	scanPos int64) bool {
+	if scanPos == 0 || sy.puller.isMissing(d) {
 		return false
 	}
 	seq, err := sy.config.Catalog.SeqOf(ctx, mv)
-	// Ignore Placement.Except, because the cache may have evicted the zip before it was added to
-	// that list.
-	return err == nil && seq < before && Placement{Elsewhere: sy.Placement().Elsewhere}.Wants(seq, k)
+	if err != nil || seq >= scanPos {
+		return false
+	}
+
+	// Ignore Placement.Except. The cache may have evicted a zip before it was added to that list,
+	// so the absence of such a zip is not a loss.
+	placement := Placement{Elsewhere: sy.Placement().Elsewhere}
+	return placement.Wants(seq, k)
 }
 
 // Condemn reads a blob again, and moves it into quarantine if it is damaged. An error means that
 // the blob is still in its place.
-func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why error) (store.Damage, error) {
-	damage, err := sy.config.Store.Condemn(ctx, d, artifact.Truncate(why.Error(), maxWhy))
+func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, readErr error) (store.Damage, error) {
+	damage, err := sy.config.Store.Condemn(ctx, d, artifact.Truncate(readErr.Error(), maxErrorLen))
 	switch {
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return damage, err
-	case damage == store.Intact && errors.Is(why, ErrMissing): // the blob was pulled in the meantime
-	case damage == store.Intact && err == nil:
-		sy.log.Warn("a read of a stored blob failed, but a second read found it intact", "digest", d, "err", why)
+	case damage == store.Intact && err == nil && !errors.Is(readErr, ErrMissing):
+		// ErrMissing deserves no warning: the blob was simply pulled between the two reads.
+		sy.log.Warn("a read of a stored blob failed, but a second read found it intact", "digest", d, "err", readErr)
 	case damage == store.WrongBytes || damage == store.Unreadable:
-		sy.lost(d, &loss{damage: damage, by: by, reason: why.Error()})
+		sy.recordLoss(d, &loss{damage: damage, by: by, reason: readErr.Error()})
 	}
 
 	if err != nil {
@@ -161,51 +175,46 @@ func (sy *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why
 	return damage, err
 }
 
-// lost records that a blob is damaged or gone. It then has [Syncer.locate] find the blob's version,
-// so that it can be repaired.
-func (sy *Syncer) lost(d artifact.Digest, l *loss) {
+// recordLoss records that a blob is damaged or gone. It then has [Syncer.locate] find the blob's
+// version, so that it can be repaired.
+func (sy *Syncer) recordLoss(d artifact.Digest, l *loss) {
 	if sy.losses.add(d, l) {
 		sy.reportLoss(d, l)
 	}
-	sy.losses.seek(d)
+	sy.losses.queueLocate(d)
 }
 
-// overflowed returns the lost blobs that the puller does not know about. The result is empty unless
-// [losses.seek] has found its channel full since the last call.
-func (sy *Syncer) overflowed() map[artifact.Digest]bool {
-	wanted := map[artifact.Digest]bool{}
-	sy.losses.mu.Lock()
-	defer sy.losses.mu.Unlock()
-	if !sy.losses.more {
-		return wanted
-	}
-
-	sy.losses.more = false
-	for d := range sy.losses.open {
-		if !sy.puller.lacking(d) {
-			wanted[d] = true
-		}
-	}
-	return wanted
-}
-
-// lostAt is like [Syncer.lost], for a caller that already knows which catalog change refers to the
-// blob. It blocks until the puller has accepted the repair.
-func (sy *Syncer) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref, by Finder) error {
-	for sy.puller.full() {
-		if !artifact.Sleep(ctx, rescan) {
+// recordLossAt is like [Syncer.recordLoss], for a caller that already knows which catalog change
+// refers to the blob. It blocks until the puller has accepted the repair.
+func (sy *Syncer) recordLossAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref,
+	by Finder) error {
+	for sy.puller.isFull() {
+		if !artifact.Sleep(ctx, scanRetry) {
 			return context.Cause(ctx)
 		}
 	}
 
 	why := fmt.Sprintf("%s %s is published, but its blob is missing on this node", c.Manifest.Module, k)
-	l := &loss{damage: store.Missing, by: by, reason: why, module: c.Manifest.Module, kind: k}
+	l := &loss{
+		damage: store.Missing,
+		by:     by,
+		reason: why,
+		module: c.Manifest.Module,
+		kind:   k,
+	}
 	if sy.losses.add(ref.Digest, l) {
 		sy.reportLoss(ref.Digest, l)
 	}
 
-	sy.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
+	sy.queueRepair(ctx, c, k, ref)
 	return nil
+}
+
+// queueRepair passes a lost blob, to which the catalog change c refers, to the puller.
+func (sy *Syncer) queueRepair(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref) {
+	b := newMissingBlob(c.Seq, c.Manifest.Module, k, ref)
+	b.lost = true
+	sy.puller.requestRepair(ctx, b)
 }
 
 // reportLoss counts and logs a loss.
@@ -228,141 +237,56 @@ func (sy *Syncer) reportLoss(d artifact.Digest, l *loss) {
 		"digest", d, "damage", l.damage, "by", finderNames[l.by], "err", l.reason)
 }
 
-// forgetLoss forgets a lost blob that no manifest references.
-func (sy *Syncer) forgetLoss(d artifact.Digest) {
-	sy.losses.mu.Lock()
-	delete(sy.losses.open, d)
-	sy.losses.mu.Unlock()
-	if err := sy.config.Store.MarkUnneeded(d); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		sy.log.Warn("cannot mark a damaged blob as unreferenced", "digest", d, "err", err)
-	}
-}
-
-// Stored marks a blob as repaired if it was lost. The second argument reports whether the new copy
+// Stored marks a blob as repaired if it was lost. viaUpstream reports whether the new copy
 // came from the upstream.
-func (sy *Syncer) Stored(d artifact.Digest, up bool) {
+func (sy *Syncer) Stored(d artifact.Digest, viaUpstream bool) {
 	from := fromNode
-	if up {
+	if viaUpstream {
 		from = fromUpstream
 	}
 
 	ls := sy.losses
 	ls.mu.Lock()
-	l := ls.open[d]
+	l := ls.unrepaired[d]
 	if l == nil {
 		ls.mu.Unlock()
 		return
 	}
-	delete(ls.open, d)
+	delete(ls.unrepaired, d)
 	ls.healed[from]++
 	ls.mu.Unlock()
 
-	e := gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from}
+	e := gate.Event{
+		What:   gate.Healed,
+		Module: l.module,
+		Kind:   l.kind,
+		Took:   time.Since(l.foundAt),
+		Source: from,
+	}
 	sy.config.Reporter.Happened(e, nil)
 	sy.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version,
-		"kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
+		"kind", l.kind, "digest", d, "from", from, "after", time.Since(l.foundAt))
 }
 
-// resume schedules the repairs that were still unfinished when the previous process stopped.
-func (sy *Syncer) resume() {
+// resumeRepairs schedules the repairs that were still unfinished when the previous process stopped.
+func (sy *Syncer) resumeRepairs() {
 	list, err := sy.config.Store.Damaged()
 	if err != nil {
 		sy.log.Warn("cannot read the list of damaged blobs", "err", err)
 	}
 
-	for _, about := range list {
-		d, err := artifact.ParseDigest(about.Digest)
-		if err != nil || about.Replaced || about.Unnamed {
+	for _, meta := range list {
+		d, err := artifact.ParseDigest(meta.Digest)
+		if err != nil || meta.Replaced || meta.Unnamed {
 			continue
 		}
 
 		if sy.losses.lossLog.Allow() {
 			sy.log.Warn("a blob that was found damaged before is not repaired yet",
-				"digest", d, "damage", about.Damage, "since", about.Time, "err", about.Reason)
+				"digest", d, "damage", meta.Damage, "since", meta.Time, "err", meta.Reason)
 		}
-		sy.losses.add(d, &loss{damage: about.Damage, by: ByStart, reason: about.Reason})
-		sy.losses.seek(d)
-	}
-}
-
-// locateRest is the maximum pause between two searches of the catalog. Below this limit, the pause
-// is nine times as long as the search took.
-const locateRest = time.Minute
-
-// locate finds the versions of lost blobs in the catalog, and hands the blobs to the puller, until
-// ctx is done.
-func (sy *Syncer) locate(ctx context.Context) {
-	for {
-		wanted := sy.overflowed()
-		if len(wanted) == 0 {
-			select {
-			case d := <-sy.losses.ask:
-				wanted[d] = true
-			case <-ctx.Done():
-				return
-			}
-		}
-
-		for range cap(sy.losses.ask) {
-			select {
-			case d := <-sy.losses.ask:
-				wanted[d] = true
-			default:
-			}
-		}
-
-		begin := time.Now()
-		sy.locateAll(ctx, wanted)
-		if !artifact.Sleep(ctx, min(9*time.Since(begin), locateRest)) {
-			return
-		}
-	}
-}
-
-func (sy *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool) {
-	whole := true
-	for c, err := range sy.config.Catalog.Changes(ctx, 0) {
-		if err != nil { // one row may be damaged; continue with the others
-			whole = false
-			continue
-		}
-
-		for k, ref := range blobsOf(c.Manifest) {
-			if !wanted[ref.Digest] || sy.config.Gate.IsKnownForgery(c.Manifest, k) {
-				continue
-			}
-			delete(wanted, ref.Digest)
-			if sy.losses.located(ref.Digest, c.Manifest.Module, k) {
-				sy.puller.want(ctx,
-					&missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
-			}
-		}
-		if len(wanted) == 0 {
-			return
-		}
-	}
-
-	if !whole || ctx.Err() != nil {
-		// Do not forget the remaining blobs, because an unread row may refer to them.
-		for d := range wanted {
-			sy.losses.tried(d, time.Time{}, fmt.Errorf("cannot find its version, because a part of the catalog is unreadable: %w", artifact.ErrUnavailable))
-		}
-		return
-	}
-
-	for d := range wanted {
-		sy.forgetLoss(d)
-	}
-}
-
-// blobsOf yields the artifacts of a manifest that are stored as blobs rather than in the catalog.
-func blobsOf(man artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
-	return func(yield func(artifact.Kind, artifact.Ref) bool) {
-		for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
-			if ref := man.Ref(k); !ref.IsZero() && k.IsBlob(ref.Size) && !yield(k, ref) {
-				return
-			}
-		}
+		sy.losses.add(d, &loss{damage: meta.Damage, by: ByStart, reason: meta.Reason})
+		sy.losses.queueLocate(d)
 	}
 }
 
@@ -371,12 +295,12 @@ func blobsOf(man artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
 func (sy *Syncer) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
 	// If the puller has not read any changes yet, there is nothing to move back. It will detect the
 	// forgery itself when it scans the catalog.
-	if sy.puller.seen() == 0 {
+	if sy.puller.scanPosition() == 0 {
 		return nil
 	}
 	seq, err := sy.config.Catalog.SeqOf(ctx, man.Module)
 	if err == nil {
-		sy.puller.want(ctx, &missing{seq: seq, module: man.Module, kind: kind, ref: man.Ref(kind), since: time.Now()})
+		sy.puller.requestRepair(ctx, newMissingBlob(seq, man.Module, kind, man.Ref(kind)))
 	}
 	return err
 }

@@ -120,7 +120,7 @@ func TestManyLossesAreLocated(t *testing.T) {
 
 	h := newHome(t, 1100)
 	for _, man := range h.manifests {
-		h.lost(man.Zip.Digest, &loss{damage: store.WrongBytes, by: ByScrub, reason: "test"})
+		h.recordLoss(man.Zip.Digest, &loss{damage: store.WrongBytes, by: ByScrub, reason: "test"})
 	}
 	h.run(func(now Health) bool { return now.Unhealed == 0 }) // Run finds that they are stored
 }
@@ -139,7 +139,7 @@ func TestUnhealedFillNoLog(t *testing.T) {
 	begin := time.Now()
 	h.run(func(now Health) bool { return now.Untried == 0 })
 	lines := strings.Count(h.logged(), "is not repaired") + strings.Count(h.logged(), "could not be pulled")
-	if most := lossLines + int(time.Since(begin)/time.Second) + 1; lines == 0 || lines > most {
+	if most := logBurst + int(time.Since(begin)/time.Second) + 1; lines == 0 || lines > most {
 		t.Errorf("%d lines for %d blobs, want at most %d", lines, len(h.manifests), most)
 	}
 }
@@ -149,11 +149,11 @@ func TestWasHere(t *testing.T) {
 	h := newHome(t, 3)
 	mv := h.manifests[1].Module
 	for before, want := range map[int64]bool{0: false, 1: false, 2: true} {
-		if got := h.wasHere(t.Context(), mv, artifact.Zip, artifact.Digest{}, before); got != want {
+		if got := h.wasStored(t.Context(), mv, artifact.Zip, artifact.Digest{}, before); got != want {
 			t.Errorf("missing at place 1, looked at before %d: lost is %v", before, got)
 		}
 	}
-	if h.wasHere(t.Context(), module.Version{Path: "example.com/other", Version: "v1.0.0"}, artifact.Zip, artifact.Digest{}, 1e6) {
+	if h.wasStored(t.Context(), module.Version{Path: "example.com/other", Version: "v1.0.0"}, artifact.Zip, artifact.Digest{}, 1e6) {
 		t.Error("what is not published counts as lost")
 	}
 }
@@ -172,7 +172,7 @@ func TestLateBlobIsNoWarning(t *testing.T) {
 // A repair can end while the scrub looks at its blob. That is no second loss.
 func TestScrubDuringRepair(t *testing.T) {
 	h := newHome(t, 1)
-	h.run(func(Health) bool { return h.puller.seen() > 0 })
+	h.run(func(Health) bool { return h.puller.scanPosition() > 0 })
 	man := h.manifests[0]
 	f, err := h.store.OpenContext(t.Context(), man.Zip)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"modmirror/mirror/store"
 )
 
-// ScrubCheck is a step of the scrub that checks something other than blobs. Its Run function
+// ScrubCheck is a part of the scrub that checks something other than blobs. Its Run function
 // reports damage by itself, and returns an error only if it could not perform the check. It must
 // return promptly when its context is cancelled, and must not saturate a CPU core.
 type ScrubCheck struct {
@@ -59,7 +59,7 @@ type ScrubberConfig struct {
 //
 // A round takes 90% of the period. A blob's digest decides when it is read, which spreads the
 // load. A round that is behind reads as fast as the limit allows. While clients are being served,
-// the scrub waits up to scrubYield before each scrubPiece. [Scrubber.Start] begins an extra round
+// the scrub waits up to scrubYield before each read. [Scrubber.Start] begins an extra round
 // with its own limit.
 type Scrubber struct {
 	config ScrubberConfig
@@ -67,36 +67,38 @@ type Scrubber struct {
 	read func(ctx context.Context, ref artifact.Ref, piece int, pace func(context.Context, int) error) error
 	list func(shard byte) iter.Seq2[artifact.Ref, error]
 
-	wake   task.Signal // notified by Start and Stop
-	parts  []string
-	first  int // index in parts at which the blob directories begin
-	limit  *rate.Limiter
-	saveAt time.Time
-	saved  []byte // the contents of scrub.json
+	wake       task.Signal // notified by Start and Stop
+	parts      []string    // the names of the parts of a round, in order
+	firstShard int         // index in parts at which the blob directories begin
+	limiter    *rate.Limiter
+	saveAt     time.Time
+	saved      []byte // the contents of scrub.json
 
-	mu       sync.Mutex // guards the fields below
-	state    scrubState
-	saveSoon bool  // save the state without waiting for saveAt
-	blobs    int64 // the number of blobs read since the process started
-	bytes    int64
-	since    time.Time // when the current read started; zero if there is none
-	stuck    bool      // whether the current read has taken too long
-	failed   map[string]failedPart
-	strays   int64
+	mu        sync.Mutex // guards the fields below
+	state     scrubState
+	saveSoon  bool  // save the state without waiting for saveAt
+	blobsRead int64 // the number of blobs read since the process started
+	bytesRead int64
+	readStart time.Time // when the current read started; zero if there is none
+	stuck     bool      // whether the current read has taken too long
+	failed    map[string]failedPart
+	strays    int64 // number of files found under blobs/ that are not blobs
 }
 
 const (
-	scrubFile  = "scrub.json"
-	maxScrub   = 1 << 20 // size limit of scrubFile, in bytes
-	scrubNames = "names"
-	scrubPiece = 1 << 20
-	scrubYield = 100 * time.Millisecond
-	scrubSave  = 30 * time.Second
-	scrubRetry = 10 * time.Minute // retry delay after a step of the scrub has failed
+	scrubFile         = "scrub.json"
+	maxScrub          = 1 << 20                // size limit of scrubFile, in bytes
+	catalogPart       = "names"                // the name of the catalog walk in scrubFile
+	scrubChunkSize    = 1 << 20                // number of bytes per read
+	scrubYield        = 100 * time.Millisecond // how long a read may be delayed in favour of clients
+	scrubSaveInterval = 30 * time.Second
+	scrubRetry        = 10 * time.Minute // retry delay after a part of the scrub has failed
 	// If a read takes scrubStuck longer than expected, the disk is assumed to be hanging.
-	scrubStuck = time.Minute
-	scrubNap   = 10 * time.Minute // maximum time to sleep without saving the state
-	scrubSeek  = 64 << 10         // bytes charged to the rate limit for opening a file
+	scrubStuck    = time.Minute
+	maxScrubSleep = 10 * time.Minute // maximum time to sleep without saving the state
+	scrubOpenCost = 64 << 10         // bytes charged to the rate limit for opening a file
+
+	changesPerPause = 512 // number of catalog changes to check before pausing
 
 	scrubFormat = 2 // the format of scrub.json
 )
@@ -112,8 +114,8 @@ func (s *Scrubber) Run(ctx context.Context) error {
 
 	s.load(time.Now())
 	for ctx.Err() == nil {
-		r, part, wait := s.next(time.Now())
-		s.save(false)
+		r, part, wait := s.nextPart(time.Now())
+		s.save(saveIfDue)
 		if wait > 0 {
 			s.sleep(ctx, wait)
 			continue
@@ -123,13 +125,13 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		if ctx.Err() != nil || err == errRoundChanged {
 			continue
 		}
-		if isNewError := s.end(r, part, err, time.Now()); isNewError {
+		if isNewError := s.endPart(r, part, err, time.Now()); isNewError {
 			s.config.Log.Warn("a part of the scrub failed; the scrub continues, and retries that part later",
 				"part", part, "err", err)
 		}
 	}
 
-	s.save(true)
+	s.save(saveNow)
 	return nil
 }
 
@@ -142,14 +144,20 @@ func NewScrubber(config ScrubberConfig) (*Scrubber, error) {
 		config.Log = slog.New(slog.DiscardHandler)
 	}
 
-	s := &Scrubber{config: config, read: config.Store.Rehash, list: config.Store.Shard,
-		wake: task.NewSignal(), limit: rate.NewLimiter(rate.Inf, scrubPiece), failed: map[string]failedPart{}}
+	s := &Scrubber{
+		config:  config,
+		read:    config.Store.Rehash,
+		list:    config.Store.Shard,
+		wake:    task.NewSignal(),
+		limiter: rate.NewLimiter(rate.Inf, scrubChunkSize),
+		failed:  map[string]failedPart{},
+	}
 
-	s.parts = append(s.parts, scrubNames)
+	s.parts = append(s.parts, catalogPart)
 	for _, c := range config.Checks {
 		s.parts = append(s.parts, c.Name)
 	}
-	s.first = len(s.parts)
+	s.firstShard = len(s.parts)
 	for i := range store.Shards {
 		s.parts = append(s.parts, fmt.Sprintf("%02x", i))
 	}
@@ -157,10 +165,10 @@ func NewScrubber(config ScrubberConfig) (*Scrubber, error) {
 	return s, s.metrics().Register(config.Metrics)
 }
 
-// failedPart records why a step of the scrub failed, and when to retry it.
+// failedPart records why a part of the scrub failed, and when to retry it.
 type failedPart struct {
-	until time.Time
-	err   error
+	retryAt time.Time
+	err     error
 }
 
 // sleep waits for d. It returns false if Start, Stop or ctx interrupts it.
@@ -174,8 +182,8 @@ func (s *Scrubber) sleep(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// scrubPart runs one step of the scrub: the catalog walk, a [ScrubCheck] or a blob directory. An
-// interrupted step resumes at its saved position, whereas a failed one starts over.
+// scrubPart runs one part of the scrub: the catalog walk, a [ScrubCheck] or a blob directory. An
+// interrupted part resumes at its saved position, whereas a failed one starts over.
 func (s *Scrubber) scrubPart(ctx context.Context, r *scrubRound, part string) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // a bug must not stop the server
@@ -190,58 +198,62 @@ func (s *Scrubber) scrubPart(ctx context.Context, r *scrubRound, part string) (e
 	}
 	s.mu.Unlock()
 
-	switch i := slices.Index(s.parts, part); {
-	case part == scrubNames:
+	i := slices.Index(s.parts, part)
+	switch {
+	case part == catalogPart:
 		return s.walkCatalog(ctx, r, after)
-	case i < s.first:
-		return s.config.Checks[i-1].Run(ctx)
+	case i < s.firstShard:
+		return s.config.Checks[i-1].Run(ctx) // part 0 is the catalog walk
 	default:
-		return s.shard(ctx, r, part, byte(i-s.first), after)
+		return s.scrubShard(ctx, r, part, byte(i-s.firstShard), after)
 	}
 }
 
-// shard verifies the blobs in one directory, resuming after the given digest. It continues after
-// errors, and returns the last one.
-func (s *Scrubber) shard(ctx context.Context, r *scrubRound, part string, i byte, after string) error {
+// scrubShard verifies the blobs in one directory, resuming after the given digest. It continues
+// after errors, and returns the last one.
+func (s *Scrubber) scrubShard(ctx context.Context, r *scrubRound, part string, i byte, after string) error {
 	var rest []artifact.Ref
-	var bad error
+	var lastErr error
 	for ref, err := range s.list(i) {
 		switch {
 		case errors.Is(err, artifact.ErrDamaged): // a file that is not a blob
-			s.stray(err)
+			s.reportStrayFile(err)
 		case err != nil:
-			bad = err
+			lastErr = err
 		case ref.Digest.String() > after:
 			rest = append(rest, ref)
 		}
 	}
 
 	for _, ref := range rest {
-		if err := s.await(ctx, r, part, positionOf(ref.Digest)); err != nil {
+		if err := s.waitUntilDue(ctx, r, part, positionOf(ref.Digest)); err != nil {
 			return err
 		}
-		if err := s.blob(ctx, ref); ctx.Err() != nil {
+		err := s.scrubBlob(ctx, ref)
+		if ctx.Err() != nil {
 			return context.Cause(ctx)
-		} else if err != nil {
-			bad = err
+		}
+		if err != nil {
+			lastErr = err
 		}
 
-		s.reached(r, part, ref.Digest.String(), ref)
-		s.save(false)
+		s.recordProgress(r, part, ref.Digest.String(), ref)
+		s.save(saveIfDue)
 	}
-	return bad
+	return lastErr
 }
 
-// await waits until the blob at the given position (from 0 to 1) is scheduled to be read, and the
-// rate limit allows opening a file. It returns errRoundChanged if r is no longer the current round.
-func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at float64) error {
+// waitUntilDue waits until the blob at the given position (from 0 to 1) is scheduled to be read,
+// and the rate limit allows opening a file. It returns errRoundChanged if r is no longer the
+// current round.
+func (s *Scrubber) waitUntilDue(ctx context.Context, r *scrubRound, part string, position float64) error {
 	for ctx.Err() == nil {
 		now := time.Now()
 		s.mu.Lock()
-		isCurrent := r == s.round()
+		isCurrent := r == s.currentRound()
 		var wait time.Duration
-		if part == r.Part && s.state.Request == nil {
-			wait = r.due(at).Sub(now)
+		if part == r.Part && s.state.OnDemand == nil {
+			wait = r.due(position).Sub(now)
 			// A wait longer than the whole round means that the clock has jumped. Restart the
 			// schedule.
 			if wait > r.Span {
@@ -254,29 +266,29 @@ func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at flo
 		if !isCurrent {
 			return errRoundChanged
 		}
-		if s.limit.Limit() != speed {
-			s.limit = rate.NewLimiter(speed, scrubPiece)
-			s.limit.AllowN(now, scrubPiece) // drain the limiter to avoid an initial burst
+		if s.limiter.Limit() != speed {
+			s.limiter = rate.NewLimiter(speed, scrubChunkSize)
+			s.limiter.AllowN(now, scrubChunkSize) // drain the limiter to avoid an initial burst
 		}
 
 		if wait > 0 {
-			s.sleep(ctx, min(wait, scrubNap))
-			s.save(false)
+			s.sleep(ctx, min(wait, maxScrubSleep))
+			s.save(saveIfDue)
 			continue
 		}
 
-		opened := s.limit.ReserveN(now, scrubSeek)
-		if d := opened.Delay(); d <= 0 || s.sleep(ctx, d) {
+		reservation := s.limiter.ReserveN(now, scrubOpenCost)
+		if d := reservation.Delay(); d <= 0 || s.sleep(ctx, d) {
 			return nil
 		}
-		opened.Cancel()
+		reservation.Cancel()
 	}
 	return context.Cause(ctx)
 }
 
-// blob verifies one blob, and quarantines it if it is damaged. An error means that the blob's state
-// is unknown.
-func (s *Scrubber) blob(ctx context.Context, ref artifact.Ref) error {
+// scrubBlob verifies one blob, and quarantines it if it is damaged. An error means that the blob's
+// state is unknown.
+func (s *Scrubber) scrubBlob(ctx context.Context, ref artifact.Ref) error {
 	err := s.rehash(ctx, ref)
 	switch {
 	// The blob may have been garbage collected since it was listed. If it was lost instead, the
@@ -295,23 +307,24 @@ func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 	defer cancel()
 
 	s.mu.Lock()
-	s.since = time.Now()
+	s.readStart = time.Now()
 	speed := s.speedLimit()
 	s.mu.Unlock()
 
-	ended := make(chan error, 1)
-	go func() { ended <- s.read(ctx, ref, scrubPiece, s.pace) }()
+	result := make(chan error, 1)
+	go func() { result <- s.read(ctx, ref, scrubChunkSize, s.pace) }()
 
-	reading := time.Duration(float64(ref.Size) / speed * float64(time.Second))
-	yielding := time.Duration(ref.Size/scrubPiece) * scrubYield
-	stuck := time.NewTimer(scrubStuck + 2*reading + yielding)
+	readTime := time.Duration(float64(ref.Size) / speed * float64(time.Second))
+	yieldTime := time.Duration(ref.Size/scrubChunkSize) * scrubYield
+	stuck := time.NewTimer(scrubStuck + 2*readTime + yieldTime)
 	defer stuck.Stop()
 
 	for {
 		select {
-		case err := <-ended:
+		case err := <-result:
 			s.mu.Lock()
-			s.since, s.stuck = time.Time{}, false
+			s.readStart = time.Time{}
+			s.stuck = false
 			s.mu.Unlock()
 			return err
 		case <-stuck.C:
@@ -331,18 +344,19 @@ func (s *Scrubber) pace(ctx context.Context, n int) error {
 	if err := artifact.GiveWay(ctx, s.config.Busy, scrubYield, scrubYield/10); err != nil {
 		return err
 	}
-	return s.limit.WaitN(ctx, min(n, scrubPiece))
+	return s.limiter.WaitN(ctx, min(n, scrubChunkSize))
 }
 
 // walkCatalog calls config.Named for each change, resuming at the given decimal sequence number.
 func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string) error {
 	from, _ := strconv.ParseInt(after, 10, 64) // an empty string yields 0
-	begin, n := time.Now(), 0
-	var bad error
+	begin := time.Now()
+	n := 0
+	var lastErr error
 	for c, err := range s.config.Changes.Changes(ctx, from) {
 		if err != nil {
 			// Do not log this here. The catalog's own integrity check reports the details.
-			bad = err
+			lastErr = err
 			continue
 		}
 		if err := s.config.Named(ctx, c); err != nil {
@@ -350,9 +364,9 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 		}
 
 		n++
-		if n%512 == 0 {
-			s.reached(r, scrubNames, strconv.FormatInt(c.Seq+1, 10), artifact.Ref{})
-			s.save(false)
+		if n%changesPerPause == 0 {
+			s.recordProgress(r, catalogPart, strconv.FormatInt(c.Seq+1, 10), artifact.Ref{})
+			s.save(saveIfDue)
 			if !artifact.Sleep(ctx, 3*time.Since(begin)) { // use at most a quarter of a processor
 				return context.Cause(ctx)
 			}
@@ -363,8 +377,8 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if errors.Is(bad, artifact.ErrUnavailable) {
-		return bad
+	if errors.Is(lastErr, artifact.ErrUnavailable) {
+		return lastErr
 	}
 	return nil
 }
@@ -374,12 +388,12 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 func (s *Scrubber) Found() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.state.Request != nil {
-		s.state.Request.Bad++
+	if s.state.OnDemand != nil {
+		s.state.OnDemand.Bad++
 	}
 }
 
-func (s *Scrubber) stray(err error) {
+func (s *Scrubber) reportStrayFile(err error) {
 	s.mu.Lock()
 	s.strays++
 	s.mu.Unlock()

@@ -213,7 +213,7 @@ func TestScrubKeepsItsPromise(t *testing.T) {
 					late = slices.Delete(slices.Clone(late), i, i+1)
 				}
 			}
-			if took := time.Since(begin); total > limit*int64(took.Seconds())+scrubPiece || took > time.Hour {
+			if took := time.Since(begin); total > limit*int64(took.Seconds())+scrubChunkSize || took > time.Hour {
 				t.Fatalf("%d bytes in %v, %d blobs are left; the limit is %d bytes a second", total, took, len(late), limit)
 			}
 		}
@@ -269,7 +269,7 @@ func TestScrubLimit(t *testing.T) {
 			total += size[r.digest]
 		}
 		st := s.Status()
-		if total > 100*7200+scrubPiece || total == 0 || !st.Late || st.ETA.Before(time.Now().Add(time.Hour)) {
+		if total > 100*7200+scrubChunkSize || total == 0 || !st.Late || st.ETA.Before(time.Now().Add(time.Hour)) {
 			t.Errorf("%d bytes in two hours; %+v", total, st)
 		}
 	})
@@ -317,7 +317,7 @@ func TestScrubResumes(t *testing.T) {
 				all[r.digest] = true
 			}
 			again := len(first) + len(second) - blobs
-			if len(all) != blobs || again > 0 && first[len(first)-again].at.Before(first[len(first)-1].at.Add(-scrubSave-2*time.Second)) {
+			if len(all) != blobs || again > 0 && first[len(first)-again].at.Before(first[len(first)-1].at.Add(-scrubSaveInterval-2*time.Second)) {
 				t.Errorf("killed after %d: %d of %d blobs read, %d twice", at, len(all), blobs, again)
 			}
 		}
@@ -401,7 +401,7 @@ func TestScrubYields(t *testing.T) {
 		took := func() time.Duration {
 			start := time.Now()
 			for range 10 {
-				if err := s.Scrubber.pace(t.Context(), scrubPiece); err != nil {
+				if err := s.Scrubber.pace(t.Context(), scrubChunkSize); err != nil {
 					t.Error(err)
 				}
 			}

@@ -27,8 +27,8 @@ type SyncerConfig struct {
 
 	// Manifest returns the manifest of mv, which lists no artifacts if mv is not in the catalog.
 	Manifest func(ctx context.Context, mv module.Version) (artifact.Manifest, error)
-	// Settle is the Settle method of [Names]. If it is nil, the catalog is never considered up to
-	// date.
+	// Settle waits for the catalog to catch up; see [Names]. If it is nil, the catalog is never
+	// considered up to date.
 	Settle func(ctx context.Context) error
 
 	// Pull fetches one blob of a manifest and stores it durably. The Syncer sets no timeout. The
@@ -66,15 +66,19 @@ type Syncer struct {
 
 // NewSyncer returns a Syncer. It starts no goroutines.
 func NewSyncer(c SyncerConfig) (*Syncer, error) {
-	sy := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
+	sy := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{config: c}}
 	sy.puller.syncer = sy
-	sy.puller.found = make(chan *missing)
+	sy.puller.repairs = make(chan *missingBlob)
 
 	s := c.Scrub
-	s.Store, s.Changes = c.Store, c.Catalog
+	s.Store = c.Store
+	s.Changes = c.Catalog
 	s.Node = c.Node
-	s.Log, s.Metrics = c.Log, c.Metrics
-	s.Named, s.Damaged = sy.checkChange, sy.foundByScrub
+	s.Log = c.Log
+	s.Metrics = c.Metrics
+	s.Named = sy.checkChange
+	s.Damaged = sy.condemnScrubbed
+
 	var err error
 	if sy.scrub, err = NewScrubber(s); err != nil {
 		return nil, err
@@ -90,12 +94,12 @@ func (sy *Syncer) Run(ctx context.Context) error {
 	}
 
 	p := &sy.puller
-	p.ended = make(chan pulled, Pulls+bulkPulls)
-	p.load()
+	p.results = make(chan pullResult, Pulls+bulkPulls)
+	p.loadCursor()
 	// Save the cursor immediately. If SyncerConfig.Origin has changed, that must be on disk before
 	// the node relies on the new origin to skip or evict a zip.
-	p.save(true)
-	sy.resume()
+	p.saveCursor()
+	sy.resumeRepairs()
 
 	var others sync.WaitGroup
 	others.Go(func() { sy.locate(ctx) })
@@ -128,4 +132,6 @@ type ScrubReport struct {
 }
 
 // Report returns the current ScrubReport.
-func (sy *Syncer) Report() ScrubReport { return ScrubReport{sy.scrub.Status(), sy.Health()} }
+func (sy *Syncer) Report() ScrubReport {
+	return ScrubReport{ScrubStatus: sy.scrub.Status(), Health: sy.Health()}
+}

@@ -18,38 +18,33 @@ import (
 func (c *Collector) eraseUncommitted(ctx context.Context, drops Drops) (left int, err error) {
 	// Skip the zips that the catalog has marked for deletion. [Eraser.erase] deletes and counts
 	// those.
-	dropped := map[artifact.Digest]bool{}
-	for z, err := range drops.Dropped(ctx) {
-		if err != nil {
-			return 0, err
-		}
-		if z.Removed {
-			dropped[z.Ref.Digest] = true
-		}
+	dropped, err := removedZipDigests(ctx, drops)
+	if err != nil {
+		return 0, err
 	}
 
-	p := &pass{c: c}
+	p := &pass{collector: c}
 	p.referenced, err = readRefFilter(ctx, c.config.Names, p.pause)
 	if err != nil {
 		return 0, err
 	}
 
 	for shard := 0; shard < store.Shards && ctx.Err() == nil; shard++ {
-		all, failed := c.config.Store.ShardDigests(byte(shard))
-		err = errors.Join(err, failed)
+		all, listErr := c.config.Store.ShardDigests(byte(shard))
+		err = errors.Join(err, listErr)
 
 		for _, d := range all {
 			if p.referenced.has(d) || dropped[d] || !p.isRemoved(ctx, d) {
 				continue
 			}
-			if failed := p.settle(ctx); failed != nil {
-				return left + 1, failed
+			if err := p.settle(ctx); err != nil {
+				return left + 1, err
 			}
 
-			gone, failed := p.eraseRemoved(ctx, d)
+			gone, eraseErr := p.eraseRemoved(ctx, d)
 			if !gone {
 				left++
-				err = errors.Join(err, failed)
+				err = errors.Join(err, eraseErr)
 			}
 		}
 	}
@@ -58,16 +53,16 @@ func (c *Collector) eraseUncommitted(ctx context.Context, drops Drops) (left int
 
 // isRemoved reports whether the blob d is the zip of a removed version.
 func (p *pass) isRemoved(ctx context.Context, d artifact.Digest) bool {
-	if p.c.removals == nil {
+	if p.collector.removals == nil {
 		return false
 	}
 
-	removed, _ := p.c.removals(ctx) // Copies.run reads the same list and logs any error
+	removed, _ := p.collector.removals(ctx) // Copies.run reads the same list and logs any error
 	if len(removed) == 0 {
 		return false
 	}
 
-	key := names.Key(p.c.config.Store.VersionOf(d))
+	key := names.Key(p.collector.config.Store.VersionOf(d))
 	return slices.ContainsFunc(removed, func(r artifact.Removal) bool { return names.Key(r.Module) == key })
 }
 
@@ -75,7 +70,7 @@ func (p *pass) isRemoved(ctx context.Context, d artifact.Digest) bool {
 // usual 24-hour delay for acknowledged blobs is not needed, because the catalog refuses to publish
 // such a zip. The caller must have called [pass.settle].
 func (p *pass) eraseRemoved(ctx context.Context, d artifact.Digest) (gone bool, err error) {
-	s := p.c.config.Store
-	err = s.Erase(d, func() bool { return p.stillFree(ctx, d) && p.isRemoved(ctx, d) })
+	s := p.collector.config.Store
+	err = s.Erase(d, func() bool { return p.stillUnreferenced(ctx, d) && p.isRemoved(ctx, d) })
 	return s.BlobSize(d) == 0, err
 }

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// The delay between attempts to check unproven/ starts at firstUnproven, and doubles up to
-	// lastUnproven.
-	firstUnproven  = 10 * time.Second
-	lastUnproven   = time.Hour
-	unprovenSettle = 30 * time.Second // how long to wait for the catalog to catch up
+	// The delay between attempts to check unproven/ starts at minUnprovenRetry, and doubles up to
+	// maxUnprovenRetry.
+	minUnprovenRetry = 10 * time.Second
+	maxUnprovenRetry = time.Hour
+	unprovenSettle   = 30 * time.Second // how long to wait for the catalog to catch up
 )
 
 // Unproven checks the files that an older release left in unproven/ ([store.Store.Unproven]). Blobs
@@ -29,11 +29,17 @@ type Unproven struct{ config SyncerConfig }
 func (u *Unproven) Run(ctx context.Context) {
 	// Do not wait for the catalog to catch up before the first pass. In the meantime the puller
 	// would download the same blobs again.
-	if u.Check(ctx, false) {
+	const settled = false
+	if u.Check(ctx, settled) {
 		return
 	}
-	for wait := firstUnproven; !u.Check(ctx, u.Settled(ctx)) && artifact.Sleep(ctx, wait); {
-		wait = min(2*wait, lastUnproven)
+
+	wait := minUnprovenRetry
+	for !u.Check(ctx, u.Settled(ctx)) {
+		if !artifact.Sleep(ctx, wait) {
+			return
+		}
+		wait = min(2*wait, maxUnprovenRetry)
 	}
 }
 
@@ -66,10 +72,11 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 		return true, err
 	}
 
-	named := map[artifact.Digest]artifact.Want{}
+	// Find the version to which each blob belongs. The entry of an unreferenced blob stays zero.
+	references := map[artifact.Digest]artifact.Want{}
 	for _, f := range files {
 		for ref := range f.Blobs {
-			named[ref.Digest] = artifact.Want{}
+			references[ref.Digest] = artifact.Want{}
 		}
 	}
 	for c, err := range u.config.Catalog.Changes(ctx, 0) {
@@ -77,38 +84,39 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 			return false, fmt.Errorf("read the catalog: %w", err)
 		}
 		for k, ref := range blobsOf(c.Manifest) {
-			if _, ok := named[ref.Digest]; ok {
-				named[ref.Digest] = artifact.Want{Module: c.Manifest.Module, Kind: k, Ref: ref}
+			if _, ok := references[ref.Digest]; ok {
+				references[ref.Digest] = artifact.Want{Module: c.Manifest.Module, Kind: k, Ref: ref}
 			}
 		}
 	}
 
 	done = true
 	for _, f := range files {
-		useless, ferr := u.admit(ctx, f, named, settled)
-		if useless && ferr == nil {
-			ferr = f.Remove()
+		deletable, fileErr := u.admit(ctx, f, references, settled)
+		if deletable && fileErr == nil {
+			fileErr = f.Remove()
 		}
 
-		affectsAll := ctx.Err() != nil || u.config.Store.Err() != nil || errors.Is(ferr, artifact.ErrNoSpace)
-		if ferr != nil && affectsAll {
-			return false, ferr
+		affectsAll := ctx.Err() != nil || u.config.Store.Err() != nil || errors.Is(fileErr, artifact.ErrNoSpace)
+		if fileErr != nil && affectsAll {
+			return false, fileErr
 		}
-		done = done && useless
-		err = cmp.Or(err, ferr)
+		done = done && deletable
+		err = cmp.Or(err, fileErr)
 	}
 	return done, err
 }
 
 // admit verifies and stores those blobs in the file to which the catalog refers. It reports whether
 // the file can now be deleted.
-func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[artifact.Digest]artifact.Want,
-	settled bool) (useless bool, err error) {
-	useless = true
+func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, references map[artifact.Digest]artifact.Want,
+	settled bool) (deletable bool, err error) {
+	deletable = true
 	for ref := range f.Blobs {
-		w := named[ref.Digest]
+		w := references[ref.Digest]
 		if w.Ref != ref {
-			useless = useless && settled
+			// The blob is unreferenced, but that is certain only if the catalog is up to date.
+			deletable = deletable && settled
 			continue
 		}
 		if u.config.Store.DurableIntact(ctx, ref) == nil { // stored by an earlier pass or by the puller
@@ -125,5 +133,5 @@ func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[ar
 			return false, err
 		}
 	}
-	return useless, nil
+	return deletable, nil
 }

@@ -24,7 +24,7 @@ import (
 // which zips to evict, and asks the Origin whether that is safe.
 type Origin interface {
 	// Has reports whether ref is the published zip of mv, and the origin is known to have it. It
-	// must make no request, and must not reserve a blob.
+	// must not use the network, and must not reserve a blob.
 	Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool
 	// Ready returns nil if the origin can currently be relied on. It is called once per batch of
 	// zips.
@@ -43,15 +43,16 @@ type ZipCacheConfig struct {
 	Metrics prometheus.Registerer
 }
 
-// ZipCache keeps the total size of a node's zips below a limit. See the package documentation. The
-// methods of a nil ZipCache do nothing.
+// ZipCache keeps the total size of a node's zips below a limit. It deletes the least recently used
+// zips from this node's disk, after verifying that the [Origin] has an intact copy. The methods of
+// a nil ZipCache do nothing.
 type ZipCache struct {
 	config ZipCacheConfig
 	zips   *zipList
-	// over explains why the last eviction could not get below the limit. It is nil if there was no
-	// obstacle.
-	over    atomic.Pointer[string]
-	dropped prometheus.Counter
+	// overReason explains why the last eviction could not get below the limit. It is nil if there
+	// was no obstacle.
+	overReason atomic.Pointer[string]
+	dropped    prometheus.Counter
 }
 
 // CacheStatus is the state of a [ZipCache] or an [EdgeCache].
@@ -73,9 +74,9 @@ const (
 	cacheRecheck = time.Minute      // retry delay for a zip that could not be evicted
 	cacheRelist  = 10 * time.Minute // how often to rescan the store and save the last-used times
 	cacheGrace   = 10 * time.Second // minimum time to keep a zip after it was stored or used
-	// Eviction frees an extra 1/cacheSlack of the limit beyond what is necessary.
-	cacheSlack = 20
-	cacheDrops = 8 // maximum number of zips being evicted concurrently
+	// Eviction continues until 1/cacheSlack of the limit is free.
+	cacheSlack         = 20
+	maxConcurrentDrops = 8 // maximum number of zips being evicted concurrently
 )
 
 // NewZipCache returns a ZipCache. It starts no goroutines.
@@ -116,7 +117,7 @@ func (c *ZipCache) Status() *CacheStatus {
 	}
 	s := &CacheStatus{Limit: c.config.Limit}
 	s.Zips, s.Bytes = c.zips.total()
-	if why := c.over.Load(); why != nil && s.Bytes > s.Limit {
+	if why := c.overReason.Load(); why != nil && s.Bytes > s.Limit {
 		s.Over = *why
 	}
 	return s
@@ -128,18 +129,20 @@ func (c *ZipCache) Run(ctx context.Context) {
 		return
 	}
 
-	c.zips.list(ctx, c.zips.load())
+	c.zips.rescan(ctx, c.zips.load())
 	if ctx.Err() != nil {
 		return // do not overwrite the saved list with an incomplete one
 	}
 	defer c.zips.save()
 
-	for listed, wait := time.Now(), cachePass; artifact.Sleep(ctx, wait); {
+	listedAt := time.Now()
+	wait := cachePass
+	for artifact.Sleep(ctx, wait) {
 		// Rescan the store periodically, because other parts of the node also delete blobs.
-		if time.Since(listed) >= cacheRelist {
-			c.zips.list(ctx, nil)
+		if time.Since(listedAt) >= cacheRelist {
+			c.zips.rescan(ctx, nil)
 			c.zips.save()
-			listed = time.Now()
+			listedAt = time.Now()
 		}
 		c.zips.addArrived()
 		wait = c.pass(ctx)
@@ -150,84 +153,88 @@ func (c *ZipCache) Run(ctx context.Context) {
 // pass.
 func (c *ZipCache) pass(ctx context.Context) (wait time.Duration) {
 	if _, bytes := c.zips.total(); bytes <= c.config.Limit {
-		c.over.Store(nil)
+		c.overReason.Store(nil)
 		return cachePass
 	}
 
 	start := time.Now()
-	victims, pinned := c.choose(ctx)
-	wait = max(cachePass, scanRest*time.Since(start))
+	victims, unconfirmed := c.chooseVictims(ctx)
+	wait = max(cachePass, scanPauseFactor*time.Since(start))
 
 	kept, err := c.dropAll(ctx, victims)
 	switch {
 	case ctx.Err() != nil:
+		return wait
 	case err != nil:
-		if c.over.Swap(&overOutage) != &overOutage {
+		if c.overReason.Swap(&overOutage) != &overOutage {
 			c.config.Log.Warn("the zips stay above --cache-size until the bucket can confirm them", "err", err)
 		}
 		return max(wait, cacheRetry)
-	case pinned+kept > 0:
-		c.over.Store(&overPinned)
+	case unconfirmed+kept > 0:
+		c.overReason.Store(&overUnconfirmed)
 	default:
-		c.over.Store(nil)
+		c.overReason.Store(nil)
 	}
 	return wait
 }
 
 // The values of [CacheStatus.Over].
 var (
-	overOutage = "the bucket cannot be checked"
-	overPinned = "zips are not confirmed in the bucket"
+	overOutage      = "the bucket cannot be checked"
+	overUnconfirmed = "zips are not confirmed in the bucket"
 )
 
-// choose returns the zips to evict. If they do not free enough space, it also returns how many
-// others had to be kept because they are not confirmed in the origin.
-func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
+// chooseVictims returns the zips to evict. If they do not free enough space, it also returns how
+// many others had to be kept because they are not confirmed in the origin.
+func (c *ZipCache) chooseVictims(ctx context.Context) (victims []zipSnapshot, unconfirmed int) {
 	limit := c.config.Limit
 	all := c.zips.all()
-	slices.SortFunc(all, func(a, b usedZip) int { return cmp.Compare(a.at, b.at) })
+	slices.SortFunc(all, func(a, b zipSnapshot) int { return cmp.Compare(a.usedAt, b.usedAt) })
 
 	// Leave zips that are larger than the whole cache out of the total. Otherwise a single one
 	// would cause all the others to be evicted.
-	var fitting int64
+	var total int64
 	for _, z := range all {
 		if z.ref.Size <= limit {
-			fitting += z.ref.Size
+			total += z.ref.Size
 		}
 	}
 	goal := limit
-	if fitting > limit {
+	if total > limit {
 		goal -= limit / cacheSlack
 	}
 
-	now, largePinned := time.Now(), 0
+	now := time.Now()
+	oversizedUnconfirmed := 0
 	for _, z := range all {
-		large := z.ref.Size > limit
-		isRecent := now.Sub(time.Unix(0, z.at)).Abs() < cacheGrace
+		oversized := z.ref.Size > limit
+		isRecent := now.Sub(time.Unix(0, z.usedAt)).Abs() < cacheGrace
+		if isRecent || !oversized && total <= goal {
+			continue // the zip was just used, or enough space is already being freed
+		}
+
 		switch {
-		case isRecent || !large && fitting <= goal:
-			// Keep the zip, because it was just used or because enough space is already being freed.
-		case !now.Before(z.recheck) && c.config.Origin.Has(ctx, z.module, z.ref):
+		case !now.Before(z.retryAt) && c.config.Origin.Has(ctx, z.module, z.ref):
 			victims = append(victims, z)
-			if !large {
-				fitting -= z.ref.Size
+			if !oversized {
+				total -= z.ref.Size
 			}
-		case large:
-			largePinned++
+		case oversized:
+			oversizedUnconfirmed++
 		default:
-			pinned++
+			unconfirmed++
 		}
 	}
 
-	if fitting <= limit {
-		pinned = 0
+	if total <= limit {
+		unconfirmed = 0
 	}
-	return victims, pinned + largePinned
+	return victims, unconfirmed + oversizedUnconfirmed
 }
 
 // dropAll evicts zips, and returns how many it kept because the origin has no intact copy. It stops
 // as soon as the origin is unavailable.
-func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, err error) {
+func (c *ZipCache) dropAll(ctx context.Context, victims []zipSnapshot) (kept int, err error) {
 	if len(victims) == 0 {
 		return 0, nil
 	}
@@ -237,7 +244,7 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, er
 
 	var mu sync.Mutex // guards kept
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(cacheDrops)
+	g.SetLimit(maxConcurrentDrops)
 	for _, z := range victims {
 		if ctx.Err() != nil {
 			break
@@ -247,7 +254,7 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, er
 			if err != nil && ctx.Err() == nil {
 				// Skip this zip for a while, so that its failures do not block the eviction of
 				// others.
-				z.recheck = time.Now().Add(cacheRecheck)
+				z.retryAt = time.Now().Add(cacheRecheck)
 			}
 			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrRefused) {
 				mu.Lock()
@@ -265,7 +272,7 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, er
 
 // drop deletes a zip after verifying the origin's copy, unless the zip is reserved or has been used
 // in the meantime.
-func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
+func (c *ZipCache) drop(ctx context.Context, z zipSnapshot) error {
 	if !c.config.Store.Has(z.ref) {
 		c.zips.remove(z.cachedZip)
 		return nil
@@ -274,12 +281,12 @@ func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 		return err
 	}
 
-	// Erase does nothing if the zip is reserved. In that case the next pass should pick another
-	// one.
-	z.recheck = time.Now().Add(cacheRecheck)
+	// Erase does nothing if the zip is reserved. Postpone the next attempt in advance, so that the
+	// next pass then picks a different zip.
+	z.retryAt = time.Now().Add(cacheRecheck)
 	dropped := false
 	err := c.config.Store.Erase(z.ref.Digest, func() bool {
-		if z.used.Load() != z.at || !c.config.Origin.Has(ctx, z.module, z.ref) {
+		if z.lastUsed.Load() != z.usedAt || !c.config.Origin.Has(ctx, z.module, z.ref) {
 			return false
 		}
 		c.zips.remove(z.cachedZip) // if the deletion fails, the next listing finds the zip again
@@ -289,8 +296,8 @@ func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 	})
 
 	if dropped && err == nil {
-		// If a damaged copy of this zip is in quarantine, it would now look unrepaired again.
-		// Usually there is none, so the error is ignored.
+		// If this zip replaced a damaged file, that file may still be in quarantine, and would now
+		// appear to need repair again. Usually there is no such file, so the error is ignored.
 		_ = c.config.Store.MarkUnneeded(z.ref.Digest)
 	}
 	return err

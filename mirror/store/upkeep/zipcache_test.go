@@ -158,11 +158,11 @@ func TestCacheKeepsLastCopies(t *testing.T) {
 	withCache(t, func(r *cacheRig) {
 		r.set(func() { r.lacks, r.faulty = "ab", "cd" })
 		r.add("abcde", 1000)
-		r.want("abcd", overPinned)
+		r.want("abcd", overUnconfirmed)
 		r.set(func() { r.lacks, r.faulty, r.down = "", "", artifact.ErrUnavailable })
 		r.want("abcd", overOutage)
 		r.set(func() { r.down, r.onVerify = nil, func() { r.lacks = "abcd" } })
-		r.want("abcd", overPinned)
+		r.want("abcd", overUnconfirmed)
 		r.set(func() { r.lacks, r.onVerify = "", nil })
 		r.want("bcd", "")
 	})

@@ -20,9 +20,9 @@ import (
 type zipList struct {
 	store *store.Store
 	log   *slog.Logger
-	// saved is the sum of all last-used times when they were last written to disk. If the sum is
+	// savedSum is the sum of all last-used times when they were last written to disk. If the sum is
 	// unchanged, the next write is skipped.
-	saved int64
+	savedSum int64
 
 	mu        sync.RWMutex // guards the fields below
 	byDigest  map[artifact.Digest]*cachedZip
@@ -32,21 +32,26 @@ type zipList struct {
 }
 
 type cachedZip struct {
-	module  module.Version
-	ref     artifact.Ref
-	used    atomic.Int64 // Unix time in nanoseconds
-	recheck time.Time    // earliest next eviction attempt; used only by ZipCache.pass
+	module   module.Version
+	ref      artifact.Ref
+	lastUsed atomic.Int64 // Unix time in nanoseconds
+	retryAt  time.Time    // earliest next eviction attempt; used only by ZipCache.pass
 }
 
-// usedZip is a zip together with a snapshot of its last-used time.
-type usedZip struct {
+// zipSnapshot is a zip together with a snapshot of its last-used time.
+type zipSnapshot struct {
 	*cachedZip
-	at int64
+	usedAt int64
 }
 
 func newZipList(s *store.Store, log *slog.Logger) *zipList {
-	l := &zipList{store: s, log: log, byDigest: map[artifact.Digest]*cachedZip{},
-		byVersion: map[module.Version]*cachedZip{}, arrived: map[artifact.Digest]bool{}}
+	l := &zipList{
+		store:     s,
+		log:       log,
+		byDigest:  map[artifact.Digest]*cachedZip{},
+		byVersion: map[module.Version]*cachedZip{},
+		arrived:   map[artifact.Digest]bool{},
+	}
 	s.OnAdd(func(d artifact.Digest) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -60,7 +65,7 @@ func (l *zipList) touch(mv module.Version) {
 	z := l.byVersion[mv]
 	l.mu.RUnlock()
 	if z != nil {
-		z.used.Store(time.Now().UnixNano())
+		z.lastUsed.Store(time.Now().UnixNano())
 	}
 }
 
@@ -76,12 +81,12 @@ func (l *zipList) total() (zips int, bytes int64) {
 	return len(l.byDigest), l.bytes
 }
 
-func (l *zipList) all() []usedZip {
+func (l *zipList) all() []zipSnapshot {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	all := make([]usedZip, 0, len(l.byDigest))
+	all := make([]zipSnapshot, 0, len(l.byDigest))
 	for _, z := range l.byDigest {
-		all = append(all, usedZip{z, z.used.Load()})
+		all = append(all, zipSnapshot{cachedZip: z, usedAt: z.lastUsed.Load()})
 	}
 	return all
 }
@@ -98,7 +103,7 @@ func (l *zipList) add(d artifact.Digest, used int64) {
 		used = written.UnixNano()
 	}
 	z := &cachedZip{module: mv, ref: artifact.Ref{Digest: d, Size: size}}
-	z.used.Store(used)
+	z.lastUsed.Store(used)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -119,6 +124,7 @@ func (l *zipList) remove(z *cachedZip) {
 	}
 }
 
+// addArrived starts tracking the zips that have been stored since the last call.
 func (l *zipList) addArrived() {
 	l.mu.Lock()
 	arrived := l.arrived
@@ -130,9 +136,9 @@ func (l *zipList) addArrived() {
 	}
 }
 
-// list rescans the store, adding new zips and forgetting deleted ones. The map holds the last-used
+// rescan lists the store, adding new zips and forgetting deleted ones. The map holds the last-used
 // times from recencyFile, and may be nil.
-func (l *zipList) list(ctx context.Context, used map[uint64]int64) {
+func (l *zipList) rescan(ctx context.Context, used map[uint64]int64) {
 	unseen := map[artifact.Digest]*cachedZip{}
 	for _, z := range l.all() {
 		unseen[z.ref.Digest] = z.cachedZip
@@ -166,16 +172,21 @@ const (
 	recencyFile  = "cache.used"
 	recencyMagic = "modmirror cache 1\n"
 	maxRecency   = 1 << 30 // bytes
+
+	digestPrefixLen = 8
+	recencyEntryLen = 16
 )
 
+// load returns the last-used times in recencyFile, keyed by the first 8 bytes of each zip's digest.
 func (l *zipList) load() map[uint64]int64 {
 	used := map[uint64]int64{}
 	b, _ := l.store.ReadFile(recencyFile, maxRecency)
 	b, ok := bytes.CutPrefix(b, []byte(recencyMagic))
 
 	now := time.Now().UnixNano()
-	for ; ok && len(b) >= 16; b = b[16:] {
-		prefix, at := binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[8:]))
+	for ; ok && len(b) >= recencyEntryLen; b = b[recencyEntryLen:] {
+		prefix := binary.BigEndian.Uint64(b)
+		at := int64(binary.BigEndian.Uint64(b[digestPrefixLen:]))
 		used[prefix] = min(at, now)
 	}
 	return used
@@ -186,11 +197,11 @@ func (l *zipList) save() {
 	b := []byte(recencyMagic)
 	var sum int64
 	for _, z := range l.all() {
-		b = append(b, z.ref.Digest[:8]...)
-		b = binary.BigEndian.AppendUint64(b, uint64(z.at))
-		sum += z.at
+		b = append(b, z.ref.Digest[:digestPrefixLen]...)
+		b = binary.BigEndian.AppendUint64(b, uint64(z.usedAt))
+		sum += z.usedAt
 	}
-	if sum == l.saved {
+	if sum == l.savedSum {
 		return
 	}
 
@@ -198,5 +209,5 @@ func (l *zipList) save() {
 		l.log.Warn("cannot save which zips are in recent use", "err", err)
 		return
 	}
-	l.saved = sum
+	l.savedSum = sum
 }

@@ -1,0 +1,274 @@
+package gate
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/store"
+)
+
+// intake holds the state for downloading, verifying and publishing one artifact from an upstream or
+// an import. The artifact is downloaded into a temporary [store.Draft], and checked against the
+// version's record, which holds its go.sum hashes. Meanwhile it is copied ("spread") to peers.
+type intake struct {
+	gate      *Gate
+	kind      artifact.Kind
+	man       artifact.Manifest // the record and the expected go.sum hashes, without any artifacts
+	want      artifact.Ref      // the expected ref if the artifact is already published, else zero
+	requestID string            // ID of the request that started the fetch
+	pace      Pacer             // limits the download rate; may be nil
+	// quiet suppresses the report and the quarantine if verification fails. It is set for imports,
+	// and for a download that will be repeated if it fails.
+	quiet bool
+	// noSpread keeps accept from sending the unverified blob to peers, which would report a
+	// verification failure if the blob turned out to be bad.
+	noSpread bool
+
+	// staged postpones the fsync of the blob's directory until [Gate.PublishStaged].
+	staged bool
+
+	// modSum returns the go.sum hash of the go.mod, waiting for its download if necessary. It is
+	// needed to compute the record of a new private version.
+	modSum func(ctx context.Context) (string, error)
+	// siblings lists other artifacts of the same version that are published in the same commit.
+	siblings []*intake
+
+	// ref, source and data are set once accept has succeeded.
+	ref      artifact.Ref
+	source   string        // where the artifact came from
+	data     []byte        // the bytes of an info or go.mod
+	transfer *peerTransfer // the running transfer to peers, if any
+
+	// release lets the garbage collector delete the blob again. It is nil unless the blob is
+	// reserved.
+	release func()
+}
+
+// accept downloads, verifies and stores a response body. Its error matches artifact.ErrRefused or
+// ErrMalformed if the source is at fault.
+func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source string) error {
+	draft, err := in.createDraft(size)
+	if err != nil {
+		return err
+	}
+	defer draft.Discard()
+
+	start := time.Now()
+	if err := in.receive(ctx, draft, body, size); err != nil {
+		if artifact.IsRefusal(err) {
+			in.reject(draft, FailContent, err, source)
+		}
+		return err
+	}
+
+	if in.kind == artifact.Zip {
+		draft.Flush() // start the fsync now, so that it overlaps with verification
+	}
+	hasRecord := !in.man.Record.IsZero()
+	if hasRecord {
+		if err := in.spread(ctx, draft); err != nil {
+			return err
+		}
+	}
+	in.gate.stepDone("download")
+	start = in.gate.stages.observe(stageDownload, start)
+
+	if err := in.verify(ctx, draft, source); err != nil {
+		return err
+	}
+	in.gate.stepDone("check")
+	start = in.gate.stages.observe(stageCheck, start)
+
+	if !hasRecord && in.kind == artifact.Zip {
+		// Peers need the record to verify their copy. For a new private version, the record was
+		// only just computed from the zip, so the copying could not start earlier.
+		if err := in.spread(ctx, draft); err != nil {
+			return err
+		}
+	}
+	ref := in.refOf(draft)
+	// An info is never stored as a blob: it is rewritten in canonical form and kept in the catalog.
+	if in.kind != artifact.Info && in.kind.IsBlob(ref.Size) {
+		if err := in.reserve(ref.Digest); err != nil {
+			return err
+		}
+		if err := in.storeBlob(draft); err != nil {
+			return err
+		}
+	}
+
+	in.ref, in.source = ref, source
+	in.gate.stepDone("store")
+	in.gate.stages.observe(stageStore, start)
+	return nil
+}
+
+// createDraft returns an empty draft for a download of the given size, which may be unknownSize.
+func (in *intake) createDraft(size int64) (*store.Draft, error) {
+	config := &in.gate.config
+	limit := in.kind.Limit()
+
+	// An oversized artifact is refused later, so do not report it as a lack of disk space.
+	if err := config.CheckSpace(max(size, 0)); size <= limit && err != nil {
+		return nil, err
+	}
+
+	if in.kind == artifact.Zip {
+		return config.Store.Create(limit)
+	}
+	return config.Store.Hold(limit) // an info or go.mod stays in memory unless it is large
+}
+
+// receive downloads body into the draft.
+func (in *intake) receive(ctx context.Context, d *store.Draft, body io.Reader, size int64) error {
+	if err := download(d, Paced(ctx, body, in.pace), size, in.kind); err != nil {
+		return err
+	}
+	if in.kind == artifact.Zip && in.want.IsZero() {
+		// If checking the zip would take too much memory, reject it before it is sent to any peer.
+		return artifact.CheckZipMemory(d, d.Size())
+	}
+	return nil
+}
+
+// verify checks the download against the record and, if the artifact is already published, against
+// the published digest. If the source is at fault, verify reports that and quarantines the draft.
+func (in *intake) verify(ctx context.Context, d *store.Draft, source string) error {
+	if in.kind == artifact.Info || in.kind == artifact.Mod && in.man.Record.IsZero() {
+		// These files are read into memory to be checked, so reserve that memory first.
+		if err := fairshare.Reserve(ctx, d.Size()); err != nil {
+			return err
+		}
+	}
+
+	err := in.check(ctx, d)
+	if err == nil && !in.want.IsZero() && in.want != in.refOf(d) {
+		if in.kind == artifact.Zip && in.gate.config.Replaces {
+			return ErrOtherBytes
+		}
+		err = fmt.Errorf("the upstream now has other bytes than those that were published, %v, not %v; a published version never changes: %w",
+			in.refOf(d), in.want, artifact.ErrRefused)
+	}
+
+	if err != nil && artifact.IsRefusal(err) {
+		in.reject(d, reasonOf(err), err, source)
+	}
+	return err
+}
+
+// check verifies the download against the version's record. A new private version has no record
+// yet, so its files only have to be well formed.
+func (in *intake) check(ctx context.Context, d *store.Draft) (err error) {
+	hasRecord := !in.man.Record.IsZero()
+	switch {
+	case in.kind == artifact.Zip && hasRecord:
+		err = in.gate.checkZip(ctx, d, in.man)
+	case in.kind == artifact.Zip:
+		err = in.computeRecord(ctx, d)
+	case in.kind == artifact.Mod && hasRecord:
+		in.data, err = checkMod(d, in.man)
+	case in.kind == artifact.Mod:
+		in.data, err = checkNewMod(d)
+	case in.kind == artifact.Info:
+		err = in.checkInfo(d)
+	}
+	return err
+}
+
+// storeBlob moves the verified download into the store. An existing file is replaced only if it is
+// damaged.
+func (in *intake) storeBlob(d *store.Draft) error {
+	if in.staged {
+		return d.Place()
+	}
+
+	ref, err := d.Commit()
+	if err == nil {
+		in.gate.config.Stored(ref.Digest, storedFromUpstream)
+	}
+	return err
+}
+
+// reserve protects a blob from garbage collection until unreserve is called.
+func (in *intake) reserve(d artifact.Digest) (err error) {
+	in.unreserve() // an attempt with an earlier source may have left a reservation
+	in.release, err = in.gate.config.Reserve(d)
+	return err
+}
+
+func (in *intake) unreserve() {
+	if in.release != nil {
+		in.release()
+		in.release = nil
+	}
+}
+
+// refOf returns the digest and size of the data to be published. That is in.data if it is set, and
+// otherwise the draft.
+func (in *intake) refOf(d *store.Draft) artifact.Ref {
+	if in.data != nil {
+		return artifact.RefOf(in.data)
+	}
+	return d.Ref()
+}
+
+// unknownSize stands for the size of a body whose length was not announced.
+const unknownSize = -1
+
+// download streams body into the draft. The size may be unknownSize. A truncated body counts as an
+// outage rather than a verification failure, because the sender's own copy may be correct.
+func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error {
+	if size > k.Limit() {
+		return fmt.Errorf("%d bytes, more than the limit of %d: %w", size, k.Limit(), artifact.ErrRefused)
+	}
+
+	n, err := io.Copy(d, body)
+	switch {
+	case err == nil && size >= 0 && n != size:
+		return fmt.Errorf("cut short after %d of %d bytes: %w", n, size, artifact.ErrUnavailable)
+	case artifact.IsUnknown(err):
+		return fmt.Errorf("broken off after %d bytes: %w: %w", n, err, artifact.ErrUnavailable)
+	case err != nil:
+		return fmt.Errorf("after %d bytes: %w", n, err)
+	}
+
+	fault.Point(fault.DraftWritten)
+	return nil
+}
+
+// reject quarantines the bytes that a source sent, and reports a verification failure.
+func (in *intake) reject(d *store.Draft, reason string, err error, source string) {
+	if in.quiet {
+		return
+	}
+
+	mv := in.man.Module
+	e := Event{Module: mv, Kind: in.kind, Source: source, Bytes: d.Size()}
+	in.gate.config.Reporter.Alarm(in.requestID, reason, err, e, "digest", d.Ref().Digest)
+
+	if d.Size() == 0 {
+		return
+	}
+	if quarantineErr := d.Quarantine(fmt.Sprintf("%s %s from %s: %v", mv, in.kind, source, err)); quarantineErr != nil {
+		in.gate.log.Warn("cannot quarantine the bytes from an upstream",
+			"module", mv.Path, "version", mv.Version, "kind", in.kind, "err", quarantineErr)
+	}
+}
+
+// reportStored emits a [Stored] event for the artifact, with the time elapsed since start.
+func (in *intake) reportStored(start time.Time) {
+	e := Event{
+		What:   Stored,
+		Module: in.man.Module,
+		Kind:   in.kind,
+		Bytes:  in.ref.Size,
+		Took:   time.Since(start),
+		Source: in.source,
+	}
+	in.gate.config.Reporter.Happened(e, nil)
+}
