@@ -1,5 +1,5 @@
 // Package artifact defines the types that all packages share: manifests, records, digests and
-// classes of errors. It also has the pure checks of untrusted input.
+// classes of errors. It also provides the functions that validate untrusted input.
 //
 // A module version has three artifacts (go.dev/ref/mod#goproxy-protocol): its info (JSON), its
 // go.mod and its zip. A [Digest] is the SHA-256 of an artifact's bytes. A sum ("h1:…") is the hash
@@ -9,13 +9,13 @@
 // A [Manifest] holds the record and the digests of the artifacts published so far. Publishing more
 // artifacts adds to it, but never changes the existing ones; see [Manifest.Merge].
 //
-// [CheckZip] validates a module zip and computes its sum. [ModSum] computes that of a go.mod.
+// [CheckZip] validates a module zip and computes its sum. [ModSum] computes the sum of a go.mod.
 // [CanonicalInfo] and [ParseList] normalize an upstream's answers. Only [CheckOf] compares a sum
 // with a record.
 //
 // The package imports no other package of the module, uses no network and writes no file.
 //
-// Below it, package names parses paths, patterns and ranges of versions, and package gomod reads
+// Subpackage names parses paths, patterns and ranges of versions, and subpackage gomod reads
 // go.mod files.
 package artifact
 

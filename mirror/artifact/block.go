@@ -33,7 +33,7 @@ type Fetched struct {
 // stored the version as a public one, and its module path was later configured as private.
 type Ownership byte
 
-// The values are stored in the catalog.
+// These values are stored in the catalog, so they must not be renumbered.
 const (
 	Undecided Ownership = iota
 	// Adopted means that the company itself published the version, and later made the repository
@@ -43,7 +43,7 @@ const (
 	Disowned
 )
 
-// String returns the word that commands print.
+// String returns the name of o as it appears in the output of commands.
 func (o Ownership) String() string {
 	switch o {
 	case Adopted:

@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,17 +23,17 @@ import (
 // MaxBulk is the maximum number of blobs in one request.
 const MaxBulk = 512
 
-// bulkRef is the number of bytes for each blob in a request.
-const bulkRef = len(Digest{}) + 8
+// bulkRefLen is the number of bytes for each blob in a request.
+const bulkRefLen = len(Digest{}) + 8
 
 // In a bulk response, each requested blob is introduced by one of these status bytes.
 const (
-	BulkAbsent = 0
-	bulkHere   = 1
-	BulkLater  = 2
+	BulkAbsent  = 0
+	bulkPresent = 1
+	BulkLater   = 2
 )
 
-// AppendBulk appends the request for refs.
+// AppendBulk appends to b the encoded request for a bulk transfer of the given blobs.
 func AppendBulk(b []byte, refs []Ref) []byte {
 	for _, r := range refs {
 		b = append(b, r.Digest[:]...)
@@ -43,17 +44,17 @@ func AppendBulk(b []byte, refs []Ref) []byte {
 
 // ParseBulk decodes a request written by [AppendBulk]. Its errors match [ErrMalformed].
 func ParseBulk(b []byte) ([]Ref, error) {
-	if len(b) == 0 || len(b)%bulkRef != 0 || len(b) > MaxBulk*bulkRef {
+	if len(b) == 0 || len(b)%bulkRefLen != 0 || len(b) > MaxBulk*bulkRefLen {
 		return nil, fmt.Errorf("%d bytes do not name 1 to %d blobs: %w", len(b), MaxBulk, ErrMalformed)
 	}
 
-	refs := make([]Ref, 0, len(b)/bulkRef)
-	for ; len(b) > 0; b = b[bulkRef:] {
-		size := binary.BigEndian.Uint64(b[bulkRef-8:])
+	refs := make([]Ref, 0, len(b)/bulkRefLen)
+	for ; len(b) > 0; b = b[bulkRefLen:] {
+		size := binary.BigEndian.Uint64(b[sha256.Size:])
 		if size > MaxZip {
 			return nil, fmt.Errorf("a blob of %d bytes: %w", size, ErrMalformed)
 		}
-		refs = append(refs, Ref{Digest: Digest(b[:bulkRef-8]), Size: int64(size)})
+		refs = append(refs, Ref{Digest: Digest(b[:sha256.Size]), Size: int64(size)})
 	}
 
 	return refs, nil
@@ -61,7 +62,7 @@ func ParseBulk(b []byte) ([]Ref, error) {
 
 // AppendPart appends the header that precedes the content of blob r in a bulk response.
 func AppendPart(b []byte, r Ref) []byte {
-	return binary.BigEndian.AppendUint64(append(b, bulkHere), uint64(r.Size))
+	return binary.BigEndian.AppendUint64(append(b, bulkPresent), uint64(r.Size))
 }
 
 // ErrNotNow means that a peer may have a blob, but cannot send it now.
@@ -71,9 +72,9 @@ var ErrNotNow = fmt.Errorf("the peer cannot send it now: %w", ErrUnavailable)
 // either the content or the reason why it was not sent. The function need not read the whole body.
 // If it returns an error, the transfer stops. All other errors match ErrUnavailable, and also
 // ErrMalformed if the format is wrong.
-func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent error) error) error {
+func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absentErr error) error) error {
 	for i, ref := range refs {
-		var head [9]byte
+		var head [1 + 8]byte // the status byte and the size
 		if _, err := io.ReadFull(r, head[:1]); err != nil {
 			return cutShort(i, len(refs), err)
 		}
@@ -84,7 +85,7 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent e
 			err = take(i, nil, fmt.Errorf("the peer does not have %v: %w", ref, fs.ErrNotExist))
 		case BulkLater:
 			err = take(i, nil, ErrNotNow)
-		case bulkHere:
+		case bulkPresent:
 			if _, err := io.ReadFull(r, head[1:]); err != nil {
 				return cutShort(i, len(refs), err)
 			}

@@ -14,7 +14,7 @@ func FuzzBulk(f *testing.F) {
 	refs := []Ref{RefOf(one), RefOf(two)}
 	f.Add(AppendBulk(nil, refs), append(append(append(AppendPart(nil, refs[0]), one...), AppendPart(nil, refs[1])...), two...))
 	f.Add([]byte{}, []byte{BulkAbsent, BulkLater})
-	f.Add(make([]byte, bulkRef), []byte{bulkHere, 0, 0, 0, 0, 0, 0, 0, 3, 'a'})
+	f.Add(make([]byte, bulkRefLen), []byte{bulkPresent, 0, 0, 0, 0, 0, 0, 0, 3, 'a'})
 	f.Fuzz(func(t *testing.T, request, answer []byte) {
 		if got, err := ParseBulk(request); err == nil {
 			if !bytes.Equal(AppendBulk(nil, got), request) || len(got) > MaxBulk {

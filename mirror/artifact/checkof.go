@@ -14,10 +14,10 @@ import (
 // for another version could refer to that digest, so this file checks that a blob belongs to the
 // version it is served for. That needs no state, and at most one small read:
 //
-//	go.mod  its sum follows from its digest. Two versions may share a go.mod.
+//	go.mod  its sum can be computed from its digest. Two versions may share a go.mod.
 //	zip     each entry's name begins with "module@version/". That prefix is unique, because a path
 //	        has no @ and a version no slash. The first entry is at offset 0 (see CheckZip).
-//	        For a zip without entries, the sum decides.
+//	        A zip without entries has no names, so its sum is compared with the manifest's.
 
 // CheckOf checks that the already verified blob f belongs to the manifest's module version, and
 // returns [ErrRefused] if it does not. It reads as little as possible, so it does not detect
@@ -80,7 +80,8 @@ func firstName(head []byte) (name []byte, ok bool) {
 		return nil, false
 	}
 	name = head[localLen:]
-	return name[:min(len(name), int(le.Uint16(head[26:])))], true
+	nameLen := int(le.Uint16(head[26:]))
+	return name[:min(len(name), nameLen)], true
 }
 
 // checkWholeZip handles the rare zips that CheckZipHead cannot decide.
@@ -90,4 +91,9 @@ func checkWholeZip(ctx context.Context, f ZipFile, man Manifest) error {
 		err = fmt.Errorf("the zip's sum is %s, that of the record is %s: %w", sums.H1, man.ZipSum, ErrRefused)
 	}
 	return err
+}
+
+// ModSum returns the go.sum hash, "h1:…", of a go.mod file with the content b.
+func ModSum(b []byte) string {
+	return ModSumOf(DigestOf(b))
 }

@@ -16,7 +16,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// MaxWitnesses is the maximum number of witnesses for a log.
+// MaxWitnesses is the maximum number of witnesses for a transparency log. A witness is an
+// outside server that cosigns the log's checkpoints.
 const MaxWitnesses = 16
 
 const (
@@ -34,30 +35,43 @@ func FormatCheckpoint(name string, t tlog.Tree) string {
 // OpenCheckpoint verifies the log's signature on a checkpoint, and returns its tree. It accepts
 // only the text that [FormatCheckpoint] returns for the log's name, and ignores cosignatures. An
 // error matches [ErrRefused].
-func OpenCheckpoint(log note.Verifier, msg []byte) (tlog.Tree, error) {
+func OpenCheckpoint(verifier note.Verifier, msg []byte) (tlog.Tree, error) {
 	if len(msg) > maxCheckpoint {
 		return tlog.Tree{}, fmt.Errorf("checkpoint of %d bytes is larger than %d: %w",
 			len(msg), maxCheckpoint, ErrRefused)
 	}
 
-	n, err := note.Open(msg, note.VerifierList(log))
+	n, err := note.Open(msg, note.VerifierList(verifier))
 	if err != nil {
 		return tlog.Tree{}, fmt.Errorf("checkpoint is not signed by %s+%08x: %v: %w",
-			log.Name(), log.KeyHash(), err, ErrRefused)
+			verifier.Name(), verifier.KeyHash(), err, ErrRefused)
 	}
 
-	if lines := strings.Split(n.Text, "\n"); len(lines) == 4 {
-		size, sizeErr := strconv.ParseInt(lines[1], 10, 64)
-		root, rootErr := tlog.ParseHash(lines[2])
-		tree := tlog.Tree{N: size, Hash: root}
-		inRange := size >= 0 && size <= MaxTreeSize
-		if sizeErr == nil && rootErr == nil && inRange && FormatCheckpoint(log.Name(), tree) == n.Text {
-			return tree, nil
-		}
+	tree, ok := parseCheckpoint(verifier.Name(), n.Text)
+	if !ok {
+		return tlog.Tree{}, fmt.Errorf("signed note %q is not a checkpoint of %s: %w",
+			Truncate(n.Text, 200), verifier.Name(), ErrRefused)
+	}
+	return tree, nil
+}
+
+// parseCheckpoint is the inverse of [FormatCheckpoint]. It returns false for any other text.
+func parseCheckpoint(name, text string) (tlog.Tree, bool) {
+	lines := strings.Split(text, "\n") // name, size, root hash, and "" after the final newline
+	if len(lines) != 4 {
+		return tlog.Tree{}, false
+	}
+	size, err := strconv.ParseInt(lines[1], 10, 64)
+	if err != nil || size < 0 || size > MaxTreeSize {
+		return tlog.Tree{}, false
+	}
+	root, err := tlog.ParseHash(lines[2])
+	if err != nil {
+		return tlog.Tree{}, false
 	}
 
-	return tlog.Tree{}, fmt.Errorf("signed note %q is not a checkpoint of %s: %w",
-		Truncate(n.Text, 200), log.Name(), ErrRefused)
+	tree := tlog.Tree{N: size, Hash: root}
+	return tree, FormatCheckpoint(name, tree) == text
 }
 
 // Cosigners returns the witness keys that have validly cosigned the note msg, in the given order.
@@ -97,7 +111,7 @@ func NewWitnessVerifier(key string) (note.Verifier, error) {
 
 // FormatWitnessKey returns the verifier key of a witness: NAME+HASH+KEY.
 func FormatWitnessKey(name string, public ed25519.PublicKey) string {
-	v := witnessVerifier{name, public}
+	v := witnessVerifier{name: name, public: public}
 	return fmt.Sprintf("%s+%08x+%s", name, v.KeyHash(), base64.StdEncoding.EncodeToString(v.material()))
 }
 
@@ -123,7 +137,7 @@ func parseWitnessKey(key string) (witnessVerifier, error) {
 		return witnessVerifier{}, errors.New("the hash in the key does not match the rest of it")
 	}
 
-	return witnessVerifier{name, material[1:]}, nil
+	return witnessVerifier{name: name, public: material[1:]}, nil
 }
 
 // witnessVerifier is a [note.Verifier] for the cosignatures of one witness.
@@ -142,7 +156,8 @@ func (v witnessVerifier) KeyHash() uint32 {
 }
 
 func (v witnessVerifier) Verify(text, sig []byte) bool {
-	if len(sig) != 8+ed25519.SignatureSize {
+	const timestampLen = 8 // a cosignature begins with a Unix time
+	if len(sig) != timestampLen+ed25519.SignatureSize {
 		return false
 	}
 
@@ -152,5 +167,5 @@ func (v witnessVerifier) Verify(text, sig []byte) bool {
 	}
 
 	signed := fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", seconds, text)
-	return ed25519.Verify(v.public, signed, sig[8:])
+	return ed25519.Verify(v.public, signed, sig[timestampLen:])
 }

@@ -24,8 +24,14 @@ import (
 // a uvarint size.
 const manifestFormat = 1
 
-// maxProof bounds an inclusion proof: one hash for each level of a tree of 2^62 records, and one
-// spare.
+// An encoded ref begins with one of these bytes.
+const (
+	refAbsent  = 0
+	refPresent = 1
+)
+
+// maxProof is the maximum number of hashes in an inclusion proof. A proof has one hash per tree
+// level, so this is more than enough for a tree of 2^62 records.
 const maxProof = 64
 
 // AppendBinary appends the canonical encoding of m to b.
@@ -58,10 +64,10 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 			return b, fmt.Errorf("encode manifest of %s: negative size", m.Module)
 		}
 		if r.IsZero() {
-			b = append(b, 0)
+			b = append(b, refAbsent)
 			continue
 		}
-		b = append(b, 1)
+		b = append(b, refPresent)
 		b = append(b, r.Digest[:]...)
 		b = binary.AppendUvarint(b, uint64(r.Size))
 	}
@@ -98,7 +104,7 @@ func (m *Manifest) UnmarshalBinary(data []byte) error {
 
 	out.ModSum, out.ZipSum = d.Text(), d.Text()
 	for _, r := range []*Ref{&out.Info, &out.Mod, &out.Zip} {
-		if d.Byte() == 0 {
+		if d.Byte() == refAbsent {
 			continue
 		}
 		copy(r.Digest[:], d.Take(len(r.Digest)))
@@ -122,23 +128,31 @@ func IsHeld(manifest []byte) bool {
 	d := Decoder{Rest: manifest}
 	d.Take(1) // format
 	path := d.Bytes()
-	d.Bytes() // version
-	d.Bytes() // database
-	d.Int()   // id
-	d.Bytes() // text
-	d.Int()   // tree size
-	d.Take(int(min(d.Int(), maxProof+1)) * tlog.HashSize)
+	d.Bytes()                                 // version
+	d.Bytes()                                 // database
+	d.Int()                                   // id
+	d.Bytes()                                 // text
+	d.Int()                                   // tree size
+	proofLen := int(min(d.Int(), maxProof+1)) // capped so that the product cannot overflow
+	d.Take(proofLen * tlog.HashSize)
 	d.Bytes() // go.mod sum
 	d.Bytes() // zip sum
 
-	var has [3]bool // info, go.mod, zip
-	for i := range has {
-		has[i] = d.Byte() == 1
-		if has[i] {
-			d.Take(len(Digest{}))
-			d.Int()
-		}
+	d.skipRef() // info
+	hasMod := d.skipRef()
+	hasZip := d.skipRef()
+	if d.Err != nil {
+		return false
 	}
+	return hasZip && (hasMod || string(path) == toolchain)
+}
 
-	return d.Err == nil && has[2] && (has[1] || string(path) == toolchain)
+// skipRef skips an encoded [Ref], and reports whether its artifact is published.
+func (d *Decoder) skipRef() bool {
+	if d.Byte() != refPresent {
+		return false
+	}
+	d.Take(len(Digest{}))
+	d.Int() // size
+	return true
 }

@@ -22,9 +22,10 @@ var ErrUnrecorded = errors.New("the upstream has it, and the checksum database d
 
 // nodeSpecificClasses maps class names to the errors for which [IsNodeSpecific] is true. Older
 // releases do not know these names and treat them as "unavailable".
-var nodeSpecificClasses = map[string]error{"denied": errDenied, "astray": errAstray}
+var nodeSpecificClasses = map[string]error{"denied": errNodeDenied, "astray": errNodeMalformed}
 
-// classes lists each error with its name on the wire, in the order in which StatusOf tests them.
+// classes lists each error with its name on the wire. If an error matches several entries, the
+// first one wins. StatusOf uses the same order when it maps an error to an HTTP status.
 var classes = []struct {
 	name string
 	err  error
@@ -56,8 +57,8 @@ const silentClass = "silent"
 // These errors wrap ErrPolicy and ErrMalformed for failures that another node might not have, such
 // as missing credentials or a captive portal. See [IsNodeSpecific].
 var (
-	errDenied = fmt.Errorf("%w, of one node perhaps", ErrPolicy)
-	errAstray = fmt.Errorf("%w, to one node perhaps", ErrMalformed)
+	errNodeDenied    = fmt.Errorf("%w, of one node perhaps", ErrPolicy)
+	errNodeMalformed = fmt.Errorf("%w, to one node perhaps", ErrMalformed)
 )
 
 // IsNodeSpecific reports whether another node may get a better answer from the upstream, for
@@ -67,7 +68,7 @@ func IsNodeSpecific(err error) bool {
 	switch {
 	case errors.Is(err, ErrRefused), errors.Is(err, ErrConflict):
 		return false
-	case errors.Is(err, errDenied), errors.Is(err, errAstray):
+	case errors.Is(err, errNodeDenied), errors.Is(err, errNodeMalformed):
 		return true
 	}
 
@@ -75,8 +76,8 @@ func IsNodeSpecific(err error) bool {
 	return errors.As(err, &specific) && specific.IsNodeSpecific()
 }
 
-// ErrSilent means that an upstream or a checksum database did not answer in time. It may answer
-// another node.
+// ErrSilent means that an upstream or a checksum database did not answer in time. The problem may
+// affect only this node, so it is worth trying again through another node.
 var ErrSilent = fmt.Errorf("%w: %w", ErrUnavailable, context.DeadlineExceeded)
 
 // maxWireError is the maximum length in bytes of an error message sent between nodes.
@@ -89,7 +90,8 @@ func ErrorClass(err error) (class, text string) {
 
 // classOf returns the name of the class of err, "internal" if it has none.
 func classOf(err error) string {
-	switch specific := IsNodeSpecific(err); {
+	specific := IsNodeSpecific(err)
+	switch {
 	case specific && errors.Is(err, ErrPolicy):
 		return "denied"
 	case specific && errors.Is(err, ErrMalformed):
@@ -100,6 +102,7 @@ func classOf(err error) string {
 		if !errors.Is(err, c.err) {
 			continue
 		}
+		// A timeout that also matches ErrUnavailable is equivalent to ErrSilent, which wraps both.
 		if c.name == "late" && errors.Is(err, ErrUnavailable) {
 			return silentClass
 		}
@@ -115,15 +118,15 @@ func ClassError(class, text string) error {
 	text = Truncate(text, maxWireError)
 
 	if err := nodeSpecificClasses[class]; err != nil {
-		return &classError{text, err}
+		return &classError{text: text, class: err}
 	}
 	for _, c := range classes {
 		if c.name == class {
-			return &classError{text, c.err}
+			return &classError{text: text, class: c.err}
 		}
 	}
 
-	return &classError{text, ErrUnavailable} // an unknown class, from a newer release
+	return &classError{text: text, class: ErrUnavailable} // an unknown class, from a newer release
 }
 
 // FromPeer wraps a non-nil err in a [PeerError]. The text stays unchanged, because clients see it.
@@ -131,7 +134,7 @@ func FromPeer(node string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &PeerError{err, node}
+	return &PeerError{error: err, Node: node}
 }
 
 // PeerError is an error returned by a peer. The Node field identifies that peer.

@@ -32,13 +32,13 @@ var (
 
 	// ErrNoSpace means that this node's disk is full, although another node may have space. It
 	// matches ErrUnavailable.
-	ErrNoSpace error = &classError{"no space", ErrUnavailable}
+	ErrNoSpace error = &classError{text: "no space", class: ErrUnavailable}
 
 	// ErrPolicy means that this mirror is configured not to serve the module.
 	ErrPolicy = errors.New("refused by policy")
 
 	// ErrLogin means that the client must present a valid credential. It matches ErrPolicy.
-	ErrLogin error = &classError{"no valid login", ErrPolicy}
+	ErrLogin error = &classError{text: "no valid login", class: ErrPolicy}
 
 	// ErrDamaged means that stored data is unreadable, or has the wrong size or digest. It is never
 	// reported as a 404, because a peer or the upstream can supply an intact copy.
@@ -72,7 +72,8 @@ func IsAbsent(err error) bool { return err != nil && classOf(err) == "absent" }
 // a connection, a disk or a bug.
 func IsUnknown(err error) bool { return err != nil && classOf(err) == "internal" }
 
-// NotAbsent turns a "not found" into an [ErrUnavailable], so that a missing file is not a 404.
+// NotAbsent turns a "not found" into an [ErrUnavailable]. Callers use it so that, for example, a
+// missing file is not reported to the client as a missing module (404).
 func NotAbsent(err error) error {
 	if IsAbsent(err) {
 		return fmt.Errorf("%v: %w", err, ErrUnavailable)
@@ -84,20 +85,21 @@ func NotAbsent(err error) error {
 // failed, as in "not found: fetch timed out". Clients must still get a 404, or go get fails. But
 // the module may exist, so the answer must not be cached or replicated.
 //
-// SearchFailed matches text, because nothing else marks such an answer. The text reaches all nodes
-// and chained mirrors, including older releases.
+// SearchFailed inspects the error message, because the upstream marks such an answer in no other
+// way. The message is preserved when other nodes and mirrors relay the error, even if they run an
+// older release.
 func SearchFailed(err error) bool {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
 	text := strings.ToLower(err.Error())
-	return slices.ContainsFunc(searchFailed, func(words string) bool { return strings.Contains(text, words) })
+	return slices.ContainsFunc(outagePhrases, func(words string) bool { return strings.Contains(text, words) })
 }
 
-// searchFailed lists the phrases that describe a silent or failing host. Each contains a space, so
-// no module path matches. An unknown host and a demand for a password are not listed, because a
-// search for a missing module normally ends with them.
-var searchFailed = []string{
+// outagePhrases lists the phrases that indicate an unresponsive or failing host. Each contains a
+// space, so it cannot match a module path in the message. Errors about an unknown host or a missing
+// password are not listed, because they are the normal result if the module does not exist.
+var outagePhrases = []string{
 	"timed out", " timeout", " time-out", "timeout exceeded", "deadline exceeded", " temporar",
 	"connection refused", "connection reset",
 	"bad upstream", "bad gateway", "service unavailable", "internal server error",
@@ -107,8 +109,8 @@ var searchFailed = []string{
 // repository. It matches [ErrPolicy], but does not mean that the mirror's credential was rejected.
 var ErrWithheld = fmt.Errorf("not served by this mirror: %w", ErrPolicy)
 
-// ErrAbsentElsewhere means that a private path leads to another repository, which lacks the module
-// or version. It matches [fs.ErrNotExist].
+// ErrAbsentElsewhere means that a private module path redirects to another repository, which lacks
+// the module or version. It matches [fs.ErrNotExist].
 var ErrAbsentElsewhere = fmt.Errorf("%s: %w", absentElsewhere, fs.ErrNotExist)
 
 const absentElsewhere = "the path leads to another repository, which has no such module or version"

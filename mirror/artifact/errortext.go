@@ -10,25 +10,49 @@ import (
 	"unicode/utf8"
 )
 
-// redactions lists the details of the internal network and machine that errors can reveal, and their
-// replacements.
+// These regular expressions match the parts of an error message that clients should not see.
+const (
+	// urlPattern accepts only known schemes. Otherwise it would also match a go.sum hash that
+	// happens to begin with "h1://", as one in 4096 does.
+	urlPattern = `(?i)(https?|file|ftps?|wss?|ssh|git|svn|hg|bzr|socks[45]?[ah]?|unix|tcp|udp|tls)` +
+		`://[^\s"]*[^\s":;,.]`
+
+	ipv6Pattern     = `\[[0-9a-fA-F:.]*:[0-9a-fA-F:.]*(%[^\]\s]+)?\](:\d+)?`
+	ipv4Pattern     = `\b\d{1,3}(\.\d{1,3}){3}(:\d+)?\b`
+	hostPortPattern = `\b(localhost|[a-zA-Z0-9-]+(\.[a-zA-Z0-9-]+)+):\d{1,5}\b`
+
+	// dnsLookupPattern matches the host name in a net.DNSError, after the address of the DNS server
+	// has been redacted.
+	dnsLookupPattern = `\blookup \S+( on \(address\))?:`
+
+	// filePattern matches the file names in an fs.PathError or os.LinkError. It requires a
+	// preceding operation, such as "open", so that it does not match the path of an HTTP request.
+	filePattern = `\b([a-z]*(?:open|read|write|stat|sync|link|name|mkdir|remove|close|seek|truncate|lock|chmod)` +
+		`[a-z]*) /[^\s":]+( /[^\s":]+)?`
+)
+
+// statusPhrases are stripped from the end of a message, because they only repeat the HTTP status.
+var statusPhrases = []string{
+	fs.ErrNotExist.Error(),
+	ErrUnavailable.Error(),
+	ErrMalformed.Error(),
+	ErrPolicy.Error(),
+	context.DeadlineExceeded.Error(),
+	"bad request",
+}
+
+// redactions are applied to an error message in order, to hide details of the internal network and
+// the machine.
 var redactions = []struct {
-	pattern *regexp.Regexp
-	instead string
+	pattern     *regexp.Regexp
+	replacement string
 }{
-	// URLs. The schemes are listed, because one sum in 4096 begins with "h1://" and is not a URL.
-	{regexp.MustCompile(`(?i)(https?|file|ftps?|wss?|ssh|git|svn|hg|bzr|socks[45]?[ah]?|unix|tcp|udp|tls)://[^\s"]*[^\s":;,.]`), "the upstream"},
-	{regexp.MustCompile(`\[[0-9a-fA-F:.]*:[0-9a-fA-F:.]*(%[^\]\s]+)?\](:\d+)?` + // IPv6
-		`|\b\d{1,3}(\.\d{1,3}){3}(:\d+)?\b` + // IPv4
-		`|\b(localhost|[a-zA-Z0-9-]+(\.[a-zA-Z0-9-]+)+):\d{1,5}\b`), "(address)"},
-	{regexp.MustCompile(`\blookup \S+( on \(address\))?:`), "lookup:"}, // the host name in a net.DNSError
-	// File names in fs.PathError and os.LinkError. The name of the operation distinguishes them
-	// from a request's path.
-	{regexp.MustCompile(`\b([a-z]*(?:open|read|write|stat|sync|link|name|mkdir|remove|close|seek|truncate|lock|chmod)[a-z]*) /[^\s":]+( /[^\s":]+)?`), "$1 (file)"},
+	{regexp.MustCompile(urlPattern), "the upstream"},
+	{regexp.MustCompile(ipv6Pattern + "|" + ipv4Pattern + "|" + hostPortPattern), "(address)"},
+	{regexp.MustCompile(dnsLookupPattern), "lookup:"},
+	{regexp.MustCompile(filePattern), "$1 (file)"},
 	{regexp.MustCompile(`(the upstream: ){2,}`), "the upstream: "},
-	// Strip trailing phrases such as ": unavailable", which only repeat the HTTP status.
-	{regexp.MustCompile(`(: (` + strings.Join([]string{fs.ErrNotExist.Error(), ErrUnavailable.Error(), ErrMalformed.Error(), ErrPolicy.Error(),
-		context.DeadlineExceeded.Error(), "bad request"}, "|") + `))+$`), ""},
+	{regexp.MustCompile(`(: (` + strings.Join(statusPhrases, "|") + `))+$`), ""},
 }
 
 // PublicText returns the text of err for a client: one printable line of at most limit bytes. It
@@ -44,8 +68,8 @@ func PublicText(err error, limit int) string {
 		return r
 	}, Truncate(err.Error(), 4*limit))
 
-	for _, h := range redactions {
-		s = h.pattern.ReplaceAllString(s, h.instead)
+	for _, r := range redactions {
+		s = r.pattern.ReplaceAllString(s, r.replacement)
 	}
 	return Truncate(s, limit)
 }
@@ -63,7 +87,8 @@ func PlainText(s string) string {
 	}, s), MaxPlainText)
 }
 
-// Truncate returns at most n bytes of s, without splitting a character.
+// Truncate returns at most n bytes of s, without splitting a character. If s is cut, the result
+// ends with an ellipsis.
 func Truncate(s string, n int) string {
 	if len(s) <= n {
 		return s
@@ -77,10 +102,10 @@ func Truncate(s string, n int) string {
 
 // Count returns a number with its noun, such as "1 node", "2 nodes" or "3 entries".
 func Count[N int | int64 | uint64](n N, noun string) string {
-	switch stem, isRY := strings.CutSuffix(noun, "ry"); {
-	case n == 1:
+	if n == 1 {
 		return "1 " + noun
-	case isRY:
+	}
+	if stem, ok := strings.CutSuffix(noun, "ry"); ok {
 		return fmt.Sprintf("%d %sries", n, stem)
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
@@ -88,3 +113,28 @@ func Count[N int | int64 | uint64](n N, noun string) string {
 
 // PlainLine is like [PlainText], but first joins multiple lines with spaces.
 func PlainLine(s string) string { return PlainText(strings.Join(strings.Fields(s), " ")) }
+
+// quote truncates and quotes an untrusted name for use in an error message.
+func quote(s string) string {
+	if len(s) > 200 {
+		return fmt.Sprintf("%+q…", s[:200])
+	}
+	return fmt.Sprintf("%+q", s)
+}
+
+// Clip prepares untrusted text for use in an error message. It replaces control characters with
+// spaces and truncates the text after n bytes.
+func Clip(s string, n int) string {
+	s = strings.Map(func(r rune) rune {
+		isControl := r < ' ' || r == 0x7f
+		if isControl || r == '\u2028' || r == '\u2029' {
+			return ' '
+		}
+		return r
+	}, s)
+
+	if len(s) > n {
+		s = strings.ToValidUTF8(s[:n], "") + "…"
+	}
+	return s
+}

@@ -26,7 +26,7 @@ const maxOrigin = 16 << 10
 
 // ParseInfo parses an info, such as the answer to @latest. It must be one JSON object with a
 // canonical Version. Like the go command, ParseInfo ignores the case of field names, takes the
-// last of two equal fields, and ignores unknown ones. An error matches [ErrMalformed].
+// last value of a repeated field, and ignores unknown fields. An error matches [ErrMalformed].
 //
 // It drops an Origin that is duplicated, too long, or unreadable for the go command. The Origin is
 // only informative, so a bad one must not make a version permanently unusable.
@@ -55,7 +55,7 @@ func CanonicalInfo(b []byte, m module.Version) ([]byte, error) {
 // JSON returns the canonical form of an info. It has the fields in the order of RevInfo, no white
 // space, and the time in UTC. It omits a zero Time and an empty Origin. Version must be canonical.
 func (i RevInfo) JSON() []byte {
-	b := []byte(`{"Version":"` + i.Version + `"`) // nothing in a canonical version needs an escape
+	b := []byte(`{"Version":"` + i.Version + `"`) // a canonical version needs no JSON escaping
 	if !i.Time.IsZero() {
 		b = append(b, `,"Time":"`...)
 		b = i.Time.UTC().AppendFormat(b, time.RFC3339Nano)
@@ -75,15 +75,16 @@ func parseInfo(b []byte) (info RevInfo, err error) {
 
 	// Replace invalid UTF-8 as encoding/json does, and read the fields that the go command reads.
 	b = bytes.ToValidUTF8(b, []byte("\uFFFD"))
-	var read struct {
+	var decoded struct {
 		Version string
 		Time    time.Time
 	}
-	if err := json.Unmarshal(b, &read); err != nil {
+	if err := json.Unmarshal(b, &decoded); err != nil {
 		return info, errors.New(Clip(err.Error(), 200))
 	}
 
-	info.Version, info.Time = read.Version, read.Time.UTC()
+	info.Version = decoded.Version
+	info.Time = decoded.Time.UTC()
 	if c := module.CanonicalVersion(info.Version); c == "" || c != info.Version {
 		return info, fmt.Errorf("version %s is not canonical", quote(info.Version))
 	}
@@ -154,9 +155,4 @@ func parseObject(b []byte, names ...string) (map[string]json.RawMessage, error) 
 	}
 
 	return fields, nil
-}
-
-// ModSum returns the go.sum hash, "h1:…", of a go.mod file with the content b.
-func ModSum(b []byte) string {
-	return ModSumOf(DigestOf(b))
 }

@@ -21,12 +21,12 @@ func ParseList(b []byte, path string) []string {
 
 	_, major, _ := module.SplitPathVersion(path)
 	for line := range strings.Lines(string(b)) {
-		f := strings.Fields(line)
-		if len(f) == 0 || module.CanonicalVersion(f[0]) != f[0] || module.IsPseudoVersion(f[0]) {
+		fields := strings.Fields(line)
+		if len(fields) == 0 || module.CanonicalVersion(fields[0]) != fields[0] || module.IsPseudoVersion(fields[0]) {
 			continue
 		}
-		if module.CheckPathMajor(f[0], major) == nil {
-			list = append(list, strings.Clone(f[0]))
+		if module.CheckPathMajor(fields[0], major) == nil {
+			list = append(list, strings.Clone(fields[0]))
 		}
 	}
 
@@ -38,22 +38,23 @@ func ParseList(b []byte, path string) []string {
 // The go command uses that version if the upstream has no @latest. A time on the line takes
 // precedence over the time in the version.
 func NewestPseudoVersion(b []byte, path string) string {
-	best, bestTime := "", time.Time{}
+	var best string
+	var bestTime time.Time
 	for line := range strings.Lines(string(b)) {
-		f := strings.Fields(line)
-		if len(f) == 0 || !module.IsPseudoVersion(f[0]) {
+		fields := strings.Fields(line)
+		if len(fields) == 0 || !module.IsPseudoVersion(fields[0]) {
 			continue
 		}
-		if module.CanonicalVersion(f[0]) != f[0] || module.Check(path, f[0]) != nil {
+		if module.CanonicalVersion(fields[0]) != fields[0] || module.Check(path, fields[0]) != nil {
 			continue
 		}
 
-		t, err := module.PseudoVersionTime(f[0])
-		if len(f) > 1 {
-			t, err = time.Parse(time.RFC3339, f[1])
+		t, err := module.PseudoVersionTime(fields[0])
+		if len(fields) > 1 {
+			t, err = time.Parse(time.RFC3339, fields[1])
 		}
 		if err == nil && t.After(bestTime) {
-			best, bestTime = f[0], t
+			best, bestTime = fields[0], t
 		}
 	}
 
@@ -101,22 +102,24 @@ type sortKey struct {
 func newSortKey(v string) sortKey {
 	k := sortKey{version: v}
 	rest, ok := strings.CutPrefix(v, "v")
-	for i := 0; i < 3 && ok; i++ {
-		end := strings.IndexAny(rest, ".-+")
-		if end < 0 {
-			end = len(rest)
-		}
-
-		n, err := strconv.ParseUint(rest[:end], 10, 64)
-		k.numbers[i] = n
-		ok = err == nil
-		if i < 2 { // a dot must follow the major and the minor number
-			ok = ok && end < len(rest) && rest[end] == '.'
-		}
-		rest = rest[min(end+1, len(rest)):]
+	if !ok {
+		return k
+	}
+	if suffix := strings.IndexAny(rest, "-+"); suffix >= 0 {
+		rest = rest[:suffix] // drop the prerelease and build metadata
 	}
 
-	k.ok = ok && semver.IsValid(v)
+	for i := range k.numbers {
+		var digits string
+		digits, rest, _ = strings.Cut(rest, ".")
+		n, err := strconv.ParseUint(digits, 10, 64)
+		if err != nil {
+			return k
+		}
+		k.numbers[i] = n
+	}
+
+	k.ok = semver.IsValid(v)
 	return k
 }
 

@@ -1,9 +1,7 @@
 package artifact
 
 import (
-	"encoding/base64"
 	"fmt"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -112,13 +110,14 @@ func (m Manifest) Merge(n Manifest) (Manifest, error) {
 	return out, nil
 }
 
-// Publication is a manifest to be committed, with the bytes of its inline parts. Info and Mod are
-// nil if that part is a blob, or is not being published. Acks tell the leader which nodes store the
-// blobs, and are not committed.
+// Publication is a manifest that is ready to be committed to the Raft log.
 type Publication struct {
-	Manifest  Manifest
+	Manifest Manifest
+	// Info and Mod are the contents of the .info and go.mod files, which are committed with the
+	// manifest. Each is nil if the file is not being published, or is large enough to be a blob.
 	Info, Mod []byte
-	Acks      []Ack
+	// Acks tell the leader which nodes store the version's blobs. They are not committed.
+	Acks []Ack
 }
 
 // Listing is the upstream's last unverified answer about a module path. A zero time means that the
@@ -130,14 +129,6 @@ type Listing struct {
 	Listed   time.Time // when the upstream sent Versions; UTC, whole seconds
 	Latest   []byte    // the response to /@latest, as canonical .info JSON
 	Latested time.Time // when the upstream sent Latest; UTC, whole seconds
-}
-
-// validH1 reports whether s is a go.sum hash of the only algorithm in use: "h1:" and 32 bytes in
-// base64.
-func validH1(s string) bool {
-	s, ok := strings.CutPrefix(s, "h1:")
-	b, err := base64.StdEncoding.Strict().DecodeString(s)
-	return ok && err == nil && len(b) == 32
 }
 
 // Change is one entry in the catalog's sequence of manifest changes. For a given Seq, all nodes

@@ -31,8 +31,8 @@ func (i RevInfo) Commit() string {
 	return strings.Clone(hash[:digits])
 }
 
-// ReadAs applies to a private module whose path led to another repository, through a redirect or a
-// go-import page. It returns the module's path in that repository, or "" for any other module.
+// ReadAs returns the path under which a private module was actually read, if a redirect or a
+// go-import page led to another repository. It returns "" for any other module.
 func (i RevInfo) ReadAs() string { return i.origin().ReadAs }
 
 // Vanity reports whether the module's path is an intended alias of [RevInfo.ReadAs], chosen by the

@@ -36,12 +36,16 @@ var ErrOffline = NotExist("not stored; this mirror runs offline")
 // client gets a 5xx status. It is false for definite results: "not found", a bad request, a refusal
 // and a failed verification.
 func IsFailure(err error) bool {
-	return err != nil && !IsAbsent(err) && !errors.Is(err, ErrBadRequest) && !errors.Is(err, ErrPolicy) &&
-		!errors.Is(err, ErrRefused) && !errors.Is(err, ErrConflict)
+	if err == nil || IsAbsent(err) {
+		return false
+	}
+	rejectedRequest := errors.Is(err, ErrBadRequest) || errors.Is(err, ErrPolicy)
+	rejectedContent := errors.Is(err, ErrRefused) || errors.Is(err, ErrConflict)
+	return !rejectedRequest && !rejectedContent
 }
 
-// WithPeerError adds peerErr, the error of a peer that was asked first, to the text of err. It leaves a
-// "not found" unchanged.
+// WithPeerError adds peerErr, the error of a peer that was asked first, to the text of err. It
+// leaves a "not found" unchanged.
 func WithPeerError(err, peerErr error) error {
 	if err == nil || peerErr == nil || IsAbsent(err) {
 		return err

@@ -31,7 +31,7 @@ func NewOwnRecord(m module.Version, zip, mod string) Record {
 	return Record{Database: OwnLog, Text: text}
 }
 
-// Logged is a record of the cluster's own log.
+// Logged is the record of one module version in the cluster's own transparency log.
 type Logged struct {
 	ID             int64
 	Module         module.Version
@@ -111,7 +111,7 @@ func Resuming(name string) error {
 // IsActive reports whether the cluster still signs tree heads under the name.
 func (n OwnName) IsActive() bool { return !n.Retired && !n.Inherited }
 
-// OwnState is the progress of the cluster's own log.
+// OwnState describes how far the cluster's own transparency log has advanced.
 type OwnState struct {
 	Cluster string
 	Size    int64 // the number of records, signed or not
@@ -122,7 +122,8 @@ type OwnState struct {
 	Refounded time.Time
 }
 
-// IsMajority reports whether cosigners contains most of the witnesses. Without witnesses it is true.
+// IsMajority reports whether cosigners contains more than half of the witnesses. It returns true
+// if there are no witnesses.
 func IsMajority(cosigners, witnesses []string) bool {
 	n := 0
 	for _, key := range witnesses {

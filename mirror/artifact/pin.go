@@ -8,10 +8,10 @@ import (
 
 // pin holds the revision that a source has resolved a version to.
 type pin struct {
-	taken atomic.Bool   // a caller has started to resolve the version
-	done  chan struct{} // closed when value and err are set
-	value any
-	err   error
+	started atomic.Bool   // a caller has started to resolve the version
+	done    chan struct{} // closed when value and err are set
+	value   any
+	err     error
 }
 
 type pinKey struct{}
@@ -31,7 +31,7 @@ func Pinned[T any](ctx context.Context, resolve func() (T, error)) (value T, err
 		return resolve()
 	}
 
-	if !p.taken.Swap(true) {
+	if !p.started.Swap(true) {
 		defer close(p.done)
 		// Set an error first, so that the waiting callers get one if resolve panics.
 		p.value, p.err = value, ErrUnavailable

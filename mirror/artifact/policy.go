@@ -3,7 +3,6 @@ package artifact
 import (
 	"cmp"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -59,23 +58,28 @@ func (e *RefusedError) Explain() string { return e.ExplainWith("") }
 // ExplainWith is like Explain, but appends the given line if that leaves enough room for the
 // reason.
 func (e *RefusedError) ExplainWith(line string) string {
-	const layout, room, minReason = "2006-01-02 15:04 UTC", 600, 40
+	const (
+		layout    = "2006-01-02 15:04 UTC"
+		maxLen    = 600 // maximum length of the explanation in bytes
+		minReason = 40  // bytes reserved for the reason
+	)
 
-	rest := "\nsince: " + e.Since.UTC().Format(layout)
+	footer := "\nsince: " + e.Since.UTC().Format(layout)
 	if e.Policy > 0 {
-		rest += " (policy " + strconv.FormatInt(e.Policy, 10) + ")"
+		footer += " (policy " + strconv.FormatInt(e.Policy, 10) + ")"
 	}
 	if !e.Until.IsZero() {
-		rest += "\nallowed from: " + e.Until.Add(time.Minute-1).UTC().Format(layout)
+		roundedUp := e.Until.Add(time.Minute - 1) // the layout omits the seconds
+		footer += "\nallowed from: " + roundedUp.UTC().Format(layout)
 	}
-	rest += "\nnewest allowed version: " + Truncate(cmp.Or(e.Newest, "none found"), 60)
-	rest += "\ncontact: " + Truncate(cmp.Or(e.Contact, "the operator of this mirror"), 100)
+	footer += "\nnewest allowed version: " + Truncate(cmp.Or(e.Newest, "none found"), 60)
+	footer += "\ncontact: " + Truncate(cmp.Or(e.Contact, "the operator of this mirror"), 100)
 
-	first := Truncate(e.Module.Version, 60) + " is refused by the rule: " + Truncate(e.Rule, 120) + "\nreason: "
-	if line != "" && len(first)+len(rest)+len(line) < room-minReason {
-		rest += "\n" + line
+	header := Truncate(e.Module.Version, 60) + " is refused by the rule: " + Truncate(e.Rule, 120) + "\nreason: "
+	if line != "" && len(header)+len(footer)+len(line) < maxLen-minReason {
+		footer += "\n" + line
 	}
 
-	reason := PlainText(strings.Join(strings.Fields(e.Reason), " "))
-	return first + Truncate(reason, room-len(first)-len(rest)) + rest
+	reason := PlainLine(e.Reason)
+	return header + Truncate(reason, maxLen-len(header)-len(footer)) + footer
 }

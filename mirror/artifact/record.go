@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"encoding/base64"
 	"fmt"
 	"strings"
 
@@ -35,13 +36,13 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 	}
 
 	for line := range strings.Lines(text) {
-		f := strings.Split(strings.TrimSuffix(line, "\n"), " ")
-		if len(f) < 2 || f[0] != m.Path {
+		fields := strings.Split(strings.TrimSuffix(line, "\n"), " ")
+		if len(fields) < 2 || fields[0] != m.Path {
 			continue
 		}
 
 		var dst *string
-		switch f[1] {
+		switch fields[1] {
 		case m.Version:
 			dst = &zip
 		case m.Version + "/go.mod":
@@ -50,18 +51,20 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 			continue
 		}
 
-		if len(f) != 3 || !strings.Contains(f[2], ":") {
+		if len(fields) != 3 || !strings.Contains(fields[2], ":") {
 			return "", "", fmt.Errorf("record %d of %s has the malformed line %q: %w",
 				r.ID, r.Database, line, ErrRefused)
 		}
-		if !strings.HasPrefix(f[2], "h1:") {
+		sum := fields[2]
+		if !strings.HasPrefix(sum, "h1:") {
 			continue // ignore other hash algorithms
 		}
-		if !validH1(f[2]) || *dst != "" && *dst != f[2] {
+		conflicts := *dst != "" && *dst != sum
+		if !validH1(sum) || conflicts {
 			return "", "", fmt.Errorf("record %d of %s has conflicting or malformed h1 lines for %s: %q: %w",
 				r.ID, r.Database, m, text, ErrRefused)
 		}
-		*dst = f[2]
+		*dst = sum
 	}
 
 	if zip == "" {
@@ -105,4 +108,12 @@ func checkText(text string) error {
 		return fmt.Errorf("text is not a valid record")
 	}
 	return nil
+}
+
+// validH1 reports whether s is a go.sum hash of the only algorithm in use: "h1:" and 32 bytes in
+// base64.
+func validH1(s string) bool {
+	s, ok := strings.CutPrefix(s, "h1:")
+	b, err := base64.StdEncoding.Strict().DecodeString(s)
+	return ok && err == nil && len(b) == 32
 }

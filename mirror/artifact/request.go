@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/mod/module"
@@ -54,8 +55,8 @@ const CachedOnlyPrefix = "/cached-only"
 //
 // "!" may be written as "%21", as the go command does, and "+" stands for itself. The module path
 // ends at the last "/@v/". An error matches [ErrBadRequest] if the path is malformed, and
-// [io/fs.ErrNotExist] if nothing can exist there, such as the zip of a branch. Neither error tells
-// anything about a module.
+// [io/fs.ErrNotExist] if nothing can exist there, such as the zip of a branch. Both errors depend
+// only on the syntax of the path, so they do not show whether a module exists.
 func ParseRequest(escapedPath string) (Request, error) {
 	p, err := DecodePath(escapedPath)
 	if err != nil {
@@ -70,8 +71,10 @@ func ParseRequest(escapedPath string) (Request, error) {
 
 	if mod, ok := strings.CutSuffix(p, "/@latest"); ok {
 		req.Op = OpLatest
-		req.Module.Path, err = ParseModulePath(mod)
-		return req.orZero(err)
+		if req.Module.Path, err = ParseModulePath(mod); err != nil {
+			return Request{}, err
+		}
+		return req, nil
 	}
 
 	i := strings.LastIndex(p, "/@v/")
@@ -81,7 +84,10 @@ func ParseRequest(escapedPath string) (Request, error) {
 	if req.Module.Path, err = ParseModulePath(p[:i]); err != nil {
 		return Request{}, err
 	}
-	return req.orZero(req.parseFile(p[i+len("/@v/"):]))
+	if err := req.parseFile(p[i+len("/@v/"):]); err != nil {
+		return Request{}, err
+	}
+	return req, nil
 }
 
 // parseFile parses the file name after "/@v/" into r.
@@ -108,7 +114,7 @@ func (r *Request) parseFile(file string) error {
 
 	escaped := file[:dot]
 	if c := firstUpper(escaped); c != 0 {
-		return NotExist("version %q is not escaped: write !%c for %c", escaped, c|0x20, c)
+		return NotExist("version %q is not escaped: write !%c for %c", escaped, unicode.ToLower(rune(c)), c)
 	}
 	version, err := module.UnescapeVersion(escaped)
 	if err != nil || strings.HasPrefix(version, "-") {
@@ -129,16 +135,9 @@ func (r *Request) parseFile(file string) error {
 		return NotExist("the query %q is resolved by the client", version)
 	}
 
-	r.Op, r.Kind = OpQuery, 0
+	r.Op = OpQuery
+	r.Kind = 0 // only OpArtifact has a kind
 	return nil
-}
-
-// orZero returns r if err is nil, and otherwise the zero Request and err.
-func (r Request) orZero(err error) (Request, error) {
-	if err != nil {
-		return Request{}, err
-	}
-	return r, nil
 }
 
 // Validate checks a request received from a peer. It returns an error unless r round-trips through
@@ -235,7 +234,7 @@ func ParseModulePath(p string) (string, error) {
 
 	p = p[1:]
 	if c := firstUpper(p); c != 0 {
-		return "", NotExist("module path %q is not escaped: write !%c for %c", p, c|0x20, c)
+		return "", NotExist("module path %q is not escaped: write !%c for %c", p, unicode.ToLower(rune(c)), c)
 	}
 	path, err := module.UnescapePath(p)
 	if err != nil {

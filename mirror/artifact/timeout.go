@@ -21,13 +21,13 @@ func ExplainTimeout(ctx context.Context, log *slog.Logger, source string, err er
 	if err == nil || IsRefusal(err) || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	late, ok := errors.AsType[*BudgetError](context.Cause(ctx))
+	budgetErr, ok := errors.AsType[*BudgetError](context.Cause(ctx))
 	if !ok {
 		return err
 	}
 
-	log.Info("no answer in time", "who", source, "after", late.Budget, "err", err)
-	return fmt.Errorf("%s did not answer within %v: %w", source, late.Budget, context.DeadlineExceeded)
+	log.Info("no answer in time", "who", source, "after", budgetErr.Budget, "err", err)
+	return fmt.Errorf("%s did not answer within %v: %w", source, budgetErr.Budget, context.DeadlineExceeded)
 }
 
 // Sleep waits for d. It returns false if ctx is done first.

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Want is a published blob that this node lacks.
+// Want describes a published blob that this node lacks and needs to pull, that is, to copy from a
+// peer.
 type Want struct {
 	Module module.Version
 	Kind   Kind
@@ -23,19 +24,19 @@ type Want struct {
 	Reach      Reach
 }
 
-// Reach selects the peers that a pull asks. A node with a bucket asks ZonePeers first, then the
-// bucket, then FarPeers.
+// Reach selects which peers are asked for a missing blob. A node with a bucket asks ZonePeers
+// first, then the bucket, then FarPeers.
 type Reach uint8
 
 // The values of Reach.
 const (
 	AllPeers  Reach = iota
-	ZonePeers       // the reachable nodes of this zone
+	ZonePeers       // the reachable nodes in the same zone as this node
 	FarPeers        // all other nodes, directly or through a relay
 )
 
-// Background marks a pull with low priority, which lasts until a client or a commit waits for it.
-// A nil Background has full priority.
+// Background marks a pull as low-priority. The pull is promoted to full priority once a client or a
+// commit starts waiting for the blob. A nil Background means full priority from the start.
 type Background struct {
 	once     sync.Once
 	promoted chan struct{} // closed when the pull gets full priority
@@ -74,18 +75,18 @@ func (b *Background) Throttle(ctx context.Context, wait func(context.Context) er
 	default:
 	}
 
-	waiting, cancel := context.WithCancel(ctx)
+	waitCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
 		select {
 		case <-b.Promoted():
 			cancel()
-		case <-waiting.Done():
+		case <-waitCtx.Done():
 		}
 	}()
 
-	err := wait(waiting)
-	if err != nil && ctx.Err() == nil && waiting.Err() != nil {
+	err := wait(waitCtx)
+	if err != nil && ctx.Err() == nil && waitCtx.Err() != nil {
 		return nil
 	}
 	return err

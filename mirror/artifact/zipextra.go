@@ -23,18 +23,25 @@ const (
 // a different name, or contain more than one zip64 field. It returns the contents of the zip64
 // field, or nil if there is none.
 func checkExtra(b []byte, name string) (sizes []byte, err error) {
+	const (
+		headerLen  = 4 // each field begins with a 16-bit ID and a 16-bit length
+		nameOffset = 5 // offset of the name in a Unicode path field
+	)
+
 	le := binary.LittleEndian
 	for len(b) > 0 {
-		if len(b) < 4 || int(le.Uint16(b[2:])) > len(b)-4 {
+		if len(b) < headerLen || int(le.Uint16(b[2:])) > len(b)-headerLen {
 			return nil, errors.New("its extra fields are cut short")
 		}
-		id, field := le.Uint16(b), b[4:4+le.Uint16(b[2:])]
-		b = b[4+len(field):]
+		id := le.Uint16(b)
+		fieldLen := le.Uint16(b[2:])
+		field := b[headerLen : headerLen+fieldLen]
+		b = b[headerLen+len(field):]
 
 		switch {
-		case id == unicodePathField && (len(field) < 5 || string(field[5:]) != name):
-			return nil, fmt.Errorf("an extra field gives it another name, %s",
-				quote(string(field[min(5, len(field)):])))
+		case id == unicodePathField && (len(field) < nameOffset || string(field[nameOffset:]) != name):
+			otherName := field[min(nameOffset, len(field)):]
+			return nil, fmt.Errorf("an extra field gives it another name, %s", quote(string(otherName)))
 		case id == zip64Field && sizes != nil:
 			return nil, errors.New("two extra fields with zip64 sizes")
 		case id == zip64Field:
@@ -46,21 +53,21 @@ func checkExtra(b []byte, name string) (sizes []byte, err error) {
 }
 
 // checkDirectoryExtra checks the extra fields of a directory entry. They may have a zip64 size only
-// if the header announces it with 0xffffffff, as "zip -fz" does. Programs disagree about a size that
-// is given twice.
+// if the header announces it with 0xffffffff, as "zip -fz" does. Otherwise the entry would have two
+// sizes, and programs differ in which one they use.
 func checkDirectoryExtra(f *zip.File) error {
 	sizes, err := checkExtra(f.Extra, f.Name)
 	if err != nil {
 		return err
 	}
 
-	announced := 0
+	wantLen := 0
 	for _, size := range [...]uint32{f.UncompressedSize, f.CompressedSize} {
 		if size == math.MaxUint32 {
-			announced += 8
+			wantLen += 8
 		}
 	}
-	if sizes != nil && (announced == 0 || len(sizes) != announced) {
+	if sizes != nil && (wantLen == 0 || len(sizes) != wantLen) {
 		return errors.New("zip64 sizes in the directory that its header does not announce")
 	}
 	return nil
@@ -68,7 +75,7 @@ func checkDirectoryExtra(f *zip.File) error {
 
 // checkLocalExtra checks the extra fields of a local header, and returns their zip64 sizes. The
 // sizes must be present if and only if the header announces them.
-func checkLocalExtra(r io.ReaderAt, from, to int64, name string, announced bool) (packed, raw uint64, err error) {
+func checkLocalExtra(r io.ReaderAt, from, to int64, name string, announced bool) (packed, unpacked uint64, err error) {
 	b := make([]byte, to-from)
 	if err := readFull(r, b, from); err != nil {
 		return 0, 0, err

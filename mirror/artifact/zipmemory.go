@@ -32,8 +32,9 @@ func (d directory) reserve(ctx context.Context, readers int64) (release func(), 
 	return func() { zipMemory.Release(n) }, nil
 }
 
-// ReserveZip waits until a zip that has passed [CheckZip] may be opened with archive/zip.
-// Without an error, the caller must call release after its last use of the zip.
+// ReserveZip reserves the memory that archive/zip needs to open a zip that has passed [CheckZip].
+// It blocks while other open zips use too much of the shared budget. On success, the caller must
+// call release after its last use of the zip.
 func ReserveZip(ctx context.Context, r io.ReaderAt, size int64) (release func(), err error) {
 	d, err := readDirectory(r, size)
 	if err != nil {
@@ -43,7 +44,7 @@ func ReserveZip(ctx context.Context, r io.ReaderAt, size int64) (release func(),
 }
 
 // CheckZipMemory refuses a new zip whose directory would take too much memory.
-// It leaves all other faults to [CheckZip].
+// It returns nil for a malformed zip, which [CheckZip] rejects.
 func CheckZipMemory(r io.ReaderAt, size int64) error {
 	if d, err := readDirectory(r, size); err == nil && d.memory > maxZipMemory {
 		return fmt.Errorf("the zip has too many files or folders: its %d entries need %d MiB of memory, more than the limit of %d: %w",

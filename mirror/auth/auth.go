@@ -19,7 +19,7 @@
 //
 // Subpackages:
 //
-//	oidc     verifies the JWTs of an OIDC issuer, and signs people in there
+//	oidc     verifies the JWTs of an OIDC issuer, and implements browser sign-in
 //	private  says which module paths are private
 package auth
 
@@ -59,13 +59,13 @@ type Reader struct {
 	// are used only to check the token against the sign-in rules later.
 	Claims string `json:"-"`
 
-	read []names.Pattern // compiled from Read
+	patterns []names.Pattern // compiled from Read
 }
 
 // MayRead reports whether the reader is allowed to read the given module.
 func (r *Reader) MayRead(modulePath string) bool {
 	path := names.Fold(modulePath)
-	return slices.ContainsFunc(r.read, func(p names.Pattern) bool { return p.Matches(path) })
+	return slices.ContainsFunc(r.patterns, func(p names.Pattern) bool { return p.Matches(path) })
 }
 
 // Verifier checks credentials of one kind.
@@ -108,7 +108,7 @@ func New(c Config) *Access {
 	if c.CatchUp == nil {
 		c.CatchUp = func(context.Context, string) (bool, error) { return false, nil }
 	}
-	return &Access{config: c, guesses: fairshare.NewAttempts(maxGuesses, guessEvery)}
+	return &Access{config: c, guesses: fairshare.NewAttempts(maxGuesses, guessInterval)}
 }
 
 // May returns nil if the client that sent r may read a private module. If modulePath is empty, any
@@ -132,8 +132,8 @@ func (a *Access) May(r *http.Request, modulePath string) error {
 
 	err = fmt.Errorf("%s: %s has no right to read it: %w", modulePath, reader.Name, artifact.ErrPolicy)
 	path := names.Fold(modulePath)
-	if slices.ContainsFunc(reader.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
-		return aboveError{err}
+	if slices.ContainsFunc(reader.patterns, func(p names.Pattern) bool { return p.IsBelow(path) }) {
+		return parentPathError{err}
 	}
 	return err
 }
@@ -162,44 +162,26 @@ func (a *Access) readerOf(ctx context.Context, header string) (*Reader, error) {
 	now := time.Now()
 	changes := a.config.Changes()
 
-	known := a.cache.get(key)
-	if known == nil || known.changes != changes || !now.Before(known.until) {
+	entry := a.cache.get(key)
+	if entry == nil || entry.changes != changes || !now.Before(entry.until) {
 		var err error
-		if known, err = a.verify(ctx, header, key, changes, now); err != nil {
+		if entry, err = a.verify(ctx, header, key, changes, now); err != nil {
 			return nil, err
 		}
 	}
 
-	if e := known.reader.Expires; !e.IsZero() && !now.Before(e) {
-		at := e.UTC().Format(time.RFC3339)
-		return nil, expiredError{fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, known.reader.Name, at)}
+	if expires := entry.reader.Expires; !expires.IsZero() && !now.Before(expires) {
+		at := expires.UTC().Format(time.RFC3339)
+		return nil, expiredError{fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, entry.reader.Name, at)}
 	}
-	if known.reader.Edge && ctx.Value(noEdges{}) != nil {
+	if entry.reader.Edge && ctx.Value(noEdges{}) != nil {
 		return nil, fmt.Errorf("%s belongs to an edge, and reads only modules: %w",
-			known.reader.Name, artifact.ErrPolicy)
+			entry.reader.Name, artifact.ErrPolicy)
 	}
 
-	a.uses.note(known, now)
-	return &known.reader, nil
+	a.uses.note(entry, now)
+	return &entry.reader, nil
 }
-
-// aboveError denies access to a path that is a parent of paths that the reader may read, such as
-// example.com/a for a reader limited to example.com/a/b.
-type aboveError struct{ error }
-
-func (e aboveError) Unwrap() error { return e.error }
-
-// AboveRight is a marker method that lets other packages recognize the error.
-func (aboveError) AboveRight() {}
-
-// expiredError is the error for an expired credential.
-type expiredError struct{ error }
-
-func (e expiredError) Unwrap() error { return e.error }
-
-// Expired is a marker method that lets other packages distinguish an expired credential from a
-// revoked one.
-func (expiredError) Expired() {}
 
 // verify checks the credential in header with the verifiers, and caches its reader. The rate limit
 // applies only after a check has failed, so wrong guesses from the same address never delay a valid
@@ -212,14 +194,15 @@ func (a *Access) verify(
 		return nil, err
 	}
 
-	reader, err := a.ask(ctx, credential)
+	reader, err := a.tryVerifiers(ctx, credential)
 	// An unknown credential that is still in the cache was valid once and has been revoked. One
 	// that is not in the cache may have just been issued by another node, so catch up and retry.
-	if err == errUnknown && a.cache.get(key) == nil {
-		if again, catchUpErr := a.config.CatchUp(ctx, credential); catchUpErr != nil {
+	if err == errUnknownToken && a.cache.get(key) == nil {
+		again, catchUpErr := a.config.CatchUp(ctx, credential)
+		if catchUpErr != nil {
 			err = catchUpErr
 		} else if again {
-			reader, err = a.ask(ctx, credential)
+			reader, err = a.tryVerifiers(ctx, credential)
 		}
 	}
 	if err == nil {
@@ -243,33 +226,31 @@ func (a *Access) verify(
 
 	for text := range strings.SplitSeq(strings.Join(reader.Read, ","), ",") {
 		if p, err := names.Compile(text); err == nil {
-			reader.read = append(reader.read, p)
+			reader.patterns = append(reader.patterns, p)
 		}
 	}
 
-	k := &cacheEntry{reader: reader, changes: changes, until: now.Add(cacheTime)}
+	entry := &cacheEntry{reader: reader, changes: changes, until: now.Add(cacheTime)}
 	if reader.Session {
-		k.until = now.Add(sessionCacheTime)
+		entry.until = now.Add(sessionCacheTime)
 	}
-	a.cache.put(key, k)
-	return k, nil
+	a.cache.put(key, entry)
+	return entry, nil
 }
 
 // maxReason is the maximum length in bytes of a Verifier's error text when shown to a client.
 const maxReason = 200
 
-// ask passes the credential to each verifier in turn, and returns the result from the first one
-// that recognizes it.
-func (a *Access) ask(ctx context.Context, credential string) (Reader, error) {
+// tryVerifiers passes the credential to each verifier in turn, and returns the result from the
+// first one that recognizes it.
+func (a *Access) tryVerifiers(ctx context.Context, credential string) (Reader, error) {
 	for _, v := range a.config.Verifiers {
 		if reader, err := v.Verify(ctx, credential); !errors.Is(err, fs.ErrNotExist) {
 			return reader, err
 		}
 	}
-	return Reader{}, errUnknown
+	return Reader{}, errUnknownToken
 }
-
-var errUnknown = errors.New("the token is not known here, or revoked")
 
 // credentialOf returns the credential in the value of an Authorization header.
 func credentialOf(header string) (string, error) {
@@ -278,14 +259,15 @@ func credentialOf(header string) (string, error) {
 	}
 
 	scheme, rest, _ := strings.Cut(header, " ")
-	credential := strings.Trim(rest, " ")
+	rest = strings.Trim(rest, " ")
+
+	var credential string
 	switch strings.ToLower(scheme) {
 	case "basic":
-		r := http.Request{Header: http.Header{"Authorization": {"Basic " + credential}}}
+		r := http.Request{Header: http.Header{"Authorization": {"Basic " + rest}}}
 		_, credential, _ = r.BasicAuth()
 	case "bearer":
-	default:
-		credential = ""
+		credential = rest
 	}
 
 	if credential == "" {
@@ -296,17 +278,6 @@ func credentialOf(header string) (string, error) {
 }
 
 const (
-	maxGuesses = 20          // the burst of wrong credentials that a client may send before a 429
-	guessEvery = time.Second // after the burst, one more guess is allowed per interval
+	maxGuesses    = 20          // the burst of wrong credentials that a client may send before a 429
+	guessInterval = time.Second // after the burst, one more guess is allowed per interval
 )
-
-// guessError is returned to a client that has sent too many invalid credentials.
-type guessError struct{ wait time.Duration }
-
-func (e *guessError) Error() string {
-	return "too many wrong tokens came from this address; wait a moment, and check the token"
-}
-func (e *guessError) Unwrap() error { return artifact.ErrLogin }
-
-// RetryIn returns how long the client should wait.
-func (e *guessError) RetryIn() time.Duration { return e.wait }

@@ -227,7 +227,7 @@ func TestGuessing(t *testing.T) {
 		if got := try("other", "wrong"); got != 401 {
 			t.Errorf("a wrong token from another address: %d", got)
 		}
-		time.Sleep(10 * guessEvery)
+		time.Sleep(10 * guessInterval)
 		tried = 0
 		for i := range 1000 {
 			if try("guesser", fmt.Sprint("later", i)) == 401 {

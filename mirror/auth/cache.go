@@ -8,8 +8,11 @@ import (
 )
 
 const (
-	maxCached = 1 << 17         // maximum number of cached credentials, about 30 MB in total
-	cacheTime = 5 * time.Minute // lifetime of a cache entry; limited because issuers rotate their keys
+	maxCached = 1 << 17 // maximum number of cached credentials, about 30 MB in total
+
+	// cacheTime is the lifetime of a cache entry. It limits how long a JWT is still accepted after
+	// the key that signed it has been dropped.
+	cacheTime = 5 * time.Minute
 
 	// sessionCacheTime is the cache lifetime for browser sessions. It is short because a new
 	// session can evict an old one, and [Config.Changes] does not report that.
@@ -21,9 +24,9 @@ type cacheEntry struct {
 	reader Reader
 	// changes is the value that Config.Changes returned just before the credential was verified.
 	// The entry is stale once that value has changed.
-	changes uint64
-	until   time.Time    // when the entry expires
-	day     atomic.Int64 // the day on which the credential was last used; see dayOf
+	changes     uint64
+	until       time.Time    // when the entry expires
+	lastUsedDay atomic.Int64 // the day on which the credential was last used; see dayOf
 }
 
 // readerCache caches readers by the SHA-256 of the Authorization header.
@@ -39,7 +42,7 @@ func (m *readerCache) get(key [sha256.Size]byte) *cacheEntry {
 }
 
 // put caches a valid credential. A full cache evicts an arbitrary entry.
-func (m *readerCache) put(key [sha256.Size]byte, k *cacheEntry) {
+func (m *readerCache) put(key [sha256.Size]byte, entry *cacheEntry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -53,5 +56,5 @@ func (m *readerCache) put(key [sha256.Size]byte, k *cacheEntry) {
 		}
 	}
 
-	m.entries[key] = k
+	m.entries[key] = entry
 }

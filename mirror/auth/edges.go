@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// An edge is a cache at another site that fetches modules from this mirror. It authenticates with a
+// token of its own, which must not be usable for anything but serving modules.
+
 // noEdges is the context key that RefuseEdges sets.
 type noEdges struct{}
 
@@ -21,8 +24,9 @@ func RefuseEdges(next http.Handler) http.Handler {
 // error unchanged. Invalid credentials do not count against the edge's rate limit, because the edge
 // limits its own clients.
 func (a *Access) Relayed(ctx context.Context, credential string) (Reader, error) {
-	return a.ask(ctx, credential)
+	return a.tryVerifiers(ctx, credential)
 }
 
-// NoteUse notes that a client has used a token at an edge; see [Access.RecordUses].
+// NoteUse queues an update of the last-used date of r's token, which a client has presented to an
+// edge. See [Access.RecordUses].
 func (a *Access) NoteUse(r Reader) { a.uses.note(&cacheEntry{reader: r}, time.Now()) }

@@ -3,11 +3,12 @@ package auth
 import (
 	"context"
 	"errors"
-	"modmirror/mirror/artifact/names"
-	"modmirror/mirror/auth/private"
 	"net/http"
 	"net/url"
 	"strings"
+
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
 )
 
 // sessionScheme marks an Authorization header that [WithSession] made. No client can send it,
@@ -37,13 +38,14 @@ func checkSession(reader Reader, header string) error {
 	return nil
 }
 
-// operatorHeader is the credential of [OperatorRequest]. No client can send it; see sessionScheme.
+// operatorHeader is the Authorization header that [OperatorRequest] sets. No client can send it,
+// because the HTTP server refuses a header with a NUL byte.
 const operatorHeader = "\x00operator"
 
 var operator = Reader{
-	Name: "an operator",
-	Read: []string{private.All},
-	read: []names.Pattern{names.StoredPattern(private.All)},
+	Name:     "an operator",
+	Read:     []string{private.All},
+	patterns: []names.Pattern{names.StoredPattern(private.All)},
 }
 
 // OperatorRequest returns a request whose reader may read every private module. Only routes that

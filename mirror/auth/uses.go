@@ -21,15 +21,15 @@ type uses struct {
 
 // note queues an update of the token's last-used date, unless the token has already been used
 // today.
-func (u *uses) note(k *cacheEntry, now time.Time) {
-	if k.reader.Token == "" {
+func (u *uses) note(entry *cacheEntry, now time.Time) {
+	if entry.reader.Token == "" {
 		return
 	}
 
 	// Load before Swap, so that most requests avoid a write to shared memory.
 	today := dayOf(now)
-	noted := k.day.Load() == today || k.day.Swap(today) == today
-	if noted || dayOf(k.reader.Used) >= today {
+	noted := entry.lastUsedDay.Load() == today || entry.lastUsedDay.Swap(today) == today
+	if noted || dayOf(entry.reader.Used) >= today {
 		return
 	}
 
@@ -38,7 +38,7 @@ func (u *uses) note(k *cacheEntry, now time.Time) {
 	if u.ids == nil {
 		u.ids = map[string]bool{}
 	}
-	u.ids[k.reader.Token] = true
+	u.ids[entry.reader.Token] = true
 }
 
 // RecordUses passes the IDs of tokens with an unrecorded use to the record function, at most limit
@@ -60,7 +60,7 @@ func (a *Access) RecordUses(limit int, record func(ids []string) error) (more bo
 	return len(a.uses.ids) > 0, nil
 }
 
-// pending returns at most limit of the ids, in order.
+// pending returns up to limit of the queued token IDs, sorted.
 func (u *uses) pending(limit int) []string {
 	u.mu.Lock()
 	defer u.mu.Unlock()

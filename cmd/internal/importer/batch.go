@@ -2,7 +2,6 @@ package importer
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,9 +18,9 @@ import (
 
 // These limits bound the memory that batched requests can use.
 const (
-	maxBatch      = 256 // maximum number of requests in one batch
-	maxBatchBytes = 4 << 20
-	maxBatches    = 4 // maximum number of upload batches that a node holds in memory
+	maxBatchRequests = 256 // maximum number of requests in one batch
+	maxBatchBytes    = 4 << 20
+	maxBatches       = 4 // maximum number of upload batches that a node holds in memory
 )
 
 // reply is the node's response to one request in a batch.
@@ -95,10 +94,10 @@ func (s *Server) ImportBatch(r api.Request) (any, error) {
 	return replies, nil
 }
 
-// readBatch splits the body of r into individual requests, and calls f with the query parameters of
-// each. The callback must consume that request's body from the buffer, so that the next request can
-// be read.
-func readBatch(r *http.Request, f func(q url.Values, rest *bytes.Buffer) error) error {
+// readBatch calls handle for each request in the batch r. A request consists of a query string on
+// one line, followed by a body. The handle function must consume that body from rest, so that the
+// next request can be read.
+func readBatch(r *http.Request, handle func(q url.Values, rest *bytes.Buffer) error) error {
 	if r.ContentLength < 0 || r.ContentLength > maxBatchBytes {
 		return artifact.BadRequest("a batch needs a Content-Length of at most %d bytes", maxBatchBytes)
 	}
@@ -109,19 +108,26 @@ func readBatch(r *http.Request, f func(q url.Values, rest *bytes.Buffer) error) 
 
 	rest := bytes.NewBuffer(body)
 	for n := 1; rest.Len() > 0; n++ {
-		if n > maxBatch {
-			return artifact.BadRequest("a batch has at most %d versions", maxBatch)
+		if n > maxBatchRequests {
+			return artifact.BadRequest("a batch has at most %d versions", maxBatchRequests)
 		}
 
-		line, errLine := rest.ReadString('\n')
-		q, err := url.ParseQuery(strings.TrimSuffix(line, "\n"))
-		err = cmp.Or(errLine, err)
+		query, err := readQuery(rest)
 		if err == nil {
-			err = f(q, rest)
+			err = handle(query, rest)
 		}
 		if err != nil {
 			return artifact.BadRequest("version %d of the batch: %v", n, err)
 		}
 	}
 	return nil
+}
+
+// readQuery reads the line that begins each request in a batch, and parses it as a query string.
+func readQuery(body *bytes.Buffer) (url.Values, error) {
+	line, err := body.ReadString('\n')
+	if err != nil {
+		return nil, err
+	}
+	return url.ParseQuery(strings.TrimSuffix(line, "\n"))
 }

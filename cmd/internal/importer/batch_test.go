@@ -23,13 +23,13 @@ import (
 
 func TestMalformedBatchIsRefused(t *testing.T) {
 	for body, want := range map[string]string{
-		strings.Repeat("module=m\n", maxBatch+1): "at most 256 versions",
-		strings.Repeat("x", maxBatchBytes+1):     "at most 4194304 bytes",
-		"mod=1\nxzip=3\nxx":                      "version 2 of the batch: its zip is cut short",
-		"mod=3\nxx":                              "receive the .mod",
-		"zip=-1\n":                               "the .zip must have",
-		"module=%\n":                             "invalid URL escape",
-		"module=m":                               "EOF",
+		strings.Repeat("module=m\n", maxBatchRequests+1): "at most 256 versions",
+		strings.Repeat("x", maxBatchBytes+1):             "at most 4194304 bytes",
+		"mod=1\nxzip=3\nxx":                              "version 2 of the batch: its zip is cut short",
+		"mod=3\nxx":                                      "receive the .mod",
+		"zip=-1\n":                                       "the .zip must have",
+		"module=%\n":                                     "invalid URL escape",
+		"module=m":                                       "EOF",
 	} {
 		r := httptest.NewRequest(http.MethodPost, batchPath, strings.NewReader(body))
 		_, err := NewServer(nil, nil).ImportBatch(api.Request{Request: r})
@@ -57,7 +57,7 @@ func TestRequestsShareBoundedBatches(t *testing.T) {
 					id := strconv.Itoa(i)
 					r := request{query: url.Values{"version": {id}}, size: int64(size)}
 					r.body = func() io.Reader { return bytes.NewReader(data) }
-					if got, ok := b.ask(t.Context(), r); !ok || string(got.Body) != id {
+					if got, ok := b.submit(t.Context(), r); !ok || string(got.Body) != id {
 						t.Errorf("request %s: reply %s, %v", id, got.Body, ok)
 					}
 				})
@@ -112,7 +112,7 @@ func TestWhenRequestsGoAlone(t *testing.T) {
 		}}
 
 		for range 2 {
-			if _, ok := b.ask(t.Context(), request{}); ok != c.final {
+			if _, ok := b.submit(t.Context(), request{}); ok != c.final {
 				t.Errorf("%s: ok = %v", name, ok)
 			}
 		}

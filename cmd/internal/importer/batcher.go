@@ -22,15 +22,15 @@ const maxSending = 2
 // while an earlier batch is in flight, so batches grow when the node is slower than the source.
 type batcher struct {
 	send func(ctx context.Context, body []byte) ([]byte, error)
-	// unknown is set once the node turns out to be too old to support batches. All later requests
-	// are sent individually.
-	unknown atomic.Bool
+	// unsupported is set once the node turns out to be too old to support batches. All later
+	// requests are sent individually.
+	unsupported atomic.Bool
 
 	mu sync.Mutex // guards the fields below
 	// queue holds the batches that are waiting to be sent. New requests are added to the last one,
 	// because the others are full.
 	queue   []*batch
-	sending int
+	sending int // the number of batches in flight
 }
 
 // batch is a group of requests that are sent to the node in a single HTTP request.
@@ -47,32 +47,33 @@ type batch struct {
 	replies []reply
 }
 
-// ask sends a request as part of a batch and waits for the reply. Before waiting, it releases the
-// caller's slot in the semaphore that enforces Config.Jobs, so that work on another version can
+// submit sends a request as part of a batch and waits for the reply. Before waiting, it releases
+// the caller's slot in the semaphore that enforces Config.Jobs, so that work on another version can
 // begin.
 //
-// If ok is false, the caller must send the request individually. This includes temporary errors,
-// because batches are never retried.
-func (b *batcher) ask(ctx context.Context, r request) (_ reply, ok bool) {
-	if b.unknown.Load() {
+// If ok is false, the caller must send the request individually. That is also the result after a
+// temporary error, because only individual requests are retried.
+func (b *batcher) submit(ctx context.Context, r request) (_ reply, ok bool) {
+	if b.unsupported.Load() {
 		return reply{}, false
 	}
 
-	in, i := b.add(ctx, r)
+	queued, i := b.add(ctx, r)
 	fairshare.Held(ctx).Leave()
-	<-in.done
+	<-queued.done
 
-	if in.replies == nil {
+	if queued.replies == nil {
 		return reply{}, false
 	}
-	return in.replies[i], !client.IsTemporary(in.replies[i].err())
+	return queued.replies[i], !client.IsTemporary(queued.replies[i].err())
 }
 
 // add queues a request. It returns the batch that the request was added to, and its index in that
 // batch.
 func (b *batcher) add(ctx context.Context, r request) (*batch, int) {
 	line := r.query.Encode() + "\n"
-	part, size := io.Reader(strings.NewReader(line)), int64(len(line))+r.size
+	size := int64(len(line)) + r.size
+	var part io.Reader = strings.NewReader(line)
 	if r.body != nil {
 		part = io.MultiReader(part, r.body())
 	}
@@ -91,8 +92,9 @@ func (b *batcher) add(ctx context.Context, r request) (*batch, int) {
 	return last, len(last.parts) - 1
 }
 
-func (in *batch) fits(size int64) bool {
-	return len(in.parts) < maxBatch && in.size+size <= maxBatchBytes
+// fits reports whether the batch can take another request of the given size in bytes.
+func (b *batch) fits(size int64) bool {
+	return len(b.parts) < maxBatchRequests && b.size+size <= maxBatchBytes
 }
 
 // dispatch starts sending the oldest queued batch if that batch is full or no other is in flight.
@@ -121,18 +123,18 @@ func (b *batcher) dispatch() {
 }
 
 // exchange sends a batch and returns its replies, or nil on error. The error can be discarded,
-// because each request is then sent individually and reports its own.
-func (b *batcher) exchange(in *batch) (replies []reply) {
-	body := make([]byte, in.size)
-	if _, err := io.ReadFull(io.MultiReader(in.parts...), body); err != nil {
+// because each request is then sent individually and reports its own error.
+func (b *batcher) exchange(queued *batch) (replies []reply) {
+	body := make([]byte, queued.size)
+	if _, err := io.ReadFull(io.MultiReader(queued.parts...), body); err != nil {
 		return nil
 	}
 
-	answer, err := b.send(in.ctx, body)
+	answer, err := b.send(queued.ctx, body)
 	if errors.Is(err, errOldNode) {
-		b.unknown.Store(true)
+		b.unsupported.Store(true)
 	}
-	if err != nil || json.Unmarshal(answer, &replies) != nil || len(replies) != len(in.parts) {
+	if err != nil || json.Unmarshal(answer, &replies) != nil || len(replies) != len(queued.parts) {
 		return nil
 	}
 	return replies

@@ -44,11 +44,9 @@
 package importer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -88,19 +86,19 @@ type State struct {
 type Config struct {
 	Source   source.Source
 	Target   Target
-	Sums     *modlist.List
-	NoLookup string // GONOSUMDB patterns of modules that must not be looked up
+	Sums     *modlist.List // the versions and hashes in the user's go.sum files
+	NoLookup string        // GONOSUMDB patterns of modules that must not be looked up
 	// Jobs is the number of versions to process concurrently. Versions that are waiting for the
 	// reply to a batch do not count.
 	Jobs     int
 	DryRun   bool
-	Problem  func(Problem)
-	Progress func(done int)
+	Problem  func(Problem)  // called for each problem as soon as it is found
+	Progress func(done int) // called after each version, with the number processed so far
 }
 
-// maxFailing is the number of consecutive modules that must fail with temporary errors for the
-// import to give up.
-const maxFailing = 20
+// maxFailedModules is the number of consecutive modules that must fail with temporary errors for
+// the import to give up.
+const maxFailedModules = 20
 
 // errNoNode means that the node cannot be reached. It aborts the whole import.
 var errNoNode = errors.New("the mirror does not answer")
@@ -108,46 +106,53 @@ var errNoNode = errors.New("the mirror does not answer")
 // run is the state of one import.
 type run struct {
 	Config
-	// open maps each module.Version that is being imported to a channel that is closed when its
-	// import finishes.
-	open sync.Map
+	// inProgress maps each module.Version that is being imported to a channel that is closed when
+	// its import finishes.
+	inProgress sync.Map
 
 	mu     sync.Mutex // guards the fields below
 	report Report
 	// seen records which of the versions listed in the go.sum files were found in the source.
 	seen map[module.Version]bool
-	// failing holds the module paths in the current streak of temporary errors. Any other outcome
-	// clears it.
-	failing map[string]bool
+	// failedModules holds the module paths in the current streak of temporary errors. Any other
+	// outcome clears it.
+	failedModules map[string]bool
 }
 
-// Run imports all versions. An error means that it stopped early. The report is valid in both cases.
+// Run imports all versions. An error means that it stopped early. The report is valid in both
+// cases.
 func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
-	r := &run{Config: c, seen: map[module.Version]bool{}, failing: map[string]bool{},
-		report: Report{DryRun: c.DryRun, Counts: map[Kind]int{}, Public: map[string]int{}}}
+	r := &run{
+		Config:        c,
+		report:        Report{DryRun: c.DryRun, Counts: map[Kind]int{}, Public: map[string]int{}},
+		seen:          map[module.Version]bool{},
+		failedModules: map[string]bool{},
+	}
 
 	err := r.importAll(ctx)
 	if err == nil {
 		err = r.checkUnseen(ctx)
 	}
 
-	r.report.Complete, r.report.Seconds = err == nil, time.Since(start).Seconds()
+	r.report.Complete = err == nil
+	r.report.Seconds = time.Since(start).Seconds()
 	return r.report, err
 }
 
-// maxOpen returns how many versions may be in progress at once. This can exceed Jobs, because a
-// version releases its job slot while it waits in a batch.
-func (r *run) maxOpen() int {
+// maxInProgress returns how many versions may be in progress at once. This can exceed Jobs, because
+// a version releases its job slot while it waits in a batch.
+func (r *run) maxInProgress() int {
 	if r.Jobs == 1 {
 		return 1
 	}
-	return maxSending * maxBatch
+	return maxSending * maxBatchRequests
 }
 
+// importAll imports the versions of the source concurrently, and waits for them to finish.
 func (r *run) importAll(parent context.Context) error {
 	g, ctx := errgroup.WithContext(parent)
-	g.SetLimit(r.maxOpen())
+	g.SetLimit(r.maxInProgress())
 	jobs := make(task.Semaphore, r.Jobs)
 
 	var listErr error
@@ -160,46 +165,58 @@ func (r *run) importAll(parent context.Context) error {
 		end := r.begin(v.Module)
 		g.Go(func() error {
 			defer end()
-			ctx, job, err := fairshare.Hold(ctx, jobs)
-			if err != nil {
-				return err
-			}
-
-			out, err := r.importVersion(ctx, v)
-			if err != nil && ctx.Err() != nil {
-				return context.Cause(ctx)
-			}
-			if err := r.count(v.Module, out, err); err != nil {
-				// The import must stop. Do not release the semaphore, or another version would
-				// start in our place.
-				return err
-			}
-
-			job.Leave()
-			return nil
+			return r.runJob(ctx, jobs, v)
 		})
 	}
-	return cmp.Or(g.Wait(), listErr, context.Cause(parent))
+
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	if listErr != nil {
+		return listErr
+	}
+	return context.Cause(parent)
+}
+
+// runJob waits for a slot in the jobs semaphore, imports v, and records the result. It returns an
+// error only if the whole import must stop. In that case it does not release the slot, because a
+// waiting version could take the slot and start before the import is canceled.
+func (r *run) runJob(ctx context.Context, jobs task.Semaphore, v source.Version) error {
+	ctx, slot, err := fairshare.Hold(ctx, jobs)
+	if err != nil {
+		return err
+	}
+
+	out, err := r.importVersion(ctx, v)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if err := r.recordResult(v.Module, out, err); err != nil {
+		return err
+	}
+
+	slot.Leave()
+	return nil
 }
 
 // begin waits for any earlier import of mv to finish, and then marks mv as in progress. A source
 // may contain a version twice, and the second copy must be compared with the stored one.
 func (r *run) begin(mv module.Version) (end func()) {
-	if earlier, ok := r.open.Load(mv); ok {
+	if earlier, ok := r.inProgress.Load(mv); ok {
 		<-earlier.(chan struct{})
 	}
 
 	ended := make(chan struct{})
-	r.open.Store(mv, ended)
+	r.inProgress.Store(mv, ended)
 	return func() {
-		r.open.Delete(mv)
+		r.inProgress.Delete(mv)
 		close(ended)
 	}
 }
 
-// count records the result of importing one version in the report. It returns an error if the whole
-// import must stop.
-func (r *run) count(mv module.Version, out outcome, err error) error {
+// recordResult adds the result of importing one version to the report. It returns an error if the
+// whole import must stop.
+func (r *run) recordResult(mv module.Version, out outcome, err error) error {
 	switch {
 	case errors.Is(err, artifact.ErrNoSpace):
 		return fmt.Errorf("the disk of the mirror is full; free space there (%w)", err)
@@ -217,28 +234,32 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 	r.report.add(mv, out, err)
 	if err != nil {
 		kind, reason := classify(err)
-		r.problem(kind, mv, reason)
+		r.reportProblems(kind, mv, reason)
 	}
-	r.problem(Differs, mv, out.differences...)
+	r.reportProblems(Differs, mv, out.differences...)
 	r.Progress(r.report.Versions)
 
 	if !client.IsTemporary(err) {
-		clear(r.failing)
+		clear(r.failedModules)
 		return nil
 	}
-	r.failing[mv.Path] = true
-	if len(r.failing) >= maxFailing {
-		return fmt.Errorf("%d modules in a row failed, the last with: %w", maxFailing, err)
+	r.failedModules[mv.Path] = true
+	if len(r.failedModules) >= maxFailedModules {
+		return fmt.Errorf("%d modules in a row failed, the last with: %w", maxFailedModules, err)
 	}
 	return nil
 }
 
-// problem reports one [Problem] with mv for each of the given reasons.
-func (r *run) problem(kind Kind, mv module.Version, reasons ...string) {
+// reportProblems reports one [Problem] with mv for each of the given reasons.
+func (r *run) reportProblems(kind Kind, mv module.Version, reasons ...string) {
 	for _, reason := range reasons {
 		r.report.Counts[kind]++
-		r.Problem(Problem{Kind: kind, Module: artifact.PlainText(mv.Path), Version: artifact.PlainText(mv.Version),
-			Reason: artifact.PlainLine(reason)})
+		r.Problem(Problem{
+			Kind:    kind,
+			Module:  artifact.PlainText(mv.Path),
+			Version: artifact.PlainText(mv.Version),
+			Reason:  artifact.PlainLine(reason),
+		})
 	}
 }
 
@@ -251,52 +272,23 @@ func (r *run) checkUnseen(ctx context.Context) error {
 			continue
 		}
 
-		switch s, err := r.Target.State(ctx, mv); {
-		case IsRefused(err):
-			// The mirror does not serve this module, so there is nothing to check.
-		case err != nil:
-			return err
-		case !s.Private:
-		case s.ZipSum == "":
-			r.problem(Missing, mv, "it is in a go.sum, and neither in the source nor in the mirror")
-		default:
-			differences, _ := r.Sums.Versions[mv].Compare("the mirror", s.ModSum, s.ZipSum)
-			r.problem(Differs, mv, differences...)
+		state, err := r.Target.State(ctx, mv)
+		if IsRefused(err) {
+			continue // the mirror does not serve this module, so there is nothing to check
 		}
+		if err != nil {
+			return err
+		}
+		if !state.Private {
+			continue
+		}
+
+		if state.ZipSum == "" {
+			r.reportProblems(Missing, mv, "it is in a go.sum, and neither in the source nor in the mirror")
+			continue
+		}
+		differences, _ := r.Sums.Versions[mv].Compare("the mirror", state.ModSum, state.ZipSum)
+		r.reportProblems(Differs, mv, differences...)
 	}
 	return nil
-}
-
-// IsRefused reports whether an error of a [Target] means that the mirror does not serve the version.
-func IsRefused(err error) bool {
-	return errors.Is(err, artifact.ErrPolicy) || errors.Is(err, artifact.ErrBadRequest)
-}
-
-// classify returns the kind of problem that err represents, and a message for the report. It strips
-// the generic text of a wrapped sentinel error from the end of the message.
-func classify(err error) (Kind, string) {
-	if e, ok := errors.AsType[*KindError](err); ok {
-		return e.Kind, e.Reason
-	}
-
-	text := err.Error()
-	for _, class := range []error{
-		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrRefused, artifact.ErrUnavailable, errIncomplete,
-	} {
-		text = strings.TrimSuffix(text, ": "+class.Error())
-	}
-
-	switch {
-	case errors.Is(err, errIncomplete):
-		return Incomplete, text
-	case errors.Is(err, artifact.ErrUnrecorded):
-		return Unknown, "the checksum database does not know it"
-	case IsRefused(err):
-		return Refused, text
-	case errors.Is(err, artifact.ErrConflict):
-		return Differs, text
-	case errors.Is(err, artifact.ErrRefused):
-		return Invalid, text
-	}
-	return Failed, text
 }

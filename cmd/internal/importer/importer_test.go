@@ -69,11 +69,11 @@ func TestOutages(t *testing.T) {
 			const jobs = 4
 			f := &fake{err: c.err, until: time.Now().Add(c.lasts), host: outlast.Config{Window: retry.DefaultWindow}.Host("", nil)}
 			report, err := Run(t.Context(), Config{Source: f, Target: f, Sums: &modlist.List{}, Jobs: jobs, Problem: func(Problem) {}, Progress: func(done int) {
-				if ahead := int(f.listed.Load()) - done; !c.stops && ahead > maxSending*maxBatch {
+				if ahead := int(f.listed.Load()) - done; !c.stops && ahead > maxSending*maxBatchRequests {
 					t.Errorf("%s: %d versions wait in memory", name, ahead)
 				}
 			}})
-			if errors.Is(err, c.err) != c.stops || report.Complete == c.stops || c.stops && report.Versions > 2*maxFailing || !c.stops && report.Stored != 1000 {
+			if errors.Is(err, c.err) != c.stops || report.Complete == c.stops || c.stops && report.Versions > 2*maxFailedModules || !c.stops && report.Stored != 1000 {
 				t.Errorf("%s: %+v, %v", name, report, err)
 			}
 			if report.Seconds > 40 {

@@ -2,7 +2,6 @@ package importer
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -54,8 +53,8 @@ type request struct {
 	batcher *batcher // nil if the request must not be batched
 }
 
-// errOldNode means that the node's release lacks the requested endpoint. Unless only batching is
-// unsupported, it aborts the whole import.
+// errOldNode means that the node's release lacks the requested endpoint. If that is a batch
+// endpoint, the requests are sent individually instead. Otherwise the whole import is aborted.
 var errOldNode = errors.New("the node runs a version of modmirror without imports; upgrade it")
 
 // callTimeout is the timeout for one request to the node. It is longer than the node's own default
@@ -71,7 +70,10 @@ func (n *Remote) State(ctx context.Context, mv module.Version) (s State, err err
 
 	// Waiting for a batch releases the caller's slot in the semaphore that enforces Config.Jobs.
 	// Reacquire it, because the caller goes on to read from the source.
-	return s, cmp.Or(fairshare.Held(ctx).Take(ctx), err)
+	if takeErr := fairshare.Held(ctx).Take(ctx); takeErr != nil {
+		return s, takeErr
+	}
+	return s, err
 }
 
 // Prepare implements [Target].
@@ -82,38 +84,39 @@ func (n *Remote) Prepare(ctx context.Context, mv module.Version) error {
 
 // Import implements [Target].
 func (n *Remote) Import(ctx context.Context, o gate.Offer) error {
-	return n.ImportProven(ctx, o, "", nil)
+	const noDatabase = "" // no lookup response is sent
+	return n.ImportProven(ctx, o, noDatabase, nil)
 }
 
 // ImportProven is like Import, but also sends the checksum database's lookup response for the
 // version. The zip must be an [io.ReaderAt], so that the upload can be retried.
-func (n *Remote) ImportProven(ctx context.Context, o gate.Offer, database string, lookup []byte) error {
-	q := queryOf(o.Module)
+func (n *Remote) ImportProven(ctx context.Context, offer gate.Offer, database string, lookup []byte) error {
+	query := queryOf(offer.Module)
 	if database != "" {
-		q.Set("database", database)
-		q.Set("record", strconv.Itoa(len(lookup)))
+		query.Set("database", database)
+		query.Set("record", strconv.Itoa(len(lookup)))
 	}
-	if o.ZipSum != "" {
-		q.Set("zipsum", o.ZipSum)
+	if offer.ZipSum != "" {
+		query.Set("zipsum", offer.ZipSum)
 	}
-	if o.Info != nil {
-		q.Set("info", strconv.Itoa(len(o.Info)))
+	if offer.Info != nil {
+		query.Set("info", strconv.Itoa(len(offer.Info)))
 	}
-	if o.Mod != nil {
-		q.Set("mod", strconv.Itoa(len(o.Mod)))
+	if offer.Mod != nil {
+		query.Set("mod", strconv.Itoa(len(offer.Mod)))
 	}
-	if o.Zip != nil {
-		q.Set("zip", strconv.FormatInt(o.ZipSize, 10))
+	if offer.Zip != nil {
+		query.Set("zip", strconv.FormatInt(offer.ZipSize, 10))
 	}
 
-	r := request{method: http.MethodPost, path: importPath, query: q, size: int64(len(lookup)) + sizeOf(o)}
-	if sizeOf(o) <= SmallVersion {
+	r := request{method: http.MethodPost, path: importPath, query: query, size: int64(len(lookup)) + sizeOf(offer)}
+	if sizeOf(offer) <= SmallVersion {
 		r.batcher = n.imports
 	}
 	r.body = func() io.Reader {
-		body := []io.Reader{bytes.NewReader(lookup), bytes.NewReader(o.Info), bytes.NewReader(o.Mod)}
-		if o.Zip != nil {
-			body = append(body, io.NewSectionReader(o.Zip.(io.ReaderAt), 0, o.ZipSize))
+		body := []io.Reader{bytes.NewReader(lookup), bytes.NewReader(offer.Info), bytes.NewReader(offer.Mod)}
+		if offer.Zip != nil {
+			body = append(body, io.NewSectionReader(offer.Zip.(io.ReaderAt), 0, offer.ZipSize))
 		}
 		return io.MultiReader(body...)
 	}
@@ -130,23 +133,25 @@ func queryOf(mv module.Version) url.Values {
 
 // call sends a request to the node, as part of a batch if possible. It retries after temporary
 // errors.
-func (n *Remote) call(ctx context.Context, q request) (b []byte, err error) {
-	if q.batcher != nil {
-		if answer, ok := q.batcher.ask(ctx, q); ok {
+func (n *Remote) call(ctx context.Context, req request) (b []byte, err error) {
+	if req.batcher != nil {
+		if answer, ok := req.batcher.submit(ctx, req); ok {
 			return answer.Body, answer.err()
 		}
 	}
 
+	// An individual request counts against Config.Jobs, so reacquire the caller's job slot in case
+	// the batcher has released it.
 	if err := fairshare.Held(ctx).Take(ctx); err != nil {
 		return nil, err
 	}
 
-	r := peer.Request{Method: q.method, Path: q.path + "?" + q.query.Encode()}
-	err = n.conn.Host.Do(ctx, r.Path, func(ctx context.Context) error {
-		if q.body != nil {
-			r.Body = q.body()
+	peerReq := peer.Request{Method: req.method, Path: req.path + "?" + req.query.Encode()}
+	err = n.conn.Host.Do(ctx, peerReq.Path, func(ctx context.Context) error {
+		if req.body != nil {
+			peerReq.Body = req.body()
 		}
-		b, err = n.callOnce(ctx, r)
+		b, err = n.callOnce(ctx, peerReq)
 		return err
 	})
 	return b, err

@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -9,6 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 )
 
@@ -36,6 +38,7 @@ const (
 
 const fetchedLater = "the mirror fetches these versions on request, so first repair or delete private ones in the old proxy"
 
+// advice tells the operator what to do about each kind of problem.
 var advice = map[Kind]string{
 	Differs:    "import a store with the content that your go.sum files pin; stored content never changes",
 	Missing:    "run modmirror warm on the go.sum files while the old proxy is the upstream of these modules",
@@ -66,7 +69,8 @@ type KindError struct {
 
 func (e *KindError) Error() string { return e.Reason }
 
-// Report is the result of an import. In a dry run, Imported counts the versions that an import would send.
+// Report is the result of an import. In a dry run, Imported counts the versions that an import
+// would send.
 type Report struct {
 	DryRun   bool `json:"dryRun"`
 	Complete bool `json:"complete"` // false if the import stopped early
@@ -89,7 +93,7 @@ type Report struct {
 
 func (r *Report) add(mv module.Version, out outcome, err error) {
 	r.Versions++
-	if out.stored {
+	if out.alreadyStored {
 		r.Stored++
 	}
 	if !out.imported || err != nil {
@@ -115,7 +119,8 @@ func (r *Report) add(mv module.Version, out outcome, err error) {
 // organisation, as in "github.com/acme".
 func owner(path string) string {
 	elems := strings.Split(path, "/")
-	if len(elems) > 1 && slices.Contains([]string{"github.com", "gitlab.com", "bitbucket.org", "dev.azure.com"}, elems[0]) {
+	hostingServices := []string{"github.com", "gitlab.com", "bitbucket.org", "dev.azure.com"}
+	if len(elems) > 1 && slices.Contains(hostingServices, elems[0]) {
 		return elems[0] + "/" + elems[1]
 	}
 	return elems[0]
@@ -151,4 +156,39 @@ func (r Report) Print(w io.Writer) error {
 
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// IsRefused reports whether an error of a [Target] means that the mirror does not serve the
+// version.
+func IsRefused(err error) bool {
+	return errors.Is(err, artifact.ErrPolicy) || errors.Is(err, artifact.ErrBadRequest)
+}
+
+// classify returns the kind of problem that err represents, and a message for the report. It strips
+// the generic text of a wrapped sentinel error from the end of the message.
+func classify(err error) (Kind, string) {
+	if e, ok := errors.AsType[*KindError](err); ok {
+		return e.Kind, e.Reason
+	}
+
+	text := err.Error()
+	for _, class := range []error{
+		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrRefused, artifact.ErrUnavailable, errIncomplete,
+	} {
+		text = strings.TrimSuffix(text, ": "+class.Error())
+	}
+
+	switch {
+	case errors.Is(err, errIncomplete):
+		return Incomplete, text
+	case errors.Is(err, artifact.ErrUnrecorded):
+		return Unknown, "the checksum database does not know it"
+	case IsRefused(err):
+		return Refused, text
+	case errors.Is(err, artifact.ErrConflict):
+		return Differs, text
+	case errors.Is(err, artifact.ErrRefused):
+		return Invalid, text
+	}
+	return Failed, text
 }

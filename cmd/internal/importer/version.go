@@ -4,36 +4,31 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/store/gate"
 	"modmirror/mirror/warm/modlist"
 )
 
 var errIncomplete = errors.New("incomplete")
 
-// outcome is the result of importing one version. If neither imported nor stored is set, the
+// outcome is the result of importing one version. If neither imported nor alreadyStored is set, the
 // version was skipped because of an error or a hash mismatch.
 type outcome struct {
-	imported    bool
-	stored      bool // whether the mirror already had the version
-	private     bool
-	pinned      bool // whether the zip's hash matches a line in a go.sum file
-	noZip       bool
-	bytes       int64
-	differences []string
+	imported      bool
+	alreadyStored bool // whether the mirror already had the version
+	private       bool
+	pinned        bool     // whether the zip's hash matches a line in a go.sum file
+	noZip         bool     // whether the version was imported without a zip
+	bytes         int64    // total size of the imported files
+	differences   []string // a message for each hash mismatch
 }
 
-// files holds a version's files, as read from the source, until they are uploaded.
-type files struct {
-	gate.Offer
-	zip *source.Zip // nil if no zip was opened
-}
-
+// importVersion asks the mirror for the state of v, and imports v as a public or a private version.
+// If the mirror would look v up but the source or Config.NoLookup marks it as private, v is
+// refused, so that its name does not leak to a checksum database.
 func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome, err error) {
 	if v.Err != nil {
 		return out, v.Err
@@ -42,47 +37,48 @@ func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome,
 		return out, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
 
-	s, err := r.Target.State(ctx, v.Module)
+	state, err := r.Target.State(ctx, v.Module)
 	switch {
-	case v.ZipSum != "" && (s.Private || IsRefused(err)):
+	case v.ZipSum != "" && (state.Private || IsRefused(err)):
 		// The source has no zip, so import only the go.mod file. Try this even if the mirror
 		// refuses the version, because it still serves the go.mod file of a removed version.
-		return r.importGoMod(ctx, v, s)
+		return r.importGoMod(ctx, v, state)
 	case err != nil:
 		return out, err
-	case s.Private:
-		return r.importPrivate(ctx, v, s)
+	case state.Private:
+		return r.importPrivate(ctx, v, state)
 	case v.Private:
 		return out, fmt.Errorf("it is private in the source; give it a `match` entry under `private`: %w", artifact.ErrPolicy)
-	case s.ModSum == "" && module.MatchPrefixPatterns(r.NoLookup, v.Module.Path):
+	case state.ModSum == "" && module.MatchPrefixPatterns(r.NoLookup, v.Module.Path):
 		return out, fmt.Errorf("it matches your GONOSUMDB, GOPRIVATE or ATHENS_GONOSUM_PATTERNS; give it a `match` entry under `private`, "+
 			"or set GONOSUMDB=none if it is public: %w", artifact.ErrPolicy)
 	}
-	return r.importPublic(ctx, v, s)
+	return r.importPublic(ctx, v, state)
 }
 
-func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outcome, error) {
+func (r *run) importPublic(ctx context.Context, v source.Version, state State) (outcome, error) {
 	// Read only the files that the mirror lacks.
-	v.Mod = v.Mod && !s.Mod
-	v.Zip = v.Zip && !s.Zip
+	v.Mod = v.Mod && !state.Mod
+	v.Zip = v.Zip && !state.Zip
 
-	var f files
+	var upload versionFiles
 	if v.Mod || v.Zip {
 		if r.DryRun {
-			return outcome{imported: true, noZip: !v.Zip && !s.Zip}, nil
+			return outcome{imported: true, noZip: !v.Zip && !state.Zip}, nil
 		}
 
-		defer f.close()
-		if err := r.openPublic(ctx, v, &f); err != nil {
+		defer upload.close()
+		if err := r.openPublic(ctx, v, &upload); err != nil {
 			return outcome{}, err
 		}
 	}
 
 	switch {
-	case f.Mod != nil || f.zip != nil:
-		return outcome{imported: true, noZip: f.zip == nil && !s.Zip, bytes: f.size()}, r.Target.Import(ctx, f.Offer)
-	case s.Mod || s.Zip:
-		return outcome{stored: true}, nil
+	case upload.Mod != nil || upload.zip != nil:
+		out := outcome{imported: true, noZip: upload.zip == nil && !state.Zip, bytes: upload.size()}
+		return out, r.Target.Import(ctx, upload.Offer)
+	case state.Mod || state.Zip:
+		return outcome{alreadyStored: true}, nil
 	}
 	return outcome{}, fmt.Errorf("the source has neither its go.mod nor its zip: %w", errIncomplete)
 }
@@ -93,7 +89,7 @@ const SmallVersion = 128 << 10
 // openPublic opens the files of a public version. Before a download or a large upload, it has the
 // mirror look up the version in the checksum database, because the transfer would be wasted if the
 // version is unknown there.
-func (r *run) openPublic(ctx context.Context, v source.Version, f *files) error {
+func (r *run) openPublic(ctx context.Context, v source.Version, f *versionFiles) error {
 	if !v.IsInDir() {
 		if err := r.Target.Prepare(ctx, v.Module); err != nil {
 			return err
@@ -108,34 +104,36 @@ func (r *run) openPublic(ctx context.Context, v source.Version, f *files) error 
 }
 
 // importPrivate imports a private version. It reads the source even if the version is already
-// stored, to detect that the mirror has built different content from git.
-func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (outcome, error) {
-	out := outcome{private: true, stored: s.Mod && s.Zip}
-	pins := r.Sums.Versions[v.Module]
+// stored: the mirror may have built its copy from git, and the operator must learn if that copy
+// differs from the source's.
+func (r *run) importPrivate(ctx context.Context, v source.Version, state State) (outcome, error) {
+	out := outcome{private: true, alreadyStored: state.Mod && state.Zip}
+	goSum := r.Sums.Versions[v.Module]
 
-	var f files
-	if err := f.open(ctx, v); err != nil {
+	var upload versionFiles
+	if err := upload.open(ctx, v); err != nil {
 		return out, err
 	}
-	defer f.close()
+	defer upload.close()
 
-	modSum, zipSum, err := f.sums(ctx)
+	modSum, zipSum, err := upload.sums(ctx)
 	// If neither the source's own record nor a go.sum file vouches for the go.mod file, check it
 	// against the copy inside the zip.
-	if err == nil && !v.Private && !pins.Has(artifact.Mod, modSum) {
-		err = f.checkMod()
+	if err == nil && !v.Private && !goSum.Has(artifact.Mod, modSum) {
+		err = upload.checkMod()
 	}
 
-	if out.stored {
-		out.differences, _ = pins.Compare("the mirror", s.ModSum, s.ZipSum)
+	if out.alreadyStored {
+		out.differences, _ = goSum.Compare("the mirror", state.ModSum, state.ZipSum)
 		if errors.Is(err, errIncomplete) || artifact.IsRefusal(err) {
 			// The source's copy is broken, but that does not matter because the mirror already has
 			// the version.
 			return out, nil
 		}
-		if err == nil && (modSum != s.ModSum || zipSum != s.ZipSum) {
-			out.differences = append(out.differences,
-				fmt.Sprintf("the mirror has zip %s and go.mod %s, and the source has %s and %s", s.ZipSum, s.ModSum, zipSum, modSum))
+		if err == nil && (modSum != state.ModSum || zipSum != state.ZipSum) {
+			mismatch := fmt.Sprintf("the mirror has zip %s and go.mod %s, and the source has %s and %s",
+				state.ZipSum, state.ModSum, zipSum, modSum)
+			out.differences = append(out.differences, mismatch)
 		}
 		return out, err
 	}
@@ -143,83 +141,43 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (out
 		return out, err
 	}
 
-	out.differences, out.imported = pins.Compare("the source", modSum, zipSum)
-	out.pinned = pins.Has(artifact.Zip, zipSum)
+	out.differences, out.imported = goSum.Compare("the source", modSum, zipSum)
+	out.pinned = goSum.Has(artifact.Zip, zipSum)
 	if !out.imported || r.DryRun {
 		return out, nil
 	}
 
-	out.bytes = f.size()
-	return out, r.Target.Import(ctx, f.Offer)
+	out.bytes = upload.size()
+	return out, r.Target.Import(ctx, upload.Offer)
 }
 
-// open reads a version's files from the source. It ignores a malformed .info file, because the
-// mirror can do without it.
-func (f *files) open(ctx context.Context, v source.Version) error {
-	f.Module = v.Module
-	info, err := v.Read(ctx, artifact.Info)
-	if err == nil {
-		f.Info, err = artifact.CanonicalInfo(info, v.Module)
+// importGoMod imports only the go.mod file of a private version. It is used when the source
+// provides the zip's hash but not the zip itself.
+func (r *run) importGoMod(ctx context.Context, v source.Version, state State) (outcome, error) {
+	out := outcome{private: true, alreadyStored: state.Mod}
+	var upload versionFiles
+	if err := upload.open(ctx, v); err != nil {
+		return out, err
 	}
-	if err != nil && !artifact.IsAbsent(err) && !artifact.IsRefusal(err) {
-		return err
-	}
-
-	if v.Mod {
-		f.Mod, err = v.Read(ctx, artifact.Mod)
-		if err != nil && !artifact.IsAbsent(err) {
-			return err
-		}
+	if upload.Mod == nil {
+		return out, fmt.Errorf("the source has neither its go.mod nor its zip: %w", errIncomplete)
 	}
 
-	if v.Zip {
-		f.zip, err = v.OpenZip(ctx)
-		if err != nil && !artifact.IsAbsent(err) {
-			return err
-		}
+	modSum := artifact.ModSum(upload.Mod)
+	if state.ModSum != "" && (modSum != state.ModSum || v.ZipSum != state.ZipSum) {
+		out.differences = []string{fmt.Sprintf("the mirror has zip %s and go.mod %s, and the source has %s and %s",
+			state.ZipSum, state.ModSum, v.ZipSum, modSum)}
 	}
-	if f.zip != nil {
-		f.Zip, f.ZipSize = io.NewSectionReader(f.zip, 0, f.zip.Size), f.zip.Size
-	}
-	return nil
-}
-
-func (f *files) close() {
-	if f.zip != nil {
-		// The error can be ignored. The zip was only read, and the download directory is removed
-		// when the import ends.
-		_ = f.zip.Close()
-	}
-}
-
-func (f *files) size() int64 { return sizeOf(f.Offer) }
-
-// sums returns the go.sum hashes of a private version, or an error if it is incomplete.
-func (f *files) sums(ctx context.Context) (modSum, zipSum string, err error) {
-	switch {
-	case f.zip == nil:
-		return "", "", fmt.Errorf("it is private, and the source does not have its zip: %w", errIncomplete)
-	case f.Mod == nil:
-		return "", "", fmt.Errorf("it is private, and the source does not have its go.mod: %w", errIncomplete)
+	if out.alreadyStored || out.differences != nil {
+		return out, nil
 	}
 
-	sums, err := artifact.CheckZip(ctx, f.zip, f.ZipSize, f.Module)
-	if err != nil {
-		return "", "", fmt.Errorf("not a module zip: %w", err)
+	out.differences, out.imported = r.Sums.Versions[v.Module].Compare("the source", modSum, v.ZipSum)
+	out.noZip = true
+	out.bytes = upload.size()
+	upload.ZipSum = v.ZipSum
+	if !out.imported || r.DryRun {
+		return out, nil
 	}
-	return artifact.ModSum(f.Mod), sums.H1, nil
-}
-
-// checkMod verifies that the go.mod file matches the copy inside the zip. This catches a
-// half-written go.mod file that still parses. It also catches a cache that fetched one file before
-// a git tag was moved and the other afterward.
-func (f *files) checkMod() error {
-	err := gate.CompareMod(f.zip, f.ZipSize, f.Module, f.Mod)
-	switch {
-	case errors.Is(err, gate.ErrModCutShort):
-		return fmt.Errorf("%v: %w", err, errIncomplete)
-	case errors.Is(err, gate.ErrModDiffers):
-		return fmt.Errorf("%v, and no go.sum confirms it: %w", err, artifact.ErrRefused)
-	}
-	return err
+	return out, r.Target.Import(ctx, upload.Offer)
 }

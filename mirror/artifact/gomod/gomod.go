@@ -11,13 +11,11 @@ import (
 	"fmt"
 	"go/version"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 )
 
 // These limits apply to a single file. The largest known go.mod files are about 100 KB and list
@@ -28,8 +26,8 @@ const (
 
 	// maxDirectives limits the total number of requirements and retractions.
 	maxDirectives = 20_000
-	// maxKept limits how many bytes of directive arguments Parse copies from the input.
-	maxKept = 2 << 20
+	// maxArgBytes limits how many bytes of directive arguments Parse copies from the input.
+	maxArgBytes = 2 << 20
 	// maxWords limits the number of tokens in a file passed to Shorten.
 	maxWords = 50_000
 )
@@ -50,18 +48,18 @@ type File struct {
 	Indirect  []bool // whether each element of Require has the comment "// indirect"
 }
 
-// Pruned reports whether f lists all modules that its packages need, so that the go command does not
-// read their go.mod files (go.dev/ref/mod#graph-pruning).
+// Pruned reports whether f lists all modules that its packages need, so that the go command does
+// not read their go.mod files (go.dev/ref/mod#graph-pruning).
 func (f *File) Pruned() bool { return version.Compare("go"+f.Go, "go1.17") >= 0 }
 
 // Parse reads the go.mod of a dependency. It stops at the first error, which names the line.
 func Parse(data []byte) (*File, error) {
 	var p parser
-	x := lexer{rest: data}
+	lex := lexer{rest: data}
 	l := new(line)
 
-	for len(x.rest) > 0 {
-		err := x.next(l)
+	for len(lex.rest) > 0 {
+		err := lex.next(l)
 		if err == nil && l.count > 0 {
 			err = p.statement(l)
 		}
@@ -69,11 +67,11 @@ func Parse(data []byte) (*File, error) {
 			p.file.Indirect = append(p.file.Indirect, l.isIndirect())
 		}
 		if err != nil {
-			return nil, fmt.Errorf("go.mod:%d: %w", x.number, err)
+			return nil, fmt.Errorf("go.mod:%d: %w", lex.lineNumber, err)
 		}
 	}
 	if p.inBlock {
-		return nil, fmt.Errorf("go.mod:%d: a block has no closing parenthesis", x.number)
+		return nil, fmt.Errorf("go.mod:%d: a block has no closing parenthesis", lex.lineNumber)
 	}
 
 	p.file.Retract = merge(p.file.Retract)
@@ -86,18 +84,18 @@ func Parse(data []byte) (*File, error) {
 func Shorten(name string, data []byte) ([]byte, error) {
 	var short []byte
 	var words int
-	x := lexer{rest: data}
+	lex := lexer{rest: data}
 	l := new(line)
 
-	for len(x.rest) > 0 {
-		if err := x.next(l); err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", name, x.number, err)
+	for len(lex.rest) > 0 {
+		if err := lex.next(l); err != nil {
+			return nil, fmt.Errorf("%s:%d: %w", name, lex.lineNumber, err)
 		}
 
 		words += l.count
 		if words > maxWords || len(short)+len(l.text) > MaxRead {
 			return nil, fmt.Errorf("%s:%d: %w: the limit is %d words and %d MiB without comments",
-				name, x.number, ErrTooLarge, maxWords, MaxRead>>20)
+				name, lex.lineNumber, ErrTooLarge, maxWords, MaxRead>>20)
 		}
 		short = append(append(short, l.text...), '\n')
 	}
@@ -112,36 +110,44 @@ type parser struct {
 	inBlock   bool
 	// verb is the keyword of the current parenthesized block, such as "require". It is empty if the
 	// block is being skipped.
-	verb string
-	kept int // bytes of directive arguments copied so far; see maxKept
+	verb     string
+	argBytes int // bytes of directive arguments copied so far; see maxArgBytes
 }
 
 // statement parses a non-empty line, which either opens a block, closes one, or contains a
 // directive.
 func (p *parser) statement(l *line) error {
 	words := l.words()
-	switch {
-	case p.inBlock && string(words[0]) == ")":
+	if p.inBlock {
+		if string(words[0]) != ")" {
+			return p.directive(p.verb, words)
+		}
 		p.inBlock = false
 		if l.count > 1 {
 			return errors.New("want the end of the line after a closing parenthesis")
 		}
-	case p.inBlock:
-		return p.directive(p.verb, words)
-	case l.count > 1 && string(l.last[1]) == "(":
+		return nil
+	}
+
+	opensBlock := l.count > 1 && string(l.last[1]) == "("
+	isEmptyBlock := l.count > 2 && string(l.last[0]) == "(" && string(l.last[1]) == ")"
+	switch {
+	case opensBlock:
 		p.inBlock = true
 		p.verb = ""
 		if l.count == 2 && string(words[0]) != "go" {
 			p.verb = verbOf(words[0])
 		}
-	case l.count > 2 && string(l.last[0]) == "(" && string(l.last[1]) == ")": // an empty block
+		return nil
+	case isEmptyBlock:
+		return nil
 	case l.count == 2 && string(words[0]) == "toolchain":
-		p.file.Toolchain = string(words[1][:min(len(words[1]), 100)])
-	default:
-		return p.directive(verbOf(words[0]), words[1:])
+		const maxNameLen = 100
+		name := words[1]
+		p.file.Toolchain = string(name[:min(len(name), maxNameLen)])
+		return nil
 	}
-
-	return nil
+	return p.directive(verbOf(words[0]), words[1:])
 }
 
 // verbOf returns word as a string if it is a directive that the go command reads in a dependency's
@@ -166,9 +172,9 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 
 	args := make([]string, 0, keptWords)
 	for _, w := range words {
-		p.kept += len(w)
-		if p.kept > maxKept {
-			return fmt.Errorf("%w: its directives exceed the limit of %d MiB", ErrTooLarge, maxKept>>20)
+		p.argBytes += len(w)
+		if p.argBytes > maxArgBytes {
+			return fmt.Errorf("%w: its directives exceed the limit of %d MiB", ErrTooLarge, maxArgBytes>>20)
 		}
 		args = append(args, string(w))
 	}
@@ -193,14 +199,10 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 	case verb == "module":
 		p.hasModule = true
 		f.Module, err = unquote(args[0])
-	case modfile.GoVersionRE.MatchString(args[0]): // from here on, the verb is "go"
-		f.Go = args[0]
-	default:
-		m := laxGo.FindStringSubmatch(args[0])
-		if m == nil {
-			return fmt.Errorf("invalid go version %.40q", args[0])
+	case verb == "go":
+		if f.Go, err = parseGoVersion(args[0]); err != nil {
+			return err
 		}
-		f.Go = m[1]
 	}
 
 	if len(f.Require)+len(f.Retract) > maxDirectives {
@@ -209,8 +211,21 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 	return err
 }
 
-// unquote removes the double quotes around a token, if any. It returns an error if any other token
-// contains a quote character.
+// parseGoVersion parses the argument of a go directive. It reduces an obsolete form such as
+// 1.13-beta to its major and minor number.
+func parseGoVersion(arg string) (string, error) {
+	if modfile.GoVersionRE.MatchString(arg) {
+		return arg, nil
+	}
+	m := laxGo.FindStringSubmatch(arg)
+	if m == nil {
+		return "", fmt.Errorf("invalid go version %.40q", arg)
+	}
+	return m[1], nil
+}
+
+// unquote removes the double quotes around a token, if any. It returns an error if an unquoted
+// token contains a quote character.
 func unquote(word string) (string, error) {
 	if word[0] == '"' {
 		if s, err := strconv.Unquote(word); err == nil {
@@ -238,56 +253,4 @@ func parseRequirement(args []string) (module.Version, error) {
 		return module.Version{}, fmt.Errorf("require %.200q: %.80q is not a version of this module", path, args[1])
 	}
 	return module.Version{Path: path, Version: v}, nil
-}
-
-// parseInterval reads "v1.0.0" or "[ v1.0.0 , v1.1.0 ]". Further words are ignored.
-func parseInterval(args []string) (r interval, ok bool) {
-	inBrackets := len(args) >= 5 && args[0] == "[" && args[2] == "," && args[4] == "]"
-	switch {
-	case inBrackets:
-		r = interval{args[1], args[3]}
-	case len(args) == 0 || args[0] == "[" || args[0] == "(":
-		return r, false
-	default:
-		r = interval{args[0], args[0]}
-	}
-
-	low, lowErr := unquote(r.low)
-	high, highErr := unquote(r.high)
-	return interval{low, high}, lowErr == nil && highErr == nil
-}
-
-// Retractions are the versions that a go.mod retracts. The zero value contains no version.
-type Retractions []interval // sorted and disjoint
-
-type interval struct{ low, high string }
-
-// merge sorts intervals and joins those that overlap, so that Contains can use a binary search.
-func merge(all []interval) (merged Retractions) {
-	slices.SortFunc(all, func(a, b interval) int { return semver.Compare(a.low, b.low) })
-
-	for _, r := range all {
-		switch last := len(merged) - 1; {
-		case semver.Compare(r.low, r.high) > 0: // an empty interval
-		case last < 0 || semver.Compare(merged[last].high, r.low) < 0:
-			merged = append(merged, r)
-		case semver.Compare(merged[last].high, r.high) < 0:
-			merged[last].high = r.high
-		}
-	}
-	return merged
-}
-
-// Contains reports whether a version is retracted.
-func (r Retractions) Contains(v string) bool {
-	i, _ := slices.BinarySearchFunc(r, v, func(in interval, v string) int { return semver.Compare(in.high, v) })
-	return i < len(r) && semver.Compare(r[i].low, v) <= 0
-}
-
-// Size returns the approximate memory usage of r in bytes.
-func (r Retractions) Size() (bytes int64) {
-	for _, in := range r {
-		bytes += int64(48 + len(in.low) + len(in.high))
-	}
-	return bytes
 }

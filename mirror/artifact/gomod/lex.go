@@ -29,15 +29,16 @@ func (l *line) isIndirect() bool {
 
 func (l *line) words() [][]byte { return l.first[:min(l.count, keptWords)] }
 
-// lexer splits a file into lines of words (go.dev/ref/mod#go-mod-file-lexical). It allocates nothing.
+// lexer splits a file into lines of words (go.dev/ref/mod#go-mod-file-lexical). It allocates
+// nothing.
 type lexer struct {
-	rest   []byte // the unread input
-	number int    // the number of the line that was read last
+	rest       []byte // the unread input
+	lineNumber int    // the number of the line that was read last
 }
 
 // next reads one line into l. The caller must check that rest is not empty.
 func (x *lexer) next(l *line) error {
-	x.number++
+	x.lineNumber++
 	*l = line{}
 	start := x.rest
 
@@ -74,7 +75,8 @@ func isPunctuation(r rune) bool {
 
 // wordLength returns the length of the word at the start of b.
 func wordLength(b []byte) (int, error) {
-	switch first := b[0]; {
+	first := b[0]
+	switch {
 	case isPunctuation(rune(first)):
 		return 1, nil
 	case first == '"' || first == '`':

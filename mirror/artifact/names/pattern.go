@@ -28,7 +28,7 @@ const wildcard = `*?[\`
 // The ending "/**" means "and everything below".
 func Compile(text string) (Pattern, error) {
 	s := strings.ToLower(strings.TrimSuffix(strings.TrimSuffix(text, "/"), "/**"))
-	p := Pattern{text, strings.Split(s, "/"), isGlob(s)}
+	p := Pattern{text: text, elems: strings.Split(s, "/"), glob: isGlob(s)}
 
 	for i, elem := range p.elems {
 		if _, err := path.Match(elem, ""); err != nil || elem == "" || strings.Contains(elem, ",") {
@@ -44,7 +44,7 @@ func Compile(text string) (Pattern, error) {
 // String returns the pattern in its original letter case.
 func (p Pattern) String() string { return p.text }
 
-// Len returns the number of elements.
+// Len returns the number of slash-separated elements in the pattern.
 func (p Pattern) Len() int { return len(p.elems) }
 
 // IsGlob reports whether the pattern has a wildcard.
@@ -108,9 +108,11 @@ func (p Pattern) walk(modulePath Path) (n int, ended bool) {
 	return n, !more
 }
 
-// Narrower reports whether p is more specific than o. A "*" at the end of a pattern only demands
-// one more element. So host/hr is narrower than host/*/*, which is narrower than host. Of host/hr
-// and host/*/docs, neither is narrower.
+// Narrower reports whether p is more specific than o. A trailing "*" counts for less than a
+// literal element, because it only requires the path to be longer. For example:
+//
+//   - host/hr is narrower than host/*/*, which is narrower than host.
+//   - Neither host/hr nor host/*/docs is narrower than the other.
 func (p Pattern) Narrower(o Pattern) bool {
 	return p.within(o) && (len(p.elems) > len(o.elems) || !o.within(p))
 }
@@ -124,14 +126,18 @@ func (p Pattern) Same(o Pattern) bool {
 // that trailing "*" elements in o require.
 func (p Pattern) within(o Pattern) bool {
 	for i, glob := range o.elems {
-		if strings.Trim(glob, "*") != "" && (i >= len(p.elems) || !covers(glob, p.elems[i])) {
+		if strings.Trim(glob, "*") == "" {
+			continue // matches any element
+		}
+		if i >= len(p.elems) || !covers(glob, p.elems[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-var class = regexp.MustCompile(`\[(\\.|[^\]\\])*\]`)
+// charClass matches a character class in a glob, such as [a-f].
+var charClass = regexp.MustCompile(`\[(\\.|[^\]\\])*\]`)
 
 // covers reports whether the first glob matches everything that the second one matches. It returns
 // false if it cannot decide.
@@ -141,7 +147,7 @@ func covers(glob, other string) bool {
 	}
 
 	if strings.Contains(other, "[") {
-		other = class.ReplaceAllString(other, "?")
+		other = charClass.ReplaceAllString(other, "?")
 	}
 
 	// Below, path.Match treats the second glob as plain text. That would give false positives: "a?"
@@ -176,7 +182,7 @@ func (p Pattern) Intersect(o Pattern) (Pattern, bool) {
 			elems[i] = elem
 		}
 	}
-	return Pattern{strings.Join(elems, "/"), elems, slices.ContainsFunc(elems, isGlob)}, true
+	return Pattern{text: strings.Join(elems, "/"), elems: elems, glob: slices.ContainsFunc(elems, isGlob)}, true
 }
 
 // Examples returns some valid module paths that p matches. If there are none, p matches no module.
@@ -185,7 +191,7 @@ func (p Pattern) Examples() (paths []string) {
 	for _, fill := range []string{"zq", "7", ""} {
 		elems := slices.Clone(p.elems)
 		for i, elem := range elems {
-			elem = class.ReplaceAllStringFunc(elem, member)
+			elem = charClass.ReplaceAllStringFunc(elem, classMember)
 			if i == 0 && !strings.Contains(elem, ".") {
 				elem = strings.Replace(elem, "*", "zq.example", 1)
 			}
@@ -204,9 +210,9 @@ func (p Pattern) Examples() (paths []string) {
 	return paths
 }
 
-// member returns a character that is in a class such as [a-f] and is valid in a path. If there is
-// none, it returns the class.
-func member(class string) string {
+// classMember returns a character that is in a class such as [a-f] and is valid in a path. If there
+// is none, it returns the class.
+func classMember(class string) string {
 	for _, c := range "qabcdefghijklmnoprstuvwxyz0123456789-_.~" {
 		if ok, _ := path.Match(class, string(c)); ok {
 			return string(c)
@@ -215,51 +221,14 @@ func member(class string) string {
 	return class
 }
 
-// Selector is a set of versions of modules. The zero Selector contains all.
-type Selector struct {
-	Patterns []Pattern // nil selects all modules
-	Versions Range
-}
-
-// ParseSelector parses patterns with commas between them, and an optional range of versions:
-//
-//	github.com/acme/*,example.com/lib@>=v1.4.0 <v1.4.3
-func ParseSelector(text string) (s Selector, err error) {
-	list, within, _ := strings.Cut(text, "@")
-	list = strings.TrimSpace(list)
-	if list != "" {
-		for item := range strings.SplitSeq(list, ",") {
-			p, err := ParsePattern(strings.TrimPrefix(strings.TrimSpace(item), "https://"))
-			if err != nil {
-				return Selector{}, err
-			}
-			s.Patterns = append(s.Patterns, p)
-		}
-	}
-
-	s.Versions, err = ParseRange(within)
-	return s, err
-}
-
-// Contains reports whether s selects mv. A range can select a toolchain by its [Release] or by its
-// module version.
-func (s Selector) Contains(mv module.Version) bool {
-	folded := Fold(mv.Path)
-	version := Release(mv)
-	if strings.Contains(s.Versions.String(), "0.0.1-go") {
-		version = mv.Version
-	}
-	return s.Versions.Contains(version) &&
-		(s.Patterns == nil || slices.ContainsFunc(s.Patterns, func(p Pattern) bool { return p.Matches(folded) }))
-}
-
 // MayOverlap reports whether a path may exist that both p and o match. Unlike [Pattern.Intersect],
 // it returns true if it cannot decide.
 func (p Pattern) MayOverlap(o Pattern) bool {
 	for i := range min(len(p.elems), len(o.elems)) {
 		a, b := p.elems[i], o.elems[i]
-		inDoubt := isGlob(a) && isGlob(b) || a == anyGit || b == anyGit
-		if !inDoubt && !covers(a, b) && !covers(b, a) {
+		bothGlobs := isGlob(a) && isGlob(b)
+		undecidable := bothGlobs || a == anyGit || b == anyGit
+		if !undecidable && !covers(a, b) && !covers(b, a) {
 			return false
 		}
 	}

@@ -1,7 +1,6 @@
 package names
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"path"
@@ -17,7 +16,10 @@ import (
 // [Misleading].
 func ParsePattern(text string) (Pattern, error) {
 	s := normalize(text)
-	err := cmp.Or(checkPattern(s), Misleading(text))
+	err := checkPattern(s)
+	if err == nil {
+		err = Misleading(text)
+	}
 	if err == nil {
 		return Compile(s)
 	}
@@ -52,16 +54,21 @@ func normalize(text string) string {
 func CanMatch(text string) bool { return checkPattern(text) == nil }
 
 var (
+	// globToken matches a character class or a single, possibly escaped, character.
 	globToken = regexp.MustCompile(`(?s)\[(\\.|[^\]\\])*\]|\\?.`)
 	hostChar  = regexp.MustCompile(`^[a-z0-9.-]$`)
 	pathChar  = regexp.MustCompile(`^[a-z0-9._~-]$`)
-	regexSign = regexp.MustCompile(`(^|/)(\^|\.[*+])|[$()|]|[\].]\+|\\[dw]|\[\^/\]`)
+
+	// regexSyntax matches syntax that is typical of regular expressions, such as "^", "|" or "\d".
+	regexSyntax = regexp.MustCompile(`(^|/)(\^|\.[*+])|[$()|]|[\].]\+|\\[dw]|\[\^/\]`)
+	// regexTail matches the end of a pattern such as "lib-.*". That is a valid glob, but its author
+	// almost certainly meant a regular expression.
 	regexTail = regexp.MustCompile(`[_-]\.\*`)
 
 	errRegexp = errors.New("patterns are globs, not regular expressions")
 )
 
-// checkPattern returns why a pattern can match no module path, or nil.
+// checkPattern returns a descriptive error if the pattern cannot match any module path.
 func checkPattern(s string) error {
 	var err error
 	for i, elem := range strings.Split(strings.ToLower(s), "/") {
@@ -85,7 +92,7 @@ func checkPattern(s string) error {
 		return errors.New("separate patterns with commas, or write a list")
 	case strings.Contains(s, "..."):
 		return errors.New(`"..." can only be the last element`)
-	case regexSign.MatchString(s):
+	case regexSyntax.MatchString(s):
 		return errRegexp
 	case strings.ContainsAny(s, "{}"):
 		return errors.New("braces and variables are not expanded")
@@ -93,7 +100,7 @@ func checkPattern(s string) error {
 	return err
 }
 
-// checkElement returns why one element of a pattern can match nothing, or nil.
+// checkElement returns a descriptive error if one element of a pattern cannot match anything.
 func checkElement(elem string, isHost bool) error {
 	if _, err := path.Match(elem, ""); err != nil {
 		return errors.New("a [ has no ], or a backslash has nothing to escape")
@@ -105,12 +112,13 @@ func checkElement(elem string, isHost bool) error {
 	}
 	tokens := globToken.FindAllString(elem, -1)
 	for i, token := range tokens {
-		validClass := token[0] == '[' && member(token) != token
+		validClass := token[0] == '[' && classMember(token) != token
 		if token == "*" || token == "?" || validClass {
 			continue
 		}
 
-		switch c := strings.TrimPrefix(token, `\`); {
+		c := strings.TrimPrefix(token, `\`)
+		switch {
 		case !allowed.MatchString(c):
 			return fmt.Errorf("no module has %+.20q in its %s", c, part)
 		case c == "." && (i == 0 || i == len(tokens)-1):
@@ -132,7 +140,8 @@ func checkElement(elem string, isHost bool) error {
 // Misleading returns an error if a pattern uses syntax that does not work as users expect, such as
 // a leading "!" for negation or "**" in the middle.
 func Misleading(text string) error {
-	switch s := normalize(text); {
+	s := normalize(text)
+	switch {
 	case strings.HasPrefix(text, "!"):
 		return errors.New("a pattern cannot be negated")
 	case strings.Contains(s, "**"):
@@ -148,14 +157,31 @@ func Misleading(text string) error {
 var (
 	scheme      = regexp.MustCompile(`^([a-z+]+://([^/@]*@)?|git@)`)
 	port        = regexp.MustCompile(`^([^/:]+):(\d+(/|$))?`)
-	regexToGlob = strings.NewReplacer(`\.`, ".", `\/`, "/", `\-`, "-", ".*", "*", ".+", "*", "[^/]+", "*", "[^/]*", "*", "...", "*")
+	regexToGlob = strings.NewReplacer(
+		`\.`, ".",
+		`\/`, "/",
+		`\-`, "-",
+		".*", "*",
+		".+", "*",
+		"[^/]+", "*",
+		"[^/]*", "*",
+		"...", "*",
+	)
 )
 
 // SuggestPattern returns the valid pattern that a URL or a regular expression stands for, or "".
 func SuggestPattern(text string) string {
-	s := port.ReplaceAllString(scheme.ReplaceAllString(text, ""), "$1/")
-	s = strings.TrimSuffix(strings.TrimSuffix(strings.TrimPrefix(s, "^"), "$"), "(/.*)?")
-	s = regexToGlob.Replace(normalize(strings.TrimPrefix(s, "/")))
+	// Remove the syntax of a URL.
+	s := scheme.ReplaceAllString(text, "")
+	s = port.ReplaceAllString(s, "$1/")
+
+	// Translate the syntax of a regular expression.
+	s = strings.TrimPrefix(s, "^")
+	s = strings.TrimSuffix(s, "$")
+	s = strings.TrimSuffix(s, "(/.*)?")
+	s = strings.TrimPrefix(s, "/")
+	s = regexToGlob.Replace(normalize(s))
+
 	// As in NO_PROXY, a leading dot stands for all subdomains.
 	if strings.HasPrefix(s, ".") {
 		s = "*" + s
@@ -173,20 +199,24 @@ func SuggestPattern(text string) string {
 // Warning returns a message if p is valid but probably does not match the intended modules.
 // Otherwise it returns "".
 func (p Pattern) Warning() string {
-	e := p.elems
-	belowRepo := len(e) > 3 && (e[0] == "github.com" || e[0] == "bitbucket.org") && !isGlob(e[2])
-	repoPage := belowRepo && len(e) > 4 && slices.Contains([]string{"tree", "blob", "releases"}, e[3])
+	elems := p.elems
+	host := elems[0]
+	// On these hosts, the first three elements name a repository: HOST/OWNER/REPO.
+	hasFixedDepth := host == "github.com" || host == "bitbucket.org"
+	belowRepo := hasFixedDepth && len(elems) > 3 && !isGlob(elems[2])
+	repoPage := belowRepo && len(elems) > 4 && slices.Contains([]string{"tree", "blob", "releases"}, elems[3])
 
-	switch last := e[len(e)-1]; {
-	case belowRepo && len(e) == 4 && last == "*":
+	last := elems[len(elems)-1]
+	switch {
+	case belowRepo && len(elems) == 4 && last == "*":
 		return fmt.Sprintf("%s does not match %s itself; for that, leave out /*", p, path.Dir(p.text))
-	case repoPage, e[0] == "pkg.go.dev", e[0] == "www.github.com":
+	case repoPage, host == "pkg.go.dev", host == "www.github.com":
 		return fmt.Sprintf("%s looks like the address of a web page; write the module path from go.mod", p)
-	case len(e) == 2 && e[0] == "gopkg.in" && !strings.ContainsAny(last, ".*"):
+	case len(elems) == 2 && host == "gopkg.in" && !strings.ContainsAny(last, ".*"):
 		return fmt.Sprintf("%s matches a user of gopkg.in; for the module %[1]s.v2, write that or %[1]s.*", p)
-	case len(e) > 1 && (last == "v0" || last == "v1"):
+	case len(elems) > 1 && (last == "v0" || last == "v1"):
 		return fmt.Sprintf("%s ends in /%s, as no module path does", p, last)
-	case strings.HasSuffix(last, ".*") && len(e) > 1 && e[0] != "gopkg.in":
+	case strings.HasSuffix(last, ".*") && len(elems) > 1 && host != "gopkg.in":
 		return fmt.Sprintf("%s matches only names with a dot before the *, because %v", p, errRegexp)
 	}
 	return ""

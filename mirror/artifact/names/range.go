@@ -27,8 +27,8 @@ type Range struct {
 	exact        []string       // the versions that are listed individually
 }
 
-// comparison has one of the operators <, <=, >, >=, = and !=. With = and !=, version may be a
-// prefix that ends in a dot, such as "v1.4.".
+// comparison is a single condition on a version, such as ">=v1.4.0". The operator is <, <=, >, >=,
+// = or !=. With = and !=, version may be a prefix that ends in a dot, such as "v1.4.".
 type comparison struct{ op, version string }
 
 // StoredRange parses a range that was stored after [ParseRange] accepted it, possibly in another
@@ -57,10 +57,10 @@ func StoredRange(s string) (Range, error) {
 	return r, nil
 }
 
-// parseAlternative parses the text between two "||". It returns one alternative, or one for each
-// version of a plain list.
+// parseAlternative parses the text between two "||". That is normally one alternative, but a plain
+// list such as "v1.2.0, v1.2.5" yields a separate alternative for each version.
 func parseAlternative(s string) ([][]comparison, error) {
-	var all []comparison
+	var comparisons []comparison
 	for s = strings.Trim(s, " ,"); s != ""; s = strings.TrimLeft(s, " ,") {
 		rest := strings.TrimLeft(s, "<>=!")
 		op := s[:len(s)-len(rest)]
@@ -71,30 +71,31 @@ func parseAlternative(s string) ([][]comparison, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, c)
+		comparisons = append(comparisons, c)
 		s = rest[end:]
 	}
 
+	isPlainList := !slices.ContainsFunc(comparisons, func(c comparison) bool { return c.op != "=" })
 	switch {
-	case len(all) == 0:
+	case len(comparisons) == 0:
 		return nil, errors.New("an alternative is empty")
-	case !slices.ContainsFunc(all, func(c comparison) bool { return c.op != "=" }):
-		return slices.Collect(slices.Chunk(all, 1)), nil
-	case len(all) > 32:
+	case isPlainList:
+		return slices.Collect(slices.Chunk(comparisons, 1)), nil
+	case len(comparisons) > 32:
 		return nil, errors.New("more than 32 comparisons")
 	}
 
 	// Reject a range that matches no version. A policy rule with such a range would silently have
 	// no effect.
-	for _, a := range all {
-		for _, b := range all {
+	for _, a := range comparisons {
+		for _, b := range comparisons {
 			if a.contradicts(b) {
 				return nil, fmt.Errorf("no version is both %s%s and %s%s", a.op, a.version, b.op, b.version)
 			}
 		}
 	}
 
-	return [][]comparison{all}, nil
+	return [][]comparison{comparisons}, nil
 }
 
 // contradicts reports whether c is a lower bound or an exact version that o rules out.
@@ -132,13 +133,14 @@ func parseComparison(op, text string) (comparison, error) {
 	return comparison{op, v}, nil
 }
 
-// admits reports whether version meets c.
+// admits reports whether version satisfies the comparison.
 func (c comparison) admits(version string) bool {
 	if strings.HasSuffix(c.version, ".") {
 		return strings.HasPrefix(version, c.version) == (c.op == "=")
 	}
 
-	switch order := semver.Compare(version, c.version); {
+	order := semver.Compare(version, c.version)
+	switch {
 	case c.op == "!=":
 		return order != 0
 	case order < 0:

@@ -45,11 +45,12 @@ var (
 
 // checkAlternative returns an error if one of the "||" alternatives of a range probably does not
 // mean what its author intended.
-func (r Range) checkAlternative(all []comparison) error {
-	for i, a := range all {
+func (r Range) checkAlternative(comparisons []comparison) error {
+	for i, a := range comparisons {
 		rev, _ := module.PseudoVersionRev(a.version)
 		bare := a.op == "=" && !strings.Contains(r.text, "="+a.version) // written without an operator
-		switch ends := twoVersions.FindStringSubmatch(a.version); {
+		ends := twoVersions.FindStringSubmatch(a.version)
+		switch {
 		case commitOrDate.MatchString(a.version):
 			return fmt.Errorf("%s is a commit or a date; write a tag or a pseudo-version",
 				strings.Trim(a.version, "v."))
@@ -61,8 +62,8 @@ func (r Range) checkAlternative(all []comparison) error {
 				a.version)
 		}
 
-		for j, b := range all {
-			if i != j && a.overrides(b) {
+		for j, b := range comparisons {
+			if i != j && a.clashesWith(b) {
 				return fmt.Errorf("a version must meet both %s and %s; separate alternatives with ||", a, b)
 			}
 		}
@@ -71,17 +72,17 @@ func (r Range) checkAlternative(all []comparison) error {
 	return nil
 }
 
-// overrides reports whether it is pointless to combine c and o: one makes the other redundant, or
+// clashesWith reports whether it is pointless to combine c and o: one makes the other redundant, or
 // no version meets both.
-func (c comparison) overrides(o comparison) bool {
+func (c comparison) clashesWith(o comparison) bool {
 	switch {
 	case c.op == "!=" || o.op == "!=":
 		return false
-	case c.op[0] == o.op[0]:
+	case c.op[0] == o.op[0]: // two lower bounds, two upper bounds, or two equalities
 		return true
 	case c.op != "=":
 		return false
-	case semver.IsValid(c.version):
+	case semver.IsValid(c.version): // an exact version cannot be narrowed further
 		return true
 	}
 
@@ -120,5 +121,6 @@ func (r Range) HasMajor(major string) bool {
 		}
 	}
 
+	// The range may also span the major version without mentioning it, so test both of its ends.
 	return r.Contains(major+".0.0-0") || r.Contains(major+".999999999.0")
 }

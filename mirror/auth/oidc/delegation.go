@@ -18,11 +18,16 @@ type Delegation struct {
 
 // Delegations returns the configuration of each JWT issuer, sorted by URL, for use by another site.
 // It also refreshes the issuers' keys in the background, because that site may be unable to reach
-// them.
+// the issuers and then depends on this node for current keys.
 func (v *Verifier) Delegations() (all []Delegation) {
 	for _, url := range slices.Sorted(maps.Keys(v.issuers)) {
 		i := v.issuers[url]
-		all = append(all, Delegation{URL: url, Audience: i.Audience, Rules: i.Rules, Keys: i.keys.share(time.Now())})
+		all = append(all, Delegation{
+			URL:      url,
+			Audience: i.Audience,
+			Rules:    i.Rules,
+			Keys:     i.keys.share(time.Now()),
+		})
 	}
 	return all
 }
@@ -32,7 +37,7 @@ func (v *Verifier) Delegations() (all []Delegation) {
 func (s *keySet) share(now time.Time) json.RawMessage {
 	_, age := s.cached(now)
 	if age > refreshAge {
-		s.startFetch(now, false)
+		s.startFetch(now, notUrgent)
 	}
 
 	s.mu.Lock()
@@ -50,8 +55,9 @@ func Delegated(c Config, all []Delegation, at time.Time) *Verifier {
 	v := &Verifier{issuers: map[string]*issuer{}, keys: map[string]*keySet{}}
 	for _, d := range all {
 		set := newKeySet(d.URL, c)
-		if keys, err := parseKeys(d.Keys); err == nil && at.After(set.saved.Read) {
-			set.saved, set.keys = savedKeys{Issuer: d.URL, Read: at, Keys: d.Keys}, keys
+		if keys, err := parseKeys(d.Keys); err == nil && at.After(set.saved.FetchedAt) {
+			set.saved = savedKeys{Issuer: d.URL, FetchedAt: at, Keys: d.Keys}
+			set.keys = keys
 		}
 
 		v.keys[d.URL] = set

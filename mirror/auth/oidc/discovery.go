@@ -1,7 +1,6 @@
 package oidc
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,7 +11,8 @@ import (
 	"time"
 )
 
-// discovery is the discovery document of an issuer.
+// discovery is the document in which an issuer publishes its endpoints and capabilities (OpenID
+// Connect Discovery 1.0, section 3).
 type discovery struct {
 	Issuer        string   `json:"issuer"`
 	Keys          string   `json:"jwks_uri"`
@@ -68,7 +68,13 @@ func Probe(ctx context.Context, i Issuer, transport http.RoundTripper) error {
 // discoverSignIn is like discover, but also checks the endpoints that a browser sign-in needs.
 func (s *keySet) discoverSignIn(ctx context.Context) (discovery, error) {
 	doc, err := s.discover(ctx)
-	return doc, cmp.Or(err, s.checkEndpoint("sign-in", doc.Authorization), s.checkEndpoint("tokens", doc.Token))
+	if err != nil {
+		return doc, err
+	}
+	if err := s.checkEndpoint("sign-in", doc.Authorization); err != nil {
+		return doc, err
+	}
+	return doc, s.checkEndpoint("tokens", doc.Token)
 }
 
 func (s *keySet) checkEndpoint(purpose, endpoint string) error {

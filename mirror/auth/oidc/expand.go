@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// ClaimInPattern matches a claim in a pattern of [Rule.Read], such as {groups}.
+// ClaimInPattern matches a claim placeholder in a pattern of [Rule.Read], such as {groups}.
 var ClaimInPattern = regexp.MustCompile(`\{[^{}\s,]+\}`)
 
 // maxExpanded bounds the number of patterns that expand returns.
@@ -14,7 +14,9 @@ const maxExpanded = 4096
 
 // expand replaces the {claim} placeholders in pattern, and returns one pattern per claim value:
 //
-//	gitlab.example.com/{groups}   "groups":["shop","lib/go"]   gitlab.example.com/shop, gitlab.example.com/lib/go
+//	pattern  gitlab.example.com/{groups}
+//	claims   {"groups": ["shop", "lib/go"]}
+//	result   gitlab.example.com/shop, gitlab.example.com/lib/go
 //
 // Values that are not plain paths are skipped, so that a value such as "*" cannot widen access.
 func expand(pattern string, claims map[string]any) (patterns []string) {
@@ -23,14 +25,16 @@ func expand(pattern string, claims map[string]any) (patterns []string) {
 		return []string{pattern}
 	}
 
-	endings := expand(pattern[at[1]:], claims)
-	for _, value := range valuesOf(claims, pattern[at[0]+1:at[1]-1]) {
+	start, end := at[0], at[1]
+	claim := pattern[start+1 : end-1] // without the braces
+	endings := expand(pattern[end:], claims)
+	for _, value := range valuesOf(claims, claim) {
 		text := strings.TrimPrefix(textOf(value), "/") // Keycloak sends values such as "/shop/backend"
 		if !isPlainPath(text) {
 			continue
 		}
 		for _, ending := range endings[:min(len(endings), maxExpanded-len(patterns))] {
-			patterns = append(patterns, pattern[:at[0]]+text+ending)
+			patterns = append(patterns, pattern[:start]+text+ending)
 		}
 	}
 
@@ -53,7 +57,8 @@ func isPlainPath(text string) bool {
 }
 
 // withoutCovered removes duplicate patterns, and patterns such as a/b whose parent is also listed.
-// GitLab lists every subgroup of a person's groups, and the size of a token is limited.
+// GitLab sends every subgroup of a person's groups, so the redundant patterns could otherwise
+// exceed the size limit of the person's token.
 func withoutCovered(patterns []string) []string {
 	all, seen := map[string]bool{}, map[string]bool{}
 	for _, p := range patterns {

@@ -25,11 +25,11 @@ import (
 )
 
 const (
-	refreshAge = time.Hour          // the age at which keys are fetched again
-	maxKeyAge  = 7 * 24 * time.Hour // the age at which keys expire, if the issuer stays down
-	fetchPause = 30 * time.Second   // the minimum interval between fetches; see startFetch
-	fetchTime  = 10 * time.Second   // the timeout of one request
-	maxAnswer  = 1 << 20            // the size limit of an issuer's answer, in bytes
+	refreshAge       = time.Hour          // the age at which keys are fetched again
+	maxKeyAge        = 7 * 24 * time.Hour // the age at which keys expire, if the issuer stays down
+	fetchPause       = 30 * time.Second   // the minimum interval between fetches; see startFetch
+	fetchTimeout     = 10 * time.Second   // the timeout of one request
+	maxResponseBytes = 1 << 20            // the size limit of an issuer's answer, in bytes
 )
 
 // keySet caches the public keys of one issuer, in memory and in a file.
@@ -37,23 +37,23 @@ type keySet struct {
 	issuer string
 	file   string
 	client *http.Client
-	health *retry.Host
+	health *retry.Host // backs off while the issuer is failing; may be nil
 	log    *slog.Logger
 
-	mu       sync.Mutex // guards the fields below
-	saved    savedKeys
-	keys     []jose.JSONWebKey // parsed from saved
-	tried    time.Time         // the time of the last fetch
-	problem  error             // the error of the last fetch
-	fetching chan struct{}     // closed when the current fetch finishes; nil if no fetch is running
-	closed   bool
+	mu          sync.Mutex // guards the fields below
+	saved       savedKeys
+	keys        []jose.JSONWebKey // parsed from saved
+	lastAttempt time.Time         // the time of the last fetch
+	fetchErr    error             // the error of the last fetch
+	fetching    chan struct{}     // closed when the current fetch finishes; nil if no fetch is running
+	closed      bool
 }
 
 // savedKeys is the format of the file that caches an issuer's keys.
 type savedKeys struct {
-	Issuer string          `json:"issuer"`
-	Read   time.Time       `json:"read"`
-	Keys   json.RawMessage `json:"jwks"`
+	Issuer    string          `json:"issuer"`
+	FetchedAt time.Time       `json:"read"`
+	Keys      json.RawMessage `json:"jwks"`
 }
 
 func newKeySet(issuer string, c Config) *keySet {
@@ -83,7 +83,7 @@ func newClient(issuer string, transport http.RoundTripper) *http.Client {
 		}
 		return nil
 	}
-	return &http.Client{Transport: egress.Checked(transport), Timeout: fetchTime, CheckRedirect: checkRedirect}
+	return &http.Client{Transport: egress.Checked(transport), Timeout: fetchTimeout, CheckRedirect: checkRedirect}
 }
 
 // verify checks the token's signature and decodes its claims. If the cached keys fail to verify it,
@@ -96,14 +96,15 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 	}
 	if err == nil {
 		if age > refreshAge {
-			s.startFetch(now, false) // refresh in the background; this request need not wait
+			s.startFetch(now, notUrgent) // refresh in the background; this request need not wait
 		}
 		return nil
 	}
 
-	if reading := s.startFetch(now, errors.Is(err, errUnknownKey)); reading != nil {
+	urgent := errors.Is(err, errUnknownKey)
+	if fetchDone := s.startFetch(now, urgent); fetchDone != nil {
 		select {
-		case <-reading:
+		case <-fetchDone:
 		case <-ctx.Done():
 			return fmt.Errorf("read the keys of the issuer: %w: %w", context.Cause(ctx), artifact.ErrUnavailable)
 		}
@@ -121,35 +122,39 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 	defer s.mu.Unlock()
 	// If the last fetch succeeded and the keys have not expired, the issuer really does not publish
 	// the token's key. Report an invalid token rather than an outage.
-	if age < maxKeyAge && s.problem == nil {
+	if age < maxKeyAge && s.fetchErr == nil {
 		return err
 	}
 	return fmt.Errorf("the keys of the issuer cannot be read: %w: %w",
-		cmp.Or(s.problem, errors.New("this node is closing")), artifact.ErrUnavailable)
+		cmp.Or(s.fetchErr, errors.New("this node is closing")), artifact.ErrUnavailable)
 }
 
 // cached returns the keys, and how old they are.
 func (s *keySet) cached(now time.Time) ([]jose.JSONWebKey, time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.keys, now.Sub(s.saved.Read)
+	return s.keys, now.Sub(s.saved.FetchedAt)
 }
 
+// notUrgent tells startFetch that the fetch is only a background refresh.
+const notUrgent = false
+
 // startFetch starts a fetch of the keys, unless one was tried within fetchPause. It returns a
-// channel that is closed when the running fetch ends, or nil if none runs.
-func (s *keySet) startFetch(now time.Time, tokenWaits bool) <-chan struct{} {
+// channel that is closed when the running fetch ends, or nil if no fetch is running. A fetch is
+// urgent if a request is waiting for a key that is not cached.
+func (s *keySet) startFetch(now time.Time, urgent bool) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	// If a request is waiting for the keys and the last fetch failed with a temporary error, skip
 	// fetchPause. The backoff in s.health limits the rate of attempts instead.
-	retryNow := tokenWaits && s.health != nil && retry.Of(s.problem) != nil
-	tooSoon := now.Sub(s.tried) < fetchPause && !retryNow
+	retryNow := urgent && s.health != nil && retry.Of(s.fetchErr) != nil
+	tooSoon := now.Sub(s.lastAttempt) < fetchPause && !retryNow
 	if s.fetching != nil || s.closed || tooSoon {
 		return s.fetching
 	}
 
-	s.tried = now
+	s.lastAttempt = now
 	s.fetching = make(chan struct{})
 	go s.refresh(now)
 	return s.fetching
@@ -158,7 +163,7 @@ func (s *keySet) startFetch(now time.Time, tokenWaits bool) <-chan struct{} {
 // refresh fetches and saves the keys, and then wakes the clients that wait for them.
 func (s *keySet) refresh(now time.Time) {
 	// All waiting clients share the fetch, so none of them may cancel it.
-	ctx, cancel := context.WithTimeout(context.Background(), 2*fetchTime)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*fetchTimeout)
 	defer cancel()
 
 	saved, keys, err := s.fetch(ctx, now)
@@ -167,7 +172,7 @@ func (s *keySet) refresh(now time.Time) {
 			s.log.Warn("the keys of an issuer of tokens cannot be saved, so a restart loses them",
 				"issuer", s.issuer, "err", err)
 		}
-	} else if s.isNewProblem(err) {
+	} else if s.isNewError(err) {
 		s.log.Warn("the keys of an issuer of tokens cannot be read, the ones read before stay in use",
 			"issuer", s.issuer, "err", err)
 	}
@@ -175,7 +180,7 @@ func (s *keySet) refresh(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.problem = err
+	s.fetchErr = err
 	if err == nil {
 		s.saved, s.keys = saved, keys
 	}
@@ -183,22 +188,22 @@ func (s *keySet) refresh(now time.Time) {
 	s.fetching = nil
 }
 
-// isNewProblem reports whether err differs from the error of the last fetch.
-func (s *keySet) isNewProblem(err error) bool {
+// isNewError reports whether err differs from the error of the last fetch.
+func (s *keySet) isNewError(err error) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.problem == nil || s.problem.Error() != err.Error()
+	return s.fetchErr == nil || s.fetchErr.Error() != err.Error()
 }
 
 // close waits for a running fetch, and prevents new ones.
 func (s *keySet) close() {
 	s.mu.Lock()
 	s.closed = true
-	reading := s.fetching
+	fetchDone := s.fetching
 	s.mu.Unlock()
 
-	if reading != nil {
-		<-reading
+	if fetchDone != nil {
+		<-fetchDone
 	}
 }
 
@@ -224,7 +229,7 @@ func (s *keySet) fetch(ctx context.Context, now time.Time) (saved savedKeys, key
 	if keys, err = parseKeys(b); err != nil {
 		return saved, nil, fmt.Errorf("%s: %w", doc.Keys, err)
 	}
-	return savedKeys{Issuer: s.issuer, Read: now, Keys: b}, keys, nil
+	return savedKeys{Issuer: s.issuer, FetchedAt: now, Keys: b}, keys, nil
 }
 
 func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
@@ -246,9 +251,62 @@ func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
 		return nil, retry.MarkStatus(fmt.Errorf("%s answers %s", from, resp.Status), resp.StatusCode, resp.Header)
 	}
 
-	b, err := bounded.ReadAll(resp.Body, maxAnswer)
+	b, err := bounded.ReadAll(resp.Body, maxResponseBytes)
 	if bounded.IsTooLarge(err) {
-		return nil, fmt.Errorf("%s has more than %d bytes", from, maxAnswer)
+		return nil, fmt.Errorf("%s has more than %d bytes", from, maxResponseBytes)
 	}
 	return b, retry.MarkTransport(err)
+}
+
+// errUnknownKey means that the token's key is not among the cached keys of the issuer.
+var errUnknownKey = errors.New("it is signed with a key that the issuer does not publish")
+
+// errSignature means that the token is forged, or that the issuer has a new key under an old id.
+var errSignature = errors.New("its signature is wrong; if the issuer has just changed its key, try again in a minute")
+
+// verifyClaims verifies the signature of token with each candidate key, and decodes the claims.
+func verifyClaims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error {
+	err := errUnknownKey
+	for _, k := range keys {
+		h := token.Headers[0]
+		otherID := h.KeyID != "" && k.KeyID != h.KeyID
+		otherAlgorithm := k.Algorithm != "" && k.Algorithm != h.Algorithm
+		if otherID || otherAlgorithm {
+			continue
+		}
+
+		if token.Claims(k.Key, into...) == nil {
+			return nil
+		}
+		err = errSignature
+	}
+	return err
+}
+
+// maxKeys is the maximum number of keys that parseKeys reads from a JWK set.
+const maxKeys = 100
+
+// parseKeys returns the public signing keys in a JWK set (RFC 7517). It skips keys of unknown
+// types.
+func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
+	var all struct{ Keys []json.RawMessage }
+	if err := json.Unmarshal(set, &all); err != nil {
+		return nil, err
+	}
+
+	for _, raw := range all.Keys[:min(len(all.Keys), maxKeys)] {
+		var k jose.JSONWebKey
+		if err := k.UnmarshalJSON(raw); err != nil {
+			continue
+		}
+		forSignatures := k.Use == "" || k.Use == "sig"
+		if k.Valid() && k.IsPublic() && forSignatures {
+			keys = append(keys, k)
+		}
+	}
+
+	if len(keys) == 0 {
+		return nil, errors.New("there is no public key for signatures in it")
+	}
+	return keys, nil
 }

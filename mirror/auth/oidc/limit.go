@@ -82,9 +82,9 @@ func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 	}
 
 	for _, p := range v.providers {
-		if now, admitted := p.issuer.rightsOfKept(r.Claims); admitted {
-			r.Read = commonRights(r.Read, now.Read)
-			r.Admin = r.Admin && now.Admin
+		if current, admitted := p.issuer.rightsOfStoredClaims(r.Claims); admitted {
+			r.Read = commonRights(r.Read, current.Read)
+			r.Admin = r.Admin && current.Admin
 			return r, nil
 		}
 	}
@@ -92,14 +92,15 @@ func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 		r.Person)
 }
 
-// rightsOfKept is like [rightsOf], but takes the claims as the JSON that claimsToKeep produced.
-func (i *issuer) rightsOfKept(kept string) (r auth.Reader, admitted bool) {
-	if kept == "" {
+// rightsOfStoredClaims is like [rightsOf], but takes the claims as the JSON that claimsToKeep
+// produced.
+func (i *issuer) rightsOfStoredClaims(claimsJSON string) (r auth.Reader, admitted bool) {
+	if claimsJSON == "" {
 		return widestRights(i.Rules), true
 	}
 
 	var claims map[string]any
-	if json.Unmarshal([]byte(kept), &claims) != nil || claims["iss"] != i.URL {
+	if json.Unmarshal([]byte(claimsJSON), &claims) != nil || claims["iss"] != i.URL {
 		return r, false
 	}
 	return rightsOf(i.Rules, claims)
@@ -121,7 +122,7 @@ func widestRights(rules []Rule) (r auth.Reader) {
 }
 
 // commonRights returns patterns for the paths that both lists match.
-func commonRights(had, allowed []string) (common []string) {
+func commonRights(granted, allowed []string) (common []string) {
 	limits := make([]names.Pattern, 0, len(allowed))
 	isAllowed := map[string]bool{}
 	for _, text := range allowed {
@@ -131,7 +132,7 @@ func commonRights(had, allowed []string) (common []string) {
 		}
 	}
 
-	for _, text := range had {
+	for _, text := range granted {
 		if isAllowed[text] {
 			common = append(common, text)
 		} else if right, err := names.Compile(text); err == nil {
@@ -145,12 +146,14 @@ func commonRights(had, allowed []string) (common []string) {
 // patterns.
 func partsWithin(right names.Pattern, limits []names.Pattern) (parts []string) {
 	for _, limit := range limits {
-		switch part, overlaps := right.Intersect(limit); {
-		case overlaps && part.Same(right):
-			return []string{right.String()}
-		case overlaps:
-			parts = append(parts, part.String())
+		part, overlaps := right.Intersect(limit)
+		if !overlaps {
+			continue
 		}
+		if part.Same(right) {
+			return []string{right.String()}
+		}
+		parts = append(parts, part.String())
 	}
 	return parts
 }

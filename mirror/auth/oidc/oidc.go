@@ -21,13 +21,11 @@ package oidc
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
@@ -72,6 +70,7 @@ type Verifier struct {
 	keys      map[string]*keySet // the keys of all issuers, by URL
 }
 
+// issuer is a configured [Issuer] together with its public keys.
 type issuer struct {
 	Issuer
 	keys *keySet
@@ -116,75 +115,8 @@ func (v *Verifier) Close() {
 	}
 }
 
-// Check validates the configuration of issuers. An issuer may have one entry for JWTs and another
-// one for people.
-func Check(issuers []Issuer) error {
-	forJWTs, forPeople := map[string]bool{}, map[string]bool{}
-	for _, i := range issuers {
-		if err := i.check(); err != nil {
-			return err
-		}
-
-		hasJWTs, hasPeople := i.Audience != "", i.Client.ID != ""
-		duplicate := hasJWTs && forJWTs[i.URL] || hasPeople && forPeople[i.URL]
-		if duplicate {
-			return fmt.Errorf("issuer %s: it is there twice: put all rules into one entry", i.URL)
-		}
-		if hasPeople && len(forPeople) > 0 {
-			return fmt.Errorf("issuer %s: only one issuer may have a client-id, because a name must mean one person",
-				i.URL)
-		}
-
-		if hasJWTs {
-			forJWTs[i.URL] = true
-		}
-		if hasPeople {
-			forPeople[i.URL] = true
-		}
-	}
-	return nil
-}
-
-// isPlainURL reports whether u has a host, and no user, query or fragment.
-func isPlainURL(u *url.URL) bool {
-	return u.Host != "" && u.User == nil && u.RawQuery == "" && u.Fragment == ""
-}
-
-func (i *Issuer) check() error {
-	u, err := url.Parse(i.URL)
-	if err != nil || !isSecure(u, i.URL) || !isPlainURL(u) {
-		return fmt.Errorf("issuer %q: want its URL as in the claim iss, such as https://gitlab.example.com", i.URL)
-	}
-
-	hasClientSettings := i.Client.SecretFile != "" || i.Client.Scopes != nil || i.Client.PersonClaim != ""
-	switch {
-	case i.Client.ID == "" && hasClientSettings:
-		return fmt.Errorf("issuer %s: client-secret-file, scopes and person-claim need a client-id", i.URL)
-	case i.Audience == "" && i.Client.ID == "":
-		return fmt.Errorf("issuer %s: an audience is needed, such as the URL of this mirror, or a client-id for people: "+
-			"a token for another service must not be valid here", i.URL)
-	case len(i.Rules) == 0:
-		return fmt.Errorf("issuer %s: without rules, nobody can log in", i.URL)
-	case i.Own && isShared(u):
-		return fmt.Errorf("issuer %s: it gives tokens to strangers too: leave out own, and name the owner in each rule",
-			i.URL)
-	}
-
-	for _, r := range i.Rules {
-		err := r.check(!i.Own && !tenantIssuer.MatchString(i.URL))
-		if errors.Is(err, errNoOwner) && !isShared(u) {
-			err = fmt.Errorf("%w; if only your company gets tokens of this issuer, add `own: true` to it", err)
-		}
-		if err != nil {
-			return fmt.Errorf("issuer %s: %w", i.URL, err)
-		}
-	}
-
-	return nil
-}
-
-// algorithms lists the accepted signatures. All are asymmetric, because with a symmetric key every
-// verifier could also sign tokens.
+// algorithms lists the accepted signature algorithms. All are asymmetric, because with a symmetric
+// key every verifier could also sign tokens.
 var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512,
 	jose.PS256, jose.PS384, jose.PS512,
@@ -207,15 +139,16 @@ func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, 
 		return auth.Reader{}, fmt.Errorf("no JWT with an asymmetric signature: %w", fs.ErrNotExist)
 	}
 
-	var from struct {
+	var unverified struct {
 		Issuer string `json:"iss"`
 	}
-	if err := token.UnsafeClaimsWithoutVerification(&from); err != nil {
+	if err := token.UnsafeClaimsWithoutVerification(&unverified); err != nil {
 		return auth.Reader{}, fmt.Errorf("no JWT: %w", fs.ErrNotExist)
 	}
-	i := v.issuers[CanonicalIssuer(from.Issuer)]
+	i := v.issuers[CanonicalIssuer(unverified.Issuer)]
 	if i == nil {
-		return auth.Reader{}, fmt.Errorf("the issuer %.100q is not configured here: %w", from.Issuer, fs.ErrNotExist)
+		return auth.Reader{}, fmt.Errorf("the issuer %.100q is not configured here: %w",
+			unverified.Issuer, fs.ErrNotExist)
 	}
 
 	if len(credential) > maxClaims {
@@ -227,16 +160,17 @@ func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, 
 
 // verify checks a token that claims to come from this issuer, and returns its reader.
 func (i *issuer) verify(ctx context.Context, token *jwt.JSONWebToken, now time.Time) (r auth.Reader, err error) {
-	var known jwt.Claims
+	var standard jwt.Claims
 	var all map[string]any
-	if err := i.keys.verify(ctx, token, now, &known, &all); err != nil {
+	if err := i.keys.verify(ctx, token, now, &standard, &all); err != nil {
 		return r, fmt.Errorf("the JWT is not valid: %w", err)
 	}
 
-	r, err = i.reader(known, all, now)
+	r, err = i.reader(standard, all, now)
 	if err != nil {
 		// Log the reason, because many tools do not show it to their user.
-		i.log.Info("a JWT of a known issuer is refused", "issuer", i.URL, "subject", displaySubject(known), "err", err)
+		i.log.Info("a JWT of a known issuer is refused",
+			"issuer", i.URL, "subject", displaySubject(standard), "err", err)
 	}
 	return r, err
 }
@@ -249,8 +183,8 @@ func displaySubject(c jwt.Claims) string {
 
 // reader validates a JWT's claims and returns the identity and rights that they grant. The caller
 // must have verified the signature.
-func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r auth.Reader, err error) {
-	if err := i.validate(known, i.Audience, now); err != nil {
+func (i *issuer) reader(standard jwt.Claims, all map[string]any, now time.Time) (r auth.Reader, err error) {
+	if err := i.validate(standard, i.Audience, now); err != nil {
 		return r, err
 	}
 
@@ -261,81 +195,28 @@ func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r 
 	// Reject the token instead of returning a reader without rights. Otherwise any token from this
 	// issuer would satisfy --require-login.
 	if !matched {
-		return r, noRuleError(known.Subject)
+		return r, noRuleError(standard.Subject)
 	}
 
 	// If people also sign in through this issuer, its admin rules are meant for them. A CI job that
 	// an admin starts may match the same rules, but must not become an admin.
 	r.Admin = r.Admin && i.Client.ID == ""
-	r.Name = displaySubject(known) + " of " + strings.TrimPrefix(i.URL, "https://")
-	r.Expires = known.Expiry.Time().Add(leeway)
+	r.Name = displaySubject(standard) + " of " + strings.TrimPrefix(i.URL, "https://")
+	r.Expires = standard.Expiry.Time().Add(leeway)
 	return r, nil
 }
 
 // validate checks the issuer, the audience and the times of a token.
-func (i *issuer) validate(known jwt.Claims, audience string, now time.Time) error {
-	if known.Expiry == nil {
+func (i *issuer) validate(standard jwt.Claims, audience string, now time.Time) error {
+	if standard.Expiry == nil {
 		return errors.New("the JWT has no expiry")
 	}
 
-	known.Issuer = CanonicalIssuer(known.Issuer)
+	standard.Issuer = CanonicalIssuer(standard.Issuer)
 	want := jwt.Expected{Issuer: i.URL, AnyAudience: jwt.Audience{audience}, Time: now}
-	if err := known.ValidateWithLeeway(want, leeway); err != nil {
+	if err := standard.ValidateWithLeeway(want, leeway); err != nil {
 		return fmt.Errorf("the JWT is not valid: %s; want the audience %q and a time that is now",
 			strings.TrimPrefix(err.Error(), "go-jose/go-jose/jwt: "), audience)
 	}
 	return nil
 }
-
-// errUnknownKey means that the token's key is not among the cached keys of the issuer.
-var errUnknownKey = errors.New("it is signed with a key that the issuer does not publish")
-
-// errSignature means that the token is forged, or that the issuer has a new key under an old id.
-var errSignature = errors.New("its signature is wrong; if the issuer has just changed its key, try again in a minute")
-
-// verifyClaims verifies the signature of token with each candidate key, and decodes the claims.
-func verifyClaims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error {
-	err := errUnknownKey
-	for _, k := range keys {
-		h := token.Headers[0]
-		otherID := h.KeyID != "" && k.KeyID != h.KeyID
-		otherAlgorithm := k.Algorithm != "" && k.Algorithm != h.Algorithm
-		if otherID || otherAlgorithm {
-			continue
-		}
-
-		if token.Claims(k.Key, into...) == nil {
-			return nil
-		}
-		err = errSignature
-	}
-	return err
-}
-
-// parseKeys returns the public keys for signatures in a JWK set (RFC 7517). It skips keys of kinds
-// that it does not know.
-func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
-	var all struct{ Keys []json.RawMessage }
-	if err := json.Unmarshal(set, &all); err != nil {
-		return nil, err
-	}
-
-	for _, raw := range all.Keys[:min(len(all.Keys), maxKeys)] {
-		var k jose.JSONWebKey
-		if err := k.UnmarshalJSON(raw); err != nil {
-			continue
-		}
-		forSignatures := k.Use == "" || k.Use == "sig"
-		if k.Valid() && k.IsPublic() && forSignatures {
-			keys = append(keys, k)
-		}
-	}
-
-	if len(keys) == 0 {
-		return nil, errors.New("there is no public key for signatures in it")
-	}
-	return keys, nil
-}
-
-// maxKeys is the maximum number of keys that parseKeys reads from a JWK set.
-const maxKeys = 100

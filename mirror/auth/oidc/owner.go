@@ -76,8 +76,8 @@ var sharedHosts = []string{
 	"login.live.com", "cognito-identity.amazonaws.com", "oauth2.sigstore.dev",
 }
 
-// isShared reports whether an issuer is known to give tokens to the public. It catches a mistake
-// in the configuration, and cannot know all such issuers.
+// isShared reports whether an issuer is known to give tokens to the public. It only helps to catch
+// mistakes in the configuration, because no list of such issuers is complete.
 func isShared(u *url.URL) bool {
 	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
 	first, _, _ := strings.Cut(strings.ToLower(strings.TrimLeft(u.Path, "/")), "/")

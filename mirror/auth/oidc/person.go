@@ -2,20 +2,13 @@ package oidc
 
 import (
 	"cmp"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
-
-	"github.com/go-jose/go-jose/v4/jwt"
 
 	"modmirror/mirror/auth"
 )
@@ -34,9 +27,11 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 	case !matched && overage:
 		return r, fmt.Errorf("%s has no access to this mirror: %s", name, overageAdvice)
 	case !matched:
-		// A refused person loses their existing tokens. So identify the person to the caller only
-		// if a stranger could not have chosen the same name.
-		if i.Own || i.Client.PersonClaim == "" && !i.isPrivateAccount(claims) {
+		// If r.Person is set along with the error, the caller revokes that person's tokens. Set it
+		// only if the name cannot be faked. Otherwise a stranger could get an employee's tokens
+		// revoked by signing in under the employee's name.
+		isTrustedEmail := i.Client.PersonClaim == "" && !i.isPrivateAccount(claims)
+		if i.Own || isTrustedEmail {
 			r.Person = name
 		}
 		return r, fmt.Errorf("%s has no access to this mirror: no rule matches the account%s",
@@ -45,7 +40,9 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 		i.log.Warn("a person lacks rights: "+overageAdvice, "issuer", i.URL, "person", name)
 	}
 
-	r.Name, r.Person, r.Claims = name, name, i.claimsToKeep(claims, r.Read)
+	r.Name = name
+	r.Person = name
+	r.Claims = i.claimsToKeep(claims, r.Read)
 	return r, nil
 }
 
@@ -87,8 +84,9 @@ func (i *issuer) personName(claims map[string]any) (string, error) {
 	return name, nil
 }
 
-// isUnsafeInName reports whether c is invisible, or turns into an ASCII letter with a change of case,
-// as the Kelvin sign does.
+// isUnsafeInName reports whether c could make two names indistinguishable. Only letters and visible
+// ASCII characters are safe. A non-ASCII letter is unsafe if a change of case turns it into ASCII,
+// as the Kelvin sign turns into "k".
 func isUnsafeInName(c rune) bool {
 	if c < utf8.RuneSelf {
 		return c <= ' ' || c > '~'
@@ -107,89 +105,4 @@ func (i *issuer) claimsInRules() (names []string) {
 
 	slices.Sort(names)
 	return slices.Compact(names)
-}
-
-// lacksClaims reports whether the ID token lacks a claim that the mirror uses. GitLab and Okta send
-// some claims only from their userinfo endpoint.
-func (i *issuer) lacksClaims(claims map[string]any) bool {
-	names := append(i.claimsInRules(), cmp.Or(i.Client.PersonClaim, "email"))
-	if slices.Contains(names, "email") {
-		names = append(names, "email_verified")
-	}
-	return slices.ContainsFunc(names, func(name string) bool { return lookUp(claims, name) == nil })
-}
-
-// errNoUserInfo means that the userinfo endpoint is reachable but rejects this client. For example,
-// AD FS does not accept the access token from a sign-in there.
-var errNoUserInfo = errors.New("the provider's userinfo endpoint refuses the mirror")
-
-// addUserInfo fills in missing claims from the userinfo endpoint (OpenID Connect Core 1.0, 5.3).
-func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string, claims map[string]any) error {
-	info, err := p.userInfo(ctx, endpoint, accessToken)
-	if errors.Is(err, errNoUserInfo) && !p.needsUserInfo.Load() {
-		return err
-	}
-	if err != nil {
-		return unreachable(fmt.Errorf("userinfo: %v", err))
-	}
-	if info["sub"] != nil && textOf(info["sub"]) != textOf(claims["sub"]) {
-		return errors.New("the provider's userinfo is about another account")
-	}
-
-	// The ID token and the userinfo response may contain different e-mail addresses. Make sure that
-	// email_verified from one of them cannot vouch for the address from the other.
-	if claims["email"] == nil {
-		delete(claims, "email_verified")
-	} else if !strings.EqualFold(textOf(info["email"]), textOf(claims["email"])) {
-		delete(info, "email_verified")
-	}
-
-	missing := p.issuer.missingClaims(claims)
-	for name, value := range info {
-		if claims[name] == nil {
-			claims[name] = value
-		}
-	}
-
-	if p.issuer.missingClaims(claims) != missing {
-		p.needsUserInfo.Store(true)
-	}
-	return nil
-}
-
-func (p *Provider) userInfo(ctx context.Context, endpoint, accessToken string) (info map[string]any, err error) {
-	keys := p.issuer.keys
-	if err := keys.checkEndpoint("userinfo", endpoint); err != nil {
-		return nil, err
-	}
-
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
-	if err != nil {
-		return nil, err
-	}
-	req.Header.Set("Authorization", "Bearer "+accessToken)
-
-	resp, err := keys.client.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-
-	switch status := resp.StatusCode; {
-	case status >= http.StatusBadRequest && status <= http.StatusMethodNotAllowed:
-		return nil, fmt.Errorf("%w with status %d", errNoUserInfo, status)
-	case status != http.StatusOK:
-		return nil, fmt.Errorf("it answers with status %d", status)
-	}
-
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
-	if err != nil {
-		return nil, err
-	}
-	if signed, parseErr := jwt.ParseSigned(string(body), algorithms); parseErr == nil {
-		err = keys.verify(ctx, signed, time.Now(), &info)
-	} else {
-		err = json.Unmarshal(body, &info)
-	}
-	return info, err
 }

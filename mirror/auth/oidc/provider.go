@@ -1,11 +1,11 @@
 package oidc
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -27,7 +27,8 @@ import (
 type Client struct {
 	ID string
 
-	// SecretFile is read again for each sign-in. It is empty for a public client.
+	// SecretFile names the file with the client secret, which is read again for each sign-in. The
+	// field is empty for a public client.
 	SecretFile string `json:"-"`
 
 	// Scopes lists additional scopes to request; the default is "email" and "profile". "openid" is
@@ -39,26 +40,9 @@ type Client struct {
 	PersonClaim string
 }
 
-// scopes returns the scopes to ask for. Some providers want openid first.
-func (c Client) scopes() []string {
-	if c.Scopes == nil {
-		return []string{"openid", "email", "profile"}
-	}
-
-	all := []string{"openid"}
-	if cmp.Or(c.PersonClaim, "email") == "email" {
-		all = append(all, "email")
-	}
-	for _, scope := range c.Scopes {
-		if !slices.Contains(all, scope) {
-			all = append(all, scope)
-		}
-	}
-	return all
-}
-
 // Provider signs people in with the authorization code flow and PKCE (OpenID Connect Core 1.0,
-// section 3.1; RFC 7636). It keeps no state of a sign-in, so another node can finish it.
+// section 3.1; RFC 7636). It keeps no per-sign-in state, so a sign-in can begin on one node and
+// finish on another.
 //
 // Errors can be shown to the person. They match [artifact.ErrUnavailable] if the provider
 // cannot be reached, and [artifact.ErrPolicy] otherwise.
@@ -72,10 +56,10 @@ type Provider struct {
 	// the claim would strip rights from the person's existing tokens.
 	needsUserInfo atomic.Bool
 
-	mu      sync.Mutex // guards the fields below
-	doc     discovery  // the cached discovery document
-	problem error      // the error from the last attempt to fetch doc
-	asked   time.Time  // when that attempt finished
+	mu        sync.Mutex // guards the fields below
+	doc       discovery  // the cached discovery document
+	fetchErr  error      // the error from the last attempt to fetch doc
+	fetchedAt time.Time  // when that attempt finished
 }
 
 func newProvider(i *issuer) (p *Provider, err error) {
@@ -107,10 +91,10 @@ func NewAttempt(callback string) Attempt {
 func (p *Provider) Begin(ctx context.Context, a Attempt) (string, error) {
 	doc, err := p.endpoints(ctx)
 	if err != nil {
-		return "", p.report(err)
+		return "", p.signInError(err)
 	}
 	nonce := oauth2.SetAuthURLParam("nonce", a.Nonce)
-	return p.oauth(doc, a).AuthCodeURL(a.State, nonce, oauth2.S256ChallengeOption(a.Verifier)), nil
+	return p.oauthConfig(doc, a).AuthCodeURL(a.State, nonce, oauth2.S256ChallengeOption(a.Verifier)), nil
 }
 
 // Finish completes a sign-in using the query of the callback request, and returns the person with
@@ -122,12 +106,12 @@ func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (aut
 		return p.personOfIDToken(claims, err)
 	}
 	if err != nil {
-		return auth.Reader{}, p.report(err)
+		return auth.Reader{}, p.signInError(err)
 	}
 
 	r, err := p.issuer.person(claims)
 	if err != nil {
-		return r, p.report(err)
+		return r, p.signInError(err)
 	}
 	return r, nil
 }
@@ -135,21 +119,21 @@ func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (aut
 // personOfIDToken completes a sign-in using only the ID token, after the userinfo endpoint has
 // refused the mirror. If no rule matches, it leaves Person empty: the claims may be incomplete, and
 // that must not get the person's tokens revoked.
-func (p *Provider) personOfIDToken(claims map[string]any, refusal error) (auth.Reader, error) {
+func (p *Provider) personOfIDToken(claims map[string]any, userInfoErr error) (auth.Reader, error) {
 	r, err := p.issuer.person(claims)
 	if err != nil {
-		err = fmt.Errorf("%w; %w, so the operator must put the claims into the ID token", err, refusal)
-		return auth.Reader{}, p.report(err)
+		err = fmt.Errorf("%w; %w, so the operator must put the claims into the ID token", err, userInfoErr)
+		return auth.Reader{}, p.signInError(err)
 	}
 
 	p.issuer.log.Warn("a sign-in has only the claims of the ID token",
-		"issuer", p.URL(), "person", r.Person, "err", refusal)
+		"issuer", p.URL(), "person", r.Person, "err", userInfoErr)
 	return r, nil
 }
 
-// report logs why a sign-in failed, and returns an error that matches either
+// signInError logs why a sign-in failed, and returns an error that matches either
 // [artifact.ErrUnavailable] or [artifact.ErrPolicy].
-func (p *Provider) report(err error) error {
+func (p *Provider) signInError(err error) error {
 	p.issuer.log.Info("a sign-in failed", "issuer", p.URL(), "err", err)
 	if errors.Is(err, artifact.ErrUnavailable) {
 		return fmt.Errorf("the provider is not available, so try again later; existing tokens and sessions keep working, "+
@@ -163,36 +147,42 @@ func unreachable(err error) error {
 }
 
 // discoveryAge is how long a discovery document is cached, which bounds the requests that anonymous
-// clients can cause. It is short, so that a person sees the mirror's explanation if the provider is
-// down.
+// clients can cause. It is short so that the mirror soon notices an outage of the provider, and
+// shows an explanation instead of redirecting the browser to a page that does not load.
 const discoveryAge = 5 * time.Second
 
 // endpoints returns a recent discovery document.
 func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
-	doc, err, _ := p.flight.Do("", func() (any, error) {
-		p.mu.Lock()
-		doc, err, asked := p.doc, p.problem, p.asked
-		p.mu.Unlock()
-		if time.Since(asked) < discoveryAge {
-			return doc, err
-		}
-
-		// Concurrent callers share this request, so none of them may cancel it. The HTTP client's
-		// timeout keeps it from hanging.
-		doc, err = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx))
-
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.doc, p.problem, p.asked = doc, err, time.Now()
-		return doc, err
-	})
+	doc, err, _ := p.flight.Do("", func() (any, error) { return p.cachedDiscovery(ctx) })
 	if err != nil {
 		return discovery{}, unreachable(err)
 	}
 	return doc.(discovery), nil
 }
 
-func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
+// cachedDiscovery fetches the discovery document, unless the result of the last attempt is younger
+// than discoveryAge. It must be called through p.flight.
+func (p *Provider) cachedDiscovery(ctx context.Context) (discovery, error) {
+	p.mu.Lock()
+	doc, err := p.doc, p.fetchErr
+	fetchedAt := p.fetchedAt
+	p.mu.Unlock()
+	if time.Since(fetchedAt) < discoveryAge {
+		return doc, err
+	}
+
+	// Concurrent callers share this request, so none of them may cancel it. The HTTP client's
+	// timeout keeps it from hanging.
+	doc, err = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx))
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.doc, p.fetchErr = doc, err
+	p.fetchedAt = time.Now()
+	return doc, err
+}
+
+func (p *Provider) oauthConfig(doc discovery, a Attempt) *oauth2.Config {
 	c := &oauth2.Config{
 		ClientID:    p.issuer.Client.ID,
 		RedirectURL: a.Callback,
@@ -203,7 +193,8 @@ func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
 	// Client credentials can be sent in the Authorization header or in the POST form. Force the
 	// form only if the header cannot work. Otherwise oauth2 tries both in turn, which helps if a
 	// provider advertises both but allows each client only one.
-	if p.secret == nil || len(doc.AuthMethods) > 0 && !slices.Contains(doc.AuthMethods, "client_secret_basic") {
+	headerUnsupported := len(doc.AuthMethods) > 0 && !slices.Contains(doc.AuthMethods, "client_secret_basic")
+	if p.secret == nil || headerUnsupported {
 		c.Endpoint.AuthStyle = oauth2.AuthStyleInParams
 	}
 	return c
@@ -212,7 +203,8 @@ func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
 // claims redeems the authorization code in query, and returns the person's verified claims. If the
 // error is errNoUserInfo, the claims from the ID token are still returned.
 func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map[string]any, error) {
-	switch from := CanonicalIssuer(query.Get("iss")); {
+	from := CanonicalIssuer(query.Get("iss"))
+	switch {
 	case a.State == "" || query.Get("state") != a.State:
 		return nil, errors.New("the answer belongs to another sign-in")
 	case from != "" && from != p.URL(): // RFC 9207
@@ -227,7 +219,7 @@ func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map
 	if err != nil {
 		return nil, err
 	}
-	token, err := p.redeem(ctx, p.oauth(doc, a), query.Get("code"), a.Verifier)
+	token, err := p.redeem(ctx, p.oauthConfig(doc, a), query.Get("code"), a.Verifier)
 	if err != nil {
 		return nil, err
 	}
@@ -247,26 +239,27 @@ func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map
 // redeem exchanges an authorization code for tokens. Some providers echo the code or the client
 // secret in their error messages, so redeem redacts both.
 func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier string) (*oauth2.Token, error) {
-	hidden := []string{code, "…"}
+	redactions := []string{code, "…"}
 	if p.secret != nil {
 		c.ClientSecret = p.secret.Login().Secret()
-		hidden = append(hidden, c.ClientSecret, "…")
+		redactions = append(redactions, c.ClientSecret, "…")
 	}
 
 	ctx = context.WithValue(ctx, oauth2.HTTPClient, p.issuer.keys.client)
 	token, err := c.Exchange(ctx, code, oauth2.VerifierOption(verifier))
-	answer, answered := errors.AsType[*oauth2.RetrieveError](err)
+	responseErr, answered := errors.AsType[*oauth2.RetrieveError](err)
 	switch {
 	case err == nil:
 		return token, nil
 	case !answered:
 		return nil, unreachable(err)
-	case answer.ErrorCode == "" || answer.Response.StatusCode >= 500:
-		return nil, unreachable(fmt.Errorf("its token endpoint answers with status %d", answer.Response.StatusCode))
+	case responseErr.ErrorCode == "" || responseErr.Response.StatusCode >= http.StatusInternalServerError:
+		return nil, unreachable(fmt.Errorf("its token endpoint answers with status %d",
+			responseErr.Response.StatusCode))
 	}
 
-	err = refusedBy(answer.ErrorCode, strings.NewReplacer(hidden...).Replace(answer.ErrorDescription))
-	if answer.ErrorCode == "invalid_grant" {
+	err = refusedBy(responseErr.ErrorCode, strings.NewReplacer(redactions...).Replace(responseErr.ErrorDescription))
+	if responseErr.ErrorCode == "invalid_grant" {
 		err = fmt.Errorf("%w; the code has expired, or a node that is now unreachable has used it, so sign in again",
 			err)
 	}
@@ -277,7 +270,7 @@ func refusedBy(code, description string) error {
 	return fmt.Errorf("the provider refused: %.300q", strings.TrimSuffix(code+": "+description, ": "))
 }
 
-// verify returns the claims of an ID token (OpenID Connect Core 1.0, section 3.1.3.7).
+// verify validates an ID token and returns its claims (OpenID Connect Core 1.0, section 3.1.3.7).
 func (p *Provider) verify(ctx context.Context, idToken, nonce string) (claims map[string]any, err error) {
 	token, err := jwt.ParseSigned(idToken, algorithms)
 	if err != nil {
@@ -286,15 +279,16 @@ func (p *Provider) verify(ctx context.Context, idToken, nonce string) (claims ma
 
 	i := p.issuer
 	now := time.Now()
-	var known jwt.Claims
-	if err := i.keys.verify(ctx, token, now, &known, &claims); err != nil {
+	var standard jwt.Claims
+	if err := i.keys.verify(ctx, token, now, &standard, &claims); err != nil {
 		return nil, fmt.Errorf("the ID token is not valid: %w", err)
 	}
-	if err := i.validate(known, i.Client.ID, now); err != nil {
+	if err := i.validate(standard, i.Client.ID, now); err != nil {
 		return nil, err
 	}
 
-	switch party := textOf(claims["azp"]); {
+	party := textOf(claims["azp"])
+	switch {
 	case party != "" && party != i.Client.ID:
 		return nil, errors.New("the ID token is for another client")
 	case nonce == "" || textOf(claims["nonce"]) != nonce:

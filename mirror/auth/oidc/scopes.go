@@ -1,6 +1,7 @@
 package oidc
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -24,6 +25,24 @@ func (i *issuer) scopes(offered []string) []string {
 	for _, claim := range i.claimsInRules() {
 		if slices.Contains(offered, claim) && !slices.Contains(all, claim) {
 			all = append(all, claim)
+		}
+	}
+	return all
+}
+
+// scopes returns the scopes to ask for. Some providers require "openid" to come first.
+func (c Client) scopes() []string {
+	if c.Scopes == nil {
+		return []string{"openid", "email", "profile"}
+	}
+
+	all := []string{"openid"}
+	if cmp.Or(c.PersonClaim, "email") == "email" {
+		all = append(all, "email")
+	}
+	for _, scope := range c.Scopes {
+		if !slices.Contains(all, scope) {
+			all = append(all, scope)
 		}
 	}
 	return all

@@ -29,7 +29,7 @@ func TestScopesFollowTheRules(t *testing.T) {
 		}
 
 		p, _ := newTestProvider(t, "https://sso.example.com"+tt.path, Client{ID: "mirror", Scopes: tt.scopes})
-		if got := strings.Join(p.oauth(doc, Attempt{}).Scopes, " "); got != tt.want {
+		if got := strings.Join(p.oauthConfig(doc, Attempt{}).Scopes, " "); got != tt.want {
 			t.Errorf("%s: the scopes are %q, want %q", name, got, tt.want)
 		}
 	}

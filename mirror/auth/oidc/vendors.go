@@ -9,7 +9,8 @@ import (
 
 const google = "https://accounts.google.com"
 
-// CanonicalIssuer normalizes an issuer's URL. Google sometimes omits the scheme from its own.
+// CanonicalIssuer normalizes an issuer's URL. Google sometimes omits "https://" from the issuer in
+// its tokens.
 func CanonicalIssuer(name string) string {
 	if "https://"+name == google {
 		return google
@@ -21,9 +22,9 @@ const tenantAdvice = "write the ID of your tenant, as in https://login.microsoft
 
 // Warnings describes issuer settings that are valid but probably do not do what the operator
 // intended.
-func (i *Issuer) Warnings() (doubts []string) {
+func (i *Issuer) Warnings() (warnings []string) {
 	if isAnyTenant(i.URL) {
-		doubts = append(doubts, fmt.Sprintf("no token has the issuer %s; %s", i.URL, tenantAdvice))
+		warnings = append(warnings, fmt.Sprintf("no token has the issuer %s; %s", i.URL, tenantAdvice))
 	}
 
 	for n, rule := range i.Rules {
@@ -34,14 +35,14 @@ func (i *Issuer) Warnings() (doubts []string) {
 		if at := slices.IndexFunc(rule.Claims["email"], isCompanyAddress); at >= 0 {
 			address := rule.Claims["email"][at]
 			_, domain, _ := strings.Cut(address, "@")
-			doubts = append(doubts, fmt.Sprintf("rule %d of %s also admits a private Google account with the address %s, "+
+			warnings = append(warnings, fmt.Sprintf("rule %d of %s also admits a private Google account with the address %s, "+
 				"even after its owner has left; add `hd: %s` to its claims", n+1, i.URL, address, domain))
 		}
 	}
-	return doubts
+	return warnings
 }
 
-// isAnyTenant reports whether a URL is one of Entra's endpoints for many tenants.
+// isAnyTenant reports whether a URL is one of Microsoft Entra's multi-tenant endpoints.
 func isAnyTenant(issuer string) bool {
 	u, err := url.Parse(strings.ToLower(issuer))
 	if err != nil || !strings.HasPrefix(u.Host, "login.microsoftonline.") {

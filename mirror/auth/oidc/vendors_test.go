@@ -69,7 +69,7 @@ func TestNewKeyUnderOldID(t *testing.T) {
 		fake.ChangeKey()
 		keys := p.issuer.keys
 		keys.mu.Lock()
-		keys.tried = keys.tried.Add(-fetchPause)
+		keys.lastAttempt = keys.lastAttempt.Add(-fetchPause)
 		keys.mu.Unlock()
 	}
 }

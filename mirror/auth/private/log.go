@@ -73,7 +73,8 @@ func (h *handler) hide(a slog.Attr) slog.Attr {
 	return a
 }
 
-// pathLike matches any word that may contain a module path, such as a URL or an escaped path@version.
+// pathLike matches any word that may contain a module path, such as a URL or an escaped
+// path@version.
 var pathLike = regexp.MustCompile(`[\w!%.~+/@-]*\.[\w!%.~+/@-]*`)
 
 // Hide replaces the path and version of each private module in text with the pattern of its entry.
@@ -82,24 +83,28 @@ func (l *List) Hide(text string) string {
 		return text
 	}
 
-	return pathLike.ReplaceAllStringFunc(text, func(s string) string {
-		// A module path may start at the beginning of the word, or after any slash.
-		for at := 0; ; {
-			path, _, _ := strings.Cut(s[at:], "@")
-			path = strings.TrimRight(path, "/")
-			// Remove the "!" that escapes capital letters in module paths. Matching ignores case.
-			path = strings.ReplaceAll(strings.ReplaceAll(path, "%21", ""), "!", "")
-			if host, _, _ := strings.Cut(path, "/"); strings.Contains(host, ".") {
-				if e := l.Of(path); e != nil && !e.Public {
-					return s[:at] + e.Match
-				}
-			}
+	return pathLike.ReplaceAllStringFunc(text, l.hideInWord)
+}
 
-			next := strings.IndexByte(s[at:], '/')
-			if next < 0 {
-				return s
+// hideInWord looks for a private module path at the beginning of word and after each slash. It
+// replaces the first such path, and the rest of the word, with the pattern of the module's entry.
+func (l *List) hideInWord(word string) string {
+	start := 0
+	for {
+		path, _, _ := strings.Cut(word[start:], "@")
+		path = strings.TrimRight(path, "/")
+		// Remove the "!" that escapes capital letters in module paths. Matching ignores case.
+		path = strings.ReplaceAll(strings.ReplaceAll(path, "%21", ""), "!", "")
+		if host, _, _ := strings.Cut(path, "/"); strings.Contains(host, ".") {
+			if e := l.Of(path); e != nil && !e.Public {
+				return word[:start] + e.Match
 			}
-			at += next + 1
 		}
-	})
+
+		slash := strings.IndexByte(word[start:], '/')
+		if slash < 0 {
+			return word
+		}
+		start += slash + 1
+	}
 }

@@ -39,9 +39,11 @@ type Entry struct {
 const All = "*"
 
 // List is a set of entries. A nil or zero List is empty. [List.Replace] changes the entries while
-// the List is in use, so a caller must not keep results beyond their [List.Epoch]. No method blocks.
+// the List is in use, so a caller that caches results must discard them when [List.Epoch] changes.
+// No method blocks.
 type List struct{ current atomic.Pointer[snapshot] }
 
+// entry is an [Entry] with its compiled pattern.
 type entry struct {
 	Entry
 	pattern names.Pattern
@@ -62,7 +64,7 @@ func New(entries ...Entry) (*List, error) {
 			return nil, fmt.Errorf("the pattern %q is listed twice", e.Match)
 		}
 		seen[match] = true
-		s.entries = append(s.entries, entry{e, pattern})
+		s.entries = append(s.entries, entry{Entry: e, pattern: pattern})
 	}
 
 	l := &List{}
@@ -116,7 +118,10 @@ func (s *snapshot) of(modulePath string) *Entry {
 		}
 	}
 
-	return &cmp.Or(best, found[0]).Entry
+	if best == nil {
+		best = found[0]
+	}
+	return &best.Entry
 }
 
 // compare breaks the tie between two entries that match path when neither is narrower. It returns a
@@ -127,9 +132,16 @@ func (s *snapshot) of(modulePath string) *Entry {
 // with more literal characters.
 func (e *entry) compare(o *entry, path names.Path) int {
 	if e.pattern.Same(o.pattern) {
-		return cmp.Or(e.strictness()-o.strictness(), e.spelledLike(path)-o.spelledLike(path))
+		return cmp.Or(
+			e.strictness()-o.strictness(),
+			e.spellingScore(path)-o.spellingScore(path),
+		)
 	}
-	return cmp.Or(e.refusal()-o.refusal(), e.pattern.Len()-o.pattern.Len(), e.literal()-o.literal())
+	return cmp.Or(
+		e.refusalScore()-o.refusalScore(),
+		e.pattern.Len()-o.pattern.Len(),
+		e.literalLen()-o.literalLen(),
+	)
 }
 
 // The levels of strictness, from lowest to highest.
@@ -152,25 +164,25 @@ func (e *Entry) strictness() int {
 	return levelNeedsRight
 }
 
-// refusal returns 1 if e refuses its modules, and 0 otherwise.
-func (e *entry) refusal() int {
+// refusalScore returns 1 if e refuses its modules, and 0 otherwise.
+func (e *entry) refusalScore() int {
 	if e.strictness() == levelRefused {
 		return 1
 	}
 	return 0
 }
 
-// spelledLike returns 1 if the path begins with the pattern as it was written, ignoring case, and 0
-// otherwise.
-func (e *entry) spelledLike(path names.Path) int {
+// spellingScore returns 1 if the path begins with the pattern as it was written, ignoring case, and
+// 0 otherwise.
+func (e *entry) spellingScore(path names.Path) int {
 	if strings.HasPrefix(string(path)+"/", strings.ToLower(strings.TrimSuffix(e.Match, "/"))+"/") {
 		return 1
 	}
 	return 0
 }
 
-// literal returns the length of the pattern without its wildcards, in bytes.
-func (e *entry) literal() int {
+// literalLen returns the length of the pattern without its wildcards, in bytes.
+func (e *entry) literalLen() int {
 	return len(strings.TrimSuffix(e.Match, "/")) - strings.Count(e.Match, "*") - strings.Count(e.Match, "?")
 }
 
@@ -228,29 +240,34 @@ func (l *List) Served() (patterns []string) {
 // intersections without refused modules are returned. The result never mentions a refused entry,
 // because its name may be secret.
 func (l *List) WhollyServed(rights []string) (patterns []string) {
-	entries := l.load().entries
-	for _, e := range entries {
-		isWhole := func(p names.Pattern) bool {
-			return !slices.ContainsFunc(entries, func(o entry) bool {
-				_, overlaps := o.pattern.Intersect(p)
-				return overlaps && !o.Served && !o.Public && !e.pattern.Narrower(o.pattern)
-			})
+	s := l.load()
+	for _, e := range s.entries {
+		if !e.Served || e.Public {
+			continue
+		}
+		if !s.refusesPartOf(e.pattern, e) {
+			patterns = append(patterns, e.Match)
+			continue
 		}
 
-		switch {
-		case !e.Served || e.Public:
-		case isWhole(e.pattern):
-			patterns = append(patterns, e.Match)
-		default:
-			for _, right := range rights {
-				if part, ok := e.pattern.Intersect(names.StoredPattern(right)); ok && isWhole(part) {
-					patterns = append(patterns, part.String())
-				}
+		for _, right := range rights {
+			part, ok := e.pattern.Intersect(names.StoredPattern(right))
+			if ok && !s.refusesPartOf(part, e) {
+				patterns = append(patterns, part.String())
 			}
 		}
 	}
 
 	return patterns
+}
+
+// refusesPartOf reports whether any entry refuses modules that match p, which is all or part of the
+// pattern of servedEntry. Entries wider than servedEntry do not count, because it overrides them.
+func (s *snapshot) refusesPartOf(p names.Pattern, servedEntry entry) bool {
+	return slices.ContainsFunc(s.entries, func(other entry) bool {
+		_, overlaps := other.pattern.Intersect(p)
+		return overlaps && other.strictness() == levelRefused && !servedEntry.pattern.Narrower(other.pattern)
+	})
 }
 
 // NeedLogin reports whether some of the private modules that clients can read need a login.
@@ -259,7 +276,7 @@ func (l *List) NeedLogin() bool {
 }
 
 // IsServed reports whether a module is private and served to clients with the right to read it.
-// The cluster's own log has the records of its versions.
+// The checksums of such a module are recorded in the cluster's own transparency log.
 func (l *List) IsServed(modulePath string) bool {
 	e := l.Of(modulePath)
 	return e != nil && e.Served && !e.Public

@@ -11,6 +11,7 @@ type snapshot struct {
 
 var noEntries snapshot
 
+// load returns the current snapshot. A zero List gets an empty snapshot on first use.
 func (l *List) load() *snapshot {
 	if l == nil {
 		return &noEntries
@@ -32,7 +33,9 @@ func (l *List) Replace(next *List) {
 		if slices.EqualFunc(old.entries, entries, func(a, b entry) bool { return a.Entry == b.Entry }) {
 			return
 		}
-		if l.current.CompareAndSwap(old, &snapshot{entries, old.epoch + 1, make(chan struct{})}) {
+
+		updated := &snapshot{entries: entries, epoch: old.epoch + 1, replaced: make(chan struct{})}
+		if l.current.CompareAndSwap(old, updated) {
 			close(old.replaced)
 			return
 		}
@@ -47,7 +50,7 @@ func (l *List) Epoch() uint64 { return l.load().epoch }
 // Changed returns a channel that is closed when the entries change next.
 func (l *List) Changed() <-chan struct{} { return l.load().replaced }
 
-// Entries returns the entries, in their order.
+// Entries returns the entries in the order in which they were configured.
 func (l *List) Entries() (all []Entry) {
 	for _, e := range l.load().entries {
 		all = append(all, e.Entry)

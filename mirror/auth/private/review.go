@@ -58,7 +58,8 @@ func (s *snapshot) whyUnused(e *entry, isHost func(string) bool) string {
 			path = e.Match + strings.TrimPrefix(path, e.pattern.Prefix())
 		}
 
-		switch winner := s.of(path); {
+		winner := s.of(path)
+		switch {
 		case !isHost(host):
 			why = fmt.Sprintf("clients cannot ask for modules of the host %s", host)
 		case winner == &e.Entry:

@@ -17,9 +17,9 @@ import (
 
 // Location describes the repository URL and directory of an entry that has a `git:` setting.
 type Location struct {
-	before, after string // the parts of the canonical URL before and after {path}
-	single        bool   // the URL has no {path}, so it refers to a single repository
-	dir           string // the modules' directory within a repository
+	urlPrefix, urlSuffix string // the parts of the canonical URL before and after {path}
+	singleRepo           bool   // the URL has no {path}, so it refers to a single repository
+	dir                  string // the modules' directory within a repository
 }
 
 // NewLocation returns the Location of an entry with these values of `git:` and `directory:`.
@@ -29,7 +29,12 @@ func NewLocation(template, dir string) Location {
 	}
 
 	before, after, hasPath := strings.Cut(names.OfURL(template), "{path}")
-	return Location{withoutSCM(before), after, !hasPath, names.Canonical(strings.Trim(dir, "/"))}
+	return Location{
+		urlPrefix:  withoutSCM(before),
+		urlSuffix:  after,
+		singleRepo: !hasPath,
+		dir:        names.Canonical(strings.Trim(dir, "/")),
+	}
 }
 
 // withoutSCM removes the "/scm" path element, which Bitbucket uses in https URLs but not in ssh
@@ -67,6 +72,7 @@ func (l *List) Twins(modulePath string) (twins []string) {
 
 		candidates := []string{e.pathAt(place)}
 		if e.Location == (Location{}) {
+			// The module path may contain Bitbucket's "/scm" element, which placeOf removes.
 			candidates = append(candidates, strings.Replace(place, "/", "/scm/", 1))
 		}
 		for _, other := range candidates {
@@ -99,33 +105,36 @@ func (e *Entry) root() string {
 // placeOf returns where the files of a module are: the host, repository and directory, joined into
 // one path. prefix is the module's canonical path without its major version.
 func (e *Entry) placeOf(prefix string) string {
-	at := e.Location
+	location := e.Location
 	switch {
-	case at == Location{}:
+	case location == Location{}:
 		return withoutSCM(prefix)
-	case at.single:
-		return path.Join(at.before, strings.TrimPrefix(prefix, e.root()), at.dir)
+	case location.singleRepo:
+		return path.Join(location.urlPrefix, strings.TrimPrefix(prefix, e.root()), location.dir)
 	}
 
+	// The elements that e's pattern covers name the repository, and include at least one after the
+	// host. Without the host, they replace {path} in the URL. The rest is a subdirectory.
 	elems := strings.Split(prefix, "/")
-	n := min(max(strings.Count(e.root(), "/")+1, 2), len(elems))
-	repository := at.before + strings.Join(elems[1:n], "/") + at.after
-	return path.Join(slices.Concat([]string{repository}, elems[n:], []string{at.dir})...)
+	patternLen := strings.Count(e.root(), "/") + 1
+	repoLen := min(max(patternLen, 2), len(elems))
+	repository := location.urlPrefix + strings.Join(elems[1:repoLen], "/") + location.urlSuffix
+	return path.Join(slices.Concat([]string{repository}, elems[repoLen:], []string{location.dir})...)
 }
 
 // pathAt is the approximate inverse of placeOf. It guesses the module path under which e serves the
 // given location, or returns "". The caller must confirm the guess with placeOf.
 func (e *Entry) pathAt(place string) string {
-	at := e.Location
-	if at == (Location{}) {
+	location := e.Location
+	if location == (Location{}) {
 		return place
 	}
 
-	rest, ok := strings.CutPrefix(strings.TrimSuffix(place, "/"+at.dir), at.before)
+	rest, ok := strings.CutPrefix(strings.TrimSuffix(place, "/"+location.dir), location.urlPrefix)
 	if !ok {
 		return ""
 	}
-	if at.single {
+	if location.singleRepo {
 		return e.root() + rest
 	}
 
@@ -133,5 +142,6 @@ func (e *Entry) pathAt(place string) string {
 	if strings.ContainsAny(host, "*?[") {
 		return ""
 	}
-	return path.Join(host, strings.Replace(rest+"/", at.after+"/", "/", 1))
+	withoutURLSuffix := strings.Replace(rest+"/", location.urlSuffix+"/", "/", 1)
+	return path.Join(host, withoutURLSuffix)
 }

@@ -57,6 +57,22 @@ func damagedArchive(err error) error {
 	return fmt.Errorf("the archive is cut short or damaged: %w; copy it again", err)
 }
 
+// The magic numbers with which archives and compressed files begin.
+const (
+	zipMagic      = "PK\x03\x04"
+	emptyZipMagic = "PK\x05\x06"
+	gzipMagic     = "\x1f\x8b"
+	bzip2Magic    = "BZh"
+	zstdMagic     = "\x28\xb5\x2f\xfd"
+	pzstdMagic    = "\x50\x2a\x4d\x18" // a skippable zstd frame, which pzstd writes first
+	xzMagic       = "\xfd7zXZ"
+	sevenZipMagic = "7z\xbc\xaf"
+	rarMagic      = "Rar!"
+	lz4Magic      = "\x04\x22\x4d\x18"
+)
+
+// readArchive detects the format of the named file, and extracts the module files from it. It
+// returns errNoArchive for a modmirror backup or an unrecognized format.
 func (u *unpacker) readArchive(ctx context.Context, name string) error {
 	f, err := os.Open(name)
 	if err != nil {
@@ -66,7 +82,7 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 
 	in := bufio.NewReader(f)
 	// Ignore a short read. A file smaller than a tar header may still be in another format.
-	head, _ := in.Peek(tarHeader)
+	head, _ := in.Peek(tarHeaderSize)
 	begins := func(magic string) bool { return bytes.HasPrefix(head, []byte(magic)) }
 
 	var plain io.Reader
@@ -78,24 +94,22 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 			return errNoArchive
 		}
 		plain = in
-	case begins("PK\x03\x04"), begins("PK\x05\x06"):
+	case begins(zipMagic), begins(emptyZipMagic):
 		return u.readZip(ctx, f)
-	case begins("\x1f\x8b"): // gzip
+	case begins(gzipMagic):
 		if plain, err = gzip.NewReader(in); err != nil {
 			return damagedArchive(err)
 		}
-	case begins("BZh"):
+	case begins(bzip2Magic):
 		plain = bzip2.NewReader(in)
-	case begins("\x28\xb5\x2f\xfd"), begins("\x50\x2a\x4d\x18"):
-		// Both magic numbers indicate zstd. The second is the skippable frame that pzstd writes at the
-		// start of a file.
+	case begins(zstdMagic), begins(pzstdMagic):
 		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1))
 		if err != nil {
 			return err
 		}
 		defer z.Close()
 		plain = z
-	case begins("\xfd7zXZ"), begins("7z\xbc\xaf"), begins("Rar!"), begins("\x04\x22\x4d\x18"):
+	case begins(xzMagic), begins(sevenZipMagic), begins(rarMagic), begins(lz4Magic):
 		return fmt.Errorf("the formats xz, 7z, rar and lz4 are not supported; %w", errUnpack)
 	default:
 		return errNoArchive
@@ -103,15 +117,16 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 	return u.readTar(ctx, plain)
 }
 
-const tarHeader = 512 // size of a tar header in bytes
+const tarHeaderSize = 512 // size of a tar header in bytes
 
 func isTar(head []byte) bool {
-	return len(head) == tarHeader && bytes.HasPrefix(head[257:], []byte("ustar"))
+	const magicOffset = 257
+	return len(head) == tarHeaderSize && bytes.HasPrefix(head[magicOffset:], []byte("ustar"))
 }
 
 func (u *unpacker) readTar(ctx context.Context, plain io.Reader) error {
 	in := bufio.NewReader(plain)
-	head, err := in.Peek(tarHeader)
+	head, err := in.Peek(tarHeaderSize)
 	if err != nil && err != io.EOF {
 		return damagedArchive(err)
 	}

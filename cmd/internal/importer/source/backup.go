@@ -38,9 +38,17 @@ func (b *backupSource) Describe() (string, int) { return "a backup of modmirror"
 func (b *backupSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
 		for man, err := range b.Manifests(ctx) {
-			v := Version{Module: man.Module, Mod: !man.Mod.IsZero(), Zip: !man.Zip.IsZero(),
-				Private: man.Record.IsOwn(), Files: backupFiles{b.Contents, man}}
-			if (err != nil || v.Mod || v.Zip) && !yield(v, err) {
+			v := Version{
+				Module:  man.Module,
+				Mod:     !man.Mod.IsZero(),
+				Zip:     !man.Zip.IsZero(),
+				Private: man.Record.IsOwn(),
+				Files:   backupFiles{contents: b.Contents, manifest: man},
+			}
+			if err == nil && !v.Mod && !v.Zip {
+				continue
+			}
+			if !yield(v, err) {
 				return
 			}
 		}
@@ -48,15 +56,15 @@ func (b *backupSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 }
 
 type backupFiles struct {
-	from *backup.Contents
-	man  artifact.Manifest
+	contents *backup.Contents
+	manifest artifact.Manifest
 }
 
 func (b backupFiles) Read(ctx context.Context, k artifact.Kind) ([]byte, error) {
-	if b.man.Ref(k).IsZero() {
+	if b.manifest.Ref(k).IsZero() {
 		return nil, fs.ErrNotExist
 	}
-	data, err := b.from.Read(ctx, b.man.Ref(k))
+	data, err := b.contents.Read(ctx, b.manifest.Ref(k))
 	if err != nil {
 		return nil, damagedBackup(err)
 	}
@@ -64,11 +72,11 @@ func (b backupFiles) Read(ctx context.Context, k artifact.Kind) ([]byte, error) 
 }
 
 func (b backupFiles) OpenZip(ctx context.Context) (*Zip, error) {
-	f, err := b.from.Open(ctx, b.man.Zip)
+	f, err := b.contents.Open(ctx, b.manifest.Zip)
 	if err != nil {
 		return nil, damagedBackup(err)
 	}
-	return &Zip{File: f, Size: b.man.Zip.Size}, nil
+	return &Zip{File: f, Size: b.manifest.Zip.Size}, nil
 }
 
 // damagedBackup reports an unreadable file. It deliberately does not wrap err, so that a file lost

@@ -18,7 +18,8 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Objects is the part of a [bucket.Store] that an import uses. It cannot write.
+// Objects is the part of a [bucket.Store] that an import uses. It has no method that modifies the
+// bucket.
 type Objects interface {
 	Get(ctx context.Context, name string) (io.ReadCloser, bucket.Object, error)
 	List(ctx context.Context, prefix, after string) iter.Seq2[bucket.Object, error]
@@ -29,18 +30,18 @@ type Objects interface {
 // separately for each object.
 type bucketSource struct {
 	objects Objects
-	work    string
-	host    *outlast.Host
+	workDir string        // directory for downloads
+	host    *outlast.Host // retries requests after temporary errors
 }
 
 // OpenBucket returns a Source that reads from a bucket. Zips are downloaded into the work
 // directory.
 func OpenBucket(objects Objects, work string, wait outlast.Config) Source {
-	return &bucketSource{objects, work, wait.Host(objects.String(), nil)}
+	return &bucketSource{objects: objects, workDir: work, host: wait.Host(objects.String(), nil)}
 }
 
-// Describe does not count the versions, because that would take a second listing.
-func (b *bucketSource) Describe() (string, int) { return "a bucket", -1 }
+// Describe does not count the versions, because the bucket would have to be listed twice.
+func (b *bucketSource) Describe() (string, int) { return "a bucket", unknownCount }
 func (b *bucketSource) Close() error            { return nil }
 
 // Versions pairs each go.mod with its zip in one pass over the sorted listing. In every layout, a
@@ -49,12 +50,7 @@ func (b *bucketSource) Close() error            { return nil }
 // track the versions whose zip has not been seen yet.
 func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
-		var waiting []bucketFiles
-		pop := func(hasZip bool) bool {
-			f := waiting[len(waiting)-1]
-			waiting = waiting[:len(waiting)-1]
-			return yield(Version{Module: f.module, Mod: f.hasMod, Zip: hasZip, Files: f}, nil)
-		}
+		var pending pendingVersions
 
 		found := false
 		for name, err := range b.names(ctx) {
@@ -62,27 +58,34 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 				yield(Version{}, fmt.Errorf("list %s: %w", b.objects, err))
 				return
 			}
-			f, ok := b.filesOf(name)
+			files, ok := b.filesOf(name)
 			if !ok {
 				continue
 			}
 			found = true
 
-			for len(waiting) > 0 && waiting[len(waiting)-1].zip < name {
-				if !pop(false) {
+			// If the listing has passed the name of a pending version's zip, that zip is missing.
+			for len(pending) > 0 && pending.top().zip < name {
+				if !yield(pending.pop(), nil) {
 					return
 				}
 			}
-			if len(waiting) == 0 || waiting[len(waiting)-1].zip != name {
-				waiting = append(waiting, f)
+
+			completesPair := len(pending) > 0 && pending.top().zip == name
+			if !completesPair {
+				pending = append(pending, files)
 			}
-			if name == f.zip && !pop(true) {
-				return
+			if name == files.zip {
+				v := pending.pop()
+				v.Zip = true
+				if !yield(v, nil) {
+					return
+				}
 			}
 		}
 
-		for len(waiting) > 0 {
-			if !pop(false) {
+		for len(pending) > 0 {
+			if !yield(pending.pop(), nil) {
 				return
 			}
 		}
@@ -93,20 +96,34 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	}
 }
 
+// pendingVersions is a stack of the versions whose zip has not appeared in the listing yet.
+type pendingVersions []bucketFiles
+
+func (p pendingVersions) top() bucketFiles { return p[len(p)-1] }
+
+// pop removes the top version, and returns it with its Zip field unset.
+func (p *pendingVersions) pop() Version {
+	files := p.top()
+	*p = (*p)[:len(*p)-1]
+	return Version{Module: files.module, Mod: files.hasMod, Files: files}
+}
+
 // names yields the names of all objects in the bucket. After a temporary error, it resumes the
 // listing where it left off.
 func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		after, done := "", false
+		after := "" // the last name that was yielded
+		done := false
 		list := func(ctx context.Context) error {
 			start := after
 			for o, err := range b.objects.List(ctx, "", start) {
 				switch {
 				case err != nil && after != start:
-					// This attempt made progress, so continue with a fresh retry budget.
+					// This attempt made progress before it failed. Report success, so that the
+					// loop below resumes the listing with a fresh retry budget.
 					return nil
 				case err != nil:
-					return markBucket(err)
+					return markRetryable(err)
 				case o.Name <= after:
 					return errors.New("the server does not sort its listing; copy the bucket to a directory, and import that")
 				}
@@ -135,12 +152,12 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 func (b *bucketSource) get(ctx context.Context, name string, use func(io.Reader) error) error {
 	return b.host.Download(ctx, name, func(ctx context.Context) (io.ReadCloser, error) {
 		body, _, err := b.objects.Get(ctx, name)
-		return body, markBucket(err)
+		return body, markRetryable(err)
 	}, use)
 }
 
-// markBucket marks a temporary bucket error as retryable. It returns other errors unchanged.
-func markBucket(err error) error {
+// markRetryable marks a temporary bucket error as retryable. It returns other errors unchanged.
+func markRetryable(err error) error {
 	if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrPermission) {
 		return err
 	}
@@ -154,30 +171,42 @@ func markBucket(err error) error {
 
 // bucketFiles implements [Files] for a version stored in a bucket.
 type bucketFiles struct {
-	from           *bucketSource
+	source         *bucketSource
 	module         module.Version
-	info, mod, zip string
+	info, mod, zip string // object names
 	hasMod         bool
 }
 
 // filesOf derives a module version and the names of all its files from the name of one object. It
 // returns false if the object is neither a go.mod file nor a module zip.
 func (b *bucketSource) filesOf(name string) (f bucketFiles, ok bool) {
-	dir, file := path.Split(name)
-	version := path.Base(dir)
-	switch stem, _, isFile := cutFileName(file); {
-	case unpackedModule.MatchString(name):
-		return f, false
-	case isFile && unescape(version) == "@v":
-		version, f.mod, f.zip = stem, dir+stem+".mod", dir+stem+".zip"
-	case isVersion(unescape(version)) && (file == "go.mod" || file == athensZip):
-		f.mod, f.zip = dir+"go.mod", dir+athensZip
-	default:
-		return f, false
+	if unpackedModule.MatchString(name) {
+		return bucketFiles{}, false
 	}
 
-	f.from, f.info, f.hasMod = b, dir+version+".info", name == f.mod
-	f.module = module.Version{Path: modulePath(path.Dir(strings.TrimSuffix(dir, "/"))), Version: unescape(version)}
+	dir, file := path.Split(name)
+	dirName := path.Base(dir)
+	stem, _, isModOrZip := cutFileName(file)
+
+	var version string
+	switch {
+	case isModOrZip && unescape(dirName) == "@v": // GOPROXY layout
+		version = stem
+		f.mod = dir + stem + ".mod"
+		f.zip = dir + stem + ".zip"
+	case isVersion(unescape(dirName)) && (file == "go.mod" || file == athensZip): // Athens layout
+		version = dirName
+		f.mod = dir + "go.mod"
+		f.zip = dir + athensZip
+	default:
+		return bucketFiles{}, false
+	}
+
+	moduleDir := path.Dir(strings.TrimSuffix(dir, "/"))
+	f.source = b
+	f.module = module.Version{Path: modulePath(moduleDir), Version: unescape(version)}
+	f.info = dir + version + ".info"
+	f.hasMod = name == f.mod
 	return f, true
 }
 
@@ -187,7 +216,7 @@ func (f bucketFiles) Read(ctx context.Context, k artifact.Kind) (b []byte, err e
 		name = f.info
 	}
 
-	err = f.from.get(ctx, name, func(r io.Reader) (err error) {
+	err = f.source.get(ctx, name, func(r io.Reader) (err error) {
 		b, err = readSmall(r, k)
 		return err
 	})
@@ -195,7 +224,7 @@ func (f bucketFiles) Read(ctx context.Context, k artifact.Kind) (b []byte, err e
 }
 
 func (f bucketFiles) OpenZip(ctx context.Context) (*Zip, error) {
-	return downloadZip(f.from.work, func(save func(io.Reader) error) error {
-		return f.from.get(ctx, f.zip, save)
+	return downloadZip(f.source.workDir, func(save func(io.Reader) error) error {
+		return f.source.get(ctx, f.zip, save)
 	})
 }

@@ -19,9 +19,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// dir is a [Source] that reads from a directory. The layout is detected separately for each module,
-// so one directory may mix several layouts.
-type dir struct {
+// dirSource is a [Source] that reads from a directory. The layout is detected separately for each
+// module, so one directory may mix several layouts.
+type dirSource struct {
 	root     string
 	layout   string
 	versions int
@@ -29,27 +29,27 @@ type dir struct {
 
 // OpenDir opens a store in a directory, and counts its versions.
 func OpenDir(ctx context.Context, root string) (Source, error) {
-	d := &dir{root: root}
-	for _, below := range []string{"cache/download", "pkg/mod/cache/download"} {
-		if fi, err := os.Stat(filepath.Join(root, below)); err == nil && fi.IsDir() {
-			d.root, d.layout = filepath.Join(root, below), "a module cache"
+	d := &dirSource{root: root}
+	for _, cacheDir := range []string{"cache/download", "pkg/mod/cache/download"} {
+		if fi, err := os.Stat(filepath.Join(root, cacheDir)); err == nil && fi.IsDir() {
+			d.root = filepath.Join(root, cacheDir)
+			d.layout = "a module cache"
 		}
 	}
 
-	var unreadable error
-	readable := false
+	var readErr error
+	foundVersion := false
 	d.walk(ctx, "", func(v Version) bool {
 		d.versions++
 		f, ok := v.Files.(dirFiles)
-		readable = readable || ok
-		switch {
-		case !ok:
-			unreadable = v.Err
-		case d.layout != "":
-		case filepath.Base(f.zip) == athensZip:
-			d.layout = "an Athens store"
-		default:
-			d.layout = "a directory in GOPROXY layout"
+		if !ok {
+			readErr = v.Err
+			return true
+		}
+
+		foundVersion = true
+		if d.layout == "" {
+			d.layout = f.layout()
 		}
 		return true
 	})
@@ -57,20 +57,20 @@ func OpenDir(ctx context.Context, root string) (Source, error) {
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
-	case readable:
+	case foundVersion:
 		return d, nil
-	case unreadable != nil:
-		return nil, unreadable
+	case readErr != nil:
+		return nil, readErr
 	}
 	return nil, fmt.Errorf("%s %w", root, errNoVersions)
 }
 
 var errNoVersions = errors.New("has no module versions: expected MODULE/VERSION/source.zip, MODULE/@v/VERSION.zip, or a backup of modmirror")
 
-func (d *dir) Describe() (string, int) { return d.layout, d.versions }
-func (d *dir) Close() error            { return nil }
+func (d *dirSource) Describe() (string, int) { return d.layout, d.versions }
+func (d *dirSource) Close() error            { return nil }
 
-func (d *dir) Versions(ctx context.Context) iter.Seq2[Version, error] {
+func (d *dirSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
 		more := true
 		d.walk(ctx, "", func(v Version) bool {
@@ -86,56 +86,108 @@ func (d *dir) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	}
 }
 
+// athensZip is the file name under which Athens stores a module zip.
 const athensZip = "source.zip"
 
 // walk yields the versions found under the subdirectory rel. It returns false if the walk should
 // stop.
-func (d *dir) walk(ctx context.Context, rel string, yield func(Version) bool) bool {
-	at := filepath.Join(d.root, rel)
-	entries, err := os.ReadDir(at)
+func (d *dirSource) walk(ctx context.Context, rel string, yield func(Version) bool) bool {
+	fullPath := filepath.Join(d.root, rel)
+	entries, err := os.ReadDir(fullPath)
 	if err != nil {
 		return yield(Version{Module: module.Version{Path: rel}, Err: err})
 	}
-
-	has := func(name string) bool {
-		byName := func(e fs.DirEntry, name string) int { return strings.Compare(e.Name(), name) }
-		_, ok := slices.BinarySearchFunc(entries, name, byName)
-		return ok
-	}
-	found := func(version, mod, zip string) bool {
-		mv := module.Version{Path: modulePath(path.Dir(rel)), Version: unescape(version)}
-		return yield(Version{Module: mv, Mod: has(mod), Zip: has(zip),
-			Files: dirFiles{filepath.Join(at, version+".info"), filepath.Join(at, mod), filepath.Join(at, zip)}})
-	}
+	contents := dirContents{fullPath: fullPath, rel: rel, entries: entries}
 
 	// Athens has a directory for each version.
 	base := path.Base(rel)
-	isLeaf := has("go.mod") || has(athensZip) || !slices.ContainsFunc(entries, fs.DirEntry.IsDir)
+	isLeaf := contents.has("go.mod") || contents.has(athensZip) || !slices.ContainsFunc(entries, fs.DirEntry.IsDir)
 	if isVersion(unescape(base)) && isLeaf {
-		return found(base, "go.mod", athensZip)
+		return yield(contents.version(base, "go.mod", athensZip))
 	}
 
-	for _, e := range entries {
-		name, more := e.Name(), ctx.Err() == nil
-		switch {
-		case !more:
-		case unescape(base) == "@v":
-			if stem, ext, ok := cutFileName(name); ok && (ext == ".zip" || !has(stem+".zip")) {
-				more = found(stem, stem+".mod", stem+".zip")
-			}
-		case name[0] == '.', strings.Index(name, "@") > 0:
-			// Skip hidden files, and the MODULE@VERSION directories into which the go command unpacks
-			// modules.
-		case rel == "" && (name == "sumdb" || name == "lost+found"):
-		case e.IsDir():
-			more = d.walk(ctx, path.Join(rel, name), yield)
-		case e.Type() == fs.ModeSymlink:
-			if fi, err := os.Stat(filepath.Join(at, name)); err != nil || fi.IsDir() {
-				more = yield(Version{Module: module.Version{Path: path.Join(rel, name)},
-					Err: fmt.Errorf("%s is a symbolic link, which is not followed; import its target", filepath.Join(at, name))})
-			}
+	// The GOPROXY layout has one directory for all versions of a module.
+	if unescape(base) == "@v" {
+		return contents.yieldVersions(ctx, yield)
+	}
+
+	for _, entry := range entries {
+		if ctx.Err() != nil || !d.walkEntry(ctx, rel, entry, yield) {
+			return false
 		}
-		if !more {
+	}
+	return true
+}
+
+// walkEntry continues the walk with one entry of the directory parent. It returns false if the walk
+// should stop.
+func (d *dirSource) walkEntry(ctx context.Context, parent string, entry fs.DirEntry, yield func(Version) bool) bool {
+	name := entry.Name()
+	isHidden := name[0] == '.'
+	isUnpacked := strings.Index(name, "@") > 0 // the go command unpacks modules into MODULE@VERSION
+	isReserved := parent == "" && (name == "sumdb" || name == "lost+found")
+	if isHidden || isUnpacked || isReserved {
+		return true
+	}
+
+	rel := path.Join(parent, name)
+	if entry.IsDir() {
+		return d.walk(ctx, rel, yield)
+	}
+	if entry.Type() != fs.ModeSymlink {
+		return true
+	}
+
+	link := filepath.Join(d.root, rel)
+	if target, err := os.Stat(link); err == nil && !target.IsDir() {
+		return true
+	}
+	err := fmt.Errorf("%s is a symbolic link, which is not followed; import its target", link)
+	return yield(Version{Module: module.Version{Path: rel}, Err: err})
+}
+
+// dirContents holds the entries of one directory in a store.
+type dirContents struct {
+	fullPath string
+	rel      string        // the path relative to the root of the store
+	entries  []fs.DirEntry // sorted by name
+}
+
+func (c dirContents) has(name string) bool {
+	byName := func(e fs.DirEntry, name string) int { return strings.Compare(e.Name(), name) }
+	_, ok := slices.BinarySearchFunc(c.entries, name, byName)
+	return ok
+}
+
+// version returns the Version whose go.mod and zip have the given file names in this directory.
+func (c dirContents) version(escapedVersion, modName, zipName string) Version {
+	return Version{
+		Module: module.Version{Path: modulePath(path.Dir(c.rel)), Version: unescape(escapedVersion)},
+		Mod:    c.has(modName),
+		Zip:    c.has(zipName),
+		Files: dirFiles{
+			info: filepath.Join(c.fullPath, escapedVersion+".info"),
+			mod:  filepath.Join(c.fullPath, modName),
+			zip:  filepath.Join(c.fullPath, zipName),
+		},
+	}
+}
+
+// yieldVersions yields each version in an "@v" directory. It returns false if the walk should stop.
+func (c dirContents) yieldVersions(ctx context.Context, yield func(Version) bool) bool {
+	for _, entry := range c.entries {
+		if ctx.Err() != nil {
+			return false
+		}
+
+		stem, ext, ok := cutFileName(entry.Name())
+		if !ok {
+			continue
+		}
+		if ext == ".mod" && c.has(stem+".zip") {
+			continue // the version is yielded when the loop reaches its zip
+		}
+		if !yield(c.version(stem, stem+".mod", stem+".zip")) {
 			return false
 		}
 	}
@@ -164,20 +216,27 @@ func nameInZip(file string, mv module.Version) module.Version {
 	}
 	defer f.Close()
 
-	const nameLength, name = 26, 30 // offsets in a local file header (APPNOTE.TXT, 4.3.7)
+	// A zip begins with the local header of its first entry (APPNOTE.TXT, section 4.3.7).
+	const (
+		nameLenOffset = 26
+		nameOffset    = 30
+	)
 	var head [1024]byte
 	n, _ := io.ReadFull(f, head[:])
-	if n < name {
+	if n < nameOffset {
 		return mv
 	}
 
-	nameEnd := min(n, name+int(binary.LittleEndian.Uint16(head[nameLength:])))
-	modPath, rest, _ := strings.Cut(string(head[name:nameEnd]), "@")
+	nameLen := int(binary.LittleEndian.Uint16(head[nameLenOffset:]))
+	entryName := string(head[nameOffset:min(n, nameOffset+nameLen)])
+	modPath, rest, _ := strings.Cut(entryName, "@")
 	version, _, _ := strings.Cut(rest, "/")
 	inside := module.Version{Path: modPath, Version: version}
 
-	a, b := strings.ToLower("/"+mv.String()), strings.ToLower("/"+inside.String())
-	if (strings.HasSuffix(a, b) || strings.HasSuffix(b, a)) && module.Check(modPath, version) == nil {
+	fromDir := strings.ToLower("/" + mv.String())
+	fromZip := strings.ToLower("/" + inside.String())
+	sameModule := strings.HasSuffix(fromDir, fromZip) || strings.HasSuffix(fromZip, fromDir)
+	if sameModule && module.Check(modPath, version) == nil {
 		return inside
 	}
 	return mv
@@ -185,6 +244,14 @@ func nameInZip(file string, mv module.Version) module.Version {
 
 // dirFiles implements [Files] for a version stored in a directory. Its fields are file paths.
 type dirFiles struct{ info, mod, zip string }
+
+// layout describes the kind of store that the files belong to.
+func (d dirFiles) layout() string {
+	if filepath.Base(d.zip) == athensZip {
+		return "an Athens store"
+	}
+	return "a directory in GOPROXY layout"
+}
 
 func (d dirFiles) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
 	name := d.mod
@@ -208,13 +275,15 @@ func (d dirFiles) OpenZip(context.Context) (*Zip, error) {
 	return &Zip{File: f, Size: size}, nil
 }
 
-// IsInDir reports whether the files of v are in a directory, so that reading them needs no download.
+// IsInDir reports whether the files of v are in a directory, so that reading them needs no
+// download.
 func (v Version) IsInDir() bool {
 	_, ok := v.Files.(dirFiles)
 	return ok
 }
 
-// openRegular opens a regular file. Opening a named pipe would block.
+// openRegular opens a regular file, and also returns its size. It checks the file's type first,
+// because opening a named pipe would block.
 func openRegular(name string) (*os.File, int64, error) {
 	fi, err := os.Stat(name)
 	if err != nil {

@@ -16,12 +16,16 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// listing returns one page of a proxy's contents, and the token of the next page. The first token
-// is "". The GOPROXY protocol has no such request, so each product has its own.
+// listing returns one page of a proxy's contents, and the token of the next page. After the last
+// page, that token is empty. The GOPROXY protocol cannot list modules, so there is one
+// implementation for each proxy product.
 type listing func(ctx context.Context, token string) (page []Version, next string, err error)
 
-// maxPage is the maximum size in bytes of one page of a proxy's module listing.
-const maxPage = 32 << 20
+// firstPage is the token that requests the first page of a listing.
+const firstPage = ""
+
+// maxPageBytes is the maximum size in bytes of one page of a proxy's module listing.
+const maxPageBytes = 32 << 20
 
 var (
 	nexusURL     = regexp.MustCompile(`^(.*)/repository/([^/]+)$`)
@@ -33,12 +37,15 @@ var (
 // An outage is returned as an error instead, because that fallback would silently import fewer
 // versions.
 func (p *proxy) findListing(ctx context.Context) error {
-	p.layout, p.listing = "an Athens server", p.athensPage
-	if nexusURL.MatchString(p.base) {
-		p.layout, p.listing = "a Nexus repository", p.nexusPage
+	if nexusURL.MatchString(p.baseURL) {
+		p.layout = "a Nexus repository"
+		p.listPage = p.nexusPage
+	} else {
+		p.layout = "an Athens server"
+		p.listPage = p.athensPage
 	}
 
-	page, next, err := p.listing(ctx, "")
+	page, next, err := p.listPage(ctx, firstPage)
 	if err == nil && len(page) == 0 && next == "" {
 		err = errors.New("the listing is empty")
 	}
@@ -47,25 +54,27 @@ func (p *proxy) findListing(ctx context.Context) error {
 	}
 
 	if len(p.config.Wanted.Versions) == 0 {
-		return fmt.Errorf("%s does not list its modules; name them with --go-sum (%v)", p.base, err)
+		return fmt.Errorf("%s does not list its modules; name them with --go-sum (%v)", p.baseURL, err)
 	}
-	p.layout, p.listing = "a module proxy without a listing, read by the go.sum files", nil
+	p.layout = "a module proxy without a listing, read by the go.sum files"
+	p.listPage = nil
 	return nil
 }
 
 func (p *proxy) Versions(ctx context.Context) iter.Seq2[Version, error] {
-	if p.listing == nil {
-		return p.wanted(ctx)
+	if p.listPage == nil {
+		return p.wantedVersions(ctx)
 	}
 
 	return func(yield func(Version, error) bool) {
-		for token := ""; ; {
-			page, next, err := p.listing(ctx, token)
+		token := firstPage
+		for {
+			page, next, err := p.listPage(ctx, token)
 			if err == nil && next != "" && next == token {
 				err = errors.New("it repeats a page")
 			}
 			if err != nil {
-				yield(Version{}, fmt.Errorf("list %s: %w", p.base, err))
+				yield(Version{}, fmt.Errorf("list %s: %w", p.baseURL, err))
 				return
 			}
 
@@ -84,7 +93,7 @@ func (p *proxy) Versions(ctx context.Context) iter.Seq2[Version, error] {
 
 func (p *proxy) getPage(ctx context.Context, url string) (b []byte, err error) {
 	err = p.get(ctx, url, smallTimeout, func(r io.Reader) (err error) {
-		b, err = io.ReadAll(io.LimitReader(r, maxPage))
+		b, err = io.ReadAll(io.LimitReader(r, maxPageBytes))
 		return err
 	})
 	return b, err
@@ -103,17 +112,17 @@ func (p *proxy) athensPage(ctx context.Context, token string) (page []Version, n
 		Modules []struct{ Module, Version string }
 		Next    string
 	}
-	err = p.getJSON(ctx, p.base+"/catalog?pagesize=1000&token="+url.QueryEscape(token), &answer)
+	err = p.getJSON(ctx, p.baseURL+"/catalog?pagesize=1000&token="+url.QueryEscape(token), &answer)
 	// Pagination is broken in Athens with disk storage, whose page tokens have the form
 	// MODULE|VERSION. Later pages omit all versions up to VERSION, even for other modules. Work
 	// around this by requesting everything in a single page.
-	if err == nil && token == "" && strings.Contains(answer.Next, "|") {
+	if err == nil && token == firstPage && strings.Contains(answer.Next, "|") {
 		answer.Next = ""
-		err = p.getJSON(ctx, p.base+"/catalog?pagesize=1000000", &answer)
+		err = p.getJSON(ctx, p.baseURL+"/catalog?pagesize=1000000", &answer)
 	}
 
 	for _, m := range answer.Modules {
-		page = append(page, p.version(module.Version{Path: unescape(m.Module), Version: unescape(m.Version)}, true))
+		page = append(page, p.version(module.Version{Path: unescape(m.Module), Version: unescape(m.Version)}))
 	}
 	return page, answer.Next, err
 }
@@ -126,8 +135,8 @@ func (p *proxy) nexusPage(ctx context.Context, token string) (page []Version, ne
 		Items             []struct{ Path string }
 		ContinuationToken string
 	}
-	assets := nexusURL.ReplaceAllString(p.base, "$1/service/rest/v1/assets?repository=$2")
-	if token != "" {
+	assets := nexusURL.ReplaceAllString(p.baseURL, "$1/service/rest/v1/assets?repository=$2")
+	if token != firstPage {
 		assets += "&continuationToken=" + url.QueryEscape(token)
 	}
 
@@ -135,18 +144,19 @@ func (p *proxy) nexusPage(ctx context.Context, token string) (page []Version, ne
 	for _, item := range answer.Items {
 		path, file, _ := strings.Cut(unescape(strings.TrimPrefix(item.Path, "/")), "/@v/")
 		if version, ext, ok := cutFileName(file); ok && ext == ".zip" {
-			page = append(page, p.version(module.Version{Path: path, Version: version}, true))
+			page = append(page, p.version(module.Version{Path: path, Version: version}))
 		}
 	}
 	return page, answer.ContinuationToken, err
 }
 
-// wanted yields the versions listed in ProxyConfig.Wanted. For a private module it also yields
-// every other version that the proxy has, because older commits of the user's projects may depend
-// on them.
-func (p *proxy) wanted(ctx context.Context) iter.Seq2[Version, error] {
+// wantedVersions yields the versions listed in ProxyConfig.Wanted. For a private module it also
+// yields every other version that the proxy has, because older commits of the user's projects may
+// depend on them.
+func (p *proxy) wantedVersions(ctx context.Context) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
-		path, private := "", false
+		var path string  // the module of the previous version
+		var private bool // whether that module is private
 		for _, mv := range p.config.Wanted.Sorted() {
 			var versions []Version
 			if mv.Path != path {
@@ -157,11 +167,13 @@ func (p *proxy) wanted(ctx context.Context) iter.Seq2[Version, error] {
 				}
 				path = mv.Path
 				if private {
-					versions = p.unpinned(ctx, path)
+					versions = p.otherVersions(ctx, path)
 				}
 			}
 
-			for _, v := range append(versions, p.version(mv, private || p.config.Wanted.Versions[mv].Zip)) {
+			listed := p.version(mv)
+			listed.Zip = private || p.config.Wanted.Versions[mv].Zip
+			for _, v := range append(versions, listed) {
 				if !yield(v, nil) {
 					return
 				}
@@ -170,17 +182,17 @@ func (p *proxy) wanted(ctx context.Context) iter.Seq2[Version, error] {
 	}
 }
 
-// unpinned asks the proxy for a module's versions, and returns the ones that are not in
+// otherVersions asks the proxy for a module's versions, and returns the ones that are not in
 // ProxyConfig.Wanted.
-func (p *proxy) unpinned(ctx context.Context, path string) (versions []Version) {
-	b, err := p.getPage(ctx, p.base+artifact.Request{Op: artifact.OpList, Module: module.Version{Path: path}}.Path())
+func (p *proxy) otherVersions(ctx context.Context, path string) (versions []Version) {
+	b, err := p.getPage(ctx, p.baseURL+artifact.Request{Op: artifact.OpList, Module: module.Version{Path: path}}.Path())
 	if err != nil && !artifact.IsAbsent(err) {
 		return []Version{{Module: module.Version{Path: path}, Err: err}}
 	}
 
 	for _, version := range artifact.ParseList(b, path) {
 		if mv := (module.Version{Path: path, Version: version}); p.config.Wanted.Versions[mv] == nil {
-			versions = append(versions, p.version(mv, true))
+			versions = append(versions, p.version(mv))
 		}
 	}
 	return versions

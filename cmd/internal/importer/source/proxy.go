@@ -29,7 +29,7 @@ type ProxyConfig struct {
 	URL   string
 	Login credential.Files // credentials for the proxy, if it needs any
 	Work  string           // directory for downloads
-	Wait  outlast.Config
+	Wait  outlast.Config   // how requests are retried during an outage
 
 	// Wanted lists the versions to import if the proxy cannot list its contents. For the private
 	// modules in this list, all other versions are imported too.
@@ -39,13 +39,13 @@ type ProxyConfig struct {
 
 // proxy is a [Source] that reads from a module proxy over HTTP.
 type proxy struct {
-	config  ProxyConfig
-	base    string
-	login   *credential.File // nil if no credential is configured
-	client  *http.Client
-	host    *outlast.Host
-	layout  string
-	listing listing // nil if the proxy cannot list its contents
+	config   ProxyConfig
+	baseURL  string
+	login    *credential.File // nil if no credential is configured
+	client   *http.Client
+	host     *outlast.Host // retries requests after temporary errors
+	layout   string        // the kind of proxy, as returned by Describe
+	listPage listing       // nil if the proxy cannot list its contents
 }
 
 // Timeouts for downloading one file, including retries.
@@ -69,15 +69,18 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = fetch.MaxImports
-	p := &proxy{config: c, base: strings.TrimRight(u.String(), "/"),
-		client: &http.Client{Transport: egress.Checked(transport), CheckRedirect: checkRedirect}}
+	p := &proxy{
+		config:  c,
+		baseURL: strings.TrimRight(u.String(), "/"),
+		client:  &http.Client{Transport: egress.Checked(transport), CheckRedirect: checkRedirect},
+	}
 	if c.Login.Name() != "" {
-		if p.login, err = credential.Open(c.Login, p.base, nil); err != nil {
+		if p.login, err = credential.Open(c.Login, p.baseURL, nil); err != nil {
 			return nil, err
 		}
 	}
 
-	p.host = c.Wait.Host(p.base, p.probe)
+	p.host = c.Wait.Host(p.baseURL, p.probe)
 	if err := p.findListing(ctx); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
@@ -99,7 +102,7 @@ func checkRedirect(r *http.Request, via []*http.Request) error {
 	return nil
 }
 
-func (p *proxy) Describe() (string, int) { return p.layout, -1 }
+func (p *proxy) Describe() (string, int) { return p.layout, unknownCount }
 
 func (p *proxy) Close() error {
 	p.host.Close()
@@ -109,7 +112,7 @@ func (p *proxy) Close() error {
 
 // probe checks that the proxy is reachable, using a HEAD request that it can answer immediately.
 func (p *proxy) probe(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodHead, p.base+"/", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, p.baseURL+"/", nil)
 	if err != nil {
 		return err
 	}
@@ -155,18 +158,20 @@ func (p *proxy) open(ctx context.Context, url string) (io.ReadCloser, error) {
 
 	resp, err := p.client.Do(req)
 	if err != nil {
-		failed := fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
-		if errors.Is(err, errRedirect) || retry.Of(retry.MarkTransport(err)) == nil {
-			return nil, failed
+		requestErr := fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
+		isPermanent := errors.Is(err, errRedirect) || retry.Of(retry.MarkTransport(err)) == nil
+		if isPermanent {
+			return nil, requestErr
 		}
-		return nil, retry.Mark(failed)
+		return nil, retry.Mark(requestErr)
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
 	}
 	resp.Body.Close()
 
-	code, class := resp.StatusCode, artifact.ErrPolicy
+	code := resp.StatusCode
+	class := artifact.ErrPolicy
 	switch {
 	case code == http.StatusNotFound, code == http.StatusGone, code == http.StatusNotImplemented:
 		class = fs.ErrNotExist
@@ -179,17 +184,19 @@ func (p *proxy) open(ctx context.Context, url string) (io.ReadCloser, error) {
 	return nil, outlast.MarkStatus(err, code, resp.Header)
 }
 
-func (p *proxy) version(mv module.Version, zip bool) Version {
-	return Version{Module: mv, Mod: true, Zip: zip, Files: proxyFiles{p, mv}}
+// version returns a Version whose go.mod and zip are both expected to be on the proxy.
+func (p *proxy) version(mv module.Version) Version {
+	return Version{Module: mv, Mod: true, Zip: true, Files: proxyFiles{proxy: p, mv: mv}}
 }
 
+// proxyFiles implements [Files] by downloading a version's files from the proxy.
 type proxyFiles struct {
 	*proxy
 	mv module.Version
 }
 
 func (p proxyFiles) url(k artifact.Kind) string {
-	return p.base + artifact.Request{Op: artifact.OpArtifact, Module: p.mv, Kind: k}.Path()
+	return p.baseURL + artifact.Request{Op: artifact.OpArtifact, Module: p.mv, Kind: k}.Path()
 }
 
 func (p proxyFiles) Read(ctx context.Context, k artifact.Kind) (b []byte, err error) {

@@ -42,6 +42,9 @@ type Source interface {
 	Close() error
 }
 
+// unknownCount is the number of versions that Describe returns if it has not counted them.
+const unknownCount = -1
+
 // Version is one module version of a Source.
 type Version struct {
 	Module module.Version
@@ -83,20 +86,20 @@ type File interface {
 	io.ReadCloser
 }
 
-// heldFile is an in-memory implementation of [File].
-type heldFile struct{ *bytes.Reader }
+// memoryFile is an in-memory implementation of [File].
+type memoryFile struct{ *bytes.Reader }
 
-func (heldFile) Name() string { return "" }
-func (heldFile) Close() error { return nil }
+func (memoryFile) Name() string { return "" }
+func (memoryFile) Close() error { return nil }
 
 // HoldZip reads a zip of the given size into memory. The result cannot be passed to
 // [artifact.CheckZip], which needs a file on disk.
 func HoldZip(r io.Reader, size int64) (*Zip, error) {
-	held := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
-	if _, err := held.ReadFrom(r); err != nil {
+	buf := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	if _, err := buf.ReadFrom(r); err != nil {
 		return nil, err
 	}
-	return &Zip{File: heldFile{bytes.NewReader(held.Bytes())}, Size: size}, nil
+	return &Zip{File: memoryFile{bytes.NewReader(buf.Bytes())}, Size: size}, nil
 }
 
 // Close closes the file, and removes it if it was downloaded.
@@ -157,7 +160,8 @@ func tooLarge(k artifact.Kind) error {
 	return fmt.Errorf("the .%s is larger than %d MiB: %w", k, k.Limit()>>20, artifact.ErrRefused)
 }
 
-// unescape undoes URL escaping and "!" escaping. No module path or version contains "%" or "!".
+// unescape undoes URL escaping and "!" escaping. It is safe to call on a name that was never
+// escaped, because no module path or version contains "%" or "!".
 func unescape(s string) string {
 	if u, err := url.PathUnescape(s); err == nil {
 		s = u

@@ -66,7 +66,7 @@ func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadClose
 	}
 	defer r.Close()
 
-	if err := u.makeRoomFor(name); err != nil {
+	if err := u.preparePath(name); err != nil {
 		return err
 	}
 	f, err := u.root.Create(name)
@@ -83,11 +83,11 @@ func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadClose
 	_, err = io.Copy(f, io.LimitReader(r, limit+1))
 	err = errors.Join(err, f.Close())
 
-	var inFile *fs.PathError
+	var pathErr *fs.PathError
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &inFile) && inFile.Op != "read":
+	case errors.As(err, &pathErr) && pathErr.Op != "read":
 		return cannotUnpack(err)
 	}
 	return damagedArchive(fmt.Errorf("%q: %w", entry, err))
@@ -104,15 +104,15 @@ func (u *unpacker) addHardLink(entry, target string) error {
 		return fmt.Errorf("%q is a hard link to a file that the import does not read; %w", entry, errUnpack)
 	}
 
-	if err := u.makeRoomFor(name); err != nil {
+	if err := u.preparePath(name); err != nil {
 		return err
 	}
 	return cannotUnpack(u.root.Link(from, name))
 }
 
-// makeRoomFor creates the directory of a file, and removes an earlier file with the same name.
+// preparePath creates the directory of a file, and removes an earlier file with the same name.
 // Overwriting that file would also change its hard links.
-func (u *unpacker) makeRoomFor(name string) error {
+func (u *unpacker) preparePath(name string) error {
 	if err := u.root.Remove(name); !errors.Is(err, fs.ErrNotExist) {
 		return cannotUnpack(err)
 	}

@@ -21,12 +21,12 @@ import (
 	"golang.org/x/oauth2"
 )
 
-// ClientID is the id of the only client.
+// ClientID is the only OAuth client ID that a Provider accepts.
 const ClientID = "mirror"
 
 // Behavior configures the responses of a Provider.
 type Behavior struct {
-	Claims   map[string]any // the claims of the ID token; they replace iss, aud, sub, exp and nonce
+	Claims   map[string]any // claims of the ID token; may override iss, aud, sub, exp and nonce
 	UserInfo map[string]any // the answer of the userinfo endpoint; if nil, it answers 500
 	Secret   string         // the client's secret; empty for a public client
 	InForm   bool           // require the client secret in the POST form instead of the header
@@ -66,7 +66,8 @@ func (p *Provider) Set(b Behavior) {
 	p.behavior = b
 }
 
-// ChangeKey replaces the signing key. Neither key has an id.
+// ChangeKey replaces the signing key. The keys have no key IDs, so a verifier notices the change
+// only when a signature fails.
 func (p *Provider) ChangeKey() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -27,7 +27,7 @@ const (
 // Server handles the import requests that arrive on a node's internal port.
 type Server struct {
 	mirror  *fetch.Importer
-	large   *fairshare.Large
+	large   *fairshare.Large // limits how many uploads hold a large .info or go.mod in memory
 	prove   Prover
 	batches task.Semaphore // limits the number of batches held in memory
 }
@@ -40,7 +40,12 @@ const MaxLookup = artifact.MaxRecord + artifact.MaxTreeHead + 32
 
 // NewServer returns a Server that imports into m.
 func NewServer(m *fetch.Importer, prove Prover) *Server {
-	return &Server{mirror: m, large: fairshare.NewLarge(1), prove: prove, batches: make(task.Semaphore, maxBatches)}
+	return &Server{
+		mirror:  m,
+		large:   fairshare.NewLarge(1),
+		prove:   prove,
+		batches: make(task.Semaphore, maxBatches),
+	}
 }
 
 // State returns the [State] of a version.
@@ -51,8 +56,14 @@ func (s *Server) State(r api.Request) (any, error) {
 func (s *Server) state(ctx context.Context, mv module.Version) (State, error) {
 	man, err := s.mirror.Stored(ctx, mv)
 	has := func(k artifact.Kind) bool { return !man.Ref(k).IsZero() && !s.mirror.Lacks(ctx, man, k) }
-	return State{Private: s.mirror.IsPrivate(man.Module.Path), Info: !man.Info.IsZero(), Mod: has(artifact.Mod),
-		Zip: has(artifact.Zip), ModSum: man.ModSum, ZipSum: man.ZipSum}, err
+	return State{
+		Private: s.mirror.IsPrivate(man.Module.Path),
+		Info:    !man.Info.IsZero(),
+		Mod:     has(artifact.Mod),
+		Zip:     has(artifact.Zip),
+		ModSum:  man.ModSum,
+		ZipSum:  man.ZipSum,
+	}, err
 }
 
 // Prepare looks up a version in the checksum database before its files are uploaded.
@@ -114,36 +125,36 @@ func moduleOf(q url.Values) module.Version {
 
 // readOffer reads the uploaded .info and go.mod files from body. The zip follows them, and is left
 // for the caller to read through the offer's Zip field.
-func readOffer(ctx context.Context, q url.Values, body io.Reader) (gate.Offer, error) {
-	o := gate.Offer{Module: moduleOf(q), ZipSum: q.Get("zipsum")}
-	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		if !q.Has(k.String()) {
+func readOffer(ctx context.Context, query url.Values, body io.Reader) (gate.Offer, error) {
+	offer := gate.Offer{Module: moduleOf(query), ZipSum: query.Get("zipsum")}
+	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
+		if !query.Has(kind.String()) {
 			continue
 		}
 
-		size, err := strconv.ParseInt(q.Get(k.String()), 10, 64)
-		if err != nil || size < 0 || size > k.Limit() {
-			return o, fmt.Errorf("the .%s must have 0 to %d bytes: %w", k, k.Limit(), artifact.ErrRefused)
+		size, err := strconv.ParseInt(query.Get(kind.String()), 10, 64)
+		if err != nil || size < 0 || size > kind.Limit() {
+			return offer, fmt.Errorf("the .%s must have 0 to %d bytes: %w", kind, kind.Limit(), artifact.ErrRefused)
 		}
-		if k != artifact.Zip {
+		if kind != artifact.Zip {
 			if err := fairshare.Reserve(ctx, size); err != nil {
-				return o, err
+				return offer, err
 			}
 		}
 
-		switch k {
+		switch kind {
 		case artifact.Info:
-			o.Info = make([]byte, size)
-			_, err = io.ReadFull(body, o.Info)
+			offer.Info = make([]byte, size)
+			_, err = io.ReadFull(body, offer.Info)
 		case artifact.Mod:
-			o.Mod = make([]byte, size)
-			_, err = io.ReadFull(body, o.Mod)
+			offer.Mod = make([]byte, size)
+			_, err = io.ReadFull(body, offer.Mod)
 		case artifact.Zip:
-			o.Zip, o.ZipSize = body, size
+			offer.Zip, offer.ZipSize = body, size
 		}
 		if err != nil {
-			return o, fmt.Errorf("receive the .%s: %v: %w", k, err, artifact.ErrUnavailable)
+			return offer, fmt.Errorf("receive the .%s: %v: %w", kind, err, artifact.ErrUnavailable)
 		}
 	}
-	return o, nil
+	return offer, nil
 }
