@@ -18,11 +18,11 @@ import (
 var ErrTooFewAcks = fmt.Errorf("too few voters have stored the blob: %w", artifact.ErrUnavailable)
 
 // maxAckAge is the age at which an ack stops counting towards the quorum. Nodes keep an
-// acknowledged blob for much longer than that.
+// acknowledged blob for much longer, so a blob cannot be cleaned up while its ack is valid.
 const maxAckAge = time.Hour
 
-// blobs returns the parts of a manifest that are stored outside the catalog.
-func blobs(m artifact.Manifest) (refs []artifact.Ref) {
+// blobRefs returns the parts of a manifest that are stored outside the catalog.
+func blobRefs(m artifact.Manifest) (refs []artifact.Ref) {
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		if r := m.Ref(k); !r.IsZero() && k.IsBlob(r.Size) {
 			refs = append(refs, r)
@@ -32,33 +32,37 @@ func blobs(m artifact.Manifest) (refs []artifact.Ref) {
 }
 
 // ackChecker enforces that a blob is published only after a quorum of the voters has stored it.
+//
+// An ack is a node's confirmation that a blob is durable on its disk. The publishing node collects
+// the acks and sends them to the leader together with the command. An ack is valid if it is recent
+// and comes from a current voter that has not restarted since.
 type ackChecker struct {
 	catalog *catalog.DB
 	core    *raftCore
 	boot    *boot
 }
 
-// withOwn returns the publication's acks plus an ack from this node for each blob. Those are valid
-// because the caller of Publish must already have stored the blobs locally.
-func (c ackChecker) withOwn(p artifact.Publication) []artifact.Ack {
+// withOwnAcks returns the publication's acks plus an ack from this node for each blob. Those are
+// valid because the caller of Publish must already have stored the blobs locally.
+func (c ackChecker) withOwnAcks(p artifact.Publication) []artifact.Ack {
 	acks := slices.Clone(p.Acks)
-	for _, ref := range blobs(p.Manifest) {
+	for _, ref := range blobRefs(p.Manifest) {
 		acks = append(acks, artifact.Ack{Node: c.core.id, Starts: c.boot.starts.Load(), Ref: ref, At: time.Now()})
 	}
 	return acks
 }
 
-// check requires a quorum of acks for each blob that p adds. The leader calls it before it
-// proposes p.
+// check returns an error unless a quorum of the voters has acknowledged each new blob in the
+// publication. The leader calls it before appending the publication to the log.
 func (c ackChecker) check(ctx context.Context, p artifact.Publication, acks []artifact.Ack) error {
-	have, err := c.catalog.Manifest(ctx, p.Manifest.Module)
+	committed, err := c.catalog.Manifest(ctx, p.Manifest.Module)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 
-	known := blobs(have)
-	for _, ref := range blobs(p.Manifest) {
-		if slices.Contains(known, ref) {
+	committedBlobs := blobRefs(committed)
+	for _, ref := range blobRefs(p.Manifest) {
+		if slices.Contains(committedBlobs, ref) {
 			continue
 		}
 		starts, err := c.voterStarts()
@@ -98,14 +102,14 @@ func (c ackChecker) voterStarts() (map[string]uint64, error) {
 // from before a restart.
 func checkBlob(ref artifact.Ref, acks []artifact.Ack, starts map[string]uint64) error {
 	holders := map[string]bool{}
-	var why []string
-	sent := newestAck(acks)
+	var rejections []string
+	sentAt := newestAckTime(acks)
 	for _, a := range acks {
 		if a.Ref != ref {
 			continue
 		}
-		if bad := checkAck(a, starts, sent); bad != "" {
-			why = append(why, fmt.Sprintf("node %.100s %s", a.Node, bad))
+		if reason := checkAck(a, starts, sentAt); reason != "" {
+			rejections = append(rejections, fmt.Sprintf("node %.100s %s", a.Node, reason))
 			continue
 		}
 		holders[a.Node] = true
@@ -113,15 +117,15 @@ func checkBlob(ref artifact.Ref, acks []artifact.Ack, starts map[string]uint64) 
 
 	if need := len(starts)/2 + 1; len(holders) < need {
 		return fmt.Errorf("%v: %d of %d voters have stored it, %d are needed: %s: %w",
-			ref, len(holders), len(starts), need, strings.Join(why, "; "), ErrTooFewAcks)
+			ref, len(holders), len(starts), need, strings.Join(rejections, "; "), ErrTooFewAcks)
 	}
 	return nil
 }
 
-// newestAck returns the latest timestamp among the acks, which is when the publisher sent them. The
-// publisher timestamps all acks with its own clock and adds its own last. Ages measured against
-// this time are therefore not affected by clock skew between nodes.
-func newestAck(acks []artifact.Ack) (newest time.Time) {
+// newestAckTime returns the latest timestamp among the acks, which is when the publisher sent them.
+// The publisher timestamps all acks with its own clock and adds its own ack just before sending.
+// Ages measured against this time are therefore not affected by clock skew between nodes.
+func newestAckTime(acks []artifact.Ack) (newest time.Time) {
 	for _, a := range acks {
 		if a.At.After(newest) {
 			newest = a.At
@@ -131,9 +135,11 @@ func newestAck(acks []artifact.Ack) (newest time.Time) {
 }
 
 // checkAck returns the reason why an ack does not count towards the quorum, or "" if it is valid.
-func checkAck(a artifact.Ack, voters map[string]uint64, sent time.Time) string {
+func checkAck(a artifact.Ack, voters map[string]uint64, sentAt time.Time) string {
 	starts, ok := voters[a.Node]
-	switch age := sent.Sub(a.At); {
+	age := sentAt.Sub(a.At)
+
+	switch {
 	case !ok:
 		return "is not a voter"
 	case starts != a.Starts:

@@ -26,11 +26,11 @@ func TestAcks(t *testing.T) {
 		var one, two artifact.Ack
 		for _, n := range c.nodes[:3] {
 			if n != lead {
-				voters[n.ID()] = n.Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest})[0]
+				voters[n.ID()] = n.Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})[0]
 				one, two = two, voters[n.ID()]
 			}
 		}
-		replica := c.nodes[3].Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest})[0]
+		replica := c.nodes[3].Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})[0]
 		changed := func(f func(a *artifact.Ack)) artifact.Ack {
 			a := one
 			f(&a)
@@ -44,7 +44,7 @@ func TestAcks(t *testing.T) {
 			{"none", nil, "1 of 3 voters have stored it, 2 are needed"},
 			{"of a nonvoter", []artifact.Ack{replica}, "is not a voter"},
 			{"of nobody", []artifact.Ack{changed(func(a *artifact.Ack) { a.Node = "x" })}, "is not a voter"},
-			{"its own twice", lead.Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest}), "1 of 3"},
+			{"its own twice", lead.Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest}), "1 of 3"},
 			{"of an earlier start", []artifact.Ack{changed(func(a *artifact.Ack) { a.Starts-- })}, "in its start 0, but start 1 is registered"},
 			{"of a later start", []artifact.Ack{changed(func(a *artifact.Ack) { a.Starts++ })}, "in its start 2"},
 			{"too old", []artifact.Ack{changed(func(a *artifact.Ack) { a.At = a.At.Add(-maxAckAge - time.Minute) })}, "acked 1h1m"},
@@ -123,7 +123,7 @@ func TestAckOfTheLifeBefore(t *testing.T) {
 		c := newCluster(t, 3)
 		p := c.prepared(1)[0]
 		i := c.follower()
-		old := c.nodes[i].Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest})
+		old := c.nodes[i].Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})
 		c.close(i)
 		c.open(i)
 		c.registered(i)
@@ -132,7 +132,7 @@ func TestAckOfTheLifeBefore(t *testing.T) {
 		if _, err := lead.Publisher.Publish(t.Context(), p); !errors.Is(err, ErrTooFewAcks) {
 			t.Errorf("ack of the life before: %v", err)
 		}
-		p.Acks = c.nodes[i].Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest})
+		p.Acks = c.nodes[i].Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})
 		if _, err := lead.Publisher.Publish(t.Context(), p); err != nil {
 			t.Errorf("ack of this life: %v", err)
 		}
@@ -150,15 +150,15 @@ func TestAcksAreRecounted(t *testing.T) {
 			t.Fatal(err)
 		}
 		counted := 0
-		waiting := &proposal{ctx: t.Context(), cmd: cmd, result: make(chan catalog.Result, 1), members: lead.core.servers(), recount: func() error {
+		waiting := &proposal{ctx: t.Context(), cmd: cmd, result: make(chan catalog.Result, 1), members: lead.core.servers(), checkAcks: func() error {
 			counted++
-			return lead.Proposer.acks.check(t.Context(), p, lead.Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest}))
+			return lead.Proposer.acks.check(t.Context(), p, lead.Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest}))
 		}}
-		if batch, _ := lead.Proposer.queue.gather(waiting); len(batch) != 1 || counted != 0 {
+		if batch, _ := lead.Proposer.queue.nextBatch(waiting); len(batch) != 1 || counted != 0 {
 			t.Errorf("gather() = %v, counted %d times, and nothing has changed", batch, counted)
 		}
 		c.join(c.add(), true)
-		if batch, _ := lead.Proposer.queue.gather(waiting); len(batch) != 0 || counted != 1 {
+		if batch, _ := lead.Proposer.queue.nextBatch(waiting); len(batch) != 0 || counted != 1 {
 			t.Errorf("gather() = %v, counted %d times: one of two voters is no majority", batch, counted)
 		}
 		if r := <-waiting.result; !errors.Is(r.Err, ErrTooFewAcks) {
@@ -181,7 +181,7 @@ func TestPublishBeforeRegistered(t *testing.T) {
 		if err := n.Registration.Await(ctx); !errors.Is(err, artifact.ErrUnavailable) {
 			t.Errorf("AwaitRegistered() of a node that nobody hears = %v", err)
 		}
-		p.Acks = c.leader().Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest})
+		p.Acks = c.leader().Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})
 		done := make(chan error, 1)
 		go func() { _, err := n.Publisher.Publish(t.Context(), p); done <- err }()
 		c.host(i).partition(false)

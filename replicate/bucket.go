@@ -19,25 +19,25 @@ type Bucket struct {
 	proposer *Proposer
 }
 
-// Supported returns an error if the cluster's feature level is too low for a bucket.
-func (b Bucket) Supported() error { return b.proposer.levels.allowed(catalog.BucketCommand{}) }
+// Supported returns an error if the cluster's feature level is too low for backups to a bucket.
+func (b Bucket) Supported() error { return b.proposer.levels.checkAllowed(catalog.BucketCommand{}) }
 
-// Progress returns the blobs that are confirmed in the bucket at address.
+// Progress reports which blobs have been uploaded to the bucket at address and verified there.
 func (b Bucket) Progress(ctx context.Context, address string) (catalog.BucketProgress, error) {
 	return b.catalog.BucketProgress(ctx, address)
 }
 
-// Commit records which blobs are confirmed in the bucket. It works on the leader only.
+// Commit records which blobs have been uploaded and verified. It works only on the leader.
 func (b Bucket) Commit(ctx context.Context, c catalog.BucketCommand) error {
 	return b.proposer.proposeAsLeader(ctx, c)
 }
 
-// Lost records that blobs are missing from the bucket. Each blob is identified by the seq of the
-// catalog change that added it. The blobs count as unconfirmed until the leader has uploaded and
-// verified them again. Any node may call Lost.
+// Lost records that blobs are missing from the bucket. Each blob is identified by the sequence
+// number of the catalog change that added it. The blobs count as unconfirmed until the leader has
+// uploaded and verified them again. Any node may call Lost.
 func (b Bucket) Lost(ctx context.Context, address string, seqs ...int64) error {
-	for some := range slices.Chunk(seqs, catalog.MaxBucketMissing) {
-		if err := b.proposer.commit(ctx, catalog.BucketCommand{Address: address, Missing: some}); err != nil {
+	for chunk := range slices.Chunk(seqs, catalog.MaxBucketMissing) {
+		if err := b.proposer.commit(ctx, catalog.BucketCommand{Address: address, Missing: chunk}); err != nil {
 			return err
 		}
 	}
@@ -54,7 +54,8 @@ func (b Bucket) Entry(index uint64) (catalog.Entry, error) {
 	// Installing a snapshot from the leader can leave uncommitted entries in the log at or below
 	// the snapshot's index. Since those entries cannot be trusted, report the whole range as
 	// missing.
-	if installed, _ := store.GetUint64(keyInstalled); index <= installed || errors.Is(err, raft.ErrLogNotFound) {
+	snapshotIndex, _ := store.GetUint64(keyInstalled)
+	if index <= snapshotIndex || errors.Is(err, raft.ErrLogNotFound) {
 		err = fs.ErrNotExist
 	}
 	if err != nil {

@@ -263,7 +263,7 @@ func knows(t *testing.T, n *Node, want catalog.Peer) bool {
 func (c *cluster) acks(p artifact.Publication) (all []artifact.Ack) {
 	for _, n := range c.nodes {
 		if n != nil {
-			all = append(all, n.Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest})...)
+			all = append(all, n.Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})...)
 		}
 	}
 	return all

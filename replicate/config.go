@@ -34,12 +34,13 @@ type Config struct {
 	// in earlier boots remain accepted. If it is nil, all databases in the catalog are accepted.
 	Databases []string
 
-	// OnForeignDatabase is called once for each key in the catalog that this node does not
-	// accept. It must not block.
+	// OnForeignDatabase is called once for each checksum database key that is in the catalog, but
+	// that this node does not accept (see Databases). It must not block.
 	OnForeignDatabase func(database, key string)
 
-	// OnListing is called with the path of each changed listing, in log order. After a snapshot
-	// was installed, it is called with "". It must not block.
+	// OnListing is called with a module's path whenever its version list or @latest changes, in log
+	// order. Installing a snapshot can change any module, and results in a single call with an
+	// empty path. OnListing must not block.
 	OnListing func(path string)
 
 	// Network connects the node to its peers, and is closed with the node. If it is nil, the node
@@ -66,10 +67,10 @@ type Config struct {
 	Found *Founding
 	Join  bool
 
-	// Complete returns the seq up to which a node, possibly this one, holds every blob. ok is false
-	// only if the node is not responding, not if it merely lacks blobs. Complete must not wait for
-	// the network. If it is nil, no node is promoted automatically, and membership changes do not
-	// check for blobs.
+	// Complete reports how complete the blob store of a peer or of this node is. The node has the
+	// blobs of all catalog changes up to the sequence number seq. ok is false only if the node is
+	// not responding. Complete must not wait for the network. If it is nil, no node is promoted
+	// automatically, and membership changes do not check for blobs.
 	Complete func(id string) (seq int64, ok bool)
 	Voters   int // the desired number of voters; default 3
 
@@ -102,9 +103,9 @@ type Config struct {
 	BeforeWrite func(what string) error
 
 	reconcileInterval time.Duration // how often the leader checks the members; default 1s
-	// steady is how long a condition must persist before the leader reacts to it by replacing a
-	// voter or handing over the leadership. The default is 1m.
-	steady time.Duration
+	// stablePeriod is how long a condition must persist before the leader reacts to it by replacing
+	// a voter or handing over the leadership. The default is 1m.
+	stablePeriod time.Duration
 
 	wrapLog   func(logBackend) logBackend // set by tests to make the disk fail
 	hungLimit time.Duration               // set by tests; default disk.HungLimit
@@ -112,7 +113,7 @@ type Config struct {
 	now       func() time.Time            // set by tests; default time.Now
 }
 
-// Monitor reports what a node last heard from its peers. Its methods must not wait for the
+// Monitor reports the last known state of a node's peers. Its methods must not wait for the
 // network.
 type Monitor interface {
 	// Fit reports whether a peer is known to be able to vote and lead: it answers, accepts new
@@ -167,7 +168,7 @@ func (c *Config) setDefaults() {
 		c.now = time.Now
 	}
 	c.reconcileInterval = cmp.Or(c.reconcileInterval, time.Second)
-	c.steady = cmp.Or(c.steady, time.Duration(fault.Limit("steady", int64(time.Minute))))
+	c.stablePeriod = cmp.Or(c.stablePeriod, time.Duration(fault.Limit("steady", int64(time.Minute))))
 
 	if c.Self.Address == "" && c.Network != nil {
 		c.Self.Address = c.Network.Addr().String()
@@ -182,22 +183,25 @@ type Founding struct {
 }
 
 // raftConfig returns raft's initial settings. startRaft later applies the profile's timeouts.
-// MaxAppendEntries stays at 64, because an RPC times out after 10 s regardless of its size.
 func (c *Config) raftConfig(id string) *raft.Config {
-	r := raft.DefaultConfig()
-	r.LocalID = raft.ServerID(id)
-	r.HeartbeatTimeout, r.ElectionTimeout = c.HeartbeatTimeout, c.HeartbeatTimeout
-	r.LeaderLeaseTimeout = c.HeartbeatTimeout / 2
-	r.CommitTimeout = c.CommitTimeout
-	r.MaxAppendEntries = 64
-	r.BatchApplyCh = true
+	conf := raft.DefaultConfig()
+	conf.LocalID = raft.ServerID(id)
+	conf.HeartbeatTimeout = c.HeartbeatTimeout
+	conf.ElectionTimeout = c.HeartbeatTimeout
+	conf.LeaderLeaseTimeout = c.HeartbeatTimeout / 2
+	conf.CommitTimeout = c.CommitTimeout
+	// Keep the batches small. Every RPC has the same 10 s timeout, so a larger batch of entries
+	// might not arrive in time on a slow network.
+	conf.MaxAppendEntries = 64
+	conf.BatchApplyCh = true
 
-	r.TrailingLogs = c.TrailingLogs
-	r.SnapshotThreshold, r.SnapshotInterval = c.SnapshotThreshold, c.SnapshotInterval
+	conf.TrailingLogs = c.TrailingLogs
+	conf.SnapshotThreshold = c.SnapshotThreshold
+	conf.SnapshotInterval = c.SnapshotInterval
 	// The catalog file already contains the applied state, so there is nothing to restore.
-	r.NoSnapshotRestoreOnStart = true
+	conf.NoSnapshotRestoreOnStart = true
 
-	r.NoLegacyTelemetry = true
-	r.Logger = newRaftLogger(c.Log)
-	return r
+	conf.NoLegacyTelemetry = true
+	conf.Logger = newRaftLogger(c.Log)
+	return conf
 }

@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +22,7 @@ type raftCore struct {
 	refusal   *refusal
 	timing    *timing
 	transport raft.Transport
-	conns     openConns
+	conns     connTracker
 	addresses addressBook
 	liveness  liveness
 	futures   futures
@@ -38,19 +37,27 @@ type raftCore struct {
 	// terms.
 	activeLeader atomic.Bool
 
-	// maybeDeposed is the last time at which another node may have become the leader without this
+	// maybeDeposedAt is the last time at which another node may have become the leader without this
 	// node noticing. It is stored as a time.Time to preserve the monotonic clock reading.
-	maybeDeposed atomic.Pointer[time.Time]
+	maybeDeposedAt atomic.Pointer[time.Time]
 
 	transferBlocked task.Signal   // signaled when raft refuses a write because of a leadership transfer
-	ended           chan struct{} // closed once raft has been told to shut down
+	shutdown        chan struct{} // closed once raft has been told to shut down
 	closing         chan struct{} // closed by Node.Close
 }
 
+// noTimeout is the timeout argument that makes raft wait indefinitely to enqueue an operation.
+const noTimeout = 0
+
 func newRaftCore(c *Config, id string, guard *diskGuard, refusal *refusal) *raftCore {
 	core := &raftCore{
-		id: id, guard: guard, refusal: refusal, timing: newTiming(c),
-		transferBlocked: task.NewSignal(), ended: make(chan struct{}), closing: make(chan struct{}),
+		id:              id,
+		guard:           guard,
+		refusal:         refusal,
+		timing:          newTiming(c),
+		transferBlocked: task.NewSignal(),
+		shutdown:        make(chan struct{}),
+		closing:         make(chan struct{}),
 	}
 	core.addresses.raft = &core.started
 	core.transport = newTransport(c.Network, id, c.Self.Address, &core.addresses, &core.conns, c.Log)
@@ -85,16 +92,16 @@ func (c *raftCore) isMember(id string) bool {
 	return slices.ContainsFunc(c.servers(), func(s raft.Server) bool { return string(s.ID) == id })
 }
 
-func (c *raftCore) onlyVoter() bool { return slices.Equal(c.voters(), []string{c.id}) }
+func (c *raftCore) isOnlyVoter() bool { return slices.Equal(c.voters(), []string{c.id}) }
 
 func (c *raftCore) isLeader() bool { return c.raft.State() == raft.Leader }
 
-// leader returns the current leader. If raft has been too busy to process the heartbeats of a newer
-// leader, it returns that one.
+// leader returns the current leader. While raft is busy, the [inbox] answers heartbeats on its
+// behalf and may learn of a new leader before raft does. In that case the new leader is returned.
 func (c *raftCore) leader() (raft.ServerAddress, raft.ServerID) {
 	if t, ok := c.transport.(*netTransport); ok {
-		beat := t.inbox.heard.Load()
-		if beat != nil && beat.Term > c.raft.CurrentTerm() && time.Since(beat.at) < c.timing.heartbeat() {
+		beat := t.inbox.lastAnswered.Load()
+		if beat != nil && beat.Term > c.raft.CurrentTerm() && time.Since(beat.at) < c.timing.heartbeatTimeout() {
 			return t.DecodePeer(beat.Addr), raft.ServerID(beat.ID)
 		}
 	}
@@ -106,21 +113,22 @@ func (c *raftCore) hasLeader() bool {
 	return id != ""
 }
 
-// electionWait returns how much longer a call should wait for a leader, given the time at which the
-// call began. The wait is limited to the duration of one election, counted from the start of the
-// call or from the loss of the leader, whichever came first.
-func (c *raftCore) electionWait(begin time.Time) time.Duration {
+// remainingElectionTime returns how much longer a call should wait for a leader, given the time at
+// which the call began. The wait is limited to the duration of one election, counted from the start
+// of the call or from the loss of the leader, whichever came first.
+func (c *raftCore) remainingElectionTime(begin time.Time) time.Duration {
 	if since := c.liveness.noteLeader(c.hasLeader()); !since.IsZero() && since.Before(begin) {
 		begin = since
 	}
 	return c.electionTime() - time.Since(begin)
 }
 
-func (c *raftCore) electionTime() time.Duration { return 5 * c.timing.heartbeat() }
+// electionTime returns how long the cluster may need to notice a failed leader and replace it.
+func (c *raftCore) electionTime() time.Duration { return 5 * c.timing.heartbeatTimeout() }
 
-// stopping reports whether raft has ended, or is about to end because of Close or a disk fault.
+// stopping reports whether raft has shut down, or is about to because of Close or a disk fault.
 func (c *raftCore) stopping() bool {
-	return isClosed(c.ended) || isClosed(c.closing) || isClosed(c.guard.Done())
+	return isClosed(c.shutdown) || isClosed(c.closing) || isClosed(c.guard.Done())
 }
 
 // checkWritable returns the reason why this node cannot append to the log now, if there is one.
@@ -134,7 +142,10 @@ func (c *raftCore) checkWritable() error {
 // checkLeader returns an error unless this node is the leader. Unlike checkWritable, it succeeds
 // even if the disk is full.
 func (c *raftCore) checkLeader() error {
-	if err := cmp.Or(c.guard.Failed(), c.refusal.err()); err != nil {
+	if err := c.guard.Failed(); err != nil {
+		return err
+	}
+	if err := c.refusal.err(); err != nil {
 		return err
 	}
 
@@ -142,13 +153,14 @@ func (c *raftCore) checkLeader() error {
 		return nil
 	}
 	if _, id := c.leader(); id != "" {
-		return fmt.Errorf("this node is not the leader, %s is: %w", id, errMoved)
+		return fmt.Errorf("this node is not the leader, %s is: %w", id, errLeaderChanged)
 	}
-	return fmt.Errorf("there is no leader: %w: %w", errMoved, artifact.ErrNoQuorum)
+	return fmt.Errorf("there is no leader: %w: %w", errLeaderChanged, artifact.ErrNoQuorum)
 }
 
-// followerCommit returns the commit index on a follower, for throttling appends while Apply lags.
-// On the leader it returns 0, because the proposal queue already waits for Apply there.
+// followerCommit returns the commit index on a follower, and 0 on the leader. [recentLog] uses the
+// index to delay appends while too many committed entries are waiting to be applied. The leader
+// needs no such delay, because it applies each entry before it proposes the next.
 func (c *raftCore) followerCommit() uint64 {
 	r := c.started.Load()
 	if r == nil || r.State() == raft.Leader {
@@ -162,29 +174,30 @@ func (c *raftCore) wait(ctx context.Context, f func() raft.Future) error {
 	_, answer := track(&c.futures, f)
 	select {
 	case err := <-answer:
-		c.noteBlocked(err)
+		c.notifyIfTransferBlocks(err)
 		return err
-	case <-c.ended:
+	case <-c.shutdown:
 		return raft.ErrRaftShutdown
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// barrier waits until this node has applied all earlier entries.
+// barrier appends an empty entry to the log, and waits until this node has applied all entries
+// before it. It works only on the leader.
 func (c *raftCore) barrier(ctx context.Context) error {
-	return c.wait(ctx, func() raft.Future { return c.raft.Barrier(0) })
+	return c.wait(ctx, func() raft.Future { return c.raft.Barrier(noTimeout) })
 }
 
-// noteBlocked wakes [Handover.watch] if err means that raft rejected a write because a leadership
-// transfer is in progress.
-func (c *raftCore) noteBlocked(err error) {
+// notifyIfTransferBlocks wakes [Handover.watch] if err means that raft rejected a write because a
+// leadership transfer is in progress.
+func (c *raftCore) notifyIfTransferBlocks(err error) {
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		c.transferBlocked.Notify()
 	}
 }
 
-// rpcHeader returns the header that raft gives to this node's requests.
+// rpcHeader returns the header for a Raft request from this node, exactly as raft would build it.
 func (c *raftCore) rpcHeader() raft.RPCHeader {
 	addr := c.transport.EncodePeer(raft.ServerID(c.id), c.transport.LocalAddr())
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.id), Addr: addr}

@@ -16,16 +16,19 @@ import (
 
 // Each node decides for itself which checksum databases it accepts. Apply uses the keys in the
 // catalog, so that all nodes compute the same state. But any holder of the cluster token, or one
-// misconfigured node, can add a key there. A node therefore serves, and as leader proposes, only
-// data from databases that it has itself been configured with, now or in the past. It keeps their
-// keys in a file:
+// misconfigured node, can add a key there. A node therefore trusts only the databases that it has
+// itself been configured with, now or in the past. It neither serves data from other databases nor,
+// as the leader, commits such data. It keeps their keys in a file:
 //
 //	databases.json  {"format":1,"keys":["sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8"]}
 //
 // If the file is missing, as after a restore or an upgrade, the keys in the catalog are accepted.
-// The catalog of a new node is still empty at that point.
+// A new node also lacks the file, but its catalog is empty, so it accepts only its configured keys.
 
-const databasesName = "databases.json"
+const (
+	databasesName   = "databases.json"
+	databasesFormat = 1
+)
 
 type databasesFile struct {
 	Format int      `json:"format"`
@@ -41,7 +44,7 @@ type databaseFilter struct {
 	// accepted is the set of trusted database keys, or nil to accept every database. It does not
 	// change after load returns.
 	accepted catalog.Databases
-	// warned is the set of untrusted keys that have already been logged. Only warnOfForeign
+	// warned is the set of untrusted keys that have already been logged. Only reportForeignKeys
 	// accesses it.
 	warned map[string]bool
 }
@@ -56,25 +59,28 @@ func (f *databaseFilter) load(dir string, configured []string) error {
 	var file databasesFile
 	found, err := disk.ReadJSON(path, &file)
 	if !found {
-		err = f.catalog.View(func(s catalog.Tx) error { file.Keys = s.Trusted(); return nil })
-	} else if err == nil && file.Format > 1 {
-		err = catalog.Newer(path+" has format", uint64(file.Format), 1)
+		err = f.catalog.View(func(s catalog.Tx) error {
+			file.Keys = s.Trusted()
+			return nil
+		})
+	} else if err == nil && file.Format > databasesFormat {
+		err = catalog.Newer(path+" has format", uint64(file.Format), databasesFormat)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 
-	own := catalog.Databases{}
+	accepted := catalog.Databases{}
 	for _, key := range slices.Concat(file.Keys, configured) {
-		own[key] = true
+		accepted[key] = true
 	}
-	f.accepted = own
-	f.catalog.Accept(own)
+	f.accepted = accepted
+	f.catalog.Accept(accepted)
 
-	if found && len(own) == len(file.Keys) {
+	if found && len(accepted) == len(file.Keys) {
 		return nil
 	}
-	file = databasesFile{1, slices.Sorted(maps.Keys(own))}
+	file = databasesFile{Format: databasesFormat, Keys: slices.Sorted(maps.Keys(accepted))}
 	err = disk.ReplaceJSON(path, file)
 	if disk.IsFull(err) {
 		f.log.Warn("the disk is full: the list of checksum databases is not saved yet", "err", err)
@@ -83,15 +89,19 @@ func (f *databaseFilter) load(dir string, configured []string) error {
 	return err
 }
 
-// warnOfForeign logs an error for each checksum database key in the catalog that this node does not
-// trust. Each key is reported only once.
-func (f *databaseFilter) warnOfForeign() {
+// reportForeignKeys logs an error for each checksum database key in the catalog that this node does
+// not trust. Each key is reported only once.
+func (f *databaseFilter) reportForeignKeys() {
 	if f.accepted == nil {
 		return
 	}
 
 	var found map[string]string
-	if err := f.catalog.View(func(s catalog.Tx) error { found = s.Foreign(f.accepted); return nil }); err != nil {
+	err := f.catalog.View(func(s catalog.Tx) error {
+		found = s.Foreign(f.accepted)
+		return nil
+	})
+	if err != nil {
 		return // ordinary reads of the catalog will report this error
 	}
 

@@ -29,11 +29,11 @@ func TestForwardedTrustIsRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, err := n.Proposer.Accept(t.Context(), appendRequest(nil, request{nil, cmd}))
+		b, err := n.Proposer.Accept(t.Context(), appendRequest(nil, forwardRequest{nil, cmd}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a, err := parseAnswer(b); err != nil || !errors.Is(a.Err, artifact.ErrRefused) {
+		if a, err := parseResponse(b); err != nil || !errors.Is(a.Err, artifact.ErrRefused) {
 			t.Errorf("%T of another node: %v, %v; want ErrRefused", c, a.Err, err)
 		}
 	}

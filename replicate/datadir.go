@@ -27,6 +27,12 @@ type dataDir struct {
 	cluster atomic.Pointer[string] // cache of clusterID
 }
 
+// Values for the readOnly argument of [catalog.DB.Open].
+const (
+	openReadOnly  = true
+	openReadWrite = false
+)
+
 // lockDataDir locks c.Dir and reads node.json. For a new node, it first creates the directory and
 // the file.
 func lockDataDir(c *Config) (*dataDir, error) {
@@ -49,11 +55,13 @@ func lockDataDir(c *Config) (*dataDir, error) {
 // tool such as fsck is running, because such tools also lock the log.
 func (d *dataDir) open(c *Config, t raft.Transport) error {
 	hadLog, err := exists(logPath(d.path))
-	if err == nil && !hadLog {
-		err = d.createLog(c, t)
-	}
 	if err != nil {
 		return err
+	}
+	if !hadLog {
+		if err := d.createLog(c, t); err != nil {
+			return err
+		}
 	}
 	if d.store, err = openLog(logPath(d.path)); err != nil {
 		return withAdvice(err)
@@ -89,16 +97,18 @@ func (d *dataDir) createLog(c *Config, t raft.Transport) error {
 	if d.id.State != stateNew {
 		return fmt.Errorf("there is no raft log, although node.json says that there was one; %s", restoreAdvice)
 	}
-	if have, err := exists(catalog.Path(d.path)); err != nil {
+	hasCatalog, err := exists(catalog.Path(d.path))
+	if err != nil {
 		return err
-	} else if have {
+	}
+	if hasCatalog {
 		return fmt.Errorf("there is a catalog, but there is no raft log; %s", restoreAdvice)
 	}
 
 	if err := d.chooseCluster(c); err != nil {
 		return err
 	}
-	servers, err := d.founders(c.Found, t.LocalAddr())
+	servers, err := d.initialVoters(c.Found, t.LocalAddr())
 	if err != nil {
 		return err
 	}
@@ -106,8 +116,8 @@ func (d *dataDir) createLog(c *Config, t raft.Transport) error {
 }
 
 // chooseCluster saves in node.json the id of the cluster that a new node is creating, or an empty
-// id if the node is joining one. An id saved by an earlier boot may be overwritten, because that
-// boot stopped before it created a log.
+// id if the node is joining one. It is safe to overwrite an id from an earlier run: the node has no
+// log yet, so that run cannot have created a cluster.
 func (d *dataDir) chooseCluster(c *Config) error {
 	want := ""
 	switch {
@@ -124,9 +134,9 @@ func (d *dataDir) chooseCluster(c *Config) error {
 	return disk.ReplaceJSON(identityPath(d.path), d.id)
 }
 
-// founders returns the initial Raft members of a new cluster. The result is empty if the node is
-// joining an existing cluster.
-func (d *dataDir) founders(f *Founding, addr raft.ServerAddress) (servers []raft.Server, err error) {
+// initialVoters returns the initial Raft members of a new cluster. The result is empty if the node
+// is joining an existing cluster.
+func (d *dataDir) initialVoters(f *Founding, addr raft.ServerAddress) (servers []raft.Server, err error) {
 	if f == nil {
 		if d.id.Cluster != "" {
 			servers = []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(d.id.Node), Address: addr}}
@@ -134,13 +144,13 @@ func (d *dataDir) founders(f *Founding, addr raft.ServerAddress) (servers []raft
 		return servers, nil
 	}
 
-	self := false
+	includesSelf := false
 	for _, m := range f.Servers {
 		s := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Address)}
 		servers = append(servers, s)
-		self = self || m.ID == d.id.Node
+		includesSelf = includesSelf || m.ID == d.id.Node
 	}
-	if !self || d.id.Cluster == "" {
+	if !includesSelf || d.id.Cluster == "" {
 		return nil, fmt.Errorf("node %s is asked to found cluster %q without itself", d.id.Node, d.id.Cluster)
 	}
 	return servers, nil
@@ -153,13 +163,14 @@ func (d *dataDir) openCatalog() error {
 	if err != nil {
 		return err
 	}
+	// The log of a new node contains at most one entry, the cluster's initial configuration.
 	if d.id.State == stateNew && last <= 1 {
 		if err := catalog.Create(catalog.Path(d.path)); err != nil {
 			return err
 		}
 	}
 
-	err = d.catalog.Open(false)
+	err = d.catalog.Open(openReadWrite)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("the raft log ends at index %d, but there is no catalog; %s", last, restoreAdvice)
 	}
@@ -186,14 +197,17 @@ func (d *dataDir) check() error {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
 	}
 
-	f, err := readLogState(d.store, index)
+	state, err := readLogState(d.store, index)
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
 	}
-	if err := cmp.Or(d.id.checkLog(f), f.checkCatalog(index, term)); err != nil {
+	if err := d.id.checkLog(state); err != nil {
 		return err
 	}
-	if err := d.store.checkReadable(f, index); err != nil {
+	if err := state.checkCatalog(index, term); err != nil {
+		return err
+	}
+	if err := d.store.checkReadable(state, index); err != nil {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
 	}
 	return d.id.checkCluster(cluster)
@@ -212,17 +226,21 @@ func (d *dataDir) beginBoot(b *boot, log *slog.Logger) error {
 	}
 
 	if d.id.Cluster == "" {
-		if err := d.catalog.View(func(s catalog.Tx) error { d.id.Cluster = s.Cluster(); return nil }); err != nil {
+		err := d.catalog.View(func(s catalog.Tx) error {
+			d.id.Cluster = s.Cluster()
+			return nil
+		})
+		if err != nil {
 			return err
 		}
 	}
 
 	wasFounded := d.id.State == stateFounded
 	d.id.State = stateFounded
-	err := b.count(d)
+	err := b.save(d)
 	if wasFounded && disk.IsFull(err) {
 		log.Warn("the disk is full: this start is not counted yet", "err", err)
-		b.uncounted.Store(true)
+		b.unsaved.Store(true)
 		return nil
 	}
 	return err
@@ -235,18 +253,25 @@ func (d *dataDir) clusterID() (id string) {
 		return *known
 	}
 
-	_ = d.catalog.View(func(s catalog.Tx) error { id = s.Cluster(); return nil })
+	_ = d.catalog.View(func(s catalog.Tx) error {
+		id = s.Cluster()
+		return nil
+	})
 	if id != "" {
 		d.cluster.Store(&id)
 	}
 	return id
 }
 
-// commitClusterID commits the cluster id of node.json, unless the catalog already has one.
+// commitClusterID copies the cluster id from node.json to the replicated catalog, unless the
+// catalog already contains an id.
 func (d *dataDir) commitClusterID(ctx context.Context, commit func(context.Context, catalog.Command) error) error {
-	have := ""
-	err := d.catalog.View(func(s catalog.Tx) error { have = s.Cluster(); return nil })
-	if err != nil || have != "" || d.id.Cluster == "" {
+	committedID := ""
+	err := d.catalog.View(func(s catalog.Tx) error {
+		committedID = s.Cluster()
+		return nil
+	})
+	if err != nil || committedID != "" || d.id.Cluster == "" {
 		return err
 	}
 	return commit(ctx, catalog.ClusterCommand{ID: d.id.Cluster})

@@ -280,7 +280,7 @@ func badEntry(path string, kind raft.LogType, data string) error {
 }
 
 func changeEntry(path string, l *raft.Log) error {
-	store, err := newLog(path, false)
+	store, err := newLog(path, logOptions())
 	if err != nil {
 		return err
 	}
@@ -431,11 +431,11 @@ func TestFactsAgree(t *testing.T) {
 		"catalog behind":                {logState{first: 1, last: 9, term: 2}, 5, 2, true},
 		"catalog at the log's end":      {logState{first: 1, last: 9, term: 2, entryTerm: 2}, 9, 2, true},
 		"catalog ahead":                 {logState{first: 1, last: 9, term: 2}, 10, 2, false},
-		"installed, log empty":          {logState{term: 2, installed: 10}, 10, 2, true},
-		"installed, log behind":         {logState{first: 1, last: 9, term: 2, installed: 20}, 20, 2, true},
-		"ahead of what was installed":   {logState{first: 1, last: 9, term: 2, installed: 20}, 21, 2, false},
-		"installed, but no term":        {logState{installed: 10}, 10, 2, false},
-		"installed, but of an old term": {logState{term: 1, installed: 10}, 10, 2, false},
+		"installed, log empty":          {logState{term: 2, snapshotIndex: 10}, 10, 2, true},
+		"installed, log behind":         {logState{first: 1, last: 9, term: 2, snapshotIndex: 20}, 20, 2, true},
+		"ahead of what was installed":   {logState{first: 1, last: 9, term: 2, snapshotIndex: 20}, 21, 2, false},
+		"installed, but no term":        {logState{snapshotIndex: 10}, 10, 2, false},
+		"installed, but of an old term": {logState{term: 1, snapshotIndex: 10}, 10, 2, false},
 		"log cut behind the catalog":    {logState{first: 7, last: 9, term: 2}, 6, 2, true},
 		"log cut before the catalog":    {logState{first: 8, last: 9, term: 2}, 6, 2, false},
 		"entry of another term":         {logState{first: 1, last: 9, term: 3, entryTerm: 3}, 9, 2, false},

@@ -153,7 +153,7 @@ func TestNothingIsSkipped(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		m := newMachine(t)
 		ended := make(chan struct{})
-		m.ended = ended
+		m.shutdown = ended
 		close(ended)
 		m.catalog.BeforeCommit = func() error { return errNoSpace }
 		first, next := m.entry(catalog.ClusterCommand{ID: "a"}), m.entry(catalog.ClusterCommand{ID: "b"})

@@ -19,41 +19,43 @@ type diskGuard struct {
 	*disk.Latch
 	dir string // the data directory, for messages
 
-	before func(what string) error // see Config.BeforeWrite
+	beforeWrite func(what string) error // see Config.BeforeWrite
 }
 
 // newDiskGuard returns a guard that considers a write hung once it exceeds the given duration.
-func newDiskGuard(dir string, hung time.Duration) *diskGuard {
-	return &diskGuard{Latch: disk.NewLatch(hung), dir: dir}
+func newDiskGuard(dir string, hungLimit time.Duration) *diskGuard {
+	return &diskGuard{Latch: disk.NewLatch(hungLimit), dir: dir}
 }
 
 // errFull means that a write failed for lack of disk space and changed nothing.
 var errFull = artifact.ErrNoSpace
 
-// errScarce means that a write failed for lack of file descriptors or memory. It wraps errFull, so
-// that the write is retried.
-var errScarce error = scarce{}
+// errNoResources means that a write failed for lack of file descriptors or memory. It wraps
+// errFull, so that the write is retried.
+var errNoResources error = noResourcesError{}
 
-type scarce struct{}
+type noResourcesError struct{}
 
-func (scarce) Error() string { return "no file descriptors or memory" }
-func (scarce) Unwrap() error { return errFull }
+func (noResourcesError) Error() string { return "no file descriptors or memory" }
+func (noResourcesError) Unwrap() error { return errFull }
 
-// isFull reports whether a write was rejected for lack of disk space. It returns false if the error
-// came from fsync, which must be treated as a disk fault. In that case a network file system has
-// lost data that it had accepted, and it reports the loss only once.
+// isFull reports whether a write was rejected for lack of disk space, and so can be retried.
+//
+// It returns false for an error from fsync, which must be treated as a disk fault. A network file
+// system can accept a write and then discard the data for lack of space. Only the next fsync
+// reports the loss, so a retry would appear to succeed.
 func isFull(err error) bool {
-	var path *fs.PathError
-	return errors.As(err, &path) && (path.Op == "write" || path.Op == "truncate") &&
-		disk.IsFull(path.Err)
+	var pathErr *fs.PathError
+	return errors.As(err, &pathErr) && (pathErr.Op == "write" || pathErr.Op == "truncate") &&
+		disk.IsFull(pathErr.Err)
 }
 
 // fullRetryInterval is how long writeRetrying waits between attempts.
 const fullRetryInterval = time.Second
 
 // writeRetrying is like [diskGuard.write], but retries while the disk is full. It gives up after a
-// disk fault or when the ended channel is closed.
-func (g *diskGuard) writeRetrying(what string, ended <-chan struct{}, write func() error) error {
+// disk fault or when the shutdown channel is closed.
+func (g *diskGuard) writeRetrying(what string, shutdown <-chan struct{}, write func() error) error {
 	for {
 		err := g.write(what, write)
 		if !errors.Is(err, errFull) {
@@ -64,7 +66,7 @@ func (g *diskGuard) writeRetrying(what string, ended <-chan struct{}, write func
 		g.Pause(what, err)
 		select {
 		case <-time.After(fullRetryInterval):
-		case <-ended:
+		case <-shutdown:
 			return err
 		case <-g.Done():
 			return g.Failed()
@@ -86,8 +88,8 @@ func (g *diskGuard) write(what string, write func() error) error {
 	}
 
 	err := g.Watch(what, func() error {
-		if g.before != nil {
-			if err := g.before(what); err != nil {
+		if g.beforeWrite != nil {
+			if err := g.beforeWrite(what); err != nil {
 				return err
 			}
 		}
@@ -100,7 +102,7 @@ func (g *diskGuard) write(what string, write func() error) error {
 	case isFull(err) && g.Failed() == nil:
 		return fmt.Errorf("%s: %w on the disk of %s: %w", what, errFull, g.dir, err)
 	case disk.IsTransient(err) && g.Failed() == nil:
-		return fmt.Errorf("%s: %w for the files of %s: %w", what, errScarce, g.dir, err)
+		return fmt.Errorf("%s: %w for the files of %s: %w", what, errNoResources, g.dir, err)
 	}
 
 	g.fail(fmt.Errorf("%s: %w", what, err))

@@ -33,9 +33,10 @@
 // name that belongs to another id is refused too. Each ack includes the sender's start number, so
 // acks from earlier boots do not count.
 //
-// One case is undetectable: restoring an image that was taken during the registered boot looks
-// like a restart. Its acks are collected again, but its log has forgotten votes. Never restore an
-// image of a voter. Remove the voter and start it empty.
+// One case is undetectable: restoring a disk image that was taken during the registered boot looks
+// like an ordinary restart. The restart invalidates the node's earlier acks, but the restored log
+// lacks recent votes, so the node could vote twice in one term. Never restore an image of a voter.
+// Remove the voter instead, and start it with an empty data directory.
 //
 // A node joins as a nonvoter. If there are too few voters, the leader promotes it once it holds
 // every blob (votes.go). A member change succeeds only if no other change came in between. A
@@ -55,20 +56,23 @@
 // package does not need, and it does not build with raft-boltdb v2.3.1. The numbers refer to raft's
 // issue tracker. Check each workaround when upgrading raft.
 //
-//   - 695, heartbeats change the term outside the main goroutine: raft's handler is not used
-//     (inbox).
-//   - 696, a leadership transfer never ends: avoided, and another voter takes over (Handover).
-//   - 661, a vote is written in two steps: they are reordered (logStore.Set).
-//   - 697, an installed snapshot leaves conflicting entries: they are deleted (alignLog). If a
+//   - 695: Heartbeats change the term outside raft's main goroutine. The inbox type passes them to
+//     the main goroutine instead.
+//   - 696: A leadership transfer can block forever. Handover avoids the cause, and asks another
+//     voter to take over if it happens anyway.
+//   - 661: A vote is written in two steps, whose order is unsafe in a crash. logStore.Set reverses
+//     the order.
+//   - 697: Installing a snapshot leaves conflicting entries in the log. alignLog deletes them. If a
 //     conflicting log ends exactly at the snapshot, the follower lags until the next write.
-//   - 666, a refused heartbeat extends the lease: it counts as failed
-//     (netTransport.AppendEntries).
-//   - 683, a leader whose disk hangs still sends heartbeats: it closes its connections
-//     (Handover.beginHang).
-//   - 588, a shutdown waits for a snapshot transfer: the wait is bounded (Node.endRaft).
-//   - A follower commits entries that the leader's request did not cover: the index is capped
-//     (inbox).
-//   - A pipeline can block permanently (netTransport), and so can a future at shutdown (futures).
+//   - 666: A rejected heartbeat extends the leader's lease. netTransport.AppendEntries turns the
+//     rejection into an error.
+//   - 683: A leader whose disk hangs keeps sending heartbeats. Handover.beginHang closes its
+//     connections.
+//   - 588: A shutdown waits for snapshot transfers to finish. Node.shutDownRaft limits the wait.
+//   - A follower commits entries beyond those in the leader's request. The inbox type caps the
+//     commit index.
+//   - A replication pipeline can block forever, and so can a future at shutdown. The netTransport
+//     and futures types add timeouts.
 //
 // Issue 651 cannot occur here, because it needs a snapshot that is longer than its metadata says.
 //
@@ -95,8 +99,8 @@
 //     log nothing was founded, and the next boot decides again. The founder's log is created with
 //     the first entry, which lists all voters. The other logs are empty until a leader contacts
 //     them.
-//   - Counting a boot. node.json is replaced before raft starts. A skipped start number is
-//     harmless. On a full disk the boot is counted later, and registered after that.
+//   - Saving the start number. node.json is replaced before raft starts. A skipped number is
+//     harmless. On a full disk the number is saved later, and the node registers after that.
 //   - Registering or forwarding. Every command is safe to repeat, so the caller proposes it again.
 //   - Removing a node. Once the removal is in the catalog, any leader completes it.
 //   - Restoring or recovering. See restore.go and recovery.go.

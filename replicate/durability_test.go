@@ -324,7 +324,7 @@ func stopped(t *testing.T, n *Node, faults <-chan error, want artifact.Manifest,
 	if got, err := n.Catalog.Manifest(t.Context(), want.Module); err != nil || !sameParts(got, want) {
 		t.Errorf("Manifest() after a fault = %+v, %v", got, err)
 	}
-	<-n.core.ended
+	<-n.core.shutdown
 	if st, err := n.Status(t.Context()); err != nil || st.Fault == "" || st.Role != "shutdown" || st.Leader != "" {
 		t.Errorf("Status() after a fault = %+v, %v", st, err)
 	}
@@ -506,11 +506,11 @@ func TestCoalescing(t *testing.T) {
 	total := 0
 	for _, s := range f.sizes[1:] {
 		total += s
-		if s > maxBatch+1 {
-			t.Errorf("entry of %d bytes, want at most %d", s, maxBatch)
+		if s > maxBatchBytes+1 {
+			t.Errorf("entry of %d bytes, want at most %d", s, maxBatchBytes)
 		}
 	}
-	if got, want := len(f.sizes), 1+(total+maxBatch-1)/maxBatch+1; got > want {
+	if got, want := len(f.sizes), 1+(total+maxBatchBytes-1)/maxBatchBytes+1; got > want {
 		t.Errorf("%d publications of %d bytes took %d entries %v, want at most %d", len(ms)-1, total/len(ms), got, f.sizes, want)
 	}
 }

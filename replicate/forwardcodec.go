@@ -12,44 +12,56 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// A forwarded proposal has this form:
+// Only the leader can append to the Raft log, so a follower forwards its commands to the leader.
+// This file encodes the messages that they exchange. A request has this form:
 //
-//	byte     1
+//	byte     1 (forwardFormat)
 //	uvarint  the number of acks
-//	         for each ack: string node, uvarint starts, 32 bytes SHA-256, uvarint size,
+//	         for each ack: string node id, uvarint start number, 32 bytes SHA-256, uvarint size,
 //	         uvarint milliseconds since 1970
 //	...      one command, encoded as in a log entry
 //
-// The leader answers:
+// The leader responds with the result:
 //
-//	byte     1
-//	byte     0
-//	byte     forked
-//	uvarint  index; 0 if nothing was proposed
-//	outcome
+//	byte     1 (forwardFormat)
+//	byte     0 (responseResult)
+//	byte     1 if the command recorded a fork of a checksum database, otherwise 0
+//	uvarint  the index of the log entry; 0 if nothing was proposed
+//	error    see below
 //	string   the manifest; optional
 //
-// Any other node answers:
+// Any other node responds with a redirect:
 //
-//	byte     1
-//	byte     1
-//	string   the leader's id; empty if it is unknown
-//	string   the leader's address; likewise
+//	byte     1 (forwardFormat)
+//	byte     1 (responseRedirect)
+//	string   the leader's id; empty if unknown
+//	string   the leader's address; empty if unknown
 //
-// An outcome encodes an error as a uvarint bit mask followed by the message string. Bit i is set if
-// the error matches sentinels[i], and bit len(sentinels) is set for any error. Each value has
-// exactly one valid encoding.
+// An error is encoded as a uvarint bit mask followed by the message string. Bit i is set if the
+// error matches sentinels[i], and bit len(sentinels) is set for any non-nil error.
+//
+// Each message has exactly one valid encoding. The parsers enforce this by encoding their result
+// again and comparing it with the input.
+
+// forwardFormat is the version of the encoding, and the first byte of every message.
 const forwardFormat = 1
 
+// Values of the second byte of a response.
+const (
+	responseResult   = 0
+	responseRedirect = 1
+)
+
+// maxAcks is the maximum number of acks in a request.
 const maxAcks = 256
 
-// request is a proposal that a follower forwards to the leader.
-type request struct {
+// forwardRequest is a proposal that a follower forwards to the leader.
+type forwardRequest struct {
 	acks []artifact.Ack
 	cmd  []byte // one command, encoded by catalog.AppendCommand
 }
 
-func appendRequest(b []byte, r request) []byte {
+func appendRequest(b []byte, r forwardRequest) []byte {
 	b = append(b, forwardFormat)
 	b = binary.AppendUvarint(b, uint64(len(r.acks)))
 	for _, a := range r.acks {
@@ -62,7 +74,7 @@ func appendRequest(b []byte, r request) []byte {
 	return append(b, r.cmd...)
 }
 
-func parseRequest(data []byte) (r request, c catalog.Command, err error) {
+func parseRequest(data []byte) (r forwardRequest, c catalog.Command, err error) {
 	d := artifact.Decoder{Rest: data}
 	if f := d.Byte(); f != forwardFormat {
 		return r, nil, catalog.UnknownFormat("a forwarded proposal", f, forwardFormat)
@@ -81,11 +93,12 @@ func parseRequest(data []byte) (r request, c catalog.Command, err error) {
 	}
 
 	r.cmd = d.Rest
-	kind, body := d.Byte(), d.Bytes()
+	kind := d.Byte()
+	body := d.Bytes()
 	if err := d.End(); err != nil {
 		return r, nil, err
 	}
-	if len(r.cmd) > maxCommand {
+	if len(r.cmd) > maxCommandBytes {
 		return r, nil, fmt.Errorf("a command of %d bytes", len(r.cmd))
 	}
 	if c, err = catalog.ParseCommand(kind, body); err != nil {
@@ -101,16 +114,16 @@ func parseRequest(data []byte) (r request, c catalog.Command, err error) {
 	return r, c, nil
 }
 
-// answer is the response to a request.
-type answer struct {
+// forwardResponse carries either the result of a forwarded command or a redirect to the leader.
+type forwardResponse struct {
 	catalog.Result
-	moved  bool   // true if the responding node is not the leader
-	leader Member // the leader known to the responding node; set only if moved is true
+	redirect bool   // true if the responding node is not the leader
+	leader   Member // the leader known to the responding node; set only if redirect is true
 }
 
 // sentinels are the errors that errors.Is still recognizes after the leader has sent them to a
-// follower. Their order must never change. Adding one requires a new feature level, because an
-// older node would reject every error response as malformed.
+// follower. Their order must never change. Adding a sentinel requires a new feature level. It moves
+// the highest bit of the mask, so an older node would reject every error response as malformed.
 var sentinels = []error{
 	artifact.ErrRefused, artifact.ErrConflict, artifact.ErrMalformed, artifact.ErrUnavailable, artifact.ErrNoQuorum,
 	artifact.ErrPolicy, artifact.ErrDamaged, artifact.ErrStale, fs.ErrNotExist, ErrTooFewAcks,
@@ -119,55 +132,59 @@ var sentinels = []error{
 
 // remoteError is an error from a peer.
 type remoteError struct {
-	text string
-	is   []error
+	text      string
+	sentinels []error
 }
 
 func (e *remoteError) Error() string   { return e.text }
-func (e *remoteError) Unwrap() []error { return e.is }
+func (e *remoteError) Unwrap() []error { return e.sentinels }
 
-func appendOutcome(b []byte, err error) []byte {
+func appendError(b []byte, err error) []byte {
 	if err == nil {
 		return artifact.AppendString(append(b, 0), "")
 	}
 
-	classes := uint64(1) << len(sentinels)
+	mask := uint64(1) << len(sentinels)
 	for i, s := range sentinels {
 		if errors.Is(err, s) {
-			classes |= 1 << i
+			mask |= 1 << i
 		}
 	}
-	return artifact.AppendString(binary.AppendUvarint(b, classes), err.Error())
+	return artifact.AppendString(binary.AppendUvarint(b, mask), err.Error())
 }
 
-func decodeOutcome(d *artifact.Decoder) error {
-	classes, text := uint64(d.Int()), d.Text()
-	if classes == 0 && text == "" {
+// decodeError returns the error that the peer sent, or nil. Malformed input is reported in d.Err.
+func decodeError(d *artifact.Decoder) error {
+	mask := uint64(d.Int())
+	text := d.Text()
+	if mask == 0 && text == "" {
 		return nil
 	}
-	if classes>>len(sentinels) != 1 {
-		d.Fail("malformed classes %#x", classes)
+	if mask>>len(sentinels) != 1 {
+		d.Fail("malformed classes %#x", mask)
 		return nil
 	}
 
 	e := &remoteError{text: text}
 	for i, s := range sentinels {
-		if classes&(1<<i) != 0 {
-			e.is = append(e.is, s)
+		if mask&(1<<i) != 0 {
+			e.sentinels = append(e.sentinels, s)
 		}
 	}
 	return e
 }
 
-func appendAnswer(b []byte, a answer) ([]byte, error) {
+func appendResponse(b []byte, a forwardResponse) ([]byte, error) {
 	b = append(b, forwardFormat)
-	if a.moved {
-		return artifact.AppendString(artifact.AppendString(append(b, 1), a.leader.ID), a.leader.Address), nil
+	if a.redirect {
+		b = append(b, responseRedirect)
+		b = artifact.AppendString(b, a.leader.ID)
+		return artifact.AppendString(b, a.leader.Address), nil
 	}
 
-	b = append(b, 0, byte(toInt(a.Forked)))
+	b = append(b, responseResult, byte(toInt(a.Forked)))
 	b = binary.AppendUvarint(b, a.Index)
-	b = appendOutcome(b, a.Err)
+	b = appendError(b, a.Err)
 
 	if a.Manifest.Module.Path == "" {
 		return artifact.AppendOptional(b, nil), nil
@@ -179,30 +196,30 @@ func appendAnswer(b []byte, a answer) ([]byte, error) {
 	return artifact.AppendOptional(b, m), nil
 }
 
-func parseAnswer(data []byte) (a answer, err error) {
+func parseResponse(data []byte) (a forwardResponse, err error) {
 	d := artifact.Decoder{Rest: data}
 	if f := d.Byte(); f != forwardFormat {
 		return a, catalog.UnknownFormat("an answer", f, forwardFormat)
 	}
 
-	a.moved = d.Flag()
-	if a.moved {
+	a.redirect = d.Flag()
+	if a.redirect {
 		a.leader = Member{ID: d.Text(), Address: d.Text()}
 		a.leader.Voter = a.leader.ID != ""
 	} else {
 		a.Forked = d.Flag()
 		a.Index = uint64(d.Int())
-		a.Err = decodeOutcome(&d)
+		a.Err = decodeError(&d)
 		if m := d.Optional(); m != nil && d.Err == nil {
 			d.Err = a.Manifest.UnmarshalBinary(m)
 		}
 	}
 
 	if err := d.End(); err != nil {
-		return answer{}, err
+		return forwardResponse{}, err
 	}
-	if again, err := appendAnswer(nil, a); err != nil || !bytes.Equal(again, data) {
-		return answer{}, errors.New("answer is not in canonical form")
+	if again, err := appendResponse(nil, a); err != nil || !bytes.Equal(again, data) {
+		return forwardResponse{}, errors.New("answer is not in canonical form")
 	}
 	return a, nil
 }

@@ -16,25 +16,26 @@ import (
 
 // fsm applies committed entries to the catalog. raft calls it from one goroutine.
 type fsm struct {
-	catalog *catalog.DB
-	stable  raft.StableStore // the key-value part of the log file
-	entries raft.LogStore    // the Raft log; may be nil in tests
-	guard   *diskGuard
-	log     *slog.Logger
-	metrics *metrics
-	ended   <-chan struct{} // closed once raft has been told to shut down; may be nil
-	// changed is called after each batch of entries is applied. Its argument is true if the set of
+	catalog  *catalog.DB
+	stable   raft.StableStore // the key-value part of the log file
+	entries  raft.LogStore    // the Raft log; may be nil in tests
+	guard    *diskGuard
+	log      *slog.Logger
+	metrics  *metrics
+	shutdown <-chan struct{} // closed once raft has been told to shut down; may be nil
+	// onChange is called after each batch of entries is applied. Its argument is true if the set of
 	// registered nodes may have changed.
-	changed func(peers bool)
-	// forked is called when a checksum database fork may have been committed.
-	forked func()
-	// listed is called with the module path whenever a version list changes. See
+	onChange func(peersChanged bool)
+	// onFork is called when a checksum database fork may have been committed.
+	onFork func()
+	// onListing is called with the module path whenever a version list changes. See
 	// [Config.OnListing].
-	listed func(string)
-	// stopped is the error that ended the applying of entries, if any. Only raft's state machine
-	// goroutine accesses it.
-	stopped error
-	done    atomic.Uint64 // index of the last entry that was applied in this process
+	onListing func(string)
+
+	// applyErr is the first error from applying an entry. Once it is set, no more entries are
+	// applied. Only raft's state machine goroutine accesses it.
+	applyErr    error
+	lastApplied atomic.Uint64 // index of the last entry that was applied in this process
 }
 
 var _ raft.BatchingFSM = (*fsm)(nil)
@@ -47,71 +48,72 @@ func (f *fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 // result per command, nil if the entry was already applied, or the error that stopped this node.
 //
 // An unparsable entry or a disk fault stops the node's writes. No entry is ever skipped: the
-// catalog keeps its index, and a restart continues there. On a full disk ApplyBatch waits,
-// because raft delivers each entry only once.
+// catalog's applied index does not advance, so the entry is tried again after a restart. On a full
+// disk ApplyBatch waits for space instead of failing, because raft would not deliver the entries
+// again.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	for begin := 0; begin < len(logs); {
-		end := begin + partLength(logs[begin:])
-		f.applyPart(logs[begin:end], out[begin:end])
+		end := begin + chunkLength(logs[begin:])
+		f.applyChunk(logs[begin:end], out[begin:end])
 		begin = end
 	}
 	return out
 }
 
-// partLength returns how many leading entries fit into one transaction, but at least one.
-func partLength(logs []*raft.Log) int {
+// chunkLength returns how many leading entries fit into one transaction, but at least one.
+func chunkLength(logs []*raft.Log) int {
 	size := 0
 	for i, l := range logs {
 		size += len(l.Data)
-		if i > 0 && size > maxApplying {
+		if i > 0 && size > maxApplyBytes {
 			return i
 		}
 	}
 	return len(logs)
 }
 
-// applyPart applies logs in one transaction, and stores their responses in out.
-func (f *fsm) applyPart(logs []*raft.Log, out []any) {
+// applyChunk applies logs in one transaction, and stores their responses in out.
+func (f *fsm) applyChunk(logs []*raft.Log, out []any) {
 	fault.Point(fault.ApplyBegin)
 
-	err := f.stopped
-	if err == nil {
-		err = f.guard.writeRetrying("write the catalog", f.ended, func() error {
+	if f.applyErr == nil {
+		f.applyErr = f.guard.writeRetrying("write the catalog", f.shutdown, func() error {
 			clear(out)
 			return f.catalog.Apply(logs, out)
 		})
-		f.stopped = err
 	}
-	if err != nil {
+	if f.applyErr != nil {
 		for i := range out {
-			out[i] = err
+			out[i] = f.applyErr
 		}
 		return
 	}
 	fault.Point(fault.ApplyDone)
-	f.done.Store(logs[len(logs)-1].Index)
+	f.lastApplied.Store(logs[len(logs)-1].Index)
 
-	peers := false
+	peersChanged := false
 	for _, results := range out {
-		peers = f.report(results) || peers
+		if f.handleResults(results) {
+			peersChanged = true
+		}
 	}
-	f.changed(peers)
+	f.onChange(peersChanged)
 }
 
-// report handles the results of one applied entry: it updates the metrics, invokes the callbacks
-// and logs rejected commands. It reports whether the table of registered nodes changed.
-func (f *fsm) report(response any) (peers bool) {
+// handleResults handles the results of one applied entry: it updates the metrics, invokes the
+// callbacks and logs rejected commands. It reports whether the table of registered nodes changed.
+func (f *fsm) handleResults(response any) (peersChanged bool) {
 	results, _ := response.([]catalog.Result)
 	for _, r := range results {
-		f.metrics.applied(r.Err)
-		peers = peers || r.Peers
+		f.metrics.countCommand(r.Err)
+		peersChanged = peersChanged || r.Peers
 
 		if r.Forked {
-			f.forked()
+			f.onFork()
 		}
 		if r.Listed != "" {
-			f.listed(r.Listed)
+			f.onListing(r.Listed)
 		}
 
 		switch {
@@ -122,7 +124,7 @@ func (f *fsm) report(response any) (peers bool) {
 			f.log.Error("a committed command failed its checks and has no effect", "err", r.Err)
 		}
 	}
-	return peers
+	return peersChanged
 }
 
 // Snapshot returns immediately. The catalog file itself serves as the snapshot, so there is nothing
@@ -140,7 +142,7 @@ type liveSnapshot struct{}
 // Persist writes no data. It only tells the sink that the snapshot was taken by this node, rather
 // than received from the leader.
 func (liveSnapshot) Persist(k raft.SnapshotSink) error {
-	k.(*sink).local = true
+	k.(*snapshotSink).local = true
 	return nil
 }
 
@@ -148,14 +150,8 @@ func (liveSnapshot) Release() {}
 
 // Restore replaces the catalog with a snapshot received from the leader.
 func (f *fsm) Restore(r io.ReadCloser) error {
-	for {
-		w, ok := r.(raft.ReadCloserWrapper)
-		if !ok {
-			break
-		}
-		r = w.WrappedReadCloser()
-	}
-	in, ok := r.(*installed)
+	r = unwrapReader(r)
+	snapshot, ok := r.(*receivedSnapshot)
 	if !ok {
 		return fmt.Errorf("restore from a %T, which is not an installed snapshot", r)
 	}
@@ -165,34 +161,56 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	}
 	// Record the snapshot's index before replacing the catalog. Otherwise, after a crash, the
 	// startup check would find the catalog ahead of the log and refuse to start.
-	if err := f.stable.SetUint64(keyInstalled, in.meta.Index); err != nil {
+	if err := f.stable.SetUint64(keyInstalled, snapshot.meta.Index); err != nil {
 		return err
 	}
 	fault.Point(fault.SnapshotMarked)
 
 	var applied uint64
-	if err := f.catalog.View(func(s catalog.Tx) error { applied, _ = s.Applied(); return nil }); err != nil {
-		applied = f.done.Load() // the old catalog may be damaged, which must not prevent its replacement
+	err := f.catalog.View(func(s catalog.Tx) error {
+		applied, _ = s.Applied()
+		return nil
+	})
+	if err != nil {
+		applied = f.lastApplied.Load() // the old catalog may be damaged, which must not prevent its replacement
 	}
-	const what = "replace the catalog by a snapshot"
-	if err := f.guard.writeRetrying(what, f.ended, func() error { return f.catalog.Replace(in.path) }); err != nil {
+
+	replace := func() error { return f.catalog.Replace(snapshot.path) }
+	if err := f.guard.writeRetrying("replace the catalog by a snapshot", f.shutdown, replace); err != nil {
 		return err
 	}
-	f.done.Store(in.meta.Index)
+	f.lastApplied.Store(snapshot.meta.Index)
 	fault.Point(fault.SnapshotRestored)
 
 	if f.entries != nil {
 		// The catalog has already been replaced, so Restore must report success to raft. A failure
 		// here is only logged.
-		if err := alignLog(f.entries, applied, in.meta); err != nil {
+		if err := alignLog(f.entries, applied, snapshot.meta); err != nil {
 			f.log.Warn("remove entries that the snapshot supersedes", "err", err)
 		}
 	}
 
 	f.log.Info("catalog replaced by the leader's snapshot",
-		"index", in.meta.Index, "term", in.meta.Term, "checked", in.took)
-	f.forked()
-	f.listed("")
-	f.changed(true)
+		"index", snapshot.meta.Index, "term", snapshot.meta.Term, "checked", snapshot.verifyTime)
+
+	// Anything in the catalog may have changed, so invoke every callback.
+	const (
+		allModules   = ""
+		peersChanged = true
+	)
+	f.onFork()
+	f.onListing(allModules)
+	f.onChange(peersChanged)
 	return nil
+}
+
+// unwrapReader removes the wrappers that raft puts around the reader of a snapshot.
+func unwrapReader(r io.ReadCloser) io.ReadCloser {
+	for {
+		wrapper, ok := r.(raft.ReadCloserWrapper)
+		if !ok {
+			return r
+		}
+		r = wrapper.WrappedReadCloser()
+	}
 }

@@ -80,7 +80,7 @@ func TestCloseAnswersAll(t *testing.T) {
 	open := func() int {
 		n.core.futures.mu.Lock()
 		defer n.core.futures.mu.Unlock()
-		return n.core.futures.open
+		return n.core.futures.pending
 	}
 	waitFor(t, "barriers", func() bool { return open() == 21 })
 	closed := make(chan error)
@@ -88,7 +88,7 @@ func TestCloseAnswersAll(t *testing.T) {
 	waitFor(t, "the end", func() bool {
 		n.core.futures.mu.Lock()
 		defer n.core.futures.mu.Unlock()
-		return n.core.futures.ended || n.core.raft.State() == raft.Shutdown
+		return n.core.futures.draining || n.core.raft.State() == raft.Shutdown
 	})
 	close(goOn)
 	if err := <-closed; err != nil || open() != 0 {

@@ -18,10 +18,11 @@ import (
 
 // Handover moves the leadership to another voter.
 //
-// raft refuses writes during a transfer. A transfer to a silent voter leaves a request in the
-// queue of that voter's replication goroutine. A second transfer then waits for space in the
-// queue, and waits permanently if the goroutine ends first (hashicorp/raft#696). The node refuses
-// writes in all its later terms as leader.
+// raft refuses writes during a leadership transfer, and has a bug that can keep a transfer from
+// ever finishing (hashicorp/raft#696). A transfer to an unresponsive voter leaves a request in the
+// queue of that voter's replication goroutine. A second transfer then waits for space in the queue,
+// and waits forever if the goroutine exits first. From then on, raft refuses all writes whenever
+// this node is the leader.
 //
 // To avoid this, a transfer starts only after the voter has confirmed the last entry of the log.
 // Before a retry, the voter must confirm an entry that was appended after the previous attempt,
@@ -32,9 +33,9 @@ type Handover struct {
 	log  *slog.Logger
 	lock task.Semaphore // held during a handover
 
-	// triedTerm and triedIndex are the term and the last log index at the end of the previous
-	// transfer attempt. They are guarded by lock.
-	triedTerm, triedIndex uint64
+	// lastAttemptTerm and lastAttemptIndex are the term and the last log index at the end of the
+	// previous transfer attempt. They are guarded by lock.
+	lastAttemptTerm, lastAttemptIndex uint64
 
 	wonTerm atomic.Uint64 // the last term in which this node was the leader
 
@@ -63,43 +64,44 @@ func (h *Handover) Transfer(ctx context.Context, id string) error {
 }
 
 func (h *Handover) transfer(ctx context.Context, id raft.ServerID) error {
-	c := h.core
+	core := h.core
 	if !h.lock.Acquire(ctx) {
 		return ctx.Err()
 	}
 	defer h.lock.Release()
 
-	term := c.raft.CurrentTerm()
-	if term == h.triedTerm {
-		if err := h.appendAfter(ctx, h.triedIndex); err != nil {
+	term := core.raft.CurrentTerm()
+	if term == h.lastAttemptTerm {
+		if err := h.appendAfter(ctx, h.lastAttemptIndex); err != nil {
 			return err
 		}
 	}
 
-	to, err := h.successor(ctx, id)
+	to, err := h.findSuccessor(ctx, id)
 	if err != nil {
 		return err
 	}
-	err = c.wait(ctx, func() raft.Future { return c.raft.LeadershipTransferToServer(to.ID, to.Address) })
-	h.triedTerm, h.triedIndex = term, c.raft.LastIndex()
+	err = core.wait(ctx, func() raft.Future { return core.raft.LeadershipTransferToServer(to.ID, to.Address) })
+	h.lastAttemptTerm = term
+	h.lastAttemptIndex = core.raft.LastIndex()
 	return err
 }
 
 // appendAfter ensures that the log extends beyond index, appending a barrier entry if necessary. It
 // does not wait for the entry to be applied, because that would block on a full disk.
 func (h *Handover) appendAfter(ctx context.Context, index uint64) error {
-	c := h.core
-	if c.raft.LastIndex() > index {
+	core := h.core
+	if core.raft.LastIndex() > index {
 		return nil
 	}
 
-	_, applied := track(&c.futures, func() raft.Future { return c.raft.Barrier(c.timing.heartbeat()) })
-	for try := 0; c.raft.LastIndex() <= index; try++ {
+	_, applied := track(&core.futures, func() raft.Future { return core.raft.Barrier(core.timing.heartbeatTimeout()) })
+	for try := 0; core.raft.LastIndex() <= index; try++ {
 		select {
 		case err := <-applied:
 			return err
 		case <-time.After(backoff(try)):
-		case <-c.ended:
+		case <-core.shutdown:
 			return raft.ErrRaftShutdown
 		case <-ctx.Done():
 			return ctx.Err()
@@ -108,23 +110,27 @@ func (h *Handover) appendAfter(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// successor returns the first voter to confirm that it has this node's last log entry. If id is not
-// empty, only that voter is asked.
-func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server, error) {
-	c := h.core
-	voters := slices.DeleteFunc(c.otherServers(), func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter || id != "" && s.ID != id
+// anyVoter is passed instead of a node id if any voter may become the next leader.
+const anyVoter = ""
+
+// findSuccessor returns the first voter to confirm that it has this node's last log entry. It asks
+// only the voter with the given id, unless id is anyVoter.
+func (h *Handover) findSuccessor(ctx context.Context, id raft.ServerID) (raft.Server, error) {
+	core := h.core
+	voters := slices.DeleteFunc(core.otherServers(), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || (id != anyVoter && s.ID != id)
 	})
 	if len(voters) == 0 {
 		return raft.Server{}, errors.New("the leadership can only go to another voter")
 	}
-	silent := func(s raft.Server) bool { return !c.liveness.answers(string(s.ID)) }
-	if answering := slices.DeleteFunc(slices.Clone(voters), silent); len(answering) > 0 {
-		// Skip unresponsive voters. A request cannot be cancelled, so it would delay Close.
-		voters = answering
+	isUnresponsive := func(s raft.Server) bool { return !core.liveness.isResponsive(string(s.ID)) }
+	if responsive := slices.DeleteFunc(slices.Clone(voters), isUnresponsive); len(responsive) > 0 {
+		// Skip unresponsive voters. Requests cannot be canceled, so Node.Close would have to wait
+		// until the requests to those voters time out.
+		voters = responsive
 	}
 
-	probe, err := h.probe()
+	probe, err := h.newProbe()
 	if err != nil {
 		return raft.Server{}, err
 	}
@@ -137,26 +143,26 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	}
 	answers := make(chan answer, len(voters))
 	for _, s := range voters {
-		h.call(func() { answers <- answer{s, h.confirm(ctx, s, probe)} })
+		h.goCall(func() { answers <- answer{from: s, err: h.probeUntilAccepted(ctx, s, probe)} })
 	}
 
-	timeout := 2 * c.timing.heartbeat()
+	timeout := 2 * core.timing.heartbeatTimeout()
 	select {
 	case a := <-answers:
 		return a.from, a.err
 	case <-time.After(timeout):
 		return raft.Server{}, fmt.Errorf("entry %d was not confirmed within %v; check that the voter runs and keeps up",
 			probe.PrevLogEntry, timeout)
-	case <-c.ended:
+	case <-core.shutdown:
 		return raft.Server{}, raft.ErrRaftShutdown
 	case <-ctx.Done():
 		return raft.Server{}, ctx.Err()
 	}
 }
 
-// probe builds an empty AppendEntries request for testing whether a follower is up to date. The
+// newProbe builds an empty AppendEntries request for testing whether a follower is up to date. The
 // follower accepts it only if its log contains this node's last entry.
-func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
+func (h *Handover) newProbe() (*raft.AppendEntriesRequest, error) {
 	c := h.core
 	term, won := h.term()
 	var last raft.Log
@@ -168,12 +174,15 @@ func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 	}
 
 	return &raft.AppendEntriesRequest{
-		RPCHeader: c.rpcHeader(), Term: term, PrevLogEntry: last.Index, PrevLogTerm: last.Term,
+		RPCHeader:    c.rpcHeader(),
+		Term:         term,
+		PrevLogEntry: last.Index,
+		PrevLogTerm:  last.Term,
 	}, err
 }
 
-// term returns the current term, and whether this node won its election. The node may have
-// stepped down since.
+// term returns the current term, and whether this node was elected leader in that term. It records
+// a won election, so that later calls still report it after the node has stepped down.
 func (h *Handover) term() (term uint64, won bool) {
 	c := h.core
 	term = c.raft.CurrentTerm()
@@ -185,18 +194,20 @@ func (h *Handover) term() (term uint64, won bool) {
 	return term, term != 0 && h.wonTerm.Load() == term
 }
 
-// confirm resends the probe until the voter accepts it or ctx is done. It returns
+// probeUntilAccepted resends the probe until the voter accepts it or ctx is done. It returns
 // [raft.ErrNotLeader] if the voter is in a later term.
-func (h *Handover) confirm(ctx context.Context, s raft.Server, probe *raft.AppendEntriesRequest) error {
+func (h *Handover) probeUntilAccepted(ctx context.Context, s raft.Server, probe *raft.AppendEntriesRequest) error {
 	for try := 0; ; try++ {
 		var resp raft.AppendEntriesResponse
 		err := h.core.transport.AppendEntries(s.ID, s.Address, probe, &resp)
-		switch {
-		case err == nil && resp.Success:
+		if err == nil && resp.Success {
 			return nil
-		case err == nil && resp.Term > probe.Term:
+		}
+		if err == nil && resp.Term > probe.Term {
 			return raft.ErrNotLeader
-		case !artifact.Sleep(ctx, backoff(min(try, 1))):
+		}
+
+		if !artifact.Sleep(ctx, backoff(min(try, 1))) {
 			return ctx.Err()
 		}
 	}
@@ -205,7 +216,8 @@ func (h *Handover) confirm(ctx context.Context, s raft.Server, probe *raft.Appen
 // watch asks another voter to take over if a leadership transfer gets stuck and blocks writes. It
 // runs for as long as this node is the leader.
 func (h *Handover) watch(ctx context.Context) {
-	// Called for its side effect: it records that this node won the term, which stepDown checks.
+	// Record now that this node is the leader of the term. stepDown needs to know this after a disk
+	// fault, when raft may already have left the leader state.
 	h.term()
 
 	for {
@@ -214,44 +226,45 @@ func (h *Handover) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if !h.stuck(ctx) {
+		if !h.transferIsStuck(ctx) {
 			continue
 		}
 
 		h.log.Error("a transfer of the leadership does not end and blocks writes: another voter is asked to lead; " +
 			"restart this node if this repeats")
-		if err := h.callElection(ctx); err != nil && ctx.Err() == nil {
+		if err := h.requestElection(ctx); err != nil && ctx.Err() == nil {
 			h.log.Warn("the leadership is not handed over", "err", err)
 		}
 	}
 }
 
-// callElection asks a voter whose log is up to date to start an election immediately. Unlike a
+// requestElection asks a voter whose log is up to date to start an election immediately. Unlike a
 // leadership transfer, it works even if the local raft instance is blocked or has stepped down.
-func (h *Handover) callElection(ctx context.Context) error {
-	asked := make(chan error, 1)
+func (h *Handover) requestElection(ctx context.Context) error {
+	result := make(chan error, 1)
 	// Use a separate goroutine, because choosing a successor reads the log and the disk may hang.
-	h.call(func() {
-		to, err := h.successor(ctx, "")
+	h.goCall(func() {
+		to, err := h.findSuccessor(ctx, anyVoter)
 		if err == nil {
 			err = h.timeoutNow(to.ID, to.Address)
 		}
-		asked <- err
+		result <- err
 	})
 
 	select {
-	case err := <-asked:
+	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// stuck reports whether a leadership transfer blocks writes for the next three election timeouts. A
-// normal transfer finishes within two.
-func (h *Handover) stuck(ctx context.Context) bool {
+// transferIsStuck reports whether a leadership transfer is still blocking writes after three
+// election timeouts, and waits up to that long to find out. A normal transfer takes at most two
+// timeouts.
+func (h *Handover) transferIsStuck(ctx context.Context) bool {
 	for range 3 {
-		if !artifact.Sleep(ctx, h.core.timing.heartbeat()) {
+		if !artifact.Sleep(ctx, h.core.timing.heartbeatTimeout()) {
 			return false
 		}
 		if !errors.Is(h.core.barrier(ctx), raft.ErrLeadershipTransferInProgress) {
@@ -261,9 +274,9 @@ func (h *Handover) stuck(ctx context.Context) bool {
 	return true
 }
 
-// call runs f in a new goroutine, which [Handover.close] waits for. It does nothing once the
+// goCall runs f in a new goroutine, which [Handover.close] waits for. It does nothing once the
 // Handover is closed.
-func (h *Handover) call(f func()) {
+func (h *Handover) goCall(f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.closed {
@@ -281,7 +294,7 @@ func (h *Handover) close() {
 // timeoutNow tells a voter to start an election immediately. raft sends the same request as the
 // last step of a leadership transfer.
 func (h *Handover) timeoutNow(id raft.ServerID, addr raft.ServerAddress) error {
-	h.core.maybeDeposed.Store(new(time.Now())) // another node may become the leader at any moment
+	h.core.maybeDeposedAt.Store(new(time.Now())) // another node may become the leader at any moment
 	req := &raft.TimeoutNowRequest{RPCHeader: h.core.rpcHeader()}
 	return h.core.transport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{})
 }
@@ -303,8 +316,9 @@ func (h *Handover) StepAside(ctx context.Context, id string) error {
 	return nil
 }
 
-// beginHang keeps this node from leading while a write hangs. raft's heartbeats do not need the
-// disk, so the peers would otherwise follow a leader that commits nothing.
+// beginHang is called when a disk write hangs. It gives up the leadership and closes this node's
+// Raft connections. Otherwise raft would keep sending heartbeats, which need no disk access, and
+// the peers would never replace a leader that cannot commit anything.
 func (h *Handover) beginHang() {
 	h.log.Error("the disk hangs: this node cannot lead until it recovers; stored modules are served",
 		"err", h.core.guard.Paused())
@@ -314,17 +328,19 @@ func (h *Handover) beginHang() {
 	h.core.conns.pause()
 }
 
+// endHang allows Raft connections again after a hanging write has finished.
 func (h *Handover) endHang() {
-	h.core.maybeDeposed.Store(new(time.Now()))
+	h.core.maybeDeposedAt.Store(new(time.Now()))
 	h.core.conns.resume()
 	h.log.Info("the disk no longer hangs: writes resume")
 }
 
 // stepDown hands over the leadership after a disk fault, so that the cluster need not wait for an
 // election timeout. raft steps down by itself when a log write fails, but does not notify the
-// peers. stepDown gives up after one heartbeat timeout, when they start an election anyway.
+// peers. stepDown gives up after one heartbeat timeout, because by then the peers start an election
+// anyway.
 func (h *Handover) stepDown() {
-	ctx, cancel := context.WithTimeout(context.Background(), h.core.timing.heartbeat())
+	ctx, cancel := context.WithTimeout(context.Background(), h.core.timing.heartbeatTimeout())
 	defer cancel()
 	// Take the lock, because a concurrent handover could choose a different voter, and two
 	// candidates would split the vote.
@@ -333,13 +349,13 @@ func (h *Handover) stepDown() {
 	}
 	defer h.lock.Release()
 
-	if _, won := h.term(); !won || h.core.onlyVoter() {
+	if _, won := h.term(); !won || h.core.isOnlyVoter() {
 		return
 	}
 
-	// ErrNotLeader is harmless here. It means that another node is already the leader, and this
-	// node could not store the new term.
-	if err := h.callElection(ctx); err != nil && !errors.Is(err, raft.ErrNotLeader) {
+	// ErrNotLeader is harmless here, since it means that another node has already taken over. The
+	// check above can miss that if the disk fault kept this node from storing the new term.
+	if err := h.requestElection(ctx); err != nil && !errors.Is(err, raft.ErrNotLeader) {
 		h.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
 	}
 }

@@ -65,8 +65,8 @@ func TestRepeatedHandoverNeedsNewEntry(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c, _ := slowCluster(t)
 		lead, h := c.nodes[0], c.nodes[0].Handover
-		h.triedTerm, h.triedIndex = lead.core.raft.CurrentTerm(), lead.core.raft.LastIndex()
-		term, index := h.triedTerm, h.triedIndex
+		h.lastAttemptTerm, h.lastAttemptIndex = lead.core.raft.CurrentTerm(), lead.core.raft.LastIndex()
+		term, index := h.lastAttemptTerm, h.lastAttemptIndex
 		if err := lead.Handover.Transfer(t.Context(), c.nodes[1].ID()); err != nil {
 			t.Fatal(err)
 		}
@@ -115,14 +115,14 @@ func TestCallElectionOnce(t *testing.T) {
 		defer logs[0].delay.Store(0)
 		former.core.raft.Barrier(0)
 		synctest.Wait() // raft is in the slow write
-		if err := former.Handover.callElection(t.Context()); err != nil {
+		if err := former.Handover.requestElection(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		waitFor(t, "another leader", func() bool { return c.nodes[1].IsActiveLeader() || c.nodes[2].IsActiveLeader() })
 		if _, won := former.Handover.term(); !won {
 			t.Fatal("the former leader has learned of the election")
 		}
-		if err := former.Handover.callElection(t.Context()); !errors.Is(err, raft.ErrNotLeader) {
+		if err := former.Handover.requestElection(t.Context()); !errors.Is(err, raft.ErrNotLeader) {
 			t.Errorf("the second call: %v, want ErrNotLeader", err)
 		}
 	})

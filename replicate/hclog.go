@@ -16,53 +16,60 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raftLogger passes raft's messages to slog. Its warnings and infos describe normal elections and
-// snapshots, so they are logged one level lower. This package logs the events that matter to
-// operators.
+// raftLogger passes raft's log messages to slog. raft's warning and info messages describe routine
+// elections and snapshots, so they are logged one level lower. This package writes its own messages
+// for the events that matter to operators.
 //
 // raft retries failures many times a second and logs each one, so errors are rate limited.
 type raftLogger struct {
 	hclog.Logger // a null logger, which supplies the methods that raft does not call
 	log          *slog.Logger
-	repeats      *repeats
+	limiter      *messageLimiter
 }
 
 func newRaftLogger(l *slog.Logger) *raftLogger {
-	return &raftLogger{hclog.NewNullLogger(), l, &repeats{last: map[string]repeat{}}}
+	return &raftLogger{
+		Logger:  hclog.NewNullLogger(),
+		log:     l,
+		limiter: &messageLimiter{last: map[string]messageHistory{}},
+	}
 }
 
 func (r *raftLogger) With(args ...any) hclog.Logger {
-	return &raftLogger{r.Logger, r.log.With(args...), r.repeats}
+	return &raftLogger{Logger: r.Logger, log: r.log.With(args...), limiter: r.limiter}
 }
 
-// repeats counts the suppressed repetitions of each message.
-type repeats struct {
+// messageLimiter counts the suppressed repetitions of each message.
+type messageLimiter struct {
 	mu   sync.Mutex
-	last map[string]repeat // guarded by mu; stays small, as raft has only a few dozen messages
+	last map[string]messageHistory // guarded by mu; stays small, as raft has only a few dozen messages
 }
 
-type repeat struct {
-	logged time.Time
-	missed int
+type messageHistory struct {
+	lastLogged time.Time
+	suppressed int
 }
 
-// repeatAfter is the minimum interval between identical log messages.
-const repeatAfter = 10 * time.Second
+// repeatInterval is the minimum interval between identical log messages.
+const repeatInterval = 10 * time.Second
 
-// due reports whether to log msg now, and how many times it has been suppressed since it was last
+// allow reports whether to log msg now, and how many times it has been suppressed since it was last
 // logged.
-func (r *repeats) due(msg string) (missed int, ok bool) {
+func (r *messageLimiter) allow(msg string) (suppressed int, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	m := r.last[msg]
-	if time.Since(m.logged) < repeatAfter {
-		r.last[msg] = repeat{m.logged, m.missed + 1}
+	if time.Since(m.lastLogged) < repeatInterval {
+		r.last[msg] = messageHistory{lastLogged: m.lastLogged, suppressed: m.suppressed + 1}
 		return 0, false
 	}
-	r.last[msg] = repeat{logged: time.Now()}
-	return m.missed, true
+	r.last[msg] = messageHistory{lastLogged: time.Now()}
+	return m.suppressed, true
 }
+
+// levelTrace is the level of raft's debug and trace messages.
+const levelTrace = slog.LevelDebug - 4
 
 func slogLevel(l hclog.Level) slog.Level {
 	switch l {
@@ -73,7 +80,7 @@ func slogLevel(l hclog.Level) slog.Level {
 	case hclog.Info:
 		return slog.LevelDebug
 	}
-	return slog.LevelDebug - 4
+	return levelTrace
 }
 
 // levelOf is like slogLevel, but lowers the level of harmless messages. For example, a broken
@@ -118,7 +125,7 @@ func isStarting(err error) bool {
 	return errors.As(err, &refusal) && refusal.Starting()
 }
 
-// isDisconnect reports whether err says only that a connection has ended, or could not be opened.
+// isDisconnect reports whether err means that a connection was lost or could not be opened.
 func isDisconnect(err error) bool {
 	if decoding, ok := err.(interface{ Cause() error }); ok { // msgpack's errors have no Unwrap
 		err = decoding.Cause()
@@ -128,25 +135,27 @@ func isDisconnect(err error) bool {
 	}
 
 	_, isNet := errors.AsType[*net.OpError](err)
-	ends := []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, os.ErrDeadlineExceeded, context.DeadlineExceeded,
-		raft.ErrPipelineShutdown, raft.ErrTransportShutdown}
-	return isNet || slices.ContainsFunc(ends, func(end error) bool {
-		return errors.Is(err, end) || err.Error() == end.Error() // raft sends a peer's error as text
+	disconnectErrs := []error{
+		io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, os.ErrDeadlineExceeded, context.DeadlineExceeded,
+		raft.ErrPipelineShutdown, raft.ErrTransportShutdown,
+	}
+	return isNet || slices.ContainsFunc(disconnectErrs, func(target error) bool {
+		return errors.Is(err, target) || err.Error() == target.Error() // raft sends a peer's error as text
 	})
 }
 
 func (r *raftLogger) Log(l hclog.Level, msg string, args ...any) {
 	ctx := context.Background()
-	at := levelOf(l, msg, args)
-	if !r.log.Enabled(ctx, at) {
+	level := levelOf(l, msg, args)
+	if !r.log.Enabled(ctx, level) {
 		return
 	}
 
-	missed := 0
+	suppressed := 0
 	if l == hclog.Error {
-		var due bool
-		missed, due = r.repeats.due(at.String() + msg)
-		if !due {
+		var allowed bool
+		suppressed, allowed = r.limiter.allow(level.String() + msg)
+		if !allowed {
 			return
 		}
 	}
@@ -160,10 +169,10 @@ func (r *raftLogger) Log(l hclog.Level, msg string, args ...any) {
 		}
 		out = append(out, a)
 	}
-	if missed > 0 {
-		out = append(out, "missed", missed)
+	if suppressed > 0 {
+		out = append(out, "missed", suppressed)
 	}
-	r.log.Log(ctx, at, "raft: "+msg, out...)
+	r.log.Log(ctx, level, "raft: "+msg, out...)
 }
 
 func (r *raftLogger) Debug(msg string, args ...any) { r.Log(hclog.Debug, msg, args...) }

@@ -38,7 +38,7 @@ const longEnough = time.Minute
 type machine struct {
 	*fsm
 	tb    testing.TB
-	store *snapshots
+	store *snapshotStore
 	logs  []*raft.Log // all entries so far
 }
 
@@ -61,9 +61,9 @@ func (m *machine) open(path string) {
 		m.tb.Fatal(err)
 	}
 	l := newDiskGuard("", time.Minute)
-	m.store = newSnapshots(c, l)
+	m.store = newSnapshotStore(c, l)
 	m.fsm = &fsm{catalog: c, stable: raft.NewInmemStore(), guard: l, log: slog.New(slog.DiscardHandler),
-		metrics: newMetrics(), changed: func(bool) {}, forked: func() {}, listed: func(string) {}}
+		metrics: newMetrics(), onChange: func(bool) {}, onFork: func() {}, onListing: func(string) {}}
 }
 
 // apply makes one entry of the commands and applies it.

@@ -29,6 +29,10 @@ type identity struct {
 // ErrLocked is [catalog.ErrLocked]: another process has the data directory open.
 var ErrLocked = catalog.ErrLocked
 
+// identityFormat is the newest format of node.json that this release can read.
+const identityFormat = 1
+
+// Values of identity.State.
 const (
 	stateNew     = "new"
 	stateFounded = "founded"
@@ -41,8 +45,9 @@ const restoreAdvice = "restore node.json, raft and catalog.db together from one 
 	"or, if other nodes of its cluster are alive, make it a new node: " +
 	"run modmirror cluster reset --keep-blobs with the same --data-dir, and follow its instructions"
 
-// withAdvice adds advice for the operator to an error from opening an existing file. An operating
-// system error does not prove damage, so the advice must not be to discard data.
+// withAdvice adds advice for the operator to an error from opening an existing file. Most operating
+// system errors do not mean that the file is damaged, so for those it does not suggest a restore or
+// a reset, which would discard data.
 func withAdvice(err error) error {
 	var errno syscall.Errno
 	switch {
@@ -84,26 +89,28 @@ func Identify(dir string) (Identity, error) {
 	}
 
 	hadLog, err := exists(logPath(dir))
-	return Identity{id.Node, id.Cluster, id.State == stateNew && !hadLog}, err
+	fresh := id.State == stateNew && !hadLog
+	return Identity{Node: id.Node, Cluster: id.Cluster, Fresh: fresh}, err
 }
 
 // loadIdentity reads node.json. For a new node it creates the file first.
 func loadIdentity(dir string) (id identity, err error) {
-	if err := checkRestored(dir); err != nil {
+	if err := checkNotRestoring(dir); err != nil {
 		return id, err
 	}
 
 	path := identityPath(dir)
-	have, err := existing(dir, "node.json", logPath(""), catalog.Name)
+	files, err := existingFiles(dir, "node.json", logPath(""), catalog.Name)
 	if err != nil {
 		return id, err
 	}
-	if len(have) > 0 && have[0] != "node.json" {
-		return id, fmt.Errorf("there is no node.json, but there is %s: %s", filepath.Join(dir, have[0]), restoreAdvice)
+	if len(files) > 0 && files[0] != "node.json" {
+		return id, fmt.Errorf("there is no node.json, but there is %s: %s", filepath.Join(dir, files[0]), restoreAdvice)
 	}
 
-	err = disk.Create(path, identity{Node: rand.Text(), State: stateNew}.write)
-	if err != nil {
+	// disk.Create leaves an existing file unchanged.
+	newID := identity{Node: rand.Text(), State: stateNew}
+	if err := disk.Create(path, newID.write); err != nil {
 		return id, err
 	}
 	return readIdentity(path)
@@ -119,16 +126,16 @@ func (id identity) write(path string) error {
 
 func readIdentity(path string) (id identity, err error) {
 	b, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return id, withAdvice(err)
+	if errors.Is(err, fs.ErrNotExist) {
+		return id, err
 	}
 	if err != nil {
-		return id, err
+		return id, withAdvice(err)
 	}
 
 	err = json.Unmarshal(b, &id)
-	if err == nil && id.Format > 1 {
-		return identity{}, catalog.Newer(path+" has format", uint64(id.Format), 1)
+	if err == nil && id.Format > identityFormat {
+		return identity{}, catalog.Newer(path+" has format", uint64(id.Format), identityFormat)
 	}
 	valid := id.Format >= 0 && id.Node != "" && (id.State == stateNew || id.State == stateFounded)
 	if err != nil || !valid {

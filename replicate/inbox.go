@@ -10,9 +10,10 @@ import (
 
 // inbox passes the requests of other nodes to raft's main goroutine, one at a time.
 //
-// raft wants to handle heartbeats on the goroutines of their connections. That races with the
-// main goroutine: the term can fall, and a voter then acknowledges entries of a leader that it
-// has voted out (hashicorp/raft#695). So heartbeats go to the main goroutine too.
+// By default, raft handles each heartbeat on the goroutine of its connection, which races with the
+// main goroutine (hashicorp/raft#695). The race can reset the term to an older value, so that a
+// voter accepts entries from the old leader after voting for a new leader. The inbox avoids the
+// race by passing heartbeats to the main goroutine too.
 //
 // The main goroutine can spend seconds on one request from the leader: in an fsync, waiting for
 // Apply, or installing a snapshot. During that time the inbox answers heartbeats itself, so that
@@ -31,10 +32,10 @@ type inbox struct {
 	// raft is nil until raft has started. Until then, the inbox does not answer any heartbeats
 	// itself.
 	raft atomic.Pointer[raft.Raft]
-	// missed is the newest heartbeat that the inbox answered while raft was busy, and has yet to
-	// pass on to raft. Only the [inbox.run] goroutine accesses it.
-	missed *raft.AppendEntriesRequest
-	heard  atomic.Pointer[heartbeat] // the last heartbeat that the inbox answered itself
+	// undelivered is the newest heartbeat that the inbox answered while raft was busy, and has yet
+	// to pass on to raft. Only the [inbox.run] goroutine accesses it.
+	undelivered  *raft.AppendEntriesRequest
+	lastAnswered atomic.Pointer[heartbeat] // the last heartbeat that the inbox answered itself
 }
 
 // heartbeat is a leader's heartbeat request together with its arrival time.
@@ -45,7 +46,10 @@ type heartbeat struct {
 
 func newInbox(requests <-chan raft.RPC) *inbox {
 	in := &inbox{
-		requests: requests, heartbeats: make(chan raft.RPC), toRaft: make(chan raft.RPC), stopped: make(chan struct{}),
+		requests:   requests,
+		heartbeats: make(chan raft.RPC),
+		toRaft:     make(chan raft.RPC),
+		stopped:    make(chan struct{}),
 	}
 	in.start = sync.OnceFunc(func() { go in.run() })
 	in.stop = sync.OnceFunc(func() { close(in.stopped) })
@@ -65,9 +69,9 @@ func (in *inbox) receiveHeartbeat(rpc raft.RPC) {
 func (in *inbox) run() {
 	for {
 		var rpc raft.RPC
-		if in.missed != nil {
-			rpc = raft.RPC{Command: in.missed, RespChan: make(chan raft.RPCResponse, 1)}
-			in.missed = nil
+		if in.undelivered != nil {
+			rpc = raft.RPC{Command: in.undelivered, RespChan: make(chan raft.RPCResponse, 1)}
+			in.undelivered = nil
 		} else {
 			select {
 			case rpc = <-in.heartbeats:
@@ -88,12 +92,15 @@ func (in *inbox) deliver(rpc raft.RPC) {
 	var term uint64
 	switch req := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
-		heartbeats, term = in.heartbeats, req.Term
-		// raft commits up to the end of its own log, which may hold entries of a deposed leader.
-		// Only the entries that this request covers are known to match (Raft paper, figure 2).
+		heartbeats = in.heartbeats
+		term = req.Term
+		// The local log is known to match the leader's only up to the last entry of this request
+		// (Raft paper, figure 2). Later entries may come from a deposed leader. raft would commit
+		// those too, so cap the commit index.
 		req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
 	case *raft.InstallSnapshotRequest:
-		heartbeats, term = in.heartbeats, req.Term
+		heartbeats = in.heartbeats
+		term = req.Term
 	}
 
 	r := in.raft.Load()
@@ -114,20 +121,28 @@ func (in *inbox) deliver(rpc raft.RPC) {
 			rpc.RespChan <- resp
 			return
 		case beat := <-heartbeats:
-			req := beat.Command.(*raft.AppendEntriesRequest)
-			term = max(term, r.CurrentTerm())
-			if req.Term >= term {
-				term = req.Term
-				in.missed = req
-				in.heard.Store(&heartbeat{req, time.Now()})
-			}
-			beat.Respond(&raft.AppendEntriesResponse{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax},
-				Term:      term,
-				Success:   req.Term == term,
-			}, nil)
+			term = in.answerHeartbeat(beat, max(term, r.CurrentTerm()))
 		case <-in.stopped:
 			return
 		}
 	}
+}
+
+// answerHeartbeat responds to a heartbeat on behalf of raft. It rejects a heartbeat from before the
+// given term, which must be the highest that this node has seen. It returns the new highest term.
+func (in *inbox) answerHeartbeat(rpc raft.RPC, term uint64) uint64 {
+	req := rpc.Command.(*raft.AppendEntriesRequest)
+	accepted := req.Term >= term
+	if accepted {
+		term = req.Term
+		in.undelivered = req
+		in.lastAnswered.Store(&heartbeat{AppendEntriesRequest: req, at: time.Now()})
+	}
+
+	rpc.Respond(&raft.AppendEntriesResponse{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax},
+		Term:      term,
+		Success:   accepted,
+	}, nil)
+	return term
 }

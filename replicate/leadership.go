@@ -3,8 +3,6 @@ package replicate
 import (
 	"context"
 	"fmt"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -17,7 +15,7 @@ import (
 func (n *Node) Leader() (id string, changes int64, moved <-chan struct{}) {
 	c := n.core
 	// Subscribe before reading the leader, so that a change in between is not missed.
-	moved = c.liveness.moved.wait()
+	moved = c.liveness.leaderChanged.wait()
 	_, server := c.leader()
 	if string(server) == c.id && c.conns.paused() {
 		// raft still considers this node the leader, but its disk hangs and it has disconnected
@@ -31,7 +29,8 @@ func (n *Node) Leader() (id string, changes int64, moved <-chan struct{}) {
 // for a heartbeat timeout.
 func (n *Node) Leaderless() error {
 	c := n.core
-	if since := c.liveness.noteLeader(c.hasLeader()); since.IsZero() || time.Since(since) < c.timing.heartbeat() {
+	since := c.liveness.noteLeader(c.hasLeader())
+	if since.IsZero() || time.Since(since) < c.timing.heartbeatTimeout() {
 		return nil
 	}
 	return errLeaderless
@@ -39,19 +38,20 @@ func (n *Node) Leaderless() error {
 
 var errLeaderless = fmt.Errorf("no leader reaches this node: %w", artifact.ErrNoQuorum)
 
-// CutOff is like [Node.Leaderless], but returns nil while an election may still succeed. If it
-// returns an error, clients should stop waiting for entries to be committed.
+// CutOff returns an error if this node has lost its leader and cannot expect a new leader soon.
+// Unlike [Node.Leaderless], it returns nil while an election may still succeed. After an error,
+// clients should stop waiting for entries to be committed.
 func (n *Node) CutOff() error {
 	// raft needs up to three heartbeat timeouts to notice that the leader is gone. Fail sooner if
 	// the leader has been quiet for one timeout and too few voters answer status polls.
 	c := n.core
 	last := c.raft.LastContact()
-	quiet := !c.isLeader() && !last.IsZero() && time.Since(last) > c.timing.heartbeat()
-	if quiet && n.Proposer.majoritySilent() {
+	quiet := !c.isLeader() && !last.IsZero() && time.Since(last) > c.timing.heartbeatTimeout()
+	if quiet && n.Proposer.quorumUnreachable() {
 		return errLeaderless
 	}
 
-	if !n.Proposer.hopeless(time.Now()) {
+	if !n.Proposer.shouldStopWaiting(time.Now()) {
 		return nil
 	}
 	return n.Leaderless()
@@ -64,7 +64,8 @@ func (n *Node) LeaderLost() time.Time { return n.core.liveness.noteLeader(n.core
 func (n *Node) ElectionTime() time.Duration { return n.core.electionTime() }
 
 // IsActiveLeader reports whether this node is the leader and has applied all entries of earlier
-// terms. If so, its catalog is out of date by at most one [Node.Lease].
+// terms. If so, its catalog is current, unless another leader was elected within the last
+// [Node.Lease].
 func (n *Node) IsActiveLeader() bool {
 	c := n.core
 	if !c.activeLeader.Load() || !c.isLeader() || c.conns.paused() {
@@ -73,8 +74,8 @@ func (n *Node) IsActiveLeader() bool {
 
 	// Another node may have been elected while a disk write hung, or after this node asked for an
 	// election. raft can take a full leader lease to notice, so report false until then.
-	away := c.maybeDeposed.Load()
-	return away == nil || time.Since(*away) >= n.Lease()
+	deposedAt := c.maybeDeposedAt.Load()
+	return deposedAt == nil || time.Since(*deposedAt) >= n.Lease()
 }
 
 // Lease returns how long this node may remain leader without contact with a quorum. Another node
@@ -112,8 +113,8 @@ func (n *Node) lead(ctx context.Context) {
 // beginTerm applies all entries of earlier terms. It then commits the id of a new cluster and
 // the current address of this node.
 func (n *Node) beginTerm(ctx context.Context) error {
-	c := n.core
-	if err := c.barrier(ctx); err != nil {
+	core := n.core
+	if err := core.barrier(ctx); err != nil {
 		return err
 	}
 
@@ -122,16 +123,16 @@ func (n *Node) beginTerm(ctx context.Context) error {
 	}
 	// A single node raises the feature level right away, so that all features are available when
 	// Open returns.
-	if len(c.otherServers()) == 0 {
+	if len(core.otherServers()) == 0 {
 		if err := n.Levels.raise(ctx, n.Proposer); err != nil {
 			return err
 		}
 	}
 
-	addr := c.transport.LocalAddr()
-	for _, s := range c.servers() {
-		if string(s.ID) == c.id && s.Suffrage == raft.Voter && s.Address != addr {
-			return c.wait(ctx, func() raft.Future { return c.raft.AddVoter(s.ID, addr, anyConfig, 0) })
+	addr := core.transport.LocalAddr()
+	for _, s := range core.servers() {
+		if string(s.ID) == core.id && s.Suffrage == raft.Voter && s.Address != addr {
+			return core.wait(ctx, func() raft.Future { return core.raft.AddVoter(s.ID, addr, anyConfig, noTimeout) })
 		}
 	}
 	return nil
@@ -143,12 +144,12 @@ func (n *Node) manageCluster(ctx context.Context) {
 	tick := time.NewTicker(n.config.reconcileInterval)
 	defer tick.Stop()
 
-	votes := newReconciler(n.Membership, n.config)
+	members := newReconciler(n.Membership, n.config)
 	n.preference.beginTerm()
 	for {
 		err := n.Levels.raise(ctx, n.Proposer)
 		if err == nil {
-			err = votes.step(ctx)
+			err = members.step(ctx)
 		}
 		if err != nil && ctx.Err() == nil {
 			n.log.Warn("check the members of the cluster", "err", err)
@@ -164,77 +165,4 @@ func (n *Node) manageCluster(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// liveness collects raft's observations about the leader and the followers.
-type liveness struct {
-	// moved notifies waiters whenever the leader or this node's role may have changed.
-	moved   broadcast
-	changes atomic.Int64 // number of leader changes
-
-	mu         sync.Mutex // guards the fields below
-	leaderless time.Time  // when the leader was lost; zero while there is one
-	// failed maps each unresponsive follower to the time of its last failed heartbeat in the
-	// current term.
-	failed     map[string]time.Time
-	lastLeader string // id of the most recent leader; empty if none was seen yet
-}
-
-// silentFor is how long a follower counts as unresponsive after a failed heartbeat. The state
-// expires because raft reports a recovery only once, and that report may be lost. A follower that
-// is really down fails again within this time: dialing and sending take at most one rpcTimeout
-// each, and the pause between attempts is shorter than that.
-const silentFor = 3 * rpcTimeout
-
-// noteLeader records whether a leader is currently known. It returns the time since which there has
-// been no leader, or the zero time if there is one.
-func (l *liveness) noteLeader(known bool) time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if known {
-		l.leaderless = time.Time{}
-	} else if l.leaderless.IsZero() {
-		l.leaderless = time.Now()
-	}
-	return l.leaderless
-}
-
-func (l *liveness) countLeader(id raft.ServerID) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	if id == "" || string(id) == l.lastLeader {
-		return
-	}
-	if l.lastLeader != "" {
-		l.changes.Add(1)
-	}
-	l.lastLeader = string(id)
-}
-
-func (l *liveness) forgetHeartbeats() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.failed = nil
-}
-
-func (l *liveness) noteHeartbeat(id string, ok bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	if ok {
-		delete(l.failed, id)
-		return
-	}
-	if l.failed == nil {
-		l.failed = map[string]time.Time{}
-	}
-	l.failed[id] = time.Now()
-}
-
-func (l *liveness) answers(id string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	failed, ok := l.failed[id]
-	return !ok || time.Since(failed) > silentFor
 }

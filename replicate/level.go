@@ -24,8 +24,9 @@ type Level struct {
 	Rising bool `json:"-"`
 }
 
-// Levels tracks the cluster's feature level. The leader raises it when all nodes support a higher
-// one.
+// Levels tracks the cluster's feature level, which is the version of the rules for applying log
+// entries. The leader raises the level once all nodes support a higher one. Until then, commands
+// that need the higher level are refused, because older nodes could not apply them.
 type Levels struct {
 	catalog   *catalog.DB
 	log       *slog.Logger
@@ -77,52 +78,58 @@ func AwaitLevel(ctx context.Context, need int, level func(context.Context) (Leve
 
 // raise commits the highest level that all nodes support. Only the leader calls it.
 func (f *Levels) raise(ctx context.Context, p *Proposer) error {
-	to := int64(0)
+	target := int64(0)
 	err := f.catalog.View(func(s catalog.Tx) error {
-		for level := f.supported; level > s.Level() && to == 0; level-- {
+		for level := f.supported; level > s.Level(); level-- {
 			waits, err := s.LevelWaits(level, f.self)
 			if err != nil {
 				return err
 			}
 			if len(waits) == 0 {
-				to = int64(level)
+				target = int64(level)
+				break
 			}
 		}
 		return nil
 	})
-	if err != nil || to == 0 {
+	if err != nil || target == 0 {
 		return err
 	}
 
-	err = p.proposeAsLeader(ctx, catalog.LevelCommand{Level: to, By: f.self})
-	switch {
-	case err == nil:
-		f.log.Info("the feature level of the cluster is raised: all nodes support it", "featureLevel", to)
-	case errors.Is(err, artifact.ErrRefused):
-		// A node has registered since the check above. The next call checks again.
+	err = p.proposeAsLeader(ctx, catalog.LevelCommand{Level: target, By: f.self})
+	if errors.Is(err, artifact.ErrRefused) {
+		// A node that does not support the level has registered since the check above. The next
+		// call will take that node into account.
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	f.log.Info("the feature level of the cluster is raised: all nodes support it", "featureLevel", target)
+	return nil
 }
 
-// awaitAllowed is like [Levels.allowed], but waits if the feature level is about to be raised.
+// awaitAllowed is like [Levels.checkAllowed], but waits if the feature level is about to be raised.
 func (f *Levels) awaitAllowed(ctx context.Context, c catalog.Command) error {
-	if f.allowed(c) == nil {
+	if f.checkAllowed(c) == nil {
 		return nil
 	}
 	if _, err := AwaitLevel(ctx, catalog.NeededLevel(c), f.Level); err != nil {
 		return err
 	}
-	return f.allowed(c)
+	return f.checkAllowed(c)
 }
 
-// allowed returns an error if the command requires a higher feature level than the cluster's.
-func (f *Levels) allowed(c catalog.Command) error {
-	need, have := catalog.NeededLevel(c), 1
-	if need <= have {
+// checkAllowed returns an error if the command requires a higher feature level than the cluster's.
+func (f *Levels) checkAllowed(c catalog.Command) error {
+	const lowestLevel = 1
+	need := catalog.NeededLevel(c)
+	if need <= lowestLevel {
 		return nil
 	}
 
+	var have int
 	var waits []string
 	err := f.catalog.View(func(s catalog.Tx) (err error) {
 		have = s.Level()

@@ -4,93 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"runtime"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
-	"modmirror/replicate/catalog"
 )
-
-func logDir(dir string) string  { return filepath.Join(dir, "raft") }
-func logPath(dir string) string { return filepath.Join(logDir(dir), "raft.db") }
-
-// logOptions returns bbolt's options for the log. Unlike the catalog, the log does not persist its
-// freelist, because compaction frees many pages and each commit would rewrite the long list. bbolt
-// instead rebuilds the list on open by scanning the file, which is small enough for that.
-func logOptions() *bbolt.Options {
-	opt := *bbolt.DefaultOptions
-	opt.Timeout = catalog.LockWait
-	opt.NoFreelistSync = true
-	opt.FreelistType = bbolt.FreelistMapType
-	return &opt
-}
-
-// openLog opens an existing, intact log. It never creates one, because an empty log would forget
-// the node's term and vote.
-func openLog(path string) (store *sealedLog, err error) {
-	err = catalog.LookInto(path, *logOptions(), func(tx *bbolt.Tx) error {
-		if err := catalog.CheckPages(path); err != nil {
-			return fmt.Errorf("%s: %w", path, err)
-		}
-		for _, name := range []string{"logs", "conf"} {
-			if tx.Bucket([]byte(name)) == nil {
-				return fmt.Errorf("%s is not a raft log: it lacks the bucket %q", path, name)
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	return newLog(path, false)
-}
-
-// newLog opens the log at path without checks. Unless readOnly is set, it initializes an empty
-// file.
-func newLog(path string, readOnly bool) (*sealedLog, error) {
-	opt := logOptions()
-	opt.ReadOnly = readOnly
-	return newLogWith(path, opt)
-}
-
-func newLogWith(path string, opt *bbolt.Options) (*sealedLog, error) {
-	bolt, err := safely(func() (*raftboltdb.BoltStore, error) {
-		return raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: opt, NoSync: opt.NoSync})
-	})
-	if err != nil {
-		return nil, catalog.BoltError(path, err)
-	}
-	return &sealedLog{bolt}, nil
-}
-
-// createLog creates the log at path, unless it exists. If servers is not empty, it writes the first
-// entry of a new cluster. The file is renamed into place only afterwards, because raft cannot
-// recover from a log that has a term but lacks that entry.
-func createLog(path string, conf *raft.Config, trans raft.Transport, servers []raft.Server) error {
-	return disk.Create(path, func(tmp string) error {
-		opt := logOptions()
-		opt.NoSync = true // disk.Create fsyncs the file before renaming it into place
-		store, err := newLogWith(tmp, opt)
-		if err != nil {
-			return err
-		}
-
-		err = store.Set(keyNode, []byte(conf.LocalID))
-		if err == nil && len(servers) > 0 {
-			members := raft.Configuration{Servers: servers}
-			err = raft.BootstrapCluster(conf, store, store, raft.NewDiscardSnapshotStore(), trans, members)
-		}
-		return errors.Join(err, store.Close())
-	})
-}
 
 // logBackend is raft's storage, without snapshots.
 type logBackend interface {
@@ -98,16 +19,17 @@ type logBackend interface {
 	raft.StableStore
 }
 
-// logStore permanently stops writing at the first failure of its backend. raft alone would
-// continue: a leader would step down and might be reelected, and a follower would be wrong about
-// its last entry.
+// logStore wraps raft's storage, and permanently stops all writes after the first disk fault. raft
+// by itself would carry on after a failed write. A leader would step down but could be reelected,
+// and a follower could be mistaken about which entries are on its disk.
 //
-// A full disk is left to raft, because nothing was written. If this node is the only voter, it is
-// elected again and again, until there is space for the first entry of its term.
+// A full disk is not a fault, because the failed write has changed nothing. raft gets the error and
+// handles it as usual, so a leader steps down. If that leader is the only voter, it keeps being
+// reelected until there is space for the first entry of its term.
 type logStore struct {
 	logBackend
-	guard *diskGuard
-	ended <-chan struct{} // closed once raft has been told to shut down; may be nil
+	guard    *diskGuard
+	shutdown <-chan struct{} // closed once raft has been told to shut down; may be nil
 
 	running atomic.Bool // raft has started
 	// truncated is true if entries were deleted from the end of the log and none have been appended
@@ -120,7 +42,7 @@ type logStore struct {
 
 // GetLog reads an entry. A damaged entry stops the node's writes, because it can be neither applied
 // nor sent. raft would panic if it got the error, so GetLog exits the calling goroutine instead, as
-// SetUint64 does.
+// [logStore.setCurrentTerm] does.
 func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 	err := s.logBackend.GetLog(index, l)
 	if !errors.Is(err, artifact.ErrDamaged) {
@@ -135,13 +57,14 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 
 func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-const appending = "append to the raft log"
+// opAppend names the append operation in errors and in calls to the disk guard.
+const opAppend = "append to the raft log"
 
-// StoreLogs appends entries. A full disk is normally a temporary error, but right after a
-// truncation it is treated as a disk fault. If that append fails, raft believes that the follower
-// still has the deleted entries.
+// StoreLogs appends entries. A full disk is normally a temporary error, but it is treated as a disk
+// fault if entries have just been deleted from the end of the log. raft updates its cached last
+// index only after a successful append, so it would keep assuming that the deleted entries exist.
 func (s *logStore) StoreLogs(ls []*raft.Log) error {
-	err := s.guard.write(appending, func() error {
+	err := s.guard.write(opAppend, func() error {
 		if err := fault.Error(fault.LogStore); err != nil {
 			return err
 		}
@@ -152,12 +75,12 @@ func (s *logStore) StoreLogs(ls []*raft.Log) error {
 	case err == nil:
 		fault.Point(fault.LogStored)
 		s.truncated.Store(false)
-		s.guard.Resume(appending)
+		s.guard.Resume(opAppend)
 	case errors.Is(err, errFull) && s.truncated.Load():
 		s.guard.fail(fmt.Errorf("%w, after entries were deleted", err))
 		return s.guard.Failed()
 	case errors.Is(err, errFull):
-		s.guard.Pause(appending, err)
+		s.guard.Pause(opAppend, err)
 	}
 	return err
 }
@@ -187,10 +110,13 @@ func (s *logStore) Set(k, v []byte) error {
 		if err := fault.Error(fault.VoteStore); err != nil {
 			return err
 		}
-		if err := s.logBackend.Set(k, v); err != nil || !bytes.Equal(k, keyVoteFor) {
+		if err := s.logBackend.Set(k, v); err != nil {
 			return err
 		}
-		return s.logBackend.SetUint64(keyVoteTerm, s.voteTerm)
+		if bytes.Equal(k, keyVoteFor) {
+			return s.logBackend.SetUint64(keyVoteTerm, s.voteTerm)
+		}
+		return nil
 	})
 	if err == nil {
 		fault.Point(fault.VoteStored)
@@ -198,34 +124,37 @@ func (s *logStore) Set(k, v []byte) error {
 	return err
 }
 
-// SetUint64 implements raft.StableStore. raft panics if it cannot save its term, and the crashed
-// process could no longer serve reads. So SetUint64 waits for disk space instead of failing. After
-// a disk fault or at shutdown it exits the calling goroutine, which is raft's main one, and
-// superviseRaft stops the others.
-//
-// An unchanged term is not rewritten, so that the node can start on a full disk.
+// SetUint64 implements raft.StableStore.
 func (s *logStore) SetUint64(k []byte, v uint64) error {
-	if bytes.Equal(k, keyVoteTerm) {
+	switch {
+	case bytes.Equal(k, keyCurrentTerm):
+		return s.setCurrentTerm(v)
+	case bytes.Equal(k, keyVoteTerm):
 		// Do not write the vote's term yet. For crash safety, [logStore.Set] writes it after the
 		// candidate.
 		s.voteTerm = v
 		return s.guard.Failed()
 	}
+	return s.guard.write("write term or vote", func() error { return s.logBackend.SetUint64(k, v) })
+}
 
-	write := func() error { return s.logBackend.SetUint64(k, v) }
-	if !bytes.Equal(k, keyCurrentTerm) {
-		return s.guard.write("write term or vote", write)
-	}
-
-	if have, err := s.GetUint64(k); err == nil && have >= v {
+// setCurrentTerm saves raft's current term.
+//
+// raft panics if it cannot save its term, and a crashed process cannot serve reads. So once raft is
+// running, setCurrentTerm never returns an error. On a full disk it waits for space. After a disk
+// fault or at shutdown it exits the calling goroutine, which is raft's main goroutine.
+// [Node.superviseRaft] then stops the rest of raft.
+func (s *logStore) setCurrentTerm(term uint64) error {
+	// Do not rewrite an unchanged term, so that the node can start on a full disk.
+	if storedTerm, err := s.GetUint64(keyCurrentTerm); err == nil && storedTerm >= term {
 		return nil
 	}
+
+	write := func() error { return s.logBackend.SetUint64(keyCurrentTerm, term) }
 	if !s.running.Load() {
 		return s.guard.write("write term or vote", write)
 	}
-
-	err := s.guard.writeRetrying("write the term", s.ended, write)
-	if err != nil {
+	if err := s.guard.writeRetrying("write the term", s.shutdown, write); err != nil {
 		runtime.Goexit()
 	}
 	return nil

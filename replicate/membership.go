@@ -18,28 +18,30 @@ import (
 // Membership changes raft's configuration. Each method returns when its change is committed. On a
 // follower, and while another change is in progress, the error matches [artifact.ErrUnavailable].
 type Membership struct {
-	core     *raftCore
-	catalog  *catalog.DB
-	table    *NodeTable
-	proposer *Proposer
-	interval time.Duration  // how often to check whether the members have caught up
-	changing task.Semaphore // serializes changes, so that each is checked against the previous result
-	monitor  Monitor
-	complete func(id string) (seq int64, ok bool) // see Config.Complete; may be nil
+	core        *raftCore
+	catalog     *catalog.DB
+	table       *NodeTable
+	proposer    *Proposer
+	interval    time.Duration  // how often to check whether the members have caught up
+	changeLock  task.Semaphore // serializes changes, so that each is checked against the previous result
+	monitor     Monitor
+	completeSeq func(id string) (seq int64, ok bool) // see Config.Complete; may be nil
 }
 
-// Join adds a node as a nonvoter. An existing member keeps its vote and gets the new address. The
+// Join adds a node as a nonvoter. If the node is already a member, only its address is updated. The
 // error matches [catalog.ErrRemoved] if the node was removed before.
 func (m *Membership) Join(ctx context.Context, node Member) error {
 	what := "add member " + node.ID
-	if gone, err := m.isGone(node.ID); err != nil {
+	removed, err := m.isRemoved(node.ID)
+	if err != nil {
 		return wrap(what, err)
-	} else if gone {
+	}
+	if removed {
 		return wrap(what, catalog.ErrRemoved)
 	}
 
 	return m.change(ctx, what, func() raft.Future {
-		return m.core.raft.AddNonvoter(raft.ServerID(node.ID), raft.ServerAddress(node.Address), anyConfig, 0)
+		return m.core.raft.AddNonvoter(raft.ServerID(node.ID), raft.ServerAddress(node.Address), anyConfig, noTimeout)
 	})
 }
 
@@ -52,25 +54,30 @@ func (m *Membership) Promote(ctx context.Context, id string) error {
 	}
 	defer m.unlock()
 
-	at, p, all, err := m.find(ctx, id)
-	if err != nil || p.Voter {
+	configIndex, node, all, err := m.find(ctx, id)
+	if err != nil {
 		return wrap(what, err)
 	}
-	if err := all.quorum(id, true).check(what); err != nil {
+	if node.Voter {
+		return nil
+	}
+
+	if err := all.quorumWith(id).check(what); err != nil {
 		return err
 	}
 	if err := m.awaitComplete(ctx, what, []string{id}); err != nil {
 		return err
 	}
 
+	// Demote flags a node to prevent its automatic promotion. Clear that flag.
 	if err := m.proposer.commit(ctx, catalog.HoldCommand{ID: id, Held: false}); err != nil {
 		return wrap(what, err)
 	}
-	return wrap(what, m.setVoter(ctx, id, true, at))
+	return wrap(what, m.addVoter(ctx, id, configIndex))
 }
 
-// Demote makes a node a nonvoter until Promote is called. The error may be an [IncompleteError]
-// about a remaining voter, or a [QuorumError].
+// Demote makes a node a nonvoter until Promote is called. It fails with an [IncompleteError] if a
+// remaining voter lacks blobs, and with a [QuorumError] if too few of the remaining voters respond.
 func (m *Membership) Demote(ctx context.Context, id string) error {
 	what := "demote node " + id
 	if err := m.lock(ctx); err != nil {
@@ -78,28 +85,33 @@ func (m *Membership) Demote(ctx context.Context, id string) error {
 	}
 	defer m.unlock()
 
-	at, p, all, err := m.find(ctx, id)
+	configIndex, node, all, err := m.find(ctx, id)
 	if err != nil {
 		return wrap(what, err)
 	}
-	if p.Voter {
-		if err := m.canLeave(ctx, what, id, all); err != nil {
+	if node.Voter {
+		if err := m.checkCanLeave(ctx, what, id, all); err != nil {
 			return err
 		}
 	}
 
-	if err := m.proposer.commit(ctx, catalog.HoldCommand{ID: id, Held: true}); err != nil || !p.Voter {
+	// Flag the node in the catalog first, so that the leader does not promote it automatically.
+	if err := m.proposer.commit(ctx, catalog.HoldCommand{ID: id, Held: true}); err != nil {
 		return wrap(what, err)
 	}
-	return wrap(what, m.setVoter(ctx, id, false, at))
+	if !node.Voter {
+		return nil
+	}
+	return wrap(what, m.demoteVoter(ctx, id, configIndex))
 }
 
 // Remove removes a node permanently. Its name becomes free, and its id is never accepted again. A
-// repeated call succeeds. The error may be an [IncompleteError] about a remaining voter, or a
-// [QuorumError]. It matches [fs.ErrNotExist] if the node never existed.
+// repeated call succeeds. It fails with an [IncompleteError] if a remaining voter lacks blobs, and
+// with a [QuorumError] if too few of the remaining voters respond. The error matches
+// [fs.ErrNotExist] if the node never existed.
 //
-// The removal is committed to the catalog first. If the leader then dies, the next one completes
-// it.
+// The removal is committed to the catalog before raft's configuration is changed. If the leader
+// crashes in between, the next leader completes the removal.
 func (m *Membership) Remove(ctx context.Context, id string) error {
 	what := "remove node " + id
 	if err := m.lock(ctx); err != nil {
@@ -107,25 +119,33 @@ func (m *Membership) Remove(ctx context.Context, id string) error {
 	}
 	defer m.unlock()
 
-	at, p, all, err := m.find(ctx, id)
+	configIndex, node, all, err := m.find(ctx, id)
 	if errors.Is(err, fs.ErrNotExist) {
-		if gone, gerr := m.isGone(id); gerr != nil || gone {
-			return wrap(what, gerr)
+		alreadyRemoved, err := m.isRemoved(id)
+		if err != nil {
+			return wrap(what, err)
+		}
+		if alreadyRemoved {
+			return nil
 		}
 	}
 	if err != nil {
 		return wrap(what, err)
 	}
-	if p.Voter {
-		if err := m.canLeave(ctx, what, id, all); err != nil {
+	if node.Voter {
+		if err := m.checkCanLeave(ctx, what, id, all); err != nil {
 			return err
 		}
 	}
 
-	if err := m.proposer.commit(ctx, catalog.ForgetCommand{ID: id}); err != nil || !p.Member {
+	if err := m.proposer.commit(ctx, catalog.ForgetCommand{ID: id}); err != nil {
 		return wrap(what, err)
 	}
-	err = m.drop(ctx, id, at)
+	if !node.Member {
+		return nil
+	}
+
+	err = m.removeServer(ctx, id, configIndex)
 	if err != nil && !m.core.isMember(id) {
 		// The reconciler has removed the member concurrently. Wait until its change is applied.
 		err = m.flushLog(ctx)
@@ -134,21 +154,22 @@ func (m *Membership) Remove(ctx context.Context, id string) error {
 }
 
 func (m *Membership) lock(ctx context.Context) error {
-	if !m.changing.Acquire(ctx) {
+	if !m.changeLock.Acquire(ctx) {
 		return fmt.Errorf("another change is under way: %w: %w", ctx.Err(), artifact.ErrUnavailable)
 	}
 	return nil
 }
 
-func (m *Membership) tryLock() bool { return m.changing.TryAcquire() }
+func (m *Membership) tryLock() bool { return m.changeLock.TryAcquire() }
 
-func (m *Membership) unlock() { m.changing.Release() }
+func (m *Membership) unlock() { m.changeLock.Release() }
 
 // flushLog waits until all earlier entries are applied. It commits a command that has no effect
 // instead of using raft's barrier. A barrier does not advance the catalog's applied index, so code
 // that waited for the barrier's index would block until the next command.
 func (m *Membership) flushLog(ctx context.Context) error {
-	return m.proposer.commit(ctx, catalog.HoldCommand{ID: "nobody"})
+	noop := catalog.HoldCommand{ID: "nobody"} // no node has this id
+	return m.proposer.commit(ctx, noop)
 }
 
 // anyConfig is passed to raft as the expected configuration index to make a change unconditional.
@@ -165,14 +186,17 @@ func (m *Membership) configIndex(ctx context.Context) (index uint64, err error) 
 		return 0, err
 	}
 
-	err = m.catalog.View(func(s catalog.Tx) error { _, index = s.Members(); return nil })
+	err = m.catalog.View(func(s catalog.Tx) error {
+		_, index = s.Members()
+		return nil
+	})
 	return index, err
 }
 
 // find returns the current configuration's index, the state of the given node, and the states of
 // all nodes. The index is read first, so the states are at least as recent as that configuration.
-func (m *Membership) find(ctx context.Context, id string) (at uint64, p nodeState, all nodeStates, err error) {
-	if at, err = m.configIndex(ctx); err != nil {
+func (m *Membership) find(ctx context.Context, id string) (configIndex uint64, p nodeState, all nodeStates, err error) {
+	if configIndex, err = m.configIndex(ctx); err != nil {
 		return 0, nodeState{}, nil, err
 	}
 	if all, err = m.states(ctx); err != nil {
@@ -183,7 +207,7 @@ func (m *Membership) find(ctx context.Context, id string) (at uint64, p nodeStat
 	if p.ID == "" {
 		return 0, nodeState{}, nil, fmt.Errorf("there is no such node: %w", fs.ErrNotExist)
 	}
-	return at, p, all, nil
+	return configIndex, p, all, nil
 }
 
 // states returns all nodes as the leader sees them.
@@ -195,40 +219,44 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 
 	all := make(nodeStates, len(peers))
 	for i, p := range peers {
-		s := nodeState{Peer: p, unfit: !m.monitor.Fit(p.ID), holds: math.MaxInt64}
+		s := nodeState{Peer: p, unhealthy: !m.monitor.Fit(p.ID), completeSeq: math.MaxInt64}
 		known := true
-		if m.complete != nil {
-			s.holds, known = m.complete(p.ID)
+		if m.completeSeq != nil {
+			s.completeSeq, known = m.completeSeq(p.ID)
 			if !known {
-				s.holds = -1
+				s.completeSeq = unknownSeq
 			}
 		}
 
 		// A node counts as responsive only if both the status polls and raft's heartbeats say so.
-		// Heartbeats alone are not enough, because a new leader has sent only a few.
-		s.answers = p.ID == m.core.id || known && m.core.liveness.answers(p.ID)
+		// Heartbeats alone are not enough: just after an election, the first heartbeat to a dead
+		// node may not have timed out yet.
+		s.responsive = p.ID == m.core.id || (known && m.core.liveness.isResponsive(p.ID))
 		all[i] = s
 	}
 
 	err = m.catalog.View(func(s catalog.Tx) error {
 		for i, p := range all {
-			all[i].gone = s.Gone(p.ID)
+			all[i].removed = s.Gone(p.ID)
 		}
 		return nil
 	})
 	return all, err
 }
 
-func (m *Membership) isGone(id string) (gone bool, err error) {
-	err = m.catalog.View(func(s catalog.Tx) error { gone = s.Gone(id); return nil })
-	return gone, err
+func (m *Membership) isRemoved(id string) (removed bool, err error) {
+	err = m.catalog.View(func(s catalog.Tx) error {
+		removed = s.Gone(id)
+		return nil
+	})
+	return removed, err
 }
 
-// canLeave checks that the given voter can safely be demoted or removed. A quorum of the other
-// voters must be responding, and all of those must hold every blob. Unresponsive voters need not,
-// since two dead voters would otherwise block each other's removal.
-func (m *Membership) canLeave(ctx context.Context, what, id string, all nodeStates) error {
-	if err := all.quorum(id, false).check(what); err != nil {
+// checkCanLeave checks that the given voter can safely be demoted or removed. A quorum of the other
+// voters must be responding, and each responding voter must store every blob. Unresponsive voters
+// are not checked for blobs, since two dead voters would otherwise block each other's removal.
+func (m *Membership) checkCanLeave(ctx context.Context, what, id string, all nodeStates) error {
+	if err := all.quorumWithout(id).check(what); err != nil {
 		return err
 	}
 	if id == m.core.id {
@@ -240,11 +268,11 @@ func (m *Membership) canLeave(ctx context.Context, what, id string, all nodeStat
 		if !p.Voter || p.ID == id {
 			continue
 		}
-		if p.gone {
+		if p.removed {
 			return fmt.Errorf("%s: node %s is being removed and still votes; wait until it is out: %w",
 				what, p.ID, artifact.ErrUnavailable)
 		}
-		if p.answers {
+		if p.responsive {
 			rest = append(rest, p.ID)
 		}
 	}
@@ -255,24 +283,25 @@ func (m *Membership) canLeave(ctx context.Context, what, id string, all nodeStat
 // awaitComplete checks that the given nodes hold every committed blob. It retries a few times,
 // because even healthy nodes lag slightly.
 func (m *Membership) awaitComplete(ctx context.Context, what string, ids []string) error {
-	if m.complete == nil {
+	if m.completeSeq == nil {
 		return nil
 	}
 
+	const maxRetries = 5
 	want, _ := m.catalog.Root()
 	for try := 0; ; try++ {
-		var behind *IncompleteError
+		var incompleteErr *IncompleteError
 		for _, id := range ids {
-			if have, known := m.complete(id); !known || have < want {
-				behind = &IncompleteError{what, id, known, have, want}
+			if have, known := m.completeSeq(id); !known || have < want {
+				incompleteErr = &IncompleteError{What: what, Node: id, Known: known, Holds: have, Wants: want}
 			}
 		}
 
-		if behind == nil {
+		if incompleteErr == nil {
 			return nil
 		}
-		if try >= 5 || !behind.Known {
-			return behind
+		if try >= maxRetries || !incompleteErr.Known {
+			return incompleteErr
 		}
 		if !artifact.Sleep(ctx, m.interval) {
 			return ctx.Err()
@@ -280,22 +309,27 @@ func (m *Membership) awaitComplete(ctx context.Context, what string, ids []strin
 	}
 }
 
-// setVoter promotes or demotes a member. It fails if the configuration has changed since the given
-// index.
-func (m *Membership) setVoter(ctx context.Context, id string, voter bool, at uint64) error {
+// addVoter makes a member a voter. It fails if raft's configuration has changed since configIndex.
+func (m *Membership) addVoter(ctx context.Context, id string, configIndex uint64) error {
 	return m.change(ctx, "change the vote of "+id, func() raft.Future {
-		if voter {
-			return m.core.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(m.core.addresses.lookup(id)), at, 0)
-		}
-		return m.core.raft.DemoteVoter(raft.ServerID(id), at, 0)
+		addr := raft.ServerAddress(m.core.addresses.lookup(id))
+		return m.core.raft.AddVoter(raft.ServerID(id), addr, configIndex, noTimeout)
 	})
 }
 
-// drop deletes a member from raft's configuration. It fails if the configuration has changed since
-// the given index, unless that index is anyConfig.
-func (m *Membership) drop(ctx context.Context, id string, at uint64) error {
+// demoteVoter makes a member a nonvoter. It fails if raft's configuration has changed since
+// configIndex.
+func (m *Membership) demoteVoter(ctx context.Context, id string, configIndex uint64) error {
+	return m.change(ctx, "change the vote of "+id, func() raft.Future {
+		return m.core.raft.DemoteVoter(raft.ServerID(id), configIndex, noTimeout)
+	})
+}
+
+// removeServer deletes a member from raft's configuration. It fails if the configuration has
+// changed since the given index, unless that index is anyConfig.
+func (m *Membership) removeServer(ctx context.Context, id string, configIndex uint64) error {
 	return m.change(ctx, "remove member "+id, func() raft.Future {
-		return m.core.raft.RemoveServer(raft.ServerID(id), at, 0)
+		return m.core.raft.RemoveServer(raft.ServerID(id), configIndex, noTimeout)
 	})
 }
 
@@ -309,6 +343,7 @@ func (m *Membership) change(ctx context.Context, what string, f func() raft.Futu
 	return nil
 }
 
+// wrap prefixes err with a description of the operation. It returns nil if err is nil.
 func wrap(what string, err error) error {
 	if err == nil {
 		return nil

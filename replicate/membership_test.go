@@ -179,12 +179,12 @@ func TestRemovalRefused(t *testing.T) {
 			}
 			held.set(rest[1].ID(), everything)
 			c.host(c.indexOf(rest[1])).partition(true)
-			waitFor(t, "silence", func() bool { return !lead.core.liveness.answers(rest[1].ID()) })
+			waitFor(t, "silence", func() bool { return !lead.core.liveness.isResponsive(rest[1].ID()) })
 			all, err := lead.Membership.states(ctx)
-			if q := all.quorum("", false); err != nil || q != (Quorum{3, 2, 2}) {
+			if q := all.quorum(); err != nil || q != (Quorum{3, 2, 2}) {
 				t.Errorf("Quorum() = %+v, %v", q, err)
 			}
-			if q := all.quorum(rest[0].ID(), false); q != (Quorum{2, 2, 1}) {
+			if q := all.quorumWithout(rest[0].ID()); q != (Quorum{2, 2, 1}) {
 				t.Errorf("the quorum after a removal = %+v", q)
 			}
 			var quorum *QuorumError
@@ -192,7 +192,7 @@ func TestRemovalRefused(t *testing.T) {
 				t.Errorf("%s that leaves one of two: %v", what, err)
 			}
 			c.host(c.indexOf(rest[1])).partition(false)
-			waitFor(t, "answer", func() bool { return lead.core.liveness.answers(rest[1].ID()) })
+			waitFor(t, "answer", func() bool { return lead.core.liveness.isResponsive(rest[1].ID()) })
 		}
 		if got := c.voters(); len(got) != 3 {
 			t.Fatalf("voters are %v after refusals", got)
@@ -304,7 +304,7 @@ func TestRemoveOneOfTwo(t *testing.T) {
 		if _, err := lead.Proposer.propose(t.Context(), catalog.ForgetCommand{ID: id}); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "word of the removal", func() bool { gone, err := c.nodes[i].Membership.isGone(id); return gone && err == nil })
+		waitFor(t, "word of the removal", func() bool { gone, err := c.nodes[i].Membership.isRemoved(id); return gone && err == nil })
 		for i := range 2 {
 			if err := lead.SumDBs.TrustDatabase(t.Context(), replicatetest.NewDatabase(t, fmt.Sprintf("other%d.example.org", i)).Key); err != nil {
 				t.Errorf("a write that needs both votes: %v", err)
@@ -313,7 +313,7 @@ func TestRemoveOneOfTwo(t *testing.T) {
 		if len(refused) > 0 {
 			t.Errorf("OnRefused(%v) while its vote is needed", <-refused)
 		}
-		c.lead("take out", func(lead *Node) error { return lead.Membership.drop(t.Context(), id, 0) })
+		c.lead("take out", func(lead *Node) error { return lead.Membership.removeServer(t.Context(), id, 0) })
 		if err := <-refused; !errors.Is(err, catalog.ErrRemoved) {
 			t.Errorf("OnRefused(%v)", err)
 		}
@@ -330,7 +330,7 @@ func TestLeaderTakenOut(t *testing.T) {
 		c.config = func(i int, conf *Config) { conf.OnRefused = func(err error) { refused <- err } }
 		c.grow(3)
 		lead := c.leader()
-		lead.Membership.drop(t.Context(), lead.ID(), 0) // may be too late to be answered
+		lead.Membership.removeServer(t.Context(), lead.ID(), 0) // may be too late to be answered
 		if err := <-refused; !errors.Is(err, catalog.ErrRemoved) {
 			t.Errorf("OnRefused(%v)", err)
 		}
@@ -416,11 +416,11 @@ func TestChangeOfAnotherConfiguration(t *testing.T) {
 			t.Fatalf("configured() = %d, %v", at, err)
 		}
 		c.join(c.add(), false)
-		if err := lead.Membership.setVoter(t.Context(), c.nodes[3].ID(), true, at); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "configuration changed") {
+		if err := lead.Membership.addVoter(t.Context(), c.nodes[3].ID(), at); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "configuration changed") {
 			t.Errorf("a promotion judged by the configuration before: %v", err)
 		}
 		follower := c.nodes[c.follower()]
-		if err := lead.Membership.drop(t.Context(), follower.ID(), at); !errors.Is(err, artifact.ErrUnavailable) {
+		if err := lead.Membership.removeServer(t.Context(), follower.ID(), at); !errors.Is(err, artifact.ErrUnavailable) {
 			t.Errorf("a removal judged by the configuration before: %v", err)
 		}
 		if got := c.voters(); len(got) != 3 {
@@ -451,10 +451,10 @@ func TestRemovalsInTurn(t *testing.T) {
 		if err := lead.Membership.Remove(t.Context(), rest[1].ID()); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "is being removed") {
 			t.Errorf("Remove() while another node is being removed = %v", err)
 		}
-		if gone, err := lead.Membership.isGone(rest[1].ID()); gone || err != nil {
+		if gone, err := lead.Membership.isRemoved(rest[1].ID()); gone || err != nil {
 			t.Errorf("isGone() = %v, %v after a removal that was refused", gone, err)
 		}
-		lead.Membership.changing <- struct{}{} // another change is in progress
+		lead.Membership.changeLock <- struct{}{} // another change is in progress
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for what, f := range map[string]func(context.Context, string) error{"Remove": lead.Membership.Remove, "Demote": lead.Membership.Demote, "Promote": lead.Membership.Promote} {

@@ -30,9 +30,9 @@ func newMetrics() *metrics {
 	return m
 }
 
-func (m *metrics) applied(err error) { m.commands.WithLabelValues(outcome(err)).Inc() }
+func (m *metrics) countCommand(err error) { m.commands.WithLabelValues(resultLabel(err)).Inc() }
 
-func outcome(err error) string {
+func resultLabel(err error) string {
 	switch {
 	case err == nil:
 		return "applied"
@@ -46,7 +46,7 @@ func outcome(err error) string {
 	return "other"
 }
 
-func (m *metrics) proposed(commands, bytes int) {
+func (m *metrics) observeEntry(commands, bytes int) {
 	m.batchSize.Observe(float64(commands))
 	m.batchBytes.Observe(float64(bytes))
 }

@@ -22,6 +22,7 @@ import (
 type Node struct {
 	Catalog Reader
 
+	// Each of these components reads and commits one kind of replicated data.
 	Publisher Publisher
 	SumDBs    SumDBs
 	Tokens    Tokens
@@ -32,6 +33,7 @@ type Node struct {
 	Bucket    Bucket
 	Sites     Sites
 
+	// These components manage the Raft log and the members of the cluster.
 	Proposer     *Proposer
 	Progress     *Progress
 	Levels       *Levels
@@ -46,7 +48,7 @@ type Node struct {
 	dir        *dataDir
 	core       *raftCore
 	tuner      *tuner
-	preference *preference
+	preference *leaderPreference
 	metrics    *metrics
 
 	ready        chan struct{}         // closed when this node first becomes the active leader
@@ -60,115 +62,67 @@ type Node struct {
 // Open opens the node in c.Dir and starts raft. The error matches [ErrLocked] if another process
 // uses the directory.
 //
-// For the only voter of a cluster, Open returns when it leads and has applied its log, or when a
-// full disk prevents that. For any other node it returns at once: reads work, and writes work as
-// soon as there is a leader.
+// If the node is the only voter of its cluster, Open waits until the node is the leader and has
+// applied its log, unless a full disk prevents that. Otherwise Open does not wait for an election.
+// Reads work immediately, and writes work as soon as there is a leader.
 //
 // ctx applies only to Open, not to the running node. Time spent opening the files does not count
 // against its deadline, because the scan of a large log cannot be interrupted.
 func Open(ctx context.Context, c Config) (*Node, error) {
 	c.setDefaults()
-	restart := pauseDeadline(ctx)
+	resumeDeadline := pauseDeadline(ctx)
 	dir, err := lockDataDir(&c)
 	if err != nil {
 		return nil, fmt.Errorf("open node in %s: %w", c.Dir, catalog.Printable(err))
 	}
 
 	n := newNode(&c, dir)
-	err = n.openFiles()
-	if err == nil {
-		if c.OnCounted != nil && n.Registration.Counted() {
-			c.OnCounted(n.Registration.Self())
-		}
-		err = n.start()
-	}
-	if err == nil {
-		ctx, cancel := restart()
-		defer cancel()
-		err = n.awaitReady(ctx)
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open node in %s: %w", c.Dir, catalog.Printable(err)), n.Close())
+	if err := n.open(resumeDeadline); err != nil {
+		err = fmt.Errorf("open node in %s: %w", c.Dir, catalog.Printable(err))
+		return nil, errors.Join(err, n.Close())
 	}
 	return n, nil
 }
 
-// newNode constructs a node's components in dependency order.
-func newNode(c *Config, dir *dataDir) *Node {
-	db, log, id := dir.catalog, c.Log, dir.id.Node
-	guard := newDiskGuard(c.Dir, c.hungLimit)
-	guard.before = c.BeforeWrite
-	if c.Health != nil {
-		guard.Share(c.Health)
+// open opens the node's files, starts raft, and waits until the node is ready. It calls
+// resumeDeadline to get the context for the wait; see [pauseDeadline].
+func (n *Node) open(resumeDeadline func() (context.Context, context.CancelFunc)) error {
+	if err := n.openFiles(); err != nil {
+		return err
+	}
+	if n.config.OnCounted != nil && n.Registration.Counted() {
+		n.config.OnCounted(n.Registration.Self())
+	}
+	if err := n.start(); err != nil {
+		return err
 	}
 
-	boot := newBoot(c, dir.id)
-	refusal := &refusal{dir: dir, guard: guard, log: log, notify: c.OnRefused, done: make(chan struct{})}
-	core := newRaftCore(c, id, guard, refusal)
-	n := &Node{
-		Catalog: Reader{&db.Reader, db, &broadcast{}}, config: c, log: log, dir: dir, core: core,
-		tuner: &tuner{core: core, config: c}, metrics: newMetrics(), ready: make(chan struct{}),
-	}
-
-	n.Progress = &Progress{catalog: n.Catalog, core: core}
-	n.Levels = &Levels{catalog: db, log: log, self: id, supported: c.level}
-	n.Table = &NodeTable{catalog: db, core: core}
-	n.Roots = &Roots{catalog: db, core: core, log: log, reports: map[string][]report{}}
-	n.Handover = &Handover{core: core, log: log, lock: make(task.Semaphore, 1)}
-	guard.OnHang(n.Handover.beginHang, n.Handover.endHang)
-
-	n.Proposer = &Proposer{
-		core: core, catalog: db, progress: n.Progress, levels: n.Levels, name: boot.self.Name,
-		queue:     newProposalQueue(core, db, n.metrics, c.now),
-		databases: &databaseFilter{catalog: db, log: log, onForeign: c.OnForeignDatabase, warned: map[string]bool{}},
-		acks:      ackChecker{db, core, boot},
-		network:   c.Network, monitor: c.Monitor,
-	}
-
-	n.Registration = &Registration{
-		boot: boot, dir: dir, core: core, proposer: n.Proposer, progress: n.Progress, log: log,
-		enabled: c.Network != nil,
-	}
-	n.Membership = &Membership{
-		core: core, catalog: db, table: n.Table, proposer: n.Proposer, interval: c.reconcileInterval,
-		changing: make(task.Semaphore, 1), complete: c.Complete, monitor: c.Monitor,
-	}
-	n.preference = &preference{
-		members: n.Membership, handover: n.Handover, timing: core.timing, log: log,
-		priority: c.Priority, monitor: c.Monitor, stable: c.steady,
-	}
-
-	reader, p := n.Catalog, n.Proposer
-	n.SumDBs = SumDBs{reader, p}
-	n.Tokens = Tokens{reader, p}
-	n.Policies = Policies{db.Policies(), p}
-	n.Retention = Retention{db.Retention(), p}
-	n.Blocks = Blocks{db.Blocks(), p}
-	n.Own = Own{db.Own(), p}
-	n.Bucket = Bucket{reader, p}
-	n.Sites = Sites{db.Sites(), p}
-	n.Publisher = Publisher{reader, p, n.Registration, n.Retention, guard, log}
-	return n
+	ctx, cancel := resumeDeadline()
+	defer cancel()
+	return n.awaitReady(ctx)
 }
 
 // pauseDeadline records how much time ctx has left. The returned function creates a new context
 // with that timeout, so time spent in between does not count. Cancelling ctx also cancels the new
 // context.
 func pauseDeadline(ctx context.Context) func() (context.Context, context.CancelFunc) {
-	deadline, ok := ctx.Deadline()
-	left := time.Until(deadline)
+	deadline, hasDeadline := ctx.Deadline()
+	remaining := time.Until(deadline)
 	return func() (context.Context, context.CancelFunc) {
-		if !ok {
+		if !hasDeadline {
 			return ctx, func() {}
 		}
 
-		later, cancel := context.WithTimeout(context.WithoutCancel(ctx), left)
+		resumed, cancel := context.WithTimeout(context.WithoutCancel(ctx), remaining)
 		stop := context.AfterFunc(ctx, func() {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				cancel()
 			}
 		})
-		return later, func() { stop(); cancel() }
+		return resumed, func() {
+			stop()
+			cancel()
+		}
 	}
 }
 
@@ -183,10 +137,15 @@ func (n *Node) openFiles() error {
 		return err
 	}
 
-	if refused, err := n.core.refusal.load(); err != nil || !refused {
+	refused, err := n.core.refusal.load()
+	if err != nil {
 		return err
 	}
-	return n.core.isolate() // a refused node must not vote
+	if refused {
+		// The cluster rejected this node in an earlier run, so the node must not vote.
+		return n.core.isolate()
+	}
+	return nil
 }
 
 // start starts raft, and then the goroutines of the node.
@@ -198,7 +157,10 @@ func (n *Node) start() error {
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
-	n.background.Go(func() { <-n.core.closing; cancel() })
+	n.background.Go(func() {
+		<-n.core.closing
+		cancel()
+	})
 	n.observeRaft()
 	n.background.Go(func() { n.superviseRaft(leading) })
 	n.background.Go(n.followCatalog)
@@ -219,48 +181,62 @@ func (n *Node) start() error {
 		return err
 	}
 
-	if n.core.onlyVoter() && n.core.refusal.err() == nil {
+	if n.core.isOnlyVoter() && n.core.refusal.err() == nil {
 		return n.tuner.electNow()
 	}
 	return nil
 }
 
 // startRaft starts raft. The leading channel receives true when this node becomes the leader, and
-// false when it steps down.
-func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
-	c := n.core
-	c.store = n.dir.store
-	var backend logBackend = c.store
+// false when it steps down. The onFork function is called whenever evidence that a checksum
+// database has forked may have been committed.
+func (n *Node) startRaft(leading chan<- bool, onFork func()) (err error) {
+	core := n.core
+	core.store = n.dir.store
+	var backend logBackend = core.store
 	if n.config.wrapLog != nil {
 		backend = n.config.wrapLog(backend)
 	}
-	log := &logStore{logBackend: backend, guard: c.guard, ended: c.ended}
+	store := &logStore{logBackend: backend, guard: core.guard, shutdown: core.shutdown}
 
 	machine := &fsm{
-		catalog: n.dir.catalog, stable: log, guard: c.guard, log: n.log, metrics: n.metrics, ended: c.ended,
-		forked: forked, listed: n.config.OnListing, changed: n.catalogChanged,
+		catalog:   n.dir.catalog,
+		stable:    store,
+		guard:     core.guard,
+		log:       n.log,
+		metrics:   n.metrics,
+		shutdown:  core.shutdown,
+		onFork:    onFork,
+		onListing: n.config.OnListing,
+		onChange:  n.catalogChanged,
 	}
 	recent := &recentLog{
-		LogStore: log, limit: maxBacklog, committed: c.followerCommit, done: machine.done.Load,
-		applied: n.Catalog.applied, ended: c.ended,
+		LogStore:     store,
+		backlogLimit: maxBacklog,
+		commitIndex:  core.followerCommit,
+		lastApplied:  machine.lastApplied.Load,
+		applied:      n.Catalog.applied,
+		shutdown:     core.shutdown,
 	}
 	machine.entries = recent
 
-	conf := n.config.raftConfig(c.id)
+	conf := n.config.raftConfig(core.id)
 	conf.NotifyCh = leading
-	conf.HeartbeatTimeout, conf.ElectionTimeout = c.timing.heartbeat()+slack, c.timing.heartbeat()+slack
-	conf.LeaderLeaseTimeout = c.timing.lease
-	c.raft, err = safely(func() (*raft.Raft, error) { // raft panics if it cannot read an entry
-		return raft.NewRaft(conf, machine, recent, log, newSnapshots(n.dir.catalog, c.guard), c.transport)
+	conf.HeartbeatTimeout = core.timing.heartbeatTimeout() + timeoutPadding
+	conf.ElectionTimeout = conf.HeartbeatTimeout
+	conf.LeaderLeaseTimeout = core.timing.lease
+
+	core.raft, err = catchPanicValue(func() (*raft.Raft, error) { // raft panics if it cannot read an entry
+		return raft.NewRaft(conf, machine, recent, store, newSnapshotStore(n.dir.catalog, core.guard), core.transport)
 	})
 	if err != nil {
 		return err
 	}
 
-	log.running.Store(true)
-	c.started.Store(c.raft)
-	if t, ok := c.transport.(*netTransport); ok {
-		t.inbox.raft.Store(c.raft)
+	store.running.Store(true)
+	core.started.Store(core.raft)
+	if t, ok := core.transport.(*netTransport); ok {
+		t.inbox.raft.Store(core.raft)
 	}
 	return nil
 }
@@ -269,58 +245,59 @@ func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
 // Otherwise it returns immediately. It stops waiting if the disk cannot be written or the cluster
 // has rejected the node.
 func (n *Node) awaitReady(ctx context.Context) error {
-	c := n.core
-	if !c.onlyVoter() {
+	core := n.core
+	if !core.isOnlyVoter() {
 		return nil
 	}
 
-	writing := c.guard.Writing()
+	writing := core.guard.Writing()
 	select {
 	case <-n.ready:
 		return nil
 	case <-writing.Done():
-		if err := c.guard.Failed(); err != nil {
+		if err := core.guard.Failed(); err != nil {
 			return err
 		}
 		n.log.Warn("the disk is full or hangs: stored modules are served, new ones are not accepted for now",
 			"err", context.Cause(writing))
 		return nil
-	case <-c.refusal.done:
+	case <-core.refusal.done:
 		return nil
 	case <-ctx.Done():
 		if err := n.beginTermErr.Load(); err != nil {
 			return fmt.Errorf("wait to lead: %w: %v", ctx.Err(), *err)
 		}
 		return fmt.Errorf("wait to lead: %w: raft is a %s of term %d, its log ends at index %d",
-			ctx.Err(), roles[c.raft.State()], c.raft.CurrentTerm(), c.raft.LastIndex())
+			ctx.Err(), roleNames[core.raft.State()], core.raft.CurrentTerm(), core.raft.LastIndex())
 	}
 }
 
-// catalogChanged is called by the state machine. peers is true if the node table may have changed.
-func (n *Node) catalogChanged(peers bool) {
-	if peers {
+// catalogChanged wakes the goroutines that are waiting for a change to the catalog. The state
+// machine calls it after applying entries or a snapshot.
+func (n *Node) catalogChanged(peersChanged bool) {
+	if peersChanged {
 		n.Table.generation.Add(1)
 	}
 	n.Catalog.applied.wake()
 }
 
 // followCatalog reacts to catalog changes, for example by reloading the peers' addresses. It runs
-// in its own goroutine, so that it does not delay the applying of entries.
+// in its own goroutine, so that it does not slow down the state machine.
 func (n *Node) followCatalog() {
-	seen := uint64(math.MaxUint64) // value of the node table's change counter when last checked
+	lastGeneration := uint64(math.MaxUint64) // value of the node table's change counter when last checked
 	leaving := false
 	for {
 		next := n.Catalog.Wake()
-		n.Proposer.databases.warnOfForeign()
+		n.Proposer.databases.reportForeignKeys()
 
-		if generation := n.Table.generation.Load(); generation != seen {
-			seen = generation
+		if generation := n.Table.generation.Load(); generation != lastGeneration {
+			lastGeneration = generation
 			if err := n.core.addresses.load(n.dir.catalog); err != nil {
 				n.log.Error("read the node table", "err", err)
 			}
-			if removed := n.Registration.check(); removed != nil && !leaving {
+			if removedErr := n.Registration.check(); removedErr != nil && !leaving {
 				leaving = true
-				n.background.Go(func() { n.Registration.leave(removed) })
+				n.background.Go(func() { n.Registration.leave(removedErr) })
 			}
 		}
 
@@ -335,6 +312,7 @@ func (n *Node) followCatalog() {
 	}
 }
 
+// scrub scans the catalog file for damage. The catalog itself records any damage that is found.
 func (n *Node) scrub(ctx context.Context) {
 	begin := time.Now()
 	if err := n.dir.catalog.Scrub(ctx); err == nil && n.dir.catalog.Damaged() == nil {
@@ -355,10 +333,10 @@ func (n *Node) Wake() <-chan struct{} { return n.Catalog.Wake() }
 
 // RaftEnded returns a channel that is closed when raft shuts down, for example after a disk fault.
 // By then the node has tried to hand over its leadership.
-func (n *Node) RaftEnded() <-chan struct{} { return n.core.ended }
+func (n *Node) RaftEnded() <-chan struct{} { return n.core.shutdown }
 
-// closeWait bounds how long Close waits for a hanging disk.
-const closeWait = 30 * time.Second
+// closeTimeout bounds how long Close waits for a hanging disk.
+const closeTimeout = 30 * time.Second
 
 // Close stops raft and closes the files. Committed entries are already durable. If the disk
 // hangs, Close returns an error after 30 s.
@@ -370,7 +348,7 @@ func (n *Node) Close() error {
 		select {
 		case n.closeErr = <-done:
 			n.metrics.Unregister()
-		case <-time.After(closeWait):
+		case <-time.After(closeTimeout):
 			n.closeErr = errors.New("close node: the disk hangs")
 		}
 	})

@@ -37,7 +37,7 @@ func (t *NodeTable) ID() string { return t.core.id }
 // Members returns the latest configuration that this node has received.
 func (t *NodeTable) Members() (all []Member) {
 	for _, s := range t.core.servers() {
-		all = append(all, Member{string(s.ID), string(s.Address), s.Suffrage == raft.Voter})
+		all = append(all, Member{ID: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter})
 	}
 	return all
 }
@@ -57,8 +57,12 @@ func (t *NodeTable) Peers(ctx context.Context) ([]catalog.Peer, error) {
 			i = len(all)
 			all = append(all, catalog.Peer{ID: m.ID, Address: m.Address})
 		}
-		all[i].Member, all[i].Voter, all[i].Leader = true, m.Voter, raft.ServerID(m.ID) == leader
-		all[i].Address = t.core.addresses.override(m.ID, all[i].Address)
+
+		peer := &all[i]
+		peer.Member = true
+		peer.Voter = m.Voter
+		peer.Leader = raft.ServerID(m.ID) == leader
+		peer.Address = t.core.addresses.override(m.ID, peer.Address)
 	}
 	return all, nil
 }
@@ -74,7 +78,10 @@ func (t *NodeTable) rows(ctx context.Context) ([]catalog.Peer, error) {
 	}
 
 	c = &cachedRows{generation: generation}
-	err := t.catalog.Read(ctx, func(s catalog.Tx) (err error) { c.rows, err = s.Peers(); return err })
+	err := t.catalog.Read(ctx, func(s catalog.Tx) (err error) {
+		c.rows, err = s.Peers()
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -86,24 +93,24 @@ func (t *NodeTable) rows(ctx context.Context) ([]catalog.Peer, error) {
 // registered address until it registers a new one.
 func (t *NodeTable) Found(id, addr string) {
 	book := &t.core.addresses
-	book.found.Store(id, foundAddress{book.registered(id), addr})
+	book.discovered.Store(id, discoveredAddress{replaces: book.registered(id), addr: addr})
 }
 
 // addressBook maps node ids to addresses.
 //
-// A node that starts at a new address registers it through the leader. If most nodes move at
-// once, as restarted containers do, there is no leader, and the node table is outdated. Discovery
-// then reports the new addresses with [NodeTable.Found]. A wrong address is harmless, because
-// each connection verifies the id of the peer.
+// A node that starts at a new address registers it through the leader. If most nodes move at once,
+// as restarted containers do, they cannot reach each other to elect a leader, so none of them can
+// register. Discovery then reports the new addresses with [NodeTable.Found]. A wrong address is
+// harmless, because each connection verifies the id of the peer.
 type addressBook struct {
-	raft  *atomic.Pointer[raft.Raft]        // holds nil until raft has started
-	table atomic.Pointer[map[string]string] // copied from the node table
-	found sync.Map                          // maps a node id to its foundAddress
+	raft       *atomic.Pointer[raft.Raft]        // holds nil until raft has started
+	table      atomic.Pointer[map[string]string] // copied from the node table
+	discovered sync.Map                          // maps a node id to its discoveredAddress
 }
 
-// foundAddress records that a node was discovered at a new address. It applies only while the node
-// is still registered under the address that it replaces.
-type foundAddress struct{ replaces, addr string }
+// discoveredAddress records that a node was discovered at a new address. It applies only while the
+// node is still registered under the address that it replaces.
+type discoveredAddress struct{ replaces, addr string }
 
 // lookup returns the address of a node, or "" if it is unknown.
 func (b *addressBook) lookup(id string) string { return b.override(id, b.registered(id)) }
@@ -111,8 +118,8 @@ func (b *addressBook) lookup(id string) string { return b.override(id, b.registe
 // override returns the address that discovery has found for a node whose registered address is
 // addr. If there is none, it returns addr.
 func (b *addressBook) override(id, addr string) string {
-	if f, ok := b.found.Load(id); ok && f.(foundAddress).replaces == addr {
-		return f.(foundAddress).addr
+	if f, ok := b.discovered.Load(id); ok && f.(discoveredAddress).replaces == addr {
+		return f.(discoveredAddress).addr
 	}
 	return addr
 }

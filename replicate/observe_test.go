@@ -68,24 +68,24 @@ func TestRaftLogOfConnections(t *testing.T) {
 func TestPulseForgetsSilence(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		var p liveness
-		p.noteHeartbeat("a", false)
-		if p.answers("a") || !p.answers("b") {
+		p.heartbeatFailed("a")
+		if p.isResponsive("a") || !p.isResponsive("b") {
 			t.Error("who failed answers, or who did not does not")
 		}
 		for range 10 {
-			time.Sleep(silentFor)
-			if p.answers("a") {
+			time.Sleep(unresponsiveFor)
+			if p.isResponsive("a") {
 				t.Fatal("who fails again and again answers")
 			}
-			p.noteHeartbeat("a", false)
+			p.heartbeatFailed("a")
 		}
-		time.Sleep(silentFor + 1)
-		if !p.answers("a") {
+		time.Sleep(unresponsiveFor + 1)
+		if !p.isResponsive("a") {
 			t.Error("who has not failed for long is silent")
 		}
-		p.noteHeartbeat("a", false)
-		p.noteHeartbeat("a", true)
-		if !p.answers("a") {
+		p.heartbeatFailed("a")
+		p.heartbeatResumed("a")
+		if !p.isResponsive("a") {
 			t.Error("who succeeded is silent")
 		}
 	})
@@ -100,7 +100,7 @@ func TestRaftLogRepeats(t *testing.T) {
 			l.With("peer", "p").Error("failed to commit logs")
 		}
 		l.Error("another")
-		time.Sleep(repeatAfter) // simulated time
+		time.Sleep(repeatInterval) // simulated time
 		l.Error("failed to commit logs")
 		if got := b.String(); strings.Count(got, "\n") != 3 || !strings.Contains(got, "missed=99") {
 			t.Errorf("log is\n%s", got)

@@ -27,7 +27,7 @@ func stuck(t *testing.T, stall time.Duration) (from *netTransport, waits chan er
 		}
 	}()
 	from = newNetTransport(transport())
-	from.stall = stall
+	from.sendTimeout = stall
 	p, err := from.AppendEntriesPipeline("other", to.LocalAddr())
 	if err != nil {
 		t.Fatal(err)
@@ -74,12 +74,12 @@ func TestPipelinesEnd(t *testing.T) {
 		t.Fatalf("it does not wait: %v", err)
 	case <-time.After(50 * time.Millisecond): // gives the send time to block; it must end either way
 	}
-	from.end()
+	from.stop()
 	_ = ended(t, waits)
 	if _, err := from.AppendEntriesPipeline("other", from.LocalAddr()); !errors.Is(err, raft.ErrTransportShutdown) {
 		t.Error(err)
 	}
-	if n := len(from.open); n != 0 {
+	if n := len(from.pipelines); n != 0 {
 		t.Errorf("%d are open", n)
 	}
 }

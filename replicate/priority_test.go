@@ -99,7 +99,7 @@ func TestPriorityOfAFlappingZone(t *testing.T) {
 		{10 * time.Minute, 5 * time.Minute, 28},
 		{2 * time.Hour, time.Hour, 8},
 	} {
-		var p preference
+		var p leaderPreference
 		begin, tries := time.Now(), 0
 		inARow, worst := 0, 0 // handovers in this hour, and in the worst hour
 		lead := false
@@ -121,10 +121,10 @@ func TestPriorityOfAFlappingZone(t *testing.T) {
 			if up {
 				able = []string{"a"}
 			}
-			if p.since == nil {
+			if p.eligibleSince == nil {
 				p.beginTerm()
 			}
-			if len(p.steady(begin.Add(at), able, time.Minute)) > 0 && p.allowAttempt(begin.Add(at)) {
+			if len(p.trackEligible(begin.Add(at), able, time.Minute)) > 0 && p.allowAttempt(begin.Add(at)) {
 				tries++
 				inARow++
 				worst = max(worst, inARow)
@@ -143,12 +143,12 @@ func TestPreferred(t *testing.T) {
 	said := &priorities{of: map[string]int{"1": 1, "2": 2, "3": 3, "4": 4, "5": 5, "6": 6, "7": 7, "8": 2}}
 	var conf Config
 	said.configure(&conf)
-	p := &preference{priority: conf.Priority}
+	p := &leaderPreference{priority: conf.Priority}
 	var all nodeStates
 	for id := range said.of {
-		p := nodeState{Peer: catalog.Peer{ID: id, Member: true, Voter: id != "4"}, answers: id != "6", unfit: id == "7", holds: 9}
+		p := nodeState{Peer: catalog.Peer{ID: id, Member: true, Voter: id != "4"}, responsive: id != "6", unhealthy: id == "7", completeSeq: 9}
 		if id == "5" {
-			p.holds = 8
+			p.completeSeq = 8
 		}
 		all = append(all, p)
 	}

@@ -1,14 +1,10 @@
 package replicate
 
 import (
-	"context"
 	"fmt"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/base/disk"
 )
@@ -29,14 +25,14 @@ const wanFactor = 5
 // change. It changes to wan quickly, because short timeouts cause needless elections. It changes
 // back slowly, because long timeouts only delay a failover.
 const (
-	farFrom   = 30 * time.Millisecond // switch to wan if any voter's round trip exceeds this
-	nearUpTo  = 15 * time.Millisecond // switch to lan if no voter's round trip exceeds this
-	farAfter  = 5 * time.Second
-	nearAfter = time.Minute
+	wanThreshold   = 30 * time.Millisecond // switch to wan if any voter's round trip exceeds this
+	lanThreshold   = 15 * time.Millisecond // switch to lan if no voter's round trip exceeds this
+	wanSwitchDelay = 5 * time.Second       // how long round trips must stay long before switching to wan
+	lanSwitchDelay = time.Minute           // how long round trips must stay short before switching to lan
 )
 
-func profileOf(far bool) string {
-	if far {
+func profileOf(wan bool) string {
+	if wan {
 		return ProfileWAN
 	}
 	return ProfileLAN
@@ -44,7 +40,7 @@ func profileOf(far bool) string {
 
 // profileChooser decides between the lan and wan profiles for [ProfileAuto].
 type profileChooser struct {
-	far   bool
+	wan   bool
 	since time.Time // when the round trips began to favor the other profile; zero if they do not
 }
 
@@ -52,17 +48,20 @@ type profileChooser struct {
 // changed. A time of 0 means unknown and favors neither profile, so a node that is cut off keeps
 // the current one.
 func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed bool) {
-	anyFar, allNear := false, len(trips) > 0
+	anyFar := false
+	allNear := len(trips) > 0
 	for _, t := range trips {
-		anyFar = anyFar || t > farFrom
-		allNear = allNear && t > 0 && t <= nearUpTo
+		anyFar = anyFar || t > wanThreshold
+		allNear = allNear && t > 0 && t <= lanThreshold
 	}
 
-	wantsOther, after := anyFar, farAfter
-	if c.far {
-		wantsOther, after = allNear, nearAfter
+	shouldSwitch := anyFar
+	switchDelay := wanSwitchDelay
+	if c.wan {
+		shouldSwitch = allNear
+		switchDelay = lanSwitchDelay
 	}
-	if !wantsOther {
+	if !shouldSwitch {
 		c.since = time.Time{}
 		return false
 	}
@@ -70,11 +69,11 @@ func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed b
 	if c.since.IsZero() {
 		c.since = now
 	}
-	if now.Sub(c.since) < after {
+	if now.Sub(c.since) < switchDelay {
 		return false
 	}
 
-	c.far = !c.far
+	c.wan = !c.wan
 	c.since = time.Time{}
 	return true
 }
@@ -83,6 +82,8 @@ func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed b
 // it: {"format":1,"profile":"wan"}. The file is only an optimization, so it is ignored if it is
 // damaged or has a newer format.
 const profileFile = "profile.json"
+
+const profileFormat = 1
 
 type profileRecord struct {
 	Format  int    `json:"format"`
@@ -93,7 +94,7 @@ type profileRecord struct {
 func readProfile(dir string) (string, error) {
 	var r profileRecord
 	found, err := disk.ReadJSON(filepath.Join(dir, profileFile), &r)
-	valid := r.Format == 1 && (r.Profile == ProfileLAN || r.Profile == ProfileWAN)
+	valid := r.Format == profileFormat && (r.Profile == ProfileLAN || r.Profile == ProfileWAN)
 	if found && err == nil && !valid {
 		err = fmt.Errorf("format %d, profile %.20q", r.Format, r.Profile)
 	}
@@ -104,7 +105,7 @@ func readProfile(dir string) (string, error) {
 }
 
 func writeProfile(dir, profile string) error {
-	return disk.ReplaceJSON(filepath.Join(dir, profileFile), profileRecord{1, profile})
+	return disk.ReplaceJSON(filepath.Join(dir, profileFile), profileRecord{Format: profileFormat, Profile: profile})
 }
 
 // initialProfile returns the profile to start with. For ProfileAuto it returns the saved choice, or
@@ -121,7 +122,7 @@ func (c *Config) initialProfile() string {
 	if last != "" {
 		return last
 	}
-	return profileOf(c.FirstTrip > farFrom)
+	return profileOf(c.FirstTrip > wanThreshold)
 }
 
 func (c *Config) heartbeatOf(profile string) time.Duration {
@@ -131,13 +132,14 @@ func (c *Config) heartbeatOf(profile string) time.Duration {
 	return c.HeartbeatTimeout
 }
 
-// leaseOf returns the leader lease for a node that starts with the given profile. Normally it is
-// half the heartbeat timeout. raft sends heartbeats at intervals of 10% to 20% of that timeout.
+// leaseOf returns the leader lease for a node that starts with the given profile. The lease is how
+// long a leader may go without hearing from a quorum before it steps down. It is normally half the
+// heartbeat timeout. raft sends heartbeats at intervals of 10% to 20% of that timeout.
 //
-// The lease cannot change while raft runs (see [timing]). So if the node may later switch from lan
-// to wan, the lease is the whole heartbeat timeout, the most that raft allows. A leader then
-// tolerates round trips of half a second. If it is cut off, it still steps down by the time the
-// others elect a new leader.
+// The lease cannot change while raft is running (see [timing]). A node that may later switch from
+// lan to wan therefore gets the longest lease that raft allows, a whole heartbeat timeout. This is
+// long enough for round trips of half a second. It is also short enough that a disconnected leader
+// steps down by the time the other voters replace it.
 func (c *Config) leaseOf(profile string) time.Duration {
 	lease := c.heartbeatOf(profile)
 	if c.Profile == ProfileAuto && profile != ProfileWAN {
@@ -156,10 +158,11 @@ func (c *Config) leaseOf(profile string) time.Duration {
 //   - From wan to lan: the heartbeat timeout falls only to the lease, which is half its old value.
 //
 // Nodes may have different profiles, because raft is safe with any timing. A follower with a
-// shorter timeout cannot depose the leader either: nodes that hear the leader reject its pre-vote.
+// shorter timeout cannot depose a working leader either. It must win a pre-vote before it starts an
+// election, and nodes that are in contact with the leader reject pre-votes.
 type timing struct {
-	base  time.Duration // the heartbeat timeout under the lan profile
-	lease time.Duration // the leader lease, which is fixed at startup
+	lanTimeout time.Duration // the heartbeat timeout under the lan profile
+	lease      time.Duration // the leader lease, which is fixed at startup
 
 	timeout atomic.Int64 // the heartbeat timeout, as a time.Duration
 	wan     atomic.Bool
@@ -167,7 +170,7 @@ type timing struct {
 
 func newTiming(c *Config) *timing {
 	profile := c.initialProfile()
-	t := &timing{base: c.HeartbeatTimeout, lease: c.leaseOf(profile)}
+	t := &timing{lanTimeout: c.HeartbeatTimeout, lease: c.leaseOf(profile)}
 	t.wan.Store(profile == ProfileWAN)
 	t.timeout.Store(int64(c.heartbeatOf(profile)))
 	return t
@@ -175,134 +178,5 @@ func newTiming(c *Config) *timing {
 
 func (t *timing) profile() string { return profileOf(t.wan.Load()) }
 
-// heartbeat returns how long a follower waits for the leader before it starts an election.
-func (t *timing) heartbeat() time.Duration { return time.Duration(t.timeout.Load()) }
-
-// slack is added to raft's timeouts so that [tuner.electNow] can trigger an election by removing it
-// again.
-const slack = time.Millisecond
-
-// tuner changes raft's settings at run time.
-type tuner struct {
-	core   *raftCore
-	config *Config
-
-	mu    sync.Mutex // held while raft's settings are read, changed and written back
-	leads bool       // whether this node is the leader; guarded by mu
-}
-
-func (t *tuner) tune(change func(rc *raft.ReloadableConfig)) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.tuneLocked(change)
-}
-
-func (t *tuner) tuneLocked(change func(rc *raft.ReloadableConfig)) error {
-	rc := t.core.raft.ReloadableConfig()
-	before := rc
-	change(&rc)
-	if rc == before {
-		return nil
-	}
-	return t.core.raft.ReloadConfig(rc)
-}
-
-// electNow makes the only voter elect itself at once, instead of after one or two heartbeat
-// timeouts. It does so by shortening the timeouts slightly. That makes raft check its timer, find
-// that it has never heard from a leader, and become a candidate. Simply starting with very short
-// timeouts would require a short lease, which could not be raised when a second node joins.
-func (t *tuner) electNow() error {
-	return t.tune(func(rc *raft.ReloadableConfig) {
-		rc.HeartbeatTimeout, rc.ElectionTimeout = t.core.timing.heartbeat(), t.core.timing.heartbeat()
-	})
-}
-
-func (t *tuner) setLeads(leads bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.leads = leads
-	t.updateTimeouts()
-}
-
-func (t *tuner) setProfile(profile string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	timing := t.core.timing
-	timing.wan.Store(profile == ProfileWAN)
-	timing.timeout.Store(int64(max(t.config.heartbeatOf(profile), timing.lease)))
-	t.updateTimeouts()
-}
-
-// updateTimeouts passes the current timing to raft. The caller holds mu.
-func (t *tuner) updateTimeouts() {
-	if t.config.Profile != ProfileAuto {
-		// The timeouts of a fixed profile never change, and setting them again would undo electNow.
-		return
-	}
-
-	election := t.core.timing.heartbeat()
-	heartbeat := election
-	if lease := t.core.timing.lease; t.leads && lease < heartbeat/2 {
-		heartbeat = lease
-	}
-
-	err := t.tuneLocked(func(rc *raft.ReloadableConfig) {
-		rc.HeartbeatTimeout, rc.ElectionTimeout = heartbeat+slack, election+slack
-	})
-	if err != nil {
-		t.config.Log.Error("change raft's timeouts", "heartbeat", heartbeat+slack, "err", err)
-	}
-}
-
-// adapt reconsiders the profile once a second, based on the round-trip times to the other voters.
-// It returns when ctx is done.
-func (t *tuner) adapt(ctx context.Context) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-
-	c, timing := t.config, t.core.timing
-	chooser := profileChooser{far: timing.wan.Load()}
-	saved, err := readProfile(c.Dir)
-
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-
-		trips := t.trips()
-		changed := chooser.update(time.Now(), trips)
-		profile := profileOf(chooser.far)
-		if changed {
-			t.setProfile(profile)
-			c.Log.Info("the Raft profile changes, because the round trips to the other voters have changed",
-				"profile", profile, "trips", trips,
-				"heartbeat", timing.heartbeat(), "lease", timing.lease, "lease_of_next_start", c.leaseOf(profile))
-		}
-
-		unsaved := err != nil || saved != profile
-		if unsaved && len(trips) > 0 && t.core.guard.Failed() == nil {
-			if err = writeProfile(c.Dir, profile); err != nil {
-				c.Log.Debug("save the Raft profile", "err", err)
-			}
-			saved = profile
-		}
-	}
-}
-
-// trips returns the round-trip times to the other voters. It returns 0 for an unresponsive voter,
-// whose last responses may have been slow only because it was failing.
-func (t *tuner) trips() (all []time.Duration) {
-	for _, id := range t.core.voters() {
-		if id != t.core.id {
-			trip, ok := t.config.Monitor.Trip(id)
-			if !ok {
-				trip = 0
-			}
-			all = append(all, trip)
-		}
-	}
-	return all
-}
+// heartbeatTimeout returns how long a follower waits for the leader before it starts an election.
+func (t *timing) heartbeatTimeout() time.Duration { return time.Duration(t.timeout.Load()) }

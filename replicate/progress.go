@@ -21,7 +21,10 @@ type Reader struct {
 
 // Applied returns the index of the last log entry that was applied to the catalog.
 func (r Reader) Applied(ctx context.Context) (index uint64, err error) {
-	err = r.db.Read(ctx, func(s catalog.Tx) error { index, _ = s.Applied(); return nil })
+	err = r.db.Read(ctx, func(s catalog.Tx) error {
+		index, _ = s.Applied()
+		return nil
+	})
 	return index, err
 }
 
@@ -30,6 +33,11 @@ func (r Reader) Applied(ctx context.Context) (index uint64, err error) {
 func (r Reader) Wake() <-chan struct{} { return r.applied.wait() }
 
 // Progress reports how far the log is committed, and waits until this node has applied it.
+//
+// Besides commands and configuration changes, the log contains barriers and no-ops, which are empty
+// entries for raft's own use. raft does not pass them to the catalog, so the applied index can stay
+// below the commit index on a node that is up to date. For example, if entry 7 is a command and
+// entry 8 is a barrier, the commit index reaches 8 while the applied index stays at 7.
 type Progress struct {
 	catalog Reader
 	core    *raftCore
@@ -37,31 +45,31 @@ type Progress struct {
 
 // AwaitApplied waits until this node's catalog has the effects of all entries up to index.
 //
-// The index may belong to a barrier entry, which is never applied to the catalog. This happens if
-// it comes from a node that has just taken a snapshot, which advances that node's applied index to
-// the last entry of any type. This node's applied index would get there only with the next command,
-// which may never come. So AwaitApplied also returns if only barriers remain.
+// It also returns if the only remaining entries are barriers and no-ops (see [Progress]). This
+// matters when index is another node's applied index, because taking a snapshot advances that index
+// past such entries. This node would catch up only with the next command, which may never come.
 func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
-	waiting := fmt.Sprintf("entry %d is committed, but not applied on this node yet", index)
+	errText := fmt.Sprintf("entry %d is committed, but not applied on this node yet", index)
 	begin := time.Now()
 
-	return p.awaitCatalog(ctx, waiting, func(s catalog.Tx) (bool, error) {
-		have, _ := s.Applied()
-		if have >= index {
+	return p.awaitCatalog(ctx, errText, func(s catalog.Tx) (bool, error) {
+		applied, _ := s.Applied()
+		if applied >= index {
 			return true, nil
 		}
 
 		// The checks below read the log. Skip them at first, because most waits end within one
 		// heartbeat timeout.
-		if time.Since(begin) < p.core.timing.heartbeat() {
+		if time.Since(begin) < p.core.timing.heartbeatTimeout() {
 			return false, nil
 		}
 		if p.core.raft.CommitIndex() >= index {
-			return p.onlyBarriers(have, index), nil
+			return p.onlyBarriers(applied, index), nil
 		}
 
-		if time.Since(begin) > p.core.electionTime() && p.core.electionWait(time.Now()) <= 0 {
-			return false, fmt.Errorf("%s, and no leader reaches it: %w", waiting, artifact.ErrNoQuorum)
+		// Give up if this call has waited without a leader for longer than an election takes.
+		if time.Since(begin) > p.core.electionTime() && p.core.remainingElectionTime(time.Now()) <= 0 {
+			return false, fmt.Errorf("%s, and no leader reaches it: %w", errText, artifact.ErrNoQuorum)
 		}
 		return false, nil
 	})
@@ -71,37 +79,44 @@ func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 // applied index, or the commit index if only barriers lie between the two. Use it when comparing
 // with another node's applied index; [Progress.AwaitApplied] explains why.
 func (p *Progress) Covered(ctx context.Context) (uint64, error) {
-	have, err := p.catalog.Applied(ctx)
-	if commit := p.core.raft.CommitIndex(); err == nil && commit > have && p.onlyBarriers(have, commit) {
+	applied, err := p.catalog.Applied(ctx)
+	if err != nil {
+		return applied, err
+	}
+
+	if commit := p.core.raft.CommitIndex(); commit > applied && p.onlyBarriers(applied, commit) {
 		return commit, nil
 	}
-	return have, err
+	return applied, nil
 }
 
 // onlyBarriers reports whether all entries in the range (applied, commit] are barriers or no-ops,
 // which are never applied to the catalog. It returns false if a snapshot has just removed one of
 // them from the log.
 func (p *Progress) onlyBarriers(applied, commit uint64) bool {
-	last, err := p.lastForCatalog(applied, commit)
+	last, err := p.lastCatalogEntry(applied, commit)
 	return err == nil && last == applied
 }
 
-// awaitCatalog waits until the catalog satisfies the predicate ok. If the wait fails, the waiting
-// argument is used as the error message.
-func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s catalog.Tx) (bool, error)) error {
+// awaitCatalog waits until the catalog satisfies the predicate ok. If ctx is done, or the disk is
+// full or hanging, it returns an error that starts with errText.
+func (p *Progress) awaitCatalog(ctx context.Context, errText string, ok func(s catalog.Tx) (bool, error)) error {
 	for {
 		next := p.catalog.Wake()
 		writing := p.core.guard.Writing()
 
 		done := false
-		err := p.catalog.db.View(func(s catalog.Tx) (err error) { done, err = ok(s); return err })
+		err := p.catalog.db.View(func(s catalog.Tx) (err error) {
+			done, err = ok(s)
+			return err
+		})
 		if err != nil || done {
 			return err
 		}
 
 		select {
 		case <-next:
-		case <-time.After(p.core.timing.heartbeat()): // also poll, because a barrier does not trigger Wake
+		case <-time.After(p.core.timing.heartbeatTimeout()): // also poll, because a barrier does not trigger Wake
 		case <-p.core.closing:
 			return errClosed
 		case <-p.core.refusal.done:
@@ -110,9 +125,9 @@ func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s c
 			if err := p.core.guard.Failed(); err != nil {
 				return err
 			}
-			return fmt.Errorf("%s: %w", waiting, context.Cause(writing))
+			return fmt.Errorf("%s: %w", errText, context.Cause(writing))
 		case <-ctx.Done():
-			return fmt.Errorf("%s: %w: %w", waiting, ctx.Err(), artifact.ErrUnavailable)
+			return fmt.Errorf("%s: %w: %w", errText, ctx.Err(), artifact.ErrUnavailable)
 		}
 	}
 }
@@ -127,7 +142,7 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 
 	// Use a timeout, because in raft 1.7.3 VerifyLeader may never return if a voter is removed at
 	// the same moment.
-	ctx, cancel := context.WithTimeout(ctx, 3*p.core.timing.heartbeat())
+	ctx, cancel := context.WithTimeout(ctx, 3*p.core.timing.heartbeatTimeout())
 	defer cancel()
 	// A newly elected leader does not know the commit index until it has committed an entry of its
 	// own, which SettledIndex does.
@@ -144,12 +159,13 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return p.lastForCatalog(applied, commit)
+	return p.lastCatalogEntry(applied, commit)
 }
 
-// SettledIndex returns an index that covers every entry that was in any node's log before the
-// call and will ever be committed. CommittedIndex, in contrast, ignores entries in flight. On a
-// follower the error matches [artifact.ErrUnavailable].
+// SettledIndex is like [Progress.CommittedIndex], but also accounts for entries that are still
+// being replicated. Any command that was in a node's log before the call is either committed at or
+// below the returned index, or will never be committed. On a follower the error matches
+// [artifact.ErrUnavailable].
 //
 // It commits a barrier in the current term, and with it all earlier entries of this log (Raft
 // paper, section 5.4.2). An entry that exists only on an unreachable node will be overwritten
@@ -164,9 +180,9 @@ func (p *Progress) SettledIndex(ctx context.Context) (uint64, error) {
 	return p.catalog.Applied(ctx)
 }
 
-// lastForCatalog returns the index of the last entry in the range (applied, commit] that affects
+// lastCatalogEntry returns the index of the last entry in the range (applied, commit] that affects
 // the catalog, which barriers and no-ops do not. If there is none, it returns the applied index.
-func (p *Progress) lastForCatalog(applied, commit uint64) (uint64, error) {
+func (p *Progress) lastCatalogEntry(applied, commit uint64) (uint64, error) {
 	for i := commit; i > applied; i-- {
 		var entry raft.Log
 		if err := p.core.store.GetLog(i, &entry); err != nil {

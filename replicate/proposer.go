@@ -14,12 +14,13 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// errMoved means that the node that got a proposal is not the leader. The command may have been
-// committed, but every command is safe to repeat.
-var errMoved = fmt.Errorf("the leadership moved: %w", artifact.ErrUnavailable)
+// errLeaderChanged means that a proposal did not reach the leader, or that the leader changed while
+// handling it. The caller should retry. The command may already have been committed, but every
+// command is safe to repeat.
+var errLeaderChanged = fmt.Errorf("the leadership moved: %w", artifact.ErrUnavailable)
 
-// maxHops is the maximum number of redirects in one attempt to forward a proposal.
-const maxHops = 3
+// maxRedirects is the maximum number of redirects in one attempt to forward a proposal.
+const maxRedirects = 3
 
 // Proposer submits commands to the Raft log. On a follower it forwards them to the leader. On the
 // leader it checks and queues them.
@@ -49,9 +50,9 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 	if err != nil {
 		return catalog.Result{}, err
 	}
-	if len(cmd) > maxCommand {
+	if len(cmd) > maxCommandBytes {
 		return catalog.Result{}, fmt.Errorf("a command of %d bytes is too large for the log (%d): %w",
-			len(cmd), maxCommand, artifact.ErrRefused)
+			len(cmd), maxCommandBytes, artifact.ErrRefused)
 	}
 
 	// The leader checks the feature level too. But a leader that runs an older release could only
@@ -62,16 +63,16 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 
 	begin := time.Now()
 	for try := 0; ; try++ {
-		moved := p.core.liveness.moved.wait()
-		r, err := p.proposeOnce(ctx, c, request{acks, cmd})
-		if !errors.Is(err, errMoved) || p.network == nil {
+		leaderChanged := p.core.liveness.leaderChanged.wait()
+		r, err := p.proposeOnce(ctx, c, forwardRequest{acks: acks, cmd: cmd})
+		if !errors.Is(err, errLeaderChanged) || p.network == nil {
 			return r, err
 		}
 
-		hopeless := p.hopeless(begin) || p.monitor.OneWay(p.leader().ID)
+		giveUp := p.shouldStopWaiting(begin) || p.monitor.OneWay(p.leader().ID)
 		// If ctx is done, continue to the select below, so that the caller gets the context's
 		// error.
-		if hopeless && ctx.Err() == nil {
+		if giveUp && ctx.Err() == nil {
 			if !errors.Is(err, artifact.ErrNoQuorum) {
 				err = fmt.Errorf("%w: %w", err, artifact.ErrNoQuorum)
 			}
@@ -79,8 +80,8 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 		}
 
 		select {
-		case <-moved:
-		case <-time.After(min(backoff(try), p.core.timing.base)):
+		case <-leaderChanged:
+		case <-time.After(min(backoff(try), p.core.timing.lanTimeout)):
 		case <-p.core.closing:
 			return catalog.Result{}, errClosed
 		case <-ctx.Done():
@@ -89,17 +90,26 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 	}
 }
 
-// hopeless reports whether a call that began at the given time should stop waiting for a leader.
-func (p *Proposer) hopeless(begin time.Time) bool {
-	left := p.core.electionWait(begin)
-	return left <= 0 || left <= 3*p.core.timing.heartbeat() && p.inMinority()
+// shouldStopWaiting reports whether a call that began at the given time should stop waiting for a
+// leader.
+func (p *Proposer) shouldStopWaiting(begin time.Time) bool {
+	remaining := p.core.remainingElectionTime(begin)
+	if remaining <= 0 {
+		return true
+	}
+
+	// Give up early if too few voters respond to elect a leader. Some of them may just be starting,
+	// so first allow time for one round of voting.
+	elapsed := p.core.electionTime() - remaining
+	firstRoundOver := elapsed >= 2*p.core.timing.heartbeatTimeout()
+	return firstRoundOver && p.inMinority()
 }
 
-// inMinority reports whether there is no leader, and too few voters respond to elect one. Some of
-// them may just be starting, so even then [Proposer.hopeless] waits for one round of voting.
-func (p *Proposer) inMinority() bool { return !p.core.hasLeader() && p.majoritySilent() }
+// inMinority reports whether there is no leader, and too few voters respond to elect one.
+func (p *Proposer) inMinority() bool { return !p.core.hasLeader() && p.quorumUnreachable() }
 
-func (p *Proposer) majoritySilent() bool {
+// quorumUnreachable reports whether too few voters are responding to form a quorum.
+func (p *Proposer) quorumUnreachable() bool {
 	voters := p.core.voters()
 	alive := 0
 	for _, id := range voters {
@@ -110,7 +120,8 @@ func (p *Proposer) majoritySilent() bool {
 	return alive <= len(voters)/2
 }
 
-func (p *Proposer) proposeOnce(ctx context.Context, c catalog.Command, req request) (catalog.Result, error) {
+// proposeOnce submits the command if this node is the leader, and otherwise forwards it.
+func (p *Proposer) proposeOnce(ctx context.Context, c catalog.Command, req forwardRequest) (catalog.Result, error) {
 	err := p.core.checkWritable()
 	if err == nil {
 		return p.submit(ctx, c, req)
@@ -118,7 +129,7 @@ func (p *Proposer) proposeOnce(ctx context.Context, c catalog.Command, req reque
 
 	to := p.leader()
 	canForward := p.network != nil && to.ID != "" && to.ID != p.core.id
-	if !errors.Is(err, errMoved) || !canForward {
+	if !errors.Is(err, errLeaderChanged) || !canForward {
 		return catalog.Result{}, err
 	}
 	return p.forwardTo(ctx, to, c, appendRequest(nil, req))
@@ -126,14 +137,18 @@ func (p *Proposer) proposeOnce(ctx context.Context, c catalog.Command, req reque
 
 func (p *Proposer) leader() Member {
 	addr, id := p.core.leader()
-	return Member{ID: string(id), Address: cmp.Or(p.core.addresses.lookup(string(id)), string(addr)), Voter: id != ""}
+	return Member{
+		ID:      string(id),
+		Address: cmp.Or(p.core.addresses.lookup(string(id)), string(addr)),
+		Voter:   id != "",
+	}
 }
 
 // proposeViaMembers sends c to each of the other members in turn, until it finds one that is the
 // leader or knows who is.
 func (p *Proposer) proposeViaMembers(ctx context.Context, c catalog.Command) error {
 	if p.network == nil {
-		return errMoved
+		return errLeaderChanged
 	}
 	cmd, err := catalog.AppendCommand(nil, c)
 	if err != nil {
@@ -142,62 +157,64 @@ func (p *Proposer) proposeViaMembers(ctx context.Context, c catalog.Command) err
 
 	for _, s := range p.core.otherServers() {
 		addr := cmp.Or(p.core.addresses.lookup(string(s.ID)), string(s.Address))
-		to := Member{string(s.ID), addr, s.Suffrage == raft.Voter}
+		to := Member{ID: string(s.ID), Address: addr, Voter: s.Suffrage == raft.Voter}
 
 		// The timeout allows for a few round trips, but not for an election.
-		ctx, cancel := context.WithTimeout(ctx, 5*p.core.timing.base)
-		_, err := p.forwardTo(ctx, to, c, appendRequest(nil, request{cmd: cmd}))
+		ctx, cancel := context.WithTimeout(ctx, 5*p.core.timing.lanTimeout)
+		_, err := p.forwardTo(ctx, to, c, appendRequest(nil, forwardRequest{cmd: cmd}))
 		cancel()
 		if err == nil || errors.Is(err, artifact.ErrRefused) {
 			return err
 		}
 	}
-	return errMoved
+	return errLeaderChanged
 }
 
 // forwardTo sends a proposal to the presumed leader, and follows redirects.
 func (p *Proposer) forwardTo(ctx context.Context, to Member, c catalog.Command, body []byte) (catalog.Result, error) {
-	for range maxHops {
+	for range maxRedirects {
 		data, err := p.network.Forward(ctx, to, body)
 		if err != nil {
-			return catalog.Result{}, fmt.Errorf("ask the leader %s: %w: %w", to.ID, err, errMoved)
+			return catalog.Result{}, fmt.Errorf("ask the leader %s: %w: %w", to.ID, err, errLeaderChanged)
 		}
 		fault.Point(fault.LeaderSaid)
 
-		a, err := parseAnswer(data)
+		resp, err := parseResponse(data)
 		if err != nil {
 			return catalog.Result{}, fmt.Errorf("answer of the leader %s: %w: %w", to.ID, err, artifact.ErrMalformed)
 		}
 
-		if !a.moved {
-			return p.confirm(ctx, c, a.Result)
+		if !resp.redirect {
+			return p.awaitLocalResult(ctx, c, resp.Result)
 		}
-		if a.leader.ID == "" || a.leader.ID == to.ID || a.leader.ID == p.core.id {
-			return catalog.Result{}, fmt.Errorf("node %s does not lead: %w", to.ID, errMoved)
+		if resp.leader.ID == "" || resp.leader.ID == to.ID || resp.leader.ID == p.core.id {
+			return catalog.Result{}, fmt.Errorf("node %s does not lead: %w", to.ID, errLeaderChanged)
 		}
-		to = a.leader
+		to = resp.leader
 	}
-	return catalog.Result{}, fmt.Errorf("redirected %d times: %w", maxHops, errMoved)
+	return catalog.Result{}, fmt.Errorf("redirected %d times: %w", maxRedirects, errLeaderChanged)
 }
 
-// confirm waits until this node has applied the entry that the leader reported. For a publication,
-// it reads the resulting manifest from the local catalog instead of trusting the leader's response.
-func (p *Proposer) confirm(ctx context.Context, c catalog.Command, r catalog.Result) (catalog.Result, error) {
+// awaitLocalResult waits until this node has applied the entry that the leader reported. For a
+// publication, it reads the resulting manifest from the local catalog instead of trusting the
+// leader's response.
+func (p *Proposer) awaitLocalResult(ctx context.Context, c catalog.Command, r catalog.Result) (catalog.Result, error) {
 	if err := p.progress.AwaitApplied(ctx, r.Index); err != nil {
 		return catalog.Result{}, err
 	}
 
 	pub, ok := catalog.PublicationOf(c)
-	if !ok || r.Err != nil && !errors.Is(r.Err, artifact.ErrConflict) {
+	hasManifest := ok && (r.Err == nil || errors.Is(r.Err, artifact.ErrConflict))
+	if !hasManifest {
 		return r, r.Err
 	}
 
-	have, err := p.catalog.Manifest(ctx, pub.Manifest.Module)
+	manifest, err := p.catalog.Manifest(ctx, pub.Manifest.Module)
 	if err != nil {
 		return catalog.Result{}, fmt.Errorf("the leader says that %s is committed at index %d: %v: %w",
 			pub.Manifest.Module, r.Index, err, artifact.ErrUnavailable)
 	}
-	r.Manifest = have
+	r.Manifest = manifest
 	return r, r.Err
 }
 
@@ -215,30 +232,32 @@ func (p *Proposer) Accept(ctx context.Context, body []byte) ([]byte, error) {
 	// If this node cannot write or is shutting down, another node will soon become the leader.
 	// Respond with a redirect, so that the peer retries.
 	core := p.core
-	cannotWrite := err != nil && (errors.Is(err, errFull) || core.guard.Paused() != nil) && !core.onlyVoter()
-	if errors.Is(err, errMoved) || cannotWrite || core.stopping() {
-		return appendAnswer(nil, answer{moved: true, leader: p.leader()})
+	cannotWrite := err != nil && (errors.Is(err, errFull) || core.guard.Paused() != nil)
+	willBeReplaced := cannotWrite && !core.isOnlyVoter()
+	if errors.Is(err, errLeaderChanged) || willBeReplaced || core.stopping() {
+		return appendResponse(nil, forwardResponse{redirect: true, leader: p.leader()})
 	}
-	return appendAnswer(nil, answer{Result: r})
+	return appendResponse(nil, forwardResponse{Result: r})
 }
 
-// proposeAsLeader commits c only if this node leads. It never forwards or retries.
+// proposeAsLeader commits c only if this node is the leader. It never forwards or retries.
 func (p *Proposer) proposeAsLeader(ctx context.Context, c catalog.Command) error {
 	cmd, err := catalog.AppendCommand(nil, c)
-	if err == nil {
-		_, err = p.submit(ctx, c, request{cmd: cmd})
+	if err != nil {
+		return err
 	}
+	_, err = p.submit(ctx, c, forwardRequest{cmd: cmd})
 	return err
 }
 
 // submit runs the leader's checks on a command, queues its encoded form from req, and waits until
 // it is applied. After a context error or [artifact.ErrUnavailable], the command may still be
 // committed later.
-func (p *Proposer) submit(ctx context.Context, c catalog.Command, req request) (catalog.Result, error) {
+func (p *Proposer) submit(ctx context.Context, c catalog.Command, req forwardRequest) (catalog.Result, error) {
 	if err := p.core.checkWritable(); err != nil {
 		return catalog.Result{}, err
 	}
-	if err := p.levels.allowed(c); err != nil {
+	if err := p.levels.checkAllowed(c); err != nil {
 		return catalog.Result{}, err
 	}
 	if err := p.databases.check(c, p.name); err != nil {
@@ -252,8 +271,8 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req request) (
 
 	queued := &proposal{ctx: ctx, cmd: req.cmd, result: make(chan catalog.Result, 1), members: p.core.servers()}
 	if pub, ok := catalog.PublicationOf(c); ok {
-		queued.recount = func() error { return p.acks.check(ctx, pub, req.acks) }
-		if err := queued.recount(); err != nil {
+		queued.checkAcks = func() error { return p.acks.check(ctx, pub, req.acks) }
+		if err := queued.checkAcks(); err != nil {
 			return catalog.Result{}, err
 		}
 	}
@@ -269,7 +288,11 @@ func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error
 	}
 
 	var old catalog.Peer
-	if err := p.catalog.View(func(s catalog.Tx) (err error) { old, _, err = s.Peer(node.ID); return err }); err != nil {
+	err := p.catalog.View(func(s catalog.Tx) (err error) {
+		old, _, err = s.Peer(node.ID)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	if old.ID == "" || old.Boot == node.Boot || !p.network.Running(ctx, old) {

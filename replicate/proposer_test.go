@@ -26,14 +26,14 @@ func someCommands(tb testing.TB) []catalog.Command {
 	}
 }
 
-func someRequests(tb testing.TB) (all []request) {
+func someRequests(tb testing.TB) (all []forwardRequest) {
 	at := time.UnixMilli(1_700_000_000_123).UTC()
 	for i, c := range someCommands(tb) {
 		cmd, err := catalog.AppendCommand(nil, c)
 		if err != nil {
 			tb.Fatal(err)
 		}
-		r := request{cmd: cmd}
+		r := forwardRequest{cmd: cmd}
 		for j := range i {
 			r.acks = append(r.acks, artifact.Ack{Node: fmt.Sprintf("N%d", j), Starts: uint64(j), Ref: artifact.RefOf([]byte{byte(j)}), At: at})
 		}
@@ -42,16 +42,16 @@ func someRequests(tb testing.TB) (all []request) {
 	return all
 }
 
-func someAnswers(tb testing.TB) []answer {
+func someAnswers(tb testing.TB) []forwardResponse {
 	man := someCommands(tb)[0].(catalog.PublishCommand).Manifest
-	return []answer{
+	return []forwardResponse{
 		{Result: catalog.Result{Index: 7}},
 		{Result: catalog.Result{Index: 300, Manifest: man}},
 		{Result: catalog.Result{Index: 8, Manifest: man, Err: &remoteError{"conflict", []error{artifact.ErrRefused, artifact.ErrConflict}}}},
 		{Result: catalog.Result{Index: 9, Forked: true, Err: &remoteError{"fork", []error{artifact.ErrRefused}}}},
 		{Result: catalog.Result{Err: &remoteError{"", nil}}},
-		{moved: true},
-		{moved: true, leader: Member{ID: "N1", Address: "host:1", Voter: true}},
+		{redirect: true},
+		{redirect: true, leader: Member{ID: "N1", Address: "host:1", Voter: true}},
 	}
 }
 
@@ -64,11 +64,11 @@ func TestForwardRoundTrip(t *testing.T) {
 		}
 	}
 	for _, a := range someAnswers(t) {
-		b, err := appendAnswer(nil, a)
+		b, err := appendResponse(nil, a)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := parseAnswer(b); err != nil || !reflect.DeepEqual(got, a) {
+		if got, err := parseResponse(b); err != nil || !reflect.DeepEqual(got, a) {
 			t.Errorf("parseAnswer() = %+v, %v, want %+v", got, err, a)
 		}
 	}
@@ -79,8 +79,8 @@ func TestForwardedErrors(t *testing.T) {
 	t.Parallel()
 	for i, s := range sentinels {
 		want := fmt.Errorf("what it is: %w", s)
-		d := artifact.Decoder{Rest: appendOutcome(nil, want)}
-		got := decodeOutcome(&d)
+		d := artifact.Decoder{Rest: appendError(nil, want)}
+		got := decodeError(&d)
 		if err := d.End(); err != nil || got == nil || got.Error() != want.Error() {
 			t.Fatalf("%v becomes %v (%v)", want, got, err)
 		}
@@ -90,8 +90,8 @@ func TestForwardedErrors(t *testing.T) {
 			}
 		}
 	}
-	d := artifact.Decoder{Rest: appendOutcome(nil, errors.New("plain"))}
-	if got := decodeOutcome(&d); got == nil || got.Error() != "plain" || errors.Is(got, artifact.ErrUnavailable) || errors.Is(got, fs.ErrNotExist) {
+	d := artifact.Decoder{Rest: appendError(nil, errors.New("plain"))}
+	if got := decodeError(&d); got == nil || got.Error() != "plain" || errors.Is(got, artifact.ErrUnavailable) || errors.Is(got, fs.ErrNotExist) {
 		t.Errorf("a plain error becomes %v", got)
 	}
 }
@@ -113,7 +113,7 @@ func TestForwardRefused(t *testing.T) {
 			"empty": {}, "other format": {2}, "strange flag": {1, 2}, "classes without an error": {1, 0, 0, 1, 1, 1, 'x', 0},
 			"text without an error": {1, 0, 0, 1, 0, 1, 'x', 0}, "malformed manifest": {1, 0, 0, 1, 0, 0, 1, 1, 1}, "a byte too many": {1, 0, 0, 1, 0, 0, 0, 0},
 		} {
-			if a, err := parseAnswer(b); err == nil {
+			if a, err := parseResponse(b); err == nil {
 				t.Errorf("answer, %s: accepted as %+v", name, a)
 			}
 		}
@@ -137,18 +137,18 @@ func FuzzParseRequest(f *testing.F) {
 
 func FuzzParseAnswer(f *testing.F) {
 	for _, a := range someAnswers(f) {
-		b, err := appendAnswer(nil, a)
+		b, err := appendResponse(nil, a)
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		a, err := parseAnswer(data)
+		a, err := parseResponse(data)
 		if err != nil {
 			return
 		}
-		if again, err := appendAnswer(nil, a); err != nil || string(again) != string(data) {
+		if again, err := appendResponse(nil, a); err != nil || string(again) != string(data) {
 			t.Errorf("%x is accepted, and is written as %x, %v", data, again, err)
 		}
 	})
@@ -295,7 +295,7 @@ func TestLeaderDiesDuringForward(t *testing.T) {
 					break
 				}
 				waitFor(t, "publication at the others", func() bool { _, err := n.Catalog.Manifest(t.Context(), p.Manifest.Module); return err == nil })
-				if _, err := n.Proposer.propose(t.Context(), catalog.PublishCommand{Publication: p}, n.Proposer.acks.withOwn(p)...); err != nil && j < 5 {
+				if _, err := n.Proposer.propose(t.Context(), catalog.PublishCommand{Publication: p}, n.Proposer.acks.withOwnAcks(p)...); err != nil && j < 5 {
 					t.Errorf("%d again: %v", j, err)
 				}
 				if j >= 5 {
@@ -385,7 +385,7 @@ func TestMinorityGivesUpSooner(t *testing.T) {
 		if _, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, artifact.ErrNoQuorum) {
 			t.Errorf("Publish: %v", err)
 		}
-		if left := n.core.electionWait(begin); left <= 0 {
+		if left := n.core.remainingElectionTime(begin); left <= 0 {
 			t.Errorf("it has waited as long as ever, and %v longer", -left)
 		}
 	})
@@ -405,13 +405,13 @@ func TestLyingLeader(t *testing.T) {
 		p := c.prepared(1)[0]
 		waitFor(t, "head", func() bool { return hasHead(t, n, c.db) })
 		for name, tt := range map[string]struct {
-			a    answer
+			a    forwardResponse
 			want error
 		}{
-			"committed, and is not": {answer{Result: catalog.Result{Index: 1, Manifest: p.Manifest}}, artifact.ErrUnavailable},
-			"passed on in a circle": {answer{moved: true, leader: Member{ID: c.leader().ID()}}, artifact.ErrNoQuorum},
+			"committed, and is not": {forwardResponse{Result: catalog.Result{Index: 1, Manifest: p.Manifest}}, artifact.ErrUnavailable},
+			"passed on in a circle": {forwardResponse{redirect: true, leader: Member{ID: c.leader().ID()}}, artifact.ErrNoQuorum},
 		} {
-			n.Proposer.network = lyingNetwork{n.config.Network, func() ([]byte, error) { return appendAnswer(nil, tt.a) }}
+			n.Proposer.network = lyingNetwork{n.config.Network, func() ([]byte, error) { return appendResponse(nil, tt.a) }}
 			if m, err := n.Publisher.Publish(t.Context(), p); !errors.Is(err, tt.want) {
 				t.Errorf("%s: Publish() = %+v, %v", name, m, err)
 			}

@@ -28,20 +28,20 @@ type Publisher struct {
 // The error matches:
 //
 //   - [artifact.ErrConflict] if different content is committed. The committed manifest is
-//     returned, and both are kept as evidence.
+//     returned, and the rejected manifest is kept as evidence.
 //   - [artifact.ErrRefused] if the proof in p is invalid.
 //   - [artifact.ErrUnavailable] if the log cannot accept p now, or a fork has frozen its checksum
 //     database. [artifact.ErrNoQuorum] and [ErrTooFewAcks] are special cases.
 func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error) {
-	have, known, err := m.db.Knows(ctx, p)
+	committed, known, err := m.db.Knows(ctx, p)
 	if err != nil {
 		return artifact.Manifest{}, err
 	}
 	if known {
-		return have, m.heal(ctx, have, p)
+		return committed, m.repairInline(ctx, committed, p)
 	}
 
-	if len(blobs(p.Manifest)) > 0 {
+	if len(blobRefs(p.Manifest)) > 0 {
 		m.registration.awaitBriefly(ctx)
 	}
 	c, acks, err := m.command(ctx, p)
@@ -58,7 +58,7 @@ func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifac
 // may have deleted the zip since. This node's own ack is always valid, because a blob is protected
 // from deletion while it is being published.
 func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog.Command, []artifact.Ack, error) {
-	var drop int64
+	var drop int64 // identifies the last eviction of the zip; 0 if there was none
 	if !p.Manifest.Zip.IsZero() {
 		var err error
 		if drop, err = m.retention.Reclaim(ctx, p.Manifest.Module); err != nil {
@@ -66,12 +66,12 @@ func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog
 		}
 	}
 	if drop == 0 {
-		return catalog.Publishing(p), m.proposer.acks.withOwn(p), nil
+		return catalog.Publishing(p), m.proposer.acks.withOwnAcks(p), nil
 	}
 
 	outdated := func(a artifact.Ack) bool { return a.Ref == p.Manifest.Zip && a.Drop != drop }
 	p.Acks = slices.DeleteFunc(slices.Clone(p.Acks), outdated)
-	return catalog.RepublishCommand{Publication: p, Drop: drop}, m.proposer.acks.withOwn(p), nil
+	return catalog.RepublishCommand{Publication: p, Drop: drop}, m.proposer.acks.withOwnAcks(p), nil
 }
 
 // PublishListing updates a module's version list, its @latest, or both. Each is replaced only if
@@ -84,19 +84,20 @@ func (m Publisher) PublishListing(ctx context.Context, l artifact.Listing) error
 	return m.proposer.commit(ctx, catalog.ListingCommand{Listing: l})
 }
 
-// heal uses a publication to repair a .info or go.mod whose inline copy in the catalog is missing
-// or damaged. This needs no log entry, because the committed digest already determines the content.
-func (m Publisher) heal(ctx context.Context, have artifact.Manifest, p artifact.Publication) error {
-	if err := m.healPart(ctx, have, artifact.Info, p.Info); err != nil {
+// repairInline uses a publication to repair a .info or go.mod whose inline copy in the catalog is
+// missing or damaged. This needs no log entry, because the committed digest already determines the
+// content.
+func (m Publisher) repairInline(ctx context.Context, committed artifact.Manifest, p artifact.Publication) error {
+	if err := m.repairFile(ctx, committed, artifact.Info, p.Info); err != nil {
 		return err
 	}
-	return m.healPart(ctx, have, artifact.Mod, p.Mod)
+	return m.repairFile(ctx, committed, artifact.Mod, p.Mod)
 }
 
-// healPart repairs the catalog's copy of a .info or go.mod file if it is missing or damaged. It
+// repairFile repairs the catalog's copy of a .info or go.mod file if it is missing or damaged. It
 // does nothing unless data matches the committed digest.
-func (m Publisher) healPart(ctx context.Context, have artifact.Manifest, kind artifact.Kind, data []byte) error {
-	ref := have.Ref(kind)
+func (m Publisher) repairFile(ctx context.Context, committed artifact.Manifest, kind artifact.Kind, data []byte) error {
+	ref := committed.Ref(kind)
 	if data == nil || artifact.RefOf(data) != ref || ref.Size > artifact.MaxInline {
 		return nil
 	}
@@ -108,13 +109,13 @@ func (m Publisher) healPart(ctx context.Context, have artifact.Manifest, kind ar
 	}
 
 	err = m.guard.write("repair inline bytes", func() error {
-		return m.db.Update(func(s catalog.Tx) error { return s.HealInline(ref.Digest, have.Module, data) })
+		return m.db.Update(func(s catalog.Tx) error { return s.HealInline(ref.Digest, committed.Module, data) })
 	})
 	if err != nil {
 		return err
 	}
 
 	m.log.Warn("repaired bytes that the disk had lost",
-		"module", have.Module.Path, "version", have.Module.Version, "kind", kind)
+		"module", committed.Module.Path, "version", committed.Module.Version, "kind", kind)
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,10 +21,10 @@ const maxQueue = 1024
 // Size limits for a log entry. raft recommends at most 512 KiB (SuggestedMaxDataSize), and sends up
 // to 64 entries in one RPC.
 const (
-	maxBatch = 256 << 10 // commands are batched into one entry up to this size
-	// maxCommand is the maximum size of one command. A command larger than maxBatch gets an entry
-	// to itself.
-	maxCommand = 512 << 10
+	maxBatchBytes = 256 << 10 // commands are batched into one entry up to this size
+	// maxCommandBytes is the maximum size of one command. A command larger than maxBatchBytes gets
+	// an entry to itself.
+	maxCommandBytes = 512 << 10
 )
 
 // proposal is a command that waits in the leader's queue.
@@ -37,12 +36,12 @@ type proposal struct {
 	// members is the Raft configuration at the time the command's acks were checked. If it changes
 	// while the command is queued, they are checked again.
 	members []raft.Server
-	// recount checks that a quorum of the current voters has stored the command's blobs. It is nil
-	// for commands that publish nothing.
-	recount func() error
+	// checkAcks checks that a quorum of the current voters has stored the command's blobs. It is
+	// nil for commands that publish nothing.
+	checkAcks func() error
 }
 
-func (p *proposal) done(r catalog.Result) { p.result <- r }
+func (p *proposal) finish(r catalog.Result) { p.result <- r }
 
 // resultOr returns the result if it has arrived, and otherwise err.
 func (p *proposal) resultOr(err error) (catalog.Result, error) {
@@ -56,7 +55,8 @@ func (p *proposal) resultOr(err error) (catalog.Result, error) {
 
 var errClosed = fmt.Errorf("node is closed: %w", artifact.ErrUnavailable)
 
-// proposalQueue batches the leader's proposals into log entries.
+// proposalQueue batches the leader's proposals into log entries. Callers add proposals with submit.
+// A single goroutine, [proposalQueue.run], commits them and sends each caller its result.
 type proposalQueue struct {
 	core      *raftCore
 	catalog   *catalog.DB
@@ -69,9 +69,13 @@ type proposalQueue struct {
 
 func newProposalQueue(core *raftCore, db *catalog.DB, m *metrics, now func() time.Time) *proposalQueue {
 	return &proposalQueue{
-		core: core, catalog: db, metrics: m, now: now,
+		core:      core,
+		catalog:   db,
+		metrics:   m,
+		now:       now,
 		announcer: announcer{core: core, sending: map[raft.ServerID]bool{}},
-		waiting:   make(chan *proposal, maxQueue), done: make(chan struct{}),
+		waiting:   make(chan *proposal, maxQueue),
+		done:      make(chan struct{}),
 	}
 }
 
@@ -84,7 +88,7 @@ func (q *proposalQueue) wait() {
 // submit queues p and waits for its result.
 func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 	guard := q.core.guard
-	writing := guard.Writing()
+	writing := guard.Writing() // canceled when the disk can no longer be written
 	select {
 	case q.waiting <- p:
 	case <-q.core.closing:
@@ -104,6 +108,7 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 			return p.resultOr(errClosed)
 		case <-paused:
 			if context.Cause(writing) != guard.Failed() {
+				// The disk is full or hanging, which may last indefinitely.
 				return p.resultOr(fmt.Errorf("%w, the outcome is not known", context.Cause(writing)))
 			}
 			// Writes have stopped permanently because of a disk fault. Keep waiting, because raft
@@ -131,21 +136,21 @@ func (q *proposalQueue) run() {
 		}
 
 		var batch []*proposal
-		batch, next = q.gather(next)
+		batch, next = q.nextBatch(next)
 		if len(batch) > 0 {
 			q.flush(batch)
 		}
 	}
 }
 
-// gather dequeues as many proposals as fit into one entry. It also returns the first proposal that
-// did not fit, if any.
-func (q *proposalQueue) gather(first *proposal) (batch []*proposal, rest *proposal) {
+// nextBatch dequeues as many proposals as fit into one entry. It also returns the first proposal
+// that did not fit, if any.
+func (q *proposalQueue) nextBatch(first *proposal) (batch []*proposal, leftover *proposal) {
 	size := 0
 	for p := first; ; {
 		if err := q.recheck(p); err != nil {
-			p.done(catalog.Result{Err: err})
-		} else if len(batch) > 0 && size+len(p.cmd) > maxBatch {
+			p.finish(catalog.Result{Err: err})
+		} else if len(batch) > 0 && size+len(p.cmd) > maxBatchBytes {
 			return batch, p
 		} else {
 			batch = append(batch, p)
@@ -163,64 +168,76 @@ func (q *proposalQueue) gather(first *proposal) (batch []*proposal, rest *propos
 // recheck rejects a queued proposal if its context is done, or if the voters have changed and its
 // acks no longer form a quorum.
 func (q *proposalQueue) recheck(p *proposal) error {
-	if err := p.ctx.Err(); err != nil || p.recount == nil || slices.Equal(q.core.servers(), p.members) {
+	if err := p.ctx.Err(); err != nil {
 		return err
 	}
-	return p.recount()
+	if p.checkAcks == nil || slices.Equal(q.core.servers(), p.members) {
+		return nil
+	}
+	return p.checkAcks()
 }
 
 // flush commits the batch as one log entry, and delivers a result to each of its proposals.
 func (q *proposalQueue) flush(batch []*proposal) {
-	clock, err := q.clockCommand(batch)
-	entry := append([]byte{catalog.EntryFormat}, clock...)
-	for _, p := range batch {
-		entry = append(entry, p.cmd...)
-	}
-	q.metrics.proposed(len(batch), len(entry))
-
-	var results []catalog.Result
-	var index uint64
-	if err == nil {
-		fault.Point(fault.ProposeBegin)
-		results, index, err = q.commit(entry)
-	}
-	if err == nil {
-		fault.Point(fault.ProposeDone)
-	}
-
-	if len(clock) > 0 && len(results) > 0 {
-		results = results[1:] // the first result belongs to the clock command
-	}
-	if err == nil && len(results) != len(batch) {
-		err = fmt.Errorf("%d results for %d commands: %w", len(results), len(batch), artifact.ErrUnavailable)
+	results, index, err := q.commitBatch(batch)
+	if err != nil {
+		for _, p := range batch {
+			p.finish(catalog.Result{Err: err})
+		}
+		return
 	}
 
 	// Tell the followers about the commit. That is unnecessary if more proposals are waiting,
 	// because the next entry carries the commit index.
-	if err == nil && len(q.waiting) == 0 {
+	if len(q.waiting) == 0 {
 		q.announcer.announce(index)
 	}
 	for i, p := range batch {
-		if err != nil {
-			p.done(catalog.Result{Err: err})
-		} else {
-			results[i].Index = index
-			p.done(results[i])
-		}
+		results[i].Index = index
+		p.finish(results[i])
 	}
 }
 
-// commit appends entry and waits until it is applied or raft ends.
+// commitBatch encodes the batch as one log entry and commits it. It returns one result for each
+// proposal, and the index of the entry.
+func (q *proposalQueue) commitBatch(batch []*proposal) ([]catalog.Result, uint64, error) {
+	clock, clockErr := q.clockCommand(batch)
+	entry := append([]byte{catalog.EntryFormat}, clock...)
+	for _, p := range batch {
+		entry = append(entry, p.cmd...)
+	}
+	q.metrics.observeEntry(len(batch), len(entry)) // failed batches are counted too
+	if clockErr != nil {
+		return nil, 0, clockErr
+	}
+
+	fault.Point(fault.ProposeBegin)
+	results, index, err := q.commit(entry)
+	if err != nil {
+		return nil, 0, err
+	}
+	fault.Point(fault.ProposeDone)
+
+	if len(clock) > 0 && len(results) > 0 {
+		results = results[1:] // the first result belongs to the clock command
+	}
+	if len(results) != len(batch) {
+		return nil, 0, fmt.Errorf("%d results for %d commands: %w", len(results), len(batch), artifact.ErrUnavailable)
+	}
+	return results, index, nil
+}
+
+// commit appends an entry to the log, and waits until the entry is applied or raft shuts down.
 func (q *proposalQueue) commit(entry []byte) ([]catalog.Result, uint64, error) {
-	future, answer := track(&q.core.futures, func() raft.ApplyFuture { return q.core.raft.Apply(entry, 0) })
+	future, answer := track(&q.core.futures, func() raft.ApplyFuture { return q.core.raft.Apply(entry, noTimeout) })
 	select {
 	case err := <-answer:
 		if err != nil {
-			q.core.noteBlocked(err)
-			return nil, 0, q.unavailable(err)
+			q.core.notifyIfTransferBlocks(err)
+			return nil, 0, q.proposalError(err)
 		}
-	case <-q.core.ended:
-		return nil, 0, q.unavailable(raft.ErrRaftShutdown)
+	case <-q.core.shutdown:
+		return nil, 0, q.proposalError(raft.ErrRaftShutdown)
 	}
 
 	switch r := future.Response().(type) {
@@ -232,11 +249,11 @@ func (q *proposalQueue) commit(entry []byte) ([]catalog.Result, uint64, error) {
 	return nil, 0, fmt.Errorf("entry was not applied: %w", artifact.ErrUnavailable)
 }
 
-// unavailable converts a raft error into the error that a proposal returns. The result matches
-// errMoved if the caller should retry with the next leader.
-func (q *proposalQueue) unavailable(err error) error {
-	if fault := q.core.guard.Failed(); fault != nil {
-		return fault
+// proposalError converts a raft error into the error that a proposal returns. The result matches
+// errLeaderChanged if the caller should retry with the next leader.
+func (q *proposalQueue) proposalError(err error) error {
+	if diskErr := q.core.guard.Failed(); diskErr != nil {
+		return diskErr
 	}
 	if errors.Is(err, errFull) {
 		return err
@@ -244,9 +261,9 @@ func (q *proposalQueue) unavailable(err error) error {
 
 	switch {
 	case errors.Is(err, raft.ErrLeadershipLost):
-		return fmt.Errorf("commit: %w, the outcome is not known: %w", err, errMoved)
+		return fmt.Errorf("commit: %w, the outcome is not known: %w", err, errLeaderChanged)
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fmt.Errorf("commit: %w: %w", err, errMoved)
+		return fmt.Errorf("commit: %w: %w", err, errLeaderChanged)
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return fmt.Errorf("commit: %w, the outcome is not known: %w", err, artifact.ErrUnavailable)
 	}
@@ -265,84 +282,4 @@ func (q *proposalQueue) clockCommand(batch []*proposal) (cmd []byte, err error) 
 		return err
 	})
 	return cmd, err
-}
-
-// announcer tells the followers of a commit at once. raft does so only with the next entry or
-// after CommitTimeout, which would delay a follower that waits to apply its own proposal.
-//
-// It sends the same request that raft would send, so a late or lost announcement is harmless. If an
-// announcement overtakes the entry that it refers to, the follower simply rejects it.
-type announcer struct {
-	core *raftCore
-
-	mu      sync.Mutex
-	latest  *raft.AppendEntriesRequest // the newest announcement; guarded by mu
-	sending map[raft.ServerID]bool     // followers for which a send goroutine is running; guarded by mu
-	wg      sync.WaitGroup             // tracks the send goroutines; only the proposal queue starts them
-}
-
-// announce sends the commit index to all followers in the background. This node must have proposed
-// and committed the entry at that index. The request carries that entry's term, in which this node
-// was the leader, so it is valid even if the node has since lost the leadership.
-func (a *announcer) announce(index uint64) {
-	others := a.core.otherServers()
-	if len(others) == 0 {
-		return
-	}
-
-	var entry raft.Log
-	if err := a.core.store.GetLog(index, &entry); err != nil {
-		// Skipping the announcement only causes a delay, since raft also tells the followers about
-		// the commit.
-		return
-	}
-	req := &raft.AppendEntriesRequest{
-		RPCHeader: a.core.rpcHeader(),
-		Term:      entry.Term, PrevLogEntry: index, PrevLogTerm: entry.Term, LeaderCommitIndex: index,
-	}
-
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.latest = req
-	for _, s := range others {
-		if !a.sending[s.ID] {
-			a.sending[s.ID] = true
-			a.wg.Go(func() { a.send(s, req) })
-		}
-	}
-}
-
-// send sends req to one follower, and then any newer request. If the follower lacks the entry,
-// send retries a few times, because raft is about to deliver it.
-func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
-	const maxTries = 5
-
-	for try := 0; ; try++ {
-		// The response only decides whether to retry. If the follower is far behind or in a later
-		// term, raft's own replication deals with that.
-		var resp raft.AppendEntriesResponse
-		err := a.core.transport.AppendEntries(to.ID, to.Address, req, &resp)
-		lacksEntry := err == nil && !resp.Success && resp.Term <= req.Term
-		if lacksEntry && try < maxTries {
-			select {
-			case <-time.After(backoff(try)):
-			case <-a.core.closing:
-				try = maxTries
-			}
-			a.mu.Lock()
-			req = a.latest
-			a.mu.Unlock()
-			continue
-		}
-
-		try = 0
-		a.mu.Lock()
-		if err != nil || a.latest == req {
-			delete(a.sending, to.ID)
-			a.mu.Unlock()
-			return
-		}
-		req = a.latest
-		a.mu.Unlock()
-	}
 }

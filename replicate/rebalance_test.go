@@ -23,7 +23,7 @@ func newCrowd(t *testing.T, zones string, voters int, steady time.Duration) *cro
 	c.config = func(i int, conf *Config) {
 		conf.Complete = c.held.of
 		conf.Self.Zone = zones[i : i+1]
-		conf.Voters, conf.reconcileInterval, conf.steady = voters, time.Hour, steady
+		conf.Voters, conf.reconcileInterval, conf.stablePeriod = voters, time.Hour, steady
 	}
 	c.open(c.add())
 	c.held.set(c.nodes[0].ID(), everything)
@@ -49,7 +49,7 @@ func (c *crowd) step() {
 	if c.reconcilers[lead] == nil {
 		c.reconcilers[lead] = newReconciler(lead.Membership, lead.config)
 	}
-	c.reconcilers[lead].steady = c.steady
+	c.reconcilers[lead].stablePeriod = c.steady
 	time.Sleep(time.Millisecond) // advances the simulated clock
 	if err := c.reconcilers[lead].step(c.t.Context()); err != nil {
 		c.t.Logf("look: %v", err)
@@ -142,7 +142,7 @@ func TestRebalanceWaits(t *testing.T) {
 			t.Errorf("the voters are of the zones %s, while one that stays lacks a blob", got)
 		}
 		c.steady = time.Hour // a short silence is tolerated
-		lead.core.liveness.noteHeartbeat(b, false)
+		lead.core.liveness.heartbeatFailed(b)
 		c.held.set(b, seq)
 		for range 4 {
 			c.step()
@@ -150,7 +150,7 @@ func TestRebalanceWaits(t *testing.T) {
 		if got := c.spread(); got != "aaab" {
 			t.Errorf("the voters are of the zones %s, while one that stays is silent", got)
 		}
-		lead.core.liveness.noteHeartbeat(b, true)
+		lead.core.liveness.heartbeatResumed(b)
 		c.until("one fewer", func() bool { return c.spread() == "aab" })
 	})
 }
@@ -193,16 +193,16 @@ func TestRebalanceGoesOn(t *testing.T) {
 // No vote moves to a node that comes and goes.
 func TestSteadiness(t *testing.T) {
 	t.Parallel()
-	var even stability
-	s, now := voteChange{act: move, node: "b", steady: true}, time.Now()
+	var even debouncer
+	s, now := voteChange{action: actionSetMoveTarget, node: "b", delayed: true}, time.Now()
 	for i := range 60 { // it comes and goes every 10 s
 		if i/10%2 == 1 {
-			even.lasts(voteChange{}, now.Add(time.Duration(i)*time.Second), 10*time.Second)
-		} else if even.lasts(s, now.Add(time.Duration(i)*time.Second), 10*time.Second) {
+			even.isStable(voteChange{}, now.Add(time.Duration(i)*time.Second), 10*time.Second)
+		} else if even.isStable(s, now.Add(time.Duration(i)*time.Second), 10*time.Second) {
 			t.Fatalf("a vote moves after %d s to a node that comes and goes", i)
 		}
 	}
-	if !even.lasts(s, now.Add(time.Hour), 0) {
+	if !even.isStable(s, now.Add(time.Hour), 0) {
 		t.Error("no vote moves to a node that stays")
 	}
 }
@@ -264,7 +264,7 @@ func TestRebalanceWithoutOne(t *testing.T) {
 			if lead.ID() == dead {
 				t.Fatal("the first node does not lead")
 			}
-			lead.core.liveness.noteHeartbeat(dead, false)
+			lead.core.liveness.heartbeatFailed(dead)
 			crowded := test.dead == 1
 			for range 4 {
 				c.step()
@@ -305,7 +305,7 @@ func TestRebalanceAndOperator(t *testing.T) {
 		for i := 1; i < 3; i++ {
 			c.lead("demote", func(lead *Node) error { return lead.Membership.Demote(t.Context(), c.nodes[i].ID()) })
 		}
-		lead.core.liveness.noteHeartbeat(c.nodes[4].ID(), false)
+		lead.core.liveness.heartbeatFailed(c.nodes[4].ID())
 		c.lead("allow", func(lead *Node) error {
 			_, err := lead.Proposer.propose(t.Context(), catalog.HoldCommand{ID: c.nodes[1].ID(), Held: false})
 			return err

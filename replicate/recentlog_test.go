@@ -20,7 +20,7 @@ func TestBacklogIsBounded(t *testing.T) {
 		var committed, done atomic.Uint64
 		var applied broadcast
 		ended := make(chan struct{})
-		s := &recentLog{LogStore: raft.NewInmemStore(), limit: 10, committed: committed.Load, done: done.Load, applied: &applied, ended: ended}
+		s := &recentLog{LogStore: raft.NewInmemStore(), backlogLimit: 10, commitIndex: committed.Load, lastApplied: done.Load, applied: &applied, shutdown: ended}
 		if err := s.StoreLogs([]*raft.Log{entryLog(1, "12345678"), entryLog(2, "12345678"), entryLog(3, "not committed")}); err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +55,7 @@ func TestRecentLog(t *testing.T) {
 	t.Parallel()
 	zero := func() uint64 { return 0 }
 	disk := raft.NewInmemStore()
-	s := &recentLog{LogStore: disk, limit: maxBacklog, committed: zero, done: zero, applied: &broadcast{}}
+	s := &recentLog{LogStore: disk, backlogLimit: maxBacklog, commitIndex: zero, lastApplied: zero, applied: &broadcast{}}
 	check := func(index uint64, want string) {
 		t.Helper()
 		var a, b raft.Log
@@ -89,7 +89,7 @@ func TestRecentLog(t *testing.T) {
 		check(i, large)
 	}
 	check(3, "C")
-	if s.bytes > maxRecentBytes || len(s.recent) != 2 {
-		t.Errorf("%d entries of %d bytes are in memory, of %d that may", len(s.recent), s.bytes, maxRecentBytes)
+	if s.cacheBytes > maxRecentBytes || len(s.cache) != 2 {
+		t.Errorf("%d entries of %d bytes are in memory, of %d that may", len(s.cache), s.cacheBytes, maxRecentBytes)
 	}
 }

@@ -123,7 +123,7 @@ func TestRecover(t *testing.T) {
 				c.net.stream("", c.addr(j))
 			}
 		}
-		if !n.core.onlyVoter() || n.Cluster() != now {
+		if !n.core.isOnlyVoter() || n.Cluster() != now {
 			t.Errorf("the members are %+v, of cluster %s", n.Table.Members(), n.Cluster())
 		}
 		for _, m := range []artifact.Manifest{committed, tail} {
@@ -231,7 +231,7 @@ func recoveryDies(t *testing.T, original string, tail artifact.Manifest) {
 			t.Fatalf("%s: %v", step.name, err)
 		}
 		_, terr := n.Catalog.Manifest(t.Context(), tail.Module)
-		if is := n.Cluster() != old; is != step.done || n.core.onlyVoter() != is || (terr == nil) != is || len(n.Table.Members()) == 1 != is {
+		if is := n.Cluster() != old; is != step.done || n.core.isOnlyVoter() != is || (terr == nil) != is || len(n.Table.Members()) == 1 != is {
 			t.Errorf("%s: the node is of cluster %s, which was %s, with %d members; the tail: %v", step.name, n.Cluster(), old, len(n.Table.Members()), terr)
 		}
 		if err := n.Close(); err != nil {
@@ -255,7 +255,7 @@ func recoveryDies(t *testing.T, original string, tail artifact.Manifest) {
 		}
 		checkSays(t, image, "")
 		n = openNode(t, Config{Dir: image})
-		if n.Cluster() == old || !n.core.onlyVoter() {
+		if n.Cluster() == old || !n.core.isOnlyVoter() {
 			t.Errorf("%s: repeated, the node is of cluster %s, which was %s", step.name, n.Cluster(), old)
 		}
 		if all, err := n.Catalog.Audits(t.Context()); err != nil || len(all) != 1 {

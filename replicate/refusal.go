@@ -23,8 +23,8 @@ import (
 //
 //	refused.json   {"node":"…","cluster":"…","reason":"…"}
 //
-// The file applies only to that node in that cluster. Reset changes the node id, and a recovery
-// changes the cluster id.
+// The file is ignored unless both ids match. It therefore has no effect after a reset, which
+// changes the node id, or after a recovery, which changes the cluster id.
 type refusal struct {
 	dir    *dataDir
 	guard  *diskGuard
@@ -37,7 +37,7 @@ type refusal struct {
 
 const refusedName = "refused.json"
 
-type refusedNote struct {
+type refusalRecord struct {
 	Node    string `json:"node"`
 	Cluster string `json:"cluster"`
 	Reason  string `json:"reason"`
@@ -75,7 +75,11 @@ func (r *refusal) err() error {
 // save writes refused.json, without retrying. If the write fails, peers still refuse this node
 // whenever they recognize it as a copy.
 func (r *refusal) save(reason error) {
-	note := refusedNote{r.dir.id.Node, cmp.Or(r.dir.clusterID(), r.dir.id.Cluster), reason.Error()}
+	note := refusalRecord{
+		Node:    r.dir.id.Node,
+		Cluster: cmp.Or(r.dir.clusterID(), r.dir.id.Cluster),
+		Reason:  reason.Error(),
+	}
 	err := r.guard.write("save the refusal of this node", func() error {
 		return disk.ReplaceJSON(filepath.Join(r.dir.path, refusedName), note)
 	})
@@ -89,7 +93,7 @@ func (r *refusal) save(reason error) {
 // so, the rejection takes effect again.
 func (r *refusal) load() (refused bool, err error) {
 	path := filepath.Join(r.dir.path, refusedName)
-	var note refusedNote
+	var note refusalRecord
 	found, err := disk.ReadJSON(path, &note)
 	if err != nil {
 		return false, fmt.Errorf("%s: %w; the file marks this directory as a refused copy: make it a new node with modmirror cluster reset --keep-blobs",

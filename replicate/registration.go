@@ -1,91 +1,23 @@
 package replicate
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
 )
 
-// boot identifies one run of a node, from Open to Close, by a start number and a random id.
-//
-// The number alone cannot expose a copied data directory, because a copy that restarts often
-// enough has a higher one. So node.json keeps the ids of the last boots, and each handshake lists
-// them. A node is refused if its registered boot is not in the list. The list goes back further
-// than the last registration, because the catalog of a peer may be behind.
-type boot struct {
-	id   string
-	self catalog.Peer // the fields of Self's result that never change
-
-	starts atomic.Uint64
-	// uncounted is true while a full disk prevents this start from being recorded in node.json.
-	uncounted atomic.Bool
-	earlier   atomic.Pointer[string] // ids of the previous boots, joined by commas
-}
-
-// maxBoots is the number of boot ids kept in node.json. If a node restarts more times than this
-// without registering, peers can check only its start count to detect a copied data directory.
-const maxBoots = 16
-
-func newBoot(c *Config, id identity) *boot {
-	b := &boot{id: rand.Text(), self: c.Self}
-	b.starts.Store(id.Starts)
-	b.earlier.Store(new(""))
-
-	p := &b.self
-	p.ID, p.Boot = id.Node, b.id
-	p.Held = false
-	p.Level = c.level
-	p.Name = cmp.Or(p.Name, p.ID[:min(8, len(p.ID))])
-	p.Role = cmp.Or(p.Role, catalog.RoleVoter)
-	return b
-}
-
-// Self returns the description that this node registers.
-func (b *boot) Self() catalog.Peer {
-	p := b.self
-	p.Starts = b.starts.Load()
-	p.EarlierBoots = *b.earlier.Load()
-	return p
-}
-
-// Counted reports whether this boot has been saved in node.json. If a full disk has prevented that,
-// Self still reports the previous boot's start number.
-func (b *boot) Counted() bool { return !b.uncounted.Load() }
-
-// count increments the start number and saves it in node.json, together with this boot's id. From
-// then on, earlier copies of the directory can be recognized as outdated.
-func (b *boot) count(d *dataDir) error {
-	id := d.id
-	id.Starts++
-	// Drop the empty entries left behind by older releases, which did not save boot ids.
-	id.Boots = append(slices.DeleteFunc(slices.Clone(id.Boots), func(s string) bool { return s == "" }), b.id)
-	id.Boots = id.Boots[max(len(id.Boots)-maxBoots, 0):]
-	if err := disk.ReplaceJSON(identityPath(d.path), id); err != nil {
-		return err
-	}
-
-	b.earlier.Store(new(strings.Join(id.Boots[:len(id.Boots)-1], ",")))
-	b.starts.Store(id.Starts)
-	b.uncounted.Store(false)
-	return nil
-}
-
-// Registration records this boot in the node table, and detects when the table rejects it. If two
-// processes run on copies of the same data directory, the table accepts only one of them.
+// Registration records the current run of this node, its [boot], in the catalog's node table. It
+// also detects when the table rejects the node. If two processes run on copies of the same data
+// directory, the table accepts only one of them.
 type Registration struct {
 	*boot
 	dir      *dataDir
@@ -124,7 +56,7 @@ func (r *Registration) run(ctx context.Context) {
 
 		r.log.Debug("register this node", "err", err)
 		select {
-		case <-r.core.liveness.moved.wait():
+		case <-r.core.liveness.leaderChanged.wait():
 		case <-r.progress.catalog.Wake():
 		case <-time.After(backoff(try)):
 		case <-ctx.Done():
@@ -134,14 +66,14 @@ func (r *Registration) run(ctx context.Context) {
 
 func (r *Registration) register(ctx context.Context) error {
 	if !r.Counted() {
-		count := func() error { return r.count(r.dir) }
-		if err := r.core.guard.writeRetrying("count the start", ctx.Done(), count); err != nil {
+		save := func() error { return r.save(r.dir) }
+		if err := r.core.guard.writeRetrying("count the start", ctx.Done(), save); err != nil {
 			return err
 		}
 	}
 
-	// In a new cluster, the founder may be the only node that knows the cluster id. It must commit
-	// the id even if another node leads.
+	// In a new cluster, the id may be known only to the node that created the cluster. That node
+	// must therefore commit the id even if it is not the leader.
 	if err := r.dir.commitClusterID(ctx, r.proposer.commit); err != nil {
 		return err
 	}
@@ -153,22 +85,23 @@ func (r *Registration) register(ctx context.Context) error {
 
 	c := catalog.RegisterCommand{Peer: self}
 	err := r.proposer.commit(ctx, c)
-	// If this node's address has changed, the leader cannot contact it until it has registered. It
-	// then never learns who the leader is, so ask each member in turn.
-	if errors.Is(err, errMoved) {
+	// If this node's address has changed, it receives no heartbeats until the new address is
+	// registered. Without heartbeats it does not know the leader, so try each member in turn.
+	if errors.Is(err, errLeaderChanged) {
 		return r.proposer.proposeViaMembers(ctx, c)
 	}
 	return err
 }
 
-// Await waits until this boot is registered. Until then the node's acks do not count.
+// Await waits until this boot is registered. Until then, the leader does not count this node
+// towards the quorum that must store a blob.
 func (r *Registration) Await(ctx context.Context) error {
 	if !r.enabled {
 		return nil
 	}
 
-	const waiting = "this start of the node is not registered yet"
-	return r.progress.awaitCatalog(ctx, waiting, func(s catalog.Tx) (bool, error) {
+	const errText = "this start of the node is not registered yet"
+	return r.progress.awaitCatalog(ctx, errText, func(s catalog.Tx) (bool, error) {
 		p, _, err := s.Peer(r.core.id)
 		// Compare start counts rather than boot ids. If a full disk prevented this start from being
 		// recorded, the node's acks still carry the previous count, and are valid if that count is
@@ -178,9 +111,10 @@ func (r *Registration) Await(ctx context.Context) error {
 }
 
 // awaitBriefly is like Await, but waits only as long as an election may take. It ignores errors: if
-// this boot is still unregistered, the leader rejects its acks and explains why.
+// this boot is still unregistered, the leader disregards this node's acks, and reports the reason
+// if the publication fails.
 func (r *Registration) awaitBriefly(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, r.core.electionWait(time.Now()))
+	ctx, cancel := context.WithTimeout(ctx, r.core.remainingElectionTime(time.Now()))
 	defer cancel()
 	_ = r.Await(ctx)
 }
@@ -197,8 +131,9 @@ func (r *Registration) Unconfirmed() (unconfirmed bool, err error) {
 	return unconfirmed, err
 }
 
-// RefuseCopy handles a peer's claim that this data directory is a copy: the node leaves the
-// cluster. If this boot is the registered one, the other process is the copy, and nothing happens.
+// RefuseCopy takes this node out of the cluster after a peer has reported that another process uses
+// the same node id. It does nothing if this process is registered in the node table, because then
+// the other process is running on the copied data directory.
 func (r *Registration) RefuseCopy(reason error) {
 	registered := false
 	err := r.dir.catalog.View(func(s catalog.Tx) error {
@@ -214,16 +149,16 @@ func (r *Registration) RefuseCopy(reason error) {
 // check compares this boot with the node table, and marks this node as refused if a copy of it has
 // registered. If the node was removed, check instead returns an error for the caller to pass to
 // [Registration.leave].
-func (r *Registration) check() (removed error) {
+func (r *Registration) check() (removedErr error) {
 	if !r.enabled {
 		return nil
 	}
 
-	// The order of these calls matters. [boot.count] updates the start number before the flag, so
+	// The order of these calls matters. [boot.save] updates the start number before the flag, so
 	// if Counted returns true, Self is sure to return the new number.
 	counted := r.Counted()
 	self := r.Self()
-	var verdict error
+	var refusalErr error
 	err := r.dir.catalog.View(func(s catalog.Tx) error {
 		p, ok, err := s.Peer(self.ID)
 		if err != nil {
@@ -231,7 +166,7 @@ func (r *Registration) check() (removed error) {
 		}
 		registered := ok && p.Starts >= self.Starts && counted
 		if registered || s.Gone(self.ID) {
-			verdict, err = s.CheckPeer(self)
+			refusalErr, err = s.CheckPeer(self)
 		}
 		return err
 	})
@@ -239,10 +174,10 @@ func (r *Registration) check() (removed error) {
 		r.log.Error("read the node table", "err", err)
 	}
 
-	if verdict == nil || errors.Is(verdict, catalog.ErrRemoved) {
-		return verdict
+	if refusalErr == nil || errors.Is(refusalErr, catalog.ErrRemoved) {
+		return refusalErr
 	}
-	r.core.refusal.refuse(verdict)
+	r.core.refusal.refuse(refusalErr)
 	return nil
 }
 
@@ -251,12 +186,13 @@ func (r *Registration) check() (removed error) {
 // then its vote may be needed: with two voters, the other one cannot commit the removal alone.
 func (r *Registration) leave(reason error) {
 	c := r.core
-	tick := time.NewTicker(c.timing.heartbeat() / 4)
+	tick := time.NewTicker(c.timing.heartbeatTimeout() / 4)
 	defer tick.Stop()
 
-	for begin := time.Now(); c.isMember(c.id) && c.electionWait(begin) > 0; {
+	leaderLastSeen := time.Now()
+	for c.isMember(c.id) && c.remainingElectionTime(leaderLastSeen) > 0 {
 		if c.hasLeader() {
-			begin = time.Now()
+			leaderLastSeen = time.Now()
 		}
 		select {
 		case <-tick.C:

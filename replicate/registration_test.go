@@ -59,12 +59,12 @@ func TestStartCountedLater(t *testing.T) {
 		c.registered(0)
 		before := n.Registration.Self().Starts
 		n.dir.id.Starts = before // as in node.json
-		n.Registration.uncounted.Store(true)
+		n.Registration.unsaved.Store(true)
 		if err := n.Registration.register(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 		id, err := readIdentity(identityPath(n.dir.path))
-		if err != nil || id.Starts != before+1 || n.Registration.Self().Starts != before+1 || n.Registration.uncounted.Load() {
+		if err != nil || id.Starts != before+1 || n.Registration.Self().Starts != before+1 || n.Registration.unsaved.Load() {
 			t.Errorf("after there was room: node.json %+v, %v, starts %d, want %d", id, err, n.Registration.Self().Starts, before+1)
 		}
 		all, err := n.Table.Peers(t.Context())
@@ -96,7 +96,7 @@ func TestPeersAreOfNow(t *testing.T) {
 		if _, err := n.Table.Peers(t.Context()); err != nil || n.Table.cache.Load() != before {
 			t.Errorf("the table is read again though it did not change: %v", err)
 		}
-		n.Roots.diverge(errors.New("another root"))
+		n.Roots.markDiverged(errors.New("another root"))
 		if _, err := n.Table.Peers(t.Context()); err == nil {
 			t.Error("Peers() of a catalog that is not what was committed")
 		}
@@ -112,7 +112,7 @@ func TestUncountedStartIsNoClone(t *testing.T) {
 		before := n.Registration.Self()
 		before.Boot = "life-before"
 		before.Starts++
-		n.Registration.uncounted.Store(true)
+		n.Registration.unsaved.Store(true)
 		n.Registration.starts.Store(before.Starts)
 		if _, err := n.Proposer.propose(t.Context(), catalog.RegisterCommand{Peer: before}); err != nil {
 			t.Fatal(err)
@@ -120,7 +120,7 @@ func TestUncountedStartIsNoClone(t *testing.T) {
 		if n.Registration.check(); n.core.refusal.err() != nil {
 			t.Errorf("an uncounted start: %v", n.core.refusal.err())
 		}
-		n.Registration.uncounted.Store(false)
+		n.Registration.unsaved.Store(false)
 		if n.Registration.check(); !errors.Is(n.core.refusal.err(), catalog.ErrClone) {
 			t.Errorf("a counted one of the same number: %v, want ErrClone", n.core.refusal.err())
 		}

@@ -16,18 +16,18 @@ var ErrAlone = errors.New("this node is the only member of its cluster, so no ot
 // ErrNothingToReset means that the directory contains neither a Raft log nor a catalog.
 var ErrNothingToReset = errors.New("there is no node in this directory")
 
-// Reset prepares a stopped node's data directory for use by a new node. Blobs and tiles stay,
-// because they are verified before use. It moves node.json, the log, the catalog and any other
-// named files to a new subdirectory, whose path it returns. The files need not be readable, and
-// none is deleted.
+// Reset prepares a stopped node's data directory for use by a new node. Blobs and checksum database
+// tiles are kept, which is safe because they are verified before use. Reset moves node.json, the
+// log, the catalog and any other named files to a new subdirectory, whose path it returns. The
+// files need not be readable, and none is deleted.
 //
 // node.json is moved first, so that the old node id can never be used without the log that records
 // its votes. After a crash, Open refuses the remaining files, and another Reset completes the work.
 //
 // The error matches [ErrLocked] if a node runs in dir, and [ErrNothingToReset] if dir has none.
 // Unless force is set, it matches [ErrAlone] if the catalog is readable and has one member.
-func Reset(dir string, force bool, others ...string) (aside string, err error) {
-	if err := checkRestored(dir); err != nil {
+func Reset(dir string, force bool, others ...string) (asideDir string, err error) {
+	if err := checkNotRestoring(dir); err != nil {
 		return "", err
 	}
 	lock, err := Lock(dir)
@@ -39,31 +39,33 @@ func Reset(dir string, force bool, others ...string) (aside string, err error) {
 	if err := checkReset(dir, force); err != nil {
 		return "", err
 	}
-	names, err := existing(dir, resetOrder(others...)...)
+	names, err := existingFiles(dir, resetOrder(others...)...)
 	if err != nil {
 		return "", err
 	}
 
-	aside = filepath.Join(dir, "old-node-"+time.Now().UTC().Format("20060102T150405.000"))
-	if err := os.Mkdir(aside, 0o700); err != nil {
+	asideDir = filepath.Join(dir, "old-node-"+time.Now().UTC().Format("20060102T150405.000"))
+	if err := os.Mkdir(asideDir, 0o700); err != nil {
 		return "", err
 	}
 	for _, name := range names {
-		if err := moveAside(dir, aside, name); err != nil {
+		if err := moveAside(dir, asideDir, name); err != nil {
 			return "", err
 		}
 	}
-	return aside, nil
+	return asideDir, nil
 }
 
 // resetOrder returns the files in the order in which they are moved. refused.json is last, because
-// a new node ignores it.
+// it does no harm if a crash leaves it behind: it applies only to the old node id.
 func resetOrder(others ...string) []string {
-	return append([]string{"node.json", "formed.json"}, append(others, "raft", "catalog.db", refusedName)...)
+	names := []string{"node.json", "formed.json"}
+	names = append(names, others...)
+	return append(names, "raft", "catalog.db", refusedName)
 }
 
 func checkReset(dir string, force bool) error {
-	have, err := existing(dir, "raft", "catalog.db")
+	have, err := existingFiles(dir, "raft", "catalog.db")
 	if err != nil {
 		return err
 	}
@@ -81,29 +83,35 @@ func checkReset(dir string, force bool) error {
 	defer c.Close()
 
 	var members int
-	err = c.catalog.View(func(s catalog.Tx) error { conf, _ := s.Members(); members = len(conf.Servers); return nil })
+	err = c.catalog.View(func(s catalog.Tx) error {
+		conf, _ := s.Members()
+		members = len(conf.Servers)
+		return nil
+	})
 	if err == nil && members == 1 && !force {
 		return ErrAlone
 	}
 	return nil
 }
 
-func existing(dir string, names ...string) (there []string, err error) {
+// existingFiles returns those of the named files that exist in dir, in the given order.
+func existingFiles(dir string, names ...string) (found []string, err error) {
 	for _, name := range names {
 		have, err := exists(filepath.Join(dir, name))
 		if err != nil {
 			return nil, err
 		}
 		if have {
-			there = append(there, name)
+			found = append(found, name)
 		}
 	}
-	return there, nil
+	return found, nil
 }
 
 // moveAside moves dir/name to aside/name, and fsyncs both parent directories.
 func moveAside(dir, aside, name string) error {
-	from, to := filepath.Join(dir, name), filepath.Join(aside, name)
+	from := filepath.Join(dir, name)
+	to := filepath.Join(aside, name)
 	if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
 		return err
 	}

@@ -15,7 +15,8 @@ import (
 
 // A restore creates a new cluster from a copy of a catalog. All committed data is kept, and the
 // Merkle tree is unchanged. The old members and their votes are discarded. The cluster gets a new
-// id, so that it accepts no old node. It begins with one voter, and others join as empty nodes.
+// id, so that nodes of the old cluster cannot connect to it. It begins with one voter, and other
+// nodes join with empty data directories.
 //
 // [NoteRestore] first writes a marker file, which blocks every other use of the directory.
 // [Refound] removes it last, when the log, the catalog and node.json are durable. So a node never
@@ -27,10 +28,14 @@ const RestoringName = "restoring.json"
 // ErrRestoring means that a restore into the data directory is incomplete.
 var ErrRestoring = errors.New("a restore into this directory was interrupted: run modmirror restore again, with the same arguments, or remove the directory")
 
-func checkRestored(dir string) error {
-	if have, err := exists(filepath.Join(dir, RestoringName)); err != nil {
+// checkNotRestoring returns an error that matches [ErrRestoring] if a restore into dir is
+// incomplete.
+func checkNotRestoring(dir string) error {
+	restoring, err := exists(filepath.Join(dir, RestoringName))
+	if err != nil {
 		return err
-	} else if have {
+	}
+	if restoring {
 		return fmt.Errorf("%s: %w", dir, ErrRestoring)
 	}
 	return nil
@@ -104,7 +109,7 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 // createRestoredLog creates an empty Raft log for a restored catalog. The log looks as if a
 // snapshot had just been installed at the given index, so raft continues from there.
 func createRestoredLog(path string, id identity, index, term uint64) error {
-	store, err := newLog(path, false)
+	store, err := newLog(path, logOptions())
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func TestRefound(t *testing.T) {
 		})
 
 		old.lead("note where a vote goes", func(lead *Node) error {
-			return newReconciler(lead.Membership, lead.config).setMoving(t.Context(), old.nodes[2].ID())
+			return newReconciler(lead.Membership, lead.config).setMoveTarget(t.Context(), old.nodes[2].ID())
 		})
 		waitFor(t, "the note at node 2", func() (noted bool) {
 			if err := old.nodes[2].dir.catalog.View(func(s catalog.Tx) error { noted = s.Rebalancing() != ""; return nil }); err != nil {

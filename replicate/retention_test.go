@@ -15,7 +15,7 @@ func TestAcksFromBeforeADrop(t *testing.T) {
 		p, ctx := c.prepared(1)[0], t.Context()
 		p.Acks = nil
 		for _, n := range c.nodes {
-			p.Acks = append(p.Acks, n.Proposer.acks.withOwn(artifact.Publication{Manifest: p.Manifest})...)
+			p.Acks = append(p.Acks, n.Proposer.acks.withOwnAcks(artifact.Publication{Manifest: p.Manifest})...)
 		}
 		n := c.leader()
 		if _, err := n.Proposer.propose(ctx, catalog.LevelCommand{Level: catalog.NewestLevel, By: n.ID()}); err != nil {

@@ -17,7 +17,9 @@ import (
 // at different times, and only roots at the same seq can be compared.
 const maxReports = 64
 
-// Roots compares the Merkle root of this node's catalog with those of its peers.
+// Roots compares the Merkle root of this node's catalog with those of its peers. Changes to the
+// catalog are numbered by a sequence number, the seq. All nodes apply the same changes in the same
+// order, so their roots must be equal at any given seq.
 type Roots struct {
 	catalog *catalog.DB
 	core    *raftCore
@@ -25,10 +27,10 @@ type Roots struct {
 	own     catalog.Roots
 
 	mu      sync.Mutex
-	reports map[string][]report // recent roots by node id, oldest first; guarded by mu
+	reports map[string][]rootReport // recent roots by node id, oldest first; guarded by mu
 }
 
-type report struct {
+type rootReport struct {
 	seq  int64
 	root tlog.Hash
 }
@@ -43,8 +45,9 @@ func (r *Roots) Compare(id string, seq int64, root tlog.Hash) {
 
 	r.mu.Lock()
 	list := r.reports[id]
-	if len(list) == 0 || list[len(list)-1] != (report{seq, root}) {
-		list = append(list, report{seq, root})
+	latest := rootReport{seq: seq, root: root}
+	if len(list) == 0 || list[len(list)-1] != latest {
+		list = append(list, latest)
 		r.reports[id] = list[max(0, len(list)-maxReports):]
 	}
 	r.mu.Unlock()
@@ -62,9 +65,9 @@ func (r *Roots) compareAll() {
 	}
 
 	voters := r.core.voters()
-	votes := map[report]int{}
+	votes := map[rootReport]int{}
 	for _, id := range voters {
-		counted := map[report]bool{}
+		counted := map[rootReport]bool{}
 		for _, rep := range r.reports[id] {
 			if !counted[rep] {
 				votes[rep]++
@@ -82,7 +85,7 @@ func (r *Roots) compareAll() {
 			continue
 		}
 		if own, ok := r.own.At(rep.seq); ok && own != rep.root {
-			r.diverge(fmt.Errorf("after %d changes this node's catalog has the root %v, but %d of %d voters have %v: move the data directory away and start as a new node: %w",
+			r.markDiverged(fmt.Errorf("after %d changes this node's catalog has the root %v, but %d of %d voters have %v: move the data directory away and start as a new node: %w",
 				rep.seq, own, count, len(voters), rep.root, artifact.ErrDamaged))
 			return
 		}
@@ -105,7 +108,7 @@ func (r *Roots) Agrees(id string) (same, known bool) {
 	return false, false
 }
 
-func (r *Roots) diverge(err error) {
+func (r *Roots) markDiverged(err error) {
 	if !r.catalog.Diverge(err) {
 		return
 	}

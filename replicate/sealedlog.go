@@ -75,7 +75,8 @@ func (s *sealedLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log
 // StoreLogs adds a checksum to each entry and writes it. It works on copies, because raft owns the
 // originals.
 func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
-	sealed, out := make([]raft.Log, len(logs)), make([]*raft.Log, len(logs))
+	sealed := make([]raft.Log, len(logs))
+	out := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		seal := make([]byte, sealSize, sealSize+len(l.Extensions))
 		seal[0] = sealFormat
@@ -85,14 +86,14 @@ func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
 		out[i] = &sealed[i]
 	}
 
-	return catalog.Safely(true, func() error { return s.BoltStore.StoreLogs(out) })
+	return catchPanic(func() error { return s.BoltStore.StoreLogs(out) })
 }
 
 // GetLog implements raft.LogStore. An error is [raft.ErrLogNotFound] or matches
 // [artifact.ErrDamaged].
 func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 	var read raft.Log
-	err := catalog.Safely(true, func() error { return s.BoltStore.GetLog(index, &read) })
+	err := catchPanic(func() error { return s.BoltStore.GetLog(index, &read) })
 	switch {
 	case err == nil:
 		err = unseal(&read, index)
@@ -111,9 +112,10 @@ func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 
 // checkReadable verifies the entries that raft reads at startup: the last entry, and all entries
 // that have not been applied yet.
-func (s *sealedLog) checkReadable(f logState, applied uint64) error {
+func (s *sealedLog) checkReadable(state logState, applied uint64) error {
 	var l raft.Log
-	for index := max(f.first, min(applied+1, f.last)); index > 0 && index <= f.last; index++ {
+	start := max(state.first, min(applied+1, state.last)) // 0 if the log is empty
+	for index := start; index > 0 && index <= state.last; index++ {
 		if err := s.GetLog(index, &l); errors.Is(err, artifact.ErrDamaged) {
 			return err
 		}
@@ -122,11 +124,11 @@ func (s *sealedLog) checkReadable(f logState, applied uint64) error {
 }
 
 func (s *sealedLog) DeleteRange(min, max uint64) error {
-	return catalog.Safely(true, func() error { return s.BoltStore.DeleteRange(min, max) })
+	return catchPanic(func() error { return s.BoltStore.DeleteRange(min, max) })
 }
 
 func (s *sealedLog) Set(k, v []byte) error {
-	return catalog.Safely(true, func() error { return s.BoltStore.Set(k, v) })
+	return catchPanic(func() error { return s.BoltStore.Set(k, v) })
 }
 
 func (s *sealedLog) SetUint64(k []byte, v uint64) error {
@@ -134,18 +136,28 @@ func (s *sealedLog) SetUint64(k []byte, v uint64) error {
 }
 
 func (s *sealedLog) Get(k []byte) ([]byte, error) {
-	return safely(func() ([]byte, error) { return s.BoltStore.Get(k) })
+	return catchPanicValue(func() ([]byte, error) { return s.BoltStore.Get(k) })
 }
 
 func (s *sealedLog) GetUint64(k []byte) (uint64, error) {
-	return safely(func() (uint64, error) { return s.BoltStore.GetUint64(k) })
+	return catchPanicValue(func() (uint64, error) { return s.BoltStore.GetUint64(k) })
 }
 
-func (s *sealedLog) FirstIndex() (uint64, error) { return safely(s.BoltStore.FirstIndex) }
-func (s *sealedLog) LastIndex() (uint64, error)  { return safely(s.BoltStore.LastIndex) }
+func (s *sealedLog) FirstIndex() (uint64, error) { return catchPanicValue(s.BoltStore.FirstIndex) }
+func (s *sealedLog) LastIndex() (uint64, error)  { return catchPanicValue(s.BoltStore.LastIndex) }
 
-// safely is like [catalog.Safely], for a function that returns a value.
-func safely[T any](f func() (T, error)) (v T, err error) {
-	err = catalog.Safely(true, func() (err error) { v, err = f(); return err })
+// catchPanic calls f and converts any panic into an error. That includes runtime errors, which
+// bbolt and raft can run into when they read a damaged log.
+func catchPanic(f func() error) error {
+	const includeRuntimeErrors = true
+	return catalog.Safely(includeRuntimeErrors, f)
+}
+
+// catchPanicValue is like [catchPanic], for a function that returns a value.
+func catchPanicValue[T any](f func() (T, error)) (v T, err error) {
+	err = catchPanic(func() (err error) {
+		v, err = f()
+		return err
+	})
 	return v, err
 }

@@ -21,7 +21,7 @@ import (
 func TestSealedLog(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "raft.db")
-	s, err := newLog(path, false)
+	s, err := newLog(path, logOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestSealedLog(t *testing.T) {
 		}
 	}
 	db.Close()
-	if s, err = newLog(path, false); err != nil {
+	if s, err = newLog(path, logOptions()); err != nil {
 		t.Fatal(err)
 	}
 	unseen := 0

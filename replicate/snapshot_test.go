@@ -67,7 +67,7 @@ func TestInstallFaults(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = k.Write(snapshot)
-		file := k.(*sink).file
+		file := k.(*snapshotSink).file
 		switch what {
 		case "write":
 			file.Close()
@@ -76,8 +76,8 @@ func TestInstallFaults(t *testing.T) {
 			file.Close()
 			err = k.Close()
 		case "replace":
-			m.store.pending = &installed{path: file.Name() + "gone", meta: k.(*sink).meta}
-			_, in, oerr := m.store.Open(installID)
+			m.store.pending = &receivedSnapshot{path: file.Name() + "gone", meta: k.(*snapshotSink).meta}
+			_, in, oerr := m.store.Open(receivedID)
 			if oerr != nil {
 				t.Fatal(oerr)
 			}
@@ -91,7 +91,7 @@ func TestInstallFaults(t *testing.T) {
 }
 
 // receive passes the sent snapshot to m in parts.
-func receive(m *machine, sent io.Reader) (*sink, error) {
+func receive(m *machine, sent io.Reader) (*snapshotSink, error) {
 	k, err := m.store.Create(raft.SnapshotVersionMax, 1, 1, raft.Configuration{}, 0, nil)
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func receive(m *machine, sent io.Reader) (*sink, error) {
 	if _, err := io.Copy(k, sent); err != nil {
 		return nil, errors.Join(err, k.Cancel())
 	}
-	return k.(*sink), k.Close()
+	return k.(*snapshotSink), k.Close()
 }
 
 // If any byte of a snapshot is changed or missing, the snapshot is refused and removed, and the
@@ -120,7 +120,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		if _, err := receive(m, bytes.NewReader(sent)); !errors.Is(err, artifact.ErrRefused) && len(sent) > 0 {
 			t.Errorf("%s: %v, want ErrRefused", what, err)
 		}
-		if _, _, err := m.store.Open(installID); err == nil {
+		if _, _, err := m.store.Open(receivedID); err == nil {
 			t.Errorf("%s: there is a snapshot to restore", what)
 		}
 	}

@@ -61,30 +61,37 @@ type Status struct {
 
 // Status returns the state of this node. It contacts no peer.
 func (n *Node) Status(ctx context.Context) (Status, error) {
-	c := n.core
-	st := Status{ID: c.id, Role: "shutdown", Profile: c.timing.profile()}
+	core := n.core
+	st := Status{ID: core.id, Role: "shutdown", Profile: core.timing.profile()}
 	// After a shutdown raft may report itself as a follower, so ask it only while it is running.
-	if !isClosed(c.ended) {
-		addr, leader := c.leader()
-		st.Role, st.Leader, st.LeaderAddress = roles[c.raft.State()], string(leader), string(addr)
-		if st.Role == roles[raft.Leader] && c.conns.paused() {
-			st.Role, st.Leader, st.LeaderAddress = roles[raft.Follower], "", ""
+	if !isClosed(core.shutdown) {
+		addr, leader := core.leader()
+		st.Role = roleNames[core.raft.State()]
+		st.Leader = string(leader)
+		st.LeaderAddress = string(addr)
+
+		// A leader whose disk hangs has disconnected from its peers, but raft may not have noticed.
+		if st.Role == roleNames[raft.Leader] && core.conns.paused() {
+			st.Role = roleNames[raft.Follower]
+			st.Leader = ""
+			st.LeaderAddress = ""
 		}
 	}
 	if info, err := os.Stat(logPath(n.dir.path)); err == nil {
 		st.LogBytes = info.Size()
 	}
 
-	if err := c.guard.Failed(); err != nil {
+	if err := core.guard.Failed(); err != nil {
 		st.Fault = err.Error()
-	} else if err := c.guard.Paused(); err != nil {
-		st.Fault, st.Full = err.Error(), errors.Is(err, errFull)
+	} else if err := core.guard.Paused(); err != nil {
+		st.Fault = err.Error()
+		st.Full = errors.Is(err, errFull)
 	}
 	// Also report a hanging write by another component that shares the disk.
-	if err := c.guard.Hanging(); err != nil && st.Fault == "" {
+	if err := core.guard.Hanging(); err != nil && st.Fault == "" {
 		st.Fault = err.Error()
 	}
-	if err := c.refusal.err(); err != nil {
+	if err := core.refusal.err(); err != nil {
 		st.Refused = err.Error()
 	}
 	if err := n.dir.catalog.Diverged(); err != nil {
@@ -92,16 +99,21 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	}
 
 	self := n.Registration.Self()
-	st.Name, st.Zone, st.NodeRole, st.Version = self.Name, self.Zone, self.Role, self.Version
-	st.Boot, st.Starts = self.Boot, self.Starts
+	st.Name = self.Name
+	st.Zone = self.Zone
+	st.NodeRole = self.Role
+	st.Version = self.Version
+	st.Boot = self.Boot
+	st.Starts = self.Starts
 
-	st.LastIndex, st.CommitIndex = c.raft.LastIndex(), c.raft.CommitIndex()
-	err := st.fill(ctx, n.dir.catalog)
-	st.Term = c.raft.CurrentTerm()
+	st.LastIndex = core.raft.LastIndex()
+	st.CommitIndex = core.raft.CommitIndex()
+	err := st.readCatalog(ctx, n.dir.catalog)
+	st.Term = core.raft.CurrentTerm()
 	return st, err
 }
 
-var roles = map[raft.RaftState]string{
+var roleNames = map[raft.RaftState]string{
 	raft.Follower: "follower", raft.Candidate: "candidate", raft.Leader: "leader", raft.Shutdown: "shutdown",
 }
 
@@ -116,17 +128,25 @@ func (n *Node) WritesPaused() error { return n.core.guard.Paused() }
 // disk is not slow. See [disk.Stopwatch.Slow].
 func (n *Node) Slow() time.Duration { return n.core.guard.Slow() }
 
-// fill sets the fields that come from the catalog.
-func (st *Status) fill(ctx context.Context, c *catalog.DB) error {
-	s, err := c.Summary(ctx)
-	st.Cluster, st.Level = s.Cluster, s.Level
-	st.Applied, st.Term = s.Index, s.Term
-	st.Seq, st.Root, st.Clock = s.Seq, s.Root, s.Clock
-	st.Manifests, st.Conflicts, st.CatalogBytes = s.Manifests, s.Conflicts, s.Bytes
-	st.Databases, st.Frozen, st.OwnLog = s.Databases, s.Frozen, s.OwnLog
+// readCatalog sets the fields that come from the catalog.
+func (st *Status) readCatalog(ctx context.Context, c *catalog.DB) error {
+	summary, err := c.Summary(ctx)
+	st.Cluster = summary.Cluster
+	st.Level = summary.Level
+	st.Applied = summary.Index
+	st.Term = summary.Term
+	st.Seq = summary.Seq
+	st.Root = summary.Root
+	st.Clock = summary.Clock
+	st.Manifests = summary.Manifests
+	st.Conflicts = summary.Conflicts
+	st.CatalogBytes = summary.Bytes
+	st.Databases = summary.Databases
+	st.Frozen = summary.Frozen
+	st.OwnLog = summary.OwnLog
 
-	if bad := c.Damaged(); bad != nil {
-		st.Damage = catalog.Printable(bad).Error()
+	if damageErr := c.Damaged(); damageErr != nil {
+		st.Damage = catalog.Printable(damageErr).Error()
 	}
 	return err
 }

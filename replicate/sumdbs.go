@@ -31,15 +31,18 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 		return err
 	}
 
-	known := ""
-	err = d.db.Read(ctx, func(s catalog.Tx) error { known = s.DatabaseKey(name); return nil })
-	if err != nil || known == key {
+	committedKey := ""
+	err = d.db.Read(ctx, func(s catalog.Tx) error {
+		committedKey = s.DatabaseKey(name)
+		return nil
+	})
+	if err != nil || committedKey == key {
 		return err
 	}
-	if known != "" {
+	if committedKey != "" {
 		return fmt.Errorf("this cluster knows the checksum database %s by the key %s, which cannot change: "+
 			"start with that key and have the database sign with both keys, or give the database a new name: %w",
-			name, known, artifact.ErrRefused)
+			name, committedKey, artifact.ErrRefused)
 	}
 
 	return d.proposer.commit(ctx, catalog.TrustCommand{Key: key})
@@ -57,11 +60,14 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 //     size is committed. The latter is a fork: both notes are kept as evidence, and db is frozen.
 //   - [artifact.ErrUnavailable] while db is frozen or nothing can be committed.
 func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base int64, proof tlog.TreeProof) error {
-	var bad error
+	var invalidErr error
 	known := false
-	err := d.db.Read(ctx, func(s catalog.Tx) (err error) { known, bad, err = s.KnowsHead(db, msg); return err })
-	if err != nil || bad != nil || known {
-		return errors.Join(err, bad)
+	err := d.db.Read(ctx, func(s catalog.Tx) (err error) {
+		known, invalidErr, err = s.KnowsHead(db, msg)
+		return err
+	})
+	if err != nil || invalidErr != nil || known {
+		return errors.Join(err, invalidErr)
 	}
 	if base < 0 {
 		return fmt.Errorf("tree head of %s builds on %d records: %w", db, base, artifact.ErrStale)
@@ -69,10 +75,11 @@ func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base 
 
 	fault.Point(fault.HeadCommit)
 	err = d.proposer.commit(ctx, catalog.HeadCommand{Database: db, Note: msg, Base: base, Proof: proof})
-	if err == nil {
-		fault.Point(fault.HeadCommitted)
+	if err != nil {
+		return err
 	}
-	return err
+	fault.Point(fault.HeadCommitted)
+	return nil
 }
 
 // CommitFork commits the proof that a checksum database signed two histories. Until AckFork, the
@@ -96,7 +103,11 @@ func notifyForks(ctx context.Context, db *catalog.DB, changed <-chan struct{}, c
 	notified := map[string]bool{}
 	for {
 		var all map[string]artifact.Fork
-		if err := db.View(func(s catalog.Tx) (err error) { all, err = s.AllForks(); return err }); err != nil {
+		err := db.View(func(s catalog.Tx) (err error) {
+			all, err = s.AllForks()
+			return err
+		})
+		if err != nil {
 			c.Log.Error("evidence of a fork cannot be read", "err", err)
 		}
 

@@ -10,30 +10,26 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// superviseRaft starts and stops the tasks that run only on the leader, and trims the log. It ends
-// raft when the node closes, is refused, or has a disk fault.
+// superviseRaft starts and stops the tasks that run only on the leader, and trims the log. It shuts
+// raft down when the node is closed, is rejected by the cluster, or has a disk fault.
 func (n *Node) superviseRaft(leading <-chan bool) {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
 
 	stopLeading := func() {}
 	defer func() {
-		n.endRaft()
+		n.shutDownRaft()
 		stopLeading()
 	}()
 
 	for {
 		select {
-		case leads := <-leading:
-			n.tuner.setLeads(leads)
+		case isLeader := <-leading:
+			n.tuner.setLeader(isLeader)
 			stopLeading()
 			stopLeading = func() {}
-			if leads {
-				ctx, cancel := context.WithCancel(context.Background())
-				var duties sync.WaitGroup
-				duties.Go(func() { n.lead(ctx) })
-				duties.Go(func() { n.Handover.watch(ctx) })
-				stopLeading = func() { cancel(); duties.Wait() }
+			if isLeader {
+				stopLeading = n.startLeaderTasks()
 			}
 		case <-tick.C:
 			n.trimLog()
@@ -49,85 +45,107 @@ func (n *Node) superviseRaft(leading <-chan bool) {
 	}
 }
 
-// endRaft shuts raft down. It waits only for a limited time, because one of raft's goroutines may
-// be stuck in disk I/O.
-func (n *Node) endRaft() {
-	c := n.core
-	if !c.futures.drain(c.timing.heartbeat()) {
+// startLeaderTasks starts the goroutines that run only on the leader. The returned function cancels
+// them and waits for them to exit.
+func (n *Node) startLeaderTasks() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { n.lead(ctx) })
+	wg.Go(func() { n.Handover.watch(ctx) })
+
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// shutDownRaft shuts raft down. It waits only for a limited time, because one of raft's goroutines
+// may be stuck in disk I/O.
+func (n *Node) shutDownRaft() {
+	core := n.core
+	if !core.futures.drain(core.timing.heartbeatTimeout()) {
 		n.log.Warn("raft shuts down with unanswered requests")
 	}
 
-	future := c.raft.Shutdown()
-	close(c.ended)
-	if c.guard.Failed() != nil {
-		c.conns.end()
+	future := core.raft.Shutdown()
+	close(core.shutdown)
+	if core.guard.Failed() != nil {
+		core.conns.close()
 	}
 	n.dir.catalog.EndStreams() // abort outgoing snapshots, which would block raft's shutdown
-	if t, ok := c.transport.(*netTransport); ok {
-		t.end()
+	if t, ok := core.transport.(*netTransport); ok {
+		t.stop()
 	}
 
 	done := make(chan struct{})
-	go func() { defer close(done); future.Error() }()
+	go func() {
+		defer close(done)
+		future.Error()
+	}()
 	select {
 	case <-done:
-	case <-time.After(closeWait / 2):
+	case <-time.After(closeTimeout / 2):
 		n.log.Error("raft does not shut down, because the disk hangs")
 	}
 }
 
 // observeRaft starts a goroutine that handles raft's observations until the node closes.
 func (n *Node) observeRaft() {
-	c := n.core
+	core := n.core
 	events := make(chan raft.Observation, 256)
-	c.raft.RegisterObserver(raft.NewObserver(events, false, func(o *raft.Observation) bool {
-		switch o.Data.(type) {
-		case raft.LeaderObservation, raft.RaftState, raft.FailedHeartbeatObservation, raft.ResumedHeartbeatObservation:
-			return true
-		}
-		return false
-	}))
+	const blocking = false // raft drops events while the channel is full
+	core.raft.RegisterObserver(raft.NewObserver(events, blocking, isLivenessEvent))
 
-	c.liveness.noteLeader(c.hasLeader())
-	_, id := c.raft.LeaderWithID()
-	c.liveness.countLeader(id)
+	core.liveness.noteLeader(core.hasLeader())
+	_, id := core.raft.LeaderWithID()
+	core.liveness.countLeader(id)
 
 	n.background.Go(func() {
 		for {
 			select {
 			case o := <-events:
 				n.observe(o)
-			case <-c.closing:
+			case <-core.closing:
 				return
 			}
 		}
 	})
 }
 
+// isLivenessEvent reports whether o is one of the events that [Node.observe] handles.
+func isLivenessEvent(o *raft.Observation) bool {
+	switch o.Data.(type) {
+	case raft.LeaderObservation, raft.RaftState, raft.FailedHeartbeatObservation, raft.ResumedHeartbeatObservation:
+		return true
+	}
+	return false
+}
+
+// observe records a change of leader, of this node's role, or of a follower's responsiveness.
 func (n *Node) observe(o raft.Observation) {
-	c := n.core
+	core := n.core
 	switch d := o.Data.(type) {
 	case raft.FailedHeartbeatObservation:
-		c.liveness.noteHeartbeat(string(d.PeerID), false)
+		core.liveness.heartbeatFailed(string(d.PeerID))
 		return
 	case raft.ResumedHeartbeatObservation:
-		c.liveness.noteHeartbeat(string(d.PeerID), true)
+		core.liveness.heartbeatResumed(string(d.PeerID))
 		return
 	case raft.LeaderObservation:
-		c.liveness.countLeader(d.LeaderID)
+		core.liveness.countLeader(d.LeaderID)
 	case raft.RaftState:
 		if d == raft.Leader {
-			c.liveness.forgetHeartbeats()
+			core.liveness.forgetHeartbeats()
 		}
 		// raft shuts itself down when the leader is removed from the cluster, so treat an
 		// unexpected shutdown as a removal.
-		if d == raft.Shutdown && !c.stopping() {
-			c.refusal.refuse(catalog.ErrRemoved)
+		if d == raft.Shutdown && !core.stopping() {
+			core.refusal.refuse(catalog.ErrRemoved)
 		}
 	}
 
-	c.liveness.noteLeader(c.hasLeader())
-	c.liveness.moved.wake()
+	core.liveness.noteLeader(core.hasLeader())
+	core.liveness.leaderChanged.wake()
 }
 
 // minTrailing is the minimum number of entries kept when the log is trimmed to its size budget. It
@@ -144,15 +162,17 @@ func (n *Node) trimLog() {
 		return
 	}
 
-	want, budget := n.config.TrailingLogs, n.config.LogBudget
+	keep := n.config.TrailingLogs
+	budget := n.config.LogBudget
 	if used > budget {
-		want = min(want, max(minTrailing, uint64(float64(entries)*float64(budget)/float64(used))))
+		entriesInBudget := uint64(float64(entries) * float64(budget) / float64(used))
+		keep = min(keep, max(minTrailing, entriesInBudget))
 	}
-	if err := n.tuner.tune(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = want }); err != nil {
+	if err := n.tuner.tune(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = keep }); err != nil {
 		n.log.Warn("set the number of trailing log entries", "err", err)
 	}
 
-	if used > budget && entries > want {
+	if used > budget && entries > keep {
 		n.background.Go(func() { n.core.raft.Snapshot() }) // compacts the log; raft logs the result
 	}
 }

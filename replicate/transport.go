@@ -47,27 +47,31 @@ func (a address) String() string { return string(a) }
 
 // newTransport returns the Raft transport for this node, given its id and address. If the network
 // is nil, it returns an in-memory transport that is connected to nothing.
-func newTransport(s Network, id, addr string, book *addressBook, conns *openConns, log *slog.Logger) raft.Transport {
-	if s == nil {
+func newTransport(peers Network, id, addr string, book *addressBook, conns *connTracker, log *slog.Logger) raft.Transport {
+	if peers == nil {
 		_, t := raft.NewInmemTransport(raft.ServerAddress(id))
 		return t
 	}
 
-	layer := streamLayer{s, id, address(addr), book, conns}
+	layer := streamLayer{Network: peers, id: id, addr: address(addr), book: book, conns: conns}
 	return newNetTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: layer, ServerAddressProvider: layer, MaxPool: idleConns, Timeout: rpcTimeout,
-		Logger: newRaftLogger(log),
+		Stream:                layer,
+		ServerAddressProvider: layer,
+		MaxPool:               idleConns,
+		Timeout:               rpcTimeout,
+		Logger:                newRaftLogger(log),
 	}))
 }
 
 // streamLayer adapts a Network to raft. raft passes only an address to Dial, but the Network also
-// needs the node id to verify it. So addresses have the form "id@address".
+// needs the node id, to verify that the right node answers. So addresses have the form
+// "id@address".
 type streamLayer struct {
 	Network
 	id    string
 	addr  address
 	book  *addressBook
-	conns *openConns
+	conns *connTracker
 }
 
 func (l streamLayer) Accept() (net.Conn, error) {
@@ -117,27 +121,31 @@ func (l streamLayer) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 // netTransport wraps raft's transport with two changes: incoming requests go through an [inbox],
 // and pipelines cannot block permanently.
 //
-// A pipeline of raft 1.7.3 has no spare buffer. If a follower refuses a request or has a newer
-// term, raft stops reading responses. The sending goroutine may then block permanently, which
-// stops replication to that follower and also the shutdown. So a send that blocks for too long
-// closes the pipeline, and raft treats that as a broken connection.
+// A pipeline is a connection on which the leader sends entries in one goroutine and reads the
+// responses in another. raft 1.7.3 stops reading if a follower refuses a request or has a newer
+// term. Unread responses are not buffered, so the sending goroutine may then block forever. That
+// would stop replication to the follower and prevent raft from shutting down. netTransport closes
+// the pipeline if a send blocks for too long, and raft treats that as a broken connection.
 type netTransport struct {
 	*raft.NetworkTransport
-	inbox *inbox
-	stall time.Duration
+	inbox       *inbox
+	sendTimeout time.Duration
 
-	mu    sync.Mutex
-	open  map[*pipeline]bool // guarded by mu
-	ended bool               // guarded by mu
+	mu        sync.Mutex
+	pipelines map[*pipeline]bool // guarded by mu
+	stopped   bool               // guarded by mu
 }
 
-// pipelineStall is how long a send may block before its pipeline is closed. A send normally waits
-// only for the previous response, so this is longer than any response can take.
-const pipelineStall = 2 * rpcTimeout
+// pipelineSendTimeout is how long a send may block before its pipeline is closed. A send normally
+// waits only for the previous response, so this is longer than any response can take.
+const pipelineSendTimeout = 2 * rpcTimeout
 
 func newNetTransport(t *raft.NetworkTransport) *netTransport {
 	return &netTransport{
-		NetworkTransport: t, inbox: newInbox(t.Consumer()), stall: pipelineStall, open: map[*pipeline]bool{},
+		NetworkTransport: t,
+		inbox:            newInbox(t.Consumer()),
+		sendTimeout:      pipelineSendTimeout,
+		pipelines:        map[*pipeline]bool{},
 	}
 }
 
@@ -154,8 +162,9 @@ func (t *netTransport) SetHeartbeatHandler(func(raft.RPC)) {
 
 var errDeposed = errors.New("this node leads no more")
 
-// AppendEntries implements raft.Transport. A heartbeat that the follower refuses is an error: raft
-// would count the refusal towards the leader's lease (hashicorp/raft#666).
+// AppendEntries implements raft.Transport. It returns an error if a follower in a later term
+// rejects a heartbeat. Otherwise raft would treat the response as a successful contact, and extend
+// the lease of a leader that has been replaced (hashicorp/raft#666).
 func (t *netTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -178,10 +187,10 @@ func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serve
 		return nil, err
 	}
 
-	p := &pipeline{inner, t}
+	p := &pipeline{AppendPipeline: inner, transport: t}
 	t.mu.Lock()
-	ended := t.ended
-	t.open[p] = true
+	ended := t.stopped
+	t.pipelines[p] = true
 	t.mu.Unlock()
 
 	if ended {
@@ -191,12 +200,12 @@ func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serve
 	return p, nil
 }
 
-// end stops the inbox and closes all pipelines, including any that are opened later.
-func (t *netTransport) end() {
+// stop stops the inbox and closes all pipelines, including any that are opened later.
+func (t *netTransport) stop() {
 	t.inbox.stop()
 	t.mu.Lock()
-	t.ended = true
-	open := slices.Collect(maps.Keys(t.open))
+	t.stopped = true
+	open := slices.Collect(maps.Keys(t.pipelines))
 	t.mu.Unlock()
 
 	for _, p := range open {
@@ -204,101 +213,24 @@ func (t *netTransport) end() {
 	}
 }
 
+// pipeline is a raft.AppendPipeline that closes itself if a send blocks for too long.
 type pipeline struct {
 	raft.AppendPipeline
-	t *netTransport
+	transport *netTransport
 }
 
 func (p *pipeline) AppendEntries(
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
-	stalled := time.AfterFunc(p.t.stall, func() { _ = p.Close() })
+	stalled := time.AfterFunc(p.transport.sendTimeout, func() { _ = p.Close() })
 	defer stalled.Stop()
 	return p.AppendPipeline.AppendEntries(req, resp)
 }
 
 // Close implements raft.AppendPipeline. It is idempotent and safe for concurrent use.
 func (p *pipeline) Close() error {
-	p.t.mu.Lock()
-	delete(p.t.open, p)
-	p.t.mu.Unlock()
+	p.transport.mu.Lock()
+	delete(p.transport.pipelines, p)
+	p.transport.mu.Unlock()
 	return p.AppendPipeline.Close()
-}
-
-// openConns tracks raft's connections, so that the node can close them without raft's help. This is
-// the only way to stop a leader's heartbeats while its main goroutine is stuck in disk I/O.
-type openConns struct {
-	mu    sync.Mutex
-	conns map[*openConn]bool // guarded by mu
-	ended bool               // guarded by mu; new connections are refused permanently
-	hangs int                // number of pause calls not yet matched by resume; guarded by mu
-}
-
-var errPaused = fmt.Errorf("the disk of this node hangs: %w", net.ErrClosed)
-
-type openConn struct {
-	net.Conn
-	in *openConns
-}
-
-func (o *openConns) add(c net.Conn) (net.Conn, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.ended || o.hangs > 0 {
-		_ = c.Close() // nothing was sent yet, so the error does not matter
-		if o.ended {
-			return nil, net.ErrClosed
-		}
-		return nil, errPaused
-	}
-
-	if o.conns == nil {
-		o.conns = make(map[*openConn]bool)
-	}
-	out := &openConn{c, o}
-	o.conns[out] = true
-	return out, nil
-}
-
-func (c *openConn) Close() error {
-	c.in.mu.Lock()
-	delete(c.in.conns, c)
-	c.in.mu.Unlock()
-	return c.Conn.Close()
-}
-
-// end closes all connections and refuses new ones.
-func (o *openConns) end() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.ended = true
-	o.closeAll()
-}
-
-// pause closes all connections and refuses new ones, until a matching call of resume.
-func (o *openConns) pause() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.hangs++
-	o.closeAll()
-}
-
-func (o *openConns) resume() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.hangs--
-}
-
-func (o *openConns) paused() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.hangs > 0
-}
-
-// closeAll closes all connections. The caller holds mu.
-func (o *openConns) closeAll() {
-	for c := range o.conns {
-		_ = c.Conn.Close()
-	}
-	o.conns = nil
 }

@@ -10,19 +10,19 @@ import (
 
 // votesOf parses nodes such as "a1v b1-": zone, id and flags. The first node leads.
 func votesOf(text string) clusterView {
-	v := clusterView{wanted: 3, goal: 9, changeSeq: 9, rebalance: true}
+	v := clusterView{wantedVoters: 3, requiredSeq: 9, configSeq: 9, canRebalance: true}
 	for _, f := range strings.Fields(text) {
-		p := nodeState{Peer: catalog.Peer{ID: f[:2], Zone: f[:1], Role: catalog.RoleVoter, Member: true}, answers: true, holds: 9}
+		p := nodeState{Peer: catalog.Peer{ID: f[:2], Zone: f[:1], Role: catalog.RoleVoter, Member: true}, responsive: true, completeSeq: 9}
 		for _, c := range f[2:] {
 			switch c {
 			case 'v':
 				p.Voter = true
 			case '-':
-				p.answers = false
+				p.responsive = false
 			case '?':
-				p.holds = 8
+				p.completeSeq = 8
 			case '!':
-				p.unfit = true
+				p.unhealthy = true
 			case 'h':
 				p.Held = true
 			case 'r':
@@ -30,7 +30,7 @@ func votesOf(text string) clusterView {
 			case 'o':
 				p.Member = false
 			case 'x':
-				p.gone = true
+				p.removed = true
 			default:
 				panic(f)
 			}
@@ -42,8 +42,8 @@ func votesOf(text string) clusterView {
 }
 
 func (s voteChange) String() string {
-	text := strings.TrimSpace([]string{"stay", "drop", "promote", "demote", "move"}[s.act] + " " + s.node)
-	if s.steady {
+	text := strings.TrimSpace([]string{"stay", "drop", "promote", "demote", "move"}[s.action] + " " + s.node)
+	if s.delayed {
 		text += " after a while"
 	}
 	return text
@@ -100,11 +100,11 @@ func TestNextVote(t *testing.T) {
 		}
 	}
 	v := votesOf("a1v a2v a3v b1")
-	if v.rebalance = false; nextChange(v) != (voteChange{}) {
+	if v.canRebalance = false; nextChange(v) != (voteChange{}) {
 		t.Errorf("below its feature level: %v", nextChange(v))
 	}
 	v = votesOf("a1v b1")
-	if v.goal = -1; nextChange(v) != (voteChange{}) {
+	if v.requiredSeq = -1; nextChange(v) != (voteChange{}) {
 		t.Errorf("before it is known who holds every blob: %v", nextChange(v))
 	}
 }
@@ -114,9 +114,9 @@ func TestNextVote(t *testing.T) {
 func TestVotersSpread(t *testing.T) {
 	t.Parallel()
 	v := votesOf("a3v a1 a2 b1! b2 b3 c1 c2 c3")
-	v.wanted = 5
+	v.wantedVoters = 5
 	var order []string
-	for s := nextChange(v); s.act == promote; s = nextChange(v) {
+	for s := nextChange(v); s.action == actionPromote; s = nextChange(v) {
 		order = append(order, s.node)
 		for i := range v.nodes {
 			v.nodes[i].Voter = v.nodes[i].Voter || v.nodes[i].ID == s.node

@@ -311,15 +311,15 @@ func TestChooser(t *testing.T) {
 		{"silent", true, looksOf(200, 0), true},
 		{"silent and near before", false, looksOf(200, 0), false},
 	} {
-		c := profileChooser{far: test.far}
+		c := profileChooser{wan: test.far}
 		for i, d := range test.looks {
 			c.update(begin.Add(time.Duration(i)*time.Second), []time.Duration{ms, d})
 		}
-		if c.far != test.want {
-			t.Errorf("%s: far is %v", test.name, c.far)
+		if c.wan != test.want {
+			t.Errorf("%s: far is %v", test.name, c.wan)
 		}
 	}
-	c := profileChooser{far: true}
+	c := profileChooser{wan: true}
 	for i := range 200 {
 		if c.update(begin.Add(time.Duration(i)*time.Second), nil) {
 			t.Error("a node without other voters changes its profile")
@@ -345,10 +345,10 @@ func TestPace(t *testing.T) {
 				}
 				n.tuner.setProfile(then)
 				for _, leads := range []bool{false, true} {
-					n.tuner.setLeads(leads)
+					n.tuner.setLeader(leads)
 					want := map[string]time.Duration{"lan lan false": 1000, "lan lan true": 1000, "lan wan false": 5000, "lan wan true": 1000,
 						"wan wan false": 5000, "wan wan true": 5000, "wan lan false": 2500, "wan lan true": 2500}[fmt.Sprint(begin, " ", then, " ", leads)]
-					if got := n.core.raft.ReloadableConfig(); got.HeartbeatTimeout != want*time.Millisecond+slack || got.ElectionTimeout != n.core.timing.heartbeat()+slack {
+					if got := n.core.raft.ReloadableConfig(); got.HeartbeatTimeout != want*time.Millisecond+timeoutPadding || got.ElectionTimeout != n.core.timing.heartbeatTimeout()+timeoutPadding {
 						t.Errorf("from %s to %s, leader %v: heartbeat %v, election %v, want heartbeat %v", begin, then, leads, got.HeartbeatTimeout, got.ElectionTimeout, want*time.Millisecond)
 					}
 				}
@@ -371,7 +371,7 @@ func TestTripOfASilentVoter(t *testing.T) {
 		c.grow(2)
 		for want, ok := range map[time.Duration]bool{0: false, time.Second: true} {
 			known.Store(ok)
-			if got := c.leader().tuner.trips(); len(got) != 1 || got[0] != want {
+			if got := c.leader().tuner.roundTrips(); len(got) != 1 || got[0] != want {
 				t.Errorf("the round trips are %v, want %v", got, want)
 			}
 		}

@@ -23,9 +23,9 @@ import (
 // its centre. When the centre withdraws a rule, the site undoes only entries with this author.
 const byCentre = guard.ByCentre
 
-// adoption is a set of rules received from a centre, with the statement that signs it. It is
+// signedRules is a set of rules received from a centre, with the statement that signs it. It is
 // immutable.
-type adoption struct {
+type signedRules struct {
 	signedStatement
 	body  []byte
 	rules *rules.Rules
@@ -40,42 +40,49 @@ type signedStatement struct {
 // maxSkew is the largest plausible error of a centre's clock.
 const maxSkew = 24 * time.Hour
 
-// isOlder reports whether the receiver is older than o, and so must not replace it.
+// isOlder reports whether the receiver is older than other, and so must not replace it.
 //
 // An attacker with a stolen key can sign any index and time. That must not block the rules signed
 // with the replacement key. Statements signed with different keys are therefore compared by time
 // only, and one dated more than maxSkew in the future counts as older than a plausible one.
-func (i signedStatement) isOlder(o signedStatement) bool {
-	if rules.KeyID(i.signed) == rules.KeyID(o.signed) {
-		return i.Before(o.Statement)
+func (s signedStatement) isOlder(other signedStatement) bool {
+	if rules.KeyID(s.signed) == rules.KeyID(other.signed) {
+		return s.Before(other.Statement)
 	}
 
 	limit := time.Now().Add(maxSkew)
-	if i.Issued.After(limit) != o.Issued.After(limit) {
-		return i.Issued.After(limit)
+	if s.Issued.After(limit) != other.Issued.After(limit) {
+		return s.Issued.After(limit)
 	}
-	return i.Issued.Before(o.Issued)
+	return s.Issued.Before(other.Issued)
 }
 
-// hasSignerOf reports whether both statements were signed by the same cluster with the same key.
-func (i signedStatement) hasSignerOf(o signedStatement) bool {
-	return i.Cluster == o.Cluster && rules.KeyID(i.signed) == rules.KeyID(o.signed)
+// hasSameSigner reports whether both statements were signed by the same cluster with the same key.
+func (s signedStatement) hasSameSigner(other signedStatement) bool {
+	return s.Cluster == other.Cluster && rules.KeyID(s.signed) == rules.KeyID(other.signed)
 }
 
-func (s *Site) newAdoption(st rules.Statement, signed, body []byte) (*adoption, error) {
+// parseRules checks that body matches the statement, and decodes the rules in it. If the site is
+// already enforcing the same rules, it reuses their decoded form.
+func (s *Site) parseRules(st rules.Statement, signed, body []byte) (*signedRules, error) {
 	if err := st.Check(body); err != nil {
 		return nil, err
 	}
-	if old := s.inForce.Load(); old != nil && old.Digest == st.Digest {
-		return &adoption{signedStatement{st, bytes.Clone(signed)}, old.body, old.rules}, nil
+
+	statement := signedStatement{Statement: st, signed: bytes.Clone(signed)}
+	if old := s.current.Load(); old != nil && old.Digest == st.Digest {
+		return &signedRules{signedStatement: statement, body: old.body, rules: old.rules}, nil
 	}
-	r, err := rules.Decode(body)
-	return &adoption{signedStatement{st, bytes.Clone(signed)}, bytes.Clone(body), &r}, err
+
+	decoded, err := rules.Decode(body)
+	if err != nil {
+		return nil, err
+	}
+	return &signedRules{signedStatement: statement, body: bytes.Clone(body), rules: &decoded}, nil
 }
 
-// row converts the adoption to a catalog row. The body is compressed to fit into one Raft log
-// entry.
-func (a *adoption) row() (catalog.Adopted, error) {
+// row converts the rules to a catalog row. The body is compressed to fit into one Raft log entry.
+func (a *signedRules) row() (catalog.Adopted, error) {
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
 	_, err := w.Write(a.body)
@@ -98,33 +105,41 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 		return stored, err
 	}
 
-	stored.id, stored.signed = row.ID(), row.Statement
+	stored.id = row.ID()
+	stored.signed = row.Statement
 	if stored.Statement, err = rules.OpenTrusted(row.Statement); err != nil {
 		return stored, fmt.Errorf("the adopted rules: %w", err)
 	}
-	if held := s.inForce.Load(); held != nil && !held.isOlder(stored.signedStatement) {
+	if current := s.current.Load(); current != nil && !current.isOlder(stored.signedStatement) {
 		return stored, nil
 	}
 
-	var body []byte
-	r, err := gzip.NewReader(bytes.NewReader(row.Body))
-	if err == nil {
-		body, err = io.ReadAll(io.LimitReader(r, rules.MaxBody))
-	}
-	a, invalid := s.newAdoption(stored.Statement, row.Statement, body)
-	if err := errors.Join(err, invalid); err != nil {
+	body, readErr := decompress(row.Body)
+	a, decodeErr := s.parseRules(stored.Statement, row.Statement, body)
+	if err := errors.Join(readErr, decodeErr); err != nil {
 		return stored, fmt.Errorf("the adopted rules: %w", err)
 	}
 
 	// The only possible error is that even newer rules have just arrived, which is harmless.
-	_ = s.enforceIfNewer(a, true)
+	_ = s.enforceIfNewer(a, fromCatalog)
 	return stored, nil
 }
 
-// removals returns the versions that a site must remove. These include public versions that the
-// centre's operator has disowned. If the operator had adopted one earlier, the site may have stored
-// it as a private version.
-func (a *adoption) removals() map[module.Version]artifact.Removal {
+// decompress returns the encoded rules, given the compressed body of their catalog row.
+func decompress(compressed []byte) ([]byte, error) {
+	r, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(io.LimitReader(r, rules.MaxBody))
+}
+
+// removals returns the versions that a site must remove.
+//
+// Besides the centre's removals, these include disowned versions: public versions under a private
+// module's path, which the centre's operator has rejected as a stranger's code. The operator may
+// have accepted such a version at first, in which case the site may have stored it as private.
+func (a *signedRules) removals() map[module.Version]artifact.Removal {
 	all := map[module.Version]artifact.Removal{}
 	add := func(m module.Version, at time.Time, reason string) {
 		all[m] = artifact.Removal{Module: m, Time: at, By: byCentre, Reason: reason}
@@ -145,10 +160,11 @@ func (a *adoption) removals() map[module.Version]artifact.Removal {
 // nextPolicy returns the command that replaces the stored policy with the centre's. If no change is
 // needed, ok is false. A site that gets its rules from bundles keeps its own policy as long as the
 // centre has none.
-func (s *Site) nextPolicy(a *adoption, stored artifact.Policy) (c catalog.PolicyCommand, ok bool, err error) {
-	want := a.rules.Policy
+func (s *Site) nextPolicy(current *signedRules, stored artifact.Policy) (c catalog.PolicyCommand, ok bool, err error) {
+	want := current.rules.Policy
 	if want.Version == 0 {
-		if stored.Version == 0 || !s.obeys() && !strings.HasPrefix(stored.By, byCentre) {
+		keepsOwnPolicy := !s.hasLink() && !strings.HasPrefix(stored.By, byCentre)
+		if stored.Version == 0 || keepsOwnPolicy {
 			return c, false, nil
 		}
 		want.Text = "rules: []\n"
@@ -157,8 +173,11 @@ func (s *Site) nextPolicy(a *adoption, stored artifact.Policy) (c catalog.Policy
 		return c, false, nil
 	}
 
-	c = catalog.PolicyCommand{Version: stored.Version + 1, Text: want.Text,
-		By: fmt.Sprintf("%s (its policy %d)", byCentre, want.Version)}
+	c = catalog.PolicyCommand{
+		Version: stored.Version + 1,
+		Text:    want.Text,
+		By:      fmt.Sprintf("%s (its policy %d)", byCentre, want.Version),
+	}
 	parsed, err := policy.ParseStored(want.Text)
 	if err != nil {
 		return c, true, fmt.Errorf("policy %d of the centre cannot be read; upgrade modmirror here: %w",

@@ -9,7 +9,7 @@
 // Promises:
 //
 //   - The rules for a reader never reveal a feed's URL, or a private module that it may not read.
-//   - A node that knows of newer rules on another node signs nothing.
+//   - A node refuses to sign if it knows that another node has newer rules.
 //   - Older rules never replace newer ones.
 //   - A site enforces rules as soon as it receives them, even if it cannot commit them.
 //   - Removals that an operator has made at the site stay.
@@ -52,9 +52,11 @@ type Host interface {
 	Sync(context.Context) error
 	// CheckCurrent returns an error if this node knows that its rules are out of date.
 	CheckCurrent(context.Context) error
-	// IsPrivate reports whether a module is private, even if no entry matches it any more.
+	// IsPrivate reports whether a module is private, even if it has since been dropped from the
+	// configured list of private modules.
 	IsPrivate(modulePath string) bool
-	// AliasOf returns the path of the repository that a stored private version was read from, or "".
+	// AliasOf returns the path of the repository that a stored private version was read from, or
+	// "".
 	AliasOf(context.Context, module.Version) string
 }
 
@@ -75,7 +77,7 @@ func (c *Centre) Key(ctx context.Context) (verifier string, err error) {
 	if err := c.config.Host.Sync(ctx); err != nil {
 		return "", err
 	}
-	key, _, err := c.key(ctx)
+	key, _, err := c.ensureKey(ctx)
 	return key.Verifier, err
 }
 
@@ -91,13 +93,16 @@ func (c *Centre) ReplaceKey(ctx context.Context, by string) (verifier string, er
 	return c.makeKey(ctx, old.Verifier, by)
 }
 
-func (c *Centre) key(ctx context.Context) (catalog.SigningKey, catalog.Position, error) {
+// ensureKey returns the signing key and the catalog position at which it was read. If the cluster
+// has no key yet, it generates one.
+func (c *Centre) ensureKey(ctx context.Context) (catalog.SigningKey, catalog.Position, error) {
 	key, at, err := c.config.Replica.Sites.SigningKey(ctx)
 	if err != nil || key.Verifier != "" {
 		return key, at, err
 	}
 
-	_, err = c.makeKey(ctx, "", "modmirror")
+	const noPreviousKey = ""
+	_, err = c.makeKey(ctx, noPreviousKey, "modmirror")
 	if errors.Is(err, artifact.ErrStale) { // another request has made a key meanwhile
 		err = c.config.Host.Sync(ctx)
 	}
@@ -138,7 +143,7 @@ func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
 		return nil, err
 	}
 
-	key, at, err := c.key(ctx)
+	key, at, err := c.ensureKey(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -155,10 +160,10 @@ func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
 	return rules.Sign(signer, st)
 }
 
-// NoteOtherRules is called when a site's rules differ from this node's. It refreshes the advisory
-// feeds early, because each node refreshes on its own schedule and this one may be behind. Until
-// the nodes agree, a site that reaches them through a load balancer keeps downloading their
-// different copies.
+// NoteOtherRules is called when a site's rules differ from this node's. The rules include the
+// digests of the advisory feeds, which each node refreshes on its own schedule. This node may be
+// behind, so it refreshes its feeds early. Otherwise a site that reaches the nodes through a load
+// balancer would keep downloading the old and the new feeds in turn.
 func (c *Centre) NoteOtherRules() { c.config.Feeds.RefreshEarly() }
 
 // OpenFeed opens the advisory feed with the given hex SHA-256. The error matches

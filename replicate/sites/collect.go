@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	// recollectAfter is how long collected rules are reused. Even unchanged rules need a recent log
-	// index, or a site that has asked another node would refuse them as older.
+	// recollectAfter is the age at which the cached rules are collected again, even if they have
+	// not changed. The rules carry the log index at which they were collected, which must stay
+	// recent. A site that has received a higher index from another node would treat them as
+	// outdated.
 	recollectAfter = 5 * time.Second
 	// maxViews limits how many filtered copies of the rules are cached. There is one for each
 	// distinct set of read permissions.
@@ -39,16 +41,16 @@ type allRules struct {
 	catalog.Decisions
 	aliases      map[module.Version]string // [Host.AliasOf] for each removed private version
 	entries      []private.Entry
-	withdrawn    []withdrawn
+	withdrawn    []withdrawnModule
 	ownDatabases []rules.OwnDatabase
 	feeds        map[string]string
 	vulnDB       string
 }
 
-// withdrawn is a stored module that the private-module configuration now refuses to serve. A site
-// may have stored it too, and must stop serving it. Sites get only the module path, because the
-// configured pattern is secret.
-type withdrawn struct {
+// withdrawnModule is a stored module that the private-module configuration now refuses to serve. A
+// site may have stored it too, and must stop serving it. Sites get only the module path, because
+// the configured pattern is secret.
+type withdrawnModule struct {
 	path      string
 	wasPublic bool
 }
@@ -62,42 +64,46 @@ type collection struct {
 	views map[string]Collected // filtered rules, keyed by the reader's comma-separated patterns
 }
 
+// epoch returns a counter that increases whenever any source of the rules changes.
 func (c *Centre) epoch() uint64 {
 	r := c.config.Replica
 	return r.Sites.Epoch() + r.Own.Epoch() + c.config.Feeds.Changes() + c.config.Private.Epoch()
 }
 
-// Rules returns the current rules, without the modules that the read patterns do not allow.
+// Rules returns the current rules for a reader who may read the private modules that match the
+// given patterns. Rules about modules that the reader may not see are omitted.
 func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if epoch := c.epoch(); c.last == nil || c.last.epoch != epoch || time.Since(c.last.time) > recollectAfter {
+	epoch := c.epoch()
+	stale := c.last == nil || c.last.epoch != epoch || time.Since(c.last.time) > recollectAfter
+	if stale {
 		if err := c.collect(ctx, epoch); err != nil {
 			return Collected{}, artifact.NotAbsent(fmt.Errorf("collect the rules: %w", err))
 		}
 	}
 
 	key := strings.Join(read, ",")
-	v, ok := c.last.views[key]
+	filtered, ok := c.last.views[key]
 	if !ok {
 		var err error
-		if v.Rules, err = c.rulesFor(read, c.last.allRules); err != nil {
+		if filtered.Rules, err = c.rulesFor(read, c.last.allRules); err != nil {
 			return Collected{}, err
 		}
-		if v.Body, err = v.Rules.Encode(); err != nil {
+		if filtered.Body, err = filtered.Rules.Encode(); err != nil {
 			return Collected{}, err
 		}
-		v.Digest = sha256.Sum256(v.Body)
+		filtered.Digest = sha256.Sum256(filtered.Body)
 
 		if len(c.last.views) == maxViews {
 			clear(c.last.views)
 		}
-		c.last.views[key] = v
+		c.last.views[key] = filtered
 	}
 
-	v.Index = c.last.index
-	return v, nil
+	filtered.Index = c.last.index
+	return filtered, nil
 }
 
 // collect takes a new snapshot of the cluster's rules and stores it in c.last. The caller must hold
@@ -108,7 +114,7 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 		return err
 	}
 
-	f := allRules{
+	all := allRules{
 		Decisions: decisions,
 		aliases:   map[module.Version]string{},
 		entries:   c.config.Private.Entries(),
@@ -116,11 +122,11 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 		vulnDB:    c.config.Feeds.SignedVulnDB(),
 	}
 	if c.config.NoBlocks {
-		f.Blocks = nil
+		all.Blocks = nil
 	}
-	for _, r := range f.Removals {
+	for _, r := range all.Removals {
 		if c.config.Private.IsPrivate(r.Module.Path) {
-			f.aliases[r.Module] = c.config.Host.AliasOf(ctx, r.Module)
+			all.aliases[r.Module] = c.config.Host.AliasOf(ctx, r.Module)
 		}
 	}
 
@@ -129,38 +135,47 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 		return err
 	}
 	for _, name := range ownNames {
-		f.ownDatabases = append(f.ownDatabases, rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive()})
+		all.ownDatabases = append(all.ownDatabases, rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive()})
 	}
 
 	// Finding the withdrawn modules is expensive, so reuse the last result unless the private
 	// entries have changed. The list cannot grow otherwise, because refused modules are never
 	// stored.
-	if c.last != nil && slices.Equal(c.last.entries, f.entries) {
-		f.withdrawn = c.last.withdrawn
-	} else if f.withdrawn, err = c.findWithdrawn(ctx, f.entries); err != nil {
+	if c.last != nil && slices.Equal(c.last.entries, all.entries) {
+		all.withdrawn = c.last.withdrawn
+	} else if all.withdrawn, err = c.findWithdrawn(ctx, all.entries); err != nil {
 		return err
 	}
 
-	next := &collection{allRules: f, epoch: epoch, time: time.Now(), index: at.Index, views: map[string]Collected{}}
-	if c.last != nil && reflect.DeepEqual(c.last.allRules, f) {
+	next := &collection{
+		allRules: all,
+		epoch:    epoch,
+		time:     time.Now(),
+		index:    at.Index,
+		views:    map[string]Collected{},
+	}
+	if c.last != nil && reflect.DeepEqual(c.last.allRules, all) {
 		next.views = c.last.views
 	}
 	c.last = next
 	return nil
 }
 
+// isRefused reports whether an entry marks its modules as private without serving them.
 func isRefused(e private.Entry) bool { return !e.Public && !e.Served }
 
 // findWithdrawn returns the stored modules that a private entry refuses to serve. If any entry
 // refuses modules, it has to scan all stored module paths.
-func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (found []withdrawn, _ error) {
+func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (found []withdrawnModule, _ error) {
 	if !slices.ContainsFunc(entries, isRefused) {
 		return nil, nil
 	}
 
-	stored := c.config.Replica.Catalog
-	for after := ""; ; {
-		page, err := stored.Modules(ctx, "", after, 0)
+	reader := c.config.Replica.Catalog
+	const anyPrefix = ""
+	after := ""
+	for {
+		page, err := reader.Modules(ctx, anyPrefix, after, catalog.MaxModules)
 		if err != nil || len(page) == 0 {
 			return found, err
 		}
@@ -169,11 +184,11 @@ func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (fo
 			if e := c.config.Private.Of(path); e == nil || !isRefused(*e) {
 				continue
 			}
-			public, _, err := stored.PublicVersions(ctx, path)
+			public, _, err := reader.PublicVersions(ctx, path)
 			if err != nil {
 				return nil, err
 			}
-			found = append(found, withdrawn{path, len(public) > 0})
+			found = append(found, withdrawnModule{path: path, wasPublic: len(public) > 0})
 		}
 		after = page[len(page)-1]
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -14,7 +15,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// A site receives its centre's rules as one signed document (an adoption), and first enforces them
+// A site receives its centre's rules as one signed document (signedRules), and first enforces them
 // from memory. This file writes them to the site's own replicated catalog, so that they survive a
 // restart and reach the other nodes. A commit has three stages:
 //
@@ -33,9 +34,9 @@ const (
 	// maxAttempts limits the attempts at a commit that conflicts with another node committing the
 	// same rules.
 	maxAttempts = 5
-	// parallel is the number of commands to propose concurrently, so that they can be batched into
-	// one Raft log entry.
-	parallel = 32
+	// maxParallelSteps is the number of commands to propose concurrently, so that they can be
+	// batched into one Raft log entry.
+	maxParallelSteps = 32
 )
 
 // A step proposes one catalog command to the Raft log.
@@ -47,10 +48,10 @@ func (s *Site) commit(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 
-	if !s.committing.Acquire(ctx) {
+	if !s.commitLock.Acquire(ctx) {
 		return fmt.Errorf("earlier rules are still being committed: %w", artifact.ErrUnavailable)
 	}
-	defer s.committing.Release()
+	defer s.commitLock.Release()
 
 	for range maxAttempts {
 		err = s.commitOnce(ctx)
@@ -68,7 +69,7 @@ func (s *Site) commitOnce(ctx context.Context) error {
 	// Another node may be committing newer rules: first the signed document, then the decisions
 	// derived from it. Reading in the opposite order guarantees that our rules are at least as new
 	// as the decisions, so we never undo a newer decision by mistake.
-	have, _, err := s.config.Replica.Sites.Decisions(ctx)
+	committed, _, err := s.config.Replica.Sites.Decisions(ctx)
 	if err != nil {
 		return err
 	}
@@ -77,29 +78,34 @@ func (s *Site) commitOnce(ctx context.Context) error {
 		return err
 	}
 
-	a := s.inForce.Load()
-	if err := s.commitStatement(ctx, a, stored); err != nil {
+	current := s.current.Load()
+	if err := s.commitStatement(ctx, current, stored); err != nil {
 		return err
 	}
 
-	g, running := errgroup.WithContext(ctx)
-	g.SetLimit(parallel)
-	next, changed, unreadable := s.nextPolicy(a, have.Policy)
-	if changed && unreadable == nil {
-		g.Go(func() error { return s.config.Replica.Policies.Apply(running, next) })
+	g, groupCtx := errgroup.WithContext(ctx)
+	g.SetLimit(maxParallelSteps)
+	next, changed, policyErr := s.nextPolicy(current, committed.Policy)
+	if changed && policyErr == nil {
+		g.Go(func() error { return s.config.Replica.Policies.Apply(groupCtx, next) })
 	}
-	for _, steps := range [][]step{s.removalSteps(a, have), s.blockSteps(a, have), s.ownershipSteps(a, have)} {
-		for _, step := range steps {
-			g.Go(func() error { return step(running) })
-		}
+
+	steps := slices.Concat(
+		s.removalSteps(current, committed),
+		s.blockSteps(current, committed),
+		s.ownershipSteps(current, committed),
+	)
+	for _, step := range steps {
+		g.Go(func() error { return step(groupCtx) })
 	}
-	if err := errors.Join(g.Wait(), unreadable); err != nil {
+	if err := errors.Join(g.Wait(), policyErr); err != nil {
 		return err
 	}
 
+	// Nothing is pending any more, unless different rules have arrived during the commit.
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.inForce.Load().Digest == a.Digest && s.pending.Swap(false) {
+	if s.current.Load().Digest == current.Digest && s.pending.Swap(false) {
 		s.changes.Add(1)
 	}
 	return nil
@@ -108,15 +114,18 @@ func (s *Site) commitOnce(ctx context.Context) error {
 // commitStatement commits the signed rules, unless the catalog already has them.
 //
 // Unchanged rules with a newer signature are committed only if they came from a bundle, to prevent
-// the replay of an older bundle. An edge does not need this, because the nonce in each poll already
-// prevents replays.
-func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRules) error {
-	sameRules := stored.Digest == a.Digest && a.hasSignerOf(stored.signedStatement)
-	if sameRules && (a.For != rules.ForBundle || !stored.isOlder(a.signedStatement)) {
-		return nil
+// the replay of an older bundle. A site that polls its centre does not need this, because the nonce
+// in each poll already prevents replays.
+func (s *Site) commitStatement(ctx context.Context, current *signedRules, stored storedRules) error {
+	sameRules := stored.Digest == current.Digest && current.hasSameSigner(stored.signedStatement)
+	if sameRules {
+		isNewerBundle := current.For == rules.ForBundle && stored.isOlder(current.signedStatement)
+		if !isNewerBundle {
+			return nil
+		}
 	}
 
-	row, err := a.row()
+	row, err := current.row()
 	if err != nil {
 		return err
 	}
@@ -125,17 +134,21 @@ func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRu
 
 // removalSteps returns the steps that apply the centre's new removals, and undo those that it has
 // withdrawn.
-func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) {
+func (s *Site) removalSteps(current *signedRules, committed catalog.Decisions) (steps []step) {
 	retention := s.config.Replica.Retention
-	want := a.removals()
+	want := current.removals()
 
-	for _, r := range have.Removals {
+	for _, r := range committed.Removals {
 		w, wanted := want[r.Module]
+		isLocal := r.By != byCentre
+		upToDate := wanted && w.Reason == r.Reason
+
 		switch {
-		case r.By != byCentre || wanted && w.Reason == r.Reason:
+		case isLocal || upToDate:
 			delete(want, r.Module)
 		case !wanted:
-			r.Time, r.Reason = now(), "the centre has undone the removal"
+			r.Time = now()
+			r.Reason = "the centre has undone the removal"
 			steps = append(steps, func(ctx context.Context) error { return retention.Undo(ctx, r) })
 		}
 	}
@@ -156,16 +169,17 @@ func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) 
 
 // blockSteps returns the steps that apply the centre's new malware blocks, and lift those that it
 // has withdrawn.
-func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
+func (s *Site) blockSteps(current *signedRules, committed catalog.Decisions) (steps []step) {
 	replica := s.config.Replica
 	want := map[module.Version]artifact.Block{}
-	for _, b := range a.rules.Blocks {
+	for _, b := range current.rules.Blocks {
 		want[b.At()] = artifact.Block{Module: b.At(), Time: b.Time, Source: byCentre, Reason: b.Reason}
 	}
 
-	for _, b := range have.Blocks {
+	for _, b := range committed.Blocks {
 		if _, wanted := want[b.Module]; !wanted && b.Source == byCentre {
-			b.Time, b.Reason = now(), "the centre has lifted the block"
+			b.Time = now()
+			b.Reason = "the centre has lifted the block"
 			steps = append(steps, func(ctx context.Context) error { return replica.Blocks.Lift(ctx, b) })
 		}
 		delete(want, b.Module)
@@ -186,22 +200,30 @@ func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
 
 // ownershipSteps returns the steps that copy the centre's decisions to adopt or disown a public
 // version under a private path. A step does nothing unless the site has stored that public version.
-func (s *Site) ownershipSteps(a *adoption, have catalog.Decisions) (steps []step) {
+func (s *Site) ownershipSteps(current *signedRules, committed catalog.Decisions) (steps []step) {
 	replica := s.config.Replica
-	for _, d := range a.rules.Shadowed {
-		c := catalog.OwnershipCommand{Path: d.Module, Versions: []string{d.Version}, Ownership: artifact.Disowned,
-			Time: now(), By: byCentre}
+	for _, d := range current.rules.Shadowed {
+		c := catalog.OwnershipCommand{
+			Path:      d.Module,
+			Versions:  []string{d.Version},
+			Ownership: artifact.Disowned,
+			Time:      now(),
+			By:        byCentre,
+		}
 		if d.Adopted {
 			c.Ownership = artifact.Adopted
 		}
-		if have.Ownership[module.Version{Path: d.Module, Version: d.Version}] == c.Ownership {
+		if committed.Ownership[module.Version{Path: d.Module, Version: d.Version}] == c.Ownership {
 			continue
 		}
 
 		steps = append(steps, func(ctx context.Context) error {
 			public, _, err := replica.Catalog.PublicVersions(ctx, d.Module)
-			if _, stored := public[d.Version]; err != nil || !stored {
+			if err != nil {
 				return err
+			}
+			if _, ok := public[d.Version]; !ok {
+				return nil
 			}
 			return replica.Blocks.Decide(ctx, c)
 		})
@@ -209,26 +231,27 @@ func (s *Site) ownershipSteps(a *adoption, have catalog.Decisions) (steps []step
 	return steps
 }
 
-// otherBytes is the reason recorded for the temporary removal in [Site.ForgetZip]. Removals with
-// this reason are not enforced, so that clients are not refused while the zip is being replaced.
-const otherBytes = "the centre has other bytes with the same checksum; the edge fetches them"
+// reasonReplacingZip is the reason recorded for the temporary removal in [Site.ForgetZip]. Removals
+// with this reason are not enforced, so that clients are not refused while the zip is being
+// replaced.
+const reasonReplacingZip = "the centre has other bytes with the same checksum; the edge fetches them"
 
 // ForgetZip deletes the zip from a version's manifest, so that a different zip with the same go.sum
 // hash can be stored. The catalog does not allow dropping a private zip, so ForgetZip removes the
 // version and then undoes the removal. If the node stops in between, the removal is undone the next
 // time that it commits the rules.
 func (s *Site) ForgetZip(ctx context.Context, mv module.Version) error {
-	if !s.committing.Acquire(ctx) {
+	if !s.commitLock.Acquire(ctx) {
 		return context.Cause(ctx)
 	}
-	defer s.committing.Release()
+	defer s.commitLock.Release()
 
 	retention := s.config.Replica.Retention
 	if err := retention.CheckRemoved(ctx, mv); err != nil {
 		return err
 	}
 
-	r := artifact.Removal{Module: mv, Time: now(), By: byCentre, Reason: otherBytes}
+	r := artifact.Removal{Module: mv, Time: now(), By: byCentre, Reason: reasonReplacingZip}
 	if _, err := retention.Remove(ctx, r); err != nil {
 		return err
 	}

@@ -11,29 +11,38 @@ func (s *Site) CheckProtocol() error {
 	return nil
 }
 
-// Bundled returns the findings that came with a bundle's rules. The inForce function must report
-// whether the given text is the site's current policy.
-func (s *Site) Bundled(inForce func(policy string) bool) guard.Centre { return bundled{s, inForce} }
-
-type bundled struct {
-	site    *Site
-	inForce func(policy string) bool
+// Bundled returns a source for the findings that came with a bundle's rules. Findings are the
+// results of the centre's checks of a module, which a disconnected site cannot repeat itself. The
+// isCurrentPolicy function must report whether the given text is the site's current policy.
+func (s *Site) Bundled(isCurrentPolicy func(policy string) bool) guard.Centre {
+	return bundleFindings{site: s, isCurrentPolicy: isCurrentPolicy}
 }
 
-// Epoch is constant. The findings change only when new rules arrive, and that already advances the
-// policy's epoch.
-func (b bundled) Epoch() uint64  { return 0 }
-func (b bundled) IsSource() bool { return false }
-func (b bundled) Briefs() bool   { return false }
+// bundleFindings implements [guard.Centre] for a site that gets its rules from bundles.
+type bundleFindings struct {
+	site            *Site
+	isCurrentPolicy func(policy string) bool
+}
 
-func (b bundled) Findings(path string) (*guard.Findings, error) {
+// Epoch always returns 0. The guard watches this counter to invalidate its cached decisions. The
+// findings change only when new rules arrive, and the policy's counter already signals that.
+func (b bundleFindings) Epoch() uint64 { return 0 }
+
+// IsSource returns false, because the site does not fetch modules from the centre.
+func (b bundleFindings) IsSource() bool { return false }
+
+// Briefs returns false, because the site has no connection over which to receive findings.
+func (b bundleFindings) Briefs() bool { return false }
+
+// Findings returns the centre's findings about a module, or nil if there are none.
+func (b bundleFindings) Findings(path string) (*guard.Findings, error) {
 	r := b.site.Current()
 	if r == nil {
 		return nil, nil
 	}
 
 	f := r.Findings[path]
-	if f != nil && r.Policy.Version > 0 && !b.inForce(r.Policy.Text) {
+	if f != nil && r.Policy.Version > 0 && !b.isCurrentPolicy(r.Policy.Text) {
 		// The findings were computed under the centre's policy, but the site uses a different one.
 		// Keep only the findings about commits, which do not depend on the policy.
 		f = &guard.Findings{Commits: f.Commits}

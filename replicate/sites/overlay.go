@@ -9,37 +9,47 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// The guard reads removals, blocks and the policy from the catalog. The wrappers in this file
-// overlay the centre's rules, which are held in memory. The rules thus take effect before they are
-// committed, even if a full disk prevents the commit.
+// The guard (see package guard) decides which versions may be served, based on the removals, blocks
+// and policy in the catalog. The wrappers in this file add the centre's rules, which are held in
+// memory. The rules thus take effect before they are committed, even if a full disk prevents the
+// commit.
+//
+// Each wrapper's Epoch method returns a counter that tells the guard when to reload. The counter
+// increases whenever the catalog's rules or the rules in memory change.
 
 // uncommitted returns the current rules if they may not be fully committed yet, and otherwise nil.
-func (s *Site) uncommitted() *adoption {
+func (s *Site) uncommitted() *signedRules {
 	if !s.pending.Load() {
 		return nil
 	}
-	return s.inForce.Load()
+	return s.current.Load()
 }
 
 // Removals wraps the stored removals, adding those from the centre that are not committed yet.
-func (s *Site) Removals(stored guard.Removals) guard.Removals { return removals{s, stored} }
+func (s *Site) Removals(stored guard.Removals) guard.Removals {
+	return removalOverlay{site: s, stored: stored}
+}
 
-type removals struct {
+type removalOverlay struct {
 	site   *Site
 	stored guard.Removals
 }
 
-func (r removals) Epoch() uint64 { return r.stored.Epoch() + r.site.changes.Load() }
+func (r removalOverlay) Epoch() uint64 { return r.stored.Epoch() + r.site.changes.Load() }
 
-func (r removals) Removals(ctx context.Context) ([]artifact.Removal, error) {
+func (r removalOverlay) Removals(ctx context.Context) ([]artifact.Removal, error) {
 	// Get the uncommitted rules before reading the catalog. In the opposite order, we would miss
 	// removals whose commit finishes between the two reads.
-	a := r.site.uncommitted()
+	pending := r.site.uncommitted()
 	all, err := r.stored.Removals(ctx)
-	all = slices.DeleteFunc(all, func(r artifact.Removal) bool { return r.By == byCentre && r.Reason == otherBytes })
 
-	if a != nil && err == nil {
-		for _, removal := range a.removals() {
+	// Hide the temporary removals that [Site.ForgetZip] makes in order to replace a zip.
+	all = slices.DeleteFunc(all, func(r artifact.Removal) bool {
+		return r.By == byCentre && r.Reason == reasonReplacingZip
+	})
+
+	if pending != nil && err == nil {
+		for _, removal := range pending.removals() {
 			all = append(all, removal)
 		}
 	}
@@ -49,31 +59,33 @@ func (r removals) Removals(ctx context.Context) ([]artifact.Removal, error) {
 // Blocks wraps the stored malware blocks, adding those from the centre. The argument is nil if
 // blocks are disabled on this node. In that case the centre's blocks apply only if the site has a
 // [Link].
-func (s *Site) Blocks(stored guard.Blocks) guard.Blocks { return blocks{s, stored} }
+func (s *Site) Blocks(stored guard.Blocks) guard.Blocks {
+	return blockOverlay{site: s, stored: stored}
+}
 
-type blocks struct {
+type blockOverlay struct {
 	site   *Site
 	stored guard.Blocks
 }
 
-func (b blocks) Epoch() uint64 {
+func (b blockOverlay) Epoch() uint64 {
 	if b.stored == nil {
 		return b.site.changes.Load()
 	}
 	return b.stored.Epoch() + b.site.changes.Load()
 }
 
-func (b blocks) Blocks(ctx context.Context) (all []guard.Block, err error) {
-	var a *adoption
+func (b blockOverlay) Blocks(ctx context.Context) (all []guard.Block, err error) {
+	var extra *signedRules
 	if b.stored != nil {
-		a = b.site.uncommitted()
+		extra = b.site.uncommitted()
 		all, err = b.stored.Blocks(ctx)
-	} else if b.site.obeys() {
-		a = b.site.inForce.Load()
+	} else if b.site.hasLink() {
+		extra = b.site.current.Load()
 	}
 
-	if a != nil {
-		for _, block := range a.rules.Blocks {
+	if extra != nil {
+		for _, block := range extra.rules.Blocks {
 			all = append(all, guard.Block{Module: block.At(), Reason: block.Reason, Since: block.Time})
 		}
 	}
@@ -82,31 +94,36 @@ func (b blocks) Blocks(ctx context.Context) (all []guard.Block, err error) {
 
 // Policies wraps the stored policies, so that the centre's policy is current even before it is
 // committed.
-func (s *Site) Policies(stored policy.Catalog) policy.Catalog { return policies{stored, s} }
+func (s *Site) Policies(stored policy.Catalog) policy.Catalog {
+	return policyOverlay{Catalog: stored, site: s}
+}
 
-type policies struct {
+type policyOverlay struct {
 	policy.Catalog
 	site *Site
 }
 
-func (p policies) Epoch() uint64 { return p.Catalog.Epoch() + p.site.changes.Load() }
+func (p policyOverlay) Epoch() uint64 { return p.Catalog.Epoch() + p.site.changes.Load() }
 
-func (p policies) Policy(ctx context.Context, version int64) (artifact.Policy, error) {
-	a := p.site.uncommitted()
+// Policy returns the given version of the policy, or the current policy if version is 0. Only the
+// current policy is affected by uncommitted rules.
+func (p policyOverlay) Policy(ctx context.Context, version int64) (artifact.Policy, error) {
+	pending := p.site.uncommitted()
 	stored, err := p.Catalog.Policy(ctx, version)
-	if a == nil || version != 0 || err != nil {
+	if pending == nil || version != 0 || err != nil {
 		return stored, err
 	}
 
-	// Ignore the error: if the text cannot be parsed, the enforcer refuses all versions.
-	next, changed, _ := p.site.nextPolicy(a, stored)
+	// Return the centre's policy even if it cannot be parsed. The policy enforcer will fail to
+	// parse it too, and then refuses all module versions.
+	next, changed, _ := p.site.nextPolicy(pending, stored)
 	if !changed {
 		return stored, nil
 	}
 
-	held := artifact.Policy{Version: next.Version, Time: a.Issued, By: next.By, Text: next.Text}
+	overlay := artifact.Policy{Version: next.Version, Time: pending.Issued, By: next.By, Text: next.Text}
 	for _, key := range next.Keys {
-		held.Rules = append(held.Rules, artifact.RuleStart{Key: key, Since: a.Issued})
+		overlay.Rules = append(overlay.Rules, artifact.RuleStart{Key: key, Since: pending.Issued})
 	}
-	return held, nil
+	return overlay, nil
 }

@@ -30,8 +30,8 @@ type SiteConfig struct {
 	Log     *slog.Logger
 }
 
-// Link connects a site with its centre. A site with a Link "obeys": it takes all rules from the
-// centre as they change. A site without one gets rules only from bundles.
+// Link connects a site with its centre. A site with a Link receives the centre's rules as they
+// change. A site without a Link gets rules only by importing bundle files.
 type Link struct {
 	// OpenFeed gets an advisory feed from the centre, by its SHA-256 in hexadecimal.
 	OpenFeed func(ctx context.Context, digest string) (io.ReadCloser, error)
@@ -40,34 +40,35 @@ type Link struct {
 	Changed func(*rules.Rules)
 }
 
-// Site puts the rules of a centre in force on one node. It does nothing until it gets rules.
+// Site enforces the rules of another cluster, called the centre, on one node. It does nothing until
+// it receives rules.
 //
 // New rules are first held in memory, where the guard sees them (overlay.go). The site then commits
 // the signed rules, followed by an ordinary command for each difference from the catalog
-// (commit.go). As a result, zip erasure, the web pages and the audit log need no special handling
-// for a centre.
+// (commit.go). The code that deletes zips, renders web pages and writes the audit log can therefore
+// treat the centre's decisions like local decisions.
 type Site struct {
 	config SiteConfig
 
-	link    atomic.Pointer[Link]     // nil if the site gets its rules only from bundles
-	inForce atomic.Pointer[adoption] // the newest rules that this node knows; replaced under mu
-	pending atomic.Bool              // whether inForce may not be fully committed yet; set under mu
-	changes atomic.Uint64            // incremented when the rules change or finish being committed
-	failure atomic.Pointer[error]    // the error from the last attempt to load or commit the rules, or nil
+	link    atomic.Pointer[Link]        // nil if the site gets its rules only from bundles
+	current atomic.Pointer[signedRules] // the newest rules that this node knows; replaced under mu
+	pending atomic.Bool                 // whether the current rules may not be fully committed yet; set under mu
+	changes atomic.Uint64               // incremented when the rules change or finish being committed
+	lastErr atomic.Pointer[error]       // the error from the last attempt to load or commit the rules, or nil
 
 	mu         sync.Mutex
-	committing task.Semaphore // used as a lock, so that only one commit runs at a time
+	commitLock task.Semaphore // used as a lock, so that only one commit runs at a time
 	wake       task.Signal    // tells Run that there are new rules
 }
 
 // OpenSite returns a Site that enforces the rules stored in the catalog. The caller must run
 // [Site.Run].
 func OpenSite(ctx context.Context, c SiteConfig) *Site {
-	s := &Site{config: c, committing: make(task.Semaphore, 1), wake: task.NewSignal()}
+	s := &Site{config: c, commitLock: make(task.Semaphore, 1), wake: task.NewSignal()}
 	// Record an error instead of failing: a node with a damaged catalog has to start before it can
 	// be repaired.
 	if _, err := s.load(ctx); err != nil {
-		s.failure.Store(&err)
+		s.lastErr.Store(&err)
 	}
 	return s
 }
@@ -78,25 +79,27 @@ func (s *Site) Obey(l Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.link.Store(&l)
-	if a := s.inForce.Load(); a != nil {
+	if a := s.current.Load(); a != nil {
 		// Mark the rules as pending: the previous process may have stopped partway through the
 		// commit.
-		s.enforce(a, true)
+		const pending = true
+		s.enforce(a, pending)
 	}
 }
 
-func (s *Site) obeys() bool { return s != nil && s.link.Load() != nil }
+func (s *Site) hasLink() bool { return s != nil && s.link.Load() != nil }
 
 // Current returns the rules in force on this node, or nil. The caller must not change them.
 func (s *Site) Current() *rules.Rules {
-	if a := s.inForce.Load(); a != nil {
+	if a := s.current.Load(); a != nil {
 		return a.rules
 	}
 	return nil
 }
 
 // Adopt verifies signed rules and starts enforcing them. Adopting the same rules again is harmless.
-// The caller must check that [rules.Statement.For] matches its nonce.
+// To prevent replays, a caller that requested the rules must check that [rules.Statement.For]
+// matches the nonce in its request.
 //
 // If the site has a [Link], Adopt returns immediately and the rules are committed in the
 // background. Otherwise it waits until they are committed for the whole cluster. If that fails,
@@ -106,15 +109,15 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	if err != nil {
 		return err
 	}
-	a, err := s.newAdoption(st, signed, body)
+	received, err := s.parseRules(st, signed, body)
 	if err != nil {
 		return err
 	}
 
-	if s.obeys() {
-		return s.enforceIfNewer(a, false)
+	if s.hasLink() {
+		return s.enforceIfNewer(received, fromCentre)
 	}
-	if err := a.rules.CheckProtocol(); err != nil {
+	if err := received.rules.CheckProtocol(); err != nil {
 		return fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
 
@@ -124,7 +127,7 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	if _, err := s.load(ctx); err != nil {
 		return err
 	}
-	if err := s.enforceIfNewer(a, false); err != nil {
+	if err := s.enforceIfNewer(received, fromCentre); err != nil {
 		return err
 	}
 	if err := s.commit(ctx); err != nil {
@@ -133,54 +136,63 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	return nil
 }
 
-// enforceIfNewer starts enforcing the adoption on this node, unless it is older than the current
-// one. If stored is true, the adoption was read from the catalog rather than received from a
-// centre.
-func (s *Site) enforceIfNewer(a *adoption, stored bool) error {
+// origin tells where this node got a set of rules.
+type origin int
+
+const (
+	fromCentre  origin = iota // received over the link, or in a bundle
+	fromCatalog               // committed earlier, by any node of this cluster
+)
+
+// enforceIfNewer starts enforcing the given rules on this node, unless they are older than the
+// current rules. If they are older and their content differs, the error matches [ErrOlder].
+func (s *Site) enforceIfNewer(next *signedRules, source origin) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	old := s.inForce.Load()
-	same := old != nil && old.Digest == a.Digest
-	switch {
-	case old == nil:
-	case a.isOlder(old.signedStatement) && same:
-		return nil
-	case a.isOlder(old.signedStatement):
+	old := s.current.Load()
+	sameContent := old != nil && old.Digest == next.Digest
+	if old != nil && next.isOlder(old.signedStatement) {
+		if sameContent {
+			return nil
+		}
 		return fmt.Errorf("%w: they are from %s (entry %d), and these are from %s (entry %d)", ErrOlder,
-			old.Issued.Format(time.RFC3339), old.Index, a.Issued.Format(time.RFC3339), a.Index)
-	case !a.hasSignerOf(old.signedStatement):
+			old.Issued.Format(time.RFC3339), old.Index, next.Issued.Format(time.RFC3339), next.Index)
+	}
+
+	if old != nil && !next.hasSameSigner(old.signedStatement) {
 		s.config.Log.Warn("the rules now come from another cluster or key; if the centre was restored, it may lack recent rules",
-			"cluster", a.Cluster, "former", old.Cluster)
-	case same && (stored || s.obeys()):
+			"cluster", next.Cluster, "former", old.Cluster)
+	} else if sameContent && (source == fromCatalog || s.hasLink()) {
 		// The rules are unchanged and have merely been signed again. Keep the newer signature;
 		// there is nothing new to enforce or commit.
-		s.inForce.Store(a)
+		s.current.Store(next)
 		return nil
 	}
 
-	if !same && !stored {
-		s.config.Log.Info("the centre's rules are in force", "index", a.Index, "policy", a.rules.Policy.Version,
-			"removals", len(a.rules.Removals), "blocks", len(a.rules.Blocks))
+	if !sameContent && source == fromCentre {
+		s.config.Log.Info("the centre's rules are in force", "index", next.Index, "policy", next.rules.Policy.Version,
+			"removals", len(next.rules.Removals), "blocks", len(next.rules.Blocks))
 	}
 	// Newly received rules must be committed. If the rules came from the catalog and the site has
 	// no link, the node that imported them finishes the commit, so nothing is pending here.
-	s.enforce(a, !stored || s.obeys())
+	pending := source == fromCentre || s.hasLink()
+	s.enforce(next, pending)
 	return nil
 }
 
-// enforce makes the adoption this node's current rules. If pending is true, Run will commit them.
+// enforce replaces this node's current rules. If pending is true, Run will commit them.
 // The caller must hold s.mu.
-func (s *Site) enforce(a *adoption, pending bool) {
-	s.inForce.Store(a)
+func (s *Site) enforce(next *signedRules, pending bool) {
+	s.current.Store(next)
 	s.pending.Store(pending)
 	s.changes.Add(1)
 
-	pins := advisory.Pins{Digests: a.rules.Feeds, VulnDB: a.rules.VulnDB}
+	pins := advisory.Pins{Digests: next.rules.Feeds, VulnDB: next.rules.VulnDB}
 	if l := s.link.Load(); l != nil {
 		pins.Open = l.OpenFeed
 		if l.Changed != nil {
-			l.Changed(a.rules)
+			l.Changed(next.rules)
 		}
 	}
 	s.config.Feeds.Pin(pins)
@@ -194,13 +206,14 @@ func (s *Site) PutFeed(ctx context.Context, digest string, body io.Reader) error
 }
 
 const (
-	// runStep is the pause after Run has compared the catalog with the rules. Without it, every zip
-	// that an edge evicts would trigger another comparison.
-	runStep = 200 * time.Millisecond
+	// reconcilePause is the pause after Run has compared the catalog with the rules. Evicting a zip
+	// also counts as a change to the catalog, so without the pause an edge would repeat the
+	// comparison for every eviction.
+	reconcilePause = 200 * time.Millisecond
 	// retryAfter is the pause after a failed commit.
 	retryAfter = 2 * time.Second
-	// flushTime is how long a node tries to commit pending rules during shutdown.
-	flushTime = 2 * time.Second
+	// flushTimeout is how long a node tries to commit pending rules during shutdown.
+	flushTimeout = 2 * time.Second
 )
 
 // Run commits pending rules, and loads those that other nodes commit, until ctx ends.
@@ -208,17 +221,21 @@ func (s *Site) Run(ctx context.Context) {
 	defer s.flush(ctx)
 
 	replica := s.config.Replica
-	var seen uint64 // the last catalog epoch handled, plus 1 so that zero means none
+	firstRun := true
+	var lastEpoch uint64 // the catalog's change counter at the last successful comparison
 	for ctx.Err() == nil {
 		changed := replica.Wake()
-		if epoch := replica.Sites.Epoch() + 1; epoch != seen || s.pending.Load() {
-			if err := s.round(ctx); err != nil {
+		epoch := replica.Sites.Epoch()
+		if firstRun || epoch != lastEpoch || s.pending.Load() {
+			if err := s.reconcile(ctx); err != nil {
 				artifact.Sleep(ctx, retryAfter)
 				continue
 			}
-			seen = epoch
-			if s.inForce.Load() != nil {
-				artifact.Sleep(ctx, runStep)
+
+			firstRun = false
+			lastEpoch = epoch
+			if s.current.Load() != nil {
+				artifact.Sleep(ctx, reconcilePause)
 			}
 		}
 
@@ -237,7 +254,7 @@ func (s *Site) flush(ctx context.Context) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 	if err := s.commit(ctx); err != nil {
 		s.config.Log.Warn("after its next start, this node may lack the newest rules until it gets them again",
@@ -245,18 +262,22 @@ func (s *Site) flush(ctx context.Context) {
 	}
 }
 
-// round performs one iteration of Run. It loads any rules that other nodes have committed, and then
-// updates the catalog to match the current rules if necessary.
-func (s *Site) round(ctx context.Context) error {
+// reconcile performs one iteration of Run. It loads any rules that other nodes have committed, and
+// then updates the catalog to match the current rules if necessary.
+func (s *Site) reconcile(ctx context.Context) error {
 	_, err := s.load(ctx)
-	mustCommit := s.inForce.Load() != nil && (s.pending.Load() || s.obeys())
+	mustCommit := s.current.Load() != nil && (s.pending.Load() || s.hasLink())
 	if err == nil && mustCommit {
 		err = s.commit(ctx)
 	}
 
 	if err == nil || ctx.Err() != nil {
-		s.failure.Store(nil)
-	} else if s.failure.Swap(&err) == nil {
+		s.lastErr.Store(nil)
+		return err
+	}
+
+	// Log only the first of a series of failures.
+	if previous := s.lastErr.Swap(&err); previous == nil {
 		s.config.Log.Error("the centre's rules cannot be read from or written to the catalog", "err", err)
 	}
 	return err
@@ -268,7 +289,7 @@ func (s *Site) Problems(add func(kind, format string, args ...any)) {
 	if err := s.CheckProtocol(); err != nil {
 		add("rules", "no version is served: %v", err)
 	}
-	if s.failure.Load() != nil && s.pending.Load() {
+	if s.lastErr.Load() != nil && s.pending.Load() {
 		add("rules", "the centre's rules are in force in this node's memory only; "+
 			"removed zips are not erased, and a restart can lose the rules; see the node's log")
 	}
@@ -277,7 +298,7 @@ func (s *Site) Problems(add func(kind, format string, args ...any)) {
 // CheckOwnPolicy returns an error if the site may not set its own policy, because it follows a
 // centre. The receiver may be nil.
 func (s *Site) CheckOwnPolicy() error {
-	if s.obeys() {
+	if s.hasLink() {
 		return fmt.Errorf("this mirror obeys the policy of its centre; apply policies and ask for waivers there: %w",
 			artifact.ErrPolicy)
 	}
@@ -287,7 +308,7 @@ func (s *Site) CheckOwnPolicy() error {
 // CheckUndo returns an error if the removal may not be undone here, because it was made by the
 // centre that this site follows. The receiver may be nil.
 func (s *Site) CheckUndo(r artifact.Removal) error {
-	if s.obeys() && r.By == byCentre {
+	if s.hasLink() && r.By == byCentre {
 		return fmt.Errorf("the centre has removed %s, and this mirror obeys it; undo the removal there: %w",
 			r.Module, artifact.ErrPolicy)
 	}

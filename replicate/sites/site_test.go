@@ -358,7 +358,7 @@ func TestStopLosesNoRules(t *testing.T) {
 		centre := strictCentre(t)
 		edge := newEdge(centre)
 		must(t, edge.take(centre.send("first", "*")))
-		pass(runStep / 4)
+		pass(reconcilePause / 4)
 
 		const late = "a.example/late@v1.0.0"
 		centre.remove(late)

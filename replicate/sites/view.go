@@ -18,44 +18,45 @@ import (
 // modules and about corp.example.com/web/ui, but not those about corp.example.com/payroll.
 
 // rulesFor returns the rules for a reader with these read patterns.
-func (c *Centre) rulesFor(read []string, f allRules) (rules.Rules, error) {
-	v, err := newView(read, f.entries, c.config.Host.IsPrivate)
+func (c *Centre) rulesFor(read []string, all allRules) (rules.Rules, error) {
+	v, err := newView(read, all.entries, c.config.Host.IsPrivate)
 	if err != nil {
 		return rules.Rules{}, err
 	}
 
-	r := rules.Rules{
+	filtered := rules.Rules{
 		Read:         slices.Clone(read),
-		Private:      v.entriesOf(f),
+		Private:      v.entriesOf(all),
 		RequireLogin: c.config.RequireLogin,
 		Databases:    c.config.Databases,
-		OwnDatabases: f.ownDatabases,
-		Feeds:        f.feeds,
-		VulnDB:       f.vulnDB,
-		Removals:     v.removalsOf(f),
+		OwnDatabases: all.ownDatabases,
+		Feeds:        all.feeds,
+		VulnDB:       all.vulnDB,
+		Removals:     v.removalsOf(all),
 	}
 
-	if f.Policy.Version > 0 {
-		r.Policy.Version = f.Policy.Version
-		if r.Policy.Text, err = policy.ForSite(f.Policy.Text, v.mayMatchVisible); err != nil {
+	if all.Policy.Version > 0 {
+		filtered.Policy.Version = all.Policy.Version
+		if filtered.Policy.Text, err = policy.ForSite(all.Policy.Text, v.mayMatchVisible); err != nil {
 			// Do not wrap err, because its text could reveal a private module.
-			return r, fmt.Errorf("policy %d cannot be passed on to other sites; shorten it, or upgrade this node: %w",
-				f.Policy.Version, artifact.ErrUnavailable)
+			return filtered, fmt.Errorf("policy %d cannot be passed on to other sites; shorten it, or upgrade this node: %w",
+				all.Policy.Version, artifact.ErrUnavailable)
 		}
 	}
 
-	for _, b := range f.Blocks {
+	for _, b := range all.Blocks {
 		if m := b.Module; v.isVisible(m.Path) {
-			r.Blocks = append(r.Blocks, rules.Refusal{Module: m.Path, Version: m.Version, Time: b.Time, Reason: b.Reason})
+			block := rules.Refusal{Module: m.Path, Version: m.Version, Time: b.Time, Reason: b.Reason}
+			filtered.Blocks = append(filtered.Blocks, block)
 		}
 	}
-	for m, o := range f.Ownership {
+	for m, o := range all.Ownership {
 		if v.list.IsServed(m.Path) && v.isVisible(m.Path) {
 			decision := rules.Decision{Module: m.Path, Version: m.Version, Adopted: o == artifact.Adopted}
-			r.Shadowed = append(r.Shadowed, decision)
+			filtered.Shadowed = append(filtered.Shadowed, decision)
 		}
 	}
-	return r, nil
+	return filtered, nil
 }
 
 // view decides which module paths are visible to one reader.
@@ -66,7 +67,9 @@ type view struct {
 	isPrivate func(modulePath string) bool // see [Host.IsPrivate]
 }
 
-// entry is a private entry of the configuration, with its compiled pattern.
+// entry is an item of the private-module configuration, with its compiled pattern. It determines
+// whether the matching modules are public, served to authorized readers, or refused. If several
+// entries match a path, the narrowest applies.
 type entry struct {
 	private.Entry
 	pattern names.Pattern
@@ -81,7 +84,7 @@ func newView(read []string, entries []private.Entry, isPrivate func(string) bool
 	}
 
 	for _, e := range entries {
-		v.entries = append(v.entries, entry{e, names.StoredPattern(e.Match)})
+		v.entries = append(v.entries, entry{Entry: e, pattern: names.StoredPattern(e.Match)})
 	}
 	v.list, err = private.New(entries...)
 	return v, err
@@ -132,19 +135,20 @@ func (v view) mayMatchVisible(p names.Pattern) bool {
 	return false
 }
 
-// entriesOf returns the private entries to send to the reader. They include served entries that it
-// may not read, because a site must not treat those modules as public. This leaks nothing, since
-// any client can discover the patterns from 401 responses.
-func (v view) entriesOf(f allRules) (all []private.Entry) {
+// entriesOf returns the part of the private-module configuration to send to a site. It includes the
+// patterns of all served private modules, even those that the site may not read, because the site
+// would otherwise treat them as public. This leaks nothing, since any client can discover these
+// patterns by noting which paths get a 401 response.
+func (v view) entriesOf(unfiltered allRules) (entries []private.Entry) {
 	listed := map[string]bool{}
 	add := func(e private.Entry) {
 		if match := strings.ToLower(strings.TrimSuffix(e.Match, "/")); !listed[match] {
-			all = append(all, e)
+			entries = append(entries, e)
 			listed[match] = true
 		}
 	}
 
-	for _, e := range f.entries {
+	for _, e := range unfiltered.entries {
 		if !isRefused(e) {
 			add(private.Entry{
 				Match:  e.Match,
@@ -156,36 +160,37 @@ func (v view) entriesOf(f allRules) (all []private.Entry) {
 			})
 		}
 	}
-	for _, w := range f.withdrawn {
+	for _, w := range unfiltered.withdrawn {
 		if w.wasPublic || v.mayRead(w.path) {
 			add(private.Entry{Match: w.path})
 		}
 	}
-	return all
+	return entries
 }
 
 // removalsOf returns the removed versions that the reader may see. A private version can be served
 // under several module paths (see [Host.AliasOf] and [private.List.Twins]), and a removal applies
 // to all of them. A site may not know that the paths are related, so each one is listed separately.
-func (v view) removalsOf(f allRules) (all []rules.Refusal) {
+func (v view) removalsOf(unfiltered allRules) (refusals []rules.Refusal) {
 	listed := map[string]bool{}
 	add := func(path string, r artifact.Removal) {
 		if key := path + "@" + r.Module.Version; !listed[key] && v.isVisible(path) {
-			all = append(all, rules.Refusal{Module: path, Version: r.Module.Version, Time: r.Time, Reason: r.Reason})
+			refusal := rules.Refusal{Module: path, Version: r.Module.Version, Time: r.Time, Reason: r.Reason}
+			refusals = append(refusals, refusal)
 			listed[key] = true
 		}
 	}
 
-	for _, r := range f.Removals {
+	for _, r := range unfiltered.Removals {
 		add(r.Module.Path, r)
 	}
-	for _, r := range f.Removals {
-		alias := f.aliases[r.Module]
+	for _, r := range unfiltered.Removals {
+		alias := unfiltered.aliases[r.Module]
 		for _, path := range slices.Concat([]string{alias}, v.list.Twins(alias), v.list.Twins(r.Module.Path)) {
 			if v.list.IsServed(path) {
 				add(path, r)
 			}
 		}
 	}
-	return all
+	return refusals
 }

@@ -18,53 +18,55 @@ const (
 	syncPause   = 20 * time.Millisecond // pause between syncs, so that guessed tokens cannot flood the leader
 )
 
-// CatchUp is the [auth.Config] hook for unknown credentials. A personal token or session may just
-// have been created on another node, and peers do not announce those in their status. CatchUp
-// therefore waits until this node has applied everything that the leader has committed. If there is
-// no leader, the local catalog decides.
+// CatchUp is the [auth.Config] hook for credentials that are not in the local catalog. It reports
+// whether the caller should look the credential up again.
+//
+// A personal token or session may just have been created on another node. The status that peers
+// exchange does not reveal this, so CatchUp waits until this node has applied everything that the
+// leader has committed. If there is no leader, the caller uses the local catalog as it is.
 func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 	if !catalog.IsOwnedSecret(credential) {
 		return false, nil
 	}
 
-	err := s.rounds.await(ctx)
+	err := s.syncer.await(ctx)
 	if err != nil && !errors.Is(err, artifact.ErrNoQuorum) {
 		return false, retry.Mark(fmt.Errorf("this node may lack a new token; try again: %w", artifact.ErrUnavailable))
 	}
 	return true, nil
 }
 
-// rounds coalesces concurrent requests to catch up with the leader, so that they share one call to
+// syncer coalesces concurrent requests to catch up with the leader, so that they share one call to
 // sync.
-type rounds struct {
-	sync  func(context.Context) error
-	lock  task.Semaphore // held for the duration of each call to sync
-	begun atomic.Uint64  // number of calls to sync started so far
+type syncer struct {
+	sync    func(context.Context) error
+	lock    task.Semaphore // held for the duration of each call to sync
+	started atomic.Uint64  // number of calls to sync started so far
 
-	err   error     // result of the last sync; guarded by lock
-	ended time.Time // when the last sync finished; guarded by lock
+	err        error     // result of the last sync; guarded by lock
+	finishedAt time.Time // when the last sync finished; guarded by lock
 }
 
 // await returns the result of a sync that started after await was called, running one if necessary.
-func (r *rounds) await(ctx context.Context) error {
-	before := r.begun.Load()
+func (r *syncer) await(ctx context.Context) error {
+	before := r.started.Load()
 	if !r.lock.Acquire(ctx) {
 		return ctx.Err()
 	}
 	defer r.lock.Release()
 
-	if r.begun.Load() > before {
+	if r.started.Load() > before {
 		return r.err
 	}
-	if !artifact.Sleep(ctx, syncPause-min(time.Since(r.ended), syncPause)) {
+	if !artifact.Sleep(ctx, syncPause-min(time.Since(r.finishedAt), syncPause)) {
 		return ctx.Err()
 	}
 
-	r.begun.Add(1)
+	r.started.Add(1)
 	// Other callers share the result, so this caller's cancellation must not abort the sync.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), syncTimeout)
 	defer cancel()
 	r.err = r.sync(ctx)
-	r.ended = time.Now()
+	r.finishedAt = time.Now()
 	return r.err
 }

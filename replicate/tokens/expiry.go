@@ -15,11 +15,11 @@ const (
 	warnBefore = 7 * 24 * time.Hour // how long before its expiry a token causes a warning
 	// inUseFor is how long after its last use a token is still considered active. It is long enough
 	// to cover jobs that run weekly.
-	inUseFor   = 14 * 24 * time.Hour
-	sweepEvery = time.Hour
-	// countEvery is how long the token counts are cached if no token changes. Counting is expensive
-	// because it reads every token.
-	countEvery = time.Minute
+	inUseFor      = 14 * 24 * time.Hour
+	sweepInterval = time.Hour
+	// countCacheTTL is how long the token counts are cached if no token changes. Counting is
+	// expensive because it reads every token.
+	countCacheTTL = time.Minute
 )
 
 // AllTokens lists tokens of every kind and deletes expired ones. A replicate.Tokens implements it.
@@ -37,16 +37,16 @@ type Expiry struct {
 	usedHere func(id string) bool
 	log      *slog.Logger
 
-	mu   sync.Mutex
-	last census // guarded by mu
+	mu     sync.Mutex
+	cached tokenCounts // guarded by mu
 }
 
-// census holds the statistics from one scan of all tokens.
-type census struct {
-	at      time.Time
-	changes uint64
-	valid   [catalog.Rotated + 1]int // number of unexpired tokens of each kind
-	soon    []catalog.Token          // tokens that expire within warnBefore
+// tokenCounts holds the statistics from one scan of all tokens.
+type tokenCounts struct {
+	scannedAt    time.Time
+	changes      uint64
+	valid        [catalog.Rotated + 1]int // number of unexpired tokens of each kind
+	expiringSoon []catalog.Token          // tokens that expire within warnBefore
 }
 
 // NewExpiry returns an Expiry. The usedHere function reports whether a token has been used on this
@@ -59,7 +59,7 @@ func NewExpiry(c AllTokens, usedHere func(id string) bool, log *slog.Logger) *Ex
 
 // Run removes expired tokens every hour, until ctx is done.
 func (e *Expiry) Run(ctx context.Context) {
-	for artifact.Sleep(ctx, sweepEvery) {
+	for artifact.Sleep(ctx, sweepInterval) {
 		if err := e.catalog.Sweep(ctx, time.Now()); err != nil {
 			e.log.Debug("expired tokens are not removed yet", "err", err)
 		}
@@ -76,10 +76,10 @@ func expiresSoon(t catalog.Token, now time.Time) bool {
 }
 
 func (e *Expiry) declareMetrics() {
-	counts := metric.OnScrape(&e.Set, func() (census, bool) { return e.count(time.Now()), true })
+	counts := metric.OnScrape(&e.Set, func() (tokenCounts, bool) { return e.count(time.Now()), true })
 
 	counts.Gauges("modmirror_tokens_valid", "Tokens and sessions that have not expired.", []string{"kind"},
-		func(c census, emit metric.Emit) {
+		func(c tokenCounts, emit metric.Emit) {
 			for kind, n := range c.valid {
 				emit(float64(n), catalog.TokenKind(kind).String())
 			}
@@ -88,10 +88,10 @@ func (e *Expiry) declareMetrics() {
 		[]string{"kind"}, e.emitExpiring)
 }
 
-func (e *Expiry) emitExpiring(c census, emit metric.Emit) {
+func (e *Expiry) emitExpiring(c tokenCounts, emit metric.Emit) {
 	now := time.Now()
 	var expiring [len(c.valid)]int
-	for _, t := range c.soon {
+	for _, t := range c.expiringSoon {
 		if e.Warns(t, now) {
 			expiring[t.Kind]++
 		}
@@ -106,12 +106,12 @@ func (e *Expiry) emitExpiring(c census, emit metric.Emit) {
 
 // count returns the token counts, from the cache if they are recent. If the catalog cannot be read,
 // it returns the previous counts and drops the error, because the catalog reports damage itself.
-func (e *Expiry) count(now time.Time) census {
-	c := census{at: now, changes: e.catalog.TokenChanges()}
+func (e *Expiry) count(now time.Time) tokenCounts {
+	c := tokenCounts{scannedAt: now, changes: e.catalog.TokenChanges()}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if c.changes == e.last.changes && now.Sub(e.last.at) < countEvery {
-		return e.last
+	if c.changes == e.cached.changes && now.Sub(e.cached.scannedAt) < countCacheTTL {
+		return e.cached
 	}
 
 	err := e.catalog.EachToken(context.Background(), func(t catalog.Token) {
@@ -120,11 +120,11 @@ func (e *Expiry) count(now time.Time) census {
 		}
 		if expiresSoon(t, now) {
 			t.Read = nil // the patterns can be large, and are not needed
-			c.soon = append(c.soon, t)
+			c.expiringSoon = append(c.expiringSoon, t)
 		}
 	})
 	if err == nil {
-		e.last = c
+		e.cached = c
 	}
-	return e.last
+	return e.cached
 }

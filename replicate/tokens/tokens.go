@@ -1,9 +1,9 @@
 // Package tokens issues, lists and revokes the sessions and personal tokens of people.
 //
 // Signing in at the identity provider creates a session, which can create personal tokens with the
-// same rights. Pasting an existing token also creates a session, but that session and every token
-// created from it expire no later than the pasted token. Only the provider can therefore extend a
-// person's access.
+// same rights. Pasting an existing token into the sign-in page also creates a session, but that
+// session and every token created from it expire no later than the pasted token. Only the provider
+// can therefore extend a person's access.
 //
 // The catalog enforces these rules when it applies a command, so a request that was authorized just
 // before a revocation cannot take effect after it. All error messages are written for the end user.
@@ -64,7 +64,7 @@ type Config struct {
 // [artifact.ErrPolicy] if a request is refused.
 type Tokens struct {
 	config Config
-	rounds rounds
+	syncer syncer
 }
 
 // New returns a Tokens, using defaults for the unset fields of c.
@@ -72,7 +72,7 @@ func New(c Config) *Tokens {
 	c.Max = cmp.Or(c.Max, DefaultMax)
 	c.Session = min(cmp.Or(c.Session, DefaultSession), c.Max)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	return &Tokens{config: c, rounds: rounds{sync: c.Sync, lock: make(task.Semaphore, 1)}}
+	return &Tokens{config: c, syncer: syncer{sync: c.Sync, lock: make(task.Semaphore, 1)}}
 }
 
 // Lifetimes returns the default and maximum lifetimes of a personal token, and the lifetime of a
@@ -97,7 +97,7 @@ func ReaderOf(t catalog.Token) auth.Reader {
 	}
 }
 
-// Current returns t with the rights that it has under this node's sign-in rules. If the rules no
+// Current returns t with its rights reduced to those that the sign-in rules grant. If the rules no
 // longer admit its owner, it returns t without rights, and an error. The stored rights are not
 // changed, so fixing a mistaken rule restores all affected tokens.
 func (s *Tokens) Current(t catalog.Token) (catalog.Token, error) {
@@ -106,7 +106,8 @@ func (s *Tokens) Current(t catalog.Token) (catalog.Token, error) {
 	}
 
 	r, err := s.config.Limit(auth.Reader{Person: t.Person(), Read: t.Read, Admin: t.Admin, Claims: t.Claims})
-	t.Read, t.Admin = r.Read, r.Admin
+	t.Read = r.Read
+	t.Admin = r.Admin
 	return t, err
 }
 
@@ -147,7 +148,7 @@ func (s *Tokens) Deny(ctx context.Context, name string) error {
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	return s.revoke(ctx, owner, "", owner)
+	return s.revoke(ctx, owner, everyToken, owner)
 }
 
 // Session returns a new session for a user who signed in by pasting a token.
@@ -167,19 +168,25 @@ type Request struct {
 
 // Issue returns a new personal token with the rights of r. A repeated request returns the same
 // token.
-func (s *Tokens) Issue(ctx context.Context, r *auth.Reader, q Request) (catalog.Token, error) {
-	if q.Lifetime <= 0 {
-		q.Lifetime = DefaultLifetime
+func (s *Tokens) Issue(ctx context.Context, r *auth.Reader, req Request) (catalog.Token, error) {
+	if req.Lifetime <= 0 {
+		req.Lifetime = DefaultLifetime
 	}
-	return s.derive(ctx, r, newToken(catalog.Personal, q.Hash, q.Label, min(q.Lifetime, s.config.Max)))
+	return s.derive(ctx, r, newToken(catalog.Personal, req.Hash, req.Label, min(req.Lifetime, s.config.Max)))
 }
 
 func newToken(kind catalog.TokenKind, hash [sha256.Size]byte, label string, lifetime time.Duration) catalog.Token {
 	now := time.Now().UTC().Round(0)
-	return catalog.Token{Kind: kind, Hash: hash, Label: catalog.Label(label), Created: now,
-		Expires: now.Add(lifetime).Truncate(time.Second)}
+	return catalog.Token{
+		Kind:    kind,
+		Hash:    hash,
+		Label:   catalog.Label(label),
+		Created: now,
+		Expires: now.Add(lifetime).Truncate(time.Second),
+	}
 }
 
+// derive issues t on the authority of the token that r authenticated with.
 func (s *Tokens) derive(ctx context.Context, r *auth.Reader, t catalog.Token) (catalog.Token, error) {
 	if r.Token == "" {
 		return catalog.Token{}, refuse("a JWT cannot sign in or make tokens; use a token of this mirror")
@@ -188,10 +195,11 @@ func (s *Tokens) derive(ctx context.Context, r *auth.Reader, t catalog.Token) (c
 	return s.commit(ctx, catalog.IssueCommand{Token: t, From: r.Token, FromHash: r.Hash, Began: t.Created})
 }
 
+// commit issues a token, and returns it with the rights that it currently has.
 func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.Token, error) {
-	wait, cancel := context.WithTimeout(ctx, commitTimeout)
+	commitCtx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	if err := s.config.Catalog.Issue(wait, c); err != nil {
+	if err := s.config.Catalog.Issue(commitCtx, c); err != nil {
 		return catalog.Token{}, explain(err, "no new token or session can be made now; existing ones keep working")
 	}
 
@@ -205,8 +213,8 @@ func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.To
 	s.config.Log.Info("a token is issued", "kind", t.Kind.String(), "owner", t.Owner, "id", t.ID(), "admin", t.Admin,
 		"expires", t.Expires)
 
-	// If the sign-in rules have just changed to exclude the owner, the error is reported when the
-	// token is first used.
+	// Current fails only if the sign-in rules no longer admit the owner. Ignore that error here,
+	// because the client gets it when it first uses the token.
 	t, _ = s.Current(t)
 	return t, nil
 }
@@ -257,14 +265,18 @@ func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog
 }
 
 // RevokePerson revokes all of a person's tokens and sessions, and invalidates any sign-in in
-// progress. It returns the tokens that this node knew of.
+// progress. It returns the person's tokens as they were in this node's catalog before the
+// revocation.
 func (s *Tokens) RevokePerson(ctx context.Context, person, by string) ([]catalog.Token, error) {
 	all, err := s.config.Catalog.OwnedTokens(ctx, catalog.OwnerOf(person))
 	if err != nil {
 		return nil, err
 	}
-	return all, s.revoke(ctx, catalog.OwnerOf(person), "", by)
+	return all, s.revoke(ctx, catalog.OwnerOf(person), everyToken, by)
 }
+
+// everyToken is passed instead of a token id to revoke all of an owner's tokens.
+const everyToken = ""
 
 func (s *Tokens) revoke(ctx context.Context, owner, id, by string) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)

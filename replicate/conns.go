@@ -1,0 +1,87 @@
+package replicate
+
+import (
+	"fmt"
+	"net"
+	"sync"
+)
+
+// connTracker tracks raft's connections, so that the node can close them without raft's help. This
+// is the only way to stop a leader's heartbeats while its main goroutine is stuck in disk I/O.
+type connTracker struct {
+	mu     sync.Mutex
+	conns  map[*trackedConn]bool // guarded by mu
+	closed bool                  // guarded by mu; new connections are refused permanently
+	pauses int                   // number of pause calls not yet matched by resume; guarded by mu
+}
+
+var errPaused = fmt.Errorf("the disk of this node hangs: %w", net.ErrClosed)
+
+// add starts tracking c, and returns the connection to use in its place. While new connections are
+// being refused, it closes c and returns an error.
+func (o *connTracker) add(c net.Conn) (net.Conn, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.closed || o.pauses > 0 {
+		_ = c.Close() // nothing was sent yet, so the error does not matter
+		if o.closed {
+			return nil, net.ErrClosed
+		}
+		return nil, errPaused
+	}
+
+	if o.conns == nil {
+		o.conns = make(map[*trackedConn]bool)
+	}
+	out := &trackedConn{Conn: c, tracker: o}
+	o.conns[out] = true
+	return out, nil
+}
+
+// close closes all connections and refuses new ones.
+func (o *connTracker) close() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.closed = true
+	o.closeAll()
+}
+
+// pause closes all connections and refuses new ones, until a matching call of resume.
+func (o *connTracker) pause() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.pauses++
+	o.closeAll()
+}
+
+func (o *connTracker) resume() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.pauses--
+}
+
+func (o *connTracker) paused() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.pauses > 0
+}
+
+// closeAll closes all connections. The caller holds mu.
+func (o *connTracker) closeAll() {
+	for c := range o.conns {
+		_ = c.Conn.Close()
+	}
+	o.conns = nil
+}
+
+type trackedConn struct {
+	net.Conn
+	tracker *connTracker
+}
+
+func (c *trackedConn) Close() error {
+	c.tracker.mu.Lock()
+	delete(c.tracker.conns, c)
+	c.tracker.mu.Unlock()
+	return c.Conn.Close()
+}

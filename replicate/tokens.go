@@ -1,0 +1,70 @@
+package replicate
+
+import (
+	"context"
+	"time"
+
+	"modmirror/replicate/catalog"
+)
+
+// Tokens reads and commits client tokens. Writes fail with [artifact.ErrUnavailable] if the log
+// cannot accept entries at the moment.
+type Tokens struct {
+	Reader
+	proposer *Proposer
+}
+
+// AddToken commits a token. The error matches [artifact.ErrPolicy] if the token is malformed, or
+// an unexpired one has the same name.
+func (ts Tokens) AddToken(ctx context.Context, t catalog.Token) error {
+	t.Created = t.Created.UTC().Round(0)
+	if err := t.Check(); err != nil {
+		return err
+	}
+	return ts.proposer.commit(ctx, catalog.TokenCommand{Token: t})
+}
+
+// RevokeToken removes a token. The error matches [io/fs.ErrNotExist] if there is none with that
+// id.
+func (ts Tokens) RevokeToken(ctx context.Context, id, by string) error {
+	return ts.proposer.commit(ctx, catalog.RevokeCommand{ID: id, At: time.Now().UTC().Round(0), By: by})
+}
+
+// Issue commits a personal token or a session. If the catalog refuses it, the error matches
+// [artifact.ErrPolicy].
+func (ts Tokens) Issue(ctx context.Context, c catalog.IssueCommand) error {
+	// During an upgrade, the cluster's feature level may be too low to store the identity
+	// provider's claims in a token. Omit the claims in that case, so that people can still sign in.
+	if ts.proposer.levels.checkAllowed(c) != nil {
+		c.Token.Claims = ""
+	}
+	return ts.proposer.commit(ctx, c)
+}
+
+// RevokeOwned removes an owner's token with the given id, or all of the owner's tokens if id is
+// empty.
+func (ts Tokens) RevokeOwned(ctx context.Context, owner, id, by string) error {
+	c := catalog.RevokeOwnedCommand{Owner: owner, ID: id, At: time.Now().UTC().Round(0), By: by}
+	return ts.proposer.commit(ctx, c)
+}
+
+// Rotate gives a CI token a new secret.
+func (ts Tokens) Rotate(ctx context.Context, c catalog.RotateCommand) error {
+	return ts.proposer.commit(ctx, c)
+}
+
+// Sweep removes expired tokens. It does nothing unless this node is the leader and can write.
+func (ts Tokens) Sweep(ctx context.Context, now time.Time) error {
+	if ts.proposer.core.checkWritable() != nil {
+		return nil
+	}
+	if due, err := ts.SweepIsDue(ctx, now); err != nil || !due {
+		return err
+	}
+	return ts.proposer.proposeAsLeader(ctx, catalog.SweepCommand{At: now.Unix()})
+}
+
+// TokensUsed records the day on which the tokens were last used.
+func (ts Tokens) TokensUsed(ctx context.Context, at time.Time, ids []string) error {
+	return ts.proposer.commit(ctx, catalog.NewUsed(at, ids))
+}
