@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -31,35 +30,13 @@ type Asker struct {
 	replica    Replica
 	level      func(context.Context) (replicate.Level, error)
 	noUpstream bool
-	// missed is called when a peer fails to respond, so that the peer is marked as unhealthy.
-	missed    func(id string, err error)
-	isPrivate func(modulePath string) bool // if nil, all modules are public
-	log       *slog.Logger
+	// markUnhealthy is called when a peer fails to respond.
+	markUnhealthy func(id string, err error)
+	isPrivate     func(modulePath string) bool // if nil, all modules are public
+	log           *slog.Logger
 
 	badAnswers atomic.Int64 // counts answers that were malformed, or did not match the request
 }
-
-// ErrNoFetcher means that this node has no upstream access, and no node with access answered.
-var ErrNoFetcher = fmt.Errorf("this node has no upstream access (--no-upstream), and no other node can fetch for it now: %w",
-	artifact.ErrUnavailable)
-
-// NoUpstream is a stub upstream for a node without upstream access. Its errors result in a 503.
-// This differs from --offline, where a node answers as if only the stored modules existed.
-type NoUpstream struct{}
-
-// Fetch returns [ErrNoFetcher].
-func (NoUpstream) Fetch(context.Context, module.Version, artifact.Kind, func(io.Reader, int64, string) error) error {
-	return ErrNoFetcher
-}
-
-// Versions returns [ErrNoFetcher].
-func (NoUpstream) Versions(context.Context, string) ([]byte, error) { return nil, ErrNoFetcher }
-
-// Latest returns [ErrNoFetcher].
-func (NoUpstream) Latest(context.Context, string) ([]byte, error) { return nil, ErrNoFetcher }
-
-// Query returns [ErrNoFetcher].
-func (NoUpstream) Query(context.Context, string, string) ([]byte, error) { return nil, ErrNoFetcher }
 
 // request is the JSON body of a request to an owner.
 type request struct {
@@ -80,26 +57,26 @@ type queryAnswer struct {
 	Age  time.Duration `json:"age"`
 }
 
-// question is a request for the node that owns the given key. Its parse function decodes the
+// ownerCall is a request for the node that owns the given key. Its parse function decodes the
 // response, and must reject one that is malformed or does not match the request.
-type question[T any] struct {
+type ownerCall[T any] struct {
 	key   string
 	path  string
 	body  request
 	parse func(from peer.Member, answer []byte) (T, error)
 }
 
-// reply is the result of asking other nodes. If ok is false, none of them gave a definitive
-// response, and the caller must ask the upstream itself. In that case err is the last error that a
-// peer sent, if any.
+// reply is the result of asking other nodes. If final is true, the caller must use value and err as
+// its own result. Otherwise no node gave a definitive response, and the caller must ask the
+// upstream itself. In that case err is the last error that a peer sent, if any.
 type reply[T any] struct {
 	value T
-	ok    bool
+	final bool
 	err   error
 }
 
 // Resolve asks the owner to fetch an artifact, and returns the committed manifest. If ok is false,
-// the caller must fetch it itself.
+// the caller must fetch the artifact from the upstream.
 func (a *Asker) Resolve(ctx context.Context, mv module.Version,
 	k artifact.Kind) (man artifact.Manifest, ok bool, err error) {
 	parse := func(_ peer.Member, b []byte) (m artifact.Manifest, err error) {
@@ -112,25 +89,25 @@ func (a *Asker) Resolve(ctx context.Context, mv module.Version,
 		return m, nil
 	}
 
-	q := question[artifact.Manifest]{
+	q := ownerCall[artifact.Manifest]{
 		key:   mv.String(),
 		path:  "/v1/resolve",
 		body:  request{Module: mv.Path, Version: mv.Version, Kind: uint8(k)},
 		parse: parse,
 	}
 	r := askOwners(ctx, a, q, a.owners.Of(q.key))
-	return r.value, r.ok, r.err
+	return r.value, r.final, r.err
 }
 
 // Ask asks the module's owner node for a version list, @latest or the result of a version query. If
 // ok is false, the caller must ask the upstream itself.
 func (a *Asker) Ask(ctx context.Context, op artifact.Op, path, query string) (t artifact.Answer, ok bool, err error) {
-	r := askOwners(ctx, a, queryQuestion(op, path, query), a.owners.Of(path))
-	return r.value, r.ok, r.err
+	r := askOwners(ctx, a, newQueryCall(op, path, query), a.owners.Of(path))
+	return r.value, r.final, r.err
 }
 
-func queryQuestion(op artifact.Op, path, query string) question[artifact.Answer] {
-	return question[artifact.Answer]{
+func newQueryCall(op artifact.Op, path, query string) ownerCall[artifact.Answer] {
+	return ownerCall[artifact.Answer]{
 		key:   path,
 		path:  "/v1/ask",
 		body:  request{Module: path, Op: uint8(op), Query: query},
@@ -149,39 +126,40 @@ func parseQueryAnswer(from peer.Member, b []byte) (artifact.Answer, error) {
 	return artifact.Answer{Body: answer.Body, Age: answer.Age, From: "node " + from.Name}, nil
 }
 
-// askOwners sends the question to each node that ranks ahead of this one, until one answers it.
-func askOwners[T any](ctx context.Context, a *Asker, q question[T], t Ranking) reply[T] {
+// askOwners sends the request to each node that ranks ahead of this one, until a node answers it.
+func askOwners[T any](ctx context.Context, a *Asker, q ownerCall[T], ranking Ranking) reply[T] {
 	q.body.Private = a.isPrivate != nil && a.isPrivate(q.body.Module)
 	if q.body.Private {
-		// The check is needed even if this node fetches the module itself, because it then sends
-		// copies to its peers.
+		// Older releases do not know about private modules, and could leak their names. The check
+		// is needed even if this node fetches the module itself, because it then sends copies to
+		// its peers.
 		if err := a.checkPrivateLevel(ctx); err != nil {
-			return reply[T]{ok: true, err: err}
+			return reply[T]{final: true, err: err}
 		}
 	}
 
-	r, last := askEach(ctx, a, q, t.Ahead)
+	r, lastErr := askEach(ctx, a, q, ranking.Ahead)
 	switch {
-	case r.ok:
+	case r.final:
 		return r
 	case !a.noUpstream:
-		return reply[T]{err: last}
-	case last != nil:
-		return reply[T]{ok: true, err: fmt.Errorf("%w: %w", ErrNoFetcher, last)}
+		return reply[T]{err: lastErr}
+	case lastErr != nil:
+		return reply[T]{final: true, err: fmt.Errorf("%w: %w", ErrNoFetcher, lastErr)}
 	}
-	return reply[T]{ok: true, err: ErrNoFetcher}
+	return reply[T]{final: true, err: ErrNoFetcher}
 }
 
-// maxNodeSpecific is how many nodes may fail with an error that could be specific to one node, such
-// as a 403, before the error is treated as final. Without a limit, a large cluster would repeat a
-// forbidden request many times.
-const maxNodeSpecific = 2
+// maxNodeSpecificErrors is how many nodes may fail with an error that could be specific to one
+// node, such as a 403, before the error is treated as final. Without a limit, a large cluster would
+// repeat a forbidden request many times.
+const maxNodeSpecificErrors = 2
 
 // joinNodeSpecific merges the errors from several nodes into one error, which the caller returns
 // without trying further nodes.
 func joinNodeSpecific(errs []error) error {
 	class := artifact.ErrPolicy
-	if last := errs[len(errs)-1]; !errors.Is(last, class) {
+	if lastErr := errs[len(errs)-1]; !errors.Is(lastErr, class) {
 		class = artifact.ErrMalformed
 	}
 	return fmt.Errorf("%v: %w", strings.ReplaceAll(errors.Join(errs...).Error(), "\n", "; "), class)
@@ -189,63 +167,69 @@ func joinNodeSpecific(errs []error) error {
 
 // askEach asks the nodes in order until one gives a definitive reply. If none does, the second
 // result is the last error that a node returned.
-func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Member) (r reply[T], last error) {
-	b, err := json.Marshal(q.body)
+func askEach[T any](ctx context.Context, a *Asker, q ownerCall[T], nodes []peer.Member) (r reply[T], lastErr error) {
+	body, err := json.Marshal(q.body)
 	if err != nil {
-		return reply[T]{ok: true, err: err}, nil
+		return reply[T]{final: true, err: err}, nil
 	}
 
-	var specific []error
-	for _, m := range list {
-		answer, answered, err := a.askOne(ctx, m, q.key, q.path, b)
-		if answered && err == nil {
-			v, err := q.parse(m, answer)
+	var nodeSpecificErrs []error
+	for _, m := range nodes {
+		answer, answered, err := a.askOne(ctx, m, q.key, q.path, body)
+		if !answered {
+			if ctx.Err() != nil {
+				return reply[T]{final: true, err: context.Cause(ctx)}, nil
+			}
+			a.reportNoAnswer(m, q.key, err)
+			continue
+		}
+
+		switch {
+		case err == nil:
+			value, err := q.parse(m, answer)
 			if err == nil {
-				return reply[T]{value: v, ok: true}, nil
+				return reply[T]{value: value, final: true}, nil
 			}
 			a.badAnswers.Add(1)
 			a.log.Error("invalid response from a node; trying the next",
 				"node", m.Name, "id", m.ID, "address", m.Address, "key", q.key, "err", err)
-			continue
-		}
 
-		if answered && artifact.IsNodeSpecific(err) {
-			last = fmt.Errorf("node %s: %w", m.Name, err)
-			specific = append(specific, last)
-			if len(specific) == maxNodeSpecific {
-				return reply[T]{ok: true, err: joinNodeSpecific(specific)}, nil
+		case artifact.IsNodeSpecific(err):
+			lastErr = fmt.Errorf("node %s: %w", m.Name, err)
+			nodeSpecificErrs = append(nodeSpecificErrs, lastErr)
+			if len(nodeSpecificErrs) == maxNodeSpecificErrors {
+				return reply[T]{final: true, err: joinNodeSpecific(nodeSpecificErrs)}, nil
 			}
 			a.log.Warn("a node has a problem with its upstream access; trying the next",
 				"node", m.Name, "key", q.key, "err", err)
-			continue
-		}
-		if answered && a.mayDiffer(err) {
-			last = retry.Oldest(fmt.Errorf("node %s: %w", m.Name, err), last)
-			a.log.Info("the fetching node is unavailable; trying the next", "node", m.Name, "key", q.key, "err", err)
-			continue
-		}
-		if answered {
-			return reply[T]{ok: true, err: artifact.FromPeer("node "+m.Name, err)}, nil
-		}
 
-		if ctx.Err() != nil {
-			return reply[T]{ok: true, err: context.Cause(ctx)}, nil
+		case a.shouldTryNext(err):
+			lastErr = retry.Oldest(fmt.Errorf("node %s: %w", m.Name, err), lastErr)
+			a.log.Info("the fetching node is unavailable; trying the next", "node", m.Name, "key", q.key, "err", err)
+
+		default:
+			return reply[T]{final: true, err: artifact.FromPeer("node "+m.Name, err)}, nil
 		}
-		if _, slow := errors.AsType[*slowError](err); slow {
-			a.log.Warn("the fetching node takes too long; trying the next", "node", m.Name, "key", q.key, "err", err)
-			continue
-		}
-		a.missed(m.ID, err)
-		a.log.Info("the fetching node does not answer; trying the next", "node", m.Name, "key", q.key, "err", err)
 	}
-	return reply[T]{}, last
+	return reply[T]{}, lastErr
 }
 
-// mayDiffer reports whether it is worth asking another node after one has returned err. The failing
-// node may be the only one that has lost its connection to the upstream or the leader. But if it
-// reports no quorum and this node has no leader either, the whole cluster is assumed to be
+// reportNoAnswer logs that m did not answer a request. It also marks m as unhealthy, unless this
+// node abandoned the request because m is slow.
+func (a *Asker) reportNoAnswer(m peer.Member, key string, err error) {
+	if _, slow := errors.AsType[*slowError](err); slow {
+		a.log.Warn("the fetching node takes too long; trying the next", "node", m.Name, "key", key, "err", err)
+		return
+	}
+	a.markUnhealthy(m.ID, err)
+	a.log.Info("the fetching node does not answer; trying the next", "node", m.Name, "key", key, "err", err)
+}
+
+// shouldTryNext reports whether it is worth asking another node after one has returned err. The
+// failing node may be the only one that has lost its connection to the upstream or the leader. But
+// if it reports no quorum and this node has no leader either, the whole cluster is assumed to be
 // affected.
-func (a *Asker) mayDiffer(err error) bool {
+func (a *Asker) shouldTryNext(err error) bool {
 	if errors.Is(err, artifact.ErrNoQuorum) {
 		id, _, _ := a.replica.Leader()
 		return id != ""

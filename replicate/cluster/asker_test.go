@@ -28,9 +28,9 @@ type ownerRig struct {
 
 func newOwnerRig(t *testing.T) *ownerRig {
 	g := &ownerRig{rig: newRig(t)}
-	g.raft.Members.listen(peer.NewTable(peer.TableConfig{Link: g.raft.Link, Parse: ParseStatus, Members: func() []peer.Member { return nil }}))
-	turns := &Owners{members: g.raft.Members, fetches: func() bool { return true }, slow: func() error { return nil }, silent: func(string) error { return nil }}
-	g.asker = &Asker{owners: turns, link: g.raft.Link, replica: g.raft.Replica, level: g.raft.Replica.Levels.Level, missed: func(string, error) {}, log: discard}
+	g.raft.Members.setTable(peer.NewTable(peer.TableConfig{Link: g.raft.Link, Parse: ParseStatus, Members: func() []peer.Member { return nil }}))
+	turns := &Owners{members: g.raft.Members, fetches: func() bool { return true }, checkSpeed: func() error { return nil }, checkUpstream: func(string) error { return nil }}
+	g.asker = &Asker{owners: turns, link: g.raft.Link, replica: g.raft.Replica, level: g.raft.Replica.Levels.Level, markUnhealthy: func(string, error) {}, log: discard}
 	return g
 }
 
@@ -40,7 +40,7 @@ func (g *ownerRig) owner(id string, say func() (any, error)) peer.Member {
 	l := g.open(id)
 	l.Handle("POST /v1/ask", Answering(func(r *http.Request) (any, error) {
 		var q request
-		if err := ReadJSON(r, maxQuestion, &q); err != nil || q.Module != "example.com/m" || artifact.Op(q.Op) != artifact.OpList {
+		if err := ReadJSON(r, maxRequestSize, &q); err != nil || q.Module != "example.com/m" || artifact.Op(q.Op) != artifact.OpList {
 			g.t.Errorf("%s is asked %+v, %v", id, q, err)
 		}
 		g.mu.Lock()
@@ -56,8 +56,8 @@ func (g *ownerRig) tell(t Ranking) (string, bool, error) {
 	g.mu.Lock()
 	g.asked = nil
 	g.mu.Unlock()
-	r := askOwners(g.t.Context(), g.asker, queryQuestion(artifact.OpList, "example.com/m", ""), t)
-	return string(r.value.Body), r.ok, r.err
+	r := askOwners(g.t.Context(), g.asker, newQueryCall(artifact.OpList, "example.com/m", ""), t)
+	return string(r.value.Body), r.final, r.err
 }
 
 func saying(body string) func() (any, error) {

@@ -20,38 +20,40 @@ const (
 	bulkRounds = 3 // the maximum number of nodes that are asked for one blob
 )
 
-// FetchBulk pulls many blobs, dividing them among the nodes in this zone. If those lack a blob and
-// this node is its relay (see [Route]), it asks the nearest node in another zone. The take callback
-// receives each response, along with the indexes into refs that were requested. If there is no peer
-// to ask, the error matches [errors.ErrUnsupported].
-func (f *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
+// FetchBulk pulls many blobs, dividing the requests among the nodes in this zone. If they all lack
+// a blob, and this node is responsible for pulling it into the zone (see [Route]), FetchBulk asks
+// the nearest node in another zone. The take callback receives each response, along with the
+// indexes into refs that were requested. If there is no peer to ask, the error matches
+// [errors.ErrUnsupported].
+func (p *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
 	take func([]int, io.Reader, string) artifact.BulkResult) error {
-	b := &bulkFetch{Puller: f, refs: refs, take: take, sources: f.bulkSources(refs)}
-	left := make([]int, len(refs))
-	for i := range left {
-		left[i] = i
+	b := &bulkFetch{Puller: p, refs: refs, take: take, sources: p.bulkSources(refs)}
+	remaining := make([]int, len(refs))
+	for i := range remaining {
+		remaining[i] = i
 	}
 
-	for round := 0; round < bulkRounds && len(left) > 0 && ctx.Err() == nil; round++ {
-		left = b.round(ctx, left, round)
+	for round := 0; round < bulkRounds && len(remaining) > 0 && ctx.Err() == nil; round++ {
+		remaining = b.round(ctx, remaining, round)
 	}
-	if !b.asked {
+	if !b.hadSource {
 		return fmt.Errorf("there is no node to ask for blobs in bulk: %w", errors.ErrUnsupported)
 	}
 	return context.Cause(ctx)
 }
 
 // bulkSources returns, for each of refs, the nodes that may be asked for it, in order.
-func (f *Puller) bulkSources(refs []artifact.Ref) [][]peer.Member {
-	neighbours := f.raft.Members.Neighbours(f.writable() == nil)
-	lead, _ := f.raft.Members.Leader()
+func (p *Puller) bulkSources(refs []artifact.Ref) [][]peer.Member {
+	neighbours := p.raft.Members.Neighbours(p.writable() == nil)
+	lead, _ := p.raft.Members.Leader()
 
 	out := make([][]peer.Member, len(refs))
 	for i, ref := range refs {
 		route := neighbours.Route(ref.Digest)
-		// If there is a bucket, skip the other zones. Blobs that remain missing are pulled
-		// individually, and an individual pull tries the bucket before other zones.
-		if f.FromBucket != nil {
+		// If there is a bucket, prefer it to other zones by leaving those zones out here. Blobs
+		// that remain missing are later pulled individually, and an individual pull tries the
+		// bucket before other zones.
+		if p.FromBucket != nil {
 			route.Far = nil
 		}
 		out[i] = bulkOrder(ref.Digest, route, lead.ID)
@@ -83,53 +85,53 @@ func bulkOrder(d artifact.Digest, r Route, leader string) (order []peer.Member) 
 // bulkFetch holds the state of one FetchBulk call.
 type bulkFetch struct {
 	*Puller
-	refs    []artifact.Ref
-	take    func([]int, io.Reader, string) artifact.BulkResult
-	sources [][]peer.Member
-	asked   bool // true if at least one blob had a peer to request it from
+	refs      []artifact.Ref
+	take      func([]int, io.Reader, string) artifact.BulkResult
+	sources   [][]peer.Member // for each of refs, the nodes to ask, one per round
+	hadSource bool            // true if at least one blob had a peer to request it from
 
-	mu   sync.Mutex
-	left []int // guarded by mu; indexes to retry in the next round
+	mu      sync.Mutex
+	retries []int // guarded by mu; indexes to retry in the next round
 }
 
 // round requests each of the given blobs from its next source, with one request per node. Blobs are
 // identified by their index in b.refs. It returns those that should be retried.
 func (b *bulkFetch) round(ctx context.Context, indexes []int, round int) []int {
-	parts := map[string][]int{}
+	indexesByNode := map[string][]int{}
 	members := map[string]peer.Member{}
 	for _, i := range indexes {
 		if round < len(b.sources[i]) {
 			m := b.sources[i][round]
-			parts[m.ID] = append(parts[m.ID], i)
+			indexesByNode[m.ID] = append(indexesByNode[m.ID], i)
 			members[m.ID] = m
 		}
 	}
-	b.asked = b.asked || len(parts) > 0
+	b.hadSource = b.hadSource || len(indexesByNode) > 0
 
-	b.left = nil
+	b.retries = nil
 	var wg sync.WaitGroup
-	for id, part := range parts {
+	for id, part := range indexesByNode {
 		wg.Go(func() { b.pullFrom(ctx, members[id], part) })
 	}
 	wg.Wait()
-	return b.left
+	return b.retries
 }
 
 // pullFrom pulls the blobs with the given indexes from one member, in a single request.
-func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, part []int) {
+func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, indexes []int) {
 	far := m.Zone != b.raft.Members.Zone
 	background := artifact.NewBackground()
 	if far {
 		var done func()
-		part, done = b.beginArrivals(part, background)
+		indexes, done = b.beginArrivals(indexes, background)
 		defer done()
 	}
-	if len(part) == 0 {
+	if len(indexes) == 0 {
 		return
 	}
 
-	refs := make([]artifact.Ref, len(part))
-	for k, i := range part {
+	refs := make([]artifact.Ref, len(indexes))
+	for k, i := range indexes {
 		refs[k] = b.refs[i]
 	}
 	resp, err := b.raft.Link.Do(ctx, peer.Request{
@@ -141,7 +143,7 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, part []int) {
 		Bulk:   true,
 	})
 	if err != nil {
-		b.retryLater(part)
+		b.retryLater(indexes)
 		b.log.Info("a node did not answer a bulk pull", "node", m.Name, "err", err)
 		return
 	}
@@ -149,50 +151,52 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, part []int) {
 
 	if !isSuccess(resp) {
 		_, _, err := ReadAnswer(resp)
-		b.retryLater(part)
+		b.retryLater(indexes)
 		b.log.Info("a node refused a bulk pull", "node", m.Name, "err", err)
 		return
 	}
 
 	body := io.Reader(resp.Body)
 	if far {
-		body = &wanBody{body, b.WAN, background}
+		body = &wanBody{Reader: body, limit: b.WAN, background: background}
 	}
-	t := b.take(part, body, "node "+m.Name)
-	b.retryLater(t.Absent)
+	result := b.take(indexes, body, "node "+m.Name)
+	b.retryLater(result.Absent)
 	if far {
-		b.pulled.Add(int64(t.Stored))
+		b.pulled.Add(int64(result.Stored))
 	}
 }
 
 // retryLater queues the blobs with the given indexes for a retry from their next source.
-func (b *bulkFetch) retryLater(part []int) {
+func (b *bulkFetch) retryLater(indexes []int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.left = append(b.left, part...)
+	b.retries = append(b.retries, indexes...)
 }
 
 // beginArrivals registers an incoming transfer for each of the given blobs, and returns the indexes
 // of those that were not already being transferred. If a client starts waiting for any of them, the
 // rate limit is lifted for all of them.
-func (b *bulkFetch) beginArrivals(part []int, background *artifact.Background) (mine []int, done func()) {
+func (b *bulkFetch) beginArrivals(indexes []int, background *artifact.Background) (registered []int, done func()) {
 	var all []*arrival
-	for _, i := range part {
+	for _, i := range indexes {
 		if a, ok := b.arrivals.begin(b.refs[i].Digest, background); ok {
 			all = append(all, a)
-			mine = append(mine, i)
+			registered = append(registered, i)
 		}
 	}
 
-	return mine, func() {
+	return registered, func() {
 		for _, a := range all {
 			a.end()
 		}
 	}
 }
 
+// sendBulk handles the requests that [Puller.FetchBulk] sends.
 func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
-	b, err := ReadBody(r, 1<<20)
+	const maxBody = 1 << 20
+	b, err := ReadBody(r, maxBody)
 	if err != nil {
 		SendError(w, err)
 		return
@@ -205,16 +209,19 @@ func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
 
 	w.Header().Set("Content-Type", "application/octet-stream")
 	out := &trackedWriter{w: w}
-	switch err := s.mirror.GiveBulk(r.Context(), refs, out); {
-	case err == nil:
-	case !out.begun:
-		SendError(w, err)
-	default:
-		// Part of the response has already been sent. Abort it, so that the peer does not mistake it
-		// for a complete one.
-		s.puller.log.Info("a bulk transfer to a node broke off", "node", peer.From(r).Name, "err", err)
-		panic(http.ErrAbortHandler)
+	err = s.mirror.GiveBulk(r.Context(), refs, out)
+	if err == nil {
+		return
 	}
+	if !out.begun {
+		SendError(w, err)
+		return
+	}
+
+	// Part of the response has already been sent. Abort it, so that the peer does not mistake it
+	// for a complete response.
+	s.puller.log.Info("a bulk transfer to a node broke off", "node", peer.From(r).Name, "err", err)
+	panic(http.ErrAbortHandler)
 }
 
 // trackedWriter records whether the response has begun.

@@ -36,7 +36,7 @@ func TestBulkOrder(t *testing.T) {
 // If there is no node to ask, the caller falls back to requesting each blob separately.
 func TestBulkOfNobody(t *testing.T) {
 	b := &bulkFetch{refs: make([]artifact.Ref, 2), sources: make([][]peer.Member, 2)}
-	if left := b.round(context.Background(), []int{0, 1}, 0); len(left) != 0 || b.asked {
-		t.Errorf("without anybody to ask: %v, %v", left, b.asked)
+	if left := b.round(context.Background(), []int{0, 1}, 0); len(left) != 0 || b.hadSource {
+		t.Errorf("without anybody to ask: %v, %v", left, b.hadSource)
 	}
 }

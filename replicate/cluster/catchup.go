@@ -24,13 +24,13 @@ func (c *Cluster) CheckCaughtUp() error {
 	return errBehind
 }
 
-// catchUp blocks until the node has caught up with the leader. It gives up if no leader responds,
-// because this may be the only node that clients can reach.
+// catchUp blocks until the node has caught up with the leader. If no leader responds, it gives up
+// and lets the node serve anyway, because clients may have no other node to turn to.
 func (c *Cluster) catchUp(ctx context.Context) {
 	defer c.caughtUp.Store(true)
 
-	for logged := false; ; logged = true {
-		if c.Raft.becomesCurrent(ctx) || ctx.Err() != nil {
+	for attempt := 0; ; attempt++ {
+		if c.Raft.awaitCatchUp(ctx) || ctx.Err() != nil {
 			return
 		}
 
@@ -39,14 +39,14 @@ func (c *Cluster) catchUp(ctx context.Context) {
 				"waited", catchUpWait)
 			return
 		}
-		if !logged {
+		if attempt == 0 {
 			c.config.Log.Info("this node is behind the leader of its cluster; it is ready once it has caught up")
 		}
 	}
 }
 
-// becomesCurrent waits at most catchUpWait for the node to catch up, and reports whether it has.
-func (l *RaftLog) becomesCurrent(ctx context.Context) bool {
+// awaitCatchUp waits at most catchUpWait for the node to catch up, and reports whether it has.
+func (l *RaftLog) awaitCatchUp(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, catchUpWait)
 	defer cancel()
 

@@ -18,7 +18,7 @@ func TestOneWrongClockIsOutvoted(t *testing.T) {
 		{[]time.Duration{9 * h, 9 * h}, 9 * h},
 		{[]time.Duration{9 * h}, 0},
 	} {
-		if got := correction(c.others); got != c.want {
+		if got := clockCorrection(c.others); got != c.want {
 			t.Errorf("correction(%v) = %v, want %v", c.others, got, c.want)
 		}
 	}

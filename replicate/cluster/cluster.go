@@ -58,7 +58,7 @@ type Cluster struct {
 
 	config   Config
 	status   *ownStatus
-	links    *links
+	links    *linkMonitor
 	caughtUp atomic.Bool
 }
 
@@ -70,28 +70,28 @@ func New(cfg Config) *Cluster {
 
 	c := &Cluster{
 		Raft:      &RaftLog{Members: m, Link: cfg.Link, Replica: replica},
-		Speed:     &Speed{members: m, replica: replica, disk: cfg.SlowestWrite},
+		Speed:     &Speed{members: m, replica: replica, slowestWrite: cfg.SlowestWrite},
 		Freshness: &Freshness{members: m, catalog: replica.Catalog},
 		Observer: &Observer{
-			members:  m,
-			replica:  replica,
-			self:     cfg.Status,
-			voters:   cfg.Voters,
-			nodes:    replica.Table,
-			level:    replica.Levels.Level,
-			leafTime: replica.Catalog.TimeAt,
-			agrees:   replica.Roots.Agrees,
+			members:    m,
+			replica:    replica,
+			self:       cfg.Status,
+			voters:     cfg.Voters,
+			nodes:      replica.Table,
+			level:      replica.Levels.Level,
+			commitTime: replica.Catalog.TimeAt,
+			rootsAgree: replica.Roots.Agrees,
 		},
 		config: cfg,
-		links:  &links{members: m, log: cfg.Log},
+		links:  &linkMonitor{members: m, log: cfg.Log},
 	}
 	c.Owners = &Owners{
-		members:    m,
-		fetches:    cfg.Fetches,
-		slow:       c.Speed.Slow,
-		silent:     cfg.Silent,
-		entry:      cfg.Entry,
-		repository: cfg.Repository,
+		members:        m,
+		fetches:        cfg.Fetches,
+		checkSpeed:     c.Speed.Slow,
+		checkUpstream:  cfg.Silent,
+		privatePattern: cfg.Entry,
+		repository:     cfg.Repository,
 	}
 	c.status = &ownStatus{self: cfg.Status, isDraining: cfg.Draining, currentRules: c.Freshness.Rules}
 
@@ -102,7 +102,7 @@ func New(cfg Config) *Cluster {
 		OwnStatus: c.status.encoded,
 		Parse:     c.parse,
 	})
-	m.listen(c.Table)
+	m.setTable(c.Table)
 	return c
 }
 
@@ -127,18 +127,24 @@ type Peers struct {
 func (c *Cluster) NewPeers(store Store) Peers {
 	cfg := c.config
 	return Peers{
-		&Asker{
-			owners:     c.Owners,
-			link:       cfg.Link,
-			replica:    cfg.Replica,
-			level:      cfg.Replica.Levels.Level,
-			noUpstream: cfg.NoUpstream,
-			missed:     c.Table.Missed,
-			isPrivate:  cfg.IsPrivate,
-			log:        cfg.Log,
+		Asker: &Asker{
+			owners:        c.Owners,
+			link:          cfg.Link,
+			replica:       cfg.Replica,
+			level:         cfg.Replica.Levels.Level,
+			noUpstream:    cfg.NoUpstream,
+			markUnhealthy: c.Table.Missed,
+			isPrivate:     cfg.IsPrivate,
+			log:           cfg.Log,
 		},
-		&Puller{raft: c.Raft, store: store, writable: cfg.Writable, WAN: NewWANLimit(cfg.WANLimit), log: cfg.Log},
-		&Spreader{raft: c.Raft},
+		Puller: &Puller{
+			raft:     c.Raft,
+			store:    store,
+			writable: cfg.Writable,
+			WAN:      NewWANLimit(cfg.WANLimit),
+			log:      cfg.Log,
+		},
+		Spreader: &Spreader{raft: c.Raft},
 	}
 }
 

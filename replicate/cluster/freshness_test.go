@@ -100,7 +100,7 @@ func TestFreshnessOfANodeThatIsCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &Freshness{members: &Members{}, catalog: new(audited).apply()}
 		f.observe(statusAfter("remove"))
-		time.Sleep(ruleMemory + time.Second)
+		time.Sleep(ruleReportTTL + time.Second)
 		if err := errors.Join(f.Check(t.Context(), VersionRules), f.Err()); err != nil {
 			t.Errorf("cut off, it does not keep its last rules: %v", err)
 		}

@@ -20,22 +20,24 @@ import (
 
 // Holders finds the members that store all published blobs of a module version, for display.
 //
-// The members' statuses are nearly always enough to decide. A member holds a version if its
-// [MemberView.Blobs] is past the seq of the version's last change. It does not if its catalog has
-// not reached that change. A member has to be asked directly only if it is missing an older blob,
-// or caches only some zips.
+// The members' statuses are nearly always enough to decide. Catalog changes are numbered by their
+// seq, and each status says how many changes the member has, and for how many it has all blobs.
+// Suppose that a version was last changed at seq 70. A member with the blobs of the first 90
+// changes holds the version, and a member whose catalog has only 60 changes does not. A member has
+// to be asked directly only if it has the change but is behind with its blobs, or if it caches only
+// some zips.
 type Holders struct {
 	self    string // id of this node
-	catalog Published
+	catalog VersionCatalog
 	has     func(artifact.Ref) bool // whether this node holds a blob
 
-	// askPeer asks a member which of the given blobs it stores, at most maxHolds per call. If it is
-	// nil, peers are not asked.
+	// askPeer asks a member which of the given blobs it stores, at most maxBlobsPerQuery per call.
+	// If it is nil, peers are not asked.
 	askPeer func(ctx context.Context, m MemberView, blobs []artifact.Ref) ([]bool, error)
 }
 
-// Published is this node's catalog of module versions. A replicate.Reader implements it.
-type Published interface {
+// VersionCatalog is this node's catalog of module versions. A replicate.Reader implements it.
+type VersionCatalog interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 	// SeqOf returns the seq of the last catalog change that affected the version.
 	SeqOf(ctx context.Context, m module.Version) (int64, error)
@@ -49,11 +51,11 @@ type Holder struct {
 	Cache          bool // the member caches only some zips (--cache-size)
 }
 
-// maxHolds is the maximum number of blobs in one request to a member.
-const maxHolds = 256
+// maxBlobsPerQuery is the maximum number of blobs in one request to a member.
+const maxBlobsPerQuery = 256
 
-// holdsWait is the overall timeout for asking the members which blobs they hold.
-const holdsWait = 2 * time.Second
+// holdsTimeout is the overall timeout for asking the members which blobs they hold.
+const holdsTimeout = 2 * time.Second
 
 // holderSearch is the state of the search for one version.
 type holderSearch struct {
@@ -63,76 +65,79 @@ type holderSearch struct {
 }
 
 // Of returns, for each module version, one Holder per member of the view, or nil if the version is
-// unpublished. It waits at most holdsWait, and asks each member about at most maxHolds blobs.
+// unpublished. It waits at most holdsTimeout, and asks each member about at most maxBlobsPerQuery
+// blobs.
 func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Holder, error) {
-	all := make([]holderSearch, len(mods))
+	searches := make([]holderSearch, len(mods))
 	for i, mod := range mods {
 		var err error
-		all[i], err = h.published(ctx, mod)
+		searches[i], err = h.newSearch(ctx, mod)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		all[i].fromStatuses(v.Nodes, h.self, h.has)
+		searches[i].fromStatuses(v.Nodes, h.self, h.has)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, holdsWait)
+	ctx, cancel := context.WithTimeout(ctx, holdsTimeout)
 	defer cancel()
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, m := range v.Nodes {
-		if open := unknownFor(all, i); len(open) > 0 && m.Alive && h.askPeer != nil {
-			asking.Go(func() { h.ask(ctx, m, i, open) })
+		if undecided := unknownFor(searches, i); len(undecided) > 0 && m.Alive && h.askPeer != nil {
+			wg.Go(func() { h.ask(ctx, m, i, undecided) })
 		}
 	}
-	asking.Wait()
+	wg.Wait()
 
 	out := make([][]Holder, len(mods))
-	for i := range all {
-		out[i] = all[i].holders
+	for i := range searches {
+		out[i] = searches[i].holders
 	}
 	return out, nil
 }
 
-// published looks up a version in the catalog, and returns its blobs and the seq of its last
+// newSearch looks up a version in the catalog, and returns its blobs and the seq of its last
 // change.
-func (h *Holders) published(ctx context.Context, mod module.Version) (v holderSearch, err error) {
+func (h *Holders) newSearch(ctx context.Context, mod module.Version) (search holderSearch, err error) {
 	man, err := h.catalog.Manifest(ctx, mod)
 	if err != nil {
-		return v, err
+		return search, err
 	}
-	if v.seq, err = h.catalog.SeqOf(ctx, mod); err != nil {
-		return v, err
+	if search.seq, err = h.catalog.SeqOf(ctx, mod); err != nil {
+		return search, err
 	}
 
 	if !man.Zip.IsZero() {
-		v.blobs = append(v.blobs, man.Zip)
+		search.blobs = append(search.blobs, man.Zip)
 	}
 	if man.Mod.Size > artifact.MaxInline {
-		v.blobs = append(v.blobs, man.Mod)
+		search.blobs = append(search.blobs, man.Mod)
 	}
-	return v, nil
+	return search, nil
 }
 
 // fromStatuses uses each member's last status to determine whether it stores the version. For this
 // node, it checks the blob store instead.
 func (h *holderSearch) fromStatuses(members []MemberView, self string, has func(artifact.Ref) bool) {
 	for _, m := range members {
-		o := Holder{ID: m.ID, Name: m.Name, Zone: m.Zone, Holds: true, Known: true, Cache: m.CacheSize > 0}
+		o := Holder{ID: m.ID, Name: m.Name, Zone: m.Zone, Cache: m.CacheSize > 0}
 		switch {
 		case m.ID == self:
-			for _, ref := range h.blobs {
-				o.Holds = o.Holds && has(ref)
-			}
+			o.Known = true
+			o.Holds = !slices.ContainsFunc(h.blobs, func(ref artifact.Ref) bool { return !has(ref) })
 		case m.Seen.IsZero():
-			o.Holds, o.Known = false, false
+			o.Known = false // the member has never sent a status
 		case m.Seq <= h.seq:
-			// The member's catalog did not include the change when it last reported. If the member is
-			// unreachable, it may have caught up since, so the result is unknown.
-			o.Holds, o.Known = false, m.Alive
-		case (m.Blobs <= h.seq || m.CacheSize > 0) && len(h.blobs) > 0:
-			o.Holds, o.Known = false, false
+			// The member's catalog did not include the change when it last reported. If the member
+			// is unreachable, it may have caught up since, so the result is unknown.
+			o.Known = m.Alive
+		case (m.Blobs <= h.seq || o.Cache) && len(h.blobs) > 0:
+			o.Known = false // the member may lack some blobs, and its status does not say which
+		default:
+			o.Known = true
+			o.Holds = true
 		}
 		h.holders = append(h.holders, o)
 	}
@@ -140,7 +145,7 @@ func (h *holderSearch) fromStatuses(members []MemberView, self string, has func(
 
 // unknownFor returns the versions for which it is still unknown whether member i stores them. It
 // returns only as many as fit in one request.
-func unknownFor(all []holderSearch, i int) (open []*holderSearch) {
+func unknownFor(all []holderSearch, i int) (undecided []*holderSearch) {
 	blobs := 0
 	for k := range all {
 		h := &all[k]
@@ -148,19 +153,19 @@ func unknownFor(all []holderSearch, i int) (open []*holderSearch) {
 			continue
 		}
 		blobs += len(h.blobs)
-		if blobs > maxHolds {
+		if blobs > maxBlobsPerQuery {
 			break
 		}
-		open = append(open, h)
+		undecided = append(undecided, h)
 	}
-	return open
+	return undecided
 }
 
 // ask asks the member with index i whether it holds the given versions, and records the results. If
 // the request fails, they stay unknown.
-func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holderSearch) {
+func (h *Holders) ask(ctx context.Context, m MemberView, i int, searches []*holderSearch) {
 	var blobs []artifact.Ref
-	for _, v := range open {
+	for _, v := range searches {
 		blobs = append(blobs, v.blobs...)
 	}
 	holds, err := h.askPeer(ctx, m, blobs)
@@ -168,7 +173,7 @@ func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holderSe
 		return
 	}
 
-	for _, v := range open {
+	for _, v := range searches {
 		n := len(v.blobs)
 		v.holders[i].Known = true
 		v.holders[i].Holds = !slices.Contains(holds[:n], false)
@@ -176,8 +181,8 @@ func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holderSe
 	}
 }
 
-// holdsQuestion and holdsAnswer are the bodies of POST /v1/holds.
-type holdsQuestion struct {
+// holdsRequest and holdsResponse are the bodies of POST /v1/holds.
+type holdsRequest struct {
 	Blobs []blobName `json:"blobs"`
 }
 
@@ -186,29 +191,29 @@ type blobName struct {
 	Size   int64  `json:"size"`
 }
 
-type holdsAnswer struct {
+type holdsResponse struct {
 	Holds []bool `json:"holds"` // one result per requested blob, in request order
 }
 
 // answerHolds reports which of the requested blobs this node stores. It checks file names and
 // sizes, but does not verify the contents.
-func answerHolds(r *http.Request, here Store) (any, error) {
-	var q holdsQuestion
-	if err := ReadJSON(r, maxQuestion, &q); err != nil {
+func answerHolds(r *http.Request, store Store) (any, error) {
+	var q holdsRequest
+	if err := ReadJSON(r, maxRequestSize, &q); err != nil {
 		return nil, err
 	}
-	if len(q.Blobs) > maxHolds {
-		return nil, fmt.Errorf("more than %d blobs: %w", maxHolds, artifact.ErrMalformed)
+	if len(q.Blobs) > maxBlobsPerQuery {
+		return nil, fmt.Errorf("more than %d blobs: %w", maxBlobsPerQuery, artifact.ErrMalformed)
 	}
 
-	a := holdsAnswer{Holds: make([]bool, len(q.Blobs))}
+	a := holdsResponse{Holds: make([]bool, len(q.Blobs))}
 	for i, name := range q.Blobs {
 		d, err := artifact.ParseDigest(name.Digest)
 		if err != nil {
 			return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 		}
 		ref := artifact.Ref{Digest: d, Size: name.Size}
-		a.Holds[i] = here.Has(ref)
+		a.Holds[i] = store.Has(ref)
 	}
 	return a, nil
 }
@@ -223,11 +228,12 @@ func (c *Cluster) Holders(store Store) *Holders {
 	}
 }
 
+// askHolds returns an implementation of Holders.askPeer that sends POST /v1/holds over l.
 func askHolds(l *peer.Link, log *slog.Logger) func(context.Context, MemberView, []artifact.Ref) ([]bool, error) {
 	return func(ctx context.Context, m MemberView, blobs []artifact.Ref) ([]bool, error) {
-		var q holdsQuestion
+		var q holdsRequest
 		for _, ref := range blobs {
-			q.Blobs = append(q.Blobs, blobName{ref.Digest.String(), ref.Size})
+			q.Blobs = append(q.Blobs, blobName{Digest: ref.Digest.String(), Size: ref.Size})
 		}
 		body, err := json.Marshal(q)
 		if err != nil {
@@ -235,8 +241,9 @@ func askHolds(l *peer.Link, log *slog.Logger) func(context.Context, MemberView, 
 		}
 
 		req := peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/holds"}
-		b, err := l.Call(ctx, req, body, 64<<10)
-		var a holdsAnswer
+		const maxResponse = 64 << 10
+		b, err := l.Call(ctx, req, body, maxResponse)
+		var a holdsResponse
 		if err == nil {
 			err = json.Unmarshal(b, &a)
 		}

@@ -47,7 +47,7 @@ func TestJudgeHolders(t *testing.T) {
 	}
 }
 
-// fakeCatalog implements [Published]. The seq of a version is its index, and the element is its
+// fakeCatalog implements [VersionCatalog]. The seq of a version is its index, and the element is its
 // zip.
 type fakeCatalog []artifact.Ref
 
@@ -94,7 +94,7 @@ func TestAskHolders(t *testing.T) {
 		}
 		begin := time.Now()
 		all, err := h.Of(t.Context(), v, []module.Version{{Version: "0"}, {Version: "1"}, {Version: "2"}, {Version: "3"}})
-		if err != nil || time.Since(begin) != holdsWait || asked.Load() != 3 {
+		if err != nil || time.Since(begin) != holdsTimeout || asked.Load() != 3 {
 			t.Fatalf("%v after %v and %d questions", err, time.Since(begin), asked.Load())
 		}
 		for i, want := range []string{"self:no says:yes hangs:yes odd:yes dead:yes", "self:yes says:yes hangs:? odd:? dead:?", "self:no says:no hangs:? odd:? dead:?", ""} {
@@ -109,9 +109,9 @@ func TestAskHolders(t *testing.T) {
 	})
 }
 
-// One request names at most maxHolds blobs.
+// One request names at most maxBlobsPerQuery blobs.
 func TestHoldsIsBounded(t *testing.T) {
-	many := make([]artifact.Ref, maxHolds/2+1)
+	many := make([]artifact.Ref, maxBlobsPerQuery/2+1)
 	all := []holderSearch{{seq: 5, blobs: many}, {seq: 5, blobs: many}}
 	for i := range all {
 		all[i].fromStatuses([]MemberView{{Seen: time.Now(), Alive: true, Seq: 10}}, "self", nil)
@@ -134,7 +134,7 @@ func TestAskHolds(t *testing.T) {
 	if got, err := ask("STORE", here); err != nil || !slices.Equal(got, []bool{true, false}) {
 		t.Errorf("%v, %v", got, err)
 	}
-	if _, err := ask("ODD", func(*http.Request) (any, error) { return holdsAnswer{Holds: []bool{true}}, nil }); err == nil {
+	if _, err := ask("ODD", func(*http.Request) (any, error) { return holdsResponse{Holds: []bool{true}}, nil }); err == nil {
 		t.Error("one answer is taken for two blobs")
 	}
 }
@@ -144,7 +144,7 @@ func TestHoldsQuestionIsBounded(t *testing.T) {
 	g := newRelayRig(t)
 	l := g.open("STORE")
 	l.Handle("POST /v1/holds", Answering(func(r *http.Request) (any, error) { return answerHolds(r, g.fetcher.store) }))
-	for _, body := range []string{`{"blobs":[` + strings.TrimSuffix(strings.Repeat(`{},`, maxHolds+1), ",") + `]}`, `{"blobs":[{"digest":"x"}]}`, `[]`, strings.Repeat(" ", 65<<10)} {
+	for _, body := range []string{`{"blobs":[` + strings.TrimSuffix(strings.Repeat(`{},`, maxBlobsPerQuery+1), ",") + `]}`, `{"blobs":[{"digest":"x"}]}`, `[]`, strings.Repeat(" ", 65<<10)} {
 		_, err := g.raft.Link.Call(t.Context(), peer.Request{Node: "STORE", Addr: l.Self().Address, Method: http.MethodPost, Path: "/v1/holds"}, []byte(body), 1<<10)
 		var status *peer.StatusError
 		if !errors.As(err, &status) || status.Code == http.StatusNotFound || errors.Is(err, fs.ErrNotExist) {

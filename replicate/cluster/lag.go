@@ -3,8 +3,8 @@ package cluster
 import "time"
 
 // This file computes how far each member lags behind the leader, both as a number of catalog
-// changes and as a time. Each change is a leaf of the catalog's Merkle tree, numbered by its seq. A
-// member is "complete through" a time if it has every artifact that was committed up to then.
+// changes and as a time. Changes are numbered consecutively, and the number is called seq. A member
+// is "complete through" a time if it has every artifact that was committed up to then.
 //
 // For example, the leader has 100 changes at 12:00. A member that has all 100 and their blobs is
 // complete through about 12:00. A member with 90 is complete until just before the 91st was
@@ -13,21 +13,22 @@ import "time"
 // Mark states that the catalog's first Seq changes include everything that was committed up to the
 // time At. The zero value means unknown.
 //
-// A Mark is derived from each status of the leader. At is set back by one leader lease, because a
-// leader that is cut off may not know for that long that it was replaced. A node that has Seq
-// changes is complete through At, regardless of its own clock, and even if it is unreachable now.
+// A Mark is derived from each status of the leader. A leader that is cut off can keep acting as the
+// leader for the length of its lease, while its successor already commits more changes. At is
+// therefore the time of the status minus the lease. A node that has Seq changes is complete through
+// At, regardless of its own clock, and even if it is unreachable now.
 type Mark struct {
 	Seq int64
 	At  time.Time
 }
 
-// mark returns how far the leader's catalog had advanced, and by what time, given when its status
-// was requested. It returns the zero [Mark] if the status is not from an active leader.
+// mark converts the leader's status into a [Mark], given the time at which the status was
+// requested. It returns the zero Mark if the status is not from an active leader.
 func (s Status) mark(asked time.Time) Mark {
 	if !s.ActiveLeader || s.Lease <= 0 {
 		return Mark{}
 	}
-	return Mark{s.Seq, asked.Add(-s.Lease)}
+	return Mark{Seq: s.Seq, At: asked.Add(-s.Lease)}
 }
 
 // Measure sorts the members, computes their lag, aggregates them by zone, and adds the problems.
@@ -53,7 +54,7 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 		lag := max(committed-o.Seq, 0)
 		o.Lag = &lag
 		if o.Roots != RootsDiffer {
-			o.Complete = m.completeAt(o.done(), v.Seq, timeAt)
+			o.Complete = m.completeAt(o.completeSeq(), v.Seq, timeAt)
 		}
 	}
 
@@ -61,23 +62,23 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 	v.Problems = append(v.Problems, problems(*v)...)
 }
 
-// done returns the number of catalog changes, counting from the first, for which the member has
-// both the manifest and the blobs.
-func (m MemberView) done() int64 { return min(m.Seq, m.Blobs) }
+// completeSeq returns the number of catalog changes, counting from the first, for which the member
+// has both the manifest and the blobs.
+func (m MemberView) completeSeq() int64 { return min(m.Seq, m.Blobs) }
 
-// completeAt returns the time up to which a node has all committed artifacts, or zero if that is
-// unknown. The done argument is the number of changes that the node has, and own is the number in
-// the local catalog, which timeAt reads.
-func (m Mark) completeAt(done, own int64, timeAt func(seq int64) time.Time) time.Time {
-	if !m.At.IsZero() && done >= m.Seq {
+// completeAt returns the time up to which a node has all committed artifacts, or zero if that time
+// is unknown. nodeSeq is the number of changes that the node has. localSeq is the number of changes
+// in the local catalog, from which timeAt reads commit times.
+func (m Mark) completeAt(nodeSeq, localSeq int64, timeAt func(seq int64) time.Time) time.Time {
+	if !m.At.IsZero() && nodeSeq >= m.Seq {
 		return m.At
 	}
 	// The node's first missing change is not in the local catalog either, so its time is unknown.
 	// Use the time of the last local change.
-	if done >= own {
-		return timeAt(own - 1)
+	if nodeSeq >= localSeq {
+		return timeAt(localSeq - 1)
 	}
-	if next := timeAt(done); !next.IsZero() {
+	if next := timeAt(nodeSeq); !next.IsZero() {
 		// Commit times are unique, so the node has everything up to just before this one.
 		return next.Add(-time.Microsecond)
 	}

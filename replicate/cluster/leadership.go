@@ -71,12 +71,14 @@ func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 			return
 		}
 
-		why := c.checkFitToLead()
-		if lead, ok := members.Leader(); why == nil || !ok || lead.ID != members.self().ID {
+		unfitErr := c.checkFitToLead()
+		lead, ok := members.Leader()
+		isLeader := ok && lead.ID == members.self().ID
+		if unfitErr == nil || !isLeader {
 			continue
 		}
 		if to, ok := members.successor(); ok {
-			c.yieldTo(ctx, to, why)
+			c.yieldTo(ctx, to, unfitErr)
 		}
 	}
 }
@@ -101,18 +103,39 @@ func (c *Cluster) checkFitToLead() error {
 }
 
 // yieldTo tries once to hand the leadership to another voter, and logs a failure.
-func (c *Cluster) yieldTo(ctx context.Context, to peer.Member, why error) {
+func (c *Cluster) yieldTo(ctx context.Context, to peer.Member, unfitErr error) {
 	replica, log := c.config.Replica, c.config.Log
 	log.Warn("this node leads and cannot take new artifacts, or only slowly: it hands the leadership over",
-		"to", to.Name, "err", why)
+		"to", to.Name, "err", unfitErr)
 
-	transfer, cancel := context.WithTimeout(ctx, time.Second)
-	err := replica.Handover.Transfer(transfer, to.ID)
+	transferCtx, cancel := context.WithTimeout(ctx, time.Second)
+	err := replica.Handover.Transfer(transferCtx, to.ID)
 	cancel()
 	if errors.Is(err, context.DeadlineExceeded) && replica.Slow() > 0 {
+		// Raft starts a transfer only after its current log write, which is probably stuck.
+		// StepAside changes the leader without waiting for that write.
 		err = replica.Handover.StepAside(ctx, to.ID)
 	}
 	if err != nil {
 		log.Warn("the leadership is not handed over", "to", to.Name, "err", err)
 	}
+}
+
+// successor returns the nearest voter that is reachable and accepts new artifacts.
+func (m *Members) successor() (peer.Member, bool) {
+	targets, _ := m.SpreadTargets()
+	for _, o := range targets {
+		s, entry, ok := m.LastStatus(o.ID)
+		if !ok || !entry.Healthy || s.Draining {
+			continue
+		}
+
+		// Require the node to be ready. This excludes one that has fallen behind because its
+		// catalog has no room to grow.
+		ready := s.Ready == "" || s.Ready == "ok"
+		if ready && s.NoBlobs == "" && slowReason(s, entry) == "" {
+			return o, true
+		}
+	}
+	return peer.Member{}, false
 }

@@ -11,26 +11,26 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// linkPatience is how long a peer must be unreachable before that is reported. It avoids false
+// linkGracePeriod is how long a peer must be unreachable before that is reported. It avoids false
 // alarms: nodes notice a peer's stop or restart a few seconds apart, and reconnecting after a reset
 // also takes a moment.
-const linkPatience = 10 * time.Second
+const linkGracePeriod = 10 * time.Second
 
-// links detects partial network failures, in which this node cannot reach a member that other nodes
-// can. No third node can detect this, because both ends look healthy to it. links also logs when
-// members stop and resume responding.
-type links struct {
+// linkMonitor detects partial network failures, in which this node cannot reach a member that other
+// nodes can. No third node would notice such a failure, because both ends look healthy to it. The
+// monitor also logs when members stop and resume responding.
+type linkMonitor struct {
 	members *Members
 	log     *slog.Logger
 
 	mu sync.Mutex
-	// disputed contains the members that other nodes can reach but this node cannot, with the time
-	// at which that began. It is guarded by mu.
-	disputed map[string]time.Time
-	// unreached is when most other members began to report that they cannot reach this node, or
-	// zero if they can. It is guarded by mu.
-	unreached time.Time
-	logged    map[string]bool // guarded by mu; members already logged as unresponsive
+	// brokenSince contains the members that other nodes can reach but this node cannot, with the
+	// time at which that began. It is guarded by mu.
+	brokenSince map[string]time.Time
+	// unreachableSince is when most other members began to report that they cannot reach this node,
+	// or zero if they can. It is guarded by mu.
+	unreachableSince time.Time
+	logged           map[string]bool // guarded by mu; members already logged as unresponsive
 }
 
 // Unreached returns the IDs of the members that do not answer, for [Status.Unreached].
@@ -46,7 +46,7 @@ func (m *Members) Unreached() []string {
 
 // poll compares the members that this node reaches with those that its peers reach. Call it every
 // few seconds.
-func (l *links) poll(now time.Time) {
+func (l *linkMonitor) poll(now time.Time) {
 	all := l.members.all()
 	statuses := l.members.Reachable()
 	self := l.members.self().ID
@@ -58,22 +58,23 @@ func (l *links) poll(now time.Time) {
 	for _, s := range all {
 		reaches := func(o Status) bool { return o.Unreached != nil && !slices.Contains(o.Unreached, s.ID) }
 		if !s.Healthy && slices.ContainsFunc(statuses, reaches) {
-			disputed[s.ID] = sinceOrNow(l.disputed[s.ID], now)
+			disputed[s.ID] = sinceOrNow(l.brokenSince[s.ID], now)
 		}
 	}
-	l.disputed = disputed
+	l.brokenSince = disputed
 
 	complaints := slices.DeleteFunc(statuses, func(o Status) bool { return !slices.Contains(o.Unreached, self) })
 	if len(complaints) > len(all)/2 {
-		l.unreached = sinceOrNow(l.unreached, now)
+		l.unreachableSince = sinceOrNow(l.unreachableSince, now)
 	} else {
-		l.unreached = time.Time{}
+		l.unreachableSince = time.Time{}
 	}
 
 	l.logChanges(all, now)
 }
 
-// sinceOrNow returns the first time if it is set, and otherwise the second.
+// sinceOrNow returns the start time of a condition that holds now: since if the condition already
+// held, or now if since is zero.
 func sinceOrNow(since, now time.Time) time.Time {
 	if since.IsZero() {
 		return now
@@ -81,21 +82,24 @@ func sinceOrNow(since, now time.Time) time.Time {
 	return since
 }
 
-// hasLasted reports whether a condition has held for at least linkPatience, given its start time. A
-// zero start time means that the condition does not hold.
-func hasLasted(since, now time.Time) bool { return !since.IsZero() && now.Sub(since) >= linkPatience }
+// hasLasted reports whether a condition has held for at least linkGracePeriod, given its start
+// time. A zero start time means that the condition does not hold.
+func hasLasted(since, now time.Time) bool {
+	return !since.IsZero() && now.Sub(since) >= linkGracePeriod
+}
 
 // logChanges logs once when a member stops responding, and once when it is back. The caller must
 // hold mu.
-func (l *links) logChanges(all []peer.Seen, now time.Time) {
+func (l *linkMonitor) logChanges(all []peer.Seen, now time.Time) {
 	logged := map[string]bool{}
 	for _, s := range all {
-		switch was := l.logged[s.ID]; {
-		case s.Healthy && was:
+		wasLogged := l.logged[s.ID]
+		switch {
+		case s.Healthy && wasLogged:
 			l.log.Info("a node answers again", "node", s.Name)
 		case !s.Healthy && hasLasted(s.Since, now):
 			logged[s.ID] = true
-			if !was {
+			if !wasLogged {
 				l.log.Warn("a node does not answer; see modmirror cluster status", "node", s.Name, "err", s.Err)
 			}
 		}
@@ -105,13 +109,13 @@ func (l *links) logChanges(all []peer.Seen, now time.Time) {
 
 // problem returns a message that lists the running members that this node cannot reach, or "" if
 // there are none. The message omits addresses, because any client may read it.
-func (l *links) problem(now time.Time) string {
+func (l *linkMonitor) problem(now time.Time) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	var names []string
 	for _, s := range l.members.all() {
-		if s.OneWay || !s.Healthy && hasLasted(l.disputed[s.ID], now) {
+		if s.OneWay || !s.Healthy && hasLasted(l.brokenSince[s.ID], now) {
 			names = append(names, s.Name)
 		}
 	}
@@ -127,8 +131,8 @@ func (l *links) problem(now time.Time) string {
 // unreachedByMost reports whether most other members have been unable to connect to this node for a
 // while. If this node is the leader, they cannot forward their writes to it, and Raft does not
 // detect the problem.
-func (l *links) unreachedByMost(now time.Time) bool {
+func (l *linkMonitor) unreachedByMost(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return hasLasted(l.unreached, now)
+	return hasLasted(l.unreachableSince, now)
 }

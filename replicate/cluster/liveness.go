@@ -58,12 +58,12 @@ const searchAfter = 5 * time.Second
 // addresses works then. It runs until ctx is done.
 func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Logger) {
 	for {
-		leader, _, moved := l.Replica.Leader()
+		leader, _, leaderChanged := l.Replica.Leader()
 		if leader != "" {
 			select {
 			case <-ctx.Done():
 				return
-			case <-moved:
+			case <-leaderChanged:
 			}
 			continue
 		}
@@ -71,12 +71,12 @@ func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Lo
 		select {
 		case <-ctx.Done():
 			return
-		case <-moved:
+		case <-leaderChanged:
 			continue
 		case <-time.After(searchAfter):
 		}
 
-		addrs, _ := seeds.Resolve(ctx, net.DefaultResolver)
+		addrs, _ := seeds.Resolve(ctx, net.DefaultResolver) // on an error, use the partial result
 		for _, addr := range addrs {
 			l.probe(ctx, addr, log)
 		}
@@ -89,16 +89,16 @@ func (l *RaftLog) probe(ctx context.Context, addr string, log *slog.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
-	there, err := l.Link.Probe(ctx, addr)
-	if err != nil || there.Cluster != l.Link.Self().Cluster || there.Address == "" {
+	hello, err := l.Link.Probe(ctx, addr)
+	if err != nil || hello.Cluster != l.Link.Self().Cluster || hello.Address == "" {
 		return
 	}
 
 	for _, m := range l.Members.Others() {
-		if m.ID == there.Node && m.Address != there.Address {
+		if m.ID == hello.Node && m.Address != hello.Address {
 			log.Info("a member of the cluster has a new address",
-				"node", there.Name, "was", m.Address, "is", there.Address)
-			l.Replica.Table.Found(m.ID, there.Address)
+				"node", hello.Name, "was", m.Address, "is", hello.Address)
+			l.Replica.Table.Found(m.ID, hello.Address)
 		}
 	}
 }

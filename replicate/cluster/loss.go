@@ -31,8 +31,9 @@ func (c *Cluster) QuorumLoss() QuorumLoss {
 func (m *Members) quorumLoss(leaderLost time.Time, election time.Duration) QuorumLoss {
 	since := leaderLost
 	if since.IsZero() {
-		// Raft knows a leader, but this node may be unable to reach it. A leader that does not
-		// respond could simply have died, so blame this node only if the leader can still reach it.
+		// Raft knows a leader, but this node may be unable to reach it. If the leader's polls still
+		// arrive here, the leader is running and the fault is in this node's connection. Otherwise
+		// the leader may simply have died.
 		lead, _ := m.Leader()
 		if s, _ := m.Seen(lead.ID); s.OneWay {
 			return QuorumLoss{Since: s.Since, Own: true}
@@ -46,9 +47,10 @@ func (m *Members) quorumLoss(leaderLost time.Time, election time.Duration) Quoru
 	return QuorumLoss{Since: since, Own: m.othersCommit(since, election) || m.isAlone()}
 }
 
-// isAlone reports whether the machines of all other members are unreachable. One broken link is then
-// more likely than the loss of all those machines. With only one other member, the two causes are
-// equally likely, so isAlone reports false.
+// isAlone reports whether this node appears to be cut off from the network, because the hosts of
+// all other members are unreachable. A local network fault is then more likely than the failure of
+// all those hosts. With only one other member, the two causes are equally likely, so isAlone
+// reports false.
 func (m *Members) isAlone() bool {
 	others := m.all()
 	return len(others) > 1 && !slices.ContainsFunc(others, func(s peer.Seen) bool { return !s.NoRoute })
@@ -58,23 +60,24 @@ func (m *Members) isAlone() bool {
 // they still are one.
 func (m *Members) majorityLost() time.Time {
 	var voters int
-	var silent []time.Time
+	var failureTimes []time.Time
 	for _, p := range m.peers() {
 		if !p.Voter {
 			continue
 		}
 		voters++
 		if s, ok := m.Seen(p.ID); ok && s.Asked && !s.Healthy {
-			silent = append(silent, s.Since)
+			failureTimes = append(failureTimes, s.Since)
 		}
 	}
 
 	spare := Quorum{Voters: voters, Alive: voters}.Spare()
-	if voters == 0 || len(silent) <= spare {
+	if voters == 0 || len(failureTimes) <= spare {
 		return time.Time{}
 	}
-	slices.SortFunc(silent, time.Time.Compare)
-	return silent[spare]
+	// The majority survives a number of failures (spare), and was lost with the next failure.
+	slices.SortFunc(failureTimes, time.Time.Compare)
+	return failureTimes[spare]
 }
 
 // othersCommit reports whether a reachable peer can commit, although this node has been unable to

@@ -16,7 +16,8 @@ import (
 // Members tracks the cluster's members: their zones, round-trip times and latest statuses, and
 // which of them is the leader.
 //
-// Raft calls it while the node is still opening. Until [Members.Open], it reports no members.
+// Members is created before the catalog is open, because Raft needs it during startup. Until
+// [Members.Open] is called, it reports no members.
 type Members struct {
 	Zone string // this node's zone; constant after the first method call
 
@@ -42,7 +43,7 @@ type Table interface {
 // Open supplies the table of registered nodes. Until it is called, m reports no members.
 func (m *Members) Open(n Nodes) { m.nodes.Store(&n) }
 
-func (m *Members) listen(t Table) { m.table.Store(&t) }
+func (m *Members) setTable(t Table) { m.table.Store(&t) }
 
 // self returns this node. Its ID is empty before Open.
 func (m *Members) self() peer.Member {
@@ -118,18 +119,12 @@ func (m *Members) Nearest() []peer.Member {
 
 	rank := func(o peer.Member) [4]int64 {
 		s, known := m.Seen(o.ID)
-		var r [4]int64
-		if !known || !s.Healthy {
-			r[0] = 1
+		return [4]int64{
+			lastIf(!known || !s.Healthy),
+			lastIf(o.Zone != m.Zone),
+			lastIf(o.ID == lead.ID),
+			int64(s.RTT / (5 * time.Millisecond)), // round down, as differences below 5 ms are noise
 		}
-		if o.Zone != m.Zone {
-			r[1] = 1
-		}
-		if o.ID == lead.ID {
-			r[2] = 1
-		}
-		r[3] = int64(s.RTT / (5 * time.Millisecond)) // round down, as differences below 5 ms are noise
-		return r
 	}
 
 	slices.SortStableFunc(others, func(a, b peer.Member) int {
@@ -137,6 +132,14 @@ func (m *Members) Nearest() []peer.Member {
 		return slices.Compare(x[:], y[:])
 	})
 	return others
+}
+
+// lastIf returns a sort key that puts the elements for which cond is true after the others.
+func lastIf(cond bool) int64 {
+	if cond {
+		return 1
+	}
+	return 0
 }
 
 // Seen returns the results of polling another member, such as its health and round-trip time.
@@ -172,7 +175,7 @@ func (m *Members) LastStatus(id string) (s Status, seen peer.Seen, ok bool) {
 // Reachable returns the last statuses of the other members that answer.
 func (m *Members) Reachable() (all []Status) {
 	for _, entry := range m.all() {
-		if s, _, heard := m.LastStatus(entry.ID); heard && entry.Healthy {
+		if s, _, ok := m.LastStatus(entry.ID); ok && entry.Healthy {
 			all = append(all, s)
 		}
 	}
@@ -226,11 +229,12 @@ func (m *Members) Trip(id string) (time.Duration, bool) {
 
 // Refused returns an error if most other members refuse this node's identity, for example because
 // its data directory is a copy. The node may have missed changes, and should get no requests.
-// Certificate errors do not count, because they may affect all nodes at once.
+// Certificate errors do not count: they can affect all nodes at once, and counting them would take
+// the whole cluster out of service.
 func (m *Members) Refused() error {
 	all := m.all()
 	var refusals int
-	var why error
+	var lastErr error
 	for _, s := range all {
 		r, ok := errors.AsType[*peer.Refusal](s.Err)
 		if !ok || r.By == "" {
@@ -239,12 +243,12 @@ func (m *Members) Refused() error {
 		switch r.Class {
 		case peer.Clone, peer.Twice, peer.Removed, peer.NameTaken, peer.ForeignCluster, peer.TooOld:
 			refusals++
-			why = r
+			lastErr = r
 		}
 	}
 
 	if refusals <= len(all)/2 {
 		return nil
 	}
-	return fmt.Errorf("%d of the %d other nodes refuse this node: %w", refusals, len(all), why)
+	return fmt.Errorf("%d of the %d other nodes refuse this node: %w", refusals, len(all), lastErr)
 }

@@ -46,7 +46,7 @@ func (f *fakeCluster) add(id string, rtt time.Duration, s Status) {
 func (f *fakeCluster) members() *Members {
 	m := &Members{Zone: "a"}
 	m.Open(f)
-	m.listen(f)
+	m.setTable(f)
 	return m
 }
 
@@ -210,7 +210,7 @@ func TestWhileMember(t *testing.T) {
 		later.add("a2", 0, Status{})
 		later.rows[1].Leader, later.seen[1].Healthy = true, false
 		m.Open(later)
-		m.listen(later)
+		m.setTable(later)
 		<-leader.Done()
 		<-alive.Done()
 		if err := context.Cause(leader); !errors.Is(err, artifact.ErrUnavailable) || !strings.Contains(err.Error(), "another node leads") {

@@ -24,7 +24,7 @@ func TestMetrics(t *testing.T) {
 		f.seen[1].Trip, f.seen[1].Sent = 20*time.Millisecond, time.Now()
 		f.seen[2].Healthy = false
 		f.seen[2].Parsed, f.seen[2].At = nil, time.Time{}
-		o := &Observer{members: f.members(), replica: f, level: f.Level, nodes: f, leafTime: f.TimeAt, agrees: f.Agrees, self: func(context.Context) Status {
+		o := &Observer{members: f.members(), replica: f, level: f.Level, nodes: f, commitTime: f.TimeAt, rootsAgree: f.Agrees, self: func(context.Context) Status {
 			return Status{MemberView: MemberView{Alive: true, Seen: time.Now(), Seq: 5, Blobs: 5, Missing: 1}}
 		}}
 		registry := prometheus.NewPedanticRegistry()

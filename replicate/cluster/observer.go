@@ -13,17 +13,17 @@ import (
 
 // Observer builds views of the cluster.
 type Observer struct {
-	members  *Members
-	replica  Replica
-	nodes    Nodes
-	level    func(context.Context) (replicate.Level, error)
-	leafTime func(ctx context.Context, seq int64) (time.Time, error)
-	agrees   func(id string) (same, known bool)
-	self     func(ctx context.Context) Status // the status of this node
-	voters   int                              // target number of voters
+	members    *Members
+	replica    Replica
+	nodes      Nodes
+	level      func(context.Context) (replicate.Level, error)
+	commitTime func(ctx context.Context, seq int64) (time.Time, error)
+	rootsAgree func(id string) (same, known bool) // compares a member's Merkle root with this node's
+	self       func(ctx context.Context) Status   // the status of this node
+	voters     int                                // target number of voters
 
 	mu     sync.Mutex
-	newest Mark // guarded by mu
+	newest Mark // the latest sample of the leader's progress; guarded by mu
 }
 
 // Replica is the local Raft node. A *[replicate.Node] implements it.
@@ -38,22 +38,23 @@ type Replica interface {
 // poll samples how far the leader's catalog has advanced, and returns the newest sample so far.
 // Call it every few seconds, so that a recent sample is still available if the leader goes away.
 func (o *Observer) poll(ctx context.Context) Mark {
-	now := o.markNow(ctx)
+	mark := o.markNow(ctx)
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if now.At.After(o.newest.At) {
-		o.newest = now
+	if mark.At.After(o.newest.At) {
+		o.newest = mark
 	}
 	return o.newest
 }
 
-// markNow returns how far the current leader's catalog has advanced, and by what time. It returns
-// the zero [Mark] if there is no leader, or just after an election.
+// markNow samples the number of changes in the leader's catalog. It returns the zero [Mark] if
+// there is no leader, or just after an election.
 func (o *Observer) markNow(ctx context.Context) Mark {
 	at := time.Now()
 
-	switch id, _, _ := o.replica.Leader(); id {
+	id, _, _ := o.replica.Leader()
+	switch id {
 	case "":
 		return Mark{}
 	case o.replica.ID():
@@ -71,15 +72,15 @@ func (o *Observer) markNow(ctx context.Context) Mark {
 	}
 }
 
-// firstDated is the cutoff below which a commit time is treated as unknown. Changes that were
+// minCommitTime is the cutoff below which a commit time is treated as unknown. Changes that were
 // committed at feature level 1 have a placeholder time near 1970.
-var firstDated = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
+var minCommitTime = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // timeAt returns the commit time of a catalog change according to the leader's clock, or zero if it
 // is unknown.
 func (o *Observer) timeAt(ctx context.Context, seq int64) time.Time {
-	t, err := o.leafTime(ctx, seq)
-	if err != nil || t.Before(firstDated) {
+	t, err := o.commitTime(ctx, seq)
+	if err != nil || t.Before(minCommitTime) {
 		return time.Time{}
 	}
 	return t
@@ -104,7 +105,11 @@ func (o *Observer) View(ctx context.Context) View {
 	if err != nil {
 		v.Problems = append(v.Problems, err.Error())
 	}
-	v.Cluster, v.Leader, v.Term, v.Seq = st.Cluster, st.Leader, st.Term, st.Seq
+	v.Cluster = st.Cluster
+	v.Leader = st.Leader
+	v.Term = st.Term
+	v.Seq = st.Seq
+
 	if v.Level, err = o.level(ctx); err != nil {
 		v.Problems = append(v.Problems, err.Error())
 	}
@@ -135,25 +140,42 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 		m.Roots = RootsAgree
 	} else if ok {
 		m = s.MemberView
-		m.Alive, m.Seen, m.RTT = entry.Healthy, entry.At, entry.RTT
-		// These fields are computed locally, so ignore any values that the peer sent.
-		m.Lag, m.Complete, m.Roots = nil, time.Time{}, ""
-		if same, known := o.agrees(p.ID); known {
-			m.Roots = RootsDiffer
-			if same {
-				m.Roots = RootsAgree
-			}
-		}
+		// These fields are computed locally, so overwrite any values that the peer sent.
+		m.Alive = entry.Healthy
+		m.Seen = entry.At
+		m.RTT = entry.RTT
+		m.Lag = nil
+		m.Complete = time.Time{}
+		m.Roots = o.rootsOf(p.ID)
 	}
 	if entry.Err != nil {
 		m.Error = artifact.PlainText(entry.Err.Error())
 	}
 
-	m.ID, m.Name, m.Address, m.Zone = p.ID, NameOf(p), p.Address, p.Zone
-	m.Role, m.Voter, m.Held, m.Leader = p.Role, p.Voter, p.Held, p.Leader
+	m.ID = p.ID
+	m.Name = NameOf(p)
+	m.Address = p.Address
+	m.Zone = p.Zone
+	m.Role = p.Role
+	m.Voter = p.Voter
+	m.Held = p.Held
+	m.Leader = p.Leader
+
 	m.WAN = slices.Clone(m.WAN) // copy before modifying: concurrent views share the slice
 	for i := range m.WAN {
 		m.WAN[i].To = m.Zone
 	}
 	return m
+}
+
+// rootsOf returns the value of [MemberView.Roots] for another member.
+func (o *Observer) rootsOf(id string) string {
+	same, known := o.rootsAgree(id)
+	switch {
+	case !known:
+		return ""
+	case same:
+		return RootsAgree
+	}
+	return RootsDiffer
 }

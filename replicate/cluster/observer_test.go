@@ -63,7 +63,7 @@ func TestView(t *testing.T) {
 			s.Alive, s.Seen = true, time.Now()
 			return s
 		}
-		o := &Observer{members: f.members(), replica: f, level: f.Level, nodes: f, leafTime: f.TimeAt, agrees: f.Agrees, self: self, voters: 3}
+		o := &Observer{members: f.members(), replica: f, level: f.Level, nodes: f, commitTime: f.TimeAt, rootsAgree: f.Agrees, self: self, voters: 3}
 		v := o.View(t.Context())
 		if v.From != "self" || v.Leader != "a1" || v.Cluster != "C" || v.Wanted != 3 || v.Committed != 10 || len(v.Nodes) != 4 || len(v.Zones) != 3 {
 			t.Fatalf("the view is %+v", v)
@@ -97,7 +97,7 @@ func TestView(t *testing.T) {
 func TestMarkOutlivesTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeReplica{fakeCluster: &fakeCluster{}, lead: "self", holds: 5}
-		o := &Observer{members: f.members(), replica: f, level: f.Level, nodes: f, leafTime: f.TimeAt, agrees: f.Agrees}
+		o := &Observer{members: f.members(), replica: f, level: f.Level, nodes: f, commitTime: f.TimeAt, rootsAgree: f.Agrees}
 		want := Mark{5, time.Now().Add(-time.Second)}
 		if got := o.poll(t.Context()); got != want {
 			t.Errorf("this node leads: %v, want %v", got, want)

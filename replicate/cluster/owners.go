@@ -39,38 +39,45 @@ type candidate struct {
 // With one owner per zone, every zone would fetch everything, and nodes would temporarily disagree
 // on version lists.
 type Owners struct {
-	members *Members
-	slow    func() error
+	members    *Members
+	checkSpeed func() error // returns an error if this node is slow
 
-	// These are the [Config] callbacks of the same names. The last two may be nil.
-	fetches    func() bool
-	silent     func(entry string) error
-	entry      func(modulePath string) string
-	repository func(entry, modulePath string) string
+	fetches        func() bool                             // see [Config.Fetches]
+	checkUpstream  func(pattern string) error              // see [Config.Silent]
+	privatePattern func(modulePath string) string          // see [Config.Entry]; may be nil
+	repository     func(pattern, modulePath string) string // see [Config.Repository]; may be nil
 }
 
 // Of ranks the nodes that could contact the upstream for key, such as a module version.
-func (t *Owners) Of(key string) Ranking {
-	private := ""
-	if t.entry != nil {
+func (o *Owners) Of(key string) Ranking {
+	pattern := "" // the pattern that makes the module private, if any
+	if o.privatePattern != nil {
 		modulePath, _, _ := strings.Cut(key, "@")
-		private = t.entry(modulePath)
-		if private != "" && t.repository != nil {
+		pattern = o.privatePattern(modulePath)
+		if pattern != "" && o.repository != nil {
 			// Give all modules of a repository the same owner, so that only one node has to clone
 			// it.
-			key = cmp.Or(t.repository(private, modulePath), key)
+			key = cmp.Or(o.repository(pattern, modulePath), key)
 		}
 	}
 
-	fetches := t.fetches()
-	degraded := t.slow() != nil || t.silent(private) != nil
-	self := candidate{t.members.self(), fetches && !degraded, fetches && degraded}
+	fetches := o.fetches()
+	degraded := o.checkSpeed() != nil || o.checkUpstream(pattern) != nil
+	self := candidate{
+		Member:     o.members.self(),
+		fetches:    fetches && !degraded,
+		lastResort: fetches && degraded,
+	}
 
 	var others []candidate
-	for _, m := range t.members.Others() {
-		if s, entry, ok := t.members.LastStatus(m.ID); ok && entry.Healthy && !s.Draining {
-			normally, lastResort := s.fetches(private)
-			others = append(others, candidate{m, normally && slowness(s, entry) == "", lastResort})
+	for _, m := range o.members.Others() {
+		if s, entry, ok := o.members.LastStatus(m.ID); ok && entry.Healthy && !s.Draining {
+			normally, lastResort := s.fetches(pattern)
+			others = append(others, candidate{
+				Member:     m,
+				fetches:    normally && slowReason(s, entry) == "",
+				lastResort: lastResort,
+			})
 		}
 	}
 	return rank(key, self, others)
@@ -93,7 +100,7 @@ func rank(key string, self candidate, others []candidate) Ranking {
 
 	order := peer.Owner(key, fetchers)
 	if i := slices.IndexFunc(order, func(m peer.Member) bool { return m.ID == self.ID }); i >= 0 {
-		return Ranking{order[:i], true}
+		return Ranking{Ahead: order[:i], Eligible: true}
 	}
-	return Ranking{order, false}
+	return Ranking{Ahead: order}
 }

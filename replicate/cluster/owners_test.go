@@ -130,7 +130,7 @@ func TestTurnsFollowWhatNodesSay(t *testing.T) {
 				return nil
 			}
 		}
-		turns := Owners{members: f.members(), fetches: func() bool { return true }, slow: why(test.slow), silent: func(string) error { return why(test.silent)() }}
+		turns := Owners{members: f.members(), fetches: func() bool { return true }, checkSpeed: why(test.slow), checkUpstream: func(string) error { return why(test.silent)() }}
 		first := map[string]bool{}
 		for i := range 100 {
 			turn := turns.Of(fmt.Sprint("key ", i))
@@ -166,14 +166,14 @@ func TestTurnsOfPrivateModules(t *testing.T) {
 		f.add("a1", 0, test.a1)
 		f.add("a2", 0, test.a2)
 		f.add("a3", 0, test.a3)
-		turns := Owners{members: f.members(), fetches: func() bool { return true }, slow: func() error { return nil }}
-		turns.silent = func(match string) error {
+		turns := Owners{members: f.members(), fetches: func() bool { return true }, checkSpeed: func() error { return nil }}
+		turns.checkUpstream = func(match string) error {
 			if match == test.silent {
 				return errors.New("timeout")
 			}
 			return nil
 		}
-		turns.entry = func(modulePath string) string {
+		turns.privatePattern = func(modulePath string) string {
 			if modulePath != "corp.example/m" {
 				t.Errorf("%s: the path is %q", name, modulePath)
 			}

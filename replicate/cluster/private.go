@@ -33,15 +33,16 @@ func (a *Asker) checkPrivateLevel(ctx context.Context) error {
 // readRequest decodes a peer's request. It refuses the request if the two nodes disagree on whether
 // the module is private.
 func (s *server) readRequest(r *http.Request) (q request, err error) {
-	if err := ReadJSON(r, maxQuestion, &q); err != nil {
+	if err := ReadJSON(r, maxRequestSize, &q); err != nil {
 		return q, err
 	}
 
-	switch here := s.isPrivate != nil && s.isPrivate(q.Module); {
-	case q.Private && !here:
+	privateHere := s.isPrivate != nil && s.isPrivate(q.Module)
+	switch {
+	case q.Private && !privateHere:
 		return q, fmt.Errorf("this node's configuration has no private entry for the module; give all nodes the same entries: %w",
 			artifact.ErrUnavailable)
-	case !q.Private && here:
+	case !q.Private && privateHere:
 		return q, fmt.Errorf("the module is private on this node, but not on the requesting node: %w",
 			artifact.ErrPolicy)
 	}

@@ -58,12 +58,12 @@ func TestPrivateNamesAmongNodes(t *testing.T) {
 		s := &server{mirror: m, isPrivate: func(string) bool { return test.here }}
 		l := g.open("OWNER")
 		l.Handle("POST /v1/ask", Answering(func(r *http.Request) (any, error) { return s.answerQuery(r) }))
-		r := askOwners(t.Context(), g.asker, queryQuestion(artifact.OpList, "example.com/m", ""), Ranking{Ahead: []peer.Member{{ID: "OWNER", Name: "OWNER", Address: l.Self().Address}}})
+		r := askOwners(t.Context(), g.asker, newQueryCall(artifact.OpList, "example.com/m", ""), Ranking{Ahead: []peer.Member{{ID: "OWNER", Name: "OWNER", Address: l.Self().Address}}})
 		if said := errors.Join(r.err); !errors.Is(said, test.err) || (said == nil) != (test.err == nil) || m.asked != test.asked {
 			t.Errorf("%s: %v after %d questions, want %v after %d", test.name, said, m.asked, test.err, test.asked)
 		}
-		own := askOwners(t.Context(), g.asker, queryQuestion(artifact.OpList, "example.com/m", ""), Ranking{Eligible: true})
-		if refused := test.asker && !test.level; own.ok != refused || errors.Is(own.err, artifact.ErrUnavailable) != refused {
+		own := askOwners(t.Context(), g.asker, newQueryCall(artifact.OpList, "example.com/m", ""), Ranking{Eligible: true})
+		if refused := test.asker && !test.level; own.final != refused || errors.Is(own.err, artifact.ErrUnavailable) != refused {
 			t.Errorf("%s, and it is the turn of the asker: %+v", test.name, own)
 		}
 	}

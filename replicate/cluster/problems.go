@@ -44,14 +44,14 @@ func reportedProblems(v View) (out []string) {
 // zoneRisks returns a warning for each zone whose loss would cost the cluster its quorum. It
 // returns none for a single-zone cluster, or with --voters 1.
 func zoneRisks(v View) (out []string) {
-	members, voters := map[string]bool{}, map[string]int{}
+	zones, voters := map[string]bool{}, map[string]int{}
 	for _, m := range v.Nodes {
-		members[m.Zone] = true
+		zones[m.Zone] = true
 		if m.Voter {
 			voters[m.Zone]++
 		}
 	}
-	if len(members) < 2 || v.Wanted < 2 {
+	if len(zones) < 2 || v.Wanted < 2 {
 		return nil
 	}
 
@@ -65,14 +65,14 @@ func zoneRisks(v View) (out []string) {
 	return out
 }
 
-// clockSlack is how far the clocks of nodes may differ before it is a problem.
-const clockSlack = time.Minute
+// maxClockSkew is how far the clocks of nodes may differ before it is a problem.
+const maxClockSkew = time.Minute
 
 // clockProblem returns a message if the catalog's newest time is ahead of this node's clock, or
 // "".
 func clockProblem(catalog, now time.Time) string {
 	ahead := catalog.Sub(now).Round(time.Second)
-	if ahead <= clockSlack {
+	if ahead <= maxClockSkew {
 		return ""
 	}
 	return fmt.Sprintf("the newest time of the catalog, %s, is %s ahead of this node's clock: set the clocks of all nodes",
@@ -91,7 +91,8 @@ func problems(v View) (out []string) {
 	out = append(out, zoneRisks(v)...)
 
 	for _, m := range v.Nodes {
-		switch health := m.Health(); {
+		health := m.Health()
+		switch {
 		case health == Unreachable:
 			out = append(out, fmt.Sprintf("%s does not answer: %s", m.Name, m.Error))
 		case m.Roots == RootsDiffer:
@@ -106,7 +107,7 @@ func problems(v View) (out []string) {
 		if m.Alive && m.Silent != "" {
 			out = append(out, fmt.Sprintf("%s does not fetch, its upstream is silent: %s", m.Name, m.Silent))
 		}
-		if m.Alive && m.MissingFor != nil && *m.MissingFor > longBehind {
+		if m.Alive && m.MissingFor != nil && *m.MissingFor > lagWarningAge {
 			out = append(out, fmt.Sprintf("%s lacks %s since %s",
 				m.Name, artifact.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
 		}
@@ -115,7 +116,7 @@ func problems(v View) (out []string) {
 
 	for _, z := range v.Zones {
 		known := v.Leader != "" && z.Alive > 0 && !z.Complete.IsZero()
-		if known && v.At.Sub(z.Complete) > longBehind {
+		if known && v.At.Sub(z.Complete) > lagWarningAge {
 			out = append(out, fmt.Sprintf("zone %s is complete only through %s",
 				cmp.Or(z.Zone, "-"), z.Complete.Format(time.RFC3339)))
 		}
@@ -123,9 +124,9 @@ func problems(v View) (out []string) {
 	return out
 }
 
-// longBehind is how long a blob may be missing before that is reported as a problem. It is generous
-// because large zips take minutes on a slow link.
-const longBehind = 30 * time.Minute
+// lagWarningAge is how long a blob may be missing before that is reported as a problem. It is
+// generous because large zips take minutes on a slow link.
+const lagWarningAge = 30 * time.Minute
 
 // Roughly returns d in its largest unit, such as 45m or 3d.
 func Roughly(d time.Duration) string {

@@ -49,7 +49,7 @@ func TestClockProblem(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for ahead, want := range map[time.Duration]string{
 		-time.Hour:      "",
-		clockSlack:      "",
+		maxClockSkew:    "",
 		2*time.Hour + 1: "the newest time of the catalog, 2026-01-02T05:04:05Z, is 2h0m0s ahead of this node's clock: set the clocks of all nodes",
 	} {
 		if got := clockProblem(now.Add(ahead), now); got != want {

@@ -17,14 +17,14 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Publisher wraps [replicate.Publisher]. Before it publishes a version, it copies the checksum
-// database tiles that prove the version's record to a quorum. Clients can then verify the version
-// even if this node is lost right afterwards.
+// Publisher wraps [replicate.Publisher]. To verify a version, a client needs some tiles (files of
+// Merkle tree hashes) from the checksum database. Publisher copies these tiles to a quorum before
+// it publishes the version, so that they survive even if this node is lost right afterwards.
 type Publisher struct {
 	replicate.Publisher
 	Spreader *Spreader
 
-	// Commit commits the record's tree head.
+	// Commit commits the signed tree head against which the record was verified to the Raft log.
 	Commit func(ctx context.Context, record artifact.Record) (artifact.Record, error)
 	// Tiles returns the encoded tiles to send along with a record. Peers pass them to
 	// [SumDBs.Hold].
@@ -80,11 +80,11 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	if need == 0 {
 		return nil
 	}
-	enc, err := man.AppendBinary(nil)
+	encodedManifest, err := man.AppendBinary(nil)
 	if err != nil {
 		return err
 	}
-	sent := tiles(man.Record)
+	encodedTiles := tiles(man.Record)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -92,7 +92,7 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	// A request is small, with at most two tiles. So send it to all voters at once, and wait only
 	// for the fastest.
 	for _, m := range targets {
-		go func() { outcomes <- s.askToHold(ctx, m, enc, sent) }()
+		go func() { outcomes <- s.sendTilesTo(ctx, m, encodedManifest, encodedTiles) }()
 	}
 
 	var errs []error
@@ -115,17 +115,17 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	return nil
 }
 
-// askToHold asks a voter to store the tiles that prove an encoded manifest's record, and waits
+// sendTilesTo asks a voter to store the tiles that prove an encoded manifest's record, and waits
 // until it has. Each tile included in the request saves the voter a round trip. Older releases lack
 // the route that accepts tiles, so they get only the manifest and fetch the tiles themselves.
-func (s *Spreader) askToHold(ctx context.Context, m peer.Member, manifest, tiles []byte) error {
+func (s *Spreader) sendTilesTo(ctx context.Context, m peer.Member, manifest, tiles []byte) error {
 	post := func(path string, body []byte) error {
 		_, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body)})
 		return err
 	}
 
 	err := post("/v1/hold/"+strconv.Itoa(len(tiles)), slices.Concat(tiles, manifest))
-	if errors.Is(err, errNoRoute) {
+	if errors.Is(err, errUnknownRoute) {
 		return post("/v1/hold", manifest)
 	}
 	return err

@@ -33,10 +33,10 @@ func TestAskToHold(t *testing.T) {
 	s := &server{puller: &Puller{raft: g.raft}, sumDBs: dbs}
 	current, older := g.open("CURRENT"), g.open("OLDER")
 	s.handle(current)
-	older.Handle("POST /v1/hold", Answering(s.hold))
+	older.Handle("POST /v1/hold", Answering(s.storeTiles))
 	for link, want := range map[*peer.Link]string{current: "tiles", older: ""} {
 		voter := link.Self().Member()
-		if err := spreader.askToHold(t.Context(), voter, manifest, []byte("tiles")); err != nil {
+		if err := spreader.sendTilesTo(t.Context(), voter, manifest, []byte("tiles")); err != nil {
 			t.Fatalf("%s: %v", voter.ID, err)
 		}
 		if got := <-dbs.sent; got != want {

@@ -52,47 +52,54 @@ type Store interface {
 	DurableIntact(ctx context.Context, ref artifact.Ref) error
 }
 
-func (f *Puller) holds(ctx context.Context, ref artifact.Ref) bool {
-	return f.store.DurableIntact(ctx, ref) == nil
+func (p *Puller) hasIntact(ctx context.Context, ref artifact.Ref) bool {
+	return p.store.DurableIntact(ctx, ref) == nil
 }
 
 // FromOtherZones returns how many blobs this node has received from other zones since its boot.
-func (f *Puller) FromOtherZones() (pulled, spread int64) { return f.pulled.Load(), f.spread.Load() }
+func (p *Puller) FromOtherZones() (pulled, spread int64) { return p.pulled.Load(), p.spread.Load() }
 
 // Arriving returns the number of blobs that are being pulled from other zones or uploaded by peers.
-func (f *Puller) Arriving() int { return f.arrivals.count() }
+func (p *Puller) Arriving() int { return p.arrivals.count() }
 
 // Fetch pulls a blob from a peer and passes the body to the accept callback. If the peer or the
 // callback fails, it tries the next peer. If a concurrent transfer stores the blob in the meantime,
 // Fetch succeeds without calling the callback.
-func (f *Puller) Fetch(ctx context.Context, w artifact.Want,
+func (p *Puller) Fetch(ctx context.Context, w artifact.Want,
 	accept func(body io.Reader, size int64, source string) error) error {
-	g := &pull{Puller: f, want: w, accept: accept, lacking: true}
-	return g.run(ctx, f.raft.Members.Neighbours(f.writable() == nil).Route(w.Ref.Digest))
+	state := &pull{Puller: p, want: w, accept: accept, allNotFound: true}
+	acceptsBlobs := p.writable() == nil
+	route := p.raft.Members.Neighbours(acceptsBlobs).Route(w.Ref.Digest)
+	return state.run(ctx, route)
 }
 
 // pull holds the state of one Fetch call.
 type pull struct {
 	*Puller
-	want    artifact.Want
-	accept  func(body io.Reader, size int64, source string) error
-	lacking bool // true as long as every peer asked has responded with "not found"
-	errs    []error
+	want        artifact.Want
+	accept      func(body io.Reader, size int64, source string) error
+	allNotFound bool // true as long as every peer asked has responded with "not found"
+	errs        []error
 }
 
-func (f *pull) run(ctx context.Context, r Route) error {
-	steps := []func(context.Context, Route) (bool, error){f.fromSiblings, f.fromRelays, f.fromFar}
-	switch f.want.Reach {
+// A pullStep tries one group of peers. If done is false, the pull continues with the next group.
+// Otherwise the pull is over, and has succeeded if err is nil.
+type pullStep func(context.Context, Route) (done bool, err error)
+
+// run tries the groups of peers that the caller's [artifact.Want] allows, in order.
+func (p *pull) run(ctx context.Context, r Route) error {
+	steps := []pullStep{p.fromSiblings, p.fromRelays, p.fromOtherZones}
+	switch p.want.Reach {
 	case artifact.ZonePeers:
-		// Only peers in this zone may be asked, and none is told to download the blob from another
-		// zone. The node that would normally do that, r.Relays[0], is missing from r.Siblings. Add
-		// it, since it may already have the blob.
-		if len(r.Relays) > 0 && !f.want.Relayed {
+		// The caller allows only copies that are already in this zone, so the relay step is
+		// skipped. The first relay may have such a copy, but r.Siblings excludes that node, so add
+		// it.
+		if len(r.Relays) > 0 && !p.want.Relayed {
 			r.Siblings = append(r.Siblings, r.Relays[0])
 		}
-		steps = steps[:1]
+		steps = []pullStep{p.fromSiblings}
 	case artifact.FarPeers:
-		steps = steps[1:]
+		steps = []pullStep{p.fromRelays, p.fromOtherZones}
 	}
 
 	for _, step := range steps {
@@ -103,134 +110,135 @@ func (f *pull) run(ctx context.Context, r Route) error {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case done:
-			return f.failed()
+			return p.finalError()
 		}
 	}
-	return f.failed()
+	return p.finalError()
 }
 
-// failed builds the error to return when no peer could provide the blob.
-func (f *pull) failed() error {
-	if f.lacking {
-		return fmt.Errorf("no other node has %v: %w", f.want.Ref, fs.ErrNotExist)
+// finalError builds the error to return when no peer could provide the blob.
+func (p *pull) finalError() error {
+	if p.allNotFound {
+		return fmt.Errorf("no other node has %v: %w", p.want.Ref, fs.ErrNotExist)
 	}
-	err := errors.Join(f.errs...)
+	err := errors.Join(p.errs...)
 	// Some peers lack the blob, but one that failed for another reason may have it. Format with %v,
 	// so that the result does not match fs.ErrNotExist.
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("fetch %v from other nodes: %v: %w", f.want.Ref, err, artifact.ErrUnavailable)
+		return fmt.Errorf("fetch %v from other nodes: %v: %w", p.want.Ref, err, artifact.ErrUnavailable)
 	}
-	return fmt.Errorf("fetch %v from other nodes: %w", f.want.Ref, err)
+	return fmt.Errorf("fetch %v from other nodes: %w", p.want.Ref, err)
 }
 
 // recordError records the error of one peer.
-func (f *pull) recordError(err error) {
-	f.lacking = f.lacking && errors.Is(err, fs.ErrNotExist)
-	f.errs = append(f.errs, err)
+func (p *pull) recordError(err error) {
+	p.allNotFound = p.allNotFound && errors.Is(err, fs.ErrNotExist)
+	p.errs = append(p.errs, err)
 }
 
 // fromSiblings tries the other nodes in this zone. If one of them is still receiving the blob, it
 // waits for that transfer to finish.
-func (f *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error) {
+func (p *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error) {
 	siblings := r.Siblings
-	if f.want.Relayed && len(r.Relays) > 0 {
-		// A peer has asked this node to download the blob from another zone, but this node would
-		// have given that job to a different node. That node may already have the blob, so try it
-		// first.
+	if p.want.Relayed && len(r.Relays) > 0 {
+		// A peer has chosen this node as the blob's relay, but in this node's own ranking the relay
+		// is r.Relays[0]. That node may already have the blob, so try it first.
 		siblings = append([]peer.Member{r.Relays[0]}, siblings...)
 	}
 
 	for _, m := range siblings {
-		arriving, err := f.fromPeer(ctx, m)
-		if err != nil && arriving && f.await(ctx, m, false) == nil {
-			_, err = f.fromPeer(ctx, m)
+		arriving, err := p.fromPeer(ctx, m)
+		if err != nil && arriving && p.awaitPeer(ctx, m, waitOnly) == nil {
+			_, err = p.fromPeer(ctx, m)
 		}
 		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
-		f.recordError(err)
+		p.recordError(err)
 	}
 	return false, nil
 }
 
 // fromRelays asks another node in this zone to download the blob from a remote zone, and then pulls
 // it from that node.
-func (f *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
-	if f.want.Relayed {
+func (p *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
+	// If this node is itself acting as a relay, it must not pass the job on.
+	if p.want.Relayed {
 		return false, nil
 	}
 
 	for _, m := range r.Relays {
-		err := f.await(ctx, m, true)
-		if errors.Is(err, fs.ErrNotExist) && f.lacking {
+		err := p.awaitPeer(ctx, m, pullIntoZone)
+		if errors.Is(err, fs.ErrNotExist) && p.allNotFound {
 			return true, err
 		}
 		if err != nil {
-			f.recordError(err)
-			f.log.Info("the relay of this zone did not deliver a blob; trying the next",
-				"node", m.Name, "digest", f.want.Ref.Digest, "err", err)
+			p.recordError(err)
+			p.log.Info("the relay of this zone did not deliver a blob; trying the next",
+				"node", m.Name, "digest", p.want.Ref.Digest, "err", err)
 			continue
 		}
 
-		_, err = f.fromPeer(ctx, m)
+		_, err = p.fromPeer(ctx, m)
 		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
-		f.recordError(err)
+		p.recordError(err)
 	}
 	return false, nil
 }
 
-// joinTries is how many times a pull waits for a concurrent transfer of the same blob before it
-// starts its own regardless.
-const joinTries = 4
+// maxTransferWaits is how many times a pull waits for a concurrent transfer of the same blob before
+// it starts its own regardless.
+const maxTransferWaits = 4
 
-// fromFar pulls the blob from another zone, or waits for a transfer that is already in progress.
-func (f *pull) fromFar(ctx context.Context, r Route) (done bool, err error) {
+// fromOtherZones pulls the blob from another zone, or waits for a transfer that is already in
+// progress.
+func (p *pull) fromOtherZones(ctx context.Context, r Route) (done bool, err error) {
 	if len(r.Far) == 0 {
 		return false, nil
 	}
 
-	for range joinTries {
-		a, mine := f.arrivals.begin(f.want.Ref.Digest, f.want.Background)
-		if mine {
+	for range maxTransferWaits {
+		a, isNew := p.arrivals.begin(p.want.Ref.Digest, p.want.Background)
+		if isNew {
 			defer a.end()
-			if f.holds(ctx, f.want.Ref) { // another transfer has stored the blob in the meantime
+			if p.hasIntact(ctx, p.want.Ref) { // another transfer has stored the blob in the meantime
 				return true, nil
 			}
-			return f.fromEach(ctx, r.Far)
+			return p.fromEach(ctx, r.Far)
 		}
-		if err := f.join(ctx, a); err != nil {
+		if err := p.awaitTransfer(ctx, a); err != nil {
 			return true, err
 		}
 	}
-	return f.fromEach(ctx, r.Far)
+	return p.fromEach(ctx, r.Far)
 }
 
-// join waits for a concurrent transfer of the same blob. If a client starts waiting for the blob in
-// the meantime, join lifts the rate limit on that transfer.
-func (f *pull) join(ctx context.Context, a *arrival) error {
-	hurried := f.want.Background.Promoted()
+// awaitTransfer waits for a concurrent transfer of the same blob. If a client starts waiting for
+// the blob in the meantime, it lifts the rate limit on that transfer.
+func (p *pull) awaitTransfer(ctx context.Context, a *arrival) error {
+	promoted := p.want.Background.Promoted()
 	for {
 		select {
 		case <-a.done:
 			return nil
-		case <-hurried:
+		case <-promoted:
 			a.background.Promote()
-			hurried = nil
+			promoted = nil // the channel stays closed, so stop selecting on it
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 }
 
-func (f *pull) fromEach(ctx context.Context, from []peer.Member) (done bool, err error) {
+func (p *pull) fromEach(ctx context.Context, from []peer.Member) (done bool, err error) {
 	for _, m := range from {
-		_, err := f.fromPeer(ctx, m)
+		_, err := p.fromPeer(ctx, m)
 		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
-		f.recordError(err)
+		p.recordError(err)
 	}
 	return false, nil
 }
@@ -240,8 +248,8 @@ const arrivingHeader = "Modmirror-Arriving"
 
 // fromPeer pulls the blob from one peer. On failure, the boolean result reports whether the peer is
 // itself still receiving the blob.
-func (f *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err error) {
-	resp, err := do(ctx, f.raft.Link, m, peer.Request{Path: BlobPath(f.want.Ref), Bulk: true})
+func (p *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err error) {
+	resp, err := do(ctx, p.raft.Link, m, peer.Request{Path: BlobPath(p.want.Ref), Bulk: true})
 	if err != nil {
 		return false, fmt.Errorf("node %s: %w", m.Name, err)
 	}
@@ -251,60 +259,14 @@ func (f *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err 
 		return resp.Header.Get(arrivingHeader) != "", fmt.Errorf("node %s: %w", m.Name, err)
 	}
 
-	far := m.Zone != f.raft.Members.Zone
+	far := m.Zone != p.raft.Members.Zone
 	body := io.Reader(resp.Body)
 	if far {
-		body = &wanBody{body, f.WAN, f.want.Background}
+		body = &wanBody{Reader: body, limit: p.WAN, background: p.want.Background}
 	}
-	err = f.accept(body, resp.ContentLength, "node "+m.Name)
+	err = p.accept(body, resp.ContentLength, "node "+m.Name)
 	if err == nil && far {
-		f.pulled.Add(1)
+		p.pulled.Add(1)
 	}
 	return false, err
-}
-
-// BlobPath returns the URL path of a blob on the internal port.
-func BlobPath(ref artifact.Ref) string {
-	return fmt.Sprintf("/v1/blob/%s?size=%d", ref.Digest, ref.Size)
-}
-
-// BlobPathOrBucket is like BlobPath, but tells the node to fall back to its bucket if the blob is
-// not on its disk. Backups use it.
-func BlobPathOrBucket(ref artifact.Ref) string { return BlobPath(ref) + "&bucket=1" }
-
-// wanBody rate limits the download of a blob from another zone. It implements transfer.Slowed.
-type wanBody struct {
-	io.Reader
-	limit *WANLimit
-	// background signals when a client starts waiting for the blob, which lifts the rate limit. It
-	// is nil if a client or a commit was waiting from the start.
-	background *artifact.Background
-}
-
-// Background returns the handle for lifting this transfer's rate limit when a client starts waiting
-// for the blob.
-func (b *wanBody) Background() *artifact.Background { return b.background }
-
-// Pace counts n bytes that were read, and blocks until more may be read.
-func (b *wanBody) Pace(ctx context.Context, n int) error {
-	select {
-	case <-b.background.Promoted():
-		b.limit.Note(n)
-		return nil
-	default:
-	}
-	return b.background.Throttle(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
-}
-
-// wanCounter charges a blob that a peer in another zone is uploading against the WAN limit. It
-// never throttles the upload, because a commit is waiting for it.
-type wanCounter struct {
-	io.Reader
-	limit *WANLimit
-}
-
-func (c *wanCounter) Read(b []byte) (int, error) {
-	n, err := c.Reader.Read(b)
-	c.limit.Note(n)
-	return n, err
 }

@@ -114,7 +114,7 @@ func (g *relayRig) node(id, zone string, o other) peer.Member {
 func (g *relayRig) fetch(w artifact.Want, r Route) (string, error) {
 	g.t.Helper()
 	from := ""
-	f := &pull{Puller: g.fetcher, want: w, lacking: true, accept: func(body io.Reader, _ int64, source string) error {
+	f := &pull{Puller: g.fetcher, want: w, allNotFound: true, accept: func(body io.Reader, _ int64, source string) error {
 		b, err := io.ReadAll(body)
 		if err == nil && string(b) != theBlob {
 			g.t.Errorf("%s sends %q", source, b)
@@ -343,7 +343,7 @@ func TestPullsAreJoined(t *testing.T) {
 	background.Background = artifact.NewBackground()
 	first := make(chan error, 1)
 	go func() {
-		f := &pull{Puller: g.fetcher, want: background, lacking: true, accept: func(body io.Reader, _ int64, _ string) error {
+		f := &pull{Puller: g.fetcher, want: background, allNotFound: true, accept: func(body io.Reader, _ int64, _ string) error {
 			_, err := io.Copy(io.Discard, body)
 			g.fetcher.store.(*blobs).add(g.want.Ref)
 			return err

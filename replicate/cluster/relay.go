@@ -31,16 +31,20 @@ const (
 	backgroundMinRate = 8 << 10
 )
 
-// Older releases do not set [relayRequest.Wait], and time out after 20 seconds. If Wait is not set,
-// the relay therefore responds within relayHold, and the peer polls until the blob is there.
+// A relay normally responds only once it has the blob. Older releases use long polling instead: the
+// relay responds "not here yet" after a few seconds, and the requesting node asks again. These
+// constants support long polling, for clusters in which either node runs such a release.
 const (
-	relayHold = 5 * time.Second
-	// relayQuick is the response time below which a "not here yet" response suggests that the relay
-	// is not making progress.
-	relayQuick = time.Second
-	// maxQuickAnswers is the number of consecutive responses faster than relayQuick after which the
+	// longPollTimeout is how long a relay waits for the blob before it responds "not here yet" to
+	// an older release. It must be below the 20 seconds after which those releases abandon a
+	// request.
+	longPollTimeout = 5 * time.Second
+	// minLongPoll is the response time below which a "not here yet" response suggests that the
+	// relay is not making progress.
+	minLongPoll = time.Second
+	// maxShortPolls is the number of consecutive responses faster than minLongPoll after which the
 	// requesting node gives up.
-	maxQuickAnswers = 12
+	maxShortPolls = 12
 )
 
 // relayRequest is the body of POST /v1/relay. It asks a node of the same zone to pull a blob into
@@ -55,74 +59,94 @@ type relayRequest struct {
 	// waits for a transfer that is already in progress.
 	Bring      bool `json:"bring,omitempty"`
 	Background bool `json:"background,omitempty"` // no client or commit is waiting for the blob
-	Wait       bool `json:"wait,omitempty"`       // answer only when the blob is stored, without a time limit
+	// Wait asks the receiver to respond only once the blob is stored, however long that takes.
+	// Older releases do not set it.
+	Wait bool `json:"wait,omitempty"`
 }
 
 // relayAnswer says whether the relay stores the blob. If not, the peer may ask again.
 type relayAnswer struct {
 	Here bool `json:"here"`
-	// Received exists for older releases, which read it as a byte count and keep polling as long as
-	// it grows. It is set to the current Unix time while the blob may still arrive.
+	// Received is for older releases, which expect the number of bytes received so far, and give up
+	// when it stops growing. To keep them polling while the blob may still arrive, the relay sends
+	// the current Unix time, which always grows.
 	Received int64 `json:"received,omitempty"`
 }
 
-// await blocks until the member has the blob. If bring is true, it asks the member to pull the blob
-// from another zone. If a client starts waiting for a background pull, await cancels the request
-// and resends it as urgent.
-func (f *pull) await(ctx context.Context, m peer.Member, bring bool) error {
-	here := false
-	err := f.want.Background.Throttle(ctx, func(ctx context.Context) error {
-		timeout := backgroundTimeout + time.Duration(f.want.Ref.Size/backgroundMinRate)*time.Second
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		err := f.askRelay(ctx, m, bring, true)
-		here = err == nil
+// relayMode says what a node should do about a relay request for a blob that it lacks.
+type relayMode int
+
+const (
+	waitOnly     relayMode = iota // wait for a transfer that is already in progress
+	pullIntoZone                  // pull the blob from another zone
+)
+
+// awaitPeer sends a relay request to m, and blocks until m has the blob. If a client starts waiting
+// for a background pull, the request is cancelled and sent again as urgent.
+func (p *pull) awaitPeer(ctx context.Context, m peer.Member, mode relayMode) error {
+	req := relayRequest{
+		Module:     p.want.Module.Path,
+		Version:    p.want.Module.Version,
+		Kind:       uint8(p.want.Kind),
+		Digest:     p.want.Ref.Digest.String(),
+		Size:       p.want.Ref.Size,
+		Bring:      mode == pullIntoZone,
+		Background: true,
+		Wait:       true,
+	}
+
+	// If the pull is or becomes urgent, Throttle skips or cancels the function and returns nil.
+	arrived := false
+	err := p.want.Background.Throttle(ctx, func(ctx context.Context) error {
+		err := p.askRelay(ctx, m, req)
+		arrived = err == nil
 		return err
 	})
-	if here || err != nil {
+	if arrived || err != nil {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, urgentTimeout+time.Duration(f.want.Ref.Size/urgentMinRate)*time.Second)
-	defer cancel()
-	return f.askRelay(ctx, m, bring, false)
+	req.Background = false
+	return p.askRelay(ctx, m, req)
+}
+
+// timeout returns how long the requesting node waits for the blob to arrive at the relay.
+func (r relayRequest) timeout() time.Duration {
+	if r.Background {
+		return backgroundTimeout + time.Duration(r.Size/backgroundMinRate)*time.Second
+	}
+	return urgentTimeout + time.Duration(r.Size/urgentMinRate)*time.Second
 }
 
 // askRelay asks m to respond once it has the blob. It repeats the request until m has the blob or
 // appears to be making no progress.
-func (f *pull) askRelay(ctx context.Context, m peer.Member, bring, background bool) error {
-	b, err := json.Marshal(relayRequest{
-		Module:     f.want.Module.Path,
-		Version:    f.want.Module.Version,
-		Kind:       uint8(f.want.Kind),
-		Digest:     f.want.Ref.Digest.String(),
-		Size:       f.want.Ref.Size,
-		Bring:      bring,
-		Background: background,
-		Wait:       true,
-	})
+func (p *pull) askRelay(ctx context.Context, m peer.Member, req relayRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, req.timeout())
+	defer cancel()
+
+	b, err := json.Marshal(req)
 	if err != nil {
 		return err
 	}
 
-	for quick := 0; quick < maxQuickAnswers; {
+	for shortPolls := 0; shortPolls < maxShortPolls; {
 		asked := time.Now()
-		if here, err := f.askRelayOnce(ctx, m, b); here || err != nil {
+		if here, err := p.askRelayOnce(ctx, m, b); here || err != nil {
 			return err
 		}
 
-		if time.Since(asked) < relayQuick {
-			quick++
+		if time.Since(asked) < minLongPoll {
+			shortPolls++
 		} else {
-			quick = 0
+			shortPolls = 0
 		}
 	}
 	return fmt.Errorf("node %s: the blob does not arrive there: %w", m.Name, artifact.ErrUnavailable)
 }
 
-func (f *pull) askRelayOnce(ctx context.Context, m peer.Member, question []byte) (here bool, err error) {
-	q := peer.Request{Method: http.MethodPost, Path: "/v1/relay", Body: bytes.NewReader(question)}
-	body, err := f.raft.call(ctx, m, q)
+func (p *pull) askRelayOnce(ctx context.Context, m peer.Member, reqBody []byte) (here bool, err error) {
+	q := peer.Request{Method: http.MethodPost, Path: "/v1/relay", Body: bytes.NewReader(reqBody)}
+	body, err := p.raft.call(ctx, m, q)
 	if err != nil {
 		return false, err
 	}
@@ -136,39 +160,40 @@ func (f *pull) askRelayOnce(ctx context.Context, m peer.Member, question []byte)
 
 // relay handles the requests that [pull.askRelay] sends.
 func (s *server) relay(r *http.Request) (any, error) {
-	var q relayRequest
-	if err := ReadJSON(r, maxQuestion, &q); err != nil {
+	var req relayRequest
+	if err := ReadJSON(r, maxRequestSize, &req); err != nil {
 		return nil, err
 	}
-	digest, err := artifact.ParseDigest(q.Digest)
+	digest, err := artifact.ParseDigest(req.Digest)
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 	}
-	w := artifact.Want{
-		Module: module.Version{Path: q.Module, Version: q.Version},
-		Kind:   artifact.Kind(q.Kind),
-		Ref:    artifact.Ref{Digest: digest, Size: q.Size},
+	want := artifact.Want{
+		Module: module.Version{Path: req.Module, Version: req.Version},
+		Kind:   artifact.Kind(req.Kind),
+		Ref:    artifact.Ref{Digest: digest, Size: req.Size},
 	}
 
 	ctx := r.Context()
-	if !q.Wait {
+	if !req.Wait {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, relayHold)
+		ctx, cancel = context.WithTimeout(ctx, longPollTimeout)
 		defer cancel()
 	}
 
-	switch {
-	case s.puller.holds(ctx, w.Ref):
-	case q.Bring:
-		if q.Background {
-			w.Background = artifact.NewBackground()
+	if s.puller.hasIntact(ctx, want.Ref) {
+		return relayAnswer{Here: true}, nil
+	}
+	if req.Bring {
+		if req.Background {
+			want.Background = artifact.NewBackground()
 		}
-		err = s.pullForPeer(ctx, r.Header.Get(appliedHeader), w)
-	default:
-		err = s.puller.awaitArrival(ctx, w.Ref, q.Background)
+		err = s.pullForPeer(ctx, r.Header.Get(appliedHeader), want)
+	} else {
+		err = s.puller.awaitArrival(ctx, want.Ref, req.Background)
 	}
 
-	// If only the relayHold timeout has expired, tell the peer to keep polling.
+	// If only longPollTimeout has expired, tell the peer to keep polling.
 	if err != nil && ctx.Err() != nil && r.Context().Err() == nil {
 		return relayAnswer{Received: time.Now().Unix()}, nil
 	}
@@ -177,8 +202,8 @@ func (s *server) relay(r *http.Request) (any, error) {
 
 // awaitArrival waits for a transfer of the blob that is already in progress. It fails if there is
 // none.
-func (f *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background bool) error {
-	a := f.arrivals.get(ref.Digest)
+func (p *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background bool) error {
+	a := p.arrivals.get(ref.Digest)
 	if a == nil {
 		return fmt.Errorf("%v is not here and not on its way: %w", ref, fs.ErrNotExist)
 	}
@@ -191,7 +216,7 @@ func (f *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if !f.holds(ctx, ref) {
+	if !p.hasIntact(ctx, ref) {
 		return fmt.Errorf("%v has not arrived: %w", ref, artifact.ErrUnavailable)
 	}
 	return nil
@@ -204,10 +229,11 @@ func (s *server) pullForPeer(ctx context.Context, applied string, w artifact.Wan
 	if err := s.puller.writable(); err != nil {
 		return err
 	}
-	if err := s.puller.raft.await(ctx, applied); err != nil {
+	if err := s.puller.raft.awaitApplied(ctx, applied); err != nil {
 		return err
 	}
 
+	// The peer needs the blob urgently, so lift the rate limit of any transfer in progress.
 	if w.Background == nil {
 		if a := s.puller.arrivals.get(w.Ref.Digest); a != nil {
 			a.background.Promote()

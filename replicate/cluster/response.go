@@ -20,22 +20,23 @@ import (
 // means that the peer did not handle the request, so the caller may try another node.
 const classHeader = "Modmirror-Error"
 
-// maxAnswer is the maximum size in bytes of a peer's response. It does not apply to blobs.
-const maxAnswer = 16 << 20
+// maxResponseSize is the maximum size in bytes of a peer's response. It does not apply to blobs.
+const maxResponseSize = 16 << 20
 
 // errDraining replaces the error of a request that failed because the node is shutting down.
 var errDraining = errors.New("this node is about to stop")
 
-// errNoRoute means that a peer returned 404 because it lacks the HTTP route. The peer runs an older
-// release, or is still starting.
-var errNoRoute = fmt.Errorf("%w", artifact.ErrUnavailable)
+// errUnknownRoute means that a peer returned 404 because it lacks the HTTP route. The peer runs an
+// older release, or is still starting.
+var errUnknownRoute = fmt.Errorf("%w", artifact.ErrUnavailable)
 
 // Answering returns a handler that responds with the result of f. A []byte is sent unchanged, and
 // any other value as JSON.
 func Answering(f func(r *http.Request) (any, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v, err := f(r)
-		switch b, isBytes := v.([]byte); {
+		b, isBytes := v.([]byte)
+		switch {
 		case errors.Is(err, errDraining):
 			// Omit the error class, so that the peer tries another node.
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -78,7 +79,7 @@ func SendError(w http.ResponseWriter, err error) {
 // response with either status 200 or an error class.
 func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 	defer resp.Body.Close()
-	body, err = bounded.ReadAll(resp.Body, maxAnswer)
+	body, err = bounded.ReadAll(resp.Body, maxResponseSize)
 	if err != nil {
 		return nil, false, fmt.Errorf("%w: the response is truncated or too long: %v", artifact.ErrUnavailable, err)
 	}
@@ -86,14 +87,14 @@ func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 		return nil, true, retry.MarkAged(artifact.ClassError(class, string(body)), resp.Header)
 	}
 
-	why := artifact.ErrUnavailable
+	causeErr := artifact.ErrUnavailable
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return body, true, nil
 	case http.StatusNotFound:
-		why = errNoRoute
+		causeErr = errUnknownRoute
 	}
-	return nil, false, fmt.Errorf("it answers %s: %.300s: %w", resp.Status, body, why)
+	return nil, false, fmt.Errorf("it answers %s: %.300s: %w", resp.Status, body, causeErr)
 }
 
 func isSuccess(resp *http.Response) bool {
@@ -151,5 +152,5 @@ func ReadJSON(r *http.Request, limit int64, v any) error {
 // ack confirms that a blob is durable on a node.
 type ack struct {
 	Node   string `json:"node"`
-	Starts uint64 `json:"starts"`
+	Starts uint64 `json:"starts"` // the node's start count, which ties the ack to its current boot
 }

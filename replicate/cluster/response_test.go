@@ -33,7 +33,7 @@ func TestReadAnswer(t *testing.T) {
 		{"a class of later", func(w http.ResponseWriter) { w.Header().Set(classHeader, "lunch") }, "", true, artifact.ErrUnavailable},
 		{"404 without a class", func(w http.ResponseWriter) { http.NotFound(w, nil) }, "", false, artifact.ErrUnavailable},
 		{"about to stop", func(w http.ResponseWriter) { w.WriteHeader(503) }, "", false, artifact.ErrUnavailable},
-		{"endless", func(w http.ResponseWriter) { w.Write(make([]byte, maxAnswer+1)) }, "", false, artifact.ErrUnavailable},
+		{"endless", func(w http.ResponseWriter) { w.Write(make([]byte, maxResponseSize+1)) }, "", false, artifact.ErrUnavailable},
 	} {
 		w := httptest.NewRecorder()
 		test.write(w)
@@ -63,7 +63,7 @@ func TestWhileAlive(t *testing.T) {
 	}))
 	m := peer.Member{ID: "OTHER", Name: "other", Address: other.Self().Address}
 	table := peer.NewTable(peer.TableConfig{Link: g.raft.Link, Parse: ParseStatus, Interval: 10 * time.Millisecond, Members: func() []peer.Member { return []peer.Member{m} }})
-	g.raft.Members.listen(table)
+	g.raft.Members.setTable(table)
 	running, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); table.Run(running) }()

@@ -20,7 +20,7 @@ import (
 //
 // If two nodes disagree on the order, both pull from another zone. Neither waits for the other.
 type Route struct {
-	Siblings []peer.Member // excludes Relays[0]
+	Siblings []peer.Member // excludes Relays[0], which is asked in the next step anyway
 	Relays   []peer.Member
 	Far      []peer.Member
 }
@@ -28,9 +28,9 @@ type Route struct {
 // neighbour is another member, as this node sees it.
 type neighbour struct {
 	peer.Member
-	answers    bool // the member responded recently, or has not been polled yet
-	takesBlobs bool // the member accepts blobs, as far as this node knows
-	slow       bool // the member counts as slow; see [slowness]
+	reachable    bool // the member responded recently, or has not been polled yet
+	acceptsBlobs bool // the member accepts blobs, as far as this node knows
+	slow         bool // the member counts as slow; see [slowReason]
 }
 
 // Neighbours is a snapshot of the other members.
@@ -41,18 +41,19 @@ type Neighbours struct {
 
 // Neighbours returns a snapshot of the other members. The argument says whether this node currently
 // accepts blobs.
-func (m *Members) Neighbours(takes bool) Neighbours {
+func (m *Members) Neighbours(acceptsBlobs bool) Neighbours {
 	others := m.neighbours()
 
-	// After this zone reconnects, log entries can arrive before any status does. All other zones
-	// would then still look unreachable, so no relay would be chosen and every node would pull the
-	// same blobs. Avoid that by treating the leader as reachable.
+	// After a network partition, Raft can deliver new log entries before any status poll has
+	// succeeded. All other zones would then still look unreachable, so no relay would be chosen,
+	// and every node in this zone would pull the same blobs from outside. Avoid that by treating
+	// the leader as reachable.
 	if lead, ok := m.Leader(); ok && lead.Zone != m.Zone {
 		for i, o := range others {
-			others[i].answers = o.answers || o.ID == lead.ID
+			others[i].reachable = o.reachable || o.ID == lead.ID
 		}
 	}
-	return Neighbours{neighbour{Member: m.self(), takesBlobs: takes}, others}
+	return Neighbours{self: neighbour{Member: m.self(), acceptsBlobs: acceptsBlobs}, others: others}
 }
 
 // Route returns the peers from which to pull the blob with the given digest.
@@ -63,12 +64,12 @@ func (m *Members) neighbours() []neighbour {
 	var out []neighbour
 	for _, o := range m.Nearest() {
 		seen, known := m.Seen(o.ID)
-		status, _, heard := m.LastStatus(o.ID)
+		status, _, hasStatus := m.LastStatus(o.ID)
 		out = append(out, neighbour{
-			Member:     o,
-			answers:    !known || seen.Healthy || !seen.Asked,
-			takesBlobs: !heard || status.NoBlobs == "" && !status.Draining,
-			slow:       heard && slowness(status, seen) != "",
+			Member:       o,
+			reachable:    !known || seen.Healthy || !seen.Asked,
+			acceptsBlobs: !hasStatus || status.NoBlobs == "" && !status.Draining,
+			slow:         hasStatus && slowReason(status, seen) != "",
 		})
 	}
 	return out
@@ -77,20 +78,20 @@ func (m *Members) neighbours() []neighbour {
 // routeAmong implements [Neighbours.Route]. The other members must be sorted nearest first.
 func routeAmong(d artifact.Digest, self neighbour, others []neighbour) (r Route) {
 	var candidates []peer.Member // nodes that could pull the blob into this zone
-	if self.takesBlobs {
+	if self.acceptsBlobs {
 		candidates = append(candidates, self.Member)
 	}
 
 	farReachable := false
 	for _, m := range others {
-		if m.Zone != self.Zone || !m.answers {
+		if m.Zone != self.Zone || !m.reachable {
 			r.Far = append(r.Far, m.Member)
-			farReachable = farReachable || m.answers
+			farReachable = farReachable || m.reachable
 			continue
 		}
 
 		r.Siblings = append(r.Siblings, m.Member)
-		if m.takesBlobs {
+		if m.acceptsBlobs {
 			candidates = append(candidates, m.Member)
 		}
 	}

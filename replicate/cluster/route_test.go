@@ -79,9 +79,9 @@ func TestRelayOfAZone(t *testing.T) {
 func TestRouteWithoutRelays(t *testing.T) {
 	d := artifact.RefOf([]byte("blob")).Digest
 	silent := near("b1")
-	silent.answers = false
+	silent.reachable = false
 	gone := near("a3")
-	gone.answers = false
+	gone.reachable = false
 	for _, test := range []struct {
 		name     string
 		others   []neighbour
@@ -120,13 +120,13 @@ func TestRelaysTakeBlobs(t *testing.T) {
 	for i := range 50 {
 		d := artifact.RefOf(fmt.Appendf(nil, "blob %d", i)).Digest
 		full := near("a2")
-		full.takesBlobs = false
+		full.acceptsBlobs = false
 		r := routeAmong(d, near("a1"), append([]neighbour{full}, nears("a3", "b1")...))
 		if strings.Contains(ids(r.Relays), "a2") || !strings.Contains(ids(r.Siblings), "a2") {
 			t.Fatalf("a node without room: siblings %s, relays %s", ids(r.Siblings), ids(r.Relays))
 		}
 		self := near("a1")
-		self.takesBlobs = false
+		self.acceptsBlobs = false
 		if r := routeAmong(d, self, nears("a2", "a3", "b1")); len(r.Relays) != 2 {
 			t.Fatalf("for a node without room: relays %s", ids(r.Relays))
 		}
@@ -136,7 +136,7 @@ func TestRelaysTakeBlobs(t *testing.T) {
 // A blob is spread within the zone first. Each other zone gets one copy before any gets two.
 func TestSpreadOrder(t *testing.T) {
 	full, silent := near("a3"), near("b1")
-	full.takesBlobs, silent.answers = false, false
+	full.acceptsBlobs, silent.reachable = false, false
 	slow := near("a2")
 	slow.slow = true
 	for _, test := range []struct {
@@ -207,7 +207,7 @@ func TestLargeBlobMakesNoDetour(t *testing.T) {
 		f.add(id, 0, Status{})
 		f.rows[len(f.rows)-1].Voter = true
 	}
-	for size, want := range map[int64]string{maxDetour: "c1", maxDetour + 1: "b1"} {
+	for size, want := range map[int64]string{maxCrossZonePush: "c1", maxCrossZonePush + 1: "b1"} {
 		to := make(chan string, 2)
 		s := f.members().Spread(t.Context(), artifact.Ref{Size: size}, []string{"c1"}, func(_ context.Context, m peer.Member) (artifact.Ack, error) {
 			to <- m.ID

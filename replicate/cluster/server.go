@@ -1,18 +1,14 @@
 package cluster
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"os"
 	"strconv"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -31,7 +27,8 @@ type Mirror interface {
 	// on behalf of a peer.
 	QueryForPeer(ctx context.Context, op artifact.Op, path, query string) (artifact.Answer, error)
 	// Admit verifies a blob that a peer is about to publish, and stores it durably.
-	Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.Reader, source string) error
+	Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
+		body io.Reader, source string) error
 	// Relay pulls a blob for another node of the zone, and blocks until it is stored.
 	Relay(ctx context.Context, w artifact.Want) error
 	// OpenBlob opens a blob for a peer. If the blob is missing, the error matches
@@ -89,8 +86,8 @@ func (s *server) handle(l *peer.Link) {
 	l.Handle("POST /v1/sum", s.longRequest(s.lookUp))
 	l.Handle("POST /v1/relay", s.longRequest(s.relay))
 	l.Handle("POST /v1/holds", Answering(func(r *http.Request) (any, error) { return answerHolds(r, s.puller.store) }))
-	l.Handle("POST /v1/hold", Answering(s.hold))
-	l.Handle("POST /v1/hold/{size}", Answering(s.hold))
+	l.Handle("POST /v1/hold", Answering(s.storeTiles))
+	l.Handle("POST /v1/hold/{size}", Answering(s.storeTiles))
 	l.Handle("GET /v1/blob/{digest}", http.HandlerFunc(s.sendBlob))
 	l.Handle("POST "+bulkPath, http.HandlerFunc(s.sendBulk))
 	l.Handle("PUT /v1/blob/{digest}", Answering(s.receiveBlob))
@@ -136,8 +133,8 @@ func (s *server) longRequest(f func(r *http.Request) (any, error)) http.Handler 
 	})
 }
 
-// maxQuestion is the maximum size in bytes of a JSON request from a peer.
-const maxQuestion = 64 << 10
+// maxRequestSize is the maximum size in bytes of a JSON request from a peer.
+const maxRequestSize = 64 << 10
 
 // resolve handles the requests that [Asker.Resolve] sends.
 func (s *server) resolve(r *http.Request) (any, error) {
@@ -146,8 +143,13 @@ func (s *server) resolve(r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	w := awaitedArtifact{module.Version{Path: q.Module, Version: q.Version}, artifact.Kind(q.Kind)}
-	defer s.spreader.addWaiter(w, peer.From(r).Node)()
+	w := awaitedArtifact{
+		Version: module.Version{Path: q.Module, Version: q.Version},
+		Kind:    artifact.Kind(q.Kind),
+	}
+	removeWaiter := s.spreader.addWaiter(w, peer.From(r).Node)
+	defer removeWaiter()
+
 	man, err := s.mirror.FetchForPeer(r.Context(), w.Version, w.Kind)
 	if err != nil {
 		return nil, err
@@ -161,18 +163,18 @@ func (s *server) answerQuery(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := s.mirror.QueryForPeer(r.Context(), artifact.Op(q.Op), q.Module, q.Query)
+	answer, err := s.mirror.QueryForPeer(r.Context(), artifact.Op(q.Op), q.Module, q.Query)
 	if err != nil {
 		return nil, err
 	}
-	return queryAnswer{t.Body, t.Age}, nil
+	return queryAnswer{Body: answer.Body, Age: answer.Age}, nil
 }
 
 // lookUp handles the requests that [SumDB.Get] sends. A node without upstream access refuses them
 // instead of forwarding them.
 func (s *server) lookUp(r *http.Request) (any, error) {
 	var q request
-	if err := ReadJSON(r, maxQuestion, &q); err != nil {
+	if err := ReadJSON(r, maxRequestSize, &q); err != nil {
 		return nil, err
 	}
 	if !s.owners.fetches() {
@@ -184,8 +186,8 @@ func (s *server) lookUp(r *http.Request) (any, error) {
 // maxSentTiles is the size in bytes allowed for the tiles in a POST /v1/hold request.
 const maxSentTiles = 16 << 10
 
-// hold handles the requests that [Spreader.askToHold] sends.
-func (s *server) hold(r *http.Request) (any, error) {
+// storeTiles handles the requests that [Spreader.sendTilesTo] sends.
+func (s *server) storeTiles(r *http.Request) (any, error) {
 	b, err := ReadBody(r, maxSentTiles+maxManifest)
 	if err != nil {
 		return nil, err
@@ -195,120 +197,18 @@ func (s *server) hold(r *http.Request) (any, error) {
 		return nil, fmt.Errorf("%.20q bytes of tiles in a body of %d: %w",
 			r.PathValue("size"), len(b), artifact.ErrMalformed)
 	}
+	tiles, encodedManifest := b[:size], b[size:]
 	var man artifact.Manifest
-	if err := man.UnmarshalBinary(b[size:]); err != nil {
+	if err := man.UnmarshalBinary(encodedManifest); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
 	}
 
-	if err := s.puller.raft.await(r.Context(), r.Header.Get(appliedHeader)); err != nil {
+	if err := s.puller.raft.awaitApplied(r.Context(), r.Header.Get(appliedHeader)); err != nil {
 		return nil, err
 	}
-	if err := s.sumDBs.Hold(r.Context(), man.Record, b[:size]); err != nil {
+	if err := s.sumDBs.Hold(r.Context(), man.Record, tiles); err != nil {
 		return nil, err
 	}
 	fault.Point(fault.TilesHeld)
 	return []byte("held\n"), nil
-}
-
-func blobRef(r *http.Request) (ref artifact.Ref, err error) {
-	ref.Digest, err = artifact.ParseDigest(r.PathValue("digest"))
-	if err == nil {
-		ref.Size, err = strconv.ParseInt(r.URL.Query().Get("size"), 10, 64)
-	}
-	if err != nil || ref.Size < 0 || ref.Size > artifact.MaxZip {
-		return ref, fmt.Errorf("malformed blob path %q: %v: %w", r.URL.RequestURI(), err, artifact.ErrMalformed)
-	}
-	return ref, nil
-}
-
-func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
-	ref, err := blobRef(r)
-	if err != nil {
-		SendError(w, err)
-		return
-	}
-	// Every node reports that it has been started at least once, so a count of 0 identifies a
-	// command-line tool such as backup.
-	if peer.From(r).Starts == 0 {
-		s.onBackupRead()
-		defer s.onBackupRead()
-	}
-
-	var f io.ReadSeekCloser
-	f, err = s.mirror.OpenBlob(r.Context(), ref)
-	if errors.Is(err, fs.ErrNotExist) && s.puller.FromBucket != nil && r.URL.Query().Has("bucket") {
-		f, err = s.puller.FromBucket(r.Context(), ref)
-	}
-	if err != nil {
-		if s.puller.arrivals.get(ref.Digest) != nil {
-			w.Header().Set(arrivingHeader, "1")
-		}
-		SendError(w, err)
-		return
-	}
-	defer f.Close()
-
-	w.Header().Set("Content-Type", "application/octet-stream")
-	http.ServeContent(w, r, "", time.Time{}, f)
-}
-
-// receiveBlob stores a blob that a peer is about to publish.
-func (s *server) receiveBlob(r *http.Request) (any, error) {
-	ref, err := blobRef(r)
-	if err != nil {
-		return nil, err
-	}
-	// HTTP/1.1 carries one blob per connection at a time, so the connection limit also caps
-	// concurrent uploads. HTTP/2 would bypass that.
-	if r.ProtoMajor != 1 {
-		return nil, fmt.Errorf("blobs are sent over HTTP/1.1 between nodes, not %s: %w", r.Proto, artifact.ErrMalformed)
-	}
-	// Refuse before reading the body, so that the sender tries another node at once.
-	if err := s.puller.writable(); err != nil {
-		return nil, err
-	}
-
-	body := bufio.NewReaderSize(r.Body, 64<<10)
-	man, k, err := readSpreadHead(body)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.puller.raft.await(r.Context(), r.Header.Get(appliedHeader)); err != nil {
-		return nil, err
-	}
-	if err := s.admit(r, man, k, ref, body); err != nil {
-		return nil, err
-	}
-	fault.Point(fault.AckDurable)
-
-	ctx, cancel := context.WithTimeout(r.Context(), maxBehind)
-	defer cancel()
-	replica := s.puller.raft.Replica
-	// Wait until this boot is registered, because the leader would otherwise reject the ack.
-	if err := replica.Registration.Await(ctx); err != nil {
-		return nil, err
-	}
-	self := replica.Registration.Self()
-	return ack{self.ID, self.Starts}, nil
-}
-
-// admit passes an uploaded blob to the mirror. It registers the transfer, so that concurrent pulls
-// of the same blob wait for it.
-func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
-	body io.Reader) error {
-	f, from := s.puller, peer.From(r)
-	if a, mine := f.arrivals.begin(ref.Digest, nil); mine {
-		defer a.end()
-	}
-	far := from.Zone != f.raft.Members.Zone
-	if far {
-		body = &wanCounter{body, f.WAN}
-	}
-
-	isNew := f.store.Durable(ref) != nil
-	err := s.mirror.Admit(r.Context(), man, k, ref, body, "node "+from.Name)
-	if err == nil && isNew && far {
-		f.spread.Add(1)
-	}
-	return err
 }

@@ -18,26 +18,26 @@ import (
 // for the cluster, so it is chosen as an owner only if no other node can fetch. A frozen node
 // cannot report that it is slow, so peers also treat a node as slow if its status is overdue.
 type Speed struct {
-	members *Members
-	replica *replicate.Node
-	disk    func() time.Duration // returns the duration of the slowest recent disk write, or 0 if none was slow
+	members      *Members
+	replica      *replicate.Node
+	slowestWrite func() time.Duration // returns the duration of the slowest recent disk write, or 0 if none was slow
 
-	behind lagTimer
+	lag lagTimer
 }
 
-// behindIsSlow is how long a node's catalog may lag behind the leader's before the node counts as
+// slowCatalogLag is how long a node's catalog may lag behind the leader's before the node counts as
 // slow.
-const behindIsSlow = 3 * time.Second
+const slowCatalogLag = 3 * time.Second
 
 // poll compares this node's applied index with the leader's. Call it every few seconds. Without a
 // reachable leader, the node does not count as behind.
 func (s *Speed) poll(ctx context.Context) {
-	have, err := s.replica.Progress.Covered(ctx)
+	applied, err := s.replica.Progress.Covered(ctx)
 	leader, ok := s.members.LeaderStatus()
 	if err != nil || !ok {
-		leader.Applied = have
+		leader.Applied = applied
 	}
-	s.behind.update(have, leader.Applied, time.Now())
+	s.lag.update(applied, leader.Applied, time.Now())
 }
 
 // Slow returns an error explaining why this node is slow, or nil if it is not.
@@ -45,51 +45,52 @@ func (s *Speed) Slow() error {
 	if err := s.replica.Leaderless(); err != nil {
 		return err
 	}
-	if d := s.behind.elapsed(time.Now()); d >= behindIsSlow {
+	if d := s.lag.elapsed(time.Now()); d >= slowCatalogLag {
 		return fmt.Errorf("its catalog has been behind the leader's for %v", d.Round(time.Second))
 	}
 	if late, all := s.members.countLate(); late > all/2 {
 		return fmt.Errorf("%d of %d other nodes answer this node late or not at all", late, all)
 	}
-	if took := max(s.disk(), s.replica.Slow()); took > 0 {
+	if took := max(s.slowestWrite(), s.replica.Slow()); took > 0 {
 		return fmt.Errorf("its disk is slow: writes took %v", took.Round(time.Second))
 	}
 	return nil
 }
 
-// lagTimer measures how long this node has been behind the leader.
+// lagTimer measures how long this node has been behind the leader. It samples the leader's applied
+// index, and times how long this node takes to reach that index. Then it takes a new sample.
 type lagTimer struct {
-	mu    sync.Mutex
-	want  uint64    // guarded by mu; a recent sample of the leader's applied index
-	since time.Time // guarded by mu; when the leader's index was sampled
-	lacks bool      // guarded by mu; true until this node has applied the sampled index
+	mu     sync.Mutex
+	target uint64    // guarded by mu; a recent sample of the leader's applied index
+	since  time.Time // guarded by mu; when the leader's index was sampled
+	behind bool      // guarded by mu; true until this node has applied the sampled index
 }
 
-func (b *lagTimer) update(have, leader uint64, now time.Time) {
+func (b *lagTimer) update(applied, leader uint64, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.lacks || have >= b.want {
-		b.want, b.since = leader, now
+	if !b.behind || applied >= b.target {
+		b.target, b.since = leader, now
 	}
-	b.lacks = have < b.want
+	b.behind = applied < b.target
 }
 
 func (b *lagTimer) elapsed(now time.Time) time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.lacks {
+	if !b.behind {
 		return 0
 	}
 	return now.Sub(b.since)
 }
 
 const (
-	// quietIsSlow is how long a peer may go without sending a status before it counts as slow. It
+	// slowStatusAge is how long a peer may go without sending a status before it counts as slow. It
 	// must exceed the polling interval, which is 3.75 s for other zones; see [peer.Table].
-	quietIsSlow = 5 * time.Second
-	// tripIsSlow is the response time at which a peer counts as slow. Fetching a new module takes
-	// several requests, so such delays add up.
-	tripIsSlow = time.Second
+	slowStatusAge = 5 * time.Second
+	// slowResponseTime is the response time at which a peer counts as slow. Fetching a new module
+	// takes several requests, so such delays add up.
+	slowResponseTime = time.Second
 )
 
 // countLate returns the number of other members that are slow or unresponsive, and the total number
@@ -101,7 +102,7 @@ func (m *Members) countLate() (late, all int) {
 		if !ok || !s.Asked || isStarting(s) {
 			continue
 		}
-		if !s.Healthy || s.Last >= tripIsSlow {
+		if !s.Healthy || s.Last >= slowResponseTime {
 			late++
 		}
 	}
@@ -114,15 +115,15 @@ func isStarting(s peer.Seen) bool {
 	return ok && e.Code == http.StatusNotFound
 }
 
-// slowness returns the reason why a peer is considered slow, or "" if it is not.
-func slowness(status Status, seen peer.Seen) string {
+// slowReason returns the reason why a peer is considered slow, or "" if it is not.
+func slowReason(status Status, seen peer.Seen) string {
 	quiet := time.Since(seen.At)
 	switch {
 	case status.Slow != "":
 		return status.Slow
-	case quiet >= quietIsSlow:
+	case quiet >= slowStatusAge:
 		return fmt.Sprintf("it has sent no status for %v", quiet.Round(time.Second))
-	case seen.Last >= tripIsSlow:
+	case seen.Last >= slowResponseTime:
 		return fmt.Sprintf("it answers after %v", seen.Last.Round(100*time.Millisecond))
 	}
 	return ""
@@ -130,20 +131,23 @@ func slowness(status Status, seen peer.Seen) string {
 
 // whileOwner is like [Members.WhileAlive], but also cancels the context if the member becomes so
 // slow that it no longer owns the key. The cause is then a *slowError.
-func (t *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
-	alive, cancelAlive := t.members.WhileAlive(ctx, m)
+func (o *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
+	alive, cancelAlive := o.members.WhileAlive(ctx, m)
 	owned, cancel := cancelWhen(alive, func() error {
-		status, seen, _ := t.members.LastStatus(m.ID)
-		why := slowness(status, seen)
+		status, seen, _ := o.members.LastStatus(m.ID)
+		why := slowReason(status, seen)
 		if why == "" {
 			return nil
 		}
-		if slices.Contains(t.Of(key).Ahead, m) {
+		if slices.Contains(o.Of(key).Ahead, m) {
 			return nil // all candidates are slow, so keep waiting for this one
 		}
-		return &slowError{why}
+		return &slowError{why: why}
 	})
-	return owned, func() { cancel(); cancelAlive() }
+	return owned, func() {
+		cancel()
+		cancelAlive()
+	}
 }
 
 // slowError reports that a request to an owner was abandoned because that node is slow.

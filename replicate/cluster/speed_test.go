@@ -46,7 +46,7 @@ func TestSlowness(t *testing.T) {
 		"a node that answers late":       {"", time.Second, 1600 * time.Millisecond, "it answers after 1.6s"},
 		"a node that says it":            {"its disk is slow", time.Second, time.Millisecond, "its disk is slow"},
 	} {
-		if got := slowness(Status{Slow: test.slow}, peer.Seen{At: time.Now().Add(-test.ago), Last: test.last}); got != test.want {
+		if got := slowReason(Status{Slow: test.slow}, peer.Seen{At: time.Now().Add(-test.ago), Last: test.last}); got != test.want {
 			t.Errorf("%s: %q, want %q", name, got, test.want)
 		}
 	}
@@ -60,10 +60,10 @@ func TestWhileTurn(t *testing.T) {
 			f.add("a1", 0, first)
 			f.add("a2", 0, second)
 			m.Open(f)
-			m.listen(f)
+			m.setTable(f)
 		}
 		none := func() error { return nil }
-		turns := &Owners{members: &Members{Zone: "a"}, fetches: func() bool { return false }, slow: none, silent: func(string) error { return nil }}
+		turns := &Owners{members: &Members{Zone: "a"}, fetches: func() bool { return false }, checkSpeed: none, checkUpstream: func(string) error { return nil }}
 		fetches, slow := Status{Fetches: true}, Status{Slow: "its disk", LastResort: true}
 		know(turns.members, fetches, fetches)
 		of := turns.members.Others()[0]

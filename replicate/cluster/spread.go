@@ -38,16 +38,13 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 	}
 
 	others := slices.DeleteFunc(m.neighbours(), func(o neighbour) bool { return !voters[o.ID] })
-	rank := func(o neighbour) (rank int) {
-		if o.Zone != m.Zone {
-			rank += 2
-		}
-		if !slices.Contains(waiting, o.ID) {
-			rank++
-		}
-		return rank
-	}
-	slices.SortStableFunc(others, func(a, b neighbour) int { return cmp.Compare(rank(a), rank(b)) })
+	isWaiting := func(o neighbour) bool { return slices.Contains(waiting, o.ID) }
+	slices.SortStableFunc(others, func(a, b neighbour) int {
+		return cmp.Or(
+			cmp.Compare(lastIf(a.Zone != m.Zone), lastIf(b.Zone != m.Zone)),
+			cmp.Compare(lastIf(!isWaiting(a)), lastIf(!isWaiting(b))),
+		)
+	})
 	return spreadOrder(m.Zone, others), need
 }
 
@@ -56,13 +53,15 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 // accept no blobs come last. They are still worth trying, because they may have freed disk space,
 // and otherwise refuse immediately.
 func spreadOrder(zone string, nearest []neighbour) []peer.Member {
+	// Lower ranks come first. Healthy voters in this zone have rank 0, and those of each other zone
+	// have ranks 0, 1, 2 and so on, which are all below len(nearest).
 	rank := make(map[string]int, len(nearest))
 	copies := map[string]int{}
 	for _, m := range nearest {
 		switch {
-		case !m.takesBlobs:
+		case !m.acceptsBlobs:
 			rank[m.ID] = 2 * len(nearest)
-		case !m.answers || m.slow:
+		case !m.reachable || m.slow:
 			rank[m.ID] = len(nearest)
 		case m.Zone != zone:
 			rank[m.ID] = copies[m.Zone]
@@ -78,25 +77,6 @@ func spreadOrder(zone string, nearest []neighbour) []peer.Member {
 	return out
 }
 
-// successor returns the nearest voter that is reachable and accepts new artifacts.
-func (m *Members) successor() (peer.Member, bool) {
-	targets, _ := m.SpreadTargets()
-	for _, o := range targets {
-		s, entry, ok := m.LastStatus(o.ID)
-		if !ok || !entry.Healthy || s.Draining {
-			continue
-		}
-
-		// Require the node to be ready. This excludes one that has fallen behind because its
-		// catalog has no room to grow.
-		ready := s.Ready == "" || s.Ready == "ok"
-		if ready && s.NoBlobs == "" && slowness(s, entry) == "" {
-			return o, true
-		}
-	}
-	return peer.Member{}, false
-}
-
 // Spreading tracks the upload of a blob to other voters. The caller must call either Wait or Cancel
 // exactly once.
 type Spreading struct {
@@ -106,17 +86,17 @@ type Spreading struct {
 	err    error
 }
 
-// These constants determine when an upload is considered slow: after slowSpread, plus one second
-// for every slowRate bytes. The blob is then sent to an additional voter.
+// These constants determine when an upload is considered slow: after slowUploadTime, plus one
+// second for every slowUploadRate bytes. The blob is then sent to an additional voter.
 const (
-	slowSpread = 3 * time.Second
-	slowRate   = 16 << 20
+	slowUploadTime = 3 * time.Second
+	slowUploadRate = 16 << 20
 )
 
-// maxDetour is the largest blob, in bytes, that is sent to a voter in another zone just because a
-// client there is waiting for it. Larger blobs go to the nearest voter, since a longer transfer
-// delays the commit.
-const maxDetour = 1 << 20
+// maxCrossZonePush is the largest blob, in bytes, for which a voter in another zone is preferred
+// because one of its clients is waiting for the blob. Larger blobs go to the nearest voter, since a
+// longer transfer delays the commit.
+const maxCrossZonePush = 1 << 20
 
 // sendFunc sends a blob to one voter, and returns its ack.
 type sendFunc func(context.Context, peer.Member) (artifact.Ack, error)
@@ -124,7 +104,7 @@ type sendFunc func(context.Context, peer.Member) (artifact.Ack, error)
 // Spread copies a blob to a quorum. It starts with as many voters as needed, and adds the next one
 // whenever a send fails or is slow.
 func (m *Members) Spread(ctx context.Context, ref artifact.Ref, waiting []string, send sendFunc) *Spreading {
-	if ref.Size > maxDetour {
+	if ref.Size > maxCrossZonePush {
 		waiting = slices.DeleteFunc(waiting, func(id string) bool {
 			s, ok := m.Seen(id)
 			return !ok || s.Zone != m.Zone
@@ -144,6 +124,7 @@ func spread(ctx context.Context, ref artifact.Ref, targets []peer.Member, need i
 	return s
 }
 
+// run sends the blob to the targets, in order, until s.acks has the needed number of acks.
 func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Member, need int, send sendFunc) error {
 	type outcome struct {
 		ack artifact.Ack
@@ -161,7 +142,7 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 		}
 	}()
 
-	next := func() {
+	sendToNext := func() {
 		if started == len(targets) {
 			return
 		}
@@ -170,14 +151,14 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 		running++
 		go func() {
 			ack, err := send(ctx, m)
-			outcomes <- outcome{ack, err}
+			outcomes <- outcome{ack: ack, err: err}
 		}()
 	}
 	for range need {
-		next()
+		sendToNext()
 	}
 
-	slow := time.NewTicker(slowSpread + time.Duration(ref.Size/slowRate)*time.Second)
+	slow := time.NewTicker(slowUploadTime + time.Duration(ref.Size/slowUploadRate)*time.Second)
 	defer slow.Stop()
 	var errs []error
 	for len(s.acks) < need {
@@ -191,12 +172,12 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 			running--
 			if o.err != nil {
 				errs = append(errs, o.err)
-				next()
+				sendToNext()
 				continue
 			}
 			s.acks = append(s.acks, o.ack)
 		case <-slow.C:
-			next()
+			sendToNext()
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -26,9 +26,9 @@ func TestSpreadGoesOn(t *testing.T) {
 		"the first is enough":  {1, "yes yes", 1, 1, 0},
 		"two of two":           {2, "no yes", 1, 2, 0},
 		"one of none":          {1, "", 0, 0, 0},
-		"one hangs":            {1, "hangs yes", 1, 2, slowSpread + 2*time.Second}, // the blob's size adds 2 s to the wait
+		"one hangs":            {1, "hangs yes", 1, 2, slowUploadTime + 2*time.Second}, // the blob's size adds 2 s to the wait
 		"none is needed":       {0, "no yes", 0, 0, 0},
-		"the others hang, too": {2, "hangs hangs yes yes", 2, 4, 2 * (slowSpread + 2*time.Second)},
+		"the others hang, too": {2, "hangs hangs yes yes", 2, 4, 2 * (slowUploadTime + 2*time.Second)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var targets []peer.Member
@@ -37,7 +37,7 @@ func TestSpreadGoesOn(t *testing.T) {
 			}
 			var asked atomic.Int64
 			begin := time.Now()
-			s := spread(t.Context(), artifact.Ref{Size: 2 * slowRate}, targets, test.need, func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
+			s := spread(t.Context(), artifact.Ref{Size: 2 * slowUploadRate}, targets, test.need, func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
 				asked.Add(1)
 				switch m.ID {
 				case "no":

@@ -66,44 +66,47 @@ const maxProven = 4096
 // Spread copies a blob to a quorum.
 func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.ReaderAt) artifact.Spreading {
-	head, err := spreadHead(man, k)
+	head, err := uploadHeader(man, k)
 	if err != nil {
-		return notSpread{err}
+		return noopSpreading{err}
 	}
 
-	var drop int64
+	// If the zip was evicted earlier, cancel its pending deletion. The acks must identify that
+	// eviction, to show that they were given after it.
+	var lastEviction int64
 	if k == artifact.Zip {
-		drop, err = s.raft.Replica.Retention.Reclaim(ctx, man.Module)
+		lastEviction, err = s.raft.Replica.Retention.Reclaim(ctx, man.Module)
 	}
 	// The version has been removed. Send nothing, and let Publish report the reason.
 	if errors.Is(err, artifact.ErrPolicy) {
-		return notSpread{}
+		return noopSpreading{}
 	}
 	if err != nil {
-		return notSpread{err}
+		return noopSpreading{err}
 	}
 
 	s.mu.Lock()
-	waiting := slices.Clone(s.waiting[awaitedArtifact{man.Module, k}])
+	waiting := slices.Clone(s.waiting[awaitedArtifact{Version: man.Module, Kind: k}])
 	s.mu.Unlock()
 	return s.raft.Members.Spread(ctx, ref, waiting, func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
 		ack, err := s.send(ctx, m, head, ref, body)
-		ack.Drop = drop
+		ack.Drop = lastEviction
 		return ack, err
 	})
 }
 
-// notSpread is a no-op [artifact.Spreading], used when a blob is not sent to any voter.
-type notSpread struct{ err error }
+// noopSpreading is a no-op [artifact.Spreading], used when a blob is not sent to any voter.
+type noopSpreading struct{ err error }
 
-func (s notSpread) Wait(context.Context) ([]artifact.Ack, error) { return nil, s.err }
-func (s notSpread) Cancel()                                      {}
+func (s noopSpreading) Wait(context.Context) ([]artifact.Ack, error) { return nil, s.err }
+func (s noopSpreading) Cancel()                                      {}
 
-// spreadHead returns the header that precedes a blob's bytes. Its manifest does not list the blob
-// yet, but proves the go.sum hash against which the receiver verifies the blob.
+// uploadHeader returns the header that precedes a blob's bytes in an upload. The manifest in the
+// header does not list the blob yet. It supplies the go.sum hash, with its proof, against which the
+// receiver verifies the blob. The format is:
 //
 //	byte kind, uvarint length, manifest
-func spreadHead(man artifact.Manifest, k artifact.Kind) ([]byte, error) {
+func uploadHeader(man artifact.Manifest, k artifact.Kind) ([]byte, error) {
 	enc, err := man.AppendBinary(nil)
 	if err != nil {
 		return nil, err
@@ -115,8 +118,8 @@ func spreadHead(man artifact.Manifest, k artifact.Kind) ([]byte, error) {
 // maxManifest is the maximum size in bytes of an encoded manifest.
 const maxManifest = 64 << 10
 
-// readSpreadHead is the inverse of spreadHead.
-func readSpreadHead(r interface {
+// readUploadHeader is the inverse of uploadHeader.
+func readUploadHeader(r interface {
 	io.Reader
 	io.ByteReader
 }) (man artifact.Manifest, k artifact.Kind, err error) {
@@ -146,8 +149,13 @@ func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref art
 	// Timestamp the ack with this node's clock. Taking the time before sending ensures that the ack
 	// never appears newer than the voter's write.
 	at := time.Now()
-	b, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPut, Path: BlobPath(ref), Bulk: true,
-		Body: r, Size: int64(len(head)) + ref.Size})
+	b, err := s.raft.call(ctx, m, peer.Request{
+		Method: http.MethodPut,
+		Path:   BlobPath(ref),
+		Bulk:   true,
+		Body:   r,
+		Size:   int64(len(head)) + ref.Size,
+	})
 	if err != nil {
 		return artifact.Ack{}, err
 	}

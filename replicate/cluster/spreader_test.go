@@ -27,12 +27,12 @@ func someManifest(t testing.TB) artifact.Manifest {
 
 func TestSpreadHead(t *testing.T) {
 	man := someManifest(t)
-	head, err := spreadHead(man, artifact.Zip)
+	head, err := uploadHeader(man, artifact.Zip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := bufio.NewReader(io.MultiReader(bytes.NewReader(head), bytes.NewReader([]byte("the blob"))))
-	got, k, err := readSpreadHead(r)
+	got, k, err := readUploadHeader(r)
 	if err != nil || k != artifact.Zip || got.Module != man.Module || got.ZipSum != man.ZipSum {
 		t.Fatalf("%+v, %v, %v", got, k, err)
 	}
@@ -40,12 +40,12 @@ func TestSpreadHead(t *testing.T) {
 		t.Errorf("after the head comes %q", rest)
 	}
 	for i := range head {
-		if _, _, err := readSpreadHead(bufio.NewReader(bytes.NewReader(head[:i]))); err == nil {
+		if _, _, err := readUploadHeader(bufio.NewReader(bytes.NewReader(head[:i]))); err == nil {
 			t.Errorf("%d of %d bytes are taken", i, len(head))
 		}
 	}
 	long := binary.AppendUvarint([]byte{byte(artifact.Zip)}, maxManifest+1)
-	if _, _, err := readSpreadHead(bufio.NewReader(io.MultiReader(bytes.NewReader(long), endless{}))); !errors.Is(err, artifact.ErrMalformed) {
+	if _, _, err := readUploadHeader(bufio.NewReader(io.MultiReader(bytes.NewReader(long), endless{}))); !errors.Is(err, artifact.ErrMalformed) {
 		t.Errorf("a manifest that is too long: %v", err)
 	}
 }
@@ -56,7 +56,7 @@ func (endless) Read(b []byte) (int, error) { return len(b), nil }
 
 // Any header of a blob is parsed or refused, within the memory limit of a manifest.
 func FuzzReadSpreadHead(f *testing.F) {
-	head, err := spreadHead(someManifest(f), artifact.Zip)
+	head, err := uploadHeader(someManifest(f), artifact.Zip)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -65,15 +65,15 @@ func FuzzReadSpreadHead(f *testing.F) {
 	f.Add([]byte{0, 0})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
-		man, k, err := readSpreadHead(r)
+		man, k, err := readUploadHeader(r)
 		if err != nil {
 			return
 		}
-		again, err := spreadHead(man, k)
+		again, err := uploadHeader(man, k)
 		if err != nil {
 			t.Fatalf("%+v cannot be written again: %v", man, err)
 		}
-		if m2, k2, err := readSpreadHead(bytes.NewReader(again)); err != nil || k2 != k || m2.Module != man.Module || m2.Zip != man.Zip || m2.Mod != man.Mod {
+		if m2, k2, err := readUploadHeader(bytes.NewReader(again)); err != nil || k2 != k || m2.Module != man.Module || m2.Zip != man.Zip || m2.Mod != man.Mod {
 			t.Fatalf("%+v becomes %+v, %v", man, m2, err)
 		}
 	})
@@ -92,14 +92,14 @@ func TestSendTakesOnlyTheOwnAck(t *testing.T) {
 	g := newRig(t)
 	spreader := &Spreader{raft: g.raft}
 	man, ref := someManifest(t), artifact.Ref{Size: 8}
-	head, err := spreadHead(man, artifact.Zip)
+	head, err := uploadHeader(man, artifact.Zip)
 	if err != nil {
 		t.Fatal(err)
 	}
 	good := g.voter("GOOD", func(r *http.Request) (any, error) {
 		got, err := blobRef(r)
 		body := bufio.NewReader(r.Body)
-		m, k, err2 := readSpreadHead(body)
+		m, k, err2 := readUploadHeader(body)
 		rest, err3 := io.ReadAll(body)
 		if err := errors.Join(err, err2, err3); err != nil || got != ref || m.Module != man.Module || k != artifact.Zip || string(rest) != "the blob" || r.Header.Get(appliedHeader) == "" || r.ProtoMajor != 1 {
 			t.Errorf("it gets %v, %v, %v, %q, %v, %v", got, m.Module, k, rest, r.Header, err)

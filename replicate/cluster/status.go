@@ -80,16 +80,20 @@ func (s Status) canLead() bool {
 // fetches reports whether the node can fetch a group of modules, either normally or as a last
 // resort. The argument is a private module pattern, or "" for public modules. The result depends on
 // the group because each upstream can fail independently.
-func (s Status) fetches(entry string) (normally, lastResort bool) {
+func (s Status) fetches(pattern string) (normally, lastResort bool) {
 	lastResort = s.Fetches || s.Silent != "" || s.LastResort
-	if entry == "" {
+	if pattern == "" {
 		return s.Fetches, lastResort
 	}
-	silent, ok := s.Private[entry]
-	return ok && lastResort && !silent && s.Slow == "", ok && lastResort
+	silent, ok := s.Private[pattern]
+	if !ok || !lastResort {
+		return false, false
+	}
+	return !silent && s.Slow == "", true
 }
 
-// Holds returns the seq below which the node stores all blobs and all tiles.
+// Holds returns the number of catalog changes, counting from the first, for which the node stores
+// all blobs and all checksum database tiles.
 func (s Status) Holds() int64 { return min(s.Blobs, s.Proves) }
 
 // ParseStatus returns the *[Status] that a peer sent, or nil if b is malformed. It truncates the
@@ -107,7 +111,7 @@ func ParseStatus(b json.RawMessage) any {
 		s.WAN[i].From = artifact.PlainText(s.WAN[i].From)
 	}
 	for i, p := range s.Problems {
-		s.Problems[i] = Problem{artifact.PlainText(p.Kind), artifact.PlainText(p.Text)}
+		s.Problems[i] = Problem{Kind: artifact.PlainText(p.Kind), Text: artifact.PlainText(p.Text)}
 	}
 	for i := range s.Heads {
 		s.Heads[i].Database = artifact.PlainText(s.Heads[i].Database)
@@ -146,9 +150,9 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	s := o.self(ctx)
 	s.Rules = &rules
 	s.Now = now.UTC().Truncate(time.Second)
-	// Peers subtract the leader's lease from the time of their request to find a time at which the
-	// status was certainly current. Caching can make the status older by statusTTL, so add that to
-	// the lease.
+	// A peer assumes that the leader's status includes everything that was committed up to s.Lease
+	// before the peer's request; see [Mark]. A cached status can be up to statusTTL older than the
+	// request, so widen that margin accordingly.
 	s.Lease += statusTTL
 	if ctx.Err() != nil {
 		return nil // the cancellation may have left the status incomplete
@@ -158,7 +162,9 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	if err != nil {
 		panic(err) // a Status can always be encoded
 	}
-	o.at, o.body = now, b
-	o.draining, o.rules = draining, rules
+	o.at = now
+	o.body = b
+	o.draining = draining
+	o.rules = rules
 	return o.body
 }

@@ -73,7 +73,8 @@ type MemberView struct {
 	Disk     string `json:"disk,omitempty"`       // "ok", "low" or "full"
 	// Silent is an error message if the member's upstream is not responding.
 	Silent string `json:"silent,omitempty"`
-	// Scrubbed is a time since which the member has checked every stored blob against its digest.
+	// Scrubbed tells how recently the stored blobs were verified: every blob has been checked
+	// against its digest at or after this time.
 	Scrubbed      time.Time `json:"scrubbed,omitzero"`
 	Profile       string    `json:"raftProfile,omitempty"`   // Raft timeout profile: lan or wan
 	LeaderChanges *int64    `json:"leaderChanges,omitempty"` // number of leader changes since the member started
@@ -112,7 +113,8 @@ func (q Quorum) Spare() int { return q.Alive - q.needed() }
 
 func (q Quorum) String() string {
 	s := fmt.Sprintf("%s, %d alive; the quorum is %d", artifact.Count(q.Voters, "voter"), q.Alive, q.needed())
-	switch spare := q.Spare(); {
+	spare := q.Spare()
+	switch {
 	case q.Voters == 0:
 		return "no voters"
 	case spare < 0:
@@ -164,15 +166,13 @@ func (v View) NameOf(id string) string {
 
 // sort groups the members by zone, voters first.
 func (v *View) sort() {
-	votes := func(m MemberView) int {
-		if m.Voter {
-			return 0
-		}
-		return 1
-	}
 	slices.SortFunc(v.Nodes, func(a, b MemberView) int {
-		return cmp.Or(cmp.Compare(a.Zone, b.Zone), cmp.Compare(votes(a), votes(b)),
-			cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(
+			cmp.Compare(a.Zone, b.Zone),
+			cmp.Compare(lastIf(!a.Voter), lastIf(!b.Voter)),
+			cmp.Compare(a.Name, b.Name),
+			cmp.Compare(a.ID, b.ID),
+		)
 	})
 }
 

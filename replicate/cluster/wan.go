@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"io"
 	"sync"
 	"time"
 
@@ -13,8 +14,8 @@ import (
 //
 // Urgent transfers, which a client or a commit is waiting for, are never delayed. Instead, their
 // bytes are recorded as a debt, which is paid off by slowing down background pulls. Background
-// pulls always keep the fraction wanFloor of the rate, so that constant client traffic cannot
-// starve them.
+// pulls always keep the fraction minBackgroundShare of the rate, so that constant client traffic
+// cannot starve them.
 type WANLimit struct {
 	limit func(now time.Time) int64 // returns the rate in bytes a second, or 0 for no limit
 
@@ -24,19 +25,20 @@ type WANLimit struct {
 	tokens float64
 	// debt is the number of bytes that urgent transfers have read in excess of the limit.
 	// Background pulls are slowed down until it is paid off.
-	debt   float64
-	rate   int64     // the limit in bytes per second at the last refill
-	filled time.Time // the time of the last refill
+	debt       float64
+	rate       int64     // the limit in bytes per second at the last refill
+	refilledAt time.Time // the time of the last refill
 }
 
 const (
 	wanBurst = 256 << 10 // capacity of the token bucket in bytes
-	// wanDebt caps how much urgent traffic background pulls must make up for, expressed as transfer
-	// time at the full rate.
-	wanDebt = 10 * time.Second
-	// wanFloor is the fraction of the rate that background pulls keep while they are making up for
-	// urgent traffic.
-	wanFloor   = 0.1
+	// maxWANDebt caps the debt from urgent transfers at the number of bytes that the rate allows in
+	// this time.
+	maxWANDebt = 10 * time.Second
+	// minBackgroundShare is the fraction of the rate that background pulls keep while they are
+	// making up for urgent traffic.
+	minBackgroundShare = 0.1
+	// wanRecheck is how often a waiting pull checks whether the rate has changed.
 	wanRecheck = time.Second
 )
 
@@ -51,16 +53,17 @@ func NewWANLimit(limit func(now time.Time) int64) *WANLimit {
 func (l *WANLimit) take(now time.Time, n int) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.fill(now) {
+	if !l.refill(now) {
 		return 0
 	}
 	l.tokens -= float64(n)
 
 	// Until the excess from urgent transfers (l.debt) is paid off, the token bucket refills at only
-	// the fraction wanFloor of the rate. After that it refills at the full rate.
+	// the fraction minBackgroundShare of the rate. After that it refills at the full rate.
 	missing := max(-l.tokens, 0)
-	slow := min(missing, l.debt*wanFloor/(1-wanFloor)) // tokens added at the reduced rate
-	return time.Duration((slow/wanFloor + missing - slow) / float64(l.rate) * float64(time.Second))
+	atReducedRate := min(missing, l.debt*minBackgroundShare/(1-minBackgroundShare))
+	seconds := (atReducedRate/minBackgroundShare + missing - atReducedRate) / float64(l.rate)
+	return time.Duration(seconds * float64(time.Second))
 }
 
 // Note charges n bytes against the limit without blocking. It is used for transfers that a client
@@ -69,27 +72,29 @@ func (l *WANLimit) Note(n int) {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.fill(now) {
-		saved := min(max(l.tokens, 0), float64(n))
-		l.tokens -= saved
-		l.debt += float64(n) - saved
+	if l.refill(now) {
+		covered := min(max(l.tokens, 0), float64(n))
+		l.tokens -= covered
+		l.debt += float64(n) - covered
 	}
 }
 
-// fill adds the tokens that have accrued since the last call, and reports whether a limit is in
+// refill adds the tokens that have accrued since the last call, and reports whether a limit is in
 // effect. The caller must hold mu.
-func (l *WANLimit) fill(now time.Time) bool {
-	if !l.filled.IsZero() {
-		in := float64(l.rate) * max(now.Sub(l.filled), 0).Seconds()
-		l.debt = min(l.debt, float64(l.rate)*wanDebt.Seconds())
-		paid := min(l.debt, in*(1-wanFloor))
+func (l *WANLimit) refill(now time.Time) bool {
+	if !l.refilledAt.IsZero() {
+		accrued := float64(l.rate) * max(now.Sub(l.refilledAt), 0).Seconds()
+		l.debt = min(l.debt, float64(l.rate)*maxWANDebt.Seconds())
+		paid := min(l.debt, accrued*(1-minBackgroundShare))
 		l.debt -= paid
-		l.tokens = min(l.tokens+in-paid, wanBurst)
+		l.tokens = min(l.tokens+accrued-paid, wanBurst)
 	}
 
-	l.filled, l.rate = now, l.limit(now)
+	l.refilledAt = now
+	l.rate = l.limit(now)
 	if l.rate == 0 {
-		l.tokens, l.debt = wanBurst, 0
+		l.tokens = wanBurst
+		l.debt = 0
 	}
 	return l.rate != 0
 }
@@ -103,4 +108,41 @@ func (l *WANLimit) Wait(ctx context.Context, n int) error {
 		}
 	}
 	return nil
+}
+
+// wanBody rate limits the download of a blob from another zone. It implements transfer.Slowed.
+type wanBody struct {
+	io.Reader
+	limit *WANLimit
+	// background signals when a client starts waiting for the blob, which lifts the rate limit. It
+	// is nil if a client or a commit was waiting from the start.
+	background *artifact.Background
+}
+
+// Background returns the handle for lifting this transfer's rate limit when a client starts waiting
+// for the blob.
+func (b *wanBody) Background() *artifact.Background { return b.background }
+
+// Pace counts n bytes that were read, and blocks until more may be read.
+func (b *wanBody) Pace(ctx context.Context, n int) error {
+	select {
+	case <-b.background.Promoted():
+		b.limit.Note(n)
+		return nil
+	default:
+	}
+	return b.background.Throttle(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
+}
+
+// wanCounter charges a blob that a peer in another zone is uploading against the WAN limit. It
+// never throttles the upload, because a commit is waiting for it.
+type wanCounter struct {
+	io.Reader
+	limit *WANLimit
+}
+
+func (c *wanCounter) Read(b []byte) (int, error) {
+	n, err := c.Reader.Read(b)
+	c.limit.Note(n)
+	return n, err
 }

@@ -50,7 +50,7 @@ func TestWANLimit(t *testing.T) {
 			t.Errorf("the background makes room for 5 s worth in %v", took)
 		}
 		pulling(t, l, false, 1000*rate)
-		if took := pulling(t, l, true, rate); took > wanDebt+2*time.Second {
+		if took := pulling(t, l, true, rate); took > maxWANDebt+2*time.Second {
 			t.Errorf("the background stands still for %v after a client", took)
 		}
 		if took := pulling(t, limited(0), true, 1000*rate); took != 0 {

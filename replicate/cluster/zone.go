@@ -80,6 +80,7 @@ const (
 	RootsDiffer = "no"
 )
 
+// sumZones computes v.Zones, v.WAN and v.UnderReplicated from v.Nodes.
 func (v *View) sumZones() {
 	zones := map[string][]MemberView{}
 	for _, m := range v.Nodes {
@@ -141,20 +142,20 @@ func sumWAN(all []Traffic) (out []Traffic) {
 	return out
 }
 
-// blobsOfLeaf is the most blobs that one catalog change can add: a zip, and a go.mod that is too
-// large to be stored inline.
-const blobsOfLeaf = 2
+// maxBlobsPerChange is the most blobs that one catalog change can add: a zip, and a go.mod that is
+// too large to be stored inline.
+const maxBlobsPerChange = 2
 
-// unscanned returns an upper bound on the blobs that a member may be missing from catalog changes
-// that it has not checked yet.
-func (v *View) unscanned(m MemberView) int64 {
+// maxUnscannedBlobs returns an upper bound on the blobs that a member may be missing from catalog
+// changes that it has not checked yet.
+func (v *View) maxUnscannedBlobs(m MemberView) int64 {
 	// Older releases do not report how far they have scanned the catalog (m.Looked), but it is at
 	// least as far as m.Blobs.
 	looked := m.Blobs
 	if m.Looked != nil {
 		looked = *m.Looked
 	}
-	return blobsOfLeaf * max(v.Committed-looked, 0)
+	return maxBlobsPerChange * max(v.Committed-looked, 0)
 }
 
 // missingOnAny returns bounds on the number of blobs that at least one member lacks. They are exact
@@ -167,7 +168,7 @@ func (v *View) missingOnAny(members []MemberView) (b Bound) {
 		}
 		b.Least = max(b.Least, int64(m.Missing))
 		most += int64(m.Missing)
-		unscanned = max(unscanned, v.unscanned(m))
+		unscanned = max(unscanned, v.maxUnscannedBlobs(m))
 	}
 
 	most += unscanned
@@ -183,7 +184,7 @@ func (v *View) missingOnAll(members []MemberView) (b Bound) {
 		if m.Seen.IsZero() {
 			continue
 		}
-		if most := int64(m.Missing) + v.unscanned(m); b.Most == nil || most < *b.Most {
+		if most := int64(m.Missing) + v.maxUnscannedBlobs(m); b.Most == nil || most < *b.Most {
 			b.Most = &most
 		}
 		if len(members) == 1 {

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -35,7 +36,7 @@ func (l *Link) acceptAll() {
 		}
 		// The process has most likely run out of file descriptors, so back off and retry.
 		if err != nil {
-			if l.logged.allow("accept", time.Now()) {
+			if l.logLimit.allow("accept", time.Now()) {
 				l.log.Warn("cannot accept a connection from another node", "err", err)
 			}
 			if !artifact.Sleep(l.ctx, wait) {
@@ -47,21 +48,22 @@ func (l *Link) acceptAll() {
 		wait = firstWait
 
 		c := &conn{Conn: nc, link: l}
-		if !l.conns.add(c, true) {
+		if !l.conns.addIncoming(c) {
 			// Adding also fails during shutdown, which should not be logged as too many
 			// connections.
 			if l.ctx.Err() == nil {
-				l.logRefusal(nc.RemoteAddr().String(), Refuse(Busy, "there are %d connections already, the most that this node holds",
-					maxConns))
+				r := Refuse(Busy, "there are %d connections already, the most that this node holds", maxConns)
+				l.logRefusal(nc.RemoteAddr().String(), r)
 			}
 			nc.Close()
 			continue
 		}
 
 		l.wg.Go(func() { l.handshake(c) })
-		if old := l.conns.excess(); old != nil {
-			l.logRefusal(old.RemoteAddr().String(), Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time",
-				maxHandshakes))
+		if old := l.conns.handshakeToAbort(); old != nil {
+			r := Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time",
+				maxHandshakes)
+			l.logRefusal(old.RemoteAddr().String(), r)
 			old.Close()
 		}
 	}
@@ -70,18 +72,18 @@ func (l *Link) acceptAll() {
 // handshake performs the TLS handshake on an accepted connection, and passes the connection to the
 // Raft or HTTP server according to the negotiated protocol.
 func (l *Link) handshake(c *conn) {
-	ctx, cancel := context.WithTimeout(l.ctx, l.config.handshake)
+	ctx, cancel := context.WithTimeout(l.ctx, l.config.handshakeTimeout)
 	defer cancel()
 
 	var offer clientOffer
 	tc := tls.Server(c, l.serverTLS(&offer))
 	if err := tc.HandshakeContext(ctx); err != nil {
-		if r := refusedAccept(err, offer, l.config.Credentials.Name(), l.config.now()); r != nil {
+		if r := acceptRefusal(err, offer, l.config.Credentials.Name(), l.config.now()); r != nil {
 			l.logRefusal(c.RemoteAddr().String(), r)
 		} else {
 			l.log.Debug("a handshake was cut off", "from", c.RemoteAddr().String(), "err", err)
 		}
-		l.linger(ctx, c)
+		l.drainAndClose(ctx, c)
 		return
 	}
 
@@ -91,19 +93,22 @@ func (l *Link) handshake(c *conn) {
 	case protoRaft:
 		l.acceptRaft(ctx, c, tc, busy)
 	case protoH2, protoHTTP:
-		l.conns.established(c, "")
-		if !l.web.give(ctx, tc) {
+		const unknownNode = "" // an HTTP client identifies itself only with its first request
+		l.conns.markEstablished(c, unknownNode)
+		if !l.httpListener.deliver(ctx, tc) {
 			tc.Close()
 		}
 	default:
-		l.logRefusal(c.RemoteAddr().String(), Refuse(WrongProtocol, "the other end names no protocol (ALPN): it is not a node, or has an incompatible version"))
+		r := Refuse(WrongProtocol,
+			"the other end names no protocol (ALPN): it is not a node, or has an incompatible version")
+		l.logRefusal(c.RemoteAddr().String(), r)
 		tc.Close()
 	}
 }
 
-// linger drains and then closes a connection, so that the other end can still read the refusal.
-// Closing with unread input would send a TCP reset, which can discard the refusal.
-func (l *Link) linger(ctx context.Context, c *conn) {
+// drainAndClose drains and then closes a connection, so that the other end can still read the
+// refusal. Closing with unread input would send a TCP reset, which can discard the refusal.
+func (l *Link) drainAndClose(ctx context.Context, c *conn) {
 	defer c.Close()
 	if t, ok := c.Conn.(*net.TCPConn); ok {
 		t.CloseWrite()
@@ -148,9 +153,9 @@ func newHandoff(addr net.Addr) *handoff {
 	return &handoff{ch: make(chan net.Conn), done: make(chan struct{}), addr: addr}
 }
 
-// give passes a connection to a caller of Accept. It returns false if the listener is closed or ctx
-// is done first.
-func (h *handoff) give(ctx context.Context, c net.Conn) bool {
+// deliver passes a connection to a caller of Accept. It returns false if the listener is closed or
+// ctx is done first.
+func (h *handoff) deliver(ctx context.Context, c net.Conn) bool {
 	select {
 	case h.ch <- c:
 		return true
@@ -175,3 +180,32 @@ func (h *handoff) Close() error {
 }
 
 func (h *handoff) Addr() net.Addr { return h.addr }
+
+// serverTLS returns the TLS configuration for one handshake. It is not reused, because the
+// credentials can change. The handshake records the client's capabilities in *offer, which helps to
+// explain a failure.
+func (l *Link) serverTLS(offer *clientOffer) *tls.Config {
+	return &tls.Config{
+		MinVersion:             tls.VersionTLS13,
+		NextProtos:             []string{protoRaft, protoH2, protoHTTP},
+		Time:                   l.config.now,
+		ClientCAs:              l.config.Credentials.Roots(),
+		SessionTicketsDisabled: true, // no resumption, so every connection's certificate is verified
+		// If the client sends a certificate, crypto/tls verifies it and reports any problem to the
+		// client. A client without a certificate is rejected by VerifyConnection below.
+		ClientAuth: tls.VerifyClientCertIfGiven,
+		VerifyConnection: func(s tls.ConnectionState) error {
+			if len(s.VerifiedChains) == 0 {
+				return verifyChain(nil, l.config.Credentials, l.config.now(), x509.ExtKeyUsageAny)
+			}
+			return nil
+		},
+		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
+			*offer = offerOf(h)
+			return nil, nil
+		},
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return l.config.Credentials.Certificate()
+		},
+	}
+}

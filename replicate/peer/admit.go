@@ -11,9 +11,9 @@ import (
 type access uint8
 
 const (
-	asMember access = iota // both nodes must be in the same cluster
-	asFresh                // nodes that have not joined a cluster are also allowed
-	asProbe                // like asFresh, but without the check for a duplicate node id
+	asMember  access = iota // both nodes must be in the same cluster
+	asNewNode               // nodes that have not joined a cluster are also allowed
+	asProbe                 // like asNewNode, but without the check for a duplicate node id
 )
 
 // admit checks a caller's hello, and returns a refusal or nil. The "to" argument is the id of the
@@ -81,12 +81,13 @@ func (l *Link) checkResponder(h Hello, to, addr string, level access) *Refusal {
 	return l.checkHellos(h, l.Self(), level)
 }
 
-// checkDuplicate refuses a caller if a previously admitted process with the same node id is still
-// running. That detects a copied data directory while the original runs. Once the original has
-// stopped, this check detects the copy only if its start number is lower.
+// checkDuplicate refuses a caller that runs on a copy of another node's data directory, and so has
+// the same node id. It compares the caller with the last process that was admitted under that id.
+// The caller is refused if it reports fewer starts than that process, or if that process is still
+// running. Other copies look like an ordinary restart, and are not detected here.
 func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 	l.mu.Lock()
-	old, ok := l.known[h.Node]
+	old, ok := l.lastHellos[h.Node]
 	l.mu.Unlock()
 	if !ok || old.Boot == h.Boot {
 		return nil
@@ -102,8 +103,8 @@ func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 	stillRuns, _, _ := l.probes.Do(h.Node+" "+h.Boot, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 		defer cancel()
-		there, err := l.Probe(ctx, old.Address)
-		return err == nil && there.Node == old.Node && there.Boot == old.Boot, nil
+		responder, err := l.Probe(ctx, old.Address)
+		return err == nil && responder.Node == old.Node && responder.Boot == old.Boot, nil
 	})
 	if stillRuns.(bool) {
 		return refuseTwice(h, old)
@@ -115,12 +116,12 @@ func (l *Link) remember(h Hello) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if _, ok := l.known[h.Node]; !ok && len(l.known) >= maxKnown {
+	if _, ok := l.lastHellos[h.Node]; !ok && len(l.lastHellos) >= maxLastHellos {
 		// Simply clearing the map is fine. Only authenticated callers can fill it, and each node is
 		// added again on its next request.
-		clear(l.known)
+		clear(l.lastHellos)
 	}
-	l.known[h.Node] = h
+	l.lastHellos[h.Node] = h
 }
 
 // Probe contacts the node at addr and returns its identity.

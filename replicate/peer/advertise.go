@@ -20,7 +20,9 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 	if err != nil {
 		return "", err
 	}
-	if addr, err := netip.ParseAddr(host); host != "" && (err != nil || !addr.IsUnspecified()) {
+	ip, err := netip.ParseAddr(host)
+	isWildcard := host == "" || err == nil && ip.IsUnspecified()
+	if !isWildcard {
 		if port == "0" {
 			return "", nil
 		}
@@ -34,7 +36,7 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 
-	var from netip.Addr
+	var source netip.Addr
 	for _, entry := range join {
 		seed, err := parseSeed(entry)
 		if err != nil || seed.kind == "srv" {
@@ -48,23 +50,23 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 		for _, a := range addrs {
 			// Treat all loopback addresses as local. Debian maps the machine's own name to
 			// 127.0.1.1 in /etc/hosts, although no interface has that address.
-			here := own[a.Unmap()] || a.Unmap().IsLoopback()
-			if here && seed.port == port && seed.kind == "host" {
+			isLocal := own[a.Unmap()] || a.Unmap().IsLoopback()
+			if isLocal && seed.port == port && seed.kind == "host" {
 				return net.JoinHostPort(seed.name, port), nil
 			}
-			if !from.IsValid() && !here {
-				from = sourceAddress(a)
+			if !source.IsValid() && !isLocal {
+				source = sourceAddress(a)
 			}
 		}
 	}
 
-	if !from.IsValid() {
-		from = soleAddress(own)
+	if !source.IsValid() {
+		source = soleAddress(own)
 	}
-	if !from.IsValid() {
+	if !source.IsValid() {
 		return "", errors.New("cannot determine the address at which other nodes reach this one")
 	}
-	return net.JoinHostPort(from.String(), port), nil
+	return net.JoinHostPort(source.String(), port), nil
 }
 
 func ownAddresses() (map[netip.Addr]bool, error) {
@@ -85,7 +87,8 @@ func ownAddresses() (map[netip.Addr]bool, error) {
 // sourceAddress returns the local address that this machine would use to reach the given address.
 // It sends no packets.
 func sourceAddress(to netip.Addr) netip.Addr {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
+	const discardPort = 9 // any port would do
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, discardPort)))
 	if err != nil {
 		return netip.Addr{}
 	}

@@ -32,39 +32,6 @@ type Request struct {
 	poll bool
 }
 
-func (l *Link) newTransports() (control, bulk *http.Transport) {
-	var h2, h1 http.Protocols
-	h2.SetHTTP2(true)
-	h1.SetHTTP1(true)
-	dial := func(proto string, stall time.Duration) func(context.Context, string, string) (net.Conn, error) {
-		return func(ctx context.Context, _, addr string) (net.Conn, error) {
-			tc, err := l.dialTLS(ctx, addr, proto, stall)
-			if err != nil {
-				return nil, err // avoid returning a nil *tls.Conn as a non-nil net.Conn
-			}
-			return tc, nil
-		}
-	}
-
-	// Use short ping timeouts to replace stalled connections quickly. After a network partition,
-	// TCP's retransmission backoff can stall an old connection for many seconds, while a new one
-	// works at once.
-	pings := http2Config()
-	pings.SendPingTimeout, pings.PingTimeout = 5*time.Second, 5*time.Second
-
-	control = &http.Transport{
-		Protocols: &h2, DialTLSContext: dial(protoH2, 0), HTTP2: pings,
-		MaxConnsPerHost: 2, // without a limit, each request of a burst would start its own handshake
-		IdleConnTimeout: idleTime, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
-	}
-	bulk = &http.Transport{
-		Protocols: &h1, DialTLSContext: dial(protoHTTP, stallTime),
-		MaxConnsPerHost: 16, MaxIdleConnsPerHost: 4, MaxIdleConns: 64, IdleConnTimeout: stallTime / 2,
-		DisableCompression: true, MaxResponseHeaderBytes: 64 << 10, WriteBufferSize: 64 << 10, ReadBufferSize: 64 << 10,
-	}
-	return control, bulk
-}
-
 // Do sends a request. If either node refuses the other, the error wraps a *Refusal. Otherwise the
 // caller must check the status code and close the body.
 //
@@ -74,7 +41,7 @@ func (l *Link) newTransports() (control, bulk *http.Transport) {
 func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	cancel := context.CancelFunc(func() {})
 	if _, ok := ctx.Deadline(); !ok && !q.Bulk {
-		ctx, cancel = context.WithTimeout(ctx, callTime)
+		ctx, cancel = context.WithTimeout(ctx, callTimeout)
 	}
 
 	resp, err := l.doWhileReachable(ctx, q)
@@ -83,13 +50,13 @@ func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 		return nil, fmt.Errorf("ask %s for %s: %w", q.Addr, q.Path, err)
 	}
 
-	resp.Body = &callBody{resp.Body, cancel}
+	resp.Body = &callBody{ReadCloser: resp.Body, cancel: cancel}
 	return resp, nil
 }
 
-// doWhileReachable sends q, and stops waiting for the response header if the node becomes
-// unreachable. It does not interrupt the response body, because that transfer may itself be the
-// reason why the polls time out.
+// doWhileReachable sends q, and stops waiting for the response header if status polls show that the
+// node has become unreachable. It does not interrupt the response body, because a large download
+// can saturate the network and so cause the polls to time out.
 func (l *Link) doWhileReachable(ctx context.Context, q Request) (*http.Response, error) {
 	reachable := l.table.Load().reachable(q)
 	if err := context.Cause(reachable); err != nil {
@@ -98,7 +65,7 @@ func (l *Link) doWhileReachable(ctx context.Context, q Request) (*http.Response,
 
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(reachable, cancel)
-	resp, err := l.do(ctx, q)
+	resp, err := l.roundTrip(ctx, q)
 	if !stop() && err != nil {
 		err = context.Cause(reachable)
 	}
@@ -107,19 +74,20 @@ func (l *Link) doWhileReachable(ctx context.Context, q Request) (*http.Response,
 		return nil, err
 	}
 
-	resp.Body = &callBody{resp.Body, cancel}
+	resp.Body = &callBody{ReadCloser: resp.Body, cancel: cancel}
 	return resp, nil
 }
 
-func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
+// roundTrip adds the handshake headers to q, sends it, and checks the identity of the responder.
+func (l *Link) roundTrip(ctx context.Context, q Request) (*http.Response, error) {
 	if r := l.retiredRefusal(); r != nil {
 		return nil, r
 	}
 
-	var c *conn // the connection that the request was sent on
-	var k kind
+	var usedConn *conn // the connection that the request was sent on
+	var connKind kind
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn: func(g httptrace.GotConnInfo) { c, k = connOf(g.Conn) },
+		GotConn: func(g httptrace.GotConnInfo) { usedConn, connKind = connOf(g.Conn) },
 	})
 
 	r, err := http.NewRequestWithContext(ctx, q.Method, "https://"+q.Addr+q.Path, q.Body)
@@ -151,36 +119,37 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	if c != nil {
-		c.setSender(h, k)
+	if usedConn != nil {
+		usedConn.setSender(h, connKind)
 	}
 	return resp, nil
 }
 
-// diagnose finds out why a request failed. net/http can lose a TLS alert that arrives after the
-// client has finished its part of the handshake, so diagnose repeats the handshake without
-// net/http.
+// diagnose finds out whether a request failed because the other node refused the TLS handshake. In
+// TLS 1.3, the alert that rejects a client's certificate arrives after the client has finished its
+// part of the handshake, and net/http can lose that alert. So diagnose repeats the handshake
+// without net/http.
 func (l *Link) diagnose(ctx context.Context, err error, addr string) error {
 	op, isOp := errors.AsType[*net.OpError](err)
 	dialFailed := isOp && op.Op == "dial"
 	canceled := ctx.Err() != nil || l.ctx.Err() != nil
-	if r := l.refusedDial(err, addr); ClassOf(r) != "" || canceled || dialFailed {
+	if r := l.explainDialError(err, addr); ClassOf(r) != "" || canceled || dialFailed {
 		return r
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	tc, derr := l.dialTLS(ctx, addr, protoHTTP, 0)
-	if derr == nil {
+	tc, retryErr := l.dialTLS(ctx, addr, protoHTTP, noStallTimeout)
+	if retryErr == nil {
 		defer tc.NetConn().Close()
 		deadline, _ := ctx.Deadline()
 		tc.SetDeadline(deadline)
 		io.WriteString(tc, "GET /v1/hello HTTP/1.1\r\nHost: "+addr+"\r\n"+helloHeader+": "+l.Self().header()+"\r\n\r\n")
-		_, derr = tc.Read(make([]byte, 1))
+		_, retryErr = tc.Read(make([]byte, 1))
 	}
 
-	if derr != nil && ClassOf(l.refusedDial(derr, addr)) != "" {
-		return l.refusedDial(derr, addr)
+	if retryErr != nil && ClassOf(l.explainDialError(retryErr, addr)) != "" {
+		return l.explainDialError(retryErr, addr)
 	}
 	return err
 }
@@ -205,7 +174,7 @@ func (l *Link) checkResponse(resp *http.Response, q Request) (Hello, error) {
 
 	level := asMember
 	if isOpenPath(q.Path) {
-		level = asFresh
+		level = asNewNode
 	}
 	if r := l.checkResponder(h, q.Node, q.Addr, level); r != nil {
 		return h, r
@@ -247,7 +216,7 @@ func (l *Link) Call(ctx context.Context, q Request, body []byte, limit int64) ([
 		err = fmt.Errorf("the answer has more than %d bytes", limit)
 	}
 	if err == nil && resp.StatusCode/100 != 2 {
-		err = &StatusError{resp.StatusCode, string(b[:min(len(b), maxText)])}
+		err = &StatusError{Code: resp.StatusCode, Text: string(b[:min(len(b), maxText)])}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("ask %s for %s: %w", q.Addr, q.Path, err)

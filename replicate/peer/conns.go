@@ -12,9 +12,9 @@ import (
 // conn is a TCP connection in the link's connTable.
 type conn struct {
 	net.Conn
-	link  *Link
-	stall time.Duration // how long a bulk transfer may make no progress; 0 means no limit
-	once  sync.Once
+	link         *Link
+	stallTimeout time.Duration // how long a bulk transfer may make no progress; 0 means no limit
+	once         sync.Once
 
 	// uncounted is the number of bytes received before the sender's zone was known.
 	uncounted atomic.Int64
@@ -22,10 +22,13 @@ type conn struct {
 	// sender has identified itself.
 	counter atomic.Pointer[atomic.Int64]
 
-	peer string      // "certificate name@host"; guarded by connTable.mu
-	node string      // guarded by connTable.mu
-	busy atomic.Bool // the connection exceeds maxPerPeer, so its requests are refused
+	peer      string      // key in connTable.perPeer, "certificate name@host"; guarded by connTable.mu
+	node      string      // id of the node at the other end, if known; guarded by connTable.mu
+	overLimit atomic.Bool // the connection exceeds maxPerPeer, so its requests are refused
 }
+
+// noStallTimeout is the value of conn.stallTimeout for connections that may stay idle.
+const noStallTimeout time.Duration = 0
 
 func (c *conn) Close() error {
 	c.once.Do(func() { c.link.conns.remove(c) })
@@ -35,8 +38,8 @@ func (c *conn) Close() error {
 // Read extends both the read and the write deadline of a bulk transfer, and so does Write.
 // Otherwise the read that waits for the response would time out during a long upload.
 func (c *conn) Read(b []byte) (int, error) {
-	if c.stall > 0 {
-		c.SetDeadline(time.Now().Add(c.stall))
+	if c.stallTimeout > 0 {
+		c.SetDeadline(time.Now().Add(c.stallTimeout))
 	}
 	n, err := c.Conn.Read(b)
 	c.countReceived(n)
@@ -44,8 +47,8 @@ func (c *conn) Read(b []byte) (int, error) {
 }
 
 func (c *conn) Write(b []byte) (int, error) {
-	if c.stall > 0 {
-		c.SetDeadline(time.Now().Add(c.stall))
+	if c.stallTimeout > 0 {
+		c.SetDeadline(time.Now().Add(c.stallTimeout))
 	}
 	return c.Conn.Write(b)
 }
@@ -60,19 +63,30 @@ type connTable struct {
 	perPeer map[string]int // the number of connections, by certificate name and host
 }
 
-// add registers a connection. It returns false if the table is stopped, or if the connection is
-// incoming and the table is full.
-func (t *connTable) add(c *conn, accepted bool) bool {
+// addIncoming registers an accepted connection, whose handshake is about to begin. It returns false
+// if the table is stopped or full.
+func (t *connTable) addIncoming(c *conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.stopped || accepted && len(t.all) >= maxConns {
+	if t.stopped || len(t.all) >= maxConns {
 		return false
 	}
 
 	t.all[c] = struct{}{}
-	if accepted {
-		t.pending = append(t.pending, c)
+	t.pending = append(t.pending, c)
+	return true
+}
+
+// addOutgoing registers a dialed connection, even if the table is full. It returns false if the
+// table is stopped.
+func (t *connTable) addOutgoing(c *conn) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.stopped {
+		return false
 	}
+
+	t.all[c] = struct{}{}
 	return true
 }
 
@@ -91,17 +105,18 @@ func (t *connTable) remove(c *conn) {
 	}
 }
 
-// established records that c has passed the handshake, and which node uses it, if that is known.
-func (t *connTable) established(c *conn, node string) {
+// markEstablished records that c has passed the handshake, and which node uses it, if that is
+// known.
+func (t *connTable) markEstablished(c *conn, node string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.pending = slices.DeleteFunc(t.pending, func(p *conn) bool { return p == c })
 	c.node = node
 }
 
-// excess returns the connection with the oldest unfinished handshake if too many are in progress,
-// and otherwise nil.
-func (t *connTable) excess() *conn {
+// handshakeToAbort returns the connection with the oldest unfinished handshake if too many are in
+// progress, and otherwise nil.
+func (t *connTable) handshakeToAbort() *conn {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.pending) <= maxHandshakes {
@@ -122,8 +137,8 @@ func (t *connTable) countPeer(c *conn, name string) (busy bool) {
 
 	c.peer = name + "@" + host
 	t.perPeer[c.peer]++
-	c.busy.Store(t.perPeer[c.peer] > maxPerPeer)
-	return c.busy.Load()
+	c.overLimit.Store(t.perPeer[c.peer] > maxPerPeer)
+	return c.overLimit.Load()
 }
 
 func (t *connTable) len() int {

@@ -30,12 +30,12 @@ type Credentials interface {
 	Name() string
 }
 
-// These durations control the validity of a node's certificate. A peer accepts the certificate even
-// if its clock is up to leafPast behind, or up to leafLife-leafFresh ahead.
+// These durations control the validity of a node's certificate. They leave room for clock skew: a
+// peer still accepts the certificate if the peer's clock is up to 6 hours slow or 16 hours fast.
 const (
-	leafPast  = 6 * time.Hour  // how far NotBefore is backdated
-	leafLife  = 24 * time.Hour // time from creation until expiry
-	leafFresh = 8 * time.Hour  // age at which the certificate is renewed
+	leafBackdate = 6 * time.Hour  // how far NotBefore is backdated
+	leafLifetime = 24 * time.Hour // time from creation until expiry
+	leafRenewAge = 8 * time.Hour  // age at which the certificate is renewed
 )
 
 const (
@@ -65,9 +65,12 @@ func newAuthority(t Token) *authority {
 		Subject:      pkix.Name{CommonName: authorityName + a.fingerprint},
 		// Make the CA valid practically forever, so that a wrong clock is not misreported as a
 		// token mismatch.
-		NotBefore: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC),
-		NotAfter:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
-		KeyUsage:  x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
+		NotBefore:             time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC),
+		NotAfter:              time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
+		KeyUsage:              x509.KeyUsageCertSign,
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLenZero:        true,
 	}
 
 	der, err := x509.CreateCertificate(nil, template, template, a.key.Public(), a.key)
@@ -80,8 +83,8 @@ func newAuthority(t Token) *authority {
 	return a
 }
 
-// leaf issues a certificate for node.
-func (a *authority) leaf(node string, now time.Time) (*tls.Certificate, error) {
+// issueLeaf issues a certificate for node.
+func (a *authority) issueLeaf(node string, now time.Time) (*tls.Certificate, error) {
 	pub, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -95,8 +98,8 @@ func (a *authority) leaf(node string, now time.Time) (*tls.Certificate, error) {
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: node},
 		URIs:         []*url.URL{{Scheme: "modmirror", Host: "node", Path: "/" + node}},
-		NotBefore:    now.Add(-leafPast),
-		NotAfter:     now.Add(leafLife),
+		NotBefore:    now.Add(-leafBackdate),
+		NotAfter:     now.Add(leafLifetime),
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, a.cert, pub, a.key)
@@ -115,9 +118,9 @@ type tokenCredentials struct {
 	roots *x509.CertPool
 	now   func() time.Time
 
-	mu      sync.Mutex
-	current *tls.Certificate // guarded by mu
-	made    time.Time        // guarded by mu
+	mu       sync.Mutex
+	current  *tls.Certificate // guarded by mu
+	issuedAt time.Time        // guarded by mu
 }
 
 // FromToken derives the credentials for the given node id from the cluster token.
@@ -139,15 +142,15 @@ func (c *tokenCredentials) Certificate() (*tls.Certificate, error) {
 	defer c.mu.Unlock()
 
 	now := c.now()
-	if age := now.Sub(c.made); c.current != nil && age >= -time.Hour && age < leafFresh {
+	if age := now.Sub(c.issuedAt); c.current != nil && age >= -time.Hour && age < leafRenewAge {
 		return c.current, nil
 	}
 
-	leaf, err := c.leaf(c.node, now)
+	leaf, err := c.issueLeaf(c.node, now)
 	if err != nil {
 		return nil, fmt.Errorf("make a certificate for node %s: %w", c.node, err)
 	}
-	c.current, c.made = leaf, now
+	c.current, c.issuedAt = leaf, now
 	return leaf, nil
 }
 

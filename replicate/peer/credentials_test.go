@@ -42,7 +42,7 @@ func TestTokenLeafIsRenewed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	clk.advance(leafFresh - time.Second)
+	clk.advance(leafRenewAge - time.Second)
 	if again, _ := c.Certificate(); again != first {
 		t.Error("a fresh leaf was made anew")
 	}
@@ -65,7 +65,7 @@ func TestTokenLeafToleratesSkew(t *testing.T) {
 	clk := newClock()
 	c := fromToken(NewToken(), "n1", clk.now)
 	leaf, _ := c.Certificate()
-	for age := time.Duration(0); age < leafFresh; age += time.Hour {
+	for age := time.Duration(0); age < leafRenewAge; age += time.Hour {
 		for _, skew := range []time.Duration{-2 * time.Hour, 0, 2 * time.Hour} {
 			if r := verifyChain([]*x509.Certificate{leaf.Leaf}, c, clk.now().Add(age+skew), x509.ExtKeyUsageClientAuth); r != nil {
 				t.Errorf("age %v, skew %v: %v", age, skew, r)
@@ -84,7 +84,7 @@ func newCertFiles(t *testing.T) certFiles {
 
 func (f certFiles) write(t *testing.T, a *authority, node string, now time.Time) {
 	t.Helper()
-	leaf, err := a.leaf(node, now)
+	leaf, err := a.issueLeaf(node, now)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
+	"net/http"
 	"syscall"
 	"time"
 )
@@ -16,7 +17,7 @@ const serverSuffix = ".modmirror.internal"
 
 // dialTLS connects to addr and performs a TLS handshake for the given ALPN protocol.
 func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Duration) (*tls.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, l.config.handshake)
+	ctx, cancel := context.WithTimeout(ctx, l.config.handshakeTimeout)
 	defer cancel()
 
 	nc, err := l.dial(ctx, addr)
@@ -24,7 +25,7 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 		return nil, err
 	}
 	c := &conn{Conn: nc, link: l}
-	if !l.conns.add(c, false) {
+	if !l.conns.addOutgoing(c) {
 		nc.Close()
 		return nil, net.ErrClosed
 	}
@@ -32,12 +33,12 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 	tc := tls.Client(c, l.clientTLS(proto))
 	if err := tc.HandshakeContext(ctx); err != nil {
 		c.Close()
-		err = l.refusedDial(err, addr)
+		err = l.explainDialError(err, addr)
 		l.metrics.dialRefused(ClassOf(err))
 		return nil, err
 	}
 
-	c.stall = stall
+	c.stallTimeout = stall
 	return tc, nil
 }
 
@@ -49,9 +50,9 @@ const noRouteAfter = 2 * time.Second
 // distinguishes network failures from process failures: a reachable host accepts or refuses the
 // connection even if its node has stopped or hangs.
 func (l *Link) dial(ctx context.Context, addr string) (net.Conn, error) {
-	ignored := time.AfterFunc(noRouteAfter, func() { l.noRoute.Store(addr, true) })
+	timer := time.AfterFunc(noRouteAfter, func() { l.noRoute.Store(addr, true) })
 	nc, err := l.config.Network.Dial(ctx, addr)
-	ignored.Stop()
+	timer.Stop()
 
 	switch {
 	case errors.Is(err, syscall.ENETUNREACH), errors.Is(err, syscall.EHOSTUNREACH):
@@ -87,10 +88,77 @@ func (l *Link) clientTLS(proto string) *tls.Config {
 	}
 }
 
-func (l *Link) refusedDial(err error, addr string) error {
+// explainDialError converts the error from an outgoing TLS handshake into a *Refusal, if the cause
+// is recognized. Other errors are returned unchanged.
+func (l *Link) explainDialError(err error, addr string) error {
 	var leaf *x509.Certificate
 	if cert, err := l.config.Credentials.Certificate(); err == nil {
 		leaf = cert.Leaf
 	}
-	return refusedDial(err, addr, leaf, l.config.now())
+	return dialRefusal(err, addr, leaf, l.config.now())
+}
+
+func (l *Link) newTransports() (control, bulk *http.Transport) {
+	var h2, h1 http.Protocols
+	h2.SetHTTP2(true)
+	h1.SetHTTP1(true)
+
+	// Use short ping timeouts to replace stalled connections quickly. After a network partition,
+	// TCP's retransmission backoff can stall an old connection for many seconds, while a new one
+	// works at once.
+	pings := http2Config()
+	pings.SendPingTimeout = 5 * time.Second
+	pings.PingTimeout = 5 * time.Second
+
+	control = &http.Transport{
+		Protocols:              &h2,
+		DialTLSContext:         l.dialFunc(protoH2, noStallTimeout),
+		HTTP2:                  pings,
+		MaxConnsPerHost:        2, // without a limit, each request of a burst would start its own handshake
+		IdleConnTimeout:        idleTimeout,
+		DisableCompression:     true,
+		MaxResponseHeaderBytes: 64 << 10,
+	}
+	bulk = &http.Transport{
+		Protocols:              &h1,
+		DialTLSContext:         l.dialFunc(protoHTTP, stallTimeout),
+		MaxConnsPerHost:        16,
+		MaxIdleConnsPerHost:    4,
+		MaxIdleConns:           64,
+		IdleConnTimeout:        stallTimeout / 2,
+		DisableCompression:     true,
+		MaxResponseHeaderBytes: 64 << 10,
+		WriteBufferSize:        64 << 10,
+		ReadBufferSize:         64 << 10,
+	}
+	return control, bulk
+}
+
+// dialFunc adapts [Link.dialTLS] for use as [http.Transport.DialTLSContext].
+func (l *Link) dialFunc(proto string, stall time.Duration) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, _, addr string) (net.Conn, error) {
+		tc, err := l.dialTLS(ctx, addr, proto, stall)
+		if err != nil {
+			return nil, err // avoid returning a nil *tls.Conn as a non-nil net.Conn
+		}
+		return tc, nil
+	}
+}
+
+// Network provides the raw connections for a Link. All addresses must have the form host:port,
+// including those that the connections report.
+type Network interface {
+	// Listen returns a listener whose Accept fails with [net.ErrClosed] once it is closed.
+	Listen(addr string) (net.Listener, error)
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// tcp is the real network.
+type tcp struct{}
+
+func (tcp) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+
+func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	var d net.Dialer
+	return d.DialContext(ctx, "tcp", addr)
 }

@@ -74,7 +74,7 @@ func parseSeed(e string) (seed, error) {
 	if !validPort || !isHost(host) || onlyPrefix {
 		return seed{}, errors.New("it has the form host:port, dns:name or srv:name, with a port from 1 to 65535")
 	}
-	return seed{kind, host, port}, nil
+	return seed{kind: kind, name: host, port: port}, nil
 }
 
 func isHost(s string) bool {
@@ -138,6 +138,7 @@ func (s seed) resolve(ctx context.Context, r Resolver) (out []string, err error)
 		return out, err
 	}
 
+	// With an empty service and protocol, LookupSRV looks up the name exactly as given.
 	_, records, err := r.LookupSRV(ctx, "", "", s.name)
 	for _, rec := range records {
 		out = append(out, net.JoinHostPort(strings.TrimSuffix(rec.Target, "."), strconv.Itoa(int(rec.Port))))

@@ -19,14 +19,14 @@ import (
 // second. If the files do not match each other, as can happen during an update, the previous
 // credentials stay in use.
 type fileCredentials struct {
-	ca, cert, key string
-	now           func() time.Time
-	log           *slog.Logger
+	caFile, certFile, keyFile string
+	now                       func() time.Time
+	log                       *slog.Logger
 
 	mu sync.Mutex
-	// last is when the files were last read. It and the fields below are guarded by mu.
-	last    time.Time
-	loaded  [3][]byte
+	// readAt is when the files were last read. It and the fields below are guarded by mu.
+	readAt  time.Time
+	loaded  [3][]byte // contents of the CA, certificate and key files that are in use
 	leaf    *tls.Certificate
 	roots   *x509.CertPool
 	lastErr string // the error that was logged last
@@ -44,11 +44,11 @@ func fromFiles(ca, cert, key string, log *slog.Logger, now func() time.Time) (*f
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	c := &fileCredentials{ca: ca, cert: cert, key: key, now: now, log: log}
+	c := &fileCredentials{caFile: ca, certFile: cert, keyFile: key, now: now, log: log}
 	if err := c.load(); err != nil {
 		return nil, err
 	}
-	c.last = now()
+	c.readAt = now()
 	return c, nil
 }
 
@@ -70,10 +70,10 @@ func (c *fileCredentials) Roots() *x509.CertPool {
 
 func (c *fileCredentials) refresh() {
 	now := c.now()
-	if d := now.Sub(c.last); d >= 0 && d < rereadInterval {
+	if d := now.Sub(c.readAt); d >= 0 && d < rereadInterval {
 		return
 	}
-	c.last = now
+	c.readAt = now
 
 	err := c.load()
 	switch {
@@ -87,25 +87,26 @@ func (c *fileCredentials) refresh() {
 
 // load reads the files, and replaces the credentials if the contents have changed and are valid.
 func (c *fileCredentials) load() error {
-	var read [3][]byte
-	for i, name := range []string{c.ca, c.cert, c.key} {
+	var contents [3][]byte
+	for i, name := range []string{c.caFile, c.certFile, c.keyFile} {
 		b, err := readCredential(name)
 		if err != nil {
 			return fmt.Errorf("read certificates: %w", err)
 		}
-		read[i] = b
+		contents[i] = b
 	}
-	if slices.EqualFunc(read[:], c.loaded[:], bytes.Equal) {
+	if slices.EqualFunc(contents[:], c.loaded[:], bytes.Equal) {
 		return nil
 	}
 
+	caPEM, certPEM, keyPEM := contents[0], contents[1], contents[2]
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(credential.DecodePEM(read[0])) {
-		return fmt.Errorf("%s: no certificate in it: it must hold the authority's in PEM", c.ca)
+	if !roots.AppendCertsFromPEM(credential.DecodePEM(caPEM)) {
+		return fmt.Errorf("%s: no certificate in it: it must hold the authority's in PEM", c.caFile)
 	}
-	leaf, err := credential.KeyPair(read[1], read[2])
+	leaf, err := credential.KeyPair(certPEM, keyPEM)
 	if err != nil {
-		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", c.cert, c.key, err)
+		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", c.certFile, c.keyFile, err)
 	}
 	if err := c.checkLeaf(&leaf, roots); err != nil {
 		return err
@@ -114,7 +115,9 @@ func (c *fileCredentials) load() error {
 	if c.leaf != nil {
 		c.log.Info("certificate files were read again", "until", leaf.Leaf.NotAfter)
 	}
-	c.loaded, c.leaf, c.roots = read, &leaf, roots
+	c.loaded = contents
+	c.leaf = &leaf
+	c.roots = roots
 	return nil
 }
 
@@ -129,7 +132,7 @@ func (c *fileCredentials) checkLeaf(leaf *tls.Certificate, roots *x509.CertPool)
 		}
 		if _, err := leaf.Leaf.Verify(opts); err != nil {
 			return fmt.Errorf("%s: the authority in %s does not certify it for both a server and a client, and a node is both: %w",
-				c.cert, c.ca, err)
+				c.certFile, c.caFile, err)
 		}
 	}
 	return nil

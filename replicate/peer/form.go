@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	mrand "math/rand/v2"
 	"net"
 	"net/http"
@@ -16,14 +15,13 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"modmirror/mirror/artifact"
 )
 
 // This file drives the bootstrap protocol, in which new nodes agree to create ("found") exactly one
-// cluster, or discover an existing one. forming.go contains the persistent state and the HTTP
-// handlers. The package documentation explains why the protocol is safe.
+// cluster, or discover an existing one. formpoll.go polls the other nodes, and forming.go contains
+// the persistent state and the HTTP handlers. The package documentation explains why the protocol
+// is safe.
 //
 // A node works in rounds. In each, it polls all nodes in --join and then acts on their states. For
 // example, with three new nodes and --bootstrap-expect 3:
@@ -56,15 +54,15 @@ type Formation struct {
 	Ask []Member
 }
 
-// abortAfter is how many times a proposal is sent to an unresponsive node before it is withdrawn.
-// Right after startup, when retries are fastest, that takes about 10 s.
-const abortAfter = 18
+// maxFailedSends is how many times a proposal is sent to an unresponsive node before it is
+// withdrawn. Right after startup, when retries are fastest, that takes about 10 s.
+const maxFailedSends = 18
 
 // Form blocks until this node has created a cluster together with others or has discovered an
 // existing one, or until ctx is done. The Link must stay open afterwards, because the other
 // founders still poll it. After a restart, a node that still has no cluster calls Form again.
 func Form(ctx context.Context, c FormConfig) (Formation, error) {
-	n, err := newFormer(c)
+	n, err := newBootstrapper(c)
 	if err != nil {
 		return Formation{}, fmt.Errorf("form a cluster: %w", err)
 	}
@@ -77,35 +75,35 @@ func Form(ctx context.Context, c FormConfig) (Formation, error) {
 		if got != nil {
 			return *got, nil
 		}
-		if !artifact.Sleep(ctx, retryAfter(round, c.Link.config.pause)) {
+		if !artifact.Sleep(ctx, retryDelay(round, c.Link.config.maxRetryDelay)) {
 			return Formation{}, fmt.Errorf("form a cluster: %w", ctx.Err())
 		}
 	}
 }
 
-// retryAfter returns a jittered delay to wait after the given failed attempt, counted from 0. The
+// retryDelay returns a jittered delay to wait after the given failed attempt, counted from 0. The
 // mean grows from longest/20 to longest. It starts short because nodes usually start together and
 // need only a few attempts to agree.
-func retryAfter(try int, longest time.Duration) time.Duration {
+func retryDelay(try int, longest time.Duration) time.Duration {
 	const steps = 20
 	mean := longest * time.Duration(min(try+1, steps)) / steps
 	return mean/2 + mrand.N(mean)
 }
 
-// former holds the state of one call to [Form].
-type former struct {
-	*forming
+// bootstrapper holds the state of one call to [Form].
+type bootstrapper struct {
+	*bootstrapState
 	config       FormConfig
 	seeds        *Seeds
 	maxAddresses int            // largest number of addresses that --join has resolved to
 	addressCount map[string]int // for each node id, how many addresses reached that node in the last poll
-	// missed counts the attempts to send this node's proposal in which at least one node did not
-	// respond.
-	missed int
-	logged logLimiter
+	// failedSends counts the attempts to send this node's proposal in which at least one node did
+	// not respond.
+	failedSends int
+	logLimit    logLimiter
 }
 
-func newFormer(c FormConfig) (*former, error) {
+func newBootstrapper(c FormConfig) (*bootstrapper, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
@@ -126,175 +124,56 @@ func newFormer(c FormConfig) (*former, error) {
 		return nil, err
 	}
 
-	have, err := readRecord(c.File, c.Link.Self().Node)
+	accepted, err := readRecord(c.File, c.Link.Self().Node)
 	if err != nil {
 		return nil, err
 	}
 
-	f := &forming{link: c.Link, file: c.File, expect: c.Expect, have: have}
+	f := &bootstrapState{link: c.Link, file: c.File, expect: c.Expect, accepted: accepted}
 	if c.Link.Self().Role == "replica" {
 		f.expect = 0 // a replica does not vote, so it cannot be a founder
 	}
-	c.Link.forming.Store(f)
-	return &former{forming: f, config: c, seeds: seeds}, nil
+	c.Link.bootstrap.Store(f)
+	return &bootstrapper{bootstrapState: f, config: c, seeds: seeds}, nil
 }
 
 // round polls all nodes once and acts on their states. It returns a nil Formation if there is no
 // cluster yet.
-func (n *former) round(ctx context.Context) (*Formation, error) {
-	// Read the accepted proposal before polling, because one may be accepted during the poll. The
-	// proposer's response could then predate that proposal, and would be mistaken for a withdrawal.
-	before := n.current()
-	if before != nil && before.State == stateFormed {
-		return founded(before.Proposal), nil
+func (n *bootstrapper) round(ctx context.Context) (*Formation, error) {
+	// Read the accepted proposal before polling. If this node accepts a proposal during the poll,
+	// the proposer's response may be older than the proposal and so not mention it. This node would
+	// then wrongly conclude that the proposal was withdrawn.
+	accepted := n.acceptedRecord()
+	if accepted != nil && accepted.State == stateFormed {
+		return formationOf(accepted.Proposal), nil
 	}
 
-	seen := n.ask(ctx, n.addresses(ctx, before))
-	if before != nil {
-		return n.follow(ctx, *before, seen)
+	states := n.pollAll(ctx, n.addresses(ctx, accepted))
+	if accepted != nil {
+		return n.resumeProposal(ctx, *accepted, states)
 	}
-	if cluster, ask := n.existing(seen); cluster != "" && n.join(cluster) {
+	if cluster, ask := n.existingCluster(states); cluster != "" && n.markJoining(cluster) {
 		return &Formation{Cluster: cluster, Ask: ask}, nil
 	}
 
-	if p, ok := n.suggest(seen); ok {
-		if ok, err := n.propose(p); !ok || err != nil {
-			return nil, err
-		}
-		n.missed = 0
-		n.config.Log.Info("proposing to found a cluster", "cluster", p.Cluster, "nodes", names(p.Servers))
-		return n.collect(ctx, p)
+	p, ok := n.draftProposal(states)
+	if !ok {
+		return nil, nil
 	}
-	return nil, nil
+	if saved, err := n.acceptOwn(p); !saved || err != nil {
+		return nil, err
+	}
+	n.failedSends = 0
+	n.config.Log.Info("proposing to found a cluster", "cluster", p.Cluster, "nodes", names(p.Servers))
+	return n.sendProposal(ctx, p)
 }
 
-func founded(p Proposal) *Formation { return &Formation{Cluster: p.Cluster, Servers: p.Servers} }
+func formationOf(p Proposal) *Formation { return &Formation{Cluster: p.Cluster, Servers: p.Servers} }
 
-// addresses returns the addresses to poll: those from --join, and those of the nodes in the
-// accepted proposal.
-func (n *former) addresses(ctx context.Context, have *record) []string {
-	addrs, err := n.seeds.Resolve(ctx, n.config.Resolver)
-	if err != nil {
-		n.warn("cannot look up all of --join, trying again", "err", err)
-	}
-	n.maxAddresses = max(n.maxAddresses, len(addrs))
-
-	if have != nil {
-		for _, m := range have.Proposal.Servers {
-			addrs = append(addrs, m.Address)
-		}
-	}
-	slices.Sort(addrs)
-	return slices.Compact(addrs)
-}
-
-// ask polls the given addresses, and returns the states of the other nodes that responded, by id.
-func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
-	self := n.link.Self()
-	seen := map[string]formState{}
-	addressCount := map[string]int{}
-	var mu sync.Mutex // guards seen and addressCount
-	var g errgroup.Group
-	g.SetLimit(16)
-
-	for _, addr := range addrs {
-		if addr == self.Address {
-			mu.Lock()
-			addressCount[self.Node]++
-			mu.Unlock()
-			continue
-		}
-
-		g.Go(func() error {
-			st, err := n.askOne(ctx, addr)
-			if err != nil {
-				n.warnNoState(addr, err)
-				return nil
-			}
-
-			mu.Lock()
-			defer mu.Unlock()
-			addressCount[st.Hello.Node]++
-			if st.Hello.Node != self.Node {
-				seen[st.Hello.Node] = st
-			}
-			return nil
-		})
-	}
-	_ = g.Wait() // no call returns an error
-
-	n.mu.Lock()
-	n.sees = slices.Sorted(maps.Keys(seen))
-	n.mu.Unlock()
-	n.addressCount = addressCount
-	return seen
-}
-
-func (n *former) warnNoState(addr string, err error) {
-	what := "a node in --join does not answer, trying again"
-	if n.link.reportRefusal(err) {
-		what = "the handshake with a node in --join was refused, trying again"
-	}
-	n.warn(what, "address", addr, "err", err)
-}
-
-// possibleNodes returns how many nodes may exist, including those that do not answer.
-func (n *former) possibleNodes() int {
-	count := n.maxAddresses
-	for _, a := range n.addressCount {
-		count -= a - 1 // a node with several addresses counts once
-	}
-	if n.addressCount[n.link.Self().Node] == 0 {
-		count++ // this node is not listed in --join, so count it separately
-	}
-	return count
-}
-
-func (n *former) askOne(ctx context.Context, addr string) (st formState, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	b, err := n.link.Call(ctx, Request{Addr: addr, Path: "/v1/form"}, nil, maxForm)
-	if err != nil {
-		return st, err
-	}
-	return parseFormState(b)
-}
-
-// existing returns the id of the cluster that the polled nodes belong to, and the members to ask
-// for admission. The id is empty if they belong to no cluster, or to different ones.
-func (n *former) existing(seen map[string]formState) (cluster string, ask []Member) {
-	for _, st := range seen {
-		c := st.Hello.Cluster
-		if c == "" && st.Formed {
-			c = st.Proposal.Cluster
-		}
-		if c == "" {
-			continue
-		}
-
-		if cluster != "" && c != cluster {
-			n.warn("the nodes in --join belong to different clusters, so this one joins none: correct --join",
-				"cluster", cluster, "other", c)
-			return "", nil
-		}
-		cluster = c
-		if st.Leader != nil {
-			ask = append(ask, *st.Leader)
-		}
-	}
-
-	for _, st := range seen {
-		if st.Hello.Cluster == cluster || st.Formed {
-			ask = append(ask, st.Hello.Member())
-		}
-	}
-	return cluster, ask
-}
-
-// suggest returns a new proposal if this node should make one. That requires enough nodes that can
-// reach this one and have not accepted a proposal, and this node's id must be the lowest among
-// them.
-func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
+// draftProposal returns a new proposal if this node should be the proposer. Candidate founders are
+// the nodes that can reach this node and have not accepted a proposal. There must be enough
+// candidates, and this node must have the lowest id among them.
+func (n *bootstrapper) draftProposal(states map[string]formState) (p Proposal, ok bool) {
 	self := n.link.Self()
 	if n.expect == 0 {
 		return p, false
@@ -306,11 +185,12 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 	}
 
 	free := []Member{self.Member()}
-	for id, st := range seen {
+	for id, st := range states {
 		switch {
 		case st.Hello.Cluster != "" || st.Formed:
 			return p, false // another node already belongs to a cluster
 		case !st.Ready || st.Proposal != nil || st.Expect == 0:
+			continue // the node is starting, is bound to another proposal, or only wants to join
 		case st.Expect != n.expect:
 			n.warn("another node expects another number of nodes: start all with the same --bootstrap-expect",
 				"node", st.Hello.String(), "expect", n.expect, "other", st.Expect)
@@ -326,12 +206,13 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 	return Proposal{Cluster: rand.Text(), Expect: n.expect, Servers: free[:n.expect:n.expect]}, true
 }
 
-// follow takes the next step for a proposal that this node has already accepted. If the cluster has
-// been formed, it finishes. Otherwise the proposer resends or withdraws the proposal, and any other
-// node checks whether it was withdrawn.
-func (n *former) follow(ctx context.Context, have record, seen map[string]formState) (*Formation, error) {
-	p := have.Proposal
-	for _, st := range seen {
+// resumeProposal takes the next step for a proposal that this node has already accepted. If the
+// cluster has been formed, it finishes. Otherwise the proposer resends or withdraws the proposal,
+// and any other node checks whether it was withdrawn.
+func (n *bootstrapper) resumeProposal(ctx context.Context, accepted record,
+	states map[string]formState) (*Formation, error) {
+	p := accepted.Proposal
+	for _, st := range states {
 		// The proposed cluster has been created if another node already belongs to it, or reports
 		// that all founding nodes have accepted the proposal.
 		if st.Hello.Cluster == p.Cluster || st.Formed && st.Proposal.Cluster == p.Cluster {
@@ -339,11 +220,12 @@ func (n *former) follow(ctx context.Context, have record, seen map[string]formSt
 		}
 	}
 
-	proposer := p.Servers[0]
+	proposer := p.proposer()
 	if proposer.ID != n.link.Self().Node {
-		st, ok := seen[proposer.ID]
-		takenBack := ok && st.Ready && (st.Proposal == nil || st.Proposal.Cluster != p.Cluster)
-		if takenBack || ok && st.Hello.Cluster != "" {
+		st, ok := states[proposer.ID]
+		withdrawn := st.Ready && (st.Proposal == nil || st.Proposal.Cluster != p.Cluster)
+		inOtherCluster := st.Hello.Cluster != ""
+		if ok && (withdrawn || inOtherCluster) {
 			return nil, n.release(p.Cluster, proposer.ID, "released")
 		}
 		n.warn("waiting for the node that proposed the cluster; if it is lost for good: stop this node, remove "+n.file+", and start it again",
@@ -351,35 +233,35 @@ func (n *former) follow(ctx context.Context, have record, seen map[string]formSt
 		return nil, nil
 	}
 
-	for _, st := range seen {
+	for _, st := range states {
 		if st.Hello.Cluster != "" || st.Formed {
-			return nil, n.abort(ctx, p, "there is a cluster already")
+			return nil, n.withdraw(ctx, p, "there is a cluster already")
 		}
 	}
-	return n.collect(ctx, p)
+	return n.sendProposal(ctx, p)
 }
 
-// collect asks all founders to accept this node's proposal.
-func (n *former) collect(ctx context.Context, p Proposal) (*Formation, error) {
+// sendProposal asks all founders to accept this node's proposal.
+func (n *bootstrapper) sendProposal(ctx context.Context, p Proposal) (*Formation, error) {
 	errs := n.broadcast(ctx, p, "/v1/form/propose")
-	var missing error
+	var noAnswerErr error
 	for i, err := range errs {
 		if err == nil {
 			continue
 		}
 		if isRejection(err) {
-			return nil, n.abort(ctx, p, fmt.Sprintf("node %s: %v", short(p.Servers[i].ID), err))
+			return nil, n.withdraw(ctx, p, fmt.Sprintf("node %s: %v", short(p.Servers[i].ID), err))
 		}
-		missing = fmt.Errorf("node %s at %s: %w", short(p.Servers[i].ID), p.Servers[i].Address, err)
+		noAnswerErr = fmt.Errorf("node %s at %s: %w", short(p.Servers[i].ID), p.Servers[i].Address, err)
 	}
-	if missing == nil {
+	if noAnswerErr == nil {
 		return n.finish(p)
 	}
 
-	n.missed++
-	if n.missed >= abortAfter {
-		n.missed = 0
-		return nil, n.abort(ctx, p, missing.Error())
+	n.failedSends++
+	if n.failedSends >= maxFailedSends {
+		n.failedSends = 0
+		return nil, n.withdraw(ctx, p, noAnswerErr.Error())
 	}
 	return nil, nil
 }
@@ -393,7 +275,7 @@ func isRejection(err error) bool {
 }
 
 // broadcast posts p to the other founders, and returns their errors in the order of p.Servers.
-func (n *former) broadcast(ctx context.Context, p Proposal, path string) []error {
+func (n *bootstrapper) broadcast(ctx context.Context, p Proposal, path string) []error {
 	body, _ := json.Marshal(p) // cannot fail: p contains only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -402,7 +284,7 @@ func (n *former) broadcast(ctx context.Context, p Proposal, path string) []error
 	var wg sync.WaitGroup
 	for i, m := range p.Servers[1:] {
 		wg.Go(func() {
-			q := Request{Node: m.ID, Addr: m.Address, Method: "POST", Path: path}
+			q := Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: path}
 			_, errs[i+1] = n.link.Call(ctx, q, body, maxText)
 		})
 	}
@@ -410,34 +292,37 @@ func (n *former) broadcast(ctx context.Context, p Proposal, path string) []error
 	return errs
 }
 
-// abort withdraws this node's proposal. It first deletes the local copy, so that the cluster can
+// withdraw cancels this node's proposal. It first deletes the local copy, so that the cluster can
 // never be formed, and then notifies the other founders. A node that misses the message finds out
 // on its next poll.
-func (n *former) abort(ctx context.Context, p Proposal, why string) error {
+func (n *bootstrapper) withdraw(ctx context.Context, p Proposal, why string) error {
 	n.config.Log.Info("withdrawing the proposal to found a cluster", "cluster", p.Cluster, "err", why)
-	if err := n.release(p.Cluster, p.Servers[0].ID, "aborted"); err != nil {
+	if err := n.release(p.Cluster, p.proposer().ID, "aborted"); err != nil {
 		return err
 	}
 	n.broadcast(ctx, p, "/v1/form/abort")
 	return nil
 }
 
-func (n *former) finish(p Proposal) (*Formation, error) {
-	ok, err := n.form(p)
+// finish records that the proposed cluster is formed, and returns the result for [Form]. It returns
+// nil if the proposal has been withdrawn in the meantime.
+func (n *bootstrapper) finish(p Proposal) (*Formation, error) {
+	ok, err := n.markFormed(p)
 	if !ok || err != nil {
 		return nil, err
 	}
 	n.config.Log.Info("a cluster was founded", "cluster", p.Cluster, "nodes", names(p.Servers))
-	return founded(p), nil
+	return formationOf(p), nil
 }
 
-// warn logs each message at most once a minute.
-func (n *former) warn(what string, args ...any) {
-	key := what
+// warn logs a warning at most once a minute for each combination of message and first attribute
+// value.
+func (n *bootstrapper) warn(msg string, args ...any) {
+	key := msg
 	if len(args) > 1 {
 		key += fmt.Sprint(args[1])
 	}
-	if n.logged.allow(key, time.Now()) {
-		n.config.Log.Warn(what, args...)
+	if n.logLimit.allow(key, time.Now()) {
+		n.config.Log.Warn(msg, args...)
 	}
 }

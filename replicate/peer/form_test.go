@@ -49,8 +49,8 @@ func (f *founder) listen() {
 	f.starts++
 	f.node = start(f.t, f.id, func(c *Config, h *Hello) {
 		h.Cluster, h.Starts, h.Boot = "", f.starts, fmt.Sprintf("boot-%s-%d", f.id, f.starts)
-		c.Listen, c.pause = f.addr, 20*time.Millisecond
-		c.step = f.step
+		c.Listen, c.maxRetryDelay = f.addr, 20*time.Millisecond
+		c.afterStep = f.step
 	})
 }
 
@@ -155,12 +155,12 @@ func TestFormInAnyOrder(t *testing.T) {
 			// The two see only each other before the third starts.
 			until(t, "the two see each other", func() bool {
 				for _, i := range order[:2] {
-					f := all[i].node.forming.Load()
+					f := all[i].node.bootstrap.Load()
 					if f == nil {
 						return false
 					}
 					f.mu.Lock()
-					n := len(f.sees)
+					n := len(f.reachableIDs)
 					f.mu.Unlock()
 					if n == 0 {
 						return false
@@ -311,7 +311,7 @@ func TestFormCrashWhileTakingBack(t *testing.T) {
 			who.restart()
 			// Node 3 keeps its other proposal. Nodes 1, 2 and 4 are enough.
 			same(t, []*founder{all[0], all[1], all[3]}, "124")
-			if r := all[2].node.forming.Load().current(); r == nil || r.Proposal.Cluster != "other" {
+			if r := all[2].node.bootstrap.Load().acceptedRecord(); r == nil || r.Proposal.Cluster != "other" {
 				t.Errorf("node 3 holds %v, want the proposal that nobody took back", r)
 			}
 		})
@@ -322,12 +322,12 @@ func TestFormCrashWhileTakingBack(t *testing.T) {
 func TestFormOldAnswer(t *testing.T) {
 	all := founders(t, 3, "1", "2", "3")
 	f := all[1]
-	n, err := newFormer(FormConfig{Expect: 3, Join: f.join, File: f.file, Link: f.node.Link})
+	n, err := newBootstrapper(FormConfig{Expect: 3, Join: f.join, File: f.file, Link: f.node.Link})
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := Proposal{Cluster: "p", Expect: 3, Servers: []Member{all[0].node.Self().Member(), f.node.Self().Member(), all[2].node.Self().Member()}}
-	if _, err := newFormer(FormConfig{Expect: 3, Join: f.join, File: all[0].file, Link: all[0].node.Link}); err != nil {
+	if _, err := newBootstrapper(FormConfig{Expect: 3, Join: f.join, File: all[0].file, Link: all[0].node.Link}); err != nil {
 		t.Fatal(err) // 1 answers from now on that it proposes nothing
 	}
 	host, port, _ := net.SplitHostPort(all[0].addr)
@@ -345,20 +345,20 @@ func TestFormOldAnswer(t *testing.T) {
 	if got, err := n.round(t.Context()); got != nil || err != nil {
 		t.Fatal(got, err)
 	}
-	if n.current() == nil {
+	if n.acceptedRecord() == nil {
 		t.Fatal("a round that began before the promise has released it")
 	}
 	if got, err := n.round(t.Context()); got != nil || err != nil {
 		t.Fatal(got, err)
 	}
-	if n.current() != nil {
+	if n.acceptedRecord() != nil {
 		t.Fatal("the proposer does not propose it, and the promise is still held")
 	}
 }
 
 func TestAcceptOnce(t *testing.T) {
 	f := newFounder(t, "2", 3)
-	n, err := newFormer(FormConfig{Expect: 3, Join: []string{"a:1"}, File: f.file, Link: f.node.Link})
+	n, err := newBootstrapper(FormConfig{Expect: 3, Join: []string{"a:1"}, File: f.file, Link: f.node.Link})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -388,25 +388,25 @@ func TestAcceptOnce(t *testing.T) {
 		t.Errorf("the same again: %v", err)
 	}
 	refuse(prop("q", "1", "2", "3"), "1", "another proposal")
-	if ok, err := n.propose(prop("q", "2", "3", "4")); ok || err != nil {
+	if ok, err := n.acceptOwn(prop("q", "2", "3", "4")); ok || err != nil {
 		t.Errorf("a node that has accepted proposes: %v, %v", ok, err)
 	}
-	if n.join("x") {
+	if n.markJoining("x") {
 		t.Error("a node that has accepted joins another cluster")
 	}
-	if err := n.release("p", "3", ""); err != nil || n.current() == nil {
+	if err := n.release("p", "3", ""); err != nil || n.acceptedRecord() == nil {
 		t.Errorf("released by a node that did not propose: %v", err)
 	}
-	if err := n.release("q", "1", ""); err != nil || n.current() == nil {
+	if err := n.release("q", "1", ""); err != nil || n.acceptedRecord() == nil {
 		t.Errorf("released from another proposal: %v", err)
 	}
-	if err := n.release("p", "1", ""); err != nil || n.current() != nil {
+	if err := n.release("p", "1", ""); err != nil || n.acceptedRecord() != nil {
 		t.Errorf("not released: %v", err)
 	}
 	if _, err := os.Stat(f.file); !os.IsNotExist(err) {
 		t.Errorf("the file is still there: %v", err)
 	}
-	if !n.join("x") {
+	if !n.markJoining("x") {
 		t.Error("a free node cannot join")
 	}
 	refuse(prop("p", "1", "2", "3"), "1", "about to join")
@@ -448,7 +448,7 @@ func TestFormTooFewExpected(t *testing.T) {
 	}
 	for _, f := range all {
 		f.node.logs.wait(t, "not more than half", "addresses=6")
-		if r := f.node.forming.Load().current(); r != nil {
+		if r := f.node.bootstrap.Load().acceptedRecord(); r != nil {
 			t.Errorf("node %s has promised %v", f.id, r)
 		}
 	}
@@ -484,7 +484,7 @@ func TestFormOtherExpect(t *testing.T) {
 		f.form()
 	}
 	all[0].node.logs.wait(t, "same --bootstrap-expect", "expect=3", "other=5")
-	if r := all[0].node.forming.Load().current(); r != nil {
+	if r := all[0].node.bootstrap.Load().acceptedRecord(); r != nil {
 		t.Errorf("node 1 has promised %v", r)
 	}
 }
@@ -508,26 +508,26 @@ func TestFormLostBeforeAccepting(t *testing.T) {
 // A node that does not see the proposer is no founder: the two connect in one direction only.
 func TestSuggestNeedsToBeSeen(t *testing.T) {
 	f := newFounder(t, "1", 3)
-	n, err := newFormer(FormConfig{Expect: 3, Join: []string{"a:1"}, File: f.file, Link: f.node.Link})
+	n, err := newBootstrapper(FormConfig{Expect: 3, Join: []string{"a:1"}, File: f.file, Link: f.node.Link})
 	if err != nil {
 		t.Fatal(err)
 	}
 	free := func(id string, sees ...string) formState {
 		return formState{Hello: Hello{Node: id, Boot: "b", Address: "h:1"}, Ready: true, Expect: 3, Sees: sees}
 	}
-	if p, ok := n.suggest(map[string]formState{"2": free("2", "1", "3"), "3": free("3", "2")}); ok {
+	if p, ok := n.draftProposal(map[string]formState{"2": free("2", "1", "3"), "3": free("3", "2")}); ok {
 		t.Errorf("suggests %v, and 3 does not see 1", p)
 	}
 	seen := map[string]formState{"2": free("2", "1", "3"), "3": free("3", "1", "2")}
-	if p, ok := n.suggest(seen); !ok || serverIDs(Formation{Servers: p.Servers}) != "123" {
+	if p, ok := n.draftProposal(seen); !ok || serverIDs(Formation{Servers: p.Servers}) != "123" {
 		t.Errorf("suggests %v, %v, want 1, 2 and 3", p, ok)
 	}
 	seen["0"] = free("0", "1")
-	if p, ok := n.suggest(seen); ok {
+	if p, ok := n.draftProposal(seen); ok {
 		t.Errorf("suggests %v, and 0 is lower", p)
 	}
 	seen["0"] = formState{Hello: Hello{Node: "0", Boot: "b", Cluster: "c"}}
-	if p, ok := n.suggest(seen); ok {
+	if p, ok := n.draftProposal(seen); ok {
 		t.Errorf("suggests %v, and there is a cluster", p)
 	}
 }

@@ -10,28 +10,28 @@ import (
 	"modmirror/mirror/base/bounded"
 )
 
-// forming is a node's state in the bootstrap protocol; see form.go for an overview. It is shared by
-// [Form] and the HTTP handlers in this file. Its main job is to remember, across restarts, the one
-// proposal for a new cluster that this node has accepted.
-type forming struct {
+// bootstrapState is a node's state in the bootstrap protocol; see form.go for an overview. It is
+// shared by [Form] and the HTTP handlers in this file. Its main job is to remember, across
+// restarts, the one proposal for a new cluster that this node has accepted.
+type bootstrapState struct {
 	link   *Link
-	file   string
-	expect int
+	file   string // path at which the accepted proposal is saved
+	expect int    // number of founders that this node expects; 0 if it only joins
 
 	// mu guards the fields below. It is held while a proposal is written to disk, so that two
 	// proposals cannot both be accepted.
-	mu     sync.Mutex
-	have   *record  // the accepted proposal, as saved in the file; nil if there is none
-	joined string   // id of the existing cluster that this node has decided to join, if any
-	sees   []string // ids of the nodes that answered the last poll
+	mu           sync.Mutex
+	accepted     *record  // the accepted proposal, as saved in the file; nil if there is none
+	joined       string   // id of the existing cluster that this node has decided to join, if any
+	reachableIDs []string // ids of the nodes that answered the last poll
 }
 
 // formState is the answer to GET /v1/form.
 type formState struct {
 	Hello    Hello     `json:"hello"`
-	Ready    bool      `json:"ready"` // the node has loaded its saved state, so Proposal is reliable
-	Expect   int       `json:"expect,omitempty"`
-	Sees     []string  `json:"sees,omitempty"`
+	Ready    bool      `json:"ready"`              // the node has loaded its saved state, so Proposal is reliable
+	Expect   int       `json:"expect,omitempty"`   // expected number of founders; 0 if the node will not be one
+	Sees     []string  `json:"sees,omitempty"`     // ids of the nodes that answered the node's last poll
 	Proposal *Proposal `json:"proposal,omitempty"` // the proposal that the node has accepted
 	Formed   bool      `json:"formed,omitempty"`   // all founders have accepted Proposal
 	Leader   *Member   `json:"leader,omitempty"`   // the leader of the node's cluster, if known
@@ -54,7 +54,7 @@ func parseFormState(b []byte) (st formState, err error) {
 	return st, st.Hello.check()
 }
 
-const maxForm = 256 << 10
+const maxFormMessage = 256 << 10
 
 func (l *Link) handleForming() {
 	l.handleOpen("GET /v1/form", http.HandlerFunc(l.serveFormState))
@@ -69,7 +69,7 @@ func (l *Link) serveFormState(w http.ResponseWriter, r *http.Request) {
 			st.Leader = &m
 		}
 	}
-	if f := l.forming.Load(); f != nil {
+	if f := l.bootstrap.Load(); f != nil {
 		f.describe(&st)
 	}
 
@@ -77,14 +77,16 @@ func (l *Link) serveFormState(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(st)
 }
 
-func (f *forming) describe(st *formState) {
+func (f *bootstrapState) describe(st *formState) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	st.Ready, st.Sees = true, f.sees
-	if f.have != nil {
-		p := f.have.Proposal
-		st.Proposal, st.Formed = &p, f.have.State == stateFormed
+	st.Ready = true
+	st.Sees = f.reachableIDs
+	if f.accepted != nil {
+		p := f.accepted.Proposal
+		st.Proposal = &p
+		st.Formed = f.accepted.State == stateFormed
 	}
 	if f.joined == "" && st.Hello.Cluster == "" {
 		st.Expect = f.expect
@@ -98,7 +100,7 @@ func (l *Link) servePropose(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	f := l.forming.Load()
+	f := l.bootstrap.Load()
 	if f == nil {
 		http.Error(w, "this node does not take part in founding a cluster now: it is starting, or has one",
 			http.StatusServiceUnavailable)
@@ -117,7 +119,7 @@ func (l *Link) servePropose(w http.ResponseWriter, r *http.Request) {
 // accept accepts a proposal and saves it durably. The node then rejects all others until the
 // proposer withdraws this one. A *Refusal means that the proposal was rejected. After any other
 // error, it may or may not have been saved.
-func (f *forming) accept(p Proposal, from string) error {
+func (f *bootstrapState) accept(p Proposal, from string) error {
 	if err := p.check(); err != nil {
 		return Refuse(Refused, "the proposal is invalid: %v", err)
 	}
@@ -126,18 +128,18 @@ func (f *forming) accept(p Proposal, from string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case p.Servers[0].ID != from:
+	case p.proposer().ID != from:
 		return Refuse(Refused, "only the lowest of the nodes proposes, that is %s and not %s",
-			short(p.Servers[0].ID), short(from))
-	case f.have != nil && f.have.Proposal.equal(p):
+			short(p.proposer().ID), short(from))
+	case f.accepted != nil && f.accepted.Proposal.equal(p):
 		return nil // accepting the same proposal again succeeds, even once the cluster is formed
 	case self.Cluster != "":
 		return Refuse(Refused, "%v is in cluster %s already: join that", self, short(self.Cluster))
 	case f.joined != "":
 		return Refuse(Refused, "%v is about to join cluster %s", self, short(f.joined))
-	case f.have != nil:
+	case f.accepted != nil:
 		return Refuse(Refused, "%v has accepted another proposal, of node %s for %s, and only that node can take it back",
-			self, short(f.have.Proposal.Servers[0].ID), names(f.have.Proposal.Servers))
+			self, short(f.accepted.Proposal.proposer().ID), names(f.accepted.Proposal.Servers))
 	case p.Expect != f.expect:
 		return Refuse(Refused, "%v expects %d nodes, the proposal is for %d: start all with the same --bootstrap-expect",
 			self, f.expect, p.Expect)
@@ -145,24 +147,25 @@ func (f *forming) accept(p Proposal, from string) error {
 		return Refuse(Refused, "the proposal is for %s, and this is %v", names(p.Servers), self)
 	}
 
-	return f.save(record{1, self.Node, stateAccepted, p}, "accepted")
+	return f.save(newRecord(self.Node, stateAccepted, p), "accepted")
 }
 
-// save writes r durably. The caller holds mu.
-func (f *forming) save(r record, step string) error {
+// save writes r durably, and then passes the name of the step to the test hook. The caller must
+// hold mu.
+func (f *bootstrapState) save(r record, step string) error {
 	if err := writeRecord(f.file, r); err != nil {
 		return fmt.Errorf("save the accepted proposal: %w", err)
 	}
-	f.have = &r
-	return f.after(step)
+	f.accepted = &r
+	return f.afterStep(step)
 }
 
-// after calls the test hook once a step is on disk, so that a test can simulate a crash there.
-func (f *forming) after(step string) error {
-	if f.link.config.step == nil {
+// afterStep calls the test hook once a step is on disk, so that a test can simulate a crash there.
+func (f *bootstrapState) afterStep(step string) error {
+	if f.link.config.afterStep == nil {
 		return nil
 	}
-	return f.link.config.step(step)
+	return f.link.config.afterStep(step)
 }
 
 func (l *Link) serveAbort(w http.ResponseWriter, r *http.Request) {
@@ -171,7 +174,7 @@ func (l *Link) serveAbort(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if f := l.forming.Load(); f != nil {
+	if f := l.bootstrap.Load(); f != nil {
 		if err := f.release(p.Cluster, From(r).Node, "released"); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
@@ -180,70 +183,70 @@ func (l *Link) serveAbort(w http.ResponseWriter, r *http.Request) {
 
 // release discards the accepted proposal, if its cluster id and proposer match. This is the only
 // way for a node to become free to accept another proposal.
-func (f *forming) release(cluster, proposer, step string) error {
+func (f *bootstrapState) release(cluster, proposer, step string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.have == nil || f.have.State != stateAccepted {
+	if f.accepted == nil || f.accepted.State != stateAccepted {
 		return nil
 	}
-	if p := f.have.Proposal; p.Cluster != cluster || p.Servers[0].ID != proposer {
+	if p := f.accepted.Proposal; p.Cluster != cluster || p.proposer().ID != proposer {
 		return nil
 	}
 
 	if err := removeRecord(f.file); err != nil {
 		return fmt.Errorf("remove the withdrawn proposal: %w", err)
 	}
-	f.have = nil
-	return f.after(step)
+	f.accepted = nil
+	return f.afterStep(step)
 }
 
-// propose saves this node's own proposal as accepted, which must happen before it is sent to
+// acceptOwn saves this node's own proposal as accepted, which must happen before it is sent to
 // others. It returns false if the node has already accepted another proposal or is joining a
 // cluster.
-func (f *forming) propose(p Proposal) (bool, error) {
+func (f *bootstrapState) acceptOwn(p Proposal) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.have != nil || f.joined != "" {
+	if f.accepted != nil || f.joined != "" {
 		return false, nil
 	}
-	return true, f.save(record{1, p.Servers[0].ID, stateAccepted, p}, "proposed")
+	return true, f.save(newRecord(p.proposer().ID, stateAccepted, p), "proposed")
 }
 
-// form records that all founders have accepted p. It returns false if p was withdrawn.
-func (f *forming) form(p Proposal) (bool, error) {
+// markFormed records that all founders have accepted p. It returns false if p was withdrawn.
+func (f *bootstrapState) markFormed(p Proposal) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.have == nil || !f.have.Proposal.equal(p) {
+	if f.accepted == nil || !f.accepted.Proposal.equal(p) {
 		return false, nil
 	}
-	if f.have.State == stateFormed {
+	if f.accepted.State == stateFormed {
 		return true, nil
 	}
-	return true, f.save(record{1, f.have.Node, stateFormed, p}, "formed")
+	return true, f.save(newRecord(f.accepted.Node, stateFormed, p), "formed")
 }
 
-// join records the decision to join an existing cluster. It returns false if the node has already
-// accepted a proposal for a new one.
-func (f *forming) join(cluster string) bool {
+// markJoining records the decision to join an existing cluster. It returns false if the node has
+// already accepted a proposal for a new one.
+func (f *bootstrapState) markJoining(cluster string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.have != nil {
+	if f.accepted != nil {
 		return false
 	}
 	f.joined = cluster
 	return true
 }
 
-func (f *forming) current() *record {
+func (f *bootstrapState) acceptedRecord() *record {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.have // safe to share, because records are immutable
+	return f.accepted // safe to share, because records are immutable
 }
 
 func readJSON(r *http.Request, v any) error {
-	b, err := bounded.ReadAll(r.Body, maxForm)
+	b, err := bounded.ReadAll(r.Body, maxFormMessage)
 	if err != nil {
 		return err
 	}

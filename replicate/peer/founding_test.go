@@ -26,7 +26,7 @@ type founding struct {
 }
 
 type foundingNode struct {
-	*former
+	*bootstrapper
 	accepted map[string]map[string]bool // by cluster: the nodes that accepted this node's proposal
 }
 
@@ -55,7 +55,7 @@ func (f *founding) lookAll(rt *rapid.T) {
 // look lets node i poll some of the others and act on the answers.
 func (f *founding) look(rt *rapid.T, i int) {
 	n := f.nodes[i]
-	before := n.current()
+	before := n.acceptedRecord()
 	seen := map[string]formState{}
 	for j := range f.nodes {
 		if j != i && mostly(rt, "answers") {
@@ -63,7 +63,7 @@ func (f *founding) look(rt *rapid.T, i int) {
 			seen[st.Hello.Node] = st
 		}
 	}
-	n.sees = slices.Sorted(maps.Keys(seen))
+	n.reachableIDs = slices.Sorted(maps.Keys(seen))
 	f.deliver(rt, rapid.IntRange(0, 3).Draw(rt, "arrive before it has all answers"))
 	self := n.link.Self().Node
 	switch {
@@ -71,17 +71,17 @@ func (f *founding) look(rt *rapid.T, i int) {
 	case before != nil && before.Proposal.Servers[0].ID == self:
 		f.collect(rt, n, before.Proposal)
 	case before != nil:
-		if _, err := n.follow(f.t.Context(), *before, seen); err != nil {
+		if _, err := n.resumeProposal(f.t.Context(), *before, seen); err != nil {
 			f.t.Fatal(err)
 		}
 	default:
-		if cluster, _ := n.existing(seen); cluster != "" {
+		if cluster, _ := n.existingCluster(seen); cluster != "" {
 			rt.Logf("node %s goes to cluster %s", self, short(cluster))
-			n.join(cluster)
+			n.markJoining(cluster)
 			return
 		}
-		if p, ok := n.suggest(seen); ok {
-			ok, err := n.propose(p)
+		if p, ok := n.draftProposal(seen); ok {
+			ok, err := n.acceptOwn(p)
 			if err != nil {
 				f.t.Fatal(err)
 			}
@@ -190,33 +190,33 @@ func (f *founding) open(file, id string) *foundingNode {
 	for i := range len(f.nodes) {
 		join = append(join, fmt.Sprintf("host%d:1", i))
 	}
-	n, err := newFormer(FormConfig{Expect: f.expect, Join: join, File: file, Link: l})
+	n, err := newBootstrapper(FormConfig{Expect: f.expect, Join: join, File: file, Link: l})
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	n.maxAddresses = len(f.nodes)
 	n.addressCount = map[string]int{id: 1}
-	return &foundingNode{former: n, accepted: map[string]map[string]bool{}}
+	return &foundingNode{bootstrapper: n, accepted: map[string]map[string]bool{}}
 }
 
 // check verifies that at most one cluster is founded, and that each of its founders accepted it.
 func (f *founding) check(rt *rapid.T) {
 	promised := map[string]Proposal{}
 	for _, n := range f.nodes {
-		if r := n.current(); r != nil {
+		if r := n.acceptedRecord(); r != nil {
 			promised[n.link.Self().Node] = r.Proposal
 		}
 		onDisk, err := readRecord(n.file, n.link.Self().Node)
 		if err != nil {
 			f.t.Fatal(err)
 		}
-		if now := n.current(); (now == nil) != (onDisk == nil) || now != nil && (now.State != onDisk.State || !now.Proposal.equal(onDisk.Proposal)) {
+		if now := n.acceptedRecord(); (now == nil) != (onDisk == nil) || now != nil && (now.State != onDisk.State || !now.Proposal.equal(onDisk.Proposal)) {
 			rt.Fatalf("node %s acts on %+v, and its file holds %+v", n.link.Self().Node, now, onDisk)
 		}
 	}
 	one := ""
 	for _, n := range f.nodes {
-		r := n.current()
+		r := n.acceptedRecord()
 		if r == nil || r.State != stateFormed {
 			continue
 		}
@@ -231,7 +231,7 @@ func (f *founding) check(rt *rapid.T) {
 		}
 	}
 	for _, n := range f.nodes {
-		if r := n.current(); n.joined != "" && (n.joined != one || r != nil) {
+		if r := n.acceptedRecord(); n.joined != "" && (n.joined != one || r != nil) {
 			rt.Fatalf("node %s goes to cluster %s, while %q was founded, and it has promised %+v", n.link.Self().Node, short(n.joined), short(one), r)
 		}
 	}
@@ -279,14 +279,14 @@ func inMemory(t *testing.T) string {
 func TestRetryAfter(t *testing.T) {
 	var first time.Duration
 	for try := range 4 {
-		first += retryAfter(try, time.Second)
+		first += retryDelay(try, time.Second)
 	}
 	if first < 250*time.Millisecond || first > 750*time.Millisecond {
 		t.Errorf("the first four pauses take %v, want about 0.5 s", first)
 	}
 	for _, try := range []int{19, 20, 1 << 30} {
-		if d := retryAfter(try, time.Second); d < 500*time.Millisecond || d > 1500*time.Millisecond {
-			t.Errorf("retryAfter(%d, 1s) = %v, want about 1 s", try, d)
+		if d := retryDelay(try, time.Second); d < 500*time.Millisecond || d > 1500*time.Millisecond {
+			t.Errorf("retryDelay(%d, 1s) = %v, want about 1 s", try, d)
 		}
 	}
 }

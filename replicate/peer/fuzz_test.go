@@ -10,8 +10,8 @@ import (
 
 func FuzzParseToken(f *testing.F) {
 	f.Add(NewToken().String())
-	f.Add(tokenMark + ".." + tokenSum(tokenMark+"."))
-	f.Add(tokenMark + ".AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8.cce781a3")
+	f.Add(tokenPrefix + ".." + tokenSum(tokenPrefix+"."))
+	f.Add(tokenPrefix + ".AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8.cce781a3")
 	f.Fuzz(func(t *testing.T, s string) {
 		tok, err := ParseToken(s)
 		if err == nil && tok.String() != s {
@@ -21,7 +21,7 @@ func FuzzParseToken(f *testing.F) {
 			t.Errorf("ParseToken(%q) returns a token with an error", s)
 		}
 		// The fuzzer cannot guess the checksum, so also try its input with a correct one.
-		body := tokenMark + "." + s
+		body := tokenPrefix + "." + s
 		if tok, err := ParseToken(body + "." + tokenSum(body)); err == nil && !strings.HasPrefix(tok.String(), body+".") {
 			t.Errorf("the secret %q prints as %q", s, tok)
 		}

@@ -43,7 +43,7 @@ func (l *Link) Handle(pattern string, h http.Handler) { l.mux.Handle(pattern, h)
 // handleOpen is like [Link.Handle], but also admits nodes that have not joined a cluster yet.
 func (l *Link) handleOpen(pattern string, h http.Handler) {
 	l.mu.Lock()
-	l.open[pattern] = true
+	l.openRoutes[pattern] = true
 	l.mu.Unlock()
 	l.mux.Handle(pattern, h)
 }
@@ -51,8 +51,8 @@ func (l *Link) handleOpen(pattern string, h http.Handler) {
 func (l *Link) newServer() *http.Server {
 	return &http.Server{
 		Handler:           http.HandlerFunc(l.serve),
-		ReadHeaderTimeout: l.config.handshake,
-		IdleTimeout:       idleTime,
+		ReadHeaderTimeout: l.config.handshakeTimeout,
+		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    32 << 10,
 		HTTP2:             http2Config(),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
@@ -67,7 +67,7 @@ func http2Config() *http.HTTP2Config {
 		MaxConcurrentStreams: 512,
 		SendPingTimeout:      10 * time.Second, // with PingTimeout, detects a dead peer within 20s
 		PingTimeout:          10 * time.Second,
-		WriteByteTimeout:     stallTime,
+		WriteByteTimeout:     stallTimeout,
 	}
 }
 
@@ -75,8 +75,8 @@ func http2Config() *http.HTTP2Config {
 func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(helloHeader, l.Self().header())
 	c, _ := r.Context().Value(connKey).(*conn)
-	if ref := l.admitRequest(r, c); ref != nil {
-		l.writeRefusal(w, r, ref)
+	if refusal := l.admitRequest(r, c); refusal != nil {
+		l.writeRefusal(w, r, refusal)
 		return
 	}
 	if state := l.startingState(r); state != "" {
@@ -123,7 +123,7 @@ func (l *Link) admitRequest(r *http.Request, c *conn) *Refusal {
 	if c == nil {
 		return Refuse(Refused, "a request outside of a connection")
 	}
-	if c.busy.Load() {
+	if c.overLimit.Load() {
 		return refuseBusy()
 	}
 
@@ -135,15 +135,15 @@ func (l *Link) admitRequest(r *http.Request, c *conn) *Refusal {
 	if to != "" && !isID(to) {
 		return Refuse(WrongProtocol, "malformed %s", toHeader)
 	}
-	if ref := l.admit(r.Context(), h, to, l.accessFor(r)); ref != nil {
-		return ref
+	if refusal := l.admit(r.Context(), h, to, l.accessFor(r)); refusal != nil {
+		return refusal
 	}
 
 	k := kindBlobs
 	if r.ProtoMajor == 2 {
 		k = kindControl
 	}
-	l.conns.established(c, h.Node)
+	l.conns.markEstablished(c, h.Node)
 	c.setSender(h, k)
 	*r = *r.WithContext(context.WithValue(r.Context(), helloKey, h))
 	return nil
@@ -156,8 +156,8 @@ func (l *Link) accessFor(r *http.Request) access {
 	switch {
 	case pattern == "GET /v1/hello":
 		return asProbe
-	case l.open[pattern]:
-		return asFresh
+	case l.openRoutes[pattern]:
+		return asNewNode
 	}
 	return asMember
 }
@@ -188,7 +188,7 @@ func (l *Link) serveHello(w http.ResponseWriter, r *http.Request) {}
 // same few hellos.
 func (l *Link) parseHello(s string) (Hello, error) {
 	l.mu.Lock()
-	h, ok := l.parsed[s]
+	h, ok := l.helloCache[s]
 	l.mu.Unlock()
 	if ok {
 		return h, nil
@@ -204,9 +204,9 @@ func (l *Link) parseHello(s string) (Hello, error) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.parsed) >= maxParsed {
-		clear(l.parsed)
+	if len(l.helloCache) >= maxCachedHellos {
+		clear(l.helloCache)
 	}
-	l.parsed[s] = h
+	l.helloCache[s] = h
 	return h, nil
 }

@@ -122,7 +122,7 @@ func TestAnswerToASlowSender(t *testing.T) {
 		}))
 		slow, send := io.Pipe()
 		go send.Write([]byte("first"))
-		ctx, cancel := context.WithTimeout(t.Context(), stallTime/2)
+		ctx, cancel := context.WithTimeout(t.Context(), stallTimeout/2)
 		defer cancel()
 		context.AfterFunc(ctx, func() { send.Close() })
 		resp, err := a.Do(ctx, Request{Node: "b", Addr: b.addr(), Method: http.MethodPost, Path: "/v1/x", Body: slow, Bulk: bulk})
@@ -191,7 +191,7 @@ func TestCallErrors(t *testing.T) {
 func TestSlowHandshakes(t *testing.T) {
 	for name, begin := range map[string]string{"nothing": "", "half a hello": "\x16\x03\x01\x02\x00\x01\x00"} {
 		t.Run(name, func(t *testing.T) {
-			b := start(t, "b", func(c *Config, _ *Hello) { c.handshake = time.Hour })
+			b := start(t, "b", func(c *Config, _ *Hello) { c.handshakeTimeout = time.Hour })
 			a := start(t, "a", nil)
 			for range 2 * maxHandshakes {
 				c, err := net.Dial("tcp", b.addr())
@@ -207,14 +207,14 @@ func TestSlowHandshakes(t *testing.T) {
 			}
 			b.logs.wait(t, "class=busy", "oldest")
 			until(t, "the oldest are gone", func() bool {
-				return b.conns.excess() == nil
+				return b.conns.handshakeToAbort() == nil
 			})
 		})
 	}
 }
 
 func TestHandshakeDeadline(t *testing.T) {
-	b := start(t, "b", func(c *Config, _ *Hello) { c.handshake = 50 * time.Millisecond })
+	b := start(t, "b", func(c *Config, _ *Hello) { c.handshakeTimeout = 50 * time.Millisecond })
 	c, err := net.Dial("tcp", b.addr())
 	if err != nil {
 		t.Fatal(err)
@@ -376,7 +376,7 @@ func (j joiner) Join(_ context.Context, h Hello) error { return j(h) }
 
 func TestJoin(t *testing.T) {
 	var joined Hello
-	fast := func(c *Config, _ *Hello) { c.pause = time.Millisecond }
+	fast := func(c *Config, _ *Hello) { c.maxRetryDelay = time.Millisecond }
 	leader, follower := start(t, "leader", nil), start(t, "follower", nil)
 	tries := 0
 	leader.HandleJoin(joiner(func(h Hello) error {
@@ -419,7 +419,7 @@ func TestJoinLogsEachRefusal(t *testing.T) {
 	answers <- Refuse(OtherNode, "the remedy")
 	close(answers)
 	leader.HandleJoin(joiner(func(Hello) error { return <-answers }))
-	n := start(t, "new", func(c *Config, h *Hello) { c.pause, h.Cluster = time.Millisecond, "" })
+	n := start(t, "new", func(c *Config, h *Hello) { c.maxRetryDelay, h.Cluster = time.Millisecond, "" })
 	if err := n.Join(t.Context(), "c1", []Member{leader.Self().Member()}); err != nil {
 		t.Fatal(err)
 	}

@@ -63,13 +63,13 @@ func (l *Link) HandleJoin(j Joiner) {
 
 // Join asks the cluster's leader to add this node. It finds the leader through the given members.
 // It retries until this node is a member or is refused permanently, or until ctx is done.
-func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
-	if len(ask) == 0 {
+func (l *Link) Join(ctx context.Context, cluster string, members []Member) error {
+	if len(members) == 0 {
 		return errors.New("join a cluster: no member of it is known")
 	}
 
 	for i := 0; ; i++ {
-		m := ask[i%len(ask)]
+		m := members[i%len(members)]
 		err := l.joinOnce(ctx, cluster, m)
 		if err == nil {
 			return nil
@@ -86,11 +86,11 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 		}
 
 		l.reportRefusal(err)
-		if l.logged.allow(key, time.Now()) {
+		if l.logLimit.allow(key, time.Now()) {
 			l.log.Warn("cannot join the cluster yet, trying again", "address", m.Address, "err", err)
 		}
 
-		if !artifact.Sleep(ctx, retryAfter(i, l.config.pause)) {
+		if !artifact.Sleep(ctx, retryDelay(i, l.config.maxRetryDelay)) {
 			return fmt.Errorf("join cluster %s: %w, last: %w", short(cluster), ctx.Err(), err)
 		}
 	}
@@ -98,10 +98,11 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 
 // joinOnce sends a join request to m, and follows up to two redirects to the leader.
 func (l *Link) joinOnce(ctx context.Context, cluster string, m Member) error {
+	const maxRedirects = 2
 	for hop := 0; ; hop++ {
 		next, err := l.askToJoin(ctx, cluster, m)
 		redirected := err != nil && next.ID != "" && next != m
-		if !redirected || hop == 2 {
+		if !redirected || hop == maxRedirects {
 			return err
 		}
 		m = next
@@ -110,10 +111,10 @@ func (l *Link) joinOnce(ctx context.Context, cluster string, m Member) error {
 
 // askToJoin sends one request to m. If m is a follower, it also returns the leader.
 func (l *Link) askToJoin(ctx context.Context, cluster string, m Member) (leader Member, err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
-	q := Request{Node: m.ID, Addr: m.Address, Method: "POST", Path: "/v1/join?cluster=" + url.QueryEscape(cluster)}
+	q := Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/join?cluster=" + url.QueryEscape(cluster)}
 	resp, err := l.Do(ctx, q)
 	if err != nil {
 		return leader, err

@@ -2,7 +2,6 @@ package peer
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -31,8 +30,9 @@ type Config struct {
 	// Check, if set, returns an error if a node must be refused according to the catalog,
 	// preferably a *Refusal. It is called for each stream and request, so it must be fast.
 	Check func(Hello) error
-	// RecoveredFrom, if set, reports whether and when this node's cluster was recovered from the
-	// given one. It is used to explain to nodes of the old cluster why they are refused.
+	// RecoveredFrom, if set, reports whether and when this node's cluster replaced the given
+	// cluster in a disaster recovery. It is used to explain to nodes of the old cluster why they
+	// are refused.
 	RecoveredFrom func(cluster string) (at time.Time, ok bool)
 	// Leader, if set, returns the current leader and whether one is known. Nodes that want to join
 	// are directed there.
@@ -47,25 +47,26 @@ type Config struct {
 	Log     *slog.Logger          // if nil, nothing is logged
 	Metrics prometheus.Registerer // if nil, no metrics are registered
 
-	now       func() time.Time
-	handshake time.Duration
-	pause     time.Duration      // maximum average delay between attempts to form or join a cluster
-	step      func(string) error // test hook, called after each step of Form is saved to disk
+	// The remaining fields are set only by tests.
+	now              func() time.Time
+	handshakeTimeout time.Duration
+	maxRetryDelay    time.Duration      // maximum average delay between attempts to form or join a cluster
+	afterStep        func(string) error // test hook, called after each step of Form is saved to disk
 }
 
 // Limits of a link. A node needs only a few connections to each peer.
 const (
-	maxHandshakes = 64   // concurrent handshakes; beyond this, the oldest is aborted
-	maxPerPeer    = 64   // connections per certificate name and remote host
-	maxConns      = 1024 // connections in total
-	maxKnown      = 4096 // entries in Link.known
-	maxParsed     = 256  // entries in Link.parsed
-	handshakeTime = 5 * time.Second
-	maxRequests   = 4096             // concurrent requests from all nodes
-	minRate       = 1 << 10          // minimum transfer rate in bytes per second
-	stallTime     = 30 * time.Second // a bulk transfer fails after this long without a byte
-	callTime      = 30 * time.Second // timeout of a request whose context has no deadline
-	idleTime      = 2 * time.Minute
+	maxHandshakes           = 64   // concurrent handshakes; beyond this, the oldest is aborted
+	maxPerPeer              = 64   // connections per certificate name and remote host
+	maxConns                = 1024 // connections in total
+	maxLastHellos           = 4096 // entries in Link.lastHellos
+	maxCachedHellos         = 256  // entries in Link.helloCache
+	defaultHandshakeTimeout = 5 * time.Second
+	maxRequests             = 4096             // concurrent requests from all nodes
+	minRate                 = 1 << 10          // minimum transfer rate in bytes per second
+	stallTimeout            = 30 * time.Second // a bulk transfer fails after this long without a byte
+	callTimeout             = 30 * time.Second // timeout of a request whose context has no deadline
+	idleTimeout             = 2 * time.Minute
 )
 
 // Link manages a node's connections to and from other nodes. The caller must close it.
@@ -73,39 +74,44 @@ type Link struct {
 	config  Config
 	log     *slog.Logger
 	metrics *metrics
-	ln      net.Listener
-	address string // the advertised host:port
 	conns   connTable
-	raft    *handoff
-	web     *handoff
-	server  *http.Server
-	mux     *http.ServeMux
-	control *http.Transport
-	bulk    *http.Transport
-	probes  singleflight.Group
-	logged  logLimiter
-	wan     wan
+	wan     wanCounters
 
-	// refusals rate limits the log messages about refused callers. It is a separate limiter so that
-	// unauthenticated callers cannot crowd out other messages.
-	refusals logLimiter
+	// Incoming connections are accepted from ln. After the handshake, each is passed to Raft or to
+	// the HTTP server, through a listener of its own.
+	ln           net.Listener
+	address      string // the advertised host:port
+	raftListener *handoff
+	httpListener *handoff
+	server       *http.Server
+	mux          *http.ServeMux
+
+	control *http.Transport    // sends small requests over HTTP/2
+	bulk    *http.Transport    // transfers large bodies over HTTP/1.1
+	probes  singleflight.Group // merges concurrent checks for a duplicate node id
+
+	logLimit logLimiter // rate limits repeated warnings
+
+	// refusalLogLimit rate limits the log messages about refused callers. It is a separate limiter
+	// so that unauthenticated callers cannot crowd out other messages.
+	refusalLogLimit logLimiter
 
 	inFlight atomic.Int64 // number of incoming requests being served
 	retired  atomic.Bool  // set by Retire to stop all traffic with other nodes
-	// forming is the state of the protocol for creating a cluster. It is nil until [Form] has
+	// bootstrap is the state of the protocol for creating a cluster. It is nil until [Form] has
 	// loaded it from disk.
-	forming atomic.Pointer[forming]
-	table   atomic.Pointer[Table] // nil until NewTable
-	noRoute sync.Map              // set of addresses whose hosts are unreachable; see [Link.dial]
+	bootstrap atomic.Pointer[bootstrapState]
+	table     atomic.Pointer[Table] // nil until NewTable
+	noRoute   sync.Map              // set of addresses whose hosts are unreachable; see [Link.dial]
 
 	ctx    context.Context // cancelled by Close
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu     sync.Mutex       // guards the fields below
-	known  map[string]Hello // the last Hello accepted from each node, keyed by node id
-	parsed map[string]Hello // parsed hellos, by header value
-	open   map[string]bool  // route patterns that a node without a cluster may use
+	mu         sync.Mutex       // guards the fields below
+	lastHellos map[string]Hello // the last Hello accepted from each node, keyed by node id
+	helloCache map[string]Hello // parsed hellos, by header value
+	openRoutes map[string]bool  // route patterns that a node without a cluster may use
 }
 
 // Listen opens the port and serves it until Close.
@@ -120,11 +126,11 @@ func Listen(c Config) (*Link, error) {
 	if c.now == nil {
 		c.now = time.Now
 	}
-	if c.handshake == 0 {
-		c.handshake = handshakeTime
+	if c.handshakeTimeout == 0 {
+		c.handshakeTimeout = defaultHandshakeTimeout
 	}
-	if c.pause == 0 {
-		c.pause = time.Second
+	if c.maxRetryDelay == 0 {
+		c.maxRetryDelay = time.Second
 	}
 	if c.Network == nil {
 		c.Network = tcp{}
@@ -136,10 +142,18 @@ func Listen(c Config) (*Link, error) {
 	}
 
 	l := &Link{
-		config: c, log: c.Log, ln: ln, address: c.Advertise, mux: http.NewServeMux(),
-		refusals: logLimiter{limit: maxRefusals}, raft: newHandoff(ln.Addr()), web: newHandoff(ln.Addr()),
-		conns: connTable{all: map[*conn]struct{}{}, perPeer: map[string]int{}},
-		known: map[string]Hello{}, parsed: map[string]Hello{}, open: map[string]bool{},
+		config:          c,
+		log:             c.Log,
+		conns:           connTable{all: map[*conn]struct{}{}, perPeer: map[string]int{}},
+		ln:              ln,
+		address:         c.Advertise,
+		raftListener:    newHandoff(ln.Addr()),
+		httpListener:    newHandoff(ln.Addr()),
+		mux:             http.NewServeMux(),
+		refusalLogLimit: logLimiter{limit: maxLoggedRefusals},
+		lastHellos:      map[string]Hello{},
+		helloCache:      map[string]Hello{},
+		openRoutes:      map[string]bool{},
 	}
 	if err := l.start(); err != nil {
 		ln.Close()
@@ -174,7 +188,7 @@ func (l *Link) start() error {
 	l.handleOpen("GET /v1/hello", http.HandlerFunc(l.serveHello))
 	l.handleForming()
 
-	l.wg.Go(func() { l.server.Serve(l.web) })
+	l.wg.Go(func() { l.server.Serve(l.httpListener) })
 	l.wg.Go(l.acceptAll)
 	return nil
 }
@@ -230,8 +244,8 @@ func (l *Link) Close() error {
 
 	l.cancel()
 	l.ln.Close()
-	l.raft.Close()
-	l.web.Close()
+	l.raftListener.Close()
+	l.httpListener.Close()
 	l.conns.closeIf(func(*conn) bool { return true })
 	l.server.Close()
 	l.control.CloseIdleConnections()
@@ -245,36 +259,7 @@ func (l *Link) Close() error {
 // Drop closes all connections of a node that was removed.
 func (l *Link) Drop(node string) {
 	l.mu.Lock()
-	delete(l.known, node)
+	delete(l.lastHellos, node)
 	l.mu.Unlock()
 	l.conns.closeIf(func(c *conn) bool { return c.node == node })
-}
-
-// serverTLS returns the TLS configuration for one handshake. It is not reused, because the
-// credentials can change. The handshake records the client's capabilities in *offer, which helps to
-// explain a failure.
-func (l *Link) serverTLS(offer *clientOffer) *tls.Config {
-	return &tls.Config{
-		MinVersion:             tls.VersionTLS13,
-		NextProtos:             []string{protoRaft, protoH2, protoHTTP},
-		Time:                   l.config.now,
-		ClientCAs:              l.config.Credentials.Roots(),
-		SessionTicketsDisabled: true, // no resumption, so every connection's certificate is verified
-		// If the client sends a certificate, crypto/tls verifies it and reports any problem to the
-		// client. A client without a certificate is rejected by VerifyConnection below.
-		ClientAuth: tls.VerifyClientCertIfGiven,
-		VerifyConnection: func(s tls.ConnectionState) error {
-			if len(s.VerifiedChains) == 0 {
-				return verifyChain(nil, l.config.Credentials, l.config.now(), 0)
-			}
-			return nil
-		},
-		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-			*offer = offerOf(h)
-			return nil, nil
-		},
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-			return l.config.Credentials.Certificate()
-		},
-	}
 }

@@ -12,7 +12,7 @@ import (
 func TestCertificateExpiryMetric(t *testing.T) {
 	f := newCertFiles(t)
 	ca := newAuthority(NewToken())
-	made := time.Now().Add(-2 * leafFresh)
+	made := time.Now().Add(-2 * leafRenewAge)
 	f.write(t, ca, "a", made)
 	now := time.Now()
 	creds, err := fromFiles(f.ca, f.cert, f.key, nil, func() time.Time { return now })
@@ -41,16 +41,16 @@ func TestCertificateExpiryMetric(t *testing.T) {
 		t.Fatalf("there is no %s", name)
 		return time.Time{}
 	}
-	if got := value(files, "files").Sub(made).Round(time.Minute); got != leafLife {
-		t.Errorf("certificate expires %v after it was made, want %v", got, leafLife)
+	if got := value(files, "files").Sub(made).Round(time.Minute); got != leafLifetime {
+		t.Errorf("certificate expires %v after it was made, want %v", got, leafLifetime)
 	}
 	f.write(t, ca, "a", now)
 	now = now.Add(2 * rereadInterval)
-	if got := value(files, "files").Sub(now).Round(time.Minute); got != leafLife {
-		t.Errorf("the next certificate expires in %v, want %v", got, leafLife)
+	if got := value(files, "files").Sub(now).Round(time.Minute); got != leafLifetime {
+		t.Errorf("the next certificate expires in %v, want %v", got, leafLifetime)
 	}
-	if got := time.Until(value(token, "token")).Round(time.Minute); got != leafLife {
-		t.Errorf("a certificate made from the token expires in %v, want %v", got, leafLife)
+	if got := time.Until(value(token, "token")).Round(time.Minute); got != leafLifetime {
+		t.Errorf("a certificate made from the token expires in %v, want %v", got, leafLifetime)
 	}
 	if problems, err := testutil.GatherAndLint(files, name); err != nil || len(problems) > 0 {
 		t.Errorf("lint: %v, %v", problems, err)

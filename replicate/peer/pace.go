@@ -30,7 +30,7 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	defer done()
 
 	n, err := b.ReadCloser.Read(p)
-	b.moved(n, time.Since(start))
+	b.record(n, time.Since(start))
 	return n, err
 }
 
@@ -54,6 +54,9 @@ func (b *pacedBody) begin(at time.Time) (done func(), err error) {
 	}, nil
 }
 
+// expiredDeadline is a time in the past. Setting it as a deadline interrupts blocked I/O at once.
+var expiredDeadline = time.Unix(1, 0)
+
 // end is called when the handler returns. It interrupts any Read that the handler abandoned because
 // the sender was too slow. net/http drains the body before it sends the response, and would
 // otherwise block behind that Read.
@@ -62,7 +65,7 @@ func (b *pacedBody) end() {
 	b.ended = true
 	reading := b.reading
 	if reading != nil {
-		b.rc.SetReadDeadline(time.Unix(1, 0))
+		b.rc.SetReadDeadline(expiredDeadline)
 	}
 	b.mu.Unlock()
 
@@ -85,7 +88,7 @@ func (w *pacedWriter) Write(p []byte) (int, error) {
 	begin := time.Now()
 	w.rc.SetWriteDeadline(begin.Add(w.timeout()))
 	n, err := w.ResponseWriter.Write(p)
-	w.moved(n, time.Since(begin))
+	w.record(n, time.Since(begin))
 	return n, err
 }
 
@@ -93,19 +96,19 @@ func (w *pacedWriter) Write(p []byte) (int, error) {
 // handler's other work.
 type pace struct {
 	spent time.Duration
-	n     int64 // bytes transferred so far
+	bytes int64 // bytes transferred so far
 }
 
-func (p *pace) moved(n int, in time.Duration) {
-	p.spent += in
-	p.n += int64(n)
+func (p *pace) record(n int, elapsed time.Duration) {
+	p.spent += elapsed
+	p.bytes += int64(n)
 }
 
 // timeout returns how long the next Read or Write may take. It shrinks when the average rate is
 // below minRate. Otherwise a peer that sent one byte every few seconds could tie up a handler and
 // its memory for days.
 func (p *pace) timeout() time.Duration {
-	return min(stallTime, stallTime+time.Duration(p.n/minRate)*time.Second-p.spent)
+	return min(stallTimeout, stallTimeout+time.Duration(p.bytes/minRate)*time.Second-p.spent)
 }
 
 // Unwrap lets http.ResponseController reach the underlying writer.

@@ -13,19 +13,19 @@ import (
 // A transfer may stall or be slow, but not for long. Time that the handler spends does not count.
 func TestPace(t *testing.T) {
 	var p pace
-	if got := p.timeout(); got != stallTime {
+	if got := p.timeout(); got != stallTimeout {
 		t.Errorf("at the beginning: %v", got)
 	}
-	p.moved(100, 20*time.Second)
+	p.record(100, 20*time.Second)
 	if got := p.timeout(); got != 10*time.Second {
 		t.Errorf("after 100 bytes in 20 s: %v", got)
 	}
-	p.moved(60*minRate, time.Second)
-	if got := p.timeout(); got != stallTime {
+	p.record(60*minRate, time.Second)
+	if got := p.timeout(); got != stallTimeout {
 		t.Errorf("when it has caught up: %v", got)
 	}
 	for range 100 {
-		p.moved(1, stallTime-time.Second)
+		p.record(1, stallTimeout-time.Second)
 	}
 	if got := p.timeout(); got > 0 {
 		t.Errorf("after a trickle: %v", got)

@@ -42,6 +42,9 @@ func (p Proposal) check() error {
 	return nil
 }
 
+// proposer returns the node that made the proposal, which is the founder with the lowest id.
+func (p Proposal) proposer() Member { return p.Servers[0] }
+
 func (p Proposal) has(node string) bool {
 	return slices.ContainsFunc(p.Servers, func(m Member) bool { return m.ID == node })
 }
@@ -63,6 +66,12 @@ const (
 	stateFormed   = "formed"   // all founders have accepted the proposal; this state is final
 )
 
+const recordFormat = 1
+
+func newRecord(node, state string, p Proposal) record {
+	return record{Format: recordFormat, Node: node, State: state, Proposal: p}
+}
+
 func (r record) encode() []byte {
 	b, err := json.MarshalIndent(r, "", "\t")
 	if err != nil {
@@ -79,7 +88,7 @@ func parseRecord(b []byte) (record, error) {
 		return record{}, err
 	}
 
-	if r.Format != 1 {
+	if r.Format != recordFormat {
 		return record{}, fmt.Errorf("its format is %d, and this version of modmirror knows format 1: a later version may have written it",
 			r.Format)
 	}

@@ -12,7 +12,7 @@ import (
 
 // Raft returns the listener for incoming Raft streams. It yields only connections that have been
 // authenticated as coming from a node of this cluster.
-func (l *Link) Raft() net.Listener { return l.raft }
+func (l *Link) Raft() net.Listener { return l.raftListener }
 
 // acceptRaft exchanges hellos on an incoming Raft stream after the TLS handshake. If the caller is
 // admitted, it passes the stream to the Raft listener.
@@ -21,34 +21,36 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 	tc.SetDeadline(deadline)
 	f, err := readFrame(tc)
 
-	var r *Refusal
+	var refusal *Refusal
 	_, isNet := errors.AsType[net.Error](err)
+	disconnected := isNet || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	linkClosed := err != nil && l.ctx.Err() != nil
 	switch {
-	case isNet, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), err != nil && l.ctx.Err() != nil:
+	case disconnected || linkClosed:
 		tc.Close() // the connection is broken, so no refusal can be sent
 		return
 	case err != nil:
-		r = Refuse(WrongProtocol, "%v: the two nodes run versions that are too different", err)
+		refusal = Refuse(WrongProtocol, "%v: the two nodes run versions that are too different", err)
 	case busy:
-		r = refuseBusy()
+		refusal = refuseBusy()
 	default:
-		r = l.admit(ctx, f.Hello, f.To, asMember)
+		refusal = l.admit(ctx, f.Hello, f.To, asMember)
 	}
-	if r != nil {
-		l.logRefusal(c.RemoteAddr().String(), r)
+	if refusal != nil {
+		l.logRefusal(c.RemoteAddr().String(), refusal)
 	}
 
-	err = writeFrame(tc, frame{Hello: l.Self(), Refused: r})
-	if r != nil || err != nil {
+	err = writeFrame(tc, frame{Hello: l.Self(), Refused: refusal})
+	if refusal != nil || err != nil {
 		tc.CloseWrite()
-		l.linger(ctx, c)
+		l.drainAndClose(ctx, c)
 		return
 	}
 
 	tc.SetDeadline(time.Time{})
-	l.conns.established(c, f.Hello.Node)
+	l.conns.markEstablished(c, f.Hello.Node)
 	c.setSender(f.Hello, kindRaft)
-	if !l.raft.give(ctx, tc) {
+	if !l.raftListener.deliver(ctx, tc) {
 		tc.Close()
 	}
 }
@@ -59,14 +61,14 @@ func (l *Link) DialRaft(ctx context.Context, node, addr string) (net.Conn, error
 		return nil, r
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, l.config.handshake)
+	ctx, cancel := context.WithTimeout(ctx, l.config.handshakeTimeout)
 	defer cancel()
-	tc, err := l.dialTLS(ctx, addr, protoRaft, 0)
+	tc, err := l.dialTLS(ctx, addr, protoRaft, noStallTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("raft stream to node %s at %s: %w", short(node), addr, err)
 	}
 
-	stop := context.AfterFunc(ctx, func() { tc.NetConn().SetDeadline(time.Unix(1, 0)) })
+	stop := context.AfterFunc(ctx, func() { tc.NetConn().SetDeadline(expiredDeadline) })
 	err = l.exchangeFrames(tc, node, addr)
 	if !stop() && err == nil {
 		err = ctx.Err()
@@ -84,20 +86,22 @@ func (l *Link) DialRaft(ctx context.Context, node, addr string) (net.Conn, error
 	return tc, nil
 }
 
+// exchangeFrames sends this node's hello on an outgoing Raft stream, and checks the response.
 func (l *Link) exchangeFrames(tc *tls.Conn, node, addr string) error {
-	werr := writeFrame(tc, frame{To: node, Hello: l.Self()})
+	writeErr := writeFrame(tc, frame{To: node, Hello: l.Self()})
 	// Read even if the write failed, because the other end may have sent a refusal before closing.
 	f, err := readFrame(tc)
 	switch {
-	case err != nil && werr != nil && isAlert(werr, alertBadCertificate, alertExpired, alertUnknown, alertUnknownCA):
-		return l.refusedDial(werr, addr)
+	case err != nil && writeErr != nil &&
+		isAlert(writeErr, alertBadCertificate, alertExpired, alertUnknown, alertUnknownCA):
+		return l.explainDialError(writeErr, addr)
 	case err != nil:
-		return l.refusedDial(err, addr)
+		return l.explainDialError(err, addr)
 	case f.Refused != nil:
 		f.Refused.By = addr
 		return f.Refused
-	case werr != nil:
-		return werr
+	case writeErr != nil:
+		return writeErr
 	}
 
 	if r := l.checkResponder(f.Hello, node, addr, asMember); r != nil {
@@ -110,7 +114,7 @@ func (l *Link) exchangeFrames(tc *tls.Conn, node, addr string) error {
 	}
 
 	c := tc.NetConn().(*conn)
-	l.conns.established(c, node)
+	l.conns.markEstablished(c, node)
 	c.setSender(f.Hello, kindRaft)
 	return nil
 }

@@ -141,12 +141,12 @@ func TestWrongToken(t *testing.T) {
 		defer tc.Close()
 		_, err = readFrame(tc)
 	}
-	if err == nil || ClassOf(refusedDial(err, b.addr(), nil, time.Now())) != ForeignCertificate {
+	if err == nil || ClassOf(dialRefusal(err, b.addr(), nil, time.Now())) != ForeignCertificate {
 		t.Errorf("a node with another token that does not care: %v", err)
 	}
 	for _, n := range []*testNode{a, b} {
 		select {
-		case <-n.raft.ch:
+		case <-n.raftListener.ch:
 			t.Error("a stream came through")
 		default:
 		}
@@ -156,7 +156,7 @@ func TestWrongToken(t *testing.T) {
 // A caller without the token cannot fill the log, even by varying the text of the refusals.
 func TestRefusalsInLogAreBounded(t *testing.T) {
 	b := start(t, "b", nil)
-	for range maxRefusals + 20 {
+	for range maxLoggedRefusals + 20 {
 		cert, err := FromToken(NewToken(), "caller").Certificate()
 		if err != nil {
 			t.Fatal(err)
@@ -174,8 +174,8 @@ func TestRefusalsInLogAreBounded(t *testing.T) {
 	b.logs.wait(t, "many different callers were refused")
 	b.logs.mu.Lock()
 	defer b.logs.mu.Unlock()
-	if n := strings.Count(strings.Join(b.logs.lines, ""), "was refused"); n != maxRefusals {
-		t.Errorf("%d lines, want %d", n, maxRefusals)
+	if n := strings.Count(strings.Join(b.logs.lines, ""), "was refused"); n != maxLoggedRefusals {
+		t.Errorf("%d lines, want %d", n, maxLoggedRefusals)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestRefusesOthers(t *testing.T) {
 		if err == nil || len(c.alerts) > 0 && !isAlert(err, c.alerts...) {
 			t.Errorf("%s: %v, want the alert %d", c.name, err, c.alerts)
 		}
-		if c.alerts != nil && ClassOf(refusedDial(err, b.addr(), nil, time.Now())) == "" {
+		if c.alerts != nil && ClassOf(dialRefusal(err, b.addr(), nil, time.Now())) == "" {
 			t.Errorf("%s: the dialer has no words for %v", c.name, err)
 		}
 		b.logs.wait(t, "class="+string(c.class), c.words)

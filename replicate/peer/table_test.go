@@ -126,7 +126,7 @@ func TestTable(t *testing.T) {
 // A distant node is polled half as often, unless it has missed a poll.
 func TestTableInterval(t *testing.T) {
 	tab := NewTable(TableConfig{Link: new(Link)})
-	far, near := 2*farTrip, farTrip/2
+	far, near := 2*farRTT, farRTT/2
 	for _, tt := range []struct {
 		name string
 		row  row
@@ -135,7 +135,7 @@ func TestTableInterval(t *testing.T) {
 		{"near", row{Seen: Seen{Healthy: true, Trip: near}}, defaultPollInterval},
 		{"far", row{Seen: Seen{Healthy: true, Trip: far}}, 2 * defaultPollInterval},
 		{"far, and ill", row{Seen: Seen{Trip: far}}, defaultPollInterval},
-		{"far, and did not answer once", row{Seen: Seen{Healthy: true, Trip: far}, misses: 1}, defaultPollInterval},
+		{"far, and did not answer once", row{Seen: Seen{Healthy: true, Trip: far}, failures: 1}, defaultPollInterval},
 		{"not asked yet", row{}, defaultPollInterval},
 	} {
 		if got := tab.interval(&tt.row); got != tt.want {
@@ -242,7 +242,7 @@ func TestOneWayLink(t *testing.T) {
 	}))
 	member := b.Self().Member()
 	tab := NewTable(TableConfig{Link: a.Link, Interval: time.Hour, Members: func() []Member { return []Member{member} }})
-	tab.due(time.Now())
+	tab.dueMembers(time.Now())
 
 	round := func(calls int) Seen {
 		for range calls {
@@ -253,19 +253,19 @@ func TestOneWayLink(t *testing.T) {
 		return s
 	}
 	first := round(0)
-	if s := round(oneWayCalls - 1); s.OneWay || s.Healthy {
+	if s := round(oneWayPolls - 1); s.OneWay || s.Healthy {
 		t.Errorf("a member that is starting: %+v", s)
 	}
 	if s := round(1); !s.OneWay || s.Since != first.Since {
 		t.Errorf("a member that keeps polling: %+v, want one way since %v", s, first.Since)
 	}
 
-	tab.rows["b"].heard = time.Now().Add(-5 * time.Hour)
+	tab.rows["b"].lastIncoming = time.Now().Add(-5 * time.Hour)
 	if s := round(0); s.OneWay {
 		t.Errorf("a member that polls no more: %+v", s)
 	}
 
-	round(oneWayCalls)
+	round(oneWayPolls)
 	answers.Store(true)
 	if s := round(1); s.OneWay || !s.Healthy || !s.Since.After(first.Since) {
 		t.Errorf("a member that answers again: %+v", s)
@@ -288,7 +288,7 @@ func TestUnreachableMember(t *testing.T) {
 	}))
 	member := b.Self().Member()
 	tab := NewTable(TableConfig{Link: a.Link, Members: func() []Member { return []Member{member} }})
-	tab.due(time.Now())
+	tab.dueMembers(time.Now())
 	call := func() error {
 		_, err := a.Call(t.Context(), Request{Node: "b", Addr: b.addr(), Path: "/v1/work"}, nil, 100)
 		return err

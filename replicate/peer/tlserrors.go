@@ -40,7 +40,7 @@ func describeCredentials(name string) string {
 	return "certificates from files (--peer-ca, --peer-cert, --peer-key)"
 }
 
-const sameToken = "give all nodes the same token (--cluster-token-file), or certificates of the same CA"
+const sameTokenAdvice = "give all nodes the same token (--cluster-token-file), or certificates of the same CA"
 
 // verifyChain verifies the other end's certificate chain, and returns a refusal if it is invalid.
 func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x509.ExtKeyUsage) *Refusal {
@@ -53,7 +53,10 @@ func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x5
 		pool.AddCert(cert)
 	}
 	_, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: c.Roots(), Intermediates: pool, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{use},
+		Roots:         c.Roots(),
+		Intermediates: pool,
+		CurrentTime:   now,
+		KeyUsages:     []x509.ExtKeyUsage{use},
 	})
 	if err == nil {
 		return nil
@@ -64,22 +67,22 @@ func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x5
 func refuseCertificate(err error, leaf *x509.Certificate, ours string, now time.Time) *Refusal {
 	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok && e.Reason == x509.Expired {
 		return Refuse(ExpiredCertificate, "the certificate of %s is valid from %s to %s, but the verifying node's clock shows %s: set the clocks of both machines; if they are right, renew the file that --peer-cert names",
-			// The current time is truncated to the minute, so that repeated refusals have the same
-			// text and are logged only once.
 			leaf.Subject.CommonName,
 			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
+			// Omit the seconds, so that repeated refusals have the same text and are logged only
+			// once a minute.
 			now.UTC().Format("2006-01-02T15:04Z"))
 	}
 	if theirs := nameOf(leaf); theirs != ours {
 		return refuseToken(theirs, ours)
 	}
 	return Refuse(ForeignCertificate, "the certificate of %s is signed by %s, which is not the authority that is trusted here (%v): %s",
-		leaf.Subject.CommonName, leaf.Issuer.CommonName, err, sameToken)
+		leaf.Subject.CommonName, leaf.Issuer.CommonName, err, sameTokenAdvice)
 }
 
 func refuseToken(theirs, ours string) *Refusal {
 	return Refuse(WrongToken, "the two nodes do not have the same token: one uses %s, the other %s: %s",
-		describeCredentials(theirs), describeCredentials(ours), sameToken)
+		describeCredentials(theirs), describeCredentials(ours), sameTokenAdvice)
 }
 
 // clientOffer summarizes a client's TLS ClientHello, to help explain a failed handshake.
@@ -89,9 +92,9 @@ type clientOffer struct {
 	wrongProtocol bool   // the client offered none of our ALPN protocols
 }
 
-// refusedAccept converts the error from an incoming TLS handshake into a refusal. It returns nil if
+// acceptRefusal converts the error from an incoming TLS handshake into a refusal. It returns nil if
 // the connection was simply interrupted.
-func refusedAccept(err error, offer clientOffer, ours string, now time.Time) *Refusal {
+func acceptRefusal(err error, offer clientOffer, ours string, now time.Time) *Refusal {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r
 	}
@@ -110,14 +113,14 @@ func refusedAccept(err error, offer clientOffer, ours string, now time.Time) *Re
 			return refuseToken(offer.name, ours)
 		}
 		return Refuse(ForeignCertificate, "the dialing node does not accept this node's certificate, its log says why: %s; and set the clocks of both machines",
-			sameToken)
+			sameTokenAdvice)
 	}
 	return nil
 }
 
-// refusedDial converts the error from an outgoing TLS handshake into a refusal by the node at addr.
+// dialRefusal converts the error from an outgoing TLS handshake into a refusal by the node at addr.
 // Unrecognized errors are returned unchanged.
-func refusedDial(err error, addr string, leaf *x509.Certificate, now time.Time) error {
+func dialRefusal(err error, addr string, leaf *x509.Certificate, now time.Time) error {
 	if _, ok := errors.AsType[*Refusal](err); ok {
 		return err
 	}
@@ -128,7 +131,7 @@ func refusedDial(err error, addr string, leaf *x509.Certificate, now time.Time) 
 		r = refuseCertificate(x509.CertificateInvalidError{Cert: leaf, Reason: x509.Expired}, leaf, "", now)
 	case isAlert(err, alertUnknownCA, alertBadCertificate, alertUnknown):
 		r = Refuse(ForeignCertificate, "it does not accept this node's certificate (%v), its log says why: %s",
-			err, sameToken)
+			err, sameTokenAdvice)
 	case isAlert(err, alertNoCertificate):
 		r = Refuse(NoCertificate, "it wants a certificate, and this node has shown none")
 	case isAlert(err, alertProtocolVersion):

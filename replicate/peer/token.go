@@ -16,7 +16,7 @@ import (
 // zero Token means none.
 type Token struct{ secret [32]byte }
 
-const tokenMark = "modmirror-cluster-1"
+const tokenPrefix = "modmirror-cluster-1"
 
 // NewToken returns a new random token.
 func NewToken() Token {
@@ -27,7 +27,7 @@ func NewToken() Token {
 
 // String returns the secret in the form that ParseToken reads. It must not be logged.
 func (t Token) String() string {
-	body := tokenMark + "." + base64.RawURLEncoding.EncodeToString(t.secret[:])
+	body := tokenPrefix + "." + base64.RawURLEncoding.EncodeToString(t.secret[:])
 	return body + "." + tokenSum(body)
 }
 
@@ -50,9 +50,9 @@ func ParseToken(s string) (Token, error) {
 	var t Token
 	mark, rest, ok1 := strings.Cut(s, ".")
 	secret, sum, ok2 := strings.Cut(rest, ".")
-	if !ok1 || !ok2 || mark != tokenMark {
+	if !ok1 || !ok2 || mark != tokenPrefix {
 		return t, fmt.Errorf("malformed cluster token: it has the form %s.SECRET.CHECKSUM, as `modmirror cluster token` prints it",
-			tokenMark)
+			tokenPrefix)
 	}
 	if tokenSum(mark+"."+secret) != sum {
 		return t, errors.New("malformed cluster token: its checksum is wrong, so a character was changed or lost: copy it again")

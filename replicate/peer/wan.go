@@ -47,15 +47,15 @@ func kindOf(proto string) kind {
 	return kindBlobs
 }
 
-// wan counts received bytes by zone and kind. The zero value is ready.
-type wan struct {
+// wanCounters counts received bytes by zone and kind. The zero value is ready.
+type wanCounters struct {
 	mu    sync.Mutex
 	zones map[string]*[numKinds]atomic.Int64 // the map is guarded by mu; the counters are atomic
 	same  atomic.Int64                       // dummy counter for traffic within this node's zone; never read
 }
 
 // counter returns the counter for bytes that come from the given zone.
-func (w *wan) counter(ownZone, from string, k kind) *atomic.Int64 {
+func (w *wanCounters) counter(ownZone, from string, k kind) *atomic.Int64 {
 	if ownZone == from {
 		return &w.same
 	}
@@ -74,12 +74,17 @@ func (w *wan) counter(ownZone, from string, k kind) *atomic.Int64 {
 	return &w.zones[from][k]
 }
 
-func (w *wan) all() []Traffic {
+func (w *wanCounters) all() []Traffic {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := make([]Traffic, 0, len(w.zones))
 	for from, n := range w.zones {
-		out = append(out, Traffic{from, n[kindRaft].Load(), n[kindControl].Load(), n[kindBlobs].Load()})
+		out = append(out, Traffic{
+			From:    from,
+			Raft:    n[kindRaft].Load(),
+			Control: n[kindControl].Load(),
+			Blobs:   n[kindBlobs].Load(),
+		})
 	}
 	slices.SortFunc(out, func(a, b Traffic) int { return cmp.Compare(a.From, b.From) })
 	return out
@@ -100,9 +105,11 @@ func (c *conn) countReceived(n int) {
 	}
 }
 
-// setSender records the zone of the admitted node at the other end.
+// setSender attributes the bytes received on c, past and future, to the zone of the node at the
+// other end. Only the first call for a node has an effect.
 func (c *conn) setSender(h Hello, k kind) {
-	if h.Role == "" || c.counter.Load() != nil {
+	isCommand := h.Role == ""
+	if isCommand || c.counter.Load() != nil {
 		return
 	}
 	to := c.link.wan.counter(c.link.Self().Zone, h.Zone, k)

@@ -174,7 +174,7 @@ func TestWANCountsNothingElse(t *testing.T) {
 // A node can name any zone. The number of metric labels is still bounded, and every byte is
 // counted.
 func TestWANZonesAreBounded(t *testing.T) {
-	var w wan
+	var w wanCounters
 	for i := range 10 * maxZones {
 		w.counter("z", fmt.Sprint("z", i), kindBlobs).Add(1)
 	}

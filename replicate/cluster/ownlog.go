@@ -1,0 +1,88 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/peer"
+)
+
+// The cluster runs its own checksum database for private modules, which every node serves from its
+// catalog. A node that lags behind may be asked for a record or tile that it does not have yet.
+// This file lets such a node get the data from a peer, with POST /v1/own.
+
+// ownLogTimeout is the timeout for asking a peer for a tile or lookup from the cluster's own
+// checksum database.
+const ownLogTimeout = 5 * time.Second
+
+// ownLogRequest is the body of POST /v1/own.
+type ownLogRequest struct {
+	Name    string `json:"name"`
+	Path    string `json:"path"`    // relative to /sumdb/NAME/
+	Private bool   `json:"private"` // the client may read private records of the module
+}
+
+// HandleOwn registers the function that handles requests from [RaftLog.AskOwn]. The function must
+// not forward them to other nodes.
+func (l *RaftLog) HandleOwn(answer func(ctx context.Context, name, path string, private bool) ([]byte, error)) {
+	l.Link.Handle("POST /v1/own", Answering(func(r *http.Request) (any, error) {
+		var q ownLogRequest
+		const maxBody = 8 << 10
+		if err := ReadJSON(r, maxBody, &q); err != nil {
+			return nil, err
+		}
+		return answer(r.Context(), q.Name, q.Path, q.Private)
+	}))
+}
+
+// AskOwn gets a tile or a lookup for the cluster's own checksum database from a member that has
+// applied more of the Raft log than this node. If no member can answer, the error matches
+// [artifact.ErrUnavailable].
+func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) ([]byte, error) {
+	body, err := json.Marshal(ownLogRequest{Name: name, Path: path, Private: private})
+	if err != nil {
+		return nil, err
+	}
+	ownIndex, err := l.Replica.Catalog.Applied(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var ahead []peer.Member
+	applied := map[string]uint64{}
+	for _, m := range l.Members.Nearest() {
+		s, seen, ok := l.Members.LastStatus(m.ID)
+		// Always consider the leader. It may be ahead even if its last status, which can be seconds
+		// old, does not show that.
+		mayBeAhead := s.Applied > ownIndex || s.ActiveLeader
+		if ok && seen.Healthy && mayBeAhead {
+			ahead = append(ahead, m)
+			applied[m.ID] = s.Applied
+		}
+	}
+	slices.SortStableFunc(ahead, func(a, b peer.Member) int { return cmp.Compare(applied[b.ID], applied[a.ID]) })
+
+	const maxAttempts = 2
+	for _, m := range ahead[:min(len(ahead), maxAttempts)] {
+		if b, err := l.askOwn(ctx, m, body); err == nil {
+			return b, nil
+		}
+	}
+	return nil, fmt.Errorf("no other node has the answer: %w", artifact.ErrUnavailable)
+}
+
+func (l *RaftLog) askOwn(ctx context.Context, m peer.Member, question []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, ownLogTimeout)
+	defer cancel()
+	ctx, stop := l.Members.WhileAlive(ctx, m)
+	defer stop()
+
+	req := peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/own"}
+	return l.Link.Call(ctx, req, question, maxResponseSize)
+}
