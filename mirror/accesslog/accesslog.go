@@ -1,4 +1,4 @@
-// Package accesslog writes one line of JSON for each request of the client port:
+// Package accesslog writes one line of JSON for each request to the client port:
 //
 //	{"time":"2026-03-01T12:00:00.123Z","client":"token ci","address":"192.0.2.7","method":"GET",
 //	"path":"/example.com/m/@v/v1.0.0.zip","module":"example.com/m","version":"v1.0.0",
@@ -8,7 +8,7 @@
 //
 //   - A request never waits for the log. If the file is too slow, lines are dropped and counted.
 //   - A line has no credential, query or header, except for a valid request id and traceparent.
-//     It has a path only if that names a module. Other requests show their route.
+//     The URL path is logged only if it refers to a module. Otherwise only the route is logged.
 //   - A line names a private module only with [Config.ShowPrivate].
 //   - If the file is renamed, deleted or truncated, the next line goes to the configured name.
 package accesslog
@@ -72,7 +72,12 @@ func Open(c Config) (*Log, error) {
 }
 
 func start(c Config, out io.WriteCloser) *Log {
-	l := &Log{config: c, queue: make(chan *line, maxQueued), closing: make(chan struct{}), closed: make(chan struct{})}
+	l := &Log{
+		config:  c,
+		queue:   make(chan *line, maxQueued),
+		closing: make(chan struct{}),
+		closed:  make(chan struct{}),
+	}
 	go l.run(out)
 	return l
 }
@@ -93,11 +98,11 @@ func (l *Log) Handler(next http.Handler) http.Handler {
 		w := &recorder{ResponseWriter: out, line: newLine(r, start)}
 		defer l.finish(w.line, r, start) // deferred, because the handler may abort with a panic
 
-		var to http.ResponseWriter = w
-		if from, ok := out.(io.ReaderFrom); ok {
-			to = fileRecorder{w, from}
+		var wrapped http.ResponseWriter = w
+		if readerFrom, ok := out.(io.ReaderFrom); ok {
+			wrapped = fileRecorder{recorder: w, readerFrom: readerFrom}
 		}
-		next.ServeHTTP(to, r.WithContext(context.WithValue(r.Context(), lineKey{}, w.line)))
+		next.ServeHTTP(wrapped, r.WithContext(context.WithValue(r.Context(), lineKey{}, w.line)))
 
 		if r.Context().Err() == nil {
 			w.noteStatus(http.StatusOK) // net/http sends 200 if the handler wrote nothing
@@ -128,7 +133,9 @@ func Note(r *http.Request, id, class, outcome string) {
 	// A handler may build internal requests that share the client's context. They must not
 	// overwrite the client's log line, and we recognize them by their empty RequestURI.
 	if ln, ok := r.Context().Value(lineKey{}).(*line); ok && r.RequestURI != "" {
-		ln.ID, ln.Class, ln.Outcome = id, class, outcome
+		ln.ID = id
+		ln.Class = class
+		ln.Outcome = outcome
 	}
 }
 
@@ -160,16 +167,17 @@ func (w *recorder) Write(p []byte) (int, error) {
 // Unwrap lets http.ResponseController find the connection.
 func (w *recorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// fileRecorder is a recorder with ReadFrom, which keeps sendfile working. It is not used for HTTP/2,
-// where the mirror sees that ReadFrom is missing and copies with larger buffers.
+// fileRecorder is a recorder with ReadFrom, which keeps sendfile working. It is a separate type
+// because an HTTP/2 ResponseWriter has no ReadFrom, and its wrapper must not add one. The mirror
+// checks for the method, and copies with larger buffers if it is missing.
 type fileRecorder struct {
 	*recorder
-	to io.ReaderFrom
+	readerFrom io.ReaderFrom
 }
 
 func (w fileRecorder) ReadFrom(src io.Reader) (int64, error) {
 	w.noteStatus(http.StatusOK)
-	n, err := w.to.ReadFrom(src)
+	n, err := w.readerFrom.ReadFrom(src)
 	w.line.Bytes += n
 	return n, err
 }

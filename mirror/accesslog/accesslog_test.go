@@ -57,7 +57,7 @@ func TestPaths(t *testing.T) {
 		"/signin/callback?code=secret":    "/signin/callback  ",
 	} {
 		c, ln := testConfig(), newLine(httptest.NewRequest("GET", target, nil), time.Now())
-		c.describe(ln)
+		c.redact(ln)
 		if got := ln.Path + " " + ln.Module + " " + ln.Version; got != want {
 			t.Errorf("%s is logged as %q, want %q", target, got, want)
 		}

@@ -25,9 +25,9 @@ func (l *Log) run(out io.WriteCloser) {
 	defer out.Close()
 
 	var (
-		batch    bytes.Buffer
-		warned   time.Time
-		reported int64 // how many dropped lines we have already warned about
+		batch       bytes.Buffer
+		lastWarning time.Time
+		reported    int64 // how many dropped lines we have already warned about
 	)
 	health := l.config.Health
 
@@ -37,10 +37,11 @@ func (l *Log) run(out io.WriteCloser) {
 			health.Drop(bytes.Count(batch.Bytes()[n:], []byte("\n")))
 		}
 
-		if dropped := health.Dropped(); dropped > reported && time.Since(warned) >= warnEvery {
+		if dropped := health.Dropped(); dropped > reported && time.Since(lastWarning) >= warnEvery {
 			l.config.Log.Warn("the access log cannot be written, and lines are dropped", "lines", dropped-reported,
 				"err", cmp.Or(err, errDelayed))
-			warned, reported = time.Now(), dropped
+			lastWarning = time.Now()
+			reported = dropped
 		}
 		batch.Reset()
 	}
@@ -51,7 +52,7 @@ func (l *Log) run(out io.WriteCloser) {
 func (l *Log) collect(batch *bytes.Buffer) bool {
 	encoder := json.NewEncoder(batch)
 	encode := func(ln *line) {
-		l.config.describe(ln)
+		l.config.redact(ln)
 		_ = encoder.Encode(ln) // a line can always be encoded
 	}
 
@@ -70,9 +71,9 @@ func (l *Log) collect(batch *bytes.Buffer) bool {
 // output appends to a file. Before each write it checks whether the file was renamed or deleted,
 // and reopens it if so. Log rotation therefore needs no signal.
 type output struct {
-	name string // the file name; empty for standard output
-	file *os.File
-	torn bool // whether the last write stopped in the middle of a line
+	name        string // the file name; empty for standard output
+	file        *os.File
+	partialLine bool // whether the last write stopped in the middle of a line
 }
 
 func openOutput(name string) (*output, error) {
@@ -97,14 +98,15 @@ func isPipeWithoutReader(name string, openErr error) bool {
 }
 
 func (o *output) reopen() error {
-	// Without O_NONBLOCK, a named pipe without a reader would block.
+	// Without O_NONBLOCK, opening a named pipe would block until the pipe has a reader.
 	f, err := os.OpenFile(o.name, os.O_WRONLY|os.O_APPEND|os.O_CREATE|syscall.O_NONBLOCK, 0o640)
 	if err != nil {
 		return err
 	}
 
 	_ = o.Close() // any write error has been reported already
-	o.file, o.torn = f, false
+	o.file = f
+	o.partialLine = false
 	return nil
 }
 
@@ -124,14 +126,14 @@ func (o *output) Write(lines []byte) (int, error) {
 		}
 	}
 
-	if o.torn {
+	if o.partialLine {
 		if _, err := o.file.WriteString("\n"); err != nil {
 			return 0, err
 		}
 	}
 
 	n, err := o.file.Write(lines)
-	o.torn = n > 0 && lines[n-1] != '\n'
+	o.partialLine = n > 0 && lines[n-1] != '\n'
 	return n, err
 }
 

@@ -16,7 +16,7 @@ import (
 // Placeholders for the names that a line must not show.
 const (
 	privateName = "(private)"
-	unknown     = "(other)"
+	otherName   = "(other)"
 )
 
 // maxPath bounds the path in a line, in bytes.
@@ -31,7 +31,7 @@ type line struct {
 	Client      string  `json:"client"`
 	Address     string  `json:"address"`
 	Method      string  `json:"method"`
-	Path        string  `json:"path"` // raw client input until Config.describe redacts it
+	Path        string  `json:"path"` // raw client input until Config.redact runs
 	Module      string  `json:"module,omitempty"`
 	Version     string  `json:"version,omitempty"`
 	Class       string  `json:"class,omitempty"`
@@ -46,7 +46,7 @@ type line struct {
 var methods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 
 func newLine(r *http.Request, at time.Time) *line {
-	ln := &line{Time: at.UTC(), Method: unknown, Traceparent: traceparent(r.Header["Traceparent"])}
+	ln := &line{Time: at.UTC(), Method: otherName, Traceparent: traceparent(r.Header["Traceparent"])}
 	if i := slices.Index(methods, r.Method); i >= 0 {
 		ln.Method = methods[i]
 	}
@@ -57,7 +57,7 @@ func newLine(r *http.Request, at time.Time) *line {
 	return ln
 }
 
-var traceForm = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(-|$)`)
+var traceparentSyntax = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(-|$)`)
 
 // traceparent returns the value of the Traceparent header (w3.org/TR/trace-context, section 3.2),
 // or "" if it is invalid. Extra fields from later versions of that format are dropped.
@@ -65,13 +65,15 @@ func traceparent(values []string) string {
 	if len(values) != 1 {
 		return ""
 	}
-	m := traceForm.FindStringSubmatch(values[0])
+	m := traceparentSyntax.FindStringSubmatch(values[0])
 	if m == nil {
 		return ""
 	}
 
-	version, trace, parent, more := m[1], m[2], m[3], m[4]
-	badVersion := version == "ff" || version == "00" && more != ""
+	version := m[1]
+	trace, parent := m[2], m[3]
+	hasExtraFields := m[4] != ""
+	badVersion := version == "ff" || (version == "00" && hasExtraFields)
 	zeroID := strings.Trim(trace, "0") == "" || strings.Trim(parent, "0") == ""
 	if badVersion || zeroID {
 		return ""
@@ -79,8 +81,8 @@ func traceparent(values []string) string {
 	return strings.Clone(strings.TrimSuffix(m[0], "-"))
 }
 
-// describe redacts ln.Path as needed, and fills in ln.Module and ln.Version.
-func (c *Config) describe(ln *line) {
+// redact removes names that must not be logged from ln.Path, and fills in ln.Module and ln.Version.
+func (c *Config) redact(ln *line) {
 	mv, ok := moduleOf(ln.Path)
 	switch {
 	case !ok:
@@ -96,8 +98,8 @@ func (c *Config) describe(ln *line) {
 // parents matter because "go get" requests a package path as if it were a module.
 func (c *Config) isInUnlisted(modulePath string) bool {
 	// Limit the number of parent paths that we try, because each one costs a catalog read.
-	const deepest = 16
-	elements := strings.SplitN(modulePath, "/", deepest)
+	const maxDepth = 16
+	elements := strings.SplitN(modulePath, "/", maxDepth)
 	for n := len(elements); n > 0; n-- {
 		if c.IsUnlisted(strings.Join(elements[:n], "/")) {
 			return true
@@ -117,11 +119,12 @@ func (c *Config) routeOf(path string) string {
 			return route + "..."
 		}
 	}
-	return unknown
+	return otherName
 }
 
-// aboutModule matches URL paths in which the route is followed by PATH or PATH@VERSION.
-var aboutModule = regexp.MustCompile(`^/(?:modules|pkg|src|raw|diff|dependents|refused|prove|sumdb/.+?/lookup)/([^@]+)(?:@([^/]*))?`)
+// moduleRoute matches URL paths in which the route is followed by PATH or PATH@VERSION.
+var moduleRoute = regexp.MustCompile(
+	`^/(?:modules|pkg|src|raw|diff|dependents|refused|prove|sumdb/.+?/lookup)/([^@]+)(?:@([^/]*))?`)
 
 // moduleOf extracts the module from a decoded URL path. For the URL of a web page, the result may
 // be a package path instead.
@@ -131,7 +134,7 @@ func moduleOf(path string) (mv module.Version, ok bool) {
 		return req.Module, true
 	}
 
-	m := aboutModule.FindStringSubmatch(strings.TrimPrefix(path, artifact.CachedOnlyPrefix))
+	m := moduleRoute.FindStringSubmatch(strings.TrimPrefix(path, artifact.CachedOnlyPrefix))
 	if m == nil {
 		return mv, false
 	}

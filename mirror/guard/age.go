@@ -17,65 +17,75 @@ var ErrUndated = fmt.Errorf("the policy needs the age of the version, and its re
 
 // checkAge returns a refusal if the version is younger than the hold rule's minimum age.
 func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) error {
-	c, mv := &m.guard.config, m.At(q.Version)
-	if hold.For() == 0 || c.Private.IsHidden(m.path) {
+	config := &m.guard.config
+	mv := m.At(q.Version)
+	if hold.For() == 0 || config.Private.IsHidden(m.path) {
 		return nil
 	}
 
 	// Stored zips are exempt. A zip is only stored when the rules allow it, so it either predates
 	// the hold rule or was already old enough.
-	man, err := c.Catalog.Manifest(ctx, mv)
-	if err != nil || !man.Zip.IsZero() || man.Record.IsOwn() {
+	manifest, err := config.Catalog.Manifest(ctx, mv)
+	if err != nil {
 		return err
 	}
+	if !manifest.Zip.IsZero() || manifest.Record.IsOwn() {
+		return nil
+	}
 
-	entered, err := m.guard.enteredAt(ctx, man, q.LookUp)
+	entered, err := m.guard.recordTime(ctx, manifest, q.LookUp)
 	if err != nil {
 		return artifact.NotAbsent(err)
 	}
 
-	refusal := hold.Refusal(mv, entered, c.Policy.Now())
+	refusal := hold.Refusal(mv, entered, config.Policy.Now())
 	if refusal == nil {
 		return nil
 	}
 
 	// The minimum age also does not apply to a zip that was stored earlier and then evicted.
-	if dropped, _, err := c.Policy.Catalog.LastDrop(ctx, mv); err != nil || dropped > 0 {
+	dropSeq, _, err := config.Policy.Catalog.LastDrop(ctx, mv)
+	if err != nil {
 		return err
+	}
+	if dropSeq > 0 {
+		return nil
 	}
 
 	m.survey.noteHold(refusal)
 	return refusal
 }
 
-// enteredAt returns when a version was added to the checksum database, or the zero time if it has
-// not been. For a new version, the first lookup starts the clock: the database adds the record, and
-// the cluster commits a tree head that contains it.
-func (g *Guard) enteredAt(ctx context.Context, man artifact.Manifest, lookUp bool) (at time.Time, err error) {
-	if at, ok := g.entered.Get(man.Module); ok {
+// recordTime returns when a version was added to the checksum database, or the zero time if it has
+// not been. The age of a new version is counted from its first lookup. That lookup makes the
+// database add the record, and the cluster then commits a timestamped tree head that contains the
+// record.
+func (g *Guard) recordTime(ctx context.Context, man artifact.Manifest, lookUp bool) (at time.Time, err error) {
+	if at, ok := g.recordTimes.Get(man.Module); ok {
 		return at, nil
 	}
 
 	record := man.Record
 	if record.IsZero() {
 		if !lookUp || g.config.Source == nil {
-			return at, ErrUndated
+			return time.Time{}, ErrUndated
 		}
 		record, err = g.config.Source.Record(ctx, man.Module)
-		g.silent.Store(errors.Is(err, context.DeadlineExceeded))
+		g.sumDBTimedOut.Store(errors.Is(err, context.DeadlineExceeded))
 		if artifact.IsAbsent(err) {
-			return at, nil
-		} else if err != nil {
-			return at, fmt.Errorf("the policy needs the age of %s: %w", man.Module, err)
+			return time.Time{}, nil
+		}
+		if err != nil {
+			return time.Time{}, fmt.Errorf("the policy needs the age of %s: %w", man.Module, err)
 		}
 	}
 
 	at, err = g.config.Policy.Entered(ctx, record)
 	if err == nil && !at.IsZero() {
-		g.entered.put(man.Module, at)
+		g.recordTimes.put(man.Module, at)
 	}
 	return at, err
 }
 
 // DatabaseIsSilent reports whether the guard's last request to the checksum database timed out.
-func (g *Guard) DatabaseIsSilent() bool { return g.silent.Load() }
+func (g *Guard) DatabaseIsSilent() bool { return g.sumDBTimedOut.Load() }

@@ -18,8 +18,10 @@ import (
 // the alias. A go-import page can have the same effect. The zero value means that there is no
 // alias.
 type Alias struct {
-	Path   string
-	vanity bool // the module path is an intentional alias; see [artifact.RevInfo.Vanity]
+	Path string
+	// vanity is true if the module path is a vanity import path, which is meant to differ from the
+	// path of the repository; see [artifact.RevInfo.Vanity].
+	vanity bool
 }
 
 // AliasIn returns the alias recorded in the .info file of a private module.
@@ -28,19 +30,28 @@ func AliasIn(body []byte) Alias {
 		return Alias{}
 	}
 	info, _ := artifact.ParseInfo(body) // the mirror only stores valid .info files
-	return Alias{info.ReadAs(), info.Vanity()}
+	return Alias{Path: info.ReadAs(), vanity: info.Vanity()}
 }
 
 // StoredAlias returns the alias recorded in a stored .info file. It also handles files written by
 // older releases, which did not record aliases.
 func StoredAlias(entries *private.List, modulePath string, info artifact.RevInfo) Alias {
-	switch e := entries.Of(modulePath); {
-	case e == nil || e.Public:
+	entry := entries.Of(modulePath)
+	if entry == nil || entry.Public {
 		return Alias{}
-	case info.ReadAs() == "" && e.Pages:
+	}
+	if info.ReadAs() == "" && entry.Pages {
 		return aliasByURL(modulePath, info)
 	}
-	return Alias{info.ReadAs(), info.Vanity()}
+	return Alias{Path: info.ReadAs(), vanity: info.Vanity()}
+}
+
+// pathAndAlias returns modulePath, followed by the path of its alias if that is set and differs.
+func pathAndAlias(modulePath string, alias Alias) []string {
+	if alias.Path == "" || alias.Path == modulePath {
+		return []string{modulePath}
+	}
+	return []string{modulePath, alias.Path}
 }
 
 // AliasOf returns the alias of a stored private version.
@@ -56,15 +67,17 @@ func aliasByURL(modulePath string, info artifact.RevInfo) Alias {
 	url, subdir := info.Repository()
 	host, _, _ := strings.Cut(modulePath, "/")
 	root := names.OfURL(url)
-	// A URL with another scheme or host means that the version was imported.
+	// A URL with another scheme or host means that an operator imported the version, so the mirror
+	// did not read it from that repository.
 	if !strings.HasPrefix(url, "https://") || !strings.HasPrefix(root, host+"/") {
 		return Alias{}
 	}
 
-	own := names.Canonical(modulePath)
-	prefix, major, _ := module.SplitPathVersion(own)
+	// There is no alias if the repository is where the module path says it is.
+	canonical := names.Canonical(modulePath)
+	prefix, major, _ := module.SplitPathVersion(canonical)
 	for _, r := range []string{root, names.WithoutRoute(root)} {
-		if p := names.Canonical(path.Join(r, subdir)); p == own || p == prefix {
+		if p := names.Canonical(path.Join(r, subdir)); p == canonical || p == prefix {
 			return Alias{}
 		}
 	}

@@ -2,14 +2,12 @@ package guard
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
-	"modmirror/mirror/guard/policy"
 )
 
 // A mirror (a "site") can take its rules from another mirror (its "centre"). The rules alone are
@@ -18,9 +16,9 @@ import (
 // findings, for each module. This file applies them at the site; survey.go collects them at the
 // centre.
 
-// Findings holds what a central mirror (the centre) has learned about one module. A dependent site
-// needs these facts, in addition to the rules, to reach the same decisions. The centre collects
-// them with [Guard.Survey]. All maps are keyed by version.
+// Findings holds the facts that a central mirror (the centre) has learned about one module. A
+// dependent site needs them, in addition to the rules, to reach the same decisions. The centre
+// collects them with [Guard.Survey]. All maps are keyed by version.
 type Findings struct {
 	// Fixes maps each version that fixes a vulnerability to the time when its hold expires. The
 	// time is zero if the version is not on hold.
@@ -46,8 +44,8 @@ func (f Findings) IsZero() bool {
 }
 
 // Completing returns a copy of f with missing commits filled in from older findings. It is used
-// when an outage may have left f incomplete. Fixes are not carried over, because a new hold rule
-// may refuse them.
+// when an outage may have left f incomplete. Older entries of Fixes are not copied, because a rule
+// added since then may refuse those versions for being too new.
 func (f Findings) Completing(older Findings) Findings {
 	if len(older.Commits) > 0 {
 		all := maps.Clone(older.Commits)
@@ -74,7 +72,8 @@ type Centre interface {
 	// Findings returns the findings about a module, or nil. An error means that this node cannot
 	// enforce the rules of the centre.
 	Findings(path string) (*Findings, error)
-	// IsSource reports whether the centre is also the [Source], as on an edge.
+	// IsSource reports whether the centre is also the [Source]. That is the case on an edge, a
+	// cache that gets all its modules from the centre.
 	IsSource() bool
 	// Briefs reports whether this node fetches its modules from the centre, and the centre's
 	// release is new enough to send [Findings].
@@ -105,56 +104,51 @@ func (m Module) IsRetracted(version string) bool {
 // go.mod of the newest local version. The centre may know a newer version with different
 // retractions.
 func (m Module) CentreRetracts(newest string) bool {
-	centre, removed := m.guard.config.Centre, m.removed[names.VersionKey(newest)]
-	return centre != nil && centre.Briefs() && (removed == nil || removed.By == ByCentre)
+	centre := m.guard.config.Centre
+	removed := m.removed[names.VersionKey(newest)]
+	removedLocally := removed != nil && removed.By != ByCentre
+	return centre != nil && centre.Briefs() && !removedLocally
 }
 
 // CheckLatest returns an error if the central mirror refuses every candidate for @latest. Without
 // this check, a dependent site would respond with an outdated @latest result.
-func (m Module) CheckLatest() error { return m.checkVerdict(Latest) }
+func (m Module) CheckLatest() error { return m.checkCentreVerdict(Latest) }
 
-// checkVerdict returns an error if the central mirror has refused the version and that refusal has
-// not expired.
-func (m Module) checkVerdict(version string) error {
-	v, ok := m.findings().Refused[version]
-	switch enforcer := m.guard.config.Policy; {
-	case !ok || !v.Until.IsZero() && !enforcer.Now().Before(v.Until):
-		return nil
-	case v.Rule == "":
-		return &artifact.RemovedError{Removal: artifact.Removal{Module: m.At(version), Time: v.Since, Reason: v.Reason}}
-	default:
-		return &artifact.RefusedError{Module: m.At(version), Policy: enforcer.Version(), Rule: v.Rule, Reason: v.Reason,
-			Contact: v.Contact, Since: v.Since, Until: v.Until}
-	}
-}
-
-// askCentre asks the centre whether it now refuses a stored version. It does so only if the
-// centre's version list contains a fix that is not in the findings yet, so most requests do not
-// wait for the centre.
-func (s *fixSearch) askCentre(listed []string) error {
-	mv := s.At(s.version)
-	isNewFix := func(v string) bool {
-		_, known := s.findings().Fixes[v]
-		return !known && slices.ContainsFunc(s.flaws, func(f policy.Flaw) bool { return f.IsFixedBy(mv, v, *s.facts) })
-	}
-	if !slices.ContainsFunc(listed, isNewFix) {
+// checkCentreVerdict returns an error if the central mirror has refused the version and that
+// refusal has not expired.
+func (m Module) checkCentreVerdict(version string) error {
+	verdict, ok := m.findings().Refused[version]
+	if !ok {
 		return nil
 	}
 
-	_, err := s.guard.config.Source.Resolve(s.asking, mv)
-	if errors.Is(err, artifact.ErrWithheld) {
-		return err
+	enforcer := m.guard.config.Policy
+	expired := !verdict.Until.IsZero() && !enforcer.Now().Before(verdict.Until)
+	if expired {
+		return nil
 	}
-	if isOutage(err) {
-		s.outage = err
+
+	if verdict.Rule == "" {
+		removal := artifact.Removal{Module: m.At(version), Time: verdict.Since, Reason: verdict.Reason}
+		return &artifact.RemovedError{Removal: removal}
 	}
-	return nil
+	return &artifact.RefusedError{
+		Module:  m.At(version),
+		Policy:  enforcer.Version(),
+		Rule:    verdict.Rule,
+		Reason:  verdict.Reason,
+		Contact: verdict.Contact,
+		Since:   verdict.Since,
+		Until:   verdict.Until,
+	}
 }
 
 // MayHaveFindings reports whether [Guard.Survey] could return any [Findings] for the module.
 // Versions that are only refused for being too new do not count.
 func (g *Guard) MayHaveFindings(ctx context.Context, path string) bool {
 	m, err := g.Module(ctx, path)
-	return err != nil || m.fromCentre != nil || len(m.removed)+len(m.blocked) > 0 || m.isSelective() ||
-		g.config.Private.IsPrivate(path)
+	if err != nil || m.fromCentre != nil {
+		return true
+	}
+	return len(m.removed)+len(m.blocked) > 0 || m.isSelective() || g.config.Private.IsPrivate(path)
 }

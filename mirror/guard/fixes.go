@@ -16,44 +16,25 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// This file implements "refuse: fixable". In that mode, an advisory that affects a version (a
-// "flaw") refuses it only if clients can upgrade to a fixed version. Two conditions must hold:
+// This file implements the policy setting "refuse: fixable". In that mode, a version with a known
+// vulnerability (a "flaw") is refused only if clients can upgrade to a fixed version. The fixed
+// version must meet two conditions:
 //
-//   - The fix exists. It is published here or in the source's list, because feeds also name
-//     versions that the go command cannot get. The feed alone is enough only for a fix that no
-//     list can show.
-//   - No removal, block, rule or hold refuses it. Its own flaws do not count: if they refuse it,
-//     there is a still higher fix. So this mode never refuses the last version of a module.
+//   - It exists: it is in the catalog or in the upstream's version list. Advisories sometimes name
+//     versions that the go command cannot download. An advisory alone is trusted only for
+//     pseudo-versions and toolchains, which do not appear in version lists.
+//   - It is not removed, blocked, denied or too new. Its own flaws are ignored, since they cause a
+//     refusal only if clients can upgrade to an even higher version.
+//
+// This mode therefore never refuses the last available version of a module.
 
 const (
 	// maxFixLookups limits how many fixed versions a single check looks up in the checksum database
 	// to learn their age.
 	maxFixLookups = 8
-	// unfixedFor is how long to cache the result that a vulnerable version has no allowed fix.
-	unfixedFor = 5 * time.Second
+	// noFixTTL is how long to cache the result that a vulnerable version has no allowed fix.
+	noFixTTL = 5 * time.Second
 )
-
-// versions returns the published and listed versions of the module, in ascending order. Requests
-// share the slice.
-func (m Module) versions(ctx context.Context) ([]string, error) {
-	catalog := m.guard.config.Catalog
-	return m.guard.known.get(m, m.path, func() ([]string, int, error) {
-		all := slices.Collect(maps.Keys(m.findings().Fixes))
-		for _, read := range []func(context.Context, string) ([]string, error){catalog.Versions, catalog.Listed} {
-			versions, err := read(ctx, m.path)
-			if err != nil && !artifact.IsAbsent(err) {
-				return nil, 0, err
-			}
-			all = append(all, versions...)
-		}
-		return ascending(all), len(all), nil
-	})
-}
-
-func ascending(versions []string) []string {
-	artifact.SortVersions(versions)
-	return slices.Compact(versions)
-}
 
 // checkFlaws refuses a vulnerable version if clients can upgrade to an allowed version that fixes
 // one of its vulnerabilities. While the upstream is down, a stored artifact stays available unless
@@ -63,9 +44,10 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 		return nil
 	}
 
-	c, mv := &m.guard.config, m.At(q.Version)
-	useMemo := m.name == m.path && m.survey == nil
-	if useMemo && m.isKnownUnfixed(q) {
+	config := &m.guard.config
+	mv := m.At(q.Version)
+	useCache := !m.usesAlias() && m.survey == nil
+	if useCache && m.isKnownUnfixed(q) {
 		return nil
 	}
 
@@ -74,93 +56,150 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 		return err
 	}
 
-	s := &fixSearch{Module: m, version: q.Version, flaws: flaws}
-	if err := s.find(ctx, known); err != nil || !q.LookUp {
+	search := &fixSearch{Module: m, version: q.Version, flaws: flaws}
+	if err := search.find(ctx, known); err != nil {
 		return err
 	}
+	if !q.LookUp {
+		return nil
+	}
 
-	man, err := c.Catalog.Manifest(ctx, mv)
+	man, err := config.Catalog.Manifest(ctx, mv)
 	if err != nil {
 		return err
 	}
 	stored := q.isStoredIn(man)
-	if err := s.findRemotely(ctx, known, stored); err != nil {
+	if err := search.findRemotely(ctx, known, stored); err != nil {
 		return err
 	}
-	m.survey.notePartial(s.outage != nil)
+	m.survey.notePartial(search.outageErr != nil)
 
-	wait := unfixedFor
-	if s.outage != nil {
+	// No fix was found. If the search hit an outage, only a stored artifact may be served.
+	cacheFor := noFixTTL
+	if search.outageErr != nil {
 		if !stored || ctx.Err() != nil {
-			return artifact.NotAbsent(fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, s.outage))
+			err := fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, search.outageErr)
+			return artifact.NotAbsent(err)
 		}
-		wait = retryAfter
+		cacheFor = retryAfter
 	}
 
-	if useMemo {
-		until := c.Policy.Now().Add(wait)
-		m.guard.unfixed.put(mv, clearance{epoch: m.epoch, until: until, zip: q.Zip || s.outage == nil})
+	if useCache {
+		m.guard.fixResults.put(mv, cachedResult{
+			epoch:     m.epoch,
+			expires:   config.Policy.Now().Add(cacheFor),
+			coversZip: q.Zip || search.outageErr == nil,
+		})
 	}
 	return nil
 }
 
 // isKnownUnfixed reports whether a recent search under the same rules has found no allowed fix.
 func (m Module) isKnownUnfixed(q Question) bool {
-	last, ok := m.guard.unfixed.Get(m.At(q.Version))
+	last, ok := m.guard.fixResults.Get(m.At(q.Version))
 	if !ok || last.epoch != m.epoch {
 		return false
 	}
-	return (last.zip || !q.Zip) && m.guard.config.Policy.Now().Before(last.until)
+	return (last.coversZip || !q.Zip) && m.guard.config.Policy.Now().Before(last.expires)
+}
+
+// versions returns the published and listed versions of the module, in ascending order. The slice
+// is shared between requests and must not be modified.
+func (m Module) versions(ctx context.Context) ([]string, error) {
+	catalog := m.guard.config.Catalog
+	return m.guard.versionLists.get(m, m.path, func() ([]string, int, error) {
+		published, err := catalog.Versions(ctx, m.path)
+		if err != nil && !artifact.IsAbsent(err) {
+			return nil, 0, err
+		}
+		listed, err := catalog.Listed(ctx, m.path)
+		if err != nil && !artifact.IsAbsent(err) {
+			return nil, 0, err
+		}
+
+		fixesFromCentre := slices.Collect(maps.Keys(m.findings().Fixes))
+		all := slices.Concat(fixesFromCentre, published, listed)
+		return sortUnique(all), len(all), nil
+	})
+}
+
+func sortUnique(versions []string) []string {
+	artifact.SortVersions(versions)
+	return slices.Compact(versions)
 }
 
 // fixSearch holds the state of a search for an allowed upgrade that fixes one of a version's
 // vulnerabilities.
 type fixSearch struct {
 	Module
-	version string
+	version string // the vulnerable version
 	flaws   []policy.Flaw
 
-	asking  context.Context // the context for remote lookups; nil disables them
-	lookups int             // checksum database lookups so far; see maxFixLookups
-	outage  error           // the first temporary error from a remote lookup
+	lookupCtx context.Context // the context for remote lookups; nil disables them
+	lookups   int             // checksum database lookups so far; see maxFixLookups
+	outageErr error           // the first temporary error from a remote lookup
 }
 
 // findRemotely is like find, but also fetches the upstream's version list and looks up the age of
 // candidate versions in the checksum database.
 func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored bool) error {
-	c := &s.guard.config
-	if c.Source == nil {
+	config := &s.guard.config
+	if config.Source == nil {
 		return nil
 	}
 
-	s.asking = ctx
+	s.lookupCtx = ctx
 	if stored {
 		var cancel context.CancelFunc
-		s.asking, cancel = context.WithTimeout(ctx, c.Wait)
+		s.lookupCtx, cancel = context.WithTimeout(ctx, config.Wait)
 		defer cancel()
 	}
 
-	tags, err := c.Source.Tags(s.asking, s.path)
+	tags, err := config.Source.Tags(s.lookupCtx, s.path)
 	if isOutage(err) {
-		s.outage = err
+		s.outageErr = err
 	}
 
 	if stored && s.guard.isEdge() {
 		return s.askCentre(tags)
 	}
-	return s.find(ctx, ascending(slices.Concat(known, tags)))
+	return s.find(ctx, sortUnique(slices.Concat(known, tags)))
+}
+
+// askCentre asks the central mirror whether it now refuses the vulnerable version, which this node
+// has stored. It asks only if the central mirror lists a fixed version that is not in its
+// [Findings] yet, so most requests need no round trip.
+func (s *fixSearch) askCentre(listed []string) error {
+	mv := s.At(s.version)
+	isNewFix := func(v string) bool {
+		_, known := s.findings().Fixes[v]
+		return !known && slices.ContainsFunc(s.flaws, func(f policy.Flaw) bool { return f.IsFixedBy(mv, v, *s.facts) })
+	}
+	if !slices.ContainsFunc(listed, isNewFix) {
+		return nil
+	}
+
+	_, err := s.guard.config.Source.Resolve(s.lookupCtx, mv)
+	if errors.Is(err, artifact.ErrWithheld) {
+		return err
+	}
+	if isOutage(err) {
+		s.outageErr = err
+	}
+	return nil
 }
 
 // find returns a refusal if one of the versions is an allowed fix. The versions must be in
-// ascending order, since the lowest fix is the first to become old enough for a hold rule.
+// ascending order, because the lowest fix is the most likely to have reached the minimum age.
 func (s *fixSearch) find(ctx context.Context, versions []string) error {
-	named, facts := module.Version{Path: s.name, Version: s.version}, s.guard.config.Policy.Facts
+	vulnerable := module.Version{Path: s.rulePath, Version: s.version}
+	facts := s.guard.config.Policy.Facts
 	tried := map[string]bool{}
 	for _, flaw := range s.flaws {
 		candidates := versions
 		// Skip the versions below the fix. This does not work for toolchains, whose module versions
 		// sort differently from their release numbers.
-		if names.Release(named) == s.version {
+		if names.Release(vulnerable) == s.version {
 			first, _ := slices.BinarySearchFunc(versions, flaw.From, semver.Compare)
 			candidates = versions[first:]
 		}
@@ -169,13 +208,16 @@ func (s *fixSearch) find(ctx context.Context, versions []string) error {
 		}
 
 		for _, v := range candidates {
-			if tried[v] || !flaw.IsFixedBy(named, v, facts) {
+			if tried[v] || !flaw.IsFixedBy(vulnerable, v, facts) {
 				continue
 			}
 			tried[v] = true
-			if ok, err := s.isAllowed(ctx, v); err != nil {
+
+			allowed, err := s.isAllowed(ctx, v)
+			if err != nil {
 				return err
-			} else if ok {
+			}
+			if allowed {
 				return flaw.Refusal(s.At(s.version), v)
 			}
 		}
@@ -186,43 +228,52 @@ func (s *fixSearch) find(ctx context.Context, versions []string) error {
 // isAllowed reports whether clients may download a version, ignoring its own fixable
 // vulnerabilities.
 func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error) {
-	r, c := s.Rule(version), &s.guard.config
-	if r.Refusal != nil || s.checkVerdict(version) != nil {
+	config := &s.guard.config
+	ruling := s.Rule(version)
+	if ruling.Refusal != nil || s.checkCentreVerdict(version) != nil {
 		return false, nil
 	}
 
-	if from, ok := s.findings().Fixes[version]; ok && !c.Policy.Now().Before(from) {
+	// The central mirror may have reported when the fix becomes old enough.
+	if from, ok := s.findings().Fixes[version]; ok && !config.Policy.Now().Before(from) {
 		s.survey.noteFix(version, nil)
 		return true, nil
 	}
 
-	// An offline node or an edge cannot look up the age of a version. It accepts the fix only if
-	// its zip is stored, which shows that it has already passed the hold rules.
-	if c.Source == nil || s.guard.isEdge() {
-		man, err := c.Catalog.Manifest(ctx, s.At(version))
+	// A node that is offline, or that only caches a central mirror, cannot look up the age of a
+	// version. Such a node accepts the fix only if the zip is stored, since a zip is stored only
+	// once the version is old enough.
+	if config.Source == nil || s.guard.isEdge() {
+		man, err := config.Catalog.Manifest(ctx, s.At(version))
 		if !man.Zip.IsZero() {
 			s.survey.noteFix(version, nil)
 		}
 		return !man.Zip.IsZero(), err
 	}
 
-	err := s.checkAge(ctx, Question{Version: version}, r.hold)
+	return s.isOldEnough(ctx, version, ruling.hold)
+}
+
+// isOldEnough reports whether a fixed version has the minimum age that hold requires. It tries
+// local data first, and then the checksum database. If the age remains unknown, it returns false.
+func (s *fixSearch) isOldEnough(ctx context.Context, version string, hold policy.Hold) (bool, error) {
+	err := s.checkAge(ctx, Question{Version: version}, hold)
 	s.survey.noteFix(version, err)
+	if err == nil {
+		return true, nil
+	}
 	if !errors.Is(err, ErrUndated) {
-		if IsRefusal(err) {
-			return false, nil
-		}
-		return err == nil, err
+		return false, ignoreRefusal(err)
 	}
 
-	if s.asking == nil || s.outage != nil || s.lookups == maxFixLookups {
+	if s.lookupCtx == nil || s.outageErr != nil || s.lookups == maxFixLookups {
 		return false, nil
 	}
 
 	s.lookups++
-	err = s.checkAge(s.asking, Question{Version: version, LookUp: true}, r.hold)
+	err = s.checkAge(s.lookupCtx, Question{Version: version, LookUp: true}, hold)
 	if isOutage(err) {
-		s.outage = err
+		s.outageErr = err
 	}
 	s.survey.noteFix(version, err)
 	return err == nil, nil

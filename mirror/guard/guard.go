@@ -3,33 +3,36 @@
 //
 // A request passes these checks, in this order:
 //
-//	Guard.MayRead     the right to the path; decided by path and credential alone (rights.go)
-//	Module.Check      removals, the upstream's malware blocks and the policy (module.go), the age
-//	                  of the version (age.go), fixes of its flaws (fixes.go), and other versions of
-//	                  its commit (commit.go)
-//	Guard.MayReadAs   the right to the repository that a private version was really read from
-//	Watch             the credential stays valid until the answer is sent (watch.go)
+//	Guard.MayRead     The client's credential gives access to the module path (rights.go).
+//	Module.Check      The version is not removed, blocked as malware or denied (module.go).
+//	                  If the policy says so, it must also be old enough (age.go) and have no
+//	                  fixable vulnerability (fixes.go). It must not be another name for the
+//	                  commit of a refused version (commit.go).
+//	Guard.MayReadAs   The client has access to the repository from which a private version was read.
+//	Watch             The credential stays valid until the response is sent (watch.go).
 //
 // Promises:
 //
-//   - Capitals, escapes and a ".git" suffix change no decision (see package names).
-//   - A reader without the right gets the same answer whether or not the module exists.
-//   - A refused commit does not return as a pseudo-version, a branch or a commit query, if a
-//     stored info or the source names that commit.
-//   - A source does not widen a right: a redirect or a go-import page adds a check.
-//   - Rules that cannot be read are an outage. They never allow a version.
-//   - A site decides with the facts that its centre has found (survey.go, findings.go).
+//   - Letter case, escaping and a ".git" suffix in a path affect no decision (see package names).
+//   - A client without access gets the same response whether or not the module exists.
+//   - A client cannot get a refused commit by requesting a pseudo-version, a branch or a commit
+//     hash, provided that a stored .info file or the upstream identifies the commit.
+//   - If a redirect or a go-import page leads to another repository, the client's access to that
+//     repository is checked as well.
+//   - If the rules cannot be read, requests fail. A version is never served unchecked.
+//   - A mirror that takes its rules from a central mirror also receives the facts on which that
+//     mirror's decisions are based (survey.go, findings.go).
 //
 // The go.mod and the checksums of a refused version stay available. The go command reads them for
 // versions that it does not build, so a refusal would break builds that use a newer version.
-// The exception is a public version under a private entry ([Guard.CheckShadowed]).
+// The exception is a public version whose path has since become private ([Guard.CheckShadowed]).
 //
-// The packages below it:
+// Subpackages:
 //
 //	policy    the operator's rules that refuse versions
 //	advisory  the OSV feeds that those rules name
 //	malware   rechecks of stored versions at the upstream, and their blocks
-//	shadow    public versions under a private entry
+//	shadow    stored public versions whose paths have since become private
 //	ledger    which client fetched which version
 package guard
 
@@ -99,42 +102,43 @@ type Config struct {
 type Guard struct {
 	config Config
 
-	removed byPath[*artifact.RemovedError]
-	blocked byPath[*Block]
+	removed pathCache[*artifact.RemovedError]
+	blocked pathCache[*Block]
 
-	// entered caches when each version was added to the checksum database.
-	entered memo[time.Time]
+	// recordTimes caches when each version was added to the checksum database.
+	recordTimes versionCache[time.Time]
 	// origins caches the commit and repository from each version's stored .info file.
-	origins memo[origin]
-	// tagged caches the commit that the upstream reported for each tag.
-	tagged memo[origin]
-	// hasTag is the set of commits that are known to be tagged, keyed by path@commit.
-	hasTag memo[struct{}]
-	// cleared caches the versions that were found not to share a commit with a refused version.
-	cleared memo[clearance]
-	// unfixed caches the vulnerable versions for which no allowed fix was found.
-	unfixed memo[clearance]
-	// silent is true if the last checksum database lookup timed out.
-	silent atomic.Bool
+	origins versionCache[origin]
+	// commitByTag caches the commit that the upstream reported for each tag.
+	commitByTag versionCache[origin]
+	// taggedCommits is the set of commits that are known to be tagged, keyed by path@commit.
+	taggedCommits versionCache[struct{}]
+	// commitResults caches the versions that were found not to share a commit with a refused
+	// version.
+	commitResults versionCache[cachedResult]
+	// fixResults caches the vulnerable versions for which no allowed fix was found.
+	fixResults versionCache[cachedResult]
+	// sumDBTimedOut is true if the last checksum database lookup timed out.
+	sumDBTimedOut atomic.Bool
 
-	commits moduleMemo[commitIndex]
-	known   moduleMemo[[]string] // caches the results of Module.versions
+	commitIndexes moduleCache[commitIndex]
+	versionLists  moduleCache[[]string] // caches the results of Module.versions
 
-	watches watches
+	watches watchList
 }
 
 // New returns a Guard.
 func New(c Config) *Guard {
 	g := &Guard{
-		config:  c,
-		entered: newMemo[time.Time](),
-		origins: newMemo[origin](),
-		tagged:  newMemo[origin](),
-		hasTag:  newMemo[struct{}](),
-		cleared: newMemo[clearance](),
-		unfixed: newMemo[clearance](),
-		commits: newModuleMemo[commitIndex](),
-		known:   newModuleMemo[[]string](),
+		config:        c,
+		recordTimes:   newVersionCache[time.Time](),
+		origins:       newVersionCache[origin](),
+		commitByTag:   newVersionCache[origin](),
+		taggedCommits: newVersionCache[struct{}](),
+		commitResults: newVersionCache[cachedResult](),
+		fixResults:    newVersionCache[cachedResult](),
+		commitIndexes: newModuleCache[commitIndex](),
+		versionLists:  newModuleCache[[]string](),
 	}
 	g.watches.guard = g
 	return g

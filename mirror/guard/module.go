@@ -18,24 +18,26 @@ import (
 // Module is a snapshot of the removals, malware blocks and policy rules for one module path.
 type Module struct {
 	guard *Guard
-	epoch uint64
+	epoch uint64 // the result of Guard.Epoch when the snapshot was taken
 	path  string // the module path as the client spelled it
-	// name is the module path that the rules are matched against. It equals path, unless
+	// rulePath is the module path that the rules are matched against. It equals path, unless
 	// [Guard.ModuleAs] was given an alias.
-	name string
+	rulePath string
 	// twins lists other module paths for the same repository. Deny rules and advisories for those
 	// paths apply to this module too.
-	twins   []string
-	removed map[string]*artifact.RemovedError
-	blocked map[string]*Block
+	twins []string
+
+	removed map[string]*artifact.RemovedError // keyed by names.VersionKey
+	blocked map[string]*Block                 // keyed by names.VersionKey, or by allVersions
 	// shadowed holds the errors for public versions that are refused because the path is now
 	// private. It is keyed by the exact version.
-	shadowed   map[string]*shadow.Error
-	rules      *policy.Policy // nil if there is no policy
-	facts      *policy.Facts  // gives the rules access to the current time and the advisories
-	pinned     []string       // versions that deny rules list individually, not as a range
-	fromCentre *Findings      // what the central mirror reported about the module; may be nil
-	survey     *Survey        // collects findings during [Guard.Survey]; otherwise nil
+	shadowed map[string]*shadow.Error
+
+	rules          *policy.Policy // nil if there is no policy
+	facts          *policy.Facts  // gives the rules access to the current time and the advisories
+	deniedVersions []string       // versions that deny rules list individually, not as a range
+	fromCentre     *Findings      // the central mirror's findings about the module; may be nil
+	survey         *Survey        // collects findings during [Guard.Survey]; otherwise nil
 
 	moduleEpoch uint64 // the result of Catalog.ModuleEpoch; only set if there is a policy
 }
@@ -49,17 +51,17 @@ func (g *Guard) Module(ctx context.Context, path string) (Module, error) {
 // be allowed under both its path and its alias. The alias is subject to deny rules and advisories
 // but needs no allow rule, since allow rules list the paths that clients request.
 func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Module, err error) {
-	m = Module{guard: g, epoch: g.Epoch(), path: path, name: cmp.Or(alias.Path, path)}
-	if m.removed, err = g.removalsOf(ctx, m.name); err != nil {
+	m = Module{guard: g, epoch: g.Epoch(), path: path, rulePath: cmp.Or(alias.Path, path)}
+	if m.removed, err = g.removalsOf(ctx, m.rulePath); err != nil {
 		return m, err
 	}
 
-	if m.blocked, err = g.blocksOf(ctx, m.name); err != nil {
+	if m.blocked, err = g.blocksOf(ctx, m.rulePath); err != nil {
 		return m, err
 	}
 	// Malware blocks are about public modules, and do not apply to a private one with the same
 	// path.
-	if len(m.blocked) > 0 && g.config.Private.IsPrivate(m.name) {
+	if len(m.blocked) > 0 && g.config.Private.IsPrivate(m.rulePath) {
 		m.blocked = nil
 	}
 
@@ -74,10 +76,11 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 
 	m.rules, err = g.config.Policy.Current(ctx)
 	if m.rules != nil {
-		m.facts, m.pinned = &g.config.Policy.Facts, m.rules.Pinned(m.name)
-		m.twins = g.config.Private.Twins(m.name)
+		m.facts = &g.config.Policy.Facts
+		m.deniedVersions = m.rules.Pinned(m.rulePath)
+		m.twins = g.config.Private.Twins(m.rulePath)
 		for _, twin := range m.twins {
-			m.pinned = append(m.pinned, m.rules.Pinned(twin)...)
+			m.deniedVersions = append(m.deniedVersions, m.rules.Pinned(twin)...)
 		}
 
 		m.moduleEpoch = g.config.Catalog.ModuleEpoch(path)
@@ -109,12 +112,12 @@ func (m Module) At(version string) module.Version {
 type Ruling struct {
 	Refusal error // nil if the version is not refused
 	// Named is true if the refusal targets exactly this path, as opposed to a wildcard or a parent.
-	// That shows that the path is a module.
+	// Callers may then assume that the path is a module path, and not just a package path.
 	Named bool
 
-	hold   policy.Hold
-	flaws  []policy.Flaw
-	waived bool
+	hold   policy.Hold   // the minimum age, which Module.checkAge enforces
+	flaws  []policy.Flaw // the vulnerabilities for which Module.checkFlaws seeks a fixed version
+	waived bool          // whether a waiver exempted the version from a rule
 }
 
 // MayHold reports whether a hold rule applies, so that the version may be refused for being too
@@ -129,48 +132,58 @@ func (r Ruling) mayChange() bool { return r.waived || len(r.flaws) > 0 }
 // contact the upstream.
 func (m Module) Rule(version string) Ruling { return m.rule(version, version) }
 
-// rule returns the ruling on version. The asked argument is the version that the client requested,
-// which may be another name for the same commit.
-func (m Module) rule(version, asked string) (r Ruling) {
-	key, named := names.VersionKey(version), module.Version{Path: m.name, Version: version}
+// rule returns the preliminary decision for version. The client's request was for the version in
+// requested, which is either the same version or another name for the same commit.
+func (m Module) rule(version, requested string) Ruling {
+	key := names.VersionKey(version)
 	if removed := m.removed[key]; removed != nil {
 		return Ruling{Refusal: removed, Named: true}
 	}
-	if e := m.shadowed[asked]; e != nil {
-		return Ruling{Refusal: e}
-	}
-	if b := cmp.Or(m.blocked[key], m.blocked[""]); b != nil {
-		r.waived = m.rules != nil && m.rules.WaivesBlock(named, asked, m.facts.Now())
-		if !r.waived {
-			return Ruling{Refusal: m.blockRefusal(b, asked), Named: true}
-		}
+	if shadowErr := m.shadowed[requested]; shadowErr != nil {
+		return Ruling{Refusal: shadowErr}
 	}
 
-	if m.rules == nil {
-		return r
+	mv := module.Version{Path: m.rulePath, Version: version}
+	blockWaived := false
+	if block := cmp.Or(m.blocked[key], m.blocked[allVersions]); block != nil {
+		blockWaived = m.rules != nil && m.rules.WaivesBlock(mv, requested, m.facts.Now())
+		if !blockWaived {
+			return Ruling{Refusal: m.blockRefusal(block, requested), Named: true}
+		}
 	}
-	d := m.rules.DecideFor(named, asked, *m.facts)
-	if d.Refusal != nil && (!d.Unlisted || m.name == m.path) {
-		d.Refusal.Module = m.At(asked)
-		return Ruling{Refusal: d.Refusal, Named: d.Named}
+	if m.rules == nil {
+		return Ruling{}
+	}
+
+	// Only the path that the client requested needs an allow rule. For an alias or a twin, a
+	// refusal by "default: deny" (Decision.Unlisted) is ignored.
+	decision := m.rules.DecideFor(mv, requested, *m.facts)
+	if decision.Refusal != nil && (!decision.Unlisted || !m.usesAlias()) {
+		decision.Refusal.Module = m.At(requested)
+		return Ruling{Refusal: decision.Refusal, Named: decision.Named}
 	}
 
 	for _, twin := range m.twins {
-		other := m.rules.DecideAs(named, twin, asked, *m.facts)
-		if other.Refusal != nil && !other.Unlisted {
-			other.Refusal.Module = m.At(asked)
-			return Ruling{Refusal: other.Refusal, Named: other.Named}
+		twinDecision := m.rules.DecideAs(mv, twin, requested, *m.facts)
+		if twinDecision.Refusal != nil && !twinDecision.Unlisted {
+			twinDecision.Refusal.Module = m.At(requested)
+			return Ruling{Refusal: twinDecision.Refusal, Named: twinDecision.Named}
 		}
-		d.Flaws, d.Waived = append(d.Flaws, other.Flaws...), d.Waived || other.Waived
+		decision.Flaws = append(decision.Flaws, twinDecision.Flaws...)
+		decision.Waived = decision.Waived || twinDecision.Waived
 	}
 
-	return Ruling{hold: d.Hold, flaws: d.Flaws, waived: r.waived || d.Waived}
+	return Ruling{hold: decision.Hold, flaws: decision.Flaws, waived: blockWaived || decision.Waived}
 }
+
+// usesAlias reports whether the rules are matched against an alias instead of the requested path.
+func (m Module) usesAlias() bool { return m.rulePath != m.path }
 
 func (m Module) blockRefusal(b *Block, version string) *artifact.RefusedError {
 	e := &artifact.RefusedError{Module: m.At(version), Rule: policy.BlockRule, Reason: b.Reason, Since: b.Since}
 	if m.rules != nil {
-		e.Policy, e.Contact = m.guard.config.Policy.Version(), m.rules.Contact()
+		e.Policy = m.guard.config.Policy.Version()
+		e.Contact = m.rules.Contact()
 	}
 	return e
 }
@@ -186,35 +199,38 @@ type Question struct {
 // isStoredIn reports whether the request can be answered from stored data, given the version's
 // manifest.
 func (q Question) isStoredIn(man artifact.Manifest) bool {
-	return !man.Zip.IsZero() || !q.Zip && !man.Record.IsZero()
+	if !man.Zip.IsZero() {
+		return true
+	}
+	return !q.Zip && !man.Record.IsZero()
 }
 
 // Check returns nil if clients may download a version. If q.LookUp is false, it may return
-// [ErrUndated]. If lasting is false, the decision can change even while [Guard.Epoch] stays the
+// [ErrUndated]. If cacheable is false, the decision can change even while [Guard.Epoch] stays the
 // same, so it must not be cached.
-func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error) {
-	r := m.Rule(q.Version)
-	if r.Refusal != nil {
-		return false, r.Refusal
+func (m Module) Check(ctx context.Context, q Question) (cacheable bool, err error) {
+	ruling := m.Rule(q.Version)
+	if ruling.Refusal != nil {
+		return false, ruling.Refusal
 	}
 
-	if err := m.checkVerdict(q.Version); err != nil {
+	if err := m.checkCentreVerdict(q.Version); err != nil {
 		return false, err
 	}
-	if err := m.checkAge(ctx, q, r.hold); err != nil {
+	if err := m.checkAge(ctx, q, ruling.hold); err != nil {
 		return false, err
 	}
-	if err := m.checkFlaws(ctx, q, r.flaws); err != nil {
+	if err := m.checkFlaws(ctx, q, ruling.flaws); err != nil {
 		return false, err
 	}
 
-	lasting, err = m.checkCommit(ctx, q)
-	return lasting && !r.mayChange(), err
+	cacheable, err = m.checkCommit(ctx, q)
+	return cacheable && !ruling.mayChange(), err
 }
 
 // IsDenied reports whether a version is refused regardless of its age. It uses only local data.
 func (m Module) IsDenied(ctx context.Context, version string) bool {
-	if m.checkVerdict(version) != nil {
+	if m.checkCentreVerdict(version) != nil {
 		return true
 	}
 
@@ -234,7 +250,7 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 // CheckRemoved returns an error if a version was removed, or is the same commit as a removed
 // version. If lookUp is true, it asks the source for commits that are not known locally.
 func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool) (err error) {
-	m := Module{guard: g, path: mv.Path, name: mv.Path}
+	m := Module{guard: g, path: mv.Path, rulePath: mv.Path}
 	m.removed, err = g.removalsOf(ctx, mv.Path)
 	if len(m.removed) == 0 {
 		return err
@@ -246,7 +262,8 @@ func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool
 	}
 
 	if removed, ok := err.(*artifact.RemovedError); ok && g.config.Catalog.IsUnlisted(removed.Module.Path) {
-		return fmt.Errorf("%s: not found: %w", mv, fs.ErrNotExist) // the client must not learn that it exists
+		// Reporting the removal would reveal to the client that this private module exists.
+		return fmt.Errorf("%s: not found: %w", mv, fs.ErrNotExist)
 	}
 	return err
 }
@@ -254,20 +271,25 @@ func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool
 // MayStore returns an error if an artifact must not be fetched or imported, given the current
 // manifest of its version. The policy is not applied when a lost zip is repaired, or to private
 // zips, which are fetched together with their go.mod.
-func (g *Guard) MayStore(ctx context.Context, have artifact.Manifest, k artifact.Kind) error {
-	if k == artifact.Mod {
+func (g *Guard) MayStore(ctx context.Context, manifest artifact.Manifest, kind artifact.Kind) error {
+	if kind == artifact.Mod {
 		return nil
 	}
 
-	mv, isNew := have.Module, k == artifact.Zip && have.Zip.IsZero()
-	if err := g.CheckRemoved(ctx, mv, isNew); err != nil || !isNew || g.config.Private.IsPrivate(mv.Path) {
+	mv := manifest.Module
+	isNewZip := kind == artifact.Zip && manifest.Zip.IsZero()
+	if err := g.CheckRemoved(ctx, mv, isNewZip); err != nil {
 		return err
+	}
+	if !isNewZip || g.config.Private.IsPrivate(mv.Path) {
+		return nil
 	}
 
 	m, err := g.Module(ctx, mv.Path)
-	if err == nil {
-		_, err = m.Check(ctx, Question{Version: mv.Version, Zip: true, LookUp: true})
+	if err != nil {
+		return err
 	}
+	_, err = m.Check(ctx, Question{Version: mv.Version, Zip: true, LookUp: true})
 	return err
 }
 
@@ -286,8 +308,9 @@ func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) 
 }
 
 // CheckShadowed returns an error if mv came from the public upstream, its path is now private, and
-// no operator has adopted it. Unlike other refusals, this one includes the go.mod and the
-// checksums: a third party's go.mod could add requirements and retractions to the private module.
+// no operator has accepted it as the company's own code. Unlike other refusals, this one includes
+// the go.mod and the checksums: a third party's go.mod could add requirements and retractions to
+// the private module.
 func (g *Guard) CheckShadowed(ctx context.Context, mv module.Version) error {
 	return artifact.NotAbsent(g.config.Shadowed.Check(ctx, mv))
 }

@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -22,15 +21,16 @@ const maxRefusals = 50
 //
 // If lookUp is false, only local data is used. If the version's age is then unknown, the result
 // includes the hold rule that may apply, and the error is [ErrUndated].
-func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (all []*artifact.RefusedError, err error) {
+func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
 	alias, err := g.AliasOf(ctx, mv)
 	if err != nil {
 		return nil, err
 	}
 
-	var undated error
-	var opened []string
-	for _, name := range slices.Compact([]string{mv.Path, cmp.Or(alias.Path, mv.Path)}) {
+	var all []*artifact.RefusedError
+	var undatedErr error
+	var waivedKeys []string
+	for _, name := range pathAndAlias(mv.Path, alias) {
 		m, err := g.ModuleAs(ctx, mv.Path, Alias{Path: name})
 		if err != nil {
 			return nil, err
@@ -40,47 +40,56 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 		if g.config.Catalog.IsUnlisted(name) {
 			m.removed = nil
 		}
-		for _, key := range opened {
-			m = m.waiving(key, mv)
+		for _, key := range waivedKeys {
+			m = m.withWaiver(key, mv)
 		}
 
 		for len(all) < maxRefusals {
 			_, err := m.Check(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp})
-			refusal, ok := errors.AsType[*artifact.RefusedError](err)
-			if errors.Is(err, ErrUndated) {
-				refusal, ok = m.Rule(mv.Version).hold.Refusal(mv, time.Time{}, m.facts.Now()), true
-				undated = err
+			if err == nil {
+				break
 			}
-			if !ok && err != nil {
+
+			refusal, isRefusal := errors.AsType[*artifact.RefusedError](err)
+			if errors.Is(err, ErrUndated) {
+				// The age is unknown, so assume that the version is too new.
+				hold := m.Rule(mv.Version).hold
+				refusal = hold.Refusal(mv, time.Time{}, m.facts.Now())
+				undatedErr = err
+			} else if !isRefusal {
 				return nil, err
 			}
-			if !ok || slices.Contains(opened, policy.WaiverKey(refusal)) {
-				break
+
+			key := policy.WaiverKey(refusal)
+			if slices.Contains(waivedKeys, key) {
+				break // waiving this rule had no effect
 			}
 
 			// Check reports only the first refusal. Waive it so that the next iteration finds
 			// another.
-			key := policy.WaiverKey(refusal)
 			all = append(all, refusal)
-			opened = append(opened, key)
-			m = m.waiving(key, mv)
+			waivedKeys = append(waivedKeys, key)
+			m = m.withWaiver(key, mv)
 		}
 	}
 
-	return all, undated
+	return all, undatedErr
 }
 
-// waiving returns a copy of m with one rule waived, for checking mv. The copy uses a temporary
+// withWaiver returns a copy of m with one rule waived, for checking mv. The copy uses a temporary
 // Guard, so that its results do not end up in the node's caches.
-func (m Module) waiving(key string, mv module.Version) Module {
-	last := m.guard
+func (m Module) withWaiver(key string, mv module.Version) Module {
+	original := m.guard
 	m.rules = m.rules.Waiving(key)
-	m.facts = &last.config.Policy.Facts
+	m.facts = &original.config.Policy.Facts
 
-	m.guard = New(last.config)
-	m.guard.commits, m.guard.known = last.commits, last.known // these caches do not depend on the rules
-	if at, ok := last.entered.Get(mv); ok {
-		m.guard.entered.put(mv, at)
+	m.guard = New(original.config)
+
+	// Reuse the cached data that does not depend on the rules.
+	m.guard.commitIndexes = original.commitIndexes
+	m.guard.versionLists = original.versionLists
+	if at, ok := original.recordTimes.Get(mv); ok {
+		m.guard.recordTimes.put(mv, at)
 	}
 	return m
 }

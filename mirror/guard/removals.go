@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,9 +38,13 @@ type Blocks interface {
 	Blocks(ctx context.Context) ([]Block, error)
 }
 
-// byPath caches the removals or the blocks, by canonical path and version (see [names.Key]).
-type byPath[V any] struct{ known atomic.Pointer[pathTable[V]] }
+// allVersions is the version of a Block that applies to a whole module.
+const allVersions = ""
 
+// pathCache caches the removals or the blocks, by canonical path and version (see [names.Key]).
+type pathCache[V any] struct{ table atomic.Pointer[pathTable[V]] }
+
+// pathTable holds the contents of the cache for one epoch.
 type pathTable[V any] struct {
 	epoch uint64
 	rows  map[string]map[string]V
@@ -55,20 +58,22 @@ func (t *pathTable[V]) add(mv module.Version, v V) {
 	t.rows[key.Path][key.Version] = v
 }
 
-// at returns the cached entries for a module path, keyed by version. If the epoch has changed, it
+// get returns the cached entries for a module path, keyed by version. If the epoch has changed, it
 // first calls fill to rebuild the cache. Errors are not cached.
-func (b *byPath[V]) at(epoch uint64, path, kind string, fill func(*pathTable[V]) error) (map[string]V, error) {
-	t := b.known.Load()
+func (b *pathCache[V]) get(epoch uint64, path, kind string, fill func(*pathTable[V]) error) (map[string]V, error) {
+	t := b.table.Load()
 	if t == nil || t.epoch != epoch {
-		t = &pathTable[V]{epoch, map[string]map[string]V{}}
-		// Do not wrap this error, because it may mention a private module.
-		if err := fill(t); errors.Is(err, artifact.ErrDamaged) {
+		t = &pathTable[V]{epoch: epoch, rows: map[string]map[string]V{}}
+		err := fill(t)
+		if errors.Is(err, artifact.ErrDamaged) {
+			// Do not wrap err. Its text may mention a private module, and would reach the client.
 			return nil, fmt.Errorf("the list of %s versions cannot be read, see the log of this node: %w",
 				kind, artifact.ErrDamaged)
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, artifact.NotAbsent(err)
 		}
-		b.known.Store(t)
+		b.table.Store(t)
 	}
 
 	if len(t.rows) == 0 {
@@ -85,27 +90,35 @@ func (g *Guard) removalsOf(ctx context.Context, path string) (map[string]*artifa
 	}
 
 	epoch := list.Epoch() + g.config.Private.Epoch()
-	return g.removed.at(epoch, path, "removed", func(t *pathTable[*artifact.RemovedError]) error {
+	return g.removed.get(epoch, path, "removed", func(t *pathTable[*artifact.RemovedError]) error {
 		all, err := list.Removals(ctx)
-
-		var aliases []artifact.Removal
-		for _, r := range all {
-			if !g.config.Private.IsPrivate(r.Module.Path) {
-				continue
-			}
-			// The removal also applies to the alias, the repository from which the version was
-			// read. Ignore errors, so that one unreadable .info file does not break every module.
-			if o, _ := g.originOf(ctx, r.Module); o.alias.Path != "" {
-				r.Module.Path = o.alias.Path
-				aliases = append(aliases, r)
-			}
-		}
-
+		aliases := g.aliasRemovals(ctx, all)
 		for _, r := range WithTwins(g.config.Private, append(aliases, all...)) {
 			t.add(r.Module, &artifact.RemovedError{Removal: r})
 		}
-		return cmp.Or(err, context.Cause(ctx))
+		if err != nil {
+			return err
+		}
+		// If ctx has ended, some aliases may be missing, so the table must not be cached.
+		return context.Cause(ctx)
 	})
+}
+
+// aliasRemovals extends the removals of private versions to their aliases (see [Alias]). It returns
+// only the additional removals.
+func (g *Guard) aliasRemovals(ctx context.Context, removals []artifact.Removal) []artifact.Removal {
+	var aliases []artifact.Removal
+	for _, r := range removals {
+		if !g.config.Private.IsPrivate(r.Module.Path) {
+			continue
+		}
+		// Ignore errors, so that one unreadable .info file does not break every module.
+		if o, _ := g.originOf(ctx, r.Module); o.alias.Path != "" {
+			r.Module.Path = o.alias.Path
+			aliases = append(aliases, r)
+		}
+	}
+	return aliases
 }
 
 // WithTwins extends removals to each module's twins, which are other paths for the same repository.
@@ -120,14 +133,14 @@ func WithTwins(entries *private.List, removals []artifact.Removal) (all []artifa
 	return append(all, removals...)
 }
 
-// blocksOf returns the blocked versions of a module. The key "" stands for all versions.
+// blocksOf returns the malware blocks of a module, keyed by version or by allVersions.
 func (g *Guard) blocksOf(ctx context.Context, path string) (map[string]*Block, error) {
 	list := g.config.Blocks
 	if list == nil {
 		return nil, nil
 	}
 
-	return g.blocked.at(list.Epoch(), path, "blocked", func(t *pathTable[*Block]) error {
+	return g.blocked.get(list.Epoch(), path, "blocked", func(t *pathTable[*Block]) error {
 		all, err := list.Blocks(ctx)
 		for _, b := range all {
 			t.add(b.Module, &b)

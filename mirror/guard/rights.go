@@ -47,16 +47,16 @@ const (
 // error to send. That is a 403 for a private module that is not served. For a parent path of
 // private modules it is a 404, so that the go command goes on to try the module itself.
 func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
-	e := g.config.Private.Of(modulePath)
+	entry := g.config.Private.Of(modulePath)
 	switch {
-	case e == nil && g.config.Private.IsAbove(modulePath):
+	case entry == nil && g.config.Private.IsAbove(modulePath):
 		return Public, fmt.Errorf("%s is above private modules, and no module that is served here: %w",
 			modulePath, fs.ErrNotExist)
-	case e == nil || e.Public:
+	case entry == nil || entry.Public:
 		return Public, nil
-	case !e.Served:
+	case !entry.Served:
 		return Public, fmt.Errorf("%s is private and not served here: %w", modulePath, ErrPrivate)
-	case e.Anyone:
+	case entry.Anyone:
 		return Anyone, nil
 	}
 	return Readers, nil
@@ -77,11 +77,15 @@ func (g *Guard) MayRead(r *http.Request, modulePath string) (Audience, error) {
 // would otherwise report a confusing 403 for one of the prefixes. The result does not depend on
 // which modules exist.
 func (g *Guard) AsAbsent(r *http.Request, modulePath string, refusal error) error {
-	right := refusal
+	accessErr := refusal
 	if errors.Is(refusal, ErrPrivate) && g.config.Private.ServesBelow(modulePath) {
-		right = g.LoggedIn(r, modulePath)
+		accessErr = g.LoggedIn(r, modulePath)
 	}
-	if right != nil && !errors.As(right, new(interface{ AboveRight() })) {
+
+	// An error with an AboveRight method means that the client has access to a path below
+	// modulePath.
+	mayReadBelow := accessErr == nil || errors.As(accessErr, new(interface{ AboveRight() }))
+	if !mayReadBelow {
 		return refusal
 	}
 	return fmt.Errorf("%s: this client may read only modules below this path: %w", modulePath, fs.ErrNotExist)
@@ -101,21 +105,24 @@ func (g *Guard) LoggedIn(r *http.Request, modulePath string) error {
 // MayReadAs checks that the client may read a private module's alias, the repository that it was
 // actually fetched from. It also reports whether that required a login. The mirror read the
 // repository with its own credentials, so the client needs access even if the alias is not
-// configured as private. Vanity aliases are exempt from that. The error does not reveal the alias.
-func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (login bool, err error) {
+// configured as private. For a vanity import path, however, the client needs access only if the
+// alias is configured as private. The error does not reveal the alias.
+func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (needsLogin bool, err error) {
 	switch {
 	case alias.Path == "":
+		return false, nil
 	case g.config.Private.Of(alias.Path) != nil:
 		var audience Audience
 		audience, err = g.MayRead(r, alias.Path)
-		login = audience == Readers
+		needsLogin = audience == Readers
 	case !alias.vanity:
-		login, err = true, g.LoggedIn(r, alias.Path)
+		needsLogin = true
+		err = g.LoggedIn(r, alias.Path)
 	}
 
 	switch {
 	case err == nil:
-		return login, nil
+		return needsLogin, nil
 	case errors.Is(err, artifact.ErrLogin):
 		err = fmt.Errorf("%w: send a token with the right to that repository", artifact.ErrLogin)
 	case errors.Is(err, artifact.ErrPolicy):
@@ -124,22 +131,28 @@ func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (logi
 	default:
 		err = fmt.Errorf("the credential cannot be checked now: %w", artifact.ErrUnavailable)
 	}
-	return login, &AccessError{fmt.Errorf("%s leads to another repository: %w", modulePath, err)}
+	return needsLogin, &AccessError{fmt.Errorf("%s leads to another repository: %w", modulePath, err)}
 }
 
 // Shows reports whether a private version may appear in listings for a reader who has access to its
 // path. It returns false if the module is not served, or if the reader has no access to its alias.
 func (g *Guard) Shows(ctx context.Context, mv module.Version, hasRight func(modulePath string) bool) bool {
-	_, refused := g.AudienceOf(mv.Path)
+	_, audienceErr := g.AudienceOf(mv.Path)
 	alias, err := g.AliasOf(ctx, mv)
-	if refused != nil || err != nil {
+	if audienceErr != nil || err != nil {
 		return false
 	}
 
+	if alias.Path == "" {
+		return true
+	}
 	if g.config.Private.Of(alias.Path) == nil {
-		return alias.Path == "" || alias.vanity || hasRight(alias.Path)
+		return alias.vanity || hasRight(alias.Path)
 	}
 
-	audience, refused := g.AudienceOf(alias.Path)
-	return alias.Path == "" || refused == nil && (audience != Readers || hasRight(alias.Path))
+	audience, err := g.AudienceOf(alias.Path)
+	if err != nil {
+		return false
+	}
+	return audience != Readers || hasRight(alias.Path)
 }

@@ -9,9 +9,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Survey collects the [Findings] about a module that a centre sends to its sites. They are recorded
-// by the same checks that handle client requests, so sites get exactly the facts that the centre's
-// own decisions rest on.
+// Survey collects the [Findings] about a module that a central mirror (the centre) sends to the
+// mirrors that follow its rules (the sites). The findings are recorded by the same checks that
+// handle client requests, so the sites get exactly the facts on which the centre bases its own
+// decisions.
 type Survey struct {
 	Findings
 	// Partial is true if a remote lookup failed or was skipped, so commits and fixes may be
@@ -34,11 +35,15 @@ func (s *Survey) ExpireBy(t time.Time) {
 func (g *Guard) Survey(ctx context.Context, path string, versions []string, deadline time.Time) (Survey, error) {
 	s := &Survey{}
 	m, err := g.Module(ctx, path)
-	if err != nil || m.AllowsAll() && !g.config.Private.IsPrivate(path) {
-		return *s, err
+	if err != nil {
+		return Survey{}, err
+	}
+	if m.AllowsAll() && !g.config.Private.IsPrivate(path) {
+		return Survey{}, nil
 	}
 
-	s.Fixes, s.Commits = map[string]time.Time{}, map[string]string{}
+	s.Fixes = map[string]time.Time{}
+	s.Commits = map[string]string{}
 	m.survey = s
 	for _, version := range versions {
 		if err := m.surveyVersion(ctx, version, deadline); err != nil {
@@ -48,31 +53,46 @@ func (g *Guard) Survey(ctx context.Context, path string, versions []string, dead
 	return *s, nil
 }
 
+// surveyVersion runs the checks for one version, which add their findings to m.survey. It returns
+// an error only if a check cannot be completed, and not if the version is refused.
 func (m Module) surveyVersion(ctx context.Context, version string, deadline time.Time) error {
-	s, r := m.survey, m.Rule(version)
-	q := Question{Version: version, LookUp: !s.Partial && time.Now().Before(deadline)}
-	m.noteWaiver(r)
+	survey := m.survey
+	ruling := m.Rule(version)
+	q := Question{Version: version, LookUp: !survey.Partial && time.Now().Before(deadline)}
+	m.noteWaiver(ruling)
 
-	if err := s.Refuse(version, m.checkOtherPaths(ctx, q)); err != nil || r.Refusal != nil {
+	otherPathsErr := m.checkOtherPaths(ctx, q)
+	if err := survey.Refuse(version, otherPathsErr); err != nil {
 		return err
 	}
-	if err := s.Refuse(version, m.checkAge(ctx, Question{Version: version}, r.hold)); err != nil {
+	if ruling.Refusal != nil {
+		return nil
+	}
+
+	ageErr := m.checkAge(ctx, Question{Version: version}, ruling.hold)
+	if err := survey.Refuse(version, ageErr); err != nil {
 		return err
 	}
 
-	err := m.checkFlaws(ctx, q, r.flaws)
-	s.notePartial(err == nil && len(r.flaws) > 0 && !q.LookUp)
+	if err := m.checkFlaws(ctx, q, ruling.flaws); err != nil {
+		return ignoreRefusal(err)
+	}
+	survey.notePartial(len(ruling.flaws) > 0 && !q.LookUp)
+
 	// Also record the fixes that will matter once the waiver expires, because the site may be
 	// unable to reach the centre at that time.
-	if err == nil && r.waived {
-		err = ignoreRefusal(m.checkFlaws(ctx, q, m.withoutWaivers().Rule(version).flaws))
+	if ruling.waived {
+		afterExpiry := m.withoutWaivers().Rule(version)
+		if err := ignoreRefusal(m.checkFlaws(ctx, q, afterExpiry.flaws)); err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		_, err = m.checkCommit(ctx, q)
-	}
+
+	_, err := m.checkCommit(ctx, q)
 	return ignoreRefusal(err)
 }
 
+// noteWaiver makes the survey expire with the next waiver, if r depends on a waiver.
 func (m Module) noteWaiver(r Ruling) {
 	if r.waived {
 		m.survey.ExpireBy(m.NextWaiverEnd())
@@ -86,6 +106,7 @@ func ignoreRefusal(err error) error {
 	return err
 }
 
+// withoutWaivers returns a copy of m whose clock is so far ahead that all waivers have expired.
 func (m Module) withoutWaivers() Module {
 	m.facts = new(*m.facts)
 	m.facts.Now = func() time.Time { return time.Unix(1<<40, 0) }
@@ -127,7 +148,13 @@ func (s *Survey) Refuse(version string, err error) error {
 	}
 
 	if e, ok := errors.AsType[*artifact.RefusedError](err); ok {
-		s.Refused[version] = Verdict{cmp.Or(e.Rule, "policy"), e.Reason, e.Contact, e.Since.UTC(), e.Until.UTC()}
+		s.Refused[version] = Verdict{
+			Rule:    cmp.Or(e.Rule, "policy"), // an empty Rule would mean that the version was removed
+			Reason:  e.Reason,
+			Contact: e.Contact,
+			Since:   e.Since.UTC(),
+			Until:   e.Until.UTC(),
+		}
 	}
 	if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
 		s.Refused[version] = Verdict{Reason: e.Reason, Since: e.Time.UTC()}
@@ -137,20 +164,21 @@ func (s *Survey) Refuse(version string, err error) error {
 
 // The following methods do nothing if s is nil, which is the case for ordinary client requests.
 
-// noteFix records a version that fixes a vulnerability. The age argument is the error that checkAge
-// returned for that version.
-func (s *Survey) noteFix(version string, age error) {
+// noteFix records a version that fixes a vulnerability. The caller passes the result of checkAge
+// for that version as ageErr.
+func (s *Survey) noteFix(version string, ageErr error) {
 	if s == nil {
 		return
 	}
 
-	if held, ok := errors.AsType[*artifact.RefusedError](age); ok && !held.Until.IsZero() {
+	if held, ok := errors.AsType[*artifact.RefusedError](ageErr); ok && !held.Until.IsZero() {
 		s.Fixes[version] = held.Until.UTC()
-	} else if age == nil {
+	} else if ageErr == nil {
 		s.Fixes[version] = time.Time{}
 	}
 }
 
+// noteCommit records that two versions point to the same commit.
 func (s *Survey) noteCommit(commit, version, other string) {
 	if s != nil {
 		s.Commits[version], s.Commits[other] = commit, commit

@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -25,7 +24,7 @@ func (g *Guard) Trial(rules *policy.Policy, facts policy.Facts) Trial {
 // lookUp is true, it queries remote hosts for versions that fix the zip's vulnerabilities.
 func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string, error) {
 	o, err := t.guard.originOf(ctx, mv)
-	for _, name := range slices.Compact([]string{mv.Path, cmp.Or(o.alias.Path, mv.Path)}) {
+	for _, name := range pathAndAlias(mv.Path, o.alias) {
 		if err == nil {
 			err = t.check(ctx, mv, name, lookUp)
 		}
@@ -37,6 +36,8 @@ func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string
 	return "", err
 }
 
+// check returns the policy's refusal of mv, if any. It matches the rules against name, which is
+// the module's path or its alias.
 func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp bool) error {
 	m, err := t.guard.ModuleAs(ctx, mv.Path, Alias{Path: name})
 	if err != nil {
@@ -46,15 +47,18 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 	// Report only refusals caused by the policy. The search for a fix still uses the full snapshot,
 	// because a removed, blocked or shadowed version cannot serve as a fix.
 	onlyRules := m
-	onlyRules.removed, onlyRules.blocked, onlyRules.shadowed = nil, nil, nil
-	r := onlyRules.Rule(mv.Version)
-	err = r.Refusal
-	if err == nil {
-		err = m.checkFlaws(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp}, r.flaws)
+	onlyRules.removed = nil
+	onlyRules.blocked = nil
+	onlyRules.shadowed = nil
+
+	ruling := onlyRules.Rule(mv.Version)
+	if ruling.Refusal != nil {
+		return ruling.Refusal
 	}
-	if err == nil {
-		_, err = onlyRules.searchCommit(ctx, Question{Version: mv.Version})
+	if err := m.checkFlaws(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp}, ruling.flaws); err != nil {
+		return err
 	}
+	_, err = onlyRules.searchCommit(ctx, Question{Version: mv.Version})
 	return err
 }
 
@@ -71,18 +75,19 @@ func (t Trial) HasVersionLeft(ctx context.Context, path string, lookUp bool) (bo
 		return false, err
 	}
 
-	c, asking := &t.guard.config, ctx
+	c := &t.guard.config
+	lookupCtx := ctx
 	lookUp = lookUp && c.Source != nil
 	if lookUp {
 		var cancel context.CancelFunc
-		asking, cancel = context.WithTimeout(ctx, c.Wait)
+		lookupCtx, cancel = context.WithTimeout(ctx, c.Wait)
 		defer cancel()
-		tags, _ := c.Source.Tags(asking, path) // after an error, only the catalog's list is used
-		known = ascending(slices.Concat(known, tags))
+		tags, _ := c.Source.Tags(lookupCtx, path) // after an error, only the catalog's list is used
+		known = sortUnique(slices.Concat(known, tags))
 	}
 
 	return slices.ContainsFunc(known, func(version string) bool {
 		r := m.Rule(version)
-		return r.Refusal == nil && !IsRefusal(m.checkAge(asking, Question{Version: version, LookUp: lookUp}, r.hold))
+		return r.Refusal == nil && !IsRefusal(m.checkAge(lookupCtx, Question{Version: version, LookUp: lookUp}, r.hold))
 	}), nil
 }

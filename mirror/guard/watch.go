@@ -23,28 +23,28 @@ type Stopper interface {
 // Watch aborts a request when its credential is revoked or expires. Embed it in the request's state
 // to avoid an allocation. The zero value is inactive.
 type Watch struct {
-	list *watches
+	list *watchList
 	ctx  context.Context // the request's context
-	// login holds the request's Authorization header. It is kept separately because only the
-	// handler's goroutine may access the request.
-	login     []string
-	stopper   Stopper
-	revoked   atomic.Pointer[error]
-	mayExpire atomic.Bool // set by AllowExpiry
-	expired   atomic.Bool // the credential has expired, but AllowExpiry lets the request finish
+	// authorization holds the request's Authorization header. It is kept separately because only
+	// the handler's goroutine may access the request.
+	authorization []string
+	stopper       Stopper
+	revokedErr    atomic.Pointer[error] // the result of Err; nil while the request is authorized
+	mayExpire     atomic.Bool           // set by AllowExpiry
+	expired       atomic.Bool           // the credential has expired, but AllowExpiry lets the request finish
 
 	prev, next *Watch // guarded by list.mu
-	open       bool   // guarded by list.mu
+	inList     bool   // whether the Watch is in the list; guarded by list.mu
 }
 
-// watches is a linked list of the requests whose credentials are being monitored. Its timer runs
+// watchList is a linked list of the requests whose credentials are being monitored. Its timer runs
 // only while the list is not empty.
-type watches struct {
+type watchList struct {
 	guard *Guard
 
-	mu      sync.Mutex
-	first   *Watch // guarded by mu
-	ticking bool   // whether the check method is scheduled or running; guarded by mu
+	mu          sync.Mutex
+	first       *Watch // guarded by mu
+	timerActive bool   // whether the check method is scheduled or running; guarded by mu
 }
 
 // Watch starts monitoring the credential of an authenticated request. It does nothing if w is
@@ -54,20 +54,24 @@ func (g *Guard) Watch(w *Watch, r *http.Request, stopper Stopper) {
 		return
 	}
 
-	l := &g.watches
-	w.list, w.ctx, w.login, w.stopper = l, r.Context(), r.Header["Authorization"], stopper
+	list := &g.watches
+	w.list = list
+	w.ctx = r.Context()
+	w.authorization = r.Header["Authorization"]
+	w.stopper = stopper
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	w.open = true
-	w.next, l.first = l.first, w
+	list.mu.Lock()
+	defer list.mu.Unlock()
+	w.inList = true
+	w.next = list.first
+	list.first = w
 	if w.next != nil {
 		w.next.prev = w
 	}
 
-	if !l.ticking {
-		l.ticking = true
-		time.AfterFunc(watchEvery, l.check)
+	if !list.timerActive {
+		list.timerActive = true
+		time.AfterFunc(watchEvery, list.check)
 	}
 }
 
@@ -77,31 +81,39 @@ func (w *Watch) AllowExpiry() { w.mayExpire.Store(true) }
 
 // End stops monitoring the request. The Stopper is not called after End returns.
 func (w *Watch) End() {
-	l := w.list
-	if l == nil {
+	list := w.list
+	if list == nil {
 		return
 	}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	list.mu.Lock()
+	defer list.mu.Unlock()
 	if w.prev != nil {
 		w.prev.next = w.next
 	} else {
-		l.first = w.next
+		list.first = w.next
 	}
 	if w.next != nil {
 		w.next.prev = w.prev
 	}
-	w.open, w.prev, w.next = false, nil, nil
+	w.prev, w.next = nil, nil
+	w.inList = false
 }
 
 // Err returns the reason why the request is no longer authorized, or nil, as of the last check.
 func (w *Watch) Err() error {
-	if err := w.revoked.Load(); err != nil {
+	if err := w.revokedErr.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
+
+// expiredError marks an error from [Access.May] which means that the credential has expired.
+type expiredError interface{ Expired() }
+
+// outdatedError marks an error from [Access.May] which means that this node has missed a change
+// which may have revoked the credential.
+type outdatedError interface{ Outdated() }
 
 // Check revalidates the credential and returns [Watch.Err]. If validation is temporarily
 // impossible, the request continues, unless this node knows that it has missed a revocation.
@@ -110,21 +122,25 @@ func (w *Watch) Check() error {
 		return w.Err()
 	}
 
-	r := &http.Request{Header: http.Header{"Authorization": w.login}}
-	switch err := w.list.guard.LoggedIn(r.WithContext(w.ctx), ""); {
-	case err == nil:
-	case w.mayExpire.Load() && errors.As(err, new(interface{ Expired() })):
+	r := &http.Request{Header: http.Header{"Authorization": w.authorization}}
+	const loginOnly = "" // see Access.May
+	err := w.list.guard.LoggedIn(r.WithContext(w.ctx), loginOnly)
+	if err == nil {
+		return w.Err()
+	}
+
+	switch {
+	case w.mayExpire.Load() && errors.As(err, new(expiredError)):
 		w.expired.Store(true)
-	case errors.Is(err, artifact.ErrLogin), errors.Is(err, artifact.ErrPolicy),
-		errors.As(err, new(interface{ Outdated() })):
-		w.revoked.Store(new(err))
+	case errors.Is(err, artifact.ErrLogin), errors.Is(err, artifact.ErrPolicy), errors.As(err, new(outdatedError)):
+		w.revokedErr.Store(new(err))
 	}
 	return w.Err()
 }
 
 // check aborts the open requests that are no longer authorized. It validates credentials without
 // holding the lock, because an OIDC issuer can take seconds to respond.
-func (l *watches) check() {
+func (l *watchList) check() {
 	var open []*Watch
 	l.mu.Lock()
 	for w := l.first; w != nil; w = w.next {
@@ -135,7 +151,7 @@ func (l *watches) check() {
 	for _, w := range open {
 		if w.Check() != nil {
 			l.mu.Lock()
-			if w.open {
+			if w.inList {
 				w.stopper.Stop()
 			}
 			l.mu.Unlock()
@@ -144,8 +160,8 @@ func (l *watches) check() {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ticking = l.first != nil
-	if l.ticking {
+	l.timerActive = l.first != nil
+	if l.timerActive {
 		time.AfterFunc(watchEvery, l.check)
 	}
 }

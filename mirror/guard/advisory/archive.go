@@ -38,11 +38,11 @@ var le = binary.LittleEndian
 
 // member is a file in a zip.
 type member struct {
-	offset int64 // where its local header begins
-	packed int64 // the compressed size
-	size   int64 // the uncompressed size
-	crc    uint32
-	method uint16
+	offset         int64 // where its local header begins
+	compressedSize int64
+	size           int64 // the uncompressed size
+	crc            uint32
+	method         uint16
 }
 
 // walkZip calls visit for each file of a zip, until visit returns an error.
@@ -53,29 +53,33 @@ func walkZip(r *io.SectionReader, visit func(name string, m member) error) error
 	}
 
 	dir := bufio.NewReader(io.NewSectionReader(r, start, length))
-	h := make([]byte, dirHeaderLen)
+	header := make([]byte, dirHeaderLen)
 	rest := make([]byte, 3*math.MaxUint16) // for the name, the extra field and the comment
 	for {
-		if _, err := io.ReadFull(dir, h); err == io.EOF {
+		_, err := io.ReadFull(dir, header)
+		if err == io.EOF {
 			return nil
-		} else if err != nil || string(h[:4]) != dirHeaderMagic {
+		}
+		if err != nil || string(header[:4]) != dirHeaderMagic {
 			return zip.ErrFormat
 		}
 
-		nameLen, extraLen, commentLen := int(le.Uint16(h[28:])), int(le.Uint16(h[30:])), int(le.Uint16(h[32:]))
+		nameLen := int(le.Uint16(header[28:]))
+		extraLen := int(le.Uint16(header[30:]))
+		commentLen := int(le.Uint16(header[32:]))
 		if _, err := io.ReadFull(dir, rest[:nameLen+extraLen+commentLen]); err != nil {
 			return zip.ErrFormat
 		}
 
 		m := member{
-			method: le.Uint16(h[10:]),
-			crc:    le.Uint32(h[16:]),
-			packed: int64(le.Uint32(h[20:])),
-			size:   int64(le.Uint32(h[24:])),
-			offset: int64(le.Uint32(h[42:])),
+			method:         le.Uint16(header[10:]),
+			crc:            le.Uint32(header[16:]),
+			compressedSize: int64(le.Uint32(header[20:])),
+			size:           int64(le.Uint32(header[24:])),
+			offset:         int64(le.Uint32(header[42:])),
 		}
-		m.widen(rest[nameLen : nameLen+extraLen])
-		if min(m.offset, m.packed, m.size) < 0 || max(m.offset, m.packed) > r.Size() {
+		m.applyZip64(rest[nameLen : nameLen+extraLen])
+		if min(m.offset, m.compressedSize, m.size) < 0 || max(m.offset, m.compressedSize) > r.Size() {
 			return zip.ErrFormat
 		}
 
@@ -93,41 +97,45 @@ func findDirectory(r *io.SectionReader) (start, length int64, err error) {
 		return 0, 0, err
 	}
 
-	at := bytes.LastIndex(tail[:max(len(tail)-endLen+4, 0)], []byte(endMagic))
-	if at < 0 {
+	// Ignore a signature that is too close to the end of the file to start a complete record.
+	searchLen := max(len(tail)-endLen+len(endMagic), 0)
+	endOffset := bytes.LastIndex(tail[:searchLen], []byte(endMagic))
+	if endOffset < 0 {
 		return 0, 0, zip.ErrFormat
 	}
-	length, start = int64(le.Uint32(tail[at+12:])), int64(le.Uint32(tail[at+16:]))
-	stop := r.Size() - int64(len(tail)-at) // where the directory must end
+	length = int64(le.Uint32(tail[endOffset+12:]))
+	start = int64(le.Uint32(tail[endOffset+16:]))
+	dirEnd := r.Size() - int64(len(tail)-endOffset) // where the directory must end
 
 	// In a zip64 archive, a locator points to a second end record with the 64-bit offset and
 	// length.
-	if at >= locator64Len && string(tail[at-locator64Len:][:4]) == locator64Magic {
+	if endOffset >= locator64Len && string(tail[endOffset-locator64Len:][:4]) == locator64Magic {
 		b := make([]byte, end64Len)
-		stop = int64(le.Uint64(tail[at-locator64Len+8:]))
-		if _, err := r.ReadAt(b, stop); err != nil || string(b[:4]) != end64Magic {
+		dirEnd = int64(le.Uint64(tail[endOffset-locator64Len+8:]))
+		if _, err := r.ReadAt(b, dirEnd); err != nil || string(b[:4]) != end64Magic {
 			return 0, 0, zip.ErrFormat
 		}
-		length, start = int64(le.Uint64(b[40:])), int64(le.Uint64(b[48:]))
+		length = int64(le.Uint64(b[40:]))
+		start = int64(le.Uint64(b[48:]))
 	}
 
 	// The directory must extend exactly to the end record. Otherwise we could miss some files.
-	if start < 0 || length < 0 || start != stop-length {
+	if start < 0 || length < 0 || start != dirEnd-length {
 		return 0, 0, zip.ErrFormat
 	}
 	return start, length, nil
 }
 
-// widen replaces sizes and offsets that overflowed 32 bits with their values from the zip64 extra
-// field.
-func (m *member) widen(extra []byte) {
+// applyZip64 replaces sizes and offsets that overflowed 32 bits with their values from the zip64
+// extra field.
+func (m *member) applyZip64(extra []byte) {
 	const zip64Tag = 1
 	for len(extra) >= 4 {
 		tag, length := le.Uint16(extra), int(le.Uint16(extra[2:]))
 		field := extra[4:min(4+length, len(extra))]
 		extra = extra[4+len(field):]
 
-		for _, n := range []*int64{&m.size, &m.packed, &m.offset} {
+		for _, n := range []*int64{&m.size, &m.compressedSize, &m.offset} {
 			if tag == zip64Tag && *n == math.MaxUint32 && len(field) >= 8 {
 				*n = int64(le.Uint64(field))
 				field = field[8:]
@@ -147,7 +155,7 @@ func (m member) raw(archive io.ReaderAt) (*io.SectionReader, error) {
 	}
 
 	nameLen, extraLen := int64(le.Uint16(h[26:])), int64(le.Uint16(h[28:]))
-	return io.NewSectionReader(archive, m.offset+localHeaderLen+nameLen+extraLen, m.packed), nil
+	return io.NewSectionReader(archive, m.offset+localHeaderLen+nameLen+extraLen, m.compressedSize), nil
 }
 
 // unpacker decompresses files from a zip and verifies their size and CRC. It reuses its buffers
@@ -201,13 +209,13 @@ func (m member) writeGzip(w io.Writer, archive io.ReaderAt) error {
 		return err
 	}
 
-	header := []byte{0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff}
+	header := []byte{0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff} // deflate, no flags or time, unknown OS
 	parts := []io.Reader{bytes.NewReader(header)}
 	if m.method == zip.Deflate {
 		parts = append(parts, raw)
 	} else {
 		// The file is not compressed, so wrap it in "stored" deflate blocks (RFC 1951, 3.2.4).
-		for left := m.packed; left > 0; left -= math.MaxUint16 {
+		for left := m.compressedSize; left > 0; left -= math.MaxUint16 {
 			n := uint16(min(left, math.MaxUint16))
 			blockHeader := le.AppendUint16(le.AppendUint16([]byte{0}, n), ^n)
 			parts = append(parts, bytes.NewReader(blockHeader), io.LimitReader(raw, int64(n)))

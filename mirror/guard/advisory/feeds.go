@@ -41,17 +41,17 @@ type Config struct {
 // Feeds keeps a node's copies of the advisory feeds up to date.
 type Feeds struct {
 	config  Config
-	wanted  atomic.Pointer[map[string]*feed] // the feeds in use, by source; replaced under mu
-	pins    atomic.Pointer[Pins]             // replaced under mu
+	active  atomic.Pointer[map[string]*feed] // the feeds in use, by source; replaced under mu
+	pins    atomic.Pointer[Pins]             // the feeds that a central mirror requires; replaced under mu
 	changes atomic.Uint64
 	wake    task.Signal
 	parsing task.Semaphore // allows only one feed to be parsed at a time, to limit memory use
 
 	mu sync.Mutex
-	// known holds all feeds by their keyOf value, including those that are no longer in use. It is
+	// byKey holds all feeds by their keyOf value, including those that are no longer in use. It is
 	// guarded by mu.
-	known    map[string]*feed
-	inPolicy []string // guarded by mu; the sources that were given to Set
+	byKey         map[string]*feed
+	policySources []string // guarded by mu; the sources that were given to Set
 }
 
 // feed is this node's copy of one advisory feed.
@@ -64,16 +64,16 @@ type feed struct {
 	// and time of a local file. Only the feed's refresh goroutine accesses it.
 	tag string
 
-	// dropped is when the feed was last in use. An unused feed is deleted after keepUnwanted. The
+	// lastUsed is when the feed was last in use. An unused feed is deleted after keepUnused. The
 	// field is guarded by Feeds.mu.
-	dropped time.Time
+	lastUsed time.Time
 
-	due task.Signal // triggers an early refresh
+	refreshNow task.Signal // triggers an early refresh
 	// installing is held while a copy from the central mirror is checked and installed.
 	installing sync.Mutex
 }
 
-func newFeed(key string) *feed { return &feed{key: key, due: task.NewSignal()} }
+func newFeed(key string) *feed { return &feed{key: key, refreshNow: task.NewSignal()} }
 
 // Status is the state of one feed on this node.
 type Status struct {
@@ -87,8 +87,13 @@ type Status struct {
 // to [Feeds.Set]. A damaged copy is logged and fetched again.
 func Open(c Config) *Feeds {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	s := &Feeds{config: c, known: map[string]*feed{}, wake: task.NewSignal(), parsing: make(task.Semaphore, 1)}
-	s.wanted.Store(&map[string]*feed{})
+	s := &Feeds{
+		config:  c,
+		byKey:   map[string]*feed{},
+		wake:    task.NewSignal(),
+		parsing: make(task.Semaphore, 1),
+	}
+	s.active.Store(&map[string]*feed{})
 	s.pins.Store(&Pins{})
 
 	_ = disk.Sweep(c.Dir) // best effort: leftover temporary files only waste space
@@ -100,13 +105,13 @@ func Open(c Config) *Feeds {
 	for _, file := range files {
 		if key, ok := strings.CutSuffix(file.Name(), ".osv"); ok {
 			f := newFeed(key)
-			f.dropped = time.Now()
+			f.lastUsed = time.Now()
 			x, err := readFile(context.Background(), s.file(f))
 			if err != nil {
 				c.Log.Error("cannot read a saved advisory feed", "file", s.file(f), "err", err)
 			}
 			f.index.Store(x)
-			s.known[key] = f
+			s.byKey[key] = f
 		}
 	}
 
@@ -120,7 +125,7 @@ func (s *Feeds) file(f *feed) string { return filepath.Join(s.config.Dir, f.key+
 func (s *Feeds) Set(sources []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.inPolicy = sources
+	s.policySources = sources
 	s.update()
 }
 
@@ -131,23 +136,23 @@ func (s *Feeds) update() {
 	pinned := slices.Collect(maps.Keys(s.pins.Load().Digests))
 	pinned = slices.DeleteFunc(pinned, func(source string) bool { return !isSigned(source) })
 
-	old := *s.wanted.Load()
-	wanted := map[string]*feed{}
-	for _, source := range slices.Concat([]string{s.config.VulnDB}, s.inPolicy, pinned) {
+	old := *s.active.Load()
+	active := map[string]*feed{}
+	for _, source := range slices.Concat([]string{s.config.VulnDB}, s.policySources, pinned) {
 		if source != "" {
 			key := keyOf(source)
-			s.known[key] = cmp.Or(s.known[key], newFeed(key))
-			wanted[source] = s.known[key]
+			s.byKey[key] = cmp.Or(s.byKey[key], newFeed(key))
+			active[source] = s.byKey[key]
 		}
 	}
-	if maps.Equal(old, wanted) {
+	if maps.Equal(old, active) {
 		return
 	}
 
 	for _, f := range old {
-		f.dropped = time.Now()
+		f.lastUsed = time.Now()
 	}
-	s.wanted.Store(&wanted)
+	s.active.Store(&active)
 	s.changes.Add(1)
 	s.wake.Notify()
 }
@@ -157,13 +162,13 @@ func (s *Feeds) Changes() uint64 { return s.changes.Load() }
 
 // Index returns the current contents of the feed with the given source, or nil if it is not loaded.
 func (s *Feeds) Index(source string) *Index {
-	if f := (*s.wanted.Load())[source]; f != nil {
+	if f := (*s.active.Load())[source]; f != nil {
 		return f.index.Load()
 	}
 	return nil
 }
 
-func (s *Feeds) sources() []string { return slices.Sorted(maps.Keys(*s.wanted.Load())) }
+func (s *Feeds) sources() []string { return slices.Sorted(maps.Keys(*s.active.Load())) }
 
 // Match returns the advisories of one source that affect a version. A feed that has no copy yet
 // matches nothing.
@@ -183,7 +188,7 @@ func (s *Feeds) MatchAll(path, version string) (all []*Advisory) {
 
 // Status returns the state of each feed, ordered by source.
 func (s *Feeds) Status() (all []Status) {
-	for source, f := range *s.wanted.Load() {
+	for source, f := range *s.active.Load() {
 		st := *cmp.Or(f.status.Load(), &Status{})
 		st.Source = Name(source)
 		st.Advisories = f.index.Load().Len()
@@ -205,10 +210,14 @@ func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
-	body, _, err := s.config.open(ctx, source, "")
+	const noTag, noDigest = "", "" // there is no earlier copy to compare with
+	body, _, err := s.config.open(ctx, source, noTag)
 	if err == nil {
 		defer body.Close()
-		err = s.receive(ctx, body, "", func(got *Index, _ string) error { x = got; return nil })
+		err = s.receive(ctx, body, noDigest, func(parsed *Index, _ string) error {
+			x = parsed
+			return nil
+		})
 	}
 	if err != nil {
 		return nil, fmt.Errorf("advisory feed %s: %w", Name(source), err)
@@ -220,7 +229,10 @@ func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 // so that a hung disk cannot block shutdown.
 func (s *Feeds) Run(ctx context.Context) {
 	done := make(chan struct{})
-	go func() { defer close(done); s.supervise(ctx) }()
+	go func() {
+		defer close(done)
+		s.supervise(ctx)
+	}()
 
 	<-ctx.Done()
 	select {
@@ -229,19 +241,19 @@ func (s *Feeds) Run(ctx context.Context) {
 	}
 }
 
-// keepUnwanted is how long a feed stays on disk when no policy refers to it. It may be needed again
+// keepUnused is how long a feed stays on disk when no policy refers to it. It may be needed again
 // if the policy is rolled back or has not been loaded yet.
-const keepUnwanted = 24 * time.Hour
+const keepUnused = 24 * time.Hour
 
-// supervise runs one goroutine for each wanted feed, so that a slow feed delays no other.
+// supervise runs one goroutine for each feed in use, so that a slow feed cannot delay the others.
 func (s *Feeds) supervise(ctx context.Context) {
 	// running maps each source to a function that stops its goroutine and waits for it to exit.
 	running := map[string]func(){}
 	for {
-		wanted := *s.wanted.Load()
+		active := *s.active.Load()
 		stopping := ctx.Err() != nil
 		for source, stop := range running {
-			if wanted[source] == nil || stopping {
+			if active[source] == nil || stopping {
 				stop()
 				delete(running, source)
 			}
@@ -250,34 +262,38 @@ func (s *Feeds) supervise(ctx context.Context) {
 			return
 		}
 
-		for source, f := range wanted {
+		for source, f := range active {
 			if running[source] == nil {
 				ctx, cancel := context.WithCancel(ctx)
 				var g sync.WaitGroup
-				g.Go(func() { s.follow(ctx, source, f) })
-				running[source] = func() { cancel(); g.Wait() }
+				g.Go(func() { s.refreshLoop(ctx, source, f) })
+				running[source] = func() {
+					cancel()
+					g.Wait()
+				}
 			}
 		}
 
 		select {
 		case <-ctx.Done():
 		case <-s.wake:
-		case <-time.After(keepUnwanted):
-			for _, f := range s.forgetUnwanted() {
+		case <-time.After(keepUnused):
+			for _, f := range s.forgetUnused() {
 				_ = os.Remove(s.file(f)) // a failure is retried after the next restart
 			}
 		}
 	}
 }
 
-func (s *Feeds) forgetUnwanted() (gone []*feed) {
+// forgetUnused removes and returns the feeds that have not been used for keepUnused.
+func (s *Feeds) forgetUnused() (gone []*feed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	wanted := slices.Collect(maps.Values(*s.wanted.Load()))
-	for key, f := range s.known {
-		if !slices.Contains(wanted, f) && time.Since(f.dropped) >= keepUnwanted {
-			delete(s.known, key)
+	active := slices.Collect(maps.Values(*s.active.Load()))
+	for key, f := range s.byKey {
+		if !slices.Contains(active, f) && time.Since(f.lastUsed) >= keepUnused {
+			delete(s.byKey, key)
 			gone = append(gone, f)
 		}
 	}

@@ -112,10 +112,10 @@ func TestCopyFromPeer(t *testing.T) {
 		b := start(t, c, source)
 		wantStatus(t, b, 2, false)
 		o.text.Store(feedOf(3))
-		pass(urlEvery + time.Minute)
+		pass(urlInterval + time.Minute)
 		wantStatus(t, b, 3, false)
 		o.text.Store("down")
-		pass(urlEvery)
+		pass(urlInterval)
 		late := start(t, c, source)
 		pass(time.Minute)
 		wantStatus(t, b, 3, true)
@@ -136,12 +136,12 @@ func TestFileFeed(t *testing.T) {
 		s.Set([]string{file})
 		pass(time.Second)
 		write(t, file, feedOf(2))
-		pass(localEvery)
+		pass(localInterval)
 		wantStatus(t, s, 2, false)
 		if s.Set(nil); s.MatchAll("example.com/m0", "v1.0.0") != nil {
 			t.Error("a removed feed matches")
 		}
-		pass(2 * keepUnwanted)
+		pass(2 * keepUnused)
 		if left, _ := os.ReadDir(s.config.Dir); len(left) > 0 {
 			t.Errorf("left on the disk: %v", left)
 		}

@@ -33,29 +33,39 @@ func (x *Index) Fixes(path, version string) (fixes []Fix) {
 			continue
 		}
 
-		fix := Fix{Advisory: s.advisory.unpack(), From: s.to.version, Exact: !s.closed}
-		switch {
-		case s.closed || s.custom:
-			// Leave Unlisted empty. The advisory gives either no fixed version, or one that module
-			// proxies may not have.
-		case goRelease(path, version) != "" && semver.Prerelease(fix.From) == "":
-			fix.Unlisted = "v0.0.1-go" + fix.From[1:] + version[strings.LastIndexByte(version, '.'):]
-		case module.IsPseudoVersion(fix.From) && module.Check(path, fix.From) == nil:
-			fix.Unlisted = fix.From
+		fix := Fix{Advisory: s.advisory.unpack(), From: s.to.version, Exact: !s.inclusive}
+		// An inclusive upper bound is still affected, and a version from a custom range may not
+		// exist in any module proxy. Neither can be assumed to be an available fix.
+		if !s.inclusive && !s.custom {
+			fix.Unlisted = unlistedFix(path, version, fix.From)
 		}
 		fixes = append(fixes, fix)
 	}
 	return fixes
 }
 
+// unlistedFix returns the value of [Fix.Unlisted] for an affected version and its fix.
+func unlistedFix(path, version, fixed string) string {
+	if goRelease(path, version) != "" && semver.Prerelease(fixed) == "" {
+		platform := version[strings.LastIndexByte(version, '.'):] // such as ".linux-amd64"
+		return "v0.0.1-go" + fixed[len("v"):] + platform
+	}
+	if module.IsPseudoVersion(fixed) && module.Check(path, fixed) == nil {
+		return fixed
+	}
+	return ""
+}
+
 // IsFix reports whether an advisory names exactly this version as fixed.
 func (x *Index) IsFix(path, version string) bool {
 	spans, p := x.spansFor(path, version)
 	return slices.ContainsFunc(spans, func(s span) bool {
-		return !s.closed && s.to.version != "" && p.compare(*s.to) == 0
+		return !s.inclusive && s.to.version != "" && p.compare(*s.to) == 0
 	})
 }
 
+// spansFor returns the affected ranges of a module, and version in a form that can be compared with
+// their bounds.
 func (x *Index) spansFor(path, version string) ([]span, point) {
 	if x == nil {
 		return nil, point{}

@@ -25,7 +25,7 @@ func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 		for _, p := range x.all {
 			if p.has(id) {
 				found = append(found, p.unpack())
-				partial = partial || p.unreadable
+				partial = partial || p.malformed
 			}
 		}
 	}
@@ -33,7 +33,7 @@ func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 }
 
 // has is like [Advisory.Has], but avoids unpacking the advisory.
-func (p *packed) has(id string) bool {
+func (p *packedAdvisory) has(id string) bool {
 	line := 0
 	for text := range strings.SplitSeq(p.text, "\n") {
 		line++
@@ -48,7 +48,7 @@ func (p *packed) has(id string) bool {
 func (s *Feeds) MarksMalware() bool {
 	return slices.ContainsFunc(s.sources(), func(source string) bool {
 		x := s.Index(source)
-		return x != nil && slices.ContainsFunc(x.all, func(p *packed) bool { return p.malicious })
+		return x != nil && slices.ContainsFunc(x.all, func(p *packedAdvisory) bool { return p.malicious })
 	})
 }
 

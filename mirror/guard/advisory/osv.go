@@ -23,7 +23,7 @@ type entry struct {
 	ID, Summary, Details           string
 	Published, Modified, Withdrawn string
 	Aliases                        []string
-	Affected                       []affected
+	Affected                       []affectedPackage
 	Specific                       struct {
 		CWEs json.RawMessage `json:"cwe_ids"` // the schema does not specify a type
 	} `json:"database_specific"`
@@ -31,7 +31,7 @@ type entry struct {
 	Vulns []*entry // the OSV API wraps entries in this field
 }
 
-type affected struct {
+type affectedPackage struct {
 	Package  struct{ Ecosystem, Name, Purl string }
 	Versions []string
 	Ranges   []versionRange
@@ -43,9 +43,9 @@ type versionRange struct {
 	Events []event
 }
 
-// isForeign reports whether the affected package is something other than a Go module. Handwritten
+// isNotGo reports whether the affected package is something other than a Go module. Handwritten
 // entries may omit the ecosystem, which then defaults to Go.
-func (a affected) isForeign() bool {
+func (a affectedPackage) isNotGo() bool {
 	ecosystem := cmp.Or(strings.TrimSpace(a.Package.Ecosystem), "Go")
 	return a.name() == "" || len(a.name()) > maxName || !strings.EqualFold(ecosystem, "Go")
 }
@@ -57,6 +57,15 @@ type event struct {
 
 // maxIndex bounds the estimated memory of one Index, in bytes.
 const maxIndex = 96 << 20
+
+// The estimated memory use of the parts of an Index, in bytes, not counting their main strings.
+const (
+	advisoryCost   = 200
+	aliasCost      = 80
+	spanCost       = 100
+	malformedCost  = 48
+	vulnDBFileCost = 100
+)
 
 // grow adds n bytes to the estimated size of the index, and fails if that exceeds maxIndex.
 func (x *Index) grow(n int) error {
@@ -83,7 +92,7 @@ func (x *Index) add(e *entry) error {
 		}
 	}
 
-	e.Affected = slices.DeleteFunc(e.Affected, affected.isForeign)
+	e.Affected = slices.DeleteFunc(e.Affected, affectedPackage.isNotGo)
 	if len(e.Affected) == 0 {
 		return nil
 	}
@@ -103,50 +112,70 @@ func (x *Index) add(e *entry) error {
 	}
 
 	adv := e.advisory()
-	small := pack(adv)
-	x.all = append(x.all, small)
+	compact := pack(adv)
+	x.all = append(x.all, compact)
 	for _, a := range e.Affected {
-		path := pathOf(a.name())
-		spans, ok := a.spans()
-		if !ok || path != stdlib && module.CheckPath(path) != nil {
-			small.unreadable = true
-			x.unreadable = append(x.unreadable, unreadable{path, small})
-			x.size += 48 + len(path)
-		}
-
-		for _, s := range spans {
-			s.advisory = small
-			s.from, s.to = x.intern(s.from), x.intern(s.to)
-			x.spans[path] = append(x.spans[path], s)
-			if err := x.grow(100 + len(path) + len(s.from.version) + len(s.to.version)); err != nil {
-				return err
-			}
+		if err := x.addSpans(compact, a); err != nil {
+			return err
 		}
 	}
+	return x.grow(advisoryCost + len(adv.Summary) + aliasCost*len(adv.Aliases))
+}
 
-	return x.grow(200 + len(adv.Summary) + 80*len(adv.Aliases))
+// addSpans adds the version ranges of one module that an advisory affects.
+func (x *Index) addSpans(adv *packedAdvisory, a affectedPackage) error {
+	path := pathOf(a.name())
+	spans, ok := a.spans()
+	validPath := path == stdlib || module.CheckPath(path) == nil
+	if !ok || !validPath {
+		adv.malformed = true
+		x.malformed = append(x.malformed, malformedEntry{path: path, advisory: adv})
+		x.size += malformedCost + len(path)
+	}
+
+	for _, s := range spans {
+		s.advisory = adv
+		s.from, s.to = x.intern(s.from), x.intern(s.to)
+		x.spans[path] = append(x.spans[path], s)
+		if err := x.grow(spanCost + len(path) + len(s.from.version) + len(s.to.version)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (e *entry) advisory() *Advisory {
+	const (
+		maxIDLen      = 64
+		maxSummaryLen = 200
+		maxAliases    = 8
+	)
+
 	a := &Advisory{
-		ID:        oneLine(e.ID, 64),
-		Summary:   oneLine(cmp.Or(e.Summary, e.Details), 200),
+		ID:        oneLine(e.ID, maxIDLen),
+		Summary:   oneLine(cmp.Or(e.Summary, e.Details), maxSummaryLen),
 		Published: timeOf(cmp.Or(e.Published, e.Modified)),
 	}
-	for _, alias := range e.Aliases[:min(len(e.Aliases), 8)] {
-		a.Aliases = append(a.Aliases, oneLine(alias, 64))
+	for _, alias := range e.Aliases[:min(len(e.Aliases), maxAliases)] {
+		a.Aliases = append(a.Aliases, oneLine(alias, maxIDLen))
 	}
 
+	// CWE-506 is the weakness "Embedded Malicious Code".
 	isMalware := func(id string) bool { return strings.HasPrefix(strings.ToUpper(id), "MAL-") }
 	a.Malicious = isMalware(a.ID) || slices.ContainsFunc(e.Aliases, isMalware) ||
 		bytes.Contains(e.Specific.CWEs, []byte(`"CWE-506"`))
 	return a
 }
 
+// oneLine returns s as a single line of plain text, truncated to limit bytes.
 func oneLine(s string, limit int) string {
+	// Shorten s before splitting it. The result of strings.Fields can take eight times as much
+	// memory as its input.
 	s = strings.TrimSpace(s)
-	s = s[:min(len(s), 16*limit)] // cut first, because strings.Fields can need eight times the size of s
-	return strings.Clone(artifact.Truncate(artifact.PlainText(strings.Join(strings.Fields(s), " ")), limit))
+	s = s[:min(len(s), 16*limit)]
+
+	s = strings.Join(strings.Fields(s), " ")
+	return strings.Clone(artifact.Truncate(artifact.PlainText(s), limit))
 }
 
 // timeOf parses a timestamp or a date. It returns the zero time for malformed input, so that a bad
@@ -159,11 +188,12 @@ func timeOf(s string) time.Time {
 	return t.UTC()
 }
 
-// maxName bounds a module path and a version, in bytes. No request can have a longer one.
+// maxName is the maximum length of a module path or a version, in bytes. Longer ones can be
+// ignored, because clients cannot request them.
 const maxName = 2 << 10
 
 // name returns the name of the package, which some entries give only as a package URL.
-func (a affected) name() string {
+func (a affectedPackage) name() string {
 	purl, ok := strings.CutPrefix(a.Package.Purl, "pkg:golang/")
 	if a.Package.Name != "" || !ok {
 		return a.Package.Name

@@ -16,11 +16,13 @@ import (
 // [v1.2.0, v1.2.5). A "last_affected" event gives an inclusive upper bound instead.
 
 // spans returns the affected intervals. If ok is false, they may lack some affected versions.
-func (a *affected) spans() (spans []span, ok bool) {
+func (a *affectedPackage) spans() (spans []span, ok bool) {
 	custom := a.customSpans()
+
 	// Like govulncheck, treat an entry that lists no versions as affecting all of them.
 	if len(a.Versions) == 0 && len(a.Ranges) == 0 {
-		return withCustom([]span{{from: &point{}}}, custom), true
+		allVersions := span{from: &point{}}
+		return withCustom([]span{allVersions}, custom), true
 	}
 
 	spans, ok = spansOfRanges(a.Ranges)
@@ -28,7 +30,7 @@ func (a *affected) spans() (spans []span, ok bool) {
 		p, valid := parsePoint(v)
 		ok = ok && valid
 		if valid {
-			spans = append(spans, span{from: &p, to: &p, closed: true})
+			spans = append(spans, span{from: &p, to: &p, inclusive: true})
 		}
 	}
 
@@ -36,9 +38,9 @@ func (a *affected) spans() (spans []span, ok bool) {
 	return spans, ok && len(spans) > 0
 }
 
-// customSpans returns the intervals of custom_ranges, or nil unless all can be read. The Go
+// customSpans returns the intervals of custom_ranges, or nil if any is unusable. The Go
 // vulnerability database uses this field for versions that its authors found in no module proxy.
-func (a *affected) customSpans() []span {
+func (a *affectedPackage) customSpans() []span {
 	var specific struct {
 		Ranges []versionRange `json:"custom_ranges"`
 	}
@@ -47,7 +49,7 @@ func (a *affected) customSpans() []span {
 	}
 
 	spans, ok := spansOfRanges(specific.Ranges)
-	isDescribed := func(s span) bool { return s.to != nil && described.MatchString(s.to.version) }
+	isDescribed := func(s span) bool { return s.to != nil && gitDescribeSuffix.MatchString(s.to.version) }
 	if !ok || slices.ContainsFunc(spans, isDescribed) {
 		return nil
 	}
@@ -59,17 +61,18 @@ func (a *affected) customSpans() []span {
 	return spans
 }
 
-// described matches versions produced by "git describe", such as v1.2.3-4-gabcdef0. Semver sorts
-// such a version before v1.2.3, although it is a later commit.
-var described = regexp.MustCompile(`-\d+-g[0-9a-f]{7,}$`)
+// gitDescribeSuffix matches versions produced by "git describe", such as v1.2.3-4-gabcdef0. Semver
+// sorts such a version before v1.2.3, although it is a later commit.
+var gitDescribeSuffix = regexp.MustCompile(`-\d+-g[0-9a-f]{7,}$`)
 
 // withCustom combines the intervals of an entry with its custom ones, which are sorted.
 //
 // If the database cannot express a fix as a Go version, the regular interval has no upper bound. We
 // close it with the first custom upper bound above its start, and add the later custom intervals.
 //
-// Custom intervals may be numbered differently from the module (17.0.7 for v0.17.7). They therefore
-// never raise a lower bound, and the remaining ones are added only if they have both bounds.
+// Custom intervals may use a different numbering than the module (17.0.7 for v0.17.7), so they are
+// only partly trusted. They never replace the lower bound of a regular interval. Apart from the
+// case above, a custom interval is added only if it has both bounds.
 func withCustom(spans, custom []span) []span {
 	for i, s := range spans {
 		if s.to != nil {
@@ -91,6 +94,8 @@ func withCustom(spans, custom []span) []span {
 	return spans
 }
 
+// spansOfRanges converts ranges to intervals, skipping ranges of git commits. If ok is false, the
+// intervals may lack some affected versions.
 func spansOfRanges(ranges []versionRange) (spans []span, ok bool) {
 	ok = true
 	for _, r := range ranges {
@@ -122,7 +127,8 @@ const (
 func stepsOf(events []event) (steps []step, exact bool) {
 	exact = true
 	for _, e := range events {
-		for kind, v := range [...]string{stepFixed: e.Fixed, stepIntroduced: e.Introduced, stepLastAffected: e.Last} {
+		byKind := [...]string{stepFixed: e.Fixed, stepIntroduced: e.Introduced, stepLastAffected: e.Last}
+		for kind, v := range byKind {
 			if v == "" {
 				continue
 			}
@@ -132,20 +138,22 @@ func stepsOf(events []event) (steps []step, exact bool) {
 				continue
 			}
 			if p, ok := parsePoint(v); ok {
-				steps = append(steps, step{p, kind})
+				steps = append(steps, step{at: p, kind: kind})
 				continue
 			}
 
-			release, ok := parsePoint(numbers.FindString(v))
+			release, ok := parsePoint(numericPrefix.FindString(v))
 			if !ok {
 				return nil, false
 			}
 
+			// The suffix "-0" gives the lowest prerelease of a version. For 9.6.0b1, an interval
+			// thus starts at v9.6.1-0, or ends before v9.6.0-0.
 			exact = false
 			if kind == stepIntroduced {
-				steps = append(steps, step{pointOf(nextPatch(release.version) + "-0"), stepIntroduced})
+				steps = append(steps, step{at: pointOf(nextPatch(release.version) + "-0"), kind: stepIntroduced})
 			} else {
-				steps = append(steps, step{pointOf(release.version + "-0"), stepFixed})
+				steps = append(steps, step{at: pointOf(release.version + "-0"), kind: stepFixed})
 			}
 		}
 	}
@@ -164,10 +172,10 @@ func spansOf(events []event) (spans []span, exact bool) {
 		fixesNothing := s.kind == stepFixed && !open
 		switch {
 		case fixesNothing && !exact:
-			// A fix appears before its range has started. Rounding an invalid version can cause this,
-			// so give up on the range.
+			// A fix appears before its range has started. Rounding an invalid version can cause
+			// this, so give up on the range.
 			return nil, false
-		case fixesNothing && i+1 < len(steps) && steps[i+1] == step{s.at, stepIntroduced}:
+		case fixesNothing && i+1 < len(steps) && steps[i+1] == step{at: s.at, kind: stepIntroduced}:
 			// The vulnerability was introduced and fixed in the same version, so no version is
 			// affected. Keep the next event from starting a range.
 			steps[i+1].kind = stepFixed
@@ -177,26 +185,26 @@ func spansOf(events []event) (spans []span, exact bool) {
 		case s.kind != stepIntroduced && open:
 			last := &spans[len(spans)-1]
 			last.to = new(s.at)
-			last.closed = s.kind == stepLastAffected
+			last.inclusive = s.kind == stepLastAffected
 			open = false
 		}
 	}
 	return spans, exact
 }
 
-// numbers matches the major.minor.patch prefix of a version that is not valid semver, such as
+// numericPrefix matches the major.minor.patch prefix of a version that is not valid semver, such as
 // 2.0.0.beta.9, 9.6.0b1 or 0.9.1.3.
-var numbers = regexp.MustCompile(`^v?\d{1,9}\.\d{1,9}\.\d{1,9}`)
+var numericPrefix = regexp.MustCompile(`^v?\d{1,9}\.\d{1,9}\.\d{1,9}`)
 
 func nextPatch(release string) string {
 	dot := strings.LastIndexByte(release, '.') + 1
-	patch, _ := strconv.Atoi(release[dot:]) // cannot fail: the numbers regexp allows at most 9 digits
+	patch, _ := strconv.Atoi(release[dot:]) // cannot fail: numericPrefix allows at most 9 digits
 	return release[:dot] + strconv.Itoa(patch+1)
 }
 
 var leadingZeros = regexp.MustCompile(`([v.])0+(\d)`)
 
-// parsePoint accepts 1.2.3, v1.2.3, go1.2.3, 1.2 and 19.03.9.
+// parsePoint parses a version leniently. It accepts 1.2.3, v1.2.3, go1.2.3, 1.2 and 19.03.9.
 func parsePoint(s string) (point, bool) {
 	if s == "" || len(s) > maxName {
 		return point{}, false

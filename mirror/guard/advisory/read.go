@@ -58,7 +58,8 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 	if err == nil && string(magic) == "PK" {
 		err = x.readZip(ctx, all)
 	} else {
-		err = x.readJSON(ctx, bufio.NewReader(all), "")
+		const noDefaultID = ""
+		err = x.readJSON(ctx, bufio.NewReader(all), noDefaultID)
 	}
 	switch {
 	case errors.Is(err, errTooLarge):
@@ -93,7 +94,7 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 
 		// Charge each file at least its compressed size. In a crafted zip, many files can point to
 		// the same long stream, which takes time to read even if it decompresses to nothing.
-		unpacked += min(max(m.size, m.packed), maxUnpacked)
+		unpacked += min(max(m.size, m.compressedSize), maxUnpacked)
 		if unpacked >= maxUnpacked {
 			return fmt.Errorf("more than %d GiB unpacked: %w", maxUnpacked>>30, errTooLarge)
 		}
@@ -128,13 +129,21 @@ func isJSON(name string) bool {
 
 var errPartialUTF16 = errors.New("cannot read all of this UTF-16 file; save it as UTF-8")
 
-// asUTF8 returns the text of r without a byte order mark. It converts UTF-16.
-func asUTF8(r *bufio.Reader) (io.Reader, error) {
-	switch mark, _ := r.Peek(3); {
-	case string(mark) == "\xef\xbb\xbf":
-		_, _ = r.Discard(3)
+// Byte order marks.
+const (
+	bomUTF8    = "\xef\xbb\xbf"
+	bomUTF16LE = "\xff\xfe"
+	bomUTF16BE = "\xfe\xff"
+)
 
-	case bytes.HasPrefix(mark, []byte("\xff\xfe")), bytes.HasPrefix(mark, []byte("\xfe\xff")):
+// asUTF8 returns the text of r without a byte order mark, converted from UTF-16 if necessary.
+func asUTF8(r *bufio.Reader) (io.Reader, error) {
+	mark, _ := r.Peek(len(bomUTF8))
+	switch {
+	case string(mark) == bomUTF8:
+		_, _ = r.Discard(len(bomUTF8))
+
+	case bytes.HasPrefix(mark, []byte(bomUTF16LE)), bytes.HasPrefix(mark, []byte(bomUTF16BE)):
 		b, err := bounded.ReadAll(r, maxUTF16)
 		if bounded.IsTooLarge(err) {
 			return nil, errPartialUTF16
@@ -152,10 +161,11 @@ func asUTF8(r *bufio.Reader) (io.Reader, error) {
 	return r, nil
 }
 
-// readJSON adds entries and arrays of entries to the index, decoding one entry at a time. The file
-// name serves as the ID of entries that have none. This is needed because the OpenSSF publishes new
-// malware reports as MAL-0000-*.json and assigns their IDs later.
-func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) error {
+// readJSON adds entries and arrays of entries to the index, decoding one entry at a time.
+//
+// Entries without an ID get defaultID, which is the name of their file in a zip. The OpenSSF
+// publishes new malware reports as MAL-0000-*.json, and assigns their IDs only later.
+func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, defaultID string) error {
 	text, err := asUTF8(r)
 	if err != nil {
 		return err
@@ -164,12 +174,13 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 	limited := &io.LimitedReader{R: text}
 	dec := json.NewDecoder(limited)
 	inArray := false
-	for n := 1; ctx.Err() == nil; {
+	entryNumber := 1
+	for ctx.Err() == nil {
 		limited.N = maxEntry
 		if dec.More() && (inArray || !atArray(dec)) {
-			err = x.readEntry(dec, name)
+			err = x.readEntry(dec, defaultID)
 			if err == nil {
-				n++
+				entryNumber++
 			}
 		} else {
 			_, err = dec.Token() // the bracket that opens or closes an array
@@ -180,11 +191,11 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 
 		switch {
 		case limited.N == 0:
-			return fmt.Errorf("entry %d is larger than %d MiB: %w", n, maxEntry>>20, errTooLarge)
+			return fmt.Errorf("entry %d is larger than %d MiB: %w", entryNumber, maxEntry>>20, errTooLarge)
 		case err == io.EOF && !inArray:
 			return nil
 		case err != nil:
-			return fmt.Errorf("entry %d: %w", n, err)
+			return fmt.Errorf("entry %d: %w", entryNumber, err)
 		}
 	}
 	return ctx.Err()
@@ -217,7 +228,8 @@ func (e *boundedEntry) UnmarshalJSON(b []byte) error {
 		if countValues(b) > maxValues {
 			return fmt.Errorf("more than %d JSON values: %w", maxValues, errTooLarge)
 		}
-		if !utf8.Valid(b) { // each invalid byte would be decoded as three bytes
+		// The decoder replaces each invalid byte with U+FFFD, which would triple the memory use.
+		if !utf8.Valid(b) {
 			return errors.New("the text is not UTF-8")
 		}
 	}

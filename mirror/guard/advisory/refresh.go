@@ -19,21 +19,22 @@ import (
 )
 
 const (
-	urlEvery   = 15 * time.Minute // how often a URL is fetched
-	localEvery = 10 * time.Second // how often a file or another node is checked
-	// earlyAfter is the minimum time since the last refresh for RefreshEarly to trigger another.
-	earlyAfter   = time.Minute
-	fetchTimeout = 10 * time.Minute
+	urlInterval   = 15 * time.Minute // how often a URL is fetched
+	localInterval = 10 * time.Second // how often a file or another node is checked
+	// minRefreshInterval is the minimum time since the last refresh for RefreshEarly to trigger
+	// another.
+	minRefreshInterval = time.Minute
+	fetchTimeout       = 10 * time.Minute
 	// peerGrace delays the alarm on a node that cannot read a feed's source itself. It gives a peer
 	// time to download the feed first.
 	peerGrace = 30 * time.Second
 )
 
-// follow refreshes one feed until ctx ends.
-func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
-	every, maxBackoff := urlEvery, urlEvery
+// refreshLoop refreshes one feed until ctx ends.
+func (s *Feeds) refreshLoop(ctx context.Context, source string, f *feed) {
+	interval, maxBackoff := urlInterval, urlInterval
 	if fileOf(source) != "" || s.config.NoUpstream || isSigned(source) {
-		every, maxBackoff = localEvery, time.Minute
+		interval, maxBackoff = localInterval, time.Minute
 	}
 
 	began := time.Now()
@@ -45,25 +46,29 @@ func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
 			return
 		}
 
-		st := Status{Checked: time.Now().UTC()}
-		wait := every
+		status := Status{Checked: time.Now().UTC()}
+		wait := interval
 		if err == nil {
 			backoff = time.Second
 			alarmed = false
 		} else {
-			st = Status{Checked: cmp.Or(f.status.Load(), &Status{}).Checked, Error: artifact.Truncate(err.Error(), 400)}
+			const maxErrorLen = 400
+			previous := cmp.Or(f.status.Load(), &Status{})
+			status = Status{Checked: previous.Checked, Error: artifact.Truncate(err.Error(), maxErrorLen)}
 			wait = backoff
 			backoff = min(2*backoff, maxBackoff)
-			if !alarmed && (!isElsewhere(err) || time.Since(began) >= peerGrace) {
+
+			waitingForPeer := needsPeerCopy(err) && time.Since(began) < peerGrace
+			if !alarmed && !waitingForPeer {
 				s.alarm(source, f, err)
 				alarmed = true
 			}
 		}
-		f.status.Store(&st)
+		f.status.Store(&status)
 
 		select {
 		case <-time.After(wait):
-		case <-f.due:
+		case <-f.refreshNow:
 			began = time.Now()
 		case <-ctx.Done():
 			return
@@ -74,9 +79,9 @@ func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
 // RefreshEarly triggers a refresh ahead of schedule, for use when another node may have newer
 // feeds. It skips feeds that were just refreshed or are failing. It does not block.
 func (s *Feeds) RefreshEarly() {
-	for _, f := range *s.wanted.Load() {
-		if st := f.status.Load(); st != nil && st.Error == "" && time.Since(st.Checked) >= earlyAfter {
-			f.due.Notify()
+	for _, f := range *s.active.Load() {
+		if st := f.status.Load(); st != nil && st.Error == "" && time.Since(st.Checked) >= minRefreshInterval {
+			f.refreshNow.Notify()
 		}
 	}
 }
@@ -93,14 +98,14 @@ func (s *Feeds) alarm(source string, f *feed, err error) {
 	}
 }
 
-// isElsewhere reports whether err merely means that this node has no access to the feed's source,
+// needsPeerCopy reports whether err merely means that this node has no access to the feed's source,
 // and must get the feed from another node.
-func isElsewhere(err error) bool {
+func needsPeerCopy(err error) bool {
 	return errors.Is(err, errNoUpstream) || errors.Is(err, errNotSent) || errors.Is(err, fs.ErrNotExist)
 }
 
-// refresh updates a feed from its source, or else from another node. A fault of the source is
-// returned even if another node has a copy.
+// refresh updates a feed from its source, or else from another node. If the source itself is
+// broken, refresh returns that error even if another node supplied a copy.
 func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 	if isSigned(source) {
 		err := s.fetchSigned(ctx, source, f)
@@ -108,15 +113,15 @@ func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 		return err
 	}
 
-	err := s.fromSource(ctx, source, f)
+	err := s.refreshFromSource(ctx, source, f)
 	f.direct.Store(err == nil)
 	if err == nil || s.config.Peers == nil {
 		return err
 	}
 
-	peerErr := s.fromPeers(ctx, source, f)
+	peerErr := s.refreshFromPeers(ctx, source, f)
 	switch {
-	case !isElsewhere(err):
+	case !needsPeerCopy(err):
 		return err
 	case peerErr != nil:
 		return fmt.Errorf("%w; %v", err, peerErr)
@@ -124,8 +129,8 @@ func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 	return nil
 }
 
-// fromPeers asks the other nodes for the feed and installs the first usable copy.
-func (s *Feeds) fromPeers(ctx context.Context, source string, f *feed) error {
+// refreshFromPeers asks the other nodes for the feed and installs the first usable copy.
+func (s *Feeds) refreshFromPeers(ctx context.Context, source string, f *feed) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
@@ -137,7 +142,8 @@ func (s *Feeds) fromPeers(ctx context.Context, source string, f *feed) error {
 		case err == io.EOF && f.digest() != "": // an empty response means that our copy is current
 			err = nil
 		case err == nil:
-			err = s.install(ctx, source, f, r, true)
+			const fromPeer = true
+			err = s.install(ctx, source, f, r, fromPeer)
 		}
 		body.Close()
 
@@ -148,19 +154,21 @@ func (s *Feeds) fromPeers(ctx context.Context, source string, f *feed) error {
 	return err
 }
 
+// digest returns the SHA-256 of this node's copy of the feed, or "" if there is none.
 func (f *feed) digest() string { return cmp.Or(f.index.Load(), &Index{}).digest }
 
-func (s *Feeds) fromSource(ctx context.Context, source string, f *feed) error {
+func (s *Feeds) refreshFromSource(ctx context.Context, source string, f *feed) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
 	body, tag, err := s.config.open(ctx, source, f.tag)
-	if body == nil {
+	if body == nil { // the request failed, or the feed has not changed
 		return err
 	}
 	defer body.Close()
 
-	if err := s.install(ctx, source, f, body, false); err != nil {
+	const fromPeer = false
+	if err := s.install(ctx, source, f, body, fromPeer); err != nil {
 		return err
 	}
 	f.tag = tag
@@ -170,7 +178,8 @@ func (s *Feeds) fromSource(ctx context.Context, source string, f *feed) error {
 // install validates a new copy of a feed, saves it to disk and starts using it.
 func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Reader, fromPeer bool) error {
 	return s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {
-		switch old := cmp.Or(f.index.Load(), &Index{}); {
+		old := cmp.Or(f.index.Load(), &Index{})
+		switch {
 		case x.entries*10 <= old.entries*6: // the feed has lost at least 40% of its entries
 			return fmt.Errorf("the feed shrank from %d to %d advisories; "+
 				"to accept that, rename the file or append #2 to the URL", old.entries, x.entries)
@@ -197,10 +206,10 @@ func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Rea
 	})
 }
 
-// receive writes body to a temporary file, parses it and passes the result to the callback. The
-// have argument is the digest of the current copy. If body has the same digest, receive returns nil
-// without parsing it.
-func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use func(x *Index, tmp string) error) error {
+// receive writes body to a temporary file, parses it and passes the result to the callback. If
+// the SHA-256 of body equals currentDigest, receive returns nil without parsing it.
+func (s *Feeds) receive(ctx context.Context, body io.Reader, currentDigest string,
+	use func(x *Index, tmp string) error) error {
 	if s.config.CheckSpace != nil {
 		if err := s.config.CheckSpace(0); err != nil {
 			return err
@@ -221,7 +230,7 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 	if err := errors.Join(err, tmp.Close()); err != nil {
 		return err
 	}
-	if hex.EncodeToString(hash.Sum(nil)) == have {
+	if hex.EncodeToString(hash.Sum(nil)) == currentDigest {
 		return nil
 	}
 	if size > maxFeed {
@@ -239,20 +248,24 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 	return use(x, tmp.Name())
 }
 
-// Copy opens the saved copy of a feed for a peer. The have argument is the digest of the peer's
+// Copy opens the saved copy of a feed for a peer. The peer passes the digest of its own
 // copy, or "" if it has none. If the digests match, the returned reader is empty.
 //
 // If the peer already has a copy, Copy fails unless this node reads the source directly. Otherwise
 // two nodes with stale copies could keep telling each other that they are up to date.
-func (s *Feeds) Copy(key, have string) (io.ReadCloser, error) {
-	for _, f := range *s.wanted.Load() {
-		switch {
-		case f.key != key, f.digest() == "", have != "" && !f.direct.Load():
-		case f.digest() == have:
-			return http.NoBody, nil
-		default:
-			return os.Open(s.file(f))
+func (s *Feeds) Copy(key, peerDigest string) (io.ReadCloser, error) {
+	for _, f := range *s.active.Load() {
+		if f.key != key || f.digest() == "" {
+			continue
 		}
+		if peerDigest != "" && !f.direct.Load() {
+			continue
+		}
+
+		if f.digest() == peerDigest {
+			return http.NoBody, nil
+		}
+		return os.Open(s.file(f))
 	}
 	return nil, fmt.Errorf("no current copy of this feed: %w", artifact.ErrUnavailable)
 }

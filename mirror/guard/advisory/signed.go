@@ -59,18 +59,19 @@ func (s *Feeds) Pin(p Pins) {
 
 // refreshSigned triggers a refresh of all feeds that come from the central mirror.
 func (s *Feeds) refreshSigned() {
-	for source, f := range *s.wanted.Load() {
+	for source, f := range *s.active.Load() {
 		if isSigned(source) {
-			f.due.Notify()
+			f.refreshNow.Notify()
 		}
 	}
 }
 
 // Put installs body as the content of the feed that is pinned to digest. The other nodes then copy
-// it from this one.
+// the feed from this node.
 func (s *Feeds) Put(ctx context.Context, digest string, body io.Reader) error {
 	for source, pinned := range s.pins.Load().Digests {
-		if f := (*s.wanted.Load())[source]; pinned == digest && digest != "" && f != nil {
+		f := (*s.active.Load())[source]
+		if pinned == digest && digest != "" && f != nil {
 			defer s.refreshSigned()
 			return s.installSigned(ctx, source, f, body)
 		}
@@ -82,7 +83,7 @@ func (s *Feeds) Put(ctx context.Context, digest string, body io.Reader) error {
 // this node has no copy of the feed.
 func (s *Feeds) Digests() map[string]string {
 	all := map[string]string{}
-	for source, f := range *s.wanted.Load() {
+	for source, f := range *s.active.Load() {
 		all[SignedSource(source)] = f.digest()
 	}
 	return all
@@ -92,7 +93,7 @@ func (s *Feeds) Digests() map[string]string {
 // [fs.ErrNotExist]. A concurrent refresh may replace the file, so the recipient must verify the
 // digest.
 func (s *Feeds) OpenDigest(digest string) (*os.File, error) {
-	for _, f := range *s.wanted.Load() {
+	for _, f := range *s.active.Load() {
 		if digest != "" && f.digest() == digest {
 			return os.Open(s.file(f))
 		}
@@ -100,8 +101,8 @@ func (s *Feeds) OpenDigest(digest string) (*os.File, error) {
 	return nil, fmt.Errorf("this node has no advisory feed with the SHA-256 %.64s: %w", digest, fs.ErrNotExist)
 }
 
-// fetchSigned installs the copy of a feed whose digest is listed in the centre's signed rules. It
-// looks on this node first, then asks the centre, and then the peers.
+// fetchSigned installs the copy of a feed whose digest is listed in the centre's signed rules,
+// unless this node already uses that copy.
 func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 	pins := s.pins.Load()
 	digest := pins.Digests[source]
@@ -109,6 +110,25 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 		return nil
 	}
 
+	err := errNotSent
+	if digest != "" {
+		err = s.downloadSigned(ctx, source, f, pins)
+	}
+	if err == nil {
+		return nil
+	}
+
+	if pins.Open == nil && f.digest() == "" && !s.isInPolicy(source) {
+		// This site is updated only by bundles. They may omit a feed that the policy does not use,
+		// namely the centre's vulnerability database, so its absence is not an error.
+		return nil
+	}
+	return err
+}
+
+// downloadSigned installs the first copy of a feed that has the pinned digest. It looks on this
+// node first, then asks the centre, and then the peers.
+func (s *Feeds) downloadSigned(ctx context.Context, source string, f *feed, pins *Pins) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
@@ -120,55 +140,48 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 		return s.installSigned(ctx, source, f, body)
 	}
 
-	failure := errNotSent
-	if digest != "" {
-		// Look for the content locally first. If the centre only changed the feed's URL, this node
-		// already has the file under the feed's old name.
-		if install(s.OpenDigest(digest)) == nil {
-			return nil
-		}
-
-		if pins.Open != nil {
-			err := install(pins.Open(ctx, digest))
-			if err == nil {
-				return nil
-			}
-			failure = fmt.Errorf("%w: %v", errNotSent, err)
-		}
-
-		if s.config.Peers != nil {
-			for body := range s.config.Peers(ctx, f.key, f.digest()) {
-				if install(body, nil) == nil {
-					return nil
-				}
-			}
-		}
-	}
-
-	if pins.Open == nil && f.digest() == "" && !s.isInPolicy(source) {
-		// This site is updated only by bundles. They may omit a feed that the policy does not use,
-		// namely the centre's vulnerability database, so its absence is not an error.
+	// If the centre only changed the feed's URL, this node already has the file under the feed's
+	// old name.
+	digest := pins.Digests[source]
+	if install(s.OpenDigest(digest)) == nil {
 		return nil
 	}
-	return failure
+
+	downloadErr := errNotSent
+	if pins.Open != nil {
+		err := install(pins.Open(ctx, digest))
+		if err == nil {
+			return nil
+		}
+		downloadErr = fmt.Errorf("%w: %v", errNotSent, err)
+	}
+
+	if s.config.Peers != nil {
+		for body := range s.config.Peers(ctx, f.key, f.digest()) {
+			if install(body, nil) == nil {
+				return nil
+			}
+		}
+	}
+	return downloadErr
 }
 
 func (s *Feeds) isInPolicy(source string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Contains(s.inPolicy, source)
+	return slices.Contains(s.policySources, source)
 }
 
 // installSigned installs a copy of a feed if it matches the pinned digest. Unlike install, it
 // allows a smaller or older copy, because the centre has already accepted it.
 func (s *Feeds) installSigned(ctx context.Context, source string, f *feed, body io.Reader) error {
-	errOther := errors.New("the feed is not the one that the signed rules name")
+	mismatchErr := errors.New("the feed is not the one that the signed rules name")
 	err := s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {
 		f.installing.Lock()
 		defer f.installing.Unlock()
 
 		if x.digest != s.pins.Load().Digests[source] {
-			return errOther
+			return mismatchErr
 		}
 		if err := disk.Install(tmp, s.file(f)); err != nil {
 			return err
@@ -184,7 +197,7 @@ func (s *Feeds) installSigned(ctx context.Context, source string, f *feed, body 
 	// If body is identical to the installed copy, receive skips the callback above and its digest
 	// check. Repeat the check here to cover that case.
 	if err == nil && f.digest() != s.pins.Load().Digests[source] {
-		return errOther
+		return mismatchErr
 	}
 	return err
 }

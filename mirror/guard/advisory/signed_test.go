@@ -56,7 +56,7 @@ func TestRefreshEarly(t *testing.T) {
 		s := start(t, Config{Transport: o}, source)
 		o.text.Store(feedOf(2))
 		s.RefreshEarly()
-		pass(earlyAfter)
+		pass(minRefreshInterval)
 		wantStatus(t, s, 1, false)
 		s.RefreshEarly()
 		synctest.Wait()

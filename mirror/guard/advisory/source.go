@@ -52,7 +52,8 @@ func Name(source string) string {
 	if err != nil {
 		return "(malformed URL)"
 	}
-	u.User, u.RawQuery = nil, ""
+	u.User = nil
+	u.RawQuery = ""
 	return u.String()
 }
 
@@ -65,10 +66,10 @@ func keyOf(source string) string {
 var errNoUpstream = errors.New("this node has no upstream access")
 
 // open returns the content of a source and a tag, such as an ETag, that changes with the content.
-// If the caller already knows that tag, the returned body is nil.
-func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCloser, tag string, err error) {
+// If the tag equals lastTag, the content has not changed and the returned body is nil.
+func (c *Config) open(ctx context.Context, source, lastTag string) (body io.ReadCloser, tag string, err error) {
 	if file := fileOf(source); file != "" {
-		return openFile(file, known)
+		return openFile(file, lastTag)
 	}
 	if isSigned(source) {
 		return nil, "", errNotSent
@@ -82,8 +83,8 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 		return nil, "", errors.New("malformed URL")
 	}
 	req.Close = true
-	if known != "" {
-		req.Header.Set("If-None-Match", known)
+	if lastTag != "" {
+		req.Header.Set("If-None-Match", lastTag)
 	}
 
 	client := &http.Client{Transport: egress.Checked(c.Transport), CheckRedirect: checkRedirect}
@@ -96,8 +97,8 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	}
 
 	resp.Body.Close()
-	if resp.StatusCode == http.StatusNotModified && known != "" {
-		return nil, known, nil
+	if resp.StatusCode == http.StatusNotModified && lastTag != "" {
+		return nil, lastTag, nil
 	}
 	return nil, "", fmt.Errorf("the server answers %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 }
@@ -109,13 +110,15 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 	if len(via) > 5 {
 		return errors.New("too many redirects")
 	}
-	if first := via[0].URL; req.URL.Scheme != "https" && (first.Scheme == "https" || req.URL.Host != first.Host) {
+
+	first := via[0].URL
+	if req.URL.Scheme != "https" && (first.Scheme == "https" || req.URL.Host != first.Host) {
 		return errors.New("refused a redirect to another server without https")
 	}
 	return nil
 }
 
-func openFile(name, known string) (io.ReadCloser, string, error) {
+func openFile(name, lastTag string) (io.ReadCloser, string, error) {
 	info, err := os.Stat(name)
 	if err != nil {
 		return nil, "", err
@@ -125,7 +128,7 @@ func openFile(name, known string) (io.ReadCloser, string, error) {
 	}
 
 	tag := fmt.Sprint(info.Size(), info.ModTime().UnixNano())
-	if tag == known {
+	if tag == lastTag {
 		return nil, tag, nil
 	}
 

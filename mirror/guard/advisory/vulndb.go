@@ -34,13 +34,13 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 			return nil
 		}
 		x.vulndb.files[name] = m
-		return x.grow(100 + len(name))
+		return x.grow(vulnDBFileCost + len(name))
 	})
 }
 
 // ServeVulnDB answers a GET or HEAD request for a file of the Go vulnerability database
 // (go.dev/security/vuln/database#api), such as index/modules.json.gz or ID/GO-2026-0001.json. The
-// client gets only the advisories that its rights allow. The file vulndb.zip contains all of them.
+// client gets only the advisories that its rights allow. The file vulndb.zip contains all of those.
 func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string, rights Rights) {
 	db, _, pending := s.vulnDB()
 	w.Header().Set("Cache-Control", "private, no-cache")
@@ -51,18 +51,22 @@ func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string,
 			http.StatusServiceUnavailable)
 		return
 	case db == nil:
-		http.Error(w, "this mirror serves no vulnerability database; its operator can set --vulndb", http.StatusNotFound)
+		http.Error(w, "this mirror serves no vulnerability database; its operator can set --vulndb",
+			http.StatusNotFound)
 		return
 	}
 
 	all, err := db.contents()
 	// Do not send err to the client, because it may mention a private advisory.
 	if err != nil {
-		http.Error(w, "the vulnerability database has a malformed or oversized index; its operator must replace the zip",
+		http.Error(w,
+			"the vulnerability database has a malformed or oversized index; its operator must replace the zip",
 			http.StatusBadGateway)
 		return
 	}
-	vulnView{db, all, rights, map[string]bool{}}.serve(w, r, name)
+
+	view := vulnView{vulnDB: db, parsed: all, rights: rights, hidden: map[string]bool{}}
+	view.serve(w, r, name)
 }
 
 func (v vulnView) serve(w http.ResponseWriter, r *http.Request, name string) {

@@ -34,10 +34,10 @@ var goAdvisory = regexp.MustCompile(`^ID/GO-\d{4}-\d+\.json$`)
 type contents struct {
 	modules []moduleRow
 	vulns   []vulnRow
-	// about maps each advisory's file name to the module paths that it affects.
-	about map[string][]string
-	// foreign is true for the advisory files whose URL points outside the Go project.
-	foreign map[string]bool
+	// affectedModules maps each advisory's file name to the module paths that it affects.
+	affectedModules map[string][]string
+	// thirdParty is true for the advisory files whose URL points outside the Go project.
+	thirdParty map[string]bool
 }
 
 type moduleRow struct {
@@ -55,15 +55,18 @@ type vulnRow struct {
 func (r vulnRow) file() string { return "ID/" + r.ID + ".json" }
 
 func (db *vulnDB) readContents() (*contents, error) {
-	c := &contents{about: map[string][]string{}, foreign: map[string]bool{}}
+	c := &contents{affectedModules: map[string][]string{}, thirdParty: map[string]bool{}}
 	u := new(unpacker)
-	if err := cmp.Or(db.decode(u, modulesIndex, &c.modules), db.decode(u, vulnsIndex, &c.vulns)); err != nil {
+	if err := db.decode(u, modulesIndex, &c.modules); err != nil {
+		return nil, err
+	}
+	if err := db.decode(u, vulnsIndex, &c.vulns); err != nil {
 		return nil, err
 	}
 
 	for _, m := range c.modules {
 		for _, row := range m.Vulns {
-			c.about[row.file()] = append(c.about[row.file()], m.Path, pathOf(m.Path))
+			c.affectedModules[row.file()] = append(c.affectedModules[row.file()], m.Path, pathOf(m.Path))
 		}
 	}
 
@@ -71,18 +74,18 @@ func (db *vulnDB) readContents() (*contents, error) {
 	// modules.
 	for file := range db.files {
 		var e struct {
-			Affected []affected
+			Affected []affectedPackage
 			Database struct{ URL string } `json:"database_specific"`
 		}
 		if db.decode(u, file, &e) != nil {
 			continue
 		}
 
-		c.foreign[file] = e.Database.URL != "" && !strings.HasPrefix(e.Database.URL, "https://pkg.go.dev/vuln/")
+		c.thirdParty[file] = e.Database.URL != "" && !strings.HasPrefix(e.Database.URL, "https://pkg.go.dev/vuln/")
 		for _, a := range e.Affected {
-			c.about[file] = append(c.about[file], pathOf(a.name()))
+			c.affectedModules[file] = append(c.affectedModules[file], pathOf(a.name()))
 		}
-		c.about[file] = slices.Compact(c.about[file])
+		c.affectedModules[file] = slices.Compact(c.affectedModules[file])
 	}
 	return c, nil
 }
@@ -98,8 +101,11 @@ func (db *vulnDB) decode(u *unpacker, file string, into any) error {
 	}
 
 	data, err := io.ReadAll(io.LimitReader(u, maxEntry))
-	if err != nil || countValues(data) > 4*maxValues {
-		return cmp.Or(err, errTooLarge)
+	if err != nil {
+		return err
+	}
+	if countValues(data) > 4*maxValues {
+		return errTooLarge
 	}
 
 	if text, err := textfile.Decode(data); err == nil {
@@ -111,25 +117,29 @@ func (db *vulnDB) decode(u *unpacker, file string, into any) error {
 // vulnView is a vulnerability database as one client sees it.
 type vulnView struct {
 	*vulnDB
-	all    *contents
+	parsed *contents
 	rights Rights
 	hidden map[string]bool // caches the answers of rights.Hides, which may read the catalog
 }
 
 // has reports whether the file exists and the client may see it. Files other than indexes and
-// advisories are never served, because they could mention any module.
+// advisories are never served, because they could mention a module that the client may not see.
 func (v vulnView) has(file string) bool {
-	_, exists := v.files[file]
-	_, isAdvisory := v.all.about[file]
-	isIndex := file == dbIndex || file == modulesIndex || file == vulnsIndex
-	return exists && (isIndex || isAdvisory && !v.hides(file))
+	if _, exists := v.files[file]; !exists {
+		return false
+	}
+	if file == dbIndex || file == modulesIndex || file == vulnsIndex {
+		return true
+	}
+	_, isAdvisory := v.parsed.affectedModules[file]
+	return isAdvisory && !v.hides(file)
 }
 
 func (v vulnView) hides(file string) bool {
-	if v.rights.OnlyGo && (!goAdvisory.MatchString(file) || v.all.foreign[file]) {
+	if v.rights.OnlyGo && (!goAdvisory.MatchString(file) || v.parsed.thirdParty[file]) {
 		return true
 	}
-	return v.rights.Hides != nil && slices.ContainsFunc(v.all.about[file], v.hidesModule)
+	return v.rights.Hides != nil && slices.ContainsFunc(v.parsed.affectedModules[file], v.hidesModule)
 }
 
 func (v vulnView) hidesModule(path string) bool {
@@ -143,21 +153,21 @@ func (v vulnView) visible(rows []vulnRow) []vulnRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r vulnRow) bool { return v.hides(r.file()) })
 }
 
-// shortened returns the contents of an index file, minus the advisories that this client may not
-// see. If ok is false, nothing was removed and the stored file can be sent unchanged.
-func (v vulnView) shortened(file string) (index any, ok bool) {
+// filteredIndex returns the contents of an index file, minus the advisories that this client may
+// not see. If ok is false, nothing was removed and the stored file can be sent unchanged.
+func (v vulnView) filteredIndex(file string) (index any, ok bool) {
 	switch file {
 	case vulnsIndex:
-		rows := v.visible(v.all.vulns)
-		return rows, len(rows) < len(v.all.vulns)
+		rows := v.visible(v.parsed.vulns)
+		return rows, len(rows) < len(v.parsed.vulns)
 
 	case modulesIndex:
 		modules := []moduleRow{}
-		for _, m := range v.all.modules {
+		for _, m := range v.parsed.modules {
 			rows := v.visible(m.Vulns)
 			ok = ok || len(rows) < len(m.Vulns) || len(rows) == 0
 			if len(rows) > 0 {
-				modules = append(modules, moduleRow{m.Path, rows})
+				modules = append(modules, moduleRow{Path: m.Path, Vulns: rows})
 			}
 		}
 		return modules, ok
@@ -168,7 +178,7 @@ func (v vulnView) shortened(file string) (index any, ok bool) {
 func (v vulnView) write(w io.Writer, file string) error { return v.unpack(w, new(unpacker), file) }
 
 func (v vulnView) unpack(w io.Writer, u *unpacker, file string) error {
-	if index, ok := v.shortened(file); ok {
+	if index, ok := v.filteredIndex(file); ok {
 		return json.NewEncoder(w).Encode(index)
 	}
 
@@ -180,7 +190,7 @@ func (v vulnView) unpack(w io.Writer, u *unpacker, file string) error {
 }
 
 func (v vulnView) writeGzip(w io.Writer, file string) error {
-	index, ok := v.shortened(file)
+	index, ok := v.filteredIndex(file)
 	if !ok {
 		return v.files[file].writeGzip(w, v.archive)
 	}

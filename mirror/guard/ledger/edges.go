@@ -23,9 +23,9 @@ import (
 // [Config.Size]. That memory is in addition to the node's own limit.
 const edgeShare = 4
 
-// edgeLedgers holds the rows that edges have sent to this node. Each edge has a separate ledger, so
-// it can only evict its own rows. In these ledgers, client names are prefixed with the ID of the
-// edge process: "INSTANCE CLIENT".
+// edgeLedgers holds the rows that edges (caches in front of this mirror) have sent to this node.
+// Each edge has a separate ledger, so it can only evict its own rows. In these ledgers, client
+// names are prefixed with the ID of the edge process: "INSTANCE CLIENT".
 type edgeLedgers struct {
 	mu     sync.Mutex
 	byName map[string]*Ledger // guarded by mu
@@ -45,13 +45,13 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 		return artifact.BadRequest("%.40q is not the id of an edge", instance)
 	}
 
-	to := l.edgeLedger(edge)
-	if to == nil {
+	edgeLedger := l.edgeLedger(edge)
+	if edgeLedger == nil {
 		return fmt.Errorf("the ledger is closed: %w", artifact.ErrUnavailable)
 	}
 	// Loading adds the saved counts to those in memory. Wait for it to finish, or the totals that
 	// we record now would be counted twice.
-	if err := to.awaitLoaded(ctx); err != nil {
+	if err := edgeLedger.awaitLoaded(ctx); err != nil {
 		return err
 	}
 
@@ -60,18 +60,21 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 		// that data was lost.
 		if r.Count > 0 && r.Module != "" {
 			total := usage{first: seconds(r.First), last: seconds(r.Last), count: uint32(min(r.Count, 1<<32-1))}
-			s := subject{module.Version{Path: r.Module, Version: r.Version}, r.Refused}
-			to.tableOf(r.Refused).put(instance+" "+r.Client, s, total, (*usage).raise)
+			s := subject{mod: module.Version{Path: r.Module, Version: r.Version}, refusedBy: r.Refused}
+			edgeLedger.tableOf(r.Refused).put(instance+" "+r.Client, s, total, (*usage).mergeTotal)
 		}
 	}
 
-	to.changed.Notify()
+	edgeLedger.changed.Notify()
 	return nil
 }
 
-// raise is like merge for a running total: it keeps the larger count instead of adding the two.
-func (u *usage) raise(total usage) {
-	u.first, u.last, u.count = min(u.first, total.first), max(u.last, total.last), max(u.count, total.count)
+// mergeTotal is like merge for a running total: it keeps the larger count instead of adding the
+// two.
+func (u *usage) mergeTotal(total usage) {
+	u.first = min(u.first, total.first)
+	u.last = max(u.last, total.last)
+	u.count = max(u.count, total.count)
 }
 
 // edgeDir is the prefix of each edge's directory name. It is followed by the edge's name, which is
@@ -116,8 +119,8 @@ func (l *Ledger) openEdges() error {
 	return err
 }
 
-// all returns l and the ledgers of its edges.
-func (l *Ledger) all() []*Ledger {
+// allLedgers returns l and the ledgers of its edges.
+func (l *Ledger) allLedgers() []*Ledger {
 	l.edges.mu.Lock()
 	defer l.edges.mu.Unlock()
 	return slices.AppendSeq([]*Ledger{l}, maps.Values(l.edges.byName))

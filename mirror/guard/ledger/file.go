@@ -33,13 +33,14 @@ const (
 type writer struct {
 	*Ledger
 	lines int64 // the number of lines in the file
-	// stale is true if the file must be rewritten, because it contains expired or damaged lines or
-	// because a write failed.
-	stale bool
+	// needsRewrite is true if the file must be rewritten, because it contains expired or damaged
+	// lines or because a write failed.
+	needsRewrite bool
 }
 
 func (w *writer) path() string { return filepath.Join(w.config.Dir, "rows") }
 
+// run loads the file, and then saves changes and expires old rows until ctx ends.
 func (w *writer) run(ctx context.Context) {
 	w.loadErr = errors.Join(w.load(ctx), w.openEdges())
 	if w.loadErr != nil && ctx.Err() == nil {
@@ -80,7 +81,7 @@ func (w *writer) run(ctx context.Context) {
 }
 
 // expire removes old rows. It works in whole days, so that the file is rewritten once a day.
-// Queries apply the exact limit.
+// In between, queries skip the rows that have expired but are not removed yet.
 func (w *writer) expire() {
 	limit := seconds(time.Now().Add(-w.config.Keep).Truncate(24 * time.Hour))
 	for _, t := range w.tables() {
@@ -93,7 +94,7 @@ func (w *writer) expire() {
 		}
 
 		for range t.scan(removeOld) {
-			w.stale = true
+			w.needsRewrite = true
 			w.changed.Notify()
 		}
 	}
@@ -108,8 +109,9 @@ func (w *writer) save(ctx context.Context) {
 		err = w.append()
 
 		rows := w.Stats().Rows
-		shouldCompact := ctx.Err() == nil && w.lines > 2*rows+10_000
-		if w.loadErr == nil && (w.stale || shouldCompact) {
+		const extraLines = 10_000 // keeps a small file from being rewritten often
+		shouldCompact := ctx.Err() == nil && w.lines > 2*rows+extraLines
+		if w.loadErr == nil && (w.needsRewrite || shouldCompact) {
 			err = w.rewrite(rows)
 		}
 	}
@@ -140,7 +142,7 @@ func (w *writer) append() error {
 	}
 
 	w.lines += lines
-	w.stale = w.stale || err != nil
+	w.needsRewrite = w.needsRewrite || err != nil
 	return err
 }
 
@@ -159,7 +161,7 @@ func (w *writer) rewrite(rows int64) error {
 	if err == nil {
 		w.lines = lines
 	}
-	w.stale = err != nil
+	w.needsRewrite = err != nil
 	return err
 }
 
@@ -193,7 +195,7 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 		if lost := t.lostUntil(); lost > 0 {
 			mark := entry{usage: usage{last: lost, count: 1}}
 			if t.kind == Refused {
-				mark.refused = "*"
+				mark.refusedBy = "*"
 			}
 			_, _ = out.Write(mark.appendLine(nil))
 			lines++
@@ -203,13 +205,14 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 	return lines, errors.Join(out.Flush(), f.Sync(), f.Close())
 }
 
-// appendLine formats e into the empty slice b.
+// appendLine formats e into the empty slice b. The tab-separated fields are: CRC-32, first and last
+// request time, count, client, module, version and rule.
 func (e entry) appendLine(b []byte) []byte {
-	b = append(b, "00000000"...)
+	b = append(b, "00000000"...) // a placeholder for the checksum
 	for _, n := range [...]uint32{e.first, e.last, e.count} {
 		b = strconv.AppendUint(append(b, '\t'), uint64(n), 10)
 	}
-	for _, s := range [...]string{e.client, e.mod.Path, e.mod.Version, e.refused} {
+	for _, s := range [...]string{e.client, e.mod.Path, e.mod.Version, e.refusedBy} {
 		b = append(append(b, '\t'), s...)
 	}
 
@@ -219,22 +222,22 @@ func (e entry) appendLine(b []byte) []byte {
 
 // parseLine parses a line without its newline. Fields that a later release adds are ignored.
 func parseLine(line []byte) (e entry, ok bool) {
-	f := strings.Split(string(line), "\t")
-	sum, err := strconv.ParseUint(f[0], 16, 32)
-	if err != nil || len(f) < 8 || uint32(sum) != crc32.ChecksumIEEE(line[len(f[0]):]) {
+	fields := strings.Split(string(line), "\t")
+	sum, err := strconv.ParseUint(fields[0], 16, 32)
+	if err != nil || len(fields) < 8 || uint32(sum) != crc32.ChecksumIEEE(line[len(fields[0]):]) {
 		return entry{}, false
 	}
 
 	for i, to := range [...]*uint32{&e.first, &e.last, &e.count} {
-		n, err := strconv.ParseUint(f[1+i], 10, 32)
+		n, err := strconv.ParseUint(fields[1+i], 10, 32)
 		if err != nil {
 			return entry{}, false
 		}
 		*to = uint32(n)
 	}
 
-	e.client = f[4]
-	e.subject = subject{module.Version{Path: f[5], Version: f[6]}, f[7]}
+	e.client = fields[4]
+	e.subject = subject{mod: module.Version{Path: fields[5], Version: fields[6]}, refusedBy: fields[7]}
 	e.saved = e.count
 	return e, e.count > 0
 }
@@ -245,7 +248,8 @@ func (w *writer) load(ctx context.Context) error {
 	f, err := os.Open(w.path())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	defer f.Close()
@@ -257,35 +261,41 @@ func (w *writer) load(ctx context.Context) error {
 		if err == io.EOF {
 			w.repair(damaged, len(line) > 0)
 			return nil
-		} else if err != nil && err != bufio.ErrBufferFull {
+		}
+		if err != nil && err != bufio.ErrBufferFull {
 			return err
 		}
 
 		w.lines++
-		switch e, ok := parseLine(line[:len(line)-1]); {
-		case len(line) == 1:
+		line = line[:len(line)-1]
+		if len(line) == 0 {
+			continue
+		}
+
+		e, ok := parseLine(line)
+		switch {
 		case !ok:
 			damaged++
-		case e.mod.Path == "":
-			w.tableOf(e.refused).lose(e.last)
+		case e.mod.Path == "": // a marker for lost rows; see write
+			w.tableOf(e.refusedBy).markLost(e.last)
 		default:
-			w.tableOf(e.refused).add(e.client, e.subject, e.usage)
+			w.tableOf(e.refusedBy).add(e.client, e.subject, e.usage)
 		}
 	}
 	return ctx.Err()
 }
 
 // repair schedules a rewrite if the file has damaged lines or a crash truncated its last line.
-func (w *writer) repair(damaged int, cut bool) {
+func (w *writer) repair(damaged int, truncated bool) {
 	if damaged > 0 {
 		w.config.Log.Warn("skipped damaged lines of the ledger", "file", w.path(), "lines", damaged)
 		for _, t := range w.tables() {
-			t.lose(seconds(time.Now()))
+			t.markLost(seconds(time.Now()))
 		}
 	}
 
-	w.stale = damaged > 0 || cut
-	if w.stale {
+	w.needsRewrite = damaged > 0 || truncated
+	if w.needsRewrite {
 		w.changed.Notify()
 	}
 }

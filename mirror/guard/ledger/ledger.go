@@ -13,12 +13,13 @@
 //   - Open and Record never wait for the disk, and Close waits two seconds at most. An idle ledger
 //     writes only to expire rows.
 //   - A crash loses the last five seconds. While the disk is full or fails, rows stay in memory.
-//     Damage costs only the damaged lines.
-//   - Memory is bounded. A full ledger drops old rows, first those of a client that has more than a
-//     quarter of it. Refusals cost a client nothing, so they have their own eighth of the memory
-//     and never displace fetches.
-//   - An answer says so if rows may be missing.
-//   - Rows from an edge are counted once, and displace only rows of that edge; see [Ledger.Receive].
+//     If the file is damaged, only the damaged lines are lost.
+//   - Memory is bounded. A full ledger evicts old rows, starting with those of any client that uses
+//     more than a quarter of the space. A client can easily cause any number of refusals, so
+//     refusals get a separate eighth of the memory and never evict fetches.
+//   - The result of a query includes a warning if rows may be missing.
+//   - Rows sent by an edge (a cache in front of this mirror) are counted once, and can evict only
+//     rows of the same edge; see [Ledger.Receive].
 package ledger
 
 import (
@@ -28,9 +29,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"modmirror/mirror/base/task"
-
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/task"
 )
 
 // These are the defaults for [Config.Keep] and [Config.Size].
@@ -46,6 +47,22 @@ type Config struct {
 	Size       int64                  // the memory limit in bytes
 	CheckSpace func(need int64) error // returns an error if the disk must not be written now
 	Log        *slog.Logger
+}
+
+// Ledger records which clients fetched, or were refused, which module versions on one node.
+type Ledger struct {
+	config           Config
+	fetched, refused *table
+	edge             string // the edge that sent these rows; empty for the node's own ledger
+	edges            edgeLedgers
+
+	changed task.Signal   // wakes the writer goroutine when there are rows to save
+	loaded  chan struct{} // closed once the ledger file has been loaded
+	done    chan struct{} // closed when the writer goroutine exits
+	stop    context.CancelFunc
+
+	loadErr error // set before loaded is closed
+	failing atomic.Bool
 }
 
 // Row counts the requests of one client for one version.
@@ -65,25 +82,13 @@ type Row struct {
 	Instance string `json:"instance,omitempty"`
 }
 
-// Ledger records which clients fetched, or were refused, which module versions on one node.
-type Ledger struct {
-	config           Config
-	fetched, refused *table
-	edge             string // the edge that sent these rows; empty for the node's own ledger
-	edges            edgeLedgers
-
-	changed task.Signal   // wakes the writer goroutine when there are rows to save
-	loaded  chan struct{} // closed once the ledger file has been loaded
-	done    chan struct{} // closed when the writer goroutine exits
-	stop    context.CancelFunc
-
-	loadErr error // set before loaded is closed
-	failing atomic.Bool
+// Open starts a ledger. It reads the file in the background.
+func Open(c Config) *Ledger {
+	const noEdge = ""
+	return start(c, noEdge)
 }
 
-// Open starts a ledger. It reads the file in the background.
-func Open(c Config) *Ledger { return start(c, "") }
-
+// start opens the ledger for the rows of an edge, or the node's own ledger if edge is empty.
 func start(c Config, edge string) *Ledger {
 	c.Keep = cmp.Or(c.Keep, DefaultKeep)
 	c.Size = cmp.Or(c.Size, DefaultSize)
@@ -117,7 +122,8 @@ func (l *Ledger) Close() {
 	l.edges.closed = true
 	l.edges.mu.Unlock()
 
-	all, late := l.all(), time.After(2*time.Second)
+	all := l.allLedgers()
+	timeout := time.After(2 * time.Second)
 	for _, part := range all {
 		part.stop()
 	}
@@ -125,7 +131,7 @@ func (l *Ledger) Close() {
 	for _, part := range all {
 		select {
 		case <-part.done:
-		case <-late:
+		case <-timeout:
 			l.config.Log.Warn("the disk is too slow to save the last rows of the ledger")
 			return
 		}
@@ -136,7 +142,7 @@ func (l *Ledger) Close() {
 // otherwise it is empty.
 func (l *Ledger) Record(client string, m module.Version, refused string, at time.Time) {
 	now := seconds(at)
-	l.tableOf(refused).add(client, subject{m, refused}, usage{first: now, last: now, count: 1})
+	l.tableOf(refused).add(client, subject{mod: m, refusedBy: refused}, usage{first: now, last: now, count: 1})
 	l.changed.Notify()
 }
 
@@ -159,10 +165,10 @@ type Stats struct {
 // Stats returns the current statistics. Rows and Bytes do not include rows received from edges.
 func (l *Ledger) Stats() Stats {
 	s := Stats{Failing: l.failing.Load()}
-	for _, edge := range l.all()[1:] {
-		of := edge.Stats()
-		s.Dropped += of.Dropped
-		s.Failing = s.Failing || of.Failing
+	for _, edge := range l.allLedgers()[1:] {
+		edgeStats := edge.Stats()
+		s.Dropped += edgeStats.Dropped
+		s.Failing = s.Failing || edgeStats.Failing
 	}
 
 	for _, t := range l.tables() {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
 
 	"modmirror/mirror/artifact/names"
@@ -36,7 +37,7 @@ func (q Query) Selector() (names.Selector, error) {
 	case err != nil && IsAdvisoryID(strings.TrimSpace(q.Match)):
 		return s, fmt.Errorf("%.100q can match no module; for an advisory try modmirror affected %[1]q, else '*/*/%[1]s'", q.Match)
 	case err != nil:
-		if better := corrected(q.Match); better != "" {
+		if better := suggestPattern(q.Match); better != "" {
 			return s, fmt.Errorf("%.100q can match no module; try '%s'", q.Match, better)
 		}
 		if strings.Count(q.Match, "@") > 1 {
@@ -46,8 +47,8 @@ func (q Query) Selector() (names.Selector, error) {
 	return s, err
 }
 
-// corrected returns the valid pattern that text probably means, or "".
-func corrected(text string) string {
+// suggestPattern returns the valid pattern that text probably means, or "".
+func suggestPattern(text string) string {
 	text = strings.Trim(text, " \t'\"")
 	for _, prefix := range []string{"https://", "http://", "ssh://", "git://", "pkg:golang/", "git@"} {
 		text = strings.TrimPrefix(text, prefix)
@@ -55,17 +56,19 @@ func corrected(text string) string {
 
 	path, versions := text, ""
 	if i := strings.IndexAny(text, "@ <>="); i >= 0 {
-		path, versions = text[:i], "@"+strings.TrimPrefix(strings.TrimLeft(text[i:], "@ "), "go")
+		path = text[:i]
+		versions = "@" + strings.TrimPrefix(strings.TrimLeft(text[i:], "@ "), "go")
 	}
 
 	path = strings.NewReplacer(":", "/", `\`, "/", "**", "*").Replace(strings.Trim(path, "/"))
-	switch host, _, nested := strings.Cut(path, "/"); {
-	case path == "stdlib" || path == "std" || path == "toolchain" || path == "go":
+	host, _, nested := strings.Cut(path, "/")
+	hasHost := strings.ContainsAny(host, ".*?")
+	switch {
+	case slices.Contains([]string{"stdlib", "std", "toolchain", "go"}, path):
 		path = "golang.org/toolchain"
-	case strings.ContainsAny(host, ".*?"):
-	case nested:
+	case !hasHost && nested: // such as "acme/lib"
 		path = "*/" + path
-	default:
+	case !hasHost: // such as "lib"
 		path = "*/" + path + ",*/*/" + path
 	}
 

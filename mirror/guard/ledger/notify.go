@@ -54,7 +54,7 @@ const (
 	maxQueued   = 1000
 	repeatAfter = time.Minute
 	sendTimeout = 5 * time.Second
-	attempts    = 3
+	maxAttempts = 3
 )
 
 var syslogPorts = map[string]string{"syslog": "514", "syslog+udp": "514", "syslog+tcp": "514", "syslog+tls": "6514"}
@@ -62,13 +62,13 @@ var syslogPorts = map[string]string{"syslog": "514", "syslog+udp": "514", "syslo
 // Notifier sends refusals to a webhook or syslog server. Delivery is best effort, and identical
 // refusals are sent at most once a minute.
 type Notifier struct {
-	to     *url.URL
+	target *url.URL
 	tls    *tls.Config // for syslog; nil except in tests
 	queued task.Signal // wakes Run when a refusal is queued
 	unsent atomic.Int64
 
 	mu    sync.Mutex
-	queue lane // guarded by mu
+	queue fairQueue // guarded by mu
 }
 
 // NewNotifier returns a Notifier for the URL of a webhook or syslog server. Call [Notifier.Run] to
@@ -84,7 +84,7 @@ func NewNotifier(target string) (*Notifier, error) {
 	if port := syslogPorts[u.Scheme]; port != "" && u.Port() == "" {
 		u.Host = net.JoinHostPort(u.Hostname(), port)
 	}
-	return &Notifier{to: u, queued: task.NewSignal()}, nil
+	return &Notifier{target: u, queued: task.NewSignal()}, nil
 }
 
 // Notify queues r. If the queue is full, it drops a refusal of the client with the most queued
@@ -95,9 +95,9 @@ func (n *Notifier) Notify(r Refusal) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	n.queue.push(laneNames(&r), &r)
+	n.queue.push(queuePath(&r), &r)
 	if n.queue.size > maxQueued {
-		n.queue.shed()
+		n.queue.dropOne()
 		n.unsent.Add(1)
 	}
 	n.queued.Notify()
@@ -149,7 +149,7 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 		} else {
 			n.unsent.Add(1)
 			if !failing && ctx.Err() == nil {
-				log.Warn("cannot send refusals", "to", n.to.Host, "err", err)
+				log.Warn("cannot send refusals", "to", n.target.Host, "err", err)
 			}
 		}
 		failing = err != nil
@@ -172,15 +172,15 @@ func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) 
 	}
 
 	for attempt := 1; ; attempt++ {
-		one, cancel := context.WithTimeout(ctx, sendTimeout)
-		if syslogPorts[n.to.Scheme] != "" {
-			err = n.syslog(one, r.Time, body)
+		attemptCtx, cancel := context.WithTimeout(ctx, sendTimeout)
+		if syslogPorts[n.target.Scheme] != "" {
+			err = n.syslog(attemptCtx, r.Time, body)
 		} else {
-			err = n.post(one, client, body)
+			err = n.post(attemptCtx, client, body)
 		}
 		cancel()
 
-		if err == nil || attempt == attempts {
+		if err == nil || attempt == maxAttempts {
 			return err
 		}
 		if !artifact.Sleep(ctx, time.Second<<attempt) {
@@ -190,7 +190,7 @@ func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) 
 }
 
 func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, n.to.String(), bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, n.target.String(), bytes.NewReader(body))
 	if err != nil {
 		return errors.New("malformed URL")
 	}
@@ -212,16 +212,18 @@ func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) e
 // message is prefixed with its length (RFC 5425, 4.3).
 func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error {
 	message := fmt.Sprintf("<28>1 %s - modmirror - refusal - %s", at.UTC().Format(time.RFC3339), body)
-	network, dial := "udp", new(net.Dialer).DialContext
-	switch n.to.Scheme {
+	network := "udp"
+	dial := new(net.Dialer).DialContext
+	switch n.target.Scheme {
 	case "syslog+tls":
 		dial = (&tls.Dialer{Config: n.tls}).DialContext
 		fallthrough
 	case "syslog+tcp":
-		network, message = "tcp", fmt.Sprintf("%d %s", len(message), message)
+		network = "tcp"
+		message = fmt.Sprintf("%d %s", len(message), message)
 	}
 
-	conn, err := dial(ctx, network, n.to.Host)
+	conn, err := dial(ctx, network, n.target.Host)
 	if err != nil {
 		return err
 	}

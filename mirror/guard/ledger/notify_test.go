@@ -81,8 +81,8 @@ func TestFloodDisplacesOnlyItself(t *testing.T) {
 		left := 0
 		for ; n.next() != nil; left++ {
 		}
-		if left > maxQueued-2 || len(n.queue.lanes) > 0 {
-			t.Errorf("%s: %d more refusals were queued, and %d lanes are left", name, left, len(n.queue.lanes))
+		if left > maxQueued-2 || len(n.queue.children) > 0 {
+			t.Errorf("%s: %d more refusals were queued, and %d lanes are left", name, left, len(n.queue.children))
 		}
 	}
 }

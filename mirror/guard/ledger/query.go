@@ -47,7 +47,7 @@ func (q Query) Check() error {
 }
 
 func (q Query) matcher() (func(module.Version) bool, error) {
-	if q.Kind != "" && q.Kind != Fetched && q.Kind != Refused && q.Kind != Wanted {
+	if q.Kind != "" && !slices.Contains([]Kind{Fetched, Refused, Wanted}, q.Kind) {
 		return nil, errors.New(`want the kind "fetched", "refused" or "wanted"`)
 	}
 	s, err := q.Selector()
@@ -55,8 +55,12 @@ func (q Query) matcher() (func(module.Version) bool, error) {
 }
 
 func (q Query) selectsClient(client string) bool {
-	isWithout := func(prefix string) bool { return strings.EqualFold(q.Client, strings.TrimPrefix(client, prefix)) }
-	return q.Client == "" || isWithout("") || isWithout("token ") || isWithout("person ")
+	if q.Client == "" {
+		return true
+	}
+	return strings.EqualFold(q.Client, client) ||
+		strings.EqualFold(q.Client, strings.TrimPrefix(client, "token ")) ||
+		strings.EqualFold(q.Client, strings.TrimPrefix(client, "person "))
 }
 
 // Answer is the result of a query.
@@ -70,24 +74,33 @@ type Answer struct {
 // maxAnswer limits the total JSON size of the rows in an Answer, in bytes.
 const maxAnswer = 12 << 20
 
-const truncated = "too many rows match, and some are left out; narrow the query"
+const truncatedWarning = "too many rows match, and some are left out; narrow the query"
 
 // size estimates the size of the row in JSON. The rule name is counted twice to allow for the
 // escaping of < and >.
 func (r Row) size() int {
-	return 130 + 3*len(r.Instance) + len(r.Edge) + len(r.Client) + len(r.Module) + len(r.Version) + 2*len(r.Refused)
+	const overhead = 130 // field names, timestamps and the count
+	text := len(r.Edge) + len(r.Client) + len(r.Module) + len(r.Version)
+	return overhead + text + 3*len(r.Instance) + 2*len(r.Refused)
 }
 
 func (e entry) row() Row {
-	return Row{Client: e.client, Module: e.mod.Path, Version: e.mod.Version, First: timeOf(e.first),
-		Last: timeOf(e.last), Count: int64(e.count), Refused: e.refused}
+	return Row{
+		Client:  e.client,
+		Module:  e.mod.Path,
+		Version: e.mod.Version,
+		First:   timeOf(e.first),
+		Last:    timeOf(e.last),
+		Count:   int64(e.count),
+		Refused: e.refusedBy,
+	}
 }
 
 // Rows returns the rows that match q, in no particular order. If keep is not nil, only versions for
 // which it returns true are included.
 func (l *Ledger) Rows(ctx context.Context, q Query, keep func(module.Version) bool) (a Answer, err error) {
 	sizes := map[string]int{} // the total size of the rows collected for each edge
-	a.Warnings, err = l.each(ctx, q, keep, func(r Row) {
+	a.Warnings, err = l.visitRows(ctx, q, keep, func(r Row) {
 		// Go one row over the limit, so that truncate sees the overflow and adds a warning.
 		if sizes[r.Edge] <= maxAnswer {
 			a.Rows = append(a.Rows, r)
@@ -98,19 +111,23 @@ func (l *Ledger) Rows(ctx context.Context, q Query, keep func(module.Version) bo
 }
 
 // truncate cuts an answer to maxAnswer. The mirror itself and each edge get equal shares, and an
-// unused part of a share goes to the others. So the rows of one edge cannot hide all others.
+// unused part of a share goes to the others. This keeps the rows of one edge from crowding out all
+// the rest.
 func (a Answer) truncate() Answer {
 	sizes := map[string]int{}
 	for _, r := range a.Rows {
 		sizes[r.Edge] += r.size()
 	}
 
-	left, sources := maxAnswer, len(sizes)
+	// Starting with the smallest, set aside each source whose rows fit into an equal share. The
+	// sources that remain must split the rest of the budget.
+	budget := maxAnswer
+	sources := len(sizes)
 	for _, size := range slices.Sorted(maps.Values(sizes)) {
-		if size > left/sources {
+		if size > budget/sources {
 			break
 		}
-		left -= size
+		budget -= size
 		sources--
 	}
 	if sources == 0 {
@@ -120,34 +137,34 @@ func (a Answer) truncate() Answer {
 	clear(sizes)
 	a.Rows = slices.DeleteFunc(a.Rows, func(r Row) bool {
 		sizes[r.Edge] += r.size()
-		return sizes[r.Edge] > left/sources
+		return sizes[r.Edge] > budget/sources
 	})
-	a.Warnings = append(a.Warnings, truncated)
+	a.Warnings = append(a.Warnings, truncatedWarning)
 	return a
 }
 
 // Versions returns the distinct versions in the rows that match q, in no particular order.
 func (l *Ledger) Versions(ctx context.Context, q Query) ([]module.Version, error) {
 	seen := map[module.Version]bool{}
-	_, err := l.each(ctx, q, nil, func(r Row) { seen[module.Version{Path: r.Module, Version: r.Version}] = true })
+	_, err := l.visitRows(ctx, q, nil, func(r Row) { seen[module.Version{Path: r.Module, Version: r.Version}] = true })
 	return slices.Collect(maps.Keys(seen)), err
 }
 
-// each calls visit for every row that matches the query and the keep filter, including rows from
-// edges.
-func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bool,
+// visitRows calls visit for every row that matches the query and the keep filter, including rows
+// from edges.
+func (l *Ledger) visitRows(ctx context.Context, q Query, keep func(module.Version) bool,
 	visit func(Row)) (warnings []string, err error) {
 	matches, err := q.matcher()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
 
-	verdicts := map[module.Version]bool{}
+	matchCache := map[module.Version]bool{}
 	wanted := func(m module.Version) bool {
-		ok, known := verdicts[m]
+		ok, known := matchCache[m]
 		if !known {
 			ok = matches(m) && (keep == nil || keep(m))
-			verdicts[m] = ok
+			matchCache[m] = ok
 		}
 		return ok
 	}
@@ -156,11 +173,11 @@ func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bo
 	if err := l.awaitLoaded(ctx); err != nil {
 		return nil, err
 	}
-	for _, part := range l.all() {
+	for _, part := range l.allLedgers() {
 		if err := part.awaitLoaded(ctx); err != nil {
 			return nil, err
 		}
-		for _, warning := range part.eachOwn(q, wanted, visit) {
+		for _, warning := range part.visitOwnRows(q, wanted, visit) {
 			if part.edge != "" {
 				warning = "rows from the edge " + part.edge + ": " + warning
 			}
@@ -179,8 +196,8 @@ func (l *Ledger) awaitLoaded(ctx context.Context) error {
 	}
 }
 
-// eachOwn visits the matching rows of this ledger only, excluding the ledgers of its edges.
-func (l *Ledger) eachOwn(q Query, wanted func(module.Version) bool, visit func(Row)) (warnings []string) {
+// visitOwnRows visits the matching rows of this ledger only, excluding the ledgers of its edges.
+func (l *Ledger) visitOwnRows(q Query, wanted func(module.Version) bool, visit func(Row)) (warnings []string) {
 	if l.loadErr != nil {
 		warnings = append(warnings, "the ledger file cannot be read, so rows from before the last start are missing")
 	}
@@ -194,6 +211,7 @@ func (l *Ledger) eachOwn(q Query, wanted func(module.Version) bool, visit func(R
 		for e := range t.scan(func(s *slot) bool { return s.last >= since }) {
 			instance := ""
 			if l.edge != "" {
+				// An edge's ledger stores each client as "INSTANCE CLIENT".
 				instance, e.client, _ = strings.Cut(e.client, " ")
 			}
 			if q.selectsClient(e.client) && wanted(e.mod) {
@@ -216,10 +234,10 @@ func (l *Ledger) eachOwn(q Query, wanted func(module.Version) bool, visit func(R
 // process reported the same row to several nodes, only the highest count is used.
 func Merge(answers ...Answer) Answer {
 	var all []Row
-	sum := Answer{Rows: []Row{}}
+	result := Answer{Rows: []Row{}}
 	for _, a := range answers {
 		all = append(all, a.Rows...)
-		sum.Warnings = append(sum.Warnings, a.Warnings...)
+		result.Warnings = append(result.Warnings, a.Warnings...)
 	}
 
 	slices.SortFunc(all, func(a, b Row) int {
@@ -230,19 +248,23 @@ func Merge(answers ...Answer) Answer {
 	})
 
 	for i, r := range all {
-		r.Instance = ""
-		if i > 0 && compareRows(all[i-1], r) == 0 {
-			to := &sum.Rows[len(sum.Rows)-1]
-			to.First = timeOf(min(seconds(to.First), seconds(r.First)))
-			to.Last = timeOf(max(seconds(to.Last), seconds(r.Last)))
-			if instance := all[i].Instance; instance == "" || instance != all[i-1].Instance {
-				to.Count += r.Count
-			}
-		} else {
-			sum.Rows = append(sum.Rows, r)
+		if i == 0 || compareRows(all[i-1], r) != 0 {
+			r.Instance = ""
+			result.Rows = append(result.Rows, r)
+			continue
+		}
+
+		total := &result.Rows[len(result.Rows)-1]
+		total.First = timeOf(min(seconds(total.First), seconds(r.First)))
+		total.Last = timeOf(max(seconds(total.Last), seconds(r.Last)))
+
+		// The reports of one edge process are adjacent, with the highest count first.
+		alreadyCounted := r.Instance != "" && r.Instance == all[i-1].Instance
+		if !alreadyCounted {
+			total.Count += r.Count
 		}
 	}
-	return sum.truncate()
+	return result.truncate()
 }
 
 func compareRows(a, b Row) int {

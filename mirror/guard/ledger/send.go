@@ -25,7 +25,7 @@ func (l *Ledger) Send(limit int, send func([]Row) error) (more bool, err error) 
 			continue
 		}
 		if err := send(rows); err != nil {
-			t.putBack(keys)
+			t.requeue(keys)
 			return false, err
 		}
 		more = more || len(rows) == limit
@@ -51,7 +51,7 @@ func (t *table) takeUnsent(limit int) (keys []key, rows []Row) {
 		if len(keys) == limit {
 			break
 		}
-		e := entry{t.clients.all[k.client].value, t.subjects.all[k.subject].value, t.slot(t.index[k]).usage}
+		e := t.entryOf(k, t.slot(t.index[k]).usage)
 		keys = append(keys, k)
 		rows = append(rows, e.row())
 		delete(t.unsent, k)
@@ -59,9 +59,9 @@ func (t *table) takeUnsent(limit int) (keys []key, rows []Row) {
 	return keys, rows
 }
 
-// putBack marks rows as unsent again. If a key has since been reused for another row, that row is
+// requeue marks rows as unsent again. If a key has since been reused for another row, that row is
 // sent an extra time, which is harmless.
-func (t *table) putBack(keys []key) {
+func (t *table) requeue(keys []key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, k := range keys {

@@ -14,18 +14,39 @@ import (
 
 // This file stores the rows of a ledger compactly. A row counts the requests of one client for one
 // subject, which is a module version plus the rule that refused it, if any. Clients and subjects
-// (both called "names" here) are interned, so a row holds only two IDs and its counters.
+// are interned, so a row holds only two IDs and its counters.
 //
 // When the table exceeds its memory limit, it evicts old rows. Each row has a weight, which is the
 // size of its subject. A client with more than a quarter of the total weight loses its rows first.
 
-// subject is a requested version, and the outcome of the request.
-type subject struct {
-	mod     module.Version
-	refused string
+// table is a bounded set of rows.
+type table struct {
+	kind  Kind
+	limit int64
+
+	mu       sync.Mutex // guards the fields below
+	clients  internTable[string]
+	subjects internTable[subject]
+	index    map[key]uint32 // the slot number of each row
+	pages    []*[pageSlots]slot
+	free     []uint32 // the numbers of the unused slots
+	// weight is the total size charged to all clients for their rows. A client with more than a
+	// quarter of it has its rows evicted first.
+	weight int64
+	// lost is the Unix time up to which the table may be incomplete because rows were evicted or
+	// damaged. It is 0 if nothing was lost.
+	lost    uint32
+	dropped int64        // the number of rows evicted so far
+	unsent  map[key]bool // rows queued for [Ledger.Send]; nil until MarkUnsent is called
 }
 
-func (s subject) size() int { return len(s.mod.Path) + len(s.mod.Version) + len(s.refused) }
+// subject is a requested version, and the outcome of the request.
+type subject struct {
+	mod       module.Version
+	refusedBy string // the rule that refused the request; empty if the version was served
+}
+
+func (s subject) size() int { return len(s.mod.Path) + len(s.mod.Version) + len(s.refusedBy) }
 
 // usage holds the counters of a row. Times are in Unix seconds.
 type usage struct {
@@ -40,14 +61,14 @@ func (u *usage) merge(v usage) {
 	u.saved += min(v.saved, u.count-u.saved)
 }
 
-// slot is a row in memory. It has no pointers, so that a million rows cost the garbage collector
-// nothing.
+// slot is a row in memory. It has no pointers, so the garbage collector does not need to scan
+// the rows, of which there may be a million.
 type slot struct {
 	key
 	usage
 }
 
-// key identifies a row by the interned IDs of its client and subject; see nameTable.
+// key identifies a row by the interned IDs of its client and subject; see internTable.
 type key struct{ client, subject uint32 }
 
 // entry is a row whose client and subject IDs have been resolved to their values.
@@ -60,36 +81,20 @@ type entry struct {
 const (
 	// pageSlots is the number of rows that are allocated together as a page. Table scans release
 	// the lock after each page.
-	pageSlots = 256
-	slotCost  = 52  // memory used by a slot and its index entry, in bytes
-	nameCost  = 200 // memory overhead of an interned value, in bytes
-	maxText   = 512
+	pageSlots  = 256
+	slotCost   = 52  // memory used by a slot and its index entry, in bytes
+	internCost = 200 // memory overhead of an interned value, in bytes
+	maxText    = 512 // the maximum length of each string in a row, in bytes
 )
 
-// table is a bounded set of rows.
-type table struct {
-	kind  Kind
-	limit int64
-
-	mu       sync.Mutex // guards the fields below
-	clients  nameTable[string]
-	subjects nameTable[subject]
-	index    map[key]uint32
-	pages    []*[pageSlots]slot
-	free     []uint32
-	// weight is the total size charged to all clients for their rows. A client with more than a
-	// quarter of it has its rows evicted first.
-	weight int64
-	// lost is the Unix time up to which the table may be incomplete because rows were evicted or
-	// damaged. It is 0 if nothing was lost.
-	lost    uint32
-	dropped int64
-	unsent  map[key]bool // rows queued for [Ledger.Send]; nil until MarkUnsent is called
-}
-
 func newTable(kind Kind, limit int64) *table {
-	return &table{kind: kind, limit: limit, index: map[key]uint32{},
-		clients: nameTable[string]{ids: map[string]uint32{}}, subjects: nameTable[subject]{ids: map[subject]uint32{}}}
+	return &table{
+		kind:     kind,
+		limit:    limit,
+		index:    map[key]uint32{},
+		clients:  internTable[string]{ids: map[string]uint32{}},
+		subjects: internTable[subject]{ids: map[subject]uint32{}},
+	}
 }
 
 func (t *table) size() int64 { return int64(len(t.index))*slotCost + t.clients.size + t.subjects.size }
@@ -103,17 +108,7 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	var k key
-	var ok bool
-	if k.client, ok = t.clients.ids[client]; !ok {
-		client = clean(client)
-		k.client = t.clients.intern(client, len(client))
-	}
-	if k.subject, ok = t.subjects.ids[s]; !ok {
-		s = subject{module.Version{Path: clean(s.mod.Path), Version: clean(s.mod.Version)}, clean(s.refused)}
-		k.subject = t.subjects.intern(s, s.size())
-	}
-
+	k := t.internKey(client, s)
 	if t.unsent != nil {
 		t.unsent[k] = true
 	}
@@ -122,63 +117,102 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 		return
 	}
 
-	if len(t.free) == 0 {
-		t.pages = append(t.pages, new([pageSlots]slot))
-		for i := range pageSlots {
-			t.free = append(t.free, uint32(len(t.pages)*pageSlots-1-i))
-		}
-	}
-	added := t.free[len(t.free)-1]
-	t.free = t.free[:len(t.free)-1]
+	added := t.allocateSlot()
 	t.index[k] = added
-	*t.slot(added) = slot{k, u}
-	t.charge(k, 1)
+	*t.slot(added) = slot{key: k, usage: u}
+	t.charge(k, t.weightOf(k))
 
 	// Evict rows until the table is within its memory limit. It was within the limit before, so at
 	// worst the loop ends by evicting the new row.
 	for t.size() > t.limit {
-		victim := t.victim(t.slot(added))
+		victim := t.chooseVictim(t.slot(added))
 		t.lost = max(t.lost, victim.last)
 		t.dropped++
 		t.remove(victim)
 	}
 }
 
+// internKey returns the key of a row, interning its client and subject if they are new. The caller
+// must hold t.mu.
+func (t *table) internKey(client string, s subject) key {
+	clientID, ok := t.clients.ids[client]
+	if !ok {
+		client = clean(client)
+		clientID = t.clients.intern(client, len(client))
+	}
+
+	subjectID, ok := t.subjects.ids[s]
+	if !ok {
+		s = subject{
+			mod:       module.Version{Path: clean(s.mod.Path), Version: clean(s.mod.Version)},
+			refusedBy: clean(s.refusedBy),
+		}
+		subjectID = t.subjects.intern(s, s.size())
+	}
+	return key{client: clientID, subject: subjectID}
+}
+
+// allocateSlot reserves an unused slot and returns its number. The caller must hold t.mu.
+func (t *table) allocateSlot() uint32 {
+	if len(t.free) == 0 {
+		t.pages = append(t.pages, new([pageSlots]slot))
+		lastSlot := len(t.pages)*pageSlots - 1
+		for i := range pageSlots {
+			t.free = append(t.free, uint32(lastSlot-i))
+		}
+	}
+
+	number := t.free[len(t.free)-1]
+	t.free = t.free[:len(t.free)-1]
+	return number
+}
+
+// entryOf looks up the client and subject of a row. The caller must hold t.mu.
+func (t *table) entryOf(k key, u usage) entry {
+	return entry{
+		client:  t.clients.all[k.client].value,
+		subject: t.subjects.all[k.subject].value,
+		usage:   u,
+	}
+}
+
 // clean returns a truncated copy of s that is safe to write to the ledger file or a terminal.
 func clean(s string) string { return strings.Clone(artifact.PlainText(artifact.Truncate(s, maxText))) }
 
-// charge updates the size accounting when a row is added (sign 1) or removed (sign -1). A row's
-// weight is the memory used by its module version and rule name.
-func (t *table) charge(k key, sign int64) {
-	w := sign * t.subjects.all[k.subject].size
-	t.weight += w
-	t.clients.charge(k.client, w)
-	t.subjects.charge(k.subject, w)
+// weightOf returns the weight of a row, which is the memory used by its subject.
+func (t *table) weightOf(k key) int64 { return t.subjects.all[k.subject].size }
+
+// charge adds delta to the weights of the table and of a row's client and subject.
+func (t *table) charge(k key, delta int64) {
+	t.weight += delta
+	t.clients.charge(k.client, delta)
+	t.subjects.charge(k.subject, delta)
 }
 
 func (t *table) remove(s *slot) {
 	t.free = append(t.free, t.index[s.key])
 	delete(t.index, s.key)
 	delete(t.unsent, s.key)
-	t.charge(s.key, -1)
+	t.charge(s.key, -t.weightOf(s.key))
 	*s = slot{}
 }
 
-// victim chooses the row to drop. To take constant time, it compares only the added row and a
+// chooseVictim chooses the row to drop. To take constant time, it compares only the added row and a
 // random sample.
-func (t *table) victim(added *slot) *slot {
-	greedy := func(s *slot) bool { return t.clients.all[s.client].weight > t.weight/4 }
-	goesFirst := func(a, b *slot) bool {
-		if greedy(a) != greedy(b) {
-			return greedy(a)
+func (t *table) chooseVictim(added *slot) *slot {
+	exceedsShare := func(s *slot) bool { return t.clients.all[s.client].weight > t.weight/4 }
+	evictBefore := func(a, b *slot) bool {
+		if exceedsShare(a) != exceedsShare(b) {
+			return exceedsShare(a)
 		}
 		return a.last <= b.last
 	}
 
+	const sampleSize = 32
 	worst := added
-	for range 32 {
+	for range sampleSize {
 		s := t.slot(rand.Uint32N(uint32(len(t.pages) * pageSlots)))
-		if s.count > 0 && goesFirst(s, worst) {
+		if s.count > 0 && evictBefore(s, worst) {
 			worst = s
 		}
 	}
@@ -210,14 +244,14 @@ func (t *table) scanPage(page int, pick func(*slot) bool, batch []entry) (_ []en
 	}
 	for i, s := range t.pages[page] {
 		if s.count > 0 && pick(&t.pages[page][i]) {
-			batch = append(batch, entry{t.clients.all[s.client].value, t.subjects.all[s.subject].value, s.usage})
+			batch = append(batch, t.entryOf(s.key, s.usage))
 		}
 	}
 	return batch, true
 }
 
-// lose records that rows up to the given time may be missing.
-func (t *table) lose(upTo uint32) {
+// markLost records that rows up to the given time may be missing.
+func (t *table) markLost(upTo uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lost = max(t.lost, upTo)
@@ -228,52 +262,4 @@ func (t *table) lostUntil() uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.lost
-}
-
-// nameTable interns values that many rows share, assigning each a numeric ID.
-type nameTable[T comparable] struct {
-	ids  map[T]uint32
-	all  []name[T]
-	free []uint32
-	size int64
-}
-
-type name[T any] struct {
-	value T
-	size  int64
-	// weight is the total size charged for the rows that refer to this value. The value is freed
-	// when it reaches zero.
-	weight int64
-}
-
-func (n *nameTable[T]) intern(v T, textSize int) uint32 {
-	id, ok := n.ids[v]
-	if ok {
-		return id
-	}
-
-	if last := len(n.free) - 1; last >= 0 {
-		id, n.free = n.free[last], n.free[:last]
-	} else {
-		id = uint32(len(n.all))
-		n.all = append(n.all, name[T]{})
-	}
-
-	n.ids[v] = id
-	n.all[id] = name[T]{value: v, size: int64(nameCost + textSize)}
-	n.size += n.all[id].size
-	return id
-}
-
-// charge adjusts the weight of an interned value. The weight acts as a reference count: at zero, no
-// row uses the value and it is freed.
-func (n *nameTable[T]) charge(id uint32, weight int64) {
-	e := &n.all[id]
-	e.weight += weight
-	if e.weight == 0 {
-		delete(n.ids, e.value)
-		n.size -= e.size
-		n.free = append(n.free, id)
-		*e = name[T]{}
-	}
 }

@@ -10,10 +10,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Hold rules need the age of a version, and commit times are chosen by the author. We therefore use
-// the time when the version was added to the checksum database. Records carry no timestamp, but
-// they are numbered in order. If the database had 1000 records on Monday, record 900 was added on
-// Monday at the latest.
+// A hold rule refuses versions until they reach a minimum age. The age cannot be taken from the
+// commit time, which the author can forge. It is counted from the time when the version was added
+// to the checksum database. Records there carry no timestamp, but they are numbered in order. If
+// the database had 1000 records on Monday, record 900 was added on Monday at the latest.
 
 const day = 24 * time.Hour
 
@@ -26,15 +26,16 @@ type treeSize struct {
 const publicDatabase = "sum.golang.org"
 
 // knownSizes lists observed sizes of publicDatabase, each dated at the end of the day on which it
-// was seen. Add an entry for each release.
+// was seen. Add an entry for each release of modmirror.
 var knownSizes = []treeSize{
 	{71_909_756, time.Date(2026, 11, 23, 24, 0, 0, 0, time.UTC)},
 	{74_208_391, time.Date(2026, 12, 18, 24, 0, 0, 0, time.UTC)},
 }
 
-// fastestGrowth is an upper bound on the records added to publicDatabase per day; the observed rate
-// is 92,000. It lets a new mirror infer that a version is old even if knownSizes is out of date.
-const fastestGrowth = 500_000
+// maxRecordsPerDay is an upper bound on the records added to publicDatabase per day; the observed
+// rate is 92,000. It lets a new mirror infer that a version is old even if knownSizes is out of
+// date.
+const maxRecordsPerDay = 500_000
 
 // Entered returns the latest time at which a record can have been added to its checksum database.
 // It returns the zero time if no tree head with a timestamp contains the record.
@@ -51,10 +52,10 @@ func (e *Enforcer) Entered(ctx context.Context, r artifact.Record) (time.Time, e
 	// For each observed tree that contains the record, count the records added after it. Even at
 	// the fastest growth rate they took some time to arrive, so the record is at least that much
 	// older than the observation. Use the earliest of these bounds.
-	for _, t := range append([]treeSize{{size, at}}, knownSizes...) {
-		later := min(t.size-1-r.ID, 3650*fastestGrowth) // capped at ten years to avoid overflow
-		bound := t.at.Add(-time.Duration(later) * (day / fastestGrowth))
-		if later >= 0 && (at.IsZero() || bound.Before(at)) {
+	for _, t := range append([]treeSize{{size: size, at: at}}, knownSizes...) {
+		laterRecords := min(t.size-1-r.ID, 3650*maxRecordsPerDay) // capped at ten years to avoid overflow
+		bound := t.at.Add(-time.Duration(laterRecords) * (day / maxRecordsPerDay))
+		if laterRecords >= 0 && (at.IsZero() || bound.Before(at)) {
 			at = bound
 		}
 	}
@@ -64,7 +65,7 @@ func (e *Enforcer) Entered(ctx context.Context, r artifact.Record) (time.Time, e
 // Hold is a rule that refuses versions until they reach an age. The zero Hold refuses none.
 type Hold struct {
 	policy *Policy
-	entry  entry
+	entry  ruleEntry
 }
 
 // For returns the minimum age that the rule requires.
@@ -72,7 +73,7 @@ func (h Hold) For() time.Duration {
 	if h.policy == nil {
 		return 0
 	}
-	return h.entry.wait
+	return h.entry.minAge
 }
 
 // Refusal returns a refusal if mv is too young, given the time when it entered the checksum

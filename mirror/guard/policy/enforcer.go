@@ -37,9 +37,9 @@ type Enforcer struct {
 	// change. It must not block.
 	FeedChanges func() uint64
 
-	mu    sync.Mutex // held while a policy is loaded
-	known atomic.Pointer[loaded]
-	trial *Policy // if set, used instead of the policy in the catalog
+	mu     sync.Mutex // held while a policy is loaded
+	cached atomic.Pointer[loadResult]
+	trial  *Policy // if set, used instead of the policy in the catalog
 }
 
 // Trial returns a separate Enforcer for a dry run with the given rules and facts. The policy in
@@ -48,8 +48,9 @@ func (e *Enforcer) Trial(rules *Policy, facts Facts) *Enforcer {
 	return &Enforcer{Facts: facts, Catalog: e.Catalog, FeedChanges: func() uint64 { return 0 }, trial: rules}
 }
 
-type loaded struct {
-	epoch   uint64
+// loadResult is the cached result of reading and parsing the policy in the catalog.
+type loadResult struct {
+	epoch   uint64 // the result of Catalog.Epoch before the policy was read
 	version int64
 	// text is compared to detect changes. On a mirror that takes its policy from a centre, the text
 	// can change while the version number stays the same.
@@ -73,7 +74,7 @@ func (e *Enforcer) Current(ctx context.Context) (*Policy, error) {
 	if e == nil {
 		return nil, nil
 	}
-	if l := e.known.Load(); l != nil && l.epoch == e.Catalog.Epoch() {
+	if l := e.cached.Load(); l != nil && l.epoch == e.Catalog.Epoch() {
 		return l.policy, l.err
 	}
 	if e.trial != nil {
@@ -84,19 +85,20 @@ func (e *Enforcer) Current(ctx context.Context) (*Policy, error) {
 	defer e.mu.Unlock()
 
 	epoch := e.Catalog.Epoch()
-	stored, err := e.Catalog.Policy(ctx, 0)
+	const currentVersion = 0
+	stored, err := e.Catalog.Policy(ctx, currentVersion)
 	if err != nil {
 		return nil, artifact.NotAbsent(fmt.Errorf("read the policy: %w", err))
 	}
 
-	l := &loaded{epoch: epoch, version: stored.Version, text: stored.Text}
-	if last := e.known.Load(); last != nil && last.version == l.version && last.text == l.text {
+	l := &loadResult{epoch: epoch, version: stored.Version, text: stored.Text}
+	if last := e.cached.Load(); last != nil && last.version == l.version && last.text == l.text {
 		l.policy, l.err = last.policy, last.err
 	} else if l.version > 0 {
 		l.policy, l.err = e.load(stored)
 	}
 
-	e.known.Store(l)
+	e.cached.Store(l)
 	return l.policy, l.err
 }
 
@@ -124,7 +126,7 @@ func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
 
 // Version returns the version of the policy in force, or 0 if there is none.
 func (e *Enforcer) Version() int64 {
-	if l := e.known.Load(); l != nil && l.err == nil {
+	if l := e.cached.Load(); l != nil && l.err == nil {
 		return l.version
 	}
 	return 0
@@ -132,14 +134,14 @@ func (e *Enforcer) Version() int64 {
 
 // IsText reports whether the policy in force has this text.
 func (e *Enforcer) IsText(text string) bool {
-	// Make sure that the latest policy is loaded. Any error is reported by client requests.
+	// Make sure that the latest policy is loaded. Ignore errors, which client requests will report.
 	_, _ = e.Current(context.Background())
-	l := e.known.Load()
+	l := e.cached.Load()
 	return l != nil && l.text == text
 }
 
 // Run loads each new policy until ctx ends, so that its feeds are fetched before a client asks.
-// wake returns a channel that is closed when the catalog changes next.
+// The wake function must return a channel that is closed at the next change to the catalog.
 func (e *Enforcer) Run(ctx context.Context, wake func() <-chan struct{}) {
 	for {
 		changed := wake()

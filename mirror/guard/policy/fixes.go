@@ -16,15 +16,6 @@ import (
 // can move to a fixed one. Malicious versions are always refused.
 const refuseFixable = "fixable"
 
-// NewForm describes syntax in the policy that older nodes cannot parse, and returns the feature
-// level that it requires. The description is empty if the policy uses no such syntax.
-func (p *Policy) NewForm() (form string, level int) {
-	if p.waiverForm != "" {
-		return p.waiverForm, 9
-	}
-	return p.newForm, 8
-}
-
 // HasFixable reports whether any rule uses "refuse: fixable".
 func (p *Policy) HasFixable() bool { return p.fixable }
 
@@ -45,7 +36,8 @@ func (f Flaw) IsFixedBy(mv module.Version, other string, facts Facts) bool {
 
 	// A higher +incompatible version is not necessarily newer. If a module went from
 	// v11.0.0+incompatible back to v0.20.0, then v11 is old code and lacks the fix.
-	if semver.Build(other) != "" && semver.Build(mv.Version) == "" && semver.Major(other) != semver.Major(f.From) {
+	movesToIncompatible := semver.Build(other) != "" && semver.Build(mv.Version) == ""
+	if movesToIncompatible && semver.Major(other) != semver.Major(f.From) {
 		return false
 	}
 
@@ -63,8 +55,8 @@ func (f Flaw) Refusal(mv module.Version, fixed string) *artifact.RefusedError {
 
 // isFix reports whether an advisory in one of the policy's feeds lists mv as a fixed version.
 func (p *Policy) isFix(mv module.Version, facts Facts) bool {
-	var room [8]entry
-	return slices.ContainsFunc(p.byPath.find(room[:0], names.Fold(mv.Path)), func(e entry) bool {
+	var buf [8]ruleEntry
+	return slices.ContainsFunc(p.byPath.find(buf[:0], names.Fold(mv.Path)), func(e ruleEntry) bool {
 		return e.kind == kindAdvisories && facts.IsFix(e.source, mv.Path, mv.Version)
 	})
 }

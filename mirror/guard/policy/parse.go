@@ -31,13 +31,14 @@ var keysOf = map[string][]string{
 	kindWaiver:     {kindWaiver, "versions", "rule", "owner", "reason", "until", "except"},
 }
 
-// Parse parses a rule file that an operator has written. An error names the line of the first mistake.
-func Parse(data []byte) (*Policy, error) { return parse(data, false) }
+// Parse parses a rule file that an operator has written. An error names the line of the first
+// mistake.
+func Parse(data []byte) (*Policy, error) { return parse(data, nodeDecoder{}) }
 
 // ParseStored parses a [Policy.Text] that was produced by [Parse], possibly in another release.
-func ParseStored(text string) (*Policy, error) { return parse([]byte(text), true) }
+func ParseStored(text string) (*Policy, error) { return parse([]byte(text), nodeDecoder{stored: true}) }
 
-func parse(data []byte, stored bool) (*Policy, error) {
+func parse(data []byte, decoder nodeDecoder) (*Policy, error) {
 	text, err := textfile.Decode(data)
 	if len(data) > artifact.MaxPolicyText || len(text) > artifact.MaxPolicyText {
 		return nil, fmt.Errorf("the file is larger than %d KiB; put long lists of versions into an advisory feed",
@@ -47,13 +48,16 @@ func parse(data []byte, stored bool) (*Policy, error) {
 		return nil, fmt.Errorf("line %w", err)
 	}
 
-	doc, err := document(text)
+	doc, err := parseDocument(text)
 	if err != nil {
 		return nil, err
 	}
 
-	p := parser{Policy: &Policy{Text: text, byPath: index{}, byVersion: index{}}, values: values{stored: stored}}
-	p.file(doc.Content[0])
+	p := parser{
+		Policy:      &Policy{Text: text, byPath: patternIndex{}, byVersion: patternIndex{}},
+		nodeDecoder: decoder,
+	}
+	p.parseFile(doc.Content[0])
 	if p.err == nil && p.rewritten {
 		p.err = p.encode(doc)
 	}
@@ -61,16 +65,17 @@ func parse(data []byte, stored bool) (*Policy, error) {
 		return nil, p.err
 	}
 
-	p.Doubts = p.doubts
+	p.Doubts = p.warnings
 	return p.Policy, nil
 }
 
-// document parses text, which must contain exactly one non-empty YAML document.
-func document(text string) (root *yaml.Node, err error) {
+// parseDocument parses text, which must contain exactly one non-empty YAML document.
+func parseDocument(text string) (root *yaml.Node, err error) {
 	dec := yaml.NewDecoder(strings.NewReader(text))
 	for {
 		var doc yaml.Node
-		switch err := dec.Decode(&doc); {
+		err := dec.Decode(&doc)
+		switch {
 		case err == io.EOF && root == nil: // an accidentally emptied file must not disable all rules
 			return nil, errors.New(`line 1: the file is empty; to have no rules, write "rules: []"`)
 		case err == io.EOF:
@@ -78,6 +83,7 @@ func document(text string) (root *yaml.Node, err error) {
 		case err != nil:
 			return nil, errors.New(textfile.ExplainYAML(err, text))
 		case doc.Content[0].Tag == "!!null":
+			continue // skip an empty document
 		case root != nil:
 			return nil, fmt.Errorf("line %d: a second YAML document begins; a policy is one document", doc.Line)
 		default:
@@ -89,26 +95,26 @@ func document(text string) (root *yaml.Node, err error) {
 // parser builds a Policy and records the first error.
 type parser struct {
 	*Policy
-	values
+	nodeDecoder
 	// needsFeed points to a "fixes: exempt" setting, if there is one. The parser reports an error
 	// there if the policy has no advisories rule.
 	needsFeed *yaml.Node
 }
 
-func (p *parser) file(root *yaml.Node) {
+func (p *parser) parseFile(root *yaml.Node) {
 	top := p.mapping(root, []string{"rules", "waivers", kindDefault, "contact"})
 	p.require(root, top, "rules")
 	p.contact = p.text(top["contact"], maxContact)
 
 	if p.oneOf(top[kindDefault], kindAllow, kindDeny) == kindDeny {
-		p.unlisted = &rule{kind: kindDefault, key: kindDefault}
-		p.rules = append(p.rules, p.unlisted)
+		p.defaultDeny = &rule{kind: kindDefault, key: kindDefault}
+		p.rules = append(p.rules, p.defaultDeny)
 	}
 	for _, n := range p.list(top["rules"]) {
-		p.rules = append(p.rules, p.rule(n, p.kindOf(n)))
+		p.rules = append(p.rules, p.parseRule(n, p.kindOf(n)))
 	}
 	for _, n := range p.list(top["waivers"]) {
-		p.waivers = append(p.waivers, p.rule(n, kindWaiver))
+		p.waivers = append(p.waivers, p.parseRule(n, kindWaiver))
 	}
 
 	if p.needsFeed != nil && len(p.Feeds()) == 0 {
@@ -129,32 +135,35 @@ func (p *parser) kindOf(n *yaml.Node) string {
 	return ""
 }
 
-// waivable matches what a waiver's "rule" key may refer to: a kind of rule or an advisory ID.
-var waivable = regexp.MustCompile(`^(?i:|deny|hold|advisories|default|\w+-\S+)$`)
+// waivableRuleName matches the usual values of a waiver's "rule" key: a kind of rule or an advisory
+// ID.
+var waivableRuleName = regexp.MustCompile(`^(?i:|deny|hold|advisories|default|\w+-\S+)$`)
 
-func (p *parser) rule(n *yaml.Node, kind string) *rule {
-	f := p.mapping(n, keysOf[kind])
+func (p *parser) parseRule(n *yaml.Node, kind string) *rule {
+	fields := p.mapping(n, keysOf[kind])
 	r := &rule{
 		kind:     kind,
 		line:     n.Line,
-		except:   index{},
-		reason:   p.text(f["reason"], maxReason),
-		contact:  p.text(f["contact"], maxContact),
-		versions: p.ranges(f["versions"]),
-	}
-	patterns, except := []names.Pattern{everything}, p.patterns(f["except"])
-	if kind != kindAdvisories {
-		patterns = p.patterns(f[kind])
+		except:   patternIndex{},
+		reason:   p.text(fields["reason"], maxReason),
+		contact:  p.text(fields["contact"], maxContact),
+		versions: p.ranges(fields["versions"]),
 	}
 
-	p.fieldsOfKind(n, f, r)
+	except := p.patterns(fields["except"])
+	patterns := []names.Pattern{allModules}
+	if kind != kindAdvisories {
+		patterns = p.patterns(fields[kind])
+	}
+
+	p.parseKindFields(n, fields, r)
 	if strings.Contains(r.versions.String(), "v0.0.1-go1") {
-		p.fail(f["versions"], "write the version of a toolchain like v1.26.3, which covers all platforms")
+		p.fail(fields["versions"], "write the version of a toolchain like v1.26.3, which covers all platforms")
 	}
 
 	for _, pattern := range patterns {
 		p.byPath.add(pattern, r)
-		if !r.versions.IsAll() && kind != kindHold && r.opens != kindHold {
+		if !r.versions.IsAll() && kind != kindHold && r.waivedRule != kindHold {
 			p.byVersion.add(pattern, r)
 		}
 	}
@@ -162,59 +171,62 @@ func (p *parser) rule(n *yaml.Node, kind string) *rule {
 		r.except.add(pattern, r)
 	}
 
-	p.review(n, r, patterns, except)
+	p.lint(n, r, patterns, except)
 	r.key = ruleKey(r, patterns, except)
 	return r
 }
 
-// fieldsOfKind parses the fields that are specific to the rule's kind. The map f holds the fields
-// of the YAML mapping n.
-func (p *parser) fieldsOfKind(n *yaml.Node, f map[string]*yaml.Node, r *rule) {
+// parseKindFields parses the fields of the YAML mapping n that are specific to the rule's kind.
+func (p *parser) parseKindFields(n *yaml.Node, fields map[string]*yaml.Node, r *rule) {
 	switch kind := r.kind; kind {
 	case kindAllow:
-		if p.unlisted == nil {
+		if p.defaultDeny == nil {
 			p.fail(n, `an allow rule needs "default: deny" at the top of the file; to open another rule, use except or a waiver`)
 		}
 
 	case kindHold:
-		p.require(n, f, "for")
-		r.wait = p.wait(f["for"])
-		r.exemptsFixes = p.oneOf(f["fixes"], "hold", "exempt") == "exempt"
-		if f["fixes"] != nil {
-			p.newForm = "fixes"
+		p.require(n, fields, "for")
+		r.minAge = p.duration(fields["for"])
+		r.exemptsFixes = p.oneOf(fields["fixes"], "hold", "exempt") == "exempt"
+		if fields["fixes"] != nil {
+			p.level8Syntax = "fixes"
 		}
 		if r.exemptsFixes {
-			p.needsFeed = f["fixes"]
+			p.needsFeed = fields["fixes"]
 		}
 
 	case kindAdvisories:
-		r.source = parsed(&p.values, f[kind], func(s string) (string, error) { return s, advisory.CheckSource(s) })
-		r.refuse = p.oneOf(f["refuse"], "all", refuseFixable, "malicious", "none")
+		r.source = parseScalar(&p.nodeDecoder, fields[kind], func(s string) (string, error) {
+			return s, advisory.CheckSource(s)
+		})
+		r.refuse = p.oneOf(fields["refuse"], "all", refuseFixable, "malicious", "none")
 		if r.refuse == refuseFixable {
-			p.newForm, p.fixable = "refuse: "+refuseFixable, true
+			p.level8Syntax = "refuse: " + refuseFixable
+			p.fixable = true
 		}
 
 	case kindWaiver:
-		p.require(n, f, kindWaiver, "owner", "reason", "until")
-		p.text(f["owner"], maxContact)
-		if f["except"] != nil {
-			p.waiverForm = "except in a waiver"
+		p.require(n, fields, kindWaiver, "owner", "reason", "until")
+		p.text(fields["owner"], maxContact) // the owner is validated, but not used
+		if fields["except"] != nil {
+			p.level9Syntax = "except in a waiver"
 		}
-		r.until = parsed(&p.values, f["until"], ParseEnd)
+		r.until = parseScalar(&p.nodeDecoder, fields["until"], ParseEnd)
 
-		r.opens = p.text(f["rule"], maxContact)
-		if exactForm.MatchString(r.opens) {
-			p.waiverForm = "a waiver for one rule"
-		} else if !waivable.MatchString(r.opens) {
-			p.fail(f["rule"], "%q is not deny, hold, advisories, default, upstream-block or the id of an advisory", r.opens)
+		r.waivedRule = p.text(fields["rule"], maxContact)
+		if exactKeySyntax.MatchString(r.waivedRule) {
+			p.level9Syntax = "a waiver for one rule"
+		} else if !waivableRuleName.MatchString(r.waivedRule) {
+			p.fail(fields["rule"], "%q is not deny, hold, advisories, default, upstream-block or the id of an advisory",
+				r.waivedRule)
 		}
 	}
-
 }
 
 // ruleKey hashes the fields that determine what a rule refuses; see [Policy.Keys].
 func ruleKey(r *rule, patterns, except []names.Pattern) string {
-	meaning := fmt.Appendln(nil, r.kind, sorted(patterns), sorted(except), r.versions, r.wait, r.source, r.refuse)
+	meaning := fmt.Appendln(nil, r.kind, sortedPatterns(patterns), sortedPatterns(except),
+		r.versions, r.minAge, r.source, r.refuse)
 	if r.exemptsFixes {
 		meaning = append(meaning, "fixes"...)
 	}
@@ -222,9 +234,9 @@ func ruleKey(r *rule, patterns, except []names.Pattern) string {
 	return string(sum[:8])
 }
 
-var everything, _ = names.Compile("*")
+var allModules, _ = names.Compile("*")
 
-func sorted(patterns []names.Pattern) (texts []string) {
+func sortedPatterns(patterns []names.Pattern) (texts []string) {
 	for _, p := range patterns {
 		texts = append(texts, p.String())
 	}

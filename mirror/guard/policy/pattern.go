@@ -6,19 +6,19 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// entry pairs a rule with one of its module path patterns.
-type entry struct {
+// ruleEntry pairs a rule with one of its module path patterns.
+type ruleEntry struct {
 	*rule
 	pattern string         // the pattern as written in the policy
 	glob    *names.Pattern // the compiled pattern, or nil if it has no wildcard
 }
 
-// index groups patterns by their canonical path prefix before the first wildcard, so that lookups
-// stay fast even with a long allow list.
-type index map[string][]entry
+// patternIndex groups patterns by their canonical path prefix before the first wildcard, so that
+// lookups stay fast even with a long allow list.
+type patternIndex map[string][]ruleEntry
 
-func (x index) add(p names.Pattern, r *rule) {
-	e := entry{rule: r, pattern: p.String()}
+func (x patternIndex) add(p names.Pattern, r *rule) {
+	e := ruleEntry{rule: r, pattern: p.String()}
 	if p.IsGlob() {
 		e.glob = &p
 	}
@@ -26,13 +26,14 @@ func (x index) add(p names.Pattern, r *rule) {
 }
 
 // find appends the entries that match a module path, the most specific first.
-func (x index) find(found []entry, modulePath names.Path) []entry {
+func (x patternIndex) find(found []ruleEntry, modulePath names.Path) []ruleEntry {
 	if len(x) == 0 {
 		return found
 	}
 
 	// Look up the path, then each of its parents, and finally the empty prefix.
-	for key := names.Canonical(string(modulePath)); ; key = key[:max(strings.LastIndexByte(key, '/'), 0)] {
+	key := names.Canonical(string(modulePath))
+	for {
 		for _, e := range x[key] {
 			if e.glob == nil || e.glob.Matches(modulePath) {
 				found = append(found, e)
@@ -41,10 +42,12 @@ func (x index) find(found []entry, modulePath names.Path) []entry {
 		if key == "" {
 			return found
 		}
+		lastSlash := strings.LastIndexByte(key, '/')
+		key = key[:max(lastSlash, 0)]
 	}
 }
 
-func (x index) has(modulePath names.Path) bool {
-	var room [4]entry
-	return len(x.find(room[:0], modulePath)) > 0
+func (x patternIndex) has(modulePath names.Path) bool {
+	var buf [4]ruleEntry
+	return len(x.find(buf[:0], modulePath)) > 0
 }

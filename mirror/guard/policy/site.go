@@ -10,21 +10,21 @@ import (
 	"modmirror/mirror/guard/advisory"
 )
 
-// ForSite converts a stored policy into the text that is sent to a dependent site. It makes these
-// changes:
+// ForSite converts a stored policy into the text that a central mirror (the centre) sends to a
+// mirror that follows its rules (a site). It makes these changes:
 //
 //   - Patterns that the site may not see are removed, as are rules and waivers that are left
 //     without a pattern.
 //   - Hold rules are removed. The centre checks the age of versions itself, and does not send
 //     those that are too new.
 //   - Feed URLs are replaced by their [advisory.SignedSource], because they may contain secrets.
-//   - Comments are removed, because they could reveal anything.
-func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
+//   - Comments are removed, because they may contain confidential information.
+func ForSite(text string, isVisible func(names.Pattern) bool) (string, error) {
 	// Parsing first also rejects YAML aliases that would make bareCopy use too much memory.
 	if _, err := ParseStored(text); err != nil {
 		return "", err
 	}
-	doc, err := document(text)
+	doc, err := parseDocument(text)
 	if err != nil {
 		return "", err
 	}
@@ -32,7 +32,9 @@ func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
 	root := bareCopy(doc.Content[0])
 	for _, key := range []string{"rules", "waivers"} {
 		if list := valueOf(root, key); list != nil {
-			list.Content = slices.DeleteFunc(list.Content, func(rule *yaml.Node) bool { return !adapt(rule, mayKnow) })
+			list.Content = slices.DeleteFunc(list.Content, func(rule *yaml.Node) bool {
+				return !adaptForSite(rule, isVisible)
+			})
 		}
 	}
 
@@ -48,7 +50,7 @@ func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
 
 // bareCopy returns a copy of n without comments and anchors, in which aliases are expanded.
 func bareCopy(n *yaml.Node) *yaml.Node {
-	n = resolved(n)
+	n = resolveAlias(n)
 	c := &yaml.Node{Kind: n.Kind, Style: n.Style, Tag: n.Tag, Value: n.Value}
 	for _, child := range n.Content {
 		c.Content = append(c.Content, bareCopy(child))
@@ -66,24 +68,25 @@ func valueOf(mapping *yaml.Node, key string) *yaml.Node {
 	return nil
 }
 
-// adapt rewrites a rule or waiver in place for another site, and reports whether it should be sent
-// at all.
-func adapt(rule *yaml.Node, mayKnow func(names.Pattern) bool) bool {
+// adaptForSite rewrites a rule or waiver in place for another site, and reports whether it should
+// be sent at all.
+func adaptForSite(rule *yaml.Node, isVisible func(names.Pattern) bool) bool {
 	if valueOf(rule, kindHold) != nil {
 		return false
 	}
 
 	if except := valueOf(rule, "except"); except != nil {
-		keepPatterns(except, mayKnow)
+		keepPatterns(except, isVisible)
 	}
 	if feed := valueOf(rule, kindAdvisories); feed != nil {
-		*feed = scalar(advisory.SignedSource(new(values).text(feed, maxValue)))
+		source := new(nodeDecoder).text(feed, maxValue)
+		*feed = scalar(advisory.SignedSource(source))
 		return true
 	}
 
 	for _, kind := range []string{kindDeny, kindAllow, kindWaiver} {
 		if patterns := valueOf(rule, kind); patterns != nil {
-			return keepPatterns(patterns, mayKnow) > 0
+			return keepPatterns(patterns, isVisible) > 0
 		}
 	}
 	return false
@@ -91,7 +94,7 @@ func adapt(rule *yaml.Node, mayKnow func(names.Pattern) bool) bool {
 
 // keepPatterns filters the patterns in n using the keep function, and returns how many remain.
 func keepPatterns(n *yaml.Node, keep func(names.Pattern) bool) int {
-	all := (&values{stored: true}).patterns(n)
+	all := (&nodeDecoder{stored: true}).patterns(n)
 	list := yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}
 	for _, p := range all {
 		if keep(p) {

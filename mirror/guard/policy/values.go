@@ -13,50 +13,65 @@ import (
 
 // Maximum lengths of values, in bytes. The go command displays only the first 648 bytes of a
 // refusal.
-const maxReason, maxContact, maxValue = 1000, 100, 8 << 10
+const (
+	maxReason  = 1000
+	maxContact = 100 // also limits the "owner" and "rule" of a waiver
+	maxValue   = 8 << 10
+)
 
-// values decodes YAML nodes and records the first error. A nil node stands for an omitted key. The
-// methods return default values for a nil node, and after an error.
-type values struct {
+// nodeDecoder decodes YAML nodes and records the first error. A nil node stands for an omitted key.
+// The methods return default values for a nil node, and after an error.
+type nodeDecoder struct {
 	err error
-	// read is the total size of the values decoded so far. It is used to limit the expansion of
-	// YAML aliases.
-	read int
+	// bytesRead is the total size of the values decoded so far. It is used to limit the expansion
+	// of YAML aliases.
+	bytesRead int
 
 	// stored is true when parsing a policy from the catalog. Such a policy was already validated,
 	// so the stricter checks are skipped.
 	stored bool
-	// rewritten is true if [values.rewrite] has modified a YAML node, so the document must be
+	// rewritten is true if [nodeDecoder.rewrite] has modified a YAML node, so the document must be
 	// serialized again.
 	rewritten bool
-	doubts    []string // warnings about likely mistakes; see [Policy.Doubts]
+	warnings  []string // warnings about likely mistakes; see [Policy.Doubts]
 }
 
-func (v *values) fail(n *yaml.Node, format string, args ...any) {
+func (v *nodeDecoder) fail(n *yaml.Node, format string, args ...any) {
 	if v.err == nil {
 		v.err = fmt.Errorf("line %d: %s", n.Line, fmt.Sprintf(format, args...))
 	}
 }
 
-// is reports whether n is present and of the given kind. It records an error for any other kind.
-func (v *values) is(n *yaml.Node, kind yaml.Kind, want string) bool {
+// warn records a warning about a value that is valid but probably a mistake. It does nothing if
+// remark is empty.
+func (v *nodeDecoder) warn(n *yaml.Node, remark string) {
+	const maxWarnings = 20
+	if remark != "" && !v.stored && len(v.warnings) < maxWarnings {
+		v.warnings = append(v.warnings, fmt.Sprintf("line %d: %s", n.Line, remark))
+	}
+}
+
+// expectKind reports whether n is present and of the given kind. It records an error for any other
+// kind.
+func (v *nodeDecoder) expectKind(n *yaml.Node, kind yaml.Kind, want string) bool {
 	if n != nil && n.Kind != kind {
 		v.fail(n, "expected %s", want)
 	}
 	return n != nil && v.err == nil
 }
 
-func resolved(n *yaml.Node) *yaml.Node {
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
 	}
 	return n
 }
 
-func (v *values) mapping(n *yaml.Node, keys []string) map[string]*yaml.Node {
+// mapping returns the values of a YAML mapping by key. Only the given keys are allowed.
+func (v *nodeDecoder) mapping(n *yaml.Node, keys []string) map[string]*yaml.Node {
 	found := map[string]*yaml.Node{}
-	for i := 0; v.is(n, yaml.MappingNode, `"key: value"`) && i < len(n.Content); i += 2 {
-		key, value := n.Content[i], resolved(n.Content[i+1])
+	for i := 0; v.expectKind(n, yaml.MappingNode, `"key: value"`) && i < len(n.Content); i += 2 {
+		key, value := n.Content[i], resolveAlias(n.Content[i+1])
 		switch {
 		case !slices.Contains(keys, key.Value):
 			v.fail(key, "unknown key %.40q; the keys here are %s", key.Value, strings.Join(keys, ", "))
@@ -71,7 +86,7 @@ func (v *values) mapping(n *yaml.Node, keys []string) map[string]*yaml.Node {
 	return found
 }
 
-func (v *values) require(n *yaml.Node, found map[string]*yaml.Node, keys ...string) {
+func (v *nodeDecoder) require(n *yaml.Node, found map[string]*yaml.Node, keys ...string) {
 	for _, key := range keys {
 		if found[key] == nil {
 			v.fail(n, "the key %s is missing", key)
@@ -79,22 +94,23 @@ func (v *values) require(n *yaml.Node, found map[string]*yaml.Node, keys ...stri
 	}
 }
 
-func (v *values) list(n *yaml.Node) (items []*yaml.Node) {
-	if v.is(n, yaml.SequenceNode, `a list, with "- " before each item`) {
+func (v *nodeDecoder) list(n *yaml.Node) (items []*yaml.Node) {
+	if v.expectKind(n, yaml.SequenceNode, `a list, with "- " before each item`) {
 		for _, item := range n.Content {
-			items = append(items, resolved(item))
+			items = append(items, resolveAlias(item))
 		}
 	}
 	return items
 }
 
-func (v *values) text(n *yaml.Node, limit int) string {
-	if !v.is(n, yaml.ScalarNode, "one value") {
+// text returns a scalar as a single line, which must be 1 to limit bytes long.
+func (v *nodeDecoder) text(n *yaml.Node, limit int) string {
+	if !v.expectKind(n, yaml.ScalarNode, "one value") {
 		return ""
 	}
 
 	s := strings.TrimSpace(strings.ReplaceAll(n.Value, "\n", " "))
-	v.read += len(n.Value)
+	v.bytesRead += len(n.Value)
 
 	switch {
 	case !strings.HasPrefix(n.Tag, "!!"): // YAML parses the first word of "!=v1.0.0 <v2" as a tag
@@ -103,7 +119,7 @@ func (v *values) text(n *yaml.Node, limit int) string {
 		v.fail(n, "expected a value of 1 to %d bytes", limit)
 	case strings.ContainsFunc(s, func(r rune) bool { return r != '\t' && unicode.IsControl(r) }):
 		v.fail(n, "the value has a control character")
-	case v.read > 2*artifact.MaxPolicyText:
+	case v.bytesRead > 2*artifact.MaxPolicyText:
 		v.fail(n, "the aliases make the policy too large")
 	}
 	return s
@@ -111,7 +127,7 @@ func (v *values) text(n *yaml.Node, limit int) string {
 
 // oneOf returns the node's value, which must be one of the choices. If the node is nil, it returns
 // the first choice.
-func (v *values) oneOf(n *yaml.Node, choices ...string) string {
+func (v *nodeDecoder) oneOf(n *yaml.Node, choices ...string) string {
 	if n == nil {
 		return choices[0]
 	}
@@ -123,7 +139,8 @@ func (v *values) oneOf(n *yaml.Node, choices ...string) string {
 	return s
 }
 
-func parsed[T any](v *values, n *yaml.Node, parse func(string) (T, error)) (value T) {
+// parseScalar converts a scalar with the given function, and records any error in v.
+func parseScalar[T any](v *nodeDecoder, n *yaml.Node, parse func(string) (T, error)) (value T) {
 	if text := v.text(n, maxValue); text != "" {
 		var err error
 		if value, err = parse(text); err != nil {

@@ -4,16 +4,12 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
-	"fmt"
 	"maps"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
@@ -30,7 +26,7 @@ func WaiverKey(e *artifact.RefusedError) string {
 	case isUsableID(id):
 		return id
 	}
-	return exactKey(e.Rule, "") // the parser would not accept this advisory ID in a waiver
+	return exactKey(e.Rule, noReason) // the parser would not accept this advisory ID in a waiver
 }
 
 // isUsableID reports whether the parser would recognize id as an advisory ID in a waiver.
@@ -38,7 +34,7 @@ func isUsableID(id string) bool {
 	if !strings.Contains(id, "-") || strings.ContainsAny(id, ", ") || len(id) > maxContact {
 		return false
 	}
-	return waivable.MatchString(id) && advisoryID.MatchString(id) && !strings.EqualFold(id, BlockRule)
+	return waivableRuleName.MatchString(id) && plausibleRuleName.MatchString(id) && !strings.EqualFold(id, BlockRule)
 }
 
 // exactKey returns a key that waives one specific deny rule or advisory, such as "deny
@@ -46,24 +42,43 @@ func isUsableID(id string) bool {
 // licence problem thus stops applying if the reason changes to malware.
 func exactKey(name, reason string) string {
 	sum := sha256.Sum256([]byte(name + "\n" + reason))
-	short := artifact.Truncate(strings.Join(strings.Fields(artifact.PlainText(name)), " "), maxContact-10)
-	return short + " #" + hex.EncodeToString(sum[:4])
+	suffix := " #" + hex.EncodeToString(sum[:4])
+	oneLine := strings.Join(strings.Fields(artifact.PlainText(name)), " ")
+	return artifact.Truncate(oneLine, maxContact-len(suffix)) + suffix
 }
 
-// exactForm matches the results of exactKey.
-var exactForm = regexp.MustCompile(`^(deny|advisory) .*#[0-9a-f]{8}$`)
+// noReason is passed to exactKey for an advisory, whose key depends only on its ID.
+const noReason = ""
+
+// exactKeySyntax matches the results of exactKey.
+var exactKeySyntax = regexp.MustCompile(`^(deny|advisory) .*#[0-9a-f]{8}$`)
+
+// BlockRule is the rule name reported when a version is refused because the upstream flagged it as
+// malware. A waiver can use this name to override such a refusal.
+const BlockRule = "upstream-block"
+
+// WaivesBlock reports whether a waiver allows mv even though the upstream flagged it as malware.
+// For the meaning of requested, see [Policy.DecideFor].
+func (p *Policy) WaivesBlock(mv module.Version, requested string, now time.Time) bool {
+	matches := p.matches(nil, names.Fold(mv.Path), names.Release(mv), requested)
+	return slices.ContainsFunc(matches, func(w ruleEntry) bool {
+		return w.waives(BlockRule) && now.Before(w.until)
+	})
+}
 
 // Waiving returns a copy of the policy in which the given rule is waived for all modules. The
 // receiver may be nil.
 func (p *Policy) Waiving(key string) *Policy {
-	c := Policy{byPath: index{}}
+	c := Policy{byPath: patternIndex{}}
 	if p != nil {
 		c = *p
 		c.byPath = maps.Clone(p.byPath)
 	}
 
-	c.byPath[everything.Prefix()] = slices.Clip(c.byPath[everything.Prefix()])
-	c.byPath.add(everything, &rule{kind: kindWaiver, opens: key, until: time.Unix(1<<40, 0)})
+	// Clip the slice, so that appending the waiver cannot write to an array shared with p.
+	c.byPath[allModules.Prefix()] = slices.Clip(c.byPath[allModules.Prefix()])
+	farFuture := time.Unix(1<<40, 0)
+	c.byPath.add(allModules, &rule{kind: kindWaiver, waivedRule: key, until: farFuture})
 	return &c
 }
 
@@ -73,175 +88,40 @@ func (p *Policy) Waives(mv module.Version, keys []string, now time.Time) bool {
 		return false
 	}
 
-	matches := p.matches(nil, names.Fold(mv.Path), names.Release(mv), "")
+	matches := p.matches(nil, names.Fold(mv.Path), names.Release(mv), noOtherVersion)
 	for _, key := range keys {
-		if !slices.ContainsFunc(matches, func(w entry) bool { return w.opensKey(key) && now.Before(w.until) }) {
+		if !slices.ContainsFunc(matches, func(w ruleEntry) bool { return w.waivesKey(key) && now.Before(w.until) }) {
 			return false
 		}
 	}
 	return true
 }
 
-// opensKey reports whether r is a waiver for the refusal with that [WaiverKey].
-func (r *rule) opensKey(key string) bool {
-	switch {
-	case r.waives(key, nil):
+// waives reports whether r is a waiver that covers the given kind of rule or [exactKey].
+func (r *rule) waives(key string) bool {
+	return r.kind == kindWaiver && (r.waivedRule == "" || strings.EqualFold(r.waivedRule, key))
+}
+
+// waivesAdvisory reports whether r is a waiver that covers the given advisory.
+func (r *rule) waivesAdvisory(a *advisory.Advisory) bool {
+	if r.kind != kindWaiver {
+		return false
+	}
+	if r.waives(kindAdvisories) || a.Has(r.waivedRule) {
 		return true
-	case strings.HasPrefix(key, kindDeny+" "):
-		return r.waives(kindDeny, nil)
-	case strings.ContainsAny(key, "- ") && key != BlockRule:
-		return r.waives(kindAdvisories, &advisory.Advisory{ID: key})
+	}
+	return strings.HasPrefix(r.waivedRule, "advisory ") && r.waives(exactKey(advisoryName(a), noReason))
+}
+
+// waivesKey reports whether r is a waiver for the refusal with that [WaiverKey].
+func (r *rule) waivesKey(key string) bool {
+	switch {
+	case r.waives(key):
+		return true
+	case strings.HasPrefix(key, kindDeny+" "): // the key of one deny rule
+		return r.waives(kindDeny)
+	case strings.ContainsAny(key, "- ") && key != BlockRule: // the key of one advisory
+		return r.waivesAdvisory(&advisory.Advisory{ID: key})
 	}
 	return false
-}
-
-// Approval is an approved request for a waiver.
-type Approval struct {
-	ID            string // the id of the request
-	Module        module.Version
-	Alias         string   // the module's path in its actual repository, if that is different
-	Rules         []string // the rules to waive, as returned by [WaiverKey]
-	Owner, Reason string
-	Until         time.Time
-}
-
-// Lines formats the approval as YAML waivers, one per rule, without the leading "- ". A module
-// pattern also matches nested modules, which often have the same version numbers, so each waiver
-// excludes them with "except".
-func (a Approval) Lines() (lines []string) {
-	paths, except := a.Module.Path, a.Module.Path+"/*"
-	if a.Alias != "" && !names.StoredPattern(except).Match(a.Alias) && !names.StoredPattern(a.Alias).Match(paths) {
-		paths, except = paths+", "+a.Alias, except+", "+a.Alias+"/*"
-	}
-
-	until := a.Until.UTC().Format(time.RFC3339)
-	if a.Until.Equal(a.Until.Truncate(day)) {
-		until = a.Until.UTC().Add(-day).Format(time.DateOnly)
-	}
-
-	const form = "{module: %q, versions: %q, rule: %q, until: %s, owner: %s, reason: %s, except: %q} # request %s"
-	// Go's quoting is safe to use here: YAML understands every escape that it emits for valid
-	// UTF-8.
-	for _, key := range a.Rules {
-		lines = append(lines, fmt.Sprintf(form, paths, names.Release(a.Module), key, until,
-			quote(a.Owner, maxContact), quote(a.Reason, maxReason), except, a.ID))
-	}
-	return lines
-}
-
-func quote(text string, limit int) string {
-	return strconv.Quote(artifact.Truncate(artifact.PlainText(text), limit))
-}
-
-// approvedLine matches a policy line that was generated by [Approval.Lines].
-var approvedLine = regexp.MustCompile(`^ *- \{module: .*\} # request [0-9a-f]{8}\r?\n?$`)
-
-// Approve adds the approval's waivers to a stored policy text, and removes expired waivers left by
-// earlier approvals. Other lines are unchanged, unless the waivers use YAML flow style. In that
-// case the whole file is reformatted, keeping its comments.
-func Approve(text string, a Approval, now time.Time) (*Policy, error) {
-	if text == "" {
-		text = "rules: []\n"
-	}
-	old, err := ParseStored(text)
-	if err != nil {
-		return nil, err
-	}
-
-	lines := a.Lines()
-	if _, err := Parse([]byte("rules: []\nwaivers:\n" + asList(lines, 0, "\n"))); err != nil {
-		return nil, fmt.Errorf("a waiver cannot name %s: %w", a.Module, err)
-	}
-
-	for _, insert := range []func(string, []string) string{insertLines, insertNodes} {
-		var p *Policy
-		if p, err = ParseStored(insert(text, lines)); err != nil {
-			continue
-		}
-		if slices.Equal(p.Keys(), old.Keys()) && len(p.waivers) == len(old.waivers)+len(lines) {
-			return p.withoutEnded(now), nil
-		}
-		err = errors.New("its other rules would change")
-	}
-	return nil, fmt.Errorf("the waiver cannot be added to the policy: %w", err)
-}
-
-func asList(items []string, indent int, newline string) string {
-	prefix := strings.Repeat(" ", indent) + "- "
-	return prefix + strings.Join(items, newline+prefix) + newline
-}
-
-// waiversOf parses a valid policy. It returns the YAML document, and the key and value nodes of the
-// "waivers" field if there is one.
-func waiversOf(text string) (doc, key, value *yaml.Node) {
-	doc, _ = document(text)
-	root := doc.Content[0]
-	for i := 0; i < len(root.Content); i += 2 {
-		if root.Content[i].Value == "waivers" {
-			return doc, root.Content[i], root.Content[i+1]
-		}
-	}
-	return doc, nil, nil
-}
-
-// insertLines inserts items at the top of the "waivers" list by editing the text. The result may be
-// invalid YAML, so the caller must parse it.
-func insertLines(text string, items []string) string {
-	newline := "\n"
-	if strings.Contains(text, "\r\n") {
-		newline = "\r\n"
-	}
-	if !strings.HasSuffix(text, "\n") {
-		text += newline
-	}
-
-	_, key, list := waiversOf(text)
-	if key == nil {
-		return text + "waivers:" + newline + asList(items, 2, newline)
-	}
-
-	lines, indent := strings.SplitAfter(text, "\n"), key.Column+1
-	at := min(key.Line, len(lines))
-	if len(list.Content) > 0 {
-		indent = list.Column - 1
-	} else {
-		lines[at-1] = strings.Replace(lines[at-1], " []", "", 1)
-	}
-	return strings.Join(slices.Insert(lines, at, asList(items, indent, newline)), "")
-}
-
-// insertNodes is like insertLines, but works for any YAML style at the cost of reformatting the
-// text.
-func insertNodes(text string, items []string) string {
-	doc, key, list := waiversOf(text)
-	_, newKey, added := waiversOf("waivers:\n" + asList(items, 0, "\n"))
-
-	root := doc.Content[0]
-	root.Style = 0
-	if key == nil {
-		root.Content = append(root.Content, newKey, added)
-	} else {
-		key.LineComment = strings.TrimSpace(key.LineComment + " " + list.LineComment)
-		added.Content = append(added.Content, resolved(list).Content...)
-		*list = *added
-	}
-
-	text, _ = format(doc) // on error the text is empty, which the caller rejects
-	return text
-}
-
-// withoutEnded returns the policy without the expired waivers that [Approve] added.
-func (p *Policy) withoutEnded(now time.Time) *Policy {
-	lines, left := strings.SplitAfter(p.Text, "\n"), len(p.waivers)
-	for _, n := range p.Ended(now) {
-		if n <= len(lines) && approvedLine.MatchString(lines[n-1]) {
-			lines[n-1] = ""
-			left--
-		}
-	}
-
-	if shorter, err := ParseStored(strings.Join(lines, "")); err == nil && len(shorter.waivers) == left {
-		return shorter
-	}
-	return p
 }

@@ -1,9 +1,10 @@
 // Package shadow finds public versions that shadow a private module.
 //
-// A mirror stores example.com/acme/lib@v1.9.0 from its public upstream, and later gets a private
-// entry for example.com/acme. Either the company has made its repository private, or a stranger has
-// published code under the company's name. The mirror cannot tell which, so it refuses the version
-// until an operator adopts or disowns it. The decisions are rows of the catalog.
+// Suppose that a mirror stores example.com/acme/lib@v1.9.0 from its public upstream, and that
+// example.com/acme is later configured as private. Either the company has made its repository
+// private, or a stranger has published code under the company's name. The mirror cannot tell which,
+// so it refuses the version. An operator then either adopts the version as the company's own, or
+// disowns it, which keeps it refused. The catalog stores these decisions.
 //
 // If the cluster's feature level is too low to record these decisions, such versions are reported
 // but still served. An operator could not adopt them, and older nodes would serve them anyway.
@@ -34,9 +35,9 @@ type Catalog interface {
 	// Modules returns one page of the sorted module paths that begin with prefix, starting after
 	// the given path.
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
-	// Root returns the number of catalog changes so far. Changes iterates over them, starting at
-	// the given sequence number.
+	// Root returns the number of catalog changes so far.
 	Root() (int64, tlog.Hash)
+	// Changes iterates over the catalog changes, starting at the given sequence number.
 	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
 	// Wake returns a channel that is closed when the catalog changes next.
 	Wake() <-chan struct{}
@@ -67,17 +68,17 @@ type Finder struct {
 	catalog Catalog
 	private *private.List
 
-	counting  sync.Mutex // serializes Count, so that a stale result cannot overwrite a newer one
+	countMu   sync.Mutex // serializes Count, so that a stale result cannot overwrite a newer one
 	undecided atomic.Int64
-	// scanned is private.Epoch()+1 as of the last catalog scan, or 0 before the first scan. A
+	// scannedEpoch is private.Epoch()+1 as of the last catalog scan, or 0 before the first scan. A
 	// change to the private module configuration thus forces a new scan.
-	scanned atomic.Uint64
+	scannedEpoch atomic.Uint64
 
 	// Most private modules have no public versions. Tracking the few that do saves a catalog read
 	// on requests for all the others.
 	mu      sync.Mutex      // guards the fields below
 	paths   map[string]bool // private module paths that may also have stored public versions
-	next    int64           // the sequence number of the next catalog change to process
+	nextSeq int64           // the sequence number of the next catalog change to process
 	changed <-chan struct{} // closed when the catalog changes, so that paths needs an update
 }
 
@@ -86,15 +87,15 @@ func NewFinder(catalog Catalog, entries *private.List) *Finder {
 	return &Finder{catalog: catalog, private: entries}
 }
 
-// covers reports whether path is served as a private module.
-func (f *Finder) covers(path string) bool {
+// isServedPrivate reports whether path is served as a private module.
+func (f *Finder) isServedPrivate(path string) bool {
 	e := f.private.Of(path)
 	return e != nil && e.Served && !e.Public
 }
 
 // Refused returns the versions of a module path that clients must not get, each with its error.
 func (f *Finder) Refused(ctx context.Context, path string) (map[string]*Error, error) {
-	if f == nil || !f.covers(path) || f.isClear(ctx, path) {
+	if f == nil || !f.isServedPrivate(path) || f.hasNoPublicVersions(ctx, path) {
 		return nil, nil
 	}
 
@@ -106,7 +107,7 @@ func (f *Finder) Refused(ctx context.Context, path string) (map[string]*Error, e
 	refused := map[string]*Error{}
 	for version, o := range all {
 		if o != artifact.Adopted {
-			refused[version] = &Error{module.Version{Path: path, Version: version}, o}
+			refused[version] = &Error{Module: module.Version{Path: path, Version: version}, Ownership: o}
 		}
 	}
 	return refused, nil
@@ -121,9 +122,9 @@ func (f *Finder) Check(ctx context.Context, m module.Version) error {
 	return err
 }
 
-// isClear reports whether path is known to have no public versions. If the catalog has not been
-// scanned yet, it returns false instead of waiting.
-func (f *Finder) isClear(ctx context.Context, path string) bool {
+// hasNoPublicVersions reports whether path is known to have no public versions. If the catalog has
+// not been scanned yet, it returns false instead of waiting.
+func (f *Finder) hasNoPublicVersions(ctx context.Context, path string) bool {
 	if !f.isScanned() {
 		return false
 	}
@@ -133,7 +134,7 @@ func (f *Finder) isClear(ctx context.Context, path string) bool {
 	return f.update(ctx) == nil && !f.paths[path]
 }
 
-func (f *Finder) isScanned() bool { return f.scanned.Load() == f.private.Epoch()+1 }
+func (f *Finder) isScanned() bool { return f.scannedEpoch.Load() == f.private.Epoch()+1 }
 
 // update applies new catalog changes to f.paths. A single scan is not enough, because nodes on
 // which a path is not configured as private can add public versions at any time. The caller must
@@ -154,14 +155,14 @@ func (f *Finder) update(ctx context.Context) error {
 	}
 
 	changed := f.catalog.Wake()
-	for c, err := range f.catalog.Changes(ctx, f.next) {
+	for c, err := range f.catalog.Changes(ctx, f.nextSeq) {
 		if err != nil {
 			return err
 		}
-		if path := c.Manifest.Module.Path; !c.Manifest.Record.IsOwn() && f.covers(path) {
+		if path := c.Manifest.Module.Path; !c.Manifest.Record.IsOwn() && f.isServedPrivate(path) {
 			f.paths[path] = true
 		}
-		f.next = c.Seq + 1
+		f.nextSeq = c.Seq + 1
 	}
 	f.changed = changed
 	return nil
@@ -173,8 +174,10 @@ func (f *Finder) scan(ctx context.Context) error {
 	next, _ := f.catalog.Root()
 
 	paths := map[string]bool{}
-	for after := ""; ; {
-		page, err := f.catalog.Modules(ctx, "", after, 0)
+	after := ""
+	for {
+		const anyPrefix, defaultLimit = "", 0
+		page, err := f.catalog.Modules(ctx, anyPrefix, after, defaultLimit)
 		if err != nil {
 			return err
 		}
@@ -184,7 +187,7 @@ func (f *Finder) scan(ctx context.Context) error {
 
 		after = page[len(page)-1]
 		for _, path := range page {
-			if !f.covers(path) {
+			if !f.isServedPrivate(path) {
 				continue
 			}
 			// If a module's versions cannot be read, add it to paths and continue. That way only
@@ -196,8 +199,9 @@ func (f *Finder) scan(ctx context.Context) error {
 	}
 
 	f.paths = paths
-	f.next, f.changed = next, nil
-	f.scanned.Store(epoch + 1)
+	f.nextSeq = next
+	f.changed = nil
+	f.scannedEpoch.Store(epoch + 1)
 	return nil
 }
 
@@ -231,7 +235,7 @@ func (f *Finder) All(ctx context.Context) (found []Version, err error) {
 		versions := slices.Collect(maps.Keys(all))
 		artifact.SortVersions(versions)
 		for _, v := range versions {
-			found = append(found, Version{module.Version{Path: path, Version: v}, all[v]})
+			found = append(found, Version{Module: module.Version{Path: path, Version: v}, Ownership: all[v]})
 		}
 	}
 	return found, nil

@@ -8,8 +8,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// watchRest is the minimum interval between recounts in [Finder.Watch].
-const watchRest = time.Second
+// minRecountInterval is the minimum interval between recounts in [Finder.Watch].
+const minRecountInterval = time.Second
 
 // Undecided returns the number of versions awaiting an operator's decision, as of the last count.
 func (f *Finder) Undecided() int {
@@ -27,10 +27,11 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 	}
 
 	for {
-		replaced, changed := f.private.Changed(), f.catalog.Wake()
+		configChanged := f.private.Changed()
+		catalogChanged := f.catalog.Wake()
 		start := time.Now()
 		if len(f.private.Served()) == 0 {
-			changed = nil // without private modules, catalog changes are irrelevant
+			catalogChanged = nil // without private modules, catalog changes are irrelevant
 		}
 
 		before := f.Undecided()
@@ -39,12 +40,13 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 				"see modmirror private shadowed", "versions", f.Undecided())
 		}
 
-		if !artifact.Sleep(ctx, max(watchRest, 20*time.Since(start))) {
+		// Sleep 20 times as long as the count took, so that counting takes under 5% of the time.
+		if !artifact.Sleep(ctx, max(minRecountInterval, 20*time.Since(start))) {
 			return
 		}
 		select {
-		case <-changed:
-		case <-replaced:
+		case <-catalogChanged:
+		case <-configChanged:
 		case <-ctx.Done():
 			return
 		}
@@ -58,8 +60,8 @@ func (f *Finder) Count(ctx context.Context) error {
 		return nil
 	}
 
-	f.counting.Lock()
-	defer f.counting.Unlock()
+	f.countMu.Lock()
+	defer f.countMu.Unlock()
 
 	all, err := f.All(ctx)
 	if err != nil {

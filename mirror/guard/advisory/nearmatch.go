@@ -12,15 +12,15 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// unreadable records that an advisory has an invalid module path or a malformed version.
-type unreadable struct {
+// malformedEntry records that an advisory has an invalid module path or a malformed version.
+type malformedEntry struct {
 	path     string
-	advisory *packed
+	advisory *packedAdvisory
 }
 
-// Doubt describes an advisory that may affect a module even though [Index.Match] does not report
-// it.
-type Doubt struct {
+// NearMatch describes an advisory that may affect a module even though [Index.Match] does not
+// report it.
+type NearMatch struct {
 	Advisory *Advisory
 	Text     string
 }
@@ -30,16 +30,17 @@ type Doubt struct {
 //
 // For example, an advisory for example.com/m/sub may mean a package in example.com/m or a separate
 // module. Only the module's files could settle that. Guessing could refuse unaffected modules, so
-// the advisory is reported as a doubt instead.
-func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
+// the advisory is only reported for an operator to review.
+func (x *Index) Doubts(used map[string][]string) (matches []NearMatch) {
 	if x == nil {
 		return nil
 	}
 
-	add := func(p *packed, format string, args ...any) {
-		doubts = append(doubts, Doubt{p.unpack(), p.unpack().ID + " " + fmt.Sprintf(format, args...)})
+	add := func(p *packedAdvisory, format string, args ...any) {
+		a := p.unpack()
+		matches = append(matches, NearMatch{Advisory: a, Text: a.ID + " " + fmt.Sprintf(format, args...)})
 	}
-	for _, u := range x.unreadable {
+	for _, u := range x.malformed {
 		if m := moduleOf(u.path, used); m != "" {
 			add(u.advisory, "has versions of %s that cannot be compared, so it may miss affected ones", m)
 		}
@@ -49,24 +50,29 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 	// vulnerability database, because its authors check the module paths.
 	if x.vulndb == nil {
 		for name, spans := range x.spans {
-			if m := moduleOf(name, used); m != "" && m != name {
-				for _, p := range x.missed(spans, m, used[m]) {
-					add(p, "names %s, which may be a package of %s; it does not match that module", name, m)
-				}
+			modulePath := moduleOf(name, used)
+			if modulePath == "" || modulePath == name {
+				continue
+			}
+			for _, p := range x.unmatchedAdvisories(spans, modulePath, used[modulePath]) {
+				add(p, "names %s, which may be a package of %s; it does not match that module", name, modulePath)
 			}
 		}
 
-		for m, versions := range used {
-			if base, major, _ := module.SplitPathVersion(m); major != "" {
-				for _, p := range x.missed(boundedIn(x.spans[base], major[1:]), m, versions) {
-					add(p, "names %s with versions of %s; it does not match that module", base, m)
-				}
+		for modulePath, versions := range used {
+			base, suffix, _ := module.SplitPathVersion(modulePath)
+			if suffix == "" {
+				continue
+			}
+			major := suffix[1:] // "/v2" becomes "v2"
+			for _, p := range x.unmatchedAdvisories(boundedIn(x.spans[base], major), modulePath, versions) {
+				add(p, "names %s with versions of %s; it does not match that module", base, modulePath)
 			}
 		}
 	}
 
-	slices.SortFunc(doubts, func(a, b Doubt) int { return strings.Compare(a.Text, b.Text) })
-	return slices.Compact(doubts)
+	slices.SortFunc(matches, func(a, b NearMatch) int { return strings.Compare(a.Text, b.Text) })
+	return slices.Compact(matches)
 }
 
 // moduleOf returns the longest module path in used that equals or could contain the given import
@@ -80,9 +86,9 @@ func moduleOf(name string, used map[string][]string) string {
 	return ""
 }
 
-// missed returns the advisories that [Index.Match] does not report for the module, even though one
-// of their version ranges in spans contains one of the given versions.
-func (x *Index) missed(spans []span, modulePath string, versions []string) (missed []*packed) {
+// unmatchedAdvisories returns the advisories that [Index.Match] does not report for the module,
+// even though one of their version ranges in spans contains one of the given versions.
+func (x *Index) unmatchedAdvisories(spans []span, modulePath string, versions []string) (missed []*packedAdvisory) {
 	for _, s := range spans {
 		isMissed := func(v string) bool {
 			return s.contains(pointOf(v)) && !slices.Contains(x.Match(modulePath, v), s.advisory.unpack())
@@ -107,16 +113,16 @@ func (x *Index) Unreadable() (ids []string) {
 		return nil
 	}
 
-	for _, u := range x.unreadable {
+	for _, u := range x.malformed {
 		ids = append(ids, u.advisory.unpack().ID)
 	}
 	return slices.Compact(ids)
 }
 
 // Doubts calls [Index.Doubts] on every feed and combines the results.
-func (s *Feeds) Doubts(used map[string][]string) (doubts []Doubt) {
+func (s *Feeds) Doubts(used map[string][]string) (matches []NearMatch) {
 	for _, source := range s.sources() {
-		doubts = append(doubts, s.Index(source).Doubts(used)...)
+		matches = append(matches, s.Index(source).Doubts(used)...)
 	}
-	return doubts
+	return matches
 }

@@ -40,7 +40,7 @@ func TestRefusedWhenTypedAndLoadedWhenStored(t *testing.T) {
 		}
 		mustLoad(t, text)
 	}
-	if got := mustLoad(t, "rules: [{hold: a.io, for: 1M}]").rules[0].wait; got != time.Minute {
+	if got := mustLoad(t, "rules: [{hold: a.io, for: 1M}]").rules[0].minAge; got != time.Minute {
 		t.Errorf("a stored 1M is %v; older nodes hold for one minute", got)
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestMemoIsBoundedAndKeepsUsedVersions(t *testing.T) {
-	m := newMemo[int]()
+	m := newVersionCache[int]()
 	used := module.Version{Path: "example.com/used", Version: "v1.0.0"}
 	m.put(used, 1)
 	for i := range 60_000 {

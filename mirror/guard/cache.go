@@ -1,0 +1,85 @@
+package guard
+
+import (
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/lru"
+)
+
+// versionCache is a 4 MiB LRU cache of small values, keyed by module version.
+type versionCache[V any] struct{ *lru.Cache[module.Version, V] }
+
+func newVersionCache[V any]() versionCache[V] {
+	return versionCache[V]{lru.New[module.Version, V](4 << 20)}
+}
+
+func (m versionCache[V]) put(mv module.Version, v V) {
+	// Copy the strings. They are substrings of the HTTP request line and would keep all of it
+	// alive.
+	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version)
+
+	const noExpiry = 0
+	m.Put(mv, v, int64(len(mv.Path)+len(mv.Version)), noExpiry)
+}
+
+// moduleCache caches a value computed from all versions of a module, keyed by module path. Without
+// it, checking every version of a module would take quadratic time.
+type moduleCache[V any] struct {
+	*lru.Cache[string, moduleValue[V]]
+}
+
+// moduleValue is a cached value. It records [Guard.Epoch] and [Catalog.ModuleEpoch] from before the
+// value was computed, so that stale entries can be detected.
+type moduleValue[V any] struct {
+	value              V
+	epoch, moduleEpoch uint64
+}
+
+func newModuleCache[V any]() moduleCache[V] {
+	return moduleCache[V]{lru.New[string, moduleValue[V]](32 << 20)}
+}
+
+// get returns the value for path, which must be one of the module's paths. It calls read only if
+// the cached value is missing or older than the snapshot m. A request thus reads the versions only
+// once, even while an import keeps adding more.
+func (c moduleCache[V]) get(m Module, path string, read func() (v V, versions int, err error)) (V, error) {
+	const versionCost = 128 // estimated memory per version, in bytes
+
+	moduleEpoch := m.moduleEpoch
+	if path != m.path {
+		moduleEpoch = m.guard.config.Catalog.ModuleEpoch(path)
+	}
+	if known, ok := c.Get(path); ok && known.epoch >= m.epoch && known.moduleEpoch >= moduleEpoch {
+		return known.value, nil
+	}
+
+	v, versions, err := read()
+	if err != nil {
+		return v, err
+	}
+
+	entry := moduleValue[V]{value: v, epoch: m.epoch, moduleEpoch: moduleEpoch}
+	c.Put(path, entry, int64(versions)*versionCost, time.Minute)
+	return v, nil
+}
+
+// cachedResult records that a search found no reason to refuse a version.
+type cachedResult struct {
+	epoch uint64 // the result of Guard.Epoch when the search began
+	// expires is when the cached result expires, or zero if it does not.
+	expires time.Time
+	// coversZip is true if the result is valid for zip requests as well as for metadata requests.
+	// It is ignored if the result does not expire.
+	coversZip bool
+}
+
+// covers reports whether the cached result is still valid for q. The caller must check the epoch.
+func (c cachedResult) covers(q Question) bool {
+	if c.expires.IsZero() {
+		return true
+	}
+	return (c.coversZip || !q.Zip) && time.Now().Before(c.expires)
+}

@@ -1,0 +1,161 @@
+package guard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+)
+
+// This file finds out which commit a version points to, and which versions may point to a commit.
+// It serves the search in commit.go, which keeps clients from getting a refused commit under
+// another version. Local data is tried before the upstream (the [Source]). If the upstream cannot
+// be asked, the search is marked as partial, which means that it may have missed a refused version.
+
+// commitOf returns the commit of a version, or "" if it is unknown. The hint is the commit that the
+// caller has already seen for the version, if any. A stored .info file takes precedence over the
+// hint and the source, because the tag may have moved since the version was stored.
+func (s *commitSearch) commitOf(ctx context.Context, mv module.Version, hint string) (string, error) {
+	if rev, err := module.PseudoVersionRev(mv.Version); err == nil {
+		return rev, nil
+	}
+	if commit := s.findings().Commits[mv.Version]; commit != "" {
+		return commit, nil
+	}
+
+	for _, path := range s.storagePaths(mv.Path) {
+		o, err := s.guard.originOf(ctx, module.Version{Path: path, Version: mv.Version})
+		if err != nil || o.commit != "" {
+			return o.commit, err
+		}
+	}
+
+	if hint != "" {
+		s.cacheTag(mv.Version, hint, s.guard.config.Private.Epoch())
+		return hint, nil
+	}
+
+	// Upstream lookups and their cache always use the module path that the client requested, even
+	// if mv spells it differently.
+	privateEpoch := s.guard.config.Private.Epoch()
+	if o, ok := s.guard.commitByTag.Get(s.At(mv.Version)); ok && o.privateEpoch == privateEpoch {
+		return o.commit, nil
+	}
+
+	if s.lookups == maxTagLookups {
+		return "", nil
+	}
+	s.lookups++
+	info, ok := s.resolve(mv.Version)
+	if ok {
+		s.cacheTag(mv.Version, info.Commit(), privateEpoch)
+	}
+	return info.Commit(), nil
+}
+
+// candidates returns the module's versions that may point to s.commit.
+func (s *commitSearch) candidates(ctx context.Context) (all []string, err error) {
+	for version, commit := range s.findings().Commits {
+		if commit == s.commit {
+			all = append(all, version)
+		}
+	}
+
+	mayAsk := s.mayAsk()
+	_, hasTag := s.guard.taggedCommits.Get(s.At(s.commit))
+	for _, path := range s.storagePaths(s.path) {
+		stored, err := s.storedCommits(ctx, path)
+		if err != nil {
+			return nil, err
+		}
+
+		all = slices.Concat(all, stored.versions[s.commit], stored.unreadable)
+		// Tags with an unknown commit are worth checking only if the upstream can resolve them, or
+		// if an earlier lookup has found a tag for s.commit.
+		if mayAsk || hasTag {
+			all = append(all, stored.versions[unknownCommit]...)
+		}
+	}
+
+	switch {
+	case mayAsk:
+		tags, err := s.guard.config.Source.Tags(s.lookupCtx, s.path)
+		s.noteOutage(err)
+		all = append(all, tags...)
+	case hasTag:
+		all = append(all, s.resolvedTags(ctx)...)
+	}
+	return all, nil
+}
+
+// resolvedTags returns the tags in the module's version list whose commits are cached from earlier
+// upstream lookups. If these were ignored, @latest could offer a version whose zip is refused.
+func (s *commitSearch) resolvedTags(ctx context.Context) (tags []string) {
+	// Ignore the error, because the search result is already marked as partial.
+	listed, _ := s.guard.config.Catalog.Listed(ctx, s.path)
+	for _, v := range listed {
+		if _, ok := s.guard.commitByTag.Get(s.At(v)); ok {
+			tags = append(tags, v)
+		}
+	}
+	return tags
+}
+
+// storagePaths returns the paths under which versions of the module are likely to be stored: first,
+// the requested path, its canonical form, and other paths of the same repository.
+func (s *commitSearch) storagePaths(first string) []string {
+	own := slices.Compact([]string{first, s.path, names.Canonical(s.path)})
+	return append(own, s.guard.config.Private.Twins(s.rulePath)...)
+}
+
+// cacheTag caches the commit that the source reported for a tag. The caller passes the value
+// that Config.Private.Epoch had at the time of the request.
+func (s *commitSearch) cacheTag(tag, commit string, privateEpoch uint64) {
+	s.guard.taggedCommits.put(s.At(commit), struct{}{})
+	s.guard.commitByTag.put(s.At(tag), origin{commit: commit, privateEpoch: privateEpoch})
+}
+
+// mayAsk reports whether the search may query the source. If there is a source but it cannot be
+// queried, mayAsk marks the search as partial.
+func (s *commitSearch) mayAsk() bool {
+	if s.LookUp && s.outageErr == nil {
+		return true
+	}
+	if s.guard.config.Source != nil {
+		s.partial = true
+	}
+	return false
+}
+
+// resolve asks the source about a tag or a commit.
+func (s *commitSearch) resolve(query string) (info artifact.RevInfo, ok bool) {
+	if !s.mayAsk() {
+		return info, false
+	}
+
+	body, err := s.guard.config.Source.Resolve(s.lookupCtx, s.At(query))
+	if err == nil {
+		info, err = artifact.ParseInfo(body)
+	}
+	s.noteOutage(err)
+	return info, err == nil
+}
+
+// noteOutage marks the search as partial if err is a temporary upstream failure. Other errors
+// are ignored, because asking again would give the same result.
+func (s *commitSearch) noteOutage(err error) {
+	if isOutage(err) {
+		s.partial = true
+		s.outageErr = cmp.Or(s.outageErr, err)
+	}
+}
+
+func isOutage(err error) bool {
+	return errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
+		errors.Is(err, context.Canceled)
+}

@@ -1,0 +1,212 @@
+package policy
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/advisory"
+)
+
+// Facts provides the external data that rules depend on: the current time and the advisories.
+type Facts struct {
+	Now func() time.Time
+	// Match returns the advisories that affect a version. The source is the URL or file of a feed.
+	Match func(source, path, version string) []*advisory.Advisory
+	// Names reports whether a feed has any advisory for a module. It may be nil.
+	Names func(source, path string) bool
+	// Fixes returns where each vulnerability of a version is fixed. It is required for rules with
+	// "refuse: fixable".
+	Fixes func(source, path, version string) []advisory.Fix
+	// IsFix reports whether a version fixes a vulnerability. It is required for rules with "fixes:
+	// exempt".
+	IsFix func(source, path, version string) bool
+}
+
+// Decision is the result of applying the rules to a version. It does not consider the version's
+// age, which the caller must check against Hold.
+type Decision struct {
+	// Refusal is set if the version is refused. Even if it is nil, the version may still be refused
+	// because of Hold or Flaws.
+	Refusal *artifact.RefusedError
+	// Named is true if the refusing rule targets exactly this path, as opposed to a wildcard or a
+	// parent. Callers may then assume that the path is a module path, and not just a package path.
+	Named bool
+	// Unlisted is true if the version is refused only because of "default: deny".
+	Unlisted bool
+	// Hold is the applicable hold rule with the highest minimum age.
+	Hold Hold
+	// Flaws lists the vulnerabilities for which the version must be refused if clients can upgrade
+	// to a fixed version.
+	Flaws []Flaw
+	// Waived is true if a waiver was applied, so the decision may change when the waiver expires.
+	Waived bool
+}
+
+// Decide applies the rules to a canonical version.
+func (p *Policy) Decide(mv module.Version, facts Facts) Decision {
+	return p.DecideFor(mv, noOtherVersion, facts)
+}
+
+// noOtherVersion tells [Policy.DecideFor] that the client requested the version being checked, and
+// not another version of the same commit.
+const noOtherVersion = ""
+
+// DecideFor is like [Policy.Decide] for a client that requested another version of the same commit
+// as mv. Waivers and allow rules that name exactly the requested version also apply.
+func (p *Policy) DecideFor(mv module.Version, requested string, facts Facts) Decision {
+	var buf [8]ruleEntry
+	matches := p.matches(buf[:0], names.Fold(mv.Path), names.Release(mv), requested)
+	return p.decide(mv, matches, facts)
+}
+
+// DecideAs is like [Policy.DecideFor], but applies the rules for another path of the same module.
+// Waivers for either path apply.
+func (p *Policy) DecideAs(mv module.Version, path, requested string, facts Facts) Decision {
+	ownMatches := p.matches(nil, names.Fold(mv.Path), mv.Version, requested)
+	waivers := slices.DeleteFunc(ownMatches, func(e ruleEntry) bool { return e.kind != kindWaiver })
+
+	mv.Path = path
+	matches := p.matches(nil, names.Fold(path), mv.Version, requested)
+	d := p.decide(mv, append(matches, waivers...), facts)
+
+	// The name of a deny rule reveals the other path, which the client may not be allowed to see.
+	if d.Refusal != nil && strings.HasPrefix(d.Refusal.Rule, kindDeny) {
+		d.Refusal.Rule = "deny (another path of this repository)"
+	}
+	return d
+}
+
+// decide combines the rules and waivers that match mv into a decision. It stops at the first
+// refusal that is not waived.
+func (p *Policy) decide(mv module.Version, matches []ruleEntry, facts Facts) Decision {
+	var decision Decision
+	waivers := waiverSet{entries: matches, now: facts.Now}
+	allowed := p.defaultDeny == nil
+
+	for _, match := range matches {
+		switch {
+		case match.kind == kindAllow:
+			allowed = true
+
+		case match.kind == kindHold && match.minAge > decision.Hold.For():
+			isExempt := match.exemptsFixes && p.isFix(mv, facts)
+			if !isExempt && !waivers.coversRule(kindHold) {
+				decision.Hold = Hold{policy: p, entry: match}
+			}
+
+		case match.kind == kindDeny && !waivers.coversRule(kindDeny):
+			refusal := p.denyRefusal(mv, match)
+			if !waivers.coversRule(refusal.Waiver) {
+				return Decision{Refusal: refusal, Named: names.Canonical(match.pattern) == names.Canonical(mv.Path)}
+			}
+
+		case match.kind == kindAdvisories && match.refuse != "none":
+			advisories := facts.Match(match.source, mv.Path, mv.Version)
+			for _, a := range advisories {
+				if (a.Malicious || match.refuse == "all") && !waivers.coversAdvisory(a) {
+					return Decision{Refusal: p.advisoryRefusal(mv, match.rule, a), Named: true}
+				}
+			}
+
+			if match.refuse != refuseFixable || len(advisories) == 0 {
+				continue
+			}
+			for _, fix := range facts.Fixes(match.source, mv.Path, mv.Version) {
+				if !waivers.coversAdvisory(fix.Advisory) {
+					decision.Flaws = append(decision.Flaws, Flaw{Fix: fix, policy: p, rule: match.rule, path: mv.Path})
+				}
+			}
+		}
+	}
+
+	if !allowed && !waivers.coversRule(kindDefault) {
+		refusal := p.refusal(mv, p.defaultDeny, "default deny", "no allow rule names this version")
+		return Decision{Refusal: refusal, Unlisted: true}
+	}
+	decision.Waived = waivers.used
+	return decision
+}
+
+// waiverSet looks up the unexpired waivers for one version, and remembers whether any was used.
+type waiverSet struct {
+	entries []ruleEntry // the rules and waivers that match the version
+	now     func() time.Time
+	used    bool
+}
+
+// coversRule reports whether a kind of rule, or the rule with the given [exactKey], is waived.
+func (s *waiverSet) coversRule(key string) bool {
+	for _, waiver := range s.entries {
+		if waiver.waives(key) && s.now().Before(waiver.until) {
+			s.used = true
+			return true
+		}
+	}
+	return false
+}
+
+// coversAdvisory reports whether an advisory is waived.
+func (s *waiverSet) coversAdvisory(a *advisory.Advisory) bool {
+	for _, waiver := range s.entries {
+		if waiver.waivesAdvisory(a) && s.now().Before(waiver.until) {
+			s.used = true
+			return true
+		}
+	}
+	return false
+}
+
+// matches appends the rules and waivers that apply to a version to found. The version must be
+// in the form that [names.Release] returns. For requested, see [Policy.DecideFor].
+func (p *Policy) matches(found []ruleEntry, path names.Path, release, requested string) []ruleEntry {
+	return slices.DeleteFunc(p.byPath.find(found, path), func(e ruleEntry) bool {
+		coversVersion := e.permitsExactly(requested) || e.versions.Contains(release)
+		return !coversVersion || e.except.has(path)
+	})
+}
+
+// permitsExactly reports whether r is a waiver or an allow rule that lists version individually.
+func (r *rule) permitsExactly(version string) bool {
+	permits := r.kind == kindWaiver || r.kind == kindAllow
+	return permits && version != noOtherVersion && slices.Contains(r.versions.Exact(), names.VersionKey(version))
+}
+
+func advisoryName(a *advisory.Advisory) string { return "advisory " + artifact.PlainText(a.ID) }
+
+func (p *Policy) refusal(mv module.Version, r *rule, name, defaultReason string) *artifact.RefusedError {
+	return &artifact.RefusedError{
+		Module:  mv,
+		Policy:  p.version,
+		Rule:    name,
+		Reason:  cmp.Or(r.reason, defaultReason),
+		Contact: cmp.Or(r.contact, p.contact),
+		Since:   r.since,
+	}
+}
+
+// denyRefusal returns the error for a version that matches a deny rule.
+func (p *Policy) denyRefusal(mv module.Version, deny ruleEntry) *artifact.RefusedError {
+	name := strings.TrimSpace("deny " + deny.pattern + " " + deny.versions.String())
+	refusal := p.refusal(mv, deny.rule, name, "the policy gives none")
+	refusal.Waiver = exactKey(name, deny.reason)
+	return refusal
+}
+
+// advisoryRefusal returns the error for a version that is refused because of an advisory. It does
+// not mention the feed, whose URL may contain a secret.
+func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisory) *artifact.RefusedError {
+	e := p.refusal(mv, r, advisoryName(a), cmp.Or(a.Summary, "see the advisory"))
+	if r.reason != "" && a.Summary != "" {
+		e.Reason += ": " + a.Summary
+	}
+	if a.Published.After(e.Since) {
+		e.Since = a.Published
+	}
+	return e
+}

@@ -1,0 +1,63 @@
+package policy
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// plausibleRuleName catches typos in the "rule" value of a waiver. A value with a hyphen matches
+// only if it is BlockRule or looks like an advisory ID. For example, GO-2024-2687 and
+// GHSA-cfgh-jmpq-rvwx match, but default-deny does not.
+var plausibleRuleName = regexp.MustCompile(`^(?i:GHSA-\S+|\w+-\S*\d\S*|` + BlockRule + `|[^-]*)$`)
+
+// lint warns about parts of a rule that have no effect, and rejects a waiver with a malformed
+// "rule" value.
+func (p *parser) lint(n *yaml.Node, r *rule, patterns, except []names.Pattern) {
+	if p.stored || p.err != nil {
+		return
+	}
+
+	if len(patterns) == 0 {
+		p.warn(n, "the list of patterns is empty, so the rule has no effect")
+	}
+
+	isSingleName := plausibleRuleName.MatchString(r.waivedRule) && !strings.Contains(r.waivedRule, ",")
+	if !isSingleName && !exactKeySyntax.MatchString(r.waivedRule) {
+		p.fail(n, "%q is not the name of one rule or the id of one advisory, such as hold or GO-2024-2687",
+			r.waivedRule)
+	}
+	kind := strings.ToLower(r.waivedRule)
+	waivesKind := keysOf[kind] != nil || kind == kindDefault
+	if waivesKind && !slices.ContainsFunc(p.rules, func(r *rule) bool { return r.kind == kind }) {
+		p.warn(n, fmt.Sprintf("the waiver has no effect, because there is no %s rule", kind))
+	}
+
+	for _, pattern := range patterns {
+		if !pattern.IsGlob() && r.except.has(names.Fold(pattern.String())) {
+			p.warn(n, fmt.Sprintf("except covers all of %s, so the rule has no effect on it", pattern))
+		}
+
+		_, suffix, _ := module.SplitPathVersion(pattern.String())
+		major := module.PathMajorPrefix(suffix)
+		if suffix != "" && major != "v1" && !r.versions.HasMajor(major) {
+			p.warn(n, fmt.Sprintf("the versions of %s begin with %s, and %s has none of them",
+				pattern, major, r.versions))
+		}
+	}
+
+	for _, e := range except {
+		if e.IsGlob() || len(patterns) != 1 {
+			continue
+		}
+		if !patterns[0].Match(e.String()) && !patterns[0].IsBelow(names.Fold(e.String())) {
+			p.warn(n, fmt.Sprintf("except %s has no effect, because %s does not match it", e, patterns[0]))
+		}
+	}
+}
