@@ -3,7 +3,6 @@ package warm
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -15,15 +14,6 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// failure is an error that affects a single version. It appears in the report and does not abort
-// the run.
-type failure struct {
-	status int // the HTTP status, or 0 if the failure is not an HTTP error
-	text   string
-}
-
-func (f *failure) Error() string { return artifact.PlainText(f.text) }
-
 const (
 	requestTimeout = 10 * time.Minute
 	// applyLag is how long we wait for a version stored by one node to become visible on another.
@@ -34,18 +24,18 @@ const (
 const (
 	// Requesting only the first byte makes the mirror store the whole file, without counting the
 	// request as a download.
-	firstByte   = 1
-	smallAnswer = 64 << 10 // enough for an .info file, a proof or nearly any go.mod
+	firstByte     = 1
+	smallResponse = 64 << 10 // enough for an .info file, a proof or nearly any go.mod
 )
 
 // fetch makes the mirror store the files of a version, and checks them against the caller's go.sum.
 func (r *run) fetch(ctx context.Context, mv module.Version, it *item) error {
 	if it.onlyInfo {
-		return r.fetchListed(ctx, mv)
+		return r.fetchOptionalInfo(ctx, mv)
 	}
 
 	kinds := []artifact.Kind{artifact.Mod}
-	if it.zip {
+	if it.needsZip {
 		kinds = []artifact.Kind{artifact.Zip, artifact.Mod, artifact.Info}
 	}
 	if err := r.noteIfMissing(ctx, mv, kinds[0], it); err != nil {
@@ -59,26 +49,26 @@ func (r *run) fetch(ctx context.Context, mv module.Version, it *item) error {
 	}
 
 	if e := r.List.Versions[mv]; e != nil && len(e.Pins) > 0 {
-		if err := r.compare(ctx, mv, e); err != nil {
+		if err := r.compareSums(ctx, mv, e); err != nil {
 			return err
 		}
 	}
 
-	if it.selected && !it.zip {
-		return r.fetchListed(ctx, mv)
+	if it.selected && !it.needsZip {
+		return r.fetchOptionalInfo(ctx, mv)
 	}
 	return nil
 }
 
-// fetchListed makes the mirror store an .info file that only "go list -m all" needs. It ignores 4xx
-// responses, because such a version may be refused, or may never have existed.
-func (r *run) fetchListed(ctx context.Context, mv module.Version) error {
+// fetchOptionalInfo makes the mirror store an .info file that only "go list -m all" needs. It
+// ignores 4xx responses, because such a version may be refused, or may never have existed.
+func (r *run) fetchOptionalInfo(ctx context.Context, mv module.Version) error {
 	if modlist.Check(mv) != nil {
 		return nil
 	}
 
 	_, err := r.Source.get(ctx, requestFor(mv, artifact.Info), firstByte)
-	if f, ok := errors.AsType[*failure](err); ok && f.status < http.StatusInternalServerError {
+	if f, ok := errors.AsType[*versionError](err); ok && f.status < http.StatusInternalServerError {
 		return nil
 	}
 	return err
@@ -88,21 +78,21 @@ func (r *run) fetchListed(ctx context.Context, mv module.Version) error {
 // the report counts it as fetched.
 func (r *run) noteIfMissing(ctx context.Context, mv module.Version, k artifact.Kind, it *item) error {
 	if err := modlist.Check(mv); err != nil {
-		return &failure{text: err.Error()}
+		return &versionError{text: err.Error()}
 	}
 
 	req := requestFor(mv, k)
 	req.CachedOnly = true
 	_, err := r.Source.get(ctx, req, firstByte)
-	if _, ok := errors.AsType[*failure](err); ok {
+	if _, ok := errors.AsType[*versionError](err); ok {
 		it.fetched = true
 		return nil
 	}
 	return err
 }
 
-// compare checks the mirror's sums for a stored version against the caller's go.sum lines.
-func (r *run) compare(ctx context.Context, mv module.Version, e *modlist.Entry) error {
+// compareSums checks the mirror's sums for a stored version against the caller's go.sum lines.
+func (r *run) compareSums(ctx context.Context, mv module.Version, e *modlist.Entry) error {
 	var s sums
 	err := retry.Loop{Window: applyLag, Judge: notAppliedYet}.Do(ctx, func(ctx context.Context) (err error) {
 		s, err = r.Source.sums(ctx, mv)
@@ -113,14 +103,14 @@ func (r *run) compare(ctx context.Context, mv module.Version, e *modlist.Entry) 
 	}
 
 	if differences, _ := e.Compare("the mirror", s.ModSum, s.ZipSum); differences != nil {
-		return &failure{text: strings.Join(differences, "; ")}
+		return &versionError{text: strings.Join(differences, "; ")}
 	}
 	return nil
 }
 
 // notAppliedYet treats a 404 as temporary, because another node may have just stored the version.
 func notAppliedYet(err error) *retry.Fault {
-	if f, ok := errors.AsType[*failure](err); ok && f.status == http.StatusNotFound {
+	if f, ok := errors.AsType[*versionError](err); ok && f.status == http.StatusNotFound {
 		return &retry.Fault{Err: err}
 	}
 	return nil
@@ -128,30 +118,4 @@ func notAppliedYet(err error) *retry.Fault {
 
 func requestFor(mv module.Version, k artifact.Kind) artifact.Request {
 	return artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k}
-}
-
-// Source is the mirror that is being warmed. If a method returns a [failure], only that version
-// fails; any other error aborts the run. A Source retries temporary errors itself.
-type Source interface {
-	// get makes the mirror store the requested file, and returns up to limit bytes from its start.
-	get(ctx context.Context, req artifact.Request, limit int) ([]byte, error)
-	sums(ctx context.Context, mv module.Version) (sums, error)
-}
-
-type sums struct{ ModSum, ZipSum string }
-
-// failureOf converts a response from the mirror into a [failure]. It returns nil on success.
-func failureOf(status int, reason string, uncommitted, outage bool) error {
-	switch {
-	case status == http.StatusUnauthorized:
-		return &failure{status, "401 Unauthorized: a valid token is needed; see --token-file"}
-	case status != http.StatusOK && status != http.StatusPartialContent:
-		reason, _, _ = strings.Cut(reason, "\n")
-		return &failure{status, fmt.Sprintf("%d %s: %s", status, http.StatusText(status), reason)}
-	case uncommitted:
-		return &failure{http.StatusServiceUnavailable, "the mirror cannot store it now; see modmirror status"}
-	case outage:
-		return &failure{http.StatusServiceUnavailable, "the mirror cannot get the newest version now; see modmirror status"}
-	}
-	return nil
 }

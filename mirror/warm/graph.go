@@ -3,7 +3,6 @@ package warm
 import (
 	"context"
 	"fmt"
-	"sync"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
@@ -11,7 +10,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
-	"modmirror/mirror/warm/modlist"
 )
 
 // summary is the part of a go.mod that the module graph needs.
@@ -37,7 +35,7 @@ type mainModule struct {
 	exclude map[module.Version]bool
 }
 
-func mainOf(f *modfile.File) mainModule {
+func newMainModule(f *modfile.File) mainModule {
 	m := mainModule{
 		summary: summarize(f),
 		replace: map[module.Version]module.Version{},
@@ -56,9 +54,9 @@ func mainOf(f *modfile.File) mainModule {
 	return m
 }
 
-// actual returns the version whose files the build uses for mv. If mv is excluded or replaced by a
-// directory, ok is false.
-func (m mainModule) actual(mv module.Version) (_ module.Version, ok bool) {
+// replacement returns the version whose files the build uses for mv. If mv is excluded or replaced
+// by a directory, ok is false.
+func (m mainModule) replacement(mv module.Version) (_ module.Version, ok bool) {
 	to, ok := m.replace[mv]
 	if !ok {
 		to, ok = m.replace[module.Version{Path: mv.Path}]
@@ -84,16 +82,18 @@ func (r *run) addBuild(ctx context.Context, m mainModule) error {
 	}
 
 	for path, v := range selected {
-		if mv, ok := m.actual(module.Version{Path: path, Version: v}); ok && path != m.path {
-			if listed[path] || !m.pruned {
-				r.item(mv).zip = true
-			}
-			r.selected[mv] = true
+		mv, ok := m.replacement(module.Version{Path: path, Version: v})
+		if !ok || path == m.path {
+			continue
 		}
+		if listed[path] || !m.pruned {
+			r.item(mv).needsZip = true
+		}
+		r.selected[mv] = true
 	}
 
 	if len(r.selected) > maxVersions {
-		return errTooMany
+		return errTooManyVersions
 	}
 	return nil
 }
@@ -122,13 +122,17 @@ func (r *run) addSelected() {
 // selectVersions reads the module graph level by level, and returns the highest version of each
 // path (go.dev/ref/mod#minimal-version-selection).
 func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]string, error) {
-	selected, expanded := map[string]string{}, map[module.Version]bool{}
+	selected := map[string]string{}
+	expanded := map[module.Version]bool{} // versions whose requirements have been queued
+
+	// require selects each version that s requires, unless a higher one is already selected. It
+	// returns the required versions with replacements applied.
 	require := func(s *summary) (next []module.Version) {
 		for _, mv := range s.require {
 			if !m.exclude[mv] && semver.Compare(mv.Version, selected[mv.Path]) > 0 {
 				selected[mv.Path] = mv.Version
 			}
-			if mv, ok := m.actual(mv); ok {
+			if mv, ok := m.replacement(mv); ok {
 				next = append(next, mv)
 			}
 		}
@@ -141,7 +145,7 @@ func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]stri
 	prune := m.pruned
 	level := require(m.summary)
 	for len(level) > 0 {
-		if err := r.each(ctx, level, r.readMod); err != nil {
+		if err := r.forEach(ctx, level, r.readMod); err != nil {
 			return nil, err
 		}
 
@@ -151,10 +155,10 @@ func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]stri
 			if s == nil || expanded[mv] {
 				continue
 			}
-			below := require(s)
+			required := require(s)
 			if !prune || !s.pruned {
 				expanded[mv] = true
-				next = append(next, below...)
+				next = append(next, required...)
 			}
 		}
 		level = next
@@ -171,24 +175,24 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 		return err
 	}
 
-	b, err := r.Source.get(ctx, requestFor(mv, artifact.Mod), smallAnswer)
-	if len(b) == smallAnswer {
-		r.largeMod.Lock()
-		defer r.largeMod.Unlock()
+	b, err := r.Source.get(ctx, requestFor(mv, artifact.Mod), smallResponse)
+	if len(b) == smallResponse { // the file may be longer, so read it again with a higher limit
+		r.largeFileMu.Lock()
+		defer r.largeFileMu.Unlock()
 		b, err = r.Source.get(ctx, requestFor(mv, artifact.Mod), gomod.MaxRead+1)
 	}
 	if err != nil {
 		return err
 	}
 	if len(b) > gomod.MaxRead {
-		return &failure{text: fmt.Sprintf(
+		return &versionError{text: fmt.Sprintf(
 			"its go.mod is larger than %d MiB, so its requirements are not read; warm a go.sum instead",
 			gomod.MaxRead>>20)}
 	}
 
 	f, err := gomod.Parse(b)
 	if err != nil {
-		return &failure{text: err.Error()}
+		return &versionError{text: err.Error()}
 	}
 	it.summary = &summary{require: f.Require, pruned: f.Pruned()}
 
@@ -196,66 +200,5 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 	for _, mv := range f.Require {
 		cost += requirementCost + len(mv.Path) + len(mv.Version)
 	}
-	return r.memory.take(cost)
-}
-
-// addRoots resolves the path@query arguments, such as example.com/tool@latest. It adds each module
-// together with the dependencies needed to build it.
-func (r *run) addRoots(ctx context.Context) error {
-	var mu sync.Mutex
-	var roots []module.Version
-	isPackage := map[module.Version]bool{}
-	err := r.each(ctx, r.List.Roots, func(ctx context.Context, query module.Version, _ *item) error {
-		mv, err := r.resolveRoot(ctx, query)
-		if err != nil {
-			return err
-		}
-
-		mu.Lock()
-		defer mu.Unlock()
-		roots = append(roots, mv)
-		isPackage[query] = mv.Path != query.Path
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-
-	// r.each has created an item for each query, such as m@latest. Drop those that were resolved,
-	// so that the report counts the resulting versions instead. Failed queries stay in the report.
-	for _, query := range r.List.Roots {
-		if isPackage[query] || modlist.Check(query) != nil && r.item(query).failure == nil {
-			delete(r.items, query)
-		}
-	}
-
-	if err := r.each(ctx, roots, r.readMod); err != nil {
-		return err
-	}
-	for _, mv := range roots {
-		if it := r.items[mv]; it.summary != nil {
-			it.zip = true
-			if err := r.addBuild(ctx, mainModule{summary: it.summary, path: mv.Path}); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// resolve returns the version that "latest", a branch or a commit stands for.
-func (r *run) resolve(ctx context.Context, query module.Version) (module.Version, error) {
-	if modlist.Check(query) == nil {
-		return query, nil
-	}
-	req := artifact.Request{Op: artifact.OpQuery, Module: query}
-	if query.Version == "latest" {
-		req.Op = artifact.OpLatest
-	}
-	b, err := r.Source.get(ctx, req, smallAnswer)
-	if err != nil {
-		return query, err
-	}
-	info, err := artifact.ParseInfo(b)
-	return module.Version{Path: query.Path, Version: info.Version}, err
+	return r.memory.charge(cost)
 }

@@ -1,7 +1,6 @@
 package warm
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,8 +11,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/mod/module"
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
@@ -49,6 +46,9 @@ type Handler struct {
 	parsing sync.Mutex   // serializes parsing, which needs several times the body's size in memory
 }
 
+// noModule is passed to Handler.May to check only the client's login.
+const noModule = ""
+
 // crossOrigin refuses cross-site requests, to which a browser would add its user's login.
 var crossOrigin = http.NewCrossOriginProtection()
 
@@ -64,7 +64,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	memory := &account{node: &h.memory}
+	memory := &memoryAccount{nodeUsed: &h.memory}
 	defer memory.release() // deferred, because the report stays in memory until it is sent
 	report, err := h.warm(rc, r, memory)
 	if err != nil {
@@ -74,7 +74,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	status := http.StatusOK
 	if len(report.Problems) > 0 {
-		status = http.StatusUnprocessableEntity // not 5xx, which load balancers count against the node
+		status = http.StatusUnprocessableEntity // a load balancer would take a 5xx for a node failure
 	}
 	contentType, write := "text/plain; charset=utf-8", report.Print
 	if strings.Contains(r.Header.Get("Accept"), "application/json") {
@@ -89,11 +89,11 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = write(w) // the client may be gone
 }
 
-func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *account) (Report, error) {
+func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *memoryAccount) (Report, error) {
 	if err := crossOrigin.Check(r); err != nil {
 		return Report{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
-	if err := h.May(r, ""); err != nil {
+	if err := h.May(r, noModule); err != nil {
 		return Report{}, err
 	}
 
@@ -102,7 +102,7 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *acc
 		return Report{}, fmt.Errorf("%d other calls of %s are running: %w", maxCalls, Path, artifact.ErrUnavailable)
 	}
 
-	c, err := h.parseRequest(r, memory)
+	config, err := h.parseRequest(r, memory)
 	if err != nil {
 		memory.release()
 		// Drain the body. A client that is still sending would otherwise miss the error response.
@@ -114,23 +114,23 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *acc
 	}
 	_ = rc.SetReadDeadline(time.Time{}) // an expired deadline would cancel the request
 
-	c.Source = local{h, r}
+	config.Source = localSource{handler: h, caller: r}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), callTimeout, &artifact.BudgetError{Budget: callTimeout})
 	defer cancel()
-	report, err := Run(ctx, c)
+	report, err := Run(ctx, config)
 
 	// Check the login again: it may have been revoked, and the report can name private modules.
-	if revoked := h.May(r, ""); revoked != nil {
-		return Report{}, revoked
+	if accessErr := h.May(r, noModule); accessErr != nil {
+		return Report{}, accessErr
 	}
 
-	if err == errTooMany {
+	if err == errTooManyVersions {
 		err = fmt.Errorf("%w: %w", err, artifact.ErrBadRequest)
 	}
 	return report, err
 }
 
-func (h *Handler) parseRequest(r *http.Request, memory *account) (c Config, err error) {
+func (h *Handler) parseRequest(r *http.Request, memory *memoryAccount) (c Config, err error) {
 	c = Config{List: &modlist.List{}, Platforms: []string{"linux-amd64"}, Jobs: DefaultJobs, memory: memory}
 	if values := r.URL.Query()["platform"]; values != nil {
 		if c.Platforms, err = ParsePlatforms(values); err != nil {
@@ -138,7 +138,7 @@ func (h *Handler) parseRequest(r *http.Request, memory *account) (c Config, err 
 		}
 	}
 
-	metered := &meteredBody{body: io.LimitReader(r.Body, maxBody+1), to: memory}
+	metered := &meteredBody{body: io.LimitReader(r.Body, maxBody+1), account: memory}
 	body, err := io.ReadAll(metered)
 	if err != nil {
 		return c, err
@@ -149,63 +149,8 @@ func (h *Handler) parseRequest(r *http.Request, memory *account) (c Config, err 
 
 	h.parsing.Lock()
 	defer h.parsing.Unlock()
-	if err := memory.take(metered.lines * lineCost); err != nil {
+	if err := memory.charge(metered.lines * lineCost); err != nil {
 		return c, err
 	}
 	return c, c.List.Parse("body", body)
-}
-
-// local is a [Source] that calls the mirror in the same process. It acts with the access rights of
-// the client that sent the POST /warm request.
-type local struct {
-	handler *Handler
-	caller  *http.Request
-}
-
-// open returns the content for req. The caller must close it.
-func (l local) open(ctx context.Context, req artifact.Request) (*mirror.Content, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-
-	req.Tagged = true
-	c, err := l.handler.Get(ctx, l.caller, req)
-	if mirror.StatusOf(err) == http.StatusForbidden && l.handler.Refused != nil {
-		l.handler.Refused(l.caller, err, time.Now())
-	}
-	if err != nil {
-		return nil, cmp.Or(context.Cause(ctx), failureOf(mirror.StatusOf(err), mirror.Reason(err), false, false))
-	}
-
-	if err := failureOf(http.StatusOK, "", c.Uncommitted, c.Outage); err != nil {
-		c.Close()
-		return nil, err
-	}
-	return c, nil
-}
-
-func (l local) get(ctx context.Context, req artifact.Request, limit int) ([]byte, error) {
-	c, err := l.open(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-
-	b := make([]byte, min(int64(limit), c.Size))
-	if _, err := io.ReadFull(c, b); err != nil {
-		return nil, &failure{http.StatusInternalServerError, "the mirror cannot read its copy; see modmirror status"}
-	}
-	return b, nil
-}
-
-func (l local) sums(ctx context.Context, mv module.Version) (sums, error) {
-	c, err := l.open(ctx, requestFor(mv, artifact.Mod))
-	if err != nil {
-		return sums{}, err
-	}
-	defer c.Close()
-
-	if c.Manifest.ModSum == "" {
-		return sums{}, failureOf(http.StatusNotFound, mv.String()+" is not stored", false, false)
-	}
-	return sums{c.Manifest.ModSum, c.Manifest.ZipSum}, nil
 }

@@ -65,7 +65,7 @@ func TestCostlyCalls(t *testing.T) {
 
 func TestCallsShareTheMemory(t *testing.T) {
 	h := new(Handler)
-	h.memory.Store(nodeMemory - 100_000)
+	h.memory.Store(maxNodeMemory - 100_000)
 	if _, err := post(h, "module m", "a.example/m@v1.0.0"); err != nil {
 		t.Errorf("a small call beside a large one: %v", err)
 	}

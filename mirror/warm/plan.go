@@ -32,7 +32,41 @@ func Plan(ctx context.Context, c Config) ([]Need, error) {
 	needs := make([]Need, len(all))
 	for i, mv := range all {
 		it := r.items[mv]
-		needs[i] = Need{Module: mv, Zip: it.zip, Info: it.zip || it.selected, Optional: it.onlyInfo, Err: it.failure}
+		needs[i] = Need{
+			Module:   mv,
+			Zip:      it.needsZip,
+			Info:     it.needsZip || it.selected,
+			Optional: it.onlyInfo,
+			Err:      it.err,
+		}
 	}
 	return needs, nil
+}
+
+// plan fills r.items with all versions that the input needs.
+func (r *run) plan(ctx context.Context) error {
+	if len(r.List.Toolchains)*len(r.Platforms) > maxVersions {
+		return errTooManyVersions
+	}
+
+	for mv, e := range r.List.Versions {
+		r.item(mv).needsZip = e.Zip
+	}
+	for _, name := range r.List.Toolchains {
+		for _, p := range r.Platforms {
+			r.item(module.Version{Path: toolchainModule, Version: toolchainVersion + name + "." + p}).needsZip = true
+		}
+	}
+
+	for _, f := range r.List.Mains {
+		if err := r.addBuild(ctx, newMainModule(f)); err != nil {
+			return err
+		}
+	}
+	if err := r.addRoots(ctx); err != nil {
+		return err
+	}
+
+	r.addSelected()
+	return nil
 }

@@ -31,7 +31,7 @@ func (m Remote) get(ctx context.Context, req artifact.Request, limit int) ([]byt
 
 func (m Remote) sums(ctx context.Context, mv module.Version) (s sums, err error) {
 	path := strings.TrimSuffix(requestFor(mv, artifact.Mod).Path(), ".mod")
-	b, err := m.read(ctx, "/prove"+strings.Replace(path, "/@v/", "@", 1), smallAnswer)
+	b, err := m.read(ctx, "/prove"+strings.Replace(path, "/@v/", "@", 1), smallResponse)
 	if err != nil {
 		return s, err
 	}
@@ -51,21 +51,22 @@ func (m Remote) read(ctx context.Context, path string, limit int) (b []byte, err
 	open := func(ctx context.Context) (io.ReadCloser, error) { return m.open(ctx, path, limit) }
 	err = m.Host.Download(ctx, path, open, func(body io.Reader) (err error) {
 		if b, err = io.ReadAll(io.LimitReader(body, int64(max(limit, artifact.MaxPlainText)))); err != nil {
-			return brokenAnswer{err}
+			return bodyReadError{err}
 		}
 		return nil
 	})
 
-	if errors.As(err, new(brokenAnswer)) {
-		return nil, &failure{http.StatusBadGateway, err.Error()}
+	if errors.As(err, new(bodyReadError)) {
+		return nil, &versionError{status: http.StatusBadGateway, text: err.Error()}
 	}
 	return b, err
 }
 
-// brokenAnswer is an error in reading a body. If it persists, only that version fails, not the run.
-type brokenAnswer struct{ error }
+// bodyReadError is an error in reading a body. If it persists, only that version fails, not the
+// run.
+type bodyReadError struct{ error }
 
-func (e brokenAnswer) Unwrap() error { return e.error }
+func (e bodyReadError) Unwrap() error { return e.error }
 
 // open sends one request, and returns the body of a successful answer.
 func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser, error) {
@@ -75,22 +76,22 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 		return nil, err
 	}
 
-	uncommitted := resp.Header.Get("Modmirror-Committed") == "false"
-	outage := resp.Header.Get("Modmirror-Outage") == "true"
-	if failureOf(resp.StatusCode, "", uncommitted, outage) == nil {
+	const noReason = "" // the body is read only after a failure
+	if checkResponse(resp, noReason) == nil {
 		return resp.Body, nil
 	}
 	defer resp.Body.Close()
 
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // if this fails, we still report the status
-	failed := failureOf(resp.StatusCode, string(text[:min(len(text), artifact.MaxPlainText)]), uncommitted, outage)
+	reason := string(text[:min(len(text), artifact.MaxPlainText)])
+	respErr := checkResponse(resp, reason)
 	switch {
-	case resp.StatusCode < http.StatusMultipleChoices:
-		return nil, outlast.MarkStatus(failed, http.StatusServiceUnavailable, nil)
+	case resp.StatusCode < http.StatusMultipleChoices: // checkDegraded rejected it; retry as for a 503
+		return nil, outlast.MarkStatus(respErr, http.StatusServiceUnavailable, nil)
 	case isFinal(resp, text):
-		return nil, failed
+		return nil, respErr
 	}
-	return nil, outlast.MarkStatus(failed, resp.StatusCode, resp.Header)
+	return nil, outlast.MarkStatus(respErr, resp.StatusCode, resp.Header)
 }
 
 // isFinal reports whether retrying is pointless, because a node itself sent the error and it is not
@@ -100,4 +101,15 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 func isFinal(resp *http.Response, text []byte) bool {
 	return resp.StatusCode < http.StatusServiceUnavailable && resp.Header.Get(retry.AgeHeader) == "" &&
 		bytes.Contains(text, []byte("\nrequest id: "))
+}
+
+// checkResponse returns a [versionError] if a response has an error status or is degraded.
+func checkResponse(resp *http.Response, reason string) error {
+	if err := checkStatus(resp.StatusCode, reason); err != nil {
+		return err
+	}
+
+	uncommitted := resp.Header.Get("Modmirror-Committed") == "false"
+	outage := resp.Header.Get("Modmirror-Outage") == "true"
+	return checkDegraded(uncommitted, outage)
 }

@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
@@ -24,15 +25,61 @@ const (
 	maxSearchedList = 1 << 20
 )
 
-// resolveRoot resolves a path@query argument to a module version. If the path is a package, its
-// module is the longest prefix of the path at which the version exists.
+// addRoots resolves the path@query arguments, such as example.com/tool@latest. It adds each module
+// together with the dependencies needed to build it.
+func (r *run) addRoots(ctx context.Context) error {
+	var mu sync.Mutex
+	var roots []module.Version
+	isPackage := map[module.Version]bool{}
+	err := r.forEach(ctx, r.List.Roots, func(ctx context.Context, query module.Version, _ *item) error {
+		mv, err := r.resolveRoot(ctx, query)
+		if err != nil {
+			return err
+		}
+
+		mu.Lock()
+		defer mu.Unlock()
+		roots = append(roots, mv)
+		isPackage[query] = mv.Path != query.Path
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	// r.forEach has created an item for each query, such as m@latest. Drop those that were
+	// resolved, so that the report counts the resulting versions instead. Failed queries stay in
+	// the report.
+	for _, query := range r.List.Roots {
+		isExactVersion := modlist.Check(query) == nil
+		if isPackage[query] || (!isExactVersion && r.item(query).err == nil) {
+			delete(r.items, query)
+		}
+	}
+
+	if err := r.forEach(ctx, roots, r.readMod); err != nil {
+		return err
+	}
+	for _, mv := range roots {
+		if it := r.items[mv]; it.summary != nil {
+			it.needsZip = true
+			if err := r.addBuild(ctx, mainModule{summary: it.summary, path: mv.Path}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// resolveRoot resolves a path@query argument to a module version. A path that ends in "/..." names
+// a package. Its module is the longest prefix of the path at which the version exists.
 func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Version, error) {
 	prefix, isPackage := strings.CutSuffix(query.Path, modlist.Package)
 	if !isPackage {
 		return r.resolveArgument(ctx, query)
 	}
 
-	var absent error
+	var notFoundErr error
 	for ; prefix != "."; prefix = path.Dir(prefix) {
 		if module.CheckPath(prefix) != nil { // some prefixes, such as gopkg.in/user, cannot be modules
 			continue
@@ -40,35 +87,36 @@ func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Ver
 
 		mv, err := r.resolveQuery(ctx, module.Version{Path: prefix, Version: query.Version})
 		if err == nil {
-			_, err = r.Source.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
+			_, err = r.Source.get(ctx, requestFor(mv, artifact.Info), smallResponse)
 		}
 		if !isNotFound(err) {
 			return mv, err
 		}
-		if absent == nil {
-			absent = err
+		if notFoundErr == nil {
+			notFoundErr = err
 		}
 	}
-	return query, absent
+	return query, notFoundErr
 }
 
 // resolveArgument resolves an argument as "go install" takes it: a module, or a package in one.
 func (r *run) resolveArgument(ctx context.Context, query module.Version) (module.Version, error) {
 	mv, err := r.resolveQuery(ctx, query)
-	absent := err
+	moduleErr := err
 	if err == nil && mv == query { // an exact version resolves without a request, so check that it exists
-		_, absent = r.Source.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
+		_, moduleErr = r.Source.get(ctx, requestFor(mv, artifact.Info), smallResponse)
 	}
-	if !isNotFound(absent) {
+	if !isNotFound(moduleErr) {
 		return mv, err
 	}
 
-	parent, failed := r.resolveRoot(ctx, module.Version{Path: query.Path + modlist.Package, Version: query.Version})
+	// No module has this path, so try it as a package in a module with a shorter path.
+	parent, parentErr := r.resolveRoot(ctx, module.Version{Path: query.Path + modlist.Package, Version: query.Version})
 	switch {
-	case isNotFound(failed):
+	case isNotFound(parentErr):
 		return mv, err
-	case failed != nil || parent.Path == query.Path:
-		return parent, failed
+	case parentErr != nil || parent.Path == query.Path:
+		return parent, parentErr
 	}
 	return parent, r.checkPackage(ctx, parent, strings.TrimPrefix(query.Path, parent.Path+"/"))
 }
@@ -77,30 +125,36 @@ func (r *run) resolveArgument(ctx context.Context, query module.Version) (module
 // mistyped module path would pass as a package of its parent module. Searching the raw bytes works
 // because a zip stores file names uncompressed.
 func (r *run) checkPackage(ctx context.Context, mv module.Version, dir string) error {
-	r.largeMod.Lock()
-	defer r.largeMod.Unlock()
+	r.largeFileMu.Lock()
+	defer r.largeFileMu.Unlock()
 
 	zip, err := r.Source.get(ctx, requestFor(mv, artifact.Zip), maxSearchedZip)
-	if err != nil || len(zip) == maxSearchedZip || bytes.Contains(zip, []byte(mv.String()+"/"+dir+"/")) {
+	if err != nil {
 		return err
 	}
 
+	truncated := len(zip) == maxSearchedZip // dir may be in the part that was not read
+	if truncated || bytes.Contains(zip, []byte(mv.String()+"/"+dir+"/")) {
+		return nil
+	}
+
 	text := fmt.Sprintf("404 Not Found: there is no such module, and %s has no directory %s", mv, dir)
-	return &failure{http.StatusNotFound, text}
+	return &versionError{status: http.StatusNotFound, text: text}
 }
 
-// resolveQuery is like resolve, but if the source cannot resolve a prefix such as "v1" or "v1.2",
-// it picks the newest match from the version list.
+// resolveQuery asks the mirror to resolve a version query. If the mirror cannot resolve a prefix
+// such as "v1" or "v1.2", resolveQuery picks the newest match from the version list.
 func (r *run) resolveQuery(ctx context.Context, query module.Version) (module.Version, error) {
-	mv, err := r.resolve(ctx, query)
-	if !isNotFound(err) || !semver.IsValid(query.Version) || strings.Count(query.Version, ".") > 1 {
+	mv, err := r.resolveAtMirror(ctx, query)
+	isVersionPrefix := semver.IsValid(query.Version) && strings.Count(query.Version, ".") <= 1
+	if !isNotFound(err) || !isVersionPrefix {
 		return mv, err
 	}
 
 	req := artifact.Request{Op: artifact.OpList, Module: module.Version{Path: query.Path}}
-	list, failed := r.Source.get(ctx, req, maxSearchedList)
-	if failed != nil {
-		return mv, failed
+	list, listErr := r.Source.get(ctx, req, maxSearchedList)
+	if listErr != nil {
+		return mv, listErr
 	}
 
 	versions := slices.DeleteFunc(artifact.ParseList(list, query.Path), func(v string) bool {
@@ -112,7 +166,24 @@ func (r *run) resolveQuery(ctx context.Context, query module.Version) (module.Ve
 	return resolve.Newest(query.Path, versions), nil
 }
 
+// resolveAtMirror returns the version that "latest", a branch or a commit stands for.
+func (r *run) resolveAtMirror(ctx context.Context, query module.Version) (module.Version, error) {
+	if modlist.Check(query) == nil {
+		return query, nil
+	}
+	req := artifact.Request{Op: artifact.OpQuery, Module: query}
+	if query.Version == "latest" {
+		req.Op = artifact.OpLatest
+	}
+	b, err := r.Source.get(ctx, req, smallResponse)
+	if err != nil {
+		return query, err
+	}
+	info, err := artifact.ParseInfo(b)
+	return module.Version{Path: query.Path, Version: info.Version}, err
+}
+
 func isNotFound(err error) bool {
-	f, ok := errors.AsType[*failure](err)
+	f, ok := errors.AsType[*versionError](err)
 	return ok && (f.status == http.StatusNotFound || f.status == http.StatusGone)
 }

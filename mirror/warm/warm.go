@@ -13,12 +13,10 @@
 package warm
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"regexp"
 	"slices"
@@ -38,7 +36,7 @@ const DefaultJobs = 16
 // maxVersions is the maximum number of versions in one run.
 const maxVersions = 100_000
 
-var errTooMany = fmt.Errorf("the input needs more than %d versions; split it", maxVersions)
+var errTooManyVersions = fmt.Errorf("the input needs more than %d versions; split it", maxVersions)
 
 // Config describes a run.
 type Config struct {
@@ -48,55 +46,22 @@ type Config struct {
 	Jobs      int                   // number of concurrent fetches; must be at least 1
 	Progress  func(done, total int) // optional; never called concurrently
 
-	memory *account // limits the run's memory use; nil means no limit
+	memory *memoryAccount // limits the run's memory use; nil means no limit
 }
 
-// Report is the result of a run.
-type Report struct {
-	Versions int `json:"versions"`
-	Fetched  int `json:"fetched"`
-	Stored   int `json:"alreadyStored"`
-	// Toolchains lists the Go toolchains among the versions. They are included in the counts above.
-	Toolchains []string  `json:"toolchains"`
-	Problems   []Problem `json:"problems"`
-	Seconds    float64   `json:"seconds"`
-}
-
-// Problem describes a version that a build would fail to download.
-type Problem struct {
-	Module  string `json:"module"`
-	Version string `json:"version"`
-	Reason  string `json:"reason"`
-}
-
-// Print writes the report in human-readable form.
-func (r Report) Print(w io.Writer) error {
-	b := bufio.NewWriter(w)
-	for _, p := range r.Problems {
-		fmt.Fprintf(b, "failed %s@%s: %s\n", p.Module, p.Version, p.Reason)
-	}
-
-	fmt.Fprintf(b, "versions: %d fetched, %d already stored, %d failed, in %.1f s\n",
-		r.Fetched, r.Stored, len(r.Problems), r.Seconds)
-	if len(r.Toolchains) > 0 {
-		fmt.Fprintf(b, "toolchains: %s\n", strings.Join(r.Toolchains, ", "))
-	}
-	return b.Flush()
-}
-
-var platform = regexp.MustCompile(`^[a-z0-9]+[/_-][a-z0-9]+$`)
+var platformPattern = regexp.MustCompile(`^[a-z0-9]+[/_-][a-z0-9]+$`)
 
 // ParsePlatforms parses values such as "linux/amd64,darwin/arm64", or "none".
 func ParsePlatforms(values []string) (platforms []string, err error) {
 	for p := range strings.SplitSeq(strings.ToLower(strings.Join(values, ",")), ",") {
 		p = strings.TrimSpace(p)
-		switch {
-		case p == "none":
-		case !platform.MatchString(p):
-			return nil, fmt.Errorf("%.40q is not a platform; write GOOS/GOARCH, such as linux/amd64, or none", p)
-		default:
-			platforms = append(platforms, strings.NewReplacer("/", "-", "_", "-").Replace(p))
+		if p == "none" {
+			continue
 		}
+		if !platformPattern.MatchString(p) {
+			return nil, fmt.Errorf("%.40q is not a platform; write GOOS/GOARCH, such as linux/amd64, or none", p)
+		}
+		platforms = append(platforms, strings.NewReplacer("/", "-", "_", "-").Replace(p))
 	}
 	return platforms, nil
 }
@@ -106,26 +71,27 @@ const toolchainModule, toolchainVersion = "golang.org/toolchain", "v0.0.1-"
 
 // item is the state of one version. Only one goroutine at a time works on it.
 type item struct {
-	zip bool // the build needs the zip
+	needsZip bool // the build needs the zip
 	// selected is true if the version is in a build list, so "go list -m all" needs its .info file.
 	selected bool
 	onlyInfo bool // only the .info file is needed; the report omits the version unless it fails
 	// fetched is true if the mirror did not already have all of the version's files.
 	fetched bool
-	failure error
+	err     error
 	summary *summary // the parsed go.mod, or nil if it has not been read
 }
 
+// run is the state of one call of [Run] or [Plan].
 type run struct {
 	Config
-	// items holds the state of each version. The map is not modified while [run.each] runs
+	// items holds the state of each version. The map is not modified while [run.forEach] runs
 	// callbacks.
 	items map[module.Version]*item
 
 	selected map[module.Version]bool // the build lists of all main modules
 
-	counted  int        // number of items already charged to the memory account
-	largeMod sync.Mutex // held while a large go.mod is in memory
+	chargedItems int        // number of items already charged to the memory account
+	largeFileMu  sync.Mutex // held while a large go.mod or a zip is in memory
 }
 
 // Run fetches all versions. An error means that it stopped early.
@@ -141,7 +107,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 
 	var mu sync.Mutex
 	done := 0
-	err := r.each(ctx, all, func(ctx context.Context, mv module.Version, it *item) error {
+	err := r.forEach(ctx, all, func(ctx context.Context, mv module.Version, it *item) error {
 		err := r.fetch(ctx, mv, it)
 
 		mu.Lock()
@@ -158,55 +124,6 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	return r.report(all, time.Since(start)), nil
 }
 
-func (r *run) report(all []module.Version, took time.Duration) Report {
-	report := Report{Versions: len(all), Toolchains: []string{}, Problems: []Problem{}, Seconds: took.Seconds()}
-	for _, mv := range all {
-		switch it := r.items[mv]; {
-		case it.failure != nil:
-			report.Problems = append(report.Problems, Problem{mv.Path, mv.Version, it.failure.Error()})
-			continue
-		case it.onlyInfo:
-			report.Versions--
-		case it.fetched:
-			report.Fetched++
-		default:
-			report.Stored++
-		}
-
-		if mv.Path == toolchainModule {
-			report.Toolchains = append(report.Toolchains, strings.TrimPrefix(mv.Version, toolchainVersion))
-		}
-	}
-	return report
-}
-
-func (r *run) plan(ctx context.Context) error {
-	if len(r.List.Toolchains)*len(r.Platforms) > maxVersions {
-		return errTooMany
-	}
-
-	for mv, e := range r.List.Versions {
-		r.item(mv).zip = e.Zip
-	}
-	for _, name := range r.List.Toolchains {
-		for _, p := range r.Platforms {
-			r.item(module.Version{Path: toolchainModule, Version: toolchainVersion + name + "." + p}).zip = true
-		}
-	}
-
-	for _, f := range r.List.Mains {
-		if err := r.addBuild(ctx, mainOf(f)); err != nil {
-			return err
-		}
-	}
-	if err := r.addRoots(ctx); err != nil {
-		return err
-	}
-
-	r.addSelected()
-	return nil
-}
-
 func (r *run) item(mv module.Version) *item {
 	if r.items[mv] == nil {
 		r.items[mv] = &item{}
@@ -214,23 +131,23 @@ func (r *run) item(mv module.Version) *item {
 	return r.items[mv]
 }
 
-// each calls f once for every version that has not failed yet. If f returns a [failure], it is
-// recorded for that version and the others continue. Any other error aborts the run.
-func (r *run) each(parent context.Context, versions []module.Version,
+// forEach calls f once for every version that has not failed yet. If f returns a [versionError], it
+// is recorded for that version and the others continue. Any other error aborts the run.
+func (r *run) forEach(parent context.Context, versions []module.Version,
 	f func(context.Context, module.Version, *item) error) error {
 	todo := map[module.Version]*item{}
 	for _, mv := range versions {
-		if it := r.item(mv); it.failure == nil {
+		if it := r.item(mv); it.err == nil {
 			todo[mv] = it
 		}
 	}
 
 	if len(r.items) > maxVersions {
-		return errTooMany
+		return errTooManyVersions
 	}
-	added := max(len(r.items)-r.counted, 0)
-	r.counted += added
-	if err := r.memory.take(added * versionCost); err != nil {
+	added := max(len(r.items)-r.chargedItems, 0)
+	r.chargedItems += added
+	if err := r.memory.charge(added * versionCost); err != nil {
 		return err
 	}
 
@@ -242,10 +159,10 @@ func (r *run) each(parent context.Context, versions []module.Version,
 		}
 		g.Go(func() error {
 			err := f(ctx, mv, it)
-			if failed, ok := errors.AsType[*failure](err); ok {
-				it.failure = err
-				// The text counts three times, because the report and its JSON copy it.
-				return r.memory.take(3 * (len(failed.text) + len(mv.Path) + len(mv.Version)))
+			if failed, ok := errors.AsType[*versionError](err); ok {
+				it.err = err
+				// Charge for three copies of the text: in the error, in the report and in its JSON.
+				return r.memory.charge(3 * (len(failed.text) + len(mv.Path) + len(mv.Version)))
 			}
 			return err
 		})

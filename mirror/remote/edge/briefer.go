@@ -1,7 +1,6 @@
 package edge
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"math/rand/v2"
@@ -35,17 +34,17 @@ type Site interface {
 }
 
 const (
-	briefEvery = 250 * time.Millisecond // how often the briefer checks locally for work
-	briefAgain = 30 * time.Second       // pause before a failed or partial briefing is requested again
-	// routinePace is the average pause between low-priority requests. It spreads out the load that
+	briefEvery      = 250 * time.Millisecond // how often the briefer checks locally for work
+	briefRetryDelay = 30 * time.Second       // pause before a failed or partial briefing is requested again
+	// routinePause is the average pause between low-priority requests. It spreads out the load that
 	// many edges put on the centre.
-	routinePace = time.Second
-	briefAll    = 24 * time.Hour // how often all briefings are refreshed, in case a change was not reported
+	routinePause    = time.Second
+	refreshAllEvery = 24 * time.Hour // how often all briefings are refreshed, in case a change was not reported
 	// changeSlack extends the period for which a poll requests changed modules, because some of the
 	// centre's nodes may apply a change later than others.
-	changeSlack = 2 * time.Second
-	maxStoring  = 16        // maximum number of briefings stored concurrently
-	maxQuestion = 128 << 10 // maximum total size of the module paths in a request
+	changeSlack  = 2 * time.Second
+	maxStoring   = 16        // maximum number of briefings stored concurrently
+	maxPathBytes = 128 << 10 // maximum total size of the module paths in a request
 )
 
 // briefer keeps a current [Briefing] for each stored module. It asks the centre about a module when
@@ -54,86 +53,98 @@ const (
 //
 // Modules wait in two queues. For example, if the centre reports a change of example.com/a, that
 // module is urgent and is requested at once. example.com/a/b is routine: it is added to the next
-// urgent request, or waits for routinePace.
+// urgent request, or waits for routinePause.
 type briefer struct {
-	c     *Client
-	woken task.Signal
+	client *Client
+	wake   task.Signal
 
-	mu    sync.Mutex
-	heard heardChanges // guarded by mu
+	mu      sync.Mutex
+	changes reportedChanges // guarded by mu
 
 	// The remaining fields are used only by the goroutine that calls run.
 	digests map[string]string // the digest of the last briefing, for each stored module
 	urgent  map[string]bool   // modules to request at once, because their briefing has probably changed
 	routine map[string]bool   // modules to request at a slower pace, in case their briefing has changed
-	// again holds the modules whose briefing failed or was incomplete, along with any error. They
-	// are retried at againAt.
-	again     map[string]error
-	againAt   time.Time
-	expires   map[string]time.Time // when each briefing expires
-	routineAt time.Time            // when the next routine request may be sent
-	allAt     time.Time            // when the briefings for all stored modules are next refreshed
-	// reviewed identifies the rules that were in effect when review was last called. When the rules
-	// change, the stored modules are reviewed again.
-	reviewed rulesState
+	// retries holds the modules whose briefing failed or was incomplete, along with any error. They
+	// are retried at retryAt.
+	retries      map[string]error
+	retryAt      time.Time
+	expires      map[string]time.Time // when each briefing expires
+	routineAt    time.Time            // when the next routine request may be sent
+	refreshAllAt time.Time            // when the briefings for all stored modules are next refreshed
+	// lastRules identifies the rules for which the affected modules were last queued.
+	lastRules    rulesState
+	failingSince time.Time // when the current series of failures began; zero if there is none
 }
 
-// heardChanges collects the changes that polls have reported until the briefer handles them.
-type heardChanges struct {
+// reportedChanges collects the changes that polls have reported until the briefer handles them.
+type reportedChanges struct {
 	paths map[string]bool
-	all   bool
-	stamp string
+	all   bool   // any module may have changed
+	stamp string // the latest [News.Stamp]
 }
 
+// rulesState identifies the rules in effect. It is only compared, to detect that they have changed.
 type rulesState struct {
-	epoch  uint64
+	epoch  uint64 // epoch and policy are the results of [Site.Rules]
 	policy int64
-	stamp  string
+	stamp  string // see [News.Stamp]
 }
 
 func newBriefer(c *Client) *briefer {
-	return &briefer{c: c, woken: task.NewSignal(), heard: heardChanges{paths: map[string]bool{}},
-		digests: map[string]string{}, urgent: map[string]bool{}, routine: map[string]bool{}, again: map[string]error{},
-		expires: map[string]time.Time{}}
+	return &briefer{
+		client:  c,
+		wake:    task.NewSignal(),
+		changes: reportedChanges{paths: map[string]bool{}},
+		digests: map[string]string{},
+		urgent:  map[string]bool{},
+		routine: map[string]bool{},
+		retries: map[string]error{},
+		expires: map[string]time.Time{},
+	}
 }
 
 // noteChanges records the changes that the centre has reported.
 func (b *briefer) noteChanges(news News) {
-	if b.c.config.Site == nil {
+	if b.client.config.Site == nil {
 		return
 	}
-	defer b.woken.Notify()
+	defer b.wake.Notify()
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.heard.all = b.heard.all || news.AllChanged
-	b.heard.stamp = news.Stamp
+	b.changes.all = b.changes.all || news.AllChanged
+	b.changes.stamp = news.Stamp
 	for _, p := range news.Changed {
-		b.heard.paths[p] = true
+		b.changes.paths[p] = true
 	}
 }
 
 // run keeps the briefings current until ctx ends.
 func (b *briefer) run(ctx context.Context) {
-	if b.c.config.Site == nil {
+	if b.client.config.Site == nil {
 		return
 	}
 
-	var failing time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-b.woken:
+		case <-b.wake:
 		case <-time.After(briefEvery):
 		}
 
-		link := b.c.state()
-		if link.isOldCentre() && b.c.IsBriefed() {
-			b.c.findings.drop()
-			b.digests, b.allAt = map[string]string{}, time.Time{}
+		link := b.client.state()
+		if link.isOldCentre() && b.client.IsBriefed() {
+			// The centre was downgraded to a release without briefings. Forget the old ones, and
+			// request them all again after the next upgrade.
+			b.client.findings.drop()
+			b.digests = map[string]string{}
+			b.refreshAllAt = time.Time{}
 		}
-		if !link.works() || link.polled.IsZero() || !link.oldSince.IsZero() {
+
+		supportsBriefings := !link.changesSince.IsZero() && link.protocol1Since.IsZero()
+		if !link.isUp() || !supportsBriefings {
 			continue
 		}
 
@@ -142,119 +153,137 @@ func (b *briefer) run(ctx context.Context) {
 			return
 		}
 
-		moduleErr := cmp.Or(slices.Collect(maps.Values(b.again))...)
-		failing = b.report(cmp.Or(err, moduleErr), failing)
+		if err == nil {
+			err = b.anyModuleError()
+		}
+		b.reportError(err)
 	}
 }
 
-// report adds err to the edge's status, but only once the failure has lasted long enough to rule
-// out a one-time error. It takes the time at which the failures began (zero if there were none),
-// and returns the value to pass to the next call.
-func (b *briefer) report(err error, since time.Time) time.Time {
+// anyModuleError returns the error of an arbitrary module whose briefing has failed, or nil.
+func (b *briefer) anyModuleError() error {
+	for _, err := range b.retries {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// reportError adds err to the edge's status, but only once the failure has lasted long enough to
+// rule out a one-time error. A nil err clears the failure.
+func (b *briefer) reportError(err error) {
 	switch {
 	case err == nil:
-		since = time.Time{}
-	case since.IsZero():
-		return time.Now()
-	case time.Since(since) < 2*briefAgain:
-		return since
-	case b.c.state().briefErr == nil:
-		b.c.config.Log.Warn("cannot get or store the findings of the centre", "err", err)
+		b.failingSince = time.Time{}
+	case b.failingSince.IsZero():
+		b.failingSince = time.Now()
+		return
+	case time.Since(b.failingSince) < 2*briefRetryDelay:
+		return
+	case b.client.state().briefErr == nil:
+		b.client.config.Log.Warn("cannot get or store the findings of the centre", "err", err)
 	}
 
-	b.c.update(func(s *linkState) { s.briefErr = err })
-	return since
+	b.client.updateLink(func(s *linkState) { s.briefErr = err })
 }
 
 // step updates the queues, and sends one request if any module is due.
 func (b *briefer) step(ctx context.Context) error {
-	if err := b.plan(ctx); err != nil {
-		// The failed call has discarded the list of changed modules. Refresh all modules next time,
-		// so that no change is missed.
-		b.allAt = time.Time{}
+	if err := b.queueOutdated(ctx); err != nil {
+		// queueOutdated has cleared the list of changed modules, but may not have queued them.
+		// Refresh all modules next time, so that no change is missed.
+		b.refreshAllAt = time.Time{}
 		return err
 	}
 
-	if have := b.next(); len(have) > 0 {
-		if err := b.ask(ctx, have); err != nil {
+	if have := b.nextBatch(); len(have) > 0 {
+		if err := b.fetch(ctx, have); err != nil {
 			return err
 		}
 	}
 	if len(b.urgent) > 0 {
-		b.woken.Notify()
+		b.wake.Notify()
 	}
-	return b.c.findings.save()
+	return b.client.findings.save()
 }
 
-// plan queues the modules whose briefings may be out of date.
-func (b *briefer) plan(ctx context.Context) error {
+// queueOutdated queues the modules whose briefings may be out of date.
+func (b *briefer) queueOutdated(ctx context.Context) error {
 	b.mu.Lock()
-	heard := b.heard
-	b.heard.paths, b.heard.all = map[string]bool{}, false
+	changes := b.changes
+	b.changes.paths = map[string]bool{}
+	b.changes.all = false
 	b.mu.Unlock()
 
-	site, now := b.c.config.Site, time.Now()
+	site := b.client.config.Site
+	now := time.Now()
 	grown, err := site.Grown(ctx)
 	if err != nil {
 		return err
 	}
-	b.add(b.urgent, grown...)
+	b.enqueue(b.urgent, grown...)
 
-	rules := rulesState{stamp: heard.stamp}
+	rules := rulesState{stamp: changes.stamp}
 	rules.epoch, rules.policy = site.Rules()
 	// A policy change requires refreshing all modules, because the new policy may put a hold on any
 	// of them.
-	all := heard.all || now.After(b.allAt) || rules.policy != b.reviewed.policy
-	if all || rules != b.reviewed {
-		if err := b.review(ctx, all); err != nil {
+	refreshAll := changes.all || now.After(b.refreshAllAt) || rules.policy != b.lastRules.policy
+	if refreshAll || rules != b.lastRules {
+		if err := b.queueStored(ctx, refreshAll); err != nil {
 			return err
 		}
-		b.reviewed = rules
+		b.lastRules = rules
 	}
 
-	if now.After(b.againAt) {
-		b.add(b.routine, slices.Collect(maps.Keys(b.again))...)
-		for p, at := range b.expires {
-			if now.After(at) {
-				b.digests[p] = ""
-				b.routine[p] = true
-			}
-		}
-		b.againAt = now.Add(briefAgain)
+	if now.After(b.retryAt) {
+		b.queueFailedAndExpired(now)
+		b.retryAt = now.Add(briefRetryDelay)
 	}
-	return b.addRelatives(ctx, heard.paths)
+	return b.queueRelated(ctx, changes.paths)
 }
 
-// review schedules an immediate refresh for each stored module that a rule may affect. If all is
-// set, it also schedules a low-priority refresh for the other stored modules.
-func (b *briefer) review(ctx context.Context, all bool) error {
-	stored, err := b.c.config.Site.Modules(ctx, "")
+// queueFailedAndExpired queues the modules whose briefing has failed, is incomplete or has expired.
+func (b *briefer) queueFailedAndExpired(now time.Time) {
+	b.enqueue(b.routine, slices.Collect(maps.Keys(b.retries))...)
+	for p, expiry := range b.expires {
+		if now.After(expiry) {
+			b.digests[p] = "" // makes the centre send the briefing even if it is unchanged
+			b.routine[p] = true
+		}
+	}
+}
+
+// queueStored schedules an immediate refresh for each stored module that a rule may affect. If all
+// is set, it also schedules a low-priority refresh for the other stored modules.
+func (b *briefer) queueStored(ctx context.Context, all bool) error {
+	stored, err := b.client.config.Site.Modules(ctx, "")
 	if err != nil {
 		return err
 	}
 
 	for _, p := range stored {
-		if b.c.config.Site.MayHaveFindings(ctx, p) {
-			b.add(b.urgent, p)
+		if b.client.config.Site.MayHaveFindings(ctx, p) {
+			b.enqueue(b.urgent, p)
 		} else if all {
-			b.add(b.routine, p)
+			b.enqueue(b.routine, p)
 		}
 	}
 	if all {
-		b.allAt = time.Now().Add(briefAll)
+		b.refreshAllAt = time.Now().Add(refreshAllEvery)
 	}
 	return nil
 }
 
-// addRelatives queues the stored modules whose path equals a changed path, or is an ancestor or a
+// queueRelated queues the stored modules whose path equals a changed path, or is an ancestor or a
 // descendant of one.
-func (b *briefer) addRelatives(ctx context.Context, changed map[string]bool) error {
+func (b *briefer) queueRelated(ctx context.Context, changed map[string]bool) error {
 	for p := range changed {
-		below, err := b.c.config.Site.Modules(ctx, p+"/")
+		below, err := b.client.config.Site.Modules(ctx, p+"/")
 		if err != nil {
 			return err
 		}
-		b.add(b.routine, below...)
+		b.enqueue(b.routine, below...)
 
 		for ; len(p) > 1; p = path.Dir(p) {
 			if _, stored := b.digests[p]; stored {
@@ -265,28 +294,32 @@ func (b *briefer) addRelatives(ctx context.Context, changed map[string]bool) err
 	return nil
 }
 
-func (b *briefer) add(to map[string]bool, stored ...string) {
-	for _, p := range stored {
-		to[p] = true
+// enqueue adds the paths of stored modules to a queue. It also enters new paths in b.digests, whose
+// keys serve as the set of stored modules.
+func (b *briefer) enqueue(queue map[string]bool, paths ...string) {
+	for _, p := range paths {
+		queue[p] = true
 		if _, known := b.digests[p]; !known {
 			b.digests[p] = ""
 		}
 	}
 }
 
-// next returns the modules for the next request, with their digests.
-func (b *briefer) next() map[string]string {
+// nextBatch selects queued modules for one request, the urgent ones first. It maps each path to the
+// digest of the edge's current briefing. The modules stay queued until the centre has answered.
+func (b *briefer) nextBatch() map[string]string {
 	queues := []map[string]bool{b.urgent}
 	if len(b.routine) > 0 && (len(b.urgent) > 0 || time.Now().After(b.routineAt)) {
 		queues = append(queues, b.routine)
-		b.routineAt = time.Now().Add(routinePace/2 + rand.N(routinePace))
+		b.routineAt = time.Now().Add(routinePause/2 + rand.N(routinePause))
 	}
 
-	have, size := map[string]string{}, 0
-	for _, due := range queues {
-		for p := range due {
+	have := map[string]string{}
+	size := 0
+	for _, queue := range queues {
+		for p := range queue {
 			size += len(p)
-			if len(have) == MaxModules || size > maxQuestion {
+			if len(have) == MaxModules || size > maxPathBytes {
 				return have
 			}
 			have[p] = b.digests[p]
@@ -297,29 +330,30 @@ func (b *briefer) next() map[string]string {
 
 var errNoBriefing = unavailable("the centre cannot describe a module; see its log")
 
-// ask requests briefings and stores them. The map gives, for each module path, the digest of the
-// briefing that the edge already has.
-func (b *briefer) ask(ctx context.Context, have map[string]string) error {
-	var a Briefings
-	if _, err := b.c.call(ctx, ModulesPath, slowTimeout, Modules{b.c.state().mark, have}, &a); err != nil {
+// fetch requests briefings and stores them. The have argument maps each module path to the digest
+// of the briefing that the edge already has.
+func (b *briefer) fetch(ctx context.Context, have map[string]string) error {
+	req := Modules{Mark: b.client.state().mark, Have: have}
+	var resp Briefings
+	if _, err := b.client.call(ctx, ModulesPath, slowTimeout, req, &resp); err != nil {
 		return linkError(err)
 	}
 
-	b.c.findings.adopt(a.Modules)
+	b.client.findings.update(resp.Modules)
 	// Save the findings now, because storing the briefings is slow. The error can be ignored: the
 	// step method saves again and reports it.
-	_ = b.c.findings.save()
+	_ = b.client.findings.save()
 
 	for p := range have {
 		delete(b.urgent, p)
 		delete(b.routine, p)
-		delete(b.again, p)
+		delete(b.retries, p)
 	}
-	for _, p := range a.Failed {
-		b.again[p] = errNoBriefing
+	for _, p := range resp.Failed {
+		b.retries[p] = errNoBriefing
 	}
 
-	b.store(ctx, a.Modules)
+	b.store(ctx, resp.Modules)
 	return nil
 }
 
@@ -334,24 +368,24 @@ func (b *briefer) store(ctx context.Context, briefings map[string]Briefing) {
 	g.SetLimit(maxStoring)
 	for i, p := range paths {
 		g.Go(func() error {
-			errs[i] = b.c.config.Site.TakeBriefing(ctx, p, briefings[p])
+			errs[i] = b.client.config.Site.TakeBriefing(ctx, p, briefings[p])
 			return nil
 		})
 	}
 	_ = g.Wait() // the errors are collected in errs
 
 	for i, p := range paths {
-		got := briefings[p]
+		briefing := briefings[p]
 		delete(b.expires, p)
-		if !got.Expires.IsZero() {
-			b.expires[p] = got.Expires
+		if !briefing.Expires.IsZero() {
+			b.expires[p] = briefing.Expires
 		}
 
-		if errs[i] != nil || got.Partial {
+		if errs[i] != nil || briefing.Partial {
 			b.digests[p] = ""
-			b.again[p] = errs[i]
+			b.retries[p] = errs[i]
 		} else {
-			b.digests[p] = got.Digest
+			b.digests[p] = briefing.Digest
 		}
 	}
 }

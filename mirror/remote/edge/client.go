@@ -1,13 +1,9 @@
 package edge
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -23,13 +19,11 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/note"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/ledger"
-	"modmirror/mirror/remote/rules"
 )
 
 // Config configures a Client. URL, Token, Dir and Adopt are required.
@@ -55,7 +49,7 @@ type Config struct {
 	// Site is the local mirror, which receives a [Briefing] from the centre for each module that it
 	// stores. If Site is nil, no briefings are requested.
 	Site Site
-	// CopiesAhead means that the edge copies files before clients ask for them. Polls are then
+	// CopiesAhead means that the edge copies new files before clients ask for them. Polls are then
 	// shorter, so that version lists are updated soon after the files.
 	CopiesAhead bool
 
@@ -67,20 +61,21 @@ type Config struct {
 
 // Client manages an edge's connection to its centre.
 type Client struct {
-	config   Config
-	instance string
-	tokens   *tokenCache
-	findings *findings
-	briefer  *briefer
-	jwts     jwtVerifier
-	refusals chan ledger.Refusal // refusals waiting to be sent to the centre
-	health   *retry.Host
-	asking   *fairshare.Pool // limits the requests about unknown credentials, fairly among clients
-	offers   chan offer      // holds the centre's newest rules until they are passed to Config.Adopt
-	tried    chan struct{}   // closed when the first poll has ended
-	// sent holds the ledger batches that are waiting to be sent a second time, oldest first. It
-	// needs no lock: only sendLedger uses it, and then leave during shutdown.
-	sent []sentBatch
+	config        Config
+	instance      string // the id of this edge; see loadInstance
+	tokens        *tokenCache
+	findings      *findingsCache
+	briefer       *briefer
+	jwts          jwtVerifier
+	refusals      chan ledger.Refusal // refusals waiting to be sent to the centre
+	health        *retry.Host         // retries requests while the centre is briefly unavailable
+	verifySlots   *fairshare.Pool     // limits the requests about unknown credentials, fairly among clients
+	pendingRules  chan signedRules    // holds the centre's newest rules until they are passed to Config.Adopt
+	firstPollDone chan struct{}       // closed when the first poll has ended
+	// resendQueue holds the ledger batches that are waiting to be sent a second time, oldest first.
+	// It needs no lock: only the sendLedger and shutdown methods use it, and they never run
+	// concurrently.
+	resendQueue []sentBatch
 
 	mu   sync.Mutex
 	link linkState // guarded by mu
@@ -108,18 +103,30 @@ func New(c Config) (*Client, error) {
 		return nil, fmt.Errorf("the id of this edge: %w", err)
 	}
 
-	client := &Client{config: c, instance: instance, tokens: loadTokenCache(c, key), asking: fairshare.New(maxAsking),
-		offers: make(chan offer, 1), tried: make(chan struct{}), findings: loadFindings(c),
-		refusals: make(chan ledger.Refusal, maxQueuedRefusals)}
+	client := &Client{
+		config:        c,
+		instance:      instance,
+		tokens:        loadTokenCache(c, key),
+		verifySlots:   fairshare.New(maxVerifying),
+		pendingRules:  make(chan signedRules, 1),
+		firstPollDone: make(chan struct{}),
+		findings:      loadFindings(c),
+		refusals:      make(chan ledger.Refusal, maxQueuedRefusals),
+	}
 	client.briefer = newBriefer(client)
 	client.health = retry.NewHost(c.RetryFor, client.probe)
 	return client, nil
 }
 
 func newTransport() *http.Transport {
-	return &http.Transport{Proxy: egress.Proxy, OnProxyConnectResponse: egress.CheckTunnel,
-		ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8,
-		IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
+	return &http.Transport{
+		Proxy:                  egress.Proxy,
+		OnProxyConnectResponse: egress.CheckTunnel,
+		ForceAttemptHTTP2:      true,
+		MaxIdleConnsPerHost:    8,
+		IdleConnTimeout:        time.Minute,
+		TLSHandshakeTimeout:    10 * time.Second,
+	}
 }
 
 // loadInstance returns the id of this edge, creating one if necessary. The id must persist as long
@@ -148,7 +155,7 @@ func loadInstance(dir string) (string, error) {
 func (c *Client) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { c.runPolls(ctx) })
-	g.Go(func() { c.adopt(ctx) })
+	g.Go(func() { c.adoptRules(ctx) })
 	g.Go(func() { c.sendLedger(ctx) })
 	g.Go(func() { c.sendRefusals(ctx) })
 	g.Go(func() { c.briefer.run(ctx) })
@@ -157,7 +164,7 @@ func (c *Client) Run(ctx context.Context) {
 
 	c.health.Close()
 	c.jwts.close()
-	c.leave(context.WithoutCancel(ctx))
+	c.shutdown(context.WithoutCancel(ctx))
 	if t, ok := c.config.Transport.(*http.Transport); ok {
 		t.CloseIdleConnections()
 	}
@@ -193,163 +200,9 @@ func (c *Client) probe(ctx context.Context) error {
 // OpenFeed downloads an advisory feed from the centre. The caller must verify its digest and limit
 // its size.
 func (c *Client) OpenFeed(ctx context.Context, digest string) (io.ReadCloser, error) {
-	resp, _, err := c.post(ctx, FeedPath, slowTimeout, Feed{digest})
+	resp, _, err := c.post(ctx, FeedPath, slowTimeout, Feed{Digest: digest})
 	if err != nil {
 		return nil, err
 	}
 	return resp.Body, nil
-}
-
-// ErrImpostor means that a response is not validly signed by the centre.
-var ErrImpostor = fmt.Errorf("the answer is not signed with the key in the edge's token; check the URL, "+
-	"or get a new token if the centre's key was replaced: %w", artifact.ErrUnavailable)
-
-// ErrRevoked means that the centre has rejected the edge's own token. It does not indicate a
-// problem with a client's credential.
-var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because it is revoked or has expired; "+
-	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
-
-// expectation holds the values that the signed statement in a response must match.
-type expectation struct {
-	key     note.Verifier
-	keyText string
-	binding string
-}
-
-// open verifies that the centre signed body in response to this request, and returns the statement.
-func (p expectation) open(signed []byte, kind string, body []byte) (rules.Statement, error) {
-	st, err := rules.Open(signed, p.key, kind)
-	if err != nil || st.For != p.binding || st.Check(body) != nil {
-		return rules.Statement{}, ErrImpostor
-	}
-	return st, nil
-}
-
-const (
-	maxAnswer   = 64 << 20
-	bodyTimeout = 2 * time.Minute
-)
-
-// call sends a request to the centre, and verifies and decodes the signed response. The timeout
-// applies to the wait for the response to begin.
-func (c *Client) call(ctx context.Context, path string, timeout time.Duration, question,
-	answer any) (expectation, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
-	defer cancel()
-
-	resp, p, err := c.post(ctx, path, timeout, question)
-	if err != nil {
-		return p, err
-	}
-	defer resp.Body.Close()
-
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
-	if err != nil {
-		return p, retry.Mark(unavailable("the answer of the centre is cut short: %v", err))
-	}
-
-	// A decoding error can be ignored, because the signature is verified below.
-	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader))
-	if _, err := p.open(signed, AnswerKind, body); err != nil {
-		return p, err
-	}
-
-	if err := json.Unmarshal(body, answer); err != nil {
-		return p, unavailable("the answer of the centre is malformed: %v", err)
-	}
-	return p, nil
-}
-
-// post sends a request to the centre. Any status but 200 is an error. Redirects are not followed,
-// so the secret is never sent to another host.
-func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
-	question any) (*http.Response, expectation, error) {
-	secret, key, err := ParseToken(c.config.Token())
-	if err != nil {
-		return nil, expectation{}, unavailable("%v", err)
-	}
-	body, err := json.Marshal(question)
-	if err != nil {
-		return nil, expectation{}, err
-	}
-
-	nonce := rand.Text()
-	p := expectation{keyText: key, binding: Binding(sha256.Sum256([]byte(secret)), path, nonce, body)}
-	p.key, _ = note.NewVerifier(key) // ParseToken has already validated the key
-
-	ctx, cancel := context.WithCancel(ctx)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.config.URL+path, bytes.NewReader(body))
-	if err != nil {
-		cancel()
-		return nil, p, err
-	}
-	req.Header = http.Header{
-		"Authorization": {"Bearer " + secret},
-		"Content-Type":  {"application/json"},
-		NonceHeader:     {nonce},
-		// A nil Idempotency-Key is not sent, but it allows net/http to retry the POST if the server
-		// has closed an idle connection.
-		"Idempotency-Key": nil,
-	}
-
-	silent := time.AfterFunc(timeout, cancel)
-	defer silent.Stop()
-	resp, err := egress.Checked(c.config.Transport).RoundTrip(req)
-	if err != nil {
-		defer cancel()
-		if !silent.Stop() {
-			return nil, p, retry.Mark(unavailable("the centre has not answered within %v", timeout))
-		}
-		return nil, p, retry.Either(unavailable("the centre cannot be reached: %v", err), retry.MarkTransport(err))
-	}
-
-	resp.Body = cancelOnClose{resp.Body, cancel}
-	if resp.StatusCode != http.StatusOK {
-		defer resp.Body.Close()
-		return nil, p, refusalOf(resp)
-	}
-	return resp, p, nil
-}
-
-type cancelOnClose struct {
-	io.ReadCloser
-	cancel context.CancelFunc
-}
-
-func (b cancelOnClose) Close() error {
-	defer b.cancel()
-	return b.ReadCloser.Close()
-}
-
-// refusalOf returns the error for a status other than 200.
-func refusalOf(resp *http.Response) error {
-	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // best effort; the status code decides the error
-	text, _, _ := strings.Cut(string(b), "\n")
-	text = artifact.PlainText(text)
-
-	status := resp.StatusCode
-	if resp.Header.Get(CentreHeader) == "" {
-		// Every release that can issue edge tokens also serves the edge routes. A 404 or 405
-		// without the centre's header must therefore come from some other server.
-		if status == http.StatusNotFound || status == http.StatusMethodNotAllowed {
-			return retry.Mark(unavailable("another server answers in place of the centre (status %d); check that a node of "+
-				"the centre runs behind this URL", status))
-		}
-		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status),
-			status, resp.Header)
-	}
-
-	switch status {
-	case http.StatusUnauthorized, http.StatusTooManyRequests: // the centre sends 429 after repeated 401s
-		return ErrRevoked
-	case http.StatusNotFound:
-		return fmt.Errorf("%s: %w", text, fs.ErrNotExist)
-	case http.StatusForbidden:
-		return fmt.Errorf("%s: %w", text, artifact.ErrPolicy)
-	}
-	return retry.MarkStatus(unavailable("the centre answers with status %d: %s", status, text), status, resp.Header)
-}
-
-func unavailable(format string, args ...any) error {
-	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), artifact.ErrUnavailable)
 }

@@ -18,18 +18,19 @@ type findingsFile struct {
 	Modules map[string]*guard.Findings `json:"modules"`
 }
 
-// findings caches the centre's [guard.Findings] about the stored modules. Most modules have none.
-// Only the briefer modifies the cache.
-type findings struct {
+// findingsCache holds the results of the centre's checks of the stored modules ([guard.Findings]),
+// such as refused versions. Most modules have none. Only the briefer's goroutine modifies the
+// cache.
+type findingsCache struct {
 	path    string
 	byPath  atomic.Pointer[map[string]*guard.Findings] // the map is replaced, never modified
-	epoch   atomic.Uint64
-	briefed atomic.Bool // whether the centre has sent any briefings
+	epoch   atomic.Uint64                              // incremented whenever byPath is replaced
+	briefed atomic.Bool                                // whether the centre has sent any briefings
 	unsaved bool
 }
 
-func loadFindings(c Config) *findings {
-	f := &findings{path: filepath.Join(c.Dir, "findings.json")}
+func loadFindings(c Config) *findingsCache {
+	f := &findingsCache{path: filepath.Join(c.Dir, "findings.json")}
 
 	var file findingsFile
 	_, err := disk.ReadJSON(f.path, &file)
@@ -56,7 +57,7 @@ func (c *Client) FindingsEpoch() uint64 { return c.findings.epoch.Load() }
 func (c *Client) IsBriefed() bool { return c.findings.briefed.Load() }
 
 // drop forgets all findings, because the centre no longer keeps them current.
-func (f *findings) drop() {
+func (f *findingsCache) drop() {
 	f.briefed.Store(false)
 	f.byPath.Store(&map[string]*guard.Findings{})
 	f.epoch.Add(1)
@@ -65,13 +66,14 @@ func (f *findings) drop() {
 	_ = os.Remove(f.path)
 }
 
-// adopt updates the cache with the findings in the given briefings.
-func (f *findings) adopt(briefings map[string]Briefing) {
+// update updates the cache with the findings in the given briefings.
+func (f *findingsCache) update(briefings map[string]Briefing) {
 	if !f.briefed.Swap(true) {
 		f.unsaved = true
 	}
 
-	all, changed := *f.byPath.Load(), false
+	all := *f.byPath.Load()
+	changed := false
 	for path, b := range briefings {
 		var old guard.Findings
 		if all[path] != nil {
@@ -87,7 +89,8 @@ func (f *findings) adopt(briefings map[string]Briefing) {
 		}
 
 		if !changed {
-			all, changed = maps.Clone(all), true
+			all = maps.Clone(all) // other goroutines read the old map without a lock
+			changed = true
 		}
 		if found.IsZero() {
 			delete(all, path)
@@ -103,12 +106,12 @@ func (f *findings) adopt(briefings map[string]Briefing) {
 	}
 }
 
-func (f *findings) save() error {
+func (f *findingsCache) save() error {
 	if !f.unsaved {
 		return nil
 	}
 
-	err := disk.ReplaceJSON(f.path, findingsFile{findingsFormat, *f.byPath.Load()})
+	err := disk.ReplaceJSON(f.path, findingsFile{Format: findingsFormat, Modules: *f.byPath.Load()})
 	f.unsaved = err != nil
 	return err
 }

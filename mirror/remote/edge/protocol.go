@@ -49,8 +49,8 @@ const (
 
 // Binding returns a hash that identifies one request. The centre signs it as [rules.Statement.For],
 // so that the answer is valid for no other request.
-func Binding(secretHash [sha256.Size]byte, path, nonce string, question []byte) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %x", secretHash, path, nonce, sha256.Sum256(question)))
+func Binding(secretHash [sha256.Size]byte, path, nonce string, body []byte) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %x", secretHash, path, nonce, sha256.Sum256(body)))
 	return hex.EncodeToString(sum[:])
 }
 
@@ -63,7 +63,7 @@ func FormatToken(secret, verifierKey string) string { return secret + keySeparat
 // ParseToken splits an edge token into its two parts. Its errors never quote the token.
 func ParseToken(token string) (secret, verifierKey string, err error) {
 	secret, verifierKey, found := strings.Cut(strings.TrimSpace(token), keySeparator)
-	if !found || !strings.HasPrefix(secret, tokenMark) {
+	if !found || !strings.HasPrefix(secret, tokenPrefix) {
 		return "", "", errors.New("this is not the token of an edge; run modmirror token add NAME --edge at the centre")
 	}
 	if _, err := note.NewVerifier(verifierKey); err != nil || strings.ContainsAny(secret, " \t\r\n") {

@@ -23,18 +23,18 @@ func (c *Client) Refused(r ledger.Refusal) {
 
 // sendRefusals sends the queued refusals until ctx ends.
 func (c *Client) sendRefusals(ctx context.Context) {
-	var next []ledger.Refusal
+	var unsent []ledger.Refusal
 	for artifact.Sleep(ctx, sendEvery) {
-		for len(c.refusals) > 0 && len(next) < MaxRefusals {
-			next = append(next, <-c.refusals)
+		for len(c.refusals) > 0 && len(unsent) < MaxRefusals {
+			unsent = append(unsent, <-c.refusals)
 		}
-		if len(next) == 0 || !c.state().works() {
+		if len(unsent) == 0 || !c.state().isUp() {
 			continue
 		}
 
-		batch := Batch{Instance: c.instance, Now: time.Now(), Refusals: next}
+		batch := Batch{Instance: c.instance, Now: time.Now(), Refusals: unsent}
 		if _, err := c.call(ctx, LedgerPath, slowTimeout, batch, &struct{}{}); err == nil {
-			next = nil
+			unsent = nil
 		}
 	}
 }

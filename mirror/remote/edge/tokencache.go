@@ -1,34 +1,56 @@
 package edge
 
 import (
-	"context"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/task"
 )
 
 const (
-	maxRemembered   = 50_000
-	tokenFileFormat = 1
+	maxCachedCredentials = 50_000
+	tokenFileFormat      = 1
 
-	// minOffline is the minimum time for which tokens stay valid after a poll. It is long enough for
-	// two more polls.
-	minOffline = 20 * time.Second
-	// jwtMemory is how long the centre's verdict on a JWT is cached while the link works. It
+	// minOfflineTTL is the minimum time for which tokens stay valid after a poll. It is long enough
+	// for two more polls.
+	minOfflineTTL = 20 * time.Second
+	// jwtCacheTTL is how long the centre's verdict on a JWT is cached while the link works. It
 	// matches the lifetime of the centre's own cache.
-	jwtMemory = 5 * time.Minute
+	jwtCacheTTL = 5 * time.Minute
 )
 
-// remembered is a credential that the centre has accepted.
-type remembered struct {
+// tokenCache remembers the credentials that the centre has accepted, so that clients can still log
+// in during an outage. Each successful poll extends their validity by offlineTTL. After a
+// revocation at the centre, the edge first asks about all of them again; see confirmTokens.
+type tokenCache struct {
+	path       string
+	offlineTTL time.Duration // how long credentials stay valid after a successful poll
+	loadedAt   time.Time
+	log        *slog.Logger
+	dirty      task.Signal // wakes keepSaved
+
+	// These fields are atomic because every client request reads them.
+	epoch      atomic.Uint64 // incremented when a credential is revoked or its rights change
+	validUntil atomic.Int64  // when all cached tokens expire, in Unix nanoseconds
+	revoked    atomic.Bool
+
+	mu   sync.Mutex
+	file tokenFile // guarded by mu
+	// mark is the audit log position that the centre reported in the last poll. Responses from an
+	// earlier position are not cached, because they may predate a revocation. Guarded by mu.
+	mark Mark
+	// checkedMark is the centre's audit log position when all cached tokens were last revalidated.
+	// Once the log moves on, a token may have been revoked, so they are revalidated again. Guarded
+	// by mu.
+	checkedMark Mark
+	checkedAt   time.Time // guarded by mu
+}
+
+// cachedCredential is a credential that the centre has accepted.
+type cachedCredential struct {
 	Reader
 	Prefix string `json:"prefix,omitempty"` // see [Credential]; empty for a JWT
 
@@ -36,88 +58,19 @@ type remembered struct {
 	used  bool      // whether a client has presented the credential since it was last checked
 }
 
-// identity is the name and the rights of this edge, as the centre last reported them.
-type identity struct {
-	Name      string    `json:"name"`
-	Read      []string  `json:"read"`
-	Revoked   bool      `json:"revoked"`
-	Confirmed time.Time `json:"confirmed"` // when all remembered tokens were last known to be valid
-}
+func (t *cachedCredential) isJWT() bool { return t.Prefix == "" }
 
-// tokenFile is the content of tokens.json. It contains no secrets.
-type tokenFile struct {
-	Format int `json:"format"`
-	// Key is the centre's verifier key. If the edge starts with a different key, the file is
-	// ignored.
-	Key string `json:"key"`
-	identity
-	Tokens  map[string]*remembered `json:"tokens"` // by SHA-256 of the credential
-	Issuers Issuers                `json:"issuers,omitzero"`
-}
-
-// tokenCache remembers the credentials that the centre has accepted, so that clients can still log
-// in during an outage. Each successful poll extends their validity by the offline time. After a
-// revocation at the centre, the edge first asks about all of them again; see confirmTokens.
-type tokenCache struct {
-	path    string
-	offline time.Duration
-	loaded  time.Time
-	log     *slog.Logger
-	dirty   task.Signal // wakes keepSaved
-
-	// These fields are atomic because every client request reads them.
-	epoch   atomic.Uint64 // incremented when a credential is revoked or its rights change
-	until   atomic.Int64  // when all cached tokens expire, in Unix nanoseconds
-	revoked atomic.Bool
-
-	mu   sync.Mutex
-	file tokenFile // guarded by mu
-	// mark is the audit log position that the centre reported in the last poll. Responses from an
-	// earlier position are not cached, because they may predate a revocation. Guarded by mu.
-	mark Mark
-	// checked is the centre's audit log position when all cached tokens were last revalidated. Once
-	// the log moves on, a token may have been revoked, so they are revalidated again. Guarded by
-	// mu.
-	checked   Mark
-	checkedAt time.Time // guarded by mu
-}
-
-// loadTokenCache reads tokens.json. If the file is unusable, the cache starts empty.
-func loadTokenCache(c Config, key string) *tokenCache {
-	m := &tokenCache{path: filepath.Join(c.Dir, "tokens.json"), offline: max(c.OfflineTokens, minOffline),
-		loaded: time.Now(), log: c.Log, dirty: task.NewSignal()}
-
-	_, err := disk.ReadJSON(m.path, &m.file)
-	if err != nil {
-		c.Log.Warn("cannot read the remembered tokens", "err", err)
-	}
-
-	usable := m.file.Format == tokenFileFormat && m.file.Key == key && m.file.Tokens != nil
-	if err != nil || !usable {
-		m.file = tokenFile{Format: tokenFileFormat, Key: key, Tokens: map[string]*remembered{}}
-	}
-	for hash, t := range m.file.Tokens {
-		if t == nil {
-			delete(m.file.Tokens, hash)
-		}
-	}
-
-	// A time in the future means that the clock went back. That must not extend the validity.
-	if at := m.file.Confirmed; !at.IsZero() && !at.After(m.loaded) {
-		m.until.Store(at.Add(m.offline).UnixNano())
-	}
-	m.revoked.Store(m.file.Revoked)
-	return m
-}
-
-func (m *tokenCache) lapsed(now time.Time) bool { return now.UnixNano() >= m.until.Load() }
+func (m *tokenCache) isExpired(now time.Time) bool { return now.UnixNano() >= m.validUntil.Load() }
 
 // changes returns a value that changes whenever a credential is revoked or loses a permission. Once
 // the cached tokens have expired, it also changes every second, so that callers cannot cache a
 // result for longer than that.
 func (m *tokenCache) changes() uint64 {
-	if now := time.Now(); m.lapsed(now) {
-		return 1<<63 | m.epoch.Load()<<32 | uint64(uint32(now.Unix()))
+	if now := time.Now(); m.isExpired(now) {
+		// Pack the epoch and the current second. The top bit keeps the result distinct from any
+		// plain epoch.
+		const expiredBit = 1 << 63
+		return expiredBit | m.epoch.Load()<<32 | uint64(uint32(now.Unix()))
 	}
 	return m.epoch.Load()
 }
@@ -128,53 +81,56 @@ func (m *tokenCache) identity() identity {
 	return m.file.identity
 }
 
-// use looks up a cached credential by its hash, marks it as used, and returns its owner.
-func (m *tokenCache) use(hash string) (_ Reader, ok bool) {
+// lookUp finds a cached credential by its hash, marks it as used, and returns its owner.
+func (m *tokenCache) lookUp(hash string) (_ Reader, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	t := m.file.Tokens[hash]
-	if t == nil || m.lapsed(time.Now()) {
+	if t == nil || m.isExpired(time.Now()) {
 		return Reader{}, false
 	}
 	t.used = true
 	return t.Reader, true
 }
 
-// learn caches the centre's verdict r on the credential q. If the node that answered may have
-// missed a known revocation, learn caches nothing and returns false.
-func (m *tokenCache) learn(at Mark, q Credential, r Reader) bool {
+// put caches reader as the centre's verdict on cred. The node that answered was at nodeMark in
+// the audit log. If that node may have missed a known revocation, nothing is cached and the result
+// is false.
+func (m *tokenCache) put(nodeMark Mark, cred Credential, reader Reader) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if at.Cluster != m.mark.Cluster || at.Before(m.mark) {
+	if nodeMark.Cluster != m.mark.Cluster || nodeMark.Before(m.mark) {
 		return false
 	}
-	if r.Name == "" {
-		m.forget(q.Hash)
+	if reader.Name == "" { // the credential is not valid
+		m.forget(cred.Hash)
 		return true
 	}
 
-	if len(m.file.Tokens) >= maxRemembered {
-		m.makeRoom()
+	if len(m.file.Tokens) >= maxCachedCredentials {
+		m.evictOne()
 	}
-	m.file.Tokens[q.Hash] = &remembered{Reader: r, Prefix: q.Prefix, Asked: time.Now()}
+	m.file.Tokens[cred.Hash] = &cachedCredential{Reader: reader, Prefix: cred.Prefix, Asked: time.Now()}
 	m.dirty.Notify()
 	return true
 }
 
-// makeRoom evicts one credential from a small sample: a JWT if there is one, otherwise the oldest
+// evictOne evicts one credential from a small sample: a JWT if there is one, otherwise the oldest
 // token. The caller must hold mu.
-func (m *tokenCache) makeRoom() {
+func (m *tokenCache) evictOne() {
+	const sampleSize = 32
+
 	var victim string
 	sampled := 0
 	for hash, t := range m.file.Tokens {
-		if worst := m.file.Tokens[victim]; worst == nil || t.Prefix == "" || t.Asked.Before(worst.Asked) {
+		if worst := m.file.Tokens[victim]; worst == nil || t.isJWT() || t.Asked.Before(worst.Asked) {
 			victim = hash
 		}
 
 		sampled++
-		if t.Prefix == "" || sampled == 32 {
+		if t.isJWT() || sampled == sampleSize {
 			break
 		}
 	}
@@ -191,38 +147,42 @@ func (m *tokenCache) forget(hash string) {
 	}
 }
 
-// due records the centre's audit log position. If that has changed or recheckEvery has passed, it
-// returns all cached tokens so that the centre can check them again. A JWT cannot be rechecked,
-// because only its hash is kept, so old JWTs are evicted instead.
-func (m *tokenCache) due(mark Mark) (list []Credential, recheck bool) {
+// beginRecheck records the centre's audit log position. If that has changed or recheckEvery has
+// passed, it returns all cached tokens so that the centre can check them again. The centre needs a
+// whole JWT to check it, and the cache has only the hash, so old JWTs are evicted instead.
+func (m *tokenCache) beginRecheck(mark Mark) (list []Credential, recheck bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	m.mark = mark
-	if mark == m.checked && time.Since(m.checkedAt) < recheckEvery {
+	if mark == m.checkedMark && time.Since(m.checkedAt) < recheckEvery {
 		return nil, false
 	}
 
 	for hash, t := range m.file.Tokens {
-		if t.Prefix != "" {
+		if !t.isJWT() {
 			list = append(list, Credential{Prefix: t.Prefix, Hash: hash, Used: t.used})
 			t.used = false
-		} else if time.Since(t.Asked) >= jwtMemory || mark.Cluster != m.checked.Cluster {
+		} else if time.Since(t.Asked) >= jwtCacheTTL || mark.Cluster != m.checkedMark.Cluster {
 			m.forget(hash)
 		}
 	}
 	return list, true
 }
 
-// revise updates or evicts cached tokens according to the results of a recheck.
-func (m *tokenCache) revise(list []Credential, readers []Reader) {
+// applyRecheck updates or evicts cached tokens according to the results of a recheck.
+func (m *tokenCache) applyRecheck(list []Credential, readers []Reader) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	for i, r := range readers {
-		switch t := m.file.Tokens[list[i].Hash]; {
-		case t == nil:
-		case r.Name == "":
+		t := m.file.Tokens[list[i].Hash]
+		if t == nil { // evicted during the recheck
+			continue
+		}
+
+		switch {
+		case r.Name == "": // no longer valid
 			m.forget(list[i].Hash)
 		case r.Name != t.Name || !slices.Equal(r.Read, t.Read) || !r.Expires.Equal(t.Expires):
 			t.Reader = r
@@ -241,7 +201,7 @@ func (m *tokenCache) confirm(news News, key string, rechecked bool) {
 
 	now := time.Now()
 	if rechecked {
-		m.checked, m.checkedAt = news.Mark, now
+		m.checkedMark, m.checkedAt = news.Mark, now
 	}
 
 	rightsChanged := m.file.Revoked || m.file.Name != news.Name || !slices.Equal(m.file.Read, news.Read)
@@ -254,7 +214,7 @@ func (m *tokenCache) confirm(news News, key string, rechecked bool) {
 
 	m.file.Key = key
 	m.file.identity = identity{Name: news.Name, Read: news.Read, Confirmed: now}
-	m.until.Store(now.Add(m.offline).UnixNano())
+	m.validUntil.Store(now.Add(m.offlineTTL).UnixNano())
 	m.revoked.Store(false)
 }
 
@@ -270,43 +230,32 @@ func (m *tokenCache) suspend() {
 	}
 }
 
-// keepSaved writes the file after each change, at most once a second, until ctx ends.
-func (m *tokenCache) keepSaved(ctx context.Context) {
-	failing := false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-m.dirty:
-		}
-
-		err := m.save()
-		if err != nil {
-			if !failing {
-				m.log.Warn("cannot save the remembered tokens; after a restart, clients need the centre", "err", err)
-			}
-			m.dirty.Notify()
-		}
-		failing = err != nil
-
-		artifact.Sleep(ctx, time.Second)
-	}
+func (m *tokenCache) issuers() Issuers {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.file.Issuers
 }
 
-// save writes the cache to disk. On failure it removes the old file, which may contain a token that
-// has since been revoked.
-func (m *tokenCache) save() error {
-	m.mu.Lock()
-	file := m.file
-	file.Tokens = make(map[string]*remembered, len(m.file.Tokens))
-	for hash, t := range m.file.Tokens {
-		file.Tokens[hash] = new(*t)
+// setIssuers replaces the issuers, and forgets all JWTs that were accepted under the old ones. The
+// caller holds mu.
+func (m *tokenCache) setIssuers(issuers Issuers) {
+	for _, old := range m.file.Issuers.List {
+		for i, d := range issuers.List {
+			// The centre node that answered may not have fetched this issuer's keys yet. If so,
+			// keep the keys that we already have.
+			if d.URL == old.URL && d.Keys == nil {
+				issuers.List[i].Keys = old.Keys
+			}
+		}
 	}
-	m.mu.Unlock()
 
-	err := disk.ReplaceJSON(m.path, file)
-	if err != nil {
-		_ = os.Remove(m.path) // if this fails too, nothing else can be done
+	m.file.Issuers = issuers
+	for hash, t := range m.file.Tokens {
+		if t.isJWT() {
+			m.forget(hash)
+		}
 	}
-	return err
+
+	m.epoch.Add(1)
+	m.dirty.Notify()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -18,28 +19,28 @@ type entryResult struct {
 
 // copyPage copies the entries of p concurrently, advancing the cursor to the first unfinished one.
 //
-// After stuckAfter consecutive failures it assumes an outage and returns an error, and the caller
-// rereads the rest of the page. Even then the first unfinished entry is added to the retry list, so
-// that a run of permanently failing entries cannot block the feed.
-func (f *Follower) copyPage(ctx context.Context, p page) error {
+// After outageThreshold consecutive failures it assumes an outage and returns an error, and the
+// caller rereads the rest of the page. Even then the entry at the cursor can be added to the retry
+// list, so that a run of permanently failing entries cannot block the feed.
+func (f *Follower) copyPage(ctx context.Context, p sourcePage) error {
 	if p.atEnd() && len(p.entries) == 0 {
-		f.advance(p, 0)
+		f.advanceCursor(p, 0)
 		return nil
 	}
 
 	done := make([]bool, len(p.entries))
 	results := make(chan entryResult, f.config.Parallel)
 	var (
-		next   int   // index of the next entry to start
-		low    int   // index of the first unfinished entry
-		active int   // entries in progress
-		stuck  error // the error that aborts the page; once set, no more entries are started
+		next         int   // index of the next entry to start
+		firstPending int   // index of the first unfinished entry
+		active       int   // entries in progress
+		abortErr     error // the error that aborts the page; once set, no more entries are started
 	)
 	for {
-		mayStart := stuck == nil && ctx.Err() == nil
+		mayStart := abortErr == nil && ctx.Err() == nil
 		if mayStart && next < len(p.entries) && active < f.config.Parallel {
 			i := next
-			go func() { results <- entryResult{i, f.acquireInSlot(ctx, p.entries[i])} }()
+			go func() { results <- entryResult{index: i, err: f.copyEntryLimited(ctx, p.entries[i])} }()
 			next++
 			active++
 			continue
@@ -48,58 +49,74 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 			break
 		}
 
-		r := <-results
+		result := <-results
 		active--
-		if ctx.Err() != nil && r.err != nil {
+		if ctx.Err() != nil && result.err != nil {
 			continue // a canceled entry is neither a success nor a failure
 		}
 
-		if isFailure(r.err) {
+		if isTemporary(result.err) {
 			f.failures++
 		} else {
 			f.failures = 0
 		}
-		if f.failures >= stuckAfter {
-			readAgain := stuck != nil || r.index > low
-			stuck = r.err
+		if f.failures >= outageThreshold {
+			// Assume an outage, and leave the entry unfinished so that it is read again. However,
+			// if the entry at the cursor is the first to abort the page, add it to the retry list,
+			// so that the cursor still moves.
+			readAgain := abortErr != nil || result.index > firstPending
+			abortErr = result.err
 			if readAgain {
 				continue
 			}
 		}
 
-		done[r.index] = f.record(p.entries[r.index], r.err)
-		if !done[r.index] {
-			stuck = r.err
+		done[result.index] = f.recordResult(p.entries[result.index], result.err)
+		if !done[result.index] {
+			abortErr = result.err
 		}
 
-		for low < len(done) && done[low] {
-			low++
+		for firstPending < len(done) && done[firstPending] {
+			firstPending++
 		}
-		f.advance(p, low)
-		f.save(false)
-		f.logProgress(false)
+		f.advanceCursor(p, firstPending)
+		f.save(rateLimited)
+		f.logProgress(rateLimited)
 	}
-	return stuck
+	return abortErr
 }
 
-// isFailure reports whether err may indicate an outage, as opposed to a problem with just one
+// isTemporary reports whether err may indicate an outage, as opposed to a problem with just one
 // version.
-func isFailure(err error) bool {
-	return err != nil && !isRefusal(err) && !errors.Is(err, artifact.ErrPolicy)
+func isTemporary(err error) bool {
+	return err != nil && !isPermanent(err) && !errors.Is(err, artifact.ErrPolicy)
 }
 
-// acquireInSlot waits until fewer than [Config.Parallel] entries are being copied, and then copies
-// e.
-func (f *Follower) acquireInSlot(ctx context.Context, e Entry) error {
-	if !f.slots.Acquire(ctx) {
+// isPermanent reports whether a retry would probably fail in the same way.
+func isPermanent(err error) bool {
+	if errors.Is(err, artifact.ErrUnavailable) {
+		return false
+	}
+	for _, class := range []error{artifact.ErrRefused, artifact.ErrConflict, artifact.ErrMalformed, fs.ErrNotExist} {
+		if errors.Is(err, class) {
+			return true
+		}
+	}
+	return false
+}
+
+// copyEntryLimited waits until fewer than [Config.Parallel] entries are being copied, and then
+// copies e.
+func (f *Follower) copyEntryLimited(ctx context.Context, e Entry) error {
+	if !f.entrySlots.Acquire(ctx) {
 		return context.Cause(ctx)
 	}
-	defer f.slots.Release()
-	return f.acquire(ctx, e)
+	defer f.entrySlots.Release()
+	return f.copyEntry(ctx, e)
 }
 
-// acquire copies each published part of an entry (info, go.mod, zip) to the target.
-func (f *Follower) acquire(ctx context.Context, e Entry) (err error) {
+// copyEntry copies each published part of an entry (info, go.mod, zip) to the target.
+func (f *Follower) copyEntry(ctx context.Context, e Entry) (err error) {
 	var partErrs []error
 	defer func() {
 		if p := recover(); p != nil { // a bug with one entry must not stop the others
@@ -108,7 +125,7 @@ func (f *Follower) acquire(ctx context.Context, e Entry) (err error) {
 	}()
 
 	for _, k := range e.Kinds() {
-		if err := f.acquirePart(ctx, e, k); err != nil {
+		if err := f.copyPart(ctx, e, k); err != nil {
 			partErrs = append(partErrs, err)
 		}
 	}
@@ -119,54 +136,26 @@ func (f *Follower) acquire(ctx context.Context, e Entry) (err error) {
 // matches [artifact.ErrPolicy]. If a part has failed temporarily, the entry must be retried
 // instead, so the policy errors of the other parts are left out.
 func joinPartErrors(errs []error) error {
-	if slices.ContainsFunc(errs, isFailure) {
+	if slices.ContainsFunc(errs, isTemporary) {
 		errs = slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, artifact.ErrPolicy) })
 	}
 	return errors.Join(errs...)
 }
 
-func (f *Follower) acquirePart(ctx context.Context, e Entry, k artifact.Kind) error {
+func (f *Follower) copyPart(ctx context.Context, e Entry, k artifact.Kind) error {
 	if k == artifact.Zip {
-		if !f.zips.Acquire(ctx) {
+		if !f.zipSlots.Acquire(ctx) {
 			return context.Cause(ctx)
 		}
-		defer f.zips.Release()
+		defer f.zipSlots.Release()
 	}
 	return f.config.Target.Acquire(ctx, e.Module(), k)
 }
 
-// advance moves the cursor to the page's first unfinished entry, whose index is low. If all entries
-// are finished, it moves the cursor past the page.
-func (f *Follower) advance(p page, low int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	since, through := f.state.Since, f.state.Through
-	if low < len(p.entries) {
-		since = p.entries[low].Timestamp
-		if low > 0 {
-			through = p.entries[low-1].Timestamp
-		}
-	} else {
-		since = p.end(since)
-		if p.through.After(through) {
-			through = p.through
-		} else if p.through.IsZero() && low > 0 {
-			through = p.entries[low-1].Timestamp
-		}
-	}
-
-	f.dirty = f.dirty || !since.Equal(f.state.Since)
-	f.state.Since, f.state.Through = since, through
-	f.status.Through = through
-	if p.behind >= 0 {
-		f.status.Behind = p.behind + int64(len(p.entries)-low)
-	}
-}
-
-// record updates the statistics and the retry list with the result of copying e. It reports whether
-// the cursor may move past e, which requires that e is either finished or queued for a retry.
-func (f *Follower) record(e Entry, err error) bool {
+// recordResult updates the statistics and the retry list with the result of copying e. It reports
+// whether the cursor may move past e, which requires that e is either finished or queued for a
+// retry.
+func (f *Follower) recordResult(e Entry, err error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -181,7 +170,7 @@ func (f *Follower) record(e Entry, err error) bool {
 		return true
 	}
 
-	refused := isRefusal(err)
+	refused := isPermanent(err)
 	f.metrics.entries.WithLabelValues(outcomeOf(refused)).Inc()
 	return f.addRetry(e, err, refused, time.Now())
 }

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"os"
-	"slices"
 	"sync"
 	"time"
 
@@ -61,44 +59,53 @@ type Config struct {
 }
 
 const (
-	pollWait     = 25 * time.Second // long-poll duration at the end of the feed
-	pollEvery    = 5 * time.Second  // pause after an empty page, if the source does not long-poll
-	leadEvery    = 500 * time.Millisecond
-	saveEvery    = time.Second
-	firstBackoff = time.Second
-	maxBackoff   = time.Minute
-	// stuckAfter is the number of consecutive failed entries after which the follower assumes an
-	// outage and abandons the current page.
-	stuckAfter = 8
+	pollWait         = 25 * time.Second       // long-poll duration at the end of the feed
+	pollEvery        = 5 * time.Second        // pause after an empty page, if the source does not long-poll
+	leaderCheckEvery = 500 * time.Millisecond // how often Cluster.ShouldFollow is called
+	saveEvery        = time.Second
+	firstBackoff     = time.Second
+	maxBackoff       = time.Minute
+	// outageThreshold is the number of consecutive failed entries after which the follower assumes
+	// an outage and abandons the current page.
+	outageThreshold = 8
 	// shrinkGrace is how long the source's feed may end before our cursor, as it does on a lagging
 	// node. After that, the source is assumed to have lost entries, and the cursor is rewound.
-	shrinkGrace  = 5 * time.Minute
-	logEvery     = time.Minute // interval of progress lines in the log
-	maxRetries   = 10_000
-	onceTries    = 3  // attempts per failed version, if Config.Once is set
-	onceFailures = 10 // consecutive failed requests before Run gives up, if Config.Once is set
+	shrinkGrace = 5 * time.Minute
+	logEvery    = time.Minute // interval of progress lines in the log
+	maxRetries  = 10_000      // capacity of the retry list
 )
 
-// Follower keeps a target up to date with a feed. It reads one page at a time, and acquires
-// several entries concurrently. The cursor is the timestamp of the first unfinished entry. It is
-// saved durably with the failed entries, and is never ahead of the target. After a crash, the
-// follower repeats the entries since the last save.
-//
-// In a cluster, the leader follows. The other nodes save its progress ([Follower.Claim]), so a new
-// leader resumes there or slightly earlier. Entries that it reads again are already stored.
-type Follower struct {
-	config  Config
-	log     *slog.Logger
-	metrics *metrics
-	slots   task.Semaphore // limits how many entries are copied at once, including by rereads
-	zips    task.Semaphore // limits concurrent zip downloads
-	root    *os.Root
+// Values for the force argument of [Follower.save] and [Follower.logProgress].
+const (
+	immediately = true
+	rateLimited = false
+)
 
-	failures   int           // consecutive failed entries; owned by the goroutine of follow
+// Follower keeps a target up to date with a feed. It reads one page at a time, and acquires several
+// entries concurrently. The cursor is the timestamp of the first unfinished entry. It is saved
+// durably with the failed entries, and passes an entry only once that entry is stored, excluded or
+// queued for a retry. After a crash, the follower repeats the entries since the last save.
+//
+// Two more goroutines handle entries that the cursor has passed. One retries the failed entries
+// (retry.go). The other runs rechecks, which reread old entries to find versions that have become
+// available (recheck.go).
+//
+// In a cluster, only the Raft leader reads the feed. The other nodes save its progress
+// ([Follower.Claim]), so a new leader resumes there or slightly earlier. Entries that it reads
+// again are already stored.
+type Follower struct {
+	config     Config
+	log        *slog.Logger
+	metrics    *metrics
+	entrySlots task.Semaphore // limits how many entries are copied at once, including by rechecks
+	zipSlots   task.Semaphore // limits concurrent zip downloads
+	root       *os.Root
+
+	failures   int           // consecutive failed entries; used only by copyPage
 	maxRetries int           // maximum length of the retry list
 	minPause   time.Duration // shortest pause between two periodic rechecks
 
-	saving sync.Mutex // held while the state is written; follow and retry both save it
+	saveMu sync.Mutex // serializes writes of the state file
 
 	mu    sync.Mutex // guards all below
 	state state
@@ -107,7 +114,7 @@ type Follower struct {
 	leading bool
 	failing bool // whether the last attempt to copy a page made no progress
 	dirty   bool // whether state has unsaved changes
-	saved   time.Time
+	savedAt time.Time
 	status  Status
 	recheck recheckState
 	// shrunkAt is when the source first reported that its feed ends before our cursor, or zero if
@@ -136,8 +143,8 @@ func New(c Config) (*Follower, error) {
 	f := &Follower{
 		config:     c,
 		log:        c.Log,
-		slots:      make(task.Semaphore, c.Parallel),
-		zips:       make(task.Semaphore, c.Zips),
+		entrySlots: make(task.Semaphore, c.Parallel),
+		zipSlots:   make(task.Semaphore, c.Zips),
 		maxRetries: maxRetries,
 		minPause:   minRecheckPause,
 	}
@@ -145,9 +152,6 @@ func New(c Config) (*Follower, error) {
 	f.metrics = newMetrics(c.Metrics, f)
 	return f, nil
 }
-
-// ErrIncomplete means that a run with [Config.Once] could not copy every version.
-var ErrIncomplete = errors.New("some versions of the source are missing here")
 
 // Run follows the feed until ctx ends. With Once, it returns at the end of the feed.
 func (f *Follower) Run(ctx context.Context) (err error) {
@@ -158,37 +162,41 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 
 	for ctx.Err() == nil {
 		if !f.config.Cluster.ShouldFollow() || f.config.Cluster.ID() == "" {
-			f.update(func(s *Status) { s.State = StateWaiting })
+			f.updateStatus(func(s *Status) { s.State = StateWaiting })
 			if f.config.Cluster.ID() != "" {
 				f.saveClaims()
 			}
-			artifact.Sleep(ctx, leadEvery)
+			artifact.Sleep(ctx, leaderCheckEvery)
 			continue
 		}
 
-		if done, err := f.lead(ctx); done || err != nil {
+		if done, err := f.followWhileLeader(ctx); done || err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// lead follows the feed for as long as this node is responsible for it. With [Config.Once], done is
-// true if it reached the end of the feed.
-func (f *Follower) lead(ctx context.Context) (done bool, err error) {
+// followWhileLeader follows the feed for as long as this node is responsible for it. With
+// [Config.Once], done is true if it reached the end of the feed.
+func (f *Follower) followWhileLeader(ctx context.Context) (done bool, err error) {
 	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster.ID())
 	if err != nil {
 		f.log.Warn("the saved cursor is unusable; the feed is read from the beginning", "file", StateName, "err", err)
 	}
-	adopted := s.adopt(f.config.Cluster.Claims())
+	adopted := s.applyClaims(f.config.Cluster.Claims())
 	policy := f.config.Cluster.PolicyVersion(ctx)
 
 	f.mu.Lock()
 	f.state = s
 	f.dirty = adopted
 	f.leading = true
-	f.recheck = recheckState{urgent: s.Feed != "" && !s.Since.IsZero(), targetPolicy: policy, ended: time.Now()}
-	f.status.FeedID, f.status.Through, f.status.Changed = s.Feed, s.Through, s.Changed
+	f.recheck = recheckState{
+		urgent:       s.Feed != "" && !s.Since.IsZero(),
+		targetPolicy: policy,
+		endedAt:      time.Now(),
+	}
+	f.copyStateToStatus()
 	f.mu.Unlock()
 
 	f.log.Info("following a feed",
@@ -197,34 +205,36 @@ func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
 	background.Go(func() {
-		for f.config.Cluster.ShouldFollow() && artifact.Sleep(ctx, leadEvery) {
+		// Stop all work when another node takes over.
+		for f.config.Cluster.ShouldFollow() && artifact.Sleep(ctx, leaderCheckEvery) {
 		}
 		cancel()
 	})
-	background.Go(func() { f.retry(ctx) })
+	background.Go(func() { f.runRetries(ctx) })
 	background.Go(func() { f.runRechecks(ctx) })
 
-	done, err = f.follow(ctx)
+	done, err = f.copyPages(ctx)
 	cancel()
 	background.Wait()
 
-	f.save(true)
-	f.update(func(*Status) {
+	f.save(immediately)
+	f.updateStatus(func(*Status) {
 		f.leading, f.failing = false, false
 		f.recheck = recheckState{}
 	})
 	return done, err
 }
 
-// follow copies pages until ctx ends. With Once, it returns after the last page and the retries.
-func (f *Follower) follow(ctx context.Context) (done bool, err error) {
-	failures, idle := 0, false
+// copyPages copies pages until ctx ends. With Once, it returns after the last page and the retries.
+func (f *Follower) copyPages(ctx context.Context) (done bool, err error) {
+	failures := 0  // consecutive pages that could not be read or copied
+	atEnd := false // whether the last page was the end of the feed
 	for ctx.Err() == nil {
 		if !f.canAddRetry() {
-			if f.config.Once && f.triedAll() {
+			if f.config.Once && f.retriesExhausted() {
 				return f.finishOnce(ctx)
 			}
-			f.update(func(s *Status) {
+			f.updateStatus(func(s *Status) {
 				s.State = fmt.Sprintf("waiting: %d versions could not be fetched, and the retry list is full",
 					f.maxRetries)
 				f.failing = true
@@ -234,15 +244,15 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 		}
 
 		begin := time.Now()
-		p, err := f.next(ctx, idle)
+		p, err := f.readNextPage(ctx, atEnd)
 		took := time.Since(begin)
 		if err == nil {
-			f.sawPolicy(p)
+			f.recordSourcePolicy(p)
 			err = f.copyPage(ctx, p)
-			// If the source's policy changed during the copy, a rescan of the feed may have started
-			// that does not include this page. Recording the page's older policy version again
-			// schedules another rescan in that case.
-			f.sawPolicy(p)
+			// If the source's policy changed during the copy, a recheck of the feed may have
+			// started that does not include this page. Recording the page's older policy version
+			// again schedules another recheck in that case.
+			f.recordSourcePolicy(p)
 		}
 		if ctx.Err() != nil {
 			break
@@ -253,35 +263,42 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 			if f.config.Once && failures >= onceFailures {
 				return false, fmt.Errorf("follow %s: %w", f.config.Source, err)
 			}
-			f.update(func(s *Status) { s.State, s.Error, f.failing = StateFailing, err.Error(), true })
+			f.updateStatus(func(s *Status) {
+				s.State = StateFailing
+				s.Error = err.Error()
+				f.failing = true
+			})
 			f.countFailure(err, failures)
 			artifact.Sleep(ctx, backoff(failures))
 			continue
 		}
 
 		failures = 0
-		f.update(func(*Status) { f.failing = false })
-		idle = p.atEnd()
-		f.save(idle)
-		f.logProgress(false)
+		f.updateStatus(func(*Status) { f.failing = false })
+		atEnd = p.atEnd()
+		f.save(atEnd) // at the end of the feed, save immediately
+		f.logProgress(rateLimited)
 
-		if idle && f.config.Once {
+		if atEnd && f.config.Once {
 			return f.finishOnce(ctx)
 		}
-		sourceDidNotWait := p.id == "" || len(p.entries) == 0 && took < pollEvery
-		if idle && sourceDidNotWait {
+
+		// Avoid a busy loop if the source answers at once although it has no new entry.
+		sourceDidNotWait := !p.isFromMirror() || (len(p.entries) == 0 && took < pollEvery)
+		if atEnd && sourceDidNotWait {
 			artifact.Sleep(ctx, pollEvery)
 		}
 	}
 	return false, nil
 }
 
-// next reads the page at the cursor. If idle is set, it asks the source to wait for an entry.
-func (f *Follower) next(ctx context.Context, idle bool) (page, error) {
+// readNextPage reads the page at the cursor. If atEnd is set, it asks the source to wait for a new
+// entry.
+func (f *Follower) readNextPage(ctx context.Context, atEnd bool) (sourcePage, error) {
 	f.mu.Lock()
 	q := Query{Since: f.state.Since, Limit: MaxLimit, Parts: true, Private: f.config.Private}
 	f.mu.Unlock()
-	if idle && !f.config.Once {
+	if atEnd && !f.config.Once {
 		q.Wait = pollWait
 	}
 
@@ -292,57 +309,21 @@ func (f *Follower) next(ctx context.Context, idle bool) (page, error) {
 		return p, err
 	}
 
-	changed, err := f.rewind(p)
+	changed, err := f.rewindIfSourceChanged(p)
 	if err != nil {
 		return p, err
 	}
 	if changed {
-		return f.next(ctx, false)
+		atEnd = false // the cursor is no longer at the end of the feed
+		return f.readNextPage(ctx, atEnd)
 	}
 
-	f.update(func(s *Status) { s.State, s.Error, s.LastRead = StateFollowing, "", time.Now() })
+	f.updateStatus(func(s *Status) {
+		s.State = StateFollowing
+		s.Error = ""
+		s.LastRead = time.Now()
+	})
 	return p, nil
-}
-
-// rewind moves the cursor back if the source has changed, and reports whether it did. The source
-// has changed if it reports a different cluster id, or if the end of its feed has stayed behind the
-// cursor for shrinkGrace. Stored versions are kept, and are not fetched again.
-func (f *Follower) rewind(p page) (bool, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	s := &f.state
-	if s.Feed == "" && p.id != "" {
-		s.Feed, f.dirty = p.id, true
-	}
-
-	switch {
-	case p.id == "" && s.Feed != "":
-		return false, malformed("the source no longer sends a cluster id; before, it was %s", s.Feed)
-	case p.id != s.Feed:
-		s.Changed = fmt.Sprintf("since %s it is cluster %s, and was %s: it was restored, recovered or replaced",
-			DisplayTime(time.Now()), p.id, s.Feed)
-		s.Feed, s.Since, s.Through = p.id, time.Time{}, time.Time{}
-	case p.through.IsZero() || s.Since.IsZero() || !p.through.Before(s.Since.Add(-time.Microsecond)):
-		f.shrunkAt = time.Time{}
-		f.status.FeedID = s.Feed
-		return false, nil
-	case f.shrunkAt.IsZero():
-		f.shrunkAt = time.Now()
-		return false, nil
-	case time.Since(f.shrunkAt) < shrinkGrace:
-		return false, nil
-	default:
-		s.Changed = fmt.Sprintf("since %s it ends at %s, and was read up to %s: it has lost entries",
-			DisplayTime(f.shrunkAt), DisplayTime(p.through), DisplayTime(s.Since))
-		s.Since, s.Through = p.through.Add(time.Microsecond), p.through
-	}
-
-	f.shrunkAt, f.dirty = time.Time{}, true
-	f.status.FeedID, f.status.Through, f.status.Changed = s.Feed, s.Through, s.Changed
-	f.log.Warn("the source of the feed has changed; its entries are read again",
-		"source", f.config.Source.String(), "err", s.Changed, "since", DisplayTime(s.Since))
-	return true, nil
 }
 
 // backoff returns the pause after a number of consecutive failures.
@@ -356,66 +337,4 @@ func (f *Follower) countFailure(err error, failures int) {
 		f.log.Warn("the feed cannot be followed for now",
 			"source", f.config.Source.String(), "tries", failures, "err", err)
 	}
-}
-
-// finishOnce waits for the recheck and the retries, and returns an error if versions are missing.
-func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
-	if err := f.awaitRecheck(ctx); err != nil {
-		return false, err
-	}
-	for !f.triedAll() && artifact.Sleep(ctx, leadEvery/10) {
-	}
-	if ctx.Err() != nil {
-		return false, nil
-	}
-
-	f.logProgress(true)
-	if st := f.Status(); st.Refused+st.Failed > 0 {
-		return true, fmt.Errorf("%d versions were refused, and %d could not be fetched: %w",
-			st.Refused, st.Failed, ErrIncomplete)
-	}
-	return true, nil
-}
-
-// save writes the state to disk if it has changed. Unless force is set, it does so at most once per
-// saveEvery.
-func (f *Follower) save(force bool) {
-	f.saving.Lock()
-	defer f.saving.Unlock()
-
-	f.mu.Lock()
-	if !f.dirty || !force && time.Since(f.saved) < saveEvery {
-		f.mu.Unlock()
-		return
-	}
-	s := f.state
-	s.Retries = slices.Clone(s.Retries)
-	f.dirty, f.saved = false, time.Now()
-	f.mu.Unlock()
-
-	if err := s.save(f.root); err != nil {
-		f.log.Warn("cannot save the cursor of the feed", "file", StateName, "err", err)
-		f.mu.Lock()
-		f.dirty = true
-		f.mu.Unlock()
-	}
-}
-
-func (f *Follower) update(change func(*Status)) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	change(&f.status)
-}
-
-// isRefusal reports whether a retry would probably fail in the same way.
-func isRefusal(err error) bool {
-	if errors.Is(err, artifact.ErrUnavailable) {
-		return false
-	}
-	for _, class := range []error{artifact.ErrRefused, artifact.ErrConflict, artifact.ErrMalformed, fs.ErrNotExist} {
-		if errors.Is(err, class) {
-			return true
-		}
-	}
-	return false
 }

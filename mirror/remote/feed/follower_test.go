@@ -332,19 +332,19 @@ func TestOwedGrows(t *testing.T) {
 	for _, end := range []func(){
 		func() { f.recordRetry(old, nil, false) },
 		func() { f.recordRetry(old, artifact.ErrRefused, false) },
-		func() { f.record(old, nil) },
+		func() { f.recordResult(old, nil) },
 		func() { f.recordRetry(grown, context.Canceled, true) },
 	} {
 		f.state.Retries = nil
-		f.record(old, artifact.ErrUnavailable)
-		f.state.Retries[0].trying = true
-		f.record(grown, artifact.ErrUnavailable)
+		f.recordResult(old, artifact.ErrUnavailable)
+		f.state.Retries[0].inProgress = true
+		f.recordResult(grown, artifact.ErrUnavailable)
 		end()
-		if owed := f.state.Retries; len(owed) != 1 || len(owed[0].Parts) != 2 || owed[0].Refused || owed[0].trying {
+		if owed := f.state.Retries; len(owed) != 1 || len(owed[0].Parts) != 2 || owed[0].Refused || owed[0].inProgress {
 			t.Errorf("owed: %+v", owed)
 		}
 	}
-	if f.record(grown, nil); len(f.state.Retries) > 0 {
+	if f.recordResult(grown, nil); len(f.state.Retries) > 0 {
 		t.Errorf("still owed: %+v", f.state.Retries)
 	}
 }
@@ -394,7 +394,7 @@ func TestNothingCanBeHad(t *testing.T) {
 		if gauge(t, reg, "modmirror_feed_failing") != 1 {
 			t.Error("the metric does not say that nothing can be had")
 		}
-		if st := f.Status(); st.State != StateFailing || st.Failed > 60+2*stuckAfter || st.Behind <= 0 || p.questions() > 100 {
+		if st := f.Status(); st.State != StateFailing || st.Failed > 60+2*outageThreshold || st.Behind <= 0 || p.questions() > 100 {
 			t.Errorf("after an hour, %d questions: %+v", p.questions(), st)
 		}
 		p.set(func() { clear(p.broken); p.down = errors.New("connection refused") })
@@ -588,11 +588,11 @@ func TestGoesOnFromAClaim(t *testing.T) {
 func TestClaimIsBounded(t *testing.T) {
 	f := newPlace(t, t.TempDir()).follower(nil)
 	f.leading, f.state.Feed, f.state.Since = true, "C1", time.UnixMicro(1000)
-	for i := range maxClaimed + 5 {
-		f.record(Entry{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Timestamp: time.UnixMicro(int64(900 - i))}, artifact.ErrUnavailable)
+	for i := range maxClaimRetries + 5 {
+		f.recordResult(Entry{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Timestamp: time.UnixMicro(int64(900 - i))}, artifact.ErrUnavailable)
 	}
 	c := f.Claim()
-	if len(c.Retries) != maxClaimed || !c.Since.Equal(time.UnixMicro(900-4)) {
+	if len(c.Retries) != maxClaimRetries || !c.Since.Equal(time.UnixMicro(900-4)) {
 		t.Errorf("%d are owed, since %v", len(c.Retries), c.Since.UnixMicro())
 	}
 	for _, o := range f.state.Retries {
@@ -608,8 +608,8 @@ func TestClaimIsBounded(t *testing.T) {
 func TestClaimStopsAtTheCursor(t *testing.T) {
 	f := newPlace(t, t.TempDir()).follower(nil)
 	f.leading, f.state.Feed, f.state.Since = true, "C1", time.UnixMicro(1000)
-	for i := range maxClaimed + 5 {
-		f.record(Entry{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Timestamp: time.UnixMicro(int64(1001 + i))}, artifact.ErrRefused)
+	for i := range maxClaimRetries + 5 {
+		f.recordResult(Entry{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Timestamp: time.UnixMicro(int64(1001 + i))}, artifact.ErrRefused)
 	}
 	if c := f.Claim(); !c.Since.Equal(time.UnixMicro(1000)) {
 		t.Errorf("claims all before %v, and has all before 1000", c.Since.UnixMicro())
@@ -684,15 +684,15 @@ func TestSavesDoNotMix(t *testing.T) {
 	defer root.Close()
 	f.root, f.state = root, state{Format: stateFormat, Source: p.String(), Feed: "C1", Cluster: "D1", Since: p.now()}
 	for range 50 {
-		f.update(func(*Status) {
+		f.updateStatus(func(*Status) {
 			f.dirty = true
 			f.state.Retries = append(f.state.Retries, FailedEntry{Path: strings.Repeat("a", len(f.state.Retries))})
 		})
 		var both sync.WaitGroup
 		for range 4 {
 			both.Go(func() {
-				f.update(func(*Status) { f.dirty = true })
-				f.save(true)
+				f.updateStatus(func(*Status) { f.dirty = true })
+				f.save(immediately)
 			})
 		}
 		both.Wait()

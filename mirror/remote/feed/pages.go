@@ -42,18 +42,23 @@ const (
 
 // Pages serves pages of the feed from a Catalog.
 type Pages struct {
-	catalog  Catalog
-	private  func(modulePath string) bool
-	closing  <-chan struct{}
-	building task.Semaphore // limits the pages that are being built
-	waiting  task.Semaphore // limits the waiting clients
+	catalog   Catalog
+	isPrivate func(modulePath string) bool
+	closing   <-chan struct{}
+	building  task.Semaphore // limits the pages that are being built
+	waiting   task.Semaphore // limits the waiting clients
 }
 
-// NewPages returns a Pages that reads from c. The private function identifies modules that only
+// NewPages returns a Pages that reads from c. The isPrivate function identifies modules that only
 // some clients may see. When the closing channel is closed, all waiting requests return.
-func NewPages(c Catalog, private func(modulePath string) bool, closing <-chan struct{}) *Pages {
-	return &Pages{catalog: c, private: private, closing: closing,
-		building: make(task.Semaphore, maxPages), waiting: make(task.Semaphore, MaxWaiting)}
+func NewPages(c Catalog, isPrivate func(modulePath string) bool, closing <-chan struct{}) *Pages {
+	return &Pages{
+		catalog:   c,
+		isPrivate: isPrivate,
+		closing:   closing,
+		building:  make(task.Semaphore, maxPages),
+		waiting:   make(task.Semaphore, MaxWaiting),
+	}
 }
 
 // Page is the answer to a query.
@@ -78,19 +83,20 @@ func (p *Page) SetHeader(h http.Header) {
 	}
 }
 
-// Page returns the page for q. A private module is included only if may(path) is true. If the page
-// is empty, Page waits up to q.Wait for an entry. A policy change also ends the wait, so that
+// Page returns the page for q. A private module is included only if mayRead(path) is true. If the
+// page is empty, Page waits up to q.Wait for an entry. A policy change also ends the wait, so that
 // followers notice it.
-func (s *Pages) Page(ctx context.Context, q Query, may func(modulePath string) bool) (Page, error) {
-	end, policy := time.Now().Add(q.Wait), s.catalog.PolicyVersion(ctx)
+func (s *Pages) Page(ctx context.Context, q Query, mayRead func(modulePath string) bool) (Page, error) {
+	deadline := time.Now().Add(q.Wait)
+	policy := s.catalog.PolicyVersion(ctx)
 	for {
 		wake := s.catalog.Wake()
-		p, err := s.build(ctx, q, may)
+		p, err := s.build(ctx, q, mayRead)
 		if err != nil || p.entries > 0 || p.policy != policy {
 			return p, err
 		}
 
-		if !time.Now().Before(end) || !s.await(ctx, wake, end) {
+		if !time.Now().Before(deadline) || !s.await(ctx, wake, deadline) {
 			return p, nil
 		}
 	}
@@ -98,7 +104,7 @@ func (s *Pages) Page(ctx context.Context, q Query, may func(modulePath string) b
 
 // await waits for the catalog to change, and reports whether it did. It returns false at the
 // deadline, on cancellation or shutdown, or if too many clients are already waiting.
-func (s *Pages) await(ctx context.Context, wake <-chan struct{}, end time.Time) bool {
+func (s *Pages) await(ctx context.Context, wake <-chan struct{}, deadline time.Time) bool {
 	if !s.waiting.TryAcquire() {
 		return false
 	}
@@ -108,7 +114,7 @@ func (s *Pages) await(ctx context.Context, wake <-chan struct{}, end time.Time) 
 	case <-wake:
 		return true
 	case <-s.closing:
-	case <-time.After(time.Until(end)):
+	case <-time.After(time.Until(deadline)):
 	case <-ctx.Done():
 	}
 	return false
@@ -116,7 +122,7 @@ func (s *Pages) await(ctx context.Context, wake <-chan struct{}, end time.Time) 
 
 // build returns the current page for q. It reads the clock first, so the page is complete up to
 // that time despite concurrent publications.
-func (s *Pages) build(ctx context.Context, q Query, may func(modulePath string) bool) (p Page, err error) {
+func (s *Pages) build(ctx context.Context, q Query, mayRead func(modulePath string) bool) (p Page, err error) {
 	if !s.building.Acquire(ctx) {
 		return p, context.Cause(ctx)
 	}
@@ -125,38 +131,43 @@ func (s *Pages) build(ctx context.Context, q Query, may func(modulePath string) 
 	if p.through, err = s.catalog.Clock(ctx); err != nil {
 		return p, err
 	}
-	from, err := s.catalog.SeqAt(ctx, q.Since)
+	fromSeq, err := s.catalog.SeqAt(ctx, q.Since)
 	if err != nil {
 		return p, err
 	}
-	total, err := s.catalog.SeqAt(ctx, p.through.Add(time.Nanosecond))
+	endSeq, err := s.catalog.SeqAt(ctx, p.through.Add(time.Nanosecond))
 	if err != nil {
 		return p, err
 	}
 
-	p.cluster, p.policy = s.catalog.Cluster(), s.catalog.PolicyVersion(ctx)
-	return p, s.fill(ctx, &p, q, may, from, total)
+	p.cluster = s.catalog.Cluster()
+	p.policy = s.catalog.PolicyVersion(ctx)
+	return p, s.fill(ctx, &p, q, mayRead, fromSeq, endSeq)
 }
 
-// fill adds entries to p, starting at the given seq. It stops at a damaged catalog row rather than
+// fill adds entries to p, starting at fromSeq. endSeq is the seq after the newest change, and is
+// used to count the changes that do not fit. fill stops at a damaged catalog row rather than
 // skipping it, because a follower would otherwise never learn of that version.
-func (s *Pages) fill(ctx context.Context, p *Page, q Query, may func(modulePath string) bool, from, total int64) error {
+func (s *Pages) fill(ctx context.Context, p *Page, q Query, mayRead func(string) bool, fromSeq, endSeq int64) error {
 	var last time.Time
-	for c, err := range s.catalog.Changes(ctx, from) {
-		// If the page has made progress before a damaged row, return what we have. The request for
-		// the next page will then get the error.
+	for c, err := range s.catalog.Changes(ctx, fromSeq) {
+		// If a damaged row follows entries that are new to the client, end the page with those
+		// entries. The request for the next page will then get the error.
 		damaged := errors.Is(err, artifact.ErrDamaged) && last.After(q.Since)
 		if err != nil && !damaged {
 			return err
 		}
 		if damaged || p.entries == q.limit() {
-			p.through, p.behind = last, max(total-c.Seq, 1)
+			p.through = last
+			p.behind = max(endSeq-c.Seq, 1)
 			return nil
 		}
 
-		if path := c.Manifest.Module.Path; s.private(path) && !may(path) {
+		if path := c.Manifest.Module.Path; s.isPrivate(path) && !mayRead(path) {
 			continue
 		}
+		// The mirror serves only the go.mod of a refused version. Omit it if the client did not ask
+		// for parts, because its entry would imply that all three files are available.
 		if c.Refused && !q.Parts {
 			continue
 		}

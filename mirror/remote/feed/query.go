@@ -38,15 +38,18 @@ func ParseQuery(raw string) (q Query, err error) {
 	}
 
 	setters := map[string]func(string) error{
-		"since": q.setSince, "limit": q.setLimit, "wait": q.setWait,
-		"parts": flag("parts", &q.Parts), "private": flag("private", &q.Private),
+		"since":   q.setSince,
+		"limit":   q.setLimit,
+		"wait":    q.setWait,
+		"parts":   boolSetter("parts", &q.Parts),
+		"private": boolSetter("private", &q.Private),
 	}
 	for name, set := range setters {
-		switch all := values[name]; {
-		case len(all) > 1:
-			return Query{}, malformed("%s is given %d times", name, len(all))
-		case len(all) == 1 && all[0] != "":
-			if err := set(all[0]); err != nil {
+		if n := len(values[name]); n > 1 {
+			return Query{}, malformed("%s is given %d times", name, n)
+		}
+		if value := values.Get(name); value != "" {
+			if err := set(value); err != nil {
 				return Query{}, err
 			}
 		}
@@ -81,8 +84,8 @@ func (q *Query) setWait(s string) error {
 	return nil
 }
 
-// flag returns the setter of a boolean parameter.
-func flag(name string, to *bool) func(string) error {
+// boolSetter returns the setter of a boolean parameter.
+func boolSetter(name string, to *bool) func(string) error {
 	return func(s string) error {
 		b, err := strconv.ParseBool(s)
 		if err != nil {

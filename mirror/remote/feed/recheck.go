@@ -24,7 +24,7 @@ import (
 // notified of the other causes, so rechecks also run periodically. Their interval grows with the
 // length of the feed, which keeps the traffic at about 2 KB/s.
 const (
-	recheckPerEntry = 50 * time.Millisecond
+	recheckPerEntry = 50 * time.Millisecond // pause between periodic rechecks, per entry of the feed
 	minRecheckPause = 10 * time.Second
 	maxRecheckPause = 6 * time.Hour
 	// urgentPerEntry spaces out urgent rechecks. They would otherwise run back to back while the
@@ -37,26 +37,26 @@ const (
 type recheckState struct {
 	// urgent is set if the feed must be reread as soon as possible, because a policy has changed or
 	// this node has just started following.
-	urgent       bool
-	running      bool // whether such a reread has started but not yet completed
-	sourcePolicy string
-	targetPolicy int64
-	ended        time.Time // when the last recheck ended, or when this node began to follow
-	entries      int       // number of entries that the last recheck read
-	err          error     // the error of the last request
-	failures     int       // consecutive failures
+	urgent        bool
+	urgentRunning bool      // whether an urgent recheck has started but not yet completed
+	sourcePolicy  string    // the source's policy version, as last seen
+	targetPolicy  int64     // the target's policy version, as last seen
+	endedAt       time.Time // when the last recheck ended, or when this node began to follow
+	entries       int       // number of entries that the last recheck read
+	err           error     // the error of the last request
+	failures      int       // consecutive failures
 }
 
-func (r *recheckState) pending() bool { return r.urgent || r.running }
+func (r *recheckState) pending() bool { return r.urgent || r.urgentRunning }
 
-// sawPolicy records which version of the source's policy filtered p. If the version has changed, it
-// schedules an urgent recheck.
-func (f *Follower) sawPolicy(p page) {
+// recordSourcePolicy records which version of the source's policy filtered p. If the version has
+// changed, it schedules an urgent recheck.
+func (f *Follower) recordSourcePolicy(p sourcePage) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if r := &f.recheck; p.policy != "" && p.policy != r.sourcePolicy {
 		r.sourcePolicy = p.policy
-		r.urgent = r.urgent || !f.state.Since.IsZero()
+		r.urgent = r.urgent || !f.state.Since.IsZero() // at the beginning, there is nothing to reread
 	}
 }
 
@@ -81,7 +81,8 @@ func (f *Follower) beginRecheck(targetPolicy int64) bool {
 		return false
 	}
 	if targetPolicy != r.targetPolicy {
-		r.targetPolicy, r.urgent = targetPolicy, true
+		r.targetPolicy = targetPolicy
+		r.urgent = true
 	}
 	// Do not start rereading the feed until the source is known to be reachable.
 	if f.status.State == StateWaiting || f.status.State == StateFailing {
@@ -95,11 +96,12 @@ func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	} else if f.config.Once || f.failing {
 		return false
 	}
-	if time.Since(r.ended) < wait {
+	if time.Since(r.endedAt) < wait {
 		return false
 	}
 
-	r.running, r.urgent = r.urgent, false
+	r.urgentRunning = r.urgent
+	r.urgent = false
 	return true
 }
 
@@ -107,24 +109,27 @@ func (f *Follower) beginRecheck(targetPolicy int64) bool {
 // missing. It retries failed page requests until ctx is done.
 func (f *Follower) reread(ctx context.Context) {
 	f.mu.Lock()
-	feed, end, givenUp := f.state.Feed, f.state.Since, f.state.GivenUp
+	feed := f.state.Feed
+	cursor := f.state.Since
+	givenUp := f.state.GivenUp
 	f.mu.Unlock()
 
-	entries, unlisted := 0, 0
-	for since := (time.Time{}); since.Before(end); {
+	entries := 0
+	dropped := 0 // failed entries that did not fit into the retry list
+	for since := (time.Time{}); since.Before(cursor); {
 		p, err := f.rereadPage(ctx, since)
 		if err != nil {
 			return
 		}
-		// If the source is now a different cluster, there is nothing to recheck: [Follower.rewind]
+		// If the source is now a different cluster, there is nothing to recheck: the main loop
 		// restarts the cursor from the beginning.
-		if p.id != feed {
+		if p.clusterID != feed {
 			break
 		}
 
-		p.entries = slices.DeleteFunc(p.entries, func(e Entry) bool { return !e.Timestamp.Before(end) })
+		p.entries = slices.DeleteFunc(p.entries, func(e Entry) bool { return !e.Timestamp.Before(cursor) })
 		entries += len(p.entries)
-		unlisted += f.acquireAgain(ctx, p.entries)
+		dropped += f.recheckEntries(ctx, p.entries)
 		if ctx.Err() != nil {
 			return
 		}
@@ -132,35 +137,35 @@ func (f *Follower) reread(ctx context.Context) {
 		if p.atEnd() || len(p.entries) == 0 {
 			break
 		}
-		since = p.end(since)
+		since = p.nextSince(since)
 	}
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	r := &f.recheck
-	r.running = false
-	r.ended = time.Now()
+	r.urgentRunning = false
+	r.endedAt = time.Now()
 	r.entries = entries
-	f.status.Rechecked = r.ended
+	f.status.Rechecked = r.endedAt
 	// Rereading the feed has also retried the versions that we had given up on. Update their count
 	// to the number that failed this time and did not fit into the retry list.
-	if unlisted != givenUp {
-		f.state.GivenUp += unlisted - givenUp
+	if dropped != givenUp {
+		f.state.GivenUp += dropped - givenUp
 		f.dirty = true
 	}
 }
 
 // rereadPage asks for a page until the source answers. It fails only when ctx ends.
-func (f *Follower) rereadPage(ctx context.Context, since time.Time) (page, error) {
+func (f *Follower) rereadPage(ctx context.Context, since time.Time) (sourcePage, error) {
 	for failures := 1; ; failures++ {
-		asking, cancel := context.WithTimeout(ctx, time.Minute)
-		p, err := readPage(asking, f.config.Source,
+		requestCtx, cancel := context.WithTimeout(ctx, time.Minute)
+		p, err := readPage(requestCtx, f.config.Source,
 			Query{Since: since, Limit: MaxLimit, Parts: true, Private: f.config.Private})
 		cancel()
 		if err == nil {
-			f.update(func(*Status) { f.recheck.err, f.recheck.failures = nil, 0 })
-			f.sawPolicy(p)
+			f.updateStatus(func(*Status) { f.recheck.err, f.recheck.failures = nil, 0 })
+			f.recordSourcePolicy(p)
 			return p, nil
 		}
 		if ctx.Err() != nil {
@@ -168,40 +173,42 @@ func (f *Follower) rereadPage(ctx context.Context, since time.Time) (page, error
 		}
 
 		err = fmt.Errorf("reread the feed from %s: %w", DisplayTime(since), err)
-		f.update(func(*Status) { f.recheck.err, f.recheck.failures = err, failures })
+		f.updateStatus(func(*Status) { f.recheck.err, f.recheck.failures = err, failures })
 		f.countFailure(err, failures)
 		artifact.Sleep(ctx, backoff(failures))
 	}
 }
 
-// acquireAgain copies any missing files for entries that the cursor has already passed. It returns
-// the number of entries that failed and did not fit into the retry list.
-func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted int) {
-	var all sync.WaitGroup
+// recheckEntries copies any missing files for entries that the cursor has already passed. It
+// returns the number of entries that failed and did not fit into the retry list.
+func (f *Follower) recheckEntries(ctx context.Context, entries []Entry) (dropped int) {
+	var wg sync.WaitGroup
 	for _, e := range f.withoutRetries(entries) {
-		if !f.slots.Acquire(ctx) {
+		if !f.entrySlots.Acquire(ctx) {
 			break
 		}
 
-		all.Go(func() {
-			defer f.slots.Release()
-			err := f.acquire(ctx, e)
+		wg.Go(func() {
+			defer f.entrySlots.Release()
+			err := f.copyEntry(ctx, e)
 			if err == nil || ctx.Err() != nil || errors.Is(err, artifact.ErrPolicy) {
 				return
 			}
 
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			f.metrics.entries.WithLabelValues(outcomeOf(isRefusal(err))).Inc()
-			// A full retry list stops the feed, so half of the list is reserved for new entries.
-			if len(f.state.Retries) > f.maxRetries/2 || !f.addRetry(e, err, isRefusal(err), time.Now()) {
-				unlisted++
+			f.metrics.entries.WithLabelValues(outcomeOf(isPermanent(err))).Inc()
+			// The follower stops reading new entries while the retry list is full, so a recheck may
+			// fill only half of the list.
+			halfFull := len(f.state.Retries) > f.maxRetries/2
+			if halfFull || !f.addRetry(e, err, isPermanent(err), time.Now()) {
+				dropped++
 			}
 		})
 	}
 
-	all.Wait()
-	return unlisted
+	wg.Wait()
+	return dropped
 }
 
 // withoutRetries filters out the entries that are already in the retry list, since those are
@@ -213,34 +220,17 @@ func (f *Follower) withoutRetries(entries []Entry) []Entry {
 
 	retries := make(map[module.Version]*FailedEntry, len(f.state.Retries))
 	for i := range f.state.Retries {
-		o := &f.state.Retries[i]
-		retries[o.module()] = o
+		failed := &f.state.Retries[i]
+		retries[failed.module()] = failed
 	}
 
 	return slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool {
-		o := retries[e.Module()]
-		if o != nil && o.At.Equal(e.Timestamp) && !slices.Equal(o.Parts, e.Parts) {
-			o.Parts = e.Parts
-			o.next = time.Time{}
+		failed := retries[e.Module()]
+		if failed != nil && failed.At.Equal(e.Timestamp) && !slices.Equal(failed.Parts, e.Parts) {
+			failed.Parts = e.Parts
+			failed.retryAt = time.Time{}
 			f.dirty = true
 		}
-		return o != nil
+		return failed != nil
 	})
-}
-
-// awaitRecheck waits until no urgent recheck is left, or ctx ends. It fails if the source keeps
-// failing.
-func (f *Follower) awaitRecheck(ctx context.Context) error {
-	for {
-		f.mu.Lock()
-		r := f.recheck
-		f.mu.Unlock()
-
-		if r.failures >= onceFailures {
-			return fmt.Errorf("follow %s: %w", f.config.Source, r.err)
-		}
-		if !r.pending() || !artifact.Sleep(ctx, leadEvery/10) {
-			return nil
-		}
-	}
 }

@@ -17,22 +17,22 @@ type Source interface {
 	String() string
 }
 
-// path is the URL path of a feed.
-const path = "/index"
+// indexPath is the URL path of a feed.
+const indexPath = "/index"
 
-// page is a parsed response. The public index sends no Modmirror-Feed headers, so the fields taken
-// from them are then unset.
-type page struct {
-	entries []Entry
-	id      string    // the source's cluster id; empty if the source is not a mirror
-	through time.Time // the page is complete up to this time
-	behind  int64     // number of changes after this page; -1 if unknown
-	policy  string    // version of the source's policy
-	full    bool      // the limit was reached, so more entries may follow
+// sourcePage is a parsed response. The public index sends no Modmirror-Feed headers, so the fields
+// taken from them are then unset.
+type sourcePage struct {
+	entries   []Entry
+	clusterID string    // the source's cluster id; empty if the source is not a mirror
+	through   time.Time // the page is complete up to this time
+	behind    int64     // number of changes after this page; -1 if unknown
+	policy    string    // version of the source's policy
+	full      bool      // the limit was reached, so more entries may follow
 }
 
-func readPage(ctx context.Context, src Source, q Query) (p page, err error) {
-	body, h, err := src.Ask(ctx, path, q.Encode(), maxPage)
+func readPage(ctx context.Context, src Source, q Query) (p sourcePage, err error) {
+	body, h, err := src.Ask(ctx, indexPath, q.Encode(), maxPage)
 	if err != nil {
 		return p, err
 	}
@@ -41,11 +41,11 @@ func readPage(ctx context.Context, src Source, q Query) (p page, err error) {
 	}
 
 	p.full = len(p.entries) == q.limit()
-	p.id = h.Get(HeaderID)
+	p.clusterID = h.Get(HeaderID)
 	p.behind = -1
 	p.policy = h.Get(HeaderPolicy)
-	if len(p.id) > maxID {
-		return p, malformed("the header %s is too long: %.100q", HeaderID, p.id)
+	if len(p.clusterID) > maxID {
+		return p, malformed("the header %s is too long: %.100q", HeaderID, p.clusterID)
 	}
 
 	if s := h.Get(HeaderThrough); s != "" {
@@ -62,22 +62,26 @@ func readPage(ctx context.Context, src Source, q Query) (p page, err error) {
 	return p, nil
 }
 
+// maxID is the maximum length of a cluster id, in bytes.
 const maxID = 256
 
-// atEnd reports whether p was the end of the feed when the source built it.
-func (p page) atEnd() bool { return p.behind == 0 || p.behind < 0 && !p.full }
+// isFromMirror reports whether p comes from a modmirror, rather than from the public index.
+func (p sourcePage) isFromMirror() bool { return p.clusterID != "" }
 
-// end returns the "since" parameter for the next page. A mirror's timestamps are unique whole
+// atEnd reports whether p was the end of the feed when the source built it.
+func (p sourcePage) atEnd() bool { return p.behind == 0 || p.behind < 0 && !p.full }
+
+// nextSince returns the "since" parameter for the next page. A mirror's timestamps are unique whole
 // microseconds, so the next page starts just after the last entry. Other sources may repeat a
 // timestamp, so the next page starts at the last one. If a full page contains only that timestamp,
-// end skips past it to avoid an endless loop.
-func (p page) end(since time.Time) time.Time {
+// nextSince skips past it to avoid an endless loop.
+func (p sourcePage) nextSince(since time.Time) time.Time {
 	if len(p.entries) == 0 {
 		return since
 	}
 
 	last := p.entries[len(p.entries)-1].Timestamp
-	if p.id != "" || p.full && !last.After(since) {
+	if p.isFromMirror() || (p.full && !last.After(since)) {
 		return last.Add(time.Microsecond)
 	}
 	return last

@@ -60,21 +60,21 @@ type FailedEntry struct {
 	First   time.Time `json:"first"` // time of the first attempt
 	Tries   int       `json:"tries"`
 
-	next         time.Time // earliest time of the next attempt
-	trying       bool
-	processTries int // number of attempts since this process started
+	retryAt         time.Time // earliest time of the next attempt
+	inProgress      bool
+	triesSinceStart int // number of attempts since this process started
 
 	// The remaining fields are used only if Config.Once is set.
-	failingSince time.Time // when fetches of this version, or from its host, began failing
-	mayPass      bool      // whether the last error is temporary and still worth retrying
+	failingSince  time.Time // when fetches of this version, or from its host, began failing
+	worthRetrying bool      // whether the last error is temporary and still worth retrying
 }
 
-func (o *FailedEntry) entry() Entry {
-	return Entry{Path: o.Path, Version: o.Version, Timestamp: o.At, Parts: o.Parts}
+func (e *FailedEntry) entry() Entry {
+	return Entry{Path: e.Path, Version: e.Version, Timestamp: e.At, Parts: e.Parts}
 }
 
-func (o *FailedEntry) module() module.Version {
-	return module.Version{Path: o.Path, Version: o.Version}
+func (e *FailedEntry) module() module.Version {
+	return module.Version{Path: e.Path, Version: e.Version}
 }
 
 // retryIndex returns the index of mv in the retry list, or -1.
@@ -84,31 +84,31 @@ func (s *state) retryIndex(mv module.Version) int {
 
 // loadState reads the saved state. If that is missing or unusable, it returns an empty one.
 func loadState(root *os.Root, source, cluster string) (s state, err error) {
-	none := state{Format: stateFormat, Source: source, Cluster: cluster}
+	empty := state{Format: stateFormat, Source: source, Cluster: cluster}
 	f, err := root.Open(StateName)
 	if errors.Is(err, fs.ErrNotExist) {
-		return none, nil
+		return empty, nil
 	}
 	if err != nil {
-		return none, err
+		return empty, err
 	}
 	defer f.Close()
 
 	b, err := io.ReadAll(io.LimitReader(f, maxState))
-	if err == nil {
-		err = json.Unmarshal(b, &s)
-	}
-	switch {
-	case err != nil:
-	case s.Format != stateFormat:
-		err = fmt.Errorf("it has format %d, and this version knows format %d", s.Format, stateFormat)
-	case s.Source != source && s.Feed == "":
-		err = fmt.Errorf("it belongs to another source, %s", s.Source)
-	case s.Cluster != cluster:
-		err = fmt.Errorf("it belongs to cluster %q, and this one is %q", s.Cluster, cluster)
-	}
 	if err != nil {
-		return none, err
+		return empty, err
+	}
+	if err := json.Unmarshal(b, &s); err != nil {
+		return empty, err
+	}
+
+	switch {
+	case s.Format != stateFormat:
+		return empty, fmt.Errorf("it has format %d, and this version knows format %d", s.Format, stateFormat)
+	case s.Source != source && s.Feed == "": // a source that has a cluster id may change its URL
+		return empty, fmt.Errorf("it belongs to another source, %s", s.Source)
+	case s.Cluster != cluster:
+		return empty, fmt.Errorf("it belongs to cluster %q, and this one is %q", s.Cluster, cluster)
 	}
 
 	s.Source = source

@@ -5,10 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/report/metric"
 )
 
 // States of a follower.
@@ -65,8 +62,8 @@ func (f *Follower) Status() Status {
 	}
 
 	s.Refused = f.state.GivenUp
-	for _, o := range f.state.Retries {
-		if o.Refused {
+	for _, failed := range f.state.Retries {
+		if failed.Refused {
 			s.Refused++
 		} else {
 			s.Failed++
@@ -80,6 +77,21 @@ func (f *Follower) Status() Status {
 	s.Retries = s.Retries[:min(len(s.Retries), maxShown)]
 	s.Error = artifact.Truncate(s.Error, maxReason)
 	return s
+}
+
+// updateStatus calls change with f.mu held, so change may also modify the other guarded fields of
+// f.
+func (f *Follower) updateStatus(change func(*Status)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change(&f.status)
+}
+
+// copyStateToStatus updates the fields of f.status that repeat f.state. The caller holds mu.
+func (f *Follower) copyStateToStatus() {
+	f.status.FeedID = f.state.Feed
+	f.status.Through = f.state.Through
+	f.status.Changed = f.state.Changed
 }
 
 func (f *Follower) isFailing() bool {
@@ -109,61 +121,6 @@ func (f *Follower) logProgress(force bool) {
 
 	s := f.Status()
 	f.log.Info("followed a feed",
-		"source", s.Source, "through", DisplayTime(s.Through), "behind", s.Behind, "entries", s.Entries, "refused", s.Refused, "failed", s.Failed)
-}
-
-// Values of the label "outcome".
-const (
-	outcomeDone    = "done"
-	outcomeSkipped = "skipped"
-	outcomeRefused = "refused"
-	outcomeFailed  = "failed"
-)
-
-func outcomeOf(refused bool) string {
-	if refused {
-		return outcomeRefused
-	}
-	return outcomeFailed
-}
-
-type metrics struct {
-	entries  *prometheus.CounterVec
-	failures prometheus.Counter
-}
-
-func newMetrics(r prometheus.Registerer, f *Follower) *metrics {
-	var set metric.Set
-	m := &metrics{
-		entries: set.CounterVec("modmirror_feed_entries_total",
-			"Entries of the followed feed, by outcome. Retries count too.", "outcome"),
-		failures: set.Counter("modmirror_feed_failures_total",
-			"Attempts in which the feed was unreadable or all its versions failed."),
-	}
-	for _, o := range []string{outcomeDone, outcomeSkipped, outcomeRefused, outcomeFailed} {
-		m.entries.WithLabelValues(o)
-	}
-
-	status := metric.OnScrape(&set, func() (Status, bool) { return f.Status(), true })
-	status.Gauge("modmirror_feed_behind", "Changes of the source that this node has not copied; -1 if unknown.",
-		func(s Status) float64 { return float64(s.Behind) })
-	status.Gauge("modmirror_feed_through_timestamp_seconds",
-		"Time up to which the source is copied, except refused and failed versions; 0 if unknown.",
-		func(s Status) float64 {
-			if s.Through.IsZero() {
-				return 0
-			}
-			return float64(s.Through.UnixMicro()) / 1e6
-		})
-	status.Flag("modmirror_feed_leading", "1 if this node follows the feed for its cluster.",
-		func(s Status) bool { return s.State != StateWaiting })
-	status.Flag("modmirror_feed_failing", "1 if this node's last attempt to follow the feed failed.",
-		func(Status) bool { return f.isFailing() })
-	status.Gauge("modmirror_feed_refused", "Versions of the feed that failed verification and will be retried.",
-		func(s Status) float64 { return float64(s.Refused) })
-	status.Gauge("modmirror_feed_failed", "Versions of the feed that could not be fetched, and are tried again.",
-		func(s Status) float64 { return float64(s.Failed) })
-
-	set.MustRegister(r)
-	return m
+		"source", s.Source, "through", DisplayTime(s.Through), "behind", s.Behind,
+		"entries", s.Entries, "refused", s.Refused, "failed", s.Failed)
 }

@@ -22,8 +22,8 @@ const MaxBody = 16 << 20
 // a version speaks version 1. Version 2 adds briefings, OIDC issuers and refusal events.
 const Protocol = 2
 
-// Rules holds a centre's policy, removals and related settings, filtered to what one reader may
-// see.
+// Rules holds a centre's policy, removals and related settings. It is prepared for one reader, such
+// as an edge, and omits the private modules that this reader may not see.
 type Rules struct {
 	// Needs is the lowest [Protocol] that a site must support to enforce these rules. A release
 	// that adds a new kind of refusal must set Needs whenever the rules contain one. Otherwise an
@@ -36,8 +36,8 @@ type Rules struct {
 
 	Policy   Policy     `json:"policy,omitzero"`
 	Removals []Refusal  `json:"removals,omitempty"`
-	Blocks   []Refusal  `json:"blocks,omitempty"` // the upstream's malware blocks
-	Shadowed []Decision `json:"shadowed,omitempty"`
+	Blocks   []Refusal  `json:"blocks,omitempty"`   // the upstream's malware blocks
+	Shadowed []Decision `json:"shadowed,omitempty"` // decisions on public versions with private paths
 
 	// Private lists the private-module entries that clients may see. They are encoded through a
 	// separate type, so that changing [private.Entry] does not change the wire format.
@@ -103,11 +103,11 @@ type OwnDatabase struct {
 // document is the JSON form of [Rules].
 type document struct {
 	Rules
-	Entries []entry `json:"private,omitempty"`
+	Entries []privateEntry `json:"private,omitempty"`
 }
 
-// entry is the JSON form of a [private.Entry].
-type entry struct {
+// privateEntry is the JSON form of a [private.Entry].
+type privateEntry struct {
 	Match  string `json:"match"`
 	Public bool   `json:"public,omitzero"`
 	Served bool   `json:"served,omitzero"`
@@ -126,7 +126,14 @@ func (r Rules) Encode() ([]byte, error) {
 		return cmp.Or(strings.Compare(a.Module, b.Module), strings.Compare(a.Version, b.Version))
 	})
 	for _, e := range r.Private {
-		d.Entries = append(d.Entries, entry{e.Match, e.Public, e.Served, e.Anyone, e.Git, e.Pages})
+		d.Entries = append(d.Entries, privateEntry{
+			Match:  e.Match,
+			Public: e.Public,
+			Served: e.Served,
+			Anyone: e.Anyone,
+			Git:    e.Git,
+			Pages:  e.Pages,
+		})
 	}
 
 	body, err := json.MarshalIndent(d, "", " ")
@@ -159,8 +166,14 @@ func Decode(body []byte) (Rules, error) {
 	}
 
 	for _, e := range d.Entries {
-		d.Private = append(d.Private, private.Entry{Match: e.Match, Public: e.Public, Served: e.Served,
-			Anyone: e.Anyone, Git: e.Git, Pages: e.Pages})
+		d.Private = append(d.Private, private.Entry{
+			Match:  e.Match,
+			Public: e.Public,
+			Served: e.Served,
+			Anyone: e.Anyone,
+			Git:    e.Git,
+			Pages:  e.Pages,
+		})
 	}
 	if _, err := private.New(d.Private...); err != nil {
 		return Rules{}, fmt.Errorf("malformed private entries in the rules: %w", err)

@@ -68,8 +68,8 @@ type Statement struct {
 }
 
 var (
-	firstLine = regexp.MustCompile(`^modmirror ([a-z-]{1,32}) ([0-9]{1,9})\n`)
-	form      = sync.OnceValue(func() *regexp.Regexp { // compiled lazily, to keep startup fast
+	firstLinePattern = regexp.MustCompile(`^modmirror ([a-z-]{1,32}) ([0-9]{1,9})\n`)
+	statementPattern = sync.OnceValue(func() *regexp.Regexp { // compiled lazily, to keep startup fast
 		return regexp.MustCompile(`^modmirror ([a-z-]{1,32}) 1\ncluster ([!-~]{1,256})\nindex ([0-9]{1,20})\n` +
 			`issued ([!-~]{1,40})\nfor ([!-~]{1,256})\nsha256 ([0-9a-f]{64})\n$`)
 	})
@@ -82,10 +82,10 @@ func (st Statement) text() string {
 
 // parse parses a statement. It accepts only the exact format that [Statement.text] produces.
 func parse(text string) (Statement, error) {
-	if m := firstLine.FindStringSubmatch(text); m != nil && m[2] != "1" {
+	if m := firstLinePattern.FindStringSubmatch(text); m != nil && m[2] != "1" {
 		return Statement{}, fmt.Errorf("the statement has format %s; upgrade modmirror here", m[2])
 	}
-	m := form().FindStringSubmatch(text)
+	m := statementPattern().FindStringSubmatch(text)
 	if m == nil {
 		return Statement{}, errors.New("malformed statement")
 	}

@@ -18,10 +18,11 @@ const probeName = "conditional-write-probe"
 func CheckConditional(ctx context.Context, s Store) error {
 	// Write twice, because the first write succeeds if the object does not exist yet.
 	for range 2 {
-		switch err := s.Create(ctx, probeName, []byte("modmirror tests conditional writes on this object\n")); {
-		case errors.Is(err, ErrExists):
+		err := s.Create(ctx, probeName, []byte("modmirror tests conditional writes on this object\n"))
+		if errors.Is(err, ErrExists) {
 			return nil
-		case err != nil:
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -20,7 +20,7 @@ type Patient struct {
 
 // Get implements [Store].
 func (p Patient) Get(ctx context.Context, name string) (io.ReadCloser, Object, error) {
-	b := &patientBody{ctx: ctx, store: p, name: name}
+	b := &resumingBody{ctx: ctx, store: p, name: name}
 	err := p.Loop.Do(ctx, func(context.Context) (err error) {
 		// Use the outer context, because the body is read after this attempt has returned.
 		b.body, b.object, err = p.Store.Get(ctx, name)
@@ -30,68 +30,6 @@ func (p Patient) Get(ctx context.Context, name string) (io.ReadCloser, Object, e
 		return nil, Object{}, err
 	}
 	return b, b.object, nil
-}
-
-// patientBody reopens an object after a failure, and skips the bytes that it has already returned.
-type patientBody struct {
-	ctx    context.Context
-	store  Patient
-	name   string
-	object Object
-	body   io.ReadCloser // nil after a failed read, until the object is reopened
-	read   int64         // number of bytes returned so far
-}
-
-func (b *patientBody) Read(p []byte) (n int, err error) {
-	err = b.store.Loop.Do(b.ctx, func(context.Context) (err error) {
-		if b.body == nil {
-			err = b.reopen()
-		}
-		if err == nil {
-			n, err = b.body.Read(p)
-			b.read += int64(n)
-		}
-		if retry.Of(err) == nil {
-			return err
-		}
-
-		_ = b.Close()
-		// Return the data that we did get. The next Read reopens the object.
-		if n > 0 {
-			return nil
-		}
-		return err
-	})
-	return n, err
-}
-
-func (b *patientBody) reopen() error {
-	body, now, err := b.store.Store.Get(b.ctx, b.name)
-	if err != nil {
-		return err
-	}
-
-	if now.Size != b.object.Size || !now.Written.Equal(b.object.Written) {
-		err = fmt.Errorf("%s/%s has changed while it was read: %w", b.store, b.name, artifact.ErrUnavailable)
-	} else {
-		_, err = io.CopyN(io.Discard, body, b.read)
-	}
-	if err != nil {
-		_ = body.Close()
-		return err
-	}
-	b.body = body
-	return nil
-}
-
-func (b *patientBody) Close() error {
-	if b.body == nil {
-		return nil
-	}
-
-	body := b.body
-	b.body = nil
-	return body.Close()
 }
 
 // Stat implements [Store].
@@ -131,29 +69,97 @@ func (p Patient) Delete(ctx context.Context, name string) error {
 // List implements [Store].
 func (p Patient) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		last := after
-		for more := true; more; {
-			more = false
-			err := p.Loop.Do(ctx, func(ctx context.Context) error {
-				from := last
-				for o, err := range p.Store.List(ctx, prefix, from) {
-					// If this attempt made progress, restart the retry loop so that the new failure
-					// gets the full retry window.
-					if retry.Of(err) != nil && last != from {
-						more = true
-						return nil
-					}
+		last := after    // the name after which the next attempt resumes
+		restart := false // whether an attempt has failed after yielding some objects
 
-					if err != nil || !yield(o, nil) {
-						return err
-					}
-					last = o.Name
+		attempt := func(ctx context.Context) error {
+			from := last
+			for o, err := range p.Store.List(ctx, prefix, from) {
+				// If this attempt made progress, restart the retry loop so that the new failure
+				// gets the full retry window.
+				if retry.Of(err) != nil && last != from {
+					restart = true
+					return nil
 				}
-				return nil
-			})
-			if err != nil {
+
+				if err != nil || !yield(o, nil) {
+					return err
+				}
+				last = o.Name
+			}
+			return nil
+		}
+
+		for {
+			restart = false
+			if err := p.Loop.Do(ctx, attempt); err != nil {
 				yield(Object{}, err)
+			}
+			if !restart {
+				return
 			}
 		}
 	}
+}
+
+// resumingBody reopens an object after a failure, and skips the bytes that it has already returned.
+type resumingBody struct {
+	ctx    context.Context
+	store  Patient
+	name   string
+	object Object
+	body   io.ReadCloser // nil after a failed read, until the object is reopened
+	offset int64         // number of bytes returned so far
+}
+
+func (b *resumingBody) Read(p []byte) (n int, err error) {
+	err = b.store.Loop.Do(b.ctx, func(context.Context) (err error) {
+		if b.body == nil {
+			err = b.reopen()
+		}
+		if err == nil {
+			n, err = b.body.Read(p)
+			b.offset += int64(n)
+		}
+		if retry.Of(err) == nil { // success, EOF or a permanent error
+			return err
+		}
+
+		_ = b.Close()
+		// Return any data that arrived before the failure. The next Read reopens the object.
+		if n > 0 {
+			return nil
+		}
+		return err
+	})
+	return n, err
+}
+
+func (b *resumingBody) reopen() error {
+	body, current, err := b.store.Store.Get(b.ctx, b.name)
+	if err != nil {
+		return err
+	}
+
+	if current.Size != b.object.Size || !current.Written.Equal(b.object.Written) {
+		err = fmt.Errorf("%s/%s has changed while it was read: %w", b.store, b.name, artifact.ErrUnavailable)
+	} else {
+		_, err = io.CopyN(io.Discard, body, b.offset)
+	}
+	if err != nil {
+		_ = body.Close()
+		return err
+	}
+	b.body = body
+	return nil
+}
+
+func (b *resumingBody) Close() error {
+	if b.body == nil {
+		return nil
+	}
+
+	body := b.body
+	b.body = nil
+	return body.Close()
 }

@@ -17,19 +17,20 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-var errNoRoom = errors.New("the cache has no room for the zip")
+var errNoSpace = errors.New("the cache has no room for the zip")
 
-// directory keeps files within a size limit, and drops the least recently used ones.
+// directory stores repacked zips on disk, indexed by the digest of the original zip. It evicts the
+// least recently used files to stay within a size limit.
 type directory struct {
 	Settings
 	listErr error // the error from listing Dir; if set, no files are added
-	// bytes is the total size of the cached files, plus the space reserved for files being written.
-	// It is increased only while the changing mutex is held.
-	bytes atomic.Int64
+	// usedBytes is the total size of the cached files, plus the space reserved for files being
+	// written. It is increased only while writeMu is held.
+	usedBytes atomic.Int64
 
-	// The changing mutex is held while files are renamed or deleted. Readers do not take it, so a
-	// hanging write does not block them. It guards the next three fields.
-	changing    sync.Mutex
+	// writeMu is held while files are renamed or deleted. Opening an intact file does not need it,
+	// so a hanging disk write does not block readers. It guards the next three fields.
+	writeMu     sync.Mutex
 	removals    []artifact.Removal // the removed versions last passed to erase
 	removed     map[uint64]bool    // the same versions as a set, keyed by versionKey
 	undeletable map[string]int64   // names and sizes of files whose deletion must be retried
@@ -57,7 +58,7 @@ func openDirectory(s Settings) *directory {
 	slices.SortFunc(found, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
 
 	for _, info := range found {
-		d.bytes.Add(info.Size())
+		d.usedBytes.Add(info.Size())
 		if name, ok := parseFileName(info.Name()); ok && !d.has(name.original) {
 			d.insert(&file{fileName: name, size: info.Size()})
 		} else {
@@ -83,8 +84,8 @@ func (d *directory) insert(f *file) {
 	d.byDigest[f.original] = d.recent.PushFront(f)
 }
 
-// use returns the repacked file for an original zip, or nil, and marks it as recently used.
-func (d *directory) use(original artifact.Digest) *file {
+// lookUp returns the repacked file for an original zip, or nil, and marks it as recently used.
+func (d *directory) lookUp(original artifact.Digest) *file {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	e := d.byDigest[original]
@@ -97,9 +98,9 @@ func (d *directory) use(original artifact.Digest) *file {
 
 // open opens and verifies a repacked zip. It evicts the entry if the file is missing or damaged.
 func (d *directory) open(original artifact.Digest) (Zip, error) {
-	f := d.use(original)
+	f := d.lookUp(original)
 	if f == nil {
-		return Zip{}, errNoRoom
+		return Zip{}, errNoSpace
 	}
 
 	opened, err := os.OpenFile(d.path(f.String()), os.O_RDONLY|disk.NoPoll, 0)
@@ -111,9 +112,9 @@ func (d *directory) open(original artifact.Digest) (Zip, error) {
 		_ = opened.Close() // closing a read-only file cannot lose data
 	}
 
-	d.changing.Lock()
-	defer d.changing.Unlock()
-	d.drop(f)
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
+	d.evict(f)
 	return Zip{}, err
 }
 
@@ -124,13 +125,9 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 		return err
 	}
 
-	var tmp *os.File
-	err = os.MkdirAll(d.Dir, disk.DirPerm)
-	if err == nil {
-		tmp, err = os.CreateTemp(d.Dir, "zip"+disk.TempMark)
-	}
+	tmp, err := d.createTemp()
 	if err != nil {
-		d.bytes.Add(-size)
+		d.usedBytes.Add(-size)
 		return err
 	}
 
@@ -141,21 +138,34 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 		err = fmt.Errorf("the repacked zip has %d bytes instead of %d", info.Size(), size)
 	}
 
-	d.changing.Lock()
-	defer d.changing.Unlock()
-	if err == nil && d.removed[name.version] {
-		err = fmt.Errorf("%w: its version was removed", errNoRoom)
-	}
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
 	if err == nil {
-		err = os.Rename(tmp.Name(), d.path(name.String()))
+		err = d.install(tmp.Name(), name)
 	}
 	if err != nil {
-		d.unlink(filepath.Base(tmp.Name()), size)
+		d.unlink(filepath.Base(tmp.Name()), size) // also releases the reserved space
 		return err
 	}
 
-	d.insert(&file{fileName: name, size: size, checked: time.Now(), modified: info.ModTime()})
+	d.insert(&file{fileName: name, size: size, checkedAt: time.Now(), modTime: info.ModTime()})
 	return nil
+}
+
+func (d *directory) createTemp() (*os.File, error) {
+	if err := os.MkdirAll(d.Dir, disk.DirPerm); err != nil {
+		return nil, err
+	}
+	return os.CreateTemp(d.Dir, "zip"+disk.TempMark)
+}
+
+// install gives a temporary file its final name, unless its module version has been removed from
+// the mirror. The caller must hold d.writeMu.
+func (d *directory) install(tmpPath string, name fileName) error {
+	if d.removed[name.versionHash] {
+		return fmt.Errorf("%w: its version was removed", errNoSpace)
+	}
+	return os.Rename(tmpPath, d.path(name.String()))
 }
 
 // reserve evicts files until the given number of bytes fits, and counts those bytes as used.
@@ -164,53 +174,54 @@ func (d *directory) reserve(size int64) error {
 	// Refuse a zip that would take more than half of the cache, so that it cannot evict all the
 	// others.
 	if size > limit/2 || d.listErr != nil {
-		return errNoRoom
+		return errNoSpace
 	}
 
-	d.changing.Lock()
-	defer d.changing.Unlock()
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
 	if !d.shrink(limit - size) {
-		return errNoRoom
+		return errNoSpace
 	}
-	d.bytes.Add(size)
+	d.usedBytes.Add(size)
 	return nil
 }
 
+// currentLimit returns the configured size limit, or less if the disk is short of space.
 func (d *directory) currentLimit() int64 {
 	if d.Spare == nil {
 		return d.Limit
 	}
-	return min(d.Limit, d.bytes.Load()+min(d.Spare(), d.Limit))
+	return min(d.Limit, d.usedBytes.Load()+min(d.Spare(), d.Limit))
 }
 
 // trim evicts files if the disk is running out of space.
 func (d *directory) trim() {
-	if d.bytes.Load() == 0 {
+	if d.usedBytes.Load() == 0 {
 		return
 	}
 	limit := d.currentLimit()
-	d.changing.Lock()
-	defer d.changing.Unlock()
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
 	d.shrink(limit)
 }
 
 // shrink evicts files until their total size is within limit, and reports whether it succeeded. The
-// caller must hold d.changing.
+// caller must hold d.writeMu.
 func (d *directory) shrink(limit int64) bool {
-	for d.bytes.Load() > limit {
+	for d.usedBytes.Load() > limit {
 		d.mu.Lock()
 		oldest := d.recent.Back()
 		d.mu.Unlock()
-		if oldest == nil || !d.drop(oldest.Value.(*file)) {
+		if oldest == nil || !d.evict(oldest.Value.(*file)) {
 			return false
 		}
 	}
 	return true
 }
 
-// drop removes f from the cache, and reports whether the file is gone. The caller must hold
-// d.changing.
-func (d *directory) drop(f *file) bool {
+// evict removes f from the cache, and reports whether the file is gone. The caller must hold
+// d.writeMu.
+func (d *directory) evict(f *file) bool {
 	d.mu.Lock()
 	e := d.byDigest[f.original]
 	listed := e != nil && e.Value == f
@@ -223,31 +234,32 @@ func (d *directory) drop(f *file) bool {
 }
 
 // unlink deletes a file. If that fails, its size still counts towards the limit. The caller must
-// hold d.changing.
+// hold d.writeMu.
 func (d *directory) unlink(name string, size int64) bool {
 	if err := os.Remove(d.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		d.undeletable[name] = size
 		return false
 	}
 	delete(d.undeletable, name)
-	d.bytes.Add(-size)
+	d.usedBytes.Add(-size)
 	return true
 }
 
 // erase deletes the files of removed versions, and prevents them from being added again. It also
 // retries failed deletions. It returns how many files may still contain a removed version.
-func (d *directory) erase(removals []artifact.Removal) (left int, err error) {
-	d.changing.Lock()
-	defer d.changing.Unlock()
+func (d *directory) erase(removals []artifact.Removal) (remaining int, err error) {
+	d.writeMu.Lock()
+	defer d.writeMu.Unlock()
 
 	if !slices.Equal(removals, d.removals) {
-		d.removals, d.removed = removals, map[uint64]bool{}
+		d.removals = removals
+		d.removed = map[uint64]bool{}
 		for _, r := range removals {
 			d.removed[versionKey(r.Module)] = true
 		}
-		for _, f := range d.all() {
-			if d.removed[f.version] {
-				d.drop(f)
+		for _, f := range d.allFiles() {
+			if d.removed[f.versionHash] {
+				d.evict(f)
 			}
 		}
 	}
@@ -256,19 +268,23 @@ func (d *directory) erase(removals []artifact.Removal) (left int, err error) {
 		if d.unlink(name, size) {
 			continue
 		}
-		if n, known := parseFileName(name); d.removed[n.version] || !known && len(removals) > 0 {
-			left++
+
+		// A file with an unrecognized name, such as a temporary file, could hold any version.
+		parsed, recognized := parseFileName(name)
+		if d.removed[parsed.versionHash] || (!recognized && len(removals) > 0) {
+			remaining++
 			err = fmt.Errorf("%s cannot be deleted", d.path(name))
 		}
 	}
 
+	// If the directory could not be listed, it may hold a removed version that is not indexed.
 	if d.listErr != nil && len(removals) > 0 {
-		return left + 1, d.listErr
+		return remaining + 1, d.listErr
 	}
-	return left, err
+	return remaining, err
 }
 
-func (d *directory) all() (files []*file) {
+func (d *directory) allFiles() (files []*file) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for e := d.recent.Front(); e != nil; e = e.Next() {

@@ -29,9 +29,9 @@ var (
 // fileName is the parsed name of a cached file. The name encodes all metadata, so the cache needs
 // no index on disk. Files are not fsynced, because the checksum also detects data lost in a crash.
 type fileName struct {
-	version  uint64 // hash of the module version; see versionKey
-	original artifact.Digest
-	sum      uint32 // CRC-32C of the file
+	versionHash uint64 // hash of the module version; see versionKey
+	original    artifact.Digest
+	sum         uint32 // CRC-32C of the file
 }
 
 // versionKey hashes a module version in normalized form, so that a removal matches all its
@@ -42,12 +42,12 @@ func versionKey(mv module.Version) uint64 {
 }
 
 func (n fileName) String() string {
-	return fmt.Sprintf("%016x-%s-%08x.zip", n.version, n.original, n.sum)
+	return fmt.Sprintf("%016x-%s-%08x.zip", n.versionHash, n.original, n.sum)
 }
 
 func parseFileName(s string) (n fileName, ok bool) {
 	var digest string
-	if _, err := fmt.Sscanf(s, "%16x-%64s-%8x.zip", &n.version, &digest, &n.sum); err != nil {
+	if _, err := fmt.Sscanf(s, "%16x-%64s-%8x.zip", &n.versionHash, &digest, &n.sum); err != nil {
 		return n, false
 	}
 	// The error can be ignored, because a malformed digest makes the comparison below fail.
@@ -63,10 +63,10 @@ type file struct {
 	// mu guards the fields below. It is held while the checksum is verified, so concurrent requests
 	// wait for the result.
 	mu sync.Mutex
-	// checked is when this process last verified the checksum, or zero if it has not done so.
-	checked time.Time
-	// modified is the modification time that the file had when it was last verified.
-	modified time.Time
+	// checkedAt is when this process last verified the checksum, or zero if it has not done so.
+	checkedAt time.Time
+	// modTime is the modification time that the file had when it was last verified.
+	modTime time.Time
 }
 
 // etag returns the ETag. It includes the checksum, in case a later release writes other bytes.
@@ -82,7 +82,7 @@ func (f *file) check(opened *os.File) error {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if info.Size() == f.size && info.ModTime().Equal(f.modified) && time.Since(f.checked) < recheckAfter {
+	if info.Size() == f.size && info.ModTime().Equal(f.modTime) && time.Since(f.checkedAt) < recheckAfter {
 		return nil
 	}
 
@@ -92,6 +92,6 @@ func (f *file) check(opened *os.File) error {
 		return errors.Join(errBadChecksum, err)
 	}
 
-	f.checked, f.modified = time.Now(), info.ModTime()
+	f.checkedAt, f.modTime = time.Now(), info.ModTime()
 	return nil
 }

@@ -6,12 +6,12 @@
 //
 // Promises:
 //
-//   - A repacked zip has the h1 of its version's record. That is checked while it is written.
+//   - A repacked zip has the same h1 hash as in go.sum. The hash is checked during repacking.
 //   - The same original gives the same bytes and the same ETag on all nodes.
 //   - A file is compared with its checksum before its first use in a process, after it was
 //     modified, and after a minute. A file that differs is deleted and made again.
-//   - The files, including unfinished ones, stay within the size limit. They give way when the
-//     disk runs low. They are in no catalog, backup or replication, and can be deleted at any time.
+//   - The files, including unfinished ones, stay within the size limit. They are evicted when the
+//     disk runs low. They are not cataloged, backed up or replicated, so deleting them is safe.
 //   - Concurrent requests share one repacking, and the number of repackings is bounded.
 //
 // The package does not check permissions. The caller must check access to the original zip.
@@ -44,12 +44,12 @@ import (
 
 const (
 	clientWait = 10 * time.Second // after this wait, a client gets the original zip
-	// budget is the timeout for repacking one zip, including the time spent in the queue.
-	budget     = 2 * time.Minute
-	maxFlights = 256         // limit on running and queued repack operations
-	maxAhead   = 1024        // limit on versions queued by Expect; more are dropped
-	retryAfter = time.Minute // delay before retrying a zip that failed to repack
-	trimEvery  = 2 * time.Second
+	// repackTimeout is the timeout for repacking one zip, including the time spent in the queue.
+	repackTimeout = 2 * time.Minute
+	maxFlights    = 256         // limit on running and queued repack operations
+	maxExpected   = 1024        // limit on versions queued by Expect; more are dropped
+	retryAfter    = time.Minute // delay before retrying a zip that failed to repack
+	trimEvery     = 2 * time.Second
 )
 
 // Settings say where repacked zips are kept. With the zero value, nothing is repacked.
@@ -83,8 +83,8 @@ type Cache struct {
 	flights *flight.Group
 	// slots limits how many zips are repacked concurrently for clients. Background repacking by Run
 	// does not count.
-	slots *fairshare.Pool
-	ahead chan module.Version // the versions passed to Expect; read by Run
+	slots    *fairshare.Pool
+	expected chan module.Version // the versions passed to Expect; read by Run
 	// failures remembers why a zip was not repacked, keyed by the original's digest. Entries expire
 	// after retryAfter, except for ErrUnchanged.
 	failures *lru.Cache[artifact.Digest, error]
@@ -98,10 +98,14 @@ func New(c Config) *Cache {
 		c.Writable = func() error { return nil }
 	}
 
-	cache := &Cache{config: c, files: openDirectory(c.Settings),
-		flights: flight.NewGroup(flight.Limits{ClientWait: clientWait, MaxQueue: maxFlights}),
-		slots:   fairshare.New(max(2, runtime.GOMAXPROCS(0)/2)), ahead: make(chan module.Version, maxAhead),
-		failures: lru.New[artifact.Digest, error](1 << 20)}
+	cache := &Cache{
+		config:   c,
+		files:    openDirectory(c.Settings),
+		flights:  flight.NewGroup(flight.Limits{ClientWait: clientWait, MaxQueue: maxFlights}),
+		slots:    fairshare.New(max(2, runtime.GOMAXPROCS(0)/2)),
+		expected: make(chan module.Version, maxExpected),
+		failures: lru.New[artifact.Digest, error](1 << 20),
+	}
 	if err := cache.files.listErr; err != nil {
 		c.Log.Warn("/uncompressed sends the original zips, because its cache cannot be read", "err", err)
 	}
@@ -161,10 +165,10 @@ func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original arti
 		return err
 	}
 	if c.config.Limit == 0 {
-		return errNoRoom
+		return errNoSpace
 	}
 
-	job := c.flights.Job(original.String(), budget, slots)
+	job := c.flights.Job(original.String(), repackTimeout, slots)
 	_, _, err := flight.Do(ctx, job, func(ctx context.Context) (any, error) {
 		if c.files.has(original) { // another call has just finished repacking it
 			return nil, nil
@@ -175,8 +179,9 @@ func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original arti
 		case err == nil:
 			c.count("repacked")
 		case errors.Is(err, ErrUnchanged):
-			c.failures.Put(original, err, 0, 0)
-		case !errors.Is(err, errNoRoom) && ctx.Err() == nil:
+			const noCost, noExpiry = 0, 0
+			c.failures.Put(original, err, noCost, noExpiry)
+		case !errors.Is(err, errNoSpace) && ctx.Err() == nil:
 			c.failures.Put(original, err, int64(len(err.Error())), retryAfter)
 			c.config.Log.Warn("a zip cannot be repacked", "digest", original, "retry", retryAfter, "err", err)
 		}
@@ -190,7 +195,7 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 	defer c.running.Add(-1)
 
 	if err := c.config.Writable(); err != nil {
-		return fmt.Errorf("%w: %v", errNoRoom, err)
+		return fmt.Errorf("%w: %v", errNoSpace, err)
 	}
 	man, err := c.config.Manifest(ctx, mv)
 	if err != nil {
@@ -201,13 +206,17 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 	}
 
 	f, err := c.config.OpenZip(ctx, man)
-	if f == nil || err != nil {
-		return cmp.Or(err, errNoRoom)
+	if err != nil {
+		return err
+	}
+	if f == nil {
+		return errNoSpace
 	}
 	defer f.Close()
+
 	release, err := artifact.ReserveZip(ctx, f, man.Zip.Size)
 	if err != nil {
-		return cmp.Or(context.Cause(ctx), damaged(err))
+		return cmp.Or(context.Cause(ctx), damagedError(err))
 	}
 	defer release()
 
@@ -215,11 +224,13 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 	if err != nil {
 		return err
 	}
-	return c.files.add(fileName{version: versionKey(mv), original: original}, p.size, func(w io.Writer) (uint32, error) {
+
+	name := fileName{versionHash: versionKey(mv), original: original}
+	return c.files.add(name, p.size, func(w io.Writer) (uint32, error) {
 		sum := crc32.New(castagnoli)
 		h1, err := p.write(ctx, io.MultiWriter(w, sum))
 		if err == nil && h1 != man.ZipSum {
-			err = damaged(fmt.Errorf("its files have the sum %s, and the record has %s", h1, man.ZipSum))
+			err = damagedError(fmt.Errorf("its files have the sum %s, and the record has %s", h1, man.ZipSum))
 		}
 		return sum.Sum32(), err
 	})
@@ -228,7 +239,7 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 // Expect notes that a client will probably ask for the zip of mv. It does not block.
 func (c *Cache) Expect(mv module.Version) {
 	select {
-	case c.ahead <- mv:
+	case c.expected <- mv:
 	default:
 	}
 }
@@ -248,13 +259,21 @@ func (c *Cache) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case mv := <-c.ahead:
-			man, err := c.config.Manifest(ctx, mv)
-			hasZip := err == nil && !man.Zip.IsZero()
-			if hasZip && !c.files.has(man.Zip.Digest) && c.config.IsLocal(man.Zip) {
-				_ = c.repackOnce(ctx, mv, man.Zip.Digest, slot) // any failure is handled when a client requests the zip
-			}
+		case mv := <-c.expected:
+			c.repackExpected(ctx, mv, slot)
 		}
+	}
+}
+
+// repackExpected repacks the zip of mv if the original is on this node's disk. It ignores errors,
+// which are handled when a client requests the zip.
+func (c *Cache) repackExpected(ctx context.Context, mv module.Version, slots fairshare.Taker) {
+	man, err := c.config.Manifest(ctx, mv)
+	if err != nil || man.Zip.IsZero() {
+		return
+	}
+	if !c.files.has(man.Zip.Digest) && c.config.IsLocal(man.Zip) {
+		_ = c.repackOnce(ctx, mv, man.Zip.Digest, slots)
 	}
 }
 
@@ -267,12 +286,12 @@ func (c *Cache) Erase(_ context.Context, removed []artifact.Removal) (left int, 
 func (c *Cache) IsIdle() bool { return c.running.Load() == 0 }
 
 // Bytes returns the size of all files, including the final size of unfinished ones.
-func (c *Cache) Bytes() int64 { return c.files.bytes.Load() }
+func (c *Cache) Bytes() int64 { return c.files.usedBytes.Load() }
 
 // Close cancels the running repackings, and waits for them. Cached zips can still be opened.
 func (c *Cache) Close() {
-	now, cancel := context.WithCancel(context.Background())
+	canceledCtx, cancel := context.WithCancel(context.Background())
 	cancel()
 	// A timeout is harmless, because incomplete files are deleted at the next startup.
-	_ = c.flights.Close(now, 2*time.Second)
+	_ = c.flights.Close(canceledCtx, 2*time.Second)
 }

@@ -238,8 +238,8 @@ func TestAheadAndLowDisk(t *testing.T) {
 		time.Sleep(trimEvery + time.Second)
 		g.wantFiles(1)
 		g.want(1, 2)
-		if _, err := g.get(2); !errors.Is(err, errNoRoom) {
-			t.Errorf("on a low disk: %v, want %v", err, errNoRoom)
+		if _, err := g.get(2); !errors.Is(err, errNoSpace) {
+			t.Errorf("on a low disk: %v, want %v", err, errNoSpace)
 		}
 		g.spare.Store(1 << 40)
 		g.want(2, 4)

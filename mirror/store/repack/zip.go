@@ -49,7 +49,7 @@ type plan struct {
 func newPlan(r io.ReaderAt, size int64) (*plan, error) {
 	z, err := zip.NewReader(r, size)
 	if err != nil {
-		return nil, damaged(err)
+		return nil, damagedError(err)
 	}
 
 	p := &plan{original: z, files: slices.Clone(z.File), size: endLen}
@@ -60,17 +60,19 @@ func newPlan(r io.ReaderAt, size int64) (*plan, error) {
 
 	// Add up the uncompressed sizes of all entries, and separately of the entries that are
 	// compressed.
-	var all, compressed int64
+	var totalBytes, deflatedBytes int64
 	for _, f := range p.files {
 		n := int64(min(f.UncompressedSize64, artifact.MaxZip))
-		all += n
+		totalBytes += n
 		if f.CompressedSize64 < f.UncompressedSize64 {
-			compressed += n
+			deflatedBytes += n
 		}
 		p.size += headersLen + 2*int64(len(f.Name)) + n
 	}
 
-	if compressed <= all/20 || p.size > artifact.MaxZip || p.size > max(largeZip, maxGrowth*size) {
+	barelyCompressed := deflatedBytes <= totalBytes/20
+	tooLarge := p.size > artifact.MaxZip || p.size > max(largeZip, maxGrowth*size)
+	if barelyCompressed || tooLarge {
 		return nil, ErrUnchanged
 	}
 	return p, nil
@@ -105,26 +107,29 @@ func (p *plan) write(ctx context.Context, w io.Writer) (h1 string, err error) {
 	b.out.Reset(w)
 	p.original.RegisterDecompressor(zip.Deflate, b.inflater)
 
-	z, lines, file := zip.NewWriter(b.out), sha256.New(), sha256.New()
+	// The h1 hash is the SHA-256 of a list that has each file's SHA-256 and name on one line.
+	listHash, fileHash := sha256.New(), sha256.New()
+	zipWriter := zip.NewWriter(b.out)
 	for _, f := range p.files {
-		entry, err := z.CreateRaw(storedHeader(f))
+		entry, err := zipWriter.CreateRaw(storedHeader(f))
 		if err != nil {
 			return "", err
 		}
-		file.Reset()
-		if err := b.copyEntry(ctx, io.MultiWriter(entry, file), f); err != nil {
+		fileHash.Reset()
+		if err := b.copyEntry(ctx, io.MultiWriter(entry, fileHash), f); err != nil {
 			return "", err
 		}
-		fmt.Fprintf(lines, "%x  %s\n", file.Sum(nil), f.Name)
+		fmt.Fprintf(listHash, "%x  %s\n", fileHash.Sum(nil), f.Name)
 	}
 
-	if err := errors.Join(z.Close(), b.out.Flush()); err != nil {
+	if err := errors.Join(zipWriter.Close(), b.out.Flush()); err != nil {
 		return "", err
 	}
-	return "h1:" + base64.StdEncoding.EncodeToString(lines.Sum(nil)), nil
+	return "h1:" + base64.StdEncoding.EncodeToString(listHash.Sum(nil)), nil
 }
 
-// storedHeader keeps only the fields that the go command uses. It ignores times, modes and comments.
+// storedHeader returns the header for an uncompressed copy of f. It omits f's time, mode and
+// comment, which the go command does not use.
 func storedHeader(f *zip.File) *zip.FileHeader {
 	const (
 		version    = 20
@@ -132,8 +137,15 @@ func storedHeader(f *zip.File) *zip.FileHeader {
 		january1st = 1<<5 | 1 // 1980-01-01, the earliest date that a zip can represent
 	)
 
-	h := &zip.FileHeader{Name: f.Name, Method: zip.Store, CreatorVersion: version, ReaderVersion: version,
-		CRC32: f.CRC32, CompressedSize64: f.UncompressedSize64, UncompressedSize64: f.UncompressedSize64}
+	h := &zip.FileHeader{
+		Name:               f.Name,
+		Method:             zip.Store,
+		CreatorVersion:     version,
+		ReaderVersion:      version,
+		CRC32:              f.CRC32,
+		CompressedSize64:   f.UncompressedSize64,
+		UncompressedSize64: f.UncompressedSize64,
+	}
 	h.ModifiedDate = january1st //lint:ignore SA1019 CreateRaw does not read Modified
 	if utf8.ValidString(f.Name) {
 		h.Flags = isUTF8
@@ -148,7 +160,7 @@ func (b *buffers) copyEntry(ctx context.Context, w io.Writer, f *zip.File) error
 
 	r, err := f.Open() // the reader checks the size and the CRC
 	if err != nil {
-		return damaged(err)
+		return damagedError(err)
 	}
 	defer r.Close()
 
@@ -159,13 +171,14 @@ func (b *buffers) copyEntry(ctx context.Context, w io.Writer, f *zip.File) error
 		}
 		if readErr == io.EOF {
 			return nil
-		} else if readErr != nil {
-			return damaged(readErr)
+		}
+		if readErr != nil {
+			return damagedError(readErr)
 		}
 	}
 	return context.Cause(ctx)
 }
 
-func damaged(err error) error {
+func damagedError(err error) error {
 	return fmt.Errorf("read the stored zip: %v: %w", err, artifact.ErrDamaged)
 }

@@ -39,7 +39,7 @@ func (l *List) Load(path string, stdin io.Reader, names []string) error {
 	case fi.IsDir():
 		return l.loadTree(path, names)
 	case !slices.Contains(names, filepath.Base(path)):
-		return l.skip(l.loadFile(path))
+		return l.skipOrFail(l.loadFile(path))
 	}
 
 	for _, name := range names {
@@ -47,7 +47,7 @@ func (l *List) Load(path string, stdin io.Reader, names []string) error {
 		if os.IsNotExist(err) {
 			continue
 		}
-		if err := l.skip(err); err != nil {
+		if err := l.skipOrFail(err); err != nil {
 			return err
 		}
 	}
@@ -62,10 +62,11 @@ func (l *List) loadTree(dir string, names []string) error {
 			return err
 		}
 		if err != nil {
-			return l.skip(err)
+			return l.skipOrFail(err)
 		}
 
-		switch name := d.Name(); {
+		name := d.Name()
+		switch {
 		case d.IsDir() && slices.Contains(ignoredDirs, name):
 			return fs.SkipDir
 		case d.IsDir() || !slices.Contains(names, name):
@@ -73,7 +74,7 @@ func (l *List) loadTree(dir string, names []string) error {
 		}
 
 		found = true
-		return l.skip(l.loadFile(path))
+		return l.skipOrFail(l.loadFile(path))
 	})
 	if err == nil && !found {
 		return fmt.Errorf("there is no %s below %s", strings.Join(names, " or "), dir)
@@ -81,8 +82,8 @@ func (l *List) loadTree(dir string, names []string) error {
 	return err
 }
 
-// skip reports err to l.Skip and returns nil. If l.Skip is nil, it returns err instead.
-func (l *List) skip(err error) error {
+// skipOrFail reports err to l.Skip and returns nil. If l.Skip is nil, it returns err instead.
+func (l *List) skipOrFail(err error) error {
 	if err == nil || l.Skip == nil {
 		return err
 	}

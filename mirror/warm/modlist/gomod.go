@@ -23,16 +23,16 @@ func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) 
 	}
 
 	f, err := parse(name, data, nil)
-	all, ok := errors.AsType[modfile.ErrorList](err)
-	if !ok || len(all) == 0 {
+	errs, ok := errors.AsType[modfile.ErrorList](err)
+	if !ok || len(errs) == 0 {
 		return f, err
 	}
 	if l.Skip == nil {
-		return nil, &all[0]
+		return nil, &errs[0]
 	}
 
 	lines := bytes.Split(data, []byte("\n"))
-	for _, e := range all {
+	for _, e := range errs {
 		hasLine := e.Pos.Line >= 1 && e.Pos.Line <= len(lines)
 		// modfile has no error type for an unknown directive, so we have to match the text.
 		if !hasLine || !strings.HasPrefix(e.Err.Error(), "unknown directive") {
@@ -43,7 +43,7 @@ func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) 
 
 	f, err = parse(name, bytes.Join(lines, []byte("\n")), nil)
 	if err == nil {
-		l.Skip(&all[0])
+		l.Skip(&errs[0])
 	}
 	return f, err
 }
@@ -73,7 +73,7 @@ func (l *List) addToolchain(goLine *modfile.Go, toolchain *modfile.Toolchain) {
 	name := ""
 	if goLine != nil {
 		name = "go" + goLine.Version
-		if version.Lang(name) == name {
+		if version.Lang(name) == name { // "go 1.22" means the release go1.22.0
 			name += ".0"
 		}
 	}
@@ -81,9 +81,10 @@ func (l *List) addToolchain(goLine *modfile.Go, toolchain *modfile.Toolchain) {
 		name = toolchain.Name
 	}
 
-	// Go 1.21.0 was the first release that switches toolchains, so no release downloads it. A name
-	// with a suffix is a custom build.
-	if version.Compare(name, "go1.21.0") > 0 && !strings.Contains(name, "-") && !slices.Contains(l.Toolchains, name) {
+	// The go command switches only to a newer toolchain, and Go 1.21.0 was the first release that
+	// can switch. So only later releases are downloaded. A name with a suffix is a custom build.
+	isDownloadable := version.Compare(name, "go1.21.0") > 0 && !strings.Contains(name, "-")
+	if isDownloadable && !slices.Contains(l.Toolchains, name) {
 		l.Toolchains = append(l.Toolchains, name)
 	}
 }

@@ -67,7 +67,9 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 		return "", nil, fmt.Errorf("the event has more than %d tags; push fewer at a time", maxWaiting)
 	}
 
-	host, repo := "", strings.ToLower(e.Repository.Project.Key)+"/"+e.Repository.Slug
+	// Bitbucket Data Center sends only a project key and a slug. The other hosts send a URL.
+	host := ""
+	repo := strings.ToLower(e.Repository.Project.Key) + "/" + e.Repository.Slug
 	webPage := cmp.Or(e.Repository.HTMLURL, e.Project.WebURL, e.Repository.Links.HTML.Href)
 	if u, err := url.Parse(webPage); err == nil && u.Host != "" {
 		host, repo = strings.ToLower(u.Hostname()), strings.Trim(u.Path, "/")
@@ -90,7 +92,7 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 
 func (e *event) tags() (tags []string) {
 	add := func(ref, commit string) {
-		isDeleted := strings.Trim(commit, "0") == ""
+		isDeleted := strings.Trim(commit, "0") == "" // a deleted ref has an all-zero hash
 		if tag, ok := strings.CutPrefix(ref, "refs/tags/"); ok && !isDeleted {
 			tags = append(tags, tag)
 		}
@@ -121,12 +123,13 @@ func versionsOf(root, tag string) []module.Version {
 
 	dir, version := path.Split(tag)
 	modPath := strings.TrimSuffix(root+"/"+dir, "/")
-	all := []module.Version{{Path: modPath, Version: version}}
-	if modlist.Check(all[0]) != nil {
-		all[0].Path += "/" + semver.Major(version)
+	candidates := []module.Version{{Path: modPath, Version: version}}
+	if modlist.Check(candidates[0]) != nil {
+		// From v2 on, a version needs either a path suffix such as /v2, or +incompatible.
+		candidates[0].Path += "/" + semver.Major(version)
 		if dir == "" {
-			all = append(all, module.Version{Path: root, Version: version + "+incompatible"})
+			candidates = append(candidates, module.Version{Path: root, Version: version + "+incompatible"})
 		}
 	}
-	return slices.DeleteFunc(all, func(mv module.Version) bool { return modlist.Check(mv) != nil })
+	return slices.DeleteFunc(candidates, func(mv module.Version) bool { return modlist.Check(mv) != nil })
 }

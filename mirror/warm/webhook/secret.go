@@ -46,7 +46,9 @@ func readSecrets(file string) (secrets []string, err error) {
 	}
 
 	if len(secrets) == 0 || slices.ContainsFunc(secrets, func(s string) bool { return len(s) < minSecret }) {
-		return nil, fmt.Errorf("%s must have one secret of at least %d characters on each line; make one with `openssl rand -hex 32`", file, minSecret)
+		return nil, fmt.Errorf(
+			"%s must have one secret of at least %d characters on each line; make one with `openssl rand -hex 32`",
+			file, minSecret)
 	}
 
 	// A comment must not become a secret. If the file has only one line, that line is the secret,

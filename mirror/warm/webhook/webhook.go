@@ -43,13 +43,14 @@ const (
 	bodyTimeout = 10 * time.Second
 )
 
-// delays lists how long to wait before each fetch attempt. The longer delays ride out short
+// fetchDelays lists how long to wait before each fetch attempt. The longer delays ride out short
 // outages.
-var delays = []time.Duration{5 * time.Second, 65 * time.Second, 5 * time.Minute}
+var fetchDelays = []time.Duration{5 * time.Second, 65 * time.Second, 5 * time.Minute}
 
 // Mirror fetches private versions. See [modmirror/mirror/fetch.Importer].
 type Mirror interface {
 	IsPrivate(modulePath string) bool
+	// Pushed drops the cached answers about the repository whose module path is root.
 	Pushed(ctx context.Context, root string)
 	FetchTag(ctx context.Context, mv module.Version) error
 }
@@ -59,7 +60,7 @@ type Handler struct {
 	mirror     Mirror
 	secretFile string
 	log        *slog.Logger
-	bodies     *semaphore.Weighted
+	bodyBudget *semaphore.Weighted
 	ctx        context.Context // cancelled by Close
 	stop       context.CancelFunc
 	fetches    sync.WaitGroup
@@ -82,7 +83,7 @@ func Open(m Mirror, secretFile string, log *slog.Logger) (*Handler, error) {
 		mirror:     m,
 		secretFile: secretFile,
 		log:        log,
-		bodies:     semaphore.NewWeighted(maxBodies),
+		bodyBudget: semaphore.NewWeighted(maxBodies),
 		waiting:    map[module.Version]bool{},
 	}
 	h.ctx, h.stop = context.WithCancel(context.Background())
@@ -103,13 +104,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout))
 	_ = rc.SetWriteDeadline(time.Now().Add(2 * bodyTimeout))
 
-	status, text := h.answer(r)
+	status, text := h.handleEvent(r)
 	w.Header().Set("Allow", http.MethodPost)
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, text, status) // plain text, which git hosts show in their list of deliveries
 }
 
-func (h *Handler) answer(r *http.Request) (status int, text string) {
+func (h *Handler) handleEvent(r *http.Request) (status int, text string) {
 	switch {
 	case r.Method != http.MethodPost:
 		return http.StatusMethodNotAllowed, "POST the push event of a git host"
@@ -119,7 +120,7 @@ func (h *Handler) answer(r *http.Request) (status int, text string) {
 		return http.StatusRequestEntityTooLarge, fmt.Sprintf("the event is larger than %d MiB", maxBody>>20)
 	}
 
-	counted := &countedBody{body: http.MaxBytesReader(nil, r.Body, maxBody), budget: h.bodies}
+	counted := &countedBody{body: http.MaxBytesReader(nil, r.Body, maxBody), budget: h.bodyBudget}
 	defer counted.release()
 	body, err := io.ReadAll(counted)
 	if errors.Is(err, errBusy) {
@@ -148,7 +149,7 @@ func (h *Handler) answer(r *http.Request) (status int, text string) {
 	if root != "" && h.mirror.IsPrivate(root) {
 		h.mirror.Pushed(r.Context(), root)
 	}
-	return h.accept(root, tags)
+	return h.scheduleTags(root, tags)
 }
 
 var errBusy = errors.New("too many large events at a time; send it again")
@@ -156,41 +157,45 @@ var errBusy = errors.New("too many large events at a time; send it again")
 // countedBody charges a request body to a shared memory budget as the bytes arrive. It ignores
 // Content-Length, because any sender could exhaust the budget by declaring a large one.
 type countedBody struct {
-	body       io.Reader
-	budget     *semaphore.Weighted
-	read, held int64
+	body          io.Reader
+	budget        *semaphore.Weighted
+	read, charged int64
 }
 
 func (b *countedBody) Read(p []byte) (int, error) {
 	n, err := b.body.Read(p)
 	b.read += int64(n)
-	if more := b.read - smallBody - b.held; more > 0 {
+	if more := b.read - smallBody - b.charged; more > 0 {
 		if !b.budget.TryAcquire(more) {
 			return n, errBusy
 		}
-		b.held += more
+		b.charged += more
 	}
 	return n, err
 }
 
-func (b *countedBody) release() { b.budget.Release(b.held) }
+func (b *countedBody) release() { b.budget.Release(b.charged) }
 
-// accept schedules fetches for the pushed tags. The root argument is the module path of the
+// scheduleTags schedules fetches for the pushed tags. The root argument is the module path of the
 // repository. An event with nothing to fetch still gets a 200, because git hosts disable webhooks
 // that fail.
-func (h *Handler) accept(root string, tags []string) (status int, text string) {
+func (h *Handler) scheduleTags(root string, tags []string) (status int, text string) {
 	isPublic := func(mv module.Version) bool { return !h.mirror.IsPrivate(mv.Path) }
 
 	status = http.StatusOK
 	var lines []string
 	for _, tag := range tags {
 		all := versionsOf(root, tag)
+		if len(all) == 0 { // not a version tag
+			continue
+		}
 		private := slices.DeleteFunc(slices.Clone(all), isPublic)
 
 		switch {
-		case len(all) == 0:
 		case len(private) == 0:
-			lines = append(lines, fmt.Sprintf("ignored: %s is not a private module of this mirror; if it has another path, add ?module=PATH to the URL", all[0].Path))
+			lines = append(lines, fmt.Sprintf(
+				"ignored: %s is not a private module of this mirror; if it has another path, add ?module=PATH to the URL",
+				all[0].Path))
 		case !h.schedule(private):
 			return http.StatusServiceUnavailable, "too many tags are waiting, or the node is stopping; send the event again"
 		default:
@@ -230,7 +235,7 @@ func (h *Handler) schedule(candidates []module.Version) bool {
 
 // fetch fetches the first of the candidates that exists.
 func (h *Handler) fetch(candidates []module.Version) (err error) {
-	for _, delay := range delays {
+	for _, delay := range fetchDelays {
 		if !artifact.Sleep(h.ctx, delay) {
 			return h.ctx.Err()
 		}

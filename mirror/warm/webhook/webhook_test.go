@@ -144,7 +144,7 @@ func TestStalledUploads(t *testing.T) {
 			}
 			end.CloseWithError(os.ErrDeadlineExceeded)
 			synctest.Wait()
-			if !h.bodies.TryAcquire(maxBodies) {
+			if !h.bodyBudget.TryAcquire(maxBodies) {
 				t.Errorf("%s: ended uploads still count", name)
 			}
 			if got := post(strings.NewReader(tag), secret); got != 202 {

@@ -21,15 +21,15 @@ import (
 // an empty store on a healthy server without versioning.
 func Conform(t *testing.T, open func(*testing.T) bucket.Store) {
 	tests := map[string]func(conformance){
-		"objects":    conformance.objects,
-		"missing":    conformance.missing,
-		"bad source": conformance.badSource,
-		"create":     conformance.create,
-		"list":       conformance.list,
-		"long list":  conformance.longList,
+		"objects":    conformance.testObjects,
+		"missing":    conformance.testMissing,
+		"bad source": conformance.testFailingReader,
+		"create":     conformance.testCreate,
+		"list":       conformance.testList,
+		"long list":  conformance.testLongList,
 	}
 	for name, test := range tests {
-		t.Run(name, func(t *testing.T) { test(conformance{t, open(t)}) })
+		t.Run(name, func(t *testing.T) { test(conformance{T: t, store: open(t)}) })
 	}
 }
 
@@ -45,7 +45,7 @@ func (c conformance) put(name, data string) {
 	}
 }
 
-func (c conformance) has(name, want string) {
+func (c conformance) wantObject(name, want string) {
 	c.Helper()
 	body, got, err := c.store.Get(c.Context(), name)
 	if err != nil {
@@ -65,11 +65,11 @@ func (c conformance) has(name, want string) {
 	}
 }
 
-func (c conformance) lacks(name string) {
+func (c conformance) wantMissing(name string) {
 	c.Helper()
-	_, _, errGet := c.store.Get(c.Context(), name)
-	_, errStat := c.store.Stat(c.Context(), name)
-	for _, err := range []error{errGet, errStat} {
+	_, _, getErr := c.store.Get(c.Context(), name)
+	_, statErr := c.store.Stat(c.Context(), name)
+	for _, err := range []error{getErr, statErr} {
 		if !errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrUnavailable) {
 			c.Errorf("%q: %v, want only ErrNotExist", name, err)
 		}
@@ -80,7 +80,7 @@ func (c conformance) lacks(name string) {
 	}
 }
 
-func (c conformance) lists(prefix, after string, want ...string) {
+func (c conformance) wantList(prefix, after string, want ...string) {
 	c.Helper()
 	var got []string
 	for o, err := range c.store.List(c.Context(), prefix, after) {
@@ -95,21 +95,21 @@ func (c conformance) lists(prefix, after string, want ...string) {
 	}
 }
 
-func large() string { return strings.Repeat("0123456789abcdef", 1<<16) }
+func largeData() string { return strings.Repeat("0123456789abcdef", 1<<16) }
 
-func (c conformance) objects() {
-	objects := map[string]string{"empty": "", "a/b": "x", "!a/@v/v2.0.0+incompatible %2F ä.zip": "yz", "large": large()}
+func (c conformance) testObjects() {
+	objects := map[string]string{"empty": "", "a/b": "x", "!a/@v/v2.0.0+incompatible %2F ä.zip": "yz", "large": largeData()}
 	for name, data := range objects {
 		c.put(name, "old")
 		c.put(name, data)
-		c.has(name, data)
+		c.wantObject(name, data)
 
 		// A stream cannot be rewound, and Put must not read beyond size.
 		stream := bytes.NewBufferString(data + "rest")
 		if err := c.store.Put(c.Context(), name+".stream", stream, int64(len(data))); err != nil {
 			c.Fatal(err)
 		}
-		c.has(name+".stream", data)
+		c.wantObject(name+".stream", data)
 
 		if n, err := c.store.Versions(c.Context(), name); n != 1 || err != nil {
 			c.Errorf("Versions(%q) = %d, %v, want 1", name, n, err)
@@ -117,7 +117,7 @@ func (c conformance) objects() {
 	}
 }
 
-func (c conformance) missing() {
+func (c conformance) testMissing() {
 	c.put("dir/a", "x")
 	c.put("dir/ab", "x")
 	for range 2 {
@@ -127,14 +127,14 @@ func (c conformance) missing() {
 	}
 
 	for _, name := range []string{"dir/a", "dir", "never"} {
-		c.lacks(name)
+		c.wantMissing(name)
 	}
 }
 
-func (c conformance) badSource() {
+func (c conformance) testFailingReader() {
 	broken := errors.New("broken disk")
 	c.put("kept", "old")
-	for _, data := range []string{"short", large()} {
+	for _, data := range []string{"short", largeData()} {
 		ends := map[error]io.Reader{broken: iotest.ErrReader(broken), io.ErrUnexpectedEOF: strings.NewReader("")}
 		for want, end := range ends {
 			err := c.store.Put(c.Context(), "kept", io.MultiReader(strings.NewReader(data), end), int64(len(data)+1))
@@ -143,10 +143,10 @@ func (c conformance) badSource() {
 			}
 		}
 	}
-	c.has("kept", "old")
+	c.wantObject("kept", "old")
 }
 
-func (c conformance) create() {
+func (c conformance) testCreate() {
 	var wg sync.WaitGroup
 	errs := make([]error, 8)
 	for i := range errs {
@@ -160,7 +160,7 @@ func (c conformance) create() {
 			c.Errorf("writer %d: %v, want ErrExists for all but one", i, err)
 		}
 	}
-	c.has("log/1", fmt.Sprint(winner))
+	c.wantObject("log/1", fmt.Sprint(winner))
 
 	if err := c.store.Create(c.Context(), "log/1", fmt.Append(nil, winner)); !errors.Is(err, bucket.ErrExists) {
 		c.Errorf("Create with the same bytes: %v, want ErrExists", err)
@@ -170,8 +170,8 @@ func (c conformance) create() {
 	}
 }
 
-func (c conformance) list() {
-	c.lists("", "")
+func (c conformance) testList() {
+	c.wantList("", "")
 
 	// These names are in byte order, which differs from the order of a directory walk.
 	names := []string{"!m/@v/v1+x", "a-b", "a.b/c", "a/b", "a/c/d", "a0", "b"}
@@ -179,14 +179,14 @@ func (c conformance) list() {
 		c.put(name, "x")
 	}
 
-	c.lists("", "", names...)
-	c.lists("a", "", names[1:6]...)
-	c.lists("a/", "", "a/b", "a/c/d")
-	c.lists("a/", "a/b", "a/c/d")
-	c.lists("a/", "b")
-	c.lists("none/", "")
+	c.wantList("", "", names...)
+	c.wantList("a", "", names[1:6]...)
+	c.wantList("a/", "", "a/b", "a/c/d")
+	c.wantList("a/", "a/b", "a/c/d")
+	c.wantList("a/", "b")
+	c.wantList("none/", "")
 	for i, name := range names {
-		c.lists("", name, names[i+1:]...)
+		c.wantList("", name, names[i+1:]...)
 	}
 
 	// Check that the iterator stops after a break. The runtime panics if it does not.
@@ -205,12 +205,12 @@ func (c conformance) list() {
 	}
 }
 
-func (c conformance) longList() {
+func (c conformance) testLongList() {
 	var names []string
 	for i := range pageSize + 2 {
 		names = append(names, fmt.Sprintf("log/%05d", i))
 		c.put(names[i], "x")
 	}
-	c.lists("log/", "", names...)
-	c.lists("log/", names[0], names[1:]...)
+	c.wantList("log/", "", names...)
+	c.wantList("log/", names[0], names[1:]...)
 }

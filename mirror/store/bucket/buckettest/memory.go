@@ -135,7 +135,7 @@ func (m *Memory) store(name string, data []byte) {
 	if m.objects == nil {
 		m.objects, m.versions = map[string]object{}, map[string]int{}
 	}
-	m.objects[name] = object{bytes.Clone(data), time.Now()}
+	m.objects[name] = object{data: bytes.Clone(data), written: time.Now()}
 	m.versions[name]++
 }
 
@@ -149,8 +149,8 @@ func (m *Memory) find(name string) (object, error) {
 	return o, nil
 }
 
-// begin counts a request, and returns the error that the current [Fault] injects, if any.
-func (m *Memory) begin(ctx context.Context, op Op, name string) error {
+// beginRequest counts a request, and returns the error that the current [Fault] injects, if any.
+func (m *Memory) beginRequest(ctx context.Context, op Op, name string) error {
 	m.mu.Lock()
 	if m.requests == nil {
 		m.requests = map[Op]int{}
@@ -165,27 +165,27 @@ func (m *Memory) begin(ctx context.Context, op Op, name string) error {
 	return fault(ctx, op, name)
 }
 
-// change performs a write or delete with m.mu held, unless the injected [Fault] prevents it.
-func (m *Memory) change(ctx context.Context, op Op, name string, apply func() error) error {
-	fault := m.begin(ctx, op, name)
-	if fault == ErrIgnored {
+// mutate performs a write or delete with m.mu held, unless the injected [Fault] prevents it.
+func (m *Memory) mutate(ctx context.Context, op Op, name string, apply func() error) error {
+	injectedErr := m.beginRequest(ctx, op, name)
+	if injectedErr == ErrIgnored {
 		return nil
 	}
-	if fault != nil && fault != ErrAnswerLost {
-		return fault
+	if injectedErr != nil && injectedErr != ErrAnswerLost {
+		return injectedErr
 	}
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	err := apply()
-	return cmp.Or(fault, err)
+	return cmp.Or(injectedErr, err)
 }
 
 // Get implements [bucket.Store].
 func (m *Memory) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Object, error) {
-	fault := m.begin(ctx, Get, name)
-	if fault != nil && fault != ErrOtherBytes {
-		return nil, bucket.Object{}, fault
+	injectedErr := m.beginRequest(ctx, Get, name)
+	if injectedErr != nil && injectedErr != ErrOtherBytes {
+		return nil, bucket.Object{}, injectedErr
 	}
 
 	o, err := m.find(name)
@@ -193,7 +193,7 @@ func (m *Memory) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Ob
 		return nil, bucket.Object{}, err
 	}
 
-	if fault == ErrOtherBytes && len(o.data) > 0 {
+	if injectedErr == ErrOtherBytes && len(o.data) > 0 {
 		o.data = bytes.Clone(o.data)
 		o.data[len(o.data)-1] ^= 1
 	}
@@ -202,7 +202,7 @@ func (m *Memory) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Ob
 
 // Stat implements [bucket.Store].
 func (m *Memory) Stat(ctx context.Context, name string) (bucket.Object, error) {
-	if err := m.begin(ctx, Stat, name); err != nil {
+	if err := m.beginRequest(ctx, Stat, name); err != nil {
 		return bucket.Object{}, err
 	}
 	o, err := m.find(name)
@@ -215,12 +215,12 @@ func (m *Memory) Put(ctx context.Context, name string, r io.Reader, size int64) 
 	if _, err := io.ReadFull(r, data); err != nil {
 		return fmt.Errorf("read the bytes for %s: %w", name, err)
 	}
-	return m.change(ctx, Put, name, func() error { m.store(name, data); return nil })
+	return m.mutate(ctx, Put, name, func() error { m.store(name, data); return nil })
 }
 
 // Create implements [bucket.Store].
 func (m *Memory) Create(ctx context.Context, name string, data []byte) error {
-	return m.change(ctx, Create, name, func() error {
+	return m.mutate(ctx, Create, name, func() error {
 		if _, taken := m.objects[name]; taken && !m.Unconditional {
 			return fmt.Errorf("%s/%s: %w", m, name, bucket.ErrExists)
 		}
@@ -231,13 +231,13 @@ func (m *Memory) Create(ctx context.Context, name string, data []byte) error {
 
 // Delete implements [bucket.Store].
 func (m *Memory) Delete(ctx context.Context, name string) error {
-	return m.change(ctx, Delete, name, func() error { delete(m.objects, name); return nil })
+	return m.mutate(ctx, Delete, name, func() error { delete(m.objects, name); return nil })
 }
 
 // List implements [bucket.Store].
 func (m *Memory) List(ctx context.Context, prefix, after string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
-		if err := m.begin(ctx, List, prefix); err != nil {
+		if err := m.beginRequest(ctx, List, prefix); err != nil {
 			yield(bucket.Object{}, err)
 			return
 		}
@@ -252,7 +252,7 @@ func (m *Memory) List(ctx context.Context, prefix, after string) iter.Seq2[bucke
 
 // Versions implements [bucket.Store].
 func (m *Memory) Versions(ctx context.Context, name string) (int, error) {
-	if err := m.begin(ctx, Versions, name); err != nil {
+	if err := m.beginRequest(ctx, Versions, name); err != nil {
 		return 0, err
 	}
 

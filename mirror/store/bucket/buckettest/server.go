@@ -42,6 +42,7 @@ type Handler struct {
 }
 
 const (
+	// writerHeader carries the random id by which a client recognizes an object that it created.
 	writerHeader = "X-Amz-Meta-Modmirror-Write"
 	pageSize     = 1000
 )
@@ -83,7 +84,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func WriteError(w http.ResponseWriter, status int, code, message string) {
 	type Error struct{ Code, Message string }
 	w.WriteHeader(status)
-	_ = xml.NewEncoder(w).Encode(Error{code, message})
+	_ = xml.NewEncoder(w).Encode(Error{Code: code, Message: message})
 }
 
 func (h *Handler) put(r *http.Request, name string) error {
@@ -96,9 +97,10 @@ func (h *Handler) put(r *http.Request, name string) error {
 		return err
 	}
 
-	_, errBefore := h.Memory.find(name)
+	_, findErr := h.Memory.find(name)
+	wasAbsent := findErr != nil
 	err = h.Memory.Create(r.Context(), name, data)
-	created := err == nil || err == ErrAnswerLost && errBefore != nil
+	created := err == nil || (err == ErrAnswerLost && wasAbsent)
 	if created {
 		h.writers.Store(name, r.Header.Get(writerHeader))
 	}
@@ -133,7 +135,7 @@ func (h *Handler) get(w http.ResponseWriter, r *http.Request, name string) error
 	return nil
 }
 
-type entry struct {
+type listEntry struct {
 	Key          string
 	Size         int64
 	LastModified time.Time
@@ -141,7 +143,7 @@ type entry struct {
 
 func (h *Handler) list(w io.Writer, r *http.Request) error {
 	type ListBucketResult struct {
-		Contents              []entry
+		Contents              []listEntry
 		IsTruncated           bool
 		NextContinuationToken string
 	}
@@ -158,13 +160,13 @@ func (h *Handler) list(w io.Writer, r *http.Request) error {
 			page.NextContinuationToken = page.Contents[pageSize-1].Key
 			break
 		}
-		page.Contents = append(page.Contents, entry{o.Name, o.Size, o.Written.UTC()})
+		page.Contents = append(page.Contents, listEntry{Key: o.Name, Size: o.Size, LastModified: o.Written.UTC()})
 	}
 	return xml.NewEncoder(w).Encode(page)
 }
 
 func (h *Handler) versions(w io.Writer, r *http.Request) error {
-	type ListVersionsResult struct{ Version []entry }
+	type ListVersionsResult struct{ Version []listEntry }
 	var page ListVersionsResult
 	name := r.URL.Query().Get("prefix")
 	n, err := h.Memory.Versions(r.Context(), name)
@@ -173,7 +175,7 @@ func (h *Handler) versions(w io.Writer, r *http.Request) error {
 	}
 
 	for range n {
-		page.Version = append(page.Version, entry{Key: name})
+		page.Version = append(page.Version, listEntry{Key: name})
 	}
 	return xml.NewEncoder(w).Encode(page)
 }

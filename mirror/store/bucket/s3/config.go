@@ -39,8 +39,7 @@ type Config struct {
 	Stall time.Duration
 }
 
-// server returns the endpoint and the region.
-func (c *Config) server(p profile) (*url.URL, string, error) {
+func (c *Config) endpointAndRegion(p profile) (*url.URL, string, error) {
 	region := cmp.Or(c.Region, c.Env["AWS_REGION"], c.Env["AWS_DEFAULT_REGION"], p.settings["region"])
 	endpoint := cmp.Or(c.Endpoint, c.Env["AWS_ENDPOINT_URL_S3"], c.Env["AWS_ENDPOINT_URL"], p.settings["endpoint_url"],
 		amazonURL("s3", cmp.Or(region, defaultRegion)))
@@ -72,8 +71,8 @@ func amazonURL(service, region string) string {
 	return "https://" + service + "." + region + ".amazonaws.com"
 }
 
-// roots returns the trusted CAs, or nil for those of the system.
-func (c *Config) roots(p profile) (*x509.CertPool, error) {
+// rootCAs returns the trusted CAs, or nil for those of the system.
+func (c *Config) rootCAs(p profile) (*x509.CertPool, error) {
 	file := cmp.Or(c.CAFile, c.Env["AWS_CA_BUNDLE"], p.settings["ca_bundle"])
 	if file == "" {
 		return nil, nil
@@ -94,7 +93,7 @@ func (c *Config) roots(p profile) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-func (c *Config) lookup() (minio.BucketLookupType, error) {
+func (c *Config) addressingStyle() (minio.BucketLookupType, error) {
 	switch c.Addressing {
 	case "", "auto":
 		return minio.BucketLookupAuto, nil

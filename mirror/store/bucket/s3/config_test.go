@@ -29,7 +29,7 @@ func TestServer(t *testing.T) {
 		"https://s3.test a":       {Env: all},
 		"http://flag.test:9000 c": {Endpoint: "http://flag.test:9000", Region: "c", Env: all},
 	} {
-		if u, region, err := c.server(profile{}); err != nil || u.String()+" "+region != want {
+		if u, region, err := c.endpointAndRegion(profile{}); err != nil || u.String()+" "+region != want {
 			t.Errorf("%v %s, %v, want %s", u, region, err, want)
 		}
 	}

@@ -19,57 +19,66 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// failure is an error that wraps only the sentinel errors in its classes field. The cause is kept
-// as text, so that a missing key file does not match fs.ErrNotExist like a missing object.
-type failure struct {
-	text    string
-	classes []error
-	answer  minio.ErrorResponse // zero if the server did not respond
+// requestError is the error of a failed request. It wraps sentinel errors, but keeps its cause only
+// as text. Otherwise a missing key file would match fs.ErrNotExist, which callers take to mean a
+// missing object.
+type requestError struct {
+	text      string
+	sentinels []error
+	response  minio.ErrorResponse // zero if the server did not respond
 }
 
-func (f *failure) Error() string   { return f.text }
-func (f *failure) Unwrap() []error { return f.classes }
+func (e *requestError) Error() string   { return e.text }
+func (e *requestError) Unwrap() []error { return e.sentinels }
 
 // Status returns the HTTP status of the server's answer, or 0.
-func (f *failure) Status() int { return f.answer.StatusCode }
+func (e *requestError) Status() int { return e.response.StatusCode }
 
-// answerOf returns the server's answer that caused err, if there is one.
-func answerOf(err error) minio.ErrorResponse {
-	if f, ok := errors.AsType[*failure](err); ok {
-		return f.answer
+// noStatus is the status code of an error that does not come from an S3 error response.
+const noStatus = 0
+
+// responseOf returns the server's answer that caused err, if there is one.
+func responseOf(err error) minio.ErrorResponse {
+	if f, ok := errors.AsType[*requestError](err); ok {
+		return f.response
 	}
 	return minio.ToErrorResponse(err)
 }
 
-// fail converts a request's error into one that matches the sentinels documented at [bucket.Store].
-func (s *Store) fail(ctx context.Context, operation, name string, err error, classes ...error) error {
-	answer := answerOf(err)
+// wrapError converts a request's error into one that matches the sentinels documented at
+// [bucket.Store].
+func (s *Store) wrapError(ctx context.Context, operation, name string, err error, sentinels ...error) error {
+	resp := responseOf(err)
 	text := withoutURL(err).Error()
 
 	switch {
 	case ctx.Err() != nil:
 		text = ctx.Err().Error()
-		classes = []error{ctx.Err(), artifact.ErrUnavailable}
-	case answer.StatusCode == http.StatusNotFound && answer.Code == minio.NoSuchKey && readsObject(operation):
+		sentinels = []error{ctx.Err(), artifact.ErrUnavailable}
+	case resp.StatusCode == http.StatusNotFound && resp.Code == minio.NoSuchKey && readsObject(operation):
 		text = "no such object"
-		classes = []error{fs.ErrNotExist}
+		sentinels = []error{fs.ErrNotExist}
 	case egress.Of(err) != nil:
-		classes = append(classes, egress.Of(err), artifact.ErrUnavailable)
-	case isRefusal(answer):
-		classes = append(classes, fs.ErrPermission)
+		sentinels = append(sentinels, egress.Of(err), artifact.ErrUnavailable)
+	case isAuthError(resp):
+		sentinels = append(sentinels, fs.ErrPermission)
 		fallthrough
 	default:
-		classes = append(classes, artifact.ErrUnavailable)
-		if answer.Code != "" {
-			text = answer.Code + ": " + strings.TrimSuffix(text, ".")
+		sentinels = append(sentinels, artifact.ErrUnavailable)
+		if resp.Code != "" {
+			text = resp.Code + ": " + strings.TrimSuffix(text, ".")
 		}
 		if k := s.keys.current.Load(); k != nil {
 			text = redact(text, k.SecretAccessKey, k.SessionToken)
 		}
-		text = artifact.Truncate(artifact.PlainText(text), 400) + s.advice(operation, answer, err)
+		text = artifact.Truncate(artifact.PlainText(text), 400) + s.advice(operation, resp, err)
 	}
 
-	return &failure{fmt.Sprintf("%s %s/%s: %s", operation, s, name, text), classes, answer}
+	return &requestError{
+		text:      fmt.Sprintf("%s %s/%s: %s", operation, s, name, text),
+		sentinels: sentinels,
+		response:  resp,
+	}
 }
 
 func readsObject(operation string) bool { return operation == "get" || operation == "stat" }
@@ -77,23 +86,23 @@ func readsObject(operation string) bool { return operation == "get" || operation
 // isMisconfigured reports whether err is caused by a wrong endpoint, CA or HTTP proxy rule, which
 // only the operator can fix.
 func isMisconfigured(err error) bool {
-	return errors.Is(err, errNotS3) || isUntrusted(err) || egress.IsRefusal(err)
+	return errors.Is(err, errNotS3) || isCertificateError(err) || egress.IsRefusal(err)
 }
 
-// isRefusal reports whether the server refuses the credentials or the request.
-func isRefusal(answer minio.ErrorResponse) bool {
-	switch answer.Code {
+// isAuthError reports whether the server refuses the credentials or the request.
+func isAuthError(resp minio.ErrorResponse) bool {
+	switch resp.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired": // sent with status 400
 		return true
 	}
-	return answer.StatusCode == http.StatusForbidden || answer.StatusCode == http.StatusUnauthorized
+	return resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusUnauthorized
 }
 
 // isTemporary reports whether the same request may succeed within seconds. A request that has
-// timed out is not repeated, so that the caller has time to try its other sources.
+// timed out is not repeated, so that the caller has time to get the data elsewhere.
 func isTemporary(err error) bool {
-	switch answer := answerOf(err); answer.StatusCode {
-	case 0:
+	switch resp := responseOf(err); resp.StatusCode {
+	case noStatus:
 		network, ok := errors.AsType[net.Error](err)
 		timedOut := ok && network.Timeout() || errors.Is(err, errStalled)
 		return !timedOut && !isMisconfigured(err)
@@ -102,56 +111,57 @@ func isTemporary(err error) bool {
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return true
 	default:
-		return answer.Code == "RequestTimeout" || answer.Code == "SlowDown" || answer.Code == "InternalError"
+		return resp.Code == "RequestTimeout" || resp.Code == "SlowDown" || resp.Code == "InternalError"
 	}
 }
 
-// markRetryable returns its last argument, marked as a [retry.Fault] if the request is worth
-// retrying. It decides by looking at cause, the request's original error.
-func markRetryable(ctx context.Context, cause, failed error) error {
-	answer := answerOf(cause)
+// markRetryable returns err, marked as a [retry.Fault] if the request is worth retrying. The
+// decision is based on cause, the original error from which err was made.
+func markRetryable(ctx context.Context, cause, err error) error {
+	resp := responseOf(cause)
 	switch {
 	case ctx.Err() != nil || isMisconfigured(cause):
-		return failed
-	case answer.StatusCode == 0 || isTemporary(cause):
-		return retry.Mark(failed)
+		return err
+	case resp.StatusCode == noStatus || isTemporary(cause):
+		return retry.Mark(err)
 	}
-	return retry.MarkStatus(failed, answer.StatusCode, nil)
+	return retry.MarkStatus(err, resp.StatusCode, nil)
 }
 
-// isOtherDialect reports whether a listing failed because the server is not compatible with
+// isIncompatible reports whether a listing failed because the server is not compatible with
 // Amazon's format.
-func isOtherDialect(err error) bool {
-	switch answer := answerOf(err); answer.StatusCode {
-	case 0:
+func isIncompatible(err error) bool {
+	switch resp := responseOf(err); resp.StatusCode {
+	case noStatus:
 		_, network := errors.AsType[net.Error](err)
-		return err != nil && !network && !errors.Is(err, errStalled) && !errors.Is(err, io.ErrUnexpectedEOF)
+		transferFailed := network || errors.Is(err, errStalled) || errors.Is(err, io.ErrUnexpectedEOF)
+		return err != nil && !transferFailed // a response arrived, but could not be parsed
 	case http.StatusBadRequest, http.StatusMethodNotAllowed:
-		return !isRefusal(answer) && !isTemporary(err)
+		return !isAuthError(resp) && !isTemporary(err)
 	}
 	return false
 }
 
-func isUntrusted(err error) bool {
+func isCertificateError(err error) bool {
 	_, ok := errors.AsType[*tls.CertificateVerificationError](err)
 	return ok
 }
 
 // advice returns a remedy to append to the text of an error, or "".
-func (s *Store) advice(operation string, answer minio.ErrorResponse, err error) string {
+func (s *Store) advice(operation string, resp minio.ErrorResponse, err error) string {
 	switch {
-	case isUntrusted(err):
+	case isCertificateError(err):
 		return "; for a private CA, set --bucket-ca-file"
-	case answer.Region != "" && answer.Region != s.region && answer.StatusCode < 500:
-		expected := artifact.Truncate(artifact.PlainText(answer.Region), 40)
+	case resp.Region != "" && resp.Region != s.region && resp.StatusCode < 500:
+		expected := artifact.Truncate(artifact.PlainText(resp.Region), 40)
 		return fmt.Sprintf("; the server expects --bucket-region %s, not %s", expected, s.region)
-	case answer.Code == minio.NoSuchBucket:
+	case resp.Code == minio.NoSuchBucket:
 		return "; create the bucket, or check the endpoint"
-	case answer.Code == "RequestTimeTooSkewed":
+	case resp.Code == "RequestTimeTooSkewed":
 		return "; check the clock of this machine"
-	case answer.Code == minio.AccessDenied && readsObject(operation):
+	case resp.Code == minio.AccessDenied && readsObject(operation):
 		return "; the keys are from " + s.keys.source.name + "; without s3:ListBucket, a missing object has this answer, too"
-	case isRefusal(answer):
+	case isAuthError(resp):
 		return "; the keys are from " + s.keys.source.name
 	}
 	return ""

@@ -25,14 +25,14 @@ const (
 // A keyring caches and renews the access keys from one source. If renewal fails, it keeps using the
 // old keys until they expire.
 type keyring struct {
-	source  source
+	source  keySource
 	current atomic.Pointer[keys] // nil until the first successful fetch
 
 	lock    task.Semaphore // guards the fields below, and is held while the source is asked
 	renewAt time.Time      // when the keys are next due for renewal
-	// refused is when the keys were last renewed because the server rejected them.
-	refused time.Time
-	err     error // the result of the last fetch
+	// rejectedAt is when the keys were last renewed because the server rejected them.
+	rejectedAt time.Time
+	err        error // the result of the last fetch
 }
 
 // valid returns the current keys if they have not expired.
@@ -44,11 +44,17 @@ func (r *keyring) valid() (keys, bool) {
 	return *k, true
 }
 
+// Values for the afterRefusal argument of [keyring.get].
+const (
+	renewIfDue = false
+	renewEarly = true
+)
+
 // get returns unexpired keys. If the server has just rejected the keys, set afterRefusal to renew
 // them ahead of schedule.
 func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	if k, ok := r.valid(); ok && !afterRefusal && len(r.lock) > 0 {
-		return k, nil // another request is renewing the keys, so do not wait for it
+		return k, nil // another request holds the lock and may be renewing the keys; do not wait
 	}
 
 	if !r.lock.Acquire(ctx) {
@@ -56,8 +62,8 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	}
 	defer r.lock.Release()
 
-	if afterRefusal && time.Since(r.refused) >= fetchPause {
-		r.refused = time.Now()
+	if afterRefusal && time.Since(r.rejectedAt) >= fetchPause {
+		r.rejectedAt = time.Now()
 		r.renewAt = time.Time{}
 	}
 
@@ -65,7 +71,7 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	// Without valid keys, fetch immediately, unless the last fetch failed. In that case wait until
 	// r.renewAt.
 	lacksKeys := !ok && r.err == nil
-	if r.source.cheap || !time.Now().Before(r.renewAt) || lacksKeys {
+	if r.source.alwaysFetch || !time.Now().Before(r.renewAt) || lacksKeys {
 		r.renew(ctx)
 	}
 
@@ -77,9 +83,9 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 
 // renew asks the source for keys, and plans the next renewal. The caller must hold r.lock.
 func (r *keyring) renew(ctx context.Context) {
-	limited, cancel := context.WithTimeout(ctx, fetchTimeout)
+	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	k, err := r.source.fetch(limited)
+	k, err := r.source.fetch(fetchCtx)
 	now := time.Now()
 
 	// A Kubernetes secret often ends with a newline.
@@ -88,18 +94,11 @@ func (r *keyring) renew(ctx context.Context) {
 	k.SessionToken = strings.TrimSpace(k.SessionToken)
 	k.SignerType = credentials.SignatureV4
 
-	switch {
-	case err != nil && ctx.Err() != nil: // the caller gave up, which says nothing about the source
+	if err != nil && ctx.Err() != nil { // the caller gave up, so this is not a failure of the source
 		return
-	case err != nil:
-	case k.AccessKeyID == "" || k.SecretAccessKey == "": // minio-go would send unsigned requests
-		err = errors.New("the answer has no keys")
-	case k.Expiration.IsZero():
-		r.renewAt = now.Add(rereadEvery)
-	case !now.Before(k.Expiration):
-		err = fmt.Errorf("the keys expired at %s; check the clock", k.Expiration.UTC().Format(time.RFC3339))
-	default:
-		r.renewAt = k.Expiration.Add(-min(renewBefore, k.Expiration.Sub(now)/2))
+	}
+	if err == nil {
+		err = checkKeys(k, now)
 	}
 
 	r.err = err
@@ -107,14 +106,34 @@ func (r *keyring) renew(ctx context.Context) {
 		r.renewAt = now.Add(fetchPause)
 		return
 	}
+
+	if k.Expiration.IsZero() {
+		r.renewAt = now.Add(rereadEvery)
+	} else {
+		lifetime := k.Expiration.Sub(now)
+		r.renewAt = k.Expiration.Add(-min(renewBefore, lifetime/2))
+	}
 	r.current.Store(&k)
 }
 
-// signer supplies minio-go with the keyring's current keys. It must never block, because minio-go
-// calls it while holding a lock, and waiting for that lock cannot be cancelled.
-type signer struct{ ring *keyring }
+// checkKeys returns an error if newly fetched keys are empty or have already expired.
+func checkKeys(k keys, now time.Time) error {
+	if k.AccessKeyID == "" || k.SecretAccessKey == "" { // minio-go would send unsigned requests
+		return errors.New("the answer has no keys")
+	}
+	if !k.Expiration.IsZero() && !now.Before(k.Expiration) {
+		return fmt.Errorf("the keys expired at %s; check the clock", k.Expiration.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
 
-func (s signer) IsExpired() bool         { return true }
-func (s signer) Retrieve() (keys, error) { return *s.ring.current.Load(), nil }
+// keyProvider supplies minio-go with the keyring's current keys. It must never block, because
+// minio-go calls it while holding a lock, and waiting for that lock cannot be cancelled.
+type keyProvider struct{ ring *keyring }
 
-func (s signer) RetrieveWithCredContext(*credentials.CredContext) (keys, error) { return s.Retrieve() }
+func (s keyProvider) IsExpired() bool         { return true }
+func (s keyProvider) Retrieve() (keys, error) { return *s.ring.current.Load(), nil }
+
+func (s keyProvider) RetrieveWithCredContext(*credentials.CredContext) (keys, error) {
+	return s.Retrieve()
+}

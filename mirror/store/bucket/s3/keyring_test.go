@@ -14,7 +14,7 @@ func TestKeysAreRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fetches int
 		var down error
-		ring := &keyring{lock: make(chan struct{}, 1), source: source{name: "the role", fetch: func(context.Context) (keys, error) {
+		ring := &keyring{lock: make(chan struct{}, 1), source: keySource{name: "the role", fetch: func(context.Context) (keys, error) {
 			fetches++
 			return keys{AccessKeyID: fmt.Sprint(fetches), SecretAccessKey: "s", Expiration: time.Now().Add(time.Hour)}, down
 		}}}
@@ -48,7 +48,7 @@ func TestKeysAreRenewed(t *testing.T) {
 
 func TestHangingSourceDelaysOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ring := &keyring{lock: make(chan struct{}, 1), source: source{fetch: func(ctx context.Context) (keys, error) {
+		ring := &keyring{lock: make(chan struct{}, 1), source: keySource{fetch: func(ctx context.Context) (keys, error) {
 			<-ctx.Done()
 			return keys{}, ctx.Err()
 		}}}
@@ -71,7 +71,7 @@ func TestUselessKeysAreRefused(t *testing.T) {
 		"has no keys":     {},
 		"check the clock": {AccessKeyID: "a", SecretAccessKey: "s", Expiration: time.Unix(1, 0)},
 	} {
-		ring := &keyring{lock: make(chan struct{}, 1), source: source{fetch: func(context.Context) (keys, error) { return k, nil }}}
+		ring := &keyring{lock: make(chan struct{}, 1), source: keySource{fetch: func(context.Context) (keys, error) { return k, nil }}}
 		if _, err := ring.get(t.Context(), false); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

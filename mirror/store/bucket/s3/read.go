@@ -32,24 +32,24 @@ func (s *Store) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 		return nil, bucket.Object{}, err
 	}
 
-	fail := func(err error) error { return markRetryable(ctx, err, s.fail(ctx, "get", name, err)) }
-	return &objectBody{body, fail}, describe(name, info), nil
+	fail := func(err error) error { return markRetryable(ctx, err, s.wrapError(ctx, "get", name, err)) }
+	return &objectBody{ReadCloser: body, wrapError: fail}, objectOf(name, info), nil
 }
 
-func describe(name string, info minio.ObjectInfo) bucket.Object {
+func objectOf(name string, info minio.ObjectInfo) bucket.Object {
 	return bucket.Object{Name: name, Size: info.Size, Written: info.LastModified}
 }
 
 // objectBody converts read errors to those that [bucket.Store] promises.
 type objectBody struct {
 	io.ReadCloser
-	fail func(error) error
+	wrapError func(error) error
 }
 
 func (b *objectBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err != nil && err != io.EOF {
-		err = b.fail(err)
+		err = b.wrapError(err)
 	}
 	return n, err
 }
@@ -60,13 +60,14 @@ func (b *objectBody) Read(p []byte) (int, error) {
 func (s *Store) Stat(ctx context.Context, name string) (bucket.Object, error) {
 	var info minio.ObjectInfo
 	err := s.do(ctx, "stat", name, func(ctx context.Context) error {
-		var first minio.GetObjectOptions
-		first.Set("Range", "bytes=0-0")
-		body, part, header, err := s.client.GetObject(ctx, s.address.Bucket, s.address.Prefix+name, first)
-		if answerOf(err).StatusCode == http.StatusRequestedRangeNotSatisfiable { // the object is empty
+		var firstByte minio.GetObjectOptions
+		firstByte.Set("Range", "bytes=0-0")
+		body, part, header, err := s.client.GetObject(ctx, s.address.Bucket, s.address.Prefix+name, firstByte)
+		if responseOf(err).StatusCode == http.StatusRequestedRangeNotSatisfiable { // the object is empty
 			info, err = s.client.StatObject(ctx, s.address.Bucket, s.address.Prefix+name, minio.StatObjectOptions{})
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
 		defer body.Close()
@@ -81,32 +82,40 @@ func (s *Store) Stat(ctx context.Context, name string) (bucket.Object, error) {
 	if err != nil {
 		return bucket.Object{}, err
 	}
-	return describe(name, info), nil
+	return objectOf(name, info), nil
 }
 
 // List implements [bucket.Store]. It omits the empty objects that web consoles create as folders.
 func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
-		last := after
-		for more := true; more; {
-			more = false
-			err := s.do(ctx, "list", prefix, func(ctx context.Context) error {
-				from := last
-				err := s.listAfter(ctx, prefix, from, func(o bucket.Object) bool {
-					last = o.Name
-					return yield(o, nil)
-				})
+		last := after    // the name after which the next attempt resumes
+		restart := false // whether an attempt has failed after yielding some objects
 
-				_, isFinal := err.(finalError)
-				canRepeat := err != nil && !isFinal && isTemporary(err)
-				if canRepeat && last != from {
-					more = true // this attempt made progress, so reset the retry count
-					return nil
-				}
-				return err
-			})
-			if err != nil {
+		emit := func(o bucket.Object) bool {
+			last = o.Name
+			return yield(o, nil)
+		}
+		attempt := func(ctx context.Context) error {
+			from := last
+			err := s.listAfter(ctx, prefix, from, emit)
+
+			// If this attempt made progress, call s.do again, which resets the count of attempts.
+			_, isFinal := err.(finalError)
+			canRepeat := err != nil && !isFinal && isTemporary(err)
+			if canRepeat && last != from {
+				restart = true
+				return nil
+			}
+			return err
+		}
+
+		for {
+			restart = false
+			if err := s.do(ctx, "list", prefix, attempt); err != nil {
 				yield(bucket.Object{}, err)
+			}
+			if !restart {
+				return
 			}
 		}
 	}
@@ -132,12 +141,12 @@ func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(
 			return finalError{errors.New("the server lists objects out of order, or outside the prefix")}
 		}
 		previous = info.Key
-		if name := info.Key[len(s.address.Prefix):]; name > after && !yield(describe(name, info)) {
+		if name := info.Key[len(s.address.Prefix):]; name > after && !yield(objectOf(name, info)) {
 			return nil
 		}
 
 		if _, ok := s.keys.valid(); !ok { // the keys have expired during the listing
-			if _, err := s.keys.get(ctx, false); err != nil {
+			if _, err := s.keys.get(ctx, renewIfDue); err != nil {
 				return finalError{err}
 			}
 		}
@@ -150,12 +159,12 @@ func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
 	key := s.address.Prefix + name
 	options := minio.ListObjectsOptions{Prefix: key, Recursive: true, WithVersions: true}
 
-	unknown := false
+	incompatible := false
 	err = s.do(ctx, "versions", name, func(ctx context.Context) error {
 		n = 0
 		for info := range s.client.ListObjectsIter(ctx, s.address.Bucket, options) {
-			if isOtherDialect(info.Err) && ctx.Err() == nil {
-				unknown = true
+			if isIncompatible(info.Err) && ctx.Err() == nil {
+				incompatible = true
 				return nil
 			}
 			if info.Err != nil {
@@ -167,10 +176,10 @@ func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
 		}
 		return ctx.Err()
 	})
-	if unknown {
+	if incompatible {
 		return 0, fmt.Errorf("%s lists object versions in a form of its own: %w", s, errors.ErrUnsupported)
 	}
-	if answerOf(err).StatusCode != http.StatusNotImplemented {
+	if responseOf(err).StatusCode != http.StatusNotImplemented {
 		return n, err
 	}
 

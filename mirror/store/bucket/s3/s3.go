@@ -56,19 +56,29 @@ func Open(address Address, c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	endpoint, region, err := c.server(profile)
+	endpoint, region, err := c.endpointAndRegion(profile)
 	if err != nil {
 		return nil, err
 	}
 
-	roots, errRoots := c.roots(profile)
-	lookup, errLookup := c.lookup()
-	encryption, errEncryption := c.encryption()
+	// The following errors are not wrapped. For a missing file they would match fs.ErrNotExist,
+	// which callers take to mean a missing object.
+	roots, err := c.rootCAs(profile)
+	if err != nil {
+		return nil, fmt.Errorf("%v", err)
+	}
+	lookup, err := c.addressingStyle()
+	if err != nil {
+		return nil, fmt.Errorf("%v", err)
+	}
+	encryption, err := c.encryption()
+	if err != nil {
+		return nil, fmt.Errorf("%v", err)
+	}
+
 	network := egress.Checked(newHTTPTransport(roots))
-	source, errSource := c.source(profile, region, &http.Client{Transport: network, CheckRedirect: noRedirect})
-	if err := cmp.Or(errRoots, errLookup, errEncryption, errSource); err != nil {
-		// Do not wrap err. For a missing file it matches fs.ErrNotExist, which means a missing
-		// object.
+	source, err := c.chooseKeySource(profile, region, &http.Client{Transport: network, CheckRedirect: noRedirect})
+	if err != nil {
 		return nil, fmt.Errorf("%v", err)
 	}
 
@@ -76,14 +86,19 @@ func Open(address Address, c Config) (*Store, error) {
 	requests := metrics.CounterVec("modmirror_bucket_requests_total",
 		"Requests to the bucket, with repeated ones.", "operation", "result")
 
-	s := &Store{Collector: metrics, address: address, region: region, encryption: encryption,
-		keys: &keyring{source: source, lock: make(task.Semaphore, 1)}}
+	s := &Store{
+		Collector:  metrics,
+		address:    address,
+		region:     region,
+		encryption: encryption,
+		keys:       &keyring{source: source, lock: make(task.Semaphore, 1)},
+	}
 	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{
-		Creds:        credentials.New(signer{s.keys}),
+		Creds:        credentials.New(keyProvider{s.keys}),
 		Secure:       endpoint.Scheme == "https",
 		Region:       region,
 		BucketLookup: lookup,
-		Transport:    &transport{network, cmp.Or(c.Stall, 30*time.Second), requests},
+		Transport:    &transport{next: network, stall: cmp.Or(c.Stall, 30*time.Second), requests: requests},
 		// Disable retries in minio-go, because Create needs to know how many attempts were made.
 		MaxRetries: 1,
 	})
@@ -108,7 +123,7 @@ func (s *Store) Server() string {
 
 // Warning returns a warning if the endpoint is insecure, and otherwise "".
 func (s *Store) Warning() string {
-	if u := s.client.EndpointURL(); !isProtected(u) {
+	if u := s.client.EndpointURL(); !isTLSOrLoopback(u) {
 		return fmt.Sprintf("the bucket's endpoint %s has no TLS, "+
 			"so the network can read private modules and change the backup; use https", u)
 	}
@@ -117,7 +132,7 @@ func (s *Store) Warning() string {
 
 // Credential loads the access keys, and describes them and their source without revealing secrets.
 func (s *Store) Credential(ctx context.Context) (string, error) {
-	k, err := s.keys.get(ctx, false)
+	k, err := s.keys.get(ctx, renewIfDue)
 	if err != nil {
 		return "", err
 	}
@@ -130,8 +145,9 @@ func (s *Store) Credential(ctx context.Context) (string, error) {
 	return text, nil
 }
 
-// pauses are the delays before the second and third attempts. minio-go adds up to 200ms of jitter.
-var pauses = []time.Duration{100 * time.Millisecond, 800 * time.Millisecond}
+// retryDelays are the delays before the second and third attempts. minio-go adds up to 200ms of
+// jitter.
+var retryDelays = []time.Duration{100 * time.Millisecond, 800 * time.Millisecond}
 
 // finalError marks an error after which the request must not be retried.
 type finalError struct{ error }
@@ -140,9 +156,9 @@ type finalError struct{ error }
 func (s *Store) do(ctx context.Context, operation, name string, attempt func(context.Context) error) error {
 	ctx = context.WithValue(ctx, operationKey{}, operation)
 	for i := 0; ; i++ {
-		used, err := s.keys.get(ctx, false)
+		usedKeys, err := s.keys.get(ctx, renewIfDue)
 		if err != nil {
-			return s.fail(ctx, operation, name, err, fs.ErrPermission)
+			return s.wrapError(ctx, operation, name, err, fs.ErrPermission)
 		}
 
 		var retryAfter string
@@ -151,26 +167,27 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 			return nil
 		}
 		if f, ok := err.(finalError); ok {
-			return s.fail(ctx, operation, name, f.error)
+			return s.wrapError(ctx, operation, name, f.error)
 		}
 
-		// If the server asks for a long delay, return instead of sleeping. The caller may have
-		// other sources to try.
-		again := i < len(pauses)
+		// If the server asks for a long delay, or for any delay after the last attempt, leave the
+		// waiting to the caller. It may be able to get the data elsewhere in the meantime.
+		canRetry := i < len(retryDelays)
 		wait := retry.ParseRetryAfter(retryAfter, time.Now())
-		callerWaits := wait > time.Second || wait > 0 && !again
+		callerWaits := wait > time.Second || (wait > 0 && !canRetry)
 		if isTemporary(err) && callerWaits {
-			return &retry.Fault{Err: s.fail(ctx, operation, name, err), NotBefore: time.Now().Add(wait)}
+			return &retry.Fault{Err: s.wrapError(ctx, operation, name, err), NotBefore: time.Now().Add(wait)}
 		}
 
-		if isRefusal(answerOf(err)) {
-			k, errKeys := s.keys.get(ctx, true)
-			again = again && errKeys == nil && k != used
+		if isAuthError(responseOf(err)) {
+			// Another attempt makes sense only with different keys.
+			newKeys, keysErr := s.keys.get(ctx, renewEarly)
+			canRetry = canRetry && keysErr == nil && newKeys != usedKeys
 		} else {
-			again = again && isTemporary(err) && artifact.Sleep(ctx, max(wait, pauses[i]))
+			canRetry = canRetry && isTemporary(err) && artifact.Sleep(ctx, max(wait, retryDelays[i]))
 		}
-		if !again {
-			return markRetryable(ctx, err, s.fail(ctx, operation, name, err))
+		if !canRetry {
+			return markRetryable(ctx, err, s.wrapError(ctx, operation, name, err))
 		}
 	}
 }

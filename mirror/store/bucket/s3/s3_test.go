@@ -25,7 +25,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	clear(pauses)
+	clear(retryDelays)
 	os.Exit(m.Run())
 }
 

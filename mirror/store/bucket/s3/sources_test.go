@@ -151,7 +151,7 @@ func TestMetadataNeedsConsent(t *testing.T) {
 		{env{"AWS_CONTAINER_CREDENTIALS_FULL_URI": "http://" + containerHosts[1]}, true, "the container's role at " + containerHosts[1]},
 		{env{"AWS_CONTAINER_CREDENTIALS_FULL_URI": "http://other.test"}, true, ""},
 	} {
-		got, err := (&Config{Env: c.env, CloudMetadata: c.allowed}).source(profile{}, defaultRegion, nil)
+		got, err := (&Config{Env: c.env, CloudMetadata: c.allowed}).chooseKeySource(profile{}, defaultRegion, nil)
 		if got.name != c.want || (err == nil) != (c.want != "") {
 			t.Errorf("%v, CloudMetadata %v: %q, %v, want %q", c.env, c.allowed, got.name, err, c.want)
 		}
@@ -170,7 +170,7 @@ func TestWebIdentityOverPlainHTTP(t *testing.T) {
 		{"AWS_ENDPOINT_URL_STS", "http://sts.test", true},
 	} {
 		variables := env{c.variable: c.url, "AWS_WEB_IDENTITY_TOKEN_FILE": "token"}
-		if _, err := (&Config{Env: variables}).source(profile{}, defaultRegion, nil); (err == nil) != c.allowed {
+		if _, err := (&Config{Env: variables}).chooseKeySource(profile{}, defaultRegion, nil); (err == nil) != c.allowed {
 			t.Errorf("%s=%s: %v", c.variable, c.url, err)
 		}
 	}

@@ -59,7 +59,7 @@ type retryAfterKey struct{}
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	operation, _ := req.Context().Value(operationKey{}).(string)
 	resp, err := t.send(req)
-	t.requests.WithLabelValues(operation, resultOf(resp)).Inc()
+	t.requests.WithLabelValues(operation, resultLabel(resp)).Inc()
 
 	if retryAfter, ok := req.Context().Value(retryAfterKey{}).(*string); ok && resp != nil {
 		*retryAfter = resp.Header.Get("Retry-After")
@@ -67,12 +67,14 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-func resultOf(resp *http.Response) string {
+func resultLabel(resp *http.Response) string {
 	if resp == nil {
 		return "failed"
 	}
 
-	switch status := resp.StatusCode; {
+	// Stat gets status 416 when it requests the first byte of an empty object.
+	status := resp.StatusCode
+	switch {
 	case status/100 == 2, status == http.StatusRequestedRangeNotSatisfiable:
 		return "ok"
 	case status == http.StatusNotFound:
@@ -92,26 +94,36 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 	req = req.WithContext(ctx)
 	onStall := func() { cancel(errStalled) }
 
-	sending := bounded.NewWatchdog(t.stall, minProgress, onStall)
+	uploadWatchdog := bounded.NewWatchdog(t.stall, minProgress, onStall)
 	if req.Body != nil {
-		req.Body = &upload{req.Body, sending}
+		req.Body = &upload{ReadCloser: req.Body, watchdog: uploadWatchdog}
 	}
-	sending.Resume()
+	uploadWatchdog.Resume()
 	resp, err := t.next.RoundTrip(req)
-	sending.Stop() // a server can answer while the request is still being sent
+	uploadWatchdog.Stop() // a server can answer while the request is still being sent
 	if err != nil {
 		defer cancel(nil)
-		return nil, causeOf(ctx, err)
+		return nil, explainStall(ctx, err)
 	}
 
-	resp.Body = &download{resp.Body, ctx, cancel, bounded.NewWatchdog(t.stall, minProgress, onStall)}
+	resp.Body = &download{
+		body:     resp.Body,
+		ctx:      ctx,
+		cancel:   cancel,
+		watchdog: bounded.NewWatchdog(t.stall, minProgress, onStall),
+	}
 	isObject := req.Method == http.MethodGet && req.URL.RawQuery == "" && resp.StatusCode/100 == 2
 	if !isObject {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxDocument)
 	}
+	return rejectNonS3(req, resp)
+}
 
-	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") // an S3 server would send XML
-	if resp.StatusCode == http.StatusForbidden && isPage && egress.IsProxied(req.URL.String()) {
+// rejectNonS3 returns resp, or an error if resp is a 403 or 404 from something other than an S3
+// server, such as a proxy.
+func rejectNonS3(req *http.Request, resp *http.Response) (*http.Response, error) {
+	isHTML := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") // an S3 server would send XML
+	if resp.StatusCode == http.StatusForbidden && isHTML && egress.IsProxied(req.URL.String()) {
 		resp.Body.Close()
 		return nil, &egress.Error{Host: req.URL.Host, Status: resp.StatusCode, Page: true}
 	}
@@ -133,7 +145,9 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-func causeOf(ctx context.Context, err error) error {
+// explainStall replaces err with errStalled if the request was canceled for making too little
+// progress.
+func explainStall(ctx context.Context, err error) error {
 	if err != nil && err != io.EOF && context.Cause(ctx) == errStalled {
 		return errStalled
 	}
@@ -144,27 +158,27 @@ func causeOf(ctx context.Context, err error) error {
 // waiting for the server to accept data.
 type upload struct {
 	io.ReadCloser
-	watch *bounded.Watchdog
+	watchdog *bounded.Watchdog
 }
 
 func (u *upload) Read(p []byte) (int, error) {
-	u.watch.Pause(len(p))
-	defer u.watch.Resume()
+	u.watchdog.Pause(len(p))
+	defer u.watchdog.Resume()
 	return u.ReadCloser.Read(p)
 }
 
 // download wraps a response body. Its stall timer runs only during reads, which is when we are
 // waiting for the server.
 type download struct {
-	body   io.ReadCloser
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	watch  *bounded.Watchdog
+	body     io.ReadCloser
+	ctx      context.Context
+	cancel   context.CancelCauseFunc
+	watchdog *bounded.Watchdog
 }
 
 func (d *download) Read(p []byte) (int, error) {
-	n, err := d.watch.Read(d.body, p)
-	return n, causeOf(d.ctx, err)
+	n, err := d.watchdog.Read(d.body, p)
+	return n, explainStall(d.ctx, err)
 }
 
 func (d *download) Close() error {

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// maxSingle is the size limit for uploading an object in a single request. It is twice the size
-	// of the largest zip.
-	maxSingle = 1 << 30
+	// maxSinglePut is the size limit for uploading an object in a single request. It is twice the
+	// size of the largest zip.
+	maxSinglePut = 1 << 30
 	// partSize is the size of each part of a multipart upload, which is buffered in memory. Objects
 	// above 80 GB use larger parts.
 	partSize = 8 << 20
@@ -40,7 +40,7 @@ func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) e
 		_, err := source.Seek(0, io.SeekCurrent)
 		seekable = err == nil // a pipe is an io.Seeker too, but cannot seek
 	}
-	if size > maxSingle || !seekable && size > partSize {
+	if size > maxSinglePut || !seekable && size > partSize {
 		return s.putParts(ctx, name, r, size)
 	}
 
@@ -52,7 +52,7 @@ func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) e
 		source = bytes.NewReader(data)
 	}
 
-	return s.send(ctx, "put", name, source, size, func(ctx context.Context, body io.Reader, sum string) error {
+	return s.sendBody(ctx, "put", name, source, size, func(ctx context.Context, body io.Reader, sum string) error {
 		_, err := s.client.PutObject(ctx, s.address.Bucket, s.address.Prefix+name, body, size, sum, "", s.putOptions())
 		return err
 	})
@@ -77,9 +77,9 @@ func (s *Store) Create(ctx context.Context, name string, data []byte) error {
 		_, err := s.client.PutObject(ctx, s.address.Bucket, key, body, size, sum, "", options)
 		return err
 	}
-	err := s.send(ctx, "create", name, bytes.NewReader(data), size, put)
+	err := s.sendBody(ctx, "create", name, bytes.NewReader(data), size, put)
 
-	status := answerOf(err).StatusCode
+	status := responseOf(err).StatusCode
 	if status == http.StatusNotImplemented {
 		// The server does not support conditional writes, so write unconditionally.
 		// bucket.CheckConditional detects such servers.
@@ -109,7 +109,7 @@ func (s *Store) Delete(ctx context.Context, name string) error {
 		err := s.client.RemoveObject(ctx, s.address.Bucket, s.address.Prefix+name, minio.RemoveObjectOptions{})
 		// Google Cloud Storage returns an error if the object does not exist. Treat that as
 		// success.
-		if answerOf(err).Code == minio.NoSuchKey {
+		if responseOf(err).Code == minio.NoSuchKey {
 			return nil
 		}
 		return err
@@ -119,9 +119,9 @@ func (s *Store) Delete(ctx context.Context, name string) error {
 // putParts does a multipart upload, for a long stream or an object too large for one request.
 func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int64) (err error) {
 	key := s.address.Prefix + name
-	var id string
+	var uploadID string
 	err = s.do(ctx, "put", name, func(ctx context.Context) (err error) {
-		id, err = s.client.NewMultipartUpload(ctx, s.address.Bucket, key, s.putOptions())
+		uploadID, err = s.client.NewMultipartUpload(ctx, s.address.Bucket, key, s.putOptions())
 		return err
 	})
 	if err != nil {
@@ -134,7 +134,7 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 			defer cancel()
 			_ = s.do(ctx, "delete", name, func(ctx context.Context) error {
-				return s.client.AbortMultipartUpload(ctx, s.address.Bucket, key, id)
+				return s.client.AbortMultipartUpload(ctx, s.address.Bucket, key, uploadID)
 			})
 		}
 	}()
@@ -150,11 +150,11 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 		var part minio.ObjectPart
 		n := int64(len(data))
 		putPart := func(ctx context.Context, body io.Reader, sum string) (err error) {
-			part, err = s.client.PutObjectPart(ctx, s.address.Bucket, key, id, len(parts)+1, body, n,
+			part, err = s.client.PutObjectPart(ctx, s.address.Bucket, key, uploadID, len(parts)+1, body, n,
 				minio.PutObjectPartOptions{Md5Base64: sum, DisableContentSha256: true})
 			return err
 		}
-		if err := s.send(ctx, "put", name, bytes.NewReader(data), n, putPart); err != nil {
+		if err := s.sendBody(ctx, "put", name, bytes.NewReader(data), n, putPart); err != nil {
 			return err
 		}
 
@@ -163,46 +163,48 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 	}
 
 	return s.do(ctx, "put", name, func(ctx context.Context) error {
-		_, err := s.client.CompleteMultipartUpload(ctx, s.address.Bucket, key, id, parts, minio.PutObjectOptions{})
+		_, err := s.client.CompleteMultipartUpload(ctx, s.address.Bucket, key, uploadID, parts,
+			minio.PutObjectOptions{})
 		return err
 	})
 }
 
-// send performs a request whose body is the next size bytes of r. It passes their MD5 to the
+// sendBody performs a request whose body is the next size bytes of r. It passes their MD5 to the
 // callback. Without that checksum, some servers store a truncated body if the connection breaks,
 // and a bucket with Object Lock rejects the request.
-func (s *Store) send(ctx context.Context, operation, name string, r io.ReadSeeker, size int64,
+func (s *Store) sendBody(ctx context.Context, operation, name string, r io.ReadSeeker, size int64,
 	request func(ctx context.Context, body io.Reader, sum string) error) error {
 	hash := md5.New()
-	start, errRead := r.Seek(0, io.SeekCurrent)
-	if errRead == nil {
-		_, errRead = io.CopyN(hash, r, size)
+	start, readErr := r.Seek(0, io.SeekCurrent)
+	if readErr == nil {
+		_, readErr = io.CopyN(hash, r, size)
 	}
-	if errRead != nil {
-		return readError(name, errRead)
+	if readErr != nil {
+		return readError(name, readErr)
 	}
 
 	err := s.do(ctx, operation, name, func(ctx context.Context) error {
-		_, errRead = r.Seek(start, io.SeekStart)
-		if errRead != nil {
-			return finalError{errRead}
+		_, readErr = r.Seek(start, io.SeekStart)
+		if readErr != nil {
+			return finalError{readErr}
 		}
 
 		body := &requestBody{r: r, left: size}
 		err := request(ctx, body, base64.StdEncoding.EncodeToString(hash.Sum(nil)))
-		errRead = body.release()
-		if errRead != nil {
-			return finalError{errRead}
+		readErr = body.detach()
+		if readErr != nil {
+			return finalError{readErr}
 		}
 		return err
 	})
-	if errRead != nil {
-		return readError(name, errRead)
+	if readErr != nil {
+		return readError(name, readErr)
 	}
 	return err
 }
 
-// readError describes a failure of the caller's reader. It does not count as an outage of the bucket.
+// readError describes a failure of the caller's reader. It does not count as an outage of the
+// bucket.
 func readError(name string, err error) error {
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF
@@ -214,7 +216,7 @@ func readError(name string, err error) error {
 // net/http may keep reading the body after the request has returned.
 type requestBody struct {
 	mu   sync.Mutex // guards the fields below
-	r    io.Reader  // nil once release has been called
+	r    io.Reader  // nil once detach has been called
 	left int64      // number of bytes left to send
 	err  error      // set if r has failed
 }
@@ -225,7 +227,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 
 	if b.left == 0 {
 		return 0, io.EOF
-	} else if b.r == nil {
+	}
+	if b.r == nil {
 		return 0, errors.New("the request has ended")
 	}
 
@@ -241,8 +244,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// release detaches the underlying reader, and returns any error that it produced.
-func (b *requestBody) release() error {
+// detach detaches the underlying reader, and returns any error that it produced.
+func (b *requestBody) detach() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.r = nil

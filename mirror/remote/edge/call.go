@@ -1,0 +1,192 @@
+package edge
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/remote/rules"
+)
+
+const (
+	maxAnswer   = 64 << 20
+	bodyTimeout = 2 * time.Minute
+)
+
+// ErrImpostor means that a response is not validly signed by the centre.
+var ErrImpostor = fmt.Errorf("the answer is not signed with the key in the edge's token; check the URL, "+
+	"or get a new token if the centre's key was replaced: %w", artifact.ErrUnavailable)
+
+// ErrRevoked means that the centre has rejected the edge's own token. It does not indicate a
+// problem with a client's credential.
+var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because it is revoked or has expired; "+
+	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
+
+// call sends a request to the centre, and verifies and decodes the signed response. The timeout
+// applies to the wait for the response to begin. The result lets the caller verify further
+// statements inside the response.
+func (c *Client) call(ctx context.Context, path string, timeout time.Duration,
+	request, response any) (responseVerifier, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
+	defer cancel()
+
+	resp, verifier, err := c.post(ctx, path, timeout, request)
+	if err != nil {
+		return verifier, err
+	}
+	defer resp.Body.Close()
+
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	if err != nil {
+		return verifier, retry.Mark(unavailable("the answer of the centre is cut short: %v", err))
+	}
+
+	// A decoding error can be ignored, because the signature is verified below.
+	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader))
+	if _, err := verifier.verify(signed, AnswerKind, body); err != nil {
+		return verifier, err
+	}
+
+	if err := json.Unmarshal(body, response); err != nil {
+		return verifier, unavailable("the answer of the centre is malformed: %v", err)
+	}
+	return verifier, nil
+}
+
+// post sends a request to the centre. Any status but 200 is an error. Redirects are not followed,
+// so the secret is never sent to another host.
+func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
+	request any) (*http.Response, responseVerifier, error) {
+	secret, key, err := ParseToken(c.config.Token())
+	if err != nil {
+		return nil, responseVerifier{}, unavailable("%v", err)
+	}
+	body, err := json.Marshal(request)
+	if err != nil {
+		return nil, responseVerifier{}, err
+	}
+
+	nonce := rand.Text()
+	verifier := responseVerifier{keyText: key, binding: Binding(sha256.Sum256([]byte(secret)), path, nonce, body)}
+	verifier.key, _ = note.NewVerifier(key) // ParseToken has already validated the key
+
+	ctx, cancel := context.WithCancel(ctx)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.config.URL+path, bytes.NewReader(body))
+	if err != nil {
+		cancel()
+		return nil, verifier, err
+	}
+	req.Header = http.Header{
+		"Authorization": {"Bearer " + secret},
+		"Content-Type":  {"application/json"},
+		NonceHeader:     {nonce},
+		// A nil Idempotency-Key is not sent, but it allows net/http to retry the POST if the server
+		// has closed an idle connection.
+		"Idempotency-Key": nil,
+	}
+
+	headerTimer := time.AfterFunc(timeout, cancel)
+	defer headerTimer.Stop()
+	resp, err := egress.Checked(c.config.Transport).RoundTrip(req)
+	if err != nil {
+		defer cancel()
+		if timedOut := !headerTimer.Stop(); timedOut {
+			return nil, verifier, retry.Mark(unavailable("the centre has not answered within %v", timeout))
+		}
+		unreachableErr := unavailable("the centre cannot be reached: %v", err)
+		return nil, verifier, retry.Either(unreachableErr, retry.MarkTransport(err))
+	}
+
+	resp.Body = cancelOnClose{ReadCloser: resp.Body, cancel: cancel}
+	if resp.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		return nil, verifier, statusError(resp)
+	}
+	return resp, verifier, nil
+}
+
+// responseVerifier holds the values that the signed statement in a response must match.
+type responseVerifier struct {
+	key     note.Verifier
+	keyText string
+	binding string // identifies the request; see [Binding]
+}
+
+// verify checks that the centre signed body in response to this request, and returns the statement.
+func (v responseVerifier) verify(signed []byte, kind string, body []byte) (rules.Statement, error) {
+	st, err := rules.Open(signed, v.key, kind)
+	if err != nil || st.For != v.binding || st.Check(body) != nil {
+		return rules.Statement{}, ErrImpostor
+	}
+	return st, nil
+}
+
+type cancelOnClose struct {
+	io.ReadCloser
+	cancel context.CancelFunc
+}
+
+func (b cancelOnClose) Close() error {
+	defer b.cancel()
+	return b.ReadCloser.Close()
+}
+
+// statusError returns the error for a status other than 200.
+func statusError(resp *http.Response) error {
+	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // best effort; the status code decides the error
+	text, _, _ := strings.Cut(string(b), "\n")
+	text = artifact.PlainText(text)
+
+	status := resp.StatusCode
+	if resp.Header.Get(CentreHeader) == "" {
+		// Every release that can issue edge tokens also serves the edge routes. A 404 or 405
+		// without the centre's header must therefore come from some other server.
+		if status == http.StatusNotFound || status == http.StatusMethodNotAllowed {
+			return retry.Mark(unavailable("another server answers in place of the centre (status %d); check that a node of "+
+				"the centre runs behind this URL", status))
+		}
+		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status),
+			status, resp.Header)
+	}
+
+	switch status {
+	case http.StatusUnauthorized, http.StatusTooManyRequests: // the centre sends 429 after repeated 401s
+		return ErrRevoked
+	case http.StatusNotFound:
+		return fmt.Errorf("%s: %w", text, fs.ErrNotExist)
+	case http.StatusForbidden:
+		return fmt.Errorf("%s: %w", text, artifact.ErrPolicy)
+	}
+	return retry.MarkStatus(unavailable("the centre answers with status %d: %s", status, text), status, resp.Header)
+}
+
+func unavailable(format string, args ...any) error {
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), artifact.ErrUnavailable)
+}
+
+// linkError turns err into [artifact.ErrUnavailable], so that callers do not mistake a failure of
+// the link for an unknown credential or module.
+func linkError(err error) error {
+	if errors.Is(err, artifact.ErrUnavailable) {
+		return err
+	}
+	return unavailable("%v", err)
+}
+
+// errStaleResponse means that a response is older than one that the edge has already received.
+var errStaleResponse = retry.Mark(unavailable("a node of the centre lacks a change that this edge has seen"))

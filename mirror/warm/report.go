@@ -1,0 +1,68 @@
+package warm
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+)
+
+// Report is the result of a run.
+type Report struct {
+	Versions int `json:"versions"`
+	Fetched  int `json:"fetched"`
+	Stored   int `json:"alreadyStored"`
+	// Toolchains lists the Go toolchains among the versions. They are included in the counts above.
+	Toolchains []string  `json:"toolchains"`
+	Problems   []Problem `json:"problems"`
+	Seconds    float64   `json:"seconds"`
+}
+
+// Problem describes a version that a build would fail to download.
+type Problem struct {
+	Module  string `json:"module"`
+	Version string `json:"version"`
+	Reason  string `json:"reason"`
+}
+
+// Print writes the report in human-readable form.
+func (r Report) Print(w io.Writer) error {
+	b := bufio.NewWriter(w)
+	for _, p := range r.Problems {
+		fmt.Fprintf(b, "failed %s@%s: %s\n", p.Module, p.Version, p.Reason)
+	}
+
+	fmt.Fprintf(b, "versions: %d fetched, %d already stored, %d failed, in %.1f s\n",
+		r.Fetched, r.Stored, len(r.Problems), r.Seconds)
+	if len(r.Toolchains) > 0 {
+		fmt.Fprintf(b, "toolchains: %s\n", strings.Join(r.Toolchains, ", "))
+	}
+	return b.Flush()
+}
+
+func (r *run) report(all []module.Version, took time.Duration) Report {
+	report := Report{Versions: len(all), Toolchains: []string{}, Problems: []Problem{}, Seconds: took.Seconds()}
+	for _, mv := range all {
+		it := r.items[mv]
+		switch {
+		case it.err != nil:
+			problem := Problem{Module: mv.Path, Version: mv.Version, Reason: it.err.Error()}
+			report.Problems = append(report.Problems, problem)
+			continue
+		case it.onlyInfo:
+			report.Versions--
+		case it.fetched:
+			report.Fetched++
+		default:
+			report.Stored++
+		}
+
+		if mv.Path == toolchainModule {
+			report.Toolchains = append(report.Toolchains, strings.TrimPrefix(mv.Version, toolchainVersion))
+		}
+	}
+	return report
+}
