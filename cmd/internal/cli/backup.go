@@ -19,10 +19,10 @@ import (
 )
 
 func backupCommand(build config.Build) *cobra.Command {
-	var o backup.Options
+	var opts backup.Options
 	var allowStale bool
 	var limit config.Rate
-	var conn config.S3
+	var s3 config.S3
 	var recipients []string
 	cmd := &cobra.Command{
 		Use:   "backup DESTINATION",
@@ -50,41 +50,44 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 		Args: cobra.ExactArgs(1),
 	}
 
-	c := client.Flags(cmd)
-	cmd.Flags().IntVar(&o.Keep, "keep", 0, "`number` of generations to keep in a directory or bucket (default: all)")
-	cmd.Flags().BoolVar(&o.Verify, "verify", false,
+	node := client.Flags(cmd)
+	cmd.Flags().IntVar(&opts.Keep, "keep", 0, "`number` of generations to keep in a directory or bucket (default: all)")
+	cmd.Flags().BoolVar(&opts.Verify, "verify", false,
 		"also verify the files of earlier backups, and replace damaged ones")
 	cmd.Flags().BoolVar(&allowStale, "allow-stale", false, "back up this node even if it may lack committed changes")
 	cmd.Flags().Var(&limit, "limit", "`bytes` per second to copy, such as 20MB (default: no limit)")
 	cmd.Flags().StringSliceVar(&recipients, "recipient", nil,
 		"encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
 	out := outputFlag(cmd)
-	conn.Flags(cmd.Flags())
+	s3.Flags(cmd.Flags())
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		if o.Keep < 0 {
-			return config.Errorf("--keep %d: want the number of generations to keep", o.Keep)
+		if opts.Keep < 0 {
+			return config.Errorf("--keep %d: want the number of generations to keep", opts.Keep)
 		}
 
 		if len(recipients) > 0 {
-			if o.Recipients, err = backup.ParseRecipients(recipients); err != nil {
+			if opts.Recipients, err = backup.ParseRecipients(recipients); err != nil {
 				return err
 			}
 		}
-		if o.Bucket, err = openBackupBucket(build, &conn, args[0], cmd.ErrOrStderr()); err != nil {
+		if opts.Bucket, err = openBackupBucket(build, &s3, args[0], cmd.ErrOrStderr()); err != nil {
 			return err
 		}
 
 		setPrivateUmask()
-		o.To, o.Out, o.Log = args[0], cmd.OutOrStdout(), cmd.ErrOrStderr()
-		o.Limit, o.Version = int64(limit), cmd.Root().Version
-		rep, err := backUp(cmd.Context(), c, o, allowStale)
+		opts.To = args[0]
+		opts.Out = cmd.OutOrStdout()
+		opts.Log = cmd.ErrOrStderr()
+		opts.Limit = int64(limit)
+		opts.Version = cmd.Root().Version
+		rep, err := backUp(cmd.Context(), node, opts, allowStale)
 		if err != nil {
 			return err
 		}
 
 		// If the backup was written to standard output, print the report on standard error.
-		if o.To == "-" {
+		if opts.To == "-" {
 			cmd.SetOut(cmd.ErrOrStderr())
 		}
 		return out.report(rep)
@@ -105,8 +108,8 @@ func openBackupBucket(build config.Build, conn *config.S3, arg string, log io.Wr
 	return nil, nil
 }
 
-// waitLineEvery is the minimum time between two messages about a failing bucket.
-const waitLineEvery = 10 * time.Second
+// retryLogInterval is the minimum time between two messages about a failing bucket.
+const retryLogInterval = 10 * time.Second
 
 // openBucketWithRetries opens a bucket for a long-running command. Requests are retried after
 // temporary errors, and a message is written to log while they wait.
@@ -119,41 +122,42 @@ func openBucketWithRetries(build config.Build, conn *config.S3, address string, 
 		fmt.Fprintln(log, "warning:", warning)
 	}
 
-	lines := rate.Sometimes{Interval: waitLineEvery}
+	throttle := rate.Sometimes{Interval: retryLogInterval}
 	reportWait := func(err error, _ int) {
-		lines.Do(func() { fmt.Fprintf(log, "waiting for the bucket, for up to %v: %v\n", retry.DefaultWindow, err) })
+		throttle.Do(func() { fmt.Fprintf(log, "waiting for the bucket, for up to %v: %v\n", retry.DefaultWindow, err) })
 	}
 	return bucket.Patient{Store: client, Loop: retry.Loop{Window: retry.DefaultWindow, Waits: reportWait}}, nil
 }
 
 // backUp backs up a stopped node, or the cluster of a running one.
-func backUp(ctx context.Context, c *client.Client, o backup.Options, allowStale bool) (rep backup.Report, err error) {
-	cat, here, err := c.Stopped()
+func backUp(ctx context.Context, node *client.Client, opts backup.Options,
+	allowStale bool) (rep backup.Report, err error) {
+	cat, isLocal, err := node.Stopped()
 	if err != nil {
 		return rep, err
 	}
 
-	var from *backup.Source
+	var source *backup.Source
 	if cat != nil {
 		defer cat.Close() // the catalog was only read, so the error does not matter
-		from, err = stoppedSource(ctx, c.DataDir, cat, allowStale)
+		source, err = stoppedSource(ctx, node.DataDir, cat, allowStale)
 	} else {
-		var k *client.Conn
-		if k, err = c.Dial(ctx); err != nil {
+		var conn *client.Conn
+		if conn, err = node.Dial(ctx); err != nil {
 			return rep, err
 		}
-		defer k.Close()
+		defer conn.Close()
 
 		dir := ""
-		if here {
-			dir = c.DataDir
+		if isLocal {
+			dir = node.DataDir
 		}
-		from, err = runningSource(ctx, k, dir, allowStale)
+		source, err = runningSource(ctx, conn, dir, allowStale)
 	}
 	if err != nil {
 		return rep, err
 	}
 
-	rep, err = backup.Make(ctx, from, o)
-	return rep, errors.Join(err, from.Close())
+	rep, err = backup.Make(ctx, source, opts)
+	return rep, errors.Join(err, source.Close())
 }

@@ -26,28 +26,31 @@ import (
 const (
 	// confirmTimeout is how long a node may take to confirm that it has all committed changes.
 	confirmTimeout = 5 * time.Second
-	confirmPause   = 500 * time.Millisecond
+	// confirmPause is the delay before the nodes are asked again, if none could confirm.
+	confirmPause = 500 * time.Millisecond
 )
 
+// stoppedSource returns the source for a backup of the stopped node in dir. If the cluster has
+// other voters, the node may be stale, so stoppedSource fails unless allowStale is set.
 func stoppedSource(ctx context.Context, dir string, cat *replicate.Catalog, allowStale bool) (*backup.Source, error) {
-	others, err := cat.HasOtherVoters(ctx)
+	hasOtherVoters, err := cat.HasOtherVoters(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	stale := ""
-	if others {
-		stale = "the node in " + dir + " is stopped, and the other voters of its cluster may have committed more"
+	staleReason := ""
+	if hasOtherVoters {
+		staleReason = "the node in " + dir + " is stopped, and the other voters of its cluster may have committed more"
 		if !allowStale {
-			return nil, staleError(stale, "back up a running node")
+			return nil, staleError(staleReason, "back up a running node")
 		}
 	}
 
-	from, err := backup.FromStopped(ctx, dir, cat)
+	source, err := backup.FromStopped(ctx, dir, cat)
 	if err == nil {
-		from.Stale = stale
+		source.Stale = staleReason
 	}
-	return from, err
+	return source, err
 }
 
 func staleError(reason, advice string) error {
@@ -55,53 +58,56 @@ func staleError(reason, advice string) error {
 		reason, advice)
 }
 
-// runningSource returns the source for a backup of the node that k is connected to. If that node
+// runningSource returns the source for a backup of the node at the other end of conn. If that node
 // runs on this machine, dir is its data directory. If the node may lack committed changes and
 // allowStale is false, the catalog is taken from another node.
-func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale bool) (*backup.Source, error) {
-	dialed := sourceNode{k, k.Node}
+func runningSource(ctx context.Context, conn *client.Conn, dir string, allowStale bool) (*backup.Source, error) {
+	dialed := sourceNode{Conn: conn, member: conn.Node}
 	view, err := dialed.view(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	source := dialed
-	// If the dialed node cannot confirm that it has all committed changes, reason explains why.
-	var reason error
+	chosen := dialed
+	// If the dialed node cannot confirm that it has all committed changes, confirmErr says why.
+	var confirmErr error
 	switch {
-	case isOnlyVoter(view, k.Node.ID):
+	case isOnlyVoter(view, conn.Node.ID):
 		// A sole voter applies each change before acknowledging it, so it is always up to date.
 	case allowStale:
-		reason = dialed.confirm(ctx)
+		confirmErr = dialed.confirm(ctx)
 	default:
 		var found bool
-		source, found, reason = findCurrent(ctx, dialed, view)
+		chosen, found, confirmErr = findCurrent(ctx, dialed, view)
 		if !found {
-			return nil, staleError(reason.Error()+", and no other node can",
+			return nil, staleError(confirmErr.Error()+", and no other node can",
 				"restore the quorum (see modmirror cluster status)")
 		}
 	}
 
-	nodes := []backup.Node{source}
+	nodes := []backup.Node{chosen}
 	// If we switched to another node, use its view of the cluster, which is more recent.
-	if source != dialed {
-		if view, err = source.view(ctx); err != nil {
+	if chosen != dialed {
+		if view, err = chosen.view(ctx); err != nil {
 			return nil, err
 		}
 	}
-	for _, n := range source.others(view, true) {
+	const aliveOnly = true
+	for _, n := range chosen.others(view, aliveOnly) {
 		nodes = append(nodes, n)
 	}
 
-	from, err := backup.FromRunning(source.member.ID, nodes, dir)
-	switch {
-	case err != nil || reason == nil:
-	case source == dialed:
-		from.Stale = reason.Error()
-	default:
-		from.Fallback = fmt.Sprintf("%v; the catalog is from %s", reason, source)
+	src, err := backup.FromRunning(chosen.member.ID, nodes, dir)
+	if err != nil || confirmErr == nil {
+		return src, err
 	}
-	return from, err
+
+	if chosen == dialed {
+		src.Stale = confirmErr.Error()
+	} else {
+		src.Fallback = fmt.Sprintf("%v; the catalog is from %s", confirmErr, chosen)
+	}
+	return src, nil
 }
 
 func isOnlyVoter(v cluster.View, id string) bool {
@@ -110,28 +116,31 @@ func isOnlyVoter(v cluster.View, id string) bool {
 	})
 }
 
-// electionTime returns how long a backup waits for the cluster to elect a leader.
-func electionTime(v cluster.View) time.Duration {
+// electionWait returns how long a backup waits for the cluster to elect a leader.
+func electionWait(v cluster.View) time.Duration {
 	if slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return m.Profile == replicate.ProfileWAN }) {
 		return 30 * time.Second
 	}
 	return 10 * time.Second
 }
 
-// findCurrent looks for a node that has applied all committed changes. It prefers the node passed
-// as first. If that node cannot be used, the returned error explains why.
-func findCurrent(ctx context.Context, first sourceNode, v cluster.View) (n sourceNode, found bool, reason error) {
-	others := first.others(v, false)
-	end := time.Now().Add(electionTime(v))
+// findCurrent looks for a node that has applied all committed changes, and retries long enough for
+// a leader election. It tries the preferred node first. If that node cannot be used, confirmErr
+// explains why, even if another node is found.
+func findCurrent(ctx context.Context, preferred sourceNode,
+	v cluster.View) (n sourceNode, found bool, confirmErr error) {
+	const aliveOnly = false // the view may be out of date, so try every node
+	others := preferred.others(v, aliveOnly)
+	deadline := time.Now().Add(electionWait(v))
 
 	for {
-		if reason = first.confirm(ctx); reason == nil {
-			return first, true, nil
+		if confirmErr = preferred.confirm(ctx); confirmErr == nil {
+			return preferred, true, nil
 		}
 
 		n, found = anyCurrent(ctx, others)
-		if found || time.Now().After(end) {
-			return n, found, reason
+		if found || time.Now().After(deadline) {
+			return n, found, confirmErr
 		}
 		if !artifact.Sleep(ctx, confirmPause) {
 			return n, false, context.Cause(ctx)
@@ -197,10 +206,15 @@ func (n sourceNode) view(ctx context.Context) (v cluster.View, err error) {
 	return v, nil
 }
 
+// others returns the nodes in v other than n. It skips nodes without a known address.
 func (n sourceNode) others(v cluster.View, aliveOnly bool) (all []sourceNode) {
 	for _, m := range v.Nodes {
-		if m.ID != n.member.ID && m.Address != "" && (m.Alive || !aliveOnly) {
-			all = append(all, sourceNode{n.Conn, peer.Member{ID: m.ID, Name: m.Name, Address: m.Address}})
+		if m.ID == n.member.ID || m.Address == "" {
+			continue
+		}
+		if m.Alive || !aliveOnly {
+			member := peer.Member{ID: m.ID, Name: m.Name, Address: m.Address}
+			all = append(all, sourceNode{Conn: n.Conn, member: member})
 		}
 	}
 	return all

@@ -16,7 +16,7 @@ import (
 )
 
 func blocksCommand() *cobra.Command {
-	var q api.BlocksRequest
+	var req api.BlocksRequest
 	cmd := &cobra.Command{
 		Use:   "blocks",
 		Short: "List the versions that the upstream has blocked as malware",
@@ -34,23 +34,26 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 		Args: cobra.NoArgs,
 	}
 
-	a := adminFlags(cmd)
-	cmd.Flags().StringVar(&q.Recheck, "recheck", "",
+	admin := adminFlags(cmd)
+	cmd.Flags().StringVar(&req.Recheck, "recheck", "",
 		"first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
-	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, "first block the suspects of this node")
+	cmd.Flags().BoolVar(&req.Confirm, "confirm", false, "first block the suspects of this node")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if q.Confirm && q.Recheck != "" {
+		if req.Confirm && req.Recheck != "" {
 			return config.Errorf("--recheck and --confirm: set only one")
 		}
 
-		method, question := http.MethodGet, any(nil)
-		if q != (api.BlocksRequest{}) {
-			method, question = http.MethodPost, q
+		method := http.MethodGet
+		var body any
+		if req != (api.BlocksRequest{}) {
+			method = http.MethodPost
+			body = req
 		}
+
 		var report api.BlocksReport
-		err := a.ask(cmd, method, "/v1/blocks", question, &report)
+		err := admin.ask(cmd, method, "/v1/blocks", body, &report)
 		if err != nil {
 			return err
 		}

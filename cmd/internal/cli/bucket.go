@@ -15,9 +15,9 @@ import (
 	"modmirror/replicate/backup/continuous"
 )
 
-// takeOverWait is the timeout for "bucket take-over". It is long because the node downloads one
+// takeOverTimeout is the timeout for "bucket take-over". It is long because the node downloads one
 // catalog and uploads another.
-const takeOverWait = time.Hour
+const takeOverTimeout = time.Hour
 
 func bucketCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -47,123 +47,75 @@ still bring them back.`,
 		Args:    cobra.NoArgs,
 	}
 
-	c, out := client.Flags(cmd), outputFlag(cmd)
+	node := client.Flags(cmd)
+	out := outputFlag(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx, cancel := context.WithTimeout(cmd.Context(), takeOverWait)
+		ctx, cancel := context.WithTimeout(cmd.Context(), takeOverTimeout)
 		defer cancel()
 
-		var done api.TakeOver
-		q := api.TakeOverRequest{By: client.Actor(), DryRun: !yes}
-		if err := c.Ask(ctx, http.MethodPost, "/v1/take-over", q, &done); err != nil {
+		var result api.TakeOver
+		req := api.TakeOverRequest{By: client.Actor(), DryRun: !yes}
+		if err := node.Ask(ctx, http.MethodPost, "/v1/take-over", req, &result); err != nil {
 			return err
 		}
-		if done.Owned {
-			return out.result(done, "nothing is left to do: no other cluster or history has %s\n", done.Bucket)
+		if result.Owned {
+			return out.result(result, "nothing is left to do: no other cluster or history has %s\n", result.Bucket)
 		}
-		printDifference(out, done.Difference)
+		printDifference(out, result.Difference)
 
 		if !yes {
 			if err := confirm(cmd.InOrStdin(), out, "take-over"); err != nil {
 				return err
 			}
 
-			q.DryRun = false
-			done = api.TakeOver{}
-			if err := c.Ask(ctx, http.MethodPost, "/v1/take-over", q, &done); err != nil {
+			req.DryRun = false
+			result = api.TakeOver{}
+			if err := node.Ask(ctx, http.MethodPost, "/v1/take-over", req, &result); err != nil {
 				return err
 			}
 		}
-		return out.result(done, "this cluster now writes its backup to %s\n", done.Bucket)
+		return out.result(result, "this cluster now writes its backup to %s\n", result.Bucket)
 	}
 	return cmd
 }
 
-func printDifference(w io.Writer, d continuous.Difference) {
-	if d.Unknown != "" {
-		fmt.Fprintf(w, "! the changes in %s cannot be listed: %s\n", d.Bucket, artifact.PlainText(d.Unknown))
+// printDifference lists the changes that are in the bucket's backup but not in this cluster. A
+// take-over would undo them.
+func printDifference(w io.Writer, diff continuous.Difference) {
+	if diff.Unknown != "" {
+		fmt.Fprintf(w, "! the changes in %s cannot be listed: %s\n", diff.Bucket, artifact.PlainText(diff.Unknown))
 		return
 	}
 
 	fmt.Fprintf(w, "%s has the backup of cluster %s, as of %s\n",
-		d.Bucket, artifact.PlainText(d.Owner), d.Moment.Format(time.RFC3339))
+		diff.Bucket, artifact.PlainText(diff.Owner), diff.Moment.Format(time.RFC3339))
 	lines := 0
-	undone := func(what string, all ...string) {
-		for _, one := range all {
+	printUndone := func(action string, subjects ...string) {
+		for _, subject := range subjects {
 			lines++
-			fmt.Fprintf(w, "! undone: %s %s\n", what, artifact.PlainText(one))
+			fmt.Fprintf(w, "! undone: %s %s\n", action, artifact.PlainText(subject))
 		}
 	}
-	undone("the revocation of the token of", d.Revoked...)
-	undone("the removal of", d.Removed...)
-	undone("the malware block of", d.Blocked...)
-	if d.Policy > 0 {
-		undone("policy", fmt.Sprint(d.Policy))
+	printUndone("the revocation of the token of", diff.Revoked...)
+	printUndone("the removal of", diff.Removed...)
+	printUndone("the malware block of", diff.Blocked...)
+	if diff.Policy > 0 {
+		printUndone("policy", fmt.Sprint(diff.Policy))
 	}
-	undone("the creation of the token", d.Tokens...)
-	undone("the publication of", d.Some...)
-	if more := d.Versions - len(d.Some); more > 0 {
-		undone("the publication of", artifact.Count(more, "more version"))
+	printUndone("the creation of the token", diff.Tokens...)
+	printUndone("the publication of", diff.Some...)
+	if more := diff.Versions - len(diff.Some); more > 0 {
+		printUndone("the publication of", artifact.Count(more, "more version"))
 	}
 
 	switch {
-	case d.Forked:
+	case diff.Forked:
 		fmt.Fprintln(w,
 			"! the own checksum database has signed other records there, so every client must change GOSUMDB; "+
 				"a restore from the bucket avoids that")
 	case lines == 0:
 		fmt.Fprintln(w, "this cluster has all its versions, tokens, removals and its policy")
 	}
-}
-
-func unbindCommand() *cobra.Command {
-	var yes bool
-	cmd := &cobra.Command{
-		Use:   "unbind",
-		Short: "Keep signing after the bucket or its records are lost",
-		Long: `With --own-sumdb-bucket, the own checksum database signs only what is in its bucket. If that bucket
-is gone for good, or has lost the records, this command lets signing go on under the same GOSUMDB.
-Nodes with --own-sumdb-bucket then write all records to their present --bucket.
-
-The bucket also keeps two clusters from signing under one name. So make sure that no restored or
-recovered copy of this cluster runs or has run. Then run the command on any one running node.`,
-		Example: `  modmirror sumdb unbind`,
-		Args:    cobra.NoArgs,
-	}
-
-	c, out := client.Flags(cmd), outputFlag(cmd)
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		var names []api.Unbound
-		q := api.UnbindRequest{By: client.Actor(), DryRun: true}
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/unbind", q, &names); err != nil {
-			return err
-		}
-		if len(names) == 0 {
-			return out.result(object{"names": names}, "nothing is left to do: no name depends on a bucket\n")
-		}
-
-		for _, n := range names {
-			fmt.Fprintf(out, "%s stops relying on its records in %s. If another cluster has signed under this name, its clients get a security error.\n",
-				n.Name, n.Bucket)
-			if n.Inherited {
-				fmt.Fprintf(out, "! %s is from before a restore: it continues only if --bucket has its newer records, or by its witnesses\n",
-					n.Name)
-			}
-		}
-		if !yes {
-			if err := confirm(cmd.InOrStdin(), out, "unbind"); err != nil {
-				return err
-			}
-		}
-
-		q.DryRun = false
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/unbind", q, &names); err != nil {
-			return err
-		}
-		return out.result(object{"names": names}, "done; modmirror status shows when signing has resumed\n")
-	}
-	return cmd
 }

@@ -1,18 +1,15 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
-	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -53,7 +50,8 @@ there is a problem, such as an unreachable member.`,
 		Args: cobra.NoArgs,
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	a := adminFlags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var v cluster.View
@@ -73,7 +71,8 @@ there is a problem, such as an unreachable member.`,
 
 func clusterMembersCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "members", Short: "List the members with their ids and addresses", Args: cobra.NoArgs}
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	a := adminFlags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var v cluster.View
@@ -89,27 +88,34 @@ func clusterMembersCommand() *cobra.Command {
 // clusterChangeCommand builds the "promote", "demote" or "remove" subcommand, depending on verb.
 func clusterChangeCommand(verb, short, long string) *cobra.Command {
 	var yes bool
-	cmd := &cobra.Command{Use: verb + " NODE", Short: short, Long: long + `
+	cmd := &cobra.Command{
+		Use:   verb + " NODE",
+		Short: short,
+		Long: long + `
 
 The command shows the effect on the quorum and asks for confirmation. NODE is a name, an id, or the
-first four or more characters of an id.`, Args: cobra.ExactArgs(1)}
-	c, out := client.Flags(cmd), outputFlag(cmd)
+first four or more characters of an id.`,
+		Args: cobra.ExactArgs(1),
+	}
+
+	node := client.Flags(cmd)
+	out := outputFlag(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		v, err := c.View(cmd.Context())
+		view, err := node.View(cmd.Context())
 		if err != nil {
 			return err
 		}
 
-		m, err := client.FindMember(v, args[0])
+		member, err := client.FindMember(view, args[0])
 		if err != nil {
 			return err
 		}
 
-		ch := changeOf(v, verb, m)
-		ch.print(out)
-		if err := ch.refusal(); err != nil {
+		change := planMemberChange(view, verb, member)
+		change.print(out)
+		if err := change.validate(); err != nil {
 			return err
 		}
 
@@ -119,12 +125,12 @@ first four or more characters of an id.`, Args: cobra.ExactArgs(1)}
 			}
 		}
 
-		q := api.MemberChange{Verb: verb, ID: m.ID}
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/members", q, nil); err != nil {
+		req := api.MemberChange{Verb: verb, ID: member.ID}
+		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/members", req, nil); err != nil {
 			return err
 		}
-		done := object{"change": verb, "id": m.ID, "name": m.Name, "voters": ch.after.Voters, "alive": ch.after.Alive}
-		return out.result(done, "done: %s\n", ch.after)
+		done := object{"change": verb, "id": member.ID, "name": member.Name, "voters": change.after.Voters, "alive": change.after.Alive}
+		return out.result(done, "done: %s\n", change.after)
 	}
 	return cmd
 }
@@ -138,17 +144,18 @@ next 30 minutes, --leader-priority does not move the leadership.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	c, out := client.Flags(cmd), outputFlag(cmd)
+	node := client.Flags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		v, err := c.View(cmd.Context())
+		view, err := node.View(cmd.Context())
 		if err != nil {
 			return err
 		}
 
 		id := ""
 		if len(args) == 1 {
-			m, err := client.FindMember(v, args[0])
+			m, err := client.FindMember(view, args[0])
 			if err != nil {
 				return err
 			}
@@ -158,8 +165,8 @@ next 30 minutes, --leader-priority does not move the leadership.`,
 			id = m.ID
 		}
 
-		q := api.MemberChange{Verb: "transfer", ID: id}
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/members", q, nil); err != nil {
+		req := api.MemberChange{Verb: "transfer", ID: id}
+		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/members", req, nil); err != nil {
 			return err
 		}
 		return out.result(object{"change": "transfer", "id": id}, "done: the leadership is transferred\n")
@@ -168,8 +175,8 @@ next 30 minutes, --leader-priority does not move the leadership.`,
 }
 
 func clusterTokenCommand() *cobra.Command {
-	var fresh bool
-	c := &client.Client{}
+	var create bool
+	node := &client.Client{}
 	cmd := &cobra.Command{
 		Use:   "token",
 		Short: "Print the cluster token, or create one",
@@ -181,87 +188,25 @@ joining and administering the cluster. Give it to other nodes in a file with mod
 	}
 
 	out := outputFlag(cmd)
-	cmd.Flags().BoolVar(&fresh, "new", false, "create a token for a new cluster")
-	client.DataDirFlag(cmd.Flags(), &c.DataDir)
-	cmd.Flags().StringVar(&c.TokenFile, "cluster-token-file", "", "check and print the token in this `file`")
+	cmd.Flags().BoolVar(&create, "new", false, "create a token for a new cluster")
+	client.DataDirFlag(cmd.Flags(), &node.DataDir)
+	cmd.Flags().StringVar(&node.TokenFile, "cluster-token-file", "", "check and print the token in this `file`")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		token := peer.NewToken()
-		if !fresh {
-			if err := c.Locate(); err != nil {
+		if !create {
+			if err := node.Locate(); err != nil {
 				return fmt.Errorf("%w; --new makes a token for a new cluster", err)
 			}
-			if !c.TLS.IsZero() {
-				return fmt.Errorf("the node in %s has no cluster token: it has certificates (--peer-cert)", c.DataDir)
+			if !node.TLS.IsZero() {
+				return fmt.Errorf("the node in %s has no cluster token: it has certificates (--peer-cert)", node.DataDir)
 			}
 			var err error
-			if token, err = c.Token(); err != nil {
+			if token, err = node.Token(); err != nil {
 				return err
 			}
 		}
 		return out.result(object{"token": token.String()}, "%s\n", token)
 	}
 	return cmd
-}
-
-func clusterAuditCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "audit",
-		Short: "Show the audit log",
-		Long: `Show who performed sensitive operations, such as a restore or a recovery, with time and reason.
-Every node keeps the last 1000 entries. To read a stopped node, set --data-dir.`,
-		Args: cobra.NoArgs,
-	}
-
-	target, out := client.TargetFlags(cmd), outputFlag(cmd)
-
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		all, err := readAudits(cmd, target)
-		if err != nil {
-			return err
-		}
-		return printResult(out, all, printAudits)
-	}
-	return cmd
-}
-
-// readAudits reads the audit log of a running or stopped node.
-func readAudits(cmd *cobra.Command, target *client.Target) (all []catalog.Audit, err error) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), client.Timeout)
-	defer cancel()
-
-	remote, err := target.UsesServer()
-	if err != nil {
-		return nil, err
-	}
-
-	if !remote {
-		cat, _, err := target.Node.Stopped()
-		if err != nil {
-			return nil, err
-		}
-		if cat != nil {
-			defer cat.Close()
-			all, err = cat.Audits(ctx)
-			return append([]catalog.Audit{}, all...), err
-		}
-	}
-
-	err = target.Ask(ctx, http.MethodGet, "/v1/audit", nil, &all)
-	return all, err
-}
-
-func printAudits(w io.Writer, all []catalog.Audit) error {
-	if len(all) == 0 {
-		_, err := fmt.Fprintln(w, "the audit log is empty")
-		return err
-	}
-
-	for _, a := range all {
-		if _, err := fmt.Fprintf(w, "%d  %s  %s  %s: %s\n", a.Number, a.Time.UTC().Format(time.RFC3339),
-			artifact.PlainText(a.Actor), artifact.PlainText(a.Action), artifact.PlainText(a.Reason)); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -21,15 +21,15 @@ type ClusterView struct{ cluster.View }
 // Print writes the output of modmirror cluster status.
 func (v ClusterView) Print(w io.Writer) error {
 	fmt.Fprintf(w, "cluster %s, term %d, as %s sees it\n", cmp.Or(v.Cluster, "(forming)"), v.Term, v.NameOf(v.From))
-	q := v.Quorum().String()
-	fmt.Fprintf(w, "%s\n", q)
+	quorum := v.Quorum().String()
+	fmt.Fprintf(w, "%s\n", quorum)
 	if l := v.Level; len(l.Waits) > 0 {
 		fmt.Fprintf(w, "feature level %d; %d waits for: %s\n", l.Now, l.Newest, strings.Join(l.Waits, ", "))
 	}
 
 	for _, p := range v.Problems {
 		// Do not repeat the quorum status, which was printed above.
-		if p == q {
+		if p == quorum {
 			continue
 		}
 		fmt.Fprintf(w, "! %s\n", p)
@@ -84,7 +84,7 @@ func (v ClusterView) printNodes(w io.Writer) error {
 		}
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
 			cmp.Or(m.Zone, unknown), m.Name, m.Suffrage(), m.Address, v.applied(m), v.Lag(m),
-			v.Missing(m), v.through(m.Complete), cmp.Or(m.Roots, unknown), free,
+			v.Missing(m), v.completeColumn(m.Complete), cmp.Or(m.Roots, unknown), free,
 			v.age(m.Scrubbed), v.trees(m), cmp.Or(m.Version, unknown), v.state(m))
 	}
 	return tw.Flush()
@@ -97,9 +97,9 @@ const nearNow = 10 * time.Second
 // IsNow reports whether t is so recent that it is printed as "now".
 func (v ClusterView) IsNow(t time.Time) bool { return !t.IsZero() && v.At.Sub(t) < nearNow }
 
-// through formats t for the COMPLETE column, which shows up to what time a node has replicated all
-// data.
-func (v ClusterView) through(t time.Time) string {
+// completeColumn formats t for the COMPLETE column. A node is complete through time t if it has
+// replicated all data committed before t.
+func (v ClusterView) completeColumn(t time.Time) string {
 	switch {
 	case t.IsZero():
 		return unknown
@@ -112,7 +112,8 @@ func (v ClusterView) through(t time.Time) string {
 // Until formats the time up to which a node has replicated all data. The result fits into a
 // sentence: "now", "not known" or "through TIME".
 func (v ClusterView) Until(t time.Time) string {
-	switch s := v.through(t); s {
+	s := v.completeColumn(t)
+	switch s {
 	case unknown:
 		return "not known"
 	case "now":
@@ -161,7 +162,8 @@ func (ClusterView) Missing(m cluster.MemberView) string {
 }
 
 func (ClusterView) state(m cluster.MemberView) string {
-	switch health := m.Health(); {
+	health := m.Health()
+	switch {
 	case health == cluster.Unreachable && m.Seen.IsZero():
 		return "does not answer"
 	case health == cluster.Unreachable:

@@ -15,7 +15,7 @@ import (
 func TestPrintUnknown(t *testing.T) {
 	m := cluster.MemberView{Seen: time.Now(), Heads: []cluster.Head{{Database: "x", Size: 5}}}
 	v := ClusterView{View: cluster.View{At: time.Now()}}
-	if got := v.age(m.Scrubbed) + " " + v.Missing(m) + " " + v.trees(m) + " " + v.through(m.Complete); got != "- 0 5 -" {
+	if got := v.age(m.Scrubbed) + " " + v.Missing(m) + " " + v.trees(m) + " " + v.completeColumn(m.Complete); got != "- 0 5 -" {
 		t.Errorf("shown as %q", got)
 	}
 }

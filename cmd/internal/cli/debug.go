@@ -33,7 +33,7 @@ command names it, writes the others, and exits with 1.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	client := client.Flags(cmd)
+	node := client.Flags(cmd)
 	seconds := cmd.Flags().Int("seconds", 10,
 		"`number` of seconds to profile the processor and locks; 0: leave these out")
 	out := outputFlag(cmd)
@@ -52,32 +52,34 @@ command names it, writes the others, and exits with 1.`,
 			return config.Errorf("--json and the archive cannot share standard output; name a file")
 		}
 
-		conn, err := client.Dial(cmd.Context())
+		conn, err := node.Dial(cmd.Context())
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 
-		a, err := writeDebug(cmd, conn, *seconds, file, dir)
+		archive, err := writeDebug(cmd, conn, *seconds, file, dir)
 		if err != nil {
 			return err
 		}
 
 		if file != "-" {
-			result := object{"file": file, "parts": a.Parts, "failed": a.Failed}
-			err = out.result(result, "wrote %s with %s\n", file, artifact.Count(len(a.Parts), "part"))
+			result := object{"file": file, "parts": archive.Parts, "failed": archive.Failed}
+			err = out.result(result, "wrote %s with %s\n", file, artifact.Count(len(archive.Parts), "part"))
 		}
-		if err == nil && len(a.Failed) > 0 {
-			err = fmt.Errorf("the archive lacks %s", artifact.Count(len(a.Failed), "part"))
+		if err == nil && len(archive.Failed) > 0 {
+			err = fmt.Errorf("the archive lacks %s", artifact.Count(len(archive.Failed), "part"))
 		}
 		return err
 	}
 	return cmd
 }
 
-// writeDebug collects the debug archive from the node and writes it to file. It creates the file
-// first, so that a bad file name is reported before the profiling starts.
-func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file, dir string) (a *debug.Archive, err error) {
+// writeDebug collects the debug archive from the node and writes it to file, with dir as the
+// archive's top-level directory. It creates the file first, so that a bad file name is reported
+// before the profiling starts.
+func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file,
+	dir string) (archive *debug.Archive, err error) {
 	w := cmd.OutOrStdout()
 	if file != "-" {
 		f, createErr := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -95,15 +97,15 @@ func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file, dir st
 	if seconds > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "profiling the node at %s for %ds\n", conn.Node.Address, seconds)
 	}
-	a = debug.Collect(cmd.Context(), seconds, func(ctx context.Context, path string) ([]byte, error) {
+	archive = debug.Collect(cmd.Context(), seconds, func(ctx context.Context, path string) ([]byte, error) {
 		return conn.Call(ctx, http.MethodGet, path, nil)
 	})
 
-	for _, part := range slices.Sorted(maps.Keys(a.Failed)) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing: %s\n", part, a.Failed[part])
+	for _, part := range slices.Sorted(maps.Keys(archive.Failed)) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing: %s\n", part, archive.Failed[part])
 	}
-	if len(a.Parts) == 0 {
+	if len(archive.Parts) == 0 {
 		return nil, errors.New("the node sent no part: it hangs, or runs a release without modmirror debug")
 	}
-	return a, a.Write(w, dir)
+	return archive, archive.Write(w, dir)
 }

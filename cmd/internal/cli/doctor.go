@@ -19,7 +19,7 @@ import (
 )
 
 func doctorCommand(build config.Build) *cobra.Command {
-	var d doctor.Config
+	var cfg doctor.Config
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check the network, disk, clock and peers of a node",
@@ -32,86 +32,98 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 		Example: "  sudo modmirror doctor",
 	}
 
-	c := addNodeFlags(cmd, build)
-	cmd.Flags().StringVar(&d.Module, "module", "golang.org/x/mod",
+	node := addNodeFlags(cmd, build)
+	cmd.Flags().StringVar(&cfg.Module, "module", "golang.org/x/mod",
 		"`path` of the public module that upstreams are asked for")
-	cmd.Flags().DurationVar(&d.Timeout, "timeout", 10*time.Second, "timeout for each request")
+	cmd.Flags().DurationVar(&cfg.Timeout, "timeout", 10*time.Second, "timeout for each request")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if err := module.CheckPath(d.Module); err != nil {
+		if err := module.CheckPath(cfg.Module); err != nil {
 			return config.Errorf("--module: %v", err)
 		}
-		if d.Timeout <= 0 {
+		if cfg.Timeout <= 0 {
 			return config.Errorf("--timeout: want a positive duration such as 10s")
 		}
 
-		if err := describeToDoctor(&d, c, cmd.Flags()); err != nil {
+		if err := fillDoctorConfig(&cfg, node, cmd.Flags()); err != nil {
 			return err
 		}
-		files := append(c.Files(), valueIfSet(cmd.Flags(), "config"))
-		d.Unreadable = nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...)
+		files := append(node.Files(), valueIfSet(cmd.Flags(), "config"))
+		cfg.Unreadable = nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...)
 
 		fmt.Fprintln(cmd.ErrOrStderr())
-		report := doctor.Run(cmd.Context(), d)
+		report := doctor.Run(cmd.Context(), cfg)
 		if err := context.Cause(cmd.Context()); err != nil {
 			return err
 		}
 
-		if err := out.report(report); err != nil || report.Count(doctor.Fail) == 0 {
+		if err := out.report(report); err != nil {
 			return err
 		}
-		return client.ErrReported
+		if report.Count(doctor.Fail) > 0 {
+			return client.ErrReported
+		}
+		return nil
 	}
 	return cmd
 }
 
-// describeToDoctor copies the node's settings into the doctor's configuration. If the node is
-// running, it also sets d.Running.
-func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err error) {
-	if !c.Offline && !c.Cluster.NoUpstream {
-		d.Upstream, d.Direct = config.CutDirect(c.Upstream)
+// fillDoctorConfig copies the node's settings into cfg. If the node is running, it also sets
+// cfg.Running.
+func fillDoctorConfig(cfg *doctor.Config, node *config.Node, fs *pflag.FlagSet) (err error) {
+	if !node.Offline && !node.Cluster.NoUpstream {
+		cfg.Upstream, cfg.Direct = config.CutDirect(node.Upstream)
 		// A node honours "direct" only if --upstream was set explicitly.
-		d.Direct = d.Direct && fs.Changed("upstream")
+		cfg.Direct = cfg.Direct && fs.Changed("upstream")
 	}
-	d.Follow = c.Follow.URL
-	d.Private = c.Private
-	d.Centre, _ = c.Centre()
-	d.CentreTokenFile = c.Edge.TokenFile
+	cfg.Follow = node.Follow.URL
+	cfg.Private = node.Private
+	cfg.Centre, _ = node.Centre()
+	cfg.CentreTokenFile = node.Edge.TokenFile
 
-	d.DataDir, d.LowDisk = c.DataDir, c.LowDisk
-	d.Listen, d.ListenCert, d.ListenKey = c.Listen, c.ListenCert, c.ListenKey
-	d.PeerListen, d.Join = c.Cluster.PeerListen, c.Cluster.Join
-	d.TokenFile, d.TLS = c.Cluster.TokenFile, c.Cluster.TLS
-	d.Network = upstream.Config{UserAgent: c.Build.UserAgent(), Git: config.Git("")}
+	cfg.DataDir = node.DataDir
+	cfg.LowDisk = node.LowDisk
+
+	cfg.Listen = node.Listen
+	cfg.ListenCert = node.ListenCert
+	cfg.ListenKey = node.ListenKey
+	cfg.PeerListen = node.Cluster.PeerListen
+	cfg.Join = node.Cluster.Join
+	cfg.TokenFile = node.Cluster.TokenFile
+	cfg.TLS = node.Cluster.TLS
+	cfg.Network = upstream.Config{UserAgent: node.Build.UserAgent(), Git: config.Git("")}
 
 	if valueIfSet(fs, "config") == config.SystemUnit.Config {
-		d.User = config.Service
+		cfg.User = config.Service
 	}
-	if b := c.Bucket; b.URL != "" {
-		d.Bucket = func() (*s3.Store, error) { return b.S3.Client(c.Build, b.URL) }
-		d.OwnSumDBBucket = b.OwnSumDB
+	if b := node.Bucket; b.URL != "" {
+		cfg.Bucket = func() (*s3.Store, error) { return b.S3.Client(node.Build, b.URL) }
+		cfg.OwnSumDBBucket = b.OwnSumDB
 	}
 
 	dir := ""
 	if fs.Changed("data-dir") {
-		dir = c.DataDir
+		dir = node.DataDir
 	}
-	listens := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.FromHere(c.Listen)) }
-	r, err := runfile.Find(dir, config.DefaultDataDir, listens)
+	usesListenPort := func(running runfile.Node) bool {
+		return runfile.SamePort(running.Server, runfile.FromHere(node.Listen))
+	}
+	running, err := runfile.Find(dir, config.DefaultDataDir, usesListenPort)
 	if err != nil {
 		return config.Errorf("%v", err)
 	}
 	acceptsAnyPort := dir != "" || !fs.Changed("listen")
-	if r != nil && (acceptsAnyPort || listens(*r)) {
-		d.Running, d.DataDir = r, r.DataDir
+	if running != nil && (acceptsAnyPort || usesListenPort(*running)) {
+		cfg.Running = running
+		cfg.DataDir = running.DataDir
 	}
 
-	d.Issuers = c.Access.OIDC
-	d.KeyFiles = c.OwnSumDB.KeyFiles
-	if d.Witnesses, err = witness.ParseSpecs(c.OwnSumDB.Witnesses); err != nil {
+	cfg.Issuers = node.Access.OIDC
+	cfg.KeyFiles = node.OwnSumDB.KeyFiles
+	if cfg.Witnesses, err = witness.ParseSpecs(node.OwnSumDB.Witnesses); err != nil {
 		return err
 	}
-	d.Databases, err = config.ParseDatabases(c.SumDB)
+	cfg.Databases, err = config.ParseDatabases(node.SumDB)
 	return err
 }

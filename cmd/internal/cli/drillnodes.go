@@ -13,43 +13,57 @@ import (
 )
 
 // runningClusters describes the clusters of the nodes running on this machine, so that "restore
-// --check" can compare a backup with them. Nodes that this user cannot query are skipped, and the
-// caller reports it if none remain.
+// --check" can compare a backup with them. Nodes that this user cannot query are skipped. The
+// caller tells the user if the result is empty.
 //
-// Nodes are discovered through their run files. The data directory dir is searched too, because a
-// node in a container leaves its run file only there.
+// Each running node announces itself in a run file (see package runfile). Besides the usual places,
+// runningClusters searches the data directory dir, because a node in a container leaves its run
+// file only there.
 func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 
 	nodes := runfile.All()
-	if node, _ := runfile.Find(dir, "", func(runfile.Node) bool { return false }); node != nil {
+	noPreference := func(runfile.Node) bool { return false }
+	if node, _ := runfile.Find(dir, "", noPreference); node != nil {
 		nodes = append(nodes, *node)
 	}
 
 	for _, node := range nodes {
-		c := &client.Client{DataDir: node.DataDir}
-		var status api.Status
-		var running backup.Running
-		view, err := c.View(ctx)
-		if err != nil || c.Ask(ctx, http.MethodGet, api.NodePrefix+"/status", nil, &status) != nil ||
-			c.Ask(ctx, http.MethodGet, "/v1/audit", nil, &running.Audit) != nil {
-			continue
+		if running, err := queryCluster(ctx, node); err == nil {
+			all = append(all, running)
 		}
-
-		running.Cluster = status.Node.Cluster
-		if status.Bucket != nil {
-			running.Bucket = status.Bucket.Address
-		}
-		for _, m := range view.Nodes {
-			for _, p := range m.Problems {
-				if m.Alive && strings.HasPrefix(p.Kind, "bucket") {
-					running.Problems = append(running.Problems, p.Text)
-					running.Fenced = running.Fenced || p.Kind == "bucket-owner"
-				}
-			}
-		}
-		all = append(all, running)
 	}
 	return all
+}
+
+// queryCluster asks a running node for its cluster's ID, audit log, bucket and bucket problems.
+func queryCluster(ctx context.Context, node runfile.Node) (backup.Running, error) {
+	c := &client.Client{DataDir: node.DataDir}
+	view, err := c.View(ctx)
+	if err != nil {
+		return backup.Running{}, err
+	}
+	var status api.Status
+	if err := c.Ask(ctx, http.MethodGet, api.NodePrefix+"/status", nil, &status); err != nil {
+		return backup.Running{}, err
+	}
+
+	running := backup.Running{Cluster: status.Node.Cluster}
+	if err := c.Ask(ctx, http.MethodGet, "/v1/audit", nil, &running.Audit); err != nil {
+		return backup.Running{}, err
+	}
+	if status.Bucket != nil {
+		running.Bucket = status.Bucket.Address
+	}
+
+	for _, member := range view.Nodes {
+		for _, problem := range member.Problems {
+			if member.Alive && strings.HasPrefix(problem.Kind, "bucket") {
+				running.Problems = append(running.Problems, problem.Text)
+				running.Fenced = running.Fenced || problem.Kind == "bucket-owner"
+			}
+		}
+	}
+	return running, nil
 }

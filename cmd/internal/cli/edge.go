@@ -19,7 +19,7 @@ var edgeFlags = map[string]bool{
 }
 
 func edgeCommand(build config.Build) *cobra.Command {
-	c := config.Node{Build: build}
+	node := config.Node{Build: build}
 	var tokenFile string
 	cmd := &cobra.Command{
 		Use:   "edge [URL]",
@@ -40,33 +40,33 @@ caching, limits and shutdown. See docs/remote-sites.md.`,
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				c.Edge.URL = args[0]
+				node.Edge.URL = args[0]
 			}
-			if c.Edge.URL == "" {
+			if node.Edge.URL == "" {
 				return config.Errorf("name the centre, as in: modmirror edge https://goproxy.example.com")
 			}
 
 			// Let --token-file override edge-token-file only if it was given on the command line.
 			// MODMIRROR_TOKEN_FILE in the environment may be meant for other commands.
-			if c.Edge.TokenFile == "" || config.Source(cmd.Flag("token-file")) == config.FromFlag {
-				c.Edge.TokenFile = tokenFile
+			if node.Edge.TokenFile == "" || config.Source(cmd.Flag("token-file")) == config.FromFlag {
+				node.Edge.TokenFile = tokenFile
 			}
-			if c.Edge.TokenFile == "" {
+			if node.Edge.TokenFile == "" {
 				return config.Errorf("--token-file is needed: run modmirror token add NAME --edge at the centre, and save its token")
 			}
 
-			return runServe(cmd.Context(), cmd, &c)
+			return runServe(cmd.Context(), cmd, &node)
 		},
 	}
 
 	cmd.Flags().StringVar(&tokenFile, "token-file", "",
 		"`file` with the token from modmirror token add --edge; read again when it changes")
-	c.Flags(cmd.Flags())
+	node.Flags(cmd.Flags())
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = !edgeFlags[f.Name] && f.Name != "token-file" })
 	return cmd
 }
 
-// printCentre prints the state of an edge's connection to its centre.
+// printCentre prints the state of an edge's connection to its centre, the mirror that it caches.
 func printCentre(st *edge.Status, row rowFunc) {
 	if st == nil {
 		return

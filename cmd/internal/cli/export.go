@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -54,14 +53,20 @@ The exit code is 1 if a version of a build is left out. The bundle then has the 
 
 	c := &exportRun{node: client.Flags(cmd)}
 	fs := cmd.Flags()
-	fs.StringVar(&c.since, "since", "", "add the versions that were stored after this `bundle`: its file or its id")
+	fs.StringVar(&c.since, "since", "",
+		"add the versions that were stored after this `bundle`: its file or its id")
 	fs.BoolVar(&c.All, "all", false, "add all stored versions")
-	fs.StringSliceVar(&c.platforms, "platform", []string{runtime.GOOS + "/" + runtime.GOARCH}, "add toolchains for these `platforms`, or none")
-	fs.StringSliceVar(&c.private, "with-private", nil, "include the private modules that match these `patterns`; '*' for all")
-	fs.BoolVar(&c.Rules, "with-rules", false, "include the policy with its advisories, removals and malware blocks")
+	fs.StringSliceVar(&c.platforms, "platform", []string{runtime.GOOS + "/" + runtime.GOARCH},
+		"add toolchains for these `platforms`, or none")
+	fs.StringSliceVar(&c.private, "with-private", nil,
+		"include the private modules that match these `patterns`; '*' for all")
+	fs.BoolVar(&c.Rules, "with-rules", false,
+		"include the policy with its advisories, removals and malware blocks")
 	fs.StringVar(&c.split, "split", "", "write several files of at most this `size`, such as 4GB")
-	fs.StringSliceVar(&c.recipients, "recipient", nil, "encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
-	fs.Int64SliceVar(&c.InnerTrees, "inner-tree", nil, "also connect to a tree with this `number` of records, if an import asks for it")
+	fs.StringSliceVar(&c.recipients, "recipient", nil,
+		"encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
+	fs.Int64SliceVar(&c.InnerTrees, "inner-tree", nil,
+		"also connect to a tree with this `number` of records, if an import asks for it")
 	fs.IntVar(&c.Jobs, "jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
 	fs.StringVar(&c.TempDir, "temp-dir", "", "keep go.mod files and proofs in this `directory` meanwhile")
 	c.out = outputFlag(cmd)
@@ -70,10 +75,13 @@ The exit code is 1 if a version of a build is left out. The bundle then has the 
 	return cmd
 }
 
-// check validates the flags.
+// check validates the flags, and stores their parsed values in c.Config.
 func (c *exportRun) check() (err error) {
-	if err := export.CheckFile(c.File); err != nil || c.File == "-" {
-		return config.Errorf("cannot write the bundle: %v", cmp.Or(err, errors.New("name a file, not the standard output")))
+	if err := export.CheckFile(c.File); err != nil {
+		return config.Errorf("cannot write the bundle: %v", err)
+	}
+	if c.File == "-" {
+		return config.Errorf("cannot write the bundle: name a file, not the standard output")
 	}
 	if c.Platforms, err = warm.ParsePlatforms(c.platforms); err != nil {
 		return config.Errorf("--platform: %v", err)
@@ -98,7 +106,10 @@ func (c *exportRun) check() (err error) {
 		}
 	}
 
-	return cmp.Or(c.readSince(), checkJobs(c.Jobs))
+	if err := c.readSince(); err != nil {
+		return err
+	}
+	return checkJobs(c.Jobs)
 }
 
 // readSince sets c.Since from --since, which is the ID or the file of an earlier bundle.
@@ -106,7 +117,10 @@ func (c *exportRun) readSince() error {
 	if c.since != "" && c.All {
 		return config.Errorf("use either --since or --all")
 	}
-	if _, err := bundle.ID(c.since).Through(); err == nil || c.since == "" {
+
+	_, err := bundle.ID(c.since).Through()
+	isID := err == nil
+	if isID || c.since == "" {
 		c.Since = bundle.ID(c.since)
 		return nil
 	}
@@ -120,8 +134,9 @@ func (c *exportRun) readSince() error {
 	}
 
 	c.Since = last.ID
-	// Take the tree sizes from the file, because a mirror that was restored from a backup may have
-	// no record of that export.
+	// The new bundle must prove that its checksum database trees extend those of the earlier bundle.
+	// The mirror normally remembers the earlier tree sizes, but may have lost them in a restore from
+	// a backup, so take them from the file.
 	for _, db := range last.Databases {
 		c.InnerTrees = append(c.InnerTrees, db.Size)
 	}
@@ -157,7 +172,7 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 	}
 
 	bar := progress.New(cmd.ErrOrStderr())
-	if c.Conn, err = c.node.DialForLong(cmd.Context(), waitWith(bar)); err != nil {
+	if c.Conn, err = c.node.DialForLong(cmd.Context(), retryConfig(bar)); err != nil {
 		return err
 	}
 	defer c.Conn.Close()

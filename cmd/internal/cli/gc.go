@@ -17,6 +17,42 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
+// gcTimeout is the timeout for "modmirror gc". It is long because garbage collection reads the
+// whole catalog and lists every blob.
+const gcTimeout = time.Hour
+
+func gcCommand() *cobra.Command {
+	var req api.GCRequest
+	cmd := &cobra.Command{
+		Use:   "gc",
+		Short: "Collect unreferenced blobs now",
+		Long: `Collect the garbage of a running node now. The node also does this automatically (--gc-every).
+
+Failed publications and crashes can leave unreferenced blobs. After 24 hours of uptime, such a blob
+moves to the trash. It is restored if a version refers to it again. It is deleted after
+--trash-keep, or earlier if the disk is low.
+
+The node refuses if it cannot reach a leader or if its catalog is damaged.`,
+		Args: cobra.NoArgs,
+	}
+
+	target := client.TargetFlags(cmd)
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show the garbage and change nothing")
+	out := outputFlag(cmd)
+
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ctx, cancel := context.WithTimeout(cmd.Context(), gcTimeout)
+		defer cancel()
+
+		var g upkeep.Garbage
+		if err := target.Ask(ctx, http.MethodPost, "/v1/gc", req, &g); err != nil {
+			return err
+		}
+		return printResult(out, g, printGarbage)
+	}
+	return cmd
+}
+
 // garbageLine summarizes the state of garbage collection for "modmirror status".
 func garbageLine(s api.Garbage) string {
 	var parts []string
@@ -41,9 +77,9 @@ func formatAmount(a upkeep.Amount) string {
 }
 
 func printGarbage(w io.Writer, g upkeep.Garbage) error {
-	did := ""
+	prefix := ""
 	if g.DryRun {
-		did = "would be "
+		prefix = "would be "
 	}
 	early := ""
 	if g.Early {
@@ -53,44 +89,8 @@ func printGarbage(w io.Writer, g upkeep.Garbage) error {
 	fmt.Fprintf(w, "looked at:          %s\n", artifact.Count(g.Blobs, "blob"))
 	fmt.Fprintf(w, "left over, kept:    %s, the oldest for %s\n",
 		formatAmount(g.Leftovers), time.Duration(g.Oldest)*time.Second)
-	fmt.Fprintf(w, "%-20s%s\n", did+"collected:", formatAmount(g.Collected))
-	fmt.Fprintf(w, "%-20s%s%s\n", did+"removed:", formatAmount(g.Removed), early)
+	fmt.Fprintf(w, "%-20s%s\n", prefix+"collected:", formatAmount(g.Collected))
+	fmt.Fprintf(w, "%-20s%s%s\n", prefix+"removed:", formatAmount(g.Removed), early)
 	_, err := fmt.Fprintf(w, "in the trash:       %s\n", formatAmount(g.Trash))
 	return err
-}
-
-// gcWait is the timeout for "modmirror gc". It is long because garbage collection reads the whole
-// catalog and lists every blob.
-const gcWait = time.Hour
-
-func gcCommand() *cobra.Command {
-	var q api.GCRequest
-	cmd := &cobra.Command{
-		Use:   "gc",
-		Short: "Collect unreferenced blobs now",
-		Long: `Collect the garbage of a running node now. The node also does this automatically (--gc-every).
-
-Failed publications and crashes can leave unreferenced blobs. After 24 hours of uptime, such a blob
-moves to the trash. It is restored if a version refers to it again. It is deleted after
---trash-keep, or earlier if the disk is low.
-
-The node refuses if it cannot reach a leader or if its catalog is damaged.`,
-		Args: cobra.NoArgs,
-	}
-
-	c := client.TargetFlags(cmd)
-	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "show the garbage and change nothing")
-	out := outputFlag(cmd)
-
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx, cancel := context.WithTimeout(cmd.Context(), gcWait)
-		defer cancel()
-
-		var g upkeep.Garbage
-		if err := c.Ask(ctx, http.MethodPost, "/v1/gc", q, &g); err != nil {
-			return err
-		}
-		return printResult(out, g, printGarbage)
-	}
-	return cmd
 }

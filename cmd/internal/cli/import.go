@@ -22,36 +22,6 @@ import (
 	"modmirror/replicate/backup"
 )
 
-// noLookupPatterns returns the patterns that the go command or Athens would not look up in a
-// checksum database, according to the environment.
-func noLookupPatterns() string {
-	if patterns := cmp.Or(goEnv("GONOSUMDB"), goEnv("GOPRIVATE")); patterns != "none" {
-		return patterns + "," + os.Getenv("ATHENS_GONOSUM_PATTERNS")
-	}
-	return ""
-}
-
-// goEnv reads a variable as "go env" does, but works without the go command.
-func goEnv(name string) string {
-	file := os.Getenv("GOENV")
-	if dir, err := os.UserConfigDir(); file == "" && err == nil {
-		file = filepath.Join(dir, "go", "env")
-	}
-
-	value := os.Getenv(name)
-	if value != "" || file == "off" {
-		return value
-	}
-
-	text, _ := os.ReadFile(file) // the go command also ignores a file that it cannot read
-	for line := range strings.Lines(string(text)) {
-		if v, ok := strings.CutPrefix(line, name+"="); ok {
-			value = strings.TrimSpace(v)
-		}
-	}
-	return value
-}
-
 // importRun holds the flags and the state of modmirror import.
 type importRun struct {
 	importer.Config
@@ -65,7 +35,7 @@ type importRun struct {
 	out        *output
 	bar        *progress.Bar
 
-	// exporterKey is the value of --exporter-key, which is used only when importing bundles.
+	// These flags apply only to bundles.
 	exporterKey string
 	sumDBs      []string
 }
@@ -97,15 +67,19 @@ The exit code is 1 if a version was left out or a hash differs.`,
 	c := &importRun{node: client.Flags(cmd), build: build}
 	fs := cmd.Flags()
 	c.s3.Flags(fs)
-	fs.StringArrayVar(&c.goSums, "go-sum", nil, "compare private versions with this go.sum `file`, or all below a directory; repeatable")
+	fs.StringArrayVar(&c.goSums, "go-sum", nil,
+		"compare private versions with this go.sum `file`, or all below a directory; repeatable")
 	fs.BoolVar(&c.DryRun, "dry-run", false, "check private versions and count public ones; store nothing")
 	fs.IntVar(&c.Jobs, "jobs", 16, "import this `number` of versions at a time")
 	fs.StringVar(&c.login.Token, "from-token-file", "", "`file` with a bearer token for the URL")
 	fs.StringVar(&c.login.User, "from-user", "", "log in at the URL with this user `name`")
 	fs.StringVar(&c.login.Password, "from-password-file", "", "`file` with the password of --from-user")
-	fs.StringSliceVar(&c.identities, "identity", nil, "read an encrypted backup or bundle with the private key in this `file`")
-	fs.StringVar(&c.exporterKey, "exporter-key", "", "trust the bundles that are signed with this `key`, or with the key in a file")
-	fs.StringSliceVar(&c.sumDBs, "sumdb", []string{"sum.golang.org"}, "checksum `databases` that the dry run of a bundle trusts, as for modmirror serve")
+	fs.StringSliceVar(&c.identities, "identity", nil,
+		"read an encrypted backup or bundle with the private key in this `file`")
+	fs.StringVar(&c.exporterKey, "exporter-key", "",
+		"trust the bundles that are signed with this `key`, or with the key in a file")
+	fs.StringSliceVar(&c.sumDBs, "sumdb", []string{"sum.golang.org"},
+		"checksum `databases` that the dry run of a bundle trusts, as for modmirror serve")
 	fs.StringVar(&c.tempDir, "temp-dir", "", "keep downloads and unpacked files in this `directory`")
 	c.out = outputFlag(cmd)
 
@@ -154,17 +128,20 @@ func (c *importRun) run(cmd *cobra.Command, args []string) error {
 	}
 
 	c.bar = progress.New(cmd.ErrOrStderr())
-	switch bundles, err := areBundles(args, ids); {
-	case err != nil:
+	bundles, err := areBundles(args, ids)
+	if err != nil {
 		return err
-	case bundles:
+	}
+	if bundles {
 		return c.importBundles(cmd, args, ids)
 	}
 	return c.importStore(cmd, args[0], ids)
 }
 
+// importStore imports from any source other than a bundle: a directory, an archive, a backup, a
+// bucket or a module proxy.
 func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Identities) error {
-	conn, err := c.node.DialForLong(cmd.Context(), waitWith(c.bar))
+	conn, err := c.node.DialForLong(cmd.Context(), retryConfig(c.bar))
 	if err != nil {
 		return err
 	}
@@ -174,12 +151,12 @@ func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Iden
 	if fi, statErr := os.Stat(from); statErr == nil && fi.IsDir() && !backup.IsDir(from) {
 		c.Source, err = source.OpenDir(cmd.Context(), from)
 	} else {
-		var work string
-		if work, err = os.MkdirTemp(c.tempDir, "modmirror-import-"); err != nil {
+		var tempDir string
+		if tempDir, err = os.MkdirTemp(c.tempDir, "modmirror-import-"); err != nil {
 			return config.Errorf("%v; name another directory with --temp-dir", err)
 		}
-		defer os.RemoveAll(work)
-		c.Source, err = c.openWithWork(cmd.Context(), from, work, ids)
+		defer os.RemoveAll(tempDir)
+		c.Source, err = c.openWithTempDir(cmd.Context(), from, tempDir, ids)
 	}
 	if err != nil {
 		return err
@@ -189,27 +166,34 @@ func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Iden
 	return c.importAndReport(cmd, from)
 }
 
-// openWithWork opens a source that needs a directory for temporary files.
-func (c *importRun) openWithWork(ctx context.Context, from, work string, ids backup.Identities) (source.Source, error) {
+// openWithTempDir opens a source that needs a directory for temporary files.
+func (c *importRun) openWithTempDir(ctx context.Context, from, dir string,
+	ids backup.Identities) (source.Source, error) {
 	if config.IsBucket(from) {
 		objects, err := c.s3.Open(c.build, from)
 		if err != nil {
 			return nil, err
 		}
-		return source.OpenBucket(objects, work, waitWith(c.bar)), nil
+		return source.OpenBucket(objects, dir, retryConfig(c.bar)), nil
 	}
 	if isURL(from) {
-		return source.OpenProxy(ctx, source.ProxyConfig{URL: from, Login: c.login, Work: work, Wait: waitWith(c.bar),
-			Wanted: c.Sums, IsPrivate: c.isPrivate})
+		return source.OpenProxy(ctx, source.ProxyConfig{
+			URL:       from,
+			Login:     c.login,
+			Work:      dir,
+			Wait:      retryConfig(c.bar),
+			Wanted:    c.Sums,
+			IsPrivate: c.isPrivate,
+		})
 	}
-	return source.Open(ctx, from, work, ids)
+	return source.Open(ctx, from, dir, ids)
 }
 
+// isPrivate asks the mirror whether it treats mv as a private module.
 func (c *importRun) isPrivate(ctx context.Context, mv module.Version) (bool, error) {
 	s, err := c.Target.State(ctx, mv)
 	if importer.IsRefused(err) {
-		// The mirror refuses to serve this version. That is reported later, when we try to import
-		// it.
+		// Ignore the mirror's refusal here. The attempt to import the version will report it.
 		return false, nil
 	}
 	return s.Private, err
@@ -221,8 +205,8 @@ func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 
 	problems := []importer.Problem{}
 	c.Progress = func(done int) { c.bar.Versions(done, total) }
-	c.Problem = c.problemsTo(cmd, &problems)
-	report, stopped := importer.Run(cmd.Context(), c.Config)
+	c.Problem = c.problemHandler(cmd, &problems)
+	report, importErr := importer.Run(cmd.Context(), c.Config)
 	c.bar.Done()
 
 	err := c.out.report(struct {
@@ -230,17 +214,17 @@ func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 		Problems []importer.Problem `json:"problems"`
 	}{report, problems})
 	switch {
-	case stopped != nil:
-		return fmt.Errorf("the import stopped: %w; run the same command again to continue", stopped)
+	case importErr != nil:
+		return fmt.Errorf("the import stopped: %w; run the same command again to continue", importErr)
 	case err == nil && len(report.Counts) > 0:
 		return client.ErrReported
 	}
 	return err
 }
 
-// problemsTo returns a callback that prints each import problem. With --json, the callback appends
-// the problem to the given slice instead.
-func (c *importRun) problemsTo(cmd *cobra.Command, all *[]importer.Problem) func(importer.Problem) {
+// problemHandler returns a callback that prints each import problem. With --json, the callback
+// appends the problem to the given slice instead.
+func (c *importRun) problemHandler(cmd *cobra.Command, all *[]importer.Problem) func(importer.Problem) {
 	return func(p importer.Problem) {
 		if c.out.asJSON {
 			*all = append(*all, p)
@@ -256,4 +240,34 @@ func checkJobs(jobs int) error {
 		return config.Errorf("--jobs must be between 1 and %d", fetch.MaxImports)
 	}
 	return nil
+}
+
+// noLookupPatterns returns the patterns that the go command or Athens would not look up in a
+// checksum database, according to the environment.
+func noLookupPatterns() string {
+	if patterns := cmp.Or(goEnv("GONOSUMDB"), goEnv("GOPRIVATE")); patterns != "none" {
+		return patterns + "," + os.Getenv("ATHENS_GONOSUM_PATTERNS")
+	}
+	return ""
+}
+
+// goEnv reads a variable as "go env" does, but works without the go command.
+func goEnv(name string) string {
+	file := os.Getenv("GOENV")
+	if dir, err := os.UserConfigDir(); file == "" && err == nil {
+		file = filepath.Join(dir, "go", "env")
+	}
+
+	value := os.Getenv(name)
+	if value != "" || file == "off" {
+		return value
+	}
+
+	text, _ := os.ReadFile(file) // the go command also ignores a file that it cannot read
+	for line := range strings.Lines(string(text)) {
+		if v, ok := strings.CutPrefix(line, name+"="); ok {
+			value = strings.TrimSpace(v)
+		}
+	}
+	return value
 }

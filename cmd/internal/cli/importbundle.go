@@ -21,13 +21,13 @@ import (
 // arguments and one is not a bundle, because other sources must be imported one at a time.
 func areBundles(args []string, ids backup.Identities) (bool, error) {
 	for _, name := range args {
-		is, err := bundle.IsFile(name, ids)
+		isBundle, err := bundle.IsFile(name, ids)
 		switch {
 		case err != nil:
 			return false, config.Errorf("%s: %v", name, err)
-		case !is && len(args) > 1:
+		case !isBundle && len(args) > 1:
 			return false, config.Errorf("%s is not a bundle; import one store at a time", name)
-		case !is:
+		case !isBundle:
 			return false, nil
 		}
 	}
@@ -50,39 +50,44 @@ func readExporterKey(value string) (string, error) {
 	}
 
 	key := strings.TrimSpace(text)
-	if _, malformed := note.NewVerifier(key); err != nil || malformed != nil {
+	if _, parseErr := note.NewVerifier(key); err != nil || parseErr != nil {
 		return "", config.Errorf("--exporter-key: want the key that modmirror export has printed, or a file with that key")
 	}
 	return key, nil
 }
 
 func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup.Identities) (err error) {
-	r := receive.Config{Files: files, Identities: ids, Sums: c.Sums, Jobs: c.Jobs}
-	if r.Key, err = readExporterKey(c.exporterKey); err != nil {
+	cfg := receive.Config{Files: files, Identities: ids, Sums: c.Sums, Jobs: c.Jobs}
+	if cfg.Key, err = readExporterKey(c.exporterKey); err != nil {
 		return err
 	}
 
 	if c.DryRun {
-		r.Databases, err = config.ParseDatabases(c.sumDBs)
-	} else if r.Conn, err = c.node.DialForLong(cmd.Context(), waitWith(c.bar)); err == nil {
-		defer r.Conn.Close()
-	}
-	if err != nil {
-		return err
+		cfg.Databases, err = config.ParseDatabases(c.sumDBs)
+		if err != nil {
+			return err
+		}
+	} else {
+		cfg.Conn, err = c.node.DialForLong(cmd.Context(), retryConfig(c.bar))
+		if err != nil {
+			return err
+		}
+		defer cfg.Conn.Close()
 	}
 
-	if r.Work, err = os.MkdirTemp(c.tempDir, "modmirror-import-"); err != nil {
+	if cfg.Work, err = os.MkdirTemp(c.tempDir, "modmirror-import-"); err != nil {
 		return config.Errorf("%v; name another directory with --temp-dir", err)
 	}
-	defer os.RemoveAll(r.Work)
+	defer os.RemoveAll(cfg.Work)
 
 	problems := []importer.Problem{}
-	r.Progress, r.Problem = c.bar.Versions, c.problemsTo(cmd, &problems)
-	r.Begin = func(file string, b bundle.Contents) {
+	cfg.Progress = c.bar.Versions
+	cfg.Problem = c.problemHandler(cmd, &problems)
+	cfg.Begin = func(file string, b bundle.Contents) {
 		c.bar.Done()
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is part %d of %d of the bundle %s\n", file, b.Part, b.Parts, b.ID)
 	}
-	report, stopped := receive.Run(cmd.Context(), r)
+	report, importErr := receive.Run(cmd.Context(), cfg)
 	c.bar.Done()
 
 	err = c.out.report(struct {
@@ -90,8 +95,8 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 		Problems []importer.Problem `json:"problems"`
 	}{report, problems})
 	switch {
-	case stopped != nil:
-		return fmt.Errorf("the import stopped: %w", stopped)
+	case importErr != nil:
+		return fmt.Errorf("the import stopped: %w", importErr)
 	case err == nil && len(report.Counts) > 0:
 		return client.ErrReported
 	}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -24,6 +23,63 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/sumdb/own"
 )
+
+func clusterLocalCommand() *cobra.Command {
+	var trial localCluster
+	cmd := &cobra.Command{
+		Use:   "local [-- flags of serve]",
+		Short: "Run a trial cluster on this machine",
+		Long: `Run a cluster on this machine, one process per node, and print the settings for clients. Kill a node
+to see that the others keep serving. Ctrl-C stops all nodes. The next run uses the same data.`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if trial.Nodes != 1 && trial.Nodes != 3 && trial.Nodes != 5 {
+				return config.Errorf("--nodes %d: want 1, 3 or 5", trial.Nodes)
+			}
+			if file := cmd.Flag("config").Value.String(); file != "" { // pass --config on to the nodes
+				args = append([]string{"--config", file}, args...)
+			}
+
+			if err := os.MkdirAll(trial.Dir, 0o750); err != nil {
+				return fmt.Errorf("--dir: %w", err)
+			}
+
+			settings := settingsOfNodes(args)
+			trial.Token = filepath.Join(trial.Dir, config.TokenName)
+			trial.Args = args
+			trial.Out = cmd.OutOrStdout()
+			trial.TLS = settings.ListenCert != ""
+			// Ignore the error: the nodes report an invalid key file when they start.
+			if keys, _ := own.ReadKeys(settings.OwnSumDB.KeyFiles); len(keys) > 0 {
+				trial.GOSUMDB = keys[len(keys)-1].Verifier
+			}
+
+			if err := config.EnsureToken(trial.Token); err != nil {
+				return err
+			}
+			return trial.Run(cmd.Context())
+		},
+	}
+
+	cmd.Flags().StringVar(&trial.Dir, "dir", "./modmirror-cluster",
+		"`directory` for the data of the nodes and the cluster token")
+	cmd.Flags().IntVar(&trial.Nodes, "nodes", 3, "`1|3|5`: number of nodes")
+	cmd.Flags().IntVar(&trial.Port, "port", 3101,
+		"client `port` of the first node; the next nodes count up, and internal ports are 100 higher")
+	return cmd
+}
+
+// settingsOfNodes returns the settings of a node that is started with args. If they are invalid, it
+// returns zero values, and the node reports the error.
+func settingsOfNodes(args []string) config.Node {
+	var c config.Node
+	cmd := &cobra.Command{}
+	c.Flags(cmd.Flags())
+	if cmd.ParseFlags(args) != nil || loadSettings(cmd) != nil {
+		return config.Node{}
+	}
+	return c
+}
 
 // localCluster runs a trial cluster on this machine, with one child process for each node.
 type localCluster struct {
@@ -48,13 +104,13 @@ func (l *localCluster) url(i int) string {
 	}
 	return "http://" + l.clientAddr(i)
 }
-func (l *localCluster) peer(i int) string { return fmt.Sprintf("localhost:%d", l.Port+100+i) }
+func (l *localCluster) peerAddr(i int) string { return fmt.Sprintf("localhost:%d", l.Port+100+i) }
 
 // serveArgs returns the command-line arguments for node i. They are also valid for a restart.
 func (l *localCluster) serveArgs(i int) []string {
 	var peers []string
 	for j := range l.Nodes {
-		peers = append(peers, l.peer(j))
+		peers = append(peers, l.peerAddr(j))
 	}
 
 	args := []string{
@@ -62,7 +118,7 @@ func (l *localCluster) serveArgs(i int) []string {
 		"--node-id", l.name(i),
 		"--data-dir", filepath.Join(l.Dir, l.name(i)),
 		"--listen", l.clientAddr(i),
-		"--peer-listen", l.peer(i),
+		"--peer-listen", l.peerAddr(i),
 		"--bootstrap-expect", fmt.Sprint(l.Nodes),
 		"--join", strings.Join(peers, ","),
 		"--cluster-token-file", l.Token,
@@ -75,21 +131,21 @@ func (l *localCluster) serveArgs(i int) []string {
 // does not hide its error. If a node exits after startup, the others keep running.
 func (l *localCluster) Run(ctx context.Context) error {
 	l.out = &lineWriter{w: l.Out}
-	self, err := os.Executable()
+	executable, err := os.Executable()
 	if err != nil {
 		return err
 	}
 
 	stop := stopSignals(ctx)
 	defer stop.release()
-	running, cancel := context.WithCancelCause(stop.orderly)
+	running, cancel := context.WithCancelCause(stop.graceful)
 	defer cancel(nil)
 
-	var up atomic.Bool
+	var allReady atomic.Bool
 	var wg sync.WaitGroup
 	pids := make([]int, l.Nodes)
 	for i := range l.Nodes {
-		cmd := l.command(running, stop.immediate, self, i)
+		cmd := l.command(running, stop.immediate, executable, i)
 		if err := cmd.Start(); err != nil {
 			cancel(fmt.Errorf("start %s: %w", l.name(i), err))
 			break
@@ -97,34 +153,37 @@ func (l *localCluster) Run(ctx context.Context) error {
 		pids[i] = cmd.Process.Pid
 		wg.Go(func() {
 			err := l.wait(running, cmd, i)
-			if err != nil && !up.Load() {
+			if err != nil && !allReady.Load() {
 				cancel(err)
 			}
 		})
 	}
 
-	all := make(chan struct{})
-	go func() { wg.Wait(); close(all) }()
-	if l.waitReady(running, all) {
-		up.Store(true)
+	allExited := make(chan struct{})
+	go func() {
+		wg.Wait()
+		close(allExited)
+	}()
+	if l.waitReady(running, allExited) {
+		allReady.Store(true)
 		l.printUsage(pids)
 	}
 
 	select {
 	case <-running.Done():
 		l.out.print("\nstopping the nodes; press Ctrl-C again to end them at once\n")
-	case <-all:
+	case <-allExited:
 	}
-	<-all
+	<-allExited
 
-	if stop.orderly.Err() != nil { // stopped on request, so exit codes do not matter
+	if stop.graceful.Err() != nil { // stopped on request, so exit codes do not matter
 		return nil
 	}
 	return cmp.Or(context.Cause(running), errors.New("all nodes have ended"))
 }
 
-// command returns the command that runs node i. Cancelling ctx sends SIGTERM to the process. If the
-// kill context is cancelled as well, SIGKILL follows.
+// command returns the command that runs node i, using the executable at the path self. Cancelling
+// ctx sends SIGTERM to the process. If the kill context is cancelled as well, SIGKILL follows.
 func (l *localCluster) command(ctx, kill context.Context, self string, i int) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, self, l.serveArgs(i)...)
 	cmd.Cancel = func() error {
@@ -134,7 +193,9 @@ func (l *localCluster) command(ctx, kill context.Context, self string, i int) *e
 	// Give the node time to shut down. Two minutes exceeds any sensible --drain-timeout for a trial
 	// cluster.
 	cmd.WaitDelay = 2 * time.Minute
-	cmd.SysProcAttr = ownProcessGroup() // otherwise the node would get Ctrl-C twice
+	// Keep the terminal's Ctrl-C from reaching the node. Otherwise our SIGTERM would be its second
+	// signal, which ends it at once.
+	cmd.SysProcAttr = ownProcessGroup()
 
 	w := &prefixWriter{lines: l.out, prefix: l.name(i) + " | "}
 	cmd.Stdout, cmd.Stderr = w, w
@@ -190,7 +251,7 @@ func (l *localCluster) printUsage(pids []int) {
 	}
 
 	fmt.Fprintf(&b, "Show its status:\n  %s cluster status --peer %s --cluster-token-file %s\n",
-		os.Args[0], l.peer(0), l.Token)
+		os.Args[0], l.peerAddr(0), l.Token)
 	fmt.Fprintf(&b, "Kill a node, and see that the others keep serving:\n  kill -9 %d\n", pids[0])
 	fmt.Fprintf(&b, "An interrupt (Ctrl-C) stops all; their data stays in %s.\n", l.Dir)
 	l.out.print(b.String())
@@ -198,15 +259,16 @@ func (l *localCluster) printUsage(pids []int) {
 
 // stopContexts holds the contexts whose cancellation triggers a graceful or an immediate shutdown.
 type stopContexts struct {
-	orderly, immediate context.Context
-	release            func()
+	graceful  context.Context
+	immediate context.Context
+	release   func() // stops listening for signals, and cancels both contexts
 }
 
 // stopSignals returns the contexts that stop the nodes. A graceful shutdown begins when ctx is
 // cancelled, the terminal closes, or the output pipe breaks, so that no node is left running. A
 // second SIGINT or SIGTERM triggers an immediate shutdown.
 func stopSignals(ctx context.Context) stopContexts {
-	orderly, cancelOrderly := context.WithCancel(ctx)
+	graceful, cancelGraceful := context.WithCancel(ctx)
 	immediate, cancelImmediate := context.WithCancel(context.WithoutCancel(ctx))
 
 	interrupts, hup := make(chan os.Signal, 2), make(chan os.Signal, 1)
@@ -220,23 +282,24 @@ func stopSignals(ctx context.Context) stopContexts {
 			case <-immediate.Done():
 				return
 			case <-hup:
+				cancelGraceful()
 			case <-interrupts:
 				count++
 				if count > 1 {
 					cancelImmediate()
 				}
+				cancelGraceful()
 			}
-			cancelOrderly()
 		}
 	}()
 
 	release := func() {
 		signal.Stop(interrupts)
 		signal.Stop(hup)
-		cancelOrderly()
+		cancelGraceful()
 		cancelImmediate()
 	}
-	return stopContexts{orderly, immediate, release}
+	return stopContexts{graceful: graceful, immediate: immediate, release: release}
 }
 
 func isReady(ctx context.Context, url string) bool {
@@ -254,101 +317,4 @@ func isReady(ctx context.Context, url string) bool {
 	}
 	resp.Body.Close()
 	return resp.StatusCode == http.StatusOK
-}
-
-// lineWriter lets several goroutines write whole lines without mixing them.
-type lineWriter struct {
-	mu sync.Mutex
-	w  io.Writer // guarded by mu
-}
-
-func (l *lineWriter) print(s string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	fmt.Fprintln(l.w, s)
-}
-
-// prefixWriter prefixes each line of one node's output. It is not safe for concurrent use.
-type prefixWriter struct {
-	lines  *lineWriter
-	prefix string
-	rest   []byte
-}
-
-const maxLine = 64 << 10
-
-func (p *prefixWriter) Write(b []byte) (int, error) {
-	p.rest = append(p.rest, b...)
-	for {
-		n, line, err := bufio.ScanLines(p.rest, len(p.rest) > maxLine)
-		if err != nil || n == 0 {
-			return len(b), err
-		}
-		p.lines.print(p.prefix + string(line))
-		p.rest = p.rest[n:]
-	}
-}
-
-func (p *prefixWriter) flush() {
-	if len(p.rest) > 0 {
-		p.lines.print(p.prefix + string(p.rest))
-		p.rest = nil
-	}
-}
-
-func clusterLocalCommand() *cobra.Command {
-	var l localCluster
-	cmd := &cobra.Command{
-		Use:   "local [-- flags of serve]",
-		Short: "Run a trial cluster on this machine",
-		Long: `Run a cluster on this machine, one process per node, and print the settings for clients. Kill a node
-to see that the others keep serving. Ctrl-C stops all nodes. The next run uses the same data.`,
-		Args: cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if l.Nodes != 1 && l.Nodes != 3 && l.Nodes != 5 {
-				return config.Errorf("--nodes %d: want 1, 3 or 5", l.Nodes)
-			}
-			if file := cmd.Flag("config").Value.String(); file != "" { // the file may have settings for the nodes
-				args = append([]string{"--config", file}, args...)
-			}
-
-			if err := os.MkdirAll(l.Dir, 0o750); err != nil {
-				return fmt.Errorf("--dir: %w", err)
-			}
-
-			c := settingsOfNodes(args)
-			l.Token = filepath.Join(l.Dir, config.TokenName)
-			l.Args = args
-			l.Out = cmd.OutOrStdout()
-			l.TLS = c.ListenCert != ""
-			// Ignore the error: the nodes report an invalid key file when they start.
-			if keys, _ := own.ReadKeys(c.OwnSumDB.KeyFiles); len(keys) > 0 {
-				l.GOSUMDB = keys[len(keys)-1].Verifier
-			}
-
-			if err := config.EnsureToken(l.Token); err != nil {
-				return err
-			}
-			return l.Run(cmd.Context())
-		},
-	}
-
-	cmd.Flags().StringVar(&l.Dir, "dir", "./modmirror-cluster",
-		"`directory` for the data of the nodes and the cluster token")
-	cmd.Flags().IntVar(&l.Nodes, "nodes", 3, "`1|3|5`: number of nodes")
-	cmd.Flags().IntVar(&l.Port, "port", 3101,
-		"client `port` of the first node; the next nodes count up, and internal ports are 100 higher")
-	return cmd
-}
-
-// settingsOfNodes returns the settings of a node that is started with args. If they are invalid, it
-// returns zero values, and the node reports the error.
-func settingsOfNodes(args []string) config.Node {
-	var c config.Node
-	cmd := &cobra.Command{}
-	c.Flags(cmd.Flags())
-	if cmd.ParseFlags(args) != nil || loadSettings(cmd) != nil {
-		return config.Node{}
-	}
-	return c
 }

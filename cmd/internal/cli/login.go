@@ -27,7 +27,8 @@ type loginReport struct {
 	Checked  string         `json:"downloaded,omitempty"` // the module version downloaded as a test
 	Notes    []string       `json:"notes,omitempty"`
 	Problems []string       `json:"problems,omitempty"`
-	// Refused is true if nothing was changed because the new settings would break other modules.
+	// Refused is true if the login changed nothing, because the new settings would break or expose
+	// private modules that this mirror does not serve. See [login.ConflictError].
 	Refused bool `json:"refused,omitzero"`
 }
 
@@ -59,11 +60,11 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 			return err
 		}
 
-		var l login.Login
+		var session login.Login
 		if len(args) > 0 {
-			l.URL, err = login.ParseURL(args[0])
+			session.URL, err = login.ParseURL(args[0])
 		} else if last := state.Find(""); last != nil {
-			l.URL = last.URL
+			session.URL = last.URL
 		} else {
 			err = errors.New("name the mirror: modmirror login https://goproxy.example.com")
 		}
@@ -71,47 +72,49 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 			return config.Errorf("%v", err)
 		}
 
-		l.Netrc, l.Admin = *netrc, *asAdmin
-		if old := state.Find(l.URL); old != nil {
-			l.Netrc = l.Netrc || old.Netrc && !cmd.Flags().Changed("netrc")
-			l.Admin = l.Admin || old.Admin && !cmd.Flags().Changed("admin")
+		session.Netrc = *netrc
+		session.Admin = *asAdmin
+		// A repeated login keeps the earlier values of the flags that the user has not set.
+		if old := state.Find(session.URL); old != nil {
+			session.Netrc = session.Netrc || old.Netrc && !cmd.Flags().Changed("netrc")
+			session.Admin = session.Admin || old.Admin && !cmd.Flags().Changed("admin")
 		}
 
-		how := login.SignIn{Out: cmd.ErrOrStderr()}
+		opts := login.SignIn{Out: cmd.ErrOrStderr()}
 		if !*noBrowser {
-			how.Browser = login.Browser()
+			opts.Browser = login.Browser()
 		}
 		if *expires != "" {
-			if how.Lifetime, err = units.ParseDuration(*expires); err != nil || how.Lifetime < time.Minute {
+			if opts.Lifetime, err = units.ParseDuration(*expires); err != nil || opts.Lifetime < time.Minute {
 				return config.Errorf("--expires %q: want a minute or more, such as 12h or 7d", *expires)
 			}
 		}
 
-		report, err := logIn(cmd.Context(), &l, how)
+		report, err := logIn(cmd.Context(), &session, opts)
 		if err != nil {
 			return err
 		}
 		if report.Refused {
-			return report.finish(out, "The login to "+l.URL+" has changed nothing.")
+			return report.finish(out, "The login to "+session.URL+" has changed nothing.")
 		}
-		return report.finish(out, "You are logged in to "+l.URL+".")
+		return report.finish(out, "You are logged in to "+session.URL+".")
 	}
 	return cmd
 }
 
 // logIn signs in and configures the go command. It changes nothing until the mirror has issued a
 // token.
-func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport, error) {
-	machine, err := login.FindMachine(ctx, !l.Netrc)
+func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*loginReport, error) {
+	machine, err := login.FindMachine(ctx, !session.Netrc)
 	if err != nil {
 		return nil, err
 	}
-	l.Netrc = l.Netrc || !machine.HasGOAUTH()
+	session.Netrc = session.Netrc || !machine.HasGOAUTH()
 
-	if err := l.SignIn(ctx, how); err != nil {
+	if err := session.SignIn(ctx, opts); err != nil {
 		return nil, err
 	}
-	check, err := l.Configure(ctx)
+	testVersion, err := session.Configure(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -120,69 +123,74 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 		return nil, err
 	}
 
-	report := &loginReport{URL: l.URL}
-	// Keep a copy of the new login, because renew may put the old token back into l.
-	issued := *l
-	// If the user was already logged in to this mirror, there are now two tokens. The spare one
-	// will be revoked.
-	var spare *login.Login
-	if old := state.Find(l.URL); old != nil {
-		spare = report.renew(ctx, l, *old)
+	report := &loginReport{URL: session.URL}
+	// Keep a copy of the new login, because renew may put the old token back into session.
+	issued := *session
+	// If the user was already logged in to this mirror, there are now two tokens. One of them is
+	// revoked once the new settings have been saved.
+	var toRevoke *login.Login
+	if old := state.Find(session.URL); old != nil {
+		toRevoke = report.renew(ctx, session, *old)
 	}
 
-	report.Changes, err = machine.LogIn(ctx, state, l)
+	report.Changes, err = machine.LogIn(ctx, state, session)
 	if errors.As(err, new(*login.ConflictError)) {
-		return abandon(ctx, issued, err), nil
+		return abortLogin(ctx, issued, err), nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	report.Netrc = l.NetrcFile
+	report.Netrc = session.NetrcFile
 
-	if spare != nil {
-		if err := spare.Revoke(ctx); err != nil {
-			report.Notes = append(report.Notes, fmt.Sprintf(staysValid, err))
+	if toRevoke != nil {
+		if err := toRevoke.Revoke(ctx); err != nil {
+			report.Notes = append(report.Notes, fmt.Sprintf(revokeFailedNote, err))
 		}
 	}
 
 	report.Problems = state.Obstacles(os.Getenv)
 	report.Notes = append(report.Notes, state.Leftovers(os.Getenv)...)
-	if strings.HasPrefix(l.URL, "http://") {
+	if strings.HasPrefix(session.URL, "http://") {
 		report.Notes = append(report.Notes,
 			"The go command sends no token over plain http, so it gets only public modules.")
-		if path, _, _ := strings.Cut(check, "@"); module.MatchPrefixPatterns(strings.Join(l.Private, ","), path) {
-			check = ""
+		if path, _, _ := strings.Cut(testVersion, "@"); module.MatchPrefixPatterns(strings.Join(session.Private, ","), path) {
+			testVersion = ""
 		}
 	}
-	report.check(ctx, machine.Go, check)
+	report.testDownload(ctx, machine.Go, testVersion)
 	return report, nil
 }
 
-// abandon revokes a newly issued token after the go command could not be configured to use it. The
-// returned report gives the reason.
-func abandon(ctx context.Context, l login.Login, why error) *loginReport {
-	r := &loginReport{URL: l.URL, Changes: []login.Change{}, Problems: []string{login.Printable(why.Error())},
-		Refused: true}
+// abortLogin revokes a newly issued token after the go command could not be configured to use it.
+// The returned report gives the reason.
+func abortLogin(ctx context.Context, l login.Login, cause error) *loginReport {
+	r := &loginReport{
+		URL:      l.URL,
+		Changes:  []login.Change{},
+		Problems: []string{login.Printable(cause.Error())},
+		Refused:  true,
+	}
 	if err := l.Revoke(ctx); err != nil {
-		r.Notes = []string{fmt.Sprintf(staysValid, err)}
+		r.Notes = []string{fmt.Sprintf(revokeFailedNote, err)}
 	}
 	return r
 }
 
-const staysValid = "A token that this machine no longer needs stays valid until it expires: %v"
+const revokeFailedNote = "A token that this machine no longer needs stays valid until it expires: %v"
 
 // renew handles a repeated login to the same mirror. It returns the login whose token should be
 // revoked, normally the old one, or nil if that cannot be determined.
 //
-// Revoking a token also revokes all tokens derived from it. So if the user approved the new token
-// using the old one, renew keeps the old token in l and returns the new one for revocation.
-func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login) (spare *login.Login) {
-	made, err := old.HasMade(ctx, l)
+// If the user signed in to the browser with the old token, the new token is derived from it, and
+// revoking the old token would revoke both. In that case renew puts the old token back into l, and
+// returns the new one for revocation.
+func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login) (toRevoke *login.Login) {
+	isDerived, err := old.HasMade(ctx, l)
 	if err != nil {
-		r.Notes = append(r.Notes, fmt.Sprintf(staysValid, err))
+		r.Notes = append(r.Notes, fmt.Sprintf(revokeFailedNote, err))
 		return nil
 	}
-	if made {
+	if isDerived {
 		l.Token, old.Token = old.Token, l.Token
 		r.Notes = append(r.Notes,
 			"Your token is not renewed: the browser signed in with it, and a token cannot prolong itself. "+
@@ -191,19 +199,22 @@ func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login
 	return &old
 }
 
-// anyPublicModule is a small module that is used for the test download if the mirror is still
+// fallbackTestModule is a small module that is used for the test download if the mirror is still
 // empty.
-const anyPublicModule = "golang.org/x/sync@v0.1.0"
+const fallbackTestModule = "golang.org/x/sync@v0.1.0"
 
-// check downloads a module version with the new settings.
-func (r *loginReport) check(ctx context.Context, goCommand login.Go, stored string) {
+// testDownload downloads a module with the new settings, and records the outcome in r. It uses
+// storedVersion, a MODULE@VERSION suggested by the mirror, or fallbackTestModule if there is none.
+func (r *loginReport) testDownload(ctx context.Context, goCommand login.Go, storedVersion string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 
-	switch err := goCommand.Download(ctx, cmp.Or(stored, anyPublicModule)); {
+	version := cmp.Or(storedVersion, fallbackTestModule)
+	err := goCommand.Download(ctx, version)
+	switch {
 	case err == nil:
-		r.Checked = cmp.Or(stored, anyPublicModule)
-	case stored == "" && strings.Contains(err.Error(), "404 Not Found"):
+		r.Checked = version
+	case storedVersion == "" && strings.Contains(err.Error(), "404 Not Found"):
 		// We have to match the message, because the go command reports errors only as text.
 		r.Notes = append(r.Notes, "The go command reaches the mirror, which has no module to download yet.")
 	default:

@@ -4,33 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client/login"
 )
-
-// storedLogin returns the login for the URL in args, or the current one.
-func storedLogin(args []string) (*login.State, *login.Login, error) {
-	state, err := login.Load()
-	if err != nil {
-		return nil, nil, err
-	}
-
-	address := strings.Join(args, "")
-	l := state.Find(address)
-	if l == nil {
-		return nil, nil, fmt.Errorf("%w: run modmirror login %s", errNoLogin, cmp.Or(address, "URL"))
-	}
-	return state, l, nil
-}
-
-var errNoLogin = errors.New("you are not logged in")
 
 func logoutCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -47,7 +27,7 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
-		state, l, err := storedLogin(args)
+		state, session, err := storedLogin(args)
 		if errors.Is(err, errNoLogin) {
 			return (&loginReport{Changes: []login.Change{}}).finish(out, "You are not logged in.")
 		}
@@ -55,77 +35,53 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 			return err
 		}
 
-		l = new(*l) // make a copy, because LogOut removes the original from state
-		needsHelper := slices.ContainsFunc(state.Logins, func(o login.Login) bool { return o.URL != l.URL && !o.Netrc })
+		session = new(*session) // make a copy, because LogOut removes the original from state
+		needsHelper := slices.ContainsFunc(state.Logins, func(o login.Login) bool {
+			return o.URL != session.URL && !o.Netrc
+		})
 		machine, err := login.FindMachine(ctx, needsHelper)
 		if err != nil {
 			return err
 		}
 
-		report := &loginReport{URL: l.URL}
-		if err := l.Revoke(ctx); err != nil {
+		report := &loginReport{URL: session.URL}
+		if err := session.Revoke(ctx); err != nil {
 			if !*force {
 				return fmt.Errorf("the token is not revoked: %w; try again later, or use --force", err)
 			}
 			report.Notes = append(report.Notes,
-				fmt.Sprintf("The token stays valid until it expires. Revoke it at %s/account.", l.URL))
+				fmt.Sprintf("The token stays valid until it expires. Revoke it at %s/account.", session.URL))
 		}
 
-		if report.Changes, err = machine.LogOut(ctx, state, l.URL); err != nil {
+		if report.Changes, err = machine.LogOut(ctx, state, session.URL); err != nil {
 			return err
 		}
-		if l.Netrc {
-			usual, _ := login.NetrcFile()
-			report.Netrc = cmp.Or(l.NetrcFile, usual)
+		if session.Netrc {
+			defaultFile, _ := login.NetrcFile()
+			report.Netrc = cmp.Or(session.NetrcFile, defaultFile)
 		}
-		return report.finish(out, "You are logged out of "+l.URL+".")
+		return report.finish(out, "You are logged out of "+session.URL+".")
 	}
 	return cmd
 }
 
-func whoamiCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:     "whoami [URL]",
-		Short:   "Show your name, your rights and the expiry of your token",
-		Example: "  modmirror whoami",
-		Args:    cobra.MaximumNArgs(1),
+// storedLogin returns the saved login for the URL in args. Without a URL, it returns the most
+// recent login.
+func storedLogin(args []string) (*login.State, *login.Login, error) {
+	state, err := login.Load()
+	if err != nil {
+		return nil, nil, err
 	}
 
-	out := outputFlag(cmd)
-
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		_, l, err := storedLogin(args)
-		if err != nil {
-			return err
-		}
-
-		me := whoamiReport{URL: l.URL}
-		if err := l.Ask(cmd.Context(), "/v1/me", nil, &me.Me); err != nil {
-			return err
-		}
-		return out.report(me)
+	address := strings.Join(args, "")
+	l := state.Find(address)
+	if l == nil {
+		return nil, nil, fmt.Errorf("%w: run modmirror login %s", errNoLogin, cmp.Or(address, "URL"))
 	}
-	return cmd
+	return state, l, nil
 }
 
-// whoamiReport is the result of modmirror whoami.
-type whoamiReport struct {
-	URL string `json:"url"`
-	api.Me
-}
-
-func (me whoamiReport) Print(w io.Writer) error {
-	name := cmp.Or(me.Person, me.Name)
-	reads := cmp.Or(strings.Join(me.Read, ", "), "public modules only")
-
-	t := newTable(w)
-	fmt.Fprintf(t, "mirror\t%s\nname\t%s\nreads\t%s\n", me.URL, login.Printable(name), login.Printable(reads))
-	if me.Admin {
-		fmt.Fprintln(t, "role\tadmin")
-	}
-	fmt.Fprintf(t, "expires\t%s; modmirror login renews the token\n", me.Expires.Local().Format(time.DateTime+" MST"))
-	return t.Flush()
-}
+var errNoLogin = errors.New("you are not logged in")
 
 // goauthCommand returns the credential helper that "modmirror login" adds to GOAUTH. The go command
 // runs it before its first request and after every 4xx response, so it does no more than read one

@@ -27,8 +27,8 @@ import (
 	"modmirror/replicate/backup"
 )
 
-// Main runs the command line of this process, and exits. Its arguments are the values set by the
-// linker.
+// Main runs the command given in os.Args and exits the process. The version and the default
+// upstream are set at link time.
 func Main(version, defaultUpstream string) {
 	egress.Configure(http.DefaultTransport.(*http.Transport))
 
@@ -55,8 +55,8 @@ func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 
 	cmd, _, _ := root.Find(args) // Execute has already returned an error for an unknown command
 	if runsNode(cmd) {
-		// The node has failed and may fail again after each restart. Remove its socket, so that
-		// clients do not keep waiting for it.
+		// systemd keeps the node's listening socket open across restarts, and clients wait on it.
+		// This node may fail again after each restart, so have systemd close the socket.
 		runfile.RemoveSocket()
 
 		queue := logqueue.New(stderr, nil) // the process must exit even if standard error blocks
@@ -67,7 +67,7 @@ func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "modmirror: %s\n", config.HideCredentials(err.Error()))
 	}
 
-	if errors.Is(err, config.ErrUsage) || errors.Is(err, backup.ErrUsage) || namesMissingFile(cmd, err) {
+	if errors.Is(err, config.ErrUsage) || errors.Is(err, backup.ErrUsage) || isMissingInputFile(cmd, err) {
 		return 2
 	}
 	return 1
@@ -78,12 +78,12 @@ func runsNode(cmd *cobra.Command) bool {
 	return cmd != nil && cmd.Parent() == cmd.Root() && slices.Contains([]string{"serve", "follow", "edge"}, cmd.Name())
 }
 
-// namesMissingFile reports whether err was caused by a nonexistent file given in an argument or a
-// setting, which counts as a usage error. It returns false for commands that run a node, so that
-// systemd keeps restarting the node until its certificate or disk appears.
-func namesMissingFile(cmd *cobra.Command, err error) bool {
-	missing, ok := errors.AsType[*fs.PathError](err)
-	if !ok || !errors.Is(missing, fs.ErrNotExist) {
+// isMissingInputFile reports whether err was caused by a nonexistent file given in an argument or a
+// setting, which counts as a usage error. It returns false for commands that run a node: systemd
+// does not restart a node after a usage error, but a missing certificate or disk may appear later.
+func isMissingInputFile(cmd *cobra.Command, err error) bool {
+	pathErr, ok := errors.AsType[*fs.PathError](err)
+	if !ok || !errors.Is(pathErr, fs.ErrNotExist) {
 		return false
 	}
 	if runsNode(cmd) {
@@ -93,7 +93,7 @@ func namesMissingFile(cmd *cobra.Command, err error) bool {
 	names := slices.Clone(cmd.Flags().Args())
 	cmd.Flags().Visit(func(f *pflag.Flag) { names = append(names, strings.Split(help.Value(f), ",")...) })
 	return slices.ContainsFunc(names, func(name string) bool {
-		return filepath.Clean(name) == filepath.Clean(missing.Path)
+		return filepath.Clean(name) == filepath.Clean(pathErr.Path)
 	})
 }
 

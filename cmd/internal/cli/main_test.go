@@ -181,7 +181,7 @@ func TestMissingFileOfNodeIsNoUsageError(t *testing.T) {
 		if err := errors.Join(err, cmd.ParseFlags([]string{"--listen-cert", missing.Path})); err != nil {
 			t.Fatal(err)
 		}
-		if namesMissingFile(cmd, missing) {
+		if isMissingInputFile(cmd, missing) {
 			t.Errorf("%s treats a missing certificate as a usage error", name)
 		}
 	}

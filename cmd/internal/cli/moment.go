@@ -23,6 +23,8 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 	return t, nil
 }
 
+// readMoment parses a relative time ("2h ago"), a date, a time of day, or a date with a time. It
+// reports whether text has one of these forms.
 func readMoment(text string, now time.Time) (time.Time, bool) {
 	if age := strings.TrimPrefix(strings.TrimSuffix(text, " ago"), "-"); units.HasUnit(age) {
 		if d, err := units.ParseDuration(age); err == nil {
@@ -44,12 +46,13 @@ func readMoment(text string, now time.Time) (time.Time, bool) {
 		for _, clock := range []string{"15:04:05", "15:04"} {
 			for _, zone := range []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700"} {
 				t, err := time.ParseInLocation(date+clock+zone, text, now.Location())
-				if err == nil && date == "" {
+				if err != nil {
+					continue
+				}
+				if date == "" {
 					return lastClockTime(t, zone != "", now), true
 				}
-				if err == nil {
-					return t, true
-				}
+				return t, true
 			}
 		}
 	}

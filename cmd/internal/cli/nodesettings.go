@@ -29,13 +29,15 @@ type localNode struct {
 	started *runfile.Started
 }
 
-const defaultSettings = "the defaults, with the flags and variables of this command"
+// originDefaults is returned by [loadNodeSettings] if it finds neither a node's settings nor a
+// configuration file.
+const originDefaults = "the defaults, with the flags and variables of this command"
 
 // loadNodeSettings is like [loadSettings], but for commands that examine a node. It loads the
 // settings of the node running on this machine or, failing that, of the systemd unit. The command's
 // own flags and environment variables take precedence. It returns a description of where the
 // settings came from.
-func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err error) {
+func loadNodeSettings(cmd *cobra.Command, build config.Build) (origin string, err error) {
 	fs, warnings := cmd.Flags(), cmd.ErrOrStderr()
 	if err := config.SetFromEnv(fs); err != nil {
 		return "", err
@@ -45,7 +47,7 @@ func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err
 		if err := n.load(fs, warnings); err != nil {
 			return "", err
 		}
-		n.takeEnvironment(build, warnings)
+		n.adoptEnvironment(build, warnings)
 		return n.String(), nil
 	}
 
@@ -53,9 +55,10 @@ func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err
 		return "", err
 	}
 
-	switch f := fs.Lookup("config"); {
+	f := fs.Lookup("config")
+	switch {
 	case f.Value.String() == "":
-		return defaultSettings, nil
+		return originDefaults, nil
 	case config.Source(f) == config.FromUnit:
 		return "those of the systemd unit, from " + f.Value.String(), nil
 	default:
@@ -66,22 +69,33 @@ func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err
 // findLocalNode returns the running node selected by the flags in fs. It returns nil if no running
 // node matches --config or --listen.
 func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
-	file, dir, listen := valueIfSet(fs, "config"), valueIfSet(fs, "data-dir"), valueIfSet(fs, "listen")
-	listens := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.FromHere(listen)) }
-	isMeant := func(r runfile.Node) bool {
-		if file == "" {
-			return listen != "" && listens(r)
+	configFile := valueIfSet(fs, "config")
+	dir := valueIfSet(fs, "data-dir")
+	listen := valueIfSet(fs, "listen")
+
+	usesListenPort := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.FromHere(listen)) }
+	matchesFlags := func(r runfile.Node) bool {
+		if configFile == "" {
+			return listen != "" && usesListenPort(r)
 		}
 		started, _ := r.ReadStarted() // an error is reported below, if this node is selected
-		return started != nil && sameFile(started.Config, file)
+		return started != nil && sameFile(started.Config, configFile)
 	}
 
-	r, err := runfile.Find(dir, config.DefaultDataDir, isMeant)
-	switch {
-	case err != nil && file+listen == "":
+	r, err := runfile.Find(dir, config.DefaultDataDir, matchesFlags)
+	if err != nil && configFile == "" && listen == "" {
 		fmt.Fprintln(warnings, "warning:", err)
 		return nil
-	case r == nil, file != "" && !isMeant(*r), dir == "" && listen != "" && !listens(*r):
+	}
+	if r == nil {
+		return nil
+	}
+
+	// Find may return a node that does not match the flags, such as the only node on this machine.
+	if configFile != "" && !matchesFlags(*r) {
+		return nil
+	}
+	if dir == "" && listen != "" && !usesListenPort(*r) {
 		return nil
 	}
 
@@ -94,7 +108,7 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 		fmt.Fprintf(warnings, "warning: the flags and variables of the node at %s are unknown: %s\n", r.Server, why)
 		return nil
 	}
-	return &localNode{*r, started}
+	return &localNode{Node: *r, started: started}
 }
 
 func valueIfSet(fs *pflag.FlagSet, name string) string {
@@ -121,23 +135,25 @@ func (n *localNode) String() string {
 
 // load copies the node's settings into the flags of fs that are not set yet.
 //
-// Another user's node could name any file as a credential, and so make root send that file to a
-// host. For such a node, load accepts only files in places that root controls.
+// The settings of a node that runs as another user are not trusted. That user could name any file
+// as a credential, and this command, run as root, would then send the file to a host of the user's
+// choice. For such a node, load accepts only files in places that root controls.
 func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
-	s := n.started
-	usesNodeFile := !fs.Changed("config") && s.Config != "" && s.Config != config.SystemUnit.Config
-	if s.OtherUser && usesNodeFile && !runfile.IsTrusted(s.Config) {
+	started := n.started
+	usesNodeFile := !fs.Changed("config") && started.Config != "" && started.Config != config.SystemUnit.Config
+	if started.OtherUser && usesNodeFile && !runfile.IsTrusted(started.Config) {
 		return config.Errorf("the node at %s has the configuration file %q, which another user can change; "+
-			"run this command as that user, or name the file with --config", n.Server, s.Config)
+			"run this command as that user, or name the file with --config", n.Server, started.Config)
 	}
 
 	var settings []runfile.Setting
-	for _, setting := range s.Settings {
-		switch f := fs.Lookup(setting.Name); {
+	for _, setting := range started.Settings {
+		f := fs.Lookup(setting.Name)
+		switch {
 		case f == nil || f.Changed:
 			continue
-		case s.OtherUser && setting.Name == "bucket-access-key-file" &&
-			!isBeside(setting.Values, config.SystemUnit.Config):
+		case started.OtherUser && setting.Name == "bucket-access-key-file" &&
+			!inSameDir(setting.Values, config.SystemUnit.Config):
 			return config.Errorf("the node at %s runs as another user; run this command as that user, or set --%s",
 				n.Server, f.Name)
 		case setting.Hidden:
@@ -146,51 +162,55 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 		settings = append(settings, setting)
 	}
 
-	for name, value := range map[string]string{"config": s.Config, "data-dir": n.DataDir} {
+	for name, value := range map[string]string{"config": started.Config, "data-dir": n.DataDir} {
 		if f := fs.Lookup(name); f != nil && f.Changed && value != "" {
-			// Replace the user's path with the node's, which is valid in the node's working
-			// directory. Clear Changed first to avoid a warning that the flag was given twice.
+			// The command will change to the node's working directory, where a relative path from
+			// the user would be wrong. Use the node's path instead. Clear Changed first to avoid a
+			// warning that the flag was given twice.
 			f.Changed = false
 			_ = fs.Set(name, value)
 		}
 	}
 
-	if s.Config != "" {
+	if started.Config != "" {
 		settings = append(settings,
-			runfile.Setting{Name: "config", Values: []string{s.Config}, Source: config.FromFlag})
+			runfile.Setting{Name: "config", Values: []string{started.Config}, Source: config.FromFlag})
 	}
 	if err := config.Apply(fs, settings, " of the node"); err != nil {
 		return err
 	}
 
-	if s.User != nil {
-		defer config.UseHomeOf(s.User.UID)()
+	if started.User != nil {
+		defer config.UseHomeOf(started.User.UID)()
 	}
 	return config.Load(fs, new(config.Node).Flags)
 }
 
-// isBeside reports whether all the named files are in the same directory as file.
-func isBeside(names []string, file string) bool {
+// inSameDir reports whether all the named files are in the same directory as file.
+func inSameDir(names []string, file string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool { return filepath.Dir(name) != filepath.Dir(file) })
 }
 
-// takeEnvironment changes to the node's working directory, so that relative paths resolve as they
+// adoptEnvironment changes to the node's working directory, so that relative paths resolve as they
 // do for the node. It also copies the node's proxy and root certificate variables, unless they are
 // already set.
-func (n *localNode) takeEnvironment(build config.Build, warnings io.Writer) {
+func (n *localNode) adoptEnvironment(build config.Build, warnings io.Writer) {
 	if !build.OwnsProcess {
 		return
 	}
 	if err := os.Chdir(cmp.Or(n.started.Dir, ".")); err != nil {
 		fmt.Fprintf(warnings, "warning: relative names of files may mean other files than for the node: %v\n", err)
 	}
-	n.takeVariables(warnings)
+	n.copyNetworkVariables(warnings)
 }
 
-func (n *localNode) takeVariables(warnings io.Writer) {
+// copyNetworkVariables copies the node's proxy and root certificate variables into the environment
+// of this process, unless they are already set.
+func (n *localNode) copyNetworkVariables(warnings io.Writer) {
 	for _, v := range n.started.Variables {
 		switch {
 		case os.Getenv(v.Name) != "":
+			continue
 		case v.Hidden:
 			warnHidden(warnings, v.Name)
 		case config.IsNetworkVariable(v.Name):
@@ -199,60 +219,15 @@ func (n *localNode) takeVariables(warnings io.Writer) {
 	}
 }
 
+// warnHidden warns that the node did not record the value of a variable because it contains a
+// credential.
 func warnHidden(w io.Writer, variable string) {
 	fmt.Fprintf(w, "warning: the node does not pass on the credential in %s; if a request fails, set that variable\n",
 		variable)
 }
 
-// loadBucketSettings copies the bucket settings of a node on this machine, if the command's
-// argument names that node's bucket. It does nothing if the command has its own configuration file,
-// endpoint or key.
-func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) error {
-	fs := cmd.Flags()
-	namesBucket := len(args) > 0 && config.IsBucket(args[0]) && fs.Lookup("bucket-endpoint") != nil
-	hasOwnSettings := fs.Changed("config") || fs.Changed("bucket-endpoint") || fs.Changed("bucket-access-key-file")
-	if !namesBucket || hasOwnSettings {
-		return nil
-	}
-
-	bucketOf := func(address string) string {
-		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
-		return name
-	}
-
-	for _, r := range runfile.All() {
-		var c config.Node
-		all := pflag.NewFlagSet("", pflag.ContinueOnError)
-		c.Flags(all)
-		started, _ := r.ReadStarted() // on error, the node is skipped below
-		n := &localNode{r, started}
-		if started == nil || n.load(all, io.Discard) != nil || bucketOf(c.Bucket.URL) != bucketOf(args[0]) {
-			continue
-		}
-
-		var settings []runfile.Setting
-		all.VisitAll(func(f *pflag.Flag) {
-			if !f.Changed || !strings.HasPrefix(f.Name, "bucket-") && f.Name != "sumdb" {
-				return
-			}
-			s := config.SettingOf(f)
-			if strings.HasSuffix(f.Name, "-file") && s.Values[0] != "" && !filepath.IsAbs(s.Values[0]) {
-				s.Values[0] = filepath.Join(started.Dir, s.Values[0])
-			}
-			settings = append(settings, s)
-		})
-
-		fmt.Fprintf(cmd.ErrOrStderr(), "settings for the bucket: %s\n", n)
-		if build.OwnsProcess {
-			n.takeVariables(cmd.ErrOrStderr())
-		}
-		return config.Apply(fs, settings, "")
-	}
-	return nil
-}
-
-// nodeAccount returns the account of the node whose settings [loadNodeSettings] has put into fs. It
-// returns nil if that is unknown.
+// nodeAccount returns the operating system account that the node runs as, or nil if it is unknown.
+// The caller must have filled in fs with [loadNodeSettings].
 func nodeAccount(fs *pflag.FlagSet) *config.Account {
 	inUnit := sameFile(valueIfSet(fs, "config"), config.SystemUnit.Config)
 	if n := findLocalNode(fs, io.Discard); n != nil && n.started.User != nil {
@@ -263,36 +238,4 @@ func nodeAccount(fs *pflag.FlagSet) *config.Account {
 		return config.ServiceAccount()
 	}
 	return nil
-}
-
-// loadNodeDatabases sets --sumdb for the "restore" command, unless the user has set it. The value
-// comes from the node running on this machine or, failing that, from the systemd unit's settings.
-func loadNodeDatabases(cmd *cobra.Command) error {
-	fs := cmd.Flags()
-	if fs.Changed("sumdb") {
-		return nil
-	}
-
-	all := pflag.NewFlagSet("", pflag.ContinueOnError)
-	new(config.Node).Flags(all)
-
-	var err error
-	if n := findLocalNode(fs, io.Discard); n != nil {
-		err = n.load(all, io.Discard)
-	} else if !fs.Changed("config") {
-		err = config.SystemUnit.Load(all, new(config.Node).Flags)
-	}
-	// Only print a warning, because broken node settings must not prevent a restore.
-	if err != nil {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --sumdb has its default, because that of the node is unknown: %v\n",
-			err)
-		return nil
-	}
-	if !all.Changed("sumdb") {
-		return nil
-	}
-
-	databases := config.SettingOf(all.Lookup("sumdb"))
-	fmt.Fprintf(cmd.ErrOrStderr(), "--sumdb is that of the node on this machine (%s)\n", databases.Source)
-	return config.Apply(fs, []runfile.Setting{databases}, "")
 }

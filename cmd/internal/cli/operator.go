@@ -10,14 +10,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// operatorClient sends a command's requests to a mirror, using its client port or its internal
+// adminClient sends a command's requests to a mirror, using its client port or its internal
 // port.
-type operatorClient struct{ *client.Target }
+type adminClient struct{ *client.Target }
 
-func adminFlags(cmd *cobra.Command) *operatorClient { return &operatorClient{client.TargetFlags(cmd)} }
+// adminFlags declares the flags that select a mirror, and returns a client for that mirror.
+func adminFlags(cmd *cobra.Command) *adminClient { return &adminClient{client.TargetFlags(cmd)} }
 
 // ask calls [client.Target.Ask] with the command's context.
-func (a *operatorClient) ask(cmd *cobra.Command, method, path string, request, response any) error {
+func (a *adminClient) ask(cmd *cobra.Command, method, path string, request, response any) error {
 	err := a.Ask(cmd.Context(), method, path, request, response)
 	// Strip the generic ErrPolicy suffix, since the message already gives the specific reason.
 	if errors.Is(err, artifact.ErrPolicy) {

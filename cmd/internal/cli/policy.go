@@ -50,25 +50,26 @@ mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
 		Args:    cobra.ExactArgs(1),
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	admin := adminFlags(cmd)
+	out := outputFlag(cmd)
 	skip := cmd.Flags().Bool("skip-feed-check", false, "apply even if the node cannot read a new advisory feed now")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var v api.Policy
-		q := api.PolicyRequest{By: client.Actor(), SkipFeedCheck: *skip}
-		if err := sendPolicy(cmd, a, args[0], q, &v); err != nil {
+		var applied api.Policy
+		req := api.PolicyRequest{By: client.Actor(), SkipFeedCheck: *skip}
+		if err := sendPolicy(cmd, admin, args[0], req, &applied); err != nil {
 			return err
 		}
-		defer printUnconfirmed(cmd.ErrOrStderr(), v.Unconfirmed)
+		defer printUnconfirmed(cmd.ErrOrStderr(), applied.Unconfirmed)
 		if !out.asJSON {
-			printNodeWarnings(cmd, v.Warnings)
+			printNodeWarnings(cmd, applied.Warnings)
 		}
 
 		result := "is in force"
-		if v.Unchanged {
+		if applied.Unchanged {
 			result = "is unchanged"
 		}
-		return out.result(v, "policy %d %s\n", v.Version, result)
+		return out.result(applied, "policy %d %s\n", applied.Version, result)
 	}
 	return cmd
 }
@@ -83,7 +84,8 @@ version, its author and the state of its feeds go to standard error.`,
 		Args:    cobra.MaximumNArgs(1),
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	admin := adminFlags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := "/v1/policy"
@@ -96,7 +98,7 @@ version, its author and the state of its feeds go to standard error.`,
 		}
 
 		var v api.Policy
-		if err := a.ask(cmd, http.MethodGet, path, nil, &v); err != nil {
+		if err := admin.ask(cmd, http.MethodGet, path, nil, &v); err != nil {
 			return err
 		}
 		return printResult(out, v, func(w io.Writer, v api.Policy) error { return printPolicy(cmd, w, v) })
@@ -135,7 +137,8 @@ func policyHistoryCommand() *cobra.Command {
 		Args:    cobra.NoArgs,
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	a := adminFlags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all := []api.Policy{}
@@ -172,28 +175,31 @@ Warnings name the stored modules that would have no version left.`,
 		Args:    cobra.ExactArgs(1),
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	admin := adminFlags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var r api.PolicyReport
-		err := sendPolicy(cmd, a, args[0], api.PolicyRequest{Test: true}, &r)
+		var report api.PolicyReport
+		err := sendPolicy(cmd, admin, args[0], api.PolicyRequest{Test: true}, &report)
 		if err != nil {
 			return err
 		}
 
 		if !out.asJSON {
-			printNodeWarnings(cmd, r.Warnings)
-			printNodeWarnings(cmd, r.Notes)
+			printNodeWarnings(cmd, report.Warnings)
+			printNodeWarnings(cmd, report.Notes)
 		}
-		err = printResult(out, r, printPolicyReport)
+		if err := printResult(out, report, printPolicyReport); err != nil {
+			return err
+		}
+
 		switch {
-		case err != nil:
-		case len(r.Refused) > 0:
-			err = errors.New("the policy would refuse versions that clients use; upgrade these clients, or add waivers")
-		case len(r.Warnings) > 0:
-			err = errors.New("the test is incomplete, so the policy may refuse versions that clients use")
+		case len(report.Refused) > 0:
+			return errors.New("the policy would refuse versions that clients use; upgrade these clients, or add waivers")
+		case len(report.Warnings) > 0:
+			return errors.New("the test is incomplete, so the policy may refuse versions that clients use")
 		}
-		return err
+		return nil
 	}
 	return cmd
 }
@@ -214,9 +220,9 @@ func printPolicyReport(out io.Writer, r api.PolicyReport) error {
 	return w.Flush()
 }
 
-// sendPolicy reads a policy file and sends it to the mirror as part of q. It parses the file
+// sendPolicy reads a policy file and sends it to the mirror as part of req. It parses the file
 // locally first, so that syntax errors are reported even if no node is reachable.
-func sendPolicy(cmd *cobra.Command, a *operatorClient, file string, q api.PolicyRequest, answer any) error {
+func sendPolicy(cmd *cobra.Command, admin *adminClient, file string, req api.PolicyRequest, answer any) error {
 	in, name := cmd.InOrStdin(), "standard input"
 	if file != "-" {
 		f, err := os.Open(file)
@@ -236,10 +242,10 @@ func sendPolicy(cmd *cobra.Command, a *operatorClient, file string, q api.Policy
 	if err != nil {
 		return config.Errorf("%s: %v", name, err)
 	}
-	for _, doubt := range rules.Doubts {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s: %s\n", name, doubt)
+	for _, warning := range rules.Doubts {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s: %s\n", name, warning)
 	}
 
-	q.Text = rules.Text
-	return a.ask(cmd, http.MethodPost, "/v1/policy", q, answer)
+	req.Text = rules.Text
+	return admin.ask(cmd, http.MethodPost, "/v1/policy", req, answer)
 }

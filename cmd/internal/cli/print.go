@@ -22,7 +22,8 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// confirm asks the operator to type the verb. A plain "y" is typed too easily by habit.
+// confirm asks the operator to confirm an action by typing its name, such as "remove". It does not
+// accept "y", which people tend to type without reading the question.
 func confirm(in io.Reader, out io.Writer, verb string) error {
 	fmt.Fprintf(out, "type %q to continue: ", verb)
 	line, err := bufio.NewReader(io.LimitReader(in, 1<<10)).ReadString('\n')
@@ -92,7 +93,7 @@ func (o *output) report(r printer) error {
 	return printResult(o, r, func(w io.Writer, r printer) error { return r.Print(w) })
 }
 
-// object is a small JSON result.
+// object is a JSON object, for results that are too simple to need a type of their own.
 type object = map[string]any
 
 func printJSON(w io.Writer, v any) error {
@@ -128,14 +129,15 @@ func printNodeWarnings(cmd *cobra.Command, warnings []string) {
 	}
 }
 
-// rowFunc prints one row of a list of named values. An empty name continues the row above.
+// rowFunc prints one row of a two-column table: a name and a formatted value. An empty name
+// continues the row above.
 type rowFunc func(name, format string, args ...any)
 
 func newTable(w io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) }
 
-// waitWith returns the retry settings for a long-running command. While the command waits to retry,
-// it prints messages above the progress bar.
-func waitWith(bar *progress.Bar) outlast.Config {
+// retryConfig returns the retry settings for a long-running command. While the command waits to
+// retry, it prints messages above the progress bar.
+func retryConfig(bar *progress.Bar) outlast.Config {
 	say := func(line string) { bar.Println(config.HideCredentials(line)) }
 	return outlast.Config{Window: retry.DefaultWindow, Say: say}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"strings"
 	"time"
@@ -14,12 +13,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/mod/module"
 
-	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/upstream"
 )
@@ -58,17 +55,17 @@ user. As root, it fails if the node's user cannot read a credential file.
 	client.DataDirFlag(cmd.Flags(), new(string))
 
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
-		whose, err := loadNodeSettings(cmd, build)
+		origin, err := loadNodeSettings(cmd, build)
 		if err != nil {
 			return err
 		}
 		// If a node is running but its settings could not be loaded, there are no private entries,
 		// and every module would wrongly be reported as public.
-		if whose == defaultSettings && len(entries) == 0 && len(runfile.All()) > 0 {
+		if origin == originDefaults && len(entries) == 0 && len(runfile.All()) > 0 {
 			return config.Errorf("the settings of the node are unknown; name its file with --config")
 		}
 
-		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", whose)
+		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", origin)
 		printWarnings(cmd, config.Warnings(cmd.Flags()))
 		return nil
 	}
@@ -109,27 +106,27 @@ user. As root, it fails if the node's user cannot read a credential file.
 // step. The returned error includes advice for the operator.
 func checkPrivate(ctx context.Context, build config.Build, account *config.Account, entries config.Private, path string,
 	row rowFunc) error {
-	e := entries.Modules().Of(path)
+	entry := entries.Modules().Of(path)
 	switch {
 	case entries.Modules().IsAbove(path):
 		row("entry", "none: the path is above a private entry")
 		return fmt.Errorf("clients get 404 for %s, and no source is asked: name a module below it, or add an entry that matches it",
 			path)
-	case e == nil:
+	case entry == nil:
 		row("entry", "none: the module is public, and comes from --upstream")
 		return nil
-	case e.Public:
-		row("entry", "%s: the module is public, and comes from --upstream", e.Match)
+	case entry.Public:
+		row("entry", "%s: the module is public, and comes from --upstream", entry.Match)
 		return nil
-	case !e.Served:
-		row("entry", "%s: the module is refused", e.Match)
+	case !entry.Served:
+		row("entry", "%s: the module is refused", entry.Match)
 		return fmt.Errorf("no client gets %s: in the configuration file, write `match: %s` and where its modules are",
-			path, e.Match)
+			path, entry.Match)
 	}
 
-	row("entry", "%s", e.Match)
-	if closed := account.Unreadable(ctx, entries.Only(e.Match).Files()...); len(closed) > 0 {
-		return closed[0]
+	row("entry", "%s", entry.Match)
+	if fileErrs := account.Unreadable(ctx, entries.Only(entry.Match).Files()...); len(fileErrs) > 0 {
+		return fileErrs[0]
 	}
 
 	dir, err := os.MkdirTemp("", "modmirror-check-")
@@ -139,13 +136,19 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 		defer os.RemoveAll(dir)
 	}
 	c := upstream.Config{UserAgent: build.UserAgent(), Git: config.Git(dir)}
-	sources, err := entries.Only(e.Match).Open(c)
+	sources, err := entries.Only(entry.Match).Open(c)
 	if err != nil {
 		return err
 	}
 	source := sources[0]
 	defer source.Close()
 
+	return checkPrivateSource(ctx, source, path, row)
+}
+
+// checkPrivateSource asks source for the location of the module at path, its versions, and the
+// go.mod of its latest version. It calls row with each result.
+func checkPrivateSource(ctx context.Context, source *upstream.Private, path string, row rowFunc) error {
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is asked first", old)
@@ -205,78 +208,4 @@ func explainSource(path string, err error) error {
 	}
 	return fmt.Errorf("%w\nCheck that this user can reach the source from this machine. For ssh, check ssh-key-file and known-hosts-file; for a private CA, set SSL_CERT_FILE",
 		err)
-}
-
-func shadowedCommands() []*cobra.Command {
-	const selecting = `
-
-The pattern selects the undecided versions of the matching modules. To reverse a decision, add "@"
-and a version or a range. The decision holds for all nodes, and is in modmirror cluster audit.`
-	return []*cobra.Command{
-		shadowedCommand(artifact.Undecided, &cobra.Command{
-			Use:   "shadowed",
-			Short: "List public versions that are stored under a private entry",
-			Long: `Shadowed lists the versions that came from the public upstream before a private entry covered
-their path. They may be a stranger's code, so the mirror refuses them until you decide with
-modmirror private adopt or modmirror private disown.`,
-			Args: cobra.NoArgs,
-		}),
-		shadowedCommand(artifact.Adopted, &cobra.Command{
-			Use:   "adopt PATTERN[@VERSIONS]",
-			Short: "Serve the public versions of a repository that became private",
-			Long: `Adopt declares that you published these versions, and made their repository private later. Clients
-with the right to read the module get them again.` + selecting,
-			Example: "  modmirror private adopt github.com/acme/lib",
-			Args:    cobra.ExactArgs(1),
-		}),
-		shadowedCommand(artifact.Disowned, &cobra.Command{
-			Use:   "disown PATTERN[@VERSIONS]",
-			Short: "Keep refusing public versions that a stranger published",
-			Long: `Disown declares that a stranger published these versions under your name. They stay refused, and the
-alarm ends. Their version numbers cannot be used again, because checksum databases never forget a
-record. modmirror who lists the clients that fetched them.` + selecting,
-			Example: "  modmirror private disown git.example.com/acme/lib",
-			Args:    cobra.ExactArgs(1),
-		}),
-	}
-}
-
-// shadowedCommand sets up cmd to adopt or disown public versions that are stored under a private
-// path. If decision is [artifact.Undecided], the command only lists those versions.
-func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
-	a := adminFlags(cmd)
-	out := outputFlag(cmd)
-
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		method, question := http.MethodGet, any(nil)
-		if decision != artifact.Undecided {
-			if _, err := names.ParseSelector(args[0]); err != nil {
-				return config.Errorf("%v", err)
-			}
-			by := client.Actor()
-			method, question = http.MethodPost, api.Decision{Match: args[0], Ownership: decision.String(), By: by}
-		}
-
-		var report api.ShadowedReport
-		if err := a.ask(cmd, method, "/v1/shadowed", question, &report); err != nil {
-			return err
-		}
-		defer printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)
-		return errors.Join(printResult(out, report, printShadowed), incompleteError(report.Warnings))
-	}
-	return cmd
-}
-
-func printShadowed(out io.Writer, report api.ShadowedReport) error {
-	w := newTable(out)
-	if len(report.Versions) == 0 {
-		fmt.Fprintln(w, "no public version is stored under a private entry of this node")
-	} else {
-		fmt.Fprintln(w, "VERSION\tDECISION")
-	}
-
-	for _, v := range report.Versions {
-		fmt.Fprintf(w, "%s\t%s\n", artifact.PlainText(v.Module+"@"+v.Version), artifact.PlainText(v.Ownership))
-	}
-	return w.Flush()
 }

@@ -52,30 +52,38 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 			return err
 		}
 
-		var p sumdb.Proof
-		dir := target.Server.DataDir
-		typed := config.Source(cmd.Flag("data-dir")) == config.FromFlag
-		local := dir != "" && target.Node.Peer == "" && (typed || target.Server.URL == "")
-		if local {
-			p, err = proofFromDir(cmd.Context(), dir, m)
-		}
-		if !local || errors.Is(err, replicate.ErrLocked) { // a running node holds the lock, so ask it instead
-			_, _, err = target.Locate()
-			if err == nil {
-				p, err = proofFromNode(cmd.Context(), target, m)
-			}
-		}
+		proof, err := loadProof(cmd, target, m)
 		if err != nil {
 			return err
 		}
 
-		verdict, err := p.Verify(m, keys, pinned)
+		verdict, err := proof.Verify(m, keys, pinned)
 		if err != nil {
 			return fmt.Errorf("NOT PROVEN: %w", err)
 		}
 		return out.report(verdict)
 	}
 	return cmd
+}
+
+// loadProof reads the proof for m from the data directory if the flags select a stopped node.
+// Otherwise it asks a running node.
+func loadProof(cmd *cobra.Command, target *client.Target, m module.Version) (sumdb.Proof, error) {
+	dir := target.Server.DataDir
+	dirOnCommandLine := config.Source(cmd.Flag("data-dir")) == config.FromFlag
+	preferDir := dirOnCommandLine || target.Server.URL == ""
+	if dir != "" && target.Node.Peer == "" && preferDir {
+		proof, err := proofFromDir(cmd.Context(), dir, m)
+		if !errors.Is(err, replicate.ErrLocked) {
+			return proof, err
+		}
+		// A running node has locked the directory, so ask that node instead.
+	}
+
+	if _, _, err := target.Locate(); err != nil {
+		return sumdb.Proof{}, err
+	}
+	return proofFromNode(cmd.Context(), target, m)
 }
 
 func parseModuleVersion(s string) (module.Version, error) {

@@ -15,8 +15,8 @@ type memberChange struct {
 	after  cluster.Quorum
 }
 
-// changeOf computes how a membership change would affect the quorum.
-func changeOf(v cluster.View, verb string, m cluster.MemberView) memberChange {
+// planMemberChange computes how a membership change would affect the quorum.
+func planMemberChange(v cluster.View, verb string, m cluster.MemberView) memberChange {
 	c := memberChange{verb: verb, member: m, before: v.Quorum()}
 	c.after = c.before
 
@@ -39,8 +39,8 @@ func changeOf(v cluster.View, verb string, m cluster.MemberView) memberChange {
 	return c
 }
 
-// refusal returns an error if the membership change must not be made.
-func (c memberChange) refusal() error {
+// validate returns an error if the membership change must not be made.
+func (c memberChange) validate() error {
 	switch {
 	case c.verb == "promote" && c.member.Voter:
 		return fmt.Errorf("%s is already a voter", c.member.Name)

@@ -43,8 +43,8 @@ func TestChangesOfMembers(t *testing.T) {
 		{"VVV", "promote", 1, cluster.Quorum{Voters: 3, Alive: 3}, "is already a voter"},
 	} {
 		v := someMembers(test.members)
-		c := changeOf(v, test.verb, v.Nodes[test.at])
-		err := c.refusal()
+		c := planMemberChange(v, test.verb, v.Nodes[test.at])
+		err := c.validate()
 		if c.after != test.after || (err == nil) != (test.refusal == "") || err != nil && !strings.Contains(err.Error(), test.refusal) || errors.Is(err, config.ErrUsage) {
 			t.Errorf("%s, %s n%d: after %+v, %v; want %+v, %q", test.members, test.verb, test.at+1, c.after, err, test.after, test.refusal)
 		}
@@ -55,7 +55,7 @@ func TestChangeIsExplained(t *testing.T) {
 	v := someMembers("VVV")
 	v.Nodes[2].Address = "c:3001"
 	var out strings.Builder
-	changeOf(v, "remove", v.Nodes[2]).print(&out)
+	planMemberChange(v, "remove", v.Nodes[2]).print(&out)
 	want := `remove n3 (voter, c:3001)
   now    3 voters, 3 alive; the quorum is 2: 1 more may fail
   after  2 voters, 2 alive; the quorum is 2: no more may fail

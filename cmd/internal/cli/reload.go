@@ -34,7 +34,8 @@ and the exit code is 2. In a cluster, reload each node.`,
 		Args:    cobra.NoArgs,
 	}
 
-	c, out := client.Flags(cmd), outputFlag(cmd)
+	c := client.Flags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var r api.Reloaded
@@ -73,7 +74,7 @@ func watchHangups(ctx context.Context) (_ context.Context, reloads <-chan struct
 	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && hasTerminal()
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals := make(chan os.Signal, 1)
-	asked := make(chan struct{}, 1)
+	requests := make(chan struct{}, 1)
 	signal.Notify(signals, syscall.SIGHUP)
 
 	go func() {
@@ -89,13 +90,18 @@ func watchHangups(ctx context.Context) (_ context.Context, reloads <-chan struct
 			}
 
 			select {
-			case asked <- struct{}{}:
+			case requests <- struct{}{}:
 			default:
 				// A reload request is already pending, so there is no need to queue another.
 			}
 		}
 	}()
-	return ctx, asked, func() { cancel(nil); signal.Stop(signals) }
+
+	stop = func() {
+		cancel(nil)
+		signal.Stop(signals)
+	}
+	return ctx, requests, stop
 }
 
 // hasTerminal reports whether this process has a controlling terminal.

@@ -19,7 +19,7 @@ import (
 )
 
 func removeCommand() *cobra.Command {
-	var q api.Removal
+	var removal api.Removal
 	var list, yes bool
 	cmd := &cobra.Command{
 		Use:   "remove MODULE@VERSION",
@@ -40,49 +40,51 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	a := adminFlags(cmd)
-	cmd.Flags().StringVar(&q.Reason, "reason", "", "the `text` for clients and the audit: one line, at most 300 bytes")
-	cmd.Flags().BoolVar(&q.Undo, "undo", false, "allow a removed version again")
+	admin := adminFlags(cmd)
+	cmd.Flags().StringVar(&removal.Reason, "reason", "", "the `text` for clients and the audit: one line, at most 300 bytes")
+	cmd.Flags().BoolVar(&removal.Undo, "undo", false, "allow a removed version again")
 	cmd.Flags().BoolVar(&list, "list", false, "list the removed versions")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if list == (len(args) == 1) || list && q.Undo {
+		validList := list && len(args) == 0 && !removal.Undo
+		validChange := !list && len(args) == 1
+		if !validList && !validChange {
 			return config.Errorf("want either MODULE@VERSION with --reason, or --list")
 		}
 		if list {
-			return listRemovals(cmd, a, out)
+			return listRemovals(cmd, admin, out)
 		}
 
-		if err := completeRemoval(&q, args[0]); err != nil {
+		if err := completeRemoval(&removal, args[0]); err != nil {
 			return err
 		}
-		if !yes && !q.Undo && isTerminal(cmd.InOrStdin()) {
-			if err := confirmRemoval(cmd, a, q); err != nil {
+		if !yes && !removal.Undo && isTerminal(cmd.InOrStdin()) {
+			if err := confirmRemoval(cmd, admin, removal); err != nil {
 				return err
 			}
 		}
 
-		if err := a.ask(cmd, http.MethodPost, "/v1/removals", q, &q); err != nil {
+		if err := admin.ask(cmd, http.MethodPost, "/v1/removals", removal, &removal); err != nil {
 			return err
 		}
-		defer printUnconfirmed(cmd.ErrOrStderr(), q.Unconfirmed)
+		defer printUnconfirmed(cmd.ErrOrStderr(), removal.Unconfirmed)
 
-		if q.Again {
+		if removal.Again {
 			fmt.Fprintln(cmd.ErrOrStderr(), "the version was removed already; it now has your reason")
 		}
-		if err := printResult(out, q, printRemoval); err != nil || q.Warning == "" {
+		if err := printResult(out, removal, printRemoval); err != nil || removal.Warning == "" {
 			return err
 		}
-		return errors.New(artifact.PlainText(q.Warning))
+		return errors.New(artifact.PlainText(removal.Warning))
 	}
 	return cmd
 }
 
 // confirmRemoval asks the user to confirm a removal. The prompt shows the mirror's address, because
 // the mirror may have been chosen implicitly by an earlier "modmirror login".
-func confirmRemoval(cmd *cobra.Command, a *operatorClient, q api.Removal) error {
+func confirmRemoval(cmd *cobra.Command, a *adminClient, q api.Removal) error {
 	remote, err := a.UsesServer()
 	if err == nil && !remote {
 		err = a.Node.Locate()
@@ -91,34 +93,34 @@ func confirmRemoval(cmd *cobra.Command, a *operatorClient, q api.Removal) error 
 		return err
 	}
 
-	at := a.Node.Peer
+	address := a.Node.Peer
 	if remote {
-		at = config.HideCredentials(a.Server.URL)
+		address = config.HideCredentials(a.Server.URL)
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(),
 		"This deletes the zip of %s@%s on all nodes of the mirror at %s, even the last copy.\n",
-		q.Module, q.Version, at)
+		q.Module, q.Version, address)
 	return confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), "remove")
 }
 
-func printRemoval(w io.Writer, q api.Removal) error {
+func printRemoval(w io.Writer, removal api.Removal) error {
 	result := "is removed; its zip was not stored, and will not be fetched"
-	if q.Undo {
+	if removal.Undo {
 		result = "is allowed again; the next request fetches its zip"
-	} else if q.Bytes > 0 {
-		result = fmt.Sprintf("is removed; every node deletes its zip (%d bytes)", q.Bytes)
-	} else if q.Bucket != nil { // the zip had already been deleted
+	} else if removal.Bytes > 0 {
+		result = fmt.Sprintf("is removed; every node deletes its zip (%d bytes)", removal.Bytes)
+	} else if removal.Bucket != nil { // the zip had already been deleted
 		result = "is removed; its zip is no longer stored, and will not be fetched"
 	}
 
-	for _, other := range q.Also {
+	for _, other := range removal.Also {
 		result += "\nso is " + artifact.PlainText(other) + ", which has the same content"
 	}
-	if q.Bucket != nil && q.Bucket.Erased {
-		result += "\n" + describeErasure(q.Bucket)
+	if removal.Bucket != nil && removal.Bucket.Erased {
+		result += "\n" + describeErasure(removal.Bucket)
 	}
 
-	_, err := fmt.Fprintf(w, "%s@%s %s\n", q.Module, q.Version, result)
+	_, err := fmt.Fprintf(w, "%s@%s %s\n", removal.Module, removal.Version, result)
 	return err
 }
 
@@ -143,9 +145,9 @@ func describeErasure(e *tend.Erasure) string {
 
 // completeRemoval fills in the module, version and operator of the request, and validates it. The
 // MODULE@VERSION argument may use the escaped form found in URLs and the module cache.
-func completeRemoval(q *api.Removal, arg string) error {
+func completeRemoval(removal *api.Removal, arg string) error {
 	var ok bool
-	q.Module, q.Version, ok = strings.Cut(strings.TrimSpace(arg), "@")
+	removal.Module, removal.Version, ok = strings.Cut(strings.TrimSpace(arg), "@")
 	if !ok {
 		return config.Errorf("%q has no version: want MODULE@VERSION, such as example.com/m@v1.2.3", arg)
 	}
@@ -153,25 +155,25 @@ func completeRemoval(q *api.Removal, arg string) error {
 	// Normalize the argument here, because older nodes accept only the canonical form. Do not add
 	// +incompatible unless the user typed it: only the node can determine whether it applies.
 	if mv, err := names.ParseVersion(arg); err == nil {
-		if !strings.Contains(q.Version, "+") {
+		if !strings.Contains(removal.Version, "+") {
 			mv.Version = names.VersionKey(mv.Version)
 		}
-		q.Module, q.Version = mv.Path, mv.Version
+		removal.Module, removal.Version = mv.Path, mv.Version
 	}
 
-	q.Reason = strings.TrimSpace(q.Reason)
-	if q.Reason == "" {
+	removal.Reason = strings.TrimSpace(removal.Reason)
+	if removal.Reason == "" {
 		return config.Errorf("--reason is required: the audit keeps it")
 	}
 
-	q.By = client.Actor()
-	if err := q.Check(); err != nil {
+	removal.By = client.Actor()
+	if err := removal.Check(); err != nil {
 		return config.Errorf("%s", strings.TrimSuffix(err.Error(), ": "+artifact.ErrPolicy.Error()))
 	}
 	return nil
 }
 
-func listRemovals(cmd *cobra.Command, a *operatorClient, out *output) error {
+func listRemovals(cmd *cobra.Command, a *adminClient, out *output) error {
 	var all []api.Removal
 	if err := a.ask(cmd, http.MethodGet, "/v1/removals", nil, &all); err != nil {
 		return err

@@ -72,13 +72,13 @@ func (r reset) run(in io.Reader, out *output) error {
 	if id, err := replicate.Identify(r.dir); err == nil {
 		name = cluster.ShortID(id.Node)
 	}
-	kept, err := blobsIn(r.dir)
+	blobSummary, err := summarizeBlobs(r.dir)
 	if err != nil {
 		return err
 	}
 
 	fmt.Fprintf(out, "%s becomes the directory of a new node. Kept: %s, and the tiles. Moved aside: node.json, raft, catalog.db.\n",
-		r.dir, kept)
+		r.dir, blobSummary)
 	fmt.Fprintln(out, "The cluster must have other members that store all committed data.")
 	if !r.yes {
 		if err := confirm(in, out, "reset"); err != nil {
@@ -90,7 +90,7 @@ func (r reset) run(in io.Reader, out *output) error {
 	if err != nil {
 		return err
 	}
-	aside, err := replicate.Reset(r.dir, r.force, cursors...)
+	movedTo, err := replicate.Reset(r.dir, r.force, cursors...)
 	switch {
 	case errors.Is(err, replicate.ErrLocked):
 		return client.RunningError(r.dir, stopFirst)
@@ -100,17 +100,17 @@ func (r reset) run(in io.Reader, out *output) error {
 		return fmt.Errorf("--data-dir %s: %w", r.dir, err)
 	}
 
-	return out.result(object{"dataDir": r.dir, "movedTo": aside, "oldNode": name}, `done: the old node is in %s
+	return out.result(object{"dataDir": r.dir, "movedTo": movedTo, "oldNode": name}, `done: the old node is in %s
 next, in this order:
   on another node: modmirror cluster remove %s    (or the name that it had with --node-id)
     skip this if it is already removed, or if this was a copy and the original still runs
   here: modmirror serve, with the node's usual settings
 when modmirror cluster status shows no missing blobs, the directory %s can be deleted
-`, aside, name, filepath.Base(aside))
+`, movedTo, name, filepath.Base(movedTo))
 }
 
-// blobsIn formats the number and size of the blobs in a data directory.
-func blobsIn(dir string) (string, error) {
+// summarizeBlobs formats the number and size of the blobs in a data directory.
+func summarizeBlobs(dir string) (string, error) {
 	s, err := store.OpenReadOnly(dir)
 	if err != nil {
 		return "", err
@@ -127,9 +127,9 @@ func blobsIn(dir string) (string, error) {
 	return fmt.Sprintf("%d blobs of %s", count, disk.Size(bytes)), nil
 }
 
-// tileCursors returns the paths, relative to dir, of the files that record how far each checksum
-// database's tiles have caught up with the catalog. They refer to the old catalog, so the new node
-// must start without them.
+// tileCursors returns the paths of the .cursor files, relative to dir. Each checksum database has
+// such a file, which records the position in the catalog up to which its tiles are stored. That
+// position refers to the old catalog, so the new node must start without these files.
 func tileCursors(dir string) (names []string, err error) {
 	err = filepath.WalkDir(filepath.Join(dir, "sumdb"), func(path string, d fs.DirEntry, err error) error {
 		switch {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
@@ -15,14 +16,22 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// restoreRun holds the flags of "modmirror restore".
+type restoreRun struct {
+	opts       backup.RestoreOptions
+	build      config.Build
+	s3         config.S3
+	check      bool
+	list       bool
+	force      bool
+	sumDBs     []string
+	identities []string
+	tempDir    string
+	at         string
+	out        *output
+}
+
 func restoreCommand(build config.Build) *cobra.Command {
-	o := backup.RestoreOptions{Audit: func(action, reason string) catalog.Audit {
-		return client.AuditNow(action, artifact.PlainText(reason))
-	}}
-	var check, list, force bool
-	var sumdbs, identities []string
-	var temp, at string
-	var conn config.S3
 	cmd := &cobra.Command{
 		Use:   "restore SOURCE",
 		Short: "Create a new cluster from a backup",
@@ -48,95 +57,122 @@ checksum database can continue, and that the backup is that of the cluster on th
 		Args: cobra.ExactArgs(1),
 	}
 
+	r := &restoreRun{build: build}
 	fs := cmd.Flags()
-	fs.StringVar(&o.Dir, "data-dir", config.DefaultDataDir,
+	fs.StringVar(&r.opts.Dir, "data-dir", config.DefaultDataDir,
 		"restore into this `directory`, which must be empty or absent")
-	fs.StringVar(&o.Generation, "generation", "",
+	fs.StringVar(&r.opts.Generation, "generation", "",
 		"`name` of the generation in a backup directory (default: the newest)")
-	fs.StringVar(&at, "at", "", "`time` to restore from a continuous backup, such as '2026-03-01 14:30 UTC' or '2h ago' (default: the last moment)")
-	fs.BoolVar(&list, "list", false, "only list the generations, or the time that a continuous backup covers")
-	fs.StringSliceVar(&sumdbs, "sumdb", []string{"sum.golang.org"},
+	fs.StringVar(&r.at, "at", "",
+		"`time` to restore from a continuous backup, such as '2026-03-01 14:30 UTC' or '2h ago' (default: the last moment)")
+	fs.BoolVar(&r.list, "list", false,
+		"only list the generations, or the time that a continuous backup covers")
+	fs.StringSliceVar(&r.sumDBs, "sumdb", []string{"sum.golang.org"},
 		"trusted checksum `databases`, as for modmirror serve")
-	fs.StringSliceVar(&identities, "identity", nil, "decrypt with the age or SSH private key in this `file`")
-	fs.BoolVar(&o.Replace, "replace", false, "move existing data in --data-dir aside")
-	fs.BoolVar(&force, "force-older-head", false, "restore even if the replaced data has a newer tree head")
-	fs.StringVar(&o.Reason, "reason", "", "`text` for the audit log; required with --force-older-head")
-	fs.BoolVar(&check, "check", false, "test the backup in a temporary directory")
-	fs.StringVar(&temp, "temp-dir", "", "parent `directory` for the temporary files of --check")
-	out := outputFlag(cmd)
-	conn.Flags(fs)
+	fs.StringSliceVar(&r.identities, "identity", nil, "decrypt with the age or SSH private key in this `file`")
+	fs.BoolVar(&r.opts.Replace, "replace", false, "move existing data in --data-dir aside")
+	fs.BoolVar(&r.force, "force-older-head", false,
+		"restore even if the replaced data has a newer tree head")
+	fs.StringVar(&r.opts.Reason, "reason", "", "`text` for the audit log; required with --force-older-head")
+	fs.BoolVar(&r.check, "check", false, "test the backup in a temporary directory")
+	fs.StringVar(&r.tempDir, "temp-dir", "", "parent `directory` for the temporary files of --check")
+	r.out = outputFlag(cmd)
+	r.s3.Flags(fs)
 
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		// --check conflicts with --data-dir only if that is given on the command line. A value from
-		// the environment or the configuration file is ignored.
-		dirTyped := config.Source(fs.Lookup("data-dir")) == config.FromFlag
-		replacesData := o.Replace || force
-		choosesState := fs.Changed("at") || o.Generation != ""
-		switch {
-		case force != (o.Reason != ""):
-			return config.Errorf("--force-older-head and --reason must be set together")
-		case check && (dirTyped || replacesData):
-			return config.Errorf("--check restores into a temporary directory, which is removed: leave --data-dir, --replace and --force-older-head out")
-		case fs.Changed("temp-dir") && !check:
-			return config.Errorf("--temp-dir is for --check")
-		case list && (check || replacesData || choosesState):
-			return config.Errorf("--list restores nothing: leave --check, --replace, --at and --generation out")
-		}
-
-		if fs.Changed("at") {
-			if o.At, err = parseMoment(at, time.Now()); err != nil {
-				return err
-			}
-		}
-		if o.Bucket, err = openBackupBucket(build, &conn, args[0], cmd.ErrOrStderr()); err != nil {
-			return err
-		}
-		if o.Reason != "" {
-			if err := client.AuditNow("restore", o.Reason).Check(); err != nil {
-				return config.Errorf("--reason: %v", err)
-			}
-		}
-
-		if err := loadNodeDatabases(cmd); err != nil {
-			return err
-		}
-		if o.Databases, err = config.ParseDatabases(sumdbs); err != nil {
-			return err
-		}
-		if o.Identities, err = backup.ParseIdentities(identities); err != nil {
-			return err
-		}
-
-		setPrivateUmask()
-		o.From, o.In, o.Log = args[0], cmd.InOrStdin(), cmd.ErrOrStderr()
-		if list {
-			rep, err := backup.List(cmd.Context(), o)
-			if err != nil {
-				return err
-			}
-			return out.report(rep)
-		}
-
-		if check {
-			start := func(ctx context.Context, dir string) (string, func() error, error) {
-				return server.StartOffline(ctx, build, dir, sumdbs)
-			}
-			o.Running = func(ctx context.Context) []backup.Running { return runningClusters(ctx, o.Dir) }
-			o.OpenBucket = func(address string) (bucket.Store, error) {
-				return openBucketWithRetries(build, &conn, address, o.Log)
-			}
-			rep, err := backup.Drill(cmd.Context(), o, temp, start)
-			if err != nil {
-				return err
-			}
-			return out.report(rep)
-		}
-
-		rep, err := backup.Restore(cmd.Context(), o)
-		if err != nil {
-			return err
-		}
-		return out.report(rep)
-	}
+	cmd.RunE = r.run
 	return cmd
+}
+
+func (r *restoreRun) run(cmd *cobra.Command, args []string) error {
+	if err := r.checkFlags(cmd.Flags()); err != nil {
+		return err
+	}
+	if err := r.completeOptions(cmd, args[0]); err != nil {
+		return err
+	}
+	setPrivateUmask()
+
+	var report printer
+	var err error
+	switch {
+	case r.list:
+		report, err = backup.List(cmd.Context(), r.opts)
+	case r.check:
+		report, err = r.testBackup(cmd.Context())
+	default:
+		report, err = backup.Restore(cmd.Context(), r.opts)
+	}
+	if err != nil {
+		return err
+	}
+	return r.out.report(report)
+}
+
+// checkFlags rejects invalid combinations of flags.
+func (r *restoreRun) checkFlags(fs *pflag.FlagSet) error {
+	// --check conflicts with --data-dir only if that is given on the command line. A value from
+	// the environment or the configuration file is ignored.
+	dirOnCommandLine := config.Source(fs.Lookup("data-dir")) == config.FromFlag
+	replacesData := r.opts.Replace || r.force
+	choosesState := fs.Changed("at") || r.opts.Generation != ""
+	switch {
+	case r.force != (r.opts.Reason != ""):
+		return config.Errorf("--force-older-head and --reason must be set together")
+	case r.check && (dirOnCommandLine || replacesData):
+		return config.Errorf("--check restores into a temporary directory, which is removed: leave --data-dir, --replace and --force-older-head out")
+	case fs.Changed("temp-dir") && !r.check:
+		return config.Errorf("--temp-dir is for --check")
+	case r.list && (r.check || replacesData || choosesState):
+		return config.Errorf("--list restores nothing: leave --check, --replace, --at and --generation out")
+	}
+	return nil
+}
+
+// completeOptions fills in the fields of r.opts that no flag sets directly. The source is the
+// location of the backup.
+func (r *restoreRun) completeOptions(cmd *cobra.Command, source string) (err error) {
+	if cmd.Flags().Changed("at") {
+		if r.opts.At, err = parseMoment(r.at, time.Now()); err != nil {
+			return err
+		}
+	}
+	if r.opts.Bucket, err = openBackupBucket(r.build, &r.s3, source, cmd.ErrOrStderr()); err != nil {
+		return err
+	}
+	if r.opts.Reason != "" {
+		if err := client.AuditNow("restore", r.opts.Reason).Check(); err != nil {
+			return config.Errorf("--reason: %v", err)
+		}
+	}
+
+	if err := loadNodeDatabases(cmd); err != nil {
+		return err
+	}
+	if r.opts.Databases, err = config.ParseDatabases(r.sumDBs); err != nil {
+		return err
+	}
+	if r.opts.Identities, err = backup.ParseIdentities(r.identities); err != nil {
+		return err
+	}
+
+	r.opts.From = source
+	r.opts.In = cmd.InOrStdin()
+	r.opts.Log = cmd.ErrOrStderr()
+	r.opts.Audit = func(action, reason string) catalog.Audit {
+		return client.AuditNow(action, artifact.PlainText(reason))
+	}
+	return nil
+}
+
+// testBackup implements --check. It restores the backup into a temporary directory, and verifies
+// the responses of an offline mirror started there.
+func (r *restoreRun) testBackup(ctx context.Context) (backup.DrillReport, error) {
+	r.opts.Running = func(ctx context.Context) []backup.Running { return runningClusters(ctx, r.opts.Dir) }
+	r.opts.OpenBucket = func(address string) (bucket.Store, error) {
+		return openBucketWithRetries(r.build, &r.s3, address, r.opts.Log)
+	}
+	startMirror := func(ctx context.Context, dir string) (string, func() error, error) {
+		return server.StartOffline(ctx, r.build, dir, r.sumDBs)
+	}
+	return backup.Drill(ctx, r.opts, r.tempDir, startMirror)
 }

@@ -86,15 +86,18 @@ func addConfigFlag(c *cobra.Command, build config.Build) {
 
 	if c.PreRunE == nil {
 		c.PreRunE = func(cmd *cobra.Command, args []string) error {
-			err := loadSettings(cmd)
-			if err == nil {
-				err = loadBucketSettings(cmd, build, args)
+			if err := loadSettings(cmd); err != nil {
+				return err
 			}
+			if err := loadBucketSettings(cmd, build, args); err != nil {
+				return err
+			}
+
 			// Commands with --log-format run a node, which writes the warnings to its log instead.
-			if err == nil && cmd.Flag("log-format") == nil {
+			if cmd.Flag("log-format") == nil {
 				printWarnings(cmd, config.Warnings(cmd.Flags()))
 			}
-			return err
+			return nil
 		}
 	}
 }
@@ -112,6 +115,7 @@ func versionCommand() *cobra.Command {
 	return cmd
 }
 
+// loadSettings fills in the unset flags of cmd from the environment and the configuration file.
 func loadSettings(cmd *cobra.Command) error {
 	return config.Load(cmd.Flags(), new(config.Node).Flags)
 }

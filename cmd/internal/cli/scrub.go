@@ -38,15 +38,15 @@ URL of one node, not that of a load balancer.`,
 		Args: cobra.NoArgs,
 	}
 
-	c := client.TargetFlags(cmd)
+	target := client.TargetFlags(cmd)
 	cmd.Flags().Var(&limit, "limit", "`bytes` per second to read, such as 200MB (default: no limit)")
 	cmd.Flags().BoolVar(&stop, "stop", false, "stop a scrub that this command started")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var started api.ScrubStarted
-		q := api.ScrubRequest{Speed: int64(limit), Stop: stop}
-		err := c.Ask(cmd.Context(), http.MethodPost, "/v1/scrub", q, &started)
+		req := api.ScrubRequest{Speed: int64(limit), Stop: stop}
+		err := target.Ask(cmd.Context(), http.MethodPost, "/v1/scrub", req, &started)
 		if errors.Is(err, client.ErrNoNode) {
 			return fmt.Errorf("%w; to verify a stopped mirror, run modmirror fsck", err)
 		}
@@ -57,12 +57,12 @@ URL of one node, not that of a load balancer.`,
 			return out.result(object{"stopped": true}, "ended; the background scrub verifies the rest\n")
 		}
 
-		st, err := watchScrub(cmd.Context(), c, cmd.ErrOrStderr(), started.Asked)
+		st, err := watchScrub(cmd.Context(), target, cmd.ErrOrStderr(), started.Asked)
 		if err != nil {
 			return err
 		}
 		report := api.ScrubReport{ScrubReport: st}
-		if report.Bucket, err = watchBucketScrub(cmd.Context(), c, cmd.ErrOrStderr()); err != nil {
+		if report.Bucket, err = watchBucketScrub(cmd.Context(), target, cmd.ErrOrStderr()); err != nil {
 			return err
 		}
 
@@ -85,42 +85,41 @@ const (
 	scrubRepairWait = 5 * time.Minute
 )
 
-// watchScrub prints the progress of a scrub until it has ended and the node has tried every repair.
-// A scrub survives a restart of the node.
-func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.Time) (upkeep.ScrubReport, error) {
+// watchScrub polls the node and prints the progress of a scrub, until the scrub has finished and
+// the node has attempted every repair. The scrub is identified by the time at which it was
+// requested. A scrub resumes after a restart of the node, so watchScrub tolerates failed requests
+// for up to scrubRestartWait.
+func watchScrub(ctx context.Context, target *client.Target, w io.Writer,
+	requestedAt time.Time) (upkeep.ScrubReport, error) {
 	lastAnswer := time.Now()
-	var lastLine, ended time.Time
+	var lastPrint, finishedAt time.Time
 
 	for {
 		var st upkeep.ScrubReport
-		err := c.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &st)
-		switch {
-		case ctx.Err() != nil:
-		case err != nil && time.Since(lastAnswer) > scrubRestartWait:
+		err := target.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &st)
+		interrupted := ctx.Err() != nil // reported by the Sleep below
+		if !interrupted && err != nil && time.Since(lastAnswer) > scrubRestartWait {
 			return st, fmt.Errorf("the scrub continues when the node is back: %w", err)
-		case err != nil:
-		case st.Done.Equal(asked):
-			if ended.IsZero() {
-				ended = time.Now()
+		}
+
+		if !interrupted && err == nil {
+			if st.Done.Equal(requestedAt) {
+				if finishedAt.IsZero() {
+					finishedAt = time.Now()
+				}
+				if st.Health.Untried == 0 || time.Since(finishedAt) > scrubRepairWait {
+					return st, nil
+				}
+			} else if err := checkScrubRunning(target, st, requestedAt); err != nil {
+				return st, err
 			}
-			if st.Health.Untried == 0 || time.Since(ended) > scrubRepairWait {
-				return st, nil
-			}
-		case st.Asked.Equal(asked) && st.Part == "" && st.Broken != "":
-			return st, fmt.Errorf("a part of the data cannot be checked yet, and the node will retry; the rest is verified: %s",
-				st.Broken)
-		case !st.Asked.Equal(asked) && c.Server.URL != "":
-			return st, errors.New("another command ended the scrub, or a load balancer chose another node; " +
-				"give --server the URL of one node")
-		case !st.Asked.Equal(asked):
-			return st, errors.New("another command ended the scrub; the background scrub verifies the rest")
 		}
 
 		if err == nil {
 			lastAnswer = time.Now()
 		}
-		if time.Since(lastLine) >= scrubPrintEvery && ctx.Err() == nil {
-			lastLine = time.Now()
+		if time.Since(lastPrint) >= scrubPrintEvery && ctx.Err() == nil {
+			lastPrint = time.Now()
 			if err != nil {
 				fmt.Fprintf(w, "the node does not answer now: %v\n", err)
 			} else {
@@ -132,6 +131,24 @@ func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.T
 			return st, errors.New("the scrub continues on the node: run the command again to watch it, or with --stop to end it")
 		}
 	}
+}
+
+// checkScrubRunning returns an error if the unfinished scrub that was requested at requestedAt has
+// been stopped, or cannot finish for now.
+func checkScrubRunning(target *client.Target, report upkeep.ScrubReport, requestedAt time.Time) error {
+	if !report.Asked.Equal(requestedAt) {
+		if target.Server.URL != "" {
+			return errors.New("another command ended the scrub, or a load balancer chose another node; " +
+				"give --server the URL of one node")
+		}
+		return errors.New("another command ended the scrub; the background scrub verifies the rest")
+	}
+
+	if report.Part == "" && report.Broken != "" {
+		return fmt.Errorf("a part of the data cannot be checked yet, and the node will retry; the rest is verified: %s",
+			report.Broken)
+	}
+	return nil
 }
 
 func scrubLine(st upkeep.ScrubReport) string {
@@ -156,21 +173,22 @@ func scrubLine(st upkeep.ScrubReport) string {
 	return s
 }
 
-func printScrubbed(w io.Writer, st upkeep.ScrubReport) error {
+func printScrubSummary(w io.Writer, st upkeep.ScrubReport) error {
 	var err error
-	say := func(format string, args ...any) {
+	printLine := func(format string, args ...any) {
 		if err == nil {
 			_, err = fmt.Fprintf(w, format+"\n", args...)
 		}
 	}
 
-	say("%s, %s read; %s damaged in this scrub, %d not repaired",
+	printLine("%s, %s read; %s damaged in this scrub, %d not repaired",
 		artifact.Count(st.Blobs, "blob"), disk.Size(st.Bytes), artifact.Count(st.Found, "blob"), st.Health.Unhealed)
-	printUnrepaired(st.Health, func(_, format string, args ...any) { say(format, args...) })
+	printUnrepaired(st.Health, func(_, format string, args ...any) { printLine(format, args...) })
 	return err
 }
 
-func printScrub(st upkeep.ScrubReport, row rowFunc) {
+// printScrubStatus prints the "scrub" rows of "modmirror status".
+func printScrubStatus(st upkeep.ScrubReport, row rowFunc) {
 	switch {
 	case !st.Asked.IsZero():
 		row("scrub", "on request since %s: %s", st.Asked.Local().Format(time.DateTime), scrubLine(st))

@@ -56,7 +56,7 @@ func bucketScrubLine(st *tend.Status) string {
 }
 
 func printScrubReport(w io.Writer, r api.ScrubReport) error {
-	if err := printScrubbed(w, r.ScrubReport); err != nil || r.Bucket == nil {
+	if err := printScrubSummary(w, r.ScrubReport); err != nil || r.Bucket == nil {
 		return err
 	}
 
@@ -74,8 +74,11 @@ func printScrubReport(w io.Writer, r api.ScrubReport) error {
 // printBucketScrub prints the progress of an unfinished bucket scrub, or else the time of the last
 // completed one, if known.
 func printBucketScrub(st *tend.Status, row rowFunc) {
+	if st == nil {
+		return
+	}
+
 	switch {
-	case st == nil:
 	case st.Asked || !st.Complete && st.Listed > 0:
 		row("", "scrub so far: %s", bucketScrubLine(st))
 	case !st.Done.IsZero():

@@ -18,7 +18,70 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// setting is one effective setting, without secrets.
+func configCommand(build config.Build) *cobra.Command {
+	var changedOnly bool
+	var out *output
+	var node *config.Node
+	check := &cobra.Command{
+		Use:   "check",
+		Short: "Validate the settings and print each with its source",
+		Long: `Validate the settings of serve, and print each with its effective value and its source. Credentials
+in URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network and the
+files that the settings name, run modmirror doctor.
+
+For private modules, it shows which entry overrides which, and warns of an entry without effect.`,
+		Example: "  modmirror config check --config modmirror.yaml --changed",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			files := append(node.Files(), valueIfSet(cmd.Flags(), "config"))
+			for _, fileErr := range nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...) {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", fileErr)
+			}
+
+			var entries []privateEntry
+			for _, e := range node.Private.Modules().Review(artifact.IsPublicName) {
+				entries = append(entries, privateEntry(e))
+				if e.Warning != "" {
+					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n",
+						e.Match, e.Warning)
+				}
+			}
+
+			return out.report(listSettings(cmd, build, entries, changedOnly))
+		},
+	}
+
+	node = addNodeFlags(check, build)
+	check.Flags().BoolVar(&changedOnly, "changed", false, "print only the settings that are set explicitly")
+	out = outputFlag(check)
+
+	cmd := &cobra.Command{Use: "config", Short: "Check the settings"}
+	cmd.AddCommand(check)
+	return cmd
+}
+
+// listSettings returns the value that cmd has for each flag of "serve", in the order of the help
+// text. It attaches entries to the "private" setting.
+func listSettings(cmd *cobra.Command, build config.Build, entries []privateEntry, changedOnly bool) SettingList {
+	all := SettingList{}
+	for _, section := range config.Sections(serveCommand(build).Flags()) {
+		for _, serveFlag := range section.Flags {
+			f := cmd.Flag(serveFlag.Name)
+			if changedOnly && !f.Changed {
+				continue
+			}
+
+			s := setting{Name: f.Name, Value: config.Redact(f.Name, help.Value(f)), Source: config.Source(f)}
+			if f.Name == "private" {
+				s.Entries = entries
+			}
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// setting is a row in the output of "modmirror config check": a setting's effective value, with
+// secrets redacted, and where that value came from.
 type setting struct {
 	Name   string `json:"name"`
 	Value  string `json:"value"`
@@ -78,12 +141,12 @@ func addNodeFlags(cmd *cobra.Command, build config.Build) *config.Node {
 	cmd.Long += inspectHelp
 
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
-		whose, err := loadNodeSettings(cmd, build)
+		origin, err := loadNodeSettings(cmd, build)
 		if err != nil {
 			return err
 		}
 
-		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", whose)
+		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", origin)
 		for _, name := range UnknownVariables(cmd.Root(), os.Environ()) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is not a setting and has no effect\n", name)
 		}
@@ -142,58 +205,4 @@ func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
 	}
 	list.Close()
 	return nil
-}
-
-func configCommand(build config.Build) *cobra.Command {
-	var changed bool
-	var out *output
-	var c *config.Node
-	check := &cobra.Command{
-		Use:   "check",
-		Short: "Validate the settings and print each with its source",
-		Long: `Validate the settings of serve, and print each with its effective value and its source. Credentials
-in URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network and the
-files that the settings name, run modmirror doctor.
-
-For private modules, it shows which entry overrides which, and warns of an entry without effect.`,
-		Example: "  modmirror config check --config modmirror.yaml --changed",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			files := append(c.Files(), valueIfSet(cmd.Flags(), "config"))
-			for _, closed := range nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...) {
-				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", closed)
-			}
-
-			all := SettingList{}
-			var entries []privateEntry
-			for _, e := range c.Private.Modules().Review(artifact.IsPublicName) {
-				entries = append(entries, privateEntry(e))
-				if e.Warning != "" {
-					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n",
-						e.Match, e.Warning)
-				}
-			}
-
-			for _, section := range config.Sections(serveCommand(build).Flags()) {
-				for _, f := range section.Flags {
-					f = cmd.Flag(f.Name)
-					if f.Changed || !changed {
-						value := config.Redact(f.Name, help.Value(f))
-						all = append(all, setting{Name: f.Name, Value: value, Source: config.Source(f)})
-						if f.Name == "private" {
-							all[len(all)-1].Entries = entries
-						}
-					}
-				}
-			}
-			return out.report(all)
-		},
-	}
-
-	c = addNodeFlags(check, build)
-	check.Flags().BoolVar(&changed, "changed", false, "print only the settings that are set explicitly")
-	out = outputFlag(check)
-
-	cmd := &cobra.Command{Use: "config", Short: "Check the settings"}
-	cmd.AddCommand(check)
-	return cmd
 }

@@ -34,8 +34,8 @@ type shrinker struct {
 	removed []string // names of the members that this run has removed
 }
 
-// shrinkTimeout leaves time for leader elections, and for a NetworkPolicy that is slow to admit a
-// new pod. It is shorter than Helm's default timeout of 5m.
+// shrinkTimeout limits the whole command. It allows for leader elections, and for the delay until a
+// Kubernetes NetworkPolicy lets a new pod connect. It is below Helm's default timeout of 5m.
 const shrinkTimeout = 3 * time.Minute
 
 func clusterShrinkCommand() *cobra.Command {
@@ -72,7 +72,7 @@ that stays. It transfers the leadership if necessary, retries for 3 minutes, and
 				args[0], replicas)
 		}
 
-		if err := c.shrink(cmd.Context(), statefulSet{args[0], replicas}, out); err != nil {
+		if err := c.shrink(cmd.Context(), statefulSet{name: args[0], replicas: replicas}, out); err != nil {
 			return err
 		}
 		done := object{"statefulSet": args[0], "replicas": replicas, "removed": append([]string{}, c.removed...)}
@@ -82,20 +82,20 @@ that stays. It transfers the leadership if necessary, retries for 3 minutes, and
 	return cmd
 }
 
-func (c *shrinker) shrink(ctx context.Context, t statefulSet, out io.Writer) error {
+func (c *shrinker) shrink(ctx context.Context, set statefulSet, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)
 	defer cancel()
 
-	last := ""
+	lastMessage := ""
 	for {
-		done, err := c.step(ctx, t, out)
-		if done || isFinal(err) {
+		done, err := c.step(ctx, set, out)
+		if done || isPermanent(err) {
 			return err
 		}
 
-		if err != nil && err.Error() != last {
-			last = err.Error()
-			fmt.Fprintln(out, "retrying:", last)
+		if err != nil && err.Error() != lastMessage {
+			lastMessage = err.Error()
+			fmt.Fprintln(out, "retrying:", lastMessage)
 		}
 
 		// Wait even after a successful change, because the queried node may not have applied it
@@ -107,22 +107,22 @@ func (c *shrinker) shrink(ctx context.Context, t statefulSet, out io.Writer) err
 	}
 }
 
-// finalError marks an error as permanent, so that the operation is not retried.
-type finalError struct{ error }
+// permanentError marks an error as permanent, so that the operation is not retried.
+type permanentError struct{ error }
 
-func isFinal(err error) bool {
+func isPermanent(err error) bool {
 	return errors.Is(err, config.ErrUsage) || errors.Is(err, client.ErrNoMirror) ||
-		errors.As(err, new(finalError)) || errors.As(err, new(*fs.PathError)) // a credential file is unreadable
+		errors.As(err, new(permanentError)) || errors.As(err, new(*fs.PathError)) // a credential file is unreadable
 }
 
 // step makes the next membership change, or reports that there is nothing left to do.
-func (c *shrinker) step(ctx context.Context, t statefulSet, out io.Writer) (done bool, err error) {
+func (c *shrinker) step(ctx context.Context, set statefulSet, out io.Writer) (done bool, err error) {
 	v, err := c.view(ctx)
 	if err != nil {
 		return false, err
 	}
 
-	verb, m, err := t.next(v)
+	verb, m, err := set.next(v)
 	if err != nil {
 		return false, err
 	}
@@ -152,11 +152,14 @@ type statefulSet struct {
 func (t statefulSet) split(v cluster.View) (stay, leave []cluster.MemberView) {
 	for _, m := range v.Nodes {
 		suffix, ok := strings.CutPrefix(m.Name, t.name+"-")
-		switch n, err := strconv.ParseUint(suffix, 10, 31); {
-		case !ok || err != nil:
-		case int(n) < t.replicas:
+		ordinal, err := strconv.ParseUint(suffix, 10, 31)
+		if !ok || err != nil {
+			continue
+		}
+
+		if int(ordinal) < t.replicas {
 			stay = append(stay, m)
-		default:
+		} else {
 			leave = append(leave, m)
 		}
 	}
@@ -170,9 +173,9 @@ func (t statefulSet) next(v cluster.View) (verb string, m cluster.MemberView, er
 	voter := slices.IndexFunc(stay, func(m cluster.MemberView) bool { return m.Voter })
 	switch {
 	case len(stay)+len(leave) == 0:
-		return "", m, finalError{fmt.Errorf("no member is named %s-N; see modmirror cluster members", t.name)}
+		return "", m, permanentError{fmt.Errorf("no member is named %s-N; see modmirror cluster members", t.name)}
 	case slices.ContainsFunc(leave, func(m cluster.MemberView) bool { return m.ID == v.From }):
-		return "", m, finalError{fmt.Errorf("%s would remove itself; run the command on %s-0",
+		return "", m, permanentError{fmt.Errorf("%s would remove itself; run the command on %s-0",
 			v.NameOf(v.From), t.name)}
 	case v.Leader == "":
 		// Without a leader the member list may be outdated, so do not act on it.
@@ -187,8 +190,8 @@ func (t statefulSet) next(v cluster.View) (verb string, m cluster.MemberView, er
 		return "transfer", stay[voter], nil
 	}
 
-	// Remove live voters last: the quorum may depend on them, and a nonvoter would be promoted in
-	// their place.
+	// Remove live voters last, because the quorum may depend on them. Also, the leader replaces a
+	// removed voter by promoting a nonvoter, and might choose a nonvoter that is about to leave.
 	first := slices.IndexFunc(leave, func(m cluster.MemberView) bool { return !m.Alive || !m.Voter })
 	return "remove", leave[max(first, 0)], nil
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func signingKeyCommand() *cobra.Command {
-	var q api.SigningKeyRequest
+	var req api.SigningKeyRequest
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "signing-key",
@@ -28,13 +28,13 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 		Args: cobra.NoArgs,
 	}
 
-	a := adminFlags(cmd)
-	cmd.Flags().BoolVar(&q.Replace, "replace", false, "make a new key, and stop signing with the old one")
+	admin := adminFlags(cmd)
+	cmd.Flags().BoolVar(&req.Replace, "replace", false, "make a new key, and stop signing with the old one")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if q.Replace && !yes && isTerminal(cmd.InOrStdin()) {
+		if req.Replace && !yes && isTerminal(cmd.InOrStdin()) {
 			fmt.Fprintln(cmd.ErrOrStderr(),
 				"Every edge will need a new token, and every importer of bundles the new key.")
 			if err := confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), "replace"); err != nil {
@@ -42,9 +42,9 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 			}
 		}
 
-		q.By = client.Actor()
+		req.By = client.Actor()
 		var answer api.SigningKey
-		if err := a.ask(cmd, http.MethodPost, api.SigningKeyPath, q, &answer); err != nil {
+		if err := admin.ask(cmd, http.MethodPost, api.SigningKeyPath, req, &answer); err != nil {
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), answer.Unconfirmed)

@@ -17,7 +17,6 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/remote/feed"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 )
@@ -34,126 +33,46 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 		Args: cobra.NoArgs,
 	}
 
-	target, out := client.TargetFlags(cmd), outputFlag(cmd)
+	target := client.TargetFlags(cmd)
+	out := outputFlag(cmd)
 	cmd.Flags().BoolVar(&ready, "ready", false,
 		"for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		peer, others, err := target.Locate()
+		usesInternalPort, otherMirrors, err := target.Locate()
 		if err != nil {
 			return err
 		}
 
-		if ready && !peer {
+		if ready && !usesInternalPort {
 			if _, err := target.Get(cmd.Context(), "/readyz"); err != nil || !out.asJSON {
 				return err
 			}
 		}
 
-		if others != "" {
-			fmt.Fprintf(cmd.ErrOrStderr(), "this is the mirror at %s; %s\n", target.Server.URL, others)
+		if otherMirrors != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "this is the mirror at %s; %s\n", target.Server.URL, otherMirrors)
 		}
 		data, err := target.Get(cmd.Context(), "/status")
 		if err != nil {
 			return err
 		}
-		var s api.Status
-		if err := json.Unmarshal(data, &s); err != nil {
+		var status api.Status
+		if err := json.Unmarshal(data, &status); err != nil {
 			return fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
 		}
 
 		if out.asJSON { // print the raw response, to keep fields added by newer releases
 			_, err = cmd.OutOrStdout().Write(data)
 		} else if !ready {
-			err = printResult(out, s, printStatus)
+			err = printResult(out, status, printStatus)
 		}
-		if err == nil && ready && s.Ready != "ok" {
-			return fmt.Errorf("the mirror is not ready: %s", artifact.PlainText(s.Ready))
+		if err == nil && ready && status.Ready != "ok" {
+			return fmt.Errorf("the mirror is not ready: %s", artifact.PlainText(status.Ready))
 		}
 		return err
 	}
 	return cmd
-}
-
-func printFollowed(w io.Writer, st feed.Status) {
-	fmt.Fprintf(w,
-		"followed %s: complete through %s; %d entries, %d of them excluded; %d versions refused, %d unavailable\n",
-		st.Source, feed.DisplayTime(st.Through), st.Entries, st.Skipped, st.Refused, st.Failed)
-	printMissing(st, func(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) })
-}
-
-func printMissing(st feed.Status, line func(format string, args ...any)) {
-	for _, o := range st.Retries {
-		what := "unavailable"
-		if o.Refused {
-			what = "REFUSED"
-		}
-		line("%s@%s: %s, %d tries: %s",
-			artifact.PlainText(o.Path), artifact.PlainText(o.Version), what, o.Tries, artifact.PlainText(o.Reason))
-	}
-	if more := st.Refused + st.Failed - len(st.Retries); more > 0 {
-		line("and %d more, see feed.json in the data directory", more)
-	}
-}
-
-func printFollow(st *feed.Status, row rowFunc) {
-	if st == nil {
-		return
-	}
-
-	text := fmt.Sprintf("%s: %s, complete through %s",
-		artifact.PlainText(st.Source), artifact.PlainText(st.State), feed.DisplayTime(st.Through))
-	if st.Rechecking {
-		text = fmt.Sprintf("%s: %s, rechecking all versions against the current rules",
-			artifact.PlainText(st.Source), artifact.PlainText(st.State))
-	} else if st.Behind >= 0 {
-		text += fmt.Sprintf(", %s behind", artifact.Count(st.Behind, "change"))
-	}
-	if !st.LastRead.IsZero() {
-		text += fmt.Sprintf(", read %s ago", time.Since(st.LastRead).Round(time.Second))
-	}
-	row("follows", "%s", text)
-
-	if st.Error != "" {
-		row("", "%s", artifact.PlainText(st.Error))
-	}
-	if st.Changed != "" {
-		row("", "! %s", artifact.PlainText(st.Changed))
-	}
-	printMissing(*st, func(format string, args ...any) { row("", format, args...) })
-}
-
-func printOwnSumDB(st *own.Status, row rowFunc) {
-	if st == nil {
-		return
-	}
-	for _, n := range st.Names {
-		key := "no key"
-		if n.HasKey {
-			key = "the key"
-		}
-		signed := fmt.Sprintf("%d of %s signed", n.Signed, artifact.Count(st.Records, "record"))
-		row("own sumdb", "%s: %s, %s; this node has %s, and got %s",
-			n.Name, n.State, signed, key, artifact.Count(n.Lookups, "lookup"))
-		if n.InBucket {
-			row("", "its records go to the bucket before they are signed")
-		}
-		for _, w := range n.Witnesses {
-			row("", "witness %s", w)
-		}
-	}
-
-	if st.GOSUMDB == "" {
-		row("clients", "no name is active; until one is, they need the default GOSUMDB for new versions")
-		return
-	}
-	if st.Behind > 0 {
-		row("", "%s of the catalog still to append", artifact.Count(st.Behind, "change"))
-	}
-	row("clients", "go env -w GOSUMDB=%s", runfile.Quote([]string{st.GOSUMDB}))
-	row("", "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
-	row("", "also remove old values of these from shell profiles and CI settings, which override go env")
-	row("", "keep the patterns of modules that this mirror does not serve; modmirror login does that")
 }
 
 func printStatus(w io.Writer, s api.Status) error {
@@ -203,9 +122,9 @@ func printStatus(w io.Writer, s api.Status) error {
 	}
 
 	row("garbage", "%s", garbageLine(s.Garbage))
-	printScrub(s.Scrub, row)
+	printScrubStatus(s.Scrub, row)
 
-	printFollow(s.Follow, row)
+	printFollowStatus(s.Follow, row)
 	if s.Follow != nil && s.Centre == nil {
 		row("", "this mirror does not obey its policy, removals and tokens")
 	}
@@ -289,4 +208,39 @@ func printDatabase(db api.Database, row rowFunc) {
 			row("", "last error, %s: %s", src.Time.Format(time.RFC3339), src.Error)
 		}
 	}
+}
+
+// printOwnSumDB prints the state of the mirror's own checksum database, if any, and the settings
+// that clients need to use it.
+func printOwnSumDB(st *own.Status, row rowFunc) {
+	if st == nil {
+		return
+	}
+	for _, n := range st.Names {
+		key := "no key"
+		if n.HasKey {
+			key = "the key"
+		}
+		signed := fmt.Sprintf("%d of %s signed", n.Signed, artifact.Count(st.Records, "record"))
+		row("own sumdb", "%s: %s, %s; this node has %s, and got %s",
+			n.Name, n.State, signed, key, artifact.Count(n.Lookups, "lookup"))
+		if n.InBucket {
+			row("", "its records go to the bucket before they are signed")
+		}
+		for _, w := range n.Witnesses {
+			row("", "witness %s", w)
+		}
+	}
+
+	if st.GOSUMDB == "" {
+		row("clients", "no name is active; until one is, they need the default GOSUMDB for new versions")
+		return
+	}
+	if st.Behind > 0 {
+		row("", "%s of the catalog still to append", artifact.Count(st.Behind, "change"))
+	}
+	row("clients", "go env -w GOSUMDB=%s", runfile.Quote([]string{st.GOSUMDB}))
+	row("", "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
+	row("", "also remove old values of these from shell profiles and CI settings, which override go env")
+	row("", "keep the patterns of modules that this mirror does not serve; modmirror login does that")
 }

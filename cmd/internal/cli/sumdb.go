@@ -48,7 +48,8 @@ catalog.`,
 		Args:    cobra.ExactArgs(1),
 	}
 
-	c, out := client.Flags(cmd), outputFlag(cmd)
+	c := client.Flags(cmd)
+	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		cat, _, err := c.Stopped()
@@ -130,8 +131,8 @@ within a day, and its nodes must be able to write FILE.`,
 			return config.Errorf("%v", err)
 		}
 
-		made := object{"name": key.Name, "file": key.File, "gosumdb": key.Verifier}
-		if err := out.result(made, "%s\n", key.Verifier); err != nil {
+		result := object{"name": key.Name, "file": key.File, "gosumdb": key.Verifier}
+		if err := out.result(result, "%s\n", key.Verifier); err != nil {
 			return err
 		}
 
@@ -155,7 +156,7 @@ The signing key is in %s. Keep it secret. Backups do not contain it.
 
 func retireCommand() *cobra.Command {
 	var yes bool
-	var q api.RetireRequest
+	var req api.RetireRequest
 	cmd := &cobra.Command{
 		Use:   "retire NAME",
 		Short: "Permanently stop signing under a name of the own checksum database",
@@ -168,26 +169,27 @@ the lookups of each name. Then run this command on any one running node.`,
 		Args:    cobra.ExactArgs(1),
 	}
 
-	c, out := client.Flags(cmd), outputFlag(cmd)
+	node := client.Flags(cmd)
+	out := outputFlag(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	cmd.Flags().BoolVar(&q.Force, "force", false, "also retire the only active name")
+	cmd.Flags().BoolVar(&req.Force, "force", false, "also retire the only active name")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		q.Name = args[0]
-		q.By = client.Actor()
-		q.DryRun = true
+		req.Name = args[0]
+		req.By = client.Actor()
+		req.DryRun = true
 		var plan api.Retirement
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/retire", q, &plan); err != nil {
+		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/retire", req, &plan); err != nil {
 			return err
 		}
 
-		done := object{"name": q.Name, "records": plan.Name.Signed, "next": plan.Next}
+		result := object{"name": req.Name, "records": plan.Name.Signed, "next": plan.Next}
 		if plan.Name.State == own.Retired {
-			return out.result(done, "%s is retired already\n", q.Name)
+			return out.result(result, "%s is retired already\n", req.Name)
 		}
 
 		fmt.Fprintf(out, "%s ends permanently at %s. This node has answered %s for it since its start.\n",
-			q.Name, artifact.Count(plan.Name.Signed, "record"), artifact.Count(plan.Name.Lookups, "lookup"))
+			req.Name, artifact.Count(plan.Name.Signed, "record"), artifact.Count(plan.Name.Lookups, "lookup"))
 		if plan.Next != "" {
 			fmt.Fprintf(out, "For newer versions, its clients must run: go env -w GOSUMDB=%s\n", plan.Next)
 		} else {
@@ -199,11 +201,63 @@ the lookups of each name. Then run this command on any one running node.`,
 			}
 		}
 
-		q.DryRun = false
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/retire", q, nil); err != nil {
+		req.DryRun = false
+		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/retire", req, nil); err != nil {
 			return err
 		}
-		return out.result(done, "%s is retired; remove its key from --own-sumdb-key-file on every node\n", q.Name)
+		return out.result(result, "%s is retired; remove its key from --own-sumdb-key-file on every node\n", req.Name)
+	}
+	return cmd
+}
+
+func unbindCommand() *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "unbind",
+		Short: "Keep signing after the bucket or its records are lost",
+		Long: `With --own-sumdb-bucket, the own checksum database signs only what is in its bucket. If that bucket
+is gone for good, or has lost the records, this command lets signing go on under the same GOSUMDB.
+Nodes with --own-sumdb-bucket then write all records to their present --bucket.
+
+The bucket also keeps two clusters from signing under one name. So make sure that no restored or
+recovered copy of this cluster runs or has run. Then run the command on any one running node.`,
+		Example: `  modmirror sumdb unbind`,
+		Args:    cobra.NoArgs,
+	}
+
+	node := client.Flags(cmd)
+	out := outputFlag(cmd)
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		var names []api.Unbound
+		req := api.UnbindRequest{By: client.Actor(), DryRun: true}
+		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/unbind", req, &names); err != nil {
+			return err
+		}
+		if len(names) == 0 {
+			return out.result(object{"names": names}, "nothing is left to do: no name depends on a bucket\n")
+		}
+
+		for _, n := range names {
+			fmt.Fprintf(out, "%s stops relying on its records in %s. If another cluster has signed under this name, its clients get a security error.\n",
+				n.Name, n.Bucket)
+			if n.Inherited {
+				fmt.Fprintf(out, "! %s is from before a restore: it continues only if --bucket has its newer records, or by its witnesses\n",
+					n.Name)
+			}
+		}
+		if !yes {
+			if err := confirm(cmd.InOrStdin(), out, "unbind"); err != nil {
+				return err
+			}
+		}
+
+		req.DryRun = false
+		if err := node.Ask(cmd.Context(), http.MethodPost, "/v1/unbind", req, &names); err != nil {
+			return err
+		}
+		return out.result(object{"names": names}, "done; modmirror status shows when signing has resumed\n")
 	}
 	return cmd
 }

@@ -1,14 +1,10 @@
 package cli
 
 import (
-	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +37,7 @@ A person without the admin role can list and revoke their own tokens.`,
 }
 
 func tokenAddCommand() *cobra.Command {
-	var q api.TokenRequest
+	var req api.TokenRequest
 	var expires string
 	cmd := &cobra.Command{
 		Use:   "add NAME",
@@ -56,45 +52,46 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		Args: cobra.ExactArgs(1),
 	}
 
-	a := adminFlags(cmd)
-	cmd.Flags().StringSliceVar(&q.Read, "read", nil,
+	admin := adminFlags(cmd)
+	cmd.Flags().StringSliceVar(&req.Read, "read", nil,
 		"allow reading private modules that match these `patterns`, as in GOPRIVATE; * matches all")
 	cmd.Flags().StringVar(&expires, "expires", "90d",
 		"`lifetime` such as 12h or 90d, a date such as 2030-12-31, or never")
-	cmd.Flags().BoolVar(&q.Admin, "admin", false,
+	cmd.Flags().BoolVar(&req.Admin, "admin", false,
 		"allow administration: all tokens, the policy, removals and the whole ledger")
-	cmd.Flags().BoolVar(&q.Edge, "edge", false, "make the token for an edge, or a follower that obeys")
+	cmd.Flags().BoolVar(&req.Edge, "edge", false, "make the token for an edge, or a follower that obeys")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		t := catalog.Token{Name: args[0]}
-		secret := t.NewSecret()
-		q.Name, q.Hash = t.Name, hex.EncodeToString(t.Hash[:])
+		token := catalog.Token{Name: args[0]}
+		secret := token.NewSecret()
+		req.Name, req.Hash = token.Name, hex.EncodeToString(token.Hash[:])
 
 		var err error
-		if q.Lifetime, err = parseLifetime(expires, time.Now()); err != nil {
+		if req.Lifetime, err = parseLifetime(expires, time.Now()); err != nil {
 			return config.Errorf("--expires %q: %v", expires, err)
 		}
-		if len(q.Read) == 0 && !q.Admin && !q.Edge {
+		if len(req.Read) == 0 && !req.Admin && !req.Edge {
 			return config.Errorf("set --read or --admin, for example --read github.com/acme")
 		}
 
-		q.By = client.Actor()
-		if t, err = q.Token(time.Now()); err != nil {
-			return config.Errorf("%s", artifact.PublicText(err, 400))
+		req.By = client.Actor()
+		if token, err = req.Token(time.Now()); err != nil {
+			const maxErrorBytes = 400
+			return config.Errorf("%s", artifact.PublicText(err, maxErrorBytes))
 		}
-		q.Read = t.Read
+		req.Read = token.Read
 
-		var made api.Token
-		if err := a.ask(cmd, http.MethodPost, "/v1/tokens", q, &made); err != nil {
+		var created api.Token
+		if err := admin.ask(cmd, http.MethodPost, "/v1/tokens", req, &created); err != nil {
 			return err
 		}
 		// An older release ignores the Edge field and creates an ordinary token. Revoke that token.
-		if q.Edge && !made.Edge {
-			err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", api.Revocation{Token: q.Name, By: q.By}, &made)
+		if req.Edge && !created.Edge {
+			err := admin.ask(cmd, http.MethodPost, "/v1/tokens/revoke", api.Revocation{Token: req.Name, By: req.By}, &created)
 			return errors.Join(errors.New("this mirror is too old for edges; upgrade all its nodes first"), err)
 		}
-		return printSecret(cmd, out, made, secret)
+		return printSecret(cmd, out, created, secret)
 	}
 	return cmd
 }
@@ -114,7 +111,7 @@ func printSecret(cmd *cobra.Command, out *output, t api.Token, secret string) er
 	}
 
 	secret = t.WithKey(secret)
-	return out.result(newToken{t, secret}, "%s\n", secret)
+	return out.result(newToken{Token: t, Secret: secret}, "%s\n", secret)
 }
 
 func tokenRotateCommand() *cobra.Command {
@@ -127,7 +124,8 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 		Args:    cobra.ExactArgs(1),
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	admin := adminFlags(cmd)
+	out := outputFlag(cmd)
 	overlap := config.Period(24 * time.Hour)
 	cmd.Flags().Var(&overlap, "overlap", "time for which the former secret stays valid")
 	expires := cmd.Flags().String("expires", "", "`lifetime` as for token add (default: that of the former secret)")
@@ -135,80 +133,35 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		t := catalog.Token{Name: args[0]}
 		secret := t.NewSecret()
-		q := api.Rotation{Name: t.Name, Hash: hex.EncodeToString(t.Hash[:]),
-			Overlap: int64(time.Duration(overlap) / time.Second), By: client.Actor()}
+		req := api.Rotation{
+			Name:    t.Name,
+			Hash:    hex.EncodeToString(t.Hash[:]),
+			Overlap: int64(time.Duration(overlap) / time.Second),
+			By:      client.Actor(),
+		}
 		if *expires != "" {
 			lifetime, err := parseLifetime(*expires, time.Now())
 			if err != nil {
 				return config.Errorf("--expires %q: %v", *expires, err)
 			}
-			q.Lifetime = &lifetime
+			req.Lifetime = &lifetime
 		}
 
-		var made api.Token
-		if err := a.ask(cmd, http.MethodPost, "/v1/tokens/rotate", q, &made); err != nil {
+		var rotated api.Token
+		if err := admin.ask(cmd, http.MethodPost, "/v1/tokens/rotate", req, &rotated); err != nil {
 			return err
 		}
 
-		if q.Overlap > 0 {
+		if req.Overlap > 0 {
 			fmt.Fprintf(cmd.ErrOrStderr(), "the former secret works for at most %s more\n", &overlap)
 		}
-		return printSecret(cmd, out, made, secret)
+		return printSecret(cmd, out, rotated, secret)
 	}
 	return cmd
 }
 
-func tokenListCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "list",
-		Short: "List tokens with their rights, expiry, creator and last use",
-		Long: `List the CI tokens, or those that the flags select. A person without the admin role sees their own
-tokens and sessions.`,
-		Example: `  modmirror token list --expiring
-  modmirror token list --person dev@example.com`,
-		Args: cobra.NoArgs,
-	}
-
-	a, out := adminFlags(cmd), outputFlag(cmd)
-	kind := cmd.Flags().String("kind", "",
-		"`kind` of tokens: ci, personal, session or all (default ci, or all with --person)")
-	person := cmd.Flags().String("person", "", "list the tokens and sessions of the person with this `name`")
-	expiring := cmd.Flags().Bool("expiring", false, "list only tokens that are in use and expire within 7 days")
-
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if !slices.Contains([]string{"", "ci", "personal", "session", "all"}, *kind) {
-			return config.Errorf("--kind %q: want ci, personal, session or all", *kind)
-		}
-
-		query := url.Values{"kind": {*kind}, "person": {*person}}
-		if *expiring {
-			query.Set("expiring", "1")
-		}
-
-		all := []api.Token{}
-		err := a.ask(cmd, http.MethodGet, "/v1/tokens?"+query.Encode(), nil, &all)
-		own := err != nil && *person == "" && !*expiring && isPersonWithoutRole(cmd, a)
-		if own {
-			err = a.ask(cmd, http.MethodGet, "/v1/me/tokens", nil, &all)
-			all = slices.DeleteFunc(all, func(t api.Token) bool {
-				return *kind != "" && *kind != "all" && *kind != t.Kind
-			})
-		}
-		if err != nil {
-			return err
-		}
-
-		listsOnlyCI := !own && *kind == "" && *person == ""
-		if listsOnlyCI && !out.asJSON {
-			defer fmt.Fprintln(cmd.ErrOrStderr(), "for the tokens of people, add --person NAME or --kind personal")
-		}
-		return printResult(out, all, printTokens)
-	}
-	return cmd
-}
-
-// isPersonWithoutRole reports whether the command uses a personal token without the admin role.
-func isPersonWithoutRole(cmd *cobra.Command, a *operatorClient) bool {
+// isNonAdminUser reports whether the command uses a personal token without the admin role.
+func isNonAdminUser(cmd *cobra.Command, a *adminClient) bool {
 	var me api.Me
 	return a.ask(cmd, http.MethodGet, "/v1/me", nil, &me) == nil && me.Kind == catalog.Personal.String() && !me.Admin
 }
@@ -228,61 +181,61 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	admin := adminFlags(cmd)
+	out := outputFlag(cmd)
 	person := cmd.Flags().String("person", "", "revoke all tokens and sessions of the person with this `name`")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		q := api.Revocation{Token: strings.Join(args, ""), Person: *person,
-			By: client.Actor()}
-		if (q.Token == "") == (q.Person == "") {
+		req := api.Revocation{Token: strings.Join(args, ""), Person: *person, By: client.Actor()}
+		if (req.Token == "") == (req.Person == "") {
 			return config.Errorf("give either the name or id of a token, or --person")
 		}
-		if q.Person != "" {
-			return revokePerson(cmd, a, q, out)
+		if req.Person != "" {
+			return revokePerson(cmd, admin, req, out)
 		}
 
-		var gone api.Token
-		err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &gone)
-		if err != nil && isPersonWithoutRole(cmd, a) {
-			err = a.ask(cmd, http.MethodPost, "/v1/me/tokens/revoke", q, &gone)
+		var revoked api.Token
+		err := admin.ask(cmd, http.MethodPost, "/v1/tokens/revoke", req, &revoked)
+		if err != nil && isNonAdminUser(cmd, admin) {
+			err = admin.ask(cmd, http.MethodPost, "/v1/me/tokens/revoke", req, &revoked)
 		}
 		if err != nil {
 			return err
 		}
 
 		fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) is revoked\n",
-			artifact.PlainText(gone.Name), artifact.PlainText(gone.ID))
-		printUnconfirmed(cmd.ErrOrStderr(), gone.Unconfirmed)
-		return out.result(gone, "")
+			artifact.PlainText(revoked.Name), artifact.PlainText(revoked.ID))
+		printUnconfirmed(cmd.ErrOrStderr(), revoked.Unconfirmed)
+		return out.result(revoked, "")
 	}
 	return cmd
 }
 
 // revokePerson revokes all tokens of a person. It fails if there are none, because the name may be
 // mistyped.
-func revokePerson(cmd *cobra.Command, a *operatorClient, q api.Revocation, out *output) error {
-	var gone api.PersonRevoked
-	if err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &gone); err != nil {
+func revokePerson(cmd *cobra.Command, a *adminClient, q api.Revocation, out *output) error {
+	var result api.PersonRevoked
+	if err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &result); err != nil {
 		return err
 	}
-	if err := out.result(gone, ""); err != nil {
+	if err := out.result(result, ""); err != nil {
 		return err
 	}
 
-	w, name := cmd.ErrOrStderr(), artifact.PlainText(gone.Person)
-	printUnconfirmed(w, gone.Unconfirmed)
-	if len(gone.Made) > 0 {
+	w, name := cmd.ErrOrStderr(), artifact.PlainText(result.Person)
+	printUnconfirmed(w, result.Unconfirmed)
+	if len(result.Made) > 0 {
 		fmt.Fprintf(w, "warning: %s may have the secrets of CI tokens that stay valid; rotate or revoke each:\n", name)
 	}
-	for _, token := range gone.Made {
+	for _, token := range result.Made {
 		fmt.Fprintf(w, "  modmirror token rotate %[1]s --overlap 0   # or: modmirror token revoke %[1]s\n",
 			artifact.PlainText(token))
 	}
 
-	if len(gone.Revoked) == 0 {
+	if len(result.Revoked) == 0 {
 		return fmt.Errorf("%s had no tokens or sessions; check the name with modmirror token list --kind all", name)
 	}
-	_, err := fmt.Fprintf(w, "the tokens and sessions of %s are revoked: %d in all\n", name, len(gone.Revoked))
+	_, err := fmt.Fprintf(w, "the tokens and sessions of %s are revoked: %d in all\n", name, len(result.Revoked))
 	return err
 }
 
@@ -293,7 +246,7 @@ func parseLifetime(s string, now time.Time) (int64, error) {
 	}
 
 	d, err := units.ParseDuration(s)
-	if date, derr := time.ParseInLocation(time.DateOnly, s, time.Local); derr == nil {
+	if date, dateErr := time.ParseInLocation(time.DateOnly, s, time.Local); dateErr == nil {
 		d, err = date.AddDate(0, 0, 1).Sub(now), nil // the token is valid until the end of that day
 	}
 
@@ -306,68 +259,4 @@ func parseLifetime(s string, now time.Time) (int64, error) {
 		return 0, fmt.Errorf("want at most 100 years, or never")
 	}
 	return int64(d / time.Second), nil
-}
-
-// maxListedReads is the length in bytes at which a personal token's read patterns are cut off in
-// the table. JSON output is not truncated.
-const maxListedReads = 60
-
-func printTokens(w io.Writer, all []api.Token) error {
-	if len(all) == 0 {
-		_, err := fmt.Fprintln(w, "there are no tokens to list; modmirror token add makes one")
-		return err
-	}
-
-	t := newTable(w)
-	fmt.Fprintln(t, "NAME\tREADS\tEXPIRES\tLAST USED\tMADE BY\tID\tKIND")
-	date := func(at time.Time, none string) string {
-		if at.IsZero() {
-			return none
-		}
-		return at.UTC().Format(time.DateOnly)
-	}
-
-	for _, v := range all {
-		reads, kind := v.Read, cmp.Or(v.Kind, "ci")
-		if v.Owner != "" {
-			reads = shortened(reads)
-			v.By = "-"
-		}
-		if v.Admin {
-			reads = append(slices.Clip(reads), "(admin)")
-		}
-		if v.Edge {
-			reads = append(slices.Clip(reads), "(edge)")
-		}
-
-		expires := date(v.Expires, "never")
-		if v.Expired {
-			expires += " (expired)"
-		}
-		if v.Label != "" {
-			kind += ": " + v.Label
-		}
-		if v.Current {
-			kind += " (in use)"
-		}
-
-		cells := []string{v.Name, cmp.Or(strings.Join(reads, ","), "-"), expires, date(v.Used, "-"), v.By, v.ID, kind}
-		for i, cell := range cells {
-			cells[i] = artifact.PlainText(cell)
-		}
-		fmt.Fprintln(t, strings.Join(cells, "\t"))
-	}
-	return t.Flush()
-}
-
-// shortened truncates a long list of patterns, replacing the rest with "(N more)".
-func shortened(patterns []string) []string {
-	size := 0
-	for i, p := range patterns {
-		size += len(p) + 1
-		if i > 0 && size > maxListedReads {
-			return append(patterns[:i:i], fmt.Sprintf("(%d more)", len(patterns)-i))
-		}
-	}
-	return patterns
 }

@@ -99,7 +99,8 @@ func waiverDeclineCommand() *cobra.Command {
 // waiverSender declares the flags that the waiver commands share. It returns a function that posts
 // a request body to path and prints the resulting state of the waiver request.
 func waiverSender(cmd *cobra.Command, path string) func(body any) error {
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	a := adminFlags(cmd)
+	out := outputFlag(cmd)
 	return func(body any) error {
 		var w api.Waiver
 		if err := a.ask(cmd, http.MethodPost, path, body, &w); err != nil {
@@ -128,7 +129,8 @@ func waiverListCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 	}
 
-	a, out := adminFlags(cmd), outputFlag(cmd)
+	a := adminFlags(cmd)
+	out := outputFlag(cmd)
 	open := cmd.Flags().Bool("open", false, "list only the requests that wait for a decision")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

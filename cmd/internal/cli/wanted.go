@@ -46,7 +46,7 @@ If the list may be incomplete, such as when a node is down, wanted says why and 
 		if err := q.send(args, api.WhoPath, url.Values{"kind": {string(ledger.Wanted)}}, &a); err != nil {
 			return err
 		}
-		err := printResult(q.out, wantedReport{wantedLines(a.Rows), a.Warnings}, printWanted)
+		err := printResult(q.out, wantedReport{Wanted: wantedLines(a.Rows), Warnings: a.Warnings}, printWanted)
 		return errors.Join(err, incompleteError(a.Warnings))
 	}
 	return cmd
@@ -68,7 +68,10 @@ type wantedLine struct {
 // looks for the package a.com/b/c, it also requests the modules a.com/b and a.com. Only the longest
 // of these paths is listed.
 func wantedLines(rows []ledger.Row) []wantedLine {
-	isModule, isPrefix := map[module.Version]bool{}, map[module.Version]bool{}
+	// A request for a go.mod or zip always names a module. Other requests (NeedAnswer) may name a
+	// package, or just a prefix of a package's path.
+	isModule := map[module.Version]bool{}
+	isPrefix := map[module.Version]bool{}
 	for _, r := range rows {
 		if mirror.Need(r.Refused) != mirror.NeedAnswer {
 			isModule[module.Version{Path: r.Module, Version: r.Version}] = true
@@ -83,19 +86,20 @@ func wantedLines(rows []ledger.Row) []wantedLine {
 	byLine := map[string]wantedLine{}
 	for _, r := range rows {
 		m := module.Version{Path: r.Module, Version: r.Version}
-		line := m.String()
+		var line string
 		switch {
 		case m.Path == "golang.org/toolchain" && modlist.Check(m) == nil:
 			line = m.Path + " " + m.Version
 		case isModule[m]:
+			line = m.String()
 		case isPrefix[m]:
 			continue
 		default:
 			line = m.Path + modlist.Package + "@" + m.Version
 		}
 
-		// Skip an invalid line, which would make the whole file unusable. A client can request any
-		// name, and the ledger truncates long ones.
+		// The line may be invalid, because clients can request any name and the ledger truncates
+		// long names. Skip such a line, or "export" and "warm" would reject the whole list.
 		if len(strings.Fields(m.String())) > 1 || new(modlist.List).Parse("", []byte(line)) != nil {
 			continue
 		}

@@ -43,16 +43,16 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		bar := progress.New(cmd.ErrOrStderr())
-		c := warm.Config{Jobs: *jobs, Progress: bar.Versions}
+		cfg := warm.Config{Jobs: *jobs, Progress: bar.Versions}
 		if err := checkJobs(*jobs); err != nil {
 			return err
 		}
-		if c.Platforms, err = warm.ParsePlatforms(*platforms); err != nil {
+		if cfg.Platforms, err = warm.ParsePlatforms(*platforms); err != nil {
 			return config.Errorf("--platform: %v", err)
 		}
 
 		var skipped []error
-		if c.List, skipped, err = loadBuilds(cmd, args); err != nil {
+		if cfg.List, skipped, err = loadBuilds(cmd, args); err != nil {
 			return err
 		}
 		if _, err := server.Locate(); err != nil {
@@ -61,9 +61,9 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 
 		source := warmSource(server, bar)
 		defer source.Host.Close()
-		c.Source = source
+		cfg.Source = source
 
-		report, err := warm.Run(cmd.Context(), c)
+		report, err := warm.Run(cmd.Context(), cfg)
 		bar.Done()
 		for _, err := range skipped {
 			fmt.Fprintln(cmd.ErrOrStderr(), "skipped", artifact.PlainText(err.Error()))
@@ -72,10 +72,13 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 			return err
 		}
 
-		if err := out.report(report); err != nil || len(report.Problems)+len(skipped) == 0 {
+		if err := out.report(report); err != nil {
 			return err
 		}
-		return client.ErrReported
+		if len(report.Problems) > 0 || len(skipped) > 0 {
+			return client.ErrReported
+		}
+		return nil
 	}
 	return cmd
 }
@@ -94,14 +97,14 @@ func warmSource(server *client.Server, bar *progress.Bar) warm.Remote {
 		return resp.Body.Close()
 	}
 
-	return warm.Remote{Send: send, Host: waitWith(bar).Host("the mirror at "+server.URL, probe)}
+	return warm.Remote{Send: send, Host: retryConfig(bar).Host("the mirror at "+server.URL, probe)}
 }
 
 var errNoBuilds = config.Errorf("nothing to warm; name a go.sum, a go.mod, a directory or MODULE@VERSION")
 
 // loadBuilds collects the module versions from the files, directories and MODULE@VERSION arguments
 // in args. It skips files that it cannot read or parse, such as go.mod templates.
-func loadBuilds(cmd *cobra.Command, args []string) (l *modlist.List, skipped []error, err error) {
+func loadBuilds(cmd *cobra.Command, args []string) (list *modlist.List, skipped []error, err error) {
 	if len(args) == 0 {
 		if isTerminal(cmd.InOrStdin()) {
 			return nil, nil, errNoBuilds
@@ -109,13 +112,13 @@ func loadBuilds(cmd *cobra.Command, args []string) (l *modlist.List, skipped []e
 		args = []string{"-"}
 	}
 
-	l = &modlist.List{Skip: func(err error) { skipped = append(skipped, err) }}
+	list = &modlist.List{Skip: func(err error) { skipped = append(skipped, err) }}
 	for _, arg := range args {
 		_, err := os.Stat(arg)
 		if err != nil && strings.Contains(arg, "@") {
-			err = l.Parse("argument", []byte(arg))
+			err = list.Parse("argument", []byte(arg))
 		} else {
-			err = l.Load(arg, cmd.InOrStdin(), modlist.BuildFiles)
+			err = list.Load(arg, cmd.InOrStdin(), modlist.BuildFiles)
 		}
 		if err != nil {
 			return nil, nil, config.Errorf("%v", err)
@@ -123,8 +126,8 @@ func loadBuilds(cmd *cobra.Command, args []string) (l *modlist.List, skipped []e
 	}
 
 	switch {
-	case len(l.Versions)+len(l.Mains)+len(l.Roots)+len(l.Toolchains) > 0:
-		return l, skipped, nil
+	case len(list.Versions)+len(list.Mains)+len(list.Roots)+len(list.Toolchains) > 0:
+		return list, skipped, nil
 	case len(skipped) > 0:
 		return nil, nil, config.Errorf("%v", skipped[0])
 	}

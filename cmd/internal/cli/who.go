@@ -38,7 +38,7 @@ If the answer may be incomplete, such as when a node is down, who says why and e
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	q := ledgerFlags(cmd)
+	query := ledgerFlags(cmd)
 	refused := cmd.Flags().Bool("refused", false, "list refusals only")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -47,16 +47,16 @@ If the answer may be incomplete, such as when a node is down, who says why and e
 			params.Set("kind", string(ledger.Refused))
 		}
 
-		var a ledger.Answer
-		if err := q.send(args, api.WhoPath, params, &a); err != nil {
+		var answer ledger.Answer
+		if err := query.send(args, api.WhoPath, params, &answer); err != nil {
 			return err
 		}
 
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "refused", "edge"}}
-		for _, r := range a.Rows {
-			table = append(table, append(cellsOf(r), r.Refused, r.Edge))
+		for _, r := range answer.Rows {
+			table = append(table, append(ledgerCells(r), r.Refused, r.Edge))
 		}
-		return q.print(a, table, "no row of the ledger matches", a.Warnings)
+		return query.print(answer, table, "no row of the ledger matches", answer.Warnings)
 	}
 	return cmd
 }
@@ -77,32 +77,32 @@ with 1.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 
-	q := ledgerFlags(cmd)
-	only := cmd.Flags().Bool("malicious", false, "list malicious versions only")
+	query := ledgerFlags(cmd)
+	maliciousOnly := cmd.Flags().Bool("malicious", false, "list malicious versions only")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var a api.Affected
-		if err := q.send(args, api.AffectedPath, url.Values{"malicious": {strconv.FormatBool(*only)}}, &a); err != nil {
+		var answer api.Affected
+		if err := query.send(args, api.AffectedPath, url.Values{"malicious": {strconv.FormatBool(*maliciousOnly)}}, &answer); err != nil {
 			return err
 		}
-		if ledger.IsAdvisoryID(matchOf(args)) && a.Selected == "" {
+		if ledger.IsAdvisoryID(patternArg(args)) && answer.Selected == "" {
 			return errors.New("the node runs an older release, which cannot select an advisory; ask for its module")
 		}
 
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "kind", "advisories", "edge"}}
 		var vulnerable [][]string
-		for _, r := range a.Rows {
-			ids := a.Versions[r.Module+"@"+r.Version]
+		for _, r := range answer.Rows {
+			ids := answer.Versions[r.Module+"@"+r.Version]
 			isMalicious := slices.ContainsFunc(ids, func(id string) bool {
-				return a.Advisories[id] != nil && a.Advisories[id].Malicious
+				return answer.Advisories[id] != nil && answer.Advisories[id].Malicious
 			})
 			if isMalicious {
-				table = append(table, append(cellsOf(r), "malicious", strings.Join(ids, " "), r.Edge))
+				table = append(table, append(ledgerCells(r), "malicious", strings.Join(ids, " "), r.Edge))
 			} else {
-				vulnerable = append(vulnerable, append(cellsOf(r), "vulnerable", strings.Join(ids, " "), r.Edge))
+				vulnerable = append(vulnerable, append(ledgerCells(r), "vulnerable", strings.Join(ids, " "), r.Edge))
 			}
 		}
-		return q.print(a, append(table, vulnerable...), "no row of the ledger matches an advisory", a.Warnings)
+		return query.print(answer, append(table, vulnerable...), "no row of the ledger matches an advisory", answer.Warnings)
 	}
 	return cmd
 }
@@ -110,7 +110,7 @@ with 1.`,
 // ledgerQuery holds the flags shared by the "who", "affected" and "wanted" commands.
 type ledgerQuery struct {
 	cmd    *cobra.Command
-	admin  *operatorClient
+	admin  *adminClient
 	client string
 	since  config.Period
 	csv    bool
@@ -126,18 +126,20 @@ func ledgerFlags(cmd *cobra.Command) *ledgerQuery {
 	return q
 }
 
+// send queries the ledger, the record of which client fetched which version. It adds the pattern in
+// args and the shared flags to params, requests path, and decodes the response into answer.
 func (q *ledgerQuery) send(args []string, path string, params url.Values, answer any) error {
 	if q.out.asJSON && q.csv {
 		return config.Errorf("--json and --csv: set only one")
 	}
 
-	match := matchOf(args)
+	match := patternArg(args)
 	if path != api.AffectedPath || !ledger.IsAdvisoryID(match) {
 		selector, err := ledger.Query{Match: match}.Selector()
 		if err != nil {
 			return config.Errorf("%v", err)
 		}
-		match = plainForm(selector)
+		match = formatSelector(selector)
 	}
 
 	client, err := ledger.ParseClient(q.client)
@@ -151,10 +153,10 @@ func (q *ledgerQuery) send(args []string, path string, params url.Values, answer
 	return q.admin.ask(q.cmd, http.MethodGet, path+"?"+params.Encode(), nil, answer)
 }
 
-func matchOf(args []string) string { return strings.TrimSpace(strings.Join(args, "")) }
+func patternArg(args []string) string { return strings.TrimSpace(strings.Join(args, "")) }
 
-// plainForm formats a selector without suffixes such as "/**", which older nodes misinterpret.
-func plainForm(s names.Selector) string {
+// formatSelector formats a selector without suffixes such as "/**", which older nodes misinterpret.
+func formatSelector(s names.Selector) string {
 	var patterns []string
 	for _, p := range s.Patterns {
 		patterns = append(patterns, p.String())
@@ -162,7 +164,8 @@ func plainForm(s names.Selector) string {
 	return strings.TrimSuffix(strings.Join(patterns, ",")+"@"+s.Versions.String(), "@")
 }
 
-func cellsOf(r ledger.Row) []string {
+// ledgerCells returns the table cells that "who" and "affected" have in common.
+func ledgerCells(r ledger.Row) []string {
 	return []string{r.Module, r.Version, r.Client, r.First.Format(time.RFC3339),
 		r.Last.Format(time.RFC3339), strconv.FormatInt(r.Count, 10)}
 }
@@ -170,7 +173,7 @@ func cellsOf(r ledger.Row) []string {
 // print writes the query result as JSON, CSV or a table. If there are warnings, the result may be
 // incomplete, so print returns them as an error.
 func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings []string) error {
-	table = withoutEmptyEdges(table)
+	table = dropEmptyEdgeColumn(table)
 	if q.admin.Server.URL != "" {
 		empty += ", among the modules that the token may read"
 	}
@@ -198,8 +201,8 @@ func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings
 	return errors.New(text)
 }
 
-// withoutEmptyEdges removes the last column, which names the edge, if it is empty in all rows.
-func withoutEmptyEdges(table [][]string) [][]string {
+// dropEmptyEdgeColumn removes the last column, which names the edge, if it is empty in all rows.
+func dropEmptyEdgeColumn(table [][]string) [][]string {
 	last := len(table[0]) - 1
 	if !slices.ContainsFunc(table[1:], func(row []string) bool { return row[last] != "" }) {
 		for i := range table {

@@ -42,8 +42,13 @@ func generate(root *cobra.Command, binary, dir string) error {
 	}
 
 	var bash, zsh, fish, bom bytes.Buffer
-	err = errors.Join(root.GenBashCompletionV2(&bash, true), root.GenZshCompletion(&zsh),
-		root.GenFishCompletion(&fish, true), writeSBOM(&bom, root.Version, code, info))
+	const withDescriptions = true
+	err = errors.Join(
+		root.GenBashCompletionV2(&bash, withDescriptions),
+		root.GenZshCompletion(&zsh),
+		root.GenFishCompletion(&fish, withDescriptions),
+		writeSBOM(&bom, root.Version, code, info),
+	)
 	if err != nil {
 		return err
 	}

@@ -57,10 +57,10 @@ func readBuildInfo(binary string) (*debug.BuildInfo, error) {
 // writeSBOM lists the standard library and the modules that are linked into the binary.
 func writeSBOM(w io.Writer, version string, binary []byte, info *debug.BuildInfo) error {
 	app := newComponent("application", "modmirror", version)
-	app.Hashes = []hash{{"SHA-256", fmt.Sprintf("%x", sha256.Sum256(binary))}}
+	app.Hashes = []hash{{Alg: "SHA-256", Content: fmt.Sprintf("%x", sha256.Sum256(binary))}}
 	for _, s := range info.Settings {
 		if s.Key == "GOOS" || s.Key == "GOARCH" || s.Key == "vcs.revision" {
-			app.Properties = append(app.Properties, property{"modmirror:" + s.Key, s.Value})
+			app.Properties = append(app.Properties, property{Name: "modmirror:" + s.Key, Value: s.Value})
 		}
 	}
 
@@ -70,7 +70,7 @@ func writeSBOM(w io.Writer, version string, binary []byte, info *debug.BuildInfo
 		m = cmp.Or(m.Replace, m)
 		c := newComponent("library", m.Path, m.Version)
 		// The go.sum hash is not the hash of a file, so it goes into Properties instead of Hashes.
-		c.Properties = []property{{"modmirror:go.sum", m.Sum}}
+		c.Properties = []property{{Name: "modmirror:go.sum", Value: m.Sum}}
 		libraries = append(libraries, c)
 		refs = append(refs, c.Ref)
 	}

@@ -24,13 +24,18 @@ const settingsHead = `# Settings of the modmirror service. Each key is a flag of
 # share/modmirror/modmirror.yaml, below /usr or /usr/local.
 `
 
-// forService holds, by flag name, the non-default values that the systemd service uses, and
-// additional notes for its settings file.
-var forService = map[string]struct{ value, note string }{
+// serviceOverrides customizes the settings file for the systemd service. It maps a flag's name to a
+// value that replaces the default, a note to add to the flag's description, or both.
+var serviceOverrides = map[string]struct{ value, note string }{
 	"listen": {value: `":3000"`},
-	"data-dir": {"/var/lib/modmirror",
-		"The systemd unit always uses this directory. To use another disk, mount it here."},
-	"drain-timeout":      {"5m", "For more than 5m, also raise TimeoutStopSec with: systemctl edit modmirror"},
+	"data-dir": {
+		value: "/var/lib/modmirror",
+		note:  "The systemd unit always uses this directory. To use another disk, mount it here.",
+	},
+	"drain-timeout": {
+		value: "5m",
+		note:  "For more than 5m, also raise TimeoutStopSec with: systemctl edit modmirror",
+	},
 	"cluster-token-file": {note: "The systemd unit always uses /etc/modmirror/cluster-token."},
 	"join":               {note: "Example: [a.example.com:3001, b.example.com:3001, c.example.com:3001]"},
 	"private":            {note: "docs/private-modules.md describes the entries."},
@@ -52,11 +57,11 @@ func Settings(serve *pflag.FlagSet) string {
 				text = value + ": " + text
 			}
 
-			own := forService[f.Name]
-			b.WriteString(title + "\n" + comment(text) + comment(own.note))
+			override := serviceOverrides[f.Name]
+			b.WriteString(title + "\n" + comment(text) + comment(override.note))
 			title = ""
-			if own.value != "" {
-				fmt.Fprintf(&b, "%s: %s\n", f.Name, own.value)
+			if override.value != "" {
+				fmt.Fprintf(&b, "%s: %s\n", f.Name, override.value)
 			} else {
 				fmt.Fprintf(&b, "#%s: %s\n", f.Name, yamlDefault(f))
 			}
@@ -69,10 +74,10 @@ var plainScalar = regexp.MustCompile(`^\w[\w.%]*$`)
 
 func yamlDefault(f *pflag.Flag) string {
 	value := help.Default(f)
-	if _, list := f.Value.(pflag.SliceValue); list {
+	if _, isList := f.Value.(pflag.SliceValue); isList {
 		return "[" + value + "]"
 	}
-	if _, entries := f.Value.(interface{ SetNode(*yaml.Node) error }); entries {
+	if _, isStructured := f.Value.(interface{ SetNode(*yaml.Node) error }); isStructured {
 		return "[]"
 	}
 

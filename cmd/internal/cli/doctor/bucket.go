@@ -15,8 +15,8 @@ import (
 
 const policyAdvice = "compare the keys' rights with the policy in docs/storage.md#credentials-and-permissions"
 
-// bucket reports which credential is used, and tests each permission on a temporary object.
-func (c *checker) bucket(ctx context.Context) {
+// checkBucket reports which credential is used, and tests each permission on a temporary object.
+func (c *checker) checkBucket(ctx context.Context) {
 	if c.Bucket == nil {
 		return
 	}
@@ -28,10 +28,10 @@ func (c *checker) bucket(ctx context.Context) {
 		return
 	}
 
-	limited, cancel := context.WithTimeout(ctx, c.Timeout)
+	requestCtx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	credential, err := store.Credential(limited)
-	if c.blameProxy(Fail, "bucket", err) {
+	credential, err := store.Credential(requestCtx)
+	if c.addIfProxyError(Fail, "bucket", err) {
 		return
 	}
 	if err != nil {
@@ -62,45 +62,51 @@ func (p *bucketProbe) run(ctx context.Context) {
 	}
 
 	if p.try(ctx, Fail, "s3:PutObject", p.put) != nil {
-		_ = p.try(ctx, Fail, "s3:GetObject", p.gone)
+		// There is no object to download, so test read access by looking up the missing object.
+		_ = p.try(ctx, Fail, "s3:GetObject", p.checkAbsent)
 		return
 	}
 
 	_ = p.try(ctx, Fail, "s3:GetObject", p.get)
-	p.conditional(ctx)
+	p.checkConditionalWrite(ctx)
 	if p.try(ctx, Fail, "s3:DeleteObject", p.delete) != nil {
 		return
 	}
 
-	var kept int
+	var oldVersions int
 	_ = p.try(ctx, Warn, "s3:ListBucketVersions", func(ctx context.Context) (err error) {
-		kept, err = p.store.Versions(ctx, p.name)
+		oldVersions, err = p.store.Versions(ctx, p.name)
 		return err
 	})
-	if kept > 0 {
+	if oldVersions > 0 {
 		p.add(Warn, "bucket", "add a lifecycle rule that expires old versions",
 			"the bucket keeps versions of deleted objects, also of removed zips")
 	}
 }
 
-// try sends a request that requires the given S3 permission, and records a finding. If the request
-// fails, the finding gets the status passed as bad.
-func (p *bucketProbe) try(ctx context.Context, bad Status, permission string,
+// try sends a request that requires the given S3 permission, and records the outcome. A failure is
+// recorded with the given severity, so callers may ignore the returned error.
+func (p *bucketProbe) try(ctx context.Context, severity Status, permission string,
 	request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
 
 	err := request(ctx)
-	switch {
-	case err == nil:
+	if err == nil {
 		p.ok("bucket", "%s works", permission)
-	case p.blameProxy(bad, "bucket", err):
+		return nil
+	}
+	if p.addIfProxyError(severity, "bucket", err) {
+		return err
+	}
+
+	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		p.add(Warn, "bucket", "if the bucket has versioning, add a lifecycle rule that expires old versions", "%v", err)
 	case errors.Is(err, fs.ErrPermission):
-		p.add(bad, "bucket", policyAdvice, "%s: %v", permission, err)
+		p.add(severity, "bucket", policyAdvice, "%s: %v", permission, err)
 	default:
-		p.add(bad, "bucket", "check the endpoint, the region, the network and the server", "%s: %v", permission, err)
+		p.add(severity, "bucket", "check the endpoint, the region, the network and the server", "%s: %v", permission, err)
 	}
 	return err
 }
@@ -130,14 +136,14 @@ func (p *bucketProbe) get(ctx context.Context) error {
 
 	// Also look up an object that does not exist. If s3:ListBucket is restricted to a prefix, this
 	// is the only request that the server denies.
-	if _, errAbsent := p.store.Stat(ctx, p.name+"-absent"); !errors.Is(errAbsent, fs.ErrNotExist) {
-		return cmp.Or(err, errAbsent)
+	if _, statErr := p.store.Stat(ctx, p.name+"-absent"); !errors.Is(statErr, fs.ErrNotExist) {
+		return cmp.Or(err, statErr)
 	}
 	return err
 }
 
-// gone checks that the test object no longer exists in the bucket.
-func (p *bucketProbe) gone(ctx context.Context) error {
+// checkAbsent checks that the test object does not exist in the bucket.
+func (p *bucketProbe) checkAbsent(ctx context.Context) error {
 	_, err := p.store.Stat(ctx, p.name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -151,21 +157,27 @@ func (p *bucketProbe) delete(ctx context.Context) error {
 	}
 	// Verify the deletion. Ignore a permission error, which would mean that s3:GetObject is
 	// missing, not s3:DeleteObject.
-	if err := p.gone(ctx); !errors.Is(err, fs.ErrPermission) {
+	if err := p.checkAbsent(ctx); !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
 	return nil
 }
 
-// conditional checks that the server refuses to create the object a second time.
-func (p *bucketProbe) conditional(ctx context.Context) {
+// checkConditionalWrite checks that the server refuses to create the object a second time.
+func (p *bucketProbe) checkConditionalWrite(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
 
-	switch err := p.store.Create(ctx, p.name, []byte(p.name)); {
-	case errors.Is(err, bucket.ErrExists):
+	err := p.store.Create(ctx, p.name, []byte(p.name))
+	if errors.Is(err, bucket.ErrExists) {
 		p.ok("bucket", "the server honours conditional writes")
-	case p.blameProxy(Fail, "bucket", err):
+		return
+	}
+	if p.addIfProxyError(Fail, "bucket", err) {
+		return
+	}
+
+	switch {
 	case err != nil:
 		p.add(Fail, "bucket", policyAdvice, "conditional write: %v", err)
 	case p.OwnSumDBBucket:

@@ -10,21 +10,21 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// centre checks that the central mirror is reachable and accepts this node's token. It applies to
-// edges and to followers that enforce the centre's rules, which have no other upstream.
-func (c *checker) centre(ctx context.Context) {
+// checkCentre checks that the central mirror is reachable and accepts this node's token. Only edges
+// and followers that enforce another mirror's rules have a centre. It is their only upstream.
+func (c *checker) checkCentre(ctx context.Context) {
 	if c.Centre == "" {
 		return
 	}
 
-	const newToken = "run modmirror token add NAME --edge at the centre, and write its output into the token file"
+	const tokenAdvice = "run modmirror token add NAME --edge at the centre, and write its output into the token file"
 	var secret string
 	file, err := credential.Open(credential.Files{Token: c.CentreTokenFile}, "", nil)
 	if err == nil {
 		secret, _, err = edge.ParseToken(file.Login().Secret())
 	}
 	if err != nil {
-		c.add(Fail, "upstream", newToken, "the token for the centre: %v", err)
+		c.add(Fail, "upstream", tokenAdvice, "the token for the centre: %v", err)
 		return
 	}
 
@@ -42,15 +42,16 @@ func (c *checker) centre(ctx context.Context) {
 	}
 	c.checkDateHeader(ctx, source.Below(""), "/healthz")
 
-	asking, cancel := context.WithTimeout(ctx, c.Timeout)
+	requestCtx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	// Test the token by requesting the private index, which requires authentication.
-	_, _, err = source.Below("").Ask(asking, "/index", "private=1&limit=1", maxResponse)
-	switch answer, answered := errors.AsType[*upstream.Error](err); {
+	_, _, err = source.Below("").Ask(requestCtx, "/index", "private=1&limit=1", maxResponse)
+	upstreamErr, answered := errors.AsType[*upstream.Error](err)
+	switch {
 	case err == nil:
 		c.ok("upstream", "the centre %s accepts the token", list)
-	case answered && answer.Status == http.StatusUnauthorized:
-		c.add(Fail, "upstream", newToken, "the centre %s refuses the token", list)
+	case answered && upstreamErr.Status == http.StatusUnauthorized:
+		c.add(Fail, "upstream", tokenAdvice, "the centre %s refuses the token", list)
 		return
 	default:
 		c.addFailedRequest("upstream", "--edge or --follow", err)

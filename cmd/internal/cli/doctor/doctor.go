@@ -1,4 +1,5 @@
-// Package doctor checks whether a node can work on this machine, and says what to do if it cannot.
+// Package doctor checks whether a node can work on this machine, and suggests a fix for each
+// problem.
 //
 // It reaches upstreams, checksum databases and peers with the node's own code, so proxies,
 // certificates and credentials have the same effect. It contacts only hosts that the settings or
@@ -61,7 +62,7 @@ type Config struct {
 	TLS        runfile.TLSFiles
 
 	User       string              // the user that the node runs as, or empty if unknown
-	Unreadable []config.Unreadable // the files that the node needs, and cannot read
+	Unreadable []config.Unreadable // files that the node needs but cannot read
 
 	Running *runfile.Node // the running node, or nil if it is stopped
 	Timeout time.Duration // limit for each request
@@ -86,8 +87,8 @@ type Finding struct {
 	Advice string `json:"advice,omitempty"` // the remedy, if the status is Warn or Fail
 }
 
-// checks lists the possible values of Finding.Check in the order in which they are reported.
-var checks = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "oidc", "bucket", "disk",
+// checkOrder lists the possible values of Finding.Check in the order in which they are reported.
+var checkOrder = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "oidc", "bucket", "disk",
 	"clock", "node", "peers"}
 
 // Report contains the findings of all checks.
@@ -129,7 +130,8 @@ type checker struct {
 	report Report // guarded by mu
 }
 
-// Run runs all checks. The report has at least one finding for each.
+// Run runs all checks in parallel. The report contains at least one finding for every check, even
+// if the check was skipped.
 func Run(ctx context.Context, settings Config) Report {
 	// Give git a temporary directory. Opening the node's own git directory would delete the
 	// temporary files of fetches in progress. If MkdirTemp fails, the git check reports it.
@@ -141,26 +143,30 @@ func Run(ctx context.Context, settings Config) Report {
 
 	c := &checker{Config: settings}
 	var wg sync.WaitGroup
-	all := []func(context.Context){c.sources, c.centre, c.ownSumDB, c.issuers, c.bucket, c.disk, c.node, c.peers}
+	all := []func(context.Context){
+		c.checkSources, c.checkCentre, c.checkOwnSumDB, c.checkIssuers,
+		c.checkBucket, c.checkDisk, c.checkNode, c.checkPeers,
+	}
 	for _, check := range all {
 		wg.Go(func() { check(ctx) })
 	}
 	wg.Wait()
 
-	for _, check := range checks {
+	for _, check := range checkOrder {
 		if !slices.ContainsFunc(c.report, func(f Finding) bool { return f.Check == check }) {
-			c.add(Skip, check, "", "%s", cmp.Or(notChecked[check], "the node has no upstream access"))
+			c.skip(check, "%s", cmp.Or(skipReasons[check], "the node has no upstream access"))
 		}
 	}
 
 	slices.SortFunc(c.report, func(a, b Finding) int {
-		return cmp.Or(slices.Index(checks, a.Check)-slices.Index(checks, b.Check), strings.Compare(a.Detail, b.Detail))
+		byCheck := slices.Index(checkOrder, a.Check) - slices.Index(checkOrder, b.Check)
+		return cmp.Or(byCheck, strings.Compare(a.Detail, b.Detail))
 	})
 	return slices.Compact(c.report)
 }
 
-// notChecked maps each check to the explanation that is printed if it was skipped.
-var notChecked = map[string]string{
+// skipReasons maps each check to the explanation that is printed if it was skipped.
+var skipReasons = map[string]string{
 	"dns":       "no host name of an upstream was looked up",
 	"tls":       "no HTTPS connection was made, and no certificate is configured",
 	"private":   "this node fetches no private modules",
@@ -171,36 +177,47 @@ var notChecked = map[string]string{
 	"peers":     "no other node is known",
 }
 
-// add records a finding. Its detail may quote a remote host, so it is made safe for a terminal.
+// add records a finding, whose detail is built from format and args. The detail may contain text
+// from a remote host, so add sanitizes it for the terminal.
 func (c *checker) add(s Status, check, advice, format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.report = append(c.report, Finding{check, s, artifact.PlainText(fmt.Sprintf(format, args...)), advice})
+	c.report = append(c.report, Finding{
+		Check:  check,
+		Status: s,
+		Detail: artifact.PlainText(fmt.Sprintf(format, args...)),
+		Advice: advice,
+	})
 }
 
 func (c *checker) ok(check, format string, args ...any) { c.add(OK, check, "", format, args...) }
 
+func (c *checker) skip(check, format string, args ...any) { c.add(Skip, check, "", format, args...) }
+
 // merge appends the findings that another checker has collected so far.
-func (c *checker) merge(part *checker) {
-	part.mu.Lock()
-	defer part.mu.Unlock()
+func (c *checker) merge(other *checker) {
+	other.mu.Lock()
+	defer other.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.report = append(c.report, part.report...)
+	c.report = append(c.report, other.report...)
 }
 
-// clockSlack is the tolerated difference between clocks, as in modmirror cluster status.
-const clockSlack = time.Minute
+// maxClockSkew is the largest difference between two clocks that causes no warning. The command
+// "modmirror cluster status" uses the same limit.
+const maxClockSkew = time.Minute
 
-// clock warns if the local clock differs too much from that of a remote host. The parameter asked
-// is the local time at which the request was sent. The host's time at its response is known to lie
-// between earliest and latest.
-func (c *checker) clock(host string, asked, earliest, latest time.Time) {
+// checkClock warns if the local clock differs too much from that of a remote host. The caller sent
+// a request at the local time sentAt, and has just received the response. When the host responded,
+// its clock showed a time between earliest and latest.
+func (c *checker) checkClock(host string, sentAt, earliest, latest time.Time) {
 	const advice = "synchronize the clocks with NTP (timedatectl set-ntp true); tokens and certificates depend on them"
-	switch ahead, behind := asked.Sub(latest), time.Until(earliest); {
-	case ahead > clockSlack:
+	ahead := sentAt.Sub(latest)
+	behind := time.Until(earliest)
+	switch {
+	case ahead > maxClockSkew:
 		c.add(Warn, "clock", advice, "%v ahead of %s", ahead.Round(time.Second), host)
-	case behind > clockSlack:
+	case behind > maxClockSkew:
 		c.add(Warn, "clock", advice, "%v behind %s", behind.Round(time.Second), host)
 	default:
 		c.ok("clock", "agrees with %s", host)

@@ -2,5 +2,5 @@
 
 package doctor
 
-// unfitFileSystem cannot detect the type of a file system on this platform.
-func unfitFileSystem(string) string { return "" }
+// unsuitableFileSystem cannot detect the type of a file system on this platform.
+func unsuitableFileSystem(string) string { return "" }

@@ -9,31 +9,33 @@ import (
 	"modmirror/mirror/auth/oidc"
 )
 
-// issuers checks that each OIDC issuer answers under its configured name, and publishes keys.
-func (c *checker) issuers(ctx context.Context) {
+// checkIssuers checks that each OIDC issuer publishes signing keys, and that its discovery document
+// contains the configured issuer URL.
+func (c *checker) checkIssuers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
 	var wg sync.WaitGroup
 	for _, i := range c.Issuers {
-		wg.Go(func() { c.issuer(ctx, i) })
+		wg.Go(func() { c.checkIssuer(ctx, i) })
 	}
 	wg.Wait()
 }
 
-func (c *checker) issuer(ctx context.Context, i oidc.Issuer) {
-	for _, doubt := range i.Warnings() {
-		c.add(Warn, "oidc", "correct the entry on every node, and run modmirror reload", "%s", doubt)
+func (c *checker) checkIssuer(ctx context.Context, issuer oidc.Issuer) {
+	for _, warning := range issuer.Warnings() {
+		c.add(Warn, "oidc", "correct the entry on every node, and run modmirror reload", "%s", warning)
 	}
 
-	err := oidc.Probe(ctx, i, c.Network.Transport)
-	switch wrong, isWrong := errors.AsType[*oidc.WrongIssuerError](err); {
+	err := oidc.Probe(ctx, issuer, c.Network.Transport)
+	issuerErr, isWrong := errors.AsType[*oidc.WrongIssuerError](err)
+	switch {
 	case isWrong:
-		c.add(Fail, "oidc", wrong.Advice(),
-			"the issuer %s is wrong: its discovery document names %.200q", i.URL, wrong.Named)
+		c.add(Fail, "oidc", issuerErr.Advice(),
+			"the issuer %s is wrong: its discovery document names %.200q", issuer.URL, issuerErr.Named)
 	case err != nil:
-		c.addFailedRequest("oidc", "the setting oidc", fmt.Errorf("the issuer %s: %w", i.URL, err))
+		c.addFailedRequest("oidc", "the setting oidc", fmt.Errorf("the issuer %s: %w", issuer.URL, err))
 	default:
-		c.ok("oidc", "the issuer %s publishes its keys", i.URL)
+		c.ok("oidc", "the issuer %s publishes its keys", issuer.URL)
 	}
 }

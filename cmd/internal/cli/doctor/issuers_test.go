@@ -24,7 +24,7 @@ func TestIssuers(t *testing.T) {
 		{serve(t, answer(404, "")), Fail, "check the URL"},
 	} {
 		e := &checker{Config: Config{Timeout: time.Minute, Issuers: config.Issuers{{URL: tt.issuer, Client: oidc.Client{ID: "c"}}}}}
-		e.issuers(t.Context())
+		e.checkIssuers(t.Context())
 
 		if f := e.report[0]; f.Status != tt.status || !strings.Contains(f.Advice, tt.advice) || !strings.Contains(f.Detail, tt.issuer) {
 			t.Errorf("%s: %+v, want %s with %q", tt.issuer, f, tt.status, tt.advice)

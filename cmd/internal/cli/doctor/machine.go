@@ -14,9 +14,9 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// disk checks the data directory. A call to a hung file system cannot be canceled, so its
-// goroutine is abandoned after the timeout.
-func (c *checker) disk(ctx context.Context) {
+// checkDisk runs checkDataDir with a timeout. A system call on a hung file system cannot be
+// canceled, so the check runs in a goroutine that is abandoned if it takes too long.
+func (c *checker) checkDisk(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
@@ -24,7 +24,7 @@ func (c *checker) disk(ctx context.Context) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		probe.dataDir()
+		probe.checkDataDir()
 	}()
 
 	select {
@@ -36,20 +36,24 @@ func (c *checker) disk(ctx context.Context) {
 	}
 }
 
-func (c *checker) dataDir() {
-	dir, absent := c.DataDir, ""
+// checkDataDir checks the write speed, file system type and free space of the data directory. If
+// the directory does not exist yet, its nearest existing ancestor is checked instead.
+func (c *checker) checkDataDir() {
+	dir := c.DataDir
+	note := ""
 	for {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
 			break
 		}
 		dir = filepath.Dir(dir)
-		absent = " (not created yet)"
+		note = " (not created yet)"
 	}
 
-	const makeRoom = "enlarge the disk or free space; see docs/storage.md#the-disk-is-low-or-full"
-	switch took, err := timeWrite(dir); {
+	const spaceAdvice = "enlarge the disk or free space; see docs/storage.md#the-disk-is-low-or-full"
+	took, err := timeWrite(dir)
+	switch {
 	case disk.IsFull(err):
-		c.add(Fail, "disk", makeRoom, "%s is full", c.DataDir)
+		c.add(Fail, "disk", spaceAdvice, "%s is full", c.DataDir)
 		return
 	case err != nil:
 		c.add(Fail, "disk", "run doctor as root or as the node's user; check --data-dir, its owner and its mount",
@@ -59,22 +63,26 @@ func (c *checker) dataDir() {
 		c.add(Warn, "disk", "use a faster disk; every new version waits for fsync",
 			"%s: fsync took %v", c.DataDir, took)
 	default:
-		c.ok("disk", "%s%s is writable, fsync took %v", c.DataDir, absent, took)
+		c.ok("disk", "%s%s is writable, fsync took %v", c.DataDir, note, took)
 	}
 
-	if name := unfitFileSystem(dir); name != "" {
+	if name := unsuitableFileSystem(dir); name != "" {
 		c.add(Warn, "disk", "put --data-dir on a persistent local disk (ext4, xfs)", "%s is on %s", c.DataDir, name)
 	}
 
-	room, known := disk.ReadUsage(dir)
-	switch minBytes, minFiles := c.LowDisk.Of(room); {
-	case !known:
-	case room.Free < minBytes:
-		c.add(Warn, "disk", makeRoom, "only %s free, less than --low-disk %s", disk.Size(int64(room.Free)), &c.LowDisk)
-	case room.FreeFiles < minFiles:
-		c.add(Warn, "disk", makeRoom, "only %d of %d inodes free", room.FreeFiles, room.Files)
+	usage, known := disk.ReadUsage(dir)
+	if !known {
+		return
+	}
+
+	minBytes, minFiles := c.LowDisk.Of(usage)
+	switch {
+	case usage.Free < minBytes:
+		c.add(Warn, "disk", spaceAdvice, "only %s free, less than --low-disk %s", disk.Size(int64(usage.Free)), &c.LowDisk)
+	case usage.FreeFiles < minFiles:
+		c.add(Warn, "disk", spaceAdvice, "only %d of %d inodes free", usage.FreeFiles, usage.Files)
 	default:
-		c.ok("disk", "%s of %s free", disk.Size(int64(room.Free)), disk.Size(int64(room.Total)))
+		c.ok("disk", "%s of %s free", disk.Size(int64(usage.Free)), disk.Size(int64(usage.Total)))
 	}
 }
 
@@ -93,12 +101,12 @@ func timeWrite(dir string) (time.Duration, error) {
 	return took, errors.Join(err, f.Close(), os.Remove(f.Name()))
 }
 
-// node checks the node's certificates. It then checks that a running node is ready, or that a
+// checkNode checks the node's certificates. It then checks that a running node is ready, or that a
 // stopped node's ports are free.
-func (c *checker) node(ctx context.Context) {
-	c.readable()
-	c.certificate("--listen-cert", c.ListenCert, c.ListenKey)
-	c.certificate("--peer-cert", c.TLS.Cert, c.TLS.Key)
+func (c *checker) checkNode(ctx context.Context) {
+	c.addUnreadableFiles()
+	c.checkCertificate("--listen-cert", c.ListenCert, c.ListenKey)
+	c.checkCertificate("--peer-cert", c.TLS.Cert, c.TLS.Key)
 
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -123,7 +131,7 @@ func (c *checker) node(ctx context.Context) {
 	}
 }
 
-func (c *checker) certificate(flag, certFile, keyFile string) {
+func (c *checker) checkCertificate(flag, certFile, keyFile string) {
 	if certFile == "" {
 		return
 	}
@@ -137,15 +145,18 @@ func (c *checker) certificate(flag, certFile, keyFile string) {
 
 	const renew = "renew the certificate; the node reloads it automatically"
 	from, until := pair.Leaf.NotBefore, pair.Leaf.NotAfter
-	switch left := time.Until(until); {
+	left := time.Until(until)
+	// Warn 14 days before expiry, but only in the last quarter of the certificate's lifetime.
+	// Otherwise a short-lived certificate would always cause a warning.
+	warnPeriod := min(14*24*time.Hour, until.Sub(from)/4)
+
+	switch {
 	case time.Now().Before(from):
 		c.add(Fail, "tls", "check this machine's clock",
 			"%s is not valid before %s", certFile, from.Format(time.RFC3339))
 	case left < 0:
 		c.add(Fail, "tls", renew, "%s expired at %s", certFile, until.Format(time.RFC3339))
-		// Warn 14 days before expiry. For a short-lived certificate that would always be true, so wait
-		// for the last quarter of its lifetime.
-	case left < min(14*24*time.Hour, until.Sub(from)/4):
+	case left < warnPeriod:
 		c.add(Warn, "tls", renew, "%s expires at %s", certFile, until.Format(time.RFC3339))
 	default:
 		c.ok("tls", "%s is valid until %s", certFile, until.Format(time.DateOnly))

@@ -22,9 +22,9 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// ownSumDB checks the mirror's own checksum database: its signing keys, its witnesses, and the
+// checkOwnSumDB checks the mirror's own checksum database: its signing keys, its witnesses, and the
 // state of each database name that it signs under.
-func (c *checker) ownSumDB(ctx context.Context) {
+func (c *checker) checkOwnSumDB(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -35,20 +35,20 @@ func (c *checker) ownSumDB(ctx context.Context) {
 		c.add(Fail, "own-sumdb", "correct --own-sumdb-key-file; run doctor as root or as the node's user", "%v", err)
 	}
 	for _, key := range keys {
-		c.signingKey(key)
+		c.checkSigningKey(key)
 	}
 
 	if len(c.KeyFiles) > 0 { // only a signing node contacts witnesses
 		for _, w := range c.Witnesses {
-			wg.Go(func() { c.witness(ctx, w) })
+			wg.Go(func() { c.checkWitness(ctx, w) })
 		}
 	}
 	if c.Running != nil {
-		c.ownNames(ctx)
+		c.checkDatabaseNames(ctx)
 	}
 }
 
-func (c *checker) signingKey(key *own.Key) {
+func (c *checker) checkSigningKey(key *own.Key) {
 	c.ok("own-sumdb", "%s has the key for GOSUMDB=%s", key.File, key.Verifier)
 	for _, public := range c.Databases {
 		if public.Name == key.Name {
@@ -56,21 +56,29 @@ func (c *checker) signingKey(key *own.Key) {
 		}
 	}
 
-	if info, err := os.Stat(key.File); err == nil && info.Mode()&0o006 != 0 && runtime.GOOS != "windows" {
+	const worldReadWrite = 0o006
+	if info, err := os.Stat(key.File); err == nil && info.Mode()&worldReadWrite != 0 && runtime.GOOS != "windows" {
 		c.add(Warn, "own-sumdb", "set its mode to 600", "%s is open to all users", key.File)
 	}
 
-	dir := filepath.Dir(key.File)
 	if key.Cluster == "" && !c.mayWrite(key.File) {
 		c.add(Warn, "own-sumdb", `if the key is unused, add the line "cluster ID" with the id from modmirror status`,
 			"%s names no cluster, and the node cannot write it", key.File)
 	}
 
+	// Witnesses and the bucket detect a rollback of the data directory, wherever the key is stored.
+	if len(c.Witnesses) == 0 && !c.OwnSumDBBucket {
+		c.checkKeyDir(key)
+	}
+}
+
+// checkKeyDir checks that the node can detect a rollback of its data directory. To do so, the node
+// records the last tree head that it signed in a file next to the key. The key's directory must
+// therefore be writable, and lie outside the data directory.
+func (c *checker) checkKeyDir(key *own.Key) {
+	dir := filepath.Dir(key.File)
 	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/checksum-database.md"
 	switch {
-	case len(c.Witnesses) > 0, c.OwnSumDBBucket:
-		// The key's location does not matter here, because the witnesses or the bucket will detect a
-		// rollback of the data directory.
 	case isBelow(dir, c.DataDir):
 		c.add(Warn, "own-sumdb", advice,
 			"%s is in the data directory, so a copy or rollback of that could fork the database", key.File)
@@ -100,8 +108,9 @@ func isBelow(dir, top string) bool {
 	return err == nil && filepath.IsLocal(rel)
 }
 
-// witness checks only that a witness answers. Submitting a checkpoint would change its state.
-func (c *checker) witness(ctx context.Context, w witness.Spec) {
+// checkWitness checks that a witness, a server that cosigns the mirror's tree heads, is reachable.
+// It submits no checkpoint, because that would change the witness's state.
+func (c *checker) checkWitness(ctx context.Context, w witness.Spec) {
 	const advice = "check its URL in --own-sumdb-witness, and HTTPS_PROXY; new versions need most witnesses"
 	name, _, _ := strings.Cut(w.Key, "+")
 	client := http.Client{
@@ -114,8 +123,8 @@ func (c *checker) witness(ctx context.Context, w witness.Spec) {
 	if err == nil {
 		resp, err = client.Do(req)
 	}
-	if withURL, ok := errors.AsType[*url.Error](err); ok { // the URL may contain a secret
-		err = withURL.Err
+	if urlErr, ok := errors.AsType[*url.Error](err); ok { // the URL may contain a secret
+		err = urlErr.Err
 	}
 	if err != nil {
 		c.add(Warn, "own-sumdb", advice, "witness %s: %v", name, err)
@@ -130,7 +139,9 @@ func (c *checker) witness(ctx context.Context, w witness.Spec) {
 	c.ok("own-sumdb", "witness %s is reachable", name)
 }
 
-func (c *checker) ownNames(ctx context.Context) {
+// checkDatabaseNames asks the running node for the state of each checksum database name that it
+// signs under.
+func (c *checker) checkDatabaseNames(ctx context.Context) {
 	var st api.Status
 	data, err := client.ServerOf(*c.Running).Get(ctx, "/status")
 	if err != nil && len(c.KeyFiles) > 0 {

@@ -40,7 +40,7 @@ func TestOwnSumDB(t *testing.T) {
 	} {
 		e := &checker{Config: tt.config}
 		e.Timeout = time.Minute
-		e.ownSumDB(t.Context())
+		e.checkOwnSumDB(t.Context())
 		var b strings.Builder
 		err := e.report.Print(&b)
 		if out := b.String(); err != nil || !strings.Contains(out, tt.want) || !strings.Contains(out, tt.counts) || strings.Contains(out, "hunter2") || strings.Contains(out, "PRIVATE") {

@@ -13,13 +13,13 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// peers connects to the local node, the addresses of --join, and the members that they report.
-func (c *checker) peers(ctx context.Context) {
+// checkPeers connects to the local node, the addresses of --join, and the members that they report.
+func (c *checker) checkPeers(ctx context.Context) {
 	node := client.Client{TokenFile: c.TokenFile, TLS: c.TLS}
-	addrs := c.seeds(ctx)
+	addrs := c.resolveJoinList(ctx)
 	if r := c.Running; r != nil {
-		// Put the local node first. Problems are taken from the first view, and other nodes learn
-		// of this node's problems only after a delay.
+		// Only the first node's list of problems is reported below. Put the local node first,
+		// because other nodes learn of its problems only after a delay.
 		addrs = slices.Insert(addrs, 0, r.Peer)
 		if node.TokenFile == "" && node.TLS.IsZero() {
 			node.TokenFile, node.TLS = r.TokenFile, r.TLS
@@ -34,17 +34,17 @@ func (c *checker) peers(ctx context.Context) {
 		return
 	}
 
-	views := c.views(ctx, node, addrs)
-	var more []string
+	views := c.fetchViews(ctx, node, addrs)
+	var discovered []string
 	for _, v := range views {
 		for _, m := range v.Nodes {
 			if m.Address != "" && !slices.Contains(addrs, m.Address) && !c.isStoppedSelf(ctx, m.Address) {
 				addrs = append(addrs, m.Address)
-				more = append(more, m.Address)
+				discovered = append(discovered, m.Address)
 			}
 		}
 	}
-	views = append(views, c.views(ctx, node, more)...)
+	views = append(views, c.fetchViews(ctx, node, discovered)...)
 	if len(views) == 0 {
 		return
 	}
@@ -61,9 +61,9 @@ func (c *checker) peers(ctx context.Context) {
 	}
 }
 
-// seeds resolves the --join list to addresses. All nodes share that list, so it usually includes
-// this node, whose address is left out if it is not running.
-func (c *checker) seeds(ctx context.Context) (addrs []string) {
+// resolveJoinList resolves the --join list to addresses. All nodes share that list, so it usually
+// includes this node, whose address is left out if it is not running.
+func (c *checker) resolveJoinList(ctx context.Context) (addrs []string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
@@ -77,18 +77,20 @@ func (c *checker) seeds(ctx context.Context) (addrs []string) {
 	return slices.DeleteFunc(addrs, func(addr string) bool { return c.isStoppedSelf(ctx, addr) })
 }
 
+// isStoppedSelf reports whether addr belongs to the node being checked, and that node is stopped.
 func (c *checker) isStoppedSelf(ctx context.Context, addr string) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	return c.Running == nil && isOwn(ctx, addr, c.PeerListen)
+	return c.Running == nil && reachesListener(ctx, addr, c.PeerListen)
 }
 
 func (c *checker) isRunningSelf(ctx context.Context, addr string) bool {
-	return c.Running != nil && (addr == c.Running.Peer || isOwn(ctx, addr, c.PeerListen))
+	return c.Running != nil && (addr == c.Running.Peer || reachesListener(ctx, addr, c.PeerListen))
 }
 
-// isOwn reports whether a connection to addr would reach the given listen address on this machine.
-func isOwn(ctx context.Context, addr, listen string) bool {
+// reachesListener reports whether a connection to addr would reach the given listen address on this
+// machine.
+func reachesListener(ctx context.Context, addr, listen string) bool {
 	host, port, _ := net.SplitHostPort(addr)
 	if _, own, _ := net.SplitHostPort(listen); port != own {
 		return false
@@ -107,46 +109,47 @@ func isOwn(ctx context.Context, addr, listen string) bool {
 	})
 }
 
-// views asks each address for its view of the cluster. Nodes that do not respond are left out.
-func (c *checker) views(ctx context.Context, node client.Client, addrs []string) []cluster.View {
+// fetchViews asks each address for its view of the cluster. Nodes that do not respond are left out.
+func (c *checker) fetchViews(ctx context.Context, node client.Client, addrs []string) []cluster.View {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
 	views := make([]cluster.View, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() { views[i] = c.view(ctx, node, addr) })
+		wg.Go(func() { views[i] = c.fetchView(ctx, node, addr) })
 	}
 	wg.Wait()
 	return slices.DeleteFunc(views, func(v cluster.View) bool { return v.Cluster == "" })
 }
 
-func (c *checker) view(ctx context.Context, node client.Client, addr string) cluster.View {
+// fetchView asks the node at addr for its view of the cluster, and records whether it answered.
+func (c *checker) fetchView(ctx context.Context, node client.Client, addr string) cluster.View {
 	node.Peer = addr
-	asked := time.Now()
+	sentAt := time.Now()
 	v, err := node.View(ctx)
 
 	var (
 		refusal *peer.Refusal
-		dns     *net.DNSError
-		network *net.OpError
+		dnsErr  *net.DNSError
+		netErr  *net.OpError
 	)
 	switch {
 	case err == nil:
 		c.ok("peers", "%s answers at %s", v.NameOf(v.From), addr)
 		if !v.At.IsZero() && !c.isRunningSelf(ctx, addr) {
-			c.clock(v.NameOf(v.From), asked, v.At, v.At)
+			c.checkClock(v.NameOf(v.From), sentAt, v.At, v.At)
 		}
 	case errors.Is(err, client.ErrNoCluster):
 		c.add(Warn, "peers", "start all nodes that --bootstrap-expect counts", "%v", err)
 	case errors.As(err, &refusal):
 		c.add(Fail, "peers", "check that this is an internal port, and that all nodes have the same cluster token or CA",
 			"%s: %s", addr, refusal.Text)
-	case errors.As(err, &dns):
-		c.add(Fail, "peers", "check the name in --join or --advertise, and /etc/resolv.conf", "%s: %v", addr, dns)
+	case errors.As(err, &dnsErr):
+		c.add(Fail, "peers", "check the name in --join or --advertise, and /etc/resolv.conf", "%s: %v", addr, dnsErr)
 	default:
-		if errors.As(err, &network) {
-			err = network.Err
+		if errors.As(err, &netErr) {
+			err = netErr.Err
 		}
 		c.add(Fail, "peers", "start that node, and open its internal port in the firewall",
 			"%s is unreachable: %v", addr, err)

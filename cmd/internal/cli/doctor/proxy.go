@@ -9,12 +9,14 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// blameProxy reports whether the HTTP proxy has caused err. If so, it records a finding about the
-// proxy, because advice about the host or its credential would mislead.
-func (c *checker) blameProxy(s Status, check string, err error) bool {
-	switch answer := egress.Of(err); {
-	case answer != nil:
-		c.add(s, check, answer.Remedy(), "%s", strings.Replace(err.Error(), "; "+answer.Remedy(), "", 1))
+// addIfProxyError reports whether err was caused by the outbound HTTP proxy. If so, it records a
+// finding about the proxy. The caller should then omit its own advice about the target host or its
+// credentials, which would be misleading.
+func (c *checker) addIfProxyError(s Status, check string, err error) bool {
+	proxyErr := egress.Of(err)
+	switch {
+	case proxyErr != nil:
+		c.add(s, check, proxyErr.Remedy(), "%s", strings.Replace(err.Error(), "; "+proxyErr.Remedy(), "", 1))
 	case errors.Is(err, egress.ErrMalformed):
 		c.add(s, check, "correct the variable, and restart the node", "%v", err)
 	default:
@@ -28,5 +30,5 @@ func (c *checker) blameProxy(s Status, check string, err error) bool {
 func (c *checker) isBlocked(ctx context.Context, source *upstream.Private) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	return c.blameProxy(Fail, "private", source.CheckProxy(ctx))
+	return c.addIfProxyError(Fail, "private", source.CheckProxy(ctx))
 }

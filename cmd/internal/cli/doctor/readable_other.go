@@ -2,6 +2,6 @@
 
 package doctor
 
-func (c *checker) readable() {}
+func (c *checker) addUnreadableFiles() {}
 
 func (c *checker) mayWrite(string) bool { return true }

@@ -10,9 +10,9 @@ import (
 	"syscall"
 )
 
-// readable reports the files that the node's user cannot read. The other checks miss them if doctor
-// runs as root.
-func (c *checker) readable() {
+// addUnreadableFiles records a failure for each file that the node's user cannot read. The other
+// checks do not notice the problem if doctor runs as root, because root can read every file.
+func (c *checker) addUnreadableFiles() {
 	for _, file := range c.Unreadable {
 		c.add(Fail, "node", file.Advice, "%s", file.Problem)
 	}
@@ -21,7 +21,8 @@ func (c *checker) readable() {
 // allows reports whether a file's mode grants the user the needed permission, which is 4 (read), 2
 // (write) or 1 (execute).
 func allows(info os.FileInfo, uid string, groups []string, need os.FileMode) bool {
-	switch st := info.Sys().(*syscall.Stat_t); {
+	st := info.Sys().(*syscall.Stat_t)
+	switch {
 	case uid == strconv.Itoa(int(st.Uid)):
 		need <<= 6
 	case slices.Contains(groups, strconv.Itoa(int(st.Gid))):

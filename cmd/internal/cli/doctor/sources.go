@@ -3,17 +3,11 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"net/http/httptrace"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -30,12 +24,12 @@ import (
 // maxResponse is the maximum size of a response. It matches the node's limit for a version list.
 const maxResponse = 8 << 20
 
-// sources checks all upstreams, checksum databases and private sources of the node.
-func (c *checker) sources(ctx context.Context) {
+// checkSources checks all upstreams, checksum databases and private sources of the node.
+func (c *checker) checkSources(ctx context.Context) {
 	if c.Upstream == "" {
 		return
 	}
-	c.private(ctx)
+	c.checkPrivateSources(ctx)
 
 	list, err := upstream.Parse(c.Upstream, c.Network)
 	if err != nil {
@@ -46,22 +40,22 @@ func (c *checker) sources(ctx context.Context) {
 
 	var wg sync.WaitGroup
 	if len(list.Entries()) == 0 {
-		c.add(Skip, "upstream", "", "--upstream names no module proxy")
+		c.skip("upstream", "--upstream names no module proxy")
 	}
 	for _, entry := range list.Entries() {
-		wg.Go(func() { c.proxy(ctx, entry.Below("")) })
+		wg.Go(func() { c.checkModuleProxy(ctx, entry.Below("")) })
 	}
 	for _, spec := range c.Databases {
-		wg.Go(func() { c.database(ctx, list, spec) })
+		wg.Go(func() { c.checkDatabase(ctx, list, spec) })
 	}
 	if c.Follow != "" {
-		c.followed(ctx)
+		c.checkFollowedMirror(ctx)
 	}
 	wg.Wait()
 }
 
-// proxy asks a module proxy for a version list.
-func (c *checker) proxy(ctx context.Context, site *upstream.Endpoint) {
+// checkModuleProxy asks a module proxy for a version list.
+func (c *checker) checkModuleProxy(ctx context.Context, site *upstream.Endpoint) {
 	escaped, err := module.EscapePath(c.Module)
 	if err != nil || c.Private.Modules().IsHidden(c.Module) {
 		c.add(Warn, "upstream", "name a public module with --module",
@@ -93,18 +87,18 @@ func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Endpoint, 
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
-	asked := time.Now()
+	sentAt := time.Now()
 	_, header, _ := site.Ask(ctx, path, "", maxResponse) // the caller has reported whether the site works
 	if date, err := http.ParseTime(header.Get("Date")); err == nil {
 		// Some caches keep the origin's Date header and others refresh it, so the server's time is
 		// somewhere between Date and Date plus Age.
 		age, _ := strconv.ParseUint(header.Get("Age"), 10, 31)
-		c.clock(site.String(), asked, date, date.Add(time.Duration(age)*time.Second))
+		c.checkClock(site.String(), sentAt, date, date.Add(time.Duration(age)*time.Second))
 	}
 }
 
-// followed checks that the mirror given with --follow serves its list of versions.
-func (c *checker) followed(ctx context.Context) {
+// checkFollowedMirror checks that the mirror given with --follow serves its list of versions.
+func (c *checker) checkFollowedMirror(ctx context.Context) {
 	site, err := upstream.NewEndpoint(c.Follow, c.Network)
 	if err == nil {
 		defer site.Close()
@@ -117,10 +111,10 @@ func (c *checker) followed(ctx context.Context) {
 	c.ok("upstream", "%s serves its feed", site)
 }
 
-// database checks that a checksum database serves a signed tree head. Like the node, it uses
+// checkDatabase checks that a checksum database serves a signed tree head. Like the node, it uses
 // spec.URL if that is set. Otherwise it tries each upstream proxy before contacting the database
 // directly.
-func (c *checker) database(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
+func (c *checker) checkDatabase(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
 	if spec.URL == "" {
 		for _, entry := range list.Entries() {
 			site := entry.Below("/sumdb/" + spec.Name)
@@ -170,80 +164,10 @@ func verifyHead(signed []byte, key string) (tlog.Tree, error) {
 	return tlog.ParseTree([]byte(n.Text))
 }
 
-// get fetches a path, and records the DNS lookups and TLS handshakes that succeed on the way.
-func (c *checker) get(ctx context.Context, site *upstream.Endpoint, path string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-
-	// Collect the trace's findings separately, because a dial may still call these hooks after Run
-	// has returned the report.
-	var steps checker
-	var host atomic.Value
-	body, err := site.Get(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		DNSStart: func(i httptrace.DNSStartInfo) { host.Store(i.Host) },
-		DNSDone: func(i httptrace.DNSDoneInfo) {
-			if i.Err == nil {
-				steps.ok("dns", "%s resolves", host.Load())
-			}
-		},
-		TLSHandshakeDone: func(s tls.ConnectionState, err error) {
-			if err == nil && len(s.PeerCertificates) > 0 {
-				steps.ok("tls", "%s has a trusted certificate, issued by %s",
-					cmp.Or(s.ServerName, site.String()), s.PeerCertificates[0].Issuer)
-			}
-		},
-	}), path, maxResponse)
-
-	c.merge(&steps)
-	return body, err
-}
-
-// addFailedRequest records a failed request, with advice that mentions the flag that configured the
-// URL. DNS and TLS errors are filed under the "dns" and "tls" checks instead of the given one.
-func (c *checker) addFailedRequest(check, flag string, err error) {
-	if c.blameProxy(Fail, check, err) {
-		return
-	}
-
-	const useProxy = "if this network needs a proxy, set HTTPS_PROXY"
-	var (
-		dns      *net.DNSError
-		unknown  x509.UnknownAuthorityError
-		invalid  *tls.CertificateVerificationError
-		response *upstream.Error
-	)
-	answered := errors.As(err, &response) && response.Status != 0
-	cause, advice := check, "check the URL in "+flag+" and the firewall; "+useProxy
-	switch {
-	case errors.As(err, &dns):
-		cause, advice = "dns", "check the host name and /etc/resolv.conf; "+useProxy
-	case errors.As(err, &unknown):
-		cause, advice = "tls", "install the CA certificate (package ca-certificates, or your company's), or set SSL_CERT_FILE"
-	case errors.As(err, &invalid):
-		cause, advice = "tls", "check this machine's clock and the host name; if both are correct, the server needs a new certificate"
-	case answered && response.Status == http.StatusProxyAuthRequired:
-		advice = "set the user and password of the proxy in HTTPS_PROXY"
-	case errors.Is(err, artifact.ErrPolicy):
-		advice = "check the credentials in " + flag + ", and whether the server allows this machine"
-	case errors.Is(err, artifact.ErrMalformed), artifact.IsAbsent(err):
-		advice = "check the URL in " + flag + "; a login page or another service may be answering"
-	case answered:
-		advice = "the server has a problem; try again later, or contact its operator"
-	}
-	if response != nil && egress.IsProxied(response.URL) {
-		advice = strings.TrimSuffix(advice, "; "+useProxy)
-		advice += "; the request went through the HTTP proxy, which may be the cause"
-	}
-
-	c.add(Fail, cause, advice, "%v", err)
-	if cause != check {
-		c.add(Skip, check, "", "a host of %s is unreachable; see %s", flag, cause)
-	}
-}
-
-// private opens the source of each entry in the "private" setting, as the node does at startup. It
-// cannot test a fetch, because an entry contains a path pattern rather than a module name.
-func (c *checker) private(ctx context.Context) {
+// checkPrivateSources opens the source of each entry in the "private" setting, as the node does at
+// startup. It cannot test a fetch, because an entry contains a path pattern rather than a module
+// name.
+func (c *checker) checkPrivateSources(ctx context.Context) {
 	clones, gitErr := git.Open(c.Network.Git)
 	if gitErr == nil {
 		clones.Close()
@@ -256,7 +180,7 @@ func (c *checker) private(ctx context.Context) {
 		needsGit = needsGit || usesGit
 		switch {
 		case usesGit && gitErr != nil:
-			c.add(Skip, "private", "", "%s needs git", entry.Match)
+			c.skip("private", "%s needs git", entry.Match)
 		case err != nil:
 			c.add(Fail, "private", "correct the entry, and make its files readable for the node's user", "%v", err)
 		}
@@ -275,7 +199,7 @@ func (c *checker) private(ctx context.Context) {
 
 	switch {
 	case !needsGit:
-		c.add(Skip, "git", "", "no source uses git")
+		c.skip("git", "no source uses git")
 	case gitErr != nil:
 		c.add(Fail, "git", "make git available in the node's PATH", "%v", gitErr)
 	default:

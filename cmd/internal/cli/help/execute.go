@@ -17,11 +17,11 @@ import (
 // command is an error even with --help.
 func Execute(ctx context.Context, root *cobra.Command) error {
 	// Cobra's help function cannot return an error, so it stores one in this variable.
-	var unknown error
+	var helpErr error
 	root.SilenceUsage, root.SilenceErrors = true, true
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
-		unknown = unknownCommand(cmd, cmd.Flags().Args())
-		if unknown == nil {
+		helpErr = unknownCommand(cmd, cmd.Flags().Args())
+		if helpErr == nil {
 			fmt.Fprint(cmd.OutOrStdout(), Text(cmd))
 		}
 	})
@@ -34,7 +34,7 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 	if err := root.ExecuteContext(ctx); err != nil {
 		return err
 	}
-	return unknown
+	return helpErr
 }
 
 // checkArgs wraps the argument validation of c and all its subcommands, so that invalid arguments
@@ -68,6 +68,7 @@ func checkArgs(c *cobra.Command) {
 		if len(args) == 0 {
 			reason = "missing argument"
 		}
+		// If a prefix of the arguments would be valid, report the argument after the longest one.
 		for n := range args {
 			if check(cmd, args[:n]) == nil {
 				reason = fmt.Sprintf("unexpected argument %q", args[n])

@@ -1,4 +1,4 @@
-// Package help prints the help of commands, and the errors for wrong command lines.
+// Package help formats the help text of commands and reports usage errors.
 //
 // Flags are listed in groups, in the order of their declaration. Each has the name of its value,
 // and its default as an operator would write it:
@@ -22,15 +22,19 @@ import (
 // Width is the column at which help text is wrapped.
 const Width = 100
 
-const textColumn = 32 // where the description of a flag begins
+// The columns at which the descriptions of commands and of flags begin.
+const (
+	commandColumn = 14
+	flagColumn    = 32
+)
 
 // Value returns the value of f as an operator would write it.
-func Value(f *pflag.Flag) string { return shorten(f, f.Value.String()) }
+func Value(f *pflag.Flag) string { return formatValue(f, f.Value.String()) }
 
 // Default returns the default of f as an operator would write it: 5m, not 5m0s.
-func Default(f *pflag.Flag) string { return shorten(f, f.DefValue) }
+func Default(f *pflag.Flag) string { return formatValue(f, f.DefValue) }
 
-func shorten(f *pflag.Flag, value string) string {
+func formatValue(f *pflag.Flag, value string) string {
 	switch f.Value.Type() {
 	case "stringSlice", "stringArray":
 		return strings.TrimSuffix(strings.TrimPrefix(value, "["), "]")
@@ -69,7 +73,7 @@ func Groups(cmd *cobra.Command) (all []Group) {
 			return sub.GroupID != g.ID || !sub.IsAvailableCommand()
 		})
 		if len(commands) > 0 {
-			all = append(all, Group{g.Title, commands})
+			all = append(all, Group{Title: g.Title, Commands: commands})
 		}
 	}
 	return all
@@ -88,7 +92,7 @@ func Text(cmd *cobra.Command) string {
 	for _, g := range Groups(cmd) {
 		fmt.Fprintf(&b, "\n%s:\n", g.Title)
 		for _, sub := range g.Commands {
-			row(&b, sub.Name(), 14, strings.Fields(sub.Short))
+			writeRow(&b, sub.Name(), commandColumn, strings.Fields(sub.Short))
 		}
 	}
 	if cmd.Example != "" {
@@ -108,7 +112,7 @@ func Text(cmd *cobra.Command) string {
 			if f.Shorthand != "" {
 				name = "-" + f.Shorthand + ", " + name
 			}
-			row(&b, name, textColumn, words)
+			writeRow(&b, name, flagColumn, words)
 		}
 	}
 
@@ -118,9 +122,9 @@ func Text(cmd *cobra.Command) string {
 	return b.String()
 }
 
-// row writes one entry of a two-column list: the name, followed by its description. The description
-// starts at the given column and wraps at [Width].
-func row(b *strings.Builder, name string, column int, words []string) {
+// writeRow writes one entry of a two-column list: the name, followed by its description. The
+// description starts at the given column and wraps at [Width].
+func writeRow(b *strings.Builder, name string, column int, words []string) {
 	line := "  " + name
 	for i, word := range words {
 		nameIsTooLong := i == 0 && len(line)+2 > column

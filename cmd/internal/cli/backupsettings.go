@@ -1,0 +1,101 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// loadBucketSettings copies the bucket settings of a node on this machine, if the command's
+// argument names that node's bucket. It does nothing if the command has its own configuration file,
+// endpoint or key.
+func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) error {
+	fs := cmd.Flags()
+	namesBucket := len(args) > 0 && config.IsBucket(args[0]) && fs.Lookup("bucket-endpoint") != nil
+	hasOwnSettings := fs.Changed("config") || fs.Changed("bucket-endpoint") || fs.Changed("bucket-access-key-file")
+	if !namesBucket || hasOwnSettings {
+		return nil
+	}
+
+	bucketOf := func(address string) string {
+		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
+		return name
+	}
+
+	for _, r := range runfile.All() {
+		var c config.Node
+		nodeFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
+		c.Flags(nodeFlags)
+		started, _ := r.ReadStarted() // on error, the node is skipped below
+		n := &localNode{Node: r, started: started}
+		if started == nil || n.load(nodeFlags, io.Discard) != nil || bucketOf(c.Bucket.URL) != bucketOf(args[0]) {
+			continue
+		}
+
+		settings := bucketSettings(nodeFlags, started.Dir)
+		fmt.Fprintf(cmd.ErrOrStderr(), "settings for the bucket: %s\n", n)
+		if build.OwnsProcess {
+			n.copyNetworkVariables(cmd.ErrOrStderr())
+		}
+		return config.Apply(fs, settings, "")
+	}
+	return nil
+}
+
+// bucketSettings returns the --bucket-* and --sumdb flags that are set in a node's flags. It
+// resolves relative file names against workDir, the node's working directory.
+func bucketSettings(flags *pflag.FlagSet, workDir string) []runfile.Setting {
+	var settings []runfile.Setting
+	flags.VisitAll(func(f *pflag.Flag) {
+		relevant := strings.HasPrefix(f.Name, "bucket-") || f.Name == "sumdb"
+		if !f.Changed || !relevant {
+			return
+		}
+
+		s := config.SettingOf(f)
+		if strings.HasSuffix(f.Name, "-file") && s.Values[0] != "" && !filepath.IsAbs(s.Values[0]) {
+			s.Values[0] = filepath.Join(workDir, s.Values[0])
+		}
+		settings = append(settings, s)
+	})
+	return settings
+}
+
+// loadNodeDatabases sets --sumdb for the "restore" command, unless the user has set it. The value
+// comes from the node running on this machine or, failing that, from the systemd unit's settings.
+func loadNodeDatabases(cmd *cobra.Command) error {
+	fs := cmd.Flags()
+	if fs.Changed("sumdb") {
+		return nil
+	}
+
+	nodeFlags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(config.Node).Flags(nodeFlags)
+
+	var err error
+	if n := findLocalNode(fs, io.Discard); n != nil {
+		err = n.load(nodeFlags, io.Discard)
+	} else if !fs.Changed("config") {
+		err = config.SystemUnit.Load(nodeFlags, new(config.Node).Flags)
+	}
+	// Only print a warning, because broken node settings must not prevent a restore.
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --sumdb has its default, because that of the node is unknown: %v\n",
+			err)
+		return nil
+	}
+	if !nodeFlags.Changed("sumdb") {
+		return nil
+	}
+
+	databases := config.SettingOf(nodeFlags.Lookup("sumdb"))
+	fmt.Fprintf(cmd.ErrOrStderr(), "--sumdb is that of the node on this machine (%s)\n", databases.Source)
+	return config.Apply(fs, []runfile.Setting{databases}, "")
+}

@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+)
+
+// shadowedCommands returns the commands that manage shadowed versions. A version is shadowed if the
+// mirror fetched it from the public upstream before its module path was configured as private.
+func shadowedCommands() []*cobra.Command {
+	const patternHelp = `
+
+The pattern selects the undecided versions of the matching modules. To reverse a decision, add "@"
+and a version or a range. The decision holds for all nodes, and is in modmirror cluster audit.`
+	return []*cobra.Command{
+		shadowedCommand(artifact.Undecided, &cobra.Command{
+			Use:   "shadowed",
+			Short: "List public versions that are stored under a private entry",
+			Long: `Shadowed lists the versions that came from the public upstream before a private entry covered
+their path. They may be a stranger's code, so the mirror refuses them until you decide with
+modmirror private adopt or modmirror private disown.`,
+			Args: cobra.NoArgs,
+		}),
+		shadowedCommand(artifact.Adopted, &cobra.Command{
+			Use:   "adopt PATTERN[@VERSIONS]",
+			Short: "Serve the public versions of a repository that became private",
+			Long: `Adopt declares that you published these versions, and made their repository private later. Clients
+with the right to read the module get them again.` + patternHelp,
+			Example: "  modmirror private adopt github.com/acme/lib",
+			Args:    cobra.ExactArgs(1),
+		}),
+		shadowedCommand(artifact.Disowned, &cobra.Command{
+			Use:   "disown PATTERN[@VERSIONS]",
+			Short: "Keep refusing public versions that a stranger published",
+			Long: `Disown declares that a stranger published these versions under your name. They stay refused, and the
+alarm ends. Their version numbers cannot be used again, because checksum databases never forget a
+record. modmirror who lists the clients that fetched them.` + patternHelp,
+			Example: "  modmirror private disown git.example.com/acme/lib",
+			Args:    cobra.ExactArgs(1),
+		}),
+	}
+}
+
+// shadowedCommand sets up cmd to adopt or disown public versions that are stored under a private
+// path. If decision is [artifact.Undecided], the command only lists those versions.
+func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
+	admin := adminFlags(cmd)
+	out := outputFlag(cmd)
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		method := http.MethodGet
+		var body any
+		if decision != artifact.Undecided {
+			if _, err := names.ParseSelector(args[0]); err != nil {
+				return config.Errorf("%v", err)
+			}
+			method = http.MethodPost
+			body = api.Decision{Match: args[0], Ownership: decision.String(), By: client.Actor()}
+		}
+
+		var report api.ShadowedReport
+		if err := admin.ask(cmd, method, "/v1/shadowed", body, &report); err != nil {
+			return err
+		}
+		defer printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)
+		return errors.Join(printResult(out, report, printShadowed), incompleteError(report.Warnings))
+	}
+	return cmd
+}
+
+func printShadowed(out io.Writer, report api.ShadowedReport) error {
+	w := newTable(out)
+	if len(report.Versions) == 0 {
+		fmt.Fprintln(w, "no public version is stored under a private entry of this node")
+	} else {
+		fmt.Fprintln(w, "VERSION\tDECISION")
+	}
+
+	for _, v := range report.Versions {
+		fmt.Fprintf(w, "%s\t%s\n", artifact.PlainText(v.Module+"@"+v.Version), artifact.PlainText(v.Ownership))
+	}
+	return w.Flush()
+}

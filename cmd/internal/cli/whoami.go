@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client/login"
+)
+
+func whoamiCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "whoami [URL]",
+		Short:   "Show your name, your rights and the expiry of your token",
+		Example: "  modmirror whoami",
+		Args:    cobra.MaximumNArgs(1),
+	}
+
+	out := outputFlag(cmd)
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		_, l, err := storedLogin(args)
+		if err != nil {
+			return err
+		}
+
+		me := whoamiReport{URL: l.URL}
+		if err := l.Ask(cmd.Context(), "/v1/me", nil, &me.Me); err != nil {
+			return err
+		}
+		return out.report(me)
+	}
+	return cmd
+}
+
+// whoamiReport is the result of modmirror whoami.
+type whoamiReport struct {
+	URL string `json:"url"`
+	api.Me
+}
+
+func (me whoamiReport) Print(w io.Writer) error {
+	name := cmp.Or(me.Person, me.Name)
+	reads := cmp.Or(strings.Join(me.Read, ", "), "public modules only")
+
+	t := newTable(w)
+	fmt.Fprintf(t, "mirror\t%s\nname\t%s\nreads\t%s\n", me.URL, login.Printable(name), login.Printable(reads))
+	if me.Admin {
+		fmt.Fprintln(t, "role\tadmin")
+	}
+	fmt.Fprintf(t, "expires\t%s; modmirror login renews the token\n", me.Expires.Local().Format(time.DateTime+" MST"))
+	return t.Flush()
+}
