@@ -334,7 +334,8 @@ func (p *puller) pull(ctx context.Context, b *missingBlob, lost bool) (err error
 // missing blob.
 func (p *puller) watermark() int64 {
 	if b := p.queue.first(); b != nil {
-		return b.seq
+		// A new placement may have rewound the scan to a change before the first queued blob.
+		return min(b.seq, p.nextSeq)
 	}
 	return p.nextSeq
 }
