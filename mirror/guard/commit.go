@@ -96,6 +96,8 @@ type commitSearch struct {
 	lookups   int    // the number of tags resolved through the upstream so far
 	commit    string // the commit hash of the requested version
 
+	// resolvedTag is true if at least one of the lookups has succeeded.
+	resolvedTag bool
 	// stored is true if the request can be answered from stored data, so an upstream outage need
 	// not fail it. It is only set if LookUp is true.
 	stored bool

@@ -48,11 +48,15 @@ func (s *commitSearch) commitOf(ctx context.Context, mv module.Version, hint str
 	}
 
 	if s.lookups == maxTagLookups {
+		// Resolved tags are cached, so the next search gets further. If no tag could be resolved,
+		// the next search would only repeat the same lookups.
+		s.partial = s.partial || s.resolvedTag
 		return "", nil
 	}
 	s.lookups++
 	info, ok := s.resolve(mv.Version)
 	if ok {
+		s.resolvedTag = true
 		s.cacheTag(mv.Version, info.Commit(), privateEpoch)
 	}
 	return info.Commit(), nil
