@@ -116,11 +116,11 @@ func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*login
 	}
 	testVersion, err := session.Configure(ctx)
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, revokeUnsaved(ctx, *session))
 	}
 	state, err := login.Load() // reload: the sign-in may have taken minutes
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, revokeUnsaved(ctx, *session))
 	}
 
 	report := &loginReport{URL: session.URL}
@@ -138,7 +138,7 @@ func logIn(ctx context.Context, session *login.Login, opts login.SignIn) (*login
 		return abortLogin(ctx, issued, err), nil
 	}
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, revokeUnsaved(ctx, issued))
 	}
 	report.Netrc = session.NetrcFile
 
@@ -174,6 +174,24 @@ func abortLogin(ctx context.Context, l login.Login, cause error) *loginReport {
 		r.Notes = []string{fmt.Sprintf(revokeFailedNote, err)}
 	}
 	return r
+}
+
+// revokeUnsaved revokes the new token of a failed login. If the login failed only after the token
+// was saved, the go command already uses the token, so it stays valid.
+func revokeUnsaved(ctx context.Context, l login.Login) error {
+	if state, err := login.Load(); err == nil {
+		if saved := state.Find(l.URL); saved != nil && saved.Token == l.Token {
+			return nil
+		}
+	}
+
+	// The login may have failed because the user interrupted it.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	if err := l.Revoke(ctx); err != nil {
+		return fmt.Errorf("the new token stays valid until it expires: %v", err)
+	}
+	return nil
 }
 
 const revokeFailedNote = "A token that this machine no longer needs stays valid until it expires: %v"
