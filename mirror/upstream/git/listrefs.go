@@ -131,7 +131,7 @@ func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
 		var used acceptance
 		err = r.contactHost(ctx, refsLane, func(c call) error {
 			used = acceptance{url: c.url, login: c.login}
-			out.commits = map[string]string{}
+			out.reset()
 			c.memory = maxRefsProcess
 			return r.runTo(ctx, out, c, "ls-remote", "-q", "--end-of-options", c.url)
 		})

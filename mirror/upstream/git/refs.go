@@ -75,6 +75,13 @@ type refsWriter struct {
 	line    []byte // the incomplete last line
 }
 
+// reset prepares w for a run of ls-remote, and discards the output of any earlier run.
+func (w *refsWriter) reset() {
+	w.commits = map[string]string{}
+	w.line = nil
+	w.n = 0
+}
+
 func (w *refsWriter) Write(p []byte) (int, error) {
 	for rest := p; ; {
 		line, more, whole := bytes.Cut(rest, []byte("\n"))
