@@ -81,7 +81,11 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([
 func (m Module) withWaiver(key string, mv module.Version) Module {
 	original := m.guard
 	m.rules = m.rules.Waiving(key)
-	m.facts = &original.config.Policy.Facts
+	if enforcer := original.config.Policy; enforcer != nil {
+		m.facts = &enforcer.Facts
+	} else {
+		m.facts = &policy.Facts{Now: time.Now} // malware blocks apply even without a policy
+	}
 
 	m.guard = New(original.config)
 
