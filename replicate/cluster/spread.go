@@ -163,6 +163,9 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 	var errs []error
 	for len(s.acks) < need {
 		if running == 0 {
+			if len(errs) == 0 {
+				errs = append(errs, errors.New("no further voter is available"))
+			}
 			return fmt.Errorf("%v is stored on %d other voters, but the quorum needs %d: %w: %w",
 				ref, len(s.acks), need, errors.Join(errs...), artifact.ErrUnavailable)
 		}
