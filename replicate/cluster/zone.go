@@ -162,17 +162,21 @@ func (v *View) maxUnscannedBlobs(m MemberView) int64 {
 // if only one member lacks blobs, and all members have checked the whole catalog.
 func (v *View) missingOnAny(members []MemberView) (b Bound) {
 	var most, unscanned int64
+	allReported := true
 	for _, m := range members {
 		if m.Seen.IsZero() {
-			return Bound{Least: b.Least}
+			allReported = false
+			continue
 		}
 		b.Least = max(b.Least, int64(m.Missing))
 		most += int64(m.Missing)
 		unscanned = max(unscanned, v.maxUnscannedBlobs(m))
 	}
 
-	most += unscanned
-	b.Most = &most
+	if allReported {
+		most += unscanned
+		b.Most = &most
+	}
 	return b
 }
 
