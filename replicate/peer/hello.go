@@ -114,16 +114,20 @@ func isAddress(s string) bool {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return false
 	}
-	return len(s) <= 300 && isText(s[:min(128, len(s))])
+	return len(s) <= 300 && isPrintable(s)
 }
 
 func isText(s string) bool {
+	return len(s) <= 128 && isPrintable(s)
+}
+
+func isPrintable(s string) bool {
 	for _, r := range s {
 		if !strconv.IsPrint(r) || r == utf8.RuneError {
 			return false
 		}
 	}
-	return len(s) <= 128
+	return true
 }
 
 // header encodes the hello as an HTTP header value.
