@@ -137,7 +137,9 @@ func (n *localNode) String() string {
 //
 // The settings of a node that runs as another user are not trusted. That user could name any file
 // as a credential, and this command, run as root, would then send the file to a host of the user's
-// choice. For such a node, load accepts only files in places that root controls.
+// choice. For such a node, load therefore checks two files. The configuration file must be the
+// systemd unit's or pass [runfile.IsTrusted], and --bucket-access-key-file must be next to the
+// unit's configuration file. Files named by the node's other flags and variables are not checked.
 func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	started := n.started
 	usesNodeFile := !fs.Changed("config") && started.Config != "" && started.Config != config.SystemUnit.Config
