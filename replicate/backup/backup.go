@@ -2,8 +2,10 @@
 // stopped node.
 //
 // A backup is a snapshot of the catalog, every blob that the catalog names, and the tiles that
-// verify the records. It contains no secret of the cluster. It is a directory with one generation
-// per snapshot, or a tar with the same file names:
+// verify the records. It must be kept secret: it contains private modules, and the key that signs
+// for edges and bundles. It contains neither the cluster token nor the own checksum database's key.
+//
+// A backup is a directory with one generation per snapshot, or a tar with the same file names:
 //
 //	modmirror-backup                  "modmirror backup 1\n" (not in a tar)
 //	blobs/sha256/ab/ab01…             zips and large go.mod files, shared by all generations
