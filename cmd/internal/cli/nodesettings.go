@@ -137,9 +137,9 @@ func (n *localNode) String() string {
 //
 // The settings of a node that runs as another user are not trusted. That user could name any file
 // as a credential, and this command, run as root, would then send the file to a host of the user's
-// choice. For such a node, load therefore checks two files. The configuration file must be the
-// systemd unit's or pass [runfile.IsTrusted], and --bucket-access-key-file must be next to the
-// unit's configuration file. Files named by the node's other flags and variables are not checked.
+// choice. For such a node, the configuration file must therefore be the systemd unit's or pass
+// [runfile.IsTrusted]. The bucket's access key and the edge token, which are sent verbatim, must be
+// next to the unit's configuration file. Files named by other flags and variables are not checked.
 func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	started := n.started
 	usesNodeFile := !fs.Changed("config") && started.Config != "" && started.Config != config.SystemUnit.Config
@@ -151,11 +151,11 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	var settings []runfile.Setting
 	for _, setting := range started.Settings {
 		f := fs.Lookup(setting.Name)
+		isSentVerbatim := setting.Name == "bucket-access-key-file" || setting.Name == "edge-token-file"
 		switch {
 		case f == nil || f.Changed:
 			continue
-		case started.OtherUser && setting.Name == "bucket-access-key-file" &&
-			!inSameDir(setting.Values, config.SystemUnit.Config):
+		case started.OtherUser && isSentVerbatim && !inSameDir(setting.Values, config.SystemUnit.Config):
 			return config.Errorf("the node at %s runs as another user; run this command as that user, or set --%s",
 				n.Server, f.Name)
 		case setting.Hidden:

@@ -5,6 +5,7 @@ package cli
 import (
 	"io"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"modmirror/cmd/internal/config"
@@ -31,6 +32,17 @@ func TestBucketSettingsOfTheNode(t *testing.T) {
 		err := cmd.PreRunE(cmd, []string{source})
 		if got := cmd.Flag("bucket-access-key-file").Value.String(); err != nil || got != want || cmd.Flag("data-dir").Changed {
 			t.Errorf("restore %s has the key file %q, want %q; --data-dir %s: %v", source, got, want, cmd.Flag("data-dir").Value, err)
+		}
+	}
+}
+
+func TestCredentialFilesOfAnotherUsersNode(t *testing.T) {
+	for _, name := range []string{"bucket-access-key-file", "edge-token-file"} {
+		setting := runfile.Setting{Name: name, Values: []string{filepath.Join(t.TempDir(), "secret")}}
+		n := localNode{started: &runfile.Started{OtherUser: true, Settings: []runfile.Setting{setting}}}
+		cmd, _, _ := Root(config.Build{}).Find([]string{"doctor"})
+		if err := n.load(cmd.Flags(), io.Discard); err == nil || !strings.Contains(err.Error(), "another user") {
+			t.Errorf("load with --%s: %v, want a refusal", name, err)
 		}
 	}
 }
