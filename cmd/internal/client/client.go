@@ -7,19 +7,12 @@
 package client
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/http"
-	"os"
-	"path/filepath"
-	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,7 +27,7 @@ import (
 // Client calls the internal port of a running node, with the cluster token or a certificate. Empty
 // fields are filled in from the node that runs on this machine.
 type Client struct {
-	Peer       string
+	Peer       string // address of the node's internal port
 	peerListen string // the node's --peer-listen setting
 	DataDir    string
 	TokenFile  string
@@ -53,7 +46,8 @@ func Flags(cmd *cobra.Command) *Client {
 		DataDirFlag(fs, &c.DataDir)
 		c.flags(fs)
 
-		// These flags exist only so that checkPort can explain why they are refused.
+		// Declare these unsupported flags too, so that a user who passes one gets an explanation
+		// from checkPort rather than "unknown flag".
 		for _, name := range []string{"server", "token-file"} {
 			fs.String(name, "", "not for this command")
 			fs.Lookup(name).Hidden = true
@@ -69,7 +63,7 @@ func (c *Client) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.TLS.CA, "peer-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token")
 	fs.StringVar(&c.TLS.Cert, "peer-cert", "", "PEM `file` with a certificate signed by --peer-ca")
 	fs.StringVar(&c.TLS.Key, "peer-key", "", "PEM `file` with the private key for --peer-cert")
-	settingOfServe(fs, &c.peerListen, "peer-listen")
+	hiddenServeFlag(fs, &c.peerListen, "peer-listen")
 }
 
 const whyClusterToken = "this command can damage or copy the cluster, so a login or an admin token is not enough; " +
@@ -85,87 +79,17 @@ func (c *Client) checkPort() error {
 	return nil
 }
 
-// ErrNoMirror means that a command has found neither a running node nor a cluster token.
-var ErrNoMirror = errors.New("no running mirror")
-
-// noMirror returns the error for when no node is found and dir contains no cluster token.
-func (c *Client) noMirror(dir string) error {
-	where, advice := "was found on this machine", "start the mirror, or set --data-dir or --cluster-token-file"
-	if c.DataDir != "" {
-		where = "has its data in " + c.DataDir
-	} else if c.eitherPort && c.Peer == "" {
-		advice += "; for a mirror elsewhere, run modmirror login URL"
-	} else if login, _ := loginURL(); login != "" && c.cmd != nil && c.Peer == "" {
-		// The user is logged in to a remote mirror, so explain why that is not enough. An error
-		// from loginURL is ignored, because it only affects this advice.
-		advice = whyClusterToken
-	}
-
-	err := fmt.Errorf("%w %s, and there is no cluster token in %s; %s%s",
-		ErrNoMirror, where, dir, advice, runfile.OfOtherUsers())
-	if _, statErr := os.Stat(dir); isOnCommandLine(c.cmd, "data-dir") && errors.Is(statErr, fs.ErrNotExist) {
-		return config.Errorf("%v", err)
-	}
-	return err
-}
-
 // DataDirFlag declares the flag that chooses a node on this machine.
 func DataDirFlag(fs *pflag.FlagSet, dir *string) {
 	fs.StringVar(dir, "data-dir", "",
 		"data `directory` of a node on this machine (default: "+config.DefaultDataDir+", else the running node)")
 }
 
-// settingOfServe declares one of modmirror serve's flags as a hidden flag, so that another command
+// hiddenServeFlag declares one of modmirror serve's flags as a hidden flag, so that another command
 // picks up its value from the configuration file or the environment.
-func settingOfServe(fs *pflag.FlagSet, value *string, name string) {
+func hiddenServeFlag(fs *pflag.FlagSet, value *string, name string) {
 	fs.StringVar(value, name, "", "same as for modmirror serve")
 	fs.Lookup(name).Hidden = true
-}
-
-// Locate fills in the address and the credentials, unless flags have set them.
-func (c *Client) Locate() error {
-	if err := c.checkPort(); err != nil {
-		return err
-	}
-
-	if _, _, err := net.SplitHostPort(c.Peer); c.Peer != "" && err != nil {
-		c.Peer = net.JoinHostPort(strings.Trim(c.Peer, "[]"), peer.DefaultPort)
-	}
-	hasCredentials := c.TokenFile != "" || !c.TLS.IsZero()
-	if c.Peer != "" && hasCredentials {
-		return nil
-	}
-
-	usual := cmp.Or(c.Peer, runfile.FromHere(c.peerListen))
-	if hasCredentials {
-		usual = cmp.Or(usual, config.DefaultPeer)
-	}
-	isUsual := func(r runfile.Node) bool { return runfile.SamePort(r.Peer, usual) }
-	r, err := runfile.Find(c.DataDir, config.DefaultDataDir, isUsual)
-	if err != nil {
-		return config.Errorf("%v", err)
-	}
-
-	// Without a run file, assume the defaults of a node.
-	if r == nil {
-		r = &runfile.Node{DataDir: stoppedDataDir(c.DataDir),
-			Peer: cmp.Or(runfile.FromHere(c.peerListen), config.DefaultPeer)}
-		hasSamePort := func(other runfile.Node) bool { return c.Peer == "" && runfile.SamePort(other.Peer, r.Peer) }
-		if err := runfile.CheckAddressFree(c.DataDir, hasSamePort); err != nil {
-			return err
-		}
-		r.TokenFile = filepath.Join(r.DataDir, config.TokenName)
-		if _, err := os.Stat(r.TokenFile); errors.Is(err, fs.ErrNotExist) && !hasCredentials {
-			return c.noMirror(r.DataDir)
-		}
-	}
-
-	c.Peer = cmp.Or(c.Peer, r.Peer)
-	c.DataDir = cmp.Or(c.DataDir, r.DataDir)
-	if !hasCredentials {
-		c.TokenFile, c.TLS = r.TokenFile, r.TLS
-	}
-	return nil
 }
 
 // Credentials returns the credentials with which the client authenticates as id.
@@ -203,12 +127,12 @@ func OrSudo(err error) error {
 
 // Call sends one request to the node and returns the response body.
 func (c *Client) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	k, err := c.Dial(ctx)
+	conn, err := c.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer k.Close()
-	return k.Call(ctx, method, path, body)
+	defer conn.Close()
+	return conn.Call(ctx, method, path, body)
 }
 
 // Ask is like Call, but encodes the request and decodes the response as JSON. See [Ask].
@@ -251,59 +175,6 @@ func Ask(ctx context.Context, call CallFunc, method, path string, request, respo
 func (c *Client) View(ctx context.Context) (v cluster.View, err error) {
 	err = c.Ask(ctx, http.MethodGet, "/v1/cluster", nil, &v)
 	return v, err
-}
-
-// ErrNoNode means that a node could not be reached.
-var ErrNoNode = errors.New("no node answers")
-
-// ErrNoCluster means that a node has neither created nor joined a cluster.
-var ErrNoCluster = errors.New("has no cluster yet")
-
-// Dial connects to the node. It fails if the node has not yet created or joined a cluster. The
-// caller must close the connection.
-func (c *Client) Dial(ctx context.Context) (*Conn, error) {
-	if err := c.Locate(); err != nil {
-		return nil, err
-	}
-
-	id := peer.CommandPrefix + rand.Text()
-	cred, err := c.Credentials(id)
-	if err != nil {
-		return nil, err
-	}
-
-	var cluster atomic.Value // the cluster's id as a string; empty until the node has answered
-	cluster.Store("")
-	version := ""
-	if c.cmd != nil {
-		version = c.cmd.Root().Version
-	}
-	self := func() peer.Hello {
-		return peer.Hello{Cluster: cluster.Load().(string), Node: id, Boot: id, Name: "command", Version: version}
-	}
-
-	// A peer.Link cannot be created without a listener. No node is told about this port.
-	link, err := peer.Listen(peer.Config{Listen: "localhost:0", Credentials: cred, Self: self})
-	if err != nil {
-		return nil, err
-	}
-
-	probing, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	node, err := link.Probe(probing, c.Peer)
-	if err == nil && node.Cluster == "" {
-		link.Close()
-		return nil, fmt.Errorf("the node at %s %w: it is still looking for the other nodes", c.Peer, ErrNoCluster)
-	}
-	if err != nil {
-		link.Close()
-		return nil, fmt.Errorf("%w at %s (is `modmirror serve` running there? see --peer): %w", ErrNoNode, c.Peer, err)
-	}
-
-	cluster.Store(node.Cluster)
-	m := node.Member()
-	m.Address = c.Peer
-	return &Conn{Link: link, Node: m}, nil
 }
 
 // Timeout is the default timeout for a command. It is long because a membership change waits for a

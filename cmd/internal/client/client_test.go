@@ -97,8 +97,8 @@ func TestServerFallsBackToClusterToken(t *testing.T) {
 	if body, err := ServerOf(n).Get(t.Context(), "/status"); err != nil || string(body) != "internal" {
 		t.Errorf("Get from this machine = %q, %v; want the answer of the internal port", body, err)
 	}
-	if _, err := (&Server{URL: n.Server}).Get(t.Context(), "/status"); !errors.Is(err, errLogin) {
-		t.Errorf("Get from --server = %v, want %v", err, errLogin)
+	if _, err := (&Server{URL: n.Server}).Get(t.Context(), "/status"); !errors.Is(err, errUnauthorized) {
+		t.Errorf("Get from --server = %v, want %v", err, errUnauthorized)
 	}
 }
 

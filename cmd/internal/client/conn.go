@@ -3,9 +3,12 @@ package client
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
+	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
@@ -21,24 +24,85 @@ type Conn struct {
 	Host *outlast.Host // retries requests for long-running commands; may be nil
 }
 
+// ErrNoNode means that a node could not be reached.
+var ErrNoNode = errors.New("no node answers")
+
+// ErrNoCluster means that a node has neither created nor joined a cluster.
+var ErrNoCluster = errors.New("has no cluster yet")
+
+// Dial connects to the node. It fails if the node has not yet created or joined a cluster. The
+// caller must close the connection.
+func (c *Client) Dial(ctx context.Context) (*Conn, error) {
+	if err := c.Locate(); err != nil {
+		return nil, err
+	}
+
+	id := peer.CommandPrefix + rand.Text()
+	cred, err := c.Credentials(id)
+	if err != nil {
+		return nil, err
+	}
+
+	var clusterID atomic.Value // the cluster's id as a string; empty until the node has answered
+	clusterID.Store("")
+	version := ""
+	if c.cmd != nil {
+		version = c.cmd.Root().Version
+	}
+	hello := func() peer.Hello {
+		return peer.Hello{
+			Cluster: clusterID.Load().(string),
+			Node:    id,
+			Boot:    id,
+			Name:    "command",
+			Version: version,
+		}
+	}
+
+	// A command only makes outgoing connections, but peer.Link requires a listener. Use any free
+	// loopback port, and do not advertise it.
+	link, err := peer.Listen(peer.Config{Listen: "localhost:0", Credentials: cred, Self: hello})
+	if err != nil {
+		return nil, err
+	}
+
+	probeCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	node, err := link.Probe(probeCtx, c.Peer)
+	if err == nil && node.Cluster == "" {
+		link.Close()
+		return nil, fmt.Errorf("the node at %s %w: it is still looking for the other nodes", c.Peer, ErrNoCluster)
+	}
+	if err != nil {
+		link.Close()
+		return nil, fmt.Errorf("%w at %s (is `modmirror serve` running there? see --peer): %w", ErrNoNode, c.Peer, err)
+	}
+
+	clusterID.Store(node.Cluster)
+	m := node.Member()
+	m.Address = c.Peer
+	return &Conn{Link: link, Node: m}, nil
+}
+
 // DialForLong is like Dial, but sets up retries for a long-running command, which must survive a
 // node restart or a leader election.
-func (c *Client) DialForLong(ctx context.Context, wait outlast.Config) (*Conn, error) {
-	k, err := c.Dial(ctx)
+func (c *Client) DialForLong(ctx context.Context, retries outlast.Config) (*Conn, error) {
+	conn, err := c.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	// No health probe is needed, because peer.Link already detects an unresponsive node.
-	k.Host = wait.Host("the mirror at "+k.Node.Address, nil)
-	k.Host.Reached()
-	return k, nil
+	conn.Host = retries.Host("the mirror at "+conn.Node.Address, nil)
+	conn.Host.Reached()
+	return conn, nil
 }
 
-// Send sends q to the node that was dialed, without retries. A temporary error is a [retry.Fault].
-func (k *Conn) Send(ctx context.Context, q peer.Request) (*http.Response, error) {
-	q.Node, q.Addr = k.Node.ID, k.Node.Address
-	resp, err := k.Do(ctx, q)
+// Send sends req to the connected node, without retries. Temporary errors are returned as a
+// [retry.Fault].
+func (c *Conn) Send(ctx context.Context, req peer.Request) (*http.Response, error) {
+	req.Node, req.Addr = c.Node.ID, c.Node.Address
+	resp, err := c.Do(ctx, req)
 	if refusal, ok := errors.AsType[*peer.Refusal](err); ok && refusal.Permanent() {
 		return nil, err
 	}
@@ -46,11 +110,11 @@ func (k *Conn) Send(ctx context.Context, q peer.Request) (*http.Response, error)
 }
 
 // Call sends one request to the connected node.
-func (k *Conn) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	resp, err := k.Send(ctx,
+func (c *Conn) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+	resp, err := c.Send(ctx,
 		peer.Request{Method: method, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))})
 	if err != nil {
-		return nil, fmt.Errorf("the node at %s: %w", k.Node.Address, err)
+		return nil, fmt.Errorf("the node at %s: %w", c.Node.Address, err)
 	}
 	return ReadAnswer(resp)
 }

@@ -31,13 +31,13 @@ func Actor() string {
 }
 
 // FindMember returns the member with this name, id, or unique id prefix of at least 4 characters.
-func FindMember(v cluster.View, who string) (cluster.MemberView, error) {
+func FindMember(v cluster.View, nameOrID string) (cluster.MemberView, error) {
 	var found []cluster.MemberView
 	for _, m := range v.Nodes {
-		if m.ID == who || m.Name == who {
+		if m.ID == nameOrID || m.Name == nameOrID {
 			return m, nil
 		}
-		if len(who) >= 4 && strings.HasPrefix(m.ID, who) {
+		if len(nameOrID) >= 4 && strings.HasPrefix(m.ID, nameOrID) {
 			found = append(found, m)
 		}
 	}
@@ -46,8 +46,8 @@ func FindMember(v cluster.View, who string) (cluster.MemberView, error) {
 	case 1:
 		return found[0], nil
 	case 0:
-		return cluster.MemberView{}, fmt.Errorf("no member is called %q; see modmirror cluster members", who)
+		return cluster.MemberView{}, fmt.Errorf("no member is called %q; see modmirror cluster members", nameOrID)
 	}
 	return cluster.MemberView{}, fmt.Errorf("%q is the beginning of %d ids; see modmirror cluster members",
-		who, len(found))
+		nameOrID, len(found))
 }

@@ -51,8 +51,8 @@ func ServerFlags(cmd *cobra.Command) *Server {
 		fs.StringVar(&s.TokenFile, "token-file", "",
 			"`file` with a token for --server (default: that of modmirror login)")
 		DataDirFlag(fs, &s.DataDir)
-		settingOfServe(fs, &s.listen, "listen")
-		settingOfServe(fs, &s.listenCert, "listen-cert")
+		hiddenServeFlag(fs, &s.listen, "listen")
+		hiddenServeFlag(fs, &s.listenCert, "listen-cert")
 	})
 	return s
 }
@@ -61,10 +61,10 @@ func ServerFlags(cmd *cobra.Command) *Server {
 // MODMIRROR_SERVER. When they do, it also discards the token file, unless that was given on the
 // command line.
 func (s *Server) preferCommandLine() {
-	named := isOnCommandLine(s.cmd, "peer") || isOnCommandLine(s.cmd, "data-dir") ||
+	flagsSelectNode := isOnCommandLine(s.cmd, "peer") || isOnCommandLine(s.cmd, "data-dir") ||
 		isOnCommandLine(s.cmd, "cluster-token-file")
 	urlFromSettings := !s.located && s.URL != "" && !isOnCommandLine(s.cmd, "server")
-	if !named || !urlFromSettings {
+	if !flagsSelectNode || !urlFromSettings {
 		return
 	}
 
@@ -80,7 +80,7 @@ func ServerOf(n runfile.Node) *Server { return &Server{URL: n.Server, isLocal: t
 // Locate finds the mirror on this machine, unless URL is set. If several are running, it prefers
 // the one at the default address, and returns a message that lists them all. If none is running, it
 // uses the mirror that the user last logged in to.
-func (s *Server) Locate() (others string, err error) {
+func (s *Server) Locate() (notice string, err error) {
 	s.preferCommandLine()
 	s.located = true
 	if s.URL != "" {
@@ -89,7 +89,8 @@ func (s *Server) Locate() (others string, err error) {
 
 	// Reject a missing directory only if it was given on the command line. A path from the
 	// environment or a file may be relative to the mirror's working directory instead of ours.
-	if _, err := os.Stat(s.DataDir); isOnCommandLine(s.cmd, "data-dir") && s.DataDir != "" && os.IsNotExist(err) {
+	hasDataDirFlag := isOnCommandLine(s.cmd, "data-dir") && s.DataDir != ""
+	if _, err := os.Stat(s.DataDir); hasDataDirFlag && os.IsNotExist(err) {
 		return "", config.Errorf("--data-dir %s does not exist: name the directory that modmirror serve uses",
 			s.DataDir)
 	}
@@ -98,31 +99,31 @@ func (s *Server) Locate() (others string, err error) {
 	if s.listenCert != "" {
 		scheme = "https"
 	}
-	usual := scheme + "://" + runfile.FromHere(cmp.Or(s.listen, "localhost:3000"))
-	here := func(r runfile.Node) bool { return runfile.SamePort(r.Server, usual) }
-	r, err := runfile.Find(s.DataDir, config.DefaultDataDir, here)
+	defaultURL := scheme + "://" + runfile.FromHere(cmp.Or(s.listen, "localhost:3000"))
+	hasDefaultURL := func(node runfile.Node) bool { return runfile.SamePort(node.Server, defaultURL) }
+	node, err := runfile.Find(s.DataDir, config.DefaultDataDir, hasDefaultURL)
 	if err != nil {
 		return "", config.Errorf("%v", err)
 	}
 
-	if r == nil {
+	if node == nil {
 		if s.DataDir == "" && s.listen == "" {
 			s.URL, err = loginURL()
 			if s.URL != "" || err != nil {
 				return "", err
 			}
 		}
-		s.URL = usual
-		return "", runfile.CheckAddressFree(s.DataDir, here)
+		s.URL = defaultURL
+		return "", runfile.CheckAddressFree(s.DataDir, hasDefaultURL)
 	}
 
-	s.URL = r.Server
+	s.URL = node.Server
 	s.isLocal = true
-	s.node = *r
+	s.node = *node
 	if all := runfile.All(); s.DataDir == "" && len(all) > 1 {
-		others = runfile.Several(all)
+		notice = runfile.Several(all)
 	}
-	return others, nil
+	return notice, nil
 }
 
 // Get fetches a small document from the client port. If a mirror on this machine requires a login
@@ -132,12 +133,12 @@ func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 	defer cancel()
 
 	body, err := s.Send(ctx, http.MethodGet, path, nil)
-	if !errors.Is(err, errLogin) || !s.isLocal || s.TokenFile != "" {
+	if !errors.Is(err, errUnauthorized) || !s.isLocal || s.TokenFile != "" {
 		return body, err
 	}
 
 	// Retry on the internal port with the cluster token. This grants no extra rights, because
-	// anyone who has that token could create any login.
+	// the holder of the cluster token could issue a login token with any role.
 	node := Client{Peer: s.node.Peer, DataDir: s.node.DataDir, TokenFile: s.node.TokenFile, TLS: s.node.TLS}
 	if _, err := node.Credentials("command"); err != nil {
 		return nil, fmt.Errorf("%s needs a login (--token-file), or the cluster token: %w", s.URL, err)
@@ -145,23 +146,24 @@ func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 	return node.Call(ctx, http.MethodGet, api.NodePrefix+path, nil)
 }
 
-// whichToken is appended to the message of a 401 response, whose own advice applies only to the go
-// command.
-const whichToken = "this command sends the token of modmirror login or --token-file; it reads neither .netrc nor GOAUTH"
+// tokenHint is appended to the error for a 401 response. The mirror's message explains how to give
+// the go command a token, which does not help with a modmirror command.
+const tokenHint = "this command sends the token of modmirror login or --token-file; it reads neither .netrc nor GOAUTH"
 
-// errLogin is wrapped by the error for a 401 response.
-var errLogin = errors.New("401 Unauthorized")
+// errUnauthorized is wrapped by the error for a 401 response.
+var errUnauthorized = errors.New("401 Unauthorized")
 
-// Do sends a request, with a token if there is one. The caller checks the status and closes the body.
+// Do sends a request, with a token if there is one. The caller checks the status and closes the
+// body.
 func (s *Server) Do(ctx context.Context, method, path string, header http.Header,
-	question []byte) (*http.Response, error) {
+	body []byte) (*http.Response, error) {
 	server := s.base()
 	client := *http.DefaultClient
 	if s.isLocal {
 		client = *runfile.Client
 	}
 
-	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(server, "/")+path, bytes.NewReader(question))
+	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(server, "/")+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, config.Errorf("--server: %v", err)
 	}
@@ -177,36 +179,42 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 	}
 
 	resp, err := client.Do(req)
-	if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+	if certErr, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return nil, fmt.Errorf("the certificate of %s is not trusted here: %w; set SSL_CERT_FILE to the file with its CA certificate",
-			server, untrusted.Err)
+			server, certErr.Err)
 	}
 	if err != nil {
-		return nil, retry.MarkTransport(fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s",
-			server, err, runfile.OfOtherUsers()))
+		err = fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s",
+			server, err, runfile.OfOtherUsers())
+		return nil, retry.MarkTransport(err)
 	}
 	return resp, nil
 }
 
+const (
+	maxResponseBytes = 64 << 20
+	maxReasonBytes   = 600 // how much of a response body is quoted in an error
+)
+
 // Send is like Do, but returns the response body, and treats any status but 200 as an error.
-func (s *Server) Send(ctx context.Context, method, path string, question []byte) ([]byte, error) {
-	resp, err := s.Do(ctx, method, path, nil, question)
+func (s *Server) Send(ctx context.Context, method, path string, requestBody []byte) ([]byte, error) {
+	resp, err := s.Do(ctx, method, path, nil, requestBody)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
 
-	body, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return nil, fmt.Errorf("read the answer of %s: %w", s.URL, err)
 	}
 
-	reason := bytes.TrimSpace(body[:min(len(body), 600)])
+	reason := bytes.TrimSpace(body[:min(len(body), maxReasonBytes)])
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return body, nil
 	case http.StatusUnauthorized:
-		return nil, fmt.Errorf("%s answers %w: %s\n%s", s.URL, errLogin, reason, whichToken)
+		return nil, fmt.Errorf("%s answers %w: %s\n%s", s.URL, errUnauthorized, reason, tokenHint)
 	}
 	return nil, fmt.Errorf("%s answers %s: %s", s.URL, resp.Status, reason)
 }
@@ -217,7 +225,8 @@ func loginURL() (string, error) {
 	return l.URL, err
 }
 
-// loginFor returns the stored login for a mirror, or an empty one.
+// loginFor returns the stored login for a mirror, or the zero Login if there is none. An empty
+// address selects the most recent login.
 func loginFor(address string) (login.Login, error) {
 	state, err := login.Load()
 	if err != nil || state.Find(address) == nil {

@@ -22,33 +22,38 @@ func (c *Client) Stopped() (cat *replicate.Catalog, isLocal bool, err error) {
 	dir := stoppedDataDir(c.DataDir)
 	cat, err = OpenCatalog(dir)
 	locked := errors.Is(err, replicate.ErrLocked)
+	isMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, backup.ErrNoCatalog)
 	if c.DataDir == "" && (cat != nil || locked) {
 		c.DataDir = dir
 	}
 
 	switch {
 	case c.Peer != "" && cat != nil:
+		// --peer selects a running node, so the stopped node in dir must be a different one.
 		return nil, false, cat.Close()
 	case c.Peer != "" || locked:
+		// A node keeps its data directory locked while it runs.
 		return nil, locked, nil
-	case c.DataDir == "" && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, backup.ErrNoCatalog)):
+	case c.DataDir == "" && isMissing:
+		// The default directory has no catalog, so look for a node that runs in another directory.
 		if err := c.Locate(); err != nil {
 			return nil, false, err
 		}
 		return nil, backup.HasCatalog(c.DataDir) == nil, nil
-	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, backup.ErrNoCatalog):
+	case isMissing:
 		// The catalog file is missing, but the node may still be running with the deleted file
 		// open.
-		if r, _ := runfile.Find(c.DataDir, "", func(runfile.Node) bool { return false }); r != nil {
+		preferNone := func(runfile.Node) bool { return false }
+		if node, _ := runfile.Find(c.DataDir, config.DefaultDataDir, preferNone); node != nil {
 			return nil, false, nil
 		}
 	}
 	return cat, false, err
 }
 
-// stoppedDataDir returns dir, or the default data directory if dir is empty. That is normally
-// ./modmirror-data. If only the systemd unit's directory has a catalog and no mirror is running, it
-// is the unit's directory.
+// stoppedDataDir returns dir, or a default if dir is empty. The default is ./modmirror-data, unless
+// no mirror is running and only the systemd unit's data directory contains a catalog. In that case
+// the default is the unit's directory.
 func stoppedDataDir(dir string) string {
 	if dir != "" {
 		return dir
@@ -65,13 +70,13 @@ func stoppedDataDir(dir string) string {
 // StoppedDir returns the data directory for a command that needs a stopped mirror. If it finds
 // only a running mirror, it returns a [RunningError].
 func StoppedDir(dir, advice string) (string, error) {
-	rest := stoppedDataDir(dir)
-	if _, err := os.Stat(rest); dir == "" && errors.Is(err, fs.ErrNotExist) {
+	dataDir := stoppedDataDir(dir)
+	if _, err := os.Stat(dataDir); dir == "" && errors.Is(err, fs.ErrNotExist) {
 		if all := runfile.All(); len(all) > 0 {
 			return "", RunningError(all[0].DataDir, advice)
 		}
 	}
-	return rest, nil
+	return dataDir, nil
 }
 
 // RunningError returns the error for a command that needs a stopped mirror but finds one running in

@@ -27,8 +27,8 @@ func TargetFlags(cmd *cobra.Command) *Target {
 	return t
 }
 
-// usesPeer reports whether --peer selects the internal port. If --server is also set, it takes
-// precedence.
+// usesPeer reports whether --peer selects the internal port. The --server flag takes precedence
+// over --peer.
 func (t *Target) usesPeer() bool {
 	t.Server.preferCommandLine()
 	t.Node.DataDir = cmp.Or(t.Node.DataDir, t.Server.DataDir) // --data-dir applies to both clients
@@ -37,28 +37,29 @@ func (t *Target) usesPeer() bool {
 
 // UsesServer reports whether [Target.Call] goes to the client port. It sets Server.URL if so.
 func (t *Target) UsesServer() (bool, error) {
-	n, s := t.Node, t.Server
+	node, server := t.Node, t.Server
 	switch {
 	case t.usesPeer():
 		return false, nil
-	case s.URL != "" || s.TokenFile != "":
-		_, err := s.Locate()
+	case server.URL != "" || server.TokenFile != "":
+		_, err := server.Locate()
 		return true, err
-	case n.DataDir != "" || n.peerListen != "" || s.listen != "":
+	case node.DataDir != "" || node.peerListen != "" || server.listen != "":
 		// These settings refer to a node on this machine, so use its internal port.
 		return false, nil
-	case n.TokenFile != "" || !n.TLS.IsZero():
+	case node.TokenFile != "" || !node.TLS.IsZero():
 		// A cluster token or a peer certificate works only on the internal port.
 		return false, nil
 	}
 
 	r, err := runfile.Find("", config.DefaultDataDir, func(runfile.Node) bool { return true })
-	// An error means that several nodes are running. Client.Locate deals with that later.
+	// Find fails only if several nodes are running. Use the internal port in that case too:
+	// Client.Locate will pick one of the nodes, or ask the user to choose.
 	if r != nil || err != nil {
 		return false, nil
 	}
-	s.URL, err = loginURL()
-	return s.URL != "", err
+	server.URL, err = loginURL()
+	return server.URL != "", err
 }
 
 // Call sends a request to the operator API. For a node on this machine it uses the internal port,
@@ -81,12 +82,12 @@ func (t *Target) Ask(ctx context.Context, method, path string, request, response
 
 // Locate finds the mirror for [Target.Get]; see [Server.Locate]. The first result reports whether
 // Get will use the internal port.
-func (t *Target) Locate() (peer bool, others string, err error) {
+func (t *Target) Locate() (peer bool, notice string, err error) {
 	if t.usesPeer() {
 		return true, "", nil
 	}
-	others, err = t.Server.Locate()
-	return false, others, err
+	notice, err = t.Server.Locate()
+	return false, notice, err
 }
 
 // Get fetches /status or /prove. For a node on this machine it uses the client port, so that it
@@ -99,7 +100,7 @@ func (t *Target) Get(ctx context.Context, path string) (body []byte, err error) 
 	return t.Server.Get(ctx, path)
 }
 
-// targetGroup is the title of the flags that choose a mirror.
+// targetGroup is the heading under which the help text lists the flags that select a mirror.
 const targetGroup = "Choosing the mirror"
 
 // isOnCommandLine reports whether the command line has set a flag. cmd may be nil.

@@ -18,7 +18,7 @@ import (
 const Service = "modmirror"
 
 // Account is the user that a node runs as. A command that runs as root can read every file, so it
-// uses the Account to check what the node will be able to read.
+// uses the Account to check which files the node will be able to read.
 type Account struct {
 	runfile.User
 	// InUnit is true if the node runs inside the systemd unit's sandbox.
@@ -51,33 +51,55 @@ type Unreadable struct{ Problem, Advice string }
 
 func (u Unreadable) Error() string { return u.Problem + "; " + u.Advice }
 
-// Unreadable returns the files that exist, but that the account cannot read. The account may be nil.
+// Unreadable returns the files that exist, but that the account cannot read. The account may be
+// nil.
 func (a *Account) Unreadable(ctx context.Context, files ...string) (all []Unreadable) {
-	for _, file := range files {
-		if a == nil || !isPresent(file) {
-			continue
-		}
+	if a == nil {
+		return nil
+	}
 
-		group, quoted := a.groupName(), runfile.Quote([]string{file})
-		advice := fmt.Sprintf("copy it with install -m 640 -g %s %s /etc/modmirror/, and name the copy", group, quoted)
-		switch {
-		case a.InUnit && isHiddenByUnit(ctx, file):
-			all = append(all,
-				Unreadable{"the service cannot read " + file + ", because systemd hides its directory", advice})
-			continue
-		case !isDenied(a.User, file, canRead):
-			continue
-		case !isDenied(a.User, file, canFind):
-			advice = fmt.Sprintf("run: chgrp %s %s && chmod g+r %[2]s", group, quoted)
-		case !a.InUnit:
-			advice = "move it to a directory that this user can enter"
+	for _, file := range files {
+		if failure := a.checkReadable(ctx, file); failure != nil {
+			all = append(all, *failure)
 		}
-		all = append(all, Unreadable{fmt.Sprintf("the node's user %s cannot read %s", a.userName(), file), advice})
 	}
 	return all
 }
 
-// access is what a user wants to do with a file.
+// checkReadable explains why the account cannot read a file. It returns nil if the file is readable
+// or does not exist.
+func (a *Account) checkReadable(ctx context.Context, file string) *Unreadable {
+	if !isPresent(file) {
+		return nil
+	}
+
+	group := a.groupName()
+	quoted := runfile.Quote([]string{file})
+	advice := fmt.Sprintf("copy it with install -m 640 -g %s %s /etc/modmirror/, and name the copy", group, quoted)
+
+	if a.InUnit && isHiddenByUnit(ctx, file) {
+		return &Unreadable{
+			Problem: "the service cannot read " + file + ", because systemd hides its directory",
+			Advice:  advice,
+		}
+	}
+	if !isDenied(a.User, file, canRead) {
+		return nil
+	}
+
+	if !isDenied(a.User, file, canFind) {
+		// The directories are accessible, so only the file's own permissions need to change.
+		advice = fmt.Sprintf("run: chgrp %s %s && chmod g+r %[2]s", group, quoted)
+	} else if !a.InUnit {
+		advice = "move it to a directory that this user can enter"
+	}
+	return &Unreadable{
+		Problem: fmt.Sprintf("the node's user %s cannot read %s", a.userName(), file),
+		Advice:  advice,
+	}
+}
+
+// access is a kind of file permission that [isDenied] can test.
 type access int
 
 const (
@@ -102,8 +124,11 @@ func (a *Account) groupName() string {
 
 // hiddenBy maps each directory to the systemd sandbox option that hides it from the service.
 var hiddenBy = map[string]string{
-	"/home/": "ProtectHome", "/root/": "ProtectHome", "/run/user/": "ProtectHome",
-	"/tmp/": "PrivateTmp", "/var/tmp/": "PrivateTmp",
+	"/home/":     "ProtectHome",
+	"/root/":     "ProtectHome",
+	"/run/user/": "ProtectHome",
+	"/tmp/":      "PrivateTmp",
+	"/var/tmp/":  "PrivateTmp",
 }
 
 // isHiddenByUnit reports whether the systemd sandbox hides a file from the node. It queries
@@ -131,9 +156,15 @@ func ServiceProperty(ctx context.Context, name string) string {
 // Files returns the certificates, keys and credentials that the node reads. It leaves out the
 // cluster token, which systemd reads for the node.
 func (c *Node) Files() []string {
-	tls, s3 := c.Cluster.TLS, c.Bucket.S3
-	files := slices.Concat(c.Private.Files(), c.OwnSumDB.KeyFiles, []string{c.ListenCert, c.ListenKey,
-		tls.CA, tls.Cert, tls.Key, s3.AccessKeyFile, s3.SecretKeyFile, s3.CAFile, c.Access.WebhookSecret, c.Edge.TokenFile})
+	tls := c.Cluster.TLS
+	s3 := c.Bucket.S3
+	files := slices.Concat(c.Private.Files(), c.OwnSumDB.KeyFiles, []string{
+		c.ListenCert, c.ListenKey,
+		tls.CA, tls.Cert, tls.Key,
+		s3.AccessKeyFile, s3.SecretKeyFile, s3.CAFile,
+		c.Access.WebhookSecret,
+		c.Edge.TokenFile,
+	})
 	for _, issuer := range c.Access.OIDC {
 		files = append(files, issuer.Client.SecretFile)
 	}

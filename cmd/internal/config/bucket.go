@@ -103,7 +103,8 @@ func (c *S3) Open(build Build, address string) (bucket.Store, error) {
 	return store, nil
 }
 
-// Client is like Open, but returns the S3 client itself, which can check the server and the credential.
+// Client is like Open, but returns the S3 client itself, whose methods can also test the connection
+// and the credentials.
 func (c *S3) Client(build Build, address string) (*s3.Store, error) {
 	parsed, err := s3.ParseAddress(address)
 	if err != nil {
@@ -119,9 +120,18 @@ func (c *S3) Client(build Build, address string) (*s3.Store, error) {
 	home, _ := os.UserHomeDir() // a service user may have no home directory
 
 	store, err := s3.Open(parsed, s3.Config{
-		Endpoint: c.Endpoint, Region: c.Region, CAFile: c.CAFile, Addressing: c.Addressing,
-		Encryption: c.Encryption, KMSKey: c.KMSKey, AccessKeyFile: c.AccessKeyFile, SecretKeyFile: c.SecretKeyFile,
-		Env: env, Home: home, CloudMetadata: build.CloudMetadata, Version: build.Version,
+		Endpoint:      c.Endpoint,
+		Region:        c.Region,
+		CAFile:        c.CAFile,
+		Addressing:    c.Addressing,
+		Encryption:    c.Encryption,
+		KMSKey:        c.KMSKey,
+		AccessKeyFile: c.AccessKeyFile,
+		SecretKeyFile: c.SecretKeyFile,
+		Env:           env,
+		Home:          home,
+		CloudMetadata: build.CloudMetadata,
+		Version:       build.Version,
 	})
 	if err != nil {
 		return nil, Errorf("bucket %s: %v", parsed, err)

@@ -36,8 +36,8 @@ const (
 
 var raftProfiles = []string{replicate.ProfileAuto, replicate.ProfileLAN, replicate.ProfileWAN}
 
-// Cluster holds the cluster settings. They can be identical on all nodes of a zone, and need not
-// change after the first start.
+// Cluster holds the cluster settings. All nodes of a zone can share the same values, and the
+// operator does not have to edit them once the cluster has formed.
 type Cluster struct {
 	// Expect is the number of nodes that create the cluster together. If it is 0 and Join is empty,
 	// the node runs alone.
@@ -55,7 +55,7 @@ type Cluster struct {
 	Profile    string
 	Priority   int // the voter with the highest priority becomes the leader
 	TLS        runfile.TLSFiles
-	OnLoss     string
+	OnLoss     string // behaviour without a quorum: LossPassThrough or LossFail
 	PullLimit  Rate
 	NoUpstream bool
 
@@ -68,8 +68,8 @@ const maxPriority = 1000
 // These are the defaults for --peer-listen. A node without cluster settings listens on loopback, so
 // only nodes on the same machine can join it.
 const (
-	alonePeerListen   = DefaultPeer
-	ClusterPeerListen = ":3001"
+	standalonePeerListen = DefaultPeer
+	ClusterPeerListen    = ":3001"
 )
 
 func (c *Cluster) flags(fs *pflag.FlagSet) {
@@ -81,7 +81,7 @@ func (c *Cluster) flags(fs *pflag.FlagSet) {
 
 	fs.StringVar(&c.NodeName, "node-id", "", "`name` of this node (default: the start of its random id)")
 	fs.StringVar(&c.PeerListen, "peer-listen", "",
-		"`address` of the internal port (default "+alonePeerListen+", in a cluster "+ClusterPeerListen+")")
+		"`address` of the internal port (default "+standalonePeerListen+", in a cluster "+ClusterPeerListen+")")
 	fs.StringVar(&c.Advertise, "advertise", "",
 		"`address` at which other nodes reach the internal port (default: detected)")
 	fs.IntVar(&c.Voters, "voters", 3, "`1|3|5`: number of voters that the cluster grows to")
@@ -121,22 +121,22 @@ func (c *Cluster) Clustered() bool {
 	return hasPeers || hasCredentials || hasAddress
 }
 
-// IgnoreEmptyToken unsets --cluster-token-file if the file is empty, which is what the systemd unit
-// passes when no token is installed. It returns an error instead if the node has cluster settings
-// but no certificates, and therefore needs a token.
+// IgnoreEmptyToken unsets --cluster-token-file if the file is empty. The systemd unit always sets
+// that flag, and passes an empty file when no token is installed. An empty file is an error if the
+// node needs a token, that is, if it has cluster settings but no certificates.
 func (c *Cluster) IgnoreEmptyToken() error {
 	if b, err := os.ReadFile(c.TokenFile); err != nil || len(bytes.TrimSpace(b)) > 0 {
 		// An unreadable file is reported later, when the node needs the token.
 		return nil
 	}
 
-	alone := *c
-	alone.TokenFile = ""
-	if alone.Clustered() && c.TLS.IsZero() {
+	withoutToken := *c
+	withoutToken.TokenFile = ""
+	if withoutToken.Clustered() && c.TLS.IsZero() {
 		return Errorf("--cluster-token-file %s: the file is empty, but a cluster needs a token; copy it from another node, or create one with `modmirror cluster token --new` (systemd: save it as %s)",
 			c.TokenFile, SystemUnit.TokenFile)
 	}
-	*c = alone
+	*c = withoutToken
 	return nil
 }
 
@@ -148,7 +148,7 @@ func (c *Cluster) PeerAddress() string {
 	case c.Clustered():
 		return ClusterPeerListen
 	}
-	return alonePeerListen
+	return standalonePeerListen
 }
 
 var validName = lazyRegexp(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
@@ -185,13 +185,15 @@ func (c *Cluster) validate() error {
 	if _, err := peer.ParseSeeds(c.Join); err != nil {
 		return Errorf("%v", err)
 	}
-	if _, port, err := net.SplitHostPort(c.PeerAddress()); err != nil {
+	_, port, err := net.SplitHostPort(c.PeerAddress())
+	if err != nil {
 		return Errorf("--peer-listen: %v; want host:port", err)
-	} else if _, err := net.LookupPort("tcp", port); err != nil {
+	}
+	if _, err := net.LookupPort("tcp", port); err != nil {
 		return Errorf("--peer-listen %s: %q is not a port", c.PeerAddress(), port)
 	}
 
-	if err := c.validateTrust(); err != nil {
+	if err := c.validateCredentials(); err != nil {
 		return err
 	}
 	if c.Advertise == "" {
@@ -203,19 +205,19 @@ func (c *Cluster) validate() error {
 	return nil
 }
 
-// validateTrust checks the credentials for the internal port. A cluster token or certificates are
-// required if the node joins a cluster, or if other machines can reach the port.
-func (c *Cluster) validateTrust() error {
-	t := c.TLS
-	isComplete := t.CA != "" && t.Cert != "" && t.Key != ""
-	if !t.IsZero() && !isComplete {
+// validateCredentials checks the credentials for the internal port. A cluster token or certificates
+// are required if the node joins a cluster, or if other machines can reach the port.
+func (c *Cluster) validateCredentials() error {
+	certs := c.TLS
+	isComplete := certs.CA != "" && certs.Cert != "" && certs.Key != ""
+	if !certs.IsZero() && !isComplete {
 		return Errorf("--peer-ca, --peer-cert and --peer-key must be set together; %s", NotForHTTPS)
 	}
-	if !t.IsZero() && c.TokenFile != "" {
+	if !certs.IsZero() && c.TokenFile != "" {
 		return Errorf("--cluster-token-file and --peer-cert: set one or the other, not both; %s", NotForHTTPS)
 	}
 
-	if c.TokenFile != "" || !t.IsZero() {
+	if c.TokenFile != "" || !certs.IsZero() {
 		return nil
 	}
 	if len(c.Join) > 0 {
@@ -228,7 +230,8 @@ func (c *Cluster) validateTrust() error {
 	return nil
 }
 
-// WANLimitAt returns the limit for background copies between zones, in bytes per second, or 0.
+// WANLimitAt returns the limit for background copies between zones, in bytes per second. It returns
+// 0 if there is no limit at the given time.
 func (c Cluster) WANLimitAt(now time.Time) int64 {
 	return c.WANSchedule.At(now, int64(c.WANLimit))
 }
@@ -236,9 +239,10 @@ func (c Cluster) WANLimitAt(now time.Time) int64 {
 // EnsureToken creates a cluster token in file, unless the file exists. Two processes that call it
 // at once get the same token.
 func EnsureToken(file string) error {
-	if err := disk.Create(file, func(tmp string) error {
+	err := disk.Create(file, func(tmp string) error {
 		return os.WriteFile(tmp, []byte(peer.NewToken().String()+"\n"), 0o600)
-	}); err != nil {
+	})
+	if err != nil {
 		return fmt.Errorf("make a cluster token: %w", err)
 	}
 	return nil

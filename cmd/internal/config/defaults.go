@@ -18,7 +18,7 @@ const (
 	TokenName      = "cluster-token" // token file in the data directory, used if none is configured
 )
 
-// SystemUnit is the unit in deploy/systemd.
+// SystemUnit describes the systemd unit that ships with modmirror; see deploy/systemd.
 var SystemUnit = Unit{
 	Running:   "/run/systemd/system",
 	Config:    "/etc/modmirror/modmirror.yaml",
@@ -36,17 +36,17 @@ const TimerState = "/var/lib/modmirror-timers"
 
 // Unit holds the paths that a systemd unit passes to "modmirror serve".
 type Unit struct {
-	// Running is a path that exists only under systemd. The configuration file alone proves
-	// nothing, because a container may have it too, but start the node with other flags.
+	// Running is a path that exists only if the machine runs systemd. Checking for Config would not
+	// be enough: a container may have the same file, but start the node without the unit's flags.
 	Running string
 
 	Config, DataDir, TokenFile string
 }
 
 // Load is like the package-level [Load], but defaults to the systemd unit's configuration file. It
-// is for commands that inspect a node's settings. If that file is used, the unit's data directory
-// and cluster token override its values, as they do when systemd starts the node.
-func (u Unit) Load(flags *pflag.FlagSet, all func(*pflag.FlagSet)) error {
+// is for commands that inspect a node's settings. If the unit's file is used, u.DataDir and
+// u.TokenFile override the values in the file, as they do when systemd starts the node.
+func (u Unit) Load(flags *pflag.FlagSet, declareAll func(*pflag.FlagSet)) error {
 	if err := SetFromEnv(flags); err != nil {
 		return err
 	}
@@ -55,27 +55,28 @@ func (u Unit) Load(flags *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 		_, err := os.Stat(file)
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	assume := func(name, value string) {
+	setIfUnset := func(name, value string) {
 		if f := flags.Lookup(name); f != nil && !f.Changed && flags.Set(name, value) == nil {
 			SetSource(f, FromUnit)
 		}
 	}
 
 	if !exists(u.Running) {
-		return Load(flags, all)
+		return Load(flags, declareAll)
 	}
 
 	if exists(u.Config) {
-		assume("config", u.Config)
+		setIfUnset("config", u.Config)
 	}
 	if file, _ := filepath.Abs(flags.Lookup("config").Value.String()); file == u.Config {
 		if a := ServiceAccount(); a != nil {
-			defer UseHomeOf(a.UID)()
+			restoreHome := UseHomeOf(a.UID)
+			defer restoreHome()
 		}
-		assume("data-dir", u.DataDir)
+		setIfUnset("data-dir", u.DataDir)
 		if exists(u.TokenFile) {
-			assume("cluster-token-file", u.TokenFile)
+			setIfUnset("cluster-token-file", u.TokenFile)
 		}
 	}
-	return Load(flags, all)
+	return Load(flags, declareAll)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // Garbage holds the garbage collection settings. The grace period for unreferenced blobs is not
-// configurable, because other nodes rely on it.
+// configurable, because other nodes assume that this node keeps a new blob for that long.
 type Garbage struct {
 	Every     time.Duration
 	TrashKeep time.Duration
@@ -34,8 +34,9 @@ func (c *Garbage) validate() error {
 	return nil
 }
 
-// defaultScrubLimit is in bytes per second. It is enough to verify 46 TB within the default
-// --scrub-every, and leaves the disk fast enough for clients.
+// defaultScrubLimit is the rate at which the background scrub reads stored data, in bytes per
+// second. It is enough to verify 46 TB within the default --scrub-every, while leaving enough disk
+// bandwidth to serve clients.
 const defaultScrubLimit = 20e6
 
 // Retention holds the settings that limit how much disk space zips may use.
@@ -134,15 +135,16 @@ func (t *Threshold) Warnings() []string {
 	return nil
 }
 
-// Of returns the free bytes and inodes below which a disk counts as low. Both are the same fraction
-// of the disk's capacity.
-func (t Threshold) Of(r disk.Usage) (bytes, files uint64) {
-	files = uint64(float64(r.Files) * t.percent / 100)
+// Of converts the threshold to numbers of free bytes and free inodes for the given disk. Below
+// either number, the disk is low on space. If the threshold is 5% of the disk's bytes, it is also
+// 5% of its inodes.
+func (t Threshold) Of(usage disk.Usage) (bytes, files uint64) {
+	files = uint64(float64(usage.Files) * t.percent / 100)
 	if t.percent > 0 {
-		return uint64(float64(r.Total) * t.percent / 100), files
+		return uint64(float64(usage.Total) * t.percent / 100), files
 	}
-	if r.Total > 0 {
-		files = uint64(float64(r.Files) * (float64(t.bytes) / float64(r.Total)))
+	if usage.Total > 0 {
+		files = uint64(float64(usage.Files) * (float64(t.bytes) / float64(usage.Total)))
 	}
 	return uint64(t.bytes), files
 }

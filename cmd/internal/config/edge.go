@@ -17,15 +17,15 @@ type Edge struct {
 	// keeps a full copy of that mirror.
 	Obey          bool
 	TokenFile     string
-	OfflineTokens Period
+	OfflineTokens Period // how long the edge accepts clients' tokens while the centre is unreachable
 }
 
 // edgePeerListen is the listen address of an edge's internal port, which is used only by commands
 // on the same machine.
 const edgePeerListen = "localhost:0"
 
-// minEdgeCache is the smallest --cache-size of an edge. A smaller value probably has the wrong
-// unit, because most builds need a zip above this size.
+// minEdgeCache is the smallest --cache-size of an edge, in bytes. A smaller cache could not hold
+// the zips of a typical build, so the operator has probably mistyped the unit.
 const minEdgeCache = 1e6
 
 func (c *Edge) flags(fs *pflag.FlagSet) {
@@ -67,7 +67,7 @@ func (c *Node) PeerAddress() string {
 type conflict struct {
 	isSet bool
 	flag  string
-	why   string
+	why   string // completes the sentence "an edge ..." in the error message
 }
 
 func (c *Node) validateEdge() error {
@@ -109,30 +109,42 @@ func (c *Node) validateEdge() error {
 func (c *Node) centreConflicts() []conflict {
 	const source = "fetches from its centre only"
 	return []conflict{
-		{c.Upstream != "", "--upstream", source},
-		{c.Offline, "--offline", source},
-		{c.Cluster.NoUpstream, "--no-upstream", source},
-		{len(c.Private) > 0, "--private", "gets the private entries from its centre"},
-		{len(c.Access.OIDC) > 0, "--oidc", "asks its centre about credentials"},
-		{c.Access.WebhookSecret != "", "--webhook-secret-file", "leaves webhooks to its centre"},
-		{len(c.OwnSumDB.KeyFiles) > 0, "--own-sumdb-key-file",
-			"serves the checksum database of its centre, without a key"},
-		{c.Malware.Off, "--no-malware-blocks", "obeys the blocks of its centre"},
+		{isSet: c.Upstream != "", flag: "--upstream", why: source},
+		{isSet: c.Offline, flag: "--offline", why: source},
+		{isSet: c.Cluster.NoUpstream, flag: "--no-upstream", why: source},
+		{isSet: len(c.Private) > 0, flag: "--private", why: "gets the private entries from its centre"},
+		{isSet: len(c.Access.OIDC) > 0, flag: "--oidc", why: "asks its centre about credentials"},
+		{isSet: c.Access.WebhookSecret != "", flag: "--webhook-secret-file", why: "leaves webhooks to its centre"},
+		{
+			isSet: len(c.OwnSumDB.KeyFiles) > 0,
+			flag:  "--own-sumdb-key-file",
+			why:   "serves the checksum database of its centre, without a key",
+		},
+		{isSet: c.Malware.Off, flag: "--no-malware-blocks", why: "obeys the blocks of its centre"},
 	}
 }
 
+// cacheConflicts lists the further settings that are not allowed on an edge that only caches.
 func (c *Node) cacheConflicts() []conflict {
-	const alone = "without --keep-all is no member of a cluster"
-	cl := &c.Cluster
+	const notClustered = "without --keep-all is no member of a cluster"
+	cluster := &c.Cluster
 	return []conflict{
-		{c.Bucket.URL != "", "--bucket", "needs no backup"},
-		{c.Retention.MaxSize > 0, "--max-size", "has --cache-size instead"},
-		{cl.Expect > 0, "--bootstrap-expect", alone},
-		{len(cl.Join) > 0, "--join", alone},
-		{cl.TokenFile != "", "--cluster-token-file", alone + ", and must not have its token"},
-		{!cl.TLS.IsZero(), "--peer-cert", alone + " (for HTTPS, see --listen-cert)"},
-		{cl.Advertise != "", "--advertise", alone},
-		{cl.Role != RoleVoter, "--role", alone},
-		{!runfile.IsLoopback(c.PeerAddress()), "--peer-listen", "opens only its client port to other machines"},
+		{isSet: c.Bucket.URL != "", flag: "--bucket", why: "needs no backup"},
+		{isSet: c.Retention.MaxSize > 0, flag: "--max-size", why: "has --cache-size instead"},
+		{isSet: cluster.Expect > 0, flag: "--bootstrap-expect", why: notClustered},
+		{isSet: len(cluster.Join) > 0, flag: "--join", why: notClustered},
+		{
+			isSet: cluster.TokenFile != "",
+			flag:  "--cluster-token-file",
+			why:   notClustered + ", and must not have its token",
+		},
+		{isSet: !cluster.TLS.IsZero(), flag: "--peer-cert", why: notClustered + " (for HTTPS, see --listen-cert)"},
+		{isSet: cluster.Advertise != "", flag: "--advertise", why: notClustered},
+		{isSet: cluster.Role != RoleVoter, flag: "--role", why: notClustered},
+		{
+			isSet: !runfile.IsLoopback(c.PeerAddress()),
+			flag:  "--peer-listen",
+			why:   "opens only its client port to other machines",
+		},
 	}
 }

@@ -10,6 +10,23 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
+// Build holds information about this binary, such as the values set at link time.
+type Build struct {
+	Version string
+	// DefaultUpstream is the GOPROXY value of the Go toolchain that built this binary. It is empty
+	// if the binary was built without make.
+	DefaultUpstream string
+
+	// CloudMetadata lets the S3 client get credentials from a cloud's instance metadata service.
+	// Only the real program sets it, so tests that run a command in-process never contact that
+	// service.
+	CloudMetadata bool
+
+	// OwnsProcess lets a command change the working directory and the environment. It is false when
+	// a test runs the command in-process.
+	OwnsProcess bool
+}
+
 // Upstream returns the GOPROXY list to fetch from, and where it came from. It tries, in order: the
 // --upstream setting, the default set at link time, $GOPROXY, and go env. No proxy is hard-coded.
 func (b Build) Upstream(ctx context.Context, setting string) (list, source string, err error) {
@@ -33,33 +50,21 @@ func (b Build) Upstream(ctx context.Context, setting string) (list, source strin
 	return "", "", Errorf("no upstream: this binary was built without make, $GOPROXY is empty and there is no go command to ask; set --upstream to a GOPROXY list, or --offline")
 }
 
-// Build holds information about this binary, such as the values set at link time.
-type Build struct {
-	Version string
-	// DefaultUpstream is the GOPROXY value of the Go toolchain that built this binary. It is empty
-	// if the binary was built without make.
-	DefaultUpstream string
-
-	// CloudMetadata lets the S3 client get credentials from a cloud's instance metadata service.
-	// Only the real program sets it, so tests that run a command in-process never contact that
-	// service.
-	CloudMetadata bool
-
-	// OwnsProcess lets a command change the working directory and the environment. It is false when
-	// a test runs the command in-process.
-	OwnsProcess bool
-}
-
 // UserAgent returns the User-Agent header of requests to other hosts.
 func (b Build) UserAgent() string { return "modmirror/" + b.Version }
 
-// gitVariables maps the environment variables that git inherits to the names that it reads.
+// gitVariables lists the environment variables that are passed on to git. Each key is a variable of
+// this process, and its value is the name under which git expects that variable.
 var gitVariables = map[string]string{
-	"PATH":        "PATH",
-	"HTTPS_PROXY": "HTTPS_PROXY", "https_proxy": "https_proxy",
-	"HTTP_PROXY": "HTTP_PROXY", "http_proxy": "http_proxy",
-	"NO_PROXY": "NO_PROXY", "no_proxy": "no_proxy",
-	"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH",
+	"PATH":          "PATH",
+	"HTTPS_PROXY":   "HTTPS_PROXY",
+	"https_proxy":   "https_proxy",
+	"HTTP_PROXY":    "HTTP_PROXY",
+	"http_proxy":    "http_proxy",
+	"NO_PROXY":      "NO_PROXY",
+	"no_proxy":      "no_proxy",
+	"SSL_CERT_FILE": "GIT_SSL_CAINFO",
+	"SSL_CERT_DIR":  "GIT_SSL_CAPATH",
 }
 
 // Git returns the configuration for git repositories, whose clones are kept in dir.
@@ -67,8 +72,8 @@ func Git(dir string) git.Config {
 	c := git.Config{Dir: dir, QuickFetch: true}
 	for _, v := range os.Environ() {
 		name, value, _ := strings.Cut(v, "=")
-		if known := gitVariables[name]; known != "" && value != "" {
-			c.Env = append(c.Env, known+"="+value)
+		if gitName := gitVariables[name]; gitName != "" && value != "" {
+			c.Env = append(c.Env, gitName+"="+value)
 		}
 	}
 	return c
@@ -76,8 +81,8 @@ func Git(dir string) git.Config {
 
 var directEntry = lazyRegexp(`(^|[,|])\s*direct\s*($|[,|].*)`)
 
-// CutDirect replaces "direct" and anything after it in a GOPROXY list with "off", so that the list
-// can be parsed without git.
+// CutDirect replaces "direct" and anything after it in a GOPROXY list with "off". The result
+// contains only proxies, so the caller can use it without setting up git.
 func CutDirect(list string) (proxies string, found bool) {
 	proxies = directEntry().ReplaceAllString(list, "${1}off")
 	return proxies, proxies != list

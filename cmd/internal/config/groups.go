@@ -31,7 +31,7 @@ type Section struct {
 
 // Sections returns the visible flags of fs by group. Flags without a group come first.
 func Sections(fs *pflag.FlagSet) []Section {
-	all := []Section{{Title: "Flags"}}
+	sections := []Section{{Title: "Flags"}}
 	defer func(sorted bool) { fs.SortFlags = sorted }(fs.SortFlags)
 	fs.SortFlags = false
 
@@ -42,14 +42,14 @@ func Sections(fs *pflag.FlagSet) []Section {
 
 		i := 0
 		if title := f.Annotations[groupKey]; title != nil {
-			i = slices.IndexFunc(all, func(s Section) bool { return s.Title == title[0] })
+			i = slices.IndexFunc(sections, func(s Section) bool { return s.Title == title[0] })
 			if i < 0 {
-				i = len(all)
-				all = append(all, Section{Title: title[0]})
+				i = len(sections)
+				sections = append(sections, Section{Title: title[0]})
 			}
 		}
-		all[i].Flags = append(all[i].Flags, f)
+		sections[i].Flags = append(sections[i].Flags, f)
 	})
 
-	return slices.DeleteFunc(all, func(s Section) bool { return len(s.Flags) == 0 })
+	return slices.DeleteFunc(sections, func(s Section) bool { return len(s.Flags) == 0 })
 }

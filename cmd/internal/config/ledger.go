@@ -22,7 +22,8 @@ type Ledger struct {
 }
 
 func (s *Ledger) flags(fs *pflag.FlagSet) {
-	s.Keep, s.Size = Period(ledger.DefaultKeep), ledger.DefaultSize
+	s.Keep = Period(ledger.DefaultKeep)
+	s.Size = ledger.DefaultSize
 	fs.Var(&keepFlag{Period: &s.Keep}, "ledger-keep",
 		"how long to remember which client fetched which version; 0: record nothing")
 	fs.Var(&s.Size, "ledger-size", "memory for the ledger; when it is full, old rows are dropped")
@@ -48,7 +49,8 @@ func (s *Ledger) validate() error {
 	return nil
 }
 
-// Period is a flag value for a non-negative duration. Whole days are printed as in "90d".
+// Period is a flag value for a non-negative duration. A whole number of days is printed with the
+// unit d, such as "90d".
 type Period time.Duration
 
 // Set implements [pflag.Value].
@@ -70,8 +72,8 @@ func (p *Period) Type() string { return "duration" }
 // String implements [pflag.Value].
 func (p *Period) String() string { return units.FormatDuration(time.Duration(*p)) }
 
-// keepFlag is the value of --ledger-keep. Unlike [Period], it accepts the ambiguous unit M, for
-// compatibility with release 2bacdab.
+// keepFlag is the value of --ledger-keep. Unlike [Period], it accepts the ambiguous unit M, because
+// an earlier release (commit 2bacdab) did.
 type keepFlag struct {
 	*Period
 	warnings []string
@@ -79,12 +81,14 @@ type keepFlag struct {
 
 var months = lazyRegexp(`^([1-9]|[1-3][0-9]) *[mM]$`)
 
-// Set parses a value such as "6M" as months, because keeping the ledger for six minutes is useless.
+// Set implements [pflag.Value]. The unit M could mean months or minutes. Set reads 1M to 39M as
+// months, because an operator is unlikely to want the ledger kept for only a few minutes.
 func (k *keepFlag) Set(text string) error {
 	text = strings.TrimSpace(text)
 	k.warnings = nil
 
-	switch m := months().FindStringSubmatch(text); {
+	m := months().FindStringSubmatch(text)
+	switch {
 	case m != nil && strings.HasSuffix(text, "M"):
 		k.warnings = []string{fmt.Sprintf("%s is read as months; write %smo, or %[2]sm for minutes", text, m[1])}
 		text = m[1] + "mo"

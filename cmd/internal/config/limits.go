@@ -49,8 +49,9 @@ func (l *Limits) flags(fs *pflag.FlagSet) {
 	fs.DurationVar(&l.Lookup, "lookup-timeout", 2*time.Minute, "timeout for a lookup in the checksum database")
 }
 
-// PerAddress reports whether clients can be distinguished by address. Behind a load balancer they
-// cannot, and the operator then raises the per-address limit to the total limit.
+// PerAddress reports whether clients can be distinguished by address. Behind a load balancer, all
+// connections come from the same address. The operator indicates such a setup by raising PerClient
+// to Connections.
 func (l *Limits) PerAddress() bool { return l.PerClient < l.Connections }
 
 // HotBytes returns the size of the memory cache for artifacts.
@@ -61,18 +62,28 @@ func (l *Limits) HotBytes() int64 { return int64(l.CacheMiB) << 20 }
 func (l *Limits) ListBytes() int64 { return min(l.HotBytes()/2, 32<<20) }
 
 func (l *Limits) validate() error {
-	for name, n := range map[string]int{
-		"max-connections": l.Connections, "max-connections-per-client": l.PerClient, "max-fetches": l.Fetches,
-		"max-waiting": l.Waiting, "max-per-upstream": l.PerHost, "cache-memory": l.CacheMiB,
-	} {
-		if n <= 0 || n > 1<<20 {
-			return Errorf("--%s: want a number from 1 to %d", name, 1<<20)
+	const maxCount = 1 << 20
+	counts := map[string]int{
+		"max-connections":            l.Connections,
+		"max-connections-per-client": l.PerClient,
+		"max-fetches":                l.Fetches,
+		"max-waiting":                l.Waiting,
+		"max-per-upstream":           l.PerHost,
+		"cache-memory":               l.CacheMiB,
+	}
+	for name, n := range counts {
+		if n <= 0 || n > maxCount {
+			return Errorf("--%s: want a number from 1 to %d", name, maxCount)
 		}
 	}
 
-	for name, d := range map[string]time.Duration{
-		"client-wait": l.ClientWait, "fetch-timeout": l.Fetch, "zip-timeout": l.Zip, "lookup-timeout": l.Lookup,
-	} {
+	timeouts := map[string]time.Duration{
+		"client-wait":    l.ClientWait,
+		"fetch-timeout":  l.Fetch,
+		"zip-timeout":    l.Zip,
+		"lookup-timeout": l.Lookup,
+	}
+	for name, d := range timeouts {
 		if d <= 0 {
 			return Errorf("--%s: want a positive duration such as 90s", name)
 		}

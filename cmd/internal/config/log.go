@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"strings"
 
 	"github.com/spf13/pflag"
 )
@@ -43,50 +42,6 @@ func redactAttr(_ []string, a slog.Attr) slog.Attr {
 		}
 	}
 	return a
-}
-
-// credentials matches the user and password of a URL, with or without its scheme. It does not match
-// an @ after a slash, as in https://proxy.example.com/m/@v/list.
-var credentials = lazyRegexp(`//[^\s/"'@]+@|//[^\s/"'@:]+:[^/"'@]+@|[^\s/"'@:]+:[^\s/"'@]+@`)
-
-// HideCredentials masks the credentials in all URLs in s. It is needed because error messages quote
-// URLs that were mistyped or passed to the wrong setting.
-func HideCredentials(s string) string {
-	if !strings.Contains(s, "@") {
-		return s
-	}
-	return credentials().ReplaceAllStringFunc(s, func(found string) string {
-		if strings.HasPrefix(found, "//") {
-			return "//***@"
-		}
-		return "***@"
-	})
-}
-
-var urlQuery = lazyRegexp(`\?[^,|]*`)
-
-var urlPath = lazyRegexp(`/[^,\]]+`)
-
-// Redact masks the user, password and query of each URL in a setting's value. It does not parse the
-// URLs, because a password may be badly escaped. All other secrets are kept in files, so settings
-// contain only their paths.
-func Redact(name, value string) string {
-	schemeIsOptional := name == "upstream" || name == "follow" || name == "sumdb"
-	if !strings.Contains(value, "://") && !schemeIsOptional {
-		return value
-	}
-
-	parts := strings.Split(value, "://")
-	for i, part := range parts {
-		if at := strings.LastIndex(part, "@"); at >= 0 {
-			part = "***" + part[at:]
-		}
-		if name == "refusals-to" { // the path of a webhook is often its secret
-			part = urlPath().ReplaceAllString(part, "/***")
-		}
-		parts[i] = urlQuery().ReplaceAllString(part, "?***")
-	}
-	return strings.Join(parts, "://")
 }
 
 // AccessLog holds the settings for the access log.

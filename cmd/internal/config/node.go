@@ -6,10 +6,6 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
-
-	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/base/units"
-	"modmirror/replicate/tokens"
 )
 
 // Node holds the settings of "modmirror serve". All fields except Build and Origin are set by
@@ -58,82 +54,88 @@ type Node struct {
 
 // Flags declares c's settings on fs, with their defaults.
 func (c *Node) Flags(fs *pflag.FlagSet) {
-	Group(fs, "Common", func(fs *pflag.FlagSet) {
-		FileFlag(fs)
-		fs.StringVar(&c.Listen, "listen", "localhost:3000",
-			"`address` of the client port; :3000 listens on all interfaces")
-		fs.StringVar(&c.DataDir, "data-dir", DefaultDataDir, "`directory` for all data of this node, on a local disk")
-		fs.StringVar(&c.Upstream, "upstream", "",
-			"`list` of module proxies to fetch from, as in GOPROXY (default: that of the Go toolchain)")
-		fs.StringSliceVar(&c.SumDB, "sumdb", []string{"sum.golang.org"},
-			"checksum `databases` to verify with, as in GOSUMDB; asked in order")
-		fs.Var(&c.Private, "private",
-			"refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
-		fs.BoolVar(&c.Offline, "offline", false, "serve stored modules only; contact no upstream or checksum database")
-	})
-
-	Group(fs, "Clients", func(fs *pflag.FlagSet) {
-		fs.StringVar(&c.ListenCert, "listen-cert", "",
-			"serve HTTPS with the certificate chain in this PEM `file`; reloaded when it changes")
-		fs.StringVar(&c.ListenKey, "listen-key", "", "PEM `file` with the private key for --listen-cert")
-		fs.StringSliceVar(&c.PathPrefix, "path-prefix", nil,
-			"also serve below this URL `path`, such as /repository/go; repeatable")
-		fs.StringVar(&c.ProgramDir, "program-dir", "",
-			"`directory` with modmirror for other systems, named as in a release; /account offers these programs")
-		c.Access.flags(fs)
-	})
-
-	Group(fs, "Caching", func(fs *pflag.FlagSet) {
-		fs.DurationVar(&c.ListTTL, "list-ttl", time.Minute, "how long version lists and @latest are cached")
-		fs.DurationVar(&c.NotFoundTTL, "not-found-ttl", 30*time.Second,
-			"how long a 404 of the upstream is cached, at most 1m")
-		fs.BoolVar(&c.NoLookAhead, "no-look-ahead", false,
-			"do not prefetch the files that a client will probably request next")
-	})
-
+	Group(fs, "Common", c.commonFlags)
+	Group(fs, "Clients", c.clientFlags)
+	Group(fs, "Caching", c.cacheFlags)
 	Group(fs, "Cluster", c.Cluster.flags)
 	Group(fs, "Following another mirror", c.Follow.flags)
 	Group(fs, "Obeying a centre", c.Edge.flags)
-
-	Group(fs, "Disk", func(fs *pflag.FlagSet) {
-		c.LowDisk = DefaultThreshold
-		fs.Var(&c.LowDisk, "low-disk",
-			"warn if free space is below this `size`, such as 5% or 20GB; 0: only when the disk is full")
-		fs.BoolVar(&c.ExitOnFault, "exit-on-disk-fault", false,
-			"exit with 1 if the disk fails, instead of serving stored modules read-only")
-		fs.DurationVar(&c.ScrubEvery, "scrub-every", 720*time.Hour,
-			"verify and repair all stored data once in this period; 0: only on modmirror scrub")
-		c.ScrubLimit = defaultScrubLimit
-		fs.Var(&c.ScrubLimit, "scrub-limit", "`bytes` per second that the background scrub may read; 0: no limit")
-		c.Garbage.flags(fs)
-		c.Retention.flags(fs)
-		c.UncompressedSize = 10e9
-		fs.Var(&c.UncompressedSize, "uncompressed-size",
-			"disk space for the repacked zips of /uncompressed; 0: send the original zips there")
-	})
-
+	Group(fs, "Disk", c.diskFlags)
 	Group(fs, "Bucket", c.Bucket.flags)
 	Group(fs, "Own checksum database", c.OwnSumDB.flags)
 	Group(fs, "Ledger and advisories", c.Ledger.flags)
 	Group(fs, "Malware", c.Malware.flags)
-
-	Group(fs, "Shutdown and logging", func(fs *pflag.FlagSet) {
-		fs.DurationVar(&c.DrainDelay, "drain-delay", time.Second,
-			"after SIGTERM, how long /readyz returns 503 before the port closes")
-		fs.DurationVar(&c.DrainTime, "drain-timeout", 30*time.Second,
-			"after --drain-delay, how long running requests may take to finish")
-		fs.StringVar(&c.LogFormat, "log-format", "text", "`text|json`: format of the log")
-		fs.StringVar(&c.LogLevel, "log-level", "info", "`debug|info|warn|error`: lowest level that is logged")
-		c.AccessLog.flags(fs)
-	})
-
+	Group(fs, "Shutdown and logging", c.shutdownAndLogFlags)
 	Group(fs, "Limits", c.Limits.flags)
 	Typed(fs)
 }
 
+func (c *Node) commonFlags(fs *pflag.FlagSet) {
+	FileFlag(fs)
+	fs.StringVar(&c.Listen, "listen", "localhost:3000",
+		"`address` of the client port; :3000 listens on all interfaces")
+	fs.StringVar(&c.DataDir, "data-dir", DefaultDataDir, "`directory` for all data of this node, on a local disk")
+	fs.StringVar(&c.Upstream, "upstream", "",
+		"`list` of module proxies to fetch from, as in GOPROXY (default: that of the Go toolchain)")
+	fs.StringSliceVar(&c.SumDB, "sumdb", []string{"sum.golang.org"},
+		"checksum `databases` to verify with, as in GOSUMDB; asked in order")
+	fs.Var(&c.Private, "private",
+		"refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
+	fs.BoolVar(&c.Offline, "offline", false, "serve stored modules only; contact no upstream or checksum database")
+}
+
+func (c *Node) clientFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&c.ListenCert, "listen-cert", "",
+		"serve HTTPS with the certificate chain in this PEM `file`; reloaded when it changes")
+	fs.StringVar(&c.ListenKey, "listen-key", "", "PEM `file` with the private key for --listen-cert")
+	fs.StringSliceVar(&c.PathPrefix, "path-prefix", nil,
+		"also serve below this URL `path`, such as /repository/go; repeatable")
+	fs.StringVar(&c.ProgramDir, "program-dir", "",
+		"`directory` with modmirror for other systems, named as in a release; /account offers these programs")
+	c.Access.flags(fs)
+}
+
+func (c *Node) cacheFlags(fs *pflag.FlagSet) {
+	fs.DurationVar(&c.ListTTL, "list-ttl", time.Minute, "how long version lists and @latest are cached")
+	fs.DurationVar(&c.NotFoundTTL, "not-found-ttl", 30*time.Second,
+		"how long a 404 of the upstream is cached, at most 1m")
+	fs.BoolVar(&c.NoLookAhead, "no-look-ahead", false,
+		"do not prefetch the files that a client will probably request next")
+}
+
+func (c *Node) diskFlags(fs *pflag.FlagSet) {
+	c.LowDisk = DefaultThreshold
+	fs.Var(&c.LowDisk, "low-disk",
+		"warn if free space is below this `size`, such as 5% or 20GB; 0: only when the disk is full")
+	fs.BoolVar(&c.ExitOnFault, "exit-on-disk-fault", false,
+		"exit with 1 if the disk fails, instead of serving stored modules read-only")
+	fs.DurationVar(&c.ScrubEvery, "scrub-every", 720*time.Hour,
+		"verify and repair all stored data once in this period; 0: only on modmirror scrub")
+	c.ScrubLimit = defaultScrubLimit
+	fs.Var(&c.ScrubLimit, "scrub-limit", "`bytes` per second that the background scrub may read; 0: no limit")
+	c.Garbage.flags(fs)
+	c.Retention.flags(fs)
+	c.UncompressedSize = 10e9
+	fs.Var(&c.UncompressedSize, "uncompressed-size",
+		"disk space for the repacked zips of /uncompressed; 0: send the original zips there")
+}
+
+func (c *Node) shutdownAndLogFlags(fs *pflag.FlagSet) {
+	fs.DurationVar(&c.DrainDelay, "drain-delay", time.Second,
+		"after SIGTERM, how long /readyz returns 503 before the port closes")
+	fs.DurationVar(&c.DrainTime, "drain-timeout", 30*time.Second,
+		"after --drain-delay, how long running requests may take to finish")
+	fs.StringVar(&c.LogFormat, "log-format", "text", "`text|json`: format of the log")
+	fs.StringVar(&c.LogLevel, "log-level", "info", "`debug|info|warn|error`: lowest level that is logged")
+	c.AccessLog.flags(fs)
+}
+
 // Validate checks the settings, without opening anything.
 func (c *Node) Validate() error {
-	if err := cmp.Or(c.OwnSumDB.validate(), c.validateEdge()); err != nil {
+	if err := c.OwnSumDB.validate(); err != nil {
+		return err
+	}
+	if err := c.validateEdge(); err != nil {
 		return err
 	}
 
@@ -154,9 +156,18 @@ func (c *Node) Validate() error {
 	if !arePositive || c.DrainDelay < 0 {
 		return Errorf("--list-ttl, --not-found-ttl and --drain-timeout must be positive, --drain-delay not negative")
 	}
-	if err := cmp.Or(c.Retention.validate(), c.Malware.validate(), c.Ledger.validate(), c.Garbage.validate(),
-		c.Access.validate(), c.Limits.validate(), c.Bucket.validate(c.IsCache())); err != nil {
-		return Errorf("%v", err)
+
+	firstErr := cmp.Or(
+		c.Retention.validate(),
+		c.Malware.validate(),
+		c.Ledger.validate(),
+		c.Garbage.validate(),
+		c.Access.validate(),
+		c.Limits.validate(),
+		c.Bucket.validate(c.IsCache()),
+	)
+	if firstErr != nil {
+		return Errorf("%v", firstErr)
 	}
 	if c.ScrubEvery < 0 {
 		return Errorf("--scrub-every must not be negative")
@@ -185,9 +196,11 @@ func (c *Node) Validate() error {
 		return err
 	}
 
-	if _, port, err := net.SplitHostPort(c.Listen); err != nil {
+	_, port, err := net.SplitHostPort(c.Listen)
+	if err != nil {
 		return Errorf("--listen: %v; want host:port", err)
-	} else if _, err := net.LookupPort("tcp", port); err != nil {
+	}
+	if _, err := net.LookupPort("tcp", port); err != nil {
 		return Errorf("--listen %s: %q is not a port; want host:port", c.Listen, port)
 	}
 	if len(c.SumDB) == 0 {
@@ -196,58 +209,18 @@ func (c *Node) Validate() error {
 	return nil
 }
 
+// Check runs [Node.Validate] and the other startup checks that need no network.
+func (c *Node) Check() error {
+	_, levelErr := ParseLevel(c.LogLevel)
+	_, formatErr := LoggerAt(nil, c.LogFormat, nil)
+	_, databaseErr := ParseDatabases(c.SumDB)
+	return cmp.Or(c.Cluster.IgnoreEmptyToken(), c.Validate(), levelErr, formatErr, databaseErr)
+}
+
 // Scheme returns the URL scheme of the client port.
 func (c *Node) Scheme() string {
 	if c.ListenCert != "" {
 		return "https"
 	}
 	return "http"
-}
-
-// Access holds the settings for client authentication.
-type Access struct {
-	RequireLogin bool
-	Trusted      []string // address ranges of trusted reverse proxies
-	OIDC         Issuers
-
-	PersonalMax Period // the longest lifetime of a personal token
-	Session     Period // the lifetime of a session
-
-	WebhookSecret string
-}
-
-func (c *Access) flags(fs *pflag.FlagSet) {
-	fs.BoolVar(&c.RequireLogin, "require-login", false,
-		"require a token for public modules and the pages, too; /healthz, /readyz and /metrics stay open")
-	c.PersonalMax, c.Session = Period(tokens.DefaultMax), Period(tokens.DefaultSession)
-	fs.Var(&c.PersonalMax, "personal-token-max", "longest lifetime of a personal token")
-	fs.Var(&c.Session, "session-lifetime", "time after which a browser must sign in again")
-	fs.StringVar(&c.WebhookSecret, "webhook-secret-file", "",
-		"`file` with the secret of webhooks that announce new tags of private modules")
-	fs.Var(&c.OIDC, "oidc",
-		"OIDC `issuers` with which people sign in, or whose JWTs are tokens; configuration file only")
-	fs.StringSliceVar(&c.Trusted, "trusted-proxies", nil,
-		"`addresses` or networks of load balancers whose X-Forwarded-For is trusted; they must not include clients")
-}
-
-func (c *Access) validate() error {
-	for _, f := range []struct {
-		name  string
-		value Period
-	}{{"personal-token-max", c.PersonalMax}, {"session-lifetime", c.Session}} {
-		if d := time.Duration(f.value); d < time.Minute || d > 10*365*units.Day {
-			return Errorf("--%s %s: want 1m to 10 years, because people's tokens always expire", f.name, &f.value)
-		}
-	}
-
-	if _, err := fairshare.ParseProxies(c.Trusted); err != nil {
-		return Errorf("--trusted-proxies: %v", err)
-	}
-	return nil
-}
-
-// Proxies returns the trusted proxies. c must be valid.
-func (c *Access) Proxies() fairshare.Proxies {
-	p, _ := fairshare.ParseProxies(c.Trusted)
-	return p
 }

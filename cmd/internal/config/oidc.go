@@ -36,31 +36,15 @@ func (o *Issuers) String() string {
 // SetNode implements [nodeValue].
 func (o *Issuers) SetNode(list *yaml.Node) error {
 	*o = nil
-	return eachOf("oidc", list, func(n *yaml.Node) error {
-		var i oidc.Issuer
-		keys := fields{
-			"issuer": textTo(&i.URL), "audience": textTo(&i.Audience), "own": boolTo(&i.Own),
-			"client-id": textTo(&i.Client.ID), "client-secret-file": pathTo(&i.Client.SecretFile),
-			"person-claim": textTo(&i.Client.PersonClaim),
-			"scopes": func(scopes *yaml.Node) error {
-				texts, err := textsOf(scopes)
-				i.Client.Scopes = strings.Fields(strings.ReplaceAll(strings.Join(texts, " "), ",", " "))
-				return err
-			},
-			"rules": func(rules *yaml.Node) error {
-				return eachOf("oidc: rules", rules, func(n *yaml.Node) error {
-					r, err := readRule(n)
-					i.Rules = append(i.Rules, r)
-					return err
-				})
-			},
-		}
-		if err := keys.read("oidc", n); err != nil {
+	return forEachItem("oidc", list, func(n *yaml.Node) error {
+		issuer, err := readIssuer(n)
+		if err != nil {
 			return err
 		}
 
-		i.URL = oidc.CanonicalIssuer(i.URL)
-		*o = append(*o, i)
+		// Check the list after each entry, so that an error has the line of the entry that caused
+		// it.
+		*o = append(*o, issuer)
 		if err := oidc.Check(*o); err != nil {
 			return errorAt(n, "oidc: %v", err)
 		}
@@ -68,37 +52,79 @@ func (o *Issuers) SetNode(list *yaml.Node) error {
 	})
 }
 
-// readRule reads a rule, such as {claims: {repository_owner: acme}, read: [github.com/acme]}.
-func readRule(n *yaml.Node) (r oidc.Rule, err error) {
-	r.Claims = map[string][]string{}
-	return r, fields{
-		"claims": func(claims *yaml.Node) error { return readClaims(claims, "", r.Claims) },
-		"admin":  boolTo(&r.Admin),
-		"read": func(patterns *yaml.Node) (err error) {
-			if r.Read, err = textsOf(patterns); err != nil {
-				return err
-			}
-			for i, p := range r.Read {
-				if r.Read[i], err = readRight(p); err != nil {
-					return errorAt(patterns, "oidc: read: %v", err)
-				}
-			}
-			return nil
-		},
-	}.read("oidc: rules", n)
+// readIssuer parses one entry of the "oidc" setting.
+func readIssuer(n *yaml.Node) (oidc.Issuer, error) {
+	var issuer oidc.Issuer
+	setScopes := func(scopes *yaml.Node) error {
+		texts, err := readStrings(scopes)
+		// Each item may hold several scopes, separated by spaces or commas.
+		issuer.Client.Scopes = strings.Fields(strings.ReplaceAll(strings.Join(texts, " "), ",", " "))
+		return err
+	}
+	addRule := func(item *yaml.Node) error {
+		rule, err := readRule(item)
+		issuer.Rules = append(issuer.Rules, rule)
+		return err
+	}
+
+	keys := fields{
+		"issuer":             stringField(&issuer.URL),
+		"audience":           stringField(&issuer.Audience),
+		"own":                boolField(&issuer.Own),
+		"client-id":          stringField(&issuer.Client.ID),
+		"client-secret-file": pathField(&issuer.Client.SecretFile),
+		"person-claim":       stringField(&issuer.Client.PersonClaim),
+		"scopes":             setScopes,
+		"rules":              func(rules *yaml.Node) error { return forEachItem("oidc: rules", rules, addRule) },
+	}
+	if err := keys.read("oidc", n); err != nil {
+		return oidc.Issuer{}, err
+	}
+
+	issuer.URL = oidc.CanonicalIssuer(issuer.URL)
+	return issuer, nil
 }
 
-// readRight parses a module pattern from a rule's "read" list. The pattern may contain placeholders
-// for claims, which are temporarily replaced by plain words so that it can be validated.
-func readRight(text string) (string, error) {
-	var restore []string
+// readRule parses a rule, such as {claims: {repository_owner: acme}, read: [github.com/acme]}.
+func readRule(n *yaml.Node) (oidc.Rule, error) {
+	rule := oidc.Rule{Claims: map[string][]string{}}
+	setPatterns := func(list *yaml.Node) error {
+		texts, err := readStrings(list)
+		if err != nil {
+			return err
+		}
+		for _, text := range texts {
+			pattern, err := readRulePattern(text)
+			if err != nil {
+				return errorAt(list, "oidc: read: %v", err)
+			}
+			rule.Read = append(rule.Read, pattern)
+		}
+		return nil
+	}
+
+	keys := fields{
+		"claims": func(claims *yaml.Node) error { return readClaims(claims, "", rule.Claims) },
+		"admin":  boolField(&rule.Admin),
+		"read":   setPatterns,
+	}
+	err := keys.read("oidc: rules", n)
+	return rule, err
+}
+
+// readRulePattern parses a module pattern from a rule's "read" list. The pattern may contain
+// placeholders for claims, which are temporarily replaced by plain words so that it can be
+// validated.
+func readRulePattern(text string) (string, error) {
+	var restore []string // pairs of a plain word and the placeholder that it stands for
 	plain := oidc.ClaimInPattern.ReplaceAllStringFunc(text, func(claim string) string {
 		word := fmt.Sprintf("claim-%d-value", len(restore)/2)
 		restore = append(restore, word, claim)
 		return word
 	})
 
-	pattern, _, err := readPattern(plain, true)
+	const grantsAccess = true
+	pattern, _, err := readPattern(plain, grantsAccess)
 	withClaims := strings.NewReplacer(restore...).Replace
 	if err != nil {
 		return "", errors.New(withClaims(err.Error()))
@@ -106,34 +132,40 @@ func readRight(text string) (string, error) {
 	return withClaims(pattern), nil
 }
 
-// readClaims adds each claim's patterns to the given map. It flattens nested claims: {realm_access:
-// {roles: dev}} means {realm_access.roles: dev}.
-func readClaims(claims *yaml.Node, prefix string, into map[string][]string) (err error) {
+// readClaims adds each claim's patterns to the given map. It prepends prefix to each name, which
+// flattens nested claims: {realm_access: {roles: dev}} means {realm_access.roles: dev}.
+func readClaims(claims *yaml.Node, prefix string, into map[string][]string) error {
 	if claims.Kind != yaml.MappingNode {
 		return errors.New("expected `claim: pattern`")
 	}
 
-	for i := 0; i < len(claims.Content) && err == nil; i += 2 {
+	for i := 0; i < len(claims.Content); i += 2 {
 		key, value := claims.Content[i], claims.Content[i+1]
 		name := prefix + key.Value
-		switch _, twice := into[name]; {
-		case twice:
-			err = errorAt(key, "oidc: the claim %s appears twice: write a list of its patterns", name)
+		if _, ok := into[name]; ok {
+			return errorAt(key, "oidc: the claim %s appears twice: write a list of its patterns", name)
+		}
+
+		var err error
+		switch {
 		case value.Kind != yaml.MappingNode:
-			into[name], err = textsOf(value)
+			into[name], err = readStrings(value)
 		case len(value.Content) == 0 || value.Content[1].Tag == nullTag:
 			// YAML parses an unquoted value such as {1234} as a mapping whose key has no value.
 			err = errorAt(key, "oidc: the claim %s has no pattern: put a value with braces in quotes", name)
 		default:
 			err = readClaims(value, name+".", into)
 		}
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
-func eachOf(what string, list *yaml.Node, f func(*yaml.Node) error) error {
+func forEachItem(errPrefix string, list *yaml.Node, f func(*yaml.Node) error) error {
 	if list.Kind != yaml.SequenceNode {
-		return errorAt(list, "%s: expected a list: begin each entry with a dash", what)
+		return errorAt(list, "%s: expected a list: begin each entry with a dash", errPrefix)
 	}
 	for _, n := range list.Content {
 		if err := f(n); err != nil {
@@ -143,14 +175,15 @@ func eachOf(what string, list *yaml.Node, f func(*yaml.Node) error) error {
 	return nil
 }
 
-func textsOf(n *yaml.Node) (texts []string, err error) {
+// readStrings returns the strings in a YAML list. A single string counts as a list of one.
+func readStrings(n *yaml.Node) (texts []string, err error) {
 	if n.Kind != yaml.SequenceNode {
 		n = &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{n}}
 	}
 
 	for _, e := range n.Content {
 		var text string
-		if err := textTo(&text)(e); err != nil {
+		if err := stringField(&text)(e); err != nil {
 			return nil, errorAt(e, "oidc: %v", err)
 		}
 		texts = append(texts, text)

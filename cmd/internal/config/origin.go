@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"log/slog"
@@ -34,17 +33,18 @@ type Origin struct {
 	// fixed holds the settings from flags and environment variables. Unlike the configuration file,
 	// they cannot change while the process runs.
 	fixed []runfile.Setting
-	// started holds the [fingerprints] of the settings at startup. A reload compares against them
-	// to find the changes that require a restart.
-	started map[string]string
+	// startupFingerprints holds the [fingerprints] of the settings at startup. A reload compares
+	// against them to find the changes that require a restart.
+	startupFingerprints map[string]string
 }
 
 // NewOrigin records the settings of modmirror serve for later reloads. Call it after [Load].
 func NewOrigin(fs *pflag.FlagSet) *Origin {
-	o := &Origin{started: fingerprints(fs)}
+	o := &Origin{startupFingerprints: fingerprints(fs)}
 	fs.VisitAll(func(f *pflag.Flag) {
 		s := SettingOf(f)
-		// A value that changed without any source was set by a positional argument.
+		// A command can store a positional argument in a setting without marking the flag as set.
+		// Treat such a value like a flag, so that a reload keeps it.
 		if s.Source == FromDefault && f.Value.String() != f.DefValue {
 			s.Source = FromFlag
 		}
@@ -64,7 +64,8 @@ func SettingOf(f *pflag.Flag) runfile.Setting {
 	return s
 }
 
-// fingerprints returns a string for each setting that cannot be reloaded. If one of the strings
+// fingerprints returns a string for each setting that cannot be reloaded. The string is the
+// setting's value, plus a hash of the file for the settings in readAtStart. If one of the strings
 // changes, the node needs a restart.
 func fingerprints(fs *pflag.FlagSet) map[string]string {
 	all := map[string]string{}
@@ -124,11 +125,12 @@ type Reread struct {
 	flags *pflag.FlagSet
 }
 
-// Read reads the configuration file again. It fails if the node could not start with it.
+// Read reads the configuration file again. It fails if the new settings would prevent the node from
+// starting.
 func (o *Origin) Read(running Node) (*Reread, error) {
-	c := Node{Build: running.Build}
+	loaded := Node{Build: running.Build}
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
-	c.Flags(fs)
+	loaded.Flags(fs)
 	if err := Apply(fs, o.fixed, ""); err != nil {
 		return nil, err
 	}
@@ -141,38 +143,31 @@ func (o *Origin) Read(running Node) (*Reread, error) {
 		return nil, err
 	}
 
-	r := &Reread{Node: running, flags: fs}
-	now := fingerprints(fs)
-	for _, name := range slices.Sorted(maps.Keys(now)) {
-		if now[name] != o.started[name] {
-			r.Restart = append(r.Restart, name)
+	result := &Reread{Node: running, flags: fs}
+	current := fingerprints(fs)
+	for _, name := range slices.Sorted(maps.Keys(current)) {
+		if current[name] != o.startupFingerprints[name] {
+			result.Restart = append(result.Restart, name)
 		}
 	}
-	if err := c.Check(); err != nil {
-		return nil, r.Locate(err)
+	if err := loaded.Check(); err != nil {
+		return nil, result.Locate(err)
 	}
 
-	r.Node.Private = c.Private
-	r.Node.Access.OIDC = c.Access.OIDC
-	r.Node.OwnSumDB = c.OwnSumDB
-	r.Node.LogLevel = c.LogLevel
-	r.Level, _ = ParseLevel(c.LogLevel) // already validated by c.Check
-	return r, r.Locate(r.Node.Validate())
+	result.Node.Private = loaded.Private
+	result.Node.Access.OIDC = loaded.Access.OIDC
+	result.Node.OwnSumDB = loaded.OwnSumDB
+	result.Node.LogLevel = loaded.LogLevel
+	result.Level, _ = ParseLevel(loaded.LogLevel) // already validated by loaded.Check
+	return result, result.Locate(result.Node.Validate())
 }
 
-// Locate annotates a usage error with where the reloaded setting came from. See [Locate].
+// Locate adds the source of the offending setting, such as a file and line, to a usage error. See
+// [Locate].
 func (r *Reread) Locate(err error) error { return Locate(r.flags, err) }
 
 // Warnings reports likely mistakes in the reloaded settings. See [Warnings].
 func (r *Reread) Warnings() []string { return Warnings(r.flags) }
-
-// Check runs [Node.Validate] and the other startup checks that need no network.
-func (c *Node) Check() error {
-	_, levelErr := ParseLevel(c.LogLevel)
-	_, formatErr := LoggerAt(nil, c.LogFormat, nil)
-	_, databaseErr := ParseDatabases(c.SumDB)
-	return cmp.Or(c.Cluster.IgnoreEmptyToken(), c.Validate(), levelErr, formatErr, databaseErr)
-}
 
 // Environment variables that affect how a node reaches other hosts. The values of secretVariables
 // are never written to the run file, because they are secrets or point to secrets.
@@ -194,29 +189,32 @@ func (o *Origin) Started() *runfile.Started {
 		return nil
 	}
 
-	s := &runfile.Started{User: &runfile.User{UID: os.Geteuid(), GID: os.Getegid()}}
-	s.User.Groups, _ = os.Getgroups() // not supported on Windows
+	started := &runfile.Started{User: &runfile.User{UID: os.Geteuid(), GID: os.Getegid()}}
+	started.User.Groups, _ = os.Getgroups() // not supported on Windows
 	// If Getwd fails, Dir stays empty and commands ignore it.
-	s.Dir, _ = os.Getwd()
+	started.Dir, _ = os.Getwd()
 
 	for _, setting := range o.fixed {
 		if setting.Name != "config" {
-			s.Settings = append(s.Settings, withoutCredentials(setting))
+			started.Settings = append(started.Settings, withoutCredentials(setting))
 		} else if file := setting.Values[0]; file != "" {
-			s.Config, _ = filepath.Abs(file)
+			started.Config, _ = filepath.Abs(file)
 		}
 	}
 
 	for _, name := range slices.Concat(networkVariables, secretVariables) {
-		switch value := os.Getenv(name); {
+		value := os.Getenv(name)
+		switch {
 		case value == "":
+			continue
 		case IsNetworkVariable(name):
-			s.Variables = append(s.Variables, withoutCredentials(runfile.Setting{Name: name, Values: []string{value}}))
+			variable := runfile.Setting{Name: name, Values: []string{value}}
+			started.Variables = append(started.Variables, withoutCredentials(variable))
 		default:
-			s.Variables = append(s.Variables, runfile.Setting{Name: name, Hidden: true})
+			started.Variables = append(started.Variables, runfile.Setting{Name: name, Hidden: true})
 		}
 	}
-	return s
+	return started
 }
 
 func withoutCredentials(s runfile.Setting) runfile.Setting {

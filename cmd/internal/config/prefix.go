@@ -7,11 +7,11 @@ import (
 )
 
 // Prefixes are additional URL paths under which the mirror is served. They let clients keep their
-// GOPROXY setting after a migration from another product:
+// GOPROXY setting after a migration from another product. For example, with the prefix
+// /repository/go, a request for /repository/go/rsc.io/quote/@v/list is handled as
+// /rsc.io/quote/@v/list.
 //
-//	/artifactory/api/go/main/rsc.io/quote/@v/list  is  /rsc.io/quote/@v/list
-//
-// The longest prefix is first. Each has a leading slash and no trailing one.
+// The list is sorted longest first. Each prefix has a leading slash and no trailing slash.
 type Prefixes []string
 
 // endpoints lists the first path element of each of the mirror's HTTP routes. A test checks that

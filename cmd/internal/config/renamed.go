@@ -23,12 +23,15 @@ func addOldNames(fs *pflag.FlagSet) {
 			f.Annotations = map[string][]string{}
 		}
 		old := &pflag.Flag{Name: oldName, Usage: "same as --" + name, Hidden: true, Annotations: f.Annotations}
-		old.Value, f.Value = aliasValue{f.Value, f}, aliasValue{f.Value, old}
+		shared := f.Value
+		old.Value = aliasValue{Value: shared, other: f}
+		f.Value = aliasValue{Value: shared, other: old}
 		fs.AddFlag(old)
 	}
 }
 
-// aliasValue is the value of a setting with two names.
+// aliasValue is the value of a setting with two names. Setting it under one name marks the flag
+// with the other name as changed too.
 type aliasValue struct {
 	pflag.Value
 	other *pflag.Flag

@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// ValueError rewrites an error from parsing a flag's value for users, without Go function names
-// such as strconv.ParseInt. It omits the flag's name, because the value may come from a variable or
-// a file.
+// ValueError turns an error from parsing a flag's value into a message for users, without Go
+// function names such as strconv.ParseInt. It omits the flag's name, because the value may come
+// from a variable or a file.
 func ValueError(f *pflag.Flag, err error) error {
 	switch f.Value.Type() {
 	case "int", "int64":
@@ -35,13 +35,14 @@ func Names(fs *pflag.FlagSet, prefix string) (names []string) {
 
 // Suggest returns " (did you mean NAME?)" for a mistyped word, or "" if no name is close.
 func Suggest(word string, names []string) string {
-	best, least := "", min(3, len(word)/2+1)
+	var best string
+	bestDistance := min(3, len(word)/2+1) // a name must be closer than this to be suggested
 	for _, name := range names {
-		if len(word) > len(name)+least {
+		if len(word) > len(name)+bestDistance {
 			continue
 		}
-		if d := distance(strings.ToLower(word), strings.ToLower(name)); d < least {
-			best, least = name, d
+		if d := distance(strings.ToLower(word), strings.ToLower(name)); d < bestDistance {
+			best, bestDistance = name, d
 		}
 	}
 
@@ -62,10 +63,15 @@ func distance(a, b string) int {
 		diagonal := row[0]
 		row[0]++
 		for j := range len(b) {
+			substitution := diagonal
 			if a[i] != b[j] {
-				diagonal++
+				substitution++
 			}
-			diagonal, row[j+1] = row[j+1], min(diagonal, row[j]+1, row[j+1]+1)
+			insertion := row[j] + 1
+			deletion := row[j+1] + 1
+
+			diagonal = row[j+1]
+			row[j+1] = min(substitution, insertion, deletion)
 		}
 	}
 	return row[len(b)]

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-
-	"github.com/spf13/pflag"
 )
 
 // Unquote strips surrounding whitespace and one pair of quotes from a pasted value.
@@ -33,28 +31,29 @@ func MeansNo(s string) bool {
 var homePrefix = lazyRegexp(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
 
 // ReadPath interprets a path as a shell would. It strips surrounding quotes and whitespace, and
-// expands ~, ~user and $HOME. If the literal path exists, it is returned unchanged, because an
-// earlier release may have stored its data there.
-func ReadPath(written string) string {
-	path := Unquote(written)
+// expands ~, ~user and $HOME. If the unexpanded path exists, it is returned unchanged. Earlier
+// releases did not expand paths, so their data may be in a directory literally named "~".
+func ReadPath(literal string) string {
+	path := Unquote(literal)
 	if m := homePrefix().FindStringSubmatch(path); m != nil {
 		if home := homeOf(m[1]); home != "" {
 			path = home + m[2]
 		}
 	}
 
-	if path != written && isPresent(written) {
-		return written
+	if path != literal && isPresent(literal) {
+		return literal
 	}
 	return path
 }
 
-// otherHome overrides what ~ expands to while a command reads the settings of another user's node.
+// otherHome, if not nil, is the directory that ~ expands to. A command sets it while reading the
+// settings of a node that runs as another user.
 var otherHome atomic.Pointer[string]
 
 // UseHomeOf makes ~ expand to the given user's home directory, until the returned function is
 // called.
-func UseHomeOf(uid int) (done func()) {
+func UseHomeOf(uid int) (restore func()) {
 	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil && uid != os.Geteuid() {
 		otherHome.Store(&u.HomeDir)
 	}
@@ -85,45 +84,8 @@ func isPresent(path string) bool {
 	return err == nil
 }
 
-// takesPath reports whether a flag takes a path, judging by the placeholder in its usage text.
-func takesPath(f *pflag.Flag) bool {
-	name, _ := pflag.UnquoteUsage(f)
-	return name == "file" || name == "directory"
-}
-
-// stringValue wraps a string flag to expand paths and detect likely mistakes.
-type stringValue struct {
-	pflag.Value
-	flag     *pflag.Flag
-	repeated bool // whether the flag was given more than once, with different values
-}
-
-func (s *stringValue) Set(text string) error {
-	if takesPath(s.flag) {
-		text = ReadPath(text)
-	}
-	// Treat --access-log=off and the like as disabled, rather than creating a file named "off".
-	if s.flag.Name == "access-log" && MeansNo(text) {
-		text = ""
-	}
-
-	if s.flag.Changed && text != s.String() {
-		s.repeated = true
-	}
-	return s.Value.Set(text)
-}
-
-// Warnings implements [warner]. Repeating a flag causes only a warning, because scripts do that to
-// override an earlier value.
-func (s *stringValue) Warnings() []string {
-	remarks := textWarnings(s.String())
-	if s.repeated {
-		remarks = append(remarks, "it is given several times, and only the last value counts")
-	}
-	return remarks
-}
-
-// lazyRegexp compiles a pattern at its first use, so that it does not slow the start of each command.
+// lazyRegexp compiles a pattern at its first use, so that it does not slow the start of each
+// command.
 func lazyRegexp(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }

@@ -16,10 +16,11 @@ import (
 func Typed(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		switch v := f.Value.(type) {
-		case durationValue, numberValue, listValue, aliasValue, warner: // already wrapped, or has its own parser
+		case durationValue, numberValue, listValue, aliasValue, warner:
+			return // already wrapped, or has its own parser
 		case sliceValue:
 			if v.Type() == "stringSlice" {
-				f.Value = listValue{v, takesPath(f)}
+				f.Value = listValue{sliceValue: v, hasPaths: takesPath(f)}
 			}
 		default:
 			switch v.Type() {
@@ -127,4 +128,42 @@ func joinLines(text string) string {
 		}
 	}
 	return strings.Join(items, ",")
+}
+
+// stringValue wraps a string flag to expand paths and detect likely mistakes.
+type stringValue struct {
+	pflag.Value
+	flag     *pflag.Flag
+	repeated bool // whether the flag was given more than once, with different values
+}
+
+func (s *stringValue) Set(text string) error {
+	if takesPath(s.flag) {
+		text = ReadPath(text)
+	}
+	// Treat --access-log=off and the like as disabled, rather than creating a file named "off".
+	if s.flag.Name == "access-log" && MeansNo(text) {
+		text = ""
+	}
+
+	if s.flag.Changed && text != s.String() {
+		s.repeated = true
+	}
+	return s.Value.Set(text)
+}
+
+// Warnings implements [warner]. Repeating a flag causes only a warning, because scripts do that to
+// override an earlier value.
+func (s *stringValue) Warnings() []string {
+	remarks := textWarnings(s.String())
+	if s.repeated {
+		remarks = append(remarks, "it is given several times, and only the last value counts")
+	}
+	return remarks
+}
+
+// takesPath reports whether a flag takes a path, judging by the placeholder in its usage text.
+func takesPath(f *pflag.Flag) bool {
+	name, _ := pflag.UnquoteUsage(f)
+	return name == "file" || name == "directory"
 }

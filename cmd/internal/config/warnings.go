@@ -16,25 +16,35 @@ type warner interface {
 	Warnings() []string
 }
 
-// needs records dependencies between settings. The setting in each key has no effect unless the
-// setting in the value is also given.
-var needs = map[string]string{"keep-recent": "max-size", "follow-limit": "follow"}
+// prerequisites maps a setting to another setting without which it has no effect.
+var prerequisites = map[string]string{"keep-recent": "max-size", "follow-limit": "follow"}
 
-// trap describes values of a setting that are valid, but usually a mistake.
-type trap struct {
-	// form matches the suspicious values. It is applied to the output of the flag's String method.
-	form   func() *regexp.Regexp
-	remark string
+// commonMistake describes values of a setting that are valid, but usually a mistake.
+type commonMistake struct {
+	// pattern matches the suspicious values. It is applied to the output of the flag's String
+	// method.
+	pattern func() *regexp.Regexp
+	remark  string
 }
 
-var minutesForMonths = trap{lazyRegexp(`^([1-9]|1[0-2])m0s$`), "the unit m means minutes; for months, write mo"}
+var minutesForMonths = commonMistake{
+	pattern: lazyRegexp(`^([1-9]|1[0-2])m0s$`), // 1 to 12 minutes
+	remark:  "the unit m means minutes; for months, write mo",
+}
 
-var traps = map[string]trap{
+var commonMistakes = map[string]commonMistake{
 	"scrub-every": minutesForMonths,
 	"trash-keep":  minutesForMonths,
-	"low-disk":    {lazyRegexp(`^[6-9]\d(\.\d+)?%$`), "this is the free part of the disk, not the used one"},
-	"upstream": {lazyRegexp(`[^,|\s][\s;]+\w+://|(^|[,|])\s*(off|direct)\s*[,|].*://`),
-		"a URL in the list is never asked; separate URLs with commas, and put direct or off last"},
+	"low-disk": {
+		pattern: lazyRegexp(`^[6-9]\d(\.\d+)?%$`), // at least 60%, and less than 100%
+		remark:  "this is the free part of the disk, not the used one",
+	},
+	"upstream": {
+		// Match a URL that follows a space or semicolon instead of a comma, or that comes after
+		// "off" or "direct".
+		pattern: lazyRegexp(`[^,|\s][\s;]+\w+://|(^|[,|])\s*(off|direct)\s*[,|].*://`),
+		remark:  "a URL in the list is never asked; separate URLs with commas, and put direct or off last",
+	},
 }
 
 // Warnings returns a warning for each valid setting that is probably a mistake.
@@ -59,12 +69,13 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 			remarks = textWarnings(v.String())
 		}
 
-		if doubt := traps[f.Name]; doubt.form != nil && doubt.form().MatchString(f.Value.String()) {
-			remarks = append(remarks, doubt.remark)
+		if mistake, ok := commonMistakes[f.Name]; ok && mistake.pattern().MatchString(f.Value.String()) {
+			remarks = append(remarks, mistake.remark)
 		}
-		other := fs.Lookup(needs[f.Name])
-		if other != nil && other.Value.String() == other.DefValue && f.Value.String() != f.DefValue {
-			remarks = append(remarks, "it has no effect without --"+other.Name)
+		prerequisite := fs.Lookup(prerequisites[f.Name])
+		lacksPrerequisite := prerequisite != nil && prerequisite.Value.String() == prerequisite.DefValue
+		if lacksPrerequisite && f.Value.String() != f.DefValue {
+			remarks = append(remarks, "it has no effect without --"+prerequisite.Name)
 		}
 
 		for _, remark := range remarks {
@@ -103,8 +114,8 @@ func sourceNote(f *pflag.Flag) string {
 
 var flagName = lazyRegexp(`--[a-z][a-z-]*`)
 
-// Locate annotates a usage error with where the flag that it mentions was set, such as an
-// environment variable or a line of the configuration file.
+// Locate tells the user where to fix a usage error. If the message mentions a flag that was set by
+// an environment variable or the configuration file, Locate appends that source to the message.
 func Locate(fs *pflag.FlagSet, err error) error {
 	if !errors.Is(err, ErrUsage) {
 		return err

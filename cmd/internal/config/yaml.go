@@ -28,7 +28,7 @@ type lineError struct {
 func (e *lineError) Error() string { return e.text }
 
 func errorAt(n *yaml.Node, format string, args ...any) error {
-	return &lineError{n.Line, fmt.Sprintf(format, args...)}
+	return &lineError{line: n.Line, text: fmt.Sprintf(format, args...)}
 }
 
 // fileError adds the file and the line to an error about a setting.
@@ -45,9 +45,9 @@ type fields map[string]func(value *yaml.Node) error
 
 // read calls the matching function for each key of the mapping n. The first argument is a prefix
 // for error messages.
-func (f fields) read(what string, n *yaml.Node) error {
+func (f fields) read(errPrefix string, n *yaml.Node) error {
 	if n.Kind != yaml.MappingNode {
-		return errorAt(n, "%s: expected `key: value`", what)
+		return errorAt(n, "%s: expected `key: value`", errPrefix)
 	}
 
 	seen := map[string]int{}
@@ -56,30 +56,31 @@ func (f fields) read(what string, n *yaml.Node) error {
 		set, ok := f[key.Value]
 		if !ok || key.Kind != yaml.ScalarNode {
 			return errorAt(key, "%s: unknown key %q; the keys are %s",
-				what, key.Value, strings.Join(slices.Sorted(maps.Keys(f)), ", "))
+				errPrefix, key.Value, strings.Join(slices.Sorted(maps.Keys(f)), ", "))
 		}
 
 		if first, ok := seen[key.Value]; ok {
-			return errorAt(key, "%s: %q is already set in line %d", what, key.Value, first)
+			return errorAt(key, "%s: %q is already set in line %d", errPrefix, key.Value, first)
 		}
 		seen[key.Value] = key.Line
 
 		isValue := value.Kind == yaml.ScalarNode || value.Kind == yaml.MappingNode || value.Kind == yaml.SequenceNode
 		if !isValue || value.Tag == nullTag {
-			return errorAt(key, "%s: %s has no value; write one, or leave the key out", what, key.Value)
+			return errorAt(key, "%s: %s has no value; write one, or leave the key out", errPrefix, key.Value)
 		}
 
 		if err := set(value); err != nil {
 			if _, hasLine := errors.AsType[*lineError](err); hasLine {
 				return err
 			}
-			return errorAt(value, "%s: %s: %v", what, key.Value, err)
+			return errorAt(value, "%s: %s: %v", errPrefix, key.Value, err)
 		}
 	}
 	return nil
 }
 
-func textTo(to *string) func(*yaml.Node) error {
+// stringField returns a function for [fields] that stores a non-empty string in *to.
+func stringField(to *string) func(*yaml.Node) error {
 	return func(n *yaml.Node) error {
 		if n.Kind != yaml.ScalarNode || strings.TrimSpace(n.Value) == "" {
 			return errors.New("expected a text")
@@ -89,15 +90,15 @@ func textTo(to *string) func(*yaml.Node) error {
 	}
 }
 
-func pathTo(to *string) func(*yaml.Node) error {
+func pathField(to *string) func(*yaml.Node) error {
 	return func(n *yaml.Node) error {
-		err := textTo(to)(n)
+		err := stringField(to)(n)
 		*to = ReadPath(*to)
 		return err
 	}
 }
 
-func boolTo(to *bool) func(*yaml.Node) error {
+func boolField(to *bool) func(*yaml.Node) error {
 	return func(n *yaml.Node) (err error) {
 		if !isBool(n) {
 			return errors.New("expected true or false")
@@ -107,13 +108,15 @@ func boolTo(to *bool) func(*yaml.Node) error {
 	}
 }
 
-// isBool reports whether n is true or false. Templates often put these in quotes.
+// isBool reports whether n is true or false. It accepts the quoted forms too, because tools that
+// generate configuration files often quote every value.
 func isBool(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && (n.Tag == "!!bool" || n.Value == "true" || n.Value == "false")
 }
 
-// checkPlain rejects unquoted values that start with * or !, which YAML parses as aliases or tags.
-func checkPlain(n *yaml.Node) error {
+// rejectAliasesAndTags rejects unquoted values that start with * or !, which YAML parses as aliases
+// or tags.
+func rejectAliasesAndTags(n *yaml.Node) error {
 	switch {
 	case n.Kind == yaml.AliasNode:
 		return errorAt(n, "*%s is an alias of YAML, which this file cannot have; repeat the value, or quote it",
@@ -123,7 +126,7 @@ func checkPlain(n *yaml.Node) error {
 	}
 
 	for _, child := range n.Content {
-		if err := checkPlain(child); err != nil {
+		if err := rejectAliasesAndTags(child); err != nil {
 			return err
 		}
 	}

@@ -19,27 +19,36 @@ func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 
 	for _, q := range a.questions() {
 		isGiven := a.given[q.flag] && q.validate() == nil
-		done := isGiven || !a.applies(q)
-		for !done {
-			fmt.Fprint(out, q.prompt())
-			line, err := readLine(ctx, lines)
-			if err != nil {
-				return fmt.Errorf("nothing is written: %w", err)
-			}
-
-			q.reset()
-			if strings.TrimSpace(line) != "" {
-				q.setAnswer(line)
-			}
-
-			err = q.validate()
-			if err != nil {
-				fmt.Fprintf(out, "  %v\n", err)
-			}
-			done = err == nil
+		if isGiven || !a.applies(q) {
+			continue
+		}
+		if err := q.ask(ctx, lines, out); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// ask prompts the operator until the answer is valid.
+func (q question) ask(ctx context.Context, lines *bufio.Scanner, out io.Writer) error {
+	for {
+		fmt.Fprint(out, q.prompt())
+		line, err := readLine(ctx, lines)
+		if err != nil {
+			return fmt.Errorf("nothing is written: %w", err)
+		}
+
+		q.reset()
+		if strings.TrimSpace(line) != "" {
+			q.setAnswer(line)
+		}
+
+		err = q.validate()
+		if err == nil {
+			return nil
+		}
+		fmt.Fprintf(out, "  %v\n", err)
+	}
 }
 
 func (q question) prompt() string {
@@ -49,8 +58,8 @@ func (q question) prompt() string {
 		return text + ": "
 	case q.flag == "upstream":
 		return text + " [the public proxy]: "
-	case q.fallback != "":
-		return text + " [" + q.fallback + "]: "
+	case q.defaultValue != "":
+		return text + " [" + q.defaultValue + "]: "
 	}
 	return text + " [none]: "
 }
@@ -79,6 +88,8 @@ func (a *Answers) Arguments() string {
 			continue
 		}
 
+		// Write a list as one comma-separated value if the flag would split it into the same number
+		// of items again. Otherwise repeat the flag for each item.
 		items := q.items()
 		if len(items) > 1 && len(q.split(q.String())) == len(items) {
 			items = []string{q.String()}

@@ -82,8 +82,9 @@ func checkFile(name string) error {
 	return err
 }
 
-// labelled matches a secret that was pasted together with its variable name or HTTP header name.
-var labelled = sync.OnceValue(func() *regexp.Regexp {
+// labelledSecret matches a secret that was pasted together with its variable name or HTTP header
+// name.
+var labelledSecret = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(export )?[A-Z_]*(TOKEN|SECRET|KEY|PASSWORD)[A-Z_]*=[^=]|^(?i:bearer|[\w-]+:) `)
 })
 
@@ -101,7 +102,7 @@ func checkSecret(name string) error {
 		return fmt.Errorf("%s has a private key, not a token; for ssh or a GitHub App, see docs/private-modules.md", name)
 	case strings.Contains(text, "\n"):
 		return fmt.Errorf("%s has several lines: write nothing but the secret into it", name)
-	case config.Unquote(text) != text || labelled().MatchString(text):
+	case config.Unquote(text) != text || labelledSecret().MatchString(text):
 		return fmt.Errorf("%s has quotes or a label: write nothing but the secret into it", name)
 	}
 	return nil

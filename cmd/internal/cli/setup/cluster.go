@@ -19,15 +19,15 @@ import (
 
 // createCluster creates a cluster in the data directory if none exists there yet. It saves the
 // cluster's id and signing keys in the setup directory d, and reports whether it committed the
-// initial policy.
-func (m *Machine) createCluster(ctx context.Context, d *directory, others []string) (policy bool, err error) {
-	if i := slices.IndexFunc(others, func(address string) bool { return m.Answers(ctx, address) }); i >= 0 {
+// initial policy. It fails if a node already runs at one of the addresses in others.
+func (m *Machine) createCluster(ctx context.Context, d *directory, others []string) (policyApplied bool, err error) {
+	if i := slices.IndexFunc(others, func(address string) bool { return m.IsPortOpen(ctx, address) }); i >= 0 {
 		return false, fmt.Errorf("%s has no cluster yet, but a node runs at %s, and nothing is changed. "+
 			"To join its cluster, use the copy of the directory that has the file %s. For a new cluster, stop that node",
-			d.path, others[i], clusterName)
+			d.path, others[i], clusterIDName)
 	}
 
-	id, policy, err := m.openCluster(ctx, d)
+	id, policyApplied, err := m.initDataDir(ctx, d)
 	if err := errors.Join(err, disk.GiveTree(m.DataDir)); err != nil {
 		return false, fmt.Errorf("create the cluster in %s: %w", m.DataDir, err)
 	}
@@ -36,40 +36,41 @@ func (m *Machine) createCluster(ctx context.Context, d *directory, others []stri
 	// to contain all its keys.
 	err = d.createKeys(id)
 	if err == nil {
-		err = disk.Replace(d.file(clusterName), []byte(id+"\n"))
+		err = disk.Replace(d.file(clusterIDName), []byte(id+"\n"))
 	}
 	// Under sudo the new files belong to root, so hand them over to the directory's owner.
 	if err := errors.Join(err, disk.GiveTree(d.path)); err != nil {
 		return false, fmt.Errorf("add the cluster to %s: %w", d.path, err)
 	}
 
-	d.cluster = id
-	return policy, nil
+	d.clusterID = id
+	return policyApplied, nil
 }
 
-// openCluster briefly starts Raft as a single node without networking, and returns the cluster id.
+// initDataDir briefly starts Raft as a single node without networking, and returns the cluster id.
 // If the cluster has no policy yet, it commits the one from the setup directory.
-func (m *Machine) openCluster(ctx context.Context, d *directory) (id string, policy bool, err error) {
+func (m *Machine) initDataDir(ctx context.Context, d *directory) (id string, policyApplied bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	n, err := replicate.Open(ctx, replicate.Config{Dir: m.DataDir})
+	node, err := replicate.Open(ctx, replicate.Config{Dir: m.DataDir})
 	if err != nil {
 		return "", false, err
 	}
-	defer func() { err = errors.Join(err, n.Close()) }()
+	defer func() { err = errors.Join(err, node.Close()) }()
 
-	if len(n.Table.Members()) != 1 || n.Cluster() == "" {
+	if len(node.Table.Members()) != 1 || node.Cluster() == "" {
 		return "", false, errors.New("it belongs to a cluster with other nodes, and modmirror init is for a new mirror")
 	}
 
-	current, err := n.Policies.Policy(ctx, 0)
+	const latestVersion = 0
+	current, err := node.Policies.Policy(ctx, latestVersion)
 	if err != nil || current.Version > 0 || d.policy == nil {
-		return n.Cluster(), false, err
+		return node.Cluster(), false, err
 	}
 
 	first := catalog.PolicyCommand{Version: 1, By: m.Actor, Text: d.policy.Text, Keys: d.policy.Keys()}
-	return n.Cluster(), true, n.Policies.Apply(ctx, first)
+	return node.Cluster(), true, node.Policies.Apply(ctx, first)
 }
 
 // createKeys creates any signing keys that the setup directory lacks. Each key is bound to the
@@ -113,17 +114,17 @@ func (d *directory) verifiers() (all []string, err error) {
 // checkJoin verifies that the node will end up in the cluster that the setup directory belongs to,
 // or in one that was restored from that cluster.
 func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) error {
-	have, isHeir, err := m.storedCluster(ctx, d.cluster)
+	storedID, isRestored, err := m.storedCluster(ctx, d.clusterID)
 	switch {
 	case err != nil:
 		return fmt.Errorf("read %s: %w", m.DataDir, err)
-	case have == d.cluster || isHeir:
+	case storedID == d.clusterID || isRestored:
 		return nil
-	case have != "":
+	case storedID != "":
 		return fmt.Errorf("%s has the data of cluster %s, and %s is for cluster %s, so nothing is changed. "+
 			"To give up the modules that only this node has, run modmirror cluster reset --keep-blobs --force, "+
-			"and then this command again", m.DataDir, have, d.path, d.cluster)
-	case slices.ContainsFunc(others, func(address string) bool { return m.Answers(ctx, address) }):
+			"and then this command again", m.DataDir, storedID, d.path, d.clusterID)
+	case slices.ContainsFunc(others, func(address string) bool { return m.IsPortOpen(ctx, address) }):
 		return nil
 	}
 
@@ -137,15 +138,15 @@ func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) 
 // storedCluster returns the id of the cluster stored in the data directory, or "" if there is none.
 // It also reports whether that cluster was restored or recovered from the cluster whose id is
 // ancestor.
-func (m *Machine) storedCluster(ctx context.Context, ancestor string) (id string, isHeir bool, err error) {
-	stored, err := replicate.OpenCatalog(m.DataDir)
+func (m *Machine) storedCluster(ctx context.Context, ancestor string) (id string, isRestored bool, err error) {
+	cat, err := replicate.OpenCatalog(m.DataDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", false, nil
 	} else if err != nil {
 		return "", false, err
 	}
 
-	st, statusErr := stored.Status(ctx)
-	isHeir, err = stored.Succeeds(ctx, ancestor)
-	return st.Cluster, isHeir, errors.Join(statusErr, err, stored.Close())
+	status, statusErr := cat.Status(ctx)
+	isRestored, err = cat.Succeeds(ctx, ancestor)
+	return status.Cluster, isRestored, errors.Join(statusErr, err, cat.Close())
 }

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,31 +23,34 @@ import (
 )
 
 const (
-	etc          = "/etc/modmirror/"
-	settingsName = "modmirror.yaml"
-	policyName   = "policy.yaml"
-	clusterName  = "cluster-id"
+	etcDir        = "/etc/modmirror/"
+	settingsName  = "modmirror.yaml"
+	policyName    = "policy.yaml"
+	clusterIDName = "cluster-id"
 	// keyDir holds the signing keys. It is the only directory under /etc/modmirror that the service
 	// can write to.
 	keyDir = "sumdb"
 
-	maxFile = 1 << 20
+	maxFileSize = 1 << 20
 )
 
 // directory is a setup directory, as written by "modmirror init", that has been read and validated.
 type directory struct {
-	path    string
-	config  settings
-	files   map[string]string // contents of the files to install; signing keys are added once created
-	keys    []string          // names of the signing keys that the settings need
-	policy  *policy.Policy    // nil if the operator has deleted policy.yaml
-	cluster string            // cluster id, or empty until the first machine is installed
-	timers  []string          // names of the systemd timers among the files
+	path      string
+	config    settings
+	files     map[string]string // contents of the files to install; signing keys are added once created
+	keys      []string          // names of the signing keys that the settings need
+	policy    *policy.Policy    // nil if the operator has deleted policy.yaml
+	clusterID string            // cluster id, or empty until the first machine is installed
+	timers    []string          // names of the systemd timers among the files
 
-	// During an installation, config.Cluster.Join grows to three consecutive parts: the addresses
-	// in the settings file, those known to this machine, and those given with --join.
-	listed int // index of the first address that is not from the settings file
-	known  int // index of the first address that comes only from --join
+	// During an installation, addresses are appended to config.Cluster.Join. These two indexes
+	// record where each address came from:
+	//
+	//	Join[:joinFileEnd]               the settings file in the setup directory
+	//	Join[joinFileEnd:joinFlagStart]  this machine, and the settings already installed on it
+	//	Join[joinFlagStart:]             the --join flag
+	joinFileEnd, joinFlagStart int
 }
 
 func readDirectory(dir string) (*directory, error) {
@@ -68,16 +70,23 @@ func readDirectory(dir string) (*directory, error) {
 		return nil, config.Errorf("%s: %v", d.file(policyName), err)
 	}
 
-	if text, err = readText(d.file(clusterName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if text, err = readText(d.file(clusterIDName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	d.cluster = strings.TrimSpace(text)
+	d.clusterID = strings.TrimSpace(text)
 
-	return d, cmp.Or(d.checkDataDir(), d.readFiles(), d.readTimers())
+	if err := d.checkDataDir(); err != nil {
+		return nil, err
+	}
+	if err := d.readFiles(); err != nil {
+		return nil, err
+	}
+	return d, d.readTimers()
 }
 
 // checkDataDir rejects a custom data-dir setting, because the systemd service would ignore it. For
-// an existing cluster it only warns, since replacing a machine may be urgent.
+// an existing cluster it only warns, so that the mistake does not hold up the replacement of a
+// failed machine.
 func (d *directory) checkDataDir() error {
 	if dir := d.config.DataDir; dir == config.DefaultDataDir || path.Clean(dir) == config.SystemUnit.DataDir {
 		return nil
@@ -85,7 +94,7 @@ func (d *directory) checkDataDir() error {
 
 	err := config.Errorf("%s: remove data-dir, which the service ignores: to use another disk, mount it at %s",
 		d.file(settingsName), config.SystemUnit.DataDir)
-	if d.cluster == "" {
+	if d.clusterID == "" {
 		return err
 	}
 	d.config.warnings = append(d.config.warnings, err.Error())
@@ -114,9 +123,9 @@ func (d *directory) readSettings() error {
 	}
 
 	c := d.config.Cluster
-	d.listed = len(c.Join)
-	notPlain := func(entry string) bool { return checkHost(hostOf(entry)) != nil }
-	if len(c.Join) == 0 || slices.ContainsFunc(c.Join, notPlain) {
+	d.joinFileEnd = len(c.Join)
+	isMalformed := func(entry string) bool { return checkHost(hostOf(entry)) != nil }
+	if len(c.Join) == 0 || slices.ContainsFunc(c.Join, isMalformed) {
 		return config.Errorf("%s: join must list the machines as HOST:PORT", file)
 	}
 	if c.Expect != 0 || c.NodeName != "" || c.Advertise != "" {
@@ -126,12 +135,12 @@ func (d *directory) readSettings() error {
 
 	if m := inHome().FindStringSubmatch(text); m != nil {
 		return config.Errorf("%s: %s names a file in a home directory, which the service cannot read: "+
-			"write %sNAME, and put the file into %s", file, m[1], etc, d.path)
+			"write %sNAME, and put the file into %s", file, m[1], etcDir, d.path)
 	}
 	for _, name := range d.config.Files() {
 		if !path.IsAbs(name) {
 			return config.Errorf("%s names %s, which the service would not find: write %s, and put the file into %s",
-				file, name, etc+path.Base(name), d.path)
+				file, name, etcDir+path.Base(name), d.path)
 		}
 	}
 	return nil
@@ -169,15 +178,15 @@ func (d *directory) readFiles() error {
 	}
 
 	for _, name := range append(namedFiles(&doc), config.TokenName) {
-		isKey := slices.Contains(d.config.OwnSumDB.KeyFiles, etc+name)
-		want := "."
+		isKey := slices.Contains(d.config.OwnSumDB.KeyFiles, etcDir+name)
+		wantDir := "."
 		if isKey {
-			want = keyDir
+			wantDir = keyDir
 			d.keys = append(d.keys, name)
 		}
-		if !fs.ValidPath(name) || path.Dir(name) != want {
+		if !fs.ValidPath(name) || path.Dir(name) != wantDir {
 			return config.Errorf("%s names %s: move the file to %s",
-				d.file(settingsName), etc+name, path.Join(etc, want))
+				d.file(settingsName), etcDir+name, path.Join(etcDir, wantDir))
 		}
 
 		text, err := readText(d.file(name))
@@ -186,8 +195,9 @@ func (d *directory) readFiles() error {
 			d.files[name] = text
 		case !errors.Is(err, fs.ErrNotExist):
 			return err
-		case !isKey || d.cluster != "":
-			return config.Errorf("the settings name %s, but %s is missing: copy the file there", etc+name, d.file(name))
+		case !isKey || d.clusterID != "": // signing keys do not exist until the cluster is created
+			return config.Errorf("the settings name %s, but %s is missing: copy the file there",
+				etcDir+name, d.file(name))
 		}
 	}
 	return nil
@@ -195,7 +205,7 @@ func (d *directory) readFiles() error {
 
 // namedFiles returns all paths under /etc/modmirror that occur in a YAML tree, without that prefix.
 func namedFiles(n *yaml.Node) (names []string) {
-	if name, ok := strings.CutPrefix(n.Value, etc); ok {
+	if name, ok := strings.CutPrefix(n.Value, etcDir); ok {
 		names = append(names, name)
 	}
 	for _, child := range n.Content {
@@ -214,7 +224,7 @@ func hostOf(address string) string {
 func readText(file string) (string, error) {
 	if info, err := os.Stat(file); err != nil {
 		return "", err
-	} else if !info.Mode().IsRegular() || info.Size() > maxFile {
+	} else if !info.Mode().IsRegular() || info.Size() > maxFileSize {
 		return "", fmt.Errorf("%s is not a regular file of at most 1 MiB", file)
 	}
 

@@ -6,27 +6,30 @@
 //	modmirror.yaml             the settings of all nodes; "join" lists the machines
 //	policy.yaml                the first policy
 //	cluster-token, tls.key, …  the secrets that the settings name
-//	modmirror-backup.timer, …  the systemd units of the backup and the drill
+//	modmirror-backup.timer, …  the systemd units that make backups and test restoring them
 //	cluster-id                 added by the first machine
 //	sumdb/sum.example.com.key  added by the first machine
 //
 // # The first machine
 //
 // The first machine in "join" creates the cluster in its data directory, before the service starts.
-// It commits the first policy, creates the signing key with the cluster's id in it, and adds the key
-// and the id to the setup directory. The operator then copies the directory to the other machines.
+// It commits the first policy, creates the signing key with the cluster's id in it, and adds the
+// key and the id to the setup directory. The operator then copies the directory to the other
+// machines.
 //
-//   - No request is ever answered without the policy.
-//   - No key file ever lacks its cluster, so every copy of it signs for that cluster only. A node
-//     need not write to it, and it does not expire.
-//   - The id is random, and is created in one data directory. No file can give it to a second
-//     cluster, which would sign a second history with the key.
-//   - The settings have no bootstrap-expect. A node with an empty disk joins the cluster, and never
-//     creates a new one.
+// This order has the following consequences:
+//
+//   - The policy is in force before the mirror answers its first request.
+//   - A key file contains the cluster's id from the start, so no other cluster can sign with a
+//     copy of the file. Nodes never need to modify the key file, and the key does not expire.
+//   - The id is generated randomly in the first machine's data directory, and cannot be set from a
+//     file. Otherwise two clusters could share the id, and sign conflicting logs with the same key.
+//   - The settings do not need bootstrap-expect. A node with an empty disk therefore always joins
+//     the existing cluster, and never creates a new one.
 //
 // # Promises
 //
-// Neither step replaces a file, except the package's unedited modmirror.yaml. In the settings,
-// Install changes only "join". Write creates the whole directory or nothing. Install checks
-// everything first, and can be repeated after an interruption.
+// Neither Write nor Install replaces a file, except an unedited modmirror.yaml from the system
+// package. In an existing settings file, Install changes only "join". Write creates the whole
+// directory or nothing. Install checks everything first, and can be repeated after an interruption.
 package setup

@@ -44,11 +44,15 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 			return nil, err
 		}
 
-		have, err := readText(file)
-		switch isText := err == nil && info.Mode().IsRegular(); {
-		case isText && have == d.files[name]:
-		case isText && name == settingsName && d.onlyAddsMachines(have): // installJoin updates it later
-		case isText && have == m.Template && name == settingsName:
+		contents, err := readText(file)
+		isText := err == nil && info.Mode().IsRegular()
+		isSettings := isText && name == settingsName
+		switch {
+		case isText && contents == d.files[name]:
+			continue
+		case isSettings && d.onlyAddsMachines(contents):
+			continue // installJoin adds the new machines to this file later
+		case isSettings && contents == m.Template:
 			missing = append(missing, name)
 		default:
 			return nil, fmt.Errorf("%s exists and differs from %s, so nothing is changed. "+
@@ -63,17 +67,17 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 // files are all written to a temporary directory before any is moved into place, so a full disk
 // does not leave a partial installation.
 func (m *Machine) writeFiles(d *directory, missing []string) error {
-	drafts, err := os.MkdirTemp(m.Etc, ".install-")
+	tempDir, err := os.MkdirTemp(m.Etc, ".install-")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(drafts)
+	defer os.RemoveAll(tempDir)
 
-	draft := func(name string) string { return filepath.Join(drafts, fmt.Sprint(slices.Index(missing, name))) }
+	tempPath := func(name string) string { return filepath.Join(tempDir, fmt.Sprint(slices.Index(missing, name))) }
 	for _, name := range d.names() {
 		file := m.path(name)
 		if slices.Contains(missing, name) {
-			file = draft(name)
+			file = tempPath(name)
 			if err := errors.Join(os.WriteFile(file, []byte(d.files[name]), 0o600), disk.SyncFile(file)); err != nil {
 				return err
 			}
@@ -91,31 +95,39 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 	}
 
 	for _, name := range missing {
-		file := m.path(name)
-		// Put the file in place with a hard link. Unlike a rename, a link cannot overwrite a file
-		// that someone has created in the meantime.
-		place := os.Link
-		switch {
-		case name == settingsName:
-			place = os.Rename
-		case isUnit(name):
-			// Write unit files directly. A hard link could fail, because the unit directory may be on
-			// another file system.
-			place = func(_, file string) error {
-				return errors.Join(disk.Replace(file, []byte(d.files[name])), m.setOwner(file, name))
-			}
-		}
-		if err := errors.Join(place(draft(name), file), disk.SyncDir(filepath.Dir(file))); err != nil {
+		installErr := m.installFile(d, name, tempPath(name))
+		syncErr := disk.SyncDir(filepath.Dir(m.path(name)))
+		if err := errors.Join(installErr, syncErr); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// installFile puts the named file at its final path, given a temporary copy in tempFile. The caller
+// must fsync the destination directory.
+func (m *Machine) installFile(d *directory, name, tempFile string) error {
+	file := m.path(name)
+	switch {
+	case name == settingsName:
+		return os.Rename(tempFile, file)
+	case isUnit(name):
+		// Write unit files directly. A hard link could fail, because the unit directory may be on
+		// another file system.
+		return errors.Join(disk.Replace(file, []byte(d.files[name])), m.setOwner(file, name))
+	default:
+		// Unlike a rename, a hard link cannot overwrite a file that was created in the meantime.
+		return os.Link(tempFile, file)
+	}
+}
+
 // setOwner sets the owner and mode of file, regardless of the umask. Both are chosen according to
 // the file's name in the setup directory.
 func (m *Machine) setOwner(file, name string) error {
-	uid, gid, mode := os.Geteuid(), m.GID, fs.FileMode(0o640) // by default, read-only for the service
+	// By default, the service may read the file but not change it.
+	uid, gid := os.Geteuid(), m.GID
+	mode := fs.FileMode(0o640)
+
 	switch {
 	case name == config.TokenName: // systemd reads the token and passes it to the service
 		gid, mode = os.Getegid(), 0o600

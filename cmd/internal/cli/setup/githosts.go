@@ -70,12 +70,13 @@ type Entry struct {
 func (p Private) Entries() (all []Entry) {
 	for i, prefix := range p.GitHosts {
 		e := Entry{Match: prefix, TokenName: "git-token"}
-		token := min(i, len(p.TokenFiles)-1)
-		if token >= 0 && !meansNo(p.TokenFiles[token]) {
-			e.TokenFile = p.TokenFiles[token]
+		// A single token file applies to all prefixes. Without token files, the index is -1.
+		tokenIndex := min(i, len(p.TokenFiles)-1)
+		if tokenIndex >= 0 && !meansNo(p.TokenFiles[tokenIndex]) {
+			e.TokenFile = p.TokenFiles[tokenIndex]
 		}
-		if token > 0 {
-			e.TokenName += fmt.Sprint("-", token+1)
+		if tokenIndex > 0 {
+			e.TokenName += fmt.Sprint("-", tokenIndex+1)
 		}
 
 		all = append(all, e)

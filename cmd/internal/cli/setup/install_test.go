@@ -36,10 +36,10 @@ func newMachine(t *testing.T, host string, peers ...*fakeMachine) *fakeMachine {
 	m.Machine = Machine{Etc: t.TempDir(), DataDir: t.TempDir(),
 		Account:  &config.Account{User: runfile.User{UID: os.Geteuid(), GID: os.Getegid()}},
 		Template: "listen: :3000\n", Actor: "operator",
-		IsRunning: func(context.Context) bool { return m.running },
-		Start:     func(context.Context) error { m.running = true; return nil },
-		Ask:       func(context.Context) (Cluster, error) { return m.cluster, nil },
-		Answers: func(_ context.Context, address string) (ok bool) {
+		IsRunning:    func(context.Context) bool { return m.running },
+		Start:        func(context.Context) error { m.running = true; return nil },
+		QueryCluster: func(context.Context) (Cluster, error) { return m.cluster, nil },
+		IsPortOpen: func(_ context.Context, address string) (ok bool) {
 			for _, p := range peers {
 				ok = ok || p.running && address == p.host+":3001"
 			}
@@ -152,7 +152,7 @@ func TestKeyStaysWithItsCluster(t *testing.T) {
 	second.running, second.Etc = false, t.TempDir()
 	second.refuses(dir, "cluster reset")
 	withoutID := copyOf(t, dir)
-	if err := os.Remove(filepath.Join(withoutID, clusterName)); err != nil {
+	if err := os.Remove(filepath.Join(withoutID, clusterIDName)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := second.Install(t.Context(), withoutID, second.host); err == nil || len(tree(t, second.Etc)) > 0 {
@@ -212,7 +212,7 @@ func TestInstallAfterInterruption(t *testing.T) {
 	}
 	// The process may also end between the key and the id.
 	before := tree(t, dir)
-	if err := os.Remove(filepath.Join(dir, clusterName)); err != nil {
+	if err := os.Remove(filepath.Join(dir, clusterIDName)); err != nil {
 		t.Fatal(err)
 	}
 	a.Etc = etc
@@ -248,7 +248,7 @@ func TestInstallChecksEdits(t *testing.T) {
 		{settingsName, "data-dir: /srv/mirror", "mount it at"},
 		{policyName, "  - denny: example.com/m", "policy.yaml"},
 		{"cluster-token", "x", "cluster-token"},
-		{clusterName, "ID", "sum.example.com.key is missing"},
+		{clusterIDName, "ID", "sum.example.com.key is missing"},
 	} {
 		dir := copyOf(t, original)
 		write(t, filepath.Join(dir, c.file), tree(t, dir)[c.file]+c.added+"\n")

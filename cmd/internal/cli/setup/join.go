@@ -25,19 +25,19 @@ func withJoin(text string, addresses []string) string {
 
 	lines := slices.Collect(strings.Lines(text))
 	top := doc.Content[0].Content // keys and values, alternating
-	at := slices.IndexFunc(top, func(n *yaml.Node) bool { return n.Value == "join" && n.Column == 1 })
+	joinKey := slices.IndexFunc(top, func(n *yaml.Node) bool { return n.Value == "join" && n.Column == 1 })
 	// YAML recognizes line breaks other than \n, so its line numbers can exceed len(lines).
-	if at < 0 || top[len(top)-1].Line > len(lines) {
+	if joinKey < 0 || top[len(top)-1].Line > len(lines) {
 		return text
 	}
 
 	// Find the line where the "join" list ends. Any comments after it belong to the next setting
 	// and must be kept.
 	end := len(lines)
-	if at+2 < len(top) {
-		end = top[at+2].Line - 1
+	if nextKey := joinKey + 2; nextKey < len(top) {
+		end = top[nextKey].Line - 1
 	}
-	for end > top[at].Line && isBlank(lines[end-1]) {
+	for end > top[joinKey].Line && isBlank(lines[end-1]) {
 		end--
 	}
 
@@ -45,7 +45,7 @@ func withJoin(text string, addresses []string) string {
 	for _, address := range addresses {
 		list += "  - " + address + "\n"
 	}
-	return strings.Join(slices.Replace(lines, top[at].Line-1, end, list), "")
+	return strings.Join(slices.Replace(lines, top[joinKey].Line-1, end, list), "")
 }
 
 // isBlank reports whether a line of YAML is empty or contains only a comment.
@@ -71,15 +71,15 @@ func (d *directory) addMachines(addresses ...string) {
 // dropUnconfirmed removes the addresses that came only from the --join flag, since they may contain
 // typos.
 func (d *directory) dropUnconfirmed() {
-	if join := &d.config.Cluster.Join; len(*join) > d.known {
-		*join = (*join)[:d.known]
+	if join := &d.config.Cluster.Join; len(*join) > d.joinFlagStart {
+		*join = (*join)[:d.joinFlagStart]
 		d.files[settingsName] = withJoin(d.files[settingsName], *join)
 	}
 }
 
-// added returns the hosts that this installation has added to the "join" setting.
-func (d *directory) added() (hosts []string) {
-	for _, address := range d.config.Cluster.Join[d.listed:] {
+// addedHosts returns the hosts that this installation has added to the "join" setting.
+func (d *directory) addedHosts() (hosts []string) {
+	for _, address := range d.config.Cluster.Join[d.joinFileEnd:] {
 		hosts = append(hosts, hostOf(address))
 	}
 	return hosts
@@ -98,8 +98,8 @@ func (d *directory) onlyAddsMachines(installed string) bool {
 // installJoin rewrites the installed settings file if its "join" list is out of date. The caller
 // must have checked that nothing else differs.
 func (m *Machine) installJoin(d *directory) error {
-	have, err := readText(m.path(settingsName))
-	if err != nil || have == d.files[settingsName] {
+	contents, err := readText(m.path(settingsName))
+	if err != nil || contents == d.files[settingsName] {
 		return err
 	}
 	return m.writeFiles(d, []string{settingsName})
@@ -107,7 +107,7 @@ func (m *Machine) installJoin(d *directory) error {
 
 // saveJoin writes the added machines to the setup directory.
 func (d *directory) saveJoin() error {
-	if len(d.added()) == 0 {
+	if len(d.addedHosts()) == 0 {
 		return nil
 	}
 
@@ -117,7 +117,7 @@ func (d *directory) saveJoin() error {
 		err = errors.Join(disk.Replace(file, []byte(withJoin(text, d.config.Cluster.Join))), disk.GiveTree(d.path))
 	}
 	if err != nil {
-		return fmt.Errorf("add %s to join in your copy of %s: %w", strings.Join(d.added(), ", "), settingsName, err)
+		return fmt.Errorf("add %s to join in your copy of %s: %w", strings.Join(d.addedHosts(), ", "), settingsName, err)
 	}
 	return nil
 }

@@ -19,9 +19,9 @@ type question struct {
 	dependsOn string // the question applies only if this flag has a value
 	required  bool   // an answer is needed, if the question applies
 
-	value    *string // where a single answer is stored; nil if list is used instead
-	fallback string  // the default answer
-	yes, no  string  // the values to store if the operator answers "yes" or "no"
+	value             *string // where a single answer is stored; nil if list is used instead
+	defaultValue      string  // the default answer
+	yesValue, noValue string  // the values to store if the operator answers "yes" or "no"
 
 	list  *[]string
 	split func(string) []string // splits an answer into list items
@@ -42,7 +42,7 @@ func meansYes(s string) bool {
 
 func (q question) reset() {
 	if q.value != nil {
-		*q.value = q.fallback
+		*q.value = q.defaultValue
 	} else {
 		*q.list = nil
 	}
@@ -52,24 +52,26 @@ func (q question) reset() {
 // to it.
 func (q question) setAnswer(text string) {
 	if q.value != nil {
-		*q.value = q.meaning(text)
+		*q.value = q.normalize(text)
 		return
 	}
 
 	for _, item := range q.split(config.Unquote(text)) {
-		if meant := q.meaning(item); meant != "" {
-			*q.list = append(*q.list, meant)
+		if value := q.normalize(item); value != "" {
+			*q.list = append(*q.list, value)
 		}
 	}
 }
 
-func (q question) meaning(text string) string {
+// normalize converts the operator's input to the value to store. It removes quotes, translates
+// words for yes and no, and expands ~ in paths.
+func (q question) normalize(text string) string {
 	word := config.Unquote(text)
 	switch {
 	case meansNo(word) && !q.keepsNo:
-		return q.no
-	case meansYes(word) && q.yes != "":
-		return q.yes
+		return q.noValue
+	case meansYes(word) && q.yesValue != "":
+		return q.yesValue
 	case q.isPath:
 		return config.ReadPath(text)
 	}
@@ -90,7 +92,7 @@ func (q question) items() []string {
 
 func (q question) String() string { return strings.Join(q.items(), ",") }
 
-func (q question) isAnswered() bool { return q.String() != "" && q.String() != q.fallback }
+func (q question) isAnswered() bool { return q.String() != "" && q.String() != q.defaultValue }
 
 func (q question) validate() error {
 	items := q.items()
@@ -116,7 +118,7 @@ func (q question) validateItem(item string) error {
 		return errors.New("the value has a line break or another invisible character")
 	case strings.HasPrefix(item, "--"):
 		return fmt.Errorf("the value is missing before %.100s", item)
-	case meansYes(item) && q.yes == "" && len(q.items()) == 1:
+	case meansYes(item) && q.yesValue == "" && len(q.items()) == 1:
 		return fmt.Errorf("%q is not enough: give the %s", item, strings.ReplaceAll(q.text, "`", ""))
 	case q.check == nil:
 		return nil
@@ -134,7 +136,7 @@ type answerFlag struct {
 func (f *answerFlag) Type() string { return "answer" }
 
 func (f *answerFlag) Set(text string) error {
-	if f.value != nil && f.given[f.flag] && f.meaning(text) != *f.value {
+	if f.value != nil && f.given[f.flag] && f.normalize(text) != *f.value {
 		return errors.New("the flag is given twice, and takes only one value")
 	}
 

@@ -28,7 +28,7 @@ func TestEachGitHostHasItsToken(t *testing.T) {
 
 		var got []string
 		for _, e := range d.config.Private {
-			got = append(got, d.files[strings.TrimPrefix(d.config.Private.Only(e.Match).Files()[0], etc)])
+			got = append(got, d.files[strings.TrimPrefix(d.config.Private.Only(e.Match).Files()[0], etcDir)])
 		}
 		rules := d.config.Access.OIDC[0].Rules
 		if !slices.Equal(got, want) || len(rules) != 2 || !slices.Equal(rules[1].Read, a.Private.GitHosts) {
@@ -80,7 +80,7 @@ func TestEveryQuestion(t *testing.T) {
 
 		for _, word := range []string{"no", "N", "None", "off", "false", `"no"`, "-", "Yes", "y"} {
 			got, _ := set(word)
-			isMeant := slices.Contains([]string{"", q.no, q.yes}, got.String()) || q.flag == "git-token-file"
+			isMeant := slices.Contains([]string{"", q.noValue, q.yesValue}, got.String()) || q.flag == "git-token-file"
 			if !isMeant && got.validate() == nil {
 				t.Errorf("--%s %s means %q", q.flag, word, got)
 			}

@@ -45,6 +45,7 @@ func checkClaim(s string) error {
 	name, value := cutClaim(s)
 	hasName := name != "" && !strings.ContainsAny(name, " !~,")
 	hasValue := value != "" && !strings.ContainsAny(value[:1], "=[")
+	// A separator is part of the value if the value is an LDAP name or is in double quotes.
 	isOneValue := ldapName().MatchString(value) || strings.HasSuffix(s, `"`+value+`"`)
 
 	switch {
@@ -59,9 +60,10 @@ func checkClaim(s string) error {
 	return nil
 }
 
-// Claims turns groups=developers into {"groups": "developers"}. If all readers are selected by
-// their Google Workspace domain (the "hd" claim), the result requires that claim too. An email
-// claim alone would be unsafe, because a personal Google account can use a company address.
+// Claims formats an answer as YAML for the settings template: groups=developers becomes {"groups":
+// "developers"}. If all readers are selected by their Google Workspace domain (the "hd" claim), the
+// result requires that claim too. An email claim alone would be unsafe, because a personal Google
+// account can use a company address.
 func (s SignIn) Claims(answer string) string {
 	var workspaces []string
 	for _, reader := range s.Readers {

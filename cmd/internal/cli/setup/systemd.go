@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	dialTimeout = 3 * time.Second
-	startWait   = 2 * time.Minute
+	dialTimeout  = 3 * time.Second
+	startTimeout = 2 * time.Minute
 )
 
 // ThisMachine returns the local machine, which must run systemd and have the modmirror package
@@ -35,13 +35,23 @@ func ThisMachine(template, actor string) (*Machine, error) {
 		return nil, errors.New("run this command as root (sudo): it writes to /etc/modmirror, and starts the service")
 	}
 
-	m := &Machine{Etc: filepath.Dir(unit.Config), Units: "/etc/systemd/system", DataDir: unit.DataDir,
-		Account: config.ServiceAccount(), Template: template, Actor: actor,
-		IsRunning: isServiceRunning, Start: startService, StartTimers: startTimers, Answers: isPortOpen, Ask: askCluster}
+	m := &Machine{
+		Account:      config.ServiceAccount(),
+		Etc:          filepath.Dir(unit.Config),
+		Units:        "/etc/systemd/system",
+		DataDir:      unit.DataDir,
+		Template:     template,
+		Actor:        actor,
+		IsRunning:    isServiceRunning,
+		Start:        startService,
+		StartTimers:  startTimers,
+		IsPortOpen:   isPortOpen,
+		QueryCluster: queryCluster,
+	}
 
-	_, noEtc := os.Stat(m.Etc)
-	_, noData := os.Stat(m.DataDir)
-	if m.Account == nil || noEtc != nil || noData != nil {
+	_, etcErr := os.Stat(m.Etc)
+	_, dataDirErr := os.Stat(m.DataDir)
+	if m.Account == nil || etcErr != nil || dataDirErr != nil {
 		return nil, fmt.Errorf("install the modmirror package first, which creates the user %s, %s and %s",
 			config.Service, m.Etc, m.DataDir)
 	}
@@ -57,7 +67,7 @@ func isServiceRunning(ctx context.Context) bool {
 // startService starts the service and waits until the node is serving. It has to poll, because
 // systemctl may return while the node is still looking for its cluster.
 func startService(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, startWait)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--quiet", "--now", config.Service).CombinedOutput()
@@ -69,7 +79,8 @@ func startService(ctx context.Context) error {
 
 	state := "starting"
 	for {
-		active, status := config.ServiceProperty(ctx, "ActiveState"), config.ServiceProperty(ctx, "StatusText")
+		active := config.ServiceProperty(ctx, "ActiveState")
+		status := config.ServiceProperty(ctx, "StatusText")
 		if active == "active" && status != "" && !strings.HasPrefix(status, "not ready") {
 			return nil
 		}
@@ -85,7 +96,7 @@ func startService(ctx context.Context) error {
 }
 
 func startTimers(ctx context.Context, names []string) error {
-	ctx, cancel := context.WithTimeout(ctx, startWait)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	args := append([]string{"enable", "--quiet", "--now"}, names...)
@@ -95,21 +106,21 @@ func startTimers(ctx context.Context, names []string) error {
 	return nil
 }
 
-// askCluster queries the local node for the cluster's members and policy. It retries long enough
+// queryCluster queries the local node for the cluster's members and policy. It retries long enough
 // for a leader election to finish.
-func askCluster(ctx context.Context) (Cluster, error) {
+func queryCluster(ctx context.Context) (Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 
 	for {
-		c, err := askOnce(ctx)
+		c, err := queryClusterOnce(ctx)
 		if err == nil || !artifact.Sleep(ctx, 500*time.Millisecond) {
 			return c, err
 		}
 	}
 }
 
-func askOnce(ctx context.Context) (c Cluster, err error) {
+func queryClusterOnce(ctx context.Context) (c Cluster, err error) {
 	node := &client.Client{DataDir: config.SystemUnit.DataDir}
 	view, err := node.View(ctx)
 	if err != nil {

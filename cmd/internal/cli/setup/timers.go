@@ -19,8 +19,16 @@ import (
 // "drill"). Every machine runs both, so they continue if a machine is lost or replaced.
 
 // job holds the template values for a systemd service and its timer.
-type job struct{ Name, Description, Calendar, Needs, Place, Arguments string }
+type job struct {
+	Name        string
+	Description string
+	Calendar    string // when the job runs, in the syntax of systemd's OnCalendar
+	Needs       string // a unit that must run before this job, if any
+	Place       string // parent directory of the backup; available to Arguments as ${PLACE}
+	Arguments   string // command-line arguments for modmirror
+}
 
+// keptNights is the minimum number of nights for which backups are kept.
 const keptNights = 14
 
 func (a *Answers) jobs() []job {
@@ -28,25 +36,37 @@ func (a *Answers) jobs() []job {
 		return nil
 	}
 
-	place := backupPlace(a.Backup)
+	place := backupParent(a.Backup)
 	backup, drill := config.TimerJobs[0], config.TimerJobs[1]
-	// Several machines may share the backup disk, and each adds one backup per night. Allow for at
-	// least three machines, since a single one may later grow into a cluster.
+	// Several machines may share the backup disk, and each adds one backup per night. So multiply
+	// the number of backups to keep by the number of machines. Assume at least three machines,
+	// since a single one may later grow into a cluster.
 	keep := keptNights * max(3, len(a.Nodes))
 	return []job{
-		{Name: backup, Description: "Nightly backup of modmirror", Calendar: "01:00", Place: place,
-			Arguments: fmt.Sprintf("backup ${PLACE}/modmirror --keep %d --limit 100MB", keep)},
-		{Name: drill, Description: "Weekly restore drill of modmirror", Calendar: "Sun 04:00", Place: place,
-			Arguments: "restore --check ${PLACE}/modmirror --temp-dir ${PLACE}", Needs: backup + ".service"},
+		{
+			Name:        backup,
+			Description: "Nightly backup of modmirror",
+			Calendar:    "01:00",
+			Place:       place,
+			Arguments:   fmt.Sprintf("backup ${PLACE}/modmirror --keep %d --limit 100MB", keep),
+		},
+		{
+			Name:        drill,
+			Description: "Weekly restore drill of modmirror",
+			Calendar:    "Sun 04:00",
+			Needs:       backup + ".service",
+			Place:       place,
+			Arguments:   "restore --check ${PLACE}/modmirror --temp-dir ${PLACE}",
+		},
 	}
 }
 
 // BackupDir returns the directory of the nightly backup, if a.Backup is set.
-func (a *Answers) BackupDir() string { return backupPlace(a.Backup) + "/modmirror" }
+func (a *Answers) BackupDir() string { return backupParent(a.Backup) + "/modmirror" }
 
-// backupPlace returns the parent directory of the backup. It holds the backup itself, in the
+// backupParent returns the parent directory of the backup. It holds the backup itself, in the
 // subdirectory "modmirror", as well as a lock file and the drill's temporary files.
-func backupPlace(answer string) string {
+func backupParent(answer string) string {
 	// The manual uses /backup/modmirror for the backup itself. If the operator enters that path,
 	// use its parent to avoid /backup/modmirror/modmirror.
 	if place := path.Clean(answer); place != "/backup/modmirror" {
@@ -116,7 +136,8 @@ func (d *directory) backupWarnings(ctx context.Context, dataDir string) []string
 		return []string{"the nightly backup fails until " + place + " exists: create it, on a disk of another machine"}
 	}
 
-	// An error from df can be ignored, because the systemd unit repeats this check.
+	// df prints a header, and then the mount point of each path. If df fails, only this warning is
+	// lost: the systemd unit checks for itself that a backup will not fill the node's disk.
 	out, _ := exec.CommandContext(ctx, "df", "--output=target", place, dataDir).Output()
 	if rows := strings.Split(string(out), "\n"); len(rows) > 2 && rows[1] == rows[2] {
 		return []string{place + " is on the disk of the node's data, and would be lost with it: mount another disk there"}

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"crypto/tls"
 	"embed"
 	"errors"
@@ -36,7 +35,10 @@ func CheckNew(dir string) error {
 // returns the names of its files.
 func Write(dir string, a *Answers) (names []string, err error) {
 	dir = filepath.Clean(dir)
-	if err := cmp.Or(CheckNew(dir), a.validate()); err != nil {
+	if err := CheckNew(dir); err != nil {
+		return nil, err
+	}
+	if err := a.validate(); err != nil {
 		return nil, err
 	}
 	files, err := a.files()
@@ -44,31 +46,31 @@ func Write(dir string, a *Answers) (names []string, err error) {
 		return nil, err
 	}
 
-	draft, err := os.MkdirTemp(filepath.Dir(dir), ".modmirror-init-")
+	tempDir, err := os.MkdirTemp(filepath.Dir(dir), ".modmirror-init-")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, config.Errorf("the directory %s does not exist", filepath.Dir(dir))
 	} else if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(draft)
+	defer os.RemoveAll(tempDir)
 
 	for name, text := range files {
-		file := filepath.Join(draft, name)
+		file := filepath.Join(tempDir, name)
 		if err := errors.Join(os.WriteFile(file, []byte(text), 0o600), disk.SyncFile(file)); err != nil {
 			return nil, err
 		}
 	}
 
-	if _, err := readDirectory(draft); err != nil {
-		reason := strings.ReplaceAll(err.Error(), draft+string(filepath.Separator), "")
+	if _, err := readDirectory(tempDir); err != nil {
+		reason := strings.ReplaceAll(err.Error(), tempDir+string(filepath.Separator), "")
 		return nil, config.Errorf("nothing is written, because the answers give invalid settings: %s", reason)
 	}
 
-	if err := disk.SyncDir(draft); err != nil {
+	if err := disk.SyncDir(tempDir); err != nil {
 		return nil, err
 	}
 	// The rename fails if someone has created dir in the meantime.
-	if err := os.Rename(draft, dir); err != nil {
+	if err := os.Rename(tempDir, dir); err != nil {
 		return nil, err
 	}
 	return slices.Sorted(maps.Keys(files)), disk.SyncDir(filepath.Dir(dir))
@@ -78,21 +80,25 @@ func Write(dir string, a *Answers) (names []string, err error) {
 func (a *Answers) files() (map[string]string, error) {
 	files := map[string]string{config.TokenName: peer.NewToken().String() + "\n"}
 	templates, err := template.New("").Funcs(template.FuncMap{
-		"quote": strconv.Quote, "list": listYAML, "join": strings.Join, "contains": strings.Contains,
+		"quote":    strconv.Quote,
+		"list":     listYAML,
+		"join":     strings.Join,
+		"contains": strings.Contains,
 		// secret copies a file into the setup directory, and returns the path at which it will be
 		// installed.
 		"secret": func(name, source string) (path string, err error) {
 			files[name], err = readText(source)
-			return etc + name, err
+			return etcDir + name, err
 		},
 	}).ParseFS(templateFiles, "*.tmpl")
 	if err != nil {
 		return nil, err
 	}
 
-	render := func(name, template string, data any) {
+	var renderErr error
+	render := func(name, templateName string, data any) {
 		var text strings.Builder
-		err = errors.Join(err, templates.ExecuteTemplate(&text, template+".tmpl", data))
+		renderErr = errors.Join(renderErr, templates.ExecuteTemplate(&text, templateName+".tmpl", data))
 		files[name] = text.String()
 	}
 	render(settingsName, settingsName, a)
@@ -101,8 +107,8 @@ func (a *Answers) files() (map[string]string, error) {
 		render(job.Name+".service", "job.service", job)
 		render(job.Name+".timer", "job.timer", job)
 	}
-	if err != nil {
-		return nil, err
+	if renderErr != nil {
+		return nil, renderErr
 	}
 
 	if a.Cert != "" {

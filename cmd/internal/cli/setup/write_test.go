@@ -123,11 +123,11 @@ func TestEveryAnswerReachesTheSettings(t *testing.T) {
 	c, issuer := d.config, d.config.Access.OIDC[0]
 	for what, ok := range map[string]bool{
 		"nodes":    c.Cluster.Join[0] == "a.example.com:3001" && len(c.Cluster.Join) == 5 && c.Cluster.Voters == 5,
-		"HTTPS":    d.files["tls.key"] == must(readText(a.Key)) && c.ListenCert == etc+"tls.crt",
+		"HTTPS":    d.files["tls.key"] == must(readText(a.Key)) && c.ListenCert == etcDir+"tls.crt",
 		"proxies":  slices.Equal(c.Access.Trusted, []string{"10.0.0.2", "10.0.1.0/24"}),
 		"git":      c.Private.String() == "git.example.com" && d.files["git-token"] == "s3cret\n",
-		"old":      slices.Contains(c.Private.Files(), etc+"old-proxy-token") && d.files["old-proxy-token"] == "tok",
-		"sign-in":  issuer.Client.ID == "007" && issuer.Own && issuer.Client.SecretFile == etc+"signin-secret",
+		"old":      slices.Contains(c.Private.Files(), etcDir+"old-proxy-token") && d.files["old-proxy-token"] == "tok",
+		"sign-in":  issuer.Client.ID == "007" && issuer.Own && issuer.Client.SecretFile == etcDir+"signin-secret",
 		"scopes":   slices.Equal(issuer.Client.Scopes, []string{"auto"}),
 		"readers":  issuer.Rules[0].Claims["roles"][0] == "dev" && issuer.Rules[0].Read[0] == "git.example.com",
 		"admins":   issuer.Rules[1].Claims["groups"][0] == "/ops" && issuer.Rules[1].Admin && !issuer.Rules[0].Admin,

@@ -10,80 +10,87 @@ import (
 // A login points GOPROXY at the mirror, but the user may have private modules that the mirror does
 // not serve. For example, with GONOSUMDB=other.example and the default GOPROXY, those modules are
 // fetched directly from their repositories. A login preserves that by adding the pattern to
-// GONOPROXY. If they come from another proxy instead, no setting can preserve it, and the login is
-// refused.
+// GONOPROXY. If they come from another proxy instead, no go setting can keep them on that proxy,
+// and the login is refused.
 
-// ConflictError means that a login would harm private modules that the mirror does not serve. The
-// go command cannot choose a proxy by module path. It would no longer reach their source, or would
-// reveal their names.
+// ConflictError means that a login was refused because the user depends on private modules that the
+// mirror does not serve. The go command cannot choose a proxy per module, so after the login it
+// would either fail to fetch those modules or leak their names.
 type ConflictError struct{ text string }
 
 func (e *ConflictError) Error() string { return e.text }
 
-func conflict(format string, args ...any) error { return &ConflictError{fmt.Sprintf(format, args...)} }
+func conflictErrorf(format string, args ...any) error {
+	return &ConflictError{text: fmt.Sprintf(format, args...)}
+}
 
-// protectOthers looks for private modules that are fetched through GOPROXY and that the new mirror
-// does not serve. If they can still be fetched directly, it adds their patterns to s.Direct.
-// Otherwise it returns a [ConflictError].
-func (s *State) protectOthers(l *Login, have map[string]string, m Machine) error {
+// protectOtherModules looks for private modules that are fetched through GOPROXY and that l's
+// mirror does not serve. If they can still be fetched directly, it adds their patterns to s.Direct.
+// Otherwise it returns a [ConflictError]. goEnv holds the settings saved by go env -w.
+func (s *State) protectOtherModules(l *Login, goEnv map[string]string, m Machine) error {
 	getenv := m.Getenv
 	// Forget the patterns that the user has removed from GONOPROXY since the last login.
 	s.Direct = slices.DeleteFunc(s.Direct, func(p string) bool {
 		return slices.Contains(patternsOf(s.Written["GONOPROXY"]), p) &&
-			!slices.Contains(patternsOf(have["GONOPROXY"]), p)
+			!slices.Contains(patternsOf(goEnv["GONOPROXY"]), p)
 	})
 
-	proxies := cmp.Or(getenv("GOPROXY"), have["GOPROXY"], m.DefaultProxy)
-	// The public proxy has no private modules, so by default they are fetched directly.
+	proxies := cmp.Or(getenv("GOPROXY"), goEnv["GOPROXY"], m.DefaultProxy)
+	// The default GOPROXY is the public proxy followed by "direct". The public proxy has no private
+	// modules, so for them the default amounts to "direct".
 	if proxies == m.DefaultProxy {
 		proxies = "direct"
 	}
 
-	inUse := l.isFirstIn(proxies)
+	mirrorIsFirst := l.isFirstIn(proxies)
 	// Renewing the current login does not change where any module comes from.
-	if current := s.Find(""); inUse && current != nil && current.URL == l.URL {
+	if current := s.current(); mirrorIsFirst && current != nil && current.URL == l.URL {
 		return nil
 	}
 
 	// canBypass reports whether go env -w can make the modules of a pattern bypass the mirror.
 	canBypass := func(pattern string) bool {
-		return !l.overlaps(pattern) && !excludes(getenv("GONOPROXY"), pattern) &&
-			!excludes(getenv("GONOSUMDB"), pattern)
+		return !l.overlaps(pattern) && !envOmits(getenv("GONOPROXY"), pattern) &&
+			!envOmits(getenv("GONOSUMDB"), pattern)
 	}
 
-	elsewhere := l.privateElsewhere(have, getenv)
+	// The private modules of the user's other mirrors must be able to bypass the new mirror.
+	// State.Plan arranges that, so their patterns need no further handling here.
+	otherPatterns := l.otherPrivatePatterns(goEnv, getenv)
 	for _, other := range s.Logins {
-		exposed := slices.DeleteFunc(l.notPrivate(other.Private), canBypass)
+		exposed := slices.DeleteFunc(l.unprotected(other.Private), canBypass)
 		if len(exposed) > 0 && other.URL != l.URL {
-			return conflict("%s would get the private names %s of your other mirror: run modmirror logout %s first",
+			return conflictErrorf("%s would get the private names %s of your other mirror: run modmirror logout %s first",
 				l.URL, strings.Join(exposed, ","), other.URL)
 		}
-		elsewhere = other.notPrivate(elsewhere)
+		otherPatterns = other.unprotected(otherPatterns)
 	}
 
 	sources := s.otherSources(l, proxies)
-	if inUse || len(elsewhere) == 0 || len(sources) == 0 {
-		return nil
-	}
-	if sources[0] == "direct" && len(slices.DeleteFunc(slices.Clone(elsewhere), canBypass)) == 0 {
-		s.Direct = union(s.Direct, elsewhere)
+	if mirrorIsFirst || len(otherPatterns) == 0 || len(sources) == 0 {
 		return nil
 	}
 
-	return conflict("GONOSUMDB or GOPRIVATE has %s, whose modules come from %s. The mirror does not serve all of them, "+
+	cannotBypass := func(pattern string) bool { return !canBypass(pattern) }
+	if sources[0] == "direct" && !slices.ContainsFunc(otherPatterns, cannotBypass) {
+		s.Direct = union(s.Direct, otherPatterns)
+		return nil
+	}
+
+	return conflictErrorf("GONOSUMDB or GOPRIVATE has %s, whose modules come from %s. The mirror does not serve all of them, "+
 		"and would ask its upstream for their names. Ask its operator to serve them, or remove patterns that you do not "+
 		"need. If each proxy may see the other's names, put `%s,` in front of GOPROXY. Then log in again",
-		strings.Join(elsewhere, ","), strings.Join(sources, " or "), l.URL)
+		strings.Join(otherPatterns, ","), strings.Join(sources, " or "), l.URL)
 }
 
-// privateElsewhere returns the patterns of private modules that are fetched through GOPROXY but are
-// not private at the mirror. Everything in GONOSUMDB is assumed to be private, except for "*",
-// which merely turns verification off.
-func (l *Login) privateElsewhere(file map[string]string, getenv func(string) string) []string {
+// otherPrivatePatterns returns the patterns of modules that the user treats as private and fetches
+// through GOPROXY, but that the mirror does not treat as private. Every pattern in GONOSUMDB counts
+// as private, except for "*", which merely turns verification off.
+func (l *Login) otherPrivatePatterns(goEnv map[string]string, getenv func(string) string) []string {
 	list := func(name string) []string {
-		return patternsOf(cmp.Or(getenv(name), file[name], getenv("GOPRIVATE"), file["GOPRIVATE"]))
+		return patternsOf(cmp.Or(getenv(name), goEnv[name], getenv("GOPRIVATE"), goEnv["GOPRIVATE"]))
 	}
-	return slices.DeleteFunc(l.notPrivate(list("GONOSUMDB")), func(p string) bool {
+	return slices.DeleteFunc(l.unprotected(list("GONOSUMDB")), func(p string) bool {
 		return p == "*" || covers(list("GONOPROXY"), p)
 	})
 }

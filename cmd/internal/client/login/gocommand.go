@@ -62,7 +62,7 @@ func runGo(ctx context.Context, env []string, args ...string) ([]byte, error) {
 	cmd.Dir = dir
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
-		return slices.Contains(variables, strings.ToUpper(name))
+		return slices.Contains(managedSettings, strings.ToUpper(name))
 	})
 	cmd.Env = slices.Concat(cmd.Env, env, []string{"GOTOOLCHAIN=local", "GOWORK=off", "GO111MODULE=on"})
 
@@ -89,18 +89,18 @@ func (g Go) Settings() (map[string]string, error) {
 		return nil, err
 	}
 
-	have := map[string]string{}
+	goEnv := map[string]string{}
 	for line := range strings.Lines(string(b)) {
 		if name, value, ok := strings.Cut(strings.TrimRight(line, "\r\n"), "="); ok {
-			have[name] = value
+			goEnv[name] = value
 		}
 	}
-	return have, nil
+	return goEnv, nil
 }
 
 // Apply makes changes with go env -w and -u.
 func (g Go) Apply(ctx context.Context, changes []Change) error {
-	set, unset := []string{"env", "-w"}, []string{"env", "-u"}
+	var set, unset []string
 	for _, c := range changes {
 		if c.To == "" {
 			unset = append(unset, c.Name)
@@ -109,14 +109,19 @@ func (g Go) Apply(ctx context.Context, changes []Change) error {
 		}
 	}
 
-	for _, args := range [][]string{set, unset} {
-		if len(args) > 2 {
-			if _, err := runGo(ctx, nil, args...); err != nil {
-				return err
-			}
-		}
+	if err := editGoEnv(ctx, "-w", set); err != nil {
+		return err
 	}
-	return nil
+	return editGoEnv(ctx, "-u", unset)
+}
+
+// editGoEnv runs go env with the given flag and arguments. It does nothing if args is empty.
+func editGoEnv(ctx context.Context, flag string, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	_, err := runGo(ctx, nil, append([]string{"env", flag}, args...)...)
+	return err
 }
 
 // Download has the go command download and verify a module version, with empty caches.

@@ -285,7 +285,7 @@ func TestEachRemedyEndsAConflict(t *testing.T) {
 		"the mirror is in front":   {settings{"GOPROXY": mirrorURL + "," + vendor, "GONOSUMDB": "b.test"}, nil, mirrorURL + "," + vendor},
 	} {
 		s, l := new(State), Login{URL: mirrorURL, Private: tt.private}
-		if err := s.protectOthers(&l, tt.have, Machine{Getenv: func(string) string { return "" }}); err != nil {
+		if err := s.protectOtherModules(&l, tt.have, Machine{Getenv: func(string) string { return "" }}); err != nil {
 			if tt.want != "" || strings.Contains(err.Error(), "me:secret") {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -314,7 +314,7 @@ func TestDefaultProxyIsNoConflict(t *testing.T) {
 	m := Machine{Go: Go{DefaultProxy: "https://public.test,direct"}, Getenv: func(string) string { return "" }}
 	for _, proxy := range []string{"", "direct", m.DefaultProxy} {
 		s := new(State)
-		err := s.protectOthers(&Login{URL: mirrorURL}, settings{"GOPROXY": proxy, "GONOSUMDB": "b.test"}, m)
+		err := s.protectOtherModules(&Login{URL: mirrorURL}, settings{"GOPROXY": proxy, "GONOSUMDB": "b.test"}, m)
 		if err != nil || len(s.Direct) != 1 {
 			t.Errorf("GOPROXY=%s: %v, direct: %q", proxy, err, s.Direct)
 		}

@@ -37,20 +37,23 @@ func covers(patterns []string, pattern string) bool {
 	return module.MatchPrefixPatterns(strings.Join(patterns, ","), strings.TrimSuffix(pattern, "/")+"/*")
 }
 
-// excludes reports whether the value of an environment variable such as GONOPROXY is non-empty and
+// envOmits reports whether the value of an environment variable such as GONOPROXY is non-empty and
 // does not cover the pattern. A login cannot add the pattern in that case, because the environment
 // overrides go env -w.
-func excludes(variable, pattern string) bool {
+func envOmits(variable, pattern string) bool {
 	return variable != "" && !covers(patternsOf(variable), pattern)
 }
 
-// Serves reports whether all modules of a GOPRIVATE pattern are private modules that the mirror serves.
+// Serves reports whether the mirror serves every module that matches a GOPRIVATE pattern as a
+// private module.
 func (l *Login) Serves(pattern string) bool { return covers(l.Served, pattern) }
 
-// notPrivate returns the patterns that the mirror's private patterns do not fully cover. The mirror
-// would leak the names of such modules to its upstream. A private pattern such as host/*/* counts
-// as covering the whole host, because the mirror also withholds the shorter paths.
-func (l *Login) notPrivate(patterns []string) []string {
+// unprotected returns those patterns that l.Private does not fully cover. If the mirror were asked
+// for such a module, it would leak the name to its upstream.
+//
+// A mirror with the private pattern host/*/* also keeps shorter paths, such as host/a, from its
+// upstream. Each pattern is therefore padded with wildcards, so that host/*/* covers "host".
+func (l *Login) unprotected(patterns []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
 		return covers(l.Private, strings.TrimSuffix(p, "/")+"/*/*/*")
 	})
@@ -63,6 +66,18 @@ func (l *Login) overlaps(pattern string) bool {
 		_, ok := p.Intersect(names.StoredPattern(private))
 		return ok
 	})
+}
+
+// firstPrivateMatch returns the first pattern in a comma-separated list that matches private
+// modules of the mirror, or "" if there is none.
+func (l *Login) firstPrivateMatch(list string) string {
+	for _, p := range split(list, ",") {
+		matches := func(private string) bool { return module.MatchPrefixPatterns(p, private) }
+		if l.Serves(p) || slices.ContainsFunc(l.Private, matches) {
+			return p
+		}
+	}
+	return ""
 }
 
 // proxiesOf splits a GOPROXY list into its entries.
@@ -78,7 +93,7 @@ func (l *Login) isEntry(proxy string) bool {
 func (l *Login) isIn(list string) bool { return slices.ContainsFunc(proxiesOf(list), l.isEntry) }
 
 // isFirstIn reports whether a value of GOPROXY begins with the mirror. An entry with a password
-// does not count, because the go command would send that in place of the token.
+// does not count, because the go command would send the password instead of the login's token.
 func (l *Login) isFirstIn(list string) bool { return slices.IndexFunc(proxiesOf(list), l.isEntry) == 0 }
 
 // withoutUser strips the user name and password from a GOPROXY entry.

@@ -6,12 +6,12 @@
 //	{"logins": [{"url": "https://goproxy.example.com", "token": "mmt_…", …}],
 //	 "original": {"GOPROXY": ""}, "written": {"GOPROXY": "https://goproxy.example.com"}}
 //
-// A login must not change where other modules come from or which credentials they use, and must not
-// leak their names. If the go command's settings cannot guarantee that, [Machine.LogIn] changes
-// nothing.
+// A login must not change the source or the credentials of private modules that the mirror does not
+// serve, and must not leak their names. If the go command's settings cannot guarantee that,
+// [Machine.LogIn] changes nothing.
 //
-// The file is replaced by a rename, so parallel go commands never read half of it. The go command
-// gets the tokens from [WriteCredentials] (go help goauth), or from netrc.
+// logins.json is replaced atomically, so concurrent readers never see a partial file. The go
+// command gets the tokens from [WriteCredentials] (go help goauth), or from netrc.
 package login
 
 import (
@@ -88,7 +88,8 @@ func Load() (*State, error) {
 		return s, nil
 	}
 	if err == nil {
-		// An editor may have changed the encoding. If decoding fails, Unmarshal reports an error.
+		// An editor may have saved the file in another encoding, so convert it to UTF-8. If the
+		// conversion fails, the result is not valid JSON, and Unmarshal reports an error.
 		text, _ := textfile.Decode(b)
 		err = json.Unmarshal([]byte(text), s)
 	}
@@ -141,13 +142,28 @@ func writePrivate(file string, data []byte) error {
 // Find returns the login for the mirror at the given address, or nil. If the address is empty, it
 // returns the current login.
 func (s *State) Find(address string) *Login {
+	if address == "" {
+		return s.current()
+	}
+
 	want, err := ParseURL(address)
+	if err != nil {
+		return nil
+	}
 	for i, l := range slices.Backward(s.Logins) {
-		if address == "" || err == nil && l.URL == want {
+		if l.URL == want {
 			return &s.Logins[i]
 		}
 	}
 	return nil
+}
+
+// current returns the login that the go command is configured to use, or nil if there is none.
+func (s *State) current() *Login {
+	if len(s.Logins) == 0 {
+		return nil
+	}
+	return &s.Logins[len(s.Logins)-1]
 }
 
 // Remove deletes the login for a mirror and returns it. It returns nil if there is no such login.

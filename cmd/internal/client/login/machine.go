@@ -33,11 +33,11 @@ func FindMachine(ctx context.Context, needsHelper bool) (m Machine, err error) {
 // LogIn makes l the current login, sets up the go command, and saves s. After a [ConflictError],
 // the machine is unchanged.
 func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error) {
-	have, err := m.Settings()
+	goEnv, err := m.Settings()
 	if err != nil {
 		return nil, err
 	}
-	if err := s.protectOthers(l, have, m); err != nil {
+	if err := s.protectOtherModules(l, goEnv, m); err != nil {
 		return nil, err
 	}
 
@@ -50,7 +50,7 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error
 	}
 
 	s.Logins = append(s.Logins, *l)
-	changes, err := m.apply(ctx, s, have)
+	changes, err := m.applyAndSave(ctx, s, goEnv)
 	isSameEntry := old != nil && old.Netrc && l.Netrc && old.Token == l.Token
 	switch {
 	case isSameEntry:
@@ -63,7 +63,7 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error
 
 // LogOut undoes the login for a mirror, and saves s.
 func (m Machine) LogOut(ctx context.Context, s *State, url string) ([]Change, error) {
-	have, err := m.Settings()
+	goEnv, err := m.Settings()
 	if err != nil {
 		return nil, err
 	}
@@ -71,11 +71,11 @@ func (m Machine) LogOut(ctx context.Context, s *State, url string) ([]Change, er
 	if err := s.unsetNetrc(s.Remove(url)); err != nil {
 		return nil, fmt.Errorf("change the netrc file: %w", err)
 	}
-	return m.apply(ctx, s, have)
+	return m.applyAndSave(ctx, s, goEnv)
 }
 
-func (m Machine) apply(ctx context.Context, s *State, have map[string]string) ([]Change, error) {
-	changes := append([]Change{}, s.Plan(have, m)...)
+func (m Machine) applyAndSave(ctx context.Context, s *State, goEnv map[string]string) ([]Change, error) {
+	changes := append([]Change{}, s.Plan(goEnv, m)...)
 	if err := m.Apply(ctx, changes); err != nil {
 		return nil, err
 	}

@@ -39,10 +39,16 @@ var client = &http.Client{
 	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 }
 
+const (
+	maxResponseBytes = 1 << 20
+	maxReasonBytes   = 500 // how much of a response body is quoted in an error
+)
+
 // Ask calls the mirror with the login's token, if any, and decodes the JSON response. It sends a
 // GET if request is nil, and otherwise a POST with a JSON body.
 func (l *Login) Ask(ctx context.Context, path string, request, response any) error {
-	method, body := http.MethodGet, []byte(nil)
+	method := http.MethodGet
+	var body []byte
 	if request != nil {
 		method = http.MethodPost
 		body, _ = json.Marshal(request) // cannot fail for the simple types that callers pass
@@ -67,16 +73,16 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 	}
 	defer resp.Body.Close()
 
-	if body, err = io.ReadAll(io.LimitReader(resp.Body, 1<<20)); err != nil {
+	if body, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)); err != nil {
 		return fmt.Errorf("read the answer of %s: %w", l.URL, err)
 	}
 
 	if resp.StatusCode != http.StatusOK {
-		reason := string(body[:min(len(body), 500)])
+		reason := string(body[:min(len(body), maxReasonBytes)])
 		if to := resp.Header.Get("Location"); to != "" {
 			reason = "it redirects to " + to
 		}
-		return &StatusError{l.URL, resp.StatusCode, Printable(reason)}
+		return &StatusError{URL: l.URL, Status: resp.StatusCode, Reason: Printable(reason)}
 	}
 
 	if err := json.Unmarshal(body, response); err != nil {
@@ -90,15 +96,17 @@ func Printable(text string) string {
 	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }
 
-// Configure asks the mirror for the settings that its clients need, and stores them in l. It returns
-// a module version that the token can download, or "".
+// Configure asks the mirror for the settings that its clients need, and stores them in l. It
+// returns a module version that the caller can download to test the login, or "" if there is none.
 func (l *Login) Configure(ctx context.Context) (check string, err error) {
 	var setup struct {
 		GOSUMDB, Check  string
 		Private, Served []string
 	}
 	err = l.Ask(ctx, "/v1/setup", nil, &setup)
-	l.GOSUMDB, l.Private, l.Served = setup.GOSUMDB, setup.Private, setup.Served
+	l.GOSUMDB = setup.GOSUMDB
+	l.Private = setup.Private
+	l.Served = setup.Served
 	return setup.Check, err
 }
 
@@ -112,21 +120,23 @@ func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
 		return false, err
 	}
 
-	var all []struct {
+	var tokens []struct {
 		ID, Parent string
 		Current    bool
 	}
-	err := next.Ask(ctx, "/v1/me/tokens", nil, &all)
+	err := next.Ask(ctx, "/v1/me/tokens", nil, &tokens)
 
-	parents, id := map[string]string{}, ""
-	for _, t := range all {
+	parents := map[string]string{}
+	var id string
+	for _, t := range tokens {
 		parents[t.ID] = t.Parent
 		if t.Current {
 			id = t.ID
 		}
 	}
 
-	for range all {
+	// Follow the chain of parents from next's token. It cannot be longer than the list of tokens.
+	for range tokens {
 		id = parents[id]
 		if id == me.ID {
 			return true, nil

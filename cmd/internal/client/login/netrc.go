@@ -36,8 +36,8 @@ func exists(file string) bool {
 // setNetrc adds an entry for l at the top of the netrc file, because the first match wins. Existing
 // entries for the host are kept, and take effect again after a logout.
 //
-// If withPath is set, the entry includes the mirror's path prefix, which Go reads from 1.24 on. The
-// host's other services then keep their credential.
+// If withPath is set, the entry includes the mirror's path prefix, which requires Go 1.24 or later.
+// Such an entry does not override the credentials for other services on the same host.
 func (s *State) setNetrc(l *Login, withPath bool) (err error) {
 	if l.NetrcFile, err = NetrcFile(); err != nil {
 		return err
@@ -108,9 +108,16 @@ func editNetrc(file string, edit func(text string) string) error {
 // other word. An entry may span lines. The capture group contains its fields, including
 // non-standard ones such as "port", which some programs write.
 var netrcElement = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`#.*|macdef\s(?s:.*?)(?:\n\r?\n|\z)|` +
-		`[ \t]*machine\s+\S+((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +
-		`(?:login|password|account)\s+\S+|\S+`)
+	const (
+		comment    = `#.*`
+		macro      = `macdef\s(?s:.*?)(?:\n\r?\n|\z)` // ends at the first empty line
+		separator  = `(?:\s|#.*\n)+`
+		field      = `(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+)`
+		entry      = `[ \t]*machine\s+\S+((?:` + separator + field + `)*)[ \t]*\r?\n?`
+		otherField = `(?:login|password|account)\s+\S+` // outside a "machine" entry
+		word       = `\S+`
+	)
+	return regexp.MustCompile(strings.Join([]string{comment, macro, entry, otherField, word}, "|"))
 })
 
 // withoutPassword removes the entries with the given password from the text of a netrc file.

@@ -5,98 +5,114 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"golang.org/x/mod/module"
 )
-
-// bypassingPattern returns the first pattern of a list that matches private modules of the mirror.
-func (l *Login) bypassingPattern(list string) string {
-	for _, p := range split(list, ",") {
-		if l.Serves(p) ||
-			slices.ContainsFunc(l.Private, func(served string) bool { return module.MatchPrefixPatterns(p, served) }) {
-			return p
-		}
-	}
-	return ""
-}
 
 // Obstacles describes settings that keep the current login from working and that [State.Plan]
 // cannot fix: environment variables, and patterns that also match modules outside the mirror.
-func (s *State) Obstacles(getenv func(string) string) (problems []string) {
-	l := s.Find("")
-	const where = "your shell profile and your editor's settings"
-	overrides := func(name string, harmful bool) {
-		if harmful && getenv(name) != "" {
-			problems = append(problems, fmt.Sprintf("the environment variable %s overrides the new setting: "+
-				"remove it from %s, and log in again", name, where))
-		}
-	}
+func (s *State) Obstacles(getenv func(string) string) []string {
+	l := s.current()
 
-	overrides("GOPROXY", !l.isFirstIn(getenv("GOPROXY")))
-	overrides("GOSUMDB", l.GOSUMDB != "" && getenv("GOSUMDB") != l.GOSUMDB)
-	if len(problems) == 0 && l.GOSUMDB != "" && s.Written["GOSUMDB"] != l.GOSUMDB {
-		problems = append(problems,
-			"the mirror's checksum database is not in use, because it would get other private names: "+
-				"add the patterns of `go env GONOPROXY` to GONOSUMDB in "+where+", and log in again")
+	// Report problems with GOPROXY and GOSUMDB on their own. Once the user has fixed them, the next
+	// login may write different module patterns, so advice about the patterns would be premature.
+	if problems := s.serverObstacles(l, getenv); len(problems) > 0 {
+		return problems
 	}
-	// Skip the remaining checks. The module patterns may change once the user has fixed these
-	// problems and logged in again.
-	if len(problems) > 0 {
+	return append(s.authObstacles(l, getenv("GOAUTH")), s.patternObstacles(l, getenv)...)
+}
+
+// envLocations tells the user where environment variables are usually set.
+const envLocations = "your shell profile and your editor's settings"
+
+func overrideMessage(variable string) string {
+	return fmt.Sprintf("the environment variable %s overrides the new setting: "+
+		"remove it from %s, and log in again", variable, envLocations)
+}
+
+// serverObstacles checks that GOPROXY and GOSUMDB point at the mirror.
+func (s *State) serverObstacles(l *Login, getenv func(string) string) (problems []string) {
+	if proxies := getenv("GOPROXY"); proxies != "" && !l.isFirstIn(proxies) {
+		problems = append(problems, overrideMessage("GOPROXY"))
+	}
+	if l.GOSUMDB == "" {
 		return problems
 	}
 
-	// GOAUTH may supply credentials for other hosts, so suggest extending it rather than removing
-	// it.
-	own, _, _ := strings.Cut(cmp.Or(s.Written["GOAUTH"], "netrc"), ";")
-	hasToken := func(entry string) bool {
-		return isHelper(entry) || l.Netrc && entry == "netrc" || !l.Netrc && entry == own
+	if database := getenv("GOSUMDB"); database != "" && database != l.GOSUMDB {
+		problems = append(problems, overrideMessage("GOSUMDB"))
 	}
-	if auth := getenv("GOAUTH"); auth == "off" {
-		overrides("GOAUTH", true)
-	} else if auth != "" && !slices.ContainsFunc(split(auth, ";"), hasToken) {
-		if l.Netrc {
-			own = "netrc"
-		}
-		problems = append(problems, fmt.Sprintf("the environment variable GOAUTH overrides the new setting: "+
-			"put `%s;` in front of its value in %s", own, where))
-	}
-
-	// effective returns the value that the go command uses for GONOPROXY or GONOSUMDB, both of
-	// which default to GOPRIVATE. It also says where the value comes from, and how to change it.
-	effective := func(name string) (list, source, todo string) {
-		for _, name := range []string{name, "GOPRIVATE"} {
-			if getenv(name) != "" {
-				return getenv(name), "the environment variable " + name,
-					"narrow it to the modules that the mirror does not serve, in " + where
-			}
-			if s.Written[name] != "" {
-				return s.Written[name], name, "narrow it with go env -w, to the modules that the mirror does not serve"
-			}
-		}
-		return "", "", ""
-	}
-
-	list, source, todo := effective("GONOPROXY")
-	if p := l.bypassingPattern(list); p != "" {
-		problems = append(problems, fmt.Sprintf("%s has %s, so these modules bypass the mirror: %s", source, p, todo))
-	}
-	list, source, todo = effective("GONOSUMDB")
-	if p := l.bypassingPattern(list); p != "" && l.GOSUMDB != "" {
-		problems = append(problems, fmt.Sprintf("%s has %s, so these modules are not verified: %s", source, p, todo))
-	}
-
-	lacking := slices.DeleteFunc(slices.Clone(l.Private), func(p string) bool { return covers(patternsOf(list), p) })
-	if l.GOSUMDB == "" && len(lacking) > 0 {
-		problems = append(problems, fmt.Sprintf("the environment variable GONOSUMDB overrides the new setting: "+
-			"add %s to it in %s", strings.Join(lacking, ","), where))
+	if len(problems) == 0 && s.Written["GOSUMDB"] != l.GOSUMDB {
+		problems = append(problems,
+			"the mirror's checksum database is not in use, because it would get other private names: "+
+				"add the patterns of `go env GONOPROXY` to GONOSUMDB in "+envLocations+", and log in again")
 	}
 	return problems
+}
+
+// authObstacles checks that the go command can find the login's token, given the value of the
+// GOAUTH environment variable.
+func (s *State) authObstacles(l *Login, goauth string) []string {
+	switch goauth {
+	case "":
+		return nil
+	case "off":
+		return []string{overrideMessage("GOAUTH")}
+	}
+
+	tokenEntry := "netrc"
+	if !l.Netrc {
+		tokenEntry, _, _ = strings.Cut(cmp.Or(s.Written["GOAUTH"], "netrc"), ";")
+	}
+	entries := split(goauth, ";")
+	if slices.Contains(entries, tokenEntry) || slices.ContainsFunc(entries, isHelper) {
+		return nil
+	}
+
+	// GOAUTH may supply credentials for other hosts, so suggest extending rather than removing it.
+	return []string{fmt.Sprintf("the environment variable GOAUTH overrides the new setting: "+
+		"put `%s;` in front of its value in %s", tokenEntry, envLocations)}
+}
+
+// patternObstacles checks how GONOPROXY and GONOSUMDB treat the mirror's private modules. GONOPROXY
+// must not match them. GONOSUMDB must match them if, and only if, the mirror has no checksum
+// database of its own.
+func (s *State) patternObstacles(l *Login, getenv func(string) string) (problems []string) {
+	noProxy, source, advice := s.effectiveList("GONOPROXY", getenv)
+	if p := l.firstPrivateMatch(noProxy); p != "" {
+		problems = append(problems, fmt.Sprintf("%s has %s, so these modules bypass the mirror: %s", source, p, advice))
+	}
+
+	noSumDB, source, advice := s.effectiveList("GONOSUMDB", getenv)
+	if p := l.firstPrivateMatch(noSumDB); p != "" && l.GOSUMDB != "" {
+		problems = append(problems, fmt.Sprintf("%s has %s, so these modules are not verified: %s", source, p, advice))
+	}
+
+	missing := slices.DeleteFunc(slices.Clone(l.Private), func(p string) bool { return covers(patternsOf(noSumDB), p) })
+	if l.GOSUMDB == "" && len(missing) > 0 {
+		problems = append(problems, fmt.Sprintf("the environment variable GONOSUMDB overrides the new setting: "+
+			"add %s to it in %s", strings.Join(missing, ","), envLocations))
+	}
+	return problems
+}
+
+// effectiveList returns the value that the go command uses for GONOPROXY or GONOSUMDB, both of
+// which default to GOPRIVATE. It also says where the value comes from, and how to change it.
+func (s *State) effectiveList(setting string, getenv func(string) string) (list, source, advice string) {
+	for _, name := range []string{setting, "GOPRIVATE"} {
+		if getenv(name) != "" {
+			return getenv(name), "the environment variable " + name,
+				"narrow it to the modules that the mirror does not serve, in " + envLocations
+		}
+		if s.Written[name] != "" {
+			return s.Written[name], name, "narrow it with go env -w, to the modules that the mirror does not serve"
+		}
+	}
+	return "", "", ""
 }
 
 // Leftovers returns notes about the settings that remain after a login, such as the patterns of
 // modules that the mirror does not serve.
 func (s *State) Leftovers(getenv func(string) string) (notes []string) {
-	l := s.Find("")
+	l := s.current()
 	for _, name := range []string{"GOPRIVATE", "GONOPROXY", "GONOSUMDB"} {
 		where := name
 		if getenv(name) != "" {
@@ -104,7 +120,7 @@ func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 		}
 		patterns := split(cmp.Or(getenv(name), s.Written[name]), ",")
 		patterns = slices.DeleteFunc(patterns, func(p string) bool {
-			return p == "none" || l.bypassingPattern(p) != ""
+			return p == "none" || l.firstPrivateMatch(p) != ""
 		})
 		if len(patterns) > 0 {
 			notes = append(notes,
@@ -114,14 +130,16 @@ func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 	}
 
 	proxies := cmp.Or(getenv("GOPROXY"), s.Written["GOPROXY"])
-	if later := without(s.otherSources(l, proxies), []string{"direct"}); l.isFirstIn(proxies) && len(later) > 0 {
+	fallbacks := without(s.otherSources(l, proxies), []string{"direct"})
+	if l.isFirstIn(proxies) && len(fallbacks) > 0 {
 		notes = append(notes,
 			fmt.Sprintf("GOPROXY also has %s. That gets the private names that the mirror does not find, "+
-				"and after a | also those that it refuses. Remove it unless you trust it.", strings.Join(later, " and ")))
+				"and after a | also those that it refuses. Remove it unless you trust it.",
+				strings.Join(fallbacks, " and ")))
 	}
 
 	for _, other := range s.Logins {
-		if patterns := l.notPrivate(other.Private); len(patterns) > 0 && !other.isIn(proxies) {
+		if patterns := l.unprotected(other.Private); len(patterns) > 0 && !other.isIn(proxies) {
 			notes = append(notes, fmt.Sprintf("The go command uses one mirror at a time, so %s now comes from its "+
 				"repositories. To switch back, run modmirror login %s.", strings.Join(patterns, ","), other.URL))
 		}

@@ -45,9 +45,9 @@ type goView struct {
 
 // viewOf asks the go command, which has env as its environment variables.
 func viewOf(t *rapid.T, env settings) (v goView) {
-	cmd := exec.Command("go", append([]string{"env", "-json"}, variables...)...)
+	cmd := exec.Command("go", append([]string{"env", "-json"}, managedSettings...)...)
 	cmd.Dir, cmd.Env = os.Getenv("HOME"), os.Environ()
-	for _, name := range variables {
+	for _, name := range managedSettings {
 		cmd.Env = append(cmd.Env, name+"="+env[name])
 	}
 
@@ -114,7 +114,7 @@ func (v goView) credentials(url string, s *State) (all []string) {
 // drawSettings sets each variable with a chance of one in rarity.
 func drawSettings(t *rapid.T, label string, rarity int) settings {
 	drawn := settings{}
-	for _, name := range variables {
+	for _, name := range managedSettings {
 		if rapid.IntRange(1, rarity).Draw(t, "has "+name) == rarity {
 			drawn[name] = rapid.SampledFrom(someValues[name]).Draw(t, label+" "+name)
 		}

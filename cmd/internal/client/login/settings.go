@@ -18,8 +18,8 @@ import (
 //	          GONOSUMDB=other.example,git.example.com
 //	          GOPROXY=https://goproxy.example.com
 
-// variables are the settings of the go command that a login changes.
-var variables = []string{"GOPROXY", "GOSUMDB", "GOAUTH", "GOPRIVATE", "GONOPROXY", "GONOSUMDB"}
+// managedSettings are the settings of the go command that a login changes.
+var managedSettings = []string{"GOPROXY", "GOSUMDB", "GOAUTH", "GOPRIVATE", "GONOPROXY", "GONOSUMDB"}
 
 // HelperCommand is the modmirror subcommand that the go command runs through GOAUTH.
 const HelperCommand = "goauth"
@@ -33,33 +33,35 @@ type Change struct {
 
 // Plan returns the changes that make the go command use the current login, given the settings now
 // in the go env file. If there is no login, the changes restore the original settings.
-func (s *State) Plan(have map[string]string, m Machine) (changes []Change) {
+func (s *State) Plan(goEnv map[string]string, m Machine) (changes []Change) {
 	original := map[string]string{}
-	for _, name := range variables {
-		original[name] = s.originalOf(name, have[name])
+	for _, name := range managedSettings {
+		original[name] = s.originalOf(name, goEnv[name])
 	}
 
-	// If an earlier login left GOPROXY unchanged, respect that. It may have seen environment
-	// variables that are not set in this shell.
+	// If an earlier login kept the user's GOPROXY list, assume that the list is still needed. The
+	// reason may have been an environment variable, such as GONOSUMDB, that this shell lacks.
 	keptProxies := s.Written["GOPROXY"] == original["GOPROXY"]
-	s.Original, s.Written = original, maps.Clone(original)
+	s.Original = original
+	s.Written = maps.Clone(original)
 
-	if l := s.Find(""); l != nil {
+	if l := s.current(); l != nil {
 		// If the mirror does not find a module, the go command asks the next proxy in GOPROXY,
-		// which leaks the name. So keep further proxies only if they are needed.
-		isNeeded := keptProxies || len(l.privateElsewhere(original, m.Getenv)) > 0
-		if !l.isFirstIn(original["GOPROXY"]) || !isNeeded {
+		// which leaks the name. So keep the proxies after the mirror only if the user's other
+		// private modules may come from them.
+		needsOtherProxies := keptProxies || len(l.otherPrivatePatterns(original, m.Getenv)) > 0
+		if !l.isFirstIn(original["GOPROXY"]) || !needsOtherProxies {
 			s.Written["GOPROXY"] = l.URL
 		}
 
-		s.inherit(l, patternsOf(m.Getenv("GOPRIVATE")))
+		s.updateInherited(l, patternsOf(m.Getenv("GOPRIVATE")))
 		s.planSources(*l, m.Getenv)
 		s.planAuth(m.Helper)
 	}
 
-	for _, name := range variables {
-		if have[name] != s.Written[name] {
-			changes = append(changes, Change{name, have[name], s.Written[name]})
+	for _, name := range managedSettings {
+		if goEnv[name] != s.Written[name] {
+			changes = append(changes, Change{Name: name, From: goEnv[name], To: s.Written[name]})
 		}
 	}
 	return changes
@@ -67,86 +69,98 @@ func (s *State) Plan(have map[string]string, m Machine) (changes []Change) {
 
 // originalOf returns the value that a setting would have without any login, given its current
 // value. It preserves edits that the user has made since the login.
-func (s *State) originalOf(name, have string) string {
+func (s *State) originalOf(name, current string) string {
 	written, ok := s.Written[name]
 	switch {
 	case !ok:
-		return have
-	case have == written:
+		return current
+	case current == written:
 		return s.Original[name]
 	case name == "GOPROXY", name == "GOSUMDB":
-		return have
+		return current
 	case name == "GOAUTH":
 		added := without(split(written, ";"), append(split(s.Original[name], ";"), "netrc"))
-		return strings.Join(without(split(have, ";"), added), ";")
+		return strings.Join(without(split(current, ";"), added), ";")
 	}
 
 	// The user has edited this list since the login. Keep the edits, but restore the patterns that
 	// the login removed. Otherwise those private module names would leak after a logout.
-	had := patternsOf(cmp.Or(s.Original[name], s.Original["GOPRIVATE"]))
-	removed := without(had, patternsOf(cmp.Or(written, s.Written["GOPRIVATE"])))
-	if len(removed) == 0 || name != "GOPRIVATE" && have == "" {
-		return have
+	originalPatterns := patternsOf(cmp.Or(s.Original[name], s.Original["GOPRIVATE"]))
+	removed := without(originalPatterns, patternsOf(cmp.Or(written, s.Written["GOPRIVATE"])))
+	defaultsToGOPRIVATE := name != "GOPRIVATE" && current == ""
+	if len(removed) == 0 || defaultsToGOPRIVATE {
+		return current
 	}
-	return strings.Join(union(patternsOf(have), removed), ",")
+	return strings.Join(union(patternsOf(current), removed), ",")
 }
 
-// inherit adds the patterns from the GOPRIVATE environment variable to s.Inherited. It drops
-// remembered patterns that the user has since narrowed, or was told to narrow. Keeping them would
-// disable checksum verification for too many modules.
-func (s *State) inherit(l *Login, patterns []string) {
-	s.Inherited = union(slices.DeleteFunc(s.Inherited, func(old string) bool {
-		isNarrowed := slices.ContainsFunc(patterns, func(p string) bool { return covers([]string{old}, p) })
-		return !slices.Contains(patterns, old) && (isNarrowed || old == "*" || l.overlaps(old))
-	}), patterns)
+// updateInherited adds envPatterns, the patterns in the GOPRIVATE environment variable, to
+// s.Inherited. Patterns from earlier logins are kept, unless they are gone from the variable and
+// would disable checksum verification for too many modules.
+func (s *State) updateInherited(l *Login, envPatterns []string) {
+	var kept []string
+	for _, old := range s.Inherited {
+		wasNarrowed := slices.ContainsFunc(envPatterns, func(p string) bool { return covers([]string{old}, p) })
+		isTooBroad := wasNarrowed || old == "*" || l.overlaps(old)
+		if slices.Contains(envPatterns, old) || !isTooBroad {
+			kept = append(kept, old)
+		}
+	}
+	s.Inherited = union(kept, envPatterns)
 }
 
-// planSources computes GOSUMDB, GOPRIVATE, GONOPROXY and GONOSUMDB in s.Written.
+// planSources computes GOSUMDB, GOPRIVATE, GONOPROXY and GONOSUMDB in s.Written. It takes a copy of
+// the login, and clears the copy's Served and GOSUMDB fields if the go command cannot use them.
 func (s *State) planSources(l Login, getenv func(string) string) {
-	want := s.Written
+	goEnv := s.Written
 
 	// The environment may override GOPROXY or GOSUMDB with another server. That server must not
-	// learn the names of the mirror's private modules, so keep excluding them.
-	proxies := cmp.Or(getenv("GOPROXY"), want["GOPROXY"])
+	// learn the names of the mirror's private modules, so plan as if the mirror did not serve or
+	// verify these modules.
+	proxies := cmp.Or(getenv("GOPROXY"), goEnv["GOPROXY"])
 	if !l.isFirstIn(proxies) {
-		l.Served, l.GOSUMDB = nil, ""
+		l.Served = nil
+		l.GOSUMDB = ""
 	}
-	if cmp.Or(getenv("GOSUMDB"), l.GOSUMDB) != l.GOSUMDB {
+	if database := getenv("GOSUMDB"); database != "" && database != l.GOSUMDB {
 		l.GOSUMDB = ""
 	}
 
 	// A user with GOSUMDB=off or a custom database may have listed private modules only in
-	// GONOPROXY. Before switching to the mirror's database, add them to GONOSUMDB too. If the
-	// environment prevents that, do not switch.
-	var unchecked []string
-	if former := want["GOSUMDB"]; l.GOSUMDB != "" && former != "" && former != l.GOSUMDB {
-		unchecked = l.notPrivate(patternsOf(cmp.Or(getenv("GONOPROXY"), want["GONOPROXY"],
-			getenv("GOPRIVATE"), want["GOPRIVATE"])))
+	// GONOPROXY. Add them to GONOSUMDB too, or their names would be sent to the mirror's database.
+	// If the environment overrides GONOSUMDB and omits them, keep the user's GOSUMDB instead.
+	var noSumDB []string
+	replacesUserDatabase := l.GOSUMDB != "" && goEnv["GOSUMDB"] != "" && goEnv["GOSUMDB"] != l.GOSUMDB
+	if replacesUserDatabase {
+		userNoProxy := cmp.Or(getenv("GONOPROXY"), goEnv["GONOPROXY"], getenv("GOPRIVATE"), goEnv["GOPRIVATE"])
+		noSumDB = l.unprotected(patternsOf(userNoProxy))
 	}
-	if slices.ContainsFunc(unchecked, func(p string) bool { return excludes(getenv("GONOSUMDB"), p) }) {
+	if slices.ContainsFunc(noSumDB, func(p string) bool { return envOmits(getenv("GONOSUMDB"), p) }) {
 		l.GOSUMDB = ""
 	}
-	want["GOSUMDB"] = cmp.Or(l.GOSUMDB, want["GOSUMDB"])
+	goEnv["GOSUMDB"] = cmp.Or(l.GOSUMDB, goEnv["GOSUMDB"])
 
-	direct := l.notPrivate(s.Direct)
+	// The private modules of the user's other mirrors must not be looked up in a checksum database.
+	// If such a mirror is not in GOPROXY, its modules are fetched directly from their repositories.
+	noProxy := l.unprotected(s.Direct)
 	for _, other := range s.Logins {
-		unchecked = union(unchecked, l.notPrivate(other.Private))
+		noSumDB = union(noSumDB, l.unprotected(other.Private))
 		if !other.isIn(proxies) {
-			direct = union(direct, l.notPrivate(other.Private))
+			noProxy = union(noProxy, l.unprotected(other.Private))
 		}
 	}
 
 	// If the mirror has no checksum database of its own, exempt its private modules from
 	// verification, because the public database does not know them.
 	if l.GOSUMDB == "" {
-		unchecked = union(unchecked, l.Private)
+		noSumDB = union(noSumDB, l.Private)
 	}
 
-	if private := patternsOf(want["GOPRIVATE"]); slices.ContainsFunc(private, l.Serves) {
-		want["GOPRIVATE"] = strings.Join(slices.DeleteFunc(private, l.Serves), ",")
+	if private := patternsOf(goEnv["GOPRIVATE"]); slices.ContainsFunc(private, l.Serves) {
+		goEnv["GOPRIVATE"] = strings.Join(slices.DeleteFunc(private, l.Serves), ",")
 	}
-	s.planList(&l, "GONOPROXY", slices.DeleteFunc(direct, l.overlaps))
-	s.planList(&l, "GONOSUMDB", unchecked)
+	s.planList(&l, "GONOPROXY", slices.DeleteFunc(noProxy, l.overlaps))
+	s.planList(&l, "GONOSUMDB", noSumDB)
 }
 
 // planList removes the mirror's patterns from GONOPROXY or GONOSUMDB, and appends the given ones.
@@ -165,7 +179,7 @@ func (s *State) planList(l *Login, name string, add []string) {
 
 	list = union(slices.DeleteFunc(list, l.Serves), add)
 	if len(list) == 0 && len(private) > 0 {
-		list = []string{"none"}
+		list = []string{"none"} // an empty value would fall back to GOPRIVATE
 	}
 	s.Written[name] = strings.Join(list, ",")
 }
@@ -180,6 +194,7 @@ func (s *State) planAuth(helper string) {
 
 	switch {
 	case readsNetrc && (allInNetrc || helper == ""):
+		return // the user's GOAUTH needs no change
 	case helper == "":
 		s.Written["GOAUTH"] = strings.Join(append(entries, "netrc"), ";")
 	default:

@@ -26,29 +26,33 @@ type SignIn struct {
 // SignIn obtains a new personal token using the mirror's device authorization flow. It blocks until
 // the user approves or denies the login in a browser, or the code expires.
 //
-// If SignIn opens the browser itself, the mirror redirects it to a loopback port with a secret,
-// called the proof. The mirror issues no token without it, so an attacker gains nothing by sending
-// their own login link to a victim.
-func (l *Login) SignIn(ctx context.Context, o SignIn) error {
+// If SignIn opens the browser itself, it also listens on a loopback port. After the user approves,
+// the mirror redirects the browser to that port with a secret, called the proof, which SignIn needs
+// to collect the token. An attacker who gets a victim to approve a login link gains nothing,
+// because the proof is delivered to the victim's machine.
+func (l *Login) SignIn(ctx context.Context, opts SignIn) error {
 	host, _ := os.Hostname()
-	start := map[string]any{"label": cmp.Or(host, "laptop"), "lifetime": int64(o.Lifetime / time.Second),
-		"admin": l.Admin}
+	request := map[string]any{
+		"label":    cmp.Or(host, "laptop"),
+		"lifetime": int64(opts.Lifetime / time.Second),
+		"admin":    l.Admin,
+	}
 
 	proofs := make(chan string, 4)
-	if o.Browser != nil {
+	if opts.Browser != nil {
 		// If we cannot listen for the browser's redirect, the user has to type the code instead.
 		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil {
 			stop := receiveProofs(ln, proofs)
 			defer stop()
-			start["port"] = ln.Addr().(*net.TCPAddr).Port
+			request["port"] = ln.Addr().(*net.TCPAddr).Port
 		}
 	}
 
-	var started struct {
+	var device struct {
 		DeviceCode, UserCode, URL, URLComplete string
 		Interval, ExpiresIn                    int
 	}
-	err := l.Ask(ctx, "/v1/device", start, &started)
+	err := l.Ask(ctx, "/v1/device", request, &device)
 	if s := Status(err); s == http.StatusNotFound || s == http.StatusMethodNotAllowed {
 		return fmt.Errorf("%s offers no login: check the address, or ask its operator for a token (%w)", l.URL, err)
 	}
@@ -56,18 +60,19 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 		return err
 	}
 
-	link := started.URLComplete
+	link := device.URLComplete
 	isWebLink := strings.HasPrefix(link, "https://") || strings.HasPrefix(link, "http://")
-	if isWebLink && o.Browser != nil && o.Browser(link) == nil {
-		fmt.Fprint(o.Out, "Confirm the login in your browser. If none opens, go to")
+	if isWebLink && opts.Browser != nil && opts.Browser(link) == nil {
+		fmt.Fprint(opts.Out, "Confirm the login in your browser. If none opens, go to")
 	} else {
-		fmt.Fprint(o.Out, "In a browser on any machine, go to")
+		fmt.Fprint(opts.Out, "In a browser on any machine, go to")
 	}
-	fmt.Fprintf(o.Out, "\n\n    %s\n\nand enter the code %s\n\n", Printable(started.URL), Printable(started.UserCode))
+	fmt.Fprintf(opts.Out, "\n\n    %s\n\nand enter the code %s\n\n", Printable(device.URL), Printable(device.UserCode))
 
-	ctx, cancel := context.WithTimeoutCause(ctx, time.Duration(started.ExpiresIn)*time.Second, errExpired)
+	ctx, cancel := context.WithTimeoutCause(ctx, time.Duration(device.ExpiresIn)*time.Second, errExpired)
 	defer cancel()
-	return l.poll(ctx, started.DeviceCode, max(time.Duration(started.Interval)*time.Second, time.Second), proofs, o.Out)
+	interval := max(time.Duration(device.Interval)*time.Second, time.Second)
+	return l.poll(ctx, device.DeviceCode, interval, proofs, opts.Out)
 }
 
 var errExpired = errors.New("the code has expired: run modmirror login again")
@@ -77,7 +82,7 @@ var errExpired = errors.New("the code has expired: run modmirror login again")
 func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 	proofs <-chan string, out io.Writer) error {
 	request := map[string]string{"deviceCode": code}
-	reported := "" // the last error that the user has seen
+	lastMessage := "" // the last error that the user has seen
 
 	for {
 		select {
@@ -88,32 +93,35 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
 		case <-time.After(interval):
 		}
 
-		var polled struct {
+		var response struct {
 			State, Token string
 			Admin        bool
 		}
-		err := l.Ask(ctx, "/v1/device/poll", request, &polled)
-		switch status := Status(err); {
-		case status >= 300 && status < 500 && status != http.StatusTooManyRequests:
+		err := l.Ask(ctx, "/v1/device/poll", request, &response)
+		status := Status(err)
+		isPermanentFailure := status >= 300 && status < 500 && status != http.StatusTooManyRequests
+		switch {
+		case isPermanentFailure:
 			return err
 		case err != nil:
-			if ctx.Err() == nil && err.Error() != reported {
-				reported = err.Error()
+			if ctx.Err() == nil && err.Error() != lastMessage {
+				lastMessage = err.Error()
 				fmt.Fprintf(out, "Still waiting: %v\n", err)
 			}
-		case polled.State == "approved":
-			if polled.Token == "" || strings.Contains(polled.Token, " ") || Printable(polled.Token) != polled.Token {
+		case response.State == "approved":
+			token := response.Token
+			if token == "" || strings.Contains(token, " ") || Printable(token) != token {
 				return fmt.Errorf("%s sent a malformed token", l.URL)
 			}
-			if l.Admin && !polled.Admin {
+			if l.Admin && !response.Admin {
 				fmt.Fprintln(out,
 					"The token has no admin role. Only an admin can give it, in a browser at this machine's address.")
 			}
-			l.Token = polled.Token
+			l.Token = token
 			return nil
-		case polled.State == "denied":
+		case response.State == "denied":
 			return errors.New("the login was declined in the browser")
-		case polled.State == "expired":
+		case response.State == "expired":
 			return errExpired
 		}
 	}
@@ -151,13 +159,15 @@ func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 // without a display, unless BROWSER names a program.
 func Browser() func(url string) error {
 	var command []string
-	switch name := os.Getenv("BROWSER"); {
+	name := os.Getenv("BROWSER")
+	switch {
 	case name != "":
 		command = []string{name}
 		if _, err := exec.LookPath(name); err != nil {
 			command = strings.Fields(name) // assume that $BROWSER includes arguments
 		}
 	case os.Getenv("SSH_CONNECTION") != "" || os.Getenv("SSH_TTY") != "":
+		return nil
 	case runtime.GOOS == "darwin":
 		command = []string{"open"}
 	case runtime.GOOS == "windows":

@@ -1,25 +1,18 @@
 // Package runfile lets commands find the nodes that run on this machine, without flags.
 //
-// A running node keeps a JSON file with its addresses. The file has no secrets, and every user may
-// read it. It is locked while the node runs, so commands can ignore a file that a crash left
-// behind. A command trusts only files of root or its own user, and files in a trusted [Place].
+// A running node writes its addresses to a JSON file, called its run file. The file has no secrets,
+// and every user may read it. The node keeps the file locked, so commands can ignore a file that a
+// crash left behind. A command trusts only files that belong to root or to its own user, and files
+// in a trusted [Place].
 package runfile
 
 import (
-	"cmp"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
-	"unicode"
 )
 
 // Node is the content of a run file. It holds a running node's addresses and the paths of its
@@ -53,52 +46,22 @@ type Place struct {
 	Trusted bool
 }
 
-// Places returns the directories that commands search; tests replace it. A node writes to the first
-// one that it owns. It also writes to its data directory, which may be the only writable directory
-// of a container.
+// Places returns the directories in which commands look for run files. A node writes its run file
+// to the first directory that its user owns. It also writes a copy to its data directory, because a
+// container may have no other writable directory. Places is a variable so that tests can replace
+// it.
 var Places = func() []Place {
-	own := fmt.Sprintf("modmirror-%d", os.Geteuid())
+	userDir := fmt.Sprintf("modmirror-%d", os.Geteuid())
 	return []Place{
-		{"/run/modmirror", true}, // the systemd unit's runtime directory
-		{filepath.Join(os.TempDir(), own), false},
-		{filepath.Join(os.TempDir(), "modmirror-0"), false}, // root's directory
-		{SystemDataDir, true},                               // fallback in case the unit has no runtime directory
+		{Dir: "/run/modmirror", Trusted: true}, // the systemd unit's runtime directory
+		{Dir: filepath.Join(os.TempDir(), userDir)},
+		{Dir: filepath.Join(os.TempDir(), "modmirror-0")}, // for nodes that run as root
+		{Dir: SystemDataDir, Trusted: true},               // in case the unit has no runtime directory
 	}
 }
 
 // SystemDataDir is the data directory of the systemd unit. Tests replace it.
 var SystemDataDir = "/var/lib/modmirror"
-
-// FromHere converts a listen address into one to dial locally, such as ":3000" to "localhost:3000".
-func FromHere(addr string) string {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return addr
-	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
-		host = "localhost"
-	}
-	return net.JoinHostPort(host, port)
-}
-
-// SamePort reports whether two addresses, or URLs, are the same port of this machine.
-func SamePort(a, b string) bool {
-	a, b = withoutScheme(a), withoutScheme(b)
-	if a == b && a != "" {
-		return true
-	}
-
-	_, portA, errA := net.SplitHostPort(a)
-	_, portB, errB := net.SplitHostPort(b)
-	if errA != nil || errB != nil {
-		return false
-	}
-	return portA == portB && IsLoopback(a) && IsLoopback(b)
-}
-
-func withoutScheme(url string) string {
-	return strings.TrimPrefix(strings.TrimPrefix(url, "http://"), "https://")
-}
 
 // Announce writes a node's run file to its data directory, and to the first of [Places] that this
 // user owns. The returned function removes both files.
@@ -110,6 +73,7 @@ func Announce(n Node, id string) (withdraw func(), err error) {
 	return a.remove, err
 }
 
+// lockedFiles holds a node's run files open, which keeps them locked.
 type lockedFiles struct{ files []lockedFile }
 
 type lockedFile struct {
@@ -119,16 +83,17 @@ type lockedFile struct {
 
 func (a *lockedFiles) remove() {
 	for _, f := range a.files {
-		here, err := os.Lstat(f.path)
-		mine, statErr := f.Stat()
+		onDisk, err := os.Lstat(f.path)
+		opened, statErr := f.Stat()
 		// Remove the file only if it is still ours. A newer process may have replaced it.
-		if err == nil && statErr == nil && os.SameFile(here, mine) {
+		if err == nil && statErr == nil && os.SameFile(onDisk, opened) {
 			_ = os.Remove(f.path)
 		}
 		_ = f.Close()
 	}
 }
 
+// writeShared writes the run file to the first of [Places] that this user owns.
 func (a *lockedFiles) writeShared(n Node, id string) error {
 	for _, p := range Places() {
 		if p.Dir == SystemDataDir {
@@ -143,7 +108,7 @@ func (a *lockedFiles) writeShared(n Node, id string) error {
 			continue
 		}
 
-		for _, path := range files(p.Dir) {
+		for _, path := range runFilesIn(p.Dir) {
 			if _, err := read(path, p.Trusted); errors.Is(err, errNotRunning) {
 				// This run file was left behind by a crash. Failing to remove it is harmless.
 				_ = os.Remove(path)
@@ -173,196 +138,60 @@ func (a *lockedFiles) write(n Node, path string) error {
 		return errors.Join(err, f.Close())
 	}
 
-	a.files = append(a.files, lockedFile{f, path})
+	a.files = append(a.files, lockedFile{File: f, path: path})
 	return nil
 }
 
-func files(dir string) []string {
+func runFilesIn(dir string) []string {
 	files, _ := filepath.Glob(filepath.Join(dir, "running*.json")) // fails only on a malformed pattern
 	return files
 }
 
 var errNotRunning = errors.New("its node is not running")
 
+// Values for the trusted argument of [read].
+const (
+	trustDirOwner    = true
+	distrustDirOwner = false
+)
+
 // read parses a run file, and fails if its node is no longer running. If trusted is true, the file
 // may also belong to the directory's owner; see [Place].
-func read(path string, trusted bool) (r Node, err error) {
+func read(path string, trusted bool) (node Node, err error) {
 	dir, err := os.Stat(filepath.Dir(path))
 	if err != nil {
-		return r, err
+		return node, err
 	}
 	f, err := openNoFollow(path)
 	if err != nil {
-		return r, err
+		return node, err
 	}
 	defer f.Close()
 
 	info, err := f.Stat()
 	if err != nil {
-		return r, err
+		return node, err
 	}
 	trustsFile := isTrustedFile(info) || trusted && sameOwner(info, dir)
 	trustsDir := trusted || isTrustedFile(dir)
 	if !info.Mode().IsRegular() || !trustsFile || !trustsDir {
-		return r, fmt.Errorf("%s belongs to another user", path)
+		return node, fmt.Errorf("%s belongs to another user", path)
 	}
 	if !isLocked(f) {
-		return r, fmt.Errorf("%s: %w", path, errNotRunning)
+		return node, fmt.Errorf("%s: %w", path, errNotRunning)
 	}
 
 	b, err := io.ReadAll(io.LimitReader(f, 4<<20))
 	if err == nil {
-		err = json.Unmarshal(b, &r)
+		err = json.Unmarshal(b, &node)
 	}
-	if err == nil && (r.DataDir == "" || r.Server == "") {
+	if err == nil && (node.DataDir == "" || node.Server == "") {
 		err = errors.New("the data directory or the URL is missing")
 	}
 	if err != nil {
-		return r, fmt.Errorf("%s: %w", path, err)
+		return node, fmt.Errorf("%s: %w", path, err)
 	}
 
-	r.TokenFile = visibleToken(r.TokenFile)
-	return r, nil
-}
-
-// All returns the running nodes on this machine that this user can find.
-func All() (all []Node) {
-	seen := make(map[string]bool)
-	for _, p := range Places() {
-		for _, path := range files(p.Dir) {
-			if r, err := read(path, p.Trusted); err == nil && !seen[r.Server] {
-				seen[r.Server] = true
-				all = append(all, r)
-			}
-		}
-	}
-
-	slices.SortFunc(all, func(a, b Node) int { return strings.Compare(a.DataDir, b.DataDir) })
-	return all
-}
-
-// Find returns the running node that a command should talk to, or nil. If dir is set, that is the
-// node with this data directory. Otherwise Find tries, in order: the node in usualDir, the only
-// node that satisfies the predicate, and the only node on this machine.
-func Find(dir, usualDir string, usual func(Node) bool) (*Node, error) {
-	if r, err := read(filepath.Join(cmp.Or(dir, usualDir), FileName), dir != ""); err == nil {
-		return &r, nil
-	}
-
-	var some []Node
-	all := All()
-	for _, r := range all {
-		// The read above fails if this user has no access to the data directory. The node's shared
-		// run file still identifies it.
-		if dir != "" && sameDir(r.DataDir, dir) {
-			return &r, nil
-		}
-		if usual(r) {
-			some = append(some, r)
-		}
-	}
-
-	switch {
-	case dir != "" || len(all) == 0:
-		return nil, nil
-	case len(some) == 1:
-		return &some[0], nil
-	case len(all) == 1:
-		return &all[0], nil
-	}
-	return nil, errors.New(Several(all))
-}
-
-// CheckAddressFree prevents a command meant for the stopped node in dir from reaching a different
-// node. It returns an error if hasAddress reports that a running node listens on the address that
-// the command would use.
-func CheckAddressFree(dir string, hasAddress func(Node) bool) error {
-	if dir == "" {
-		return nil
-	}
-
-	all := All()
-	if i := slices.IndexFunc(all, hasAddress); i >= 0 {
-		return fmt.Errorf("no mirror runs on %s; the one at %s keeps its data in %s",
-			dir, all[i].Server, all[i].DataDir)
-	}
-	return nil
-}
-
-// Several returns a message that lists the running nodes and tells the operator how to choose one.
-func Several(all []Node) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "%d mirrors run on this machine; choose one with --data-dir:", len(all))
-	for _, r := range all {
-		fmt.Fprintf(&b, "\n  --data-dir %s  (%s)", Quote([]string{r.DataDir}), r.Server)
-	}
-	return b.String()
-}
-
-// OfOtherUsers lists the mirrors that other users run, as a suffix for an error message. It returns
-// "" unless called by root. Such a mirror is never selected automatically, because any user can
-// forge a run file.
-func OfOtherUsers() string {
-	if os.Geteuid() != 0 {
-		return ""
-	}
-
-	var b strings.Builder
-	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), "modmirror-*")) // fails only on a malformed pattern
-	for _, dir := range dirs {
-		for _, path := range files(dir) {
-			if _, err := read(path, false); err == nil {
-				continue // skip root's own directory
-			}
-			r, err := read(path, true)
-			if err == nil && !strings.ContainsFunc(r.DataDir, func(c rune) bool { return !unicode.IsPrint(c) }) {
-				fmt.Fprintf(&b, "\n  --data-dir %s", Quote([]string{r.DataDir}))
-			}
-		}
-	}
-
-	if b.Len() == 0 {
-		return ""
-	}
-	return "\nother users run mirrors on this machine; to choose one:" + b.String()
-}
-
-func sameDir(a, b string) bool {
-	if abs, err := filepath.Abs(b); err == nil && abs == a {
-		return true
-	}
-	x, errX := os.Stat(a)
-	y, errY := os.Stat(b)
-	return errX == nil && errY == nil && os.SameFile(x, y)
-}
-
-// IsLoopback reports whether only this machine can reach addr.
-func IsLoopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
-
-// Client is an HTTP client for mirrors on this machine only. It skips certificate verification,
-// because the certificate is issued for the mirror's public name, not for localhost. That is safe
-// because the port comes from the mirror's own process or run file, so no other program listens
-// there.
-var Client = &http.Client{Transport: &http.Transport{
-	TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
-	ForceAttemptHTTP2: true,
-}}
-
-// Quote returns a command line that can be pasted into a shell.
-func Quote(args []string) string {
-	var out []string
-	for _, a := range args {
-		if a == "" || strings.ContainsAny(a, " \t\n\"'`$&|;<>()*?[]#~=%!{}\\") {
-			a = "'" + strings.ReplaceAll(a, "'", `'\''`) + "'"
-		}
-		out = append(out, a)
-	}
-	return strings.Join(out, " ")
+	node.TokenFile = visibleToken(node.TokenFile)
+	return node, nil
 }

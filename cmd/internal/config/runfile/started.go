@@ -7,8 +7,8 @@ import (
 )
 
 // Started records how a node was started, so that commands can use the same settings. It contains
-// no credentials. It is still left out of the shared run file, because the patterns of private
-// modules can be confidential.
+// no credentials, but the patterns of private modules can be confidential. It is therefore written
+// only to the run file in the node's data directory, not to the copy that every user can read.
 type Started struct {
 	Dir    string `json:"dir"`              // the working directory
 	Config string `json:"config,omitempty"` // absolute path of the configuration file, if any
@@ -42,16 +42,16 @@ type Setting struct {
 // ReadStarted returns how the node was started. It returns nil for a node of an older release.
 func (n Node) ReadStarted() (*Started, error) {
 	path := filepath.Join(n.DataDir, FileName)
-	r, err := read(path, true)
-	if err != nil || r.Started == nil {
+	full, err := read(path, trustDirOwner)
+	if err != nil || full.Started == nil {
 		return nil, err
 	}
-	if r.Server != n.Server {
+	if full.Server != n.Server {
 		return nil, fmt.Errorf("%s is of another node", path)
 	}
 
-	r.Started.OtherUser = !IsTrusted(path)
-	return r.Started, nil
+	full.Started.OtherUser = !IsTrusted(path)
+	return full.Started, nil
 }
 
 // IsTrusted reports whether a file could have been written only by root or the current user.

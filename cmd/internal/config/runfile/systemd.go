@@ -20,12 +20,13 @@ func NotifyStarted(status string) {
 	_ = notify("READY=1\nSTATUS="+strings.ReplaceAll(status, "\n", " "), nil)
 }
 
-// SystemTokenFile is the cluster token of the systemd unit. The node reads a copy that systemd makes.
+// SystemTokenFile is the path of the cluster token under systemd. The node does not open this file
+// itself: systemd passes it a copy in /run/credentials.
 const SystemTokenFile = "/etc/modmirror/cluster-token"
 
 // visibleToken returns the path from which this process should read the cluster token. The node
-// uses a copy made by systemd, which is hidden from ExecReload and from other sandboxed units. In
-// that case visibleToken returns the path of the original.
+// uses a copy made by systemd, which is hidden from ExecReload and from other sandboxed units. If
+// this process cannot see the copy, visibleToken returns the path of the original.
 func visibleToken(file string) string {
 	if file != "/run/credentials/modmirror.service/cluster-token" {
 		return file
@@ -74,7 +75,8 @@ func TakeSocket() *net.TCPListener {
 		return nil
 	}
 	f := os.NewFile(uintptr(firstFD+i), socketName)
-	// FileListener duplicates the descriptor. Close the original, or git would inherit it.
+	// FileListener duplicates the descriptor. Close the original, or child processes such as git
+	// would inherit it.
 	defer f.Close()
 
 	// If this fails, we return nil and the node opens a new socket instead.
