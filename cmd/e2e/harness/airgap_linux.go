@@ -41,23 +41,23 @@ func BehindAirGap(t *testing.T) (medium string) {
 		return ""
 	}
 
-	if err := raiseLoopback(); err != nil {
+	if err := enableLoopback(); err != nil {
 		t.Fatal(err)
 	}
 
 	all, err := net.Interfaces()
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, i := range all {
 		if i.Flags&net.FlagUp != 0 && i.Flags&net.FlagLoopback == 0 {
 			t.Fatalf("the namespace has the interface %s", i.Name)
 		}
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
 	return medium
 }
 
-func raiseLoopback() error {
+func enableLoopback() error {
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM, 0)
 	if err != nil {
 		return err

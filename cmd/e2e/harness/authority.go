@@ -34,9 +34,9 @@ func NewAuthority(t *testing.T, dir string) *Authority {
 
 // Issue creates a certificate for localhost and any additional IP addresses, and writes it to
 // name.pem and name.key.
-func (a *Authority) Issue(name string, until time.Time, further ...net.IP) (*x509.Certificate, *ecdsa.PrivateKey) {
+func (a *Authority) Issue(name string, until time.Time, ips ...net.IP) (*x509.Certificate, *ecdsa.PrivateKey) {
 	a.t.Helper()
-	return a.issue(name, until, nil, further)
+	return a.issue(name, until, nil, ips)
 }
 
 // Server is like [Authority.Issue], but takes additional host names and returns a certificate that
@@ -49,11 +49,18 @@ func (a *Authority) Server(name string, hosts ...string) tls.Certificate {
 
 // Env returns environment variables that make git and Go programs trust only this authority.
 func (a *Authority) Env() []string {
-	file, empty := filepath.Join(a.Dir, "ca.pem"), a.t.TempDir()
-	return []string{"SSL_CERT_FILE=" + file, "GIT_SSL_CAINFO=" + file, "SSL_CERT_DIR=" + empty, "GIT_SSL_CAPATH=" + empty}
+	file := filepath.Join(a.Dir, "ca.pem")
+	empty := a.t.TempDir()
+	return []string{
+		"SSL_CERT_FILE=" + file,
+		"GIT_SSL_CAINFO=" + file,
+		"SSL_CERT_DIR=" + empty,
+		"GIT_SSL_CAPATH=" + empty,
+	}
 }
 
-func (a *Authority) issue(name string, until time.Time, hosts []string, further []net.IP) (*x509.Certificate, *ecdsa.PrivateKey) {
+func (a *Authority) issue(name string, until time.Time, hosts []string,
+	ips []net.IP) (*x509.Certificate, *ecdsa.PrivateKey) {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -64,12 +71,21 @@ func (a *Authority) issue(name string, until time.Time, hosts []string, further 
 		a.t.Fatal(err)
 	}
 
-	tmpl := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: until,
-		DNSNames: append([]string{"localhost"}, hosts...), IPAddresses: append([]net.IP{net.IPv4(127, 0, 0, 1)}, further...),
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}}
+	tmpl := &x509.Certificate{
+		SerialNumber: serial,
+		Subject:      pkix.Name{CommonName: name},
+		NotBefore:    time.Now().Add(-48 * time.Hour),
+		NotAfter:     until,
+		DNSNames:     append([]string{"localhost"}, hosts...),
+		IPAddresses:  append([]net.IP{net.IPv4(127, 0, 0, 1)}, ips...),
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
+	}
 	parent, signer := a.Cert, a.key
-	if parent == nil {
-		tmpl.IsCA, tmpl.BasicConstraintsValid, tmpl.KeyUsage, tmpl.ExtKeyUsage = true, true, x509.KeyUsageCertSign, nil
+	if parent == nil { // the first certificate is the authority's own, and is self-signed
+		tmpl.IsCA = true
+		tmpl.BasicConstraintsValid = true
+		tmpl.KeyUsage = x509.KeyUsageCertSign
+		tmpl.ExtKeyUsage = nil
 		parent, signer = tmpl, key
 	}
 

@@ -12,8 +12,8 @@ import (
 // 503.
 type Balancer struct {
 	nodes  []*Node
-	Urls   []string // URLs of the nodes; they never change
-	Turn   atomic.Int64
+	Urls   []string     // URLs of the nodes; they never change
+	Turn   atomic.Int64 // counts requests, and thereby selects the node to try first
 	Client *http.Client
 }
 
@@ -28,9 +28,10 @@ func (s *Cluster) Balance() *Balancer {
 
 // ServeHTTP forwards the request to one of the nodes.
 func (b *Balancer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	at := int(b.Turn.Add(1))
+	first := int(b.Turn.Add(1))
 	for i := range b.Urls {
-		req, err := http.NewRequestWithContext(r.Context(), r.Method, b.Urls[(at+i)%len(b.Urls)]+r.URL.RequestURI(), nil)
+		nodeURL := b.Urls[(first+i)%len(b.Urls)]
+		req, err := http.NewRequestWithContext(r.Context(), r.Method, nodeURL+r.URL.RequestURI(), nil)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return

@@ -18,7 +18,8 @@ func (s *Site) Modmirror(args ...string) (stdout, stderr string, err error) {
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, s.Bin, args...)
-	cmd.Env, cmd.Dir = s.Env(), s.Dir
+	cmd.Env = s.Env()
+	cmd.Dir = s.Dir
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 
@@ -85,7 +86,8 @@ func (s *Site) Command(args ...string) (string, int) {
 	cmd := exec.CommandContext(ctx, s.Bin, args...)
 	cmd.Env = s.Env()
 	out, err := cmd.CombinedOutput()
-	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
+	var exitErr *exec.ExitError
+	if err != nil && !errors.As(err, &exitErr) {
 		s.T.Fatalf("%q: %v", args, err)
 	}
 	return string(out), cmd.ProcessState.ExitCode()

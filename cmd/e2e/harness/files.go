@@ -44,11 +44,11 @@ func Tree(t *testing.T, dir string) map[string]string {
 // SomeBlob returns the path of the largest blob in a data directory.
 func SomeBlob(t *testing.T, dir string) (path string) {
 	t.Helper()
-	var most int64
+	var largestSize int64
 	for name := range Tree(t, filepath.Join(dir, "blobs")) {
 		name = filepath.Join(dir, "blobs", name)
-		if fi, err := os.Stat(name); err == nil && fi.Size() > most {
-			path, most = name, fi.Size()
+		if fi, err := os.Stat(name); err == nil && fi.Size() > largestSize {
+			path, largestSize = name, fi.Size()
 		}
 	}
 	return path

@@ -44,7 +44,7 @@ func (s *Cluster) DownloadIn(dir, proxy, gomod, sums string) error {
 
 // DownloadAt is like [Cluster.DownloadIn], but runs on the given machine, or locally if that is
 // nil.
-func (s *Cluster) DownloadAt(at place, dir, proxy, gomod, sums string) error {
+func (s *Cluster) DownloadAt(at machine, dir, proxy, gomod, sums string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
 	}
@@ -62,8 +62,15 @@ func (s *Cluster) DownloadAt(at place, dir, proxy, gomod, sums string) error {
 
 	cmd := commandAt(ctx, at, "go", "mod", "download", "all")
 	cmd.Dir = dir
-	cmd.Env = append(s.Env(), "GOPATH="+filepath.Join(dir, "gopath"), "GOFLAGS=-modcacherw -mod=mod", "GOENV=off", "GOTOOLCHAIN=local",
-		"GOCACHE="+filepath.Join(dir, "cache"), "GOSUMDB="+s.DB.Key(), "GOPROXY="+proxy)
+	cmd.Env = append(s.Env(),
+		"GOPATH="+filepath.Join(dir, "gopath"),
+		"GOFLAGS=-modcacherw -mod=mod",
+		"GOENV=off",
+		"GOTOOLCHAIN=local",
+		"GOCACHE="+filepath.Join(dir, "cache"),
+		"GOSUMDB="+s.DB.Key(),
+		"GOPROXY="+proxy,
+	)
 	cmd.Env = append(cmd.Env, s.Client...)
 
 	if out, err := cmd.CombinedOutput(); err != nil {

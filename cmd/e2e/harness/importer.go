@@ -13,8 +13,9 @@ import (
 	"modmirror/mirror/mirrortest"
 )
 
-// MoveSite is a site with an old proxy and its store, for tests of the import. The public upstream
-// lacks the old proxy's modules, so only an import can supply them.
+// MoveSite is a site for testing migration from another module proxy with "modmirror import". Old
+// is that proxy, and Store is its storage directory. The public upstream lacks the old proxy's
+// modules, so only an import can supply them.
 type MoveSite struct {
 	*Site
 	Old   *mirrortest.Upstream
@@ -23,7 +24,7 @@ type MoveSite struct {
 
 // MoveSiteOf adds an old proxy to s.
 func MoveSiteOf(s *Site) *MoveSite {
-	m := &MoveSite{s, mirrortest.New(), filepath.Join(s.Dir, "store")}
+	m := &MoveSite{Site: s, Old: mirrortest.New(), Store: filepath.Join(s.Dir, "store")}
 	s.T.Cleanup(m.Old.Close)
 	return m
 }
@@ -39,7 +40,12 @@ func (s *MoveSite) Write(name, text string) string {
 
 // File returns the path of an artifact in the old store.
 func (s *MoveSite) File(mv module.Version, k artifact.Kind) string {
-	return filepath.Join(s.Store, mv.Path, mv.Version, map[artifact.Kind]string{artifact.Info: mv.Version + ".info", artifact.Mod: "go.mod", artifact.Zip: "source.zip"}[k])
+	names := map[artifact.Kind]string{
+		artifact.Info: mv.Version + ".info",
+		artifact.Mod:  "go.mod",
+		artifact.Zip:  "source.zip",
+	}
+	return filepath.Join(s.Store, mv.Path, mv.Version, names[k])
 }
 
 // Importing returns a modmirror import command for the site's data directory.
@@ -50,7 +56,8 @@ func (s *MoveSite) Importing(args ...string) *exec.Cmd {
 // Program returns a command with the site's directory and environment.
 func (s *MoveSite) Program(name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(s.T.Context(), name, args...)
-	cmd.Dir, cmd.Env = s.Dir, s.Env()
+	cmd.Dir = s.Dir
+	cmd.Env = s.Env()
 	return cmd
 }
 

@@ -10,18 +10,18 @@ import (
 	"strings"
 )
 
-// ApproveLogin runs cmd, which is modmirror login --no-browser. It approves the command's code at
-// p, in a browser that signs in with the pasted token. The login must succeed. ApproveLogin returns
-// its standard output.
-func (s *Site) ApproveLogin(cmd *exec.Cmd, p *Process, pasted string) string {
+// ApproveLogin runs cmd, which must be "modmirror login --no-browser", and plays the user's part:
+// it signs in to p with the token, and approves the code that cmd prints. It returns the standard
+// output of cmd, and fails the test if the login fails.
+func (s *Site) ApproveLogin(cmd *exec.Cmd, p *Process, token string) string {
 	s.T.Helper()
 	var stdout, stderr strings.Builder
 	cmd.Stdout = &stdout
 	pipe, err := cmd.StderrPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
 	if err != nil {
+		s.T.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
 		s.T.Fatal(err)
 	}
 
@@ -30,7 +30,7 @@ func (s *Site) ApproveLogin(cmd *exec.Cmd, p *Process, pasted string) string {
 	for lines := bufio.NewScanner(pipe); lines.Scan(); {
 		stderr.WriteString(lines.Text() + "\n")
 		if code, ok := strings.CutPrefix(lines.Text(), "and enter the code "); ok {
-			s.submit(browser, p.URL+"/signin", url.Values{"token": {pasted}})
+			s.submit(browser, p.URL+"/signin", url.Values{"token": {token}})
 			s.submit(browser, p.URL+"/device",
 				url.Values{"code": {code}, "decision": {"approve"}, "confirm": {"I ran this command"}})
 		}

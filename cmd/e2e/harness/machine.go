@@ -8,7 +8,7 @@ import (
 )
 
 // commandAt returns a command that runs on the given machine, or on this one if at is nil.
-func commandAt(ctx context.Context, at place, name string, args ...string) *exec.Cmd {
+func commandAt(ctx context.Context, at machine, name string, args ...string) *exec.Cmd {
 	if at == nil {
 		return exec.CommandContext(ctx, name, args...)
 	}
@@ -21,14 +21,16 @@ type Named string // path of the replacement hosts file
 // Command returns a command that sees the file as /etc/hosts.
 func (hosts Named) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	script := `mount --bind "$0" /etc/hosts && exec "$@"`
-	return exec.CommandContext(ctx, "unshare", slices.Concat([]string{"--mount", "sh", "-c", script, string(hosts), name}, args)...)
+	unshareArgs := []string{"--mount", "sh", "-c", script, string(hosts), name}
+	return exec.CommandContext(ctx, "unshare", slices.Concat(unshareArgs, args)...)
 }
 
 // Client returns the default client.
 func (Named) Client() *http.Client { return http.DefaultClient }
 
-// place is another machine, whose processes do not share the loopback interface of this one.
-type place interface {
+// machine runs commands in another network environment, such as a network namespace. Its processes
+// may not share the test's loopback interface.
+type machine interface {
 	Command(ctx context.Context, name string, args ...string) *exec.Cmd
 	Client() *http.Client // returns a client that connects from that machine
 }

@@ -50,6 +50,6 @@ func LoadModules(up *mirrortest.Upstream, db *sumdbtest.Database) error {
 	return nil
 }
 
-// DatabaseName is the name of the fake checksum database. No such host exists, so the database is
-// reached through the upstream.
+// DatabaseName is the name of the fake checksum database. No such host exists, so a mirror can
+// reach the database only at the upstream's /sumdb/ path.
 const DatabaseName = "sum.example.com/scripts"

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// Poll calls cond until it holds or limit has passed, and reports whether it holds. The pauses grow
-// from 1 ms to 100 ms, so short waits end quickly and long ones leave the processor to the nodes.
+// Poll calls cond until it returns true or limit has passed, and reports whether it returned true.
+// The delay between calls grows from 1 ms to 100 ms, so short waits end quickly and long waits use
+// little CPU.
 func Poll(limit time.Duration, cond func() bool) bool {
 	end := time.Now().Add(limit)
 	for pause := time.Millisecond; !cond(); pause = min(pause*3/2, 100*time.Millisecond) {

@@ -12,14 +12,14 @@ import (
 	"time"
 )
 
-// Process is one `modmirror serve` in a process of its own.
+// Process is a "modmirror serve" subprocess.
 type Process struct {
-	URL    string
-	Client *http.Client // client for requests to the process; nil means the default
-	Cmd    *exec.Cmd
-	log    string        // file with its standard error
-	Exited chan struct{} // closed when the process has ended
-	Err    error         // how the process ended; read after Exited is closed
+	URL     string
+	Client  *http.Client // client for requests to the process; nil means the default
+	Cmd     *exec.Cmd
+	logFile string        // receives standard output and standard error
+	Exited  chan struct{} // closed when the process has ended
+	Err     error         // how the process ended; read after Exited is closed
 }
 
 // StartProcess runs "modmirror serve" on a free loopback port, and waits until /readyz returns 200.
@@ -47,14 +47,14 @@ func Launch(bin, dir, logFile, addr string, env, args []string) (*Process, error
 }
 
 // LaunchAt is like [Launch], but runs on the given machine, or locally if that is nil.
-func LaunchAt(at place, bin, dir, logFile, addr string, env, args []string) (*Process, error) {
+func LaunchAt(at machine, bin, dir, logFile, addr string, env, args []string) (*Process, error) {
 	out, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	defer out.Close()
 
-	p := &Process{URL: "http://" + addr, log: logFile, Exited: make(chan struct{})}
+	p := &Process{URL: "http://" + addr, logFile: logFile, Exited: make(chan struct{})}
 	if !slices.Contains(args, "--peer-listen") { // the default port would collide with other tests
 		args = append([]string{"--peer-listen", "127.0.0.1:0"}, args...)
 	}
@@ -63,9 +63,12 @@ func LaunchAt(at place, bin, dir, logFile, addr string, env, args []string) (*Pr
 	if at == nil {
 		p.Cmd = exec.Command(bin, args...)
 	} else {
-		p.Cmd, p.Client = at.Command(context.Background(), bin, args...), at.Client()
+		p.Cmd = at.Command(context.Background(), bin, args...)
+		p.Client = at.Client()
 	}
-	p.Cmd.Dir, p.Cmd.Env, p.Cmd.Stderr, p.Cmd.Stdout = dir, env, out, out
+	p.Cmd.Dir = dir
+	p.Cmd.Env = env
+	p.Cmd.Stdout, p.Cmd.Stderr = out, out
 
 	if err := p.Cmd.Start(); err != nil {
 		return nil, err
@@ -85,7 +88,7 @@ func (p *Process) WaitReady(limit time.Duration) error {
 	defer tick.Stop()
 
 	for {
-		if status, _ := statusBy(ctx, p.HTTP(), p.URL+"/readyz"); status == http.StatusOK {
+		if status, _ := getStatus(ctx, p.HTTP(), p.URL+"/readyz"); status == http.StatusOK {
 			return nil
 		}
 
@@ -104,7 +107,7 @@ func (p *Process) HTTP() *http.Client { return cmp.Or(p.Client, http.DefaultClie
 
 // Output returns the log of the process so far.
 func (p *Process) Output() string {
-	b, _ := os.ReadFile(p.log) // a missing log is empty
+	b, _ := os.ReadFile(p.logFile) // a missing log is empty
 	return string(b)
 }
 
@@ -131,12 +134,12 @@ func (p *Process) Stop(limit time.Duration) error {
 	}
 }
 
-// HTTPStatus returns the status of a GET, 0 if there was no answer.
+// HTTPStatus sends a GET request and returns the status, or 0 if there was no response.
 func HTTPStatus(ctx context.Context, url string) (int, error) {
-	return statusBy(ctx, http.DefaultClient, url)
+	return getStatus(ctx, http.DefaultClient, url)
 }
 
-func statusBy(ctx context.Context, client *http.Client, url string) (int, error) {
+func getStatus(ctx context.Context, client *http.Client, url string) (int, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return 0, err

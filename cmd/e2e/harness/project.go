@@ -21,10 +21,12 @@ import (
 const publicModules = 20
 
 // reuseAfter is the number of projects after which a git repository is reused with a new tag. Nodes
-// cache tags for 5 seconds, and this many builds take long enough for that cache to expire.
+// cache a repository's tags for 5 seconds, and would miss a new tag during that time. This many
+// builds take long enough for the cache to expire.
 const reuseAfter = 25
 
-// Project is a program that builds through a [SpoiledSite]. Any goroutine may call its methods.
+// Project is a Go program whose dependencies are downloaded through a [SpoiledSite]. It is safe for
+// concurrent use.
 type Project struct {
 	Root module.Version // the public module that requires all other public ones
 
@@ -42,20 +44,26 @@ func (s *SpoiledSite) NewProject() *Project {
 	s.projects++
 	version := fmt.Sprintf("v1.%d.0", s.projects)
 	p := &Project{Root: s.addTree(0, version), ctx: s.T.Context(), dir: s.Dir}
-	require, front, database := []module.Version{p.Root}, s.fronts[s.projects%len(s.fronts)].Listen, s.DB.Key()
+	require := []module.Version{p.Root}
+	proxy := s.entryNodes[s.projects%len(s.entryNodes)].Listen
+	sumDBKey := s.DB.Key()
 
 	if s.config.Private {
-		for _, repo := range []string{fmt.Sprint("team/once", s.projects), fmt.Sprint("team/again", s.projects%reuseAfter)} {
-			require = append(require, s.addTag(repo, version))
-		}
-		if s.token == "" || s.config.Edge { // an edge has to ask its centre about a new token
+		newRepo := fmt.Sprint("team/once", s.projects)
+		reusedRepo := fmt.Sprint("team/again", s.projects%reuseAfter)
+		require = append(require, s.addTag(newRepo, version), s.addTag(reusedRepo, version))
+
+		// With an edge, give each project a new token. The edge must then check the token with its
+		// centre, which exposes that request to faults too.
+		if s.token == "" || s.config.Edge {
 			s.token = s.addToken(fmt.Sprint("job", s.projects))
 		}
-		front, database = "any:"+s.token+"@"+front, s.Key.Verifier
+		proxy = "any:" + s.token + "@" + proxy
+		sumDBKey = s.Key.Verifier
 	}
 
 	p.files = sourceFiles("app", require)
-	p.env = slices.Concat(s.Env(), s.Client, []string{"GOPROXY=https://" + front, "GOSUMDB=" + database,
+	p.env = slices.Concat(s.Env(), s.Client, []string{"GOPROXY=https://" + proxy, "GOSUMDB=" + sumDBKey,
 		"GOFLAGS=-modcacherw -mod=mod", "GOENV=off", "GOTOOLCHAIN=local"})
 	return p
 }
@@ -91,16 +99,21 @@ func (s *SpoiledSite) addTag(repo, version string) module.Version {
 		return m
 	}
 
-	const stream = "commit refs/heads/main\nmark :1\ncommitter a <a@example.com> %d +0000\ndata 0\nfrom refs/heads/main^0\n" +
+	// This input for git fast-import commits a VERSION file to main, and tags the commit.
+	const stream = "commit refs/heads/main\nmark :1\ncommitter a <a@example.com> %d +0000\n" +
+		"data 0\nfrom refs/heads/main^0\n" +
 		"M 644 inline VERSION\ndata %d\n%s\nreset refs/tags/%[3]s\nfrom :1\n"
-	s.git.Git(repo, strings.NewReader(fmt.Sprintf(stream, 1_700_000_000+s.projects, len(version), version)), "fast-import", "--quiet")
+	commitTime := 1_700_000_000 + s.projects
+	input := fmt.Sprintf(stream, commitTime, len(version), version)
+	s.git.Git(repo, strings.NewReader(input), "fast-import", "--quiet")
 	return m
 }
 
 // sourceFiles returns the files of a module that imports each module that it requires.
 func sourceFiles(path string, require []module.Version) map[string]string {
 	// Go 1.16 has no module graph pruning, so the go command reads every go.mod.
-	mod, code := "module "+path+"\n\ngo 1.16\n", "package lib\n"
+	mod := "module " + path + "\n\ngo 1.16\n"
+	code := "package lib\n"
 	for _, m := range require {
 		mod += "require " + m.Path + " " + m.Version + "\n"
 		code += "import _ \"" + m.Path + "\"\n"
@@ -132,7 +145,10 @@ func (p *Project) Go(args ...string) (took time.Duration, err error) {
 	// The caches live inside the project. Their names start with "_" so that the go command does
 	// not search them for packages.
 	cmd.Dir = dir
-	cmd.Env = slices.Concat(p.env, []string{"GOPATH=" + filepath.Join(dir, "_gopath"), "GOCACHE=" + filepath.Join(dir, "_cache")})
+	cmd.Env = slices.Concat(p.env, []string{
+		"GOPATH=" + filepath.Join(dir, "_gopath"),
+		"GOCACHE=" + filepath.Join(dir, "_cache"),
+	})
 
 	begin := time.Now()
 	out, err := cmd.CombinedOutput()

@@ -35,33 +35,52 @@ func (l *Ledger) Add(path string, body []byte) {
 type Said struct {
 	Code      int
 	Body      []byte
-	Committed bool // the answer is not marked as uncommitted
+	Committed bool // false if the node marked the response as not yet committed to the Raft log
 }
 
 // Note checks a response, and records any violation in l.Wrong. The body of a 200 response must be
 // one that the upstream once served. A committed response must equal the first committed one for
 // its path. A path that exists upstream must never return 404.
-func (l *Ledger) Note(path, from string, a Said) {
+func (l *Ledger) Note(path, from string, resp Said) {
 	l.Mu.Lock()
 	defer l.Mu.Unlock()
 
-	sum := sha256.Sum256(a.Body)
-	first, before := l.Said[path]
-	version, isInfo := strings.CutSuffix(path[strings.LastIndex(path, "/")+1:], ".info")
-
 	switch {
-	// Accept the minimal .info that a node synthesizes while the upstream is down.
-	case isInfo && a.Code == http.StatusOK && string(a.Body) == `{"Version":"`+version+`"}`:
-	case a.Code == http.StatusOK && !l.Truth[path][sum]:
-		l.Wrong = append(l.Wrong, fmt.Sprintf("%s from %s: %d bytes that the upstream never had", path, from, len(a.Body)))
-	case a.Code == http.StatusOK && a.Committed && before && sum != first:
-		l.Wrong = append(l.Wrong, fmt.Sprintf("%s from %s: %x, and before it was %x", path, from, sum, first))
-	case a.Code == http.StatusOK && a.Committed && !before:
-		l.Said[path] = sum
-		l.Order = append(l.Order, path)
-	case a.Code == http.StatusNotFound && l.Truth[path] != nil:
-		l.Wrong = append(l.Wrong, fmt.Sprintf("%s from %s: 404 for what the upstream has", path, from))
-	case a.Code != http.StatusOK && a.Code < 500:
-		l.Wrong = append(l.Wrong, fmt.Sprintf("%s from %s: %d %.300s", path, from, a.Code, a.Body))
+	case resp.Code == http.StatusOK:
+		l.checkBodyLocked(path, from, resp)
+	case resp.Code == http.StatusNotFound && l.Truth[path] != nil:
+		l.addViolationLocked("%s from %s: 404 for what the upstream has", path, from)
+	case resp.Code < http.StatusInternalServerError:
+		l.addViolationLocked("%s from %s: %d %.300s", path, from, resp.Code, resp.Body)
 	}
+}
+
+// checkBodyLocked checks a response with status 200.
+func (l *Ledger) checkBodyLocked(path, from string, resp Said) {
+	// Accept the minimal .info that a node synthesizes while the upstream is down.
+	version, isInfo := strings.CutSuffix(path[strings.LastIndex(path, "/")+1:], ".info")
+	if isInfo && string(resp.Body) == `{"Version":"`+version+`"}` {
+		return
+	}
+
+	digest := sha256.Sum256(resp.Body)
+	if !l.Truth[path][digest] {
+		l.addViolationLocked("%s from %s: %d bytes that the upstream never had", path, from, len(resp.Body))
+		return
+	}
+	if !resp.Committed {
+		return
+	}
+
+	first, seen := l.Said[path]
+	if !seen {
+		l.Said[path] = digest
+		l.Order = append(l.Order, path)
+	} else if digest != first {
+		l.addViolationLocked("%s from %s: %x, and before it was %x", path, from, digest, first)
+	}
+}
+
+func (l *Ledger) addViolationLocked(format string, args ...any) {
+	l.Wrong = append(l.Wrong, fmt.Sprintf(format, args...))
 }

@@ -41,13 +41,14 @@ func Release(t *testing.T, want string) (r OldRelease) {
 
 	out, err := gitOutput("rev-parse", "--verify", "--quiet", want+"^{commit}")
 	if err != nil {
-		all, lerr := gitOutput("rev-list", "HEAD")
-		if lerr != nil {
-			t.Fatal(lerr)
+		all, listErr := gitOutput("rev-list", "HEAD")
+		if listErr != nil {
+			t.Fatal(listErr)
 		}
 		lines := bytes.Fields(all)
 		out = lines[len(lines)-1]
-		t.Logf("this checkout lacks commit %s, so the test uses %s and proves LESS; run git fetch --unshallow", want, out)
+		t.Logf("this checkout lacks commit %s, so the test uses %s and proves LESS; run git fetch --unshallow",
+			want, out)
 	}
 
 	commit := strings.TrimSpace(string(out))
@@ -56,7 +57,7 @@ func Release(t *testing.T, want string) (r OldRelease) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return OldRelease{commit, bin}
+	return OldRelease{commit: commit, Bin: bin}
 }
 
 func gitOutput(args ...string) ([]byte, error) {
@@ -82,8 +83,10 @@ func buildCommit(commit string) (bin string, err error) {
 	}
 
 	bin = filepath.Join(dir, "modmirror")
-	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-w -X main.version=old", "-o", bin, "./cmd/modmirror")
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false",
+		"-ldflags", "-w -X main.version=old", "-o", bin, "./cmd/modmirror")
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build of commit %s: %w\n%s", commit, err, out)
 	}
@@ -98,7 +101,8 @@ func untar(archive []byte, dir string) error {
 	}
 	defer root.Close()
 
-	for tr := tar.NewReader(bytes.NewReader(archive)); ; {
+	tr := tar.NewReader(bytes.NewReader(archive))
+	for {
 		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -111,13 +115,13 @@ func untar(archive []byte, dir string) error {
 		}
 
 		b, err := io.ReadAll(tr)
-		if err == nil {
-			err = root.MkdirAll(filepath.Dir(h.Name), 0o750)
-		}
-		if err == nil {
-			err = root.WriteFile(h.Name, b, 0o600)
-		}
 		if err != nil {
+			return err
+		}
+		if err := root.MkdirAll(filepath.Dir(h.Name), 0o750); err != nil {
+			return err
+		}
+		if err := root.WriteFile(h.Name, b, 0o600); err != nil {
 			return err
 		}
 	}

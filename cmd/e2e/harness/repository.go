@@ -61,9 +61,11 @@ func ReadDoc(t *testing.T, name string) string {
 
 // These expressions find commands and flags in the manual.
 var (
-	CodeFence    = regexp.MustCompile("(?ms)^ *```[a-z]*\n(.*?)^ *```$")
-	CodeSpan     = regexp.MustCompile("`([^`\n]+(?:\n[^`\n]+)?)`")
-	ShownCommand = regexp.MustCompile(`(?:^|[/(]|\|\s|\s\s)modmirror ([a-z][^|;&#)]*)`) // not in the middle of a sentence
+	CodeFence = regexp.MustCompile("(?ms)^ *```[a-z]*\n(.*?)^ *```$")
+	CodeSpan  = regexp.MustCompile("`([^`\n]+(?:\n[^`\n]+)?)`")
+	// ShownCommand matches a modmirror command line, but not the word "modmirror" within a
+	// sentence.
+	ShownCommand = regexp.MustCompile(`(?:^|[/(]|\|\s|\s\s)modmirror ([a-z][^|;&#)]*)`)
 	ShownFlag    = regexp.MustCompile(`(?:^|\s)--([a-z][a-z-]*)`)
 )
 
@@ -73,7 +75,8 @@ func ProductSource(t *testing.T) string {
 	var all strings.Builder
 	for _, dir := range []string{Path("cmd"), Path("mirror"), Path("replicate"), Path("sumdb")} {
 		if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			isSource := strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go")
+			if err != nil || d.IsDir() || !isSource {
 				return err
 			}
 

@@ -18,7 +18,11 @@ import (
 )
 
 // The keys and the only bucket of an [S3Server].
-const S3AccessKey, S3SecretKey, S3Bucket = "test-access-key", "test-secret-key", "mirror"
+const (
+	S3AccessKey = "test-access-key"
+	S3SecretKey = "test-secret-key"
+	S3Bucket    = "mirror"
+)
 
 // S3Server is an S3-compatible server (versitygw) listening on loopback.
 type S3Server struct {
@@ -45,18 +49,20 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 	if options.ObjectLocking {
 		args = append(args, "--versioning-dir", t.TempDir())
 	}
+	// If the file system has no extended attributes, the server needs a directory for metadata.
 	if err := unix.Setxattr(dir, "user.probe", []byte("x"), 0); err != nil {
 		args = append(args, "--sidecar", t.TempDir())
 	}
 
-	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	logFile, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer log.Close()
+	defer logFile.Close()
 
 	cmd := exec.CommandContext(t.Context(), bin, append(args, dir)...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = []string{NoInternet, NoMetadata}, log, log
+	cmd.Env = []string{NoInternet, NoMetadata}
+	cmd.Stdout, cmd.Stderr = logFile, logFile
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -66,15 +72,15 @@ func StartS3(t *testing.T, dir string, options minio.MakeBucketOptions) *S3Serve
 		status, _ := HTTPStatus(t.Context(), "http://"+address+"/health")
 		return status == http.StatusOK
 	}) {
-		t.Fatalf("versitygw does not answer:\n%s", ReadFile(t, log.Name()))
+		t.Fatalf("versitygw does not answer:\n%s", ReadFile(t, logFile.Name()))
 	}
 
 	keys := credentials.NewStaticV4(S3AccessKey, S3SecretKey, "")
 	admin, err := minio.New(address, &minio.Options{Creds: keys, Region: "us-east-1"})
-	if err == nil {
-		err = admin.MakeBucket(t.Context(), S3Bucket, options)
-	}
 	if err != nil {
+		t.Fatal(err)
+	}
+	if err := admin.MakeBucket(t.Context(), S3Bucket, options); err != nil {
 		t.Fatal(err)
 	}
 

@@ -53,7 +53,8 @@ func OpenWithAllMetrics[N InProcess](t *testing.T, open func(config.Node) (N, er
 follow: "http://localhost:1", private: [{match: corp.example, upstream: %[2]q}],
 bucket: "s3://test", bucket-endpoint: "http://localhost:1", bucket-access-key-file: %[3]q, bucket-secret-key-file: %[3]q,
 cache-size: 1GB}`, filepath.Join(dir, "data"), "file://"+dir, key)
-	if err := errors.Join(config.FromYAML(fs, new(config.Node).Flags, "settings", []byte(settings)), c.Validate()); err != nil {
+	parseErr := config.FromYAML(fs, new(config.Node).Flags, "settings", []byte(settings))
+	if err := errors.Join(parseErr, c.Validate()); err != nil {
 		t.Fatal(err)
 	}
 
@@ -67,10 +68,17 @@ cache-size: 1GB}`, filepath.Join(dir, "data"), "file://"+dir, key)
 		}
 	})
 
+	// Opening a node does not create its connection limiter or load its TLS certificate. Do both
+	// here, only to register their metrics.
 	fairshare.NewConns(nil, 1, 1, n.Metrics())
 	NewAuthority(t, dir)
-	_, err = listener.OpenCertificate(listener.CertificateConfig{Cert: filepath.Join(dir, "ca.pem"), Key: filepath.Join(dir, "ca.key"),
-		Log: slog.New(slog.DiscardHandler), Metrics: n.Metrics(), Alarm: t.Logf})
+	_, err = listener.OpenCertificate(listener.CertificateConfig{
+		Cert:    filepath.Join(dir, "ca.pem"),
+		Key:     filepath.Join(dir, "ca.key"),
+		Log:     slog.New(slog.DiscardHandler),
+		Metrics: n.Metrics(),
+		Alarm:   t.Logf,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,26 +102,31 @@ func MetricsOf(t *testing.T, n InProcess) map[string]Metric {
 
 	all := map[string]Metric{}
 	for d := range descs {
-		m := descForm.FindStringSubmatch(d.String())
+		m := descPattern.FindStringSubmatch(d.String())
 		if m == nil {
 			t.Errorf("a metric of unknown form: %s", d)
 			continue
 		}
 
-		help, _ := strconv.Unquote(m[2]) // descForm matches only a quoted string
+		name, quotedHelp := m[1], m[2]
+		constLabels := constPattern.FindAllStringSubmatch(m[3], -1)
+		variableLabels := labelPattern.FindAllStringSubmatch(m[4], -1)
+
+		help, _ := strconv.Unquote(quotedHelp) // descPattern matches only a quoted string
 		metric := Metric{Help: help}
-		for _, l := range append(constForm.FindAllStringSubmatch(m[3], -1), labelForm.FindAllStringSubmatch(m[4], -1)...) {
+		for _, l := range append(constLabels, variableLabels...) {
 			metric.Labels = append(metric.Labels, l[1])
 		}
 		slices.Sort(metric.Labels)
-		all[m[1]] = metric
+		all[name] = metric
 	}
 	return all
 }
 
 // These expressions parse Desc.String, because a Desc exports no fields.
 var (
-	descForm  = regexp.MustCompile(`fqName: "(\w+)", help: ("(?:[^"\\]|\\.)*"), .*constLabels: \{(.*?)\}, variableLabels: \{(.*?)\}`)
-	constForm = regexp.MustCompile(`(\w+)="`)
-	labelForm = regexp.MustCompile(`(\w+)`)
+	descPattern = regexp.MustCompile(
+		`fqName: "(\w+)", help: ("(?:[^"\\]|\\.)*"), .*constLabels: \{(.*?)\}, variableLabels: \{(.*?)\}`)
+	constPattern = regexp.MustCompile(`(\w+)="`)
+	labelPattern = regexp.MustCompile(`(\w+)`)
 )

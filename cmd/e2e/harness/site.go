@@ -40,8 +40,14 @@ func NewSite(t *testing.T) *Site {
 	}
 
 	dir := t.TempDir()
-	s := &Site{T: t, Upstream: mirrortest.New(), DB: sumdbtest.New(DatabaseName), Dir: dir, Data: filepath.Join(dir, "data"),
-		Bin: filepath.Join(binDir(), "modmirror")}
+	s := &Site{
+		T:        t,
+		Upstream: mirrortest.New(),
+		DB:       sumdbtest.New(DatabaseName),
+		Dir:      dir,
+		Data:     filepath.Join(dir, "data"),
+		Bin:      filepath.Join(binDir(), "modmirror"),
+	}
 	t.Cleanup(s.Upstream.Close)
 	s.Upstream.Mount("/sumdb/"+DatabaseName, s.DB)
 	return s
@@ -77,7 +83,11 @@ func (s *Site) Start(args ...string) *Process {
 
 // Env returns the environment for the processes of a test.
 func (s *Site) Env() []string {
-	return []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.Dir, NoInternet, NoMetadata, NoRetries, QuickExit, NoTelemetry}
+	return []string{
+		"PATH=" + os.Getenv("PATH"),
+		"HOME=" + s.Dir,
+		NoInternet, NoMetadata, NoRetries, QuickExit, NoTelemetry,
+	}
 }
 
 // NoRetries disables upstream retries, so that a mirror responds immediately during a simulated
@@ -110,13 +120,17 @@ func (s *Site) Refuses(args ...string) string {
 	ctx, cancel := context.WithTimeout(s.T.Context(), 30*time.Second)
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, s.Bin, slices.Concat([]string{"serve", "--listen", "127.0.0.1:0", "--log-level", "error"}, s.Flags(), args)...)
+	serve := []string{"serve", "--listen", "127.0.0.1:0", "--log-level", "error"}
+	cmd := exec.CommandContext(ctx, s.Bin, slices.Concat(serve, s.Flags(), args)...)
 	cmd.Env = s.Env()
 	out, err := cmd.CombinedOutput()
 
 	text := strings.TrimSuffix(string(out), "\n")
-	if ctx.Err() != nil || err == nil || cmd.ProcessState.ExitCode() != 1 || strings.Contains(text, "\n") || !strings.HasPrefix(text, "modmirror: ") {
-		s.T.Errorf("modmirror serve: %v, %v; want exit code 1 and one line that says why:\n%s", err, context.Cause(ctx), out)
+	exitedWithError := ctx.Err() == nil && err != nil && cmd.ProcessState.ExitCode() == 1
+	isOneErrorLine := strings.HasPrefix(text, "modmirror: ") && !strings.Contains(text, "\n")
+	if !exitedWithError || !isOneErrorLine {
+		s.T.Errorf("modmirror serve: %v, %v; want exit code 1 and one line that says why:\n%s",
+			err, context.Cause(ctx), out)
 	}
 	return text
 }
@@ -171,7 +185,11 @@ func (s *Site) Becomes(p *Process, path string, status int) {
 	s.T.Helper()
 	var got int
 	var body string
-	if !Poll(30*time.Second, func() bool { got, body = s.Get(p, path); return got == status }) {
+	hasStatus := func() bool {
+		got, body = s.Get(p, path)
+		return got == status
+	}
+	if !Poll(30*time.Second, hasStatus) {
 		s.T.Fatalf("GET %s stays %d %q, want %d", path, got, body, status)
 	}
 }

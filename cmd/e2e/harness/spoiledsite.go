@@ -41,38 +41,52 @@ type SpoiledConfig struct {
 //	go command → (edge → ToCentre →) nodes → ToUpstream → module proxy and checksum database
 //	                                       → ToGit      → go-import pages and repositories
 //
-// Each go command asks one node, so no balancer hides a failure. Only the test's goroutine may call
-// the methods.
+// Each go command talks directly to one node, because a load balancer's retries would hide
+// failures. Only the test's goroutine may call the methods.
 type SpoiledSite struct {
 	*Company
 	ToUpstream, ToGit *Spoiler
 	ToCentre          *Spoiler // nil without an edge
 
-	config   SpoiledConfig
-	git      *gittest.Host
-	client   *http.Client // trusts the site's authority
-	fronts   []*Node      // the nodes that clients use, round-robin
-	random   *rand.Rand
-	projects int    // number of projects created so far
-	token    string // client token of the most recent project
+	config     SpoiledConfig
+	git        *gittest.Host
+	client     *http.Client // trusts the site's authority
+	entryNodes []*Node      // the nodes that clients use, round-robin
+	random     *rand.Rand
+	projects   int    // number of projects created so far
+	token      string // client token of the most recent project
 }
 
 // NewSpoiledSite starts a site and waits until it is ready. No faults are injected yet.
 func NewSpoiledSite(t *testing.T, c SpoiledConfig) *SpoiledSite {
 	t.Helper()
-	s := &SpoiledSite{Company: NewCompany(t, c.Nodes), config: c, git: gittest.New(t), random: rand.New(rand.NewPCG(c.Seed, 0))}
+	s := &SpoiledSite{
+		Company: NewCompany(t, c.Nodes),
+		config:  c,
+		git:     gittest.New(t),
+		random:  rand.New(rand.NewPCG(c.Seed, 0)),
+	}
 	if c.Bin != "" {
 		s.Bin = c.Bin
 	}
 
-	ca, roots := NewAuthority(t, s.Dir), x509.NewCertPool()
+	ca := NewAuthority(t, s.Dir)
+	roots := x509.NewCertPool()
 	roots.AddCert(ca.Cert)
-	s.client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, MaxIdleConnsPerHost: 64}}
+	s.client = &http.Client{Transport: &http.Transport{
+		TLSClientConfig:     &tls.Config{RootCAs: roots},
+		MaxIdleConnsPerHost: 64,
+	}}
 	t.Cleanup(s.client.CloseIdleConnections)
 
 	certificate := ca.Server("server", gitHost)
 	spoiler := func(next http.Handler) *Spoiler {
-		return NewSpoiler(t, SpoilerConfig{Next: next, Certificate: certificate, Seed: s.random.Uint64(), Latency: c.Latency})
+		return NewSpoiler(t, SpoilerConfig{
+			Next:        next,
+			Certificate: certificate,
+			Seed:        s.random.Uint64(),
+			Latency:     c.Latency,
+		})
 	}
 	s.ToUpstream, s.ToGit = spoiler(s.Upstream), spoiler(s.git.Mux)
 	s.Client = ca.Env()
@@ -134,12 +148,14 @@ func (s *SpoiledSite) startEdge() {
 // launch starts a node or the edge with TLS, because the go command sends tokens over HTTPS only.
 func (s *SpoiledSite) launch(n *Node, args ...string) {
 	s.T.Helper()
-	// Use the environment variable, because an older release would reject the unknown flag.
+	// Turn upstream retries back on, which [Site.Env] disables. Use the environment variable
+	// instead of --retry-for, because the binary may be an older release that rejects that flag.
 	window := "MODMIRROR_RETRY_FOR=" + retry.DefaultWindow.String()
 	n.Env = slices.Concat(n.Env, s.Client, []string{window})
 	common := []string{"--sumdb", s.DB.Key(), "--listen-cert", "server.pem", "--listen-key", "server.key"}
 	s.LaunchWith(n, slices.Concat(args, common, s.config.Flags)...)
-	n.URL, n.Client = "https://"+n.Listen, s.client
+	n.URL = "https://" + n.Listen
+	n.Client = s.client
 }
 
 // awaitReady waits until the nodes are ready, and directs future clients to them.
@@ -150,16 +166,20 @@ func (s *SpoiledSite) awaitReady(nodes ...*Node) {
 			s.T.Fatalf("%s: %v", n.Name, err)
 		}
 	}
-	s.fronts = nodes
+	s.entryNodes = nodes
 }
 
 // centre returns a handler that distributes requests over the nodes round-robin, without retries.
 func (s *SpoiledSite) centre() http.Handler {
-	var turn atomic.Int64
-	return &httputil.ReverseProxy{Transport: s.client.Transport, ErrorLog: log.New(io.Discard, "", 0),
+	var requests atomic.Int64
+	return &httputil.ReverseProxy{
+		Transport: s.client.Transport,
+		ErrorLog:  log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.SetURL(&url.URL{Scheme: "https", Host: s.Nodes[int(turn.Add(1))%len(s.Nodes)].Listen})
-		}}
+			node := s.Nodes[int(requests.Add(1))%len(s.Nodes)]
+			r.SetURL(&url.URL{Scheme: "https", Host: node.Listen})
+		},
+	}
 }
 
 // addToken returns a new token that may read the private modules.

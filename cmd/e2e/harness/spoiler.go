@@ -43,6 +43,11 @@ const (
 	LateTile        Fault = "tile 404 for a second" // affects only checksum database tiles
 )
 
+const (
+	noFault         Fault = ""
+	unlimitedFaults       = -1 // a value of Spoiler.faultsLeft
+)
+
 // QuickFaults lists the faults that apply to any kind of server and that a client detects without a
 // timeout.
 var QuickFaults = []Fault{Status429, RetryAfter, Status500, Status502, Status503, Status504,
@@ -67,32 +72,32 @@ type Spoiler struct {
 	t      testing.TB
 	config SpoilerConfig
 
-	mu       sync.Mutex // guards the fields below
-	ports    []*port
-	share    float64
-	faults   []Fault
-	left     int                  // number of faults left to inject; negative means unlimited
-	asked    map[string]int       // number of requests for each URL
-	late     map[string]time.Time // for each tile URL, the time until which it returns 404
-	requests int
-	spoiled  int
+	mu            sync.Mutex // guards the fields below
+	ports         []*port
+	faultRate     float64
+	faults        []Fault
+	faultsLeft    int                  // number of faults left to inject; negative means unlimited
+	requestsByURL map[string]int       // number of requests for each URL
+	notFoundUntil map[string]time.Time // for each tile URL, the time until which it returns 404
+	requests      int
+	spoiled       int
 }
 
 // NewSpoiler starts a Spoiler that injects no faults yet. It is stopped when the test ends.
 func NewSpoiler(t testing.TB, c SpoilerConfig) *Spoiler {
 	t.Helper()
-	s := &Spoiler{t: t, config: c, asked: map[string]int{}, late: map[string]time.Time{}}
+	s := &Spoiler{t: t, config: c, requestsByURL: map[string]int{}, notFoundUntil: map[string]time.Time{}}
 	t.Cleanup(s.Refuse)
 
 	var connections atomic.Int64
-	secure := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+	tlsConfig := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		protocols := []string{"http/1.1"}
 		if connections.Add(1)%2 == 1 {
 			protocols = []string{"h2", "http/1.1"}
 		}
 		return &tls.Config{Certificates: []tls.Certificate{c.Certificate}, NextProtos: protocols}, nil
 	}}
-	s.URL = "https://" + s.addPort(http.HandlerFunc(s.serve), secure)
+	s.URL = "https://" + s.addPort(http.HandlerFunc(s.serve), tlsConfig)
 	return s
 }
 
@@ -135,7 +140,9 @@ func tunnel(w http.ResponseWriter, addr string) {
 func (s *Spoiler) Spoil(share float64, faults ...Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.share, s.faults, s.left = share, faults, -1
+	s.faultRate = share
+	s.faults = faults
+	s.faultsLeft = unlimitedFaults
 }
 
 // SpoilOne injects a fault into a single response. Each response is chosen with the given
@@ -143,7 +150,9 @@ func (s *Spoiler) Spoil(share float64, faults ...Fault) {
 func (s *Spoiler) SpoilOne(chance float64, f Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.share, s.faults, s.left = chance, []Fault{f}, 1
+	s.faultRate = chance
+	s.faults = []Fault{f}
+	s.faultsLeft = 1
 }
 
 // Refuse closes the ports and all their connections, until [Spoiler.Heal].
@@ -160,8 +169,8 @@ func (s *Spoiler) Refuse() {
 func (s *Spoiler) Heal() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.share = 0
-	clear(s.late)
+	s.faultRate = 0
+	clear(s.notFoundUntil)
 
 	for _, p := range s.ports {
 		if err := p.open(); err != nil {
@@ -177,15 +186,15 @@ func (s *Spoiler) Counts() (requests, spoiled int) {
 	return s.requests, s.spoiled
 }
 
-// choose counts a request, and returns its fault or "".
-func (s *Spoiler) choose(r *http.Request) Fault {
+// chooseFault counts a request, and returns the fault to inject, or noFault.
+func (s *Spoiler) chooseFault(r *http.Request) Fault {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	url := r.URL.RequestURI()
 	s.requests++
-	s.asked[url]++
-	if time.Now().Before(s.late[url]) {
+	s.requestsByURL[url]++
+	if time.Now().Before(s.notFoundUntil[url]) {
 		s.spoiled++
 		return LateTile
 	}
@@ -194,28 +203,28 @@ func (s *Spoiler) choose(r *http.Request) Fault {
 	if !strings.Contains(url, "/tile/") {
 		faults = slices.DeleteFunc(slices.Clone(faults), func(f Fault) bool { return f == LateTile })
 	}
-	dice := rand.New(rand.NewChaCha8(sha256.Sum256(fmt.Appendln(nil, s.config.Seed, url, s.asked[url]))))
-	if s.left == 0 || len(faults) == 0 || dice.Float64() >= s.share {
-		return ""
+	random := rand.New(rand.NewChaCha8(sha256.Sum256(fmt.Appendln(nil, s.config.Seed, url, s.requestsByURL[url]))))
+	if s.faultsLeft == 0 || len(faults) == 0 || random.Float64() >= s.faultRate {
+		return noFault
 	}
 
-	s.left--
+	s.faultsLeft--
 	s.spoiled++
-	f := faults[dice.IntN(len(faults))]
+	f := faults[random.IntN(len(faults))]
 	if f == LateTile {
-		s.late[url] = time.Now().Add(time.Second)
+		s.notFoundUntil[url] = time.Now().Add(time.Second)
 	}
 	return f
 }
 
 func (s *Spoiler) serve(w http.ResponseWriter, r *http.Request) {
-	f := s.choose(r)
+	f := s.chooseFault(r)
 	if !artifact.Sleep(r.Context(), s.config.Latency) {
 		return
 	}
 
 	switch f {
-	case "":
+	case noFault:
 		s.config.Next.ServeHTTP(w, r)
 	case Status429, Status500, Status502, Status503, Status504:
 		status, _ := strconv.Atoi(string(f)) // the name of the fault is its status
@@ -255,7 +264,9 @@ func abort(r *http.Request, f Fault) {
 	conn := r.Context().Value(connKey{}).(*tls.Conn).NetConn().(*net.TCPConn)
 	switch f {
 	case ConnectionReset:
-		_ = conn.SetLinger(0) // another request may have closed it
+		// With a linger time of 0, Close sends a TCP reset. Ignore the error, because another
+		// request may have closed the connection already.
+		_ = conn.SetLinger(0)
 		conn.Close()
 	case BrokenBody:
 		conn.Close()
@@ -272,22 +283,22 @@ type connKey struct{}
 
 // port is a server that can be closed and opened again at the same address.
 type port struct {
-	addr    string
-	handler http.Handler
-	secure  *tls.Config // nil: plain HTTP
+	addr      string
+	handler   http.Handler
+	tlsConfig *tls.Config // nil: plain HTTP
 
-	server *http.Server // nil while the port is closed
-	ended  sync.WaitGroup
+	server  *http.Server // nil while the port is closed
+	serving sync.WaitGroup
 }
 
-func (s *Spoiler) addPort(handler http.Handler, secure *tls.Config) (addr string) {
+func (s *Spoiler) addPort(handler http.Handler, tlsConfig *tls.Config) (addr string) {
 	s.t.Helper()
 	addr, err := FreeAddress()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 
-	p := &port{addr: addr, handler: handler, secure: secure}
+	p := &port{addr: addr, handler: handler, tlsConfig: tlsConfig}
 	if err := p.open(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -307,14 +318,19 @@ func (p *port) open() error {
 	if err != nil {
 		return err
 	}
-	if p.secure != nil {
-		l = tls.NewListener(l, p.secure)
+	if p.tlsConfig != nil {
+		l = tls.NewListener(l, p.tlsConfig)
 	}
 
-	server := &http.Server{Handler: p.handler, ErrorLog: log.New(io.Discard, "", 0),
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) }}
+	server := &http.Server{
+		Handler:  p.handler,
+		ErrorLog: log.New(io.Discard, "", 0),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return context.WithValue(ctx, connKey{}, c)
+		},
+	}
 	p.server = server
-	p.ended.Go(func() { _ = server.Serve(l) }) // returns ErrServerClosed after close
+	p.serving.Go(func() { _ = server.Serve(l) }) // returns ErrServerClosed after close
 	return nil
 }
 
@@ -324,6 +340,6 @@ func (p *port) close() {
 	}
 
 	p.server.Close()
-	p.ended.Wait()
+	p.serving.Wait()
 	p.server = nil
 }

@@ -15,9 +15,9 @@ import (
 type Robin struct {
 	SumConfig
 	T    *testing.T
-	Base []string
+	Base []string // URLs of the nodes
 	mu   sync.Mutex
-	Turn int // guarded by mu
+	Turn int // counts requests, and thereby selects the next node; guarded by mu
 }
 
 // SumConfig is the configuration of a client of the checksum database, kept in memory.
@@ -60,7 +60,7 @@ func (r *Robin) ReadRemote(path string) ([]byte, error) {
 	return BodyOf(http.DefaultClient, url+"/sumdb/"+DatabaseName+path)
 }
 
-// ReadCache finds nothing, so every lookup reaches a node.
+// ReadCache always reports a cache miss, so that every lookup reaches a node.
 func (r *Robin) ReadCache(string) ([]byte, error) { return nil, os.ErrNotExist }
 
 // WriteCache discards the data.

@@ -20,7 +20,7 @@ func (s Samples) Median() float64 {
 	return (v[(len(v)-1)/2] + v[len(v)/2]) / 2
 }
 
-// String returns the median. With several rounds, it adds the minimum and the maximum.
+// String returns the median. With several samples, it adds the minimum and the maximum.
 func (s Samples) String() string {
 	switch len(s) {
 	case 0:
@@ -33,7 +33,8 @@ func (s Samples) String() string {
 
 // Number formats f with about three significant digits, but never shortens the integer part.
 func Number(f float64) string {
-	switch a := math.Abs(f); {
+	a := math.Abs(f)
+	switch {
 	case a >= 100 || f == math.Trunc(f):
 		return fmt.Sprintf("%.0f", f)
 	case a >= 10:
@@ -45,12 +46,14 @@ func Number(f float64) string {
 // Aim is the performance target of a measurement. The zero value means no target.
 type Aim struct {
 	Text string
-	Met  func(value, ratio float64) bool
+	// Met reports whether the target is met, given modmirror's median and its ratio to the
+	// baseline's.
+	Met func(value, ratio float64) bool
 }
 
 // LessThan returns an Aim that is met if the measured value is below x.
 func LessThan(x float64) Aim {
-	return Aim{"< " + Number(x), func(value, _ float64) bool { return value < x }}
+	return Aim{Text: "< " + Number(x), Met: func(value, _ float64) bool { return value < x }}
 }
 
 // Row is one line of the table: a measurement, its unit, and the results of the baseline and of
@@ -84,6 +87,7 @@ func WriteTable(w io.Writer, peer, mirror string, rows []Row) {
 		if len(r.Peer) > 0 && len(r.Mirror) > 0 {
 			ratio = fmt.Sprintf("%.2f", r.ratio())
 		}
-		fmt.Fprintf(w, "| %s | %v | %v | %s | %s | %s |\n", strings.ReplaceAll(r.What, "|", "/"), r.Peer, r.Mirror, ratio, r.Aim.Text, r.Verdict())
+		fmt.Fprintf(w, "| %s | %v | %v | %s | %s | %s |\n",
+			strings.ReplaceAll(r.What, "|", "/"), r.Peer, r.Mirror, ratio, r.Aim.Text, r.Verdict())
 	}
 }

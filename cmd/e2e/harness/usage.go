@@ -55,13 +55,17 @@ func Ticks() (total, idle float64) {
 		return 0, 0
 	}
 
+	// The columns after "steal" count guest time, which the earlier columns already include.
+	const idleColumn, iowaitColumn, stealColumn = 3, 4, 7
+
 	line, _, _ := strings.Cut(string(stat), "\n")
 	for i, f := range strings.Fields(line)[1:] {
 		n, err := strconv.ParseFloat(f, 64)
-		if err != nil || i > 7 { // later fields are included in the earlier ones
+		if err != nil || i > stealColumn {
 			break
 		}
-		if total += n; i == 3 || i == 4 { // idle and iowait
+		total += n
+		if i == idleColumn || i == iowaitColumn {
 			idle += n
 		}
 	}

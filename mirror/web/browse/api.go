@@ -18,6 +18,9 @@ const (
 	maxImports = 5000
 	maxSymbols = 100_000
 	maxDecl    = 1000 // maximum length of a one-line declaration, in bytes
+
+	maxImportBytes = 2 << 20 // how many bytes of a file are searched for imports
+	maxImportPath  = 500     // longer import paths are truncated
 )
 
 // API is the exported interface of a package on its default platform.
@@ -26,7 +29,7 @@ type API struct {
 	Symbols  []Symbol // sorted by name; empty for package main
 	Problems []string // messages for the user about anything that was omitted
 
-	withShapes bool
+	withShapes bool // whether to compute Symbol.Shape
 }
 
 // Symbol is an exported name.
@@ -48,9 +51,9 @@ func (m *Module) API(dir string) (*API, error) { return m.readAPI(dir, nil) }
 // readAPI implements API. If exports is not nil, it also adds the package's constants to exports.
 func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 	defer recoverAs(&err)
-	defer m.reserve(dir)()
+	defer m.lockIfLarge(dir)()
 
-	p, err := m.parse(dir, "")
+	p, err := m.parse(dir, defaultGOOS)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +61,7 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 		exports.addScope(p)
 	}
 
-	d, err := p.exported(nil)
+	d, err := p.exportedDocs(nil)
 	if err != nil {
 		return nil, err
 	}
@@ -69,10 +72,10 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 		return api, nil
 	}
 
-	api.addAll(slices.Concat(d.Consts, d.Vars), d.Funcs)
+	api.addValuesAndFuncs(slices.Concat(d.Consts, d.Vars), d.Funcs)
 	for _, t := range d.Types {
 		api.addType(t.Decl.Specs[0].(*ast.TypeSpec))
-		api.addAll(slices.Concat(t.Consts, t.Vars), t.Funcs)
+		api.addValuesAndFuncs(slices.Concat(t.Consts, t.Vars), t.Funcs)
 		for _, f := range t.Methods {
 			api.add(t.Name+"."+f.Name, "method", oneLine(f.Decl), func() string { return funcShape(f.Decl) })
 		}
@@ -82,6 +85,8 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 	return api, nil
 }
 
+// add adds a symbol, unless it is unexported or the API already has maxSymbols. It calls shape only
+// if a.withShapes is set. The Shape of a constant is set later, by [Exports.API].
 func (a *API) add(name, kind, decl string, shape func() string) {
 	if !token.IsExported(name[strings.IndexByte(name, '.')+1:]) || len(a.Symbols) == maxSymbols {
 		return
@@ -98,9 +103,11 @@ func (a *API) add(name, kind, decl string, shape func() string) {
 	}
 }
 
-func (a *API) addAll(values []*doc.Value, funcs []*doc.Func) {
+// addValuesAndFuncs adds constants, variables and functions.
+func (a *API) addValuesAndFuncs(values []*doc.Value, funcs []*doc.Func) {
 	for _, v := range values {
-		kind, typ := v.Decl.Tok.String(), ""
+		kind := v.Decl.Tok.String()
+		typ := ""
 		for _, spec := range v.Decl.Specs {
 			spec := spec.(*ast.ValueSpec)
 			if spec.Type != nil {
@@ -111,7 +118,8 @@ func (a *API) addAll(values []*doc.Value, funcs []*doc.Func) {
 
 			typeShape := typeParams(nil).lazyShape(spec.Type)
 			for i, name := range spec.Names {
-				decl, shape := kind+" "+name.Name+typ, typeShape
+				decl := kind + " " + name.Name + typ
+				shape := typeShape
 				if i < len(spec.Values) && (kind == "const" || typ == "") {
 					decl += " = " + oneLine(spec.Values[i])
 					shape = func() string { return valueShape(spec.Values[i]) }
@@ -126,13 +134,15 @@ func (a *API) addAll(values []*doc.Value, funcs []*doc.Func) {
 	}
 }
 
+// addType adds a type, and each of its struct fields or interface methods as a separate symbol.
 func (a *API) addType(spec *ast.TypeSpec) {
-	head, kind := *spec, "field"
+	head := *spec // the declaration without its fields and methods
+	memberKind := "field"
 	switch t := spec.Type.(type) {
 	case *ast.StructType:
 		head.Type = ast.NewIdent("struct")
 	case *ast.InterfaceType:
-		kind = "method"
+		memberKind = "method"
 		embedded := slices.DeleteFunc(slices.Clone(t.Methods.List), func(f *ast.Field) bool { return f.Names != nil })
 		head.Type = ast.NewIdent("interface")
 		if len(embedded) > 0 {
@@ -144,12 +154,13 @@ func (a *API) addType(spec *ast.TypeSpec) {
 	a.add(spec.Name.Name, "type", "type "+oneLine(&head), params.lazyShape(&head))
 
 	for _, f := range members(spec) {
-		typ, shape := oneLine(f.Type), params.lazyShape(f.Type)
+		typ := oneLine(f.Type)
+		shape := params.lazyShape(f.Type)
 		for _, name := range f.Names {
-			a.add(spec.Name.Name+"."+name.Name, kind, spec.Name.Name+"."+name.Name+" "+typ, shape)
+			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+"."+name.Name+" "+typ, shape)
 		}
-		if name := embeddedName(f); name != nil && kind == "field" {
-			a.add(spec.Name.Name+"."+name.Name, kind, spec.Name.Name+" embeds "+typ,
+		if name := embeddedName(f); name != nil && memberKind == "field" {
+			a.add(spec.Name.Name+"."+name.Name, memberKind, spec.Name.Name+" embeds "+typ,
 				func() string { return "embedded" + shape() })
 		}
 	}
@@ -218,11 +229,11 @@ func (m *Module) Imports(dir string) (imports []string, complete bool, err error
 	left := int64(maxGoBytes)
 	complete = true
 
-	for _, f := range m.goFiles(dir, false) {
+	for _, f := range m.goFiles(dir) {
 		// Imports are at the top of a file, so read a small prefix first, and a longer one only if
 		// the imports extend beyond it.
 		done := false
-		for limit := int64(maxHead); !done && limit <= min(left, 2<<20); limit *= 8 {
+		for limit := int64(maxHead); !done && limit <= min(left, maxImportBytes); limit *= 8 {
 			src, err := m.Head(f, limit)
 			if err != nil {
 				return nil, false, err
@@ -236,20 +247,22 @@ func (m *Module) Imports(dir string) (imports []string, complete bool, err error
 	return slices.Sorted(maps.Keys(seen)), complete, nil
 }
 
-// scanImports adds the imports of src to seen, and reports whether it has reached their end.
+// scanImports adds the imports of src to seen, and reports whether it found all imports of the
+// file. If wholeFile is false, src is only the start of the file.
 func scanImports(src []byte, wholeFile bool, seen map[string]bool) bool {
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(src)), src, nil, 0)
 
 	for len(seen) < maxImports {
-		switch _, tok, lit := s.Scan(); tok {
+		_, tok, lit := s.Scan()
+		switch tok {
 		case token.EOF:
 			return wholeFile
 		case token.CONST, token.VAR, token.TYPE, token.FUNC:
 			return true
 		case token.STRING:
 			if path, err := strconv.Unquote(lit); err == nil {
-				seen[artifact.Clip(path, 500)] = true
+				seen[artifact.Clip(path, maxImportPath)] = true
 			}
 		}
 	}

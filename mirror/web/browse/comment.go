@@ -48,6 +48,7 @@ func (r *renderer) comment(text string) (headings []*comment.Heading) {
 	return headings
 }
 
+// block writes a heading, paragraph, code block or list of a doc comment.
 func (r *renderer) block(block comment.Block) {
 	switch x := block.(type) {
 	case *comment.Heading:
@@ -88,6 +89,7 @@ func (r *renderer) block(block comment.Block) {
 	}
 }
 
+// inline writes text with its links. URLs other than HTTP and HTTPS are not linked.
 func (r *renderer) inline(texts []comment.Text) {
 	for _, t := range texts {
 		switch x := t.(type) {
@@ -102,7 +104,8 @@ func (r *renderer) inline(texts []comment.Text) {
 			r.inline(x.Text)
 			r.html("</a>")
 		case *comment.DocLink:
-			r.link(target{x.ImportPath, strings.TrimPrefix(x.Recv+"."+x.Name, ".")}, plainText(x.Text))
+			name := strings.TrimPrefix(x.Recv+"."+x.Name, ".")
+			r.link(target{path: x.ImportPath, name: name}, plainText(x.Text))
 		case comment.Plain:
 			r.text(string(x))
 		case comment.Italic:
@@ -111,7 +114,8 @@ func (r *renderer) inline(texts []comment.Text) {
 	}
 }
 
-// commentLine writes a line of a comment in a declaration. It keeps the text as it is, and adds links.
+// commentLine writes a line of a comment in a declaration. It keeps the text as it is, and adds
+// links.
 func (r *renderer) commentLine(line string) {
 	mayLink := strings.Contains(line, "://") || strings.Contains(line, "[")
 	if !mayLink || len(line) > maxWord || r.isFull() {
@@ -126,7 +130,8 @@ func (r *renderer) commentLine(line string) {
 		case *comment.Link:
 			label = plainText(x.Text)
 		case *comment.DocLink:
-			start, label, end = "[", plainText(x.Text), "]"
+			start, end = "[", "]"
+			label = plainText(x.Text)
 		}
 
 		if before, after, found := strings.Cut(line, start+label+end); found && label != "" {
@@ -173,7 +178,8 @@ func (r *renderer) link(t target, label string) {
 	}
 }
 
-// addLinked reports whether the page may link to a package, and adds it to Docs.Linked.
+// addLinked adds a package to the list of those that the page links to. It returns false if the
+// path is invalid or the list is full. The page must then not link to the package.
 func (r *renderer) addLinked(importPath string) bool {
 	if slices.Contains(r.linked, importPath) {
 		return true

@@ -24,24 +24,29 @@ const (
 // "30 * time.Second".
 type constValue struct {
 	exact     constant.Value // the computed value, or nil if there is only a formula
-	text      string
-	typ       string // the type's name, or "" if untyped or unknown
-	basic     string // the underlying predeclared type, or "" if unknown
-	compound  bool   // text needs parentheses when used as an operand
-	isUnknown bool   // the expression is invalid, or evaluating it exceeded a limit
+	text      string         // the value or formula in Go syntax
+	typ       string         // the type's name, or "" if untyped or unknown
+	basic     string         // the underlying predeclared type, or "" if unknown
+	compound  bool           // text needs parentheses when used as an operand
+	isUnknown bool           // the expression is invalid, or evaluating it exceeded a limit
 }
 
 var unknownValue = constValue{isUnknown: true}
 
-// basicTypes maps each predeclared type to its size in bits if it is unsigned, and otherwise to 0.
+// untyped returns an untyped constant with the value x.
+func untyped(x constant.Value) constValue { return constValue{}.withValue(x) }
+
+// basicTypes lists the predeclared types of constants. The values are the precision that
+// [constant.UnaryOp] needs to compute ^x: the size in bits for an unsigned type, and otherwise 0.
 var basicTypes = map[string]uint{
 	"uint8": 8, "byte": 8, "uint16": 16, "uint32": 32, "uint64": 64, "uint": 64, "uintptr": 64,
 	"int8": 0, "int16": 0, "int32": 0, "rune": 0, "int64": 0, "int": 0,
 	"float32": 0, "float64": 0, "string": 0, "bool": 0,
 }
 
-// with converts x to v's type and returns the result.
-func (v constValue) with(x constant.Value) constValue {
+// withValue returns a constant with the type of v and the value x, converted to that type. It
+// returns unknownValue if the conversion fails or x is too large.
+func (v constValue) withValue(x constant.Value) constValue {
 	switch {
 	case v.basic == "string" && x.Kind() == constant.Int:
 		code, _ := constant.Int64Val(x)
@@ -63,7 +68,7 @@ func (v constValue) with(x constant.Value) constValue {
 	f, _ := constant.Float64Val(x)
 	isOutOfRange := math.IsInf(f, 0) || f == 0 && constant.Sign(x) != 0
 	if isOutOfRange || len(v.text) > maxConstantBits {
-		// Reject extreme values. Adding to a number such as 1e600000000 would allocate 250 MB.
+		// Reject extreme values. Computing 1e600000000 + 1, for example, would allocate 250 MB.
 		return unknownValue
 	}
 
@@ -74,6 +79,7 @@ func (v constValue) with(x constant.Value) constValue {
 	return v
 }
 
+// operand returns the text of v for use inside a larger formula, in parentheses if necessary.
 func (v constValue) operand() string {
 	if v.compound {
 		return "(" + v.text + ")"
@@ -81,9 +87,9 @@ func (v constValue) operand() string {
 	return v.text
 }
 
-// hasForeignType reports whether the underlying type of v is unknown, as for a type of another
+// hasUnknownType reports whether the underlying type of v is unknown, as for a type of another
 // module. The results of / and ^ depend on that type.
-func (v constValue) hasForeignType() bool { return v.typ != "" && v.basic == "" }
+func (v constValue) hasUnknownType() bool { return v.typ != "" && v.basic == "" }
 
 // basicOf returns the predeclared type that underlies the named type, or "" if it is unknown.
 func (s *scope) basicOf(name string) string {
@@ -96,12 +102,13 @@ func (s *scope) basicOf(name string) string {
 	return name
 }
 
+// convert returns v converted to the named type.
 func (s *scope) convert(v constValue, typ string) constValue {
 	v.typ, v.basic = typ, s.basicOf(typ)
 	if v.exact == nil {
 		return v
 	}
-	return v.with(v.exact)
+	return v.withValue(v.exact)
 }
 
 // nameOf returns x as "Name" or "pkg.Name", or "" if it is any other kind of expression.
@@ -117,6 +124,7 @@ func nameOf(x ast.Expr) string {
 	return ""
 }
 
+// valueOf returns the value of a declared constant. It evaluates each constant only once.
 func (e *Exports) valueOf(c *constDecl) constValue {
 	if c.value != nil {
 		return *c.value
@@ -127,7 +135,7 @@ func (e *Exports) valueOf(c *constDecl) constValue {
 
 	v := e.eval(c, c.expr)
 	if c.typ != nil {
-		v = c.scope.convert(v, e.asWritten(c.typ).text)
+		v = c.scope.convert(v, e.asFormula(c.typ).text)
 	}
 	c.value = &v
 	return v
@@ -135,7 +143,7 @@ func (e *Exports) valueOf(c *constDecl) constValue {
 
 // eval evaluates x, a subexpression of the constant declaration c.
 func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
-	if e.left <= 0 || e.depth == maxConstantDepth {
+	if e.budget <= 0 || e.depth == maxConstantDepth {
 		return unknownValue
 	}
 
@@ -151,7 +159,7 @@ func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
 	switch x := x.(type) {
 	case *ast.BasicLit:
 		if x.Kind != token.IMAG && e.spend(len(x.Value)) {
-			return v.with(constant.MakeFromLiteral(x.Value, x.Kind, 0))
+			return untyped(constant.MakeFromLiteral(x.Value, x.Kind, 0))
 		}
 	case *ast.ParenExpr:
 		return e.eval(c, x.X)
@@ -166,11 +174,12 @@ func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
 	case *ast.BinaryExpr:
 		return binaryValue(e.eval(c, x.X), x.Op, e.eval(c, x.Y))
 	}
-	return e.asWritten(x)
+	return e.asFormula(x)
 }
 
-func (e *Exports) asWritten(x ast.Expr) constValue {
-	if e.left <= 0 || !e.spendOn(x) {
+// asFormula returns the source text of x as a formula, without evaluating any part of it.
+func (e *Exports) asFormula(x ast.Expr) constValue {
+	if e.budget <= 0 || !e.spendOn(x) {
 		return unknownValue
 	}
 	if name := nameOf(x); name != "" {
@@ -179,21 +188,24 @@ func (e *Exports) asWritten(x ast.Expr) constValue {
 	return constValue{text: oneLine(x)}
 }
 
-func (e *Exports) evalName(c *constDecl, name string) (v constValue) {
-	switch other := c.scope.constants[name]; {
+// evalName evaluates "Name" or "pkg.Name" in the declaration c. A name that the module does not
+// declare is returned as a formula.
+func (e *Exports) evalName(c *constDecl, name string) constValue {
+	other := c.scope.constants[name]
+	switch {
 	case other != nil:
 		return e.valueOf(other)
 	case name == "iota":
-		return v.with(constant.MakeInt64(int64(c.iota)))
+		return untyped(constant.MakeInt64(int64(c.iota)))
 	case name == "true", name == "false":
-		return v.with(constant.MakeBool(name == "true"))
+		return untyped(constant.MakeBool(name == "true"))
 	case name == elided:
 		return unknownValue
 	}
 
 	pkg, member, isQualified := strings.Cut(name, ".")
 	if !isQualified {
-		pkg, member = ".", name
+		pkg, member = ".", name // the name may come from a dot import
 	}
 
 	for _, dir := range c.imports[pkg] {
@@ -202,7 +214,7 @@ func (e *Exports) evalName(c *constDecl, name string) (v constValue) {
 			continue
 		}
 
-		v = e.valueOf(imported.constants[member])
+		v := e.valueOf(imported.constants[member])
 		if isQualified && imported.types[v.typ] != "" {
 			v.typ = pkg + "." + v.typ
 		}
@@ -211,47 +223,51 @@ func (e *Exports) evalName(c *constDecl, name string) (v constValue) {
 	return constValue{text: name}
 }
 
+// evalCall evaluates a type conversion or a call of len. Any other call is returned as a formula.
 func (e *Exports) evalCall(c *constDecl, call *ast.CallExpr) constValue {
-	var last constValue
+	var lastArg constValue
 	var args []string
 	for _, arg := range call.Args {
-		last = e.eval(c, arg)
-		if last.isUnknown {
-			return last
+		lastArg = e.eval(c, arg)
+		if lastArg.isUnknown {
+			return lastArg
 		}
-		args = append(args, last.text)
+		args = append(args, lastArg.text)
 	}
 
-	name := e.asWritten(call.Fun).text
-	switch {
-	case len(args) != 1 || last.exact == nil:
-	case c.scope.basicOf(name) != "":
-		return c.scope.convert(last, name)
-	case name == "len":
-		length := len(constant.StringVal(last.exact))
-		return constValue{typ: "int", basic: "int"}.with(constant.MakeInt64(int64(length)))
+	name := e.asFormula(call.Fun).text
+	if len(args) == 1 && lastArg.exact != nil {
+		if c.scope.basicOf(name) != "" {
+			return c.scope.convert(lastArg, name)
+		}
+		if name == "len" {
+			length := len(constant.StringVal(lastArg.exact))
+			return constValue{typ: "int", basic: "int"}.withValue(constant.MakeInt64(int64(length)))
+		}
 	}
 	return constValue{text: name + "(" + strings.Join(args, ", ") + ")"}
 }
 
+// unaryValue evaluates "op x".
 func unaryValue(op token.Token, x constValue) constValue {
-	if x.exact == nil || op == token.XOR && x.hasForeignType() {
+	if x.exact == nil || op == token.XOR && x.hasUnknownType() {
 		return constValue{text: op.String() + x.operand(), typ: x.typ, isUnknown: x.isUnknown}
 	}
-	return x.with(constant.UnaryOp(op, x.exact, basicTypes[x.basic]))
+	return x.withValue(constant.UnaryOp(op, x.exact, basicTypes[x.basic]))
 }
 
+// binaryValue evaluates "x op y".
 func binaryValue(x constValue, op token.Token, y constValue) constValue {
 	if x.isUnknown || y.isUnknown {
 		return unknownValue
 	}
 
-	typed := x
+	typed := x // the operand that determines the type of the result
 	if x.typ == "" {
 		typed = y
 	}
 	isFormula := x.exact == nil || y.exact == nil
-	if isFormula || op == token.QUO && typed.hasForeignType() {
+	if isFormula || op == token.QUO && typed.hasUnknownType() {
 		return constValue{text: x.operand() + " " + op.String() + " " + y.operand(), compound: true}
 	}
 
@@ -261,11 +277,11 @@ func binaryValue(x constValue, op token.Token, y constValue) constValue {
 		if !ok || count > maxConstantBits {
 			return unknownValue
 		}
-		return x.with(constant.Shift(constant.ToInt(x.exact), op, uint(count)))
+		return x.withValue(constant.Shift(constant.ToInt(x.exact), op, uint(count)))
 	case token.EQL, token.NEQ, token.LSS, token.LEQ, token.GTR, token.GEQ:
-		return constValue{}.with(constant.MakeBool(constant.Compare(x.exact, op, y.exact)))
+		return untyped(constant.MakeBool(constant.Compare(x.exact, op, y.exact)))
 	case token.QUO:
-		x, y = typed.with(x.exact), typed.with(y.exact)
+		x, y = typed.withValue(x.exact), typed.withValue(y.exact)
 		if x.isUnknown || y.isUnknown {
 			return unknownValue
 		}
@@ -273,5 +289,5 @@ func binaryValue(x constValue, op token.Token, y constValue) constValue {
 			op = token.QUO_ASSIGN // this is how go/constant selects integer division
 		}
 	}
-	return typed.with(constant.BinaryOp(x.exact, op, y.exact))
+	return typed.withValue(constant.BinaryOp(x.exact, op, y.exact))
 }

@@ -18,10 +18,10 @@ import (
 // the output far longer than the source.
 const maxPrinted = 4 << 20
 
-// printed collects the output of go/printer, up to maxPrinted.
-type printed struct{ bytes.Buffer }
+// limitedBuffer collects the output of go/printer, up to maxPrinted.
+type limitedBuffer struct{ bytes.Buffer }
 
-func (p *printed) Write(b []byte) (int, error) {
+func (p *limitedBuffer) Write(b []byte) (int, error) {
 	if p.Len()+len(b) > maxPrinted {
 		return 0, ErrTooLarge
 	}
@@ -30,7 +30,7 @@ func (p *printed) Write(b []byte) (int, error) {
 
 // format prints a node as gofmt does.
 func format(fset *token.FileSet, node any) string {
-	var p printed
+	var p limitedBuffer
 	config := printer.Config{Mode: printer.UseSpaces | printer.TabIndent, Tabwidth: 8}
 	if err := config.Fprint(&p, fset, node); err != nil {
 		return "// This declaration is too large. Read it in the source."
@@ -81,51 +81,56 @@ func (r *renderer) decl(decl ast.Decl) {
 	}
 	defer r.html("</pre>\n")
 
-	if isFunc && r.broken[r.fileName(f)] != nil {
+	if isFunc && r.invalidSources[r.fileName(f)] != nil {
 		r.code(r.signature(f))
 		return
 	}
 
-	idents, uses := r.uses(decl)
+	idents, targets := r.linkTargets(decl)
 	anchors := anchorsOf(decl)
-	r.linkedCode(format(r.fset, decl), func(name string) {
+	writeIdent := func(name string) {
 		var id *ast.Ident
 		if len(idents) > 0 && idents[0].Name == name {
 			id, idents = idents[0], idents[1:]
 		}
 
-		anchor, link := anchors[id], uses[id]
+		anchor, link := anchors[id], targets[id]
 		if anchor != "" && r.Len() < maxMarkup {
 			r.html("<span", r.id(anchor), ">")
 			defer r.html("</span>")
 		}
 
+		linksElsewhere := link != target{} && link != target{name: anchor}
 		switch {
 		case name == elided:
 			r.html(`<span class="c">/* the long value is in the source */</span>`)
-		case link != target{} && link != target{"", anchor} && r.Len() < maxMarkup:
+		case linksElsewhere && r.Len() < maxMarkup:
 			r.link(link, name)
 		default:
 			r.text(name)
 		}
-	}, r.commentLine)
+	}
+	r.linkedCode(format(r.fset, decl), writeIdent, r.commentLine)
 }
 
 // signature returns the declaration of a function. If the file has syntax errors, it returns the
 // original source text. The syntax tree would omit constructs that our parser does not support,
 // such as type parameters on a method.
 func (r *renderer) signature(f *ast.FuncDecl) string {
-	src, file := r.broken[r.fileName(f)], r.fset.File(f.Pos())
+	src := r.invalidSources[r.fileName(f)]
+	file := r.fset.File(f.Pos())
 	if src == nil {
 		return oneLine(f)
 	}
 	start := file.Offset(f.Pos())
-	return string(src[start:max(start, min(file.Offset(f.Type.End()), start+maxDecl))])
+	end := min(file.Offset(f.Type.End()), start+maxDecl)
+	return string(src[start:max(start, end)])
 }
 
-// uses returns the identifiers of a declaration in source order, and the link target of each.
-func (r *renderer) uses(decl ast.Decl) (idents []*ast.Ident, uses map[*ast.Ident]target) {
-	uses = map[*ast.Ident]target{}
+// linkTargets returns the identifiers of a declaration in source order, and the link target of
+// each.
+func (r *renderer) linkTargets(decl ast.Decl) (idents []*ast.Ident, targets map[*ast.Ident]target) {
+	targets = map[*ast.Ident]target{}
 	imports := r.imports[r.fileName(decl)]
 
 	typeParams := map[string]bool{}
@@ -139,41 +144,42 @@ func (r *renderer) uses(decl ast.Decl) (idents []*ast.Ident, uses map[*ast.Ident
 			}
 		}
 	}
-	plain := func(id *ast.Ident) { uses[id] = target{} }
+	noLink := func(id *ast.Ident) { targets[id] = target{} }
 
 	ast.Inspect(decl, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
-			plain(n.Name)
+			noLink(n.Name)
 			declare(n.Type.TypeParams)
 			for _, name := range receiverParams(n) {
 				typeParams[name] = true
 			}
 		case *ast.TypeSpec:
-			plain(n.Name)
+			noLink(n.Name)
 			declare(n.TypeParams)
 		case *ast.Field:
 			for _, id := range n.Names {
-				plain(id)
+				noLink(id)
 			}
 		case *ast.KeyValueExpr:
 			if id, ok := n.Key.(*ast.Ident); ok {
-				plain(id)
+				noLink(id)
 			}
 		case *ast.SelectorExpr:
-			plain(n.Sel)
+			noLink(n.Sel)
 			if x, ok := n.X.(*ast.Ident); ok && imports[x.Name] != "" {
-				uses[x], uses[n.Sel] = target{imports[x.Name], ""}, target{imports[x.Name], n.Sel.Name}
+				targets[x] = target{path: imports[x.Name]}
+				targets[n.Sel] = target{path: imports[x.Name], name: n.Sel.Name}
 			}
 		case *ast.Ident:
 			idents = append(idents, n)
-			if _, known := uses[n]; !known && r.names[n.Name] && !typeParams[n.Name] {
-				uses[n] = target{"", n.Name}
+			if _, known := targets[n]; !known && r.names[n.Name] && !typeParams[n.Name] {
+				targets[n] = target{name: n.Name}
 			}
 		}
 		return true
 	})
-	return idents, uses
+	return idents, targets
 }
 
 // receiverParams returns the names of the type parameters in the receiver of a method.

@@ -1,20 +1,16 @@
 package browse
 
 import (
-	"go/ast"
-	"go/doc"
-	"go/doc/comment"
-	"net/url"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
 
 const (
-	maxMarkup     = 28 << 20 // page size in bytes after which declarations are omitted
-	maxRenderTime = 15 * time.Second
+	maxMarkup      = 28 << 20      // page size in bytes after which declarations are omitted
+	maxIndexMarkup = maxMarkup / 4 // page size in bytes after which index entries are omitted
+	maxRenderTime  = 15 * time.Second
 	// If a package has more than maxOutline functions and types, the page's outline omits them.
 	maxOutline = 2000
 )
@@ -27,78 +23,83 @@ type Docs struct {
 	Platforms  []Platform // the platforms that the user can select; empty if all have the same files
 	Files      []string   // names of the Go files for all platforms, without tests
 	Imports    []string   // the packages imported by the files that are built on Platform
-	Problems   []string   // tells the user what was left out of the documentation
+	Problems   []string   // messages for the user about omissions from the documentation
 
 	Linked  []string // import paths that Body links to; the caller supplies their URLs in [Links]
 	Outline Markup   // list items that link to the parts of Body
 	Body    Markup
 }
 
-// Docs returns the documentation of the package in dir, for goos or else for the first platform that
-// has files. The result is cached. The error matches [fs.ErrNotExist] if dir has no package.
+// Docs returns the documentation of the package in dir, for goos or else for the first platform
+// that has files. The result is cached. The error matches [fs.ErrNotExist] if dir has no package.
 func (m *Module) Docs(dir, goos string) (*Docs, error) {
 	if !slices.ContainsFunc(platforms, func(p Platform) bool { return p.GOOS == goos }) {
-		goos = ""
+		goos = defaultGOOS
 	}
 
-	return cached(m, "docs "+goos+" "+dir, func() (*Docs, int, error) {
-		defer m.reserve(dir)()
-
-		p, err := m.parse(dir, goos)
-		if err != nil {
-			return nil, 0, err
-		}
-		examples, err := m.parseExamples(p)
-		if err != nil {
-			return nil, 0, err
-		}
-
-		r, err := newRenderer(p, examples)
-		if err != nil {
-			return nil, 0, err
-		}
-		r.render()
-
-		d := &Docs{
-			Package:    p.Package,
-			Deprecated: isDeprecated(r.doc.Doc),
-			Platform:   platforms[p.platform],
-			Platforms:  p.choices(),
-			Problems:   p.problems,
-			Outline:    Markup(r.outline.String()),
-			Body:       Markup(r.String()),
-		}
-		d.Synopsis = synopsis(r.doc.Doc)
-		isLeftOut := func(path string) bool { return path != "C" && !r.addLinked(path) }
-		d.Imports = slices.Clone(slices.DeleteFunc(r.doc.Imports, isLeftOut))
-		d.Linked = r.linked
-
-		size := r.Cap() + r.outline.Cap() + 100*len(d.Linked)
-		for _, f := range m.goFiles(dir, false) {
-			if len(d.Files) < maxGoFiles {
-				d.Files = append(d.Files, strings.Clone(path.Base(f.Name)))
-				size += 32 + len(f.Name)
-			}
-		}
-		return d, size, nil
-	})
+	return cached(m, "docs "+goos+" "+dir, func() (*Docs, int, error) { return m.renderDocs(dir, goos) })
 }
 
-// choices returns the platforms to offer in the platform selector: the four most common ones, the
-// current one, and any other that builds a distinct set of files.
-func (p *parsed) choices() (list []Platform) {
+// renderDocs implements Docs without the cache. It also returns the result's size in bytes.
+func (m *Module) renderDocs(dir, goos string) (*Docs, int, error) {
+	defer m.lockIfLarge(dir)()
+
+	p, err := m.parse(dir, goos)
+	if err != nil {
+		return nil, 0, err
+	}
+	examples, err := m.parseExamples(p)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	r, err := newRenderer(p, examples)
+	if err != nil {
+		return nil, 0, err
+	}
+	r.render()
+
+	docs := &Docs{
+		Package:    p.Package,
+		Deprecated: isDeprecated(r.doc.Doc),
+		Platform:   platforms[p.platform],
+		Platforms:  p.platformChoices(),
+		Problems:   p.problems,
+		Outline:    Markup(r.outline.String()),
+		Body:       Markup(r.String()),
+	}
+	docs.Synopsis = synopsis(r.doc.Doc)
+	isLeftOut := func(path string) bool { return path != "C" && !r.addLinked(path) }
+	docs.Imports = slices.Clone(slices.DeleteFunc(r.doc.Imports, isLeftOut))
+	docs.Linked = r.linked
+
+	size := r.Cap() + r.outline.Cap() + 100*len(docs.Linked)
+	for _, f := range m.goFiles(dir) {
+		if len(docs.Files) < maxGoFiles {
+			docs.Files = append(docs.Files, strings.Clone(path.Base(f.Name)))
+			size += 32 + len(f.Name)
+		}
+	}
+	return docs, size, nil
+}
+
+// platformChoices returns the platforms to offer in the platform selector: the four most common
+// ones, the current one, and any other that builds a distinct set of files.
+func (p *parsedPackage) platformChoices() (list []Platform) {
 	// Encode each platform's set of files as a string with one digit per file. For example, "101"
 	// means that the first and third files are built.
-	none := strings.Repeat("0", len(p.available))
+	none := strings.Repeat("0", len(p.filePlatforms))
 	seen := map[string]bool{}
 	for i, platform := range platforms {
 		files := []byte(none)
-		for j, set := range p.available {
-			files[j] += byte(set >> i & 1)
+		for j, set := range p.filePlatforms {
+			if set.has(i) {
+				files[j] = '1'
+			}
 		}
 
 		key := string(files)
-		isOffered := i < 4 || i == p.platform || !seen[key]
+		isOffered := i < commonPlatforms || i == p.platform || !seen[key]
 		if key != none && isOffered {
 			list = append(list, platform)
 		}
@@ -109,284 +110,4 @@ func (p *parsed) choices() (list []Platform) {
 		return nil
 	}
 	return list
-}
-
-// renderer writes the documentation of one package.
-type renderer struct {
-	builder
-	*parsed
-	outline builder
-
-	doc      *doc.Package
-	parser   *comment.Parser
-	imports  map[string]map[string]string // each file's imports, keyed by file name; see importsOf
-	names    map[string]bool              // the exported names of the package
-	ids      map[string]bool              // the anchors that the page has so far
-	linked   []string
-	deadline time.Time
-	full     bool
-}
-
-func newRenderer(p *parsed, examples []*ast.File) (r *renderer, err error) {
-	r = &renderer{
-		parsed:   p,
-		imports:  map[string]map[string]string{},
-		names:    map[string]bool{},
-		ids:      map[string]bool{},
-		deadline: time.Now().Add(maxRenderTime),
-	}
-	for _, file := range p.files {
-		r.imports[p.fileName(file)] = importsOf(file)
-	}
-
-	if r.doc, err = p.exported(examples); err != nil {
-		return nil, err
-	}
-
-	d := r.doc
-	values, funcs := slices.Concat(d.Consts, d.Vars), slices.Clone(d.Funcs)
-	for _, t := range d.Types {
-		r.names[t.Name] = true
-		values = append(values, t.Consts...)
-		values = append(values, t.Vars...)
-		funcs = append(funcs, t.Funcs...)
-	}
-	for _, v := range values {
-		for _, name := range v.Names {
-			r.names[name] = ast.IsExported(name)
-		}
-	}
-	for _, f := range funcs {
-		r.names[f.Name] = true
-	}
-
-	r.parser = d.Parser()
-	known := r.parser.LookupSym
-	r.parser.LookupSym = func(recv, name string) bool { return known(recv, name) && (r.names[recv] || r.names[name]) }
-	return r, nil
-}
-
-// isFull reports whether the page has reached its size or time limit.
-func (r *renderer) isFull() bool {
-	if !r.full && (r.Len() > maxMarkup || time.Now().After(r.deadline)) {
-		r.full = true
-		r.problems = append(r.problems, "The documentation is too large, and its end is left out. Read the source.")
-	}
-	return r.full
-}
-
-// id returns an HTML id attribute for an anchor, or "" if the page already uses that anchor.
-func (r *renderer) id(anchor string) string {
-	if r.ids[anchor] {
-		return ""
-	}
-	r.ids[anchor] = true
-	return ` id="` + anchor + `"`
-}
-
-func permalink(anchor string) string {
-	return ` <a class="self" href="#` + anchor + `" aria-label="Link here">¶</a>`
-}
-
-// render writes all sections of the page. Anchors and Go identifiers need no HTML escaping.
-func (r *renderer) render() {
-	d := r.doc
-	if d.Doc != "" || len(d.Examples) > 0 {
-		r.section("pkg-overview", "Overview", func() {
-			for _, h := range r.comment(d.Doc) {
-				r.outlineItem(h.DefaultID(), plainText(h.Text), "</li>")
-			}
-			r.examples("", d.Examples)
-		})
-	}
-
-	if len(d.Consts)+len(d.Vars)+len(d.Funcs)+len(d.Types) > 0 {
-		r.section("pkg-index", "Index", r.index)
-	}
-	if len(d.Consts) > 0 {
-		r.section("pkg-constants", "Constants", func() { r.values(d.Consts) })
-	}
-	if len(d.Vars) > 0 {
-		r.section("pkg-variables", "Variables", func() { r.values(d.Vars) })
-	}
-	if len(d.Funcs) > 0 {
-		r.section("pkg-functions", "Functions", func() { r.funcs("h3", "", d.Funcs) })
-	}
-	if len(d.Types) > 0 {
-		r.section("pkg-types", "Types", r.types)
-	}
-
-	if notes := d.Notes["BUG"]; len(notes) > 0 { // like go doc, show only BUG notes
-		r.section("pkg-notes", "Notes", func() {
-			r.html(`<h3 id="pkg-note-BUG">Bugs</h3><ul>`)
-			for i := 0; i < len(notes) && !r.isFull(); i++ {
-				r.html("<li>")
-				r.comment(notes[i].Body)
-				r.html("</li>")
-			}
-			r.html("</ul>")
-		})
-	}
-}
-
-func (r *renderer) section(anchor, title string, contents func()) {
-	r.html("<section><h2", r.id(anchor), ">", title, permalink(anchor), "</h2>\n")
-	r.outlineItem(anchor, title, "<ul>")
-	contents()
-	r.outline.html("</ul></li>")
-	r.html("</section>\n")
-}
-
-func (r *renderer) outlineItem(anchor, label, end string) {
-	r.outline.html(`<li><a href="#`, anchor, `">`)
-	r.outline.text(label)
-	r.outline.html("</a>", end)
-}
-
-const deprecatedMark = ` <span class="pill warn">deprecated</span>`
-
-// index lists the declarations, and then the examples.
-func (r *renderer) index() {
-	var examples builder
-	item := func(anchor, label, comment string, list []*doc.Example) {
-		r.html(`<li><a href="#`, anchor, `">`)
-		r.text(label)
-		r.html("</a>")
-		if isDeprecated(comment) {
-			r.html(deprecatedMark)
-		}
-		examples.listExamples(anchor, list)
-	}
-
-	funcs := func(prefix string, list []*doc.Func) {
-		for i := 0; i < len(list) && r.Len() < maxMarkup/4; i++ {
-			f := list[i]
-			item(prefix+f.Name, r.signature(f.Decl), f.Doc, f.Examples)
-			r.html("</li>\n")
-		}
-	}
-
-	r.html(`<ul class="index">`)
-	if len(r.doc.Consts) > 0 {
-		r.html(`<li><a href="#pkg-constants">Constants</a></li>`)
-	}
-	if len(r.doc.Vars) > 0 {
-		r.html(`<li><a href="#pkg-variables">Variables</a></li>`)
-	}
-
-	examples.listExamples("", r.doc.Examples)
-	funcs("", r.doc.Funcs)
-	for _, t := range r.doc.Types {
-		if r.Len() >= maxMarkup/4 {
-			r.html("<li>The rest of the index is left out.</li>")
-			break
-		}
-
-		item(t.Name, "type "+t.Name, t.Doc, t.Examples)
-		r.html("<ul>")
-		funcs("", t.Funcs)
-		funcs(t.Name+".", t.Methods)
-		r.html("</ul></li>\n")
-	}
-	r.html("</ul>")
-
-	if examples.Len() > 0 {
-		r.html(`<h3 id="pkg-examples">Examples`, permalink("pkg-examples"), "</h3>")
-		r.html(`<ul class="index">`, examples.String(), "</ul>")
-		r.outlineItem("pkg-examples", "Examples", "</li>")
-	}
-}
-
-func (b *builder) listExamples(name string, list []*doc.Example) {
-	for _, e := range list {
-		anchor, title, suffix := exampleNames(name, e)
-		b.html(`<li><a href="#`, anchor, `">`, title, suffix, "</a></li>")
-	}
-}
-
-// sourceLink returns an opening <a> tag that links to the source line of n.
-func (r *renderer) sourceLink(n ast.Node) string {
-	pos := r.fset.PositionFor(n.Pos(), false) // ignore //line directives, which could redirect the link
-	page := ""
-	if pos.Line > PageLines {
-		page = "?page=" + strconv.Itoa((pos.Line-1)/PageLines+1)
-	}
-
-	file := escaper.Replace(url.PathEscape(pos.Filename))
-	return `<a href="` + sourceMark + file + page + "#L" + strconv.Itoa(pos.Line) + `">`
-}
-
-func (r *renderer) values(list []*doc.Value) {
-	for _, v := range list {
-		if r.isFull() {
-			return
-		}
-		r.html(`<p class="view">`, r.sourceLink(v.Decl), "Source</a></p>")
-		r.decl(v.Decl)
-		r.comment(v.Doc)
-	}
-}
-
-// heading writes the heading of a function or type. Its name links to the source.
-func (r *renderer) heading(tag, anchor, keyword string, name *ast.Ident, comment string) {
-	r.html("<", tag, r.id(anchor), ">")
-	r.text(keyword)
-	r.html(" ", r.sourceLink(name), name.Name, "</a>")
-	if isDeprecated(comment) {
-		r.html(deprecatedMark)
-	}
-	r.html(permalink(anchor), "</", tag, ">\n")
-}
-
-func (r *renderer) hasOutline() bool { return len(r.doc.Funcs)+len(r.doc.Types) <= maxOutline }
-
-func (r *renderer) funcs(tag, prefix string, list []*doc.Func) {
-	for _, f := range list {
-		if r.isFull() {
-			return
-		}
-
-		keyword := "func"
-		if f.Recv != "" {
-			keyword += " (" + f.Recv + ")"
-		}
-		if r.hasOutline() {
-			r.outlineItem(prefix+f.Name, f.Name, "</li>")
-		}
-
-		r.heading(tag, prefix+f.Name, keyword, f.Decl.Name, f.Doc)
-		r.decl(f.Decl)
-		r.comment(f.Doc)
-		r.examples(prefix+f.Name, f.Examples)
-	}
-}
-
-func (r *renderer) types() {
-	for _, t := range r.doc.Types {
-		if r.isFull() {
-			return
-		}
-
-		start, end := "", "</li>"
-		if len(t.Funcs)+len(t.Methods) > 0 {
-			start = `<details><summary aria-label="Functions of ` + t.Name + `"></summary><ul>`
-			end = "</ul></details></li>"
-		}
-		if r.hasOutline() {
-			r.outlineItem(t.Name, t.Name, start)
-		}
-
-		r.heading("h3", t.Name, "type", t.Decl.Specs[0].(*ast.TypeSpec).Name, t.Doc)
-		r.decl(t.Decl)
-		r.comment(t.Doc)
-		r.examples(t.Name, t.Examples)
-
-		r.values(slices.Concat(t.Consts, t.Vars))
-		r.funcs("h4", "", t.Funcs)
-		r.funcs("h4", t.Name+".", t.Methods)
-
-		if r.hasOutline() {
-			r.outline.html(end)
-		}
-	}
 }

@@ -17,8 +17,8 @@ const (
 	maxTestFile      = 1 << 20
 	maxTestBytes     = 16 << 20
 	maxExampleTokens = 300_000
-	// maxExampleDecls limits the declarations per file, because go/doc takes quadratic time in
-	// them.
+	// maxExampleDecls limits the declarations per file, because the running time of go/doc is
+	// quadratic in their number.
 	maxExampleDecls = 1000
 	// maxExampleImports limits the imports per file, because go/doc copies them for each example.
 	maxExampleImports = 200
@@ -26,13 +26,14 @@ const (
 
 // parseExamples returns the test files of p that have examples. It skips those that exceed a limit
 // or do not parse.
-func (m *Module) parseExamples(p *parsed) (files []*ast.File, err error) {
-	bytesLeft, tokensLeft := int64(maxTestBytes), maxExampleTokens
-	for _, f := range m.goFiles(p.Dir, true) {
+func (m *Module) parseExamples(p *parsedPackage) (files []*ast.File, err error) {
+	bytesLeft := int64(maxTestBytes)
+	tokensLeft := maxExampleTokens
+	for _, f := range m.testFiles(p.Dir) {
 		if f.Size > min(maxTestFile, bytesLeft) {
 			continue
 		}
-		bytesLeft -= max(f.Size, 4<<10)
+		bytesLeft -= max(f.Size, 4<<10) // the minimum charge also limits the number of files
 
 		src, err := m.Head(f, f.Size)
 		if err != nil {
@@ -43,8 +44,8 @@ func (m *Module) parseExamples(p *parsed) (files []*ast.File, err error) {
 		}
 
 		_, header := parseHeader(src)
-		_, tokens, err := shorten(src, tokensLeft, true)
-		if err != nil || platformsOf(f.Name, header)&(1<<p.platform) == 0 {
+		_, tokens, err := shorten(src, tokensLeft, checkOnly)
+		if err != nil || !platformsOf(f.Name, header).has(p.platform) {
 			continue
 		}
 		tokensLeft -= tokens
@@ -53,7 +54,8 @@ func (m *Module) parseExamples(p *parsed) (files []*ast.File, err error) {
 		if err == nil && len(file.Decls) <= maxExampleDecls && len(file.Imports) <= maxExampleImports {
 			files = append(files, file)
 		} else {
-			p.problem("The examples in %s are left out: the file is too large, or does not parse.", path.Base(f.Name))
+			p.addProblem("The examples in %s are left out: the file is too large, or does not parse.",
+				path.Base(f.Name))
 		}
 	}
 	return files, nil
@@ -69,11 +71,13 @@ func exampleNames(name string, e *doc.Example) (anchor, title, suffix string) {
 
 	if letters := []rune(e.Suffix); len(letters) > 0 {
 		suffix = strings.ToUpper(string(letters[:1])) + string(letters[1:])
-		anchor, suffix = anchor+"-"+suffix, " ("+suffix+")"
+		anchor += "-" + suffix
+		suffix = " (" + suffix + ")"
 	}
 	return anchor, title, suffix
 }
 
+// examples writes the examples of the named symbol, or of the package if name is "".
 func (r *renderer) examples(name string, list []*doc.Example) {
 	for _, e := range list {
 		if r.isFull() {

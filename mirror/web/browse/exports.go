@@ -25,7 +25,7 @@ type Exports struct {
 	ctx    context.Context
 	scopes map[string]*scope // keyed by directory; the value is nil if the package is unreadable
 	names  map[string]string // package names by directory
-	left   int               // remaining budget for evaluating constants; starts at constantBudget
+	budget int               // remaining budget for evaluating constants; starts at constantBudget
 	depth  int               // the current depth of calls to eval
 }
 
@@ -46,13 +46,19 @@ type constDecl struct {
 	value     *constValue // the cached value, or nil if it has not been computed yet
 }
 
-// Key identifies the zip of m, for caches.
+// Key returns a string that identifies the zip of m, for use as a cache key.
 func (m *Module) Key() string { return m.key }
 
 // Exports returns an Exports for m. Once ctx is done, it stops parsing imported packages to
 // evaluate constants.
 func (m *Module) Exports(ctx context.Context) *Exports {
-	return &Exports{Module: m, ctx: ctx, scopes: map[string]*scope{}, names: map[string]string{}, left: constantBudget}
+	return &Exports{
+		Module: m,
+		ctx:    ctx,
+		scopes: map[string]*scope{},
+		names:  map[string]string{},
+		budget: constantBudget,
+	}
 }
 
 // API is like [Module.API], but each symbol has its Shape, and constants show their values.
@@ -107,13 +113,13 @@ func (e *Exports) scopeOf(dir string) *scope {
 		return s
 	}
 	if e.ctx.Err() != nil {
-		e.left = 0
+		e.budget = 0
 		return nil
 	}
 
-	defer e.reserve(dir)()
+	defer e.lockIfLarge(dir)()
 	e.scopes[dir] = nil
-	if p, err := e.parse(dir, ""); err == nil {
+	if p, err := e.parse(dir, defaultGOOS); err == nil {
 		e.addScope(p)
 	}
 	return e.scopes[dir]
@@ -121,12 +127,12 @@ func (e *Exports) scopeOf(dir string) *scope {
 
 // addScope records the constants and types of p. It must run before go/doc removes the unexported
 // names from p.
-func (e *Exports) addScope(p *parsed) {
+func (e *Exports) addScope(p *parsedPackage) {
 	if e.scopes[p.Dir] != nil {
 		return
 	}
 
-	s := &scope{map[string]*constDecl{}, map[string]string{}}
+	s := &scope{constants: map[string]*constDecl{}, types: map[string]string{}}
 	e.scopes[p.Dir] = s
 
 	for _, file := range p.files {
@@ -146,12 +152,13 @@ func (e *Exports) ownImports(file *ast.File) map[string][]string {
 	for _, spec := range file.Imports {
 		importPath, _ := strconv.Unquote(spec.Path.Value) // a malformed path yields "", which DirOf rejects
 		dir, ok := e.DirOf(importPath)
+		if !ok || !e.spendOn(spec) {
+			continue
+		}
 
-		switch {
-		case !ok || !e.spendOn(spec):
-		case spec.Name != nil:
+		if spec.Name != nil {
 			imports[spec.Name.Name] = append(imports[spec.Name.Name], dir)
-		default:
+		} else {
 			imports[e.packageName(dir)] = []string{dir}
 		}
 	}
@@ -168,7 +175,7 @@ func (e *Exports) packageName(dir string) string {
 	p := Package{Dir: dir, Path: e.ImportPath(dir)}
 	if e.ctx.Err() == nil {
 		// Ignore read errors. A damaged zip is reported when the files are compared.
-		_, _ = e.summarize(&p, e.goFiles(dir, false), new(maxNameHeads))
+		_, _ = e.summarize(&p, e.goFiles(dir), new(maxNameHeads))
 	}
 
 	e.names[dir] = cmp.Or(p.Name, path.Base(p.Path))
@@ -191,10 +198,12 @@ func (e *Exports) addGroup(c constDecl, group *ast.GenDecl) {
 				return
 			}
 			if len(spec.Values) > 0 {
-				c.typ, values = spec.Type, spec.Values
+				c.typ = spec.Type
+				values = spec.Values
 			}
 			for j, name := range spec.Names[:min(len(spec.Names), len(values))] {
-				c.expr, c.iota = values[j], i
+				c.expr = values[j]
+				c.iota = i
 				c.scope.constants[name.Name] = new(c)
 			}
 		}
@@ -204,13 +213,15 @@ func (e *Exports) addGroup(c constDecl, group *ast.GenDecl) {
 // spend charges the budget for one step that processes the given number of bytes. It reports
 // whether any budget remains.
 func (e *Exports) spend(bytes int) bool {
-	e.left -= 1 + bytes/32
-	return e.left > 0
+	e.budget -= 1 + bytes/32
+	return e.budget > 0
 }
 
+// spendOn charges the budget for a syntax tree and its source text. It reports whether any budget
+// remains.
 func (e *Exports) spendOn(node ast.Node) bool {
 	for range ast.Preorder(node) {
-		e.left--
+		e.budget--
 	}
 	return e.spend(max(int(node.End()-node.Pos()), 0))
 }

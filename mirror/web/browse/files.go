@@ -58,7 +58,8 @@ type File struct {
 	CRC32 uint32 // easy to forge, so equal values do not prove equal contents
 
 	deflated       bool
-	offset, packed int64
+	offset         int64 // where the file's data starts in the zip
+	compressedSize int64
 }
 
 // Entry is a file or directory in a listing.
@@ -70,7 +71,7 @@ type Entry struct {
 
 // readDirectory returns the sorted files of a zip, and their size in memory.
 func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, bytes int, err error) {
-	limited := &limitedReader{r, maxDirectory}
+	limited := &limitedReader{ReaderAt: r, left: maxDirectory}
 	z, err := zip.NewReader(limited, size)
 	if err != nil {
 		return nil, 0, err
@@ -94,9 +95,16 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 		if err != nil {
 			return nil, 0, err
 		}
-		files = append(files, File{strings.Clone(name), int64(f.UncompressedSize64), f.CRC32,
-			f.Method == zip.Deflate, offset, int64(f.CompressedSize64)})
-		bytes += 56 + len(name)
+		files = append(files, File{
+			Name:           strings.Clone(name),
+			Size:           int64(f.UncompressedSize64),
+			CRC32:          f.CRC32,
+			deflated:       f.Method == zip.Deflate,
+			offset:         offset,
+			compressedSize: int64(f.CompressedSize64),
+		})
+		const structSize = 56
+		bytes += structSize + len(name)
 	}
 
 	slices.SortFunc(files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
@@ -123,7 +131,8 @@ func (m *Module) Files(dir string) []File {
 	if dir == "" {
 		return m.files
 	}
-	return m.files[search(m.files, dir+"/"):search(m.files, dir+"0")] // '0' is the next byte after '/'
+	// '0' is the next byte after '/', so this range holds exactly the names that start with "dir/".
+	return m.files[search(m.files, dir+"/"):search(m.files, dir+"0")]
 }
 
 // search returns the index of the first file that does not sort before name.
@@ -144,13 +153,14 @@ func (m *Module) List(dir string) []Entry {
 	var dirs, files []Entry
 	for _, f := range m.Files(dir) {
 		name, _, isDir := strings.Cut(strings.TrimPrefix(f.Name[len(dir):], "/"), "/")
-		switch last := len(dirs) - 1; {
+		last := len(dirs) - 1
+		switch {
 		case !isDir:
-			files = append(files, Entry{name, false, f.Size})
+			files = append(files, Entry{Name: name, Size: f.Size})
 		case last >= 0 && dirs[last].Name == name:
 			dirs[last].Size += f.Size
 		default:
-			dirs = append(dirs, Entry{name, true, f.Size})
+			dirs = append(dirs, Entry{Name: name, IsDir: true, Size: f.Size})
 		}
 	}
 	return append(dirs, files...)
@@ -189,7 +199,7 @@ func (m *Module) Head(f File, limit int64) ([]byte, error) {
 
 // Reader returns the contents of f as a stream. The caller must close it once.
 func (m *Module) Reader(f File) io.ReadCloser {
-	packed := io.NewSectionReader(m.zip, f.offset, f.packed)
+	packed := io.NewSectionReader(m.zip, f.offset, f.compressedSize)
 	if !f.deflated {
 		return io.NopCloser(packed)
 	}
@@ -209,7 +219,7 @@ type inflater struct {
 
 var inflaters = sync.Pool{New: func() any {
 	buffer := bufio.NewReader(nil)
-	return &inflater{flate.NewReader(buffer), buffer}
+	return &inflater{Reader: flate.NewReader(buffer), buffer: buffer}
 }}
 
 func (in *inflater) Close() error {

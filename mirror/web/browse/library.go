@@ -2,7 +2,7 @@
 // display.
 //
 // Zips are untrusted input. The package executes none of their code and needs no Go toolchain.
-// Every function limits its input, and reports in its result what it omitted.
+// Every function limits its input, and lists any omissions in its result.
 //
 // The package does no access control. For each request, the caller obtains the zip through package
 // guard and passes it to [Library.Open]. Cached results depend only on the zip, never on the user.
@@ -24,8 +24,8 @@ import (
 
 // Library caches results that are computed from zips. It is safe for concurrent use.
 type Library struct {
-	cache  *lru.Cache[string, any]
-	shared singleflight.Group
+	cache   *lru.Cache[string, any]
+	flights singleflight.Group
 	// parsing ensures that only one large package is parsed at a time, since each can take 300 MB.
 	parsing task.Semaphore
 }
@@ -36,8 +36,10 @@ func NewLibrary(maxBytes int64) *Library {
 }
 
 // Open returns a view of mv's verified zip, which it reads from r. The view is valid as long as r
-// is. The turn function becomes [Module.Turn], and Open itself calls it unless the zip's directory
-// is cached. The error may match [ErrDirectory].
+// is. The error may match [ErrDirectory].
+//
+// The turn function limits concurrent work, and may be nil; see [Module.Turn]. Open calls it before
+// reading the zip's list of files, unless that list is cached.
 func (l *Library) Open(mv module.Version, ref artifact.Ref, r io.ReaderAt, turn Turn) (*Module, error) {
 	m := &Module{Version: mv, Turn: turn, library: l, key: ref.Digest.String() + " " + mv.String(), zip: r}
 	var err error
@@ -66,10 +68,10 @@ func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, er
 		return v, err
 	}
 
-	// If m.Turn is nil, the caller may already hold a slot for expensive work. Joining a call that
-	// is still waiting for a slot could then deadlock, so the two kinds of caller use different
-	// singleflight keys.
-	v, err, _ := l.shared.Do(fmt.Sprint(m.Turn != nil, key), func() (any, error) {
+	// Callers with and without a Turn function use different singleflight keys. A caller without
+	// the function may already hold one of the limited slots for expensive work. If it waited for
+	// another caller that in turn waits for that slot, the two would deadlock.
+	v, err, _ := l.flights.Do(fmt.Sprint(m.Turn != nil, key), func() (any, error) {
 		if _, ok := l.cache.Get(key); ok || m.Turn == nil {
 			return work()
 		}

@@ -23,13 +23,19 @@ const (
 		LGPL-3.0-or-later MIT-0 MPL-1.1 MPL-2.0 NCSA OpenSSL OSL-3.0 PostgreSQL SSPL-1.0 Unlicense UPL-1.0 WTFPL Zlib`
 )
 
+// Thresholds for the percentage of a text that matches known licences.
+const (
+	rescanBelowPercent     = 95 // scan again, including the rarer licences
+	otherTermsBelowPercent = 75 // report OtherTerms
+)
+
 // OtherTerms is reported for a text that is not a known licence, or has substantial additions.
 const OtherTerms = "other terms"
 
 var usualScanner = sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences) })
 
-// scanned caches scan results by the hash of the text, which most versions of a module share.
-var scanned = sync.OnceValue(func() *lru.Cache[[32]byte, licensecheck.Coverage] {
+// scanCache caches scan results by the hash of the text, which most versions of a module share.
+var scanCache = sync.OnceValue(func() *lru.Cache[[32]byte, licensecheck.Coverage] {
 	return lru.New[[32]byte, licensecheck.Coverage](256 << 10)
 })
 
@@ -46,22 +52,24 @@ func newScanner(list string) *licensecheck.Scanner {
 
 // LicenceNames returns the SPDX identifiers of the licences in texts. It may include [OtherTerms].
 func LicenceNames(texts []string) (names []string) {
-	larger := sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences + " " + rarerLicences) })
+	fullScanner := sync.OnceValue(func() *licensecheck.Scanner {
+		return newScanner(usualLicences + " " + rarerLicences)
+	})
 	for _, text := range texts {
 		digest := sha256.Sum256([]byte(text))
-		found, known := scanned().Get(digest)
+		coverage, known := scanCache().Get(digest)
 		if !known {
-			found = usualScanner().Scan([]byte(text))
-			if found.Percent < 95 {
-				found = larger().Scan([]byte(text))
+			coverage = usualScanner().Scan([]byte(text))
+			if coverage.Percent < rescanBelowPercent {
+				coverage = fullScanner().Scan([]byte(text))
 			}
-			scanned().Put(digest, found, int64(128+64*len(found.Match)), 0)
+			scanCache().Put(digest, coverage, int64(128+64*len(coverage.Match)), 0)
 		}
 
-		for _, m := range found.Match {
+		for _, m := range coverage.Match {
 			names = append(names, m.ID)
 		}
-		if found.Percent < 75 {
+		if coverage.Percent < otherTermsBelowPercent {
 			names = append(names, OtherTerms)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// Markup is safe HTML with placeholders for its links to other pages. Only those links depend on
-// the reader, so one cached Markup serves all readers. [Markup.Write] fills them in.
+// Markup is safe HTML with placeholders for its links to other pages, which [Markup.Write] fills
+// in. Nothing but those links depends on the user, so one cached Markup serves all users.
 type Markup string
 
 // These control characters delimit the placeholders in a Markup. Escaped text never contains them.
@@ -49,8 +49,9 @@ func (m Markup) Write(w io.StringWriter, links Links) (err error) {
 		importPath, link, _ := strings.Cut(link, partMark)
 		anchor, label, _ := strings.Cut(link, partMark)
 
-		switch url := links.Packages[importPath]; {
-		case found && importPath == "":
+		url := links.Packages[importPath]
+		switch {
+		case found && importPath == "": // the placeholder is a sourceMark
 			write(text, source)
 		case url != "":
 			write(text, `<a href="`, escaper.Replace(url), anchor, `">`, label, "</a>")
@@ -66,7 +67,7 @@ var escaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", `"`, "
 // builder builds a Markup.
 type builder struct {
 	strings.Builder
-	hidden bool // the written text contains invisible characters
+	hasInvisible bool // the written text contains invisible characters
 }
 
 // html writes trusted HTML without escaping it.
@@ -84,16 +85,18 @@ func (b *builder) text(s string) {
 			n++
 		}
 		_, _ = escaper.WriteString(b, s[:n]) // a Builder does not fail
+		if n == len(s) {
+			return
+		}
 
 		r, size := utf8.DecodeRuneInString(s[n:])
 		switch {
-		case size == 0:
 		case r == utf8.RuneError && size == 1:
 			fmt.Fprintf(b, `\x%02X`, s[n])
 		case r < ' ':
 			b.WriteRune('␀' + r) // its symbol in the Unicode block "Control Pictures"
 		case isInvisible(r):
-			b.hidden = true
+			b.hasInvisible = true
 			fmt.Fprintf(b, "<mark>%U</mark>", r)
 		default:
 			b.WriteRune(r)
@@ -120,12 +123,13 @@ func (b *builder) code(src string) { b.linkedCode(src, nil, b.text) }
 func (b *builder) linkedCode(src string, ident, comment func(string)) {
 	var s scanner.Scanner
 	file := token.NewFileSet().AddFile("", -1, len(src))
-	// The scanner drops carriage returns from its tokens, which would change their lengths.
+	// Replace carriage returns with spaces. The scanner would drop them from its tokens, and the
+	// loop below needs each token to be as long as its text in src.
 	s.Init(file, bytes.ReplaceAll([]byte(src), []byte("\r"), []byte(" ")), nil, scanner.ScanComments)
 
-	done := 0
+	written := 0 // number of bytes of src written so far
 	for pos, tok, lit := s.Scan(); tok != token.EOF; pos, tok, lit = s.Scan() {
-		class := ""
+		class := "" // the CSS class; identifiers have none
 		switch {
 		case tok == token.COMMENT:
 			class = "c"
@@ -140,14 +144,14 @@ func (b *builder) linkedCode(src string, ident, comment func(string)) {
 		}
 
 		start := file.Offset(pos)
-		b.text(src[done:start])
-		done = start + len(lit)
+		b.text(src[written:start])
+		written = start + len(lit)
 		if class == "" {
 			ident(lit)
 			continue
 		}
 
-		for line := range strings.Lines(src[start:done]) {
+		for line := range strings.Lines(src[start:written]) {
 			text := strings.TrimSuffix(line, "\n")
 			b.html(`<span class="`, class, `">`)
 			if tok == token.COMMENT {
@@ -159,5 +163,5 @@ func (b *builder) linkedCode(src string, ident, comment func(string)) {
 		}
 	}
 
-	b.text(src[done:])
+	b.text(src[written:])
 }

@@ -1,14 +1,11 @@
 package browse
 
 import (
-	"bytes"
 	"cmp"
 	"go/ast"
-	"go/build"
 	"go/doc"
 	"go/parser"
 	"go/token"
-	"io"
 	"maps"
 	"path"
 	"slices"
@@ -24,40 +21,6 @@ const (
 	maxDirHeads = 40       // maximum number of files read per directory
 	maxSynopsis = 300      // maximum length of a synopsis, in bytes
 )
-
-// Platform is a target of the go command.
-type Platform struct{ GOOS, GOARCH string }
-
-func (p Platform) String() string { return p.GOOS + "/" + p.GOARCH }
-
-// platforms are the targets for which documentation can be shown. The default is the first one for
-// which a package has files.
-var platforms = []Platform{
-	{"linux", "amd64"}, {"windows", "amd64"}, {"darwin", "amd64"}, {"js", "wasm"}, {"wasip1", "wasm"},
-	{"freebsd", "amd64"}, {"netbsd", "amd64"}, {"openbsd", "amd64"}, {"dragonfly", "amd64"}, {"solaris", "amd64"},
-	{"illumos", "amd64"}, {"aix", "ppc64"}, {"plan9", "amd64"}, {"android", "arm64"}, {"ios", "arm64"}, {"zos", "s390x"},
-}
-
-// platformSet has a bit for each element of platforms.
-type platformSet uint32
-
-// platformsOf returns the platforms that build a file with this name and header, with cgo enabled.
-func platformsOf(name string, header []byte) (set platformSet) {
-	c := build.Context{Compiler: "gc", CgoEnabled: true, ReleaseTags: build.Default.ReleaseTags,
-		OpenFile: func(string) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(header)), nil }}
-	if !bytes.Contains(header, []byte("go:build")) && !bytes.Contains(header, []byte("+build")) {
-		// Without build constraints, only the file name matters, so a minimal header will do.
-		header = []byte("package p")
-	}
-
-	for i, p := range platforms {
-		c.GOOS, c.GOARCH = p.GOOS, p.GOARCH
-		if ok, _ := c.MatchFile("", path.Base(name)); ok { // a malformed constraint matches nothing
-			set |= 1 << i
-		}
-	}
-	return set
-}
 
 // Package is a directory with Go files.
 type Package struct {
@@ -84,10 +47,23 @@ func isTest(name string) bool { return strings.HasSuffix(name, "_test.go") }
 // dirOf is like [path.Dir], but returns "" instead of "." for the root.
 func dirOf(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }
 
-// goFiles returns the test files in dir if tests is true, and the non-test Go files otherwise.
-func (m *Module) goFiles(dir string, tests bool) (files []File) {
+// isSourceIn reports whether f is a Go file directly in dir. The file must be in or below dir.
+func isSourceIn(dir string, f File) bool { return len(dirOf(f.Name)) == len(dir) && isSource(f.Name) }
+
+// goFiles returns the Go files in dir, except tests.
+func (m *Module) goFiles(dir string) (files []File) {
 	for _, f := range m.Files(dir) {
-		if len(dirOf(f.Name)) == len(dir) && isSource(f.Name) && isTest(f.Name) == tests {
+		if isSourceIn(dir, f) && !isTest(f.Name) {
+			files = append(files, f)
+		}
+	}
+	return files
+}
+
+// testFiles returns the Go test files in dir.
+func (m *Module) testFiles(dir string) (files []File) {
+	for _, f := range m.Files(dir) {
+		if isSourceIn(dir, f) && isTest(f.Name) {
 			files = append(files, f)
 		}
 	}
@@ -97,7 +73,7 @@ func (m *Module) goFiles(dir string, tests bool) (files []File) {
 // HasPackage reports whether dir has Go files other than tests.
 func (m *Module) HasPackage(dir string) bool {
 	return slices.ContainsFunc(m.Files(dir), func(f File) bool {
-		return len(dirOf(f.Name)) == len(dir) && isSource(f.Name) && !isTest(f.Name)
+		return isSourceIn(dir, f) && !isTest(f.Name)
 	})
 }
 
@@ -159,6 +135,7 @@ func (m *Module) Synopsis() (string, error) {
 	return first, nil
 }
 
+// isSkipped reports whether the pattern "./..." skips dir.
 func isSkipped(dir string) bool {
 	for elem := range strings.SplitSeq(dir, "/") {
 		isHidden := strings.HasPrefix(elem, "_") || strings.HasPrefix(elem, ".")
@@ -169,8 +146,9 @@ func isSkipped(dir string) bool {
 	return false
 }
 
-// summarize sets the name and synopsis of p. It reports whether build constraints exclude all the
-// files on every platform.
+// summarize sets the name and synopsis of p from its files. It decrements *budget for each file
+// that it reads, and stops at zero. It reports whether build constraints exclude all the files on
+// every platform.
 func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool, err error) {
 	// Start with the files that usually have the package comment.
 	usual := map[string]int{"doc.go": 2, path.Base(p.Path) + ".go": 1}
@@ -211,6 +189,7 @@ func parseHeader(src []byte) (*ast.File, []byte) {
 	return file, src[:file.Name.End()-file.FileStart]
 }
 
+// synopsis returns the first sentence of text, truncated to maxSynopsis.
 func synopsis(text string) string {
 	sentence := new(doc.Package).Synopsis(text[:min(len(text), 4*maxSynopsis)])
 	return strings.Clone(artifact.Clip(sentence, maxSynopsis))

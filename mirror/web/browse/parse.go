@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"go/ast"
-	"go/doc"
 	"go/parser"
 	"go/scanner"
 	"go/token"
@@ -37,18 +36,20 @@ const (
 // ErrSyntax indicates source code that this program's Go parser cannot handle.
 var ErrSyntax = errors.New("unsupported syntax")
 
-// parsed holds the syntax trees of the files that a package builds on one platform.
-type parsed struct {
+// parsedPackage holds the syntax trees of the files that a package builds on one platform.
+type parsedPackage struct {
 	Package
-	fset      *token.FileSet
-	files     []*ast.File
-	broken    map[string][]byte // the source of the files with syntax errors, by name
-	platform  int               // index in platforms
-	available []platformSet     // for each file of the package, the platforms that build it
-	problems  []string
+	fset           *token.FileSet
+	files          []*ast.File
+	invalidSources map[string][]byte // the source of the files with syntax errors, by name
+	platform       int               // index in platforms
+	filePlatforms  []platformSet     // for each file of the package, the platforms that build it
+	problems       []string
 }
 
-func (p *parsed) problem(format string, args ...any) {
+// addProblem records a message for the user. After maxProblems messages, it only notes that there
+// are more.
+func (p *parsedPackage) addProblem(format string, args ...any) {
 	if len(p.problems) < maxProblems {
 		p.problems = append(p.problems, artifact.Clip(fmt.Sprintf(format, args...), 400))
 	} else if len(p.problems) == maxProblems {
@@ -56,11 +57,11 @@ func (p *parsed) problem(format string, args ...any) {
 	}
 }
 
-// reserve ensures that only one large package is parsed at a time. If the package in dir is large,
-// it blocks until no other is being parsed. The caller must call release afterward.
-func (m *Module) reserve(dir string) (release func()) {
+// lockIfLarge ensures that only one large package is parsed at a time. If the package in dir is
+// large, it blocks until no other is being parsed. The caller must call release afterward.
+func (m *Module) lockIfLarge(dir string) (release func()) {
 	var size int64
-	for _, f := range m.goFiles(dir, false) {
+	for _, f := range m.goFiles(dir) {
 		size += f.Size
 	}
 	if size < largePackage {
@@ -72,19 +73,19 @@ func (m *Module) reserve(dir string) (release func()) {
 }
 
 // parse parses the package in dir for goos, or for the default platform if goos has no files.
-func (m *Module) parse(dir, goos string) (*parsed, error) {
-	p := &parsed{
-		Package: Package{Dir: dir, Path: m.ImportPath(dir)},
-		fset:    token.NewFileSet(),
-		broken:  map[string][]byte{},
+func (m *Module) parse(dir, goos string) (*parsedPackage, error) {
+	p := &parsedPackage{
+		Package:        Package{Dir: dir, Path: m.ImportPath(dir)},
+		fset:           token.NewFileSet(),
+		invalidSources: map[string][]byte{},
 	}
 
-	files := m.goFiles(dir, false)
+	files := m.goFiles(dir)
 	if len(files) == 0 {
 		return nil, fmt.Errorf("package %s: %w", p.Path, fs.ErrNotExist)
 	}
 	if len(files) > maxGoFiles {
-		p.problem("Only the first %d of %d files were read.", maxGoFiles, len(files))
+		p.addProblem("Only the first %d of %d files were read.", maxGoFiles, len(files))
 		files = files[:maxGoFiles]
 	}
 
@@ -95,7 +96,7 @@ func (m *Module) parse(dir, goos string) (*parsed, error) {
 
 	// Parse small files first, so that one generated file cannot use up the limits.
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Size, b.Size) })
-	left := budget{maxGoBytes, maxKept, maxTokens}
+	left := budget{read: maxGoBytes, kept: maxKept, tokens: maxTokens}
 	for _, f := range files {
 		if err := m.parseFile(p, f, &left); err != nil {
 			return nil, err
@@ -106,7 +107,7 @@ func (m *Module) parse(dir, goos string) (*parsed, error) {
 	p.selectName()
 	p.dropRepeatedComments()
 	if !embeddingIsBounded(p.files) {
-		p.problem("The documentation is left out: the types of this package embed each other too often.")
+		p.addProblem("The documentation is left out: the types of this package embed each other too often.")
 		p.files = nil
 	}
 	return p, nil
@@ -114,7 +115,7 @@ func (m *Module) parse(dir, goos string) (*parsed, error) {
 
 // dropRepeatedComments removes the doc comments of "type (...)" groups once they exceed a budget.
 // Package go/doc copies such a comment for each type in the group, which could exhaust memory.
-func (p *parsed) dropRepeatedComments() {
+func (p *parsedPackage) dropRepeatedComments() {
 	left := int64(4 << 20)
 	for _, file := range p.files {
 		for _, decl := range file.Decls {
@@ -126,17 +127,24 @@ func (p *parsed) dropRepeatedComments() {
 
 			left -= int64(gen.Doc.End()-gen.Doc.Pos()) * int64(len(gen.Specs))
 			if left < 0 {
-				p.problem("The comment of a group of types in %s is left out: it is too long.", p.fileName(file))
+				p.addProblem("The comment of a group of types in %s is left out: it is too long.", p.fileName(file))
 				gen.Doc = nil
 			}
 		}
 	}
 }
 
-func (p *parsed) fileName(n ast.Node) string { return p.fset.PositionFor(n.Pos(), false).Filename }
+func (p *parsedPackage) fileName(n ast.Node) string { return p.position(n).Filename }
 
-// selectPlatform sets the platform of p, and returns the files that it builds.
-func (m *Module) selectPlatform(p *parsed, files []File, goos string) (selected []File, err error) {
+// position returns where n starts. It ignores //line directives, with which a module's author could
+// redirect links to the source.
+func (p *parsedPackage) position(n ast.Node) token.Position {
+	const obeyLineDirectives = false
+	return p.fset.PositionFor(n.Pos(), obeyLineDirectives)
+}
+
+// selectPlatform sets the platform of p, and returns the files that are built on that platform.
+func (m *Module) selectPlatform(p *parsedPackage, files []File, goos string) (selected []File, err error) {
 	var union platformSet
 	for _, f := range files {
 		head, err := m.Head(f, maxHead)
@@ -145,24 +153,25 @@ func (m *Module) selectPlatform(p *parsed, files []File, goos string) (selected 
 		}
 		_, header := parseHeader(head)
 		set := platformsOf(f.Name, header)
-		p.available = append(p.available, set)
+		p.filePlatforms = append(p.filePlatforms, set)
 		union |= set
 	}
 	if union == 0 {
-		p.problem("Build constraints exclude all Go files of this directory.")
+		p.addProblem("Build constraints exclude all Go files of this directory.")
 		return nil, nil
 	}
 
 	p.platform = slices.IndexFunc(platforms, func(p Platform) bool { return p.GOOS == goos })
-	if p.platform < 0 || union&(1<<p.platform) == 0 {
-		p.platform = bits.TrailingZeros32(uint32(union))
-		if goos != "" {
-			p.problem("The package has no files for %s. This is its documentation for %s.", goos, platforms[p.platform])
+	if p.platform < 0 || !union.has(p.platform) {
+		p.platform = bits.TrailingZeros32(uint32(union)) // the first platform that has files
+		if goos != defaultGOOS {
+			p.addProblem("The package has no files for %s. This is its documentation for %s.",
+				goos, platforms[p.platform])
 		}
 	}
 
 	for i, f := range files {
-		if p.available[i]&(1<<p.platform) != 0 {
+		if p.filePlatforms[i].has(p.platform) {
 			selected = append(selected, f)
 		}
 	}
@@ -175,10 +184,10 @@ type budget struct{ read, kept, tokens int }
 
 // parseFile parses a file and adds it to the package p. An exceeded limit or a syntax error is
 // recorded in p.problems instead of being returned.
-func (m *Module) parseFile(p *parsed, f File, left *budget) error {
+func (m *Module) parseFile(p *parsedPackage, f File, left *budget) error {
 	name := path.Base(f.Name)
 	if f.Size > int64(min(maxGoFile, left.read)) {
-		p.problem("%s is left out: it is too large.", name)
+		p.addProblem("%s is left out: it is too large.", name)
 		return nil
 	}
 
@@ -188,12 +197,12 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 		return err
 	}
 
-	src, tokens, err := shorten(src, left.tokens, false)
+	src, tokens, err := shorten(src, left.tokens, stripBodies)
 	if err == nil && len(src) > left.kept {
 		err = errBudget
 	}
 	if err != nil {
-		p.problem("%s is left out: %v.", name, err)
+		p.addProblem("%s is left out: %v.", name, err)
 		return nil
 	}
 	left.kept -= len(src)
@@ -206,9 +215,9 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 	}
 	file, err := parser.ParseFile(p.fset, name, src, mode)
 	if list, ok := errors.AsType[scanner.ErrorList](err); ok {
-		p.problem("%s may be shown incompletely. It has an error, or syntax of a newer Go, in line %d: %s.",
+		p.addProblem("%s may be shown incompletely. It has an error, or syntax of a newer Go, in line %d: %s.",
 			name, list[0].Pos.Line, list[0].Msg)
-		p.broken[name] = src
+		p.invalidSources[name] = src
 	}
 
 	if file.Name.Name != "" {
@@ -219,7 +228,7 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 
 // selectName picks the package name if the files disagree, and drops the files of other packages.
 // It prefers the name of the directory, and otherwise the name that most files use.
-func (p *parsed) selectName() {
+func (p *parsedPackage) selectName() {
 	// Rank the name "documentation" last, because go/build ignores files with that package name.
 	votes := map[string]int{path.Base(p.Path): maxGoFiles, "documentation": -maxGoFiles}
 	for _, f := range p.files {
@@ -231,89 +240,8 @@ func (p *parsed) selectName() {
 
 	p.files = slices.DeleteFunc(p.files, func(f *ast.File) bool {
 		if f.Name.Name != p.Name && f.Name.Name != "documentation" {
-			p.problem("%s is left out: it belongs to package %s.", p.fileName(f), f.Name.Name)
+			p.addProblem("%s is left out: it belongs to package %s.", p.fileName(f), f.Name.Name)
 		}
 		return f.Name.Name != p.Name
 	})
-}
-
-// exported returns the exported declarations of p. It removes the others from the syntax trees.
-func (p *parsed) exported(examples []*ast.File) (*doc.Package, error) {
-	// Unless AllDecls is set, go/doc misses methods that are promoted through two unexported types.
-	// Collect them in a separate pass, and merge them into the result below.
-	all, err := doc.NewFromFiles(p.fset, p.files, p.Path, doc.AllDecls|doc.PreserveAST)
-	if err != nil {
-		return nil, err
-	}
-
-	promoted := map[string][]*doc.Func{}
-	for _, t := range all.Types {
-		promoted[t.Name] = slices.DeleteFunc(t.Methods, func(f *doc.Func) bool {
-			return f.Level < 2 || !ast.IsExported(f.Name)
-		})
-	}
-
-	d, err := doc.NewFromFiles(p.fset, slices.Concat(p.files, examples), p.Path)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, t := range d.Types {
-		for _, f := range promoted[t.Name] {
-			f.Decl.Doc, f.Decl.Body = nil, nil
-			t.Methods = append(t.Methods, f)
-		}
-		slices.SortStableFunc(t.Methods, func(a, b *doc.Func) int { return cmp.Compare(a.Name, b.Name) })
-		t.Methods = slices.CompactFunc(t.Methods, func(a, b *doc.Func) bool { return a.Name == b.Name })
-	}
-	return d, nil
-}
-
-// embeddingIsBounded reports whether go/doc can collect the promoted methods in reasonable time.
-// Package go/doc follows every path through embedded types, which can take exponential time.
-func embeddingIsBounded(files []*ast.File) bool {
-	embeds := map[string][]string{} // for each type, the types that it embeds
-	methods := map[string]int{}     // for each type, its number of methods
-	for _, file := range files {
-		for _, decl := range file.Decls {
-			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv != nil && len(f.Recv.List) > 0 {
-				if name := embeddedName(&ast.Field{Type: f.Recv.List[0].Type}); name != nil {
-					methods[name.Name]++
-				}
-			}
-
-			gen, ok := decl.(*ast.GenDecl)
-			if !ok || gen.Tok != token.TYPE {
-				continue
-			}
-			for _, spec := range gen.Specs {
-				spec := spec.(*ast.TypeSpec)
-				for _, f := range members(spec) {
-					if name := embeddedName(f); name != nil {
-						embeds[spec.Name.Name] = append(embeds[spec.Name.Name], name.Name)
-					}
-				}
-			}
-		}
-	}
-
-	left := maxPromoted
-	visiting := map[string]bool{}
-	var walk func(name string)
-	walk = func(name string) {
-		visiting[name] = true
-		for _, inner := range embeds[name] {
-			left--
-			if left >= 0 && !visiting[inner] {
-				left -= methods[inner]
-				walk(inner)
-			}
-		}
-		delete(visiting, name)
-	}
-
-	for name := range embeds {
-		walk(name)
-	}
-	return left >= 0
 }

@@ -20,7 +20,8 @@ func typeParamsOf(list *ast.FieldList) typeParams {
 		return nil
 	}
 
-	params, position := typeParams{}, 0
+	params := typeParams{}
+	position := 0
 	for _, f := range list.List {
 		for _, name := range f.Names {
 			params[name.Name] = strconv.Itoa(position)
@@ -105,13 +106,17 @@ func (p typeParams) write(w io.Writer, node ast.Node) bool {
 		return len(n.Methods.List) > 0
 
 	case *ast.CommentGroup:
+		return false // comments are not part of the shape
 	default:
-		fmt.Fprintf(w, "%T\n", n) // n is nil after a node's last child, which records the nesting
+		// ast.Inspect passes nil after a node's last child. Writing that nil too marks the end of
+		// the node, so that trees with different nesting get different hashes.
+		fmt.Fprintf(w, "%T\n", n)
 		return true
 	}
 	return false
 }
 
+// writeParams writes the type of each parameter, so that "a, b int" equals "x int, y int".
 func (p typeParams) writeParams(w io.Writer, list *ast.FieldList) {
 	fmt.Fprintln(w, "parameters", list.NumFields())
 	if list == nil {

@@ -23,8 +23,9 @@ var (
 	errBudget  = errors.New("the package is too large")
 )
 
-// shortener removes function bodies and long values from Go source, and keeps the line numbers.
-// A syntax tree can take 50 times the memory of its source, and documentation needs little of it.
+// shortener removes function bodies and long values from Go source, and keeps the line numbers. A
+// syntax tree can take 50 times the memory of its source, and documentation needs only the
+// declarations.
 type shortener struct {
 	scanner scanner.Scanner
 	file    *token.File
@@ -38,9 +39,17 @@ type shortener struct {
 	tokens    int // number of tokens kept so far, comments included
 }
 
-// shorten strips function bodies and long values from src, and returns the result and its token
-// count. It fails if the count exceeds budget. If keepAll is true, it only checks the limits.
-func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
+// shortenMode selects whether shorten changes the source.
+type shortenMode int
+
+const (
+	stripBodies shortenMode = iota // remove function bodies and long values
+	checkOnly                      // keep all the source, and only check the limits
+)
+
+// shorten strips function bodies and long values from src, unless mode is checkOnly. It returns the
+// result and its token count. It fails if that count exceeds budget, or if src exceeds a limit.
+func shorten(src []byte, budget int, mode shortenMode) ([]byte, int, error) {
 	if bytes.Count(src, []byte("\n")) > maxLines {
 		return nil, 0, ErrTooLarge
 	}
@@ -48,45 +57,29 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 	s := &shortener{src: src, file: token.NewFileSet().AddFile("", -1, len(src))}
 	s.scanner.Init(s.file, src, nil, scanner.ScanComments)
 
-	var decl token.Token // the keyword of the current declaration
-	var open []int       // stack of the nesting depth at each unclosed bracket
-	nesting := 0
+	var keyword token.Token // the keyword of the current declaration
+	var nesting nestingEstimate
 	for s.next(); s.tok != token.EOF; s.next() {
-		declaresValues := decl == token.VAR || decl == token.CONST
-		switch {
-		case s.tok == token.IDENT && len(s.lit) > maxName:
+		if s.tok == token.IDENT && len(s.lit) > maxName {
 			return nil, 0, errName
-		case keepAll:
-		case len(open) == 0 && s.prev == token.SEMICOLON:
-			decl = s.tok
-		case len(open) == 0 && decl == token.FUNC && s.opensBlock():
-			s.skipBody()
-			continue
-		case len(open) <= 1 && declaresValues && s.tok == token.ASSIGN:
-			s.skipValue()
 		}
 
-		// Each token can deepen the tree, as in a+b+c, until a comma or semicolon ends the expression.
-		nesting++
-		switch depthChange(s.tok) {
-		case 1:
-			// A bracket counts more toward the nesting limit, because go/printer indents each
-			// level.
-			nesting += 10
-			open = append(open, nesting)
-		case -1:
-			if last := len(open) - 1; last >= 0 {
-				nesting, open = open[last]-10, open[:last]
-			}
-		}
-		if s.tok == token.SEMICOLON || s.tok == token.COMMA {
-			nesting = 0
-			if len(open) > 0 {
-				nesting = open[len(open)-1]
+		if mode == stripBodies {
+			openBrackets := len(nesting.brackets)
+			declaresValues := keyword == token.VAR || keyword == token.CONST
+			switch {
+			case openBrackets == 0 && s.prev == token.SEMICOLON:
+				keyword = s.tok
+			case openBrackets == 0 && keyword == token.FUNC && s.opensBlock():
+				s.skipBody()
+				continue
+			case openBrackets <= 1 && declaresValues && s.tok == token.ASSIGN:
+				s.skipValue()
 			}
 		}
 
-		if nesting > maxNesting {
+		nesting = nesting.after(s.tok)
+		if nesting.depth > maxNesting {
 			return nil, 0, errNesting
 		}
 		if s.tokens > budget {
@@ -108,7 +101,8 @@ func (s *shortener) next() {
 	s.prev = s.tok
 	for {
 		pos, tok, lit := s.scanner.Scan()
-		s.offset, s.tok, s.lit = s.file.Offset(pos), tok, lit
+		s.offset = s.file.Offset(pos)
+		s.tok, s.lit = tok, lit
 		s.tokens++
 		if tok != token.COMMENT {
 			return
@@ -116,6 +110,37 @@ func (s *shortener) next() {
 	}
 }
 
+// nestingEstimate estimates the depth of a syntax tree from its tokens, without building the tree.
+type nestingEstimate struct {
+	depth    int
+	brackets []int // stack of the depth at each unclosed bracket
+}
+
+// after returns the estimate after one more token. Each token can deepen the tree, as in a+b+c,
+// until a comma or semicolon ends the expression.
+func (n nestingEstimate) after(tok token.Token) nestingEstimate {
+	// A bracket counts extra, because go/printer indents all lines inside, which enlarges the page.
+	const bracketCost = 10
+
+	n.depth++
+	innermost := len(n.brackets) - 1
+	switch {
+	case depthChange(tok) > 0:
+		n.depth += bracketCost
+		n.brackets = append(n.brackets, n.depth)
+	case depthChange(tok) < 0 && innermost >= 0:
+		n.depth = n.brackets[innermost] - bracketCost
+		n.brackets = n.brackets[:innermost]
+	case tok == token.SEMICOLON || tok == token.COMMA:
+		n.depth = 0
+		if innermost >= 0 {
+			n.depth = n.brackets[innermost]
+		}
+	}
+	return n
+}
+
+// depthChange returns 1 for an opening bracket, -1 for a closing bracket, and 0 for other tokens.
 func depthChange(tok token.Token) int {
 	switch tok {
 	case token.LPAREN, token.LBRACK, token.LBRACE:
@@ -131,9 +156,11 @@ func (s *shortener) opensBlock() bool {
 	return s.tok == token.LBRACE && s.prev != token.STRUCT && s.prev != token.INTERFACE
 }
 
-// skipBody moves from the opening brace of a function to the closing one.
+// skipBody advances from the opening brace of a function to the closing brace, and removes the code
+// between them from the output.
 func (s *shortener) skipBody() {
-	start, tokens := s.offset+1, s.tokens
+	start := s.offset + 1
+	tokensBefore := s.tokens
 	for depth := 1; depth > 0 && s.tok != token.EOF; depth += depthChange(s.tok) {
 		s.next()
 	}
@@ -141,13 +168,15 @@ func (s *shortener) skipBody() {
 	// Keep a short body if it contains a BUG note, because the documentation lists such notes.
 	if s.offset-start > maxValue || !bytes.Contains(s.src[start:s.offset], []byte("BUG(")) {
 		s.replace(start, "")
-		s.tokens = tokens + 1
+		s.tokens = tokensBefore + 1 // only the closing brace is kept
 	}
 }
 
-// skipValue moves from an equals sign to the token after the values.
+// skipValue advances from the equals sign of a const or var declaration to the token after its
+// values. If the values are longer than maxValue, it replaces them with a placeholder.
 func (s *shortener) skipValue() {
-	start, tokens := s.offset+1, s.tokens
+	start := s.offset + 1
+	tokensBefore := s.tokens
 	literal := 0 // offset just after the first literal's opening brace, or 0 if there is none
 	for depth := 0; s.tok != token.EOF; {
 		s.next()
@@ -163,12 +192,13 @@ func (s *shortener) skipValue() {
 		return
 	}
 
+	// If the value starts with a short type, as in "[]byte{...}", keep the type and the braces.
 	if literal > 0 && literal-start < 200 {
 		s.replace(literal, elided+"}")
 	} else {
 		s.replace(start, elided)
 	}
-	s.tokens = tokens + 100
+	s.tokens = tokensBefore + 100 // an estimate for the part of the value that is kept
 }
 
 // replace substitutes text for the source between start and the current token. It keeps the

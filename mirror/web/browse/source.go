@@ -20,7 +20,7 @@ const (
 	maxLine      = 16 << 10 // lines are truncated to this many bytes
 	maxPage      = 1 << 20  // once a page exceeds this many bytes, lines are truncated to maxShortLine
 	maxShortLine = 200
-	sniffed      = 8000 // a NUL within these first bytes marks a binary file, as in git
+	sniffLen     = 8000 // a NUL within these first bytes marks a binary file, as in git
 )
 
 // Source is one page of a file.
@@ -36,40 +36,47 @@ type Source struct {
 // Source returns a page of f. The first page is 1. The result is cached.
 func (m *Module) Source(f File, page int) (*Source, error) {
 	return cached(m, fmt.Sprint("source ", page, " ", f.Name), func() (*Source, int, error) {
-		s := &Source{First: (page-1)*PageLines + 1}
-		r := m.Reader(f)
-		defer r.Close()
-
-		in := bufio.NewReaderSize(r, maxLine)
-		head, _ := in.Peek(sniffed) // any error recurs on the next read and is handled there
-		isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
-		if isUTF16 {
-			data, _ := m.ReadFile(f.Name, maxPage) // a file too large to decode is treated as binary
-			if text, err := textfile.Decode(data); err == nil && text != "" {
-				in, head = bufio.NewReaderSize(strings.NewReader(text), maxLine), nil
-				s.Notes = append(s.Notes, "The file is encoded in UTF-16.")
-			}
-		}
-
-		s.Binary = bytes.IndexByte(head, 0) >= 0
-		if s.Binary {
-			return s, 0, nil
-		}
-
-		text, whole, err := s.readLines(in)
-		if err != nil {
-			return nil, 0, fmt.Errorf("read %q: %v: %w", f.Name, err, artifact.ErrDamaged)
-		}
-		s.render(text, whole && strings.HasSuffix(f.Name, ".go"))
-		return s, len(s.Lines) + len(f.Name), nil
+		return m.readSource(f, page)
 	})
 }
 
-// readLines returns the page's lines, each ending in a newline. The second result is false if any
-// line was truncated.
+// readSource implements Source without the cache. It also returns the result's size in bytes.
+func (m *Module) readSource(f File, page int) (*Source, int, error) {
+	s := &Source{First: (page-1)*PageLines + 1}
+	r := m.Reader(f)
+	defer r.Close()
+
+	in := bufio.NewReaderSize(r, maxLine)
+	head, _ := in.Peek(sniffLen) // any error recurs on the next read and is handled there
+	isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
+	if isUTF16 {
+		data, _ := m.ReadFile(f.Name, maxPage) // a file too large to decode is treated as binary
+		if text, err := textfile.Decode(data); err == nil && text != "" {
+			in = bufio.NewReaderSize(strings.NewReader(text), maxLine)
+			head = nil // NUL bytes are normal in UTF-16, so skip the check for a binary file
+			s.Notes = append(s.Notes, "The file is encoded in UTF-16.")
+		}
+	}
+
+	s.Binary = bytes.IndexByte(head, 0) >= 0
+	if s.Binary {
+		return s, 0, nil
+	}
+
+	text, whole, err := s.readLines(in)
+	if err != nil {
+		return nil, 0, fmt.Errorf("read %q: %v: %w", f.Name, err, artifact.ErrDamaged)
+	}
+	s.render(text, whole && strings.HasSuffix(f.Name, ".go"))
+	return s, len(s.Lines) + len(f.Name), nil
+}
+
+// readLines reads a file from its start, and returns the lines of the page that begins at s.First,
+// each ending in a newline. It sets s.Last and s.More, and adds to s.Notes. The second result is
+// false if any line was truncated.
 func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error) {
 	var out []byte
-	cut := 0 // number of truncated lines
+	truncatedLines := 0
 	crlf := false
 
 	for s.Last < s.First+PageLines-1 {
@@ -102,7 +109,7 @@ func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error
 			continue
 		}
 		if size > shown {
-			cut++
+			truncatedLines++
 			out = fmt.Appendf(out, " … (%d more bytes)", size-shown)
 		}
 		out = append(out, '\n')
@@ -113,12 +120,13 @@ func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error
 	if crlf {
 		s.Notes = append(s.Notes, "Lines end with CRLF.")
 	}
-	if cut > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("Long lines are cut (%d on this page). The raw file has all of them.", cut))
+	if truncatedLines > 0 {
+		note := fmt.Sprintf("Long lines are cut (%d on this page). The raw file has all of them.", truncatedLines)
+		s.Notes = append(s.Notes, note)
 	} else if !utf8.Valid(out) {
 		s.Notes = append(s.Notes, `Bytes that are not UTF-8 are shown like \xE9.`)
 	}
-	return string(out), cut == 0, nil
+	return string(out), truncatedLines == 0, nil
 }
 
 func trimNewline(line []byte) []byte {
@@ -128,18 +136,19 @@ func trimNewline(line []byte) []byte {
 	return line
 }
 
-func (s *Source) render(text string, colour bool) {
+// render sets s.Lines to the HTML for text, with line numbers and optional Go syntax highlighting.
+func (s *Source) render(text string, highlight bool) {
 	if s.First == 1 {
 		text = strings.TrimPrefix(text, "\ufeff")
 	}
 
 	var lines, b builder
-	if colour && len(text) <= 2*maxPage {
+	if highlight && len(text) <= 2*maxPage {
 		lines.code(text)
 	} else {
 		lines.text(text)
 	}
-	s.Hidden = lines.hidden
+	s.Hidden = lines.hasInvisible
 
 	number := s.First
 	for line := range strings.Lines(lines.String()) {

@@ -44,20 +44,20 @@ type Symbol struct {
 // apiComparison holds the working state of [Report.compareAPI].
 type apiComparison struct {
 	*Report
-	from, to *browse.Exports
-	left     int // how many more symbols the report may list
+	from, to    *browse.Exports
+	symbolsLeft int // how many more symbols the report may list
 }
 
 // compareAPI compares the APIs of the packages whose files differ. A constant can be defined in
 // terms of one in another package. So if a package's constants have changed, its importers are
 // compared too, even if their own files are unchanged.
 func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error {
-	c := apiComparison{r, from.Exports(ctx), to.Exports(ctx), maxSymbols}
+	c := apiComparison{Report: r, from: from.Exports(ctx), to: to.Exports(ctx), symbolsLeft: maxSymbols}
 	importers := sync.OnceValue(func() map[string][]string { return importersIn(ctx, c.to) })
 
 	queued := map[string]bool{}
 	for _, f := range r.Files {
-		if f.Change != Uncompared && isBuilt(f.Name) {
+		if f.Change != Uncompared && isNonTestGo(f.Name) {
 			queued[dirOf(f.Name)] = true
 		}
 	}
@@ -66,21 +66,21 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error 
 	})
 
 	for len(queue) > 0 {
-		sources, complete := c.comparePackages(ctx, queue)
+		changedDirs, complete := c.comparePackages(ctx, queue)
 		if !complete {
 			break
 		}
 
 		queue = nil
-		for _, source := range sources {
-			for _, dir := range importers()[source] {
+		for _, changedDir := range changedDirs {
+			for _, dir := range importers()[changedDir] {
 				if !queued[dir] {
 					queued[dir] = true
 					queue = append(queue, dir)
 				}
 			}
 		}
-		if len(sources) > 0 && ctx.Err() != nil {
+		if len(changedDirs) > 0 && ctx.Err() != nil {
 			r.Limits = append(r.Limits, "The time did not suffice to follow changed constants into other packages.")
 			break
 		}
@@ -90,9 +90,9 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error 
 	return nil
 }
 
-// comparePackages adds the public packages in dirs to the report. It returns the directories with
-// changed constants.
-func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (sources []string, complete bool) {
+// comparePackages compares the packages in dirs, and adds the changes of public packages to the
+// report. It returns the directories with changed constants, and false if it stopped at a limit.
+func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (changedDirs []string, complete bool) {
 	for i, dir := range dirs {
 		if ctx.Err() != nil || len(c.API) == maxPackages {
 			c.Limits = append(c.Limits, fmt.Sprintf("The API of %s is not compared, from %s on.",
@@ -100,22 +100,22 @@ func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (sou
 			return nil, false
 		}
 
-		old, hadPackage := c.declarations(c.from, dir)
-		now, hasPackage := c.declarations(c.to, dir)
+		oldDecls, hadPackage := c.declarations(c.from, dir)
+		newDecls, hasPackage := c.declarations(c.to, dir)
 		var symbols []Symbol
 		if hadPackage && hasPackage {
-			symbols = compareSymbols(old, now)
+			symbols = compareSymbols(oldDecls, newDecls)
 		}
 
-		isChangedConstant := func(s Symbol) bool { return s.Change == Changed && now[s.Name].Kind == "const" }
+		isChangedConstant := func(s Symbol) bool { return s.Change == Changed && newDecls[s.Name].Kind == "const" }
 		if slices.ContainsFunc(symbols, isChangedConstant) {
-			sources = append(sources, dir)
+			changedDirs = append(changedDirs, dir)
 		}
 		if isPublic(dir) && (hadPackage != hasPackage || len(symbols) > 0) {
 			c.addPackage(Package{Path: c.to.ImportPath(dir), Change: changeOf(hadPackage, hasPackage)}, symbols)
 		}
 	}
-	return sources, true
+	return changedDirs, true
 }
 
 func (c *apiComparison) addPackage(p Package, symbols []Symbol) {
@@ -124,27 +124,33 @@ func (c *apiComparison) addPackage(p Package, symbols []Symbol) {
 		c.Summary.Names.add(s.Change)
 	}
 
-	p.Symbols = slices.Clone(symbols[:min(len(symbols), c.left, maxPackageSymbols)])
+	p.Symbols = slices.Clone(symbols[:min(len(symbols), c.symbolsLeft, maxPackageSymbols)])
 	p.More = len(symbols) - len(p.Symbols)
-	c.left -= len(p.Symbols)
+	c.symbolsLeft -= len(p.Symbols)
 	c.API = append(c.API, p)
 }
 
-func compareSymbols(old, now map[string]browse.Symbol) (list []Symbol) {
-	for name, a := range old {
-		if _, ok := now[name]; !ok {
-			list = append(list, Symbol{name, Removed, a.Decl, ""})
+// compareSymbols returns the removed, changed and added symbols, in that order. It compares symbols
+// by their Shape, or by the text of their declarations if a Shape is missing.
+func compareSymbols(oldDecls, newDecls map[string]browse.Symbol) (list []Symbol) {
+	for name, a := range oldDecls {
+		if _, ok := newDecls[name]; !ok {
+			list = append(list, Symbol{Name: name, Change: Removed, From: a.Decl})
 		}
 	}
 
-	for name, b := range now {
-		a, existed := old[name]
+	for name, b := range newDecls {
+		a, existed := oldDecls[name]
 		same := a.Shape == b.Shape
 		if a.Shape == "" || b.Shape == "" {
 			same = a.Decl == b.Decl
 		}
 		if !same {
-			list = append(list, Symbol{name, changeOf(existed, true), a.Decl, b.Decl})
+			change := Added
+			if existed {
+				change = Changed
+			}
+			list = append(list, Symbol{Name: name, Change: change, From: a.Decl, To: b.Decl})
 		}
 	}
 
@@ -156,10 +162,11 @@ func compareSymbols(old, now map[string]browse.Symbol) (list []Symbol) {
 
 // importersIn returns, for each directory of a module, the directories that import it.
 func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
-	importers, seen := map[string][]string{}, map[string]bool{}
+	importers := map[string][]string{}
+	seen := map[string]bool{}
 	for _, f := range m.Files("") {
 		dir := dirOf(f.Name)
-		if seen[dir] || !isBuilt(f.Name) || ctx.Err() != nil {
+		if seen[dir] || !isNonTestGo(f.Name) || ctx.Err() != nil {
 			continue
 		}
 		seen[dir] = true
@@ -209,6 +216,7 @@ func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.
 	return all, true
 }
 
+// changeOf classifies a difference, given whether the item exists before and after.
 func changeOf(before, after bool) Change {
 	switch {
 	case !before:

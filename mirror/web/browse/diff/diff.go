@@ -1,8 +1,8 @@
 // Package diff compares two versions of a module: files, lines, exported API, requirements, and new
 // imports that let code run programs, use the network or bypass memory safety.
 //
-// Both zips are hostile input. Each step has limits on time and memory, and the result says what a
-// limit has left out. A Go file is either checked for new imports, or counted in [Report.Unchecked].
+// Both zips are hostile input. Each step has limits on time and memory, and the result lists all
+// omissions. A Go file is either checked for new imports, or counted in [Report.Unchecked].
 // Files are equal only if their bytes are, because an author can choose the checksums in a zip.
 package diff
 
@@ -18,8 +18,8 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// stepTime is the time limit for each step of a comparison, such as files, imports or API.
-const stepTime = 4 * time.Second
+// stepTimeout is the time limit for each step of a comparison, such as files, imports or API.
+const stepTimeout = 4 * time.Second
 
 // Change describes how a file, identifier or requirement differs between two versions.
 type Change string
@@ -57,13 +57,19 @@ type Report struct {
 // Compare returns the changes from one version to another. It takes at most about 12 seconds. If
 // the old version is the zero Module, everything is reported as added.
 func Compare(ctx context.Context, from, to *browse.Module) (*Report, error) {
-	return compare(ctx, from, to, stepTime)
+	return compare(ctx, from, to, stepTimeout)
 }
 
 func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) (*Report, error) {
 	// The lists are empty rather than nil, so that the JSON has [] and not null.
-	r := &Report{Files: []File{}, Imports: []Import{}, Unchecked: []string{}, API: []Package{},
-		Requirements: []Requirement{}, Limits: []string{}}
+	r := &Report{
+		Files:        []File{},
+		Imports:      []Import{},
+		Unchecked:    []string{},
+		API:          []Package{},
+		Requirements: []Requirement{},
+		Limits:       []string{},
+	}
 
 	steps := []func(context.Context, *browse.Module, *browse.Module) error{
 		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod,
@@ -98,12 +104,13 @@ func (r *Report) Size() int64 {
 func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) error {
 	var alikeGo, alikeOther []browse.File // files with the same size and checksum in both versions
 	for _, f := range to.Files("") {
-		switch old, ok := from.Stat(f.Name); {
+		old, ok := from.Stat(f.Name)
+		switch {
 		case !ok:
 			r.Files = append(r.Files, File{Name: f.Name, Change: Added})
 		case old.Size != f.Size || old.CRC32 != f.CRC32:
 			r.Files = append(r.Files, File{Name: f.Name, Change: Changed})
-		case isBuilt(f.Name):
+		case isNonTestGo(f.Name):
 			alikeGo = append(alikeGo, f)
 		default:
 			alikeOther = append(alikeOther, f)
@@ -147,9 +154,9 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 	}
 
 	old, _ := from.Stat(f.Name)
-	a, b := from.Reader(old), to.Reader(f)
-	defer a.Close()
-	defer b.Close()
+	oldReader, newReader := from.Reader(old), to.Reader(f)
+	defer oldReader.Close()
+	defer newReader.Close()
 
 	half := int64(len(buffer) / 2)
 	for left := f.Size; left > 0; left -= half {
@@ -157,22 +164,23 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 			return Uncompared, nil
 		}
 
-		x, y := buffer[:min(left, half)], buffer[half:][:min(left, half)]
-		if _, err := io.ReadFull(a, x); err != nil {
+		n := min(left, half)
+		oldChunk, newChunk := buffer[:n], buffer[half:half+n]
+		if _, err := io.ReadFull(oldReader, oldChunk); err != nil {
 			return "", err
 		}
-		if _, err := io.ReadFull(b, y); err != nil {
+		if _, err := io.ReadFull(newReader, newChunk); err != nil {
 			return "", err
 		}
-		if !bytes.Equal(x, y) {
+		if !bytes.Equal(oldChunk, newChunk) {
 			return Changed, nil
 		}
 	}
 	return "", nil
 }
 
-// isBuilt reports whether a file is Go source that can become part of a dependent's program.
-func isBuilt(name string) bool {
+// isNonTestGo reports whether a file is Go source that can become part of a dependent's program.
+func isNonTestGo(name string) bool {
 	base := path.Base(name)
 	return strings.HasSuffix(base, ".go") && !strings.HasSuffix(base, "_test.go") && base[0] != '_' && base[0] != '.'
 }

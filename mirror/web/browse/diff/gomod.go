@@ -45,8 +45,10 @@ func (r Requirement) group() int {
 	return 2
 }
 
+// compareGoMod sets r.Requirements. A missing go.mod counts as empty. If a go.mod requires a module
+// twice, the higher version counts.
 func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error {
-	var versions [2]map[string]string
+	var versions [2]map[string]string // required versions by path, in the old and the new go.mod
 	indirect := map[string]bool{}
 	for i, m := range []*browse.Module{from, to} {
 		data, readErr := m.ReadFile("go.mod", gomod.MaxRead)
@@ -71,7 +73,7 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 	}
 
 	all := compareMaps(versions[0], versions[1], func(path string, c Change, a, b string) Requirement {
-		return Requirement{path, c, a, b, indirect[path]}
+		return Requirement{Path: path, Change: c, From: a, To: b, Indirect: indirect[path]}
 	})
 	slices.SortStableFunc(all, func(a, b Requirement) int { return a.group() - b.group() })
 

@@ -1,15 +1,9 @@
 package diff
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"go/scanner"
-	"go/token"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"modmirror/mirror/web/browse"
 )
@@ -39,7 +33,7 @@ type Import struct {
 	KnownInModule bool `json:"knownInModule"`
 	Generated     bool `json:"generated,omitempty"` // whether the importing file is marked as generated
 
-	inCommand bool
+	inCommand bool // the importing file belongs to package main
 }
 
 func isSensitive(path string) bool {
@@ -52,42 +46,42 @@ func isSensitive(path string) bool {
 func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) error {
 	oldFiles := map[string][]browse.File{}
 	for _, f := range from.Files("") {
-		if isBuilt(f.Name) {
+		if isNonTestGo(f.Name) {
 			oldFiles[dirOf(f.Name)] = append(oldFiles[dirOf(f.Name)], f)
 		}
 	}
 
-	known := map[string]map[use]bool{} // the old version's imports, keyed by directory
+	known := map[string]map[importKey]bool{} // the old version's imports, keyed by directory
 	for _, f := range r.Files {
-		if f.Change == Removed || !isBuilt(f.Name) {
+		if f.Change == Removed || !isNonTestGo(f.Name) {
 			continue
 		}
 
-		now := header{}
+		newHeader := header{}
 		if len(r.Imports) < maxImports {
-			now = readHeader(ctx, to, f.Name)
+			newHeader = readHeader(ctx, to, f.Name)
 		}
-		if !now.complete {
+		if !newHeader.complete {
 			r.Unchecked = append(r.Unchecked, f.Name)
 		}
-		if len(now.imports) == 0 {
+		if len(newHeader.imports) == 0 {
 			continue
 		}
 
 		// If the old header cannot be read completely, we report too many imports as new. That errs
 		// on the safe side.
-		old := readHeader(ctx, from, f.Name)
+		oldHeader := readHeader(ctx, from, f.Name)
 		dir := dirOf(f.Name)
-		for _, imp := range now.imports {
-			if old.has(imp.Path) && !now.reachesFurther(old) {
+		for _, imp := range newHeader.imports {
+			if oldHeader.has(imp.Path) && !newHeader.mayHaveBecomeLibrary(oldHeader) {
 				continue
 			}
 
 			if known[dir] == nil {
 				known[dir] = importsOf(ctx, from, oldFiles[dir])
 			}
-			imp.Known = known[dir][use{imp.Path, now.command}]
-			imp.inCommand = now.command
+			imp.Known = known[dir][importKey{path: imp.Path, inCommand: newHeader.isCommand}]
+			imp.inCommand = newHeader.isCommand
 			r.Imports = append(r.Imports, imp)
 		}
 	}
@@ -97,7 +91,8 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 	r.markKnownInModule(ctx, from)
 	r.markGenerated(ctx, from, to)
 	if ctx.Err() != nil && len(r.Imports) > 0 {
-		r.Limits = append(r.Limits, "The time did not suffice to sort the new imports. The module may have had some before.")
+		r.Limits = append(r.Limits,
+			"The time did not suffice to sort the new imports. The module may have had some before.")
 	}
 	return nil
 }
@@ -115,27 +110,30 @@ func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
 
 	inCommand := map[string]bool{}
 	for _, f := range from.Files("") {
-		if len(missing) == 0 || !isBuilt(f.Name) || isSkipped(dirOf(f.Name)) {
+		if len(missing) == 0 || !isNonTestGo(f.Name) || isSkipped(dirOf(f.Name)) {
 			continue
 		}
 
 		h := readHeader(ctx, from, f.Name)
 		for _, imp := range h.imports {
-			switch {
-			case h.ignored || !missing[imp.Path]:
-			case h.command:
+			if h.hasIgnoreTag || !missing[imp.Path] {
+				continue
+			}
+			if h.isCommand {
 				inCommand[imp.Path] = true
-			default:
+			} else {
 				delete(missing, imp.Path)
 			}
 		}
 	}
 
 	for i, imp := range r.Imports {
-		r.Imports[i].KnownInModule = imp.Known || !missing[imp.Path] || imp.inCommand && inCommand[imp.Path]
+		knownInCommands := imp.inCommand && inCommand[imp.Path]
+		r.Imports[i].KnownInModule = imp.Known || !missing[imp.Path] || knownInCommands
 	}
 }
 
+// markGenerated sets [File.Generated] and [Import.Generated].
 func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
 	generated := map[string]bool{}
 	for i, f := range r.Files {
@@ -155,103 +153,25 @@ func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
 	}
 }
 
-// use is an import path together with whether package main imports it. The distinction is needed
-// because build tags let a command share a directory with a library.
-type use struct {
+// importKey is an import path together with whether package main imports it. The distinction is
+// needed because build tags let a command share a directory with a library.
+type importKey struct {
 	path      string
 	inCommand bool
 }
 
 // importsOf returns the set of sensitive imports in files. An import in library code also counts as
 // known for a command in the same directory, but not the other way around.
-func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[use]bool {
-	all := map[use]bool{}
+func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[importKey]bool {
+	all := map[importKey]bool{}
 	for _, f := range files {
 		h := readHeader(ctx, m, f.Name)
 		for _, imp := range h.imports {
-			if !h.ignored {
-				all[use{imp.Path, h.command}] = true
-				all[use{imp.Path, true}] = true
+			if !h.hasIgnoreTag {
+				all[importKey{path: imp.Path, inCommand: h.isCommand}] = true
+				all[importKey{path: imp.Path, inCommand: true}] = true
 			}
 		}
 	}
 	return all
-}
-
-// header is the start of a Go file, up to the first declaration after the imports.
-type header struct {
-	imports  []Import // only the imports for which isSensitive is true
-	preamble []byte   // the text before the package clause
-	// ignored is true if a build constraint mentions the "ignore" tag, as code generators often do.
-	ignored   bool
-	excluded  bool // the constraint is exactly "//go:build ignore", so the file is not built
-	generated bool // the file is marked as generated (go.dev/s/generatedcode)
-	command   bool // the file belongs to package main
-	complete  bool
-}
-
-// reachesFurther reports whether a file that importers of the module never compiled may now be
-// compiled by them. That happens if it may have lost its "ignore" tag, or has left package main.
-func (h *header) reachesFurther(old header) bool {
-	mayHaveLostTag := old.ignored && !bytes.Equal(h.preamble, old.preamble)
-	return !h.excluded && (mayHaveLostTag || old.command && !h.command)
-}
-
-func (h *header) has(path string) bool {
-	return slices.ContainsFunc(h.imports, func(imp Import) bool { return imp.Path == path })
-}
-
-// readHeader reads the header of the named file. If it hits an error or a limit, the result's
-// complete field is false.
-func readHeader(ctx context.Context, m *browse.Module, name string) (h header) {
-	f, ok := m.Stat(name)
-	if !ok {
-		return h
-	}
-
-	for limit := int64(8 << 10); !h.complete && limit <= 2<<20 && ctx.Err() == nil; limit *= 16 {
-		src, err := m.Head(f, limit)
-		if err != nil {
-			break
-		}
-		h = scanHeader(name, src, f.Size <= limit)
-	}
-	return h
-}
-
-func scanHeader(name string, src []byte, wholeFile bool) (h header) {
-	var s scanner.Scanner
-	file := token.NewFileSet().AddFile("", -1, len(src))
-	s.Init(file, src, nil, scanner.ScanComments)
-
-	pkg := ""
-	for len(h.imports) < maxFileImports {
-		switch pos, tok, text := s.Scan(); tok {
-		case token.COMMENT:
-			isTag := strings.HasPrefix(text, "//go:build") || strings.HasPrefix(text, "// +build")
-			h.ignored = h.ignored || isTag && slices.Contains(strings.Fields(text), "ignore")
-
-			startsLine := file.PositionFor(pos, false).Column == 1
-			isIgnoreLine := text == "//go:build ignore" && startsLine && h.preamble == nil
-			h.excluded = h.excluded || isIgnoreLine
-
-			isMark := strings.HasPrefix(text, "// Code generated ") && strings.HasSuffix(text, " DO NOT EDIT.")
-			h.generated = h.generated || isMark && pkg == ""
-		case token.PACKAGE:
-			h.preamble = src[:file.Offset(pos)]
-		case token.IDENT:
-			pkg = cmp.Or(pkg, text)
-			h.command = pkg == "main"
-		case token.STRING:
-			if path, err := strconv.Unquote(text); err == nil && isSensitive(path) && !h.has(path) {
-				path = strings.Clone(path[:min(len(path), 100)])
-				h.imports = append(h.imports, Import{Path: path, File: name, Line: file.PositionFor(pos, false).Line})
-			}
-		case token.EOF, token.CONST, token.VAR, token.TYPE, token.FUNC:
-			// If src is cut short, a final "var" may be the start of a longer name.
-			h.complete = wholeFile || file.Offset(pos)+len("const")+utf8.UTFMax < len(src)
-			return h
-		}
-	}
-	return h
 }

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/aymanbagabas/go-udiff/lcs"
-
 	"modmirror/mirror/web/browse"
 )
 
@@ -18,6 +16,8 @@ const (
 	maxFileLines = 250_000
 	maxLineBytes = 1000 // longer lines are truncated
 	contextLines = 3
+	sniffLen     = 8000 // a NUL within these first bytes marks a binary file, as in git
+	noLine       = 0    // the line number of a line that is absent from one version
 )
 
 // Limits bounds the input and output of one call to [Lines].
@@ -45,10 +45,10 @@ type Line struct {
 
 // Lines returns a line-by-line diff of the named file, which may be missing from one version.
 func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
-	old, _ := from.Stat(name)
-	now, _ := to.Stat(name)
-	t := &Text{FromSize: old.Size, ToSize: now.Size}
-	if max(old.Size, now.Size) > limits.Bytes {
+	oldFile, _ := from.Stat(name)
+	newFile, _ := to.Stat(name)
+	t := &Text{FromSize: oldFile.Size, ToSize: newFile.Size}
+	if max(oldFile.Size, newFile.Size) > limits.Bytes {
 		t.TooLarge = true
 		return t, nil
 	}
@@ -60,7 +60,7 @@ func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 			return nil, err
 		}
 
-		t.Binary = bytes.IndexByte(data[:min(len(data), 8000)], 0) >= 0
+		t.Binary = bytes.IndexByte(data[:min(len(data), sniffLen)], 0) >= 0
 		t.TooLarge = bytes.Count(data, []byte("\n")) > maxFileLines
 		if t.TooLarge || t.Binary {
 			return t, nil
@@ -72,8 +72,8 @@ func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 	return t, nil
 }
 
-// addHunks adds the differences between a and b with their context, in at most limit lines.
-func (t *Text) addHunks(a, b []string, limit int) {
+// addHunks adds the differences between two files with their context, in at most limit lines.
+func (t *Text) addHunks(oldLines, newLines []string, limit int) {
 	budget := limit * 100 // also limit the total bytes, so that long lines cannot produce a huge page
 	add := func(from, to int, text string) {
 		if t.Cut || limit == 0 || budget < 0 {
@@ -87,39 +87,39 @@ func (t *Text) addHunks(a, b []string, limit int) {
 		budget -= len(l.Text)
 	}
 
-	edits := editsOf(a, b)
-	shown := 0 // index of the next line to show from the old file
-	for i, e := range edits {
-		t.Removed += e.End - e.Start
-		t.Added += e.ReplEnd - e.ReplStart
+	edits := editsOf(oldLines, newLines)
+	next := 0 // index of the next line to show from the old file
+	for i, edit := range edits {
+		t.Removed += edit.End - edit.Start
+		t.Added += edit.ReplEnd - edit.ReplStart
 		if t.Cut {
 			continue
 		}
 
 		// Add the context before the edit. After a gap, it starts a new hunk.
-		if i == 0 || e.Start-contextLines > shown {
+		if i == 0 || edit.Start-contextLines > next {
 			t.Hunks = append(t.Hunks, nil)
-			shown = max(e.Start-contextLines, 0)
+			next = max(edit.Start-contextLines, 0)
 		}
-		for ; shown < e.Start; shown++ {
-			add(shown+1, shown+1+e.ReplStart-e.Start, a[shown])
+		for ; next < edit.Start; next++ {
+			add(next+1, next+1+edit.ReplStart-edit.Start, oldLines[next])
 		}
 
 		// Add the removed lines, and then the new ones.
-		for ; shown < e.End; shown++ {
-			add(shown+1, 0, a[shown])
+		for ; next < edit.End; next++ {
+			add(next+1, noLine, oldLines[next])
 		}
-		for j := e.ReplStart; j < e.ReplEnd; j++ {
-			add(0, j+1, b[j])
+		for j := edit.ReplStart; j < edit.ReplEnd; j++ {
+			add(noLine, j+1, newLines[j])
 		}
 
 		// Add the context after the edit.
-		end := min(e.End+contextLines, len(a))
+		end := min(edit.End+contextLines, len(oldLines))
 		if i+1 < len(edits) {
 			end = min(end, edits[i+1].Start)
 		}
-		for ; shown < end; shown++ {
-			add(shown+1, shown+1+e.ReplEnd-e.End, a[shown])
+		for ; next < end; next++ {
+			add(next+1, next+1+edit.ReplEnd-edit.End, oldLines[next])
 		}
 	}
 }
@@ -129,7 +129,8 @@ func newLine(from, to int, text string) Line {
 	text, ended := strings.CutSuffix(text, "\n")
 	text, crlf := strings.CutSuffix(text, "\r")
 
-	switch changed := from == 0 || to == 0; {
+	changed := from == noLine || to == noLine
+	switch {
 	case len(text) > maxLineBytes:
 		l.Note = fmt.Sprintf("%d more bytes are not shown", len(text)-maxLineBytes)
 		text = text[:maxLineBytes]
@@ -151,77 +152,4 @@ func newLine(from, to int, text string) Line {
 	}
 	l.Text = b.String()
 	return l
-}
-
-// editsOf returns the edits that turn a into b. Package lcs stays fast on any input by giving up
-// after 100 differences. To get good results for large diffs anyway, we first align the files on
-// lines that are unique in both, as in Bram Cohen's patience diff. Then we run lcs on each gap.
-func editsOf(a, b []string) (edits []lcs.Diff) {
-	i, j := 0, 0
-	for _, anchor := range append(anchorsOf(a, b), pair{len(a), len(b)}) {
-		x, y := a[i:anchor.a], b[j:anchor.b]
-		switch {
-		case slices.Equal(x, y):
-		case len(x) == 0, len(y) == 0, len(x) == 1 && len(y) == 1:
-			edits = append(edits, lcs.Diff{Start: i, End: anchor.a, ReplStart: j, ReplEnd: anchor.b})
-		default:
-			for _, e := range lcs.DiffLines(x, y) {
-				e.Start, e.End = i+e.Start, i+e.End
-				e.ReplStart, e.ReplEnd = j+e.ReplStart, j+e.ReplEnd
-				edits = append(edits, e)
-			}
-		}
-		i, j = anchor.a+1, anchor.b+1
-	}
-	return edits
-}
-
-// pair holds the indexes of the same line in the old and the new file.
-type pair struct{ a, b int }
-
-// anchorsOf returns the lines on which to align two files. It considers lines that occur exactly
-// once in each file, and picks the longest sequence that is in the same order in both.
-func anchorsOf(a, b []string) []pair {
-	type seen struct{ inA, inB, indexB int32 }
-	counts := make(map[string]seen, len(a))
-	for _, line := range a {
-		counts[line] = seen{inA: counts[line].inA + 1}
-	}
-	for j, line := range b {
-		if c, ok := counts[line]; ok {
-			counts[line] = seen{c.inA, c.inB + 1, int32(j)}
-		}
-	}
-
-	// Find a longest increasing subsequence. The elements of ends and previous are indexes in unique.
-	var unique []pair
-	var ends []int     // ends[n] is the last element of the best subsequence of length n+1 so far
-	var previous []int // previous[k] is the line before unique[k] in its sequence, or -1
-	for i, line := range a {
-		c := counts[line]
-		if c.inA != 1 || c.inB != 1 {
-			continue
-		}
-
-		n, _ := slices.BinarySearchFunc(ends, int(c.indexB), func(end, j int) int { return unique[end].b - j })
-		previous = append(previous, -1)
-		if n > 0 {
-			previous[len(unique)] = ends[n-1]
-		}
-
-		if n == len(ends) {
-			ends = append(ends, 0)
-		}
-		ends[n] = len(unique)
-		unique = append(unique, pair{i, int(c.indexB)})
-	}
-
-	anchors := make([]pair, len(ends))
-	for n := len(ends) - 1; n >= 0; n-- {
-		anchors[n] = unique[ends[n]]
-		if n > 0 {
-			ends[n-1] = previous[ends[n]]
-		}
-	}
-	return anchors
 }

@@ -68,7 +68,8 @@ func (r *Report) summarize() {
 	}
 }
 
-// isTest reports whether f is a test. Files in testdata do not count, because a package can import them.
+// isTest reports whether f is a test. Files in testdata do not count as tests, because production
+// code can import a package from there.
 func (f File) isTest() bool { return strings.HasSuffix(f.Name, "_test.go") }
 
 // FilesToRead returns the files in review order: Go source, other files, tests, generated files.
@@ -80,7 +81,7 @@ func (r *Report) FilesToRead() []File {
 			generated = append(generated, f)
 		case f.isTest():
 			tests = append(tests, f)
-		case isBuilt(f.Name):
+		case isNonTestGo(f.Name):
 			source = append(source, f)
 		default:
 			other = append(other, f)
@@ -112,8 +113,12 @@ func (imp Import) isNotable() bool {
 // followed by those that are new to their package.
 func (r *Report) ImportsToRead() []Import {
 	return slices.SortedStableFunc(slices.Values(r.Imports), func(a, b Import) int {
-		return cmp.Or(trueFirst(!a.KnownInModule, !b.KnownInModule), trueFirst(a.isNotable(), b.isNotable()),
-			trueFirst(a.Path == "os/exec", b.Path == "os/exec"), trueFirst(!a.Generated, !b.Generated))
+		return cmp.Or(
+			trueFirst(!a.KnownInModule, !b.KnownInModule),
+			trueFirst(a.isNotable(), b.isNotable()),
+			trueFirst(a.Path == "os/exec", b.Path == "os/exec"),
+			trueFirst(!a.Generated, !b.Generated),
+		)
 	})
 }
 
@@ -158,6 +163,7 @@ func GroupImports(imports []Import) (fresh, known []ImportGroup) {
 	return fresh, known
 }
 
+// trueFirst is a comparison function that sorts true before false.
 func trueFirst(a, b bool) int {
 	switch {
 	case a == b:

@@ -11,9 +11,9 @@ const maxRetractionBytes = 16 << 10 // a module's retractions are ignored if the
 
 func (v *version) isIncompatible() bool { return strings.HasSuffix(v.name, "+incompatible") }
 
-// noteGoMod records the retractions in f if it is the module's newest go.mod so far. It ignores the
-// synthetic go.mod of a version that has no real one. The caller must hold Index.mu.
-func (s *state) noteGoMod(v *version, f *gomod.File) {
+// recordRetractions records the retractions in f if it is the module's newest go.mod so far. It
+// ignores the synthetic go.mod of a version that has no real one. The caller must hold Index.mu.
+func (s *state) recordRetractions(v *version, f *gomod.File) {
 	e := v.entry
 	isGenerated := f.Go == "" && len(f.Require)+len(f.Retract) == 0
 	if isGenerated || v.isIncompatible() {
@@ -29,7 +29,8 @@ func (s *state) noteGoMod(v *version, f *gomod.File) {
 		s.retracted[e] = f.Retract
 	}
 
-	if e.names.Load() != noNames || s.pending[e] > 0 {
+	// The new go.mod may change which version is preferred, so index the module again.
+	if e.packages.Load() != noPackages || s.pending[e] > 0 {
 		s.pending[e]++
 	}
 }
@@ -39,10 +40,11 @@ func (s *state) noteGoMod(v *version, f *gomod.File) {
 // +incompatible versions come last.
 func (x *Index) candidates(s *state, e *entry) []*version {
 	x.mu.Lock()
-	retracted, hasGoMod := s.retracted[e], e.newestGoMod != nil
+	retracted := s.retracted[e]
+	hasGoMod := e.newestGoMod != nil
 	x.mu.Unlock()
 
-	flaw := func(v *version) int {
+	penalty := func(v *version) int {
 		switch {
 		case hasGoMod && v.isIncompatible():
 			return 2
@@ -53,6 +55,6 @@ func (x *Index) candidates(s *state, e *entry) []*version {
 	}
 
 	all := slices.DeleteFunc(x.versionsOf(e), func(v *version) bool { return v.gone.Load() || !v.hasZip.Load() })
-	slices.SortStableFunc(all, func(a, b *version) int { return flaw(a) - flaw(b) })
+	slices.SortStableFunc(all, func(a, b *version) int { return penalty(a) - penalty(b) })
 	return all
 }

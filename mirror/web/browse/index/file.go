@@ -19,17 +19,18 @@ const (
 	// fileFormat identifies the cache file's format. It is stored as the comment in the gzip
 	// header.
 	fileFormat = "modmirror-search-1"
-	// saveAfter is how many zips must have been indexed before rewriting the file is worthwhile.
+	// saveAfter is the number of newly indexed zips after which the file is rewritten.
 	saveAfter = 100
 )
 
-// saved is one line of the cache file: a zip's shortDigest and its package list.
-type saved struct {
+// cacheRow is one line of the cache file: a zip's shortDigest and its package list.
+type cacheRow struct {
 	Zip  uint64 `json:"zip"`
 	Text string `json:"text"`
 }
 
-func (row saved) isValid() bool {
+// isValid reports whether each line of the package list is complete and has three fields.
+func (row cacheRow) isValid() bool {
 	for l := range strings.Lines(row.Text) {
 		if strings.Count(l, "\t") != 2 || !strings.HasSuffix(l, "\n") {
 			return false
@@ -38,14 +39,14 @@ func (row saved) isValid() bool {
 	return true
 }
 
-// load reads the cache file into sh.saved. Only the first call has any effect.
-func (x *Index) load(sh *shelf) {
-	if sh.isLoaded {
+// loadCache reads the cache file into part.cacheRows. Only the first call has any effect.
+func (x *Index) loadCache(part *partition) {
+	if part.isLoaded {
 		return
 	}
-	sh.isLoaded = true
+	part.isLoaded = true
 
-	f, err := os.Open(x.file)
+	f, err := os.Open(x.cacheFile)
 	if err != nil {
 		return
 	}
@@ -56,13 +57,13 @@ func (x *Index) load(sh *shelf) {
 		return
 	}
 
-	rows := map[uint64]saved{}
-	decoder := json.NewDecoder(io.LimitReader(in, 4*int64(sh.maxBytes)))
+	rows := map[uint64]cacheRow{}
+	decoder := json.NewDecoder(io.LimitReader(in, 4*int64(part.maxBytes)))
 	for {
-		var row saved
+		var row cacheRow
 		err := decoder.Decode(&row)
 		if err == io.EOF {
-			sh.saved = rows
+			part.cacheRows = rows
 		}
 		if err != nil || !row.isValid() {
 			return
@@ -71,18 +72,20 @@ func (x *Index) load(sh *shelf) {
 	}
 }
 
-// save rewrites the cache file, if enough zips have been read since the last write to justify it.
-func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
-	var unvisited map[uint64]saved
-	if ctx.Err() != nil { // interrupted by shutdown, so preserve the cached rows that were not used yet
-		unvisited = sh.saved
+// saveCache rewrites the cache file if at least saveAfter zips were indexed since the last write.
+func (x *Index) saveCache(ctx context.Context, s *state, part *partition) {
+	var unvisited map[uint64]cacheRow
+	// If a shutdown interrupted indexing, some loaded rows have not been used yet. Write them back,
+	// so that their zips need not be read after the restart.
+	if ctx.Err() != nil {
+		unvisited = part.cacheRows
 	}
 
-	sh.saved = nil
-	if sh.unsaved < saveAfter {
+	part.cacheRows = nil
+	if part.unsavedZips < saveAfter {
 		return
 	}
-	sh.unsaved = 0
+	part.unsavedZips = 0
 
 	x.mu.Lock()
 	entries := s.entries
@@ -96,11 +99,11 @@ func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
 		_ = encoder.Encode(row) // a write to memory cannot fail
 	}
 	for _, e := range entries {
-		if n := e.names.Load(); n != noNames && !n.cut && !e.private.Load() {
-			_ = encoder.Encode(saved{n.zip, n.text(0, len(n.lower))})
+		if n := e.packages.Load(); n != noPackages && !n.truncated && !e.private.Load() {
+			_ = encoder.Encode(cacheRow{Zip: n.zip, Text: n.text(0, len(n.lower))})
 		}
 	}
 
 	_ = out.Close()
-	_ = disk.Replace(x.file, data.Bytes())
+	_ = disk.Replace(x.cacheFile, data.Bytes())
 }

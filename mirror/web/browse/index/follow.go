@@ -16,12 +16,12 @@ import (
 
 // follow applies the catalog's new changes and removals to the index. It reads some fields of the
 // state without the lock, which is safe because no other goroutine writes them.
-func (x *Index) follow(ctx context.Context, p *pace) error {
+func (x *Index) follow(ctx context.Context, p *throttle) error {
 	x.mu.Lock()
 	s := x.stateLocked()
 	x.mu.Unlock()
 
-	if !x.hasChange(ctx, s.seq-1, s.at) { // the catalog was replaced, so start again
+	if !x.hasChange(ctx, s.seq-1, s.lastChangeTime) { // the catalog was replaced, so start again
 		s = newState(s.privateEpoch)
 		x.mu.Lock()
 		x.state = s
@@ -33,22 +33,22 @@ func (x *Index) follow(ctx context.Context, p *pace) error {
 	}
 	x.retryMissing(ctx, s)
 
-	var damage error
+	var readErr error
 	for change, err := range x.catalog.Changes(ctx, s.seq) {
 		// After an error, keep indexing but stop advancing s.seq. The next run then retries from
 		// the failed change, and skips the versions that are already indexed.
 		if err != nil {
-			damage = err
+			readErr = err
 		} else {
 			x.add(ctx, s, change.Manifest)
 		}
-		if damage == nil {
+		if readErr == nil {
 			x.mu.Lock()
-			s.seq, s.at = change.Seq+1, change.At
+			s.seq, s.lastChangeTime = change.Seq+1, change.At
 			x.mu.Unlock()
 		}
 
-		if err := p.rest(ctx); err != nil {
+		if err := p.pause(ctx); err != nil {
 			return err
 		}
 	}
@@ -58,10 +58,11 @@ func (x *Index) follow(ctx context.Context, p *pace) error {
 	if !s.synced {
 		s.compact()
 	}
-	s.synced = damage == nil
-	return damage
+	s.synced = readErr == nil
+	return readErr
 }
 
+// followRemovals reloads the set of removed versions if the catalog's epoch has changed.
 func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	epoch := x.catalog.Epoch()
 	if s.removed != nil && epoch == s.epoch {
@@ -80,10 +81,15 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
+	// Visit the old set too, because a removal may have been undone.
 	for _, set := range []map[module.Version]bool{s.removed, removed} {
 		for mv := range set {
-			if v := s.find(mv); v != nil && v.gone.Swap(removed[mv]) != removed[mv] {
-				v.entry.findNewest()
+			v := s.find(mv)
+			if v == nil {
+				continue
+			}
+			if wasRemoved := v.gone.Swap(removed[mv]); wasRemoved != removed[mv] {
+				v.entry.updateNewest()
 			}
 		}
 	}
@@ -95,7 +101,7 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	return nil
 }
 
-func (e *entry) findNewest() {
+func (e *entry) updateNewest() {
 	var newest *version
 	for _, v := range e.versions {
 		if !v.gone.Load() && (newest == nil || newestFirst(v, newest) < 0) {
@@ -114,7 +120,7 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	v := s.find(man.Module)
 	isNew := v == nil || v.goMod != goMod
 	if isNew {
-		v = s.newVersion(man.Module, goMod)
+		v = s.addVersion(man.Module, goMod)
 	}
 	if private {
 		v.entry.private.Store(true)
@@ -122,7 +128,7 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 
 	hasZip := !man.Zip.IsZero()
 	hadZip := v.hasZip.Swap(hasZip)
-	mayOutdateNames := isNew && v.entry.names.Load() != noNames
+	mayOutdateNames := isNew && v.entry.packages.Load() != noPackages
 	if hasZip || hadZip || mayOutdateNames {
 		s.pending[v.entry]++
 	}
@@ -134,7 +140,7 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	x.mu.Unlock()
 
 	if isNew && !man.Mod.IsZero() {
-		x.addGoMod(ctx, s, missingGoMod{id, man.Mod})
+		x.addGoMod(ctx, s, missingGoMod{id: id, ref: man.Mod})
 	}
 }
 
@@ -144,9 +150,12 @@ const maxScanned = 64
 
 // find returns the version that was last added with this name, or nil.
 func (s *state) find(mv module.Version) *version {
-	e := s.byPath[mv.Path]
-	if v := s.byName[mv]; v != nil || e == nil {
+	if v := s.byName[mv]; v != nil {
 		return v
+	}
+	e := s.byPath[mv.Path]
+	if e == nil {
+		return nil
 	}
 
 	for _, v := range slices.Backward(e.versions[:min(len(e.versions), maxScanned)]) {
@@ -157,13 +166,20 @@ func (s *state) find(mv module.Version) *version {
 	return nil
 }
 
-func (s *state) newVersion(mv module.Version, goMod uint64) *version {
+// addVersion adds a version to the index, and also its module if that is new. It marks any earlier
+// record of the same version as gone. The caller must hold Index.mu.
+func (s *state) addVersion(mv module.Version, goMod uint64) *version {
 	e := s.byPath[mv.Path]
 	if e == nil {
 		path := strings.Clone(mv.Path)
 		unversioned, _, _ := module.SplitPathVersion(path)
-		e = &entry{id: len(s.entries), path: path, lower: fold(path), unversioned: int32(len(unversioned))}
-		e.names.Store(noNames)
+		e = &entry{
+			id:             len(s.entries),
+			path:           path,
+			lowerPath:      fold(path),
+			unversionedLen: int32(len(unversioned)),
+		}
+		e.packages.Store(noPackages)
 		e.requirers.Store(s.requirers[path])
 		s.byPath[path] = e
 		s.entries = append(s.entries, e)
@@ -171,9 +187,9 @@ func (s *state) newVersion(mv module.Version, goMod uint64) *version {
 
 	v := &version{entry: e, name: strings.Clone(mv.Version), goMod: goMod}
 	if semver.Prerelease(v.name) == "" {
-		v.rank = 2
+		v.rank = rankRelease
 	} else if !module.IsPseudoVersion(v.name) {
-		v.rank = 1
+		v.rank = rankPrerelease
 	}
 	v.gone.Store(s.removed[mv])
 
@@ -201,32 +217,36 @@ type missingGoMod struct {
 
 // retryMissing reads the go.mod files that arrived later than their manifests.
 func (x *Index) retryMissing(ctx context.Context, s *state) {
-	for range len(s.missing) {
-		x.addGoMod(ctx, s, s.missing[0])
+	for range len(s.missingGoMods) {
+		x.addGoMod(ctx, s, s.missingGoMods[0])
 		x.mu.Lock()
-		s.missing = s.missing[1:]
+		s.missingGoMods = s.missingGoMods[1:]
 		x.mu.Unlock()
 	}
 }
 
+// addGoMod indexes the requirements and retractions of a go.mod. If the file cannot be read yet,
+// addGoMod queues it for retryMissing.
 func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
 	data, readErr := x.readGoMod(ctx, m.ref)
-	f, err := gomod.Parse(data)
+	f, parseErr := gomod.Parse(data)
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	switch v := s.versions[m.id]; {
-	case errors.Is(readErr, gomod.ErrTooLarge), errors.Is(err, gomod.ErrTooLarge):
+	v := s.versions[m.id]
+	switch {
+	case errors.Is(readErr, gomod.ErrTooLarge), errors.Is(parseErr, gomod.ErrTooLarge):
 		s.skipped = append(s.skipped, v)
 	case readErr != nil:
-		s.missing = append(s.missing, m)
-	case err != nil: // no build can use a malformed file, so its requirements do not count
+		s.missingGoMods = append(s.missingGoMods, m)
+	case parseErr != nil:
+		return // no build can use a malformed file, so its requirements do not count
 	case !s.addEdges(m.id, v.entry.private.Load(), f):
 		s.skipped = append(s.skipped, v)
 	default:
 		s.countUses(v, f)
-		s.noteGoMod(v, f)
+		s.recordRetractions(v, f)
 	}
 }
 

@@ -13,14 +13,15 @@
 //
 //   - No result, count or order depends on a module that the [Reader] may not see. A query does not
 //     wait for the zip of such a module.
-//   - A removed version is in no result. The names of a refused version are in no result.
-//   - A result says if it is incomplete.
+//   - Results never include a removed version, or the packages and identifiers of a version that
+//     the mirror refuses to serve.
+//   - Incomplete results are marked as such.
 //
 // # Memory
 //
 // 100,000 versions of 10,000 modules, with 20 requirements and 15 packages each, take 44 MB. The
-// requirements of public modules, those of private modules, and the exported names each have a limit
-// of 64 MiB. The text of public packages has a limit of 24 MiB.
+// requirements of public modules, those of private modules, and the exported names each have a
+// limit of 64 MiB. The text of public packages has a limit of 24 MiB.
 package index
 
 import (
@@ -44,12 +45,14 @@ import (
 type Catalog interface {
 	// Len returns the number of changes so far.
 	Len() int64
-	// Changes yields the manifests that changed at or after seq. It may go on after an error.
+	// Changes yields the manifests that changed at or after seq. An error need not end the
+	// sequence.
 	Changes(ctx context.Context, seq int64) iter.Seq2[artifact.Change, error]
 	// TimeAt returns the timestamp of a change. The index uses it to detect that the catalog was
 	// replaced: the same seq then has a different timestamp.
 	TimeAt(ctx context.Context, seq int64) (time.Time, error)
-	// Epoch returns a number that changes whenever the removals, the policy or the blocks change.
+	// Epoch returns a number that changes whenever the policy, or the set of removed or blocked
+	// versions, changes.
 	Epoch() uint64
 	Removals(ctx context.Context) ([]artifact.Removal, error)
 	// IsPrivate reports whether a version belongs to one of the company's own modules.
@@ -80,11 +83,11 @@ type Reader interface {
 	MayDownload(mv module.Version) bool
 }
 
-// Index is the index of one node. It is safe for concurrent use.
+// Index answers searches and queries for dependents on one node. It is safe for concurrent use.
 type Index struct {
-	catalog Catalog
-	file    string
-	jobs    jobs
+	catalog   Catalog
+	cacheFile string
+	jobs      jobs
 
 	mu    sync.Mutex
 	state *state // guarded by mu, including its contents; access it through stateLocked
@@ -93,8 +96,8 @@ type Index struct {
 // state holds the contents of the index. It is discarded if the catalog is replaced. Its slices are
 // append-only, so a query can copy a slice header under the lock and read the elements without it.
 type state struct {
-	seq int64     // number of catalog changes indexed so far
-	at  time.Time // timestamp of the last indexed change
+	seq            int64     // number of catalog changes indexed so far
+	lastChangeTime time.Time // timestamp of the last indexed change
 	// epoch is the value of [Catalog.Epoch] when the removed versions were last loaded. If the
 	// catalog's value differs, they must be loaded again.
 	epoch uint64
@@ -106,23 +109,25 @@ type state struct {
 
 	byPath  map[string]*entry
 	entries []*entry
-	// sorted is the length of entries at the last sort. If the slice has grown, it needs sorting
+	// sortedLen is the length of entries at the last sort. If the slice has grown, it needs sorting
 	// again.
-	sorted int
+	sortedLen int
 	// byName speeds up lookups in modules with many versions. It omits each module's first
 	// maxScanned versions, which are found by a linear search.
 	byName   map[module.Version]*version
 	versions []*version
 
 	graph
-	contents
+	zipState
 }
 
-// contents is the part of the state that tracks the indexing of zips.
-type contents struct {
-	privateNames, publicNames shelf
+// zipState is the part of the state that tracks the indexing of zips.
+type zipState struct {
+	privatePart, publicPart partition
 
-	pending map[*entry]int // modules to reindex; the value is incremented on each invalidation
+	// pending holds the modules to reindex. Each change to a module increments its value, so that
+	// the indexing job can detect a change that happened while it was reading the zip.
+	pending map[*entry]int
 	// inBucket holds the modules that were not indexed because their zip is in the bucket but not
 	// on this node's disk. The value is true if a search has asked for the zip to be downloaded.
 	inBucket       map[*entry]bool
@@ -132,21 +137,23 @@ type contents struct {
 
 // entry is the index's record of one module.
 type entry struct {
-	id          int // sequential ID, starting at 0
-	path, lower string
-	unversioned int32 // length of the path without its major version
-	private     atomic.Bool
-	newest      atomic.Pointer[version] // nil if all versions have been removed
-	names       atomic.Pointer[names]
-	requirers   atomic.Pointer[requirers] // the versions that require this module, or nil
+	id             int // sequential ID, starting at 0
+	path           string
+	lowerPath      string // path in lower case
+	unversionedLen int32  // length of the path without its major version
+	private        atomic.Bool
+	newest         atomic.Pointer[version] // nil if all versions have been removed
+	packages       atomic.Pointer[packageList]
+	requirers      atomic.Pointer[requirers] // the versions that require this module, or nil
 	// zips counts the versions of a public module whose zip was stored, as a measure of popularity.
 	zips atomic.Int32
 
 	// newestGoMod is the newest version with a real go.mod, which determines the module's
 	// retractions.
 	newestGoMod *version
-	// recheck is true if the module must be reindexed periodically, because the version to index
-	// may change without notice. See recheckAfter.
+	// recheck is true if the module must be reindexed periodically. The newest version that clients
+	// can download may change without a change in the catalog, for example when it becomes old
+	// enough for the policy.
 	recheck  bool
 	versions []*version
 }
@@ -156,10 +163,17 @@ type version struct {
 	entry  *entry
 	name   string
 	goMod  uint64 // shortDigest of the go.mod, or 0 if none is stored
-	rank   uint8  // 2 for a release, 1 for a prerelease, 0 for a pseudo-version
+	rank   uint8  // rankRelease, rankPrerelease or rankPseudo
 	hasZip atomic.Bool
 	gone   atomic.Bool // the version was removed, or stored again with a different go.mod
 }
+
+// The kinds of version, from least to most preferred.
+const (
+	rankPseudo = iota
+	rankPrerelease
+	rankRelease
+)
 
 func (v *version) module() module.Version { return module.Version{Path: v.entry.path, Version: v.name} }
 
@@ -176,7 +190,7 @@ func newestFirst(a, b *version) int {
 // The downloads function must return the node's count of module requests; indexing is throttled
 // while it rises. The caller must call Close.
 func New(c Catalog, file string, downloads func() uint64) *Index {
-	x := &Index{catalog: c, file: file, state: newState(c.PrivateEpoch())}
+	x := &Index{catalog: c, cacheFile: file, state: newState(c.PrivateEpoch())}
 	x.jobs.open(downloads)
 	return x
 }
@@ -196,16 +210,16 @@ func newState(privateEpoch uint64) *state {
 		byPath:       map[string]*entry{},
 		byName:       map[module.Version]*version{},
 		graph: graph{
-			requirers: map[string]*requirers{},
-			wantedIDs: map[string]uint32{},
-			votes:     map[*entry]vote{},
+			requirers:   map[string]*requirers{},
+			requiredIDs: map[string]uint32{},
+			votes:       map[*entry]vote{},
 		},
-		contents: contents{
-			pending:      map[*entry]int{},
-			inBucket:     map[*entry]bool{},
-			retracted:    map[*entry]gomod.Retractions{},
-			privateNames: shelf{private: true, maxBytes: 64 << 20, maxModuleBytes: 4 << 20},
-			publicNames:  shelf{maxBytes: 24 << 20, maxModuleBytes: 512 << 10},
+		zipState: zipState{
+			pending:     map[*entry]int{},
+			inBucket:    map[*entry]bool{},
+			retracted:   map[*entry]gomod.Retractions{},
+			privatePart: partition{private: true, maxBytes: 64 << 20, maxModuleBytes: 4 << 20},
+			publicPart:  partition{maxBytes: 24 << 20, maxModuleBytes: 512 << 10},
 		},
 	}
 }
@@ -223,11 +237,12 @@ func (x *Index) Update(ctx context.Context) bool {
 	for range 2 {
 		x.mu.Lock()
 		s := x.stateLocked()
-		last, at := s.seq-1, s.at
-		current := s.synced && s.seq == seq && s.epoch == epoch && len(s.missing) == 0
+		lastSeq, lastTime := s.seq-1, s.lastChangeTime
+		catalogUnchanged := s.seq == seq && s.epoch == epoch
+		current := s.synced && catalogUnchanged && len(s.missingGoMods) == 0
 		x.mu.Unlock()
 
-		if current && x.hasChange(ctx, last, at) {
+		if current && x.hasChange(ctx, lastSeq, lastTime) {
 			return true
 		}
 		if started, err := x.jobs.run(ctx, &x.jobs.follower, x.follow); started || err != nil {
@@ -249,10 +264,10 @@ func (x *Index) hasChange(ctx context.Context, seq int64, at time.Time) bool {
 
 // byPathLocked returns all modules, sorted by path.
 func (s *state) byPathLocked() []*entry {
-	if s.sorted < len(s.entries) {
+	if s.sortedLen < len(s.entries) {
 		// Sort a copy, because running queries may still be reading the old slice.
 		s.entries = slices.Clone(s.entries)
-		s.sorted = len(s.entries)
+		s.sortedLen = len(s.entries)
 		slices.SortFunc(s.entries, func(a, b *entry) int { return strings.Compare(a.path, b.path) })
 	}
 	return s.entries
@@ -263,9 +278,9 @@ func shows(r Reader, v *version) bool {
 	return v != nil && !v.gone.Load() && (!v.entry.private.Load() || r.Shows(v.module()))
 }
 
-// newestFor returns the newest version of e that r may see, or nil. The caller must also check
+// newestVisible returns the newest version of e that r may see, or nil. The caller must also check
 // [Reader.MayRead].
-func (x *Index) newestFor(r Reader, e *entry) *version {
+func (x *Index) newestVisible(r Reader, e *entry) *version {
 	if v := e.newest.Load(); v == nil || shows(r, v) {
 		return v
 	}

@@ -6,24 +6,24 @@ import (
 	"time"
 )
 
-// While clients are downloading, a job sleeps after each workSlice, for restFactor times as long as
-// it worked but at most maxRest.
+// These constants throttle indexing while clients are downloading. Once a job has worked for
+// workSlice, it sleeps for pauseFactor times the time it worked, up to maxPause.
 const (
-	workSlice  = 10 * time.Millisecond
-	restFactor = 9
-	maxRest    = 3 * time.Second
+	workSlice   = 10 * time.Millisecond
+	pauseFactor = 9
+	maxPause    = 3 * time.Second
 )
 
 // jobs runs the background work of an index. Following the catalog is a separate job from reading
 // zips, so that a large zip never delays the indexing of new module paths.
 type jobs struct {
-	downloads func() uint64
+	downloads func() uint64 // returns the node's count of module requests
 	ctx       context.Context
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
 
-	mu                                    sync.Mutex
-	follower, privateReader, publicReader *job // guarded by mu; each is nil unless it is running
+	mu                                      sync.Mutex
+	follower, privateIndexer, publicIndexer *job // guarded by mu; each is nil unless it is running
 }
 
 type job struct {
@@ -46,7 +46,8 @@ func (j *jobs) close() {
 
 // run starts the work function in the background and stores its job in *slot, unless a job is
 // already running there. Either way, it waits until that job finishes or ctx is done.
-func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *pace) error) (started bool, err error) {
+func (j *jobs) run(ctx context.Context, slot **job,
+	work func(context.Context, *throttle) error) (started bool, err error) {
 	j.mu.Lock()
 	if err := j.ctx.Err(); err != nil {
 		j.mu.Unlock()
@@ -59,7 +60,8 @@ func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *
 		current = &job{done: make(chan struct{}), start: time.Now()}
 		*slot = current
 		j.running.Go(func() {
-			current.err = work(j.ctx, &pace{j.downloads, j.downloads(), time.Now()})
+			p := &throttle{downloads: j.downloads, lastCount: j.downloads(), lastCheck: time.Now()}
+			current.err = work(j.ctx, p)
 
 			j.mu.Lock()
 			*slot = nil
@@ -88,25 +90,26 @@ func (j *jobs) age(slot **job) time.Duration {
 	return time.Since((*slot).start)
 }
 
-// pace throttles a background indexing job while clients are downloading modules.
-type pace struct {
-	downloads func() uint64
-	seen      uint64
-	since     time.Time
+// throttle slows down a background indexing job while clients are downloading modules.
+type throttle struct {
+	downloads func() uint64 // returns the node's count of module requests
+	lastCount uint64
+	lastCheck time.Time
 }
 
-// rest pauses the indexing job if clients have downloaded modules since the last check. It returns
+// pause sleeps if clients have downloaded modules since the last check. It returns
 // ctx.Err().
-func (p *pace) rest(ctx context.Context) error {
-	if worked := time.Since(p.since); worked >= workSlice {
-		now := p.downloads()
-		if now != p.seen {
+func (p *throttle) pause(ctx context.Context) error {
+	if worked := time.Since(p.lastCheck); worked >= workSlice {
+		count := p.downloads()
+		if count != p.lastCount {
 			select {
-			case <-time.After(min(restFactor*worked, maxRest)):
+			case <-time.After(min(pauseFactor*worked, maxPause)):
 			case <-ctx.Done():
 			}
 		}
-		p.seen, p.since = now, time.Now()
+		p.lastCount = count
+		p.lastCheck = time.Now()
 	}
 	return ctx.Err()
 }

@@ -14,25 +14,28 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// A names value is the searchable package list of one zip. It is immutable once built.
+// packageList is the searchable package list of one zip. It is immutable once built.
 //
 // A search scans the packages of all modules. To make that fast, the list is a single string with
 // one line per package: "directory\tname\tsynopsis\n". The name is omitted if it equals the last
-// element of the import path.
-type names struct {
-	version  *version
-	zip      uint64    // shortDigest of the zip
-	lower    string    // the package list, in lower case
-	capitals string    // bitmap of the offsets in lower that were originally upper case
-	symbols  []symbols // each package's exported identifiers; nil for a public module
-	cut      bool      // some packages were omitted because of a limit
+// element of the import path, or is "main".
+type packageList struct {
+	version   *version
+	zip       uint64    // shortDigest of the zip
+	lower     string    // the package list, in lower case
+	capitals  string    // bitmap of the offsets in lower that were originally upper case
+	symbols   []symbols // each package's exported identifiers; nil for a public module
+	truncated bool      // some packages were omitted because of a limit
 }
 
-var noNames = new(names)
+// noPackages is the list of a module that has no indexed zip.
+var noPackages = new(packageList)
 
+// shortDigest returns the first 8 bytes of an artifact's digest.
 func shortDigest(ref artifact.Ref) uint64 { return binary.BigEndian.Uint64(ref.Digest[:]) }
 
-func (n *names) setText(text string) {
+// setText stores text in lower case for searching, and records its capital letters for display.
+func (n *packageList) setText(text string) {
 	n.lower = strings.Clone(fold(text))
 
 	capitals := make([]byte, (len(text)+7)/8)
@@ -45,10 +48,10 @@ func (n *names) setText(text string) {
 }
 
 // text returns n.lower[from:to] with its original capitalization restored.
-func (n *names) text(from, to int) string {
+func (n *packageList) text(from, to int) string {
 	var b strings.Builder
 	for i, c := range n.lower[from:to] {
-		if at := from + i; at/8 < len(n.capitals) && n.capitals[at/8]&(1<<(at%8)) != 0 {
+		if n.isCapital(from + i) {
 			c = unicode.ToUpper(c)
 		}
 		b.WriteRune(c)
@@ -56,8 +59,13 @@ func (n *names) text(from, to int) string {
 	return b.String()
 }
 
+// isCapital reports whether the letter at the given offset was originally upper case.
+func (n *packageList) isCapital(offset int) bool {
+	return offset/8 < len(n.capitals) && n.capitals[offset/8]&(1<<(offset%8)) != 0
+}
+
 // size returns the approximate memory use of n, in bytes.
-func (n *names) size() int {
+func (n *packageList) size() int {
 	size := len(n.lower) + len(n.capitals)
 	for _, s := range n.symbols {
 		size += s.size()
@@ -65,11 +73,11 @@ func (n *names) size() int {
 	return size
 }
 
-// line is one parsed line of a package list; see [names].
-type line struct{ dir, name, synopsis string }
+// packageLine is one parsed line of a package list; see [packageList].
+type packageLine struct{ dir, name, synopsis string }
 
 // cutLine parses the first line of a package list, and also returns the remaining lines.
-func cutLine(text string) (l line, rest string) {
+func cutLine(text string) (l packageLine, rest string) {
 	field := func(end byte) string {
 		i := strings.IndexByte(text, end)
 		value := text[:i]
@@ -77,10 +85,13 @@ func cutLine(text string) (l line, rest string) {
 		return value
 	}
 
-	l = line{field('\t'), field('\t'), field('\n')}
+	l.dir = field('\t')
+	l.name = field('\t')
+	l.synopsis = field('\n')
 	return l, text
 }
 
+// lineOf formats p as a line of a package list.
 func lineOf(p browse.Package) string {
 	if p.Name == path.Base(p.Path) || p.Name == "main" {
 		p.Name = ""
@@ -91,15 +102,16 @@ func lineOf(p browse.Package) string {
 }
 
 // read builds the package list from a zip. It omits packages that do not fit into limit bytes.
-func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip File, limit int) error {
+func (n *packageList) read(ctx context.Context, p *throttle, man artifact.Manifest, zip File, limit int) error {
 	// Use a throwaway Library, so that indexing does not evict entries from the web pages' cache.
 	m, err := browse.NewLibrary(1<<20).Open(man.Module, man.Zip, zip, nil)
 	var packages []browse.Package
 	if err == nil {
 		packages, err = m.Packages("")
 	}
-	if errors.Is(err, browse.ErrDirectory) || errors.Is(err, browse.ErrSyntax) { // permanent, so don't retry
-		n.cut = true
+	// These errors would recur on every attempt, so keep an empty list instead of retrying.
+	if errors.Is(err, browse.ErrDirectory) || errors.Is(err, browse.ErrSyntax) {
+		n.truncated = true
 		return nil
 	}
 	if err != nil {
@@ -108,22 +120,23 @@ func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip Fi
 
 	var text strings.Builder
 	private := n.version.entry.private.Load()
-	for _, found := range packages {
-		if module.CheckImportPath(found.Path) != nil { // there would be no page for a search result to link to
+	for _, pkg := range packages {
+		// Skip a package with an invalid import path. It has no web page for a result to link to.
+		if module.CheckImportPath(pkg.Path) != nil {
 			continue
 		}
 
 		var exported symbols
-		row := lineOf(found)
-		// Each byte of text costs one extra bit, which records whether it was a capital letter.
+		row := lineOf(pkg)
+		// Each byte of text takes 9 bits: 8 in n.lower and one in n.capitals.
 		size := len(row) * 9 / 8
 		if private && size <= limit {
-			exported = symbolsOf(m, found)
+			exported = symbolsOf(m, pkg)
 			size += exported.size()
 		}
 
 		if size > limit {
-			n.cut = true
+			n.truncated = true
 		} else {
 			limit -= size
 			text.WriteString(row)
@@ -132,7 +145,7 @@ func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip Fi
 			}
 		}
 
-		if err := p.rest(ctx); err != nil {
+		if err := p.pause(ctx); err != nil {
 			return err
 		}
 	}

@@ -12,14 +12,14 @@ import (
 
 const maxWords = 8
 
-// How well a hit matches, from best to worst.
+// The quality of a match, from best to worst.
 const (
-	wholePath = iota
-	exactName // the query equals a package name, or the last elements of a path
-	exactSymbol
-	inPath
-	inSymbol
-	inSynopsis
+	wholePath   = iota // the query equals a module path or an import path
+	exactName          // the query equals a package name, or the last elements of a path
+	exactSymbol        // the query equals an exported identifier
+	inPath             // the query is part of a path or a package name
+	inSymbol           // the query is part of an exported identifier
+	inSynopsis         // the query is part of a package's synopsis
 	noMatch
 )
 
@@ -27,20 +27,20 @@ const (
 type query []word
 
 type word struct {
-	text  string
-	slash int // offset of the last slash, or -1
+	text      string
+	lastSlash int // offset of the last slash, or -1
 
 	// matchModule sets the fields below for the module being searched, and matchPackage reads them.
 	// For example, for the word "chi/middleware" and the module example.com/chi, dir is
 	// "middleware".
-	inModule bool   // the module path contains the word
-	dir      string // the part of the word that follows the module path, if any
-	isWhole  bool   // the word starts with the whole module path
+	inModule        bool   // the module path contains the word
+	dir             string // the part of the word that follows the module path, if any
+	hasModulePrefix bool   // the word starts with the whole module path
 }
 
 func parseQuery(text string) (q query) {
 	for _, w := range wordsOf(text) {
-		q = append(q, word{text: w, slash: strings.LastIndexByte(w, '/')})
+		q = append(q, word{text: w, lastSlash: strings.LastIndexByte(w, '/')})
 	}
 	return q
 }
@@ -91,47 +91,51 @@ func endsWith(path, end string) bool {
 // matchModule returns how well e's module path matches, and prepares q for calls to matchPackage.
 // Users often omit the major version, so "chi/middleware" also matches in the module chi/v5.
 func (q query) matchModule(e *entry) int {
-	unversioned := e.lower[:e.unversioned]
+	unversioned := e.lowerPath[:e.unversionedLen]
 	quality := inPath
 	for i := range q {
 		w := &q[i]
-		w.dir, w.isWhole = "", false
-		w.inModule = strings.Contains(e.lower, w.text)
+		w.dir = ""
+		w.hasModulePrefix = false
+		w.inModule = strings.Contains(e.lowerPath, w.text)
 		if !w.inModule {
 			quality = noMatch
 		}
 
-		for at := w.slash; at > 0 && w.dir == ""; at = strings.LastIndexByte(w.text[:at], '/') {
-			if start := w.text[:at]; strings.HasSuffix(e.lower, start) || strings.HasSuffix(unversioned, start) {
-				w.dir = w.text[at+1:]
-				w.isWhole = start == e.lower
+		// Split the word at each slash, from the right, until the left part ends the module path.
+		for slash := w.lastSlash; slash > 0 && w.dir == ""; slash = strings.LastIndexByte(w.text[:slash], '/') {
+			left := w.text[:slash]
+			if strings.HasSuffix(e.lowerPath, left) || strings.HasSuffix(unversioned, left) {
+				w.dir = w.text[slash+1:]
+				w.hasModulePrefix = left == e.lowerPath
 			}
 		}
 	}
 
 	switch {
 	case len(q) != 1 || quality == noMatch:
-	case e.lower == q[0].text:
+		return quality // only a single word can match exactly
+	case e.lowerPath == q[0].text:
 		return wholePath
-	case endsWith(unversioned, q[0].text), endsWith(e.lower, q[0].text):
+	case endsWith(unversioned, q[0].text), endsWith(e.lowerPath, q[0].text):
 		return exactName
 	}
 	return quality
 }
 
-// names reports whether the query mentions module e by name. For example, both "chi" and
+// mentions reports whether the query mentions module e by name. For example, both "chi" and
 // "chi/middleware" mention example.com/chi.
-func (q query) names(e *entry) bool {
-	unversioned := e.lower[:e.unversioned]
+func (q query) mentions(e *entry) bool {
+	unversioned := e.lowerPath[:e.unversionedLen]
 	name := unversioned[strings.LastIndexByte(unversioned, '/')+1:]
 	return slices.ContainsFunc(q, func(w word) bool {
 		at := strings.Index(w.text+"/", name+"/")
-		return at >= 0 && endsWith(unversioned, w.text[:at+len(name)]) || strings.HasPrefix(w.text+"/", e.lower+"/")
+		return at >= 0 && endsWith(unversioned, w.text[:at+len(name)]) || strings.HasPrefix(w.text+"/", e.lowerPath+"/")
 	})
 }
 
 // mayMatch is a quick test that rules out the packages of most modules.
-func (q query) mayMatch(n *names) bool {
+func (q query) mayMatch(n *packageList) bool {
 	if n.symbols != nil {
 		return len(q) > 0
 	}
@@ -149,8 +153,9 @@ func (q query) mayMatch(n *names) bool {
 
 // matchPackage returns how well a package matches. At least one word must match the package itself,
 // and not just the path of its module.
-func (q query) matchPackage(l *line, exported *symbols) int {
-	worst, matchesItself := wholePath, false
+func (q query) matchPackage(l *packageLine, exported *symbols) int {
+	worst := wholePath
+	matchesItself := false
 	for i := range q {
 		w := &q[i]
 		quality := w.matchPackage(l)
@@ -175,9 +180,9 @@ func (q query) matchPackage(l *line, exported *symbols) int {
 	return worst
 }
 
-func (w *word) matchPackage(l *line) int {
+func (w *word) matchPackage(l *packageLine) int {
 	switch {
-	case w.isWhole && w.dir != "" && l.dir == w.dir:
+	case w.hasModulePrefix && w.dir != "" && l.dir == w.dir:
 		return wholePath
 	case w.dir != "" && l.dir == w.dir, l.name == w.text, endsWith(l.dir, w.text):
 		return exactName

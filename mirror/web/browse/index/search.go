@@ -29,17 +29,18 @@ type Results struct {
 
 // match is a compact form of Hit. Only the matches on the requested page become hits.
 type match struct {
-	entry    *entry
-	names    *names // the module's package list; nil if the hit has no package
-	line, at int32  // line number and byte offset of the package in that list
-	rank     int32
-	// pathAlone is true if the module's path matches the query. The module is then a result even if
-	// its packages cannot be shown.
-	pathAlone  bool
-	privateUse int32
-	publicUse  int32
+	entry        *entry
+	packages     *packageList // the module's package list; nil if the hit has no package
+	line, offset int32        // line number and byte offset of the package in that list
+	rank         int32        // see rankOf
+	// pathMatches is true if the module's path matches the query. The module is then a result even
+	// if its packages cannot be shown.
+	pathMatches bool
+	privateUse  int32 // number of visible private modules that require the module
+	publicUse   int32 // the module's popularity; see entry.publicUses
 }
 
+// compareMatches orders matches by rank, then by popularity, and then by path.
 func compareMatches(a, b match) int {
 	switch {
 	case a.rank != b.rank:
@@ -58,21 +59,28 @@ func compareMatches(a, b match) int {
 // other private matches, then the rest. Internal packages of public modules come last, because
 // users cannot import them.
 func rankOf(quality int, private bool, dir string) int32 {
+	// The ranks form three ranges. In the first, each quality has two ranks: an even one for
+	// private modules, followed by an odd one for exact matches in public modules.
+	const (
+		firstInexactPublic = 2 * noMatch
+		firstInternal      = 3 * noMatch
+	)
+
 	isInternal := strings.Contains(dir, "internal") && strings.Contains("/"+dir+"/", "/internal/")
 	switch {
 	case private:
 		return int32(2 * quality)
 	case isInternal && quality != wholePath:
-		return int32(3*noMatch + quality)
+		return int32(firstInternal + quality)
 	case quality <= exactName:
 		return int32(2*quality + 1)
 	}
-	return int32(2*noMatch + quality)
+	return int32(firstInexactPublic + quality)
 }
 
-// best collects the top matches, up to a given number. Keeping all of them would be wasteful,
+// topMatches collects the top matches, up to a given number. Keeping all of them would be wasteful,
 // because a short word matches most packages.
-type best struct {
+type topMatches struct {
 	size    int
 	matches []match
 	// isFull is true once the first b.size matches have been sorted. From then on, a new match that
@@ -80,7 +88,7 @@ type best struct {
 	isFull bool
 }
 
-func (b *best) add(m match) {
+func (b *topMatches) add(m match) {
 	if b.isFull && compareMatches(m, b.matches[b.size-1]) > 0 {
 		return
 	}
@@ -92,7 +100,7 @@ func (b *best) add(m match) {
 	}
 }
 
-func (b *best) sorted() []match {
+func (b *topMatches) sorted() []match {
 	slices.SortFunc(b.matches, compareMatches)
 	return b.matches[:min(len(b.matches), b.size)]
 }
@@ -109,28 +117,29 @@ func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 	inBucket := slices.Collect(maps.Keys(s.inBucket))
 	x.mu.Unlock()
 
-	res := Results{Pending: x.countShown(r, pending), InBucket: x.countShown(r, inBucket)}
+	res := Results{Pending: x.countVisible(r, pending), InBucket: x.countVisible(r, inBucket)}
 	q := parseQuery(text)
 	uses := privateUses(r, votes)
-	first := best{size: offset + limit}
+	top := topMatches{size: offset + limit}
 
 	var found []match
 	for _, e := range entries {
 		// Check access to a private module before matching it. Otherwise the response time could
 		// reveal whether a hidden module matches.
-		private, n := e.private.Load(), e.names.Load()
+		private := e.private.Load()
+		packages := e.packages.Load()
 		if e.newest.Load() == nil || private && !r.MayRead(e.path) {
 			continue
 		}
 
-		if n != noNames && n.version.gone.Load() {
-			n = noNames
+		if packages != noPackages && packages.version.gone.Load() {
+			packages = noPackages
 		}
-		if n.cut && (!private || r.MayDownload(n.version.module())) {
+		if packages.truncated && (!private || r.MayDownload(packages.version.module())) {
 			res.Cut++
 		}
 
-		found = x.shownOf(r, q.matches(found[:0], e, n))
+		found = x.filterVisible(r, q.matches(found[:0], e, packages))
 		if len(found) == 0 {
 			continue
 		}
@@ -138,12 +147,12 @@ func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 		privateUse, publicUse := int32(uses[e.requirers.Load()]), int32(e.publicUses())
 		for _, m := range found {
 			m.privateUse, m.publicUse = privateUse, publicUse
-			first.add(m)
+			top.add(m)
 		}
 		res.Total += len(found)
 	}
 
-	page := first.sorted()
+	page := top.sorted()
 	for _, m := range page[min(offset, len(page)):] {
 		if x.confirm(r, s, &m) {
 			res.Hits = append(res.Hits, m.hit(q))
@@ -154,9 +163,9 @@ func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 	return res
 }
 
-func (x *Index) countShown(r Reader, entries []*entry) (count int) {
+func (x *Index) countVisible(r Reader, entries []*entry) (count int) {
 	for _, e := range entries {
-		if x.isShown(r, e) {
+		if x.isModuleVisible(r, e) {
 			count++
 		}
 	}
@@ -165,62 +174,69 @@ func (x *Index) countShown(r Reader, entries []*entry) (count int) {
 
 // matches returns the matches within one module, using the empty slice found as its buffer. The
 // module and its root package count as a single match, which comes last.
-func (q query) matches(found []match, e *entry, n *names) []match {
+func (q query) matches(found []match, e *entry, packages *packageList) []match {
 	private := e.private.Load()
-	own := q.matchModule(e)
-	module := match{entry: e, line: -1, pathAlone: own != noMatch}
+	moduleQuality := q.matchModule(e)
+	const noLine = -1 // sorts before the module's packages
+	module := match{entry: e, line: noLine, pathMatches: moduleQuality != noMatch}
 
-	if q.mayMatch(n) {
-		for i, rest := int32(0), n.lower; rest != ""; i++ {
-			var l line
-			at := int32(len(n.lower) - len(rest))
-			l, rest = cutLine(rest)
+	if q.mayMatch(packages) {
+		rest := packages.lower
+		for i := int32(0); rest != ""; i++ {
+			var pkg packageLine
+			offset := int32(len(packages.lower) - len(rest))
+			pkg, rest = cutLine(rest)
 
 			var exported *symbols
-			if n.symbols != nil {
-				exported = &n.symbols[i]
+			if packages.symbols != nil {
+				exported = &packages.symbols[i]
 			}
 
-			if quality := q.matchPackage(&l, exported); l.dir == "" {
-				own = min(own, quality)
+			quality := q.matchPackage(&pkg, exported)
+			if pkg.dir == "" {
+				moduleQuality = min(moduleQuality, quality)
 			} else if quality != noMatch {
-				found = append(found, match{entry: e, names: n, line: i, at: at, rank: rankOf(quality, private, l.dir)})
+				rank := rankOf(quality, private, pkg.dir)
+				found = append(found, match{entry: e, packages: packages, line: i, offset: offset, rank: rank})
 			}
 		}
 	}
 
 	// If the query is an import path inside this module but no package matched, show the module
 	// anyway. The package may exist in a version other than the indexed one.
-	isPathInside := len(q) == 1 && q[0].isWhole
-	if own == noMatch && len(found) == 0 && isPathInside {
-		own = inPath
-		module.pathAlone = true
+	isPathInside := len(q) == 1 && q[0].hasModulePrefix
+	if moduleQuality == noMatch && len(found) == 0 && isPathInside {
+		moduleQuality = inPath
+		module.pathMatches = true
 	}
-	if own == noMatch {
+	if moduleQuality == noMatch {
 		return found
 	}
 
-	if strings.HasPrefix(n.lower, "\t") { // an empty directory field means that there is a root package
-		module.names, module.line = n, 0
+	if strings.HasPrefix(packages.lower, "\t") { // an empty directory field means that there is a root package
+		module.packages = packages
+		module.line = 0
 	}
-	module.rank = rankOf(own, private, "")
+	module.rank = rankOf(moduleQuality, private, "")
 	return append(found, module)
 }
 
-// shownOf filters one module's matches down to those that the reader may see.
-func (x *Index) shownOf(r Reader, found []match) []match {
+// filterVisible filters one module's matches down to those that the reader may see.
+func (x *Index) filterVisible(r Reader, found []match) []match {
 	if len(found) == 0 {
 		return found
 	}
 
-	e, n := found[0].entry, found[0].names
+	e, packages := found[0].entry, found[0].packages
 	module := found[len(found)-1]
-	switch private := e.private.Load(); {
-	case !private && !r.MayRead(e.path):
-	case n != nil && (!private || r.MayDownload(n.version.module())):
+	private := e.private.Load()
+	switch {
+	case !private && !r.MayRead(e.path): // Search has already checked this for a private module
+		return found[:0]
+	case packages != nil && (!private || r.MayDownload(packages.version.module())):
 		return found
-	case module.pathAlone && x.newestFor(r, e) != nil:
-		module.names = nil
+	case module.pathMatches && x.newestVisible(r, e) != nil: // show the module without its packages
+		module.packages = nil
 		return append(found[:0], module)
 	}
 	return found[:0]
@@ -231,7 +247,7 @@ func (x *Index) shownOf(r Reader, found []match) []match {
 // if the module path itself matches. The check is too slow for all matches, so Search applies it
 // only to the requested page.
 func (x *Index) confirm(r Reader, s *state, m *match) bool {
-	if m.names == nil || m.entry.private.Load() || r.MayDownload(m.names.version.module()) {
+	if m.packages == nil || m.entry.private.Load() || r.MayDownload(m.packages.version.module()) {
 		return true
 	}
 
@@ -239,19 +255,20 @@ func (x *Index) confirm(r Reader, s *state, m *match) bool {
 	s.pending[m.entry]++
 	x.mu.Unlock()
 
-	m.names = nil
-	return m.pathAlone
+	m.packages = nil
+	return m.pathMatches
 }
 
+// hit expands m into a search result.
 func (m match) hit(q query) Hit {
 	h := Hit{Module: m.entry.path, Private: m.entry.private.Load()}
-	n := m.names
+	n := m.packages
 	if n == nil {
 		return h
 	}
 
-	_, rest := cutLine(n.lower[m.at:])
-	l, _ := cutLine(n.text(int(m.at), len(n.lower)-len(rest)))
+	_, rest := cutLine(n.lower[m.offset:])
+	l, _ := cutLine(n.text(int(m.offset), len(n.lower)-len(rest)))
 	h.Version, h.Synopsis = n.version.name, l.synopsis
 	if l.dir != "" {
 		h.Package = h.Module + "/" + l.dir

@@ -24,7 +24,7 @@ func symbolsOf(m *browse.Module, p browse.Package) symbols {
 	}
 
 	all := list.String() + "\n"
-	return symbols{p.Name, all, fold(all)}
+	return symbols{pkg: p.Name, all: all, lower: fold(all)}
 }
 
 func (s symbols) size() int { return 64 + 2*len(s.all) }
@@ -65,6 +65,7 @@ func (s symbols) find(words query, limit int) (found []string) {
 					break
 				}
 
+				// Expand the match to its whole line, and continue the search after that line.
 				start := strings.LastIndexByte(s.lower[:at+i+1], '\n') + 1
 				at = start + strings.IndexByte(s.lower[start:], '\n')
 				if name := s.all[start:at]; !slices.Contains(found, name) {

@@ -8,8 +8,9 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-// maxVoters limits how many private modules' requirements influence the ranking of search results.
-// Each of them costs an access check per query.
+// maxVoters limits the number of private modules whose requirements affect the ranking of search
+// results. The limit keeps searches fast, because each search checks the user's access to each of
+// these modules.
 const maxVoters = 300
 
 // requirers lists the stored versions whose go.mod requires a particular module.
@@ -63,7 +64,8 @@ func (e *entry) publicUses() int {
 func privateUses(r Reader, votes []vote) map[*requirers]int {
 	slices.SortFunc(votes, func(a, b vote) int { return strings.Compare(a.version.entry.path, b.version.entry.path) })
 
-	uses, voters := map[*requirers]int{}, 0
+	uses := map[*requirers]int{}
+	voters := 0
 	for _, v := range votes {
 		if voters < maxVoters && r.MayRead(v.version.entry.path) && shows(r, v.version) {
 			voters++

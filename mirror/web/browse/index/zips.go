@@ -10,13 +10,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// This file keeps each module's searchable package list (its "names") up to date.
+// This file keeps each module's searchable package list up to date.
 //
 // When a catalog change may affect a module, such as a new zip, the module is added to
 // state.pending. The next search calls UpdateNames, which starts readZips in the background. For
 // each pending module, that job picks the newest version that clients can download, reads its zip,
 // and swaps in the new list. Private and public modules have separate jobs and memory limits; each
-// of the two groups is called a shelf.
+// of the two groups is called a partition.
 //
 // If a node's disk is only a cache, some zips exist only in the bucket. Only a limited share of the
 // public ones is downloaded. The rest wait in state.inBucket until a query mentions them by name.
@@ -41,24 +41,25 @@ const (
 // ErrInBucket is the error of [Catalog.Open] for a blob that is in the bucket but not on this node.
 var ErrInBucket = errors.New("only the bucket has the file")
 
-// shelf holds the memory limits and indexing progress for either all private or all public modules.
-// Each shelf has its own job, so public modules can neither crowd out nor delay private ones.
-type shelf struct {
+// partition holds the memory limits and indexing progress for either all private or all public
+// modules. Each has its own job, so public modules can neither crowd out nor delay private ones.
+type partition struct {
 	private                  bool
 	maxBytes, maxModuleBytes int
 
-	rechecked time.Time // when the last periodic recheck started; guarded by Index.mu
+	lastRecheck time.Time // when the last periodic recheck started; guarded by Index.mu
 
 	// The remaining fields need no lock, because only one indexing goroutine uses them.
-	bytes      int   // memory used by the package lists
-	fromBucket int64 // total size of the zips downloaded from the bucket for indexing
-	// saved holds the package lists loaded from the cache file, keyed by zip digest. It is released
-	// once the first indexing run has finished.
-	saved    map[uint64]saved
-	isLoaded bool
-	// unsaved counts the zips indexed since the cache file was last written. A download from the
-	// bucket adds saveAfter, so that its result is always saved.
-	unsaved int
+	bytes           int   // memory used by the package lists
+	downloadedBytes int64 // total size of the zips downloaded from the bucket for indexing
+	// cacheRows holds the package lists loaded from the cache file, keyed by zip digest. It is
+	// released once the first indexing run has finished.
+	cacheRows map[uint64]cacheRow
+	isLoaded  bool
+	// unsavedZips counts the zips indexed since the cache file was last written. The file is
+	// rewritten once the count reaches saveAfter. A download from the bucket is expensive to
+	// repeat, so it counts as saveAfter zips.
+	unsavedZips int
 }
 
 // UpdateNames starts indexing the zips of changed modules in preparation for the query in text. If
@@ -69,37 +70,42 @@ func (x *Index) UpdateNames(ctx context.Context, r Reader, text string) {
 	synced := s.synced
 	x.mu.Unlock()
 
-	x.updateShelf(ctx, r, s, &s.privateNames, &x.jobs.privateReader)
-	if !synced { // we don't know the newest versions yet, so most of the work would be wasted
+	x.updatePartition(ctx, r, s, &s.privatePart, &x.jobs.privateIndexer)
+	// Until the whole catalog is indexed, the newest version of each module is unknown. Skip the
+	// public zips for now, because most would have to be read again for a newer version.
+	if !synced {
 		return
 	}
 
 	// Indexing all public zips for the first time can take many minutes. Subtract the job's age
-	// from the deadline, so that queries stop waiting for a job that has already run for long.
+	// from the deadline, so that queries stop waiting for a job that has been running for a long
+	// time.
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-x.jobs.age(&x.jobs.publicReader)))
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-x.jobs.age(&x.jobs.publicIndexer)))
 		defer cancel()
 	}
 
-	x.updateShelf(ctx, r, s, &s.publicNames, &x.jobs.publicReader)
-	if x.markNamed(s, parseQuery(text)) {
-		x.updateShelf(ctx, r, s, &s.publicNames, &x.jobs.publicReader)
+	x.updatePartition(ctx, r, s, &s.publicPart, &x.jobs.publicIndexer)
+	if x.requestDownloads(s, parseQuery(text)) {
+		x.updatePartition(ctx, r, s, &s.publicPart, &x.jobs.publicIndexer)
 	}
 }
 
-func (x *Index) updateShelf(ctx context.Context, r Reader, s *state, sh *shelf, slot **job) {
-	work := func(ctx context.Context, p *pace) error { return x.readZips(ctx, p, s, sh) }
+// updatePartition runs the indexing job of part, and waits for it, if a module that r may see is
+// pending. Otherwise it does not wait, and starts the job only if a periodic recheck is due.
+func (x *Index) updatePartition(ctx context.Context, r Reader, s *state, part *partition, slot **job) {
+	work := func(ctx context.Context, p *throttle) error { return x.readZips(ctx, p, s, part) }
 
 	// If we join a job that was already running, it may miss the latest changes. In that case, go
 	// around once more.
 	for range 2 {
 		x.mu.Lock()
-		due := time.Since(sh.rechecked) > recheckAfter
-		pending := s.pendingOn(sh)
+		due := time.Since(part.lastRecheck) > recheckAfter
+		pending := s.pendingIn(part)
 		x.mu.Unlock()
 
-		if !slices.ContainsFunc(pending, func(e *entry) bool { return x.isShown(r, e) }) {
+		if !slices.ContainsFunc(pending, func(e *entry) bool { return x.isModuleVisible(r, e) }) {
 			if due {
 				ended, cancel := context.WithCancel(ctx)
 				cancel()
@@ -113,24 +119,23 @@ func (x *Index) updateShelf(ctx context.Context, r Reader, s *state, sh *shelf, 
 	}
 }
 
-func (x *Index) isShown(r Reader, e *entry) bool {
-	return r.MayRead(e.path) && x.newestFor(r, e) != nil
+func (x *Index) isModuleVisible(r Reader, e *entry) bool {
+	return r.MayRead(e.path) && x.newestVisible(r, e) != nil
 }
 
-// pendingOn returns the private or the public modules, depending on sh, that need reindexing. The
-// caller must hold Index.mu.
-func (s *state) pendingOn(sh *shelf) (list []*entry) {
+// pendingIn returns the modules of part that need reindexing. The caller must hold Index.mu.
+func (s *state) pendingIn(part *partition) (list []*entry) {
 	for e := range s.pending {
-		if e.private.Load() == sh.private {
+		if e.private.Load() == part.private {
 			list = append(list, e)
 		}
 	}
 	return list
 }
 
-// markNamed finds modules that the query mentions by name but whose zips are only in the bucket,
-// and queues a few of them for download. It reports whether it queued any.
-func (x *Index) markNamed(s *state, q query) bool {
+// requestDownloads finds modules that the query mentions by name but whose zips are only in the
+// bucket, and queues a few of them for download. It reports whether it queued any.
+func (x *Index) requestDownloads(s *state, q query) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
@@ -138,11 +143,11 @@ func (x *Index) markNamed(s *state, q query) bool {
 		return false
 	}
 
-	// Modules that are already indexed count towards maxNamed too. Otherwise every reload of the
-	// search page would download more zips.
+	// Pick the maxNamed most popular of the mentioned modules, including those already indexed. If
+	// indexed modules were skipped, each repetition of a query would download further zips.
 	var named []*entry
 	for _, e := range s.entries {
-		if e.zips.Load() > 0 && q.names(e) {
+		if e.zips.Load() > 0 && q.mentions(e) {
 			named = append(named, e)
 		}
 	}
@@ -161,14 +166,14 @@ func (x *Index) markNamed(s *state, q query) bool {
 
 func mostUsedFirst(a, b *entry) int { return cmp.Or(b.publicUses()-a.publicUses(), a.id-b.id) }
 
-// toRead returns the modules that readZips should index next, most popular first.
-func (x *Index) toRead(s *state, sh *shelf) []*entry {
+// modulesToIndex returns the modules that readZips should index next, most popular first.
+func (x *Index) modulesToIndex(s *state, part *partition) []*entry {
 	x.mu.Lock()
-	list := s.pendingOn(sh)
-	if time.Since(sh.rechecked) > recheckAfter {
-		sh.rechecked = time.Now()
+	list := s.pendingIn(part)
+	if time.Since(part.lastRecheck) > recheckAfter {
+		part.lastRecheck = time.Now()
 		for _, e := range s.entries {
-			if e.recheck && e.private.Load() == sh.private && s.pending[e] == 0 {
+			if e.recheck && e.private.Load() == part.private && s.pending[e] == 0 {
 				list = append(list, e)
 			}
 		}
@@ -179,53 +184,54 @@ func (x *Index) toRead(s *state, sh *shelf) []*entry {
 	return list
 }
 
-// readZips brings the package lists of the modules in sh up to date. A module stays pending if its
-// zip has not reached this node yet.
-func (x *Index) readZips(ctx context.Context, p *pace, s *state, sh *shelf) error {
-	if !sh.private {
-		x.load(sh)
-		defer x.save(ctx, s, sh)
+// readZips brings the package lists of the modules in part up to date. A module stays pending if
+// its zip has not reached this node yet.
+func (x *Index) readZips(ctx context.Context, p *throttle, s *state, part *partition) error {
+	if !part.private {
+		x.loadCache(part)
+		defer x.saveCache(ctx, s, part)
 	}
 
-	for _, e := range x.toRead(s, sh) {
+	for _, e := range x.modulesToIndex(s, part) {
 		x.mu.Lock()
 		changes := s.pending[e]
 		x.mu.Unlock()
 
-		fresh, isNewest, err := x.namesOf(ctx, p, s, sh, e)
+		fresh, isNewest, err := x.newestPackages(ctx, p, s, part, e)
 		if err != nil {
-			fresh = x.ifServed(ctx, e.names.Load())
+			fresh = x.keepIfServed(ctx, e.packages.Load())
 		}
-		old := e.names.Swap(fresh)
-		sh.bytes += fresh.size() - old.size()
+		old := e.packages.Swap(fresh)
+		part.bytes += fresh.size() - old.size()
 
 		x.mu.Lock()
-		e.recheck = sh.private || !isNewest || err != nil
-		s.noteRead(e, changes, err)
+		e.recheck = part.private || !isNewest || err != nil
+		s.recordOutcome(e, changes, err)
 		x.mu.Unlock()
 
-		if err := p.rest(ctx); err != nil {
+		if err := p.pause(ctx); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// ifServed returns n, or noNames if the version that it was read from is now removed or refused.
-func (x *Index) ifServed(ctx context.Context, n *names) *names {
-	if n == noNames || n.version.gone.Load() {
-		return noNames
+// keepIfServed returns n, or noPackages if the version that it was read from is now removed or
+// refused.
+func (x *Index) keepIfServed(ctx context.Context, n *packageList) *packageList {
+	if n == noPackages || n.version.gone.Load() {
+		return noPackages
 	}
 	if man, err := x.catalog.Served(ctx, n.version.module()); err == nil && man.Zip.IsZero() {
-		return noNames
+		return noPackages
 	}
 	return n
 }
 
-// noteRead records the outcome of indexing a module. The changes argument is the value of
+// recordOutcome records the outcome of indexing a module. The changes argument is the value of
 // s.pending[e] before indexing began; if that has changed since, the module stays pending. The
 // caller must hold Index.mu.
-func (s *state) noteRead(e *entry, changes int, err error) {
+func (s *state) recordOutcome(e *entry, changes int, err error) {
 	switch {
 	case err == nil:
 		delete(s.inBucket, e)
@@ -245,64 +251,71 @@ func (s *state) noteRead(e *entry, changes int, err error) {
 	}
 }
 
-// namesOf returns the package list of the newest version whose zip clients can download. It sets
-// isNewest to false if it had to skip a newer version that is refused.
-func (x *Index) namesOf(ctx context.Context, p *pace, s *state, sh *shelf, e *entry) (
-	_ *names, isNewest bool, _ error) {
-	old := e.names.Load()
+// newestPackages returns the package list of the newest version whose zip clients can download. It
+// sets isNewest to false if it had to skip a newer version that is refused.
+func (x *Index) newestPackages(ctx context.Context, p *throttle, s *state, part *partition, e *entry) (
+	_ *packageList, isNewest bool, _ error) {
+	old := e.packages.Load()
 	all := x.candidates(s, e)
 
 	for i, v := range all[:min(len(all), maxRefused)] {
-		switch man, err := x.catalog.Served(ctx, v.module()); {
-		case err != nil:
+		man, err := x.catalog.Served(ctx, v.module())
+		if err != nil {
 			return nil, false, err
-		case man.Zip.IsZero(): // the version is refused or its zip was dropped; try the next one
-		case v == old.version && shortDigest(man.Zip) == old.zip:
-			return old, i == 0, nil
-		default:
-			n, err := x.readZip(ctx, p, s, sh, v, man)
-			return n, i == 0, err
 		}
+		if man.Zip.IsZero() {
+			continue // the version is refused, or its zip was dropped
+		}
+
+		isNewest = i == 0
+		if v == old.version && shortDigest(man.Zip) == old.zip {
+			return old, isNewest, nil
+		}
+		list, err := x.readZip(ctx, p, s, part, v, man)
+		return list, isNewest, err
 	}
-	return noNames, len(all) == 0, nil
+	return noPackages, len(all) == 0, nil
 }
 
-func (x *Index) readZip(ctx context.Context, p *pace, s *state, sh *shelf, v *version,
-	man artifact.Manifest) (*names, error) {
-	n := &names{version: v, zip: shortDigest(man.Zip)}
-	limit := min(sh.maxModuleBytes, sh.maxBytes-sh.bytes+v.entry.names.Load().size())
-	if row, ok := sh.saved[n.zip]; ok && len(row.Text) <= limit {
-		delete(sh.saved, n.zip)
-		n.setText(row.Text)
-		return n, nil
+// readZip returns the package list of v, from the cache file if possible and otherwise from the
+// zip.
+func (x *Index) readZip(ctx context.Context, p *throttle, s *state, part *partition, v *version,
+	man artifact.Manifest) (*packageList, error) {
+	list := &packageList{version: v, zip: shortDigest(man.Zip)}
+	oldSize := v.entry.packages.Load().size() // freed when the new list replaces the old one
+	limit := min(part.maxModuleBytes, part.maxBytes-part.bytes+oldSize)
+	if row, ok := part.cacheRows[list.zip]; ok && len(row.Text) <= limit {
+		delete(part.cacheRows, list.zip)
+		list.setText(row.Text)
+		return list, nil
 	}
-	if limit < 1<<10 {
-		n.cut = true
-		return n, nil
+	if limit < 1<<10 { // too little memory is left to make reading the zip worthwhile
+		list.truncated = true
+		return list, nil
 	}
 
 	f, err := x.catalog.Open(ctx, man.Zip)
 	if errors.Is(err, ErrInBucket) {
-		f, err = x.openInBucket(ctx, s, sh, v.entry, man.Zip)
+		f, err = x.openInBucket(ctx, s, part, v.entry, man.Zip)
 	}
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
 
-	sh.unsaved++
-	return n, n.read(ctx, p, man, f, limit)
+	part.unsavedZips++
+	return list, list.read(ctx, p, man, f, limit)
 }
 
 // openInBucket downloads a zip from the bucket. For a public zip, it returns [ErrInBucket] if the
 // download would exceed the budget (see bucketShare) or if it fails.
-func (x *Index) openInBucket(ctx context.Context, s *state, sh *shelf, e *entry, zip artifact.Ref) (File, error) {
-	if sh.private {
+func (x *Index) openInBucket(ctx context.Context, s *state, part *partition, e *entry, zip artifact.Ref) (File, error) {
+	if part.private {
 		return x.catalog.OpenInBucket(ctx, zip)
 	}
 
 	x.mu.Lock()
-	allowed := s.inBucket[e] || sh.fromBucket+zip.Size <= s.publicZipBytes/bucketShare
+	allowed := s.inBucket[e] || part.downloadedBytes+zip.Size <= s.publicZipBytes/bucketShare
 	x.mu.Unlock()
 	if !allowed {
 		return nil, ErrInBucket
@@ -314,7 +327,7 @@ func (x *Index) openInBucket(ctx context.Context, s *state, sh *shelf, e *entry,
 	if err != nil {
 		return nil, ErrInBucket
 	}
-	sh.fromBucket += zip.Size
-	sh.unsaved += saveAfter
+	part.downloadedBytes += zip.Size
+	part.unsavedZips += saveAfter
 	return f, nil
 }

@@ -1,0 +1,148 @@
+package harness
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/replicate/cluster"
+)
+
+// View asks a node for its view of the cluster. It queries a local node directly instead of running
+// a command, because tests call View in a loop and starting a process is slow.
+func (s *Cluster) View(n *Node) cluster.View {
+	s.T.Helper()
+	if n.At != nil {
+		return s.ViewByCommand(n)
+	}
+
+	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
+	defer cancel()
+	v, err := (&client.Client{Peer: n.Peer, TokenFile: s.Token}).View(ctx)
+	if err != nil {
+		s.T.Fatalf("the view of %s: %v", n.Name, err)
+	}
+	return v
+}
+
+// ViewByCommand is like [Cluster.View], but always runs "modmirror cluster status".
+func (s *Cluster) ViewByCommand(n *Node) (v cluster.View) {
+	s.T.Helper()
+	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
+	defer cancel()
+
+	cmd := n.Modmirror(ctx, s, "cluster", "status", "--json", "--peer", n.Peer, "--cluster-token-file", s.Token)
+	out, err := cmd.Output() // the command exits with 1 if there are problems
+	if jsonErr := json.Unmarshal(out, &v); jsonErr != nil {
+		s.T.Fatalf("cluster status of %s: %v, %v\n%s", n.Name, err, jsonErr, out)
+	}
+	return v
+}
+
+// Sees waits until a node's view of the cluster satisfies ok.
+func (s *Cluster) Sees(n *Node, what string, ok func(cluster.View) bool) cluster.View {
+	s.T.Helper()
+	var v cluster.View
+	satisfied := func() bool {
+		v = s.View(n)
+		return ok(v)
+	}
+	describe := func() string {
+		b, _ := json.MarshalIndent(v, "", " ")
+		return string(b)
+	}
+
+	s.Await(what, satisfied, describe)
+	return v
+}
+
+// Await waits up to a minute for cond to return true. On timeout, it fails the test and prints the
+// result of describe().
+func (s *Cluster) Await(what string, cond func() bool, describe func() string) {
+	s.T.Helper()
+	s.Within(time.Minute, what, cond, describe)
+}
+
+// Within is like [Cluster.Await], but with a custom timeout.
+func (s *Cluster) Within(limit time.Duration, what string, cond func() bool, describe func() string) {
+	s.T.Helper()
+	if !Poll(limit, cond) {
+		s.T.Fatalf("no %s within %v\n%s", what, limit, describe())
+	}
+}
+
+// Voters waits until every running node sees a leader and the given number of voters, all alive.
+func (s *Cluster) Voters(want int) {
+	s.T.Helper()
+	for _, n := range s.Alive() {
+		s.Sees(n, fmt.Sprintf("%d voters seen by %s", want, n.Name), func(v cluster.View) bool {
+			return v.Quorum() == cluster.Quorum{Voters: want, Alive: want} && v.Leader != ""
+		})
+	}
+}
+
+// Leader returns the current leader. Nodes may briefly report a leader that has been stopped, so it
+// waits until the reported one is running.
+func (s *Cluster) Leader() *Node {
+	s.T.Helper()
+	v := s.Sees(s.Alive()[0], "leader", func(v cluster.View) bool {
+		isLeader := func(n *Node) bool { return n.Name == v.NameOf(v.Leader) }
+		return v.Leader != "" && slices.ContainsFunc(s.Alive(), isLeader)
+	})
+	return s.nodeByName(v.NameOf(v.Leader))
+}
+
+func (s *Cluster) nodeByName(name string) *Node {
+	s.T.Helper()
+	for _, n := range s.Nodes {
+		if n.Name == name {
+			return n
+		}
+	}
+	s.T.Fatalf("no node %q", name)
+	return nil
+}
+
+// AllSame waits until all running nodes have the same catalog and all its blobs.
+func (s *Cluster) AllSame() {
+	s.T.Helper()
+	s.Agree(s.Alive()[0])
+}
+
+// AwaitTiles waits until n has fetched the checksum database tiles that it skipped during an
+// outage, which fsck would report as missing. The timeout is long because the node's retry delay
+// grows to over a minute.
+func (s *Cluster) AwaitTiles(n *Node) {
+	s.T.Helper()
+	behind := regexp.MustCompile(`(?m)^modmirror_sumdb_tiles_behind\S* [^0].*`)
+	var metrics []byte
+	var err error
+
+	s.Within(3*time.Minute, "tiles on "+n.Name, func() bool {
+		metrics, err = BodyOf(n.HTTP(), n.URL+"/metrics")
+		return err == nil && !behind.Match(metrics)
+	}, func() string { return fmt.Sprintf("%s, %v", behind.Find(metrics), err) })
+}
+
+// Agree waits until n reports that all nodes have the same content.
+func (s *Cluster) Agree(n *Node) {
+	s.T.Helper()
+	s.Sees(n, "agreement", func(v cluster.View) bool {
+		for _, m := range v.Nodes {
+			hasAllBlobs := m.Blobs == m.Seq && m.Missing == 0
+			if !m.Alive || m.Seq != v.Nodes[0].Seq || !hasAllBlobs {
+				return false
+			}
+		}
+
+		// Ignore reports of an unreachable upstream, because a test may have stopped it on purpose.
+		// Such a report appears only after some seconds, so checking it would make tests flaky.
+		unexpected := func(p string) bool { return !strings.Contains(p, "its upstream is silent") }
+		return len(v.Nodes) > 0 && !slices.ContainsFunc(v.Problems, unexpected)
+	})
+}
