@@ -20,10 +20,11 @@
 //	up.Tamper(m, artifact.Zip, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 //	goproxy := up.URL()
 //
-// Equal archives always give equal bytes. An Upstream is safe for concurrent use, and may be changed
-// while it serves. Close stops all its goroutines. [Upstream.WriteTree] writes a file:// GOPROXY.
+// Equal archives always give equal bytes. An Upstream is safe for concurrent use, and may be
+// changed while it serves. Close stops all its goroutines. [Upstream.WriteTree] writes a file://
+// GOPROXY.
 //
-// Package property, below it, gives property tests their seed.
+// The subpackage property runs property tests with a fixed seed.
 package mirrortest
 
 import (
@@ -55,7 +56,7 @@ type Upstream struct {
 	projects map[string]*project // by module path; guarded by mu
 	mounts   map[string]http.Handler
 	faults   faults
-	log      []Request
+	requests []Request
 	arrived  chan struct{} // closed and replaced when a request is logged
 	server   *httptest.Server
 }
@@ -164,7 +165,7 @@ func (u *Upstream) AddZip(m module.Version, zip, mod, info []byte) {
 	p.releases[m.Version] = &release{artifacts: [3][]byte{bytes.Clone(info), bytes.Clone(mod), bytes.Clone(zip)}}
 }
 
-// AddPath makes the module path known without any version: its list is empty, not missing.
+// AddPath adds a module that has no versions, so that /@v/list returns an empty list and not 404.
 func (u *Upstream) AddPath(path string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

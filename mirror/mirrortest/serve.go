@@ -1,15 +1,12 @@
 package mirrortest
 
 import (
-	"bytes"
-	"compress/gzip"
 	"context"
 	"fmt"
 	"net/http"
 	"path"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
@@ -31,7 +28,7 @@ type Request struct {
 func (u *Upstream) Requests() []Request {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return append([]Request(nil), u.log...)
+	return append([]Request(nil), u.requests...)
 }
 
 // Count returns how many requests there were for exactly this URL path.
@@ -67,7 +64,7 @@ func (u *Upstream) Await(ctx context.Context, urlPath string, n int) error {
 func (u *Upstream) Reset() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.log = nil
+	u.requests = nil
 }
 
 // Mount makes h serve prefix and all paths below it. h sees the path without the prefix, beginning
@@ -86,7 +83,13 @@ func (u *Upstream) Mount(prefix string, h http.Handler) {
 // ServeHTTP answers one request as a GOPROXY does, with the faults that are set.
 func (u *Upstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.mu.Lock()
-	u.log = append(u.log, Request{r.Method, r.URL.Path, r.URL.RawQuery, r.Host, r.Header.Clone()})
+	u.requests = append(u.requests, Request{
+		Method: r.Method,
+		Path:   r.URL.Path,
+		Query:  r.URL.RawQuery,
+		Host:   r.Host,
+		Header: r.Header.Clone(),
+	})
 	close(u.arrived)
 	u.arrived = make(chan struct{})
 	h := u.route(r.URL.Path)
@@ -114,10 +117,10 @@ func (u *Upstream) route(urlPath string) http.HandlerFunc {
 		}
 	}
 
-	if h := u.mounted(urlPath); h != nil {
+	if h := u.routeMount(urlPath); h != nil {
 		return h
 	}
-	return u.module(strings.TrimPrefix(urlPath, "/"))
+	return u.routeModule(strings.TrimPrefix(urlPath, "/"))
 }
 
 func (s status) serve(w http.ResponseWriter, _ *http.Request) {
@@ -129,7 +132,7 @@ func (s status) serve(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprint(w, s.body)
 }
 
-func (u *Upstream) mounted(urlPath string) http.HandlerFunc {
+func (u *Upstream) routeMount(urlPath string) http.HandlerFunc {
 	for p := urlPath; p != "/" && p != "."; p = path.Dir(p) {
 		if h := u.mounts[p]; h != nil {
 			return func(w http.ResponseWriter, r *http.Request) {
@@ -144,9 +147,9 @@ func (u *Upstream) mounted(urlPath string) http.HandlerFunc {
 	return nil
 }
 
-// module routes the paths of the GOPROXY protocol: <escaped path>/@v/<file> and <escaped
+// routeModule routes the paths of the GOPROXY protocol: <escaped path>/@v/<file> and <escaped
 // path>/@latest.
-func (u *Upstream) module(name string) http.HandlerFunc {
+func (u *Upstream) routeModule(name string) http.HandlerFunc {
 	escaped, file, ok := cutLast(name, "/@v/")
 	if !ok {
 		escaped, ok = strings.CutSuffix(name, "/@latest")
@@ -161,10 +164,10 @@ func (u *Upstream) module(name string) http.HandlerFunc {
 
 	switch file {
 	case "list":
-		return text("text/plain; charset=utf-8", p.list())
+		return staticHandler("text/plain; charset=utf-8", p.list())
 	case "@latest":
 		if r := p.releases[p.latest()]; r != nil {
-			return text("application/json", r.data(artifact.Info))
+			return staticHandler("application/json", r.data(artifact.Info))
 		}
 		return notFound("no versions")
 	}
@@ -187,7 +190,8 @@ func (u *Upstream) module(name string) http.HandlerFunc {
 		return notFound("unknown revision " + version)
 	}
 
-	f := u.faults.artifacts[target{module.Version{Path: modPath, Version: version}, k}]
+	m := module.Version{Path: modPath, Version: version}
+	f := u.faults.artifacts[target{version: m, kind: k}]
 	return f.serve(k, r.data(k), u.faults.release)
 }
 
@@ -202,131 +206,10 @@ func notFound(reason string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "not found: "+reason, http.StatusNotFound) }
 }
 
-func text(contentType string, b []byte) http.HandlerFunc {
+func staticHandler(contentType string, b []byte) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", contentType)
 		w.Header().Set("Content-Length", strconv.Itoa(len(b)))
 		w.Write(b)
 	}
-}
-
-// serve returns a handler that sends the artifact b with the fault f. Closing the release channel
-// unblocks a stalled handler.
-func (f fault) serve(k artifact.Kind, b []byte, release <-chan struct{}) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		b := bytes.Clone(b)
-		if f.tamper != nil {
-			b = f.tamper(b)
-		}
-
-		contentType := map[artifact.Kind]string{
-			artifact.Info: "application/json",
-			artifact.Mod:  "text/plain; charset=utf-8",
-			artifact.Zip:  "application/zip",
-		}[k]
-		if f.html {
-			contentType, b = "text/html; charset=utf-8", []byte("<!DOCTYPE html>\n<title>Please log in</title>\n")
-		}
-		if f.gzip {
-			w.Header().Set("Content-Encoding", "gzip")
-			b = compress(b)
-		}
-
-		w.Header().Set("Content-Type", contentType)
-		if !f.unsized {
-			w.Header().Set("Content-Length", strconv.Itoa(len(b)+f.length))
-		}
-		f.send(w, r, b, release)
-	}
-}
-
-// send writes the response body, and delays or truncates it as the fault specifies.
-func (f fault) send(w http.ResponseWriter, r *http.Request, b []byte, release <-chan struct{}) {
-	flush := func() {
-		if fl, ok := w.(http.Flusher); ok {
-			fl.Flush()
-		}
-	}
-
-	if f.unsized {
-		// Send the header now. Otherwise net/http would add a Content-Length for a short body.
-		flush()
-	}
-
-	switch {
-	case f.stall && f.stallAt < 0:
-		wait(r, release, 0)
-		w.Write(b)
-	case f.stall:
-		n := min(f.stallAt, len(b))
-		w.Write(b[:n])
-		flush()
-		wait(r, release, 0)
-		w.Write(b[n:])
-	case f.cut:
-		w.Write(b[:min(f.cutAt, len(b))])
-		flush()
-		panic(http.ErrAbortHandler)
-	case f.chunk > 0:
-		for len(b) > 0 {
-			n := min(f.chunk, len(b))
-			if _, err := w.Write(b[:n]); err != nil {
-				return
-			}
-			flush()
-			b = b[n:]
-			wait(r, release, f.every)
-		}
-	case f.endless:
-		w.Write(b)
-		zeros := make([]byte, 64<<10)
-		for !released(release) {
-			if _, err := w.Write(zeros); err != nil {
-				return
-			}
-		}
-	case f.length < 0:
-		w.Write(b[:max(0, len(b)+f.length)])
-	default:
-		w.Write(b)
-	}
-
-	if f.length > 0 {
-		flush()
-		panic(http.ErrAbortHandler)
-	}
-}
-
-// wait blocks until release is closed or the client disconnects. If d is not zero, it waits at most
-// d.
-func wait(r *http.Request, release <-chan struct{}, d time.Duration) {
-	var timer <-chan time.Time
-	if d > 0 {
-		t := time.NewTimer(d)
-		defer t.Stop()
-		timer = t.C
-	}
-
-	select {
-	case <-release:
-	case <-r.Context().Done():
-	case <-timer:
-	}
-}
-
-func released(release <-chan struct{}) bool {
-	select {
-	case <-release:
-		return true
-	default:
-		return false
-	}
-}
-
-func compress(b []byte) []byte {
-	var buf bytes.Buffer
-	z := gzip.NewWriter(&buf)
-	z.Write(b)
-	z.Close()
-	return buf.Bytes()
 }

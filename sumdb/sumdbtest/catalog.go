@@ -15,22 +15,22 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Catalog is a sumdb.Catalog in memory, with the rules of the real one. A test simulates a restart
-// by opening another DB on it.
+// Catalog is an in-memory sumdb.Catalog that validates commits as the real catalog does. A test
+// simulates a restart by opening another sumdb.DB on the same Catalog.
 type Catalog struct {
 	verifiers map[string]note.Verifier
 
-	mu      sync.Mutex
-	records map[string]map[module.Version]artifact.Record // by database; this and all later fields are guarded by mu
-	heads   map[string]map[int64]committedHead            // by database and size
-	newest  map[string]int64
-	forks   map[string]artifact.Fork
-	acked   map[string]map[tlog.Tree]bool // heads from forks that an operator has acknowledged
-	down    bool
-	stale   int
-	commits []int64
-	changes []module.Version // published versions, indexed by sequence number
-	log     []func(*Catalog) // every commit so far, for replicas to replay
+	mu           sync.Mutex                                    // guards the fields below
+	records      map[string]map[module.Version]artifact.Record // by database
+	heads        map[string]map[int64]committedHead            // by database and size
+	newestSize   map[string]int64
+	forks        map[string]artifact.Fork
+	acked        map[string]map[tlog.Tree]bool // heads from forks that an operator has acknowledged
+	down         bool
+	staleCommits int
+	commits      []int64
+	changes      []module.Version // published versions, indexed by sequence number
+	entries      []func(*Catalog) // every commit so far, for replicas to replay
 }
 
 var errDown = fmt.Errorf("commit: %w: %w", artifact.ErrNoQuorum, artifact.ErrUnavailable)
@@ -38,7 +38,7 @@ var errDown = fmt.Errorf("commit: %w: %w", artifact.ErrNoQuorum, artifact.ErrUna
 // commit applies f, and logs it for the replicas. The caller holds mu.
 func (c *Catalog) commit(f func(*Catalog)) {
 	f(c)
-	c.log = append(c.log, f)
+	c.entries = append(c.entries, f)
 }
 
 type committedHead struct {
@@ -49,12 +49,12 @@ type committedHead struct {
 // NewCatalog returns an empty catalog for the databases with these verifier keys.
 func NewCatalog(keys ...string) *Catalog {
 	c := &Catalog{
-		verifiers: make(map[string]note.Verifier),
-		records:   make(map[string]map[module.Version]artifact.Record),
-		heads:     make(map[string]map[int64]committedHead),
-		newest:    make(map[string]int64),
-		forks:     make(map[string]artifact.Fork),
-		acked:     make(map[string]map[tlog.Tree]bool),
+		verifiers:  make(map[string]note.Verifier),
+		records:    make(map[string]map[module.Version]artifact.Record),
+		heads:      make(map[string]map[int64]committedHead),
+		newestSize: make(map[string]int64),
+		forks:      make(map[string]artifact.Fork),
+		acked:      make(map[string]map[tlog.Tree]bool),
 	}
 
 	for _, key := range keys {
@@ -80,7 +80,7 @@ func (c *Catalog) SetDown(down bool) {
 func (c *Catalog) Stale(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stale = n
+	c.staleCommits = n
 }
 
 // Commits returns the sizes of the heads committed, in order.
@@ -169,18 +169,18 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 		return nil
 	}
 
-	if c.stale > 0 {
-		c.stale--
+	if c.staleCommits > 0 {
+		c.staleCommits--
 		return fmt.Errorf("told to lose: %w", artifact.ErrStale)
 	}
-	newest, ok := c.newest[db]
+	newest, hasHead := c.newestSize[db]
 	if newest != base {
 		return fmt.Errorf("base %d, newest %d: %w", base, newest, artifact.ErrStale)
 	}
 
 	root := c.heads[db][newest].tree.Hash
 	switch {
-	case !ok:
+	case !hasHead:
 		if len(proof) > 0 {
 			return fmt.Errorf("first head with a proof: %w", artifact.ErrRefused)
 		}
@@ -195,14 +195,15 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 
 	msg = slices.Clone(msg)
 	c.commit(func(c *Catalog) {
-		c.heads[db][tree.N] = committedHead{tree, msg}
-		c.newest[db] = max(c.newest[db], tree.N)
+		c.heads[db][tree.N] = committedHead{tree: tree, note: msg}
+		c.newestSize[db] = max(c.newestSize[db], tree.N)
 		c.commits = append(c.commits, tree.N)
 	})
 	return nil
 }
 
-// CommitFork freezes a database.
+// CommitFork records the evidence of a fork. This freezes the database: no further tree heads can
+// be committed until [Catalog.AckFork] is called.
 func (c *Catalog) CommitFork(ctx context.Context, f artifact.Fork) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -250,7 +251,8 @@ func trees(v note.Verifier, f artifact.Fork) (out []tlog.Tree) {
 	return out
 }
 
-// AckFork ends the freeze of a database, as an operator does.
+// AckFork acknowledges a database's fork as an operator would, so that tree heads can be committed
+// again.
 func (c *Catalog) AckFork(db string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -271,7 +273,7 @@ func (c *Catalog) AckFork(db string) {
 	})
 }
 
-// Fork returns the evidence that froze db.
+// Fork returns the unacknowledged fork of db, or an error that matches [fs.ErrNotExist].
 func (c *Catalog) Fork(ctx context.Context, db string) (artifact.Fork, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,22 +16,22 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// Database is a checksum database in memory. It is a sumdb.Source, and an http.Handler at / and
-// below /sumdb/<name>/. It is safe for concurrent use.
+// Database is an in-memory checksum database. It implements sumdb.Source and http.Handler, and is
+// safe for concurrent use.
 type Database struct {
-	name   string
-	signer note.Signer
-	key    string
-	other  note.Signer // an untrusted key with the same name, used for Lies.WrongKey
+	name        string
+	signer      note.Signer
+	key         string
+	wrongSigner note.Signer // an untrusted key with the same name, used for Lies.WrongKey
 
-	mu      sync.Mutex
-	records [][]byte                 // this and all later fields are guarded by mu
-	hashes  hashes                   // the Merkle tree's hashes, in tlog's storage order
-	ids     map[module.Version]int64 // the id of each version's record
-	lies    Lies
-	counts  map[string]int
-	release chan struct{} // closed to unblock requests; nil unless Hang is in effect
-	as      *Database     // if not nil, all requests are forwarded to it; see AnswerAs
+	mu       sync.Mutex // guards the fields below
+	records  [][]byte
+	hashes   hashes                   // the Merkle tree's hashes, in tlog's storage order
+	ids      map[module.Version]int64 // the id of each version's record
+	lies     Lies
+	counts   map[string]int
+	release  chan struct{} // closed to unblock requests; nil unless Hang is in effect
+	delegate *Database     // if not nil, all requests are forwarded to it; see AnswerAs
 }
 
 type hashes []tlog.Hash
@@ -50,10 +50,14 @@ func (h hashes) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 // New returns an empty database with the given name and a new key.
 func New(name string) *Database {
 	signer, key := newSigner(name)
-	other, _ := newSigner(name)
+	wrongSigner, _ := newSigner(name)
 	return &Database{
-		name: name, signer: signer, key: key, other: other,
-		ids: make(map[module.Version]int64), counts: make(map[string]int),
+		name:        name,
+		signer:      signer,
+		key:         key,
+		wrongSigner: wrongSigner,
+		ids:         make(map[module.Version]int64),
+		counts:      make(map[string]int),
 	}
 }
 
@@ -93,7 +97,7 @@ func Text(m module.Version, zipSum, modSum string) string {
 	return fmt.Sprintf("%s %s %s\n%s %s/go.mod %s\n", m.Path, m.Version, zipSum, m.Path, m.Version, modSum)
 }
 
-// Add logs a record for m and returns its id. A version that is known already keeps its record.
+// Add appends a record for m and returns its id. If m already has a record, Add returns that id.
 func (d *Database) Add(m module.Version, zipSum, modSum string) int64 {
 	return d.AddText(m, Text(m, zipSum, modSum))
 }
@@ -109,7 +113,7 @@ func (d *Database) AddText(m module.Version, text string) int64 {
 	return d.append([]byte(text))
 }
 
-// Grow logs n filler records.
+// Grow appends n filler records.
 func (d *Database) Grow(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -121,7 +125,7 @@ func (d *Database) Grow(n int) {
 
 var fillerSum = Sum("filler")
 
-// append logs text. The caller holds mu.
+// append adds a record with the given text, and returns its id. The caller holds mu.
 func (d *Database) append(text []byte) int64 {
 	id := int64(len(d.records))
 	more, err := tlog.StoredHashes(id, text, d.hashes)
@@ -150,7 +154,7 @@ func (d *Database) head(n int64) []byte {
 
 	signer := d.signer
 	if d.lies.WrongKey {
-		signer = d.other
+		signer = d.wrongSigner
 	}
 
 	text := string(tlog.FormatTree(tlog.Tree{N: n, Hash: root})) + d.lies.HeadLines
@@ -200,9 +204,14 @@ func (d *Database) Fork(keep int64) *Database {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f := &Database{
-		name: d.name, signer: d.signer, key: d.key, other: d.other,
-		records: slices.Clone(d.records[:keep]), hashes: slices.Clone(d.hashes[:tlog.StoredHashCount(keep)]),
-		ids: maps.Clone(d.ids), counts: make(map[string]int),
+		name:        d.name,
+		signer:      d.signer,
+		key:         d.key,
+		wrongSigner: d.wrongSigner,
+		records:     slices.Clone(d.records[:keep]),
+		hashes:      slices.Clone(d.hashes[:tlog.StoredHashCount(keep)]),
+		ids:         maps.Clone(d.ids),
+		counts:      make(map[string]int),
 	}
 	maps.DeleteFunc(f.ids, func(_ module.Version, id int64) bool { return id >= keep })
 	return f

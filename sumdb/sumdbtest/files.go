@@ -10,13 +10,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Files is a source that serves recorded answers from FS, at the protocol's paths.
+// Files is a sumdb.Source that serves recorded responses. Each file in FS is named after the URL
+// path of its request, such as "latest" or "tile/8/0/000".
 type Files struct {
 	FS fs.FS
 
 	mu       sync.Mutex
 	replaced map[string][]byte // guarded by mu
-
 }
 
 // Get implements sumdb.Source.

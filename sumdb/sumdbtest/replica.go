@@ -15,13 +15,13 @@ import (
 // Replica is one node's lagging copy of a Catalog. It catches up only in Apply, Sync and its own
 // commits. It implements sumdb.Catalog and sumdb.Changes.
 type Replica struct {
-	main *Catalog
+	shared *Catalog
 
-	mu      sync.Mutex
-	local   *Catalog
-	applied int           // guarded by mu; number of entries applied from main.log
-	wake    chan struct{} // closed and replaced whenever entries are applied; guarded by mu
-	cut     bool          // guarded by mu; simulates a network partition
+	mu          sync.Mutex
+	local       *Catalog
+	applied     int           // guarded by mu; number of entries applied from shared.entries
+	wake        chan struct{} // closed and replaced whenever entries are applied; guarded by mu
+	partitioned bool          // guarded by mu; simulates a network partition
 }
 
 // NewReplica returns a replica of c that has not applied any entries yet.
@@ -32,28 +32,31 @@ func (c *Catalog) NewReplica() *Replica {
 		local.heads[name] = make(map[int64]committedHead)
 		local.records[name] = make(map[module.Version]artifact.Record)
 	}
-	return &Replica{main: c, local: local, wake: make(chan struct{})}
+	return &Replica{shared: c, local: local, wake: make(chan struct{})}
 }
 
-// Cut sets whether the other nodes are unreachable.
+// Cut starts or ends a simulated network partition between this replica and the shared catalog.
 func (r *Replica) Cut(cut bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.cut = cut
+	r.partitioned = cut
 }
+
+// allEntries is an argument for Apply that exceeds the length of any test's log.
+const allEntries = 1 << 30
 
 // Apply applies up to n more entries, and returns the number that remain.
 func (r *Replica) Apply(n int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.cut {
+	if r.partitioned {
 		n = 0
 	}
 
-	r.main.mu.Lock()
-	entries := r.main.log[r.applied:]
-	r.main.mu.Unlock()
+	r.shared.mu.Lock()
+	entries := r.shared.entries[r.applied:]
+	r.shared.mu.Unlock()
 
 	n = min(n, len(entries))
 	r.local.mu.Lock()
@@ -72,17 +75,17 @@ func (r *Replica) Apply(n int) int {
 
 // Sync applies all entries.
 func (r *Replica) Sync(ctx context.Context) error {
-	if err := r.reachable(); err != nil {
+	if err := r.checkReachable(); err != nil {
 		return err
 	}
-	r.Apply(1 << 30)
+	r.Apply(allEntries)
 	return ctx.Err()
 }
 
-func (r *Replica) reachable() error {
+func (r *Replica) checkReachable() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cut {
+	if r.partitioned {
 		return fmt.Errorf("there is no leader: %w: %w", artifact.ErrNoQuorum, artifact.ErrUnavailable)
 	}
 	return nil
@@ -90,11 +93,11 @@ func (r *Replica) reachable() error {
 
 // Publish calls [Catalog.Publish] on the shared catalog, and then catches up.
 func (r *Replica) Publish(m module.Version, rec artifact.Record) error {
-	if err := r.reachable(); err != nil {
+	if err := r.checkReachable(); err != nil {
 		return err
 	}
-	err := r.main.Publish(m, rec)
-	r.Apply(1 << 30)
+	err := r.shared.Publish(m, rec)
+	r.Apply(allEntries)
 	return err
 }
 
@@ -111,23 +114,23 @@ func (r *Replica) TreeHead(ctx context.Context, db string, below int64) ([]byte,
 // CommitTreeHead calls [Catalog.CommitTreeHead] on the shared catalog. The replica catches up only
 // on success, so it still lags after losing a race.
 func (r *Replica) CommitTreeHead(ctx context.Context, db string, note []byte, base int64, proof tlog.TreeProof) error {
-	if err := r.reachable(); err != nil {
+	if err := r.checkReachable(); err != nil {
 		return err
 	}
-	err := r.main.CommitTreeHead(ctx, db, note, base, proof)
+	err := r.shared.CommitTreeHead(ctx, db, note, base, proof)
 	if err == nil {
-		r.Apply(1 << 30)
+		r.Apply(allEntries)
 	}
 	return err
 }
 
 // CommitFork calls [Catalog.CommitFork] on the shared catalog, and then catches up.
 func (r *Replica) CommitFork(ctx context.Context, f artifact.Fork) error {
-	if err := r.reachable(); err != nil {
+	if err := r.checkReachable(); err != nil {
 		return err
 	}
-	err := r.main.CommitFork(ctx, f)
-	r.Apply(1 << 30)
+	err := r.shared.CommitFork(ctx, f)
+	r.Apply(allEntries)
 	return err
 }
 

@@ -71,52 +71,7 @@ func (d *Database) Hang() (release func()) {
 func (d *Database) AnswerAs(other *Database) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.as = other
-}
-
-// ForgedTile returns the tile that contains record id, with the record's hash replaced by the hash
-// of the forged text. It is the test fixture for CVE-2026-56865.
-func (d *Database) ForgedTile(id int64, forged string) (path string, data []byte) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	t := tlog.Tile{H: 8, L: 0, N: id >> 8, W: int(min(256, int64(len(d.records))-id>>8<<8))}
-	data, err := tlog.ReadTileData(t, d.hashes)
-	if err != nil {
-		panic(err)
-	}
-
-	h := tlog.RecordHash([]byte(forged))
-	copy(data[(id&255)*tlog.HashSize:], h[:])
-	return t.Path(), data
-}
-
-// ForgedPair is like ForgedTile, but also forges the parent tile, and returns both keyed by path.
-// The two tiles agree with each other, but not with the signed head. The record's tile must be
-// full.
-func (d *Database) ForgedPair(id int64, forged string) map[string][]byte {
-	path, data := d.ForgedTile(id, forged)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-
-	t := tlog.Tile{H: 8, L: 1, N: id >> 16, W: int(min(256, int64(len(d.records))>>8-id>>16<<8))}
-	parent, err := tlog.ReadTileData(t, d.hashes)
-	if err != nil || len(data) != 256*tlog.HashSize {
-		panic(fmt.Sprintf("tile above record %d: %v", id, err))
-	}
-
-	level := make([]tlog.Hash, 256)
-	for i := range level {
-		copy(level[i][:], data[i*tlog.HashSize:])
-	}
-	for ; len(level) > 1; level = level[:len(level)/2] {
-		for i := range len(level) / 2 {
-			level[i] = tlog.NodeHash(level[2*i], level[2*i+1])
-		}
-	}
-
-	copy(parent[(id>>8&255)*tlog.HashSize:], level[0][:])
-	return map[string][]byte{path: data, t.Path(): parent}
+	d.delegate = other
 }
 
 // Count returns the number of requests received in a class ("supported", "latest", "lookup" or
@@ -150,7 +105,7 @@ func (d *Database) Get(ctx context.Context, path string, limit int64) ([]byte, e
 	return b, nil
 }
 
-// ServeHTTP answers at / and below /sumdb/<name>/.
+// ServeHTTP serves the checksum database protocol, with or without the path prefix /sumdb/<name>.
 func (d *Database) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b, err := d.answer(r.Context(), strings.TrimPrefix(r.URL.Path, "/sumdb/"+d.name))
 	switch {
@@ -167,7 +122,8 @@ func (d *Database) answer(ctx context.Context, path string) ([]byte, error) {
 	class, rest, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	d.mu.Lock()
 	d.counts[class]++
-	release, as := d.release, d.as
+	release := d.release
+	delegate := d.delegate
 	silent := d.lies.Silent == class && class != ""
 	d.mu.Unlock()
 
@@ -182,8 +138,8 @@ func (d *Database) answer(ctx context.Context, path string) ([]byte, error) {
 			return nil, ctx.Err()
 		}
 	}
-	if as != nil {
-		return as.answer(ctx, path)
+	if delegate != nil {
+		return delegate.answer(ctx, path)
 	}
 
 	d.mu.Lock()
@@ -207,7 +163,7 @@ func (d *Database) answer(ctx context.Context, path string) ([]byte, error) {
 		if d.lies.NoLatest {
 			return nil, fs.ErrNotExist
 		}
-		return d.head(cut(d.size(), d.lies.FrozenAt)), nil
+		return d.head(capAt(d.size(), d.lies.FrozenAt)), nil
 	case "lookup":
 		return d.lookup(rest)
 	case "tile":
@@ -217,11 +173,12 @@ func (d *Database) answer(ctx context.Context, path string) ([]byte, error) {
 }
 
 // size returns the number of records that d claims to have. The caller holds mu.
-func (d *Database) size() int64 { return cut(int64(len(d.records)), d.lies.RollBack) }
+func (d *Database) size() int64 { return capAt(int64(len(d.records)), d.lies.RollBack) }
 
-func cut(n, to int64) int64 {
-	if to > 0 {
-		return min(n, to)
+// capAt returns n, but at most limit. A limit of 0 means no limit.
+func capAt(n, limit int64) int64 {
+	if limit > 0 {
+		return min(n, limit)
 	}
 	return n
 }
@@ -271,7 +228,9 @@ func (d *Database) tile(path string) ([]byte, error) {
 		return nil, err
 	}
 
-	exists := t.H == 8 && t.L >= 0 && t.L <= 7 && t.N<<8+int64(t.W) <= d.size()>>uint(8*t.L)
+	validShape := t.H == tileHeight && t.L >= 0 && t.L <= maxTileLevel
+	hashesNeeded := t.N*tileWidth + int64(t.W)
+	exists := validShape && hashesNeeded <= d.size()>>(tileHeight*t.L)
 	if d.lies.TilesMissing || !exists {
 		return nil, fmt.Errorf("%s: %w", path, fs.ErrNotExist)
 	}

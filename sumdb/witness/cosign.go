@@ -23,8 +23,8 @@ const (
 	grace = 20 * time.Millisecond
 )
 
-// ErrAhead means that witnesses report a tree that is not a prefix of the checkpoint's. This is
-// only their claim; it is not proven.
+// ErrAhead means that witnesses claim to have seen a tree that is larger than the checkpoint's, or
+// that conflicts with it. The witnesses provide no proof of that claim.
 var ErrAhead = errors.New("a witness has a newer or different history of the log")
 
 var errClosed = fmt.Errorf("cosign: the node is stopping: %w", artifact.ErrUnavailable)
@@ -39,8 +39,8 @@ type Request struct {
 	// called concurrently, and for slow witnesses even after Cosign has returned.
 	Prove func(ctx context.Context, old int64) (tlog.TreeProof, error)
 
-	// Enough reports whether cosignatures by these sorted keys would suffice. More keys must never
-	// make it false.
+	// Enough reports whether cosignatures by the given keys, which are sorted, would suffice. If it
+	// returns true for a set of keys, it must also do so for every superset.
 	Enough func(keys []string) bool
 
 	// All makes Cosign wait for every witness, and fail if any of them reports a newer or different
@@ -63,41 +63,41 @@ func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err e
 	start := time.Now()
 	j := &job{Request: req, results: make(chan result, len(g.members))}
 	defer j.returned.Store(true)
-	expected, err := g.enqueue(j)
+	latencies, err := g.enqueue(j)
 	if err != nil {
 		return nil, err
 	}
 
-	t := tally{Request: req, members: g.members, answers: make([]answer, len(g.members))}
+	responses := tally{Request: req, members: g.members, answers: make([]answer, len(g.members))}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	limit := timeout // the total time to wait, measured from start
 	for range g.members {
-		if !req.All {
-			if t.isAhead() {
+		if !req.All && responses.isAhead() {
+			break
+		}
+		if !req.All && responses.Enough(responses.keys(signed)) {
+			// Further cosignatures are optional. Wait only for the grace period, and only if some
+			// witness is likely to respond within it.
+			limit = min(limit, time.Since(start)+grace)
+			if !responses.expectsMore(latencies, limit) {
 				break
 			}
-			if t.Enough(t.keys(signed)) {
-				limit = min(limit, time.Since(start)+grace)
-				if !t.expectsMore(expected, limit) {
-					break
-				}
-				timer.Reset(limit - time.Since(start))
-			}
+			timer.Reset(limit - time.Since(start))
 		}
 
 		select {
 		case r := <-j.results:
-			t.answers[r.member] = r.answer
+			responses.answers[r.member] = r.answer
 		case <-timer.C:
-			return t.verdict()
+			return responses.verdict()
 		case <-g.ctx.Done():
 			return nil, errClosed
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%s: %w: %w", t.describe(), context.Cause(ctx), artifact.ErrUnavailable)
+			return nil, fmt.Errorf("%s: %w: %w", responses.describe(), context.Cause(ctx), artifact.ErrUnavailable)
 		}
 	}
-	return t.verdict()
+	return responses.verdict()
 }
 
 // withoutCosignatures returns a copy of the checkpoint that has the log's signatures only.
@@ -109,8 +109,10 @@ func withoutCosignatures(req Request) ([]byte, error) {
 	if e, ok := errors.AsType[*note.UnverifiedNoteError](err); ok && strings.HasPrefix(e.Note.Text, header) {
 		// A witness could have the same name as the log, so also check the length: cosignatures are
 		// longer than plain signatures.
+		const keyIDSize = 4
+		plainLen := base64.StdEncoding.EncodedLen(keyIDSize + ed25519.SignatureSize)
 		sigs := slices.DeleteFunc(e.Note.UnverifiedSigs, func(s note.Signature) bool {
-			return s.Name != req.Name || len(s.Base64) != base64.StdEncoding.EncodedLen(4+ed25519.SignatureSize)
+			return s.Name != req.Name || len(s.Base64) != plainLen
 		})
 		if len(sigs) > 0 {
 			return note.Sign(&note.Note{Text: e.Note.Text, Sigs: sigs})
@@ -154,7 +156,8 @@ func (t *tally) isAhead() bool {
 	return t.All || t.Enough(all) && !t.Enough(others)
 }
 
-// expectsMore reports whether a pending witness is likely to cosign within limit.
+// expectsMore reports whether a witness that has not answered yet is likely to cosign within limit.
+// expected holds the estimated response time of each witness.
 func (t *tally) expectsMore(expected []time.Duration, limit time.Duration) bool {
 	for i, a := range t.answers {
 		if a.outcome == pending && expected[i] < limit {
@@ -164,6 +167,7 @@ func (t *tally) expectsMore(expected []time.Duration, limit time.Duration) bool 
 	return false
 }
 
+// verdict returns the result of Cosign for the answers that have arrived so far.
 func (t *tally) verdict() ([]byte, error) {
 	if t.isAhead() {
 		return nil, fmt.Errorf("%s: %w", t.describe(), ErrAhead)
@@ -191,7 +195,7 @@ func (t *tally) describe() string {
 			if t.isAhead() {
 				continue
 			}
-			a.problem = silent
+			a.problem = noResponse
 		}
 		if a.outcome != signed {
 			parts = append(parts, t.members[i].Name()+" "+a.problem)

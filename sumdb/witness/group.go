@@ -17,11 +17,10 @@
 // The answer is a signature line (c2sp.org/tlog-cosignature), or status 409 with the size that the
 // witness has.
 //
-// Every cosignature is verified. Refusals are not signed, and the time in a cosignature is not
-// compared with a clock. Only TLS therefore shows that an answer is current and comes from the
-// witness.
+// This package verifies every cosignature, but does not check its timestamp, and a witness does not
+// sign its refusals. So only TLS protects against replayed cosignatures and forged refusals.
 //
-// Package witnesstest, below it, is a fake witness for tests.
+// The subpackage witnesstest provides a fake witness for tests.
 package witness
 
 import (
@@ -76,8 +75,8 @@ type member struct {
 	note.Verifier
 }
 
-// New returns a group, without contacting a witness. It panics on a key that [ParseSpecs] would not
-// return.
+// New returns a Group, without contacting any witness. It panics if a key is invalid; use
+// [ParseSpecs] to validate the keys first.
 func New(cfg Config) *Group {
 	g := &Group{
 		client: http.Client{
@@ -94,11 +93,16 @@ func New(cfg Config) *Group {
 	if cfg.Transport == nil {
 		// Use HTTP/1.1, which closes the connection when a request times out. A dead connection is
 		// then never reused.
-		own := &http.Transport{Protocols: new(http.Protocols), DialContext: (&net.Dialer{Timeout: timeout}).DialContext,
-			TLSHandshakeTimeout: timeout, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: maxAnswer}
-		own.Protocols.SetHTTP1(true)
-		g.client.Transport = egress.Checked(egress.Configure(own))
-		g.closeIdle = own.CloseIdleConnections
+		transport := &http.Transport{
+			Protocols:              new(http.Protocols),
+			DialContext:            (&net.Dialer{Timeout: timeout}).DialContext,
+			TLSHandshakeTimeout:    timeout,
+			IdleConnTimeout:        time.Minute,
+			MaxResponseHeaderBytes: maxResponseSize,
+		}
+		transport.Protocols.SetHTTP1(true)
+		g.client.Transport = egress.Checked(egress.Configure(transport))
+		g.closeIdle = transport.CloseIdleConnections
 	}
 
 	for i, spec := range cfg.Witnesses {
@@ -106,7 +110,9 @@ func New(cfg Config) *Group {
 		if err != nil {
 			panic(fmt.Sprintf("witness %d: %v", i+1, err))
 		}
-		g.members = append(g.members, member{spec, v})
+		g.members = append(g.members, member{Spec: spec, Verifier: v})
+
+		// Create the counters now, so that they are exported before their first increment.
 		for _, o := range []outcome{signed, stale, ahead, refused, invalid, unavailable} {
 			g.metrics.requests.WithLabelValues(v.Name(), string(o))
 		}
@@ -130,7 +136,8 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	return metric.Share(r, m)
 }
 
-// Close cancels all requests and waits for them. Afterwards the group calls no Prove function.
+// Close cancels all requests and waits for them. Once it returns, there are no further calls to
+// [Request.Prove].
 func (g *Group) Close() {
 	// Cancel under the lock, so that enqueue cannot start a worker once we are waiting for them.
 	g.mu.Lock()

@@ -13,14 +13,16 @@ type job struct {
 	returned atomic.Bool // whether Cosign has returned
 }
 
+// result is the answer of the witness Group.members[member].
 type result struct {
 	member int
 	answer answer
 }
 
+// queueID identifies a queue by an index in Group.members and the name of a log.
 type queueID struct {
-	member int
-	log    string
+	member  int
+	logName string
 }
 
 // queue sends the checkpoints of one log to one witness, one at a time.
@@ -30,13 +32,13 @@ type queue struct {
 	// Guarded by Group.mu.
 	jobs []*job
 	busy bool // whether a worker goroutine is running
-	// expected estimates how long the witness will take to respond. It is the duration of the last
-	// request, or the full timeout if that request failed.
-	expected time.Duration
+	// expectedLatency estimates how long the witness will take to respond. It is the duration of
+	// the last request, or the full timeout if that request failed.
+	expectedLatency time.Duration
 
 	// Owned by the worker.
-	size int64   // the witness's tree size, as of its last response
-	last outcome // the outcome of the last job
+	size        int64   // the witness's tree size, as of its last response
+	lastOutcome outcome // the outcome of the last job
 }
 
 // enqueue hands j to every witness, and returns how long each one is expected to take.
@@ -50,22 +52,23 @@ func (g *Group) enqueue(j *job) ([]time.Duration, error) {
 
 	expected := make([]time.Duration, len(g.members))
 	for i := range g.members {
-		id := queueID{i, j.Name}
+		id := queueID{member: i, logName: j.Name}
 		q := g.queues[id]
 		if q == nil {
-			q = &queue{queueID: id, last: signed}
+			q = &queue{queueID: id, lastOutcome: signed}
 			g.queues[id] = q
 		}
 
 		// Drop queued checkpoints that no caller is waiting for, so that a slow witness's queue
 		// stays bounded.
-		q.jobs = append(slices.DeleteFunc(q.jobs, func(old *job) bool { return old.returned.Load() }), j)
+		q.jobs = slices.DeleteFunc(q.jobs, func(old *job) bool { return old.returned.Load() })
+		q.jobs = append(q.jobs, j)
 		if q.busy {
 			expected[i] = timeout
 			continue
 		}
 
-		expected[i] = q.expected
+		expected[i] = q.expectedLatency
 		q.busy = true
 		first := q.pop()
 		g.workers.Go(func() { g.work(q, first) })
@@ -95,31 +98,32 @@ func (g *Group) work(q *queue, j *job) {
 		}
 		g.logChange(q, a)
 
-		// Mark the queue idle before the caller gets the answer. Otherwise the caller's next call
-		// would consider the witness slow.
+		// Call pop, which marks an empty queue as idle, before delivering the answer. Otherwise the
+		// next call to Cosign could find the queue still busy, and assume that the witness is slow.
 		g.mu.Lock()
-		q.expected = timeout
+		q.expectedLatency = timeout
 		if a.outcome == signed {
-			q.expected = time.Since(start)
+			q.expectedLatency = time.Since(start)
 		}
 		next := q.pop()
 		g.mu.Unlock()
 
-		j.results <- result{q.member, a}
+		j.results <- result{member: q.member, answer: a}
 		j = next
 	}
 }
 
+// logChange logs an answer if its outcome differs from the witness's previous one.
 func (g *Group) logChange(q *queue, a answer) {
-	if a.outcome == q.last {
+	if a.outcome == q.lastOutcome {
 		return
 	}
-	q.last = a.outcome
+	q.lastOutcome = a.outcome
 
 	name := g.members[q.member].Name()
 	if a.outcome == signed {
-		g.log.Info("witness cosigns again", "witness", name, "log", q.log)
+		g.log.Info("witness cosigns again", "witness", name, "log", q.logName)
 	} else {
-		g.log.Warn("witness does not cosign", "witness", name, "log", q.log, "err", a.problem)
+		g.log.Warn("witness does not cosign", "witness", name, "log", q.logName, "err", a.problem)
 	}
 }

@@ -36,7 +36,8 @@ func ParseSpecs(values []string) ([]Spec, error) {
 
 		name, public := splitKey(spec.Key)
 		for j, earlier := range specs {
-			if n, p := splitKey(earlier.Key); n == name || p == public || earlier.URL == spec.URL {
+			earlierName, earlierPublic := splitKey(earlier.Key)
+			if earlierName == name || earlierPublic == public || earlier.URL == spec.URL {
 				return nil, fmt.Errorf("witness %d has the name, public key or URL of witness %d; list each witness once",
 					i+1, j+1)
 			}
@@ -87,5 +88,5 @@ func validPrefix(prefix string) bool {
 func splitKey(key string) (name, public string) {
 	parts := strings.SplitN(key, "+", 3)
 	material, _ := base64.StdEncoding.DecodeString(parts[2])
-	return parts[0], string(material[1:])
+	return parts[0], string(material[1:]) // the first byte identifies the algorithm
 }

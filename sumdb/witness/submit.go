@@ -19,9 +19,9 @@ import (
 
 const (
 	endpoint = "/add-checkpoint"
-	// maxAnswer limits the size of a witness's response, in bytes. It leaves room for post-quantum
-	// signatures, which take several KiB each.
-	maxAnswer = 64 << 10
+	// maxResponseSize limits the size of a witness's response, in bytes. It leaves room for
+	// post-quantum signatures, which take several KiB each.
+	maxResponseSize = 64 << 10
 	// maxAttempts limits how many times a checkpoint is submitted to one witness. It is resubmitted
 	// only if the witness's tree size was not the one we assumed.
 	maxAttempts = 4
@@ -40,7 +40,8 @@ const (
 	unavailable outcome = "unavailable" // the witness did not respond, or failed temporarily
 )
 
-const silent = "has not answered (check that it runs and that this node can reach it)"
+// noResponse describes a witness that has timed out. It follows the witness's name in a message.
+const noResponse = "has not answered (check that it runs and that this node can reach it)"
 
 // answer is the result of one request.
 type answer struct {
@@ -77,15 +78,15 @@ func (g *Group) submit(q *queue, req Request) (a answer) {
 }
 
 // attempt submits the checkpoint once, with a consistency proof from the given old size.
-func (g *Group) attempt(m member, req Request, old int64) answer {
+func (g *Group) attempt(m member, req Request, oldSize int64) answer {
 	ctx, cancel := context.WithTimeout(g.ctx, timeout)
 	defer cancel()
 
-	body := fmt.Appendf(nil, "old %d\n", old)
-	if 0 < old && old < req.Size {
-		proof, err := req.Prove(ctx, old)
+	body := fmt.Appendf(nil, "old %d\n", oldSize)
+	if 0 < oldSize && oldSize < req.Size {
+		proof, err := req.Prove(ctx, oldSize)
 		if err != nil {
-			return failure(unavailable, "needs a proof from %d records, which this node cannot make: %v", old, err)
+			return failure(unavailable, "needs a proof from %d records, which this node cannot make: %v", oldSize, err)
 		}
 		for _, hash := range proof {
 			body = fmt.Appendf(body, "%s\n", hash)
@@ -94,11 +95,11 @@ func (g *Group) attempt(m member, req Request, old int64) answer {
 
 	status, reply, err := g.post(ctx, m.URL+endpoint, fmt.Appendf(body, "\n%s", req.Checkpoint))
 	if err == nil {
-		return interpret(m, req, old, status, reply)
+		return interpret(m, req, oldSize, status, reply)
 	}
 
 	if ctx.Err() != nil {
-		return failure(unavailable, silent)
+		return failure(unavailable, noResponse)
 	}
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err // strip the URL, whose user name or path may contain a token
@@ -107,7 +108,7 @@ func (g *Group) attempt(m member, req Request, old int64) answer {
 		artifact.Truncate(artifact.PlainText(err.Error()), 200))
 }
 
-// post returns the status of the answer, and at most maxAnswer+1 bytes of its body.
+// post returns the status of the answer, and at most maxResponseSize+1 bytes of its body.
 func (g *Group) post(ctx context.Context, target string, body []byte) (int, []byte, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
 	if err != nil {
@@ -124,20 +125,20 @@ func (g *Group) post(ctx context.Context, target string, body []byte) (int, []by
 	}
 	defer resp.Body.Close()
 
-	reply, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	reply, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize+1))
 	return resp.StatusCode, reply, err
 }
 
 // interpret classifies a witness's response. It never quotes the body, because error pages may echo
 // the URL, which can contain a token.
-func interpret(v note.Verifier, req Request, old int64, status int, body []byte) answer {
+func interpret(v note.Verifier, req Request, oldSize int64, status int, body []byte) answer {
 	switch {
 	case status == http.StatusOK:
 		return verify(v, req, body)
 	case status == http.StatusConflict:
-		return interpretConflict(req, old, body)
-	case status == http.StatusUnprocessableEntity && old > 0:
-		return contradiction(old)
+		return interpretConflict(req, oldSize, body)
+	case status == http.StatusUnprocessableEntity && oldSize > 0:
+		return contradiction(oldSize)
 	case status == http.StatusNotFound:
 		return failure(refused, "does not know the log (status 404: check its URL, and ask its operator to add the log's name and key)")
 	case status == http.StatusForbidden: // some witnesses also send this status for an unknown log
@@ -152,8 +153,8 @@ func interpret(v note.Verifier, req Request, old int64, status int, body []byte)
 
 // verify returns the witness's own cosignature in body, without the other lines.
 func verify(v note.Verifier, req Request, body []byte) answer {
-	if len(body) > maxAnswer {
-		return failure(invalid, "sent more than %d KiB (check its URL)", maxAnswer>>10)
+	if len(body) > maxResponseSize {
+		return failure(invalid, "sent more than %d KiB (check its URL)", maxResponseSize>>10)
 	}
 
 	n, err := note.Open(slices.Concat(req.Checkpoint, body), note.VerifierList(v))
@@ -167,16 +168,21 @@ func verify(v note.Verifier, req Request, body []byte) answer {
 
 // interpretConflict distinguishes the two meanings of status 409: the witness has a tree of a
 // different size, or a different root at the same size.
-func interpretConflict(req Request, old int64, body []byte) answer {
+func interpretConflict(req Request, oldSize int64, body []byte) answer {
 	n, err := strconv.ParseUint(strings.TrimSpace(string(body)), 10, 63)
-	switch size := int64(n); {
+	size := int64(n)
+
+	switch {
 	case err == nil && size > req.Size:
 		return failure(ahead, "already has %d records", size)
-	case err == nil && size != old:
-		return answer{outcome: stale, size: size,
-			problem: "reports another size at each attempt (check that only one cluster has the log's key)"}
-	case old == req.Size && old > 0:
-		return contradiction(old)
+	case err == nil && size != oldSize:
+		return answer{
+			outcome: stale,
+			size:    size,
+			problem: "reports another size at each attempt (check that only one cluster has the log's key)",
+		}
+	case oldSize == req.Size && oldSize > 0:
+		return contradiction(oldSize)
 	}
 	return failure(invalid, "reports a conflict without a usable size (status 409: contact its operator)")
 }

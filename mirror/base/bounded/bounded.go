@@ -1,5 +1,5 @@
-// Package bounded limits what a stream can cost: [ReadAll] limits the memory, and a [Watchdog]
-// limits the wait for another host.
+// Package bounded guards against streams that are too large or too slow. [ReadAll] limits the
+// number of bytes read into memory, and a [Watchdog] limits the time spent waiting for data.
 package bounded
 
 import (

@@ -6,30 +6,32 @@ import (
 	"time"
 )
 
-// Watchdog detects a stalled transfer. Its clock runs only while the caller waits for the remote
-// host, so a slow local disk or rate limit does not trigger it. It is safe for concurrent use.
+// Watchdog detects a stalled transfer. Its timer runs only while the caller waits for the remote
+// host, so a slow local disk or rate limit is not mistaken for a stall. It is safe for concurrent
+// use.
 type Watchdog struct {
 	period   time.Duration
 	minBytes int
 	timer    *time.Timer
 
-	mu      sync.Mutex    // guards the fields below
-	resumed time.Time     // the time of the last Resume
-	waited  time.Duration // time spent waiting in the current period
-	moved   int           // bytes transferred in the current period
-	stopped bool
+	mu          sync.Mutex    // guards the fields below
+	resumedAt   time.Time     // the time of the last Resume
+	waited      time.Duration // time spent waiting in the current period
+	transferred int           // bytes transferred in the current period
+	stopped     bool
 }
 
 // NewWatchdog returns a paused Watchdog. If fewer than minBytes are transferred during one period
 // of waiting, it calls onStall, which must abort the transfer. With a minBytes of 1, it acts as an
 // idle timeout.
 func NewWatchdog(period time.Duration, minBytes int, onStall func()) *Watchdog {
+	// A timer cannot be created in the stopped state, so start it with an arbitrary delay.
 	timer := time.AfterFunc(time.Hour, onStall)
 	timer.Stop()
 	return &Watchdog{period: period, minBytes: minBytes, timer: timer}
 }
 
-// Read calls r.Read with the clock running.
+// Read calls r.Read, and runs the stall timer for the duration of that call.
 func (w *Watchdog) Read(r io.Reader, p []byte) (int, error) {
 	w.Resume()
 	n, err := r.Read(p)
@@ -37,32 +39,35 @@ func (w *Watchdog) Read(r io.Reader, p []byte) (int, error) {
 	return n, err
 }
 
-// Resume starts the clock.
+// Resume starts or continues the stall timer. Call it before waiting for the remote host.
 func (w *Watchdog) Resume() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	if !w.stopped {
-		w.resumed = time.Now()
+		w.resumedAt = time.Now()
 		w.timer.Reset(w.period - w.waited)
 	}
 }
 
-// Pause stops the clock, and counts the bytes that have moved since Resume.
-func (w *Watchdog) Pause(moved int) {
+// Pause suspends the stall timer when the caller stops waiting for the remote host. n is the number
+// of bytes transferred since [Watchdog.Resume]. Once these add up to minBytes, the transfer has
+// made enough progress, and the timer starts over with a full period.
+func (w *Watchdog) Pause(n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	w.timer.Stop()
-	w.waited += time.Since(w.resumed)
-	w.moved += moved
+	w.waited += time.Since(w.resumedAt)
+	w.transferred += n
 
-	if w.moved >= w.minBytes {
-		w.waited, w.moved = 0, 0
+	if w.transferred >= w.minBytes {
+		w.waited, w.transferred = 0, 0
 	}
 }
 
-// Stop stops the clock permanently. A Watchdog that stays paused needs no Stop.
+// Stop disables the stall timer permanently, so that later calls to Resume have no effect. There is
+// no need to call Stop on a paused Watchdog that will not be resumed.
 func (w *Watchdog) Stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

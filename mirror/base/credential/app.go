@@ -43,27 +43,35 @@ type App struct {
 	retryAt time.Time // the earliest time to retry after a failed renewal
 }
 
-// renewal is how long before its expiry a token is replaced, so that running fetches can finish.
-const renewal = 10 * time.Minute
+// renewalMargin is how long before its expiry a token is replaced. The margin lets fetches that
+// started with the old token finish while it is still valid.
+const renewalMargin = 10 * time.Minute
 
-// answerTime is the timeout of a request to GitHub. It is short, because a stalled request holds up
-// all fetches, and a new one costs little.
-const answerTime = 10 * time.Second
+// requestTimeout is the timeout of a request to GitHub. It is short because all fetches wait for
+// the token, and retrying a stalled request is cheap.
+const requestTimeout = 10 * time.Second
 
-// maxAnswer is the maximum size of a GitHub API response, in bytes.
-const maxAnswer = 1 << 20
+// maxResponseSize is the maximum size of a GitHub API response, in bytes.
+const maxResponseSize = 1 << 20
 
 // OpenApp returns an App that gets its tokens from the GitHub server hosting the repository. The
 // transport may be nil.
 func OpenApp(id, key string, repository *url.URL, owner string, transport http.RoundTripper) (*App, error) {
 	client := &http.Client{
 		Transport:     egress.Checked(transport),
-		Timeout:       answerTime,
+		Timeout:       requestTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
-	a := &App{ID: id, Key: key, Owner: owner, api: apiOf(repository), client: client, lock: make(task.Semaphore, 1)}
+	a := &App{
+		ID:     id,
+		Key:    key,
+		Owner:  owner,
+		api:    apiOf(repository),
+		client: client,
+		lock:   make(task.Semaphore, 1),
+	}
 
-	if _, err := a.key(); err != nil {
+	if _, err := a.readKey(); err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)
 	}
 	return a, nil
@@ -89,21 +97,21 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 
 	now := time.Now()
 	postponed := now.Before(a.expires) && now.Before(a.retryAt)
-	if a.expires.Sub(now) > renewal || postponed {
+	if a.expires.Sub(now) > renewalMargin || postponed {
 		return a.login, nil
 	}
 
 	var login Login
-	var until time.Time
+	var expires time.Time
 	err := a.Health.Admit(ctx, a.ID)
 	if err == nil {
-		login, until, err = a.renew(ctx)
+		login, expires, err = a.renew(ctx)
 		err = a.Health.Note(a.ID, err)
 	}
 
 	switch {
 	case err == nil:
-		a.login, a.expires = login, until
+		a.login, a.expires = login, expires
 	case time.Now().Before(a.expires):
 		// The old token is still valid. Postpone the next renewal, so that an unresponsive GitHub
 		// does not delay every request.
@@ -117,18 +125,18 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 
 // renew asks GitHub for a new token, and returns it with its expiry.
 func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
-	proof, err := a.proof(time.Now())
+	appJWT, err := a.signJWT(time.Now())
 	if err != nil {
 		return Login{}, time.Time{}, err
 	}
 
-	var installed struct {
+	var installation struct {
 		ID int64 `json:"id"`
 	}
-	err = a.ask(ctx, http.MethodGet, "/orgs/"+a.Owner+"/installation", proof, &installed)
+	err = a.callAPI(ctx, http.MethodGet, "/orgs/"+a.Owner+"/installation", appJWT, &installation)
 	// The owner may be a personal account rather than an organization, so try that next.
 	if errors.Is(err, errNotInstalled) {
-		err = a.ask(ctx, http.MethodGet, "/users/"+a.Owner+"/installation", proof, &installed)
+		err = a.callAPI(ctx, http.MethodGet, "/users/"+a.Owner+"/installation", appJWT, &installation)
 	}
 	if err != nil {
 		return Login{}, time.Time{}, err
@@ -138,8 +146,8 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 		Token   string    `json:"token"`
 		Expires time.Time `json:"expires_at"`
 	}
-	path := fmt.Sprintf("/app/installations/%d/access_tokens", installed.ID)
-	if err := a.ask(ctx, http.MethodPost, path, proof, &token); err != nil {
+	path := fmt.Sprintf("/app/installations/%d/access_tokens", installation.ID)
+	if err := a.callAPI(ctx, http.MethodPost, path, appJWT, &token); err != nil {
 		return Login{}, time.Time{}, err
 	}
 	if token.Token == "" || strings.ContainsAny(token.Token, "\r\n") {
@@ -151,13 +159,14 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 
 var errNotInstalled = errors.New("it is not installed there (404 Not Found): install it for the organisation, with the permission to read contents")
 
-// ask calls the GitHub API and decodes the JSON response into v. Errors never quote the response.
-func (a *App) ask(ctx context.Context, method, path, proof string, v any) error {
+// callAPI calls the GitHub API and decodes the JSON response into v. Errors never quote the
+// response.
+func (a *App) callAPI(ctx context.Context, method, path, appJWT string, v any) error {
 	req, err := http.NewRequestWithContext(ctx, method, a.api+path, nil)
 	if err != nil {
 		return err
 	}
-	req.Header.Set("Authorization", "Bearer "+proof)
+	req.Header.Set("Authorization", "Bearer "+appJWT)
 	req.Header.Set("Accept", "application/vnd.github+json")
 	req.Header.Set("User-Agent", "modmirror")
 
@@ -169,6 +178,7 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 
 	switch resp.StatusCode {
 	case http.StatusOK, http.StatusCreated:
+		// The body is decoded below.
 	case http.StatusNotFound:
 		return errNotInstalled
 	case http.StatusUnauthorized:
@@ -178,7 +188,7 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 		return retry.MarkStatus(err, retry.StatusOf(resp), resp.Header)
 	}
 
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	if err != nil {
 		return retry.MarkTransport(fmt.Errorf("%s %s: %w", method, a.api+path, err))
 	}
@@ -188,10 +198,10 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 	return nil
 }
 
-// proof returns a JWT signed with the private key (RFC 7519, RS256). It lasts some minutes, and
-// tolerates a small clock skew.
-func (a *App) proof(now time.Time) (string, error) {
-	key, err := a.key()
+// signJWT returns the JWT with which the app authenticates to GitHub (RFC 7519, RS256). The JWT is
+// valid for eight minutes, and is backdated by one in case GitHub's clock is behind.
+func (a *App) signJWT(now time.Time) (string, error) {
+	key, err := a.readKey()
 	if err != nil {
 		return "", err
 	}
@@ -210,8 +220,8 @@ func (a *App) proof(now time.Time) (string, error) {
 	return jwt.Signed(signer).Claims(claims).Serialize()
 }
 
-// key reads the private key from its file each time, so a new key needs no restart.
-func (a *App) key() (*rsa.PrivateKey, error) {
+// readKey reads the private key from its file each time, so a new key needs no restart.
+func (a *App) readKey() (*rsa.PrivateKey, error) {
 	text, err := readText(a.Key)
 	if err != nil {
 		return nil, err

@@ -15,19 +15,11 @@ package credential
 
 import (
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"log/slog"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
-	"sync"
-
-	"modmirror/mirror/base/bounded"
-	"modmirror/mirror/base/textfile"
 )
 
 // Login is a credential for a source. It is comparable. The zero Login means no credential.
@@ -63,19 +55,26 @@ func (l Login) Authorization() string {
 // accepts project and repository tokens only as bearer tokens, so a token with its prefix "BBDC-"
 // is sent that way.
 func (l Login) ForGit() string {
-	switch {
-	case l.IsZero():
+	if l.IsZero() {
 		return ""
-	case l.bearer && strings.HasPrefix(l.secret, "BBDC-") != l.swapped:
-		return l.Authorization()
-	case l.bearer:
-		l.user = "x-access-token"
 	}
-	return "Basic " + l.basic()
+	if !l.bearer {
+		return l.Authorization()
+	}
+
+	sendAsBearer := strings.HasPrefix(l.secret, "BBDC-")
+	if l.swapped {
+		sendAsBearer = !sendAsBearer
+	}
+	if sendAsBearer {
+		return l.Authorization()
+	}
+	return Basic("x-access-token", l.secret).Authorization()
 }
 
-// Swapped returns a copy of l. If swap is true, [Login.ForGit] sends its token the other way: as a
-// bearer token in place of a password, or the reverse. It has no effect on a user's password.
+// Swapped returns a copy of l. If swap is true, [Login.ForGit] inverts its choice between Basic and
+// Bearer authentication for the copy. This affects only tokens: a user name and password are always
+// sent as Basic.
 func (l Login) Swapped(swap bool) Login {
 	l.swapped = swap && l.bearer
 	return l
@@ -84,6 +83,7 @@ func (l Login) Swapped(swap bool) Login {
 // IsSwapped reports whether [Login.Swapped] has changed how the token is sent to git servers.
 func (l Login) IsSwapped() bool { return l.swapped }
 
+// basic returns the user name and password, encoded for Basic authentication.
 func (l Login) basic() string {
 	return base64.StdEncoding.EncodeToString([]byte(l.user + ":" + l.secret))
 }
@@ -91,8 +91,9 @@ func (l Login) basic() string {
 // Format implements [fmt.Formatter].
 func (Login) Format(s fmt.State, _ rune) { io.WriteString(s, "(secret)") }
 
-// AppearsIn reports whether text contains the secret, plain or encoded for a header or URL. The user name
-// can count too, because some hosts put the token there.
+// AppearsIn reports whether text contains the secret, either literally or encoded for a header or
+// URL. If the password is empty, it looks for the user name instead, because some hosts expect a
+// token as the user name.
 func (l Login) AppearsIn(text string) bool {
 	if l.IsZero() {
 		return false
@@ -108,122 +109,4 @@ func (l Login) AppearsIn(text string) bool {
 		l.basic(), strings.TrimPrefix(l.ForGit(), "Basic "),
 	}
 	return slices.ContainsFunc(forms, func(form string) bool { return strings.Contains(text, form) })
-}
-
-// Files specifies where a credential is stored. Token, Password and Netrc are file paths, and only
-// one of them may be set.
-type Files struct {
-	Token    string
-	User     string // the user name to send with the password
-	Password string
-	Netrc    string
-}
-
-// Name returns the path of the file, or "" if none is set.
-func (f Files) Name() string { return f.Token + f.Password + f.Netrc }
-
-// maxFile is the maximum size of a credential file, in bytes.
-const maxFile = 1 << 20
-
-// File provides the credential for one host by reading it from a file.
-type File struct {
-	files Files
-	url   string // the URL or host of the source
-	log   *slog.Logger
-
-	mu        sync.Mutex
-	login     Login  // guarded by mu; the last good credential
-	loggedErr string // guarded by mu; the error that was logged last
-}
-
-// Open reads a credential. The source is a URL or a host, and selects the entry in a netrc file.
-// The logger may be nil.
-func Open(f Files, source string, log *slog.Logger) (*File, error) {
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
-
-	login, err := f.read(source, log)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", f.Name(), err)
-	}
-	return &File{files: f, url: source, log: log, login: login}, nil
-}
-
-// Name returns the path of the file.
-func (f *File) Name() string { return f.files.Name() }
-
-// Login returns the credential in the file, or the last good one if the file is unusable.
-func (f *File) Login() Login {
-	// Discard warnings about the file's contents, because Open has already logged them.
-	login, err := f.files.read(f.url, slog.New(slog.DiscardHandler))
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	switch {
-	case err == nil:
-		if login != f.login {
-			f.log.Info("a credential has changed and was read again", "file", f.Name())
-		}
-		f.login, f.loggedErr = login, ""
-	case err.Error() != f.loggedErr:
-		f.loggedErr = err.Error()
-		f.log.Warn("a credential cannot be read; the one read before stays in use", "file", f.Name(), "err", err)
-	}
-	return f.login
-}
-
-// read returns the credential for a source. Its errors never quote the file.
-func (f Files) read(source string, log *slog.Logger) (Login, error) {
-	text, err := readText(f.Name())
-	if err != nil {
-		return Login{}, err
-	}
-
-	if f.Netrc != "" {
-		return netrcLogin(text, source, log.With("file", f.Netrc))
-	}
-	if strings.ContainsAny(text, "\r\n") {
-		return Login{}, errors.New("it has several lines: write nothing but the token or password")
-	}
-	if f.Token != "" {
-		return Bearer(text), nil
-	}
-	return Basic(f.User, text), nil
-}
-
-// readText returns the text of a file without the space around it.
-func readText(name string) (string, error) {
-	file, err := os.Open(name)
-	if err != nil {
-		return "", withoutPath(err)
-	}
-	defer file.Close()
-
-	data, err := bounded.ReadAll(file, maxFile)
-	if bounded.IsTooLarge(err) {
-		return "", fmt.Errorf("it has more than %d bytes", maxFile)
-	}
-	if err != nil {
-		return "", withoutPath(err)
-	}
-
-	text, err := textfile.Decode(data)
-	if err != nil {
-		return "", errors.New("it is not text in UTF-8 or UTF-16")
-	}
-	text = strings.TrimSpace(text)
-	if text == "" {
-		return "", errors.New("it is empty")
-	}
-	return text, nil
-}
-
-// withoutPath removes the path from a file error, because the caller names the file itself.
-func withoutPath(err error) error {
-	if p, ok := errors.AsType[*fs.PathError](err); ok {
-		return p.Err
-	}
-	return err
 }

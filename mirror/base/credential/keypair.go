@@ -1,7 +1,6 @@
 package credential
 
 import (
-	"cmp"
 	"crypto/tls"
 	"os"
 
@@ -16,9 +15,12 @@ func KeyPair(cert, key []byte) (tls.Certificate, error) {
 
 // LoadKeyPair is like [KeyPair], but reads the certificate and the key from files.
 func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
-	cert, errCert := os.ReadFile(certFile)
-	key, errKey := os.ReadFile(keyFile)
-	if err := cmp.Or(errCert, errKey); err != nil {
+	cert, err := os.ReadFile(certFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := os.ReadFile(keyFile)
+	if err != nil {
 		return tls.Certificate{}, err
 	}
 	return KeyPair(cert, key)

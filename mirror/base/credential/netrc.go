@@ -23,23 +23,26 @@ type netrcEntry struct {
 // netrcLogin returns the login from the most specific "machine" entry that matches the source, or
 // else from the "default" entry. In a tie, the first entry wins.
 func netrcLogin(text, source string, log *slog.Logger) (Login, error) {
-	at := parseMachine(source)
-	best, bestRank := netrcEntry{}, 0
+	sourceURL := parseMachine(source)
+	var best netrcEntry
+	bestRank := rankNoMatch
 	for _, e := range parseNetrc(text) {
-		if rank := e.rank(at); rank > bestRank && e.login.secret != "" {
+		if rank := e.rank(sourceURL); rank > bestRank && e.login.secret != "" {
 			best, bestRank = e, rank
 		}
 	}
 
-	const advice = `put a password with spaces in straight double quotes, and begin a comment with #`
-	switch {
-	case bestRank == 0:
+	if bestRank == rankNoMatch {
 		return Login{}, fmt.Errorf("it has no password for this host: write `machine %s login USER password PASSWORD`",
-			at.Host)
-	case best.strayLine == 0:
-	case strings.IndexAny(best.login.secret, `"'“„‘`) == 0:
-		return Login{}, fmt.Errorf("line %d: the quotes of the password cannot be read: %s", best.strayLine, advice)
-	default:
+			sourceURL.Host)
+	}
+
+	if best.strayLine != 0 {
+		const advice = `put a password with spaces in straight double quotes, and begin a comment with #`
+		beginsWithQuote := strings.IndexAny(best.login.secret, `"'“„‘`) == 0
+		if beginsWithQuote {
+			return Login{}, fmt.Errorf("line %d: the quotes of the password cannot be read: %s", best.strayLine, advice)
+		}
 		log.Warn("a word after the password in a netrc file is ignored: "+advice, "line", best.strayLine)
 	}
 
@@ -62,16 +65,24 @@ func parseMachine(s string) *url.URL {
 	return u
 }
 
-// rank returns how closely e matches a source, or 0 if it does not match. The default entry ranks
-// lowest. A longer path ranks higher, and an explicit port breaks a tie.
+// The ranks of an entry, from the worst match to the best.
+const (
+	rankNoMatch = iota
+	rankDefault
+	rankHost
+	rankHostAndPort
+)
+
+// rank returns how closely e matches a source. Among the entries for the source's host, a longer
+// path ranks higher, and an explicit port breaks a tie.
 func (e netrcEntry) rank(source *url.URL) int {
 	if e.isDefault {
-		return 1
+		return rankDefault
 	}
 
-	m := parseMachine(e.machine)
-	dir := strings.TrimRight(m.Path, "/")
-	sameHost := m.Host != "" && strings.EqualFold(m.Hostname(), source.Hostname())
+	machine := parseMachine(e.machine)
+	dir := strings.TrimRight(machine.Path, "/")
+	sameHost := machine.Host != "" && strings.EqualFold(machine.Hostname(), source.Hostname())
 
 	defaultPort := "443"
 	if source.Scheme == "http" {
@@ -79,15 +90,16 @@ func (e netrcEntry) rank(source *url.URL) int {
 	}
 	port := cmp.Or(source.Port(), defaultPort)
 
+	pathBonus := 2 * len(dir) // doubled, so that one more character outweighs a matching port
 	switch {
 	case !sameHost || !strings.HasPrefix(source.Path+"/", dir+"/"):
-		return 0
-	case m.Port() == "":
-		return 2 + 2*len(dir)
-	case m.Port() == port:
-		return 3 + 2*len(dir)
+		return rankNoMatch
+	case machine.Port() == "":
+		return rankHost + pathBonus
+	case machine.Port() == port:
+		return rankHostAndPort + pathBonus
 	}
-	return 0
+	return rankNoMatch
 }
 
 // parseNetrc returns the entries of a netrc file. Unknown words are skipped. A "#" begins a comment
@@ -97,21 +109,22 @@ func parseNetrc(text string) []netrcEntry {
 	keyword := ""               // the keyword whose value is the next word
 	inMacro := false
 
-	for n, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n") {
+	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)
+	for lineIndex, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		inMacro = inMacro && line != "" // a macro ends with an empty line
 		afterPassword := false
 
-		for first := true; line != "" && !inMacro; first = false {
-			if line[0] == '#' && (first || keyword == "") {
+		for atLineStart := true; line != "" && !inMacro; atLineStart = false {
+			if line[0] == '#' && (atLineStart || keyword == "") {
 				break
 			}
 
 			var word string
 			word, line = cutWord(line)
-			e := &entries[len(entries)-1]
+			entry := &entries[len(entries)-1]
 			if keyword != "" {
-				e.set(keyword, word)
+				entry.set(keyword, word)
 				afterPassword = keyword == "password"
 				keyword = ""
 				continue
@@ -130,7 +143,7 @@ func parseNetrc(text string) []netrcEntry {
 				inMacro = true
 			default:
 				if afterPassword {
-					e.strayLine = n + 1
+					entry.strayLine = lineIndex + 1
 				}
 			}
 			afterPassword = false
@@ -178,7 +191,8 @@ func cutQuoted(line string) (word, rest string, ok bool) {
 
 	var b []byte
 	for i := 1; i < len(line); i++ {
-		switch c := line[i]; {
+		c := line[i]
+		switch {
 		case c == '"':
 			return string(b), line[i+1:], true
 		case c == '\\' && i+1 < len(line):

@@ -7,7 +7,7 @@
 // After a crash, a file written by [Replace] has either all old or all new bytes. A temporary file
 // with [TempMark] in its name may remain. Directories created by [MakeDir] survive a crash.
 //
-// Package fault, below it, has the failpoints of a build with the tag faults.
+// The subpackage fault lets tests inject crashes and disk errors into a build with -tags faults.
 package disk
 
 import "fmt"

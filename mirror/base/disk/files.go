@@ -75,13 +75,13 @@ func writeIn(root *os.Root, name string, data []byte) error {
 
 	_, err = f.Write(data)
 	if err == nil {
-		err = errors.Join(giveFile(f.Name()), fsync(f))
+		err = errors.Join(inheritOwner(f.Name()), fsync(f))
 	}
 	return errors.Join(err, f.Close())
 }
 
-// Install is [Replace] for a file that the caller has written to tmp, in the directory of path.
-// It fsyncs tmp, renames it, and fsyncs the directory. After an error, the caller removes tmp.
+// Install atomically replaces path with the file tmp, which must be in the same directory. It
+// fsyncs tmp, renames it, and fsyncs the directory. After an error, the caller must remove tmp.
 func Install(tmp, path string) error {
 	if err := SyncFile(tmp); err != nil {
 		return err
@@ -113,11 +113,11 @@ func Create(path string, fill func(tmp string) error) error {
 	if err := fill(tmp); err != nil {
 		return err
 	}
-	if err := errors.Join(giveFile(tmp), SyncFile(tmp)); err != nil {
+	if err := errors.Join(inheritOwner(tmp), SyncFile(tmp)); err != nil {
 		return err
 	}
 
-	if err := nameFile(tmp, path); errors.Is(err, fs.ErrExist) {
+	if err := linkExclusive(tmp, path); errors.Is(err, fs.ErrExist) {
 		return nil
 	} else if err != nil {
 		return err
@@ -128,10 +128,10 @@ func Create(path string, fill func(tmp string) error) error {
 // link is replaced by tests that simulate a file system without hard links.
 var link = os.Link
 
-// nameFile links tmp to path, and fails with fs.ErrExist if path exists. On a file system without
-// hard links, it claims path by creating an empty file, and then renames tmp over it. A crash in
-// between leaves the empty file, which readers reject.
-func nameFile(tmp, path string) error {
+// linkExclusive links tmp to path, and fails with fs.ErrExist if path exists. On a file system
+// without hard links, it claims path by creating an empty file, and then renames tmp over it. A
+// crash in between leaves the empty file, which readers reject.
+func linkExclusive(tmp, path string) error {
 	err := link(tmp, path)
 	if err == nil || errors.Is(err, fs.ErrExist) {
 		return err

@@ -9,8 +9,8 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// Hung is how long one write, fsync or rename may take before all writes are paused. No other
-// timeout would notice a hanging disk, and a disk that is only slow answers much sooner.
+// Hung is how long one write, fsync or rename may take before all writes are paused. It is the only
+// timeout that detects a hanging disk. A disk that is merely slow responds well within it.
 const Hung = 30 * time.Second
 
 // HungLimit returns [Hung], unless a test has overridden it.
@@ -22,7 +22,8 @@ func HungLimit() time.Duration {
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // IsTransient reports whether a disk operation failed for lack of file descriptors or memory, and
-// lost no data. A failed fsync never counts, because the kernel reports lost data only once.
+// can safely be retried. A failed fsync is never transient: the kernel may have dropped the data,
+// and a second fsync would then falsely report success.
 func IsTransient(err error) bool {
 	var path *fs.PathError
 	if errors.As(err, &path) && path.Op == "sync" {
@@ -31,16 +32,16 @@ func IsTransient(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
-// watched wraps a Disk so that a Latch can detect write operations that hang.
-type watched struct {
+// watchedDisk wraps a Disk so that a Latch can detect write operations that hang.
+type watchedDisk struct {
 	Disk
 	latch *Latch
 }
 
 // On returns d with every modifying operation run through [Latch.Watch].
-func (l *Latch) On(d Disk) Disk { return watched{d, l} }
+func (l *Latch) On(d Disk) Disk { return watchedDisk{Disk: d, latch: l} }
 
-func (d watched) Create(name string) (f File, err error) {
+func (d watchedDisk) Create(name string) (f File, err error) {
 	err = d.latch.Watch("create a file", func() (err error) {
 		f, err = d.Disk.Create(name)
 		return err
@@ -52,26 +53,27 @@ func (d watched) Create(name string) (f File, err error) {
 		return nil, err
 	}
 
-	return watchedFile{f, d.latch}, nil
+	return watchedFile{File: f, latch: d.latch}, nil
 }
 
-func (d watched) Rename(oldname, newname string) error {
+func (d watchedDisk) Rename(oldname, newname string) error {
 	return d.latch.Watch("rename a file", func() error { return d.Disk.Rename(oldname, newname) })
 }
 
-func (d watched) Remove(name string) error {
+func (d watchedDisk) Remove(name string) error {
 	return d.latch.Watch("remove a file", func() error { return d.Disk.Remove(name) })
 }
 
-func (d watched) Mkdir(name string) error {
+func (d watchedDisk) Mkdir(name string) error {
 	return d.latch.Watch("make a directory", func() error { return d.Disk.Mkdir(name) })
 }
 
-func (d watched) SyncDir(name string) error {
+func (d watchedDisk) SyncDir(name string) error {
 	return d.latch.Watch("fsync a directory", func() error { return d.Disk.SyncDir(name) })
 }
 
-// watchedFile does not watch reads, because a hanging read loses no data.
+// watchedFile wraps a File so that a Latch can detect writes and fsyncs that hang. Reads are not
+// watched, because a hanging read loses no data.
 type watchedFile struct {
 	File
 	latch *Latch

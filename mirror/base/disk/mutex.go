@@ -4,8 +4,9 @@ import "sync"
 
 // Mutex is a lock that may be held while its holder waits for a disk. The zero value is unlocked.
 //
-// A goroutine that waits for a [sync.Mutex] stops the clock of testing/synctest, so a holder that
-// waits for a simulated disk would never go on. A wait for a [sync.Cond] does not stop the clock.
+// It exists for tests that use testing/synctest. The fake clock does not advance while a goroutine
+// waits for a [sync.Mutex], so a lock holder that sleeps in a simulated disk would never wake up.
+// Mutex waits on a [sync.Cond] instead, which lets the clock advance.
 type Mutex struct {
 	mu   sync.Mutex
 	free sync.Cond

@@ -2,8 +2,8 @@
 
 package disk
 
-// giveFile does nothing, because this system has no Unix file owners.
-func giveFile(string) error { return nil }
+// inheritOwner does nothing, because this system has no Unix file owners.
+func inheritOwner(string) error { return nil }
 
 // GiveTree does nothing on this system.
 func GiveTree(string) error { return nil }

@@ -10,40 +10,43 @@ import (
 	"syscall"
 )
 
-// The mirror runs as its own user, but operators run commands as root. Files that a command
-// creates in the data directory must go to the directory's owner, or the mirror's next start
-// fails.
+// The mirror runs as its own user, but operators run commands as root. When a command creates a
+// file in the data directory, it must chown the file to the directory's owner. Otherwise the mirror
+// could not open the file, and would fail to start.
 
-// owner returns the user and group that own dir. The boolean result is true only if this process
-// runs as root and dir belongs to another user.
-func owner(dir string) (uid, gid int, other bool, err error) {
+// fileOwner is the user and the group that own a file.
+type fileOwner struct{ uid, gid int }
+
+// ownerForNewFiles returns the owner of dir, if this process runs as root and dir belongs to
+// another user. Otherwise it returns nil, which means that new files in dir can keep their owner.
+func ownerForNewFiles(dir string) (*fileOwner, error) {
 	if os.Geteuid() != 0 {
-		return 0, 0, false, nil
+		return nil, nil
 	}
 
 	info, err := os.Stat(dir)
 	if err != nil {
-		return 0, 0, false, err
+		return nil, err
 	}
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || st.Uid == 0 {
-		return 0, 0, false, nil
+		return nil, nil
 	}
-	return int(st.Uid), int(st.Gid), true, nil
+	return &fileOwner{uid: int(st.Uid), gid: int(st.Gid)}, nil
 }
 
-// giveFile changes the owner of a newly created file to match its directory, if we run as root.
-func giveFile(path string) error {
-	uid, gid, other, err := owner(filepath.Dir(path))
-	if err != nil || !other {
+// inheritOwner changes the owner of a new file to match its directory, if we run as root.
+func inheritOwner(path string) error {
+	owner, err := ownerForNewFiles(filepath.Dir(path))
+	if err != nil || owner == nil {
 		return err
 	}
-	return give(path, uid, gid)
+	return chown(path, owner.uid, owner.gid)
 }
 
-// give changes the owner of a file. It ignores permission errors: where root may not chown, as in
-// many containers, the mirror runs as root too.
-func give(path string, uid, gid int) error {
+// chown changes the owner of a file, and returns nil if the system does not permit or support that.
+// This happens in many containers, where the mirror also runs as root and can open the file anyway.
+func chown(path string, uid, gid int) error {
 	err := os.Lchown(path, uid, gid)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		return nil
@@ -59,8 +62,8 @@ func GiveTree(dir string) error {
 	if err != nil {
 		return err
 	}
-	uid, gid, other, err := owner(dir)
-	if err != nil || !other {
+	owner, err := ownerForNewFiles(dir)
+	if err != nil || owner == nil {
 		return err
 	}
 
@@ -83,6 +86,6 @@ func GiveTree(dir string) error {
 		if !d.IsDir() && st.Nlink > 1 {
 			return nil
 		}
-		return give(path, uid, gid)
+		return chown(path, owner.uid, owner.gid)
 	})
 }

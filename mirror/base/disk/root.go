@@ -62,10 +62,12 @@ func (d rootDisk) Mkdir(name string) error              { return d.root.Mkdir(na
 func (d rootDisk) Blob(f *os.File) io.ReaderAt          { return f }
 func (d rootDisk) SyncDir(name string) error            { return SyncDirIn(d.root, name) }
 
-// MakeDir creates dir and any missing parents, and calls sync on the parent of each. It syncs even
-// if dir already exists, because its creator may have crashed before syncing. In that case it
-// ignores a sync error, because another user may have created dir in a parent that this process
-// cannot read.
+// MakeDir creates dir and any missing parents. It makes each new directory durable by calling sync
+// on its parent.
+//
+// If dir already exists, MakeDir still syncs the parent, in case the process that created dir
+// crashed before doing so. An error from that sync is ignored, because another user may have
+// created dir in a parent that this process cannot read.
 func MakeDir(dir string, sync func(string) error) error {
 	parent := filepath.Dir(dir)
 	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {

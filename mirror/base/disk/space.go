@@ -15,35 +15,42 @@ import (
 // full: it stores no new blobs, but still applies commits and serves its stored modules.
 const (
 	maxReserve = 100 << 20
-	// reservePart scales the reserve down on small disks, to at most 1/50 of the bytes and inodes.
-	reservePart  = 50
-	reserveFiles = 1_000
+	// reserveDivisor scales the reserve down on small disks, to at most 1/50 of the bytes and
+	// inodes.
+	reserveDivisor = 50
+	reserveFiles   = 1_000
 )
 
-func reserve(r Usage) (bytes, files uint64) {
-	return min(maxReserve, r.Total/reservePart), min(reserveFiles, r.Files/reservePart)
+// reserve returns the number of bytes and inodes that must stay free on a disk of the given size.
+func reserve(usage Usage) (bytes, files uint64) {
+	return min(maxReserve, usage.Total/reserveDivisor), min(reserveFiles, usage.Files/reserveDivisor)
 }
 
-// hasLess reports whether r has fewer free bytes or files than given.
-func hasLess(r Usage, bytes, files uint64) bool {
-	return r.Free < bytes || r.Files > 0 && r.FreeFiles < files
+// isBelowThreshold reports whether the disk has fewer free bytes or inodes than given. If the last
+// measurement was already below the threshold, the threshold is raised a little to avoid flapping.
+func isBelowThreshold(usage Usage, bytes, files uint64, wasBelow bool) bool {
+	if wasBelow {
+		bytes += bytes / hysteresis
+		files += files / hysteresis
+	}
+	return usage.Free < bytes || usage.Files > 0 && usage.FreeFiles < files
 }
 
 // Space watches the free space on the disk of a data directory.
 type Space struct {
-	// Refused returns when a write last failed for lack of space, which is the only sign of a full
-	// quota. It may be nil. Set it before the first use.
+	// Refused returns when a write last failed for lack of space. This is how Space learns of an
+	// exhausted quota, which statfs does not show. It may be nil. Set it before the first use.
 	Refused func() time.Time
 
-	dir       string
-	low       func(Usage) (bytes, files uint64)
-	log       *slog.Logger
-	readUsage func(dir string) (Usage, bool) // replaced by tests
+	dir          string
+	lowThreshold func(Usage) (bytes, files uint64)
+	log          *slog.Logger
+	readUsage    func(dir string) (Usage, bool) // replaced by tests
 
-	mu    sync.Mutex // guards the fields below
-	usage Usage
-	known bool      // whether any measurement has succeeded
-	at    time.Time // when usage was read
+	mu         sync.Mutex // guards the fields below
+	usage      Usage
+	known      bool      // whether any measurement has succeeded
+	measuredAt time.Time // when usage was read
 	// measuring is non-nil while a statfs call is in progress, and is closed when the call returns.
 	measuring chan struct{}
 	isLow     bool
@@ -51,10 +58,10 @@ type Space struct {
 }
 
 const (
-	spaceEvery = 2 * time.Second        // how often Run measures the free space
-	spaceFresh = 100 * time.Millisecond // how long a free-space measurement is cached
-	spaceWait  = time.Second            // timeout for statfs, which can block if the disk hangs
-	refusedFor = 10 * time.Second       // how long the disk counts as full after a failed write
+	measureInterval = 2 * time.Second        // how often Run measures the free space
+	measurementTTL  = 100 * time.Millisecond // how long a free-space measurement is cached
+	statfsTimeout   = time.Second            // timeout for statfs, which can block if the disk hangs
+	fullAfterError  = 10 * time.Second       // how long the disk counts as full after a failed write
 	// hysteresis prevents flapping. A disk stays "low" or "full" until its free space exceeds the
 	// threshold by one quarter.
 	hysteresis = 4
@@ -63,12 +70,12 @@ const (
 // NewSpace returns a Space for the disk that contains dir. The low function returns the free bytes
 // and inodes below which the disk is reported as "low".
 func NewSpace(dir string, low func(Usage) (bytes, files uint64), log *slog.Logger) *Space {
-	return &Space{dir: dir, low: low, log: log, readUsage: ReadUsage}
+	return &Space{dir: dir, lowThreshold: low, log: log, readUsage: ReadUsage}
 }
 
 // Run measures the disk periodically until ctx is cancelled.
 func (s *Space) Run(ctx context.Context) {
-	tick := time.NewTicker(spaceEvery)
+	tick := time.NewTicker(measureInterval)
 	defer tick.Stop()
 
 	for {
@@ -83,9 +90,9 @@ func (s *Space) Run(ctx context.Context) {
 
 // measure returns the current disk usage, or the previous measurement if statfs fails or hangs. It
 // returns false if no measurement has succeeded yet.
-func (s *Space) measure() (r Usage, known bool) {
+func (s *Space) measure() (usage Usage, known bool) {
 	s.mu.Lock()
-	if s.known && time.Since(s.at) < spaceFresh {
+	if s.known && time.Since(s.measuredAt) < measurementTTL {
 		defer s.mu.Unlock()
 		return s.usage, true
 	}
@@ -95,8 +102,8 @@ func (s *Space) measure() (r Usage, known bool) {
 		done = make(chan struct{})
 		s.measuring = done
 		go func() {
-			r, ok := s.readUsage(s.dir)
-			s.update(r, ok)
+			usage, ok := s.readUsage(s.dir)
+			s.update(usage, ok)
 			close(done)
 		}()
 	}
@@ -104,7 +111,7 @@ func (s *Space) measure() (r Usage, known bool) {
 
 	select {
 	case <-done:
-	case <-time.After(spaceWait):
+	case <-time.After(statfsTimeout):
 	}
 
 	s.mu.Lock()
@@ -113,7 +120,7 @@ func (s *Space) measure() (r Usage, known bool) {
 }
 
 // update stores a measurement, and logs a change of state.
-func (s *Space) update(r Usage, ok bool) {
+func (s *Space) update(usage Usage, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -121,21 +128,21 @@ func (s *Space) update(r Usage, ok bool) {
 	if !ok {
 		return
 	}
-	s.usage, s.known, s.at = r, true, time.Now()
+	s.usage = usage
+	s.known = true
+	s.measuredAt = time.Now()
 
-	// Once the disk is low or full, raise the threshold for leaving that state, to avoid flapping.
-	isBelow := func(bytes, files uint64, wasBelow bool) bool {
-		if wasBelow {
-			bytes, files = bytes+bytes/hysteresis, files+files/hysteresis
-		}
-		return hasLess(r, bytes, files)
+	reservedBytes, reservedFiles := reserve(usage)
+	full := isBelowThreshold(usage, reservedBytes, reservedFiles, s.isFull)
+	lowBytes, lowFiles := s.lowThreshold(usage)
+	low := full || isBelowThreshold(usage, lowBytes, lowFiles, s.isLow)
+
+	attrs := []any{
+		"dir", s.dir,
+		"free", Size(int64(usage.Free)),
+		"of", Size(int64(usage.Total)),
+		"files", usage.FreeFiles,
 	}
-	bytes, files := reserve(r)
-	full := isBelow(bytes, files, s.isFull)
-	bytes, files = s.low(r)
-	low := full || isBelow(bytes, files, s.isLow)
-
-	attrs := []any{"dir", s.dir, "free", Size(int64(r.Free)), "of", Size(int64(r.Total)), "files", r.FreeFiles}
 	switch {
 	case full && !s.isFull:
 		s.log.Error("the disk is full: new versions are refused until space is freed; stored modules are served",
@@ -144,7 +151,7 @@ func (s *Space) update(r Usage, ok bool) {
 		s.log.Info("the disk is no longer full", attrs...)
 	case low && !s.isLow:
 		s.log.Warn("the disk runs low: free some space, or new versions will be refused",
-			append(attrs, "threshold", Size(int64(bytes)))...)
+			append(attrs, "threshold", Size(int64(lowBytes)))...)
 	case !low && s.isLow:
 		s.log.Info("disk space is no longer low", attrs...)
 	}
@@ -159,7 +166,7 @@ func (s *Space) State() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.isFull || s.refusedNow():
+	case s.isFull || s.recentWriteFailed():
 		return "full"
 	case s.isLow:
 		return "low"
@@ -167,9 +174,10 @@ func (s *Space) State() string {
 	return ""
 }
 
-// refusedNow reports whether a write has recently failed for lack of space. The caller holds mu.
-func (s *Space) refusedNow() bool {
-	return s.Refused != nil && time.Since(s.Refused()) < refusedFor
+// recentWriteFailed reports whether a write has recently failed for lack of space. The caller holds
+// mu.
+func (s *Space) recentWriteFailed() bool {
+	return s.Refused != nil && time.Since(s.Refused()) < fullAfterError
 }
 
 // SpaceStatus describes the disk usage in a node's status report.
@@ -184,13 +192,13 @@ type SpaceStatus struct {
 
 // Status returns the current state of the disk.
 func (s *Space) Status() SpaceStatus {
-	r, _ := s.measure()
+	usage, _ := s.measure()
 	return SpaceStatus{
 		Directory: s.dir,
-		Free:      r.Free,
-		Total:     r.Total,
-		FreeFiles: r.FreeFiles,
-		Files:     r.Files,
+		Free:      usage.Free,
+		Total:     usage.Total,
+		FreeFiles: usage.FreeFiles,
+		Files:     usage.Files,
 		State:     s.State(),
 	}
 }
@@ -198,29 +206,30 @@ func (s *Space) Status() SpaceStatus {
 // Err returns [artifact.ErrNoSpace] if the disk is full, or has no room for the given number of
 // bytes.
 func (s *Space) Err(need int64) error {
-	r, known := s.measure()
+	usage, known := s.measure()
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.refusedNow() {
+	if s.recentWriteFailed() {
 		return fmt.Errorf("%w: a write has just failed, with %s free on the disk of %s",
-			artifact.ErrNoSpace, Size(int64(r.Free)), s.dir)
+			artifact.ErrNoSpace, Size(int64(usage.Free)), s.dir)
 	}
 
-	reserve, files := reserve(r)
-	have := fmt.Sprintf("have %s and %d files free on the disk of %s", Size(int64(r.Free)), r.FreeFiles, s.dir)
+	reservedBytes, reservedFiles := reserve(usage)
+	have := fmt.Sprintf("have %s and %d files free on the disk of %s",
+		Size(int64(usage.Free)), usage.FreeFiles, s.dir)
 	switch {
 	case !known:
 		return nil
-	case need > 0 && r.Free < uint64(need)+reserve:
+	case need > 0 && usage.Free < uint64(need)+reservedBytes:
 		return fmt.Errorf("%w: need %s, and %s for the log and the catalog, %s",
-			artifact.ErrNoSpace, Size(need), Size(int64(reserve)), have)
-	case s.isFull && r.Free < reserve+reserve/hysteresis:
+			artifact.ErrNoSpace, Size(need), Size(int64(reservedBytes)), have)
+	case s.isFull && usage.Free < reservedBytes+reservedBytes/hysteresis:
 		return fmt.Errorf("%w: need more than %s for the log and the catalog, %s",
-			artifact.ErrNoSpace, Size(int64(reserve)), have)
+			artifact.ErrNoSpace, Size(int64(reservedBytes)), have)
 	case s.isFull:
-		return fmt.Errorf("%w: need more than %d files, %s", artifact.ErrNoSpace, files, have)
+		return fmt.Errorf("%w: need more than %d files, %s", artifact.ErrNoSpace, reservedFiles, have)
 	}
 	return nil
 }
@@ -234,7 +243,7 @@ func (s *Space) Metrics() *metric.Set {
 	set := new(metric.Set)
 	space := metric.OnScrape(set, func() (reading, bool) {
 		usage, known := s.measure()
-		return reading{usage, s.State()}, known
+		return reading{Usage: usage, state: s.State()}, known
 	})
 
 	space.Gauge("modmirror_disk_free_bytes", "Bytes free for this process on the disk of the data directory.",

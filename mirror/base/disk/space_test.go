@@ -50,7 +50,7 @@ func TestSpaceStates(t *testing.T) {
 			{"full at once", func() { r.Free = 0 }, "full", "level=ERROR msg=\"the disk is full", "have 0 B"},
 		} {
 			step.set()
-			time.Sleep(spaceEvery)
+			time.Sleep(measureInterval)
 			logs.Reset()
 			if got := d.State(); got != step.state {
 				t.Errorf("%s: the state is %q, want %q", step.name, got, step.state)
@@ -62,7 +62,7 @@ func TestSpaceStates(t *testing.T) {
 			if (err == nil) != (step.err == "") || err != nil && (!strings.Contains(err.Error(), step.err) || !errors.Is(err, artifact.ErrNoSpace)) {
 				t.Errorf("%s: err(0) = %v, want %q", step.name, err, step.err)
 			}
-			time.Sleep(spaceEvery) // the warning is logged only once
+			time.Sleep(measureInterval) // the warning is logged only once
 			logs.Reset()
 			if d.State(); logs.Len() > 0 {
 				t.Errorf("%s: the log says again %q", step.name, logs)
@@ -99,7 +99,7 @@ func TestSpaceQuota(t *testing.T) {
 		if err := d.Err(0); !errors.Is(err, artifact.ErrNoSpace) || d.State() != "full" {
 			t.Errorf("after a write without room: %v, %q", err, d.State())
 		}
-		time.Sleep(refusedFor)
+		time.Sleep(fullAfterError)
 		if err := d.Err(0); err != nil || d.State() != "" {
 			t.Errorf("later: %v, %q", err, d.State())
 		}
@@ -116,12 +116,12 @@ func TestSpaceThatDoesNotAnswer(t *testing.T) {
 		asked := 0
 		d.readUsage = func(string) (Usage, bool) { asked++; <-gate; return Usage{Free: 1e9, Total: 100e9}, true }
 		for range 5 {
-			time.Sleep(spaceEvery)
+			time.Sleep(measureInterval)
 			begin := time.Now()
 			if got, known := d.measure(); !known || got != r {
 				t.Errorf("now = %+v, %v; want what was known before", got, known)
 			}
-			if took := time.Since(begin); took > spaceWait {
+			if took := time.Since(begin); took > statfsTimeout {
 				t.Errorf("it took %v", took)
 			}
 		}

@@ -19,28 +19,28 @@ const (
 
 // Stopwatch measures the writes to one disk. The zero Stopwatch is ready.
 type Stopwatch struct {
-	mu    sync.Mutex
-	begun []time.Time   // guarded by mu; start times of the writes in progress, oldest first
-	took  time.Duration // guarded by mu; total duration of recent writes that took at least longWrite
-	ended time.Time     // guarded by mu; when the most recent long write finished
+	mu          sync.Mutex
+	starts      []time.Time   // guarded by mu; start times of the writes in progress, oldest first
+	longTotal   time.Duration // guarded by mu; total duration of recent writes that took at least longWrite
+	lastLongEnd time.Time     // guarded by mu; when the most recent long write finished
 }
 
 // Time calls write and records how long it takes.
 func (s *Stopwatch) Time(write func() error) error {
 	s.mu.Lock()
 	begin := time.Now()
-	s.begun = append(s.begun, begin)
+	s.starts = append(s.starts, begin)
 	s.mu.Unlock()
 
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 
-		i := slices.Index(s.begun, begin)
-		s.begun = slices.Delete(s.begun, i, i+1)
+		i := slices.Index(s.starts, begin)
+		s.starts = slices.Delete(s.starts, i, i+1)
 		if now := time.Now(); now.Sub(begin) >= longWrite {
-			s.took = s.recentTotal(now) + now.Sub(begin)
-			s.ended = now
+			s.longTotal = s.recentTotal(now) + now.Sub(begin)
+			s.lastLongEnd = now
 		}
 	}()
 
@@ -55,8 +55,8 @@ func (s *Stopwatch) Slow() time.Duration {
 
 	now := time.Now()
 	took := s.recentTotal(now)
-	if len(s.begun) > 0 && now.Sub(s.begun[0]) >= longWrite {
-		took += now.Sub(s.begun[0])
+	if len(s.starts) > 0 && now.Sub(s.starts[0]) >= longWrite {
+		took += now.Sub(s.starts[0])
 	}
 
 	if took < SlowWrite {
@@ -68,8 +68,8 @@ func (s *Stopwatch) Slow() time.Duration {
 // recentTotal returns the total duration of the recent long writes, or 0 if the last one ended more
 // than slowFor ago. The caller holds mu.
 func (s *Stopwatch) recentTotal(now time.Time) time.Duration {
-	if now.Sub(s.ended) >= slowFor {
+	if now.Sub(s.lastLongEnd) >= slowFor {
 		return 0
 	}
-	return s.took
+	return s.longTotal
 }

@@ -3,4 +3,4 @@
 package disk
 
 // ReadUsage returns false, because it is not implemented on this system.
-func ReadUsage(string) (r Usage, ok bool) { return Usage{}, false }
+func ReadUsage(string) (usage Usage, ok bool) { return Usage{}, false }

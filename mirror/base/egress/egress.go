@@ -5,12 +5,13 @@
 //	HTTP_PROXY=http://proxy.example.com:3128                   for http URLs
 //	NO_PROXY=*.corp.example.com,git.example.com:443,10.0.0.0/8
 //
-// The variables mean what they mean to the go command, but a malformed proxy is an error, and never a
-// direct connection. A host also bypasses the proxy if it would with curl: NO_PROXY and no_proxy both
-// count, blanks separate entries, and .example.com includes example.com.
+// The variables are interpreted as by the go command, with two differences. First, a malformed
+// proxy URL is an error, and never results in a direct connection. Second, curl's rules for
+// bypassing the proxy apply too: both NO_PROXY and no_proxy are read, spaces separate entries, and
+// .example.com also matches example.com.
 //
-// A client of another host passes its transport through [Configure] and [Checked]. No error of this
-// package contains the proxy's password.
+// To use the proxy, pass an HTTP transport through [Configure] and [Checked]. Errors from this
+// package never contain the proxy's password.
 package egress
 
 import (
@@ -30,9 +31,9 @@ import (
 // Rules determines which HTTP proxy to use for a URL.
 type Rules struct {
 	proxies map[string]string // the proxy for each scheme
-	// applies returns a nil URL if a request should bypass the proxy, because its host is a
+	// matchProxy returns a nil URL if a request should bypass the proxy, because its host is a
 	// loopback address or matches NO_PROXY.
-	applies func(*url.URL) (*url.URL, error)
+	matchProxy func(*url.URL) (*url.URL, error)
 }
 
 // NewRules reads the proxy settings from an environment. HTTP_PROXY and HTTPS_PROXY take precedence
@@ -51,8 +52,12 @@ func NewRules(getenv func(name string) string) Rules {
 		direct = append(direct, strings.TrimPrefix(entry, "."))
 	}
 
+	// Package httpproxy only decides which hosts bypass the proxy, so "any" is a placeholder.
 	matcher := httpproxy.Config{HTTPProxy: "any", HTTPSProxy: "any", NoProxy: strings.Join(direct, ",")}
-	return Rules{map[string]string{"http": value("HTTP_PROXY"), "https": value("HTTPS_PROXY")}, matcher.ProxyFunc()}
+	return Rules{
+		proxies:    map[string]string{"http": value("HTTP_PROXY"), "https": value("HTTPS_PROXY")},
+		matchProxy: matcher.ProxyFunc(),
+	}
 }
 
 // ErrMalformed means that HTTPS_PROXY or HTTP_PROXY is not a valid URL of a proxy.
@@ -68,7 +73,7 @@ func (r Rules) ProxyFor(u *url.URL) (*url.URL, error) {
 	if setting == "" {
 		return nil, nil
 	}
-	if via, err := r.applies(u); via == nil {
+	if via, err := r.matchProxy(u); via == nil {
 		return nil, err
 	}
 
@@ -88,8 +93,8 @@ func (r Rules) ProxyFor(u *url.URL) (*url.URL, error) {
 	return &url.URL{Scheme: via.Scheme, User: via.User, Host: net.JoinHostPort(via.Hostname(), port)}, nil
 }
 
-// processRules returns the rules of this process. It reads them at the first request, because a
-// command may copy a node's variables into its environment before that.
+// processRules returns the proxy rules from this process's environment. They are read on first use
+// rather than at startup, because a command may first adopt the proxy variables of a node.
 var processRules = sync.OnceValue(func() Rules { return NewRules(os.Getenv) })
 
 // Proxy returns the proxy for a request of this process, as [http.Transport.Proxy] does.
@@ -108,13 +113,17 @@ func IsProxied(rawURL string) bool {
 
 // CheckVariables returns [ErrMalformed] if a proxy of this process cannot be used.
 func CheckVariables() error {
-	_, secure := processRules().ProxyFor(&url.URL{Scheme: "https", Host: "any.invalid"})
-	_, plain := processRules().ProxyFor(&url.URL{Scheme: "http", Host: "any.invalid"})
-	return cmp.Or(secure, plain)
+	for _, scheme := range []string{"https", "http"} {
+		if _, err := processRules().ProxyFor(&url.URL{Scheme: scheme, Host: "any.invalid"}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Configure makes t use [Proxy], and return an [*Error] for a refused tunnel. It returns t.
 func Configure(t *http.Transport) *http.Transport {
-	t.Proxy, t.OnProxyConnectResponse = Proxy, CheckTunnel
+	t.Proxy = Proxy
+	t.OnProxyConnectResponse = CheckTunnel
 	return t
 }

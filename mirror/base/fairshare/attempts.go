@@ -12,35 +12,38 @@ const maxAttemptKeys = 1 << 14
 // Attempts rate-limits attempts to guess a secret. It keeps a token bucket for each key, such as a
 // client's address. It is safe for concurrent use.
 type Attempts struct {
-	burst int
-	every time.Duration
+	burst    int
+	interval time.Duration
 
 	mu sync.Mutex
-	// refilled maps each key to the time when its token bucket will be full again. Guarded by mu.
-	refilled map[string]time.Time
+	// fullAt maps each key to the time when its token bucket will be full again. Guarded by mu.
+	fullAt map[string]time.Time
 }
 
 // NewAttempts allows each key a burst of attempts, and then one in every interval.
-func NewAttempts(burst int, every time.Duration) *Attempts {
-	return &Attempts{burst: burst, every: every, refilled: map[string]time.Time{}}
+func NewAttempts(burst int, interval time.Duration) *Attempts {
+	return &Attempts{burst: burst, interval: interval, fullAt: map[string]time.Time{}}
 }
 
-// Take counts an attempt. If key has none left, it returns false and the time until the next one.
+// Take uses up one attempt for key. If none is left, it returns false and how long the client must
+// wait before trying again.
 func (a *Attempts) Take(key string, now time.Time) (wait time.Duration, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	refilled, known := a.refilled[key]
-	if !known && len(a.refilled) >= maxAttemptKeys {
+	fullAt, known := a.fullAt[key]
+	if !known && len(a.fullAt) >= maxAttemptKeys {
 		a.evict(now)
 	}
 
-	debt := max(refilled.Sub(now), 0) + a.every
-	if allowed := time.Duration(a.burst) * a.every; debt > allowed {
-		return debt - allowed, false
+	// Each attempt adds one interval to the time that the bucket needs to refill. The bucket is
+	// empty when that time reaches burst intervals.
+	refillTime := max(fullAt.Sub(now), 0) + a.interval
+	if allowed := time.Duration(a.burst) * a.interval; refillTime > allowed {
+		return refillTime - allowed, false
 	}
 
-	a.refilled[key] = now.Add(debt)
+	a.fullAt[key] = now.Add(refillTime)
 	return 0, true
 }
 
@@ -49,21 +52,21 @@ func (a *Attempts) Refund(key string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	if refilled, known := a.refilled[key]; known {
-		a.refilled[key] = refilled.Add(-a.every)
+	if fullAt, known := a.fullAt[key]; known {
+		a.fullAt[key] = fullAt.Add(-a.interval)
 	}
 }
 
 // evict removes the keys whose bucket is full again, and then random keys if needed. Scanning the
 // map is expensive, so it makes room for several new keys at once. The caller holds mu.
 func (a *Attempts) evict(now time.Time) {
-	const room = 64
+	const minFreeKeys = 64
 
-	maps.DeleteFunc(a.refilled, func(_ string, refilled time.Time) bool { return !refilled.After(now) })
-	for key := range a.refilled {
-		if len(a.refilled) <= maxAttemptKeys-room {
+	maps.DeleteFunc(a.fullAt, func(_ string, fullAt time.Time) bool { return !fullAt.After(now) })
+	for key := range a.fullAt {
+		if len(a.fullAt) <= maxAttemptKeys-minFreeKeys {
 			return
 		}
-		delete(a.refilled, key)
+		delete(a.fullAt, key)
 	}
 }

@@ -39,7 +39,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 		for i := range maxAttemptKeys + 100 {
 			a.Take(strconv.Itoa(i), time.Now())
 		}
-		if n := len(a.refilled); n > maxAttemptKeys || n < maxAttemptKeys-100 {
+		if n := len(a.fullAt); n > maxAttemptKeys || n < maxAttemptKeys-100 {
 			t.Errorf("%d keys are remembered, want nearly %d", n, maxAttemptKeys)
 		}
 
@@ -47,7 +47,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 		for i := range 200 {
 			a.Take("new "+strconv.Itoa(i), time.Now())
 		}
-		if n := len(a.refilled); n != 200 {
+		if n := len(a.fullAt); n != 200 {
 			t.Errorf("%d keys are remembered, want only the 200 that must wait", n)
 		}
 	})

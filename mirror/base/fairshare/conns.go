@@ -14,10 +14,11 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// Conns is a listener that limits client connections, both in total and per address. At a limit, it
-// closes the connection that has been idle longest. It picks one of the new client's own if that
-// client has too many, and otherwise one from the address with the most idle connections. If none
-// is idle, it refuses the new connection.
+// Conns is a listener that limits client connections, both in total and per address. When a new
+// connection exceeds a limit, Conns makes room by closing the longest-idle connection of one
+// client. For the per-address limit, that is the client that is connecting. For the total limit, it
+// is the client with the most idle connections. If there is no idle connection to close, Conns
+// refuses the new one.
 //
 // Closing an idle connection is safe, because HTTP clients must expect it (RFC 9112 section 9.3.1).
 type Conns struct {
@@ -40,16 +41,16 @@ type Conns struct {
 
 // client holds the connections of one address.
 type client struct {
-	open    int
-	waiting list.List // the client's idle connections, starting with the one idle longest
+	open int
+	idle list.List // the client's idle connections, starting with the one idle longest
 }
 
 type connection struct {
 	net.Conn
 	addr netip.Addr
-	// waiting is this connection's element in the client's list of idle connections. It is nil
+	// idleElem is this connection's element in the client's list of idle connections. It is nil
 	// while a request is being served.
-	waiting *list.Element
+	idleElem *list.Element
 }
 
 // NewConns wraps ln to limit the number of open connections. The caller must install [Conns.State]
@@ -69,7 +70,8 @@ func NewConns(ln net.Listener, max, perClient int, reg prometheus.Registerer) *C
 	closed := set.CounterVec("modmirror_connections_closed_total",
 		"Connections closed because there were too many: idle ones, to make room (evicted), or new ones (refused).",
 		"reason")
-	c.evicted, c.refused = closed.WithLabelValues("evicted"), closed.WithLabelValues("refused")
+	c.evicted = closed.WithLabelValues("evicted")
+	c.refused = closed.WithLabelValues("refused")
 	set.MustRegister(reg)
 	return c
 }
@@ -110,11 +112,11 @@ func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	from := c.clients[addr]
-	clientFull := from != nil && from.open >= perClient
+	owner := c.clients[addr]
+	clientFull := owner != nil && owner.open >= perClient
 	if clientFull || len(c.all) >= c.max {
 		if clientFull {
-			victim = c.evict(from)
+			victim = c.evict(owner)
 		} else {
 			victim = c.evict(c.mostIdle())
 		}
@@ -124,15 +126,15 @@ func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 	}
 
 	// Look the client up again. Its entry was deleted if we just evicted its last connection.
-	from = c.clients[addr]
-	if from == nil {
-		from = new(client)
-		c.clients[addr] = from
+	owner = c.clients[addr]
+	if owner == nil {
+		owner = new(client)
+		c.clients[addr] = owner
 	}
-	from.open++
+	owner.open++
 
 	entry := &connection{Conn: conn, addr: addr}
-	entry.waiting = from.waiting.PushBack(entry)
+	entry.idleElem = owner.idle.PushBack(entry)
 	c.all[conn] = entry
 	c.open.Set(float64(len(c.all)))
 	return victim, true
@@ -142,7 +144,7 @@ func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 func (c *Conns) mostIdle() *client {
 	var most *client
 	for _, cl := range c.clients {
-		if cl.waiting.Len() > 0 && (most == nil || cl.waiting.Len() > most.waiting.Len()) {
+		if cl.idle.Len() > 0 && (most == nil || cl.idle.Len() > most.idle.Len()) {
 			most = cl
 		}
 	}
@@ -151,19 +153,20 @@ func (c *Conns) mostIdle() *client {
 
 // evict unregisters and returns the longest idle connection of cl, or nil. The caller holds mu.
 func (c *Conns) evict(cl *client) net.Conn {
-	if cl == nil || cl.waiting.Len() == 0 {
+	if cl == nil || cl.idle.Len() == 0 {
 		return nil
 	}
-	entry := cl.waiting.Front().Value.(*connection)
-	c.forget(entry)
+	entry := cl.idle.Front().Value.(*connection)
+	c.unregister(entry)
 	return entry.Conn
 }
 
-// forget unregisters entry. The caller holds mu.
-func (c *Conns) forget(entry *connection) {
+// unregister stops counting a connection toward the limits, without closing it. The caller holds
+// mu.
+func (c *Conns) unregister(entry *connection) {
 	cl := c.clients[entry.addr]
-	if entry.waiting != nil {
-		cl.waiting.Remove(entry.waiting)
+	if entry.idleElem != nil {
+		cl.idle.Remove(entry.idleElem)
 	}
 	cl.open--
 	if cl.open == 0 {
@@ -182,7 +185,7 @@ func (c *Conns) State(conn net.Conn, s http.ConnState) {
 	}
 	if m, ok := conn.(*meteredConn); ok && s != http.StateNew {
 		m.active.Store(s == http.StateActive)
-		m.read.Store(0)
+		m.bytesRead.Store(0)
 	}
 
 	c.mu.Lock()
@@ -196,22 +199,23 @@ func (c *Conns) State(conn net.Conn, s http.ConnState) {
 	case http.StateActive:
 		// The server has received a complete request header, so the connection is no longer idle.
 		c.endHeader(entry)
-		if entry.waiting != nil {
-			c.clients[entry.addr].waiting.Remove(entry.waiting)
-			entry.waiting = nil
+		if entry.idleElem != nil {
+			c.clients[entry.addr].idle.Remove(entry.idleElem)
+			entry.idleElem = nil
 		}
 	case http.StateIdle:
 		c.endHeader(entry)
-		if entry.waiting == nil {
-			entry.waiting = c.clients[entry.addr].waiting.PushBack(entry)
+		if entry.idleElem == nil {
+			entry.idleElem = c.clients[entry.addr].idle.PushBack(entry)
 		}
 	case http.StateClosed, http.StateHijacked:
-		c.forget(entry)
+		c.unregister(entry)
 	}
 }
 
-// AddrOf returns the address that identifies the client at hostport, or zero if hostport has none.
-// For IPv6 it is the /64 network, because one host owns all of it.
+// AddrOf returns the IP address that identifies the client at hostport, or the zero Addr if
+// hostport does not parse. An IPv6 address is reduced to its /64 prefix, because a single host can
+// usually use any address in that network.
 func AddrOf(hostport string) netip.Addr {
 	ap, err := netip.ParseAddrPort(hostport)
 	if err != nil {

@@ -141,14 +141,14 @@ func TestConnsRandom(t *testing.T) {
 		}
 		sum, waiting := 0, 0
 		for addr, cl := range c.clients {
-			if cl.open < 1 || cl.open > 8 || cl.waiting.Len() > cl.open {
-				t.Fatalf("%v has %d connections, %d of them waiting", addr, cl.open, cl.waiting.Len())
+			if cl.open < 1 || cl.open > 8 || cl.idle.Len() > cl.open {
+				t.Fatalf("%v has %d connections, %d of them waiting", addr, cl.open, cl.idle.Len())
 			}
-			sum, waiting = sum+cl.open, waiting+cl.waiting.Len()
+			sum, waiting = sum+cl.open, waiting+cl.idle.Len()
 		}
 		listed := 0
 		for _, e := range c.all {
-			if e.waiting != nil {
+			if e.idleElem != nil {
 				listed++
 			}
 		}

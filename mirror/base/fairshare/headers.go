@@ -16,24 +16,24 @@ const (
 	// freeHeader is how many header bytes every connection may send without being charged for them.
 	// It is enough for a TLS handshake and a normal request.
 	freeHeader = 4 << 10
-	// headerBytes is the budget, shared by all connections, for header bytes beyond freeHeader.
-	headerBytes = 2 << 20
-	maxFields   = 200 // maximum number of header fields in a request
+	// headerBudget is the budget, shared by all connections, for header bytes beyond freeHeader.
+	headerBudget = 2 << 20
+	maxFields    = 200 // maximum number of header fields in a request
 )
 
 // meteredConn counts the bytes of an incoming request header, so that Conns can close connections
 // whose headers use too much memory.
 type meteredConn struct {
 	net.Conn
-	conns  *Conns
-	active atomic.Bool  // true while the server is handling a request on this connection
-	read   atomic.Int64 // bytes received for the next request so far
+	conns     *Conns
+	active    atomic.Bool  // true while the server is handling a request on this connection
+	bytesRead atomic.Int64 // bytes received for the next request so far
 }
 
 func (m *meteredConn) Read(p []byte) (int, error) {
 	n, err := m.Conn.Read(p)
 	if n > 0 && !m.active.Load() {
-		if read := m.read.Add(int64(n)); read > freeHeader {
+		if read := m.bytesRead.Add(int64(n)); read > freeHeader {
 			for _, victim := range m.conns.chargeHeader(m, read-freeHeader) {
 				m.conns.evicted.Inc()
 				_ = victim.Close() // net/http reports the closed connection to Conns.State
@@ -43,7 +43,7 @@ func (m *meteredConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadFrom lets the server send files without copying them.
+// ReadFrom forwards to the underlying connection, so that net/http can still use sendfile.
 func (m *meteredConn) ReadFrom(r io.Reader) (int64, error) {
 	if c, ok := m.Conn.(io.ReaderFrom); ok {
 		return c.ReadFrom(r)
@@ -51,7 +51,8 @@ func (m *meteredConn) ReadFrom(r io.Reader) (int64, error) {
 	return io.Copy(m.Conn, r)
 }
 
-// CloseWrite lets the server end a connection without a reset.
+// CloseWrite forwards to the underlying connection. net/http half-closes a connection first, so
+// that the client can read the last response before a TCP reset discards it.
 func (m *meteredConn) CloseWrite() error {
 	if c, ok := m.Conn.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()
@@ -68,28 +69,28 @@ func Accepted(conn net.Conn) net.Conn {
 }
 
 // chargeHeader records the size of a connection's incomplete request header. While the total
-// exceeds headerBytes, it evicts the connection with the largest header. The caller must close the
+// exceeds headerBudget, it evicts the connection with the largest header. The caller must close the
 // returned connections.
 func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	entry := c.all[conn]
-	if entry == nil || entry.waiting == nil {
+	if entry == nil || entry.idleElem == nil {
 		return nil
 	}
 
 	c.headerTotal += bytes - c.headers[entry]
 	c.headers[entry] = bytes
 
-	for c.headerTotal > headerBytes {
+	for c.headerTotal > headerBudget {
 		longest := entry
 		for other, n := range c.headers {
 			if n > c.headers[longest] {
 				longest = other
 			}
 		}
-		c.forget(longest)
+		c.unregister(longest)
 		victims = append(victims, longest.Conn)
 	}
 
@@ -102,7 +103,8 @@ func (c *Conns) endHeader(entry *connection) {
 	delete(c.headers, entry)
 }
 
-// LimitFields refuses requests with too many header fields, which hold memory while they wait.
+// LimitFields rejects a request that has more than maxFields header fields. The parsed fields would
+// otherwise occupy memory for as long as the request is being handled.
 func LimitFields(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if len(r.Header) <= maxFields {

@@ -23,22 +23,39 @@ type largeKey struct{}
 // largeTask tracks whether one task has acquired a slot from [Large]. A task needs only one slot,
 // no matter how many large files it reads.
 type largeTask struct {
-	slots  chan struct{}
-	settle sync.Once // ensures that the channel below is closed only once
-	// settled is closed once the task has acquired its slot or has finished. From then on, Reserve
+	slots     chan struct{}
+	readyOnce sync.Once // ensures that the channel below is closed only once
+	// ready is closed once the task has acquired its slot or has finished. From then on, Reserve
 	// returns without waiting.
-	settled chan struct{}
-	held    bool // whether the task holds a slot; written only inside settle.Do
+	ready chan struct{}
+	held  bool // whether the task holds a slot; written only inside readyOnce.Do
 }
 
 // Task returns the context of a task that may call [Reserve]. The caller must call end once.
 func (l *Large) Task(ctx context.Context) (_ context.Context, end func()) {
-	t := &largeTask{slots: l.slots, settled: make(chan struct{})}
-	return context.WithValue(ctx, largeKey{}, t), func() {
-		t.settle.Do(func() { close(t.settled) })
-		if t.held {
-			<-t.slots
-		}
+	t := &largeTask{slots: l.slots, ready: make(chan struct{})}
+	return context.WithValue(ctx, largeKey{}, t), t.end
+}
+
+// keepSlot makes the task the holder of a slot that the caller has just acquired. If the task
+// already has a slot, or has ended, keepSlot releases the new slot instead.
+func (t *largeTask) keepSlot() {
+	kept := false
+	t.readyOnce.Do(func() {
+		kept = true
+		t.held = true
+		close(t.ready)
+	})
+	if !kept {
+		<-t.slots
+	}
+}
+
+// end releases the task's slot, if it has one, and prevents the task from getting another.
+func (t *largeTask) end() {
+	t.readyOnce.Do(func() { close(t.ready) })
+	if t.held {
+		<-t.slots
 	}
 }
 
@@ -54,22 +71,14 @@ func Reserve(ctx context.Context, size int64) error {
 	}
 
 	select {
-	case <-t.settled:
+	case <-t.ready:
+		return nil
 	case t.slots <- struct{}{}:
-		kept := false
-		t.settle.Do(func() {
-			kept = true
-			t.held = true
-			close(t.settled)
-		})
-		if !kept { // the task already has a slot, or has ended
-			<-t.slots
-		}
+		t.keepSlot()
+		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("wait for other large files to leave the memory: %w", context.Cause(ctx))
 	}
-
-	return nil
 }
 
 // ReadAll is like [io.ReadAll], but calls [Reserve] once the data exceeds LargeSize. The caller

@@ -1,14 +1,17 @@
 // Package fairshare divides connections, memory and slots for work among clients, so that one
 // client cannot block the others.
 //
-// One client may hold all slots of a [Pool], because behind a balancer all clients share one
-// address. But only a quarter of the slots count against other clients. With 64 slots:
+// A [Pool] lets one client take all of its slots, because many users behind a load balancer look
+// like a single client. So that such a client cannot lock out the others, only its fair share, a
+// quarter of the slots, counts against them. For example, with 64 slots:
 //
-//	one client holds 64            16 of them count
-//	a second client gets 16 more   it gets further slots only after the first has freed some
-//	100 clients hold 64 together   all count, so the next request waits
+//   - A single client can take all 64. Only its share of 16 counts against other clients.
+//   - A second client therefore still gets its own 16, which makes 80. It gets more than that only
+//     when fewer than 64 are in use.
+//   - If 64 clients hold one slot each, all slots count, and the next request waits.
 //
-// So at most 7/4 of the slots are in use, when four clients all want more than their share.
+// A Pool can thus hand out more slots than its size. The maximum is 7/4 of the size, when one
+// client has taken all slots and three others then take a quarter each.
 package fairshare
 
 import (
@@ -41,9 +44,10 @@ type Pool struct {
 	mu    sync.Mutex     // guards the fields below
 	held  map[string]int // the slots in use, by client
 	total int            // the slots in use
-	// counted is the number of slots in use, excluding those that clients hold beyond their share.
-	counted int
-	waiting []*waiter
+	// withinShares is the number of slots in use, excluding those that clients hold beyond their
+	// share.
+	withinShares int
+	waiters      []*waiter
 }
 
 type waiter struct {
@@ -71,20 +75,20 @@ func (p *Pool) Try(ctx context.Context) (leave func(), ok bool) {
 	client := Client(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return func() { p.leave(client) }, p.admit(client)
+	return func() { p.release(client) }, p.admit(client)
 }
 
 // Take implements [Taker] for the client of ctx. Waiters are served in order of arrival.
 func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
-	w := &waiter{Client(ctx), make(chan struct{})}
-	leave = func() { p.leave(w.client) }
+	w := &waiter{client: Client(ctx), ready: make(chan struct{})}
+	leave = func() { p.release(w.client) }
 
 	p.mu.Lock()
 	if p.admit(w.client) {
 		p.mu.Unlock()
 		return leave, nil
 	}
-	p.waiting = append(p.waiting, w)
+	p.waiters = append(p.waiters, w)
 	p.mu.Unlock()
 
 	select {
@@ -94,9 +98,9 @@ func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	}
 
 	p.mu.Lock()
-	i := slices.Index(p.waiting, w)
+	i := slices.Index(p.waiters, w)
 	if i >= 0 {
-		p.waiting = slices.Delete(p.waiting, i, i+1)
+		p.waiters = slices.Delete(p.waiters, i, i+1)
 	}
 	p.mu.Unlock()
 
@@ -108,10 +112,10 @@ func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 
 // admit gives client a slot if its share allows one. The caller holds mu.
 func (p *Pool) admit(client string) bool {
-	counts := p.counts(client, p.held[client])
+	withinShare := p.isWithinShare(client, p.held[client])
 	used := p.total
-	if counts {
-		used = p.counted
+	if withinShare {
+		used = p.withinShares
 	}
 	if used >= p.size {
 		return false
@@ -119,31 +123,31 @@ func (p *Pool) admit(client string) bool {
 
 	p.held[client]++
 	p.total++
-	if counts {
-		p.counted++
+	if withinShare {
+		p.withinShares++
 	}
 	return true
 }
 
-// counts reports whether a client that already holds n slots is still below its fair share. Only
-// slots within that share reduce what other clients can get. The mirror's own slots always count.
-func (p *Pool) counts(client string, n int) bool { return client == "" || n < p.share }
+// isWithinShare reports whether a client that holds n slots can take another without exceeding its
+// fair share. It is always true for the mirror's own work, whose client name is empty.
+func (p *Pool) isWithinShare(client string, n int) bool { return client == "" || n < p.share }
 
-// leave frees one of the client's slots, and wakes the waiters that can now get one.
-func (p *Pool) leave(client string) {
+// release frees one of the client's slots, and wakes the waiters that can now get one.
+func (p *Pool) release(client string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	p.held[client]--
 	p.total--
-	if p.counts(client, p.held[client]) {
-		p.counted--
+	if p.isWithinShare(client, p.held[client]) {
+		p.withinShares--
 	}
 	if p.held[client] == 0 {
 		delete(p.held, client)
 	}
 
-	p.waiting = slices.DeleteFunc(p.waiting, func(w *waiter) bool {
+	p.waiters = slices.DeleteFunc(p.waiters, func(w *waiter) bool {
 		if !p.admit(w.client) {
 			return false
 		}

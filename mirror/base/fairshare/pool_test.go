@@ -79,7 +79,7 @@ func TestWaiting(t *testing.T) {
 			t.Errorf("places go to %s and %s", first, second)
 		}
 		synctest.Wait()
-		if p.Held() != 0 || p.counted != 0 || len(p.held)+len(p.waiting) != 0 {
+		if p.Held() != 0 || p.withinShares != 0 || len(p.held)+len(p.waiters) != 0 {
 			t.Errorf("left over: %+v", p)
 		}
 	})
@@ -102,8 +102,8 @@ func TestCounts(t *testing.T) {
 		for _, n := range p.held {
 			counted += min(n, p.share)
 		}
-		if p.total != len(leave) || p.counted != counted || p.counted > 8 || p.total > 14 {
-			t.Fatalf("%d places are taken, %d counted, want %d, %d", p.total, p.counted, len(leave), counted)
+		if p.total != len(leave) || p.withinShares != counted || p.withinShares > 8 || p.total > 14 {
+			t.Fatalf("%d places are taken, %d counted, want %d, %d", p.total, p.withinShares, len(leave), counted)
 		}
 	}
 }

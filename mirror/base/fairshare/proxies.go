@@ -23,7 +23,7 @@ func ParseProxies(list []string) (Proxies, error) {
 	for _, s := range list {
 		s = strings.TrimSpace(s)
 		p, err := netip.ParsePrefix(s)
-		if a, aerr := netip.ParseAddr(s); aerr == nil && a.Zone() == "" {
+		if a, addrErr := netip.ParseAddr(s); addrErr == nil && a.Zone() == "" {
 			p, err = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen()), nil
 		}
 		if err != nil || p.Addr().Is4In6() {
@@ -75,7 +75,8 @@ func (p Proxies) Addr(r *http.Request) netip.Addr {
 	return from.Addr().Unmap().WithZone("")
 }
 
-// forwardedClient returns the client's address from the trusted part of the headers, if there is one.
+// forwardedClient reads X-Forwarded-For headers from right to left, and returns the first address
+// that is not a trusted proxy. If it finds none, it returns the last valid address that it read.
 func (p Proxies) forwardedClient(headers []string) (client netip.Addr, ok bool) {
 	for _, h := range slices.Backward(headers) {
 		for {

@@ -15,42 +15,42 @@ type Taker interface {
 // Slot represents a running task's claim on a concurrency limit. The task can release it before a
 // long wait, and acquire it again afterward.
 type Slot struct {
-	of   Taker
-	free func() // releases the slot; nil while the slot is not held
+	pool    Taker
+	release func() // releases the slot; nil while the slot is not held
 }
 
 type slotKey struct{}
 
 // Hold takes a slot of t, and returns a context that carries it. The caller must call Leave.
 func Hold(ctx context.Context, t Taker) (context.Context, *Slot, error) {
-	p := &Slot{of: t}
-	if err := p.Take(ctx); err != nil {
+	s := &Slot{pool: t}
+	if err := s.Take(ctx); err != nil {
 		return ctx, nil, err
 	}
-	return context.WithValue(ctx, slotKey{}, p), p, nil
+	return context.WithValue(ctx, slotKey{}, s), s, nil
 }
 
 // Held returns the slot that [Hold] stored in ctx. If there is none, it returns a dummy slot that
 // is always available.
 func Held(ctx context.Context) *Slot {
-	if p, ok := ctx.Value(slotKey{}).(*Slot); ok {
-		return p
+	if s, ok := ctx.Value(slotKey{}).(*Slot); ok {
+		return s
 	}
-	return &Slot{of: make(task.Semaphore, 1)}
+	return &Slot{pool: make(task.Semaphore, 1)}
 }
 
 // Take acquires the slot, blocking if necessary. It does nothing if the task already holds it.
-func (p *Slot) Take(ctx context.Context) (err error) {
-	if p.free == nil {
-		p.free, err = p.of.Take(ctx)
+func (s *Slot) Take(ctx context.Context) (err error) {
+	if s.release == nil {
+		s.release, err = s.pool.Take(ctx)
 	}
 	return err
 }
 
 // Leave frees the slot, if it is held.
-func (p *Slot) Leave() {
-	if p.free != nil {
-		p.free()
-		p.free = nil
+func (s *Slot) Leave() {
+	if s.release != nil {
+		s.release()
+		s.release = nil
 	}
 }

@@ -6,7 +6,6 @@
 package flight
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,13 +52,13 @@ type Group struct {
 	// the same number. Set it before the first use.
 	Epoch func() uint64
 
-	shared singleflight.Group
+	flights singleflight.Group
 	// large limits how many flights may hold a large version list, .info or go.mod file in memory.
 	large *fairshare.Large
 
-	base        context.Context // the parent context of all flights; Close cancels it
+	baseCtx     context.Context // the parent context of all flights; Close cancels it
 	cancel      context.CancelFunc
-	waiting     context.Context // cancelled when Close times out, which releases waiting clients
+	waitCtx     context.Context // cancelled when Close times out, which releases waiting clients
 	stopWaiting context.CancelFunc
 
 	// mu guards closed. It also ensures that running.Add is not called once Close has begun to
@@ -69,30 +68,44 @@ type Group struct {
 	running sync.WaitGroup
 }
 
+// Limits that are not configurable.
+const (
+	maxLagging = 128 // fetches that wait for the checksum database to catch up
+	maxLarge   = 2   // flights that hold a large file in memory
+)
+
+// positiveOr returns value if it is positive, and otherwise fallback.
+func positiveOr[T int | time.Duration](value, fallback T) T {
+	if value > 0 {
+		return value
+	}
+	return fallback
+}
+
 // NewGroup returns a Group. The caller must call Close.
 func NewGroup(l Limits) *Group {
-	l.ClientWait = cmp.Or(max(l.ClientWait, 0), 5*time.Minute)
-	l.ZipBudget = cmp.Or(max(l.ZipBudget, 0), 10*time.Minute)
-	l.FetchBudget = cmp.Or(max(l.FetchBudget, 0), 150*time.Second)
-	l.MaxFetches = cmp.Or(max(l.MaxFetches, 0), 64)
-	l.MaxZipFetches = cmp.Or(max(l.MaxZipFetches, 0), 64)
+	l.ClientWait = positiveOr(l.ClientWait, 5*time.Minute)
+	l.ZipBudget = positiveOr(l.ZipBudget, 10*time.Minute)
+	l.FetchBudget = positiveOr(l.FetchBudget, 150*time.Second)
+	l.MaxFetches = positiveOr(l.MaxFetches, 64)
+	l.MaxZipFetches = positiveOr(l.MaxZipFetches, 64)
 	// Allow at least two concurrent zip checks by default, because a node that is refilling its
 	// blob store may keep one of them busy.
-	l.MaxChecks = cmp.Or(max(l.MaxChecks, 0), max(2, runtime.GOMAXPROCS(0)))
-	l.MaxQueue = cmp.Or(max(l.MaxQueue, 0), 1024)
+	l.MaxChecks = positiveOr(l.MaxChecks, max(2, runtime.GOMAXPROCS(0)))
+	l.MaxQueue = positiveOr(l.MaxQueue, 1024)
 
 	g := &Group{
 		Limits:  l,
 		Queue:   fairshare.New(l.MaxQueue),
-		Lagging: fairshare.New(128),
+		Lagging: fairshare.New(maxLagging),
 		Small:   fairshare.New(l.MaxFetches),
 		Zips:    fairshare.New(l.MaxZipFetches),
 		Checks:  fairshare.New(l.MaxChecks),
 		Asks:    make(task.Semaphore, l.MaxQueue),
-		large:   fairshare.NewLarge(2),
+		large:   fairshare.NewLarge(maxLarge),
 	}
-	g.base, g.cancel = context.WithCancel(context.Background())
-	g.waiting, g.stopWaiting = context.WithCancel(context.Background())
+	g.baseCtx, g.cancel = context.WithCancel(context.Background())
+	g.waitCtx, g.stopWaiting = context.WithCancel(context.Background())
 	return g
 }
 
@@ -116,7 +129,7 @@ func (g *Group) Slots(k artifact.Kind) fairshare.Taker {
 }
 
 // Context returns the parent context of all flights, which Close cancels.
-func (g *Group) Context() context.Context { return g.base }
+func (g *Group) Context() context.Context { return g.baseCtx }
 
 // Job describes a flight. Make one with [Group.Job].
 type Job struct {
@@ -128,13 +141,19 @@ type Job struct {
 	slots  fairshare.Taker
 }
 
-// Job returns a Job whose caller waits for at most ClientWait. The work first takes a slot from the
-// given pool. The budget is its timeout, and includes the wait for that slot.
+// Job returns a Job whose caller waits for at most ClientWait. The flight must acquire a slot from
+// slots before its work starts. budget is the flight's timeout, and includes the wait for the slot.
 func (g *Group) Job(key string, budget time.Duration, slots fairshare.Taker) Job {
 	if g.Epoch != nil {
 		key += " " + strconv.FormatUint(g.Epoch(), 10)
 	}
-	return Job{g.ClientWait, g, key, budget, slots}
+	return Job{
+		Wait:   g.ClientWait,
+		group:  g,
+		key:    key,
+		budget: budget,
+		slots:  slots,
+	}
 }
 
 // WaitError means that a client timed out while the shared work was still running.
@@ -148,14 +167,14 @@ func (e *WaitError) Unwrap() error { return context.DeadlineExceeded }
 // IsWaitError reports whether err wraps a [WaitError].
 func IsWaitError(err error) bool { return errors.As(err, new(*WaitError)) }
 
-// ErrClosing is the error of work that Close prevents or cancels.
+// ErrClosing is returned for work that was rejected or cancelled because the Group is closing.
 var ErrClosing = fmt.Errorf("the mirror is shutting down: %w", artifact.ErrUnavailable)
 
 // Do runs work, or joins the running flight with the same key. It waits for the result until ctx is
 // done or j.Wait has elapsed. The outcome says whether the caller started or joined the flight.
 func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)) (v T, _ artifact.Outcome, _ error) {
 	outcome := artifact.OutcomeJoined
-	done := j.group.shared.DoChan(j.key, func() (any, error) {
+	done := j.group.flights.DoChan(j.key, func() (any, error) {
 		outcome = artifact.OutcomeFetched
 		return run(j, fairshare.Client(ctx), work)
 	})
@@ -169,19 +188,21 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 		return v, outcome, r.Err
 	case <-ctx.Done():
 		return v, 0, context.Cause(ctx)
-	case <-j.group.waiting.Done():
+	case <-j.group.waitCtx.Done():
 		// Close has timed out. Return now, because the cancelled work may take a while to stop.
 		return v, 0, ErrClosing
 	case <-timer.C:
-		return v, 0, &WaitError{j.Wait}
+		return v, 0, &WaitError{Wait: j.Wait}
 	}
 }
 
 // Start is like Do, but does not wait.
 func Start[T any](j Job, work func(context.Context) (T, error)) {
-	j.group.shared.DoChan(j.key, func() (any, error) { return run(j, "", work) })
+	const noClient = "" // the mirror itself wants this work done
+	j.group.flights.DoChan(j.key, func() (any, error) { return run(j, noClient, work) })
 }
 
+// run adapts [Group.Run] to work that returns a value.
 func run[T any](j Job, client string, work func(context.Context) (T, error)) (v T, err error) {
 	err = j.group.Run(client, j.budget, j.slots, func(ctx context.Context) (err error) {
 		v, err = work(ctx)
@@ -194,7 +215,7 @@ func run[T any](j Job, client string, work func(context.Context) (T, error)) (v 
 // count toward the given client's fair share.
 func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	work func(context.Context) error) (err error) {
-	ctx := fairshare.For(g.base, client)
+	ctx := fairshare.For(g.baseCtx, client)
 	leave, err := g.enter(ctx)
 	if err != nil {
 		return err
@@ -207,7 +228,7 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 
 	ctx, slot, err := fairshare.Hold(ctx, slots)
 	if err != nil {
-		if g.base.Err() != nil {
+		if g.baseCtx.Err() != nil {
 			return ErrClosing
 		}
 		return fmt.Errorf("waited %v for other fetches to end: %w", budget, artifact.ErrUnavailable)
@@ -218,7 +239,7 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	defer end()
 
 	err = work(ctx)
-	if g.base.Err() != nil && errors.Is(err, context.Canceled) {
+	if g.baseCtx.Err() != nil && errors.Is(err, context.Canceled) {
 		return ErrClosing
 	}
 	return err

@@ -74,7 +74,8 @@ func (c *Cache[K, V]) Update(key K, v V, cost int64, replace func(old V) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.byKey[key]; old == nil || replace(old.value) {
-		c.put(key, v, cost, 0)
+		const noExpiry = 0
+		c.put(key, v, cost, noExpiry)
 	}
 }
 

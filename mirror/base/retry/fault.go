@@ -1,20 +1,22 @@
-// Package retry repeats requests after transient faults of other hosts. The go command never repeats
-// a request, so one failed answer would fail a build. All parts of the product use this package:
+// Package retry repeats requests after transient faults of other hosts. The go command never
+// repeats a request, so one failed answer would fail a build. All parts of the product use this
+// package:
 //
 //	Mark, MarkTransport, MarkStatus   mark an error as transient, by wrapping it in a Fault
 //	Loop                              repeats a client's whole request while its error is marked
 //	Host                              remembers one host's failures, and holds requests back from it
-//	Send                              asks again if an answer stalls
+//	Send                              sends a duplicate request if the response is slow to arrive
 //
 // Only the outermost caller retries: the handler of a client's request, or a command. That way no
 // slot or lock is held between attempts, and the retries of several layers do not multiply.
 // Unmarked errors are never retried. They include refusals, failed verifications and this node's
 // own failures, which a load balancer needs to see immediately.
 //
-// A request is repeated for a window of time, [DefaultWindow] unless the operator sets another. The
-// window begins with the first failure of the request, or earlier if the host was failing already.
-// So a host that has failed for a whole window counts as down, and requests to it fail at once. A
-// node passes the age of a fault on to other nodes and edges in a header:
+// A request is retried for a limited time, the retry window, which defaults to [DefaultWindow]. The
+// window begins with the request's first failure or, if the host was already failing, with the
+// host's first failure. So once a host has been failing for a whole window, it counts as down, and
+// requests to it fail immediately. A node tells its clients, such as other nodes, for how many
+// seconds the host has been failing:
 //
 //	HTTP/1.1 503 Service Unavailable
 //	Modmirror-Fault-Age: 12
@@ -27,7 +29,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/http"
-	"strconv"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -132,133 +133,9 @@ func MarkStatus(err error, status int, h http.Header) error {
 	return f
 }
 
-// ParseRetryAfter parses a Retry-After header (RFC 9110, section 10.2.3). It returns at most an
-// hour, and 0 for a malformed value or a past time.
-func ParseRetryAfter(s string, now time.Time) time.Duration {
-	var d time.Duration
-	if n, err := strconv.Atoi(s); err == nil {
-		d = time.Duration(min(max(n, 0), 3600)) * time.Second
-	} else if t, err := http.ParseTime(s); err == nil {
-		d = t.Sub(now)
-	}
-	return max(0, min(d, time.Hour))
-}
-
-// Either combines the errors of several sources, any of which could have answered a request. The
-// result has the text and class of err. The other errors may be nil.
-//
-// The retry timing comes from the source that is most likely to answer soon, so that a permanently
-// failing source does not stop the retries for another. Even a "not found" error is marked this
-// way, because the caller may have further sources.
-func Either(err error, others ...error) error {
-	own, _ := errors.AsType[*Fault](err)
-	best := own
-	for _, other := range others {
-		if f, ok := errors.AsType[*Fault](other); ok && (best == nil || f.windowUsed() < best.windowUsed()) {
-			best = f
-		}
-	}
-
-	if err == nil || best == own {
-		return err
-	}
-	return best.withErr(err)
-}
-
-// windowUsed returns how much of the retry window will have elapsed by the time the host accepts
-// another request. Repeated failures add briefWait, so that they always rank worse than a short
-// Retry-After that [Briefly] would wait for.
-func (f *Fault) windowUsed() time.Duration {
-	if f.Since.IsZero() {
-		return f.RetryIn()
-	}
-	return briefWait + time.Since(f.Since) + f.RetryIn()
-}
-
-// Oldest compares err with peerErr, the error that another node got from the same host. It returns
-// err, backdated to the start of the peer's failures if those began earlier. This keeps a client's
-// retry window from restarting at each node that a load balancer tries.
-func Oldest(err, peerErr error) error {
-	own, peer := Of(err), Of(peerErr)
-	if own == nil || peer == nil {
-		return err
-	}
-	if peer.Since.IsZero() || !peer.Since.Before(own.Since) {
-		return err
-	}
-
-	older := own.withErr(err)
-	older.Since = peer.Since
-	return older
-}
-
-// WithPeerError is like [artifact.WithPeerError], but also backdates the fault as [Oldest] does.
-func WithPeerError(err, peerErr error) error {
-	return Oldest(artifact.WithPeerError(err, peerErr), peerErr)
-}
-
 // withErr returns a copy of f that wraps err.
 func (f *Fault) withErr(err error) *Fault {
 	c := *f
 	c.Err = err
 	return &c
-}
-
-// AgeHeader marks an error answer as caused by a fault of another host. Its value is the age of the
-// fault in seconds, and not a start time, because clocks differ.
-const AgeHeader = "Modmirror-Fault-Age"
-
-// In returns how long a client should wait before retrying after err. It calls the error's RetryIn
-// method, and returns 0 if there is no such method.
-func In(err error) time.Duration {
-	var e interface{ RetryIn() time.Duration }
-	if !errors.As(err, &e) {
-		return 0
-	}
-	return e.RetryIn()
-}
-
-// SetHeaders sets Retry-After and [AgeHeader] on the response to a request that failed with err.
-// Retry-After is the delay that [In] returns, capped at one hour. It defaults to 5 seconds.
-func SetHeaders(h http.Header, err error) {
-	wait := 5 * time.Second
-	if in := In(err); in > 0 {
-		wait = min(in+time.Second-1, time.Hour)
-	}
-
-	h.Set("Retry-After", strconv.Itoa(int(wait/time.Second)))
-	SetAge(h, err)
-}
-
-// SetAge sets [AgeHeader], which tells the client how long the remote host has been failing. It
-// does nothing unless err is a [Fault].
-func SetAge(h http.Header, err error) {
-	f := Of(err)
-	if f == nil {
-		return
-	}
-
-	seconds := 0
-	if !f.Since.IsZero() {
-		seconds = int(time.Since(f.Since)/time.Second) + 1
-	}
-	h.Set(AgeHeader, strconv.Itoa(seconds))
-}
-
-// MarkAged marks an error from another node as transient if the response contains [AgeHeader].
-func MarkAged(err error, h http.Header) error {
-	if since, ok := parseAge(h); ok {
-		return MarkSince(err, since)
-	}
-	return err
-}
-
-// parseAge converts the age in [AgeHeader] to the time when the failures began. An age of 0 stands
-// for an isolated failure, and yields the zero time.
-func parseAge(h http.Header) (since time.Time, ok bool) {
-	seconds, err := strconv.ParseUint(h.Get(AgeHeader), 10, 31)
-	if err != nil || seconds == 0 {
-		return time.Time{}, err == nil
-	}
-	return time.Now().Add(-time.Duration(seconds) * time.Second), true
 }

@@ -22,12 +22,12 @@ const (
 // The minimum number of attempts. Unless the host is down, they are made even if the retry window
 // has expired.
 const (
-	// minAttempts is needed because one download can take longer than the window before it fails.
+	// minAttempts ensures that a slow download is retried even if one attempt outlasts the window.
 	minAttempts = 3
 
-	// minSingleAttempts applies as long as the failures are isolated. The host is then answering
-	// between failures, so a slow request makes progress with each attempt.
-	minSingleAttempts = 6
+	// minIsolatedAttempts replaces minAttempts while the host also has successes between its
+	// failures. An operation that needs several requests then gets further with each attempt.
+	minIsolatedAttempts = 6
 )
 
 // Loop retries an operation that fails with a [Fault]. The zero value never retries.
@@ -75,11 +75,15 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 		}
 
 		wait, ok := l.pause(fault, firstFailure, attempts)
-		if ok && l.Waits != nil && ctx.Err() == nil {
+		if !ok {
+			return finalError(err, fault, firstFailure)
+		}
+
+		if l.Waits != nil && ctx.Err() == nil {
 			l.Waits(err, attempts)
 		}
-		if !ok || !artifact.Sleep(ctx, wait) {
-			return givenUp(err, fault, firstFailure)
+		if !artifact.Sleep(ctx, wait) {
+			return finalError(err, fault, firstFailure)
 		}
 		err = f(ctx)
 	}
@@ -97,27 +101,31 @@ func (l Loop) judge(err error) *Fault {
 func (l Loop) pause(f *Fault, firstFailure time.Time, attempts int) (wait time.Duration, ok bool) {
 	end := firstFailure.Add(l.Window)
 	// The failure is isolated if a Host has recorded it without finding a run of failures.
-	single := f.counted && f.Since.IsZero()
-	if attempts < minAttempts || single && attempts < minSingleAttempts {
+	isolated := f.counted && f.Since.IsZero()
+	if attempts < minAttempts || isolated && attempts < minIsolatedAttempts {
 		end = time.Now().Add(l.Window)
 	}
+	// If the host was already failing, the window is measured from the start of its outage.
 	if down := f.Since.Add(l.Window); !f.Since.IsZero() && down.Before(end) {
 		end = down
 	}
 
-	left, asked := time.Until(end), f.RetryIn()
-	return min(asked+backoff(attempts), left), asked < left
+	remaining := time.Until(end)
+	retryAfter := f.RetryIn()
+	return min(retryAfter+backoff(attempts), remaining), retryAfter < remaining
 }
 
+// backoff returns the pause that follows the given number of failed attempts, with jitter.
 func backoff(attempts int) time.Duration {
-	d := min(firstPause<<min(attempts-1, 10), longestPause)
+	const maxDoublings = 10 // keeps the shift from overflowing
+	d := min(firstPause<<min(attempts-1, maxDoublings), longestPause)
 	return d - rand.N(d/2)
 }
 
-// givenUp returns the final error of a loop that has stopped retrying. It backdates the Fault to
+// finalError returns the final error of a loop that has stopped retrying. It backdates the Fault to
 // the loop's first failure if that is earlier. An outer retry loop, such as one on an edge, can
 // then deduct the time spent here from its own retry window.
-func givenUp(err error, f *Fault, firstFailure time.Time) error {
+func finalError(err error, f *Fault, firstFailure time.Time) error {
 	f = f.withErr(err)
 	if f.Since.IsZero() || firstFailure.Before(f.Since) {
 		f.Since = firstFailure
@@ -125,8 +133,9 @@ func givenUp(err error, f *Fault, firstFailure time.Time) error {
 	return f
 }
 
-// IsPaused reports whether err is an isolated failure with a Retry-After short enough for [Loop.Do]
-// to wait out. If so, sent is false when the request was held back and never reached the host.
+// IsPaused reports whether err only means that the host wants a pause: it is an isolated failure,
+// and its Retry-After is shorter than the retry window. In that case, sent reports whether the
+// request reached the host, as opposed to being rejected by [Host.Admit].
 func (l Loop) IsPaused(err error) (paused, sent bool) {
 	if !IsSingle(err) {
 		return false, false
@@ -154,8 +163,8 @@ func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, err
 			return v, err
 		}
 
-		asked := Of(err).RetryIn()
-		if asked > briefWait || !artifact.Sleep(ctx, asked+backoff(attempts)) {
+		retryAfter := Of(err).RetryIn()
+		if retryAfter > briefWait || !artifact.Sleep(ctx, retryAfter+backoff(attempts)) {
 			return v, err
 		}
 	}

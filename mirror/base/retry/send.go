@@ -8,15 +8,15 @@ import (
 )
 
 const (
-	// firstCopyAfter is how long Send waits for a response before it sends a duplicate request. The
+	// duplicateAfter is how long Send waits for a response before it sends a duplicate request. The
 	// delay doubles for each further duplicate.
-	firstCopyAfter = 10 * time.Second
+	duplicateAfter = 10 * time.Second
 	// checkEvery is how often Send checks on the host while it waits for a response.
 	checkEvery = 500 * time.Millisecond
 )
 
-// Ask makes one request by calling [Host.Admit], [Send] and [Host.Note] in turn. The result must be
-// complete when send returns, because its context is then cancelled.
+// Ask makes one request by calling [Host.Admit], [Send] and [Host.Note] in turn. The send function
+// must read the whole response before it returns, because Ask then cancels its context.
 func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Context) (T, error),
 	discard func(T)) (v T, err error) {
 	if err := h.Admit(ctx, key); err != nil {
@@ -31,10 +31,10 @@ func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Cont
 }
 
 // Send performs a request that [Host.Admit] has allowed. If the send function is slow to return,
-// Send starts duplicate calls, called copies, at growing intervals. It returns the first result,
-// and passes later ones to discard, which may be nil. A copy's transient error is not returned,
-// because the original call may still succeed. Send fails if the host is silent for the whole retry
-// window.
+// Send starts duplicate calls at growing intervals. It returns the first result, and passes later
+// ones to discard, which may be nil. A transient error from a duplicate is not returned, because
+// the original call may still succeed. Send fails if the host answers nothing at all for the whole
+// retry window.
 //
 // The send function must be safe for concurrent use, and must return soon after its context is
 // cancelled. After a success the caller must call release, which cancels the winning call's
@@ -46,23 +46,24 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 		return v, func() {}, err
 	}
 
-	c := copies[T]{send: send, results: make(chan result[T])}
-	defer c.end(discard)
-	c.start(ctx)
+	calls := callGroup[T]{send: send, results: make(chan result[T])}
+	defer calls.end(discard)
+	calls.start(ctx)
 
 	began := time.Now()
-	nextCopy := firstCopyAfter
+	nextDuplicate := duplicateAfter
 	tick := time.NewTicker(checkEvery)
 	defer tick.Stop()
 
 	for {
 		select {
-		case r := <-c.results:
-			release = c.take(r)
-			if r.call > 0 && Of(r.err) != nil {
+		case r := <-calls.results:
+			release = calls.take(r)
+			isDuplicate := r.call > 0
+			if isDuplicate && Of(r.err) != nil {
 				release()
 				_ = h.Note(key, r.err)
-				nextCopy = time.Since(began) + firstCopyAfter
+				nextDuplicate = time.Since(began) + duplicateAfter
 				continue
 			}
 
@@ -79,15 +80,15 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 			var none T
 			return none, nil, err
 		}
-		if time.Since(began) >= nextCopy && ctx.Err() == nil && h.admitNow(key) == nil {
-			c.start(ctx)
-			nextCopy = 2*time.Since(began) + firstCopyAfter
+		if time.Since(began) >= nextDuplicate && ctx.Err() == nil && h.admitNow(key) == nil {
+			calls.start(ctx)
+			nextDuplicate = 2*time.Since(began) + duplicateAfter
 		}
 	}
 }
 
-// copies tracks the concurrent calls that [Send] makes for one request.
-type copies[T any] struct {
+// callGroup tracks the concurrent calls that [Send] makes for one request.
+type callGroup[T any] struct {
 	send    func(context.Context) (T, error)
 	results chan result[T]
 	// cancels holds each call's cancel function. The take method sets an element to nil when it
@@ -101,7 +102,8 @@ type result[T any] struct {
 	err   error
 }
 
-func (c *copies[T]) start(ctx context.Context) {
+// start calls c.send in a new goroutine, which delivers its result to c.results.
+func (c *callGroup[T]) start(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	r := result[T]{call: len(c.cancels)}
 	c.cancels = append(c.cancels, cancel)
@@ -115,15 +117,15 @@ func (c *copies[T]) start(ctx context.Context) {
 }
 
 // take returns the cancel function of the call that produced r. The caller becomes responsible for
-// it: [copies.end] no longer cancels that call.
-func (c *copies[T]) take(r result[T]) context.CancelFunc {
+// it: [callGroup.end] no longer cancels that call.
+func (c *callGroup[T]) take(r result[T]) context.CancelFunc {
 	cancel := c.cancels[r.call]
 	c.cancels[r.call] = nil
 	return cancel
 }
 
 // end cancels the calls whose results were not taken, and waits for them.
-func (c *copies[T]) end(discard func(T)) {
+func (c *callGroup[T]) end(discard func(T)) {
 	running := 0
 	for _, cancel := range c.cancels {
 		if cancel != nil {

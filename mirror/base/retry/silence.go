@@ -13,9 +13,9 @@ import (
 // new version (go.dev/issue/70042). So the request stays open while we send a probe, a request that
 // a live host answers immediately. A host that does not even answer the probe is called silent.
 const (
-	// suspectAfter is how long a host may send nothing before we probe it.
-	suspectAfter = 2 * time.Second
-	silentAfter  = 3 * time.Second // a host is silent if a probe goes unanswered for this long
+	// probeAfter is how long a host may send nothing before we probe it.
+	probeAfter  = 2 * time.Second
+	silentAfter = 3 * time.Second // a host is silent if a probe goes unanswered for this long
 	// probeEvery is the interval between probes. Earlier probes are not cancelled, so that a slow
 	// host still has time to answer them.
 	probeEvery   = 5 * time.Second
@@ -31,23 +31,28 @@ const (
 type silence struct {
 	probe func(context.Context) error
 
-	alive       time.Time // when the host last sent anything
-	probed      time.Time // when the last probe began
+	lastDataAt  time.Time // when the host last sent anything
+	lastProbeAt time.Time // when the last probe began
 	silentSince time.Time // when the host stopped responding, or zero if it is responsive
-	// confirmed is the last time that an unanswered probe showed the host to be unresponsive.
-	confirmed time.Time
+	// confirmedAt is the last time that an unanswered probe showed the host to be unresponsive.
+	confirmedAt time.Time
+	// nextTrial is when the next real request may be sent to the silent host.
 	nextTrial time.Time
 
 	probes sync.WaitGroup
-	// probing is the parent context of all probes. The first probe creates it, and Close cancels it
-	// and resets it to nil.
-	probing    context.Context
+	// probeCtx is the parent context of all probes. The first probe creates it, and Close cancels
+	// it and resets it to nil.
+	probeCtx   context.Context
 	stopProbes context.CancelFunc
 }
 
 func (s *silence) isSilent() bool { return !s.silentSince.IsZero() }
 
-func (s *silence) noteAlive(now time.Time) { s.alive, s.silentSince = now, time.Time{} }
+// noteAlive records that data has arrived from the host, which is therefore not silent.
+func (s *silence) noteAlive(now time.Time) {
+	s.lastDataAt = now
+	s.silentSince = time.Time{}
+}
 
 // Silent returns the time at which the host stopped answering requests and probes, or the zero time
 // if it is responsive. While the host is silent, each call also sends a probe if one is due.
@@ -68,13 +73,13 @@ func (h *Host) Silent() time.Time {
 func (h *Host) admitSilent(now time.Time) error {
 	h.startProbe(now)
 
-	// Letting a request through as a trial makes its client wait, so do that only rarely while
-	// probes confirm that the host is unresponsive. If there was no recent probe, allow a trial
-	// sooner: the host may have recovered long ago.
-	if now.Before(h.nextTrial) && now.Sub(h.confirmed) <= freshFor {
+	// Occasionally a real request is sent as a trial, to see whether the host has recovered. Its
+	// client will probably wait in vain, so keep trials rare while recent probes have gone
+	// unanswered. Without a recent probe, allow a trial now: the host may have recovered long ago.
+	if now.Before(h.nextTrial) && now.Sub(h.confirmedAt) <= freshFor {
 		return h.silenceError(now)
 	}
-	if h.trial != nil && now.Sub(h.trialBegan) < trialLimit {
+	if h.isTrialRunning(now) {
 		return h.silenceError(now)
 	}
 
@@ -88,7 +93,7 @@ func (h *Host) silenceError(now time.Time) *Fault {
 	f := &Fault{counted: true}
 	f.Err = fmt.Errorf("no answer to any request for %v: %w",
 		now.Sub(h.silentSince).Round(time.Second), artifact.ErrSilent)
-	if now.Sub(h.confirmed) <= freshFor {
+	if now.Sub(h.confirmedAt) <= freshFor {
 		f.Since = h.silentSince
 	}
 	return f
@@ -96,21 +101,21 @@ func (h *Host) silenceError(now time.Time) *Fault {
 
 // startProbe sends a probe in the background, if one is due. The caller holds h.mu.
 func (h *Host) startProbe(now time.Time) {
-	if h.probe == nil || now.Sub(h.probed) < probeEvery {
+	if h.probe == nil || now.Sub(h.lastProbeAt) < probeEvery {
 		return
 	}
-	h.probed = now
+	h.lastProbeAt = now
 
-	if h.probing == nil {
-		h.probing, h.stopProbes = context.WithCancel(context.Background())
+	if h.probeCtx == nil {
+		h.probeCtx, h.stopProbes = context.WithCancel(context.Background())
 	}
-	ctx, cancel := context.WithTimeout(h.probing, probeTimeout)
+	ctx, cancel := context.WithTimeout(h.probeCtx, probeTimeout)
 
 	h.probes.Go(func() {
 		defer cancel()
-		verdict := time.AfterFunc(silentAfter, func() { h.noteUnanswered(now) })
+		silenceTimer := time.AfterFunc(silentAfter, func() { h.noteUnanswered(now) })
 		err := h.probe(ctx)
-		verdict.Stop()
+		silenceTimer.Stop()
 
 		// Any result but a timeout counts as a response, even a refused connection.
 		if ctx.Err() == nil && !isTimeout(err) {
@@ -123,17 +128,19 @@ func (h *Host) startProbe(now time.Time) {
 
 // noteUnanswered records that the probe sent at the given time got no response. It marks the host
 // as unresponsive, unless other data has arrived from it since then.
-func (h *Host) noteUnanswered(probed time.Time) {
+func (h *Host) noteUnanswered(sentAt time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.alive.Before(probed) {
+	if !h.lastDataAt.Before(sentAt) {
 		return
 	}
 
-	h.confirmed = time.Now()
+	h.confirmedAt = time.Now()
 	if !h.isSilent() {
-		h.silentSince = h.confirmed.Add(-suspectAfter - silentAfter)
-		h.nextTrial = h.confirmed.Add(silentTrialEvery)
+		// The host had sent nothing for probeAfter when the probe started, and the probe has now
+		// waited for silentAfter. Count both periods as silence.
+		h.silentSince = h.confirmedAt.Add(-probeAfter - silentAfter)
+		h.nextTrial = h.confirmedAt.Add(silentTrialEvery)
 	}
 }
 
@@ -144,7 +151,7 @@ func (h *Host) checkWaiting(began time.Time) error {
 	defer h.mu.Unlock()
 
 	now := time.Now()
-	if now.Sub(began) < suspectAfter || now.Sub(h.alive) < suspectAfter {
+	if now.Sub(began) < probeAfter || now.Sub(h.lastDataAt) < probeAfter {
 		return nil
 	}
 
@@ -168,12 +175,12 @@ func (h *Host) Close() {
 	}
 
 	h.mu.Lock()
-	if h.probing != nil {
+	if h.probeCtx != nil {
 		h.stopProbes()
-		h.probing = nil
+		h.probeCtx = nil
 	}
 	// Pretend that a probe was just sent, so that no new one starts while we wait below.
-	h.probed = time.Now()
+	h.lastProbeAt = time.Now()
 	h.mu.Unlock()
 
 	h.probes.Wait()

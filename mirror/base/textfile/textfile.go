@@ -11,8 +11,9 @@ import (
 	"unicode/utf8"
 )
 
-// Decode returns the text of a file in UTF-8, or in UTF-16 as some Windows editors and shells write
-// it. An error begins with the line number, and quotes at most one character of the text.
+// Decode converts the contents of a text file to a string. It accepts UTF-8, and also UTF-16, which
+// some Windows editors and shells write. An error is worded to follow "filename:". It begins with
+// the line number if there is one, and quotes at most one character of the text.
 func Decode(data []byte) (string, error) {
 	text, isUTF16 := DecodeUTF16(data)
 	if !isUTF16 {
@@ -40,9 +41,9 @@ func Decode(data []byte) (string, error) {
 	return text, nil
 }
 
-// DecodeUTF16 returns the text of data, or false if data is not in UTF-16. It recognizes UTF-16 by a
-// byte-order mark, or by the zero byte of the first character (YAML 1.2, section 5.2). It keeps the
-// mark, and ignores an odd byte at the end.
+// DecodeUTF16 returns the text of data, or false if data is not in UTF-16. It recognizes UTF-16 by
+// a byte-order mark, or by the zero byte of the first character (YAML 1.2, section 5.2). It keeps
+// the mark, and ignores an odd byte at the end.
 func DecodeUTF16(data []byte) (text string, ok bool) {
 	var order binary.ByteOrder
 	switch {

@@ -18,16 +18,46 @@ type yamlCause struct {
 
 var yamlCauses = sync.OnceValue(func() []yamlCause {
 	return []yamlCause{
-		{regexp.MustCompile(`^[ -]*\t`), "indent with spaces, not with tabs"},
-		{regexp.MustCompile(`^ *\x{a0}|[:-]\x{a0}`), "replace the no-break spaces with spaces"},
-		{regexp.MustCompile("^```"), "remove the ``` of Markdown"},
-		{regexp.MustCompile(`"[^"]*\\[^"]*"`), "a backslash in double quotes begins an escape; use single quotes"},
-		{regexp.MustCompile(`\{\{`), "fill in the {{ template }}, or quote the value"},
-		{regexp.MustCompile("(^ *- +|: +|[\\[{,] *)([*@`%&!]|[>|] *[=v\\d])"), "quote a value that begins with * > | ! & % or @"},
-		{regexp.MustCompile(`: +\[[^\]]*\][^\s,}]`), "quote a value that begins with ["},
-		{regexp.MustCompile(`^[ -]*[\w-]+(:[^\s/]| *=)`), `write "key: value", with a colon and a space`},
-		{regexp.MustCompile(`^[ -]*[\w-]+: +[^\s"'{\[#][^#]*:( |$)`), "quote a value that has a colon before a space or at its end"},
-		{regexp.MustCompile(`^[^"'#]*("[^"]*|'[^']*)$`), "close the quote"},
+		{
+			line: regexp.MustCompile(`^[ -]*\t`),
+			hint: "indent with spaces, not with tabs",
+		},
+		{
+			line: regexp.MustCompile(`^ *\x{a0}|[:-]\x{a0}`),
+			hint: "replace the no-break spaces with spaces",
+		},
+		{
+			line: regexp.MustCompile("^```"),
+			hint: "remove the ``` of Markdown",
+		},
+		{
+			line: regexp.MustCompile(`"[^"]*\\[^"]*"`),
+			hint: "a backslash in double quotes begins an escape; use single quotes",
+		},
+		{
+			line: regexp.MustCompile(`\{\{`),
+			hint: "fill in the {{ template }}, or quote the value",
+		},
+		{
+			line: regexp.MustCompile("(^ *- +|: +|[\\[{,] *)([*@`%&!]|[>|] *[=v\\d])"),
+			hint: "quote a value that begins with * > | ! & % or @",
+		},
+		{
+			line: regexp.MustCompile(`: +\[[^\]]*\][^\s,}]`),
+			hint: "quote a value that begins with [",
+		},
+		{
+			line: regexp.MustCompile(`^[ -]*[\w-]+(:[^\s/]| *=)`),
+			hint: `write "key: value", with a colon and a space`,
+		},
+		{
+			line: regexp.MustCompile(`^[ -]*[\w-]+: +[^\s"'{\[#][^#]*:( |$)`),
+			hint: "quote a value that has a colon before a space or at its end",
+		},
+		{
+			line: regexp.MustCompile(`^[^"'#]*("[^"]*|'[^']*)$`),
+			hint: "close the quote",
+		},
 	}
 })
 
@@ -48,13 +78,13 @@ func ExplainYAML(err error, text string) string {
 
 	// The parser may name the line before the mistake, or notice it one line later.
 	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
-	for _, at := range []int{line, line + 1, line - 1} {
-		if at < 1 || at > len(lines) || strings.HasPrefix(strings.TrimSpace(lines[at-1]), "#") {
+	for _, candidate := range []int{line, line + 1, line - 1} {
+		if candidate < 1 || candidate > len(lines) || strings.HasPrefix(strings.TrimSpace(lines[candidate-1]), "#") {
 			continue
 		}
 		for _, cause := range yamlCauses() {
-			if cause.line.MatchString(lines[at-1]) {
-				return fmt.Sprintf("line %d: %s; %s", at, message, cause.hint)
+			if cause.line.MatchString(lines[candidate-1]) {
+				return fmt.Sprintf("line %d: %s; %s", candidate, message, cause.hint)
 			}
 		}
 	}
@@ -67,12 +97,12 @@ func ExplainYAML(err error, text string) string {
 // text from a web page often does. YAML reads that character as a letter, so the text may parse,
 // but with another structure. The error begins with the line number.
 func CheckKeySpaces(text string) error {
-	at := keyWithNoBreakSpace().FindStringIndex(text)
-	if at == nil {
+	match := keyWithNoBreakSpace().FindStringIndex(text)
+	if match == nil {
 		return nil
 	}
 
-	line := 1 + strings.Count(text[:at[0]], "\n")
+	line := 1 + strings.Count(text[:match[0]], "\n")
 	return fmt.Errorf("%d: a no-break space (U+00A0) follows the key; replace the no-break spaces with spaces", line)
 }
 

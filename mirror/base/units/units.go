@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"math"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -47,10 +46,11 @@ var durationUnits = func() map[string]time.Duration {
 }()
 
 var (
-	term = regexp.MustCompile(`^(\d+\.?\d*|\.\d+)[\s\pZ]*([\pL/]*)[\s\pZ]*`)
-	// clockish matches a duration that includes hours or seconds. In such a duration, the otherwise
-	// ambiguous unit "M" is read as minutes rather than months.
-	clockish = regexp.MustCompile(`(?i)\d\s*[hs]`)
+	// numberAndUnit matches a leading decimal number and its optional unit, such as "1.5 GB".
+	numberAndUnit = regexp.MustCompile(`^(\d+\.?\d*|\.\d+)[\s\pZ]*([\pL/]*)[\s\pZ]*`)
+	// hoursOrSeconds matches a duration that includes hours or seconds. In such a duration, the
+	// otherwise ambiguous unit "M" is read as minutes rather than months.
+	hoursOrSeconds = regexp.MustCompile(`(?i)\d\s*[hs]`)
 
 	errDuration = errors.New("want a duration such as 30s, 5m, 12h or 7d")
 	errComma    = errors.New("a comma can mean decimals or thousands; write numbers like 1.5 and 1500")
@@ -72,21 +72,23 @@ func ParseDuration(text string) (time.Duration, error) {
 
 	var sum time.Duration
 	for {
-		m := term.FindStringSubmatch(s)
+		m := numberAndUnit.FindStringSubmatch(s)
 		if m == nil {
 			return 0, errDuration
 		}
 
-		number, unit := m[1], durationUnits[strings.ToLower(m[2])]
+		number, unitName := m[1], m[2]
+		rest := s[len(m[0]):]
+		unit := durationUnits[strings.ToLower(unitName)]
 		switch {
-		case m[2] == "" && m[0] != s:
+		case unitName == "" && rest != "":
 			return 0, errDuration
-		case m[2] == "":
+		case unitName == "":
 			return 0, fmt.Errorf("the unit is missing; %w", errDuration)
-		case m[2] == "M" && !clockish.MatchString(text):
+		case unitName == "M" && !hoursOrSeconds.MatchString(text):
 			return 0, fmt.Errorf("the unit M can mean minutes or months; write %.20[1]sm or %.20[1]smo", number)
 		case unit == 0:
-			return 0, fmt.Errorf("%.20q is not a unit of time; %w", m[2], errDuration)
+			return 0, fmt.Errorf("%.20q is not a unit of time; %w", unitName, errDuration)
 		}
 
 		d, ok := multiply(number, unit)
@@ -95,7 +97,7 @@ func ParseDuration(text string) (time.Duration, error) {
 			return 0, errors.New("want a duration of at most 290 years")
 		}
 
-		s = s[len(m[0]):]
+		s = rest
 		if s == "" {
 			break
 		}
@@ -107,8 +109,11 @@ func ParseDuration(text string) (time.Duration, error) {
 	return sum, nil
 }
 
-// multiply multiplies a decimal number by a unit. It avoids floating point, so that 0.1d is exact.
+// multiply multiplies a decimal number by a unit, and returns false on overflow. It avoids floating
+// point, so that 0.1d is exact.
 func multiply(number string, unit time.Duration) (time.Duration, bool) {
+	// time.ParseDuration knows no unit above hours. Parse the number in the largest unit that it
+	// does know, and scale the result.
 	base, name := time.Nanosecond, "ns"
 	for _, u := range []string{"us", "ms", "s", "m", "h"} {
 		if unit >= durationUnits[u] {
@@ -117,7 +122,11 @@ func multiply(number string, unit time.Duration) (time.Duration, bool) {
 	}
 
 	d, err := time.ParseDuration(number + name)
-	return d * (unit / base), err == nil && d <= math.MaxInt64/(unit/base)
+	factor := unit / base
+	if err != nil || d > math.MaxInt64/factor {
+		return 0, false
+	}
+	return d * factor, true
 }
 
 // FormatDuration formats a whole number of days as, for example, "90d", and other durations with
@@ -130,98 +139,4 @@ func FormatDuration(d time.Duration) string {
 		return fmt.Sprintf("%dd", d/Day)
 	}
 	return d.String()
-}
-
-var prefixes = map[string]int64{
-	"": 1, "k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12, "p": 1e15,
-	"ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40, "pi": 1 << 50,
-}
-
-var (
-	errSize = errors.New("want a size such as 500MB, 20GB or 1.5TiB")
-	errRate = errors.New("want bytes per second, such as 20MB, or bits, such as 200mbit")
-
-	byteUnit = regexp.MustCompile(`^(?i:([kmgtp]i?)?(?:b|bytes?)?)$`)
-	bitUnit  = regexp.MustCompile(`^(?i:([kmgt]i?)?bits?(?:/s)?)$|^([kmgtKMGT]i?)?bps$|^([KMGT]i?)b/s$`)
-	bitOrNot = regexp.MustCompile(`^[KMGT]i?b$`)
-	perTime  = regexp.MustCompile(`(/s|/sec|ps)$`)
-)
-
-// ParseSize parses a number of bytes. KB and K are 1000 bytes, KiB and Ki are 1024.
-func ParseSize(text string) (int64, error) {
-	number, unit, err := split(text, errSize)
-	if err != nil {
-		return 0, err
-	}
-	return bytesOf(number, unit, errSize)
-}
-
-// ParseRate parses bytes or bits per second, and returns bytes per second.
-func ParseRate(text string) (int64, error) {
-	number, unit, err := split(text, errRate)
-	if err != nil {
-		return 0, err
-	}
-
-	if m := bitUnit.FindStringSubmatch(unit); m != nil {
-		bits, err := bytesOf(number, m[1]+m[2]+m[3], errRate)
-		return (bits + 7) / 8, err // round up, because 0 would mean no limit
-	}
-
-	unit = perTime.ReplaceAllString(unit, "")
-	if bitOrNot.MatchString(unit) {
-		return 0, fmt.Errorf("the unit %s can mean bytes or bits; write %sB or %[1]sit", unit, unit[:len(unit)-1])
-	}
-	return bytesOf(number, unit, errRate)
-}
-
-// HasUnit reports whether a valid size or rate has a unit after its number.
-func HasUnit(text string) bool {
-	_, unit, _ := split(text, nil)
-	return unit != ""
-}
-
-// split splits a size or rate into its number and unit. The want argument is the error to return
-// for malformed text.
-func split(text string, want error) (number, unit string, err error) {
-	s := strings.TrimPrefix(strings.TrimSpace(text), "+")
-	switch m := term.FindStringSubmatch(s); {
-	case strings.Contains(s, ","):
-		return "", "", errComma
-	case m == nil || m[0] != s:
-		return "", "", want
-	default:
-		return m[1], m[2], nil
-	}
-}
-
-// bytesOf converts a number and a unit to bytes. The want argument describes the expected syntax,
-// for use in errors.
-func bytesOf(number, unit string, want error) (int64, error) {
-	m := byteUnit.FindStringSubmatch(unit)
-	if m == nil {
-		return 0, fmt.Errorf("%.20q is not a unit here; %w", unit, want)
-	}
-
-	n, _ := strconv.ParseFloat(number, 64) // an overflow yields +Inf, which is rejected below
-	n *= float64(prefixes[strings.ToLower(m[1])])
-	switch {
-	case n > 1<<62:
-		return 0, errors.New("the number is too large")
-	case n > 0 && n < 1, unit == "" && n != math.Trunc(n):
-		return 0, fmt.Errorf("that is a fraction of a byte; %w", want)
-	}
-	return int64(math.Round(n)), nil
-}
-
-// FormatSize returns the shortest text that [ParseSize] and [ParseRate] read as n.
-func FormatSize(n int64) string {
-	short := strconv.FormatInt(n, 10)
-	for _, unit := range []string{"KiB", "MiB", "GiB", "TiB", "KB", "MB", "GB", "TB"} {
-		factor := prefixes[strings.ToLower(unit[:len(unit)-1])]
-		if s := strconv.FormatInt(n/factor, 10) + unit; n%factor == 0 && len(s) < len(short) {
-			short = s
-		}
-	}
-	return short
 }

@@ -28,13 +28,13 @@ type Witness struct {
 	name    string
 	private ed25519.PrivateKey
 	public  []byte // the public key, prefixed with its algorithm byte
-	id      []byte
+	keyID   []byte
 
 	mu             sync.Mutex // guards the rest
 	down           bool
 	trusted        map[string]note.Verifier // by verifier key
 	newest         map[string]tlog.Tree     // the last cosigned tree of each log, keyed by log name
-	shown          map[position]tlog.Hash   // the first validly signed root seen for each log and size
+	seenRoots      map[position]tlog.Hash   // the first validly signed root seen for each log and size
 	contradictions []string
 }
 
@@ -48,15 +48,24 @@ type position struct {
 func New(name string) *Witness {
 	seed := sha256.Sum256([]byte(name))
 	private := ed25519.NewKeyFromSeed(seed[:])
-	public := append([]byte{4}, private.Public().(ed25519.PublicKey)...)
+	const algCosignatureV1 = 4
+	public := append([]byte{algCosignatureV1}, private.Public().(ed25519.PublicKey)...)
 	id := sha256.Sum256(fmt.Appendf(nil, "%s\n%s", name, public))
-	return &Witness{name: name, private: private, public: public, id: id[:4],
-		trusted: map[string]note.Verifier{}, newest: map[string]tlog.Tree{}, shown: map[position]tlog.Hash{}}
+
+	return &Witness{
+		name:      name,
+		private:   private,
+		public:    public,
+		keyID:     id[:4],
+		trusted:   map[string]note.Verifier{},
+		newest:    map[string]tlog.Tree{},
+		seenRoots: map[position]tlog.Hash{},
+	}
 }
 
 // Key returns the verifier key of the witness.
 func (w *Witness) Key() string {
-	return fmt.Sprintf("%s+%x+%s", w.name, w.id, base64.StdEncoding.EncodeToString(w.public))
+	return fmt.Sprintf("%s+%x+%s", w.name, w.keyID, base64.StdEncoding.EncodeToString(w.public))
 }
 
 // Trust makes the witness accept checkpoints signed with logKey, for the log of the same name. It
@@ -86,8 +95,8 @@ func (w *Witness) Tree(name string) tlog.Tree {
 	return w.newest[name]
 }
 
-// Contradictions returns the signed checkpoints that came with a wrong proof, or with a second root
-// for one size.
+// Contradictions returns the validly signed checkpoints that had a wrong consistency proof, or
+// whose root hash differed from that of an earlier checkpoint of the same size.
 func (w *Witness) Contradictions() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -98,7 +107,8 @@ func (w *Witness) Contradictions() []string {
 func (w *Witness) Cosignature(text string) string {
 	now := uint64(time.Now().Unix())
 	sig := ed25519.Sign(w.private, []byte("cosignature/v1\ntime "+strconv.FormatUint(now, 10)+"\n"+text))
-	return "— " + w.name + " " + base64.StdEncoding.EncodeToString(slices.Concat(w.id, binary.BigEndian.AppendUint64(nil, now), sig)) + "\n"
+	payload := slices.Concat(w.keyID, binary.BigEndian.AppendUint64(nil, now), sig)
+	return "— " + w.name + " " + base64.StdEncoding.EncodeToString(payload) + "\n"
 }
 
 // ServeHTTP implements [http.Handler].
@@ -117,13 +127,16 @@ func (w *Witness) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	io.WriteString(rw, reply)
 }
 
+// submission is a parsed add-checkpoint request.
 type submission struct {
-	old                int64
+	oldSize            int64
 	proof              tlog.TreeProof
 	checkpoint, origin string
 	tree               tlog.Tree
 }
 
+// grammar matches the body of a request. Its groups are the old size (1), the proof (2) and the
+// checkpoint (3), which contains the log's name (4), the tree size (5) and the root hash (6).
 var grammar = regexp.MustCompile(`^old (0|[1-9]\d{0,17})\n((?:\S+\n)*)\n((.+)\n(0|[1-9]\d{0,17})\n(\S+)\n(?s:.*))$`)
 
 func parse(body string) (s submission, ok bool) {
@@ -132,8 +145,9 @@ func parse(body string) (s submission, ok bool) {
 		return s, false
 	}
 
-	s.checkpoint, s.origin = m[3], m[4]
-	s.old, _ = strconv.ParseInt(m[1], 10, 64) // cannot overflow: the grammar allows at most 18 digits
+	s.checkpoint = m[3]
+	s.origin = m[4]
+	s.oldSize, _ = strconv.ParseInt(m[1], 10, 64) // cannot overflow: the grammar allows at most 18 digits
 	s.tree.N, _ = strconv.ParseInt(m[5], 10, 64)
 
 	var hashes []tlog.Hash
@@ -145,9 +159,23 @@ func parse(body string) (s submission, ok bool) {
 		hashes = append(hashes, h)
 	}
 	s.tree.Hash, s.proof = hashes[0], hashes[1:]
-	return s, len(s.proof) <= 63 && s.old <= s.tree.N
+
+	const maxProofLen = 63
+	return s, len(s.proof) <= maxProofLen && s.oldSize <= s.tree.N
 }
 
+// extends reports whether the submitted proof shows that s.tree contains the tree current.
+func (s submission) extends(current tlog.Tree) bool {
+	if s.tree.N == 0 && s.tree.Hash != sha256.Sum256(nil) {
+		return false
+	}
+	if s.oldSize == 0 {
+		return len(s.proof) == 0
+	}
+	return tlog.CheckTree(s.proof, s.tree.N, s.tree.Hash, current.N, current.Hash) == nil
+}
+
+// add handles the body of an add-checkpoint request, and returns the response.
 func (w *Witness) add(body string) (status int, reply string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -174,19 +202,19 @@ func (w *Witness) add(body string) (status int, reply string) {
 		return http.StatusForbidden, "no trusted signature\n"
 	}
 
-	at := position{s.origin, s.tree.N}
-	if root, ok := w.shown[at]; !ok {
-		w.shown[at] = s.tree.Hash
+	at := position{origin: s.origin, size: s.tree.N}
+	if root, ok := w.seenRoots[at]; !ok {
+		w.seenRoots[at] = s.tree.Hash
 	} else if root != s.tree.Hash {
 		w.recordContradiction(s)
 	}
 
-	switch have := w.newest[s.origin]; {
-	case s.old != have.N, have.N > 0 && s.tree.N == have.N && s.tree != have:
-		return http.StatusConflict, fmt.Sprintln(have.N)
-	case s.old == 0 && len(s.proof) > 0,
-		s.tree.N == 0 && s.tree.Hash != sha256.Sum256(nil),
-		s.old > 0 && tlog.CheckTree(s.proof, s.tree.N, s.tree.Hash, have.N, have.Hash) != nil:
+	current := w.newest[s.origin]
+	rootDiffers := current.N > 0 && s.tree.N == current.N && s.tree != current
+	if s.oldSize != current.N || rootDiffers {
+		return http.StatusConflict, fmt.Sprintln(current.N)
+	}
+	if !s.extends(current) {
 		w.recordContradiction(s)
 		return http.StatusUnprocessableEntity, "inconsistent tree\n"
 	}

@@ -12,6 +12,6 @@ func Point(Name) {}
 // its error as if the operation had returned it.
 func Error(Name) error { return nil }
 
-// Limit returns n. With -tags faults, a test can override n, so that rare events happen in
-// seconds.
+// Limit returns n, the normal value of the named limit. With -tags faults, a test can substitute a
+// lower value, so that the limit is reached within seconds.
 func Limit(name string, n int64) int64 { return n }

@@ -46,8 +46,8 @@ func Limit(name string, n int64) int64 {
 // rule is one line of the MODMIRROR_FAULTS file, such as "blob.rename 1 kill".
 type rule struct {
 	name Name
-	// first says when the rule triggers: 3 means the third time that the failpoint is reached.
-	first int
+	// firstHit says when the rule triggers: 3 means the third time that the failpoint is reached.
+	firstHit int
 	// repeats makes the rule also trigger every time after that.
 	repeats bool
 	action  string
@@ -55,6 +55,7 @@ type rule struct {
 	err     error
 }
 
+// control holds the active rules, and counts how often each failpoint was reached.
 var control struct {
 	mu    sync.Mutex
 	text  string       // guarded by mu; the contents of the rules file when it was last read
@@ -68,7 +69,7 @@ func hit(n Name) error {
 	if file == "" {
 		return nil
 	}
-	r, count := due(file, n)
+	r, count := triggeredRule(file, n)
 	if r == nil {
 		return nil
 	}
@@ -89,9 +90,9 @@ func hit(n Name) error {
 	return nil
 }
 
-// due counts a hit of failpoint n. If that triggers a rule, it returns the rule and the hit count.
-// Otherwise it returns nil.
-func due(file string, n Name) (*rule, int) {
+// triggeredRule counts a hit of failpoint n. If that triggers a rule, it returns the rule and the
+// hit count. Otherwise it returns nil.
+func triggeredRule(file string, n Name) (*rule, int) {
 	c := &control
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,7 +112,7 @@ func due(file string, n Name) (*rule, int) {
 	count := c.hits[n]
 	for i := range c.rules {
 		r := &c.rules[i]
-		triggered := count == r.first || r.repeats && count > r.first
+		triggered := count == r.firstHit || r.repeats && count > r.firstHit
 		if r.name == n && triggered {
 			return r, count
 		}
@@ -121,12 +122,12 @@ func due(file string, n Name) (*rule, int) {
 
 func parseRules(text string) (rules []rule, err error) {
 	for line := range strings.Lines(text) {
-		f := strings.Fields(line)
-		if len(f) == 0 {
+		fields := strings.Fields(line)
+		if len(fields) == 0 {
 			continue
 		}
 
-		r, err := parseRule(f)
+		r, err := parseRule(fields)
 		if err != nil {
 			return nil, fmt.Errorf("rule %q: %w", strings.TrimSpace(line), err)
 		}
@@ -135,36 +136,39 @@ func parseRules(text string) (rules []rule, err error) {
 	return rules, nil
 }
 
-func parseRule(f []string) (r rule, err error) {
-	if len(f) < 3 {
+func parseRule(fields []string) (r rule, err error) {
+	if len(fields) < 3 {
 		return r, errors.New("want a point, a hit number and an action")
 	}
 
-	r.name, r.action = Name(f[0]), strings.Join(f[2:], " ")
+	hitNumber, verb, args := fields[1], fields[2], fields[3:]
+	r.name = Name(fields[0])
+	r.action = strings.Join(fields[2:], " ")
+
 	point := slices.IndexFunc(Points, func(p Description) bool { return p.Name == r.name })
 	if point < 0 {
 		return r, errors.New("there is no such point")
 	}
 
-	r.repeats = strings.HasSuffix(f[1], "+")
-	r.first, err = strconv.Atoi(strings.TrimSuffix(f[1], "+"))
-	if err != nil || r.first < 1 {
-		return r, fmt.Errorf("%q is not a hit number", f[1])
+	r.repeats = strings.HasSuffix(hitNumber, "+")
+	r.firstHit, err = strconv.Atoi(strings.TrimSuffix(hitNumber, "+"))
+	if err != nil || r.firstHit < 1 {
+		return r, fmt.Errorf("%q is not a hit number", hitNumber)
 	}
 
 	switch {
-	case len(f) == 3 && (f[2] == "kill" || f[2] == "stop"):
+	case len(args) == 0 && (verb == "kill" || verb == "stop"):
 		return r, nil
-	case len(f) == 4 && f[2] == "delay":
-		r.delay, err = time.ParseDuration(f[3])
+	case len(args) == 1 && verb == "delay":
+		r.delay, err = time.ParseDuration(args[0])
 		if err == nil && r.delay <= 0 {
 			err = errors.New("the delay must be positive")
 		}
 		return r, err
-	case len(f) == 4 && f[2] == "error" && Points[point].Errors:
-		r.err = errnos[f[3]]
+	case len(args) == 1 && verb == "error" && Points[point].Errors:
+		r.err = errnos[args[0]]
 		if r.err == nil {
-			return r, fmt.Errorf("%q is none of EIO, ENOSPC, EDQUOT", f[3])
+			return r, fmt.Errorf("%q is none of EIO, ENOSPC, EDQUOT", args[0])
 		}
 		return r, nil
 	}
@@ -176,5 +180,6 @@ var errnos = map[string]error{"EIO": syscall.EIO, "ENOSPC": syscall.ENOSPC, "EDQ
 // die ends the process because the test's instructions are invalid.
 func die(why string) {
 	fmt.Fprintf(os.Stderr, "fault: %s\n", why)
-	os.Exit(97)
+	const exitInvalidRules = 97
+	os.Exit(exitInvalidRules)
 }

@@ -5,8 +5,9 @@
 //	MODMIRROR_FAULTS=/path/of/file          rules, one per line; read again at every point
 //	MODMIRROR_FAULTS_LIMITS=name=1,name=2   see [Limit]
 //
-// A rule has a point, a hit number and an action. Hits count from the last change of the file. A
-// plus includes all later hits.
+// A rule has a point, a hit number and an action. With the hit number 3, the action runs the third
+// time that the process reaches the point. With 3+, it also runs every time after that. The count
+// restarts whenever the file changes.
 //
 //	blob.rename 1 kill           the process sends itself SIGKILL
 //	log.store 3 stop             it sends itself SIGSTOP, and continues after SIGCONT
@@ -91,45 +92,46 @@ type Description struct {
 	Where  string // the state of the node when it reaches the failpoint
 }
 
-// Points lists all failpoints, in the order in which an artifact passes them.
+// Points lists all failpoints, in the order in which an artifact passes them. A draft is the
+// temporary file to which a blob is downloaded.
 var Points = []Description{
-	{RecordKnown, false, "the checksum database's record is proven; nothing is fetched"},
-	{DraftCreated, false, "a file in tmp/ is made, and empty"},
-	{DraftWritten, false, "the whole body is in the draft, unchecked"},
-	{BlobFsync, true, "before the draft is fsynced"},
-	{BlobFsynced, false, "the draft is fsynced, and has no other name"},
-	{BlobRename, true, "before the draft gets the name of a blob"},
-	{BlobDirSync, true, "the blob has its name; its directory is not fsynced"},
-	{BlobDurable, false, "the blob is durable on this node; no manifest names it"},
-	{AckDurable, false, "a voter has the copy durable, and has not said so"},
-	{AckGiven, false, "a voter has said that it has the copy"},
-	{AcksCounted, false, "a majority of the voters has the blob, if there is one; nothing is proposed"},
-	{TileFsync, true, "before a tile's temporary file or its directory is fsynced"},
-	{TileRename, false, "a tile is fsynced under its temporary name"},
-	{TilesDurable, false, "the tiles of a view are durable; no head or record that needs them is committed"},
-	{HeadCommit, false, "before a tree head is proposed"},
-	{HeadCommitted, false, "a tree head is committed; the record that needed it is not"},
-	{TilesHeld, false, "a voter holds the tiles that prove a record, and has not said so"},
-	{TilesSpread, false, "a majority holds them; the manifest is not proposed"},
-	{ProposeBegin, false, "the leader has a command, with enough acks; it is not in its log"},
-	{LogStore, true, "before entries are written to the log, by leader or follower"},
-	{LogStored, false, "they are durable in this node's log; the leader has not heard of it"},
-	{ApplyBegin, false, "an entry is committed; this node's catalog does not have it"},
-	{ApplyWritten, false, "in the transaction that applies it, before that is committed"},
-	{ApplyDone, false, "this node's catalog has it; no waiter is notified"},
-	{ProposeDone, false, "the leader has applied a command; the proposer has no answer"},
-	{LeaderSaid, false, "the leader's answer has come; this node has not applied the entry"},
-	{PublishDone, false, "it is applied on the node that fetched it; the client has no answer"},
-	{VoteStore, true, "a voter is about to give its vote; it is not on the disk"},
-	{VoteStored, false, "the vote is durable, and not given"},
-	{SnapshotSend, false, "a part of the catalog is on its way to a follower"},
-	{SnapshotReceive, true, "a follower has a part of the leader's catalog, in a temporary file"},
-	{SnapshotFsync, true, "it has all of it; it is not fsynced or checked"},
-	{SnapshotReceived, false, "the received catalog is durable and checked, under its temporary name"},
-	{SnapshotMarked, false, "the log says that the catalog up to this index comes from a snapshot; the old catalog has its name"},
-	{SnapshotRenamed, false, "the received catalog has the name; its directory is not fsynced"},
-	{SnapshotRestored, false, "the received catalog is in use"},
-	{PullRead, false, "a follower has a part of a blob that it pulls"},
-	{CursorSave, false, "the blobs up to a seq are durable; the cursor does not say so"},
-	{CursorSaved, false, "the cursor says so"},
+	{Name: RecordKnown, Where: "the checksum database's record is verified; the fetch has not begun"},
+	{Name: DraftCreated, Where: "an empty draft has been created in tmp/"},
+	{Name: DraftWritten, Where: "the whole body is in the draft, but is not yet verified"},
+	{Name: BlobFsync, Errors: true, Where: "before the draft is fsynced"},
+	{Name: BlobFsynced, Where: "the draft is fsynced, but not yet renamed"},
+	{Name: BlobRename, Errors: true, Where: "before the draft is renamed to become a blob"},
+	{Name: BlobDirSync, Errors: true, Where: "the draft is renamed; the blob's directory is not yet fsynced"},
+	{Name: BlobDurable, Where: "the blob is durable on this node; no manifest refers to it yet"},
+	{Name: AckDurable, Where: "a voter's copy is durable, but not yet acknowledged"},
+	{Name: AckGiven, Where: "a voter has acknowledged its copy"},
+	{Name: AcksCounted, Where: "a quorum has the artifact's blob, if any; nothing is proposed yet"},
+	{Name: TileFsync, Errors: true, Where: "before a tile's temporary file or its directory is fsynced"},
+	{Name: TileRename, Where: "a tile is fsynced under its temporary name"},
+	{Name: TilesDurable, Where: "the tiles are durable; no tree head or record that needs them is committed"},
+	{Name: HeadCommit, Where: "before a tree head is proposed"},
+	{Name: HeadCommitted, Where: "a tree head is committed; the record that needs it is not"},
+	{Name: TilesHeld, Where: "a voter has the tiles that prove a record, but has not yet acknowledged them"},
+	{Name: TilesSpread, Where: "a quorum has the tiles; the manifest is not yet proposed"},
+	{Name: ProposeBegin, Where: "the leader has a command with enough acks, but has not yet logged it"},
+	{Name: LogStore, Errors: true, Where: "before a leader or follower writes entries to its log"},
+	{Name: LogStored, Where: "the entries are durable in this node's log; the leader does not know yet"},
+	{Name: ApplyBegin, Where: "an entry is committed, but not yet applied to this node's catalog"},
+	{Name: ApplyWritten, Where: "the transaction that applies the entry is about to commit"},
+	{Name: ApplyDone, Where: "the entry is applied on this node; waiters are not yet notified"},
+	{Name: ProposeDone, Where: "the leader has applied a command, but has not yet answered the proposer"},
+	{Name: LeaderSaid, Where: "the leader has answered; this node has not yet applied the entry"},
+	{Name: PublishDone, Where: "the fetching node has applied the entry, but has not yet answered the client"},
+	{Name: VoteStore, Errors: true, Where: "before a voter writes its vote to disk"},
+	{Name: VoteStored, Where: "the vote is durable, but not yet sent"},
+	{Name: SnapshotSend, Where: "the leader is in the middle of sending its catalog to a follower"},
+	{Name: SnapshotReceive, Errors: true, Where: "a follower has part of the snapshot in a temporary file"},
+	{Name: SnapshotFsync, Errors: true, Where: "the snapshot is complete, but not yet fsynced or verified"},
+	{Name: SnapshotReceived, Where: "the snapshot is durable and verified, under its temporary name"},
+	{Name: SnapshotMarked, Where: "the log has recorded the snapshot's index; the old catalog is still in place"},
+	{Name: SnapshotRenamed, Where: "the snapshot has replaced the catalog; the directory is not yet fsynced"},
+	{Name: SnapshotRestored, Where: "the received catalog is in use"},
+	{Name: PullRead, Where: "a follower has pulled part of a blob"},
+	{Name: CursorSave, Where: "the pulled blobs are durable; the cursor that tracks progress is not yet saved"},
+	{Name: CursorSaved, Where: "the cursor is saved"},
 }

@@ -33,7 +33,8 @@ func (h *Health) Write(w io.Writer, p []byte) (int, error) {
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.began, h.err = time.Time{}, err
+	h.began = time.Time{}
+	h.err = err
 	return n, err
 }
 
@@ -52,8 +53,8 @@ func (h *Health) Dropped() int64 {
 	return h.dropped
 }
 
-// Err returns the current fault of the log, or nil. Its text continues a sentence such as "the
-// access log …", and names no file.
+// Err returns an error if the log is stalled, is failing, or has recently dropped lines. The text
+// has no subject and no file name: the caller puts words such as "the access log" in front of it.
 func (h *Health) Err() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -3,10 +3,10 @@
 //
 // Promises:
 //
-//   - Write waits for its line, so a healthy log has the line even if the program then crashes.
-//   - One Write waits at most 100 ms, and all of them together at most a tenth of the time.
-//   - Up to 1 MiB of lines wait for the log, in order. A write that fails is repeated.
-//   - Further lines are dropped and counted. A notice in the log marks the gap.
+//   - Write normally returns only after the line has reached the log, so a crash does not lose it.
+//   - A call to Write blocks for at most 100 ms. In total, calls block for at most 10% of the time.
+//   - Up to 1 MiB of lines are queued, in order. A failed write to the log is retried.
+//   - If the queue is full, new lines are dropped and counted. A notice in the log marks the gap.
 package logqueue
 
 import (
@@ -42,9 +42,10 @@ type Queue struct {
 	lines []*line    // the queue; its first line is being written
 	size  int        // the total size of the queued lines, in bytes
 
-	// waitFrom implements a token bucket for the time that writers spend blocked. A writer may
-	// block for 1/waitShare of the time elapsed since waitFrom. Each wait moves it forward.
-	waitFrom time.Time
+	// budgetSince limits the total time that Write calls spend blocked. Writers earn waiting time
+	// as the clock runs: the current budget is the time since budgetSince, divided by waitShare. A
+	// Write that has waited spends budget by moving budgetSince forward.
+	budgetSince time.Time
 }
 
 // line is a queued log line, or a placeholder for a run of dropped lines.
@@ -73,13 +74,13 @@ func New(out io.Writer, notice func(dropped int) []byte) *Queue {
 // Write queues or drops p. It returns no error.
 func (q *Queue) Write(p []byte) (int, error) {
 	began := time.Now()
-	written, patience := q.add(p, began)
+	written, timeout := q.add(p, began)
 	q.added.Notify()
 	if written == nil {
 		return len(p), nil
 	}
 
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-written:
@@ -88,13 +89,13 @@ func (q *Queue) Write(p []byte) (int, error) {
 
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.waitFrom = q.waitFrom.Add(waitShare * time.Since(began))
+	q.budgetSince = q.budgetSince.Add(waitShare * time.Since(began))
 	return len(p), nil
 }
 
 // add queues p, or drops it if the queue is full. If the caller should wait for the write, add
 // returns a channel that is closed on completion, and a timeout. Otherwise the channel is nil.
-func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, patience time.Duration) {
+func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, timeout time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -112,14 +113,15 @@ func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, patience 
 	q.lines = append(q.lines, ln)
 	q.size += len(p)
 
-	if earliest := now.Add(-waitShare * maxWait); q.waitFrom.Before(earliest) {
-		q.waitFrom = earliest
+	// Cap the saved-up waiting time at maxWait.
+	if earliest := now.Add(-waitShare * maxWait); q.budgetSince.Before(earliest) {
+		q.budgetSince = earliest
 	}
-	patience = now.Sub(q.waitFrom) / waitShare
-	if isIdle && patience > 0 {
+	timeout = now.Sub(q.budgetSince) / waitShare
+	if isIdle && timeout > 0 {
 		ln.written = make(chan struct{})
 	}
-	return ln.written, patience
+	return ln.written, timeout
 }
 
 // Close flushes the remaining lines. If the output hangs, it gives up after closeWait.
@@ -131,7 +133,8 @@ func (q *Queue) Close() {
 	}
 }
 
-// run writes lines until Close is called, and the queue is empty or the log fails.
+// run writes queued lines to the log. After Close, it returns as soon as the queue is empty or the
+// log fails.
 func (q *Queue) run() {
 	defer close(q.closed)
 	for {
@@ -147,7 +150,7 @@ func (q *Queue) run() {
 	}
 }
 
-// flush writes all lines. It returns false if it has given up.
+// flush writes all queued lines. It returns false if the log is still failing after Close.
 func (q *Queue) flush() bool {
 	for {
 		text, ok := q.first()

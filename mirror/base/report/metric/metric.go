@@ -10,7 +10,7 @@
 //
 //	err := set.Register(registry)
 //
-// Write each name in full, so that a search of the code finds it.
+// Write each metric name as one string literal, so that it can be found with grep.
 package metric
 
 import (

@@ -45,13 +45,13 @@ func (s *Scraped[T]) Counter(name, help string, value func(T) float64) {
 // omitted from the scrape.
 func (s *Scraped[T]) Gauges(name, help string, labels []string, series func(T, Emit)) {
 	desc := prometheus.NewDesc(name, help, labels, s.labels)
-	s.families = append(s.families, family[T]{desc, prometheus.GaugeValue, series})
+	s.families = append(s.families, family[T]{desc: desc, kind: prometheus.GaugeValue, series: series})
 }
 
 // Counters is like [Scraped.Gauges], but declares a counter.
 func (s *Scraped[T]) Counters(name, help string, labels []string, series func(T, Emit)) {
 	desc := prometheus.NewDesc(name, help, labels, s.labels)
-	s.families = append(s.families, family[T]{desc, prometheus.CounterValue, series})
+	s.families = append(s.families, family[T]{desc: desc, kind: prometheus.CounterValue, series: series})
 }
 
 // Describe implements [prometheus.Collector]. It does not read the state.

@@ -15,7 +15,8 @@ import (
 // stallTime is how long a download may receive no data before it is restarted.
 const stallTime = 15 * time.Second
 
-// silenceCheck is how long a request waits for an answer before it checks whether the host is silent.
+// silenceCheck is how long a request waits for a response before the user is told that the host is
+// unresponsive. Nothing is printed if the host still answers other requests.
 const silenceCheck = 7 * time.Second
 
 var errStalled = fmt.Errorf("no data for %v", stallTime)
@@ -27,44 +28,56 @@ var errStalled = fmt.Errorf("no data for %v", stallTime)
 // attempt, and must wrap any read error that it returns.
 func (h *Host) Download(ctx context.Context, key string, open func(context.Context) (io.ReadCloser, error),
 	use func(io.Reader) error) error {
+	return h.Do(ctx, key, func(ctx context.Context) error {
+		return h.downloadOnce(ctx, key, open, use)
+	})
+}
+
+// downloadOnce makes one attempt for [Host.Download].
+func (h *Host) downloadOnce(ctx context.Context, key string, open func(context.Context) (io.ReadCloser, error),
+	use func(io.Reader) error) error {
 	var health *retry.Host
 	if h != nil {
 		health = h.health
 	}
 
-	return h.Do(ctx, key, func(ctx context.Context) error {
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 
-		check := time.AfterFunc(silenceCheck, func() {
-			if !health.Silent().IsZero() {
-				h.say("it answers no request")
-			}
-		})
-		body, release, err := retry.Send(ctx, health, key, open, func(late io.ReadCloser) { late.Close() })
-		check.Stop()
-		if err != nil {
-			return err
+	silenceTimer := time.AfterFunc(silenceCheck, func() {
+		if !health.Silent().IsZero() {
+			h.notifyUser("it answers no request")
 		}
-		defer release()
-		defer body.Close()
+	})
+	discard := func(body io.ReadCloser) { body.Close() }
+	body, release, err := retry.Send(ctx, health, key, open, discard)
+	silenceTimer.Stop()
+	if err != nil {
+		return err
+	}
+	defer release()
+	defer body.Close()
 
-		watch := bounded.NewWatchdog(stallTime, 1, func() { cancel(errStalled) })
-		return use(&watchedBody{ctx, watch, body, health})
+	const minBytes = 1 // any data counts as progress
+	return use(&watchedBody{
+		ctx:      ctx,
+		watchdog: bounded.NewWatchdog(stallTime, minBytes, func() { cancel(errStalled) }),
+		body:     body,
+		health:   health,
 	})
 }
 
 // watchedBody aborts a stalled download, and marks read errors as transient. The caller's own
 // errors, such as disk errors, stay unmarked.
 type watchedBody struct {
-	ctx    context.Context
-	watch  *bounded.Watchdog // cancels ctx if the download stalls
-	body   io.Reader
-	health *retry.Host
+	ctx      context.Context
+	watchdog *bounded.Watchdog // cancels ctx if the download stalls
+	body     io.Reader
+	health   *retry.Host
 }
 
 func (b *watchedBody) Read(p []byte) (int, error) {
-	n, err := b.watch.Read(b.body, p)
+	n, err := b.watchdog.Read(b.body, p)
 	if n > 0 {
 		b.health.Alive()
 	}
@@ -76,5 +89,5 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 		err = context.Cause(b.ctx)
 	}
 	err = fmt.Errorf("the answer broke off: %v: %w", err, artifact.ErrUnavailable)
-	return n, retry.Mark(&statusError{err, http.StatusOK})
+	return n, retry.Mark(&statusError{error: err, status: http.StatusOK})
 }

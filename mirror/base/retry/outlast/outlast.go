@@ -38,7 +38,7 @@ const (
 )
 
 // quietPause is the longest Retry-After that is waited out without a message to the user. It equals
-// the value that nodes send by default.
+// the default Retry-After in a mirror's error responses.
 const quietPause = 5 * time.Second
 
 // Host retries failed requests to one remote host. It is safe for concurrent use. A nil Host sends
@@ -48,11 +48,11 @@ type Host struct {
 	name   string
 	health *retry.Host
 
-	mu      sync.Mutex // guards the fields below
-	reached bool       // whether the host has ever responded
-	said    time.Time  // when we last told the user that we are waiting for the host
-	// givenUp maps an HTTP status to the last time we gave up on a request that failed with it.
-	givenUp map[int]time.Time
+	mu         sync.Mutex // guards the fields below
+	reached    bool       // whether the host has ever responded
+	notifiedAt time.Time  // when we last told the user that we are waiting for the host
+	// gaveUpAt maps an HTTP status to the last time we gave up on a request that failed with it.
+	gaveUpAt map[int]time.Time
 }
 
 // Host returns a new Host, or nil if the retry window is 0. The name appears in messages, as in
@@ -61,7 +61,12 @@ func (c Config) Host(name string, probe func(context.Context) error) *Host {
 	if c.Window <= 0 {
 		return nil
 	}
-	return &Host{config: c, name: name, health: retry.NewHost(c.Window, probe), givenUp: map[int]time.Time{}}
+	return &Host{
+		config:   c,
+		name:     name,
+		health:   retry.NewHost(c.Window, probe),
+		gaveUpAt: map[int]time.Time{},
+	}
 }
 
 // Close cancels any running health probes.
@@ -71,7 +76,8 @@ func (h *Host) Close() {
 	}
 }
 
-// Reached records that the host has answered. A caller uses it for requests that it sent without Do.
+// Reached records that the host has answered. A caller uses it for requests that it sent without
+// Do.
 func (h *Host) Reached() {
 	if h == nil {
 		return
@@ -90,7 +96,8 @@ func (h *Host) Do(ctx context.Context, key string, send func(context.Context) er
 	}
 
 	r := &request{host: h, key: key, send: send, began: time.Now()}
-	err := retry.Loop{Window: h.config.Window, Judge: r.judge, Waits: r.waits}.Do(ctx, r.attempt)
+	loop := retry.Loop{Window: h.config.Window, Judge: r.judge, Waits: r.beforePause}
+	err := loop.Do(ctx, r.attempt)
 	if retry.Of(err) == nil {
 		return err
 	}
@@ -100,26 +107,28 @@ func (h *Host) Do(ctx context.Context, key string, send func(context.Context) er
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.givenUp[statusOf(err)] = time.Now()
+	h.gaveUpAt[statusOf(err)] = time.Now()
 	return err
 }
 
 // isWorthWaiting reports whether err should be retried for the full window. It returns false if the
 // host has never responded, or if we recently gave up on a request with the same HTTP status.
-// [retry.Host] misses the second case if the host still serves its stored files.
+//
+// The second rule is for a mirror whose upstream is down. Such a mirror still serves its stored
+// files, so [retry.Host] considers it healthy, and every missing file would cost a full window.
 func (h *Host) isWorthWaiting(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	status := statusOf(err)
-	return h.reached && (status == 0 || time.Since(h.givenUp[status]) > h.config.Window)
+	return h.reached && (status == 0 || time.Since(h.gaveUpAt[status]) > h.config.Window)
 }
 
-// say tells the user why the command is waiting, at most once per retry window.
-func (h *Host) say(reason string) {
+// notifyUser tells the user why the command is waiting, at most once per retry window.
+func (h *Host) notifyUser(reason string) {
 	h.mu.Lock()
-	due := time.Since(h.said) > h.config.Window
+	due := time.Since(h.notifiedAt) > h.config.Window
 	if due {
-		h.said = time.Now()
+		h.notifiedAt = time.Now()
 	}
 	h.mu.Unlock()
 
@@ -136,41 +145,45 @@ type request struct {
 	began time.Time
 
 	attempts    int       // the number of times the request was sent
-	last        error     // the error of the last attempt
+	lastErr     error     // the error of the last attempt
 	firstFailed time.Time // when the first attempt failed, or zero
 }
 
-// attempt sends the request if the host's health allows it. The first attempt is sent even to a
-// failing host, unless a Retry-After forbids it. A few broken files in a row look like an outage,
-// and must not make the following files fail untried.
+// attempt sends the request unless the circuit breaker rejects it. A request's first attempt
+// overrides the breaker, except during a Retry-After. Otherwise a few broken files in a row would
+// trip the breaker, and the following files would fail without ever being requested.
 func (r *request) attempt(ctx context.Context) error {
 	health := r.host.health
-	if refusal := health.Admit(ctx, r.key); refusal != nil && (r.attempts > 0 || retry.Of(refusal).RetryIn() > 0) {
-		return r.heldBack(refusal)
+	if admitErr := health.Admit(ctx, r.key); admitErr != nil {
+		sendAnyway := r.attempts == 0 && retry.Of(admitErr).RetryIn() == 0
+		if !sendAnyway {
+			return r.unsentError(admitErr)
+		}
 	}
 
 	r.attempts++
-	r.last = r.send(ctx)
-	if retry.Of(r.last) == nil || statusOf(r.last) != 0 {
+	r.lastErr = r.send(ctx)
+	isTransient := retry.Of(r.lastErr) != nil
+	if !isTransient || statusOf(r.lastErr) != 0 {
 		r.host.Reached()
 	}
-	if retry.Of(r.last) == nil && ctx.Err() == nil {
+	if !isTransient && ctx.Err() == nil {
 		// Record a success even after a permanent error, which is no sign of an unhealthy host.
 		_ = health.Note(r.key, nil)
-		return r.last
+		return r.lastErr
 	}
-	return health.Note(r.key, r.last)
+	return health.Note(r.key, r.lastErr)
 }
 
-// heldBack returns the error for an attempt that the circuit breaker rejected without sending it.
-// It reuses the error message from the previous attempt, if there was one.
-func (r *request) heldBack(refusal error) error {
-	if r.last == nil {
-		return refusal
+// unsentError returns the error for an attempt that the circuit breaker rejected without sending
+// it. It reuses the error message from the previous attempt, if there was one.
+func (r *request) unsentError(admitErr error) error {
+	if r.lastErr == nil {
+		return admitErr
 	}
 
-	f := retry.Of(refusal)
-	return &retry.Fault{Err: r.last, Since: f.Since, NotBefore: f.NotBefore}
+	f := retry.Of(admitErr)
+	return &retry.Fault{Err: r.lastErr, Since: f.Since, NotBefore: f.NotBefore}
 }
 
 // judge returns the fault in err if the request should be retried, or else nil. See
@@ -187,15 +200,15 @@ func (r *request) judge(err error) *retry.Fault {
 	return nil
 }
 
-// waits is called before each pause between attempts. It tells the user about the delay if the
-// request has been failing for a while, or if the host has asked for a long pause.
-func (r *request) waits(err error, _ int) {
+// beforePause is called before each pause between attempts. It tells the user about the delay if
+// the request has been failing for a while, or if the host has asked for a long pause.
+func (r *request) beforePause(err error, _ int) {
 	if r.firstFailed.IsZero() {
 		r.firstFailed = time.Now()
 	}
 
 	if time.Since(r.firstFailed) >= briefTime || retry.Of(err).RetryIn() > quietPause {
-		r.host.say(err.Error())
+		r.host.notifyUser(err.Error())
 	}
 }
 
@@ -220,5 +233,5 @@ func MarkStatus(err error, status int, h http.Header) error {
 	if err == nil {
 		return nil
 	}
-	return retry.MarkStatus(&statusError{err, status}, status, h)
+	return retry.MarkStatus(&statusError{error: err, status: status}, status, h)
 }
