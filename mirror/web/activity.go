@@ -20,10 +20,10 @@ const (
 // Activity keeps the newest events of this node. [Activity.Add] never waits for readers. The zero
 // value is ready to use.
 type Activity struct {
-	mu   sync.Mutex // guards the fields below
-	ring [maxActivity]Event
-	seq  uint64        // ID of the newest event; IDs start at 1 and have no gaps
-	more chan struct{} // closed when the next event is added; nil if no reader is waiting
+	mu    sync.Mutex // guards the fields below
+	ring  [maxActivity]Event
+	seq   uint64        // ID of the newest event; IDs start at 1 and have no gaps
+	added chan struct{} // closed when the next event is added; nil if no reader is waiting
 }
 
 // Add records e, and sets its ID and At. If the Activity is full, it drops the oldest event.
@@ -36,12 +36,13 @@ func (a *Activity) Add(e Event) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.seq++
-	e.ID, e.At = fmt.Sprint(a.seq), time.Now()
+	e.ID = fmt.Sprint(a.seq)
+	e.At = time.Now()
 	a.ring[a.seq%maxActivity] = e
 
-	if a.more != nil {
-		close(a.more)
-		a.more = nil
+	if a.added != nil {
+		close(a.added)
+		a.added = nil
 	}
 }
 
@@ -60,8 +61,8 @@ func (a *Activity) Events() ([]Event, <-chan struct{}) {
 		out = append(out, a.ring[seq%maxActivity])
 	}
 
-	if a.more == nil {
-		a.more = make(chan struct{})
+	if a.added == nil {
+		a.added = make(chan struct{})
 	}
-	return out, a.more
+	return out, a.added
 }

@@ -7,8 +7,9 @@
 //	GET /events                  server-sent events (html.spec.whatwg.org, 9.2) that update /health
 //	GET /assets/page.<hash>.css  style sheet, script and icon
 //
-// A terminal gets the setup commands as plain text. An event stream starts with the current state,
-// and then sends each part of the page that changes, and a heartbeat:
+// For a client such as curl, the front page is just the setup commands in plain text. An event
+// stream starts with the current state of the health page. It then sends each part of the page that
+// changes, or a heartbeat while nothing does:
 //
 //	retry: 3000
 //
@@ -25,10 +26,10 @@
 //     There are at most [Config.Streams], and a stream that is not read is dropped.
 //   - A search scans a bounded part of the catalog, and its next page continues from there. Only a
 //     few searches run at a time.
-//   - One client, as identified by [Config.Client], gets only a share of the streams and searches.
+//   - One client address (see [layout.Config]) gets only a share of the streams and searches.
 //   - The front page names only modules that its reader may read. All readers share the health
-//     page, so it never names a module that [Config.Private] matches. With served entries, it has
-//     no count of versions.
+//     page, so it never names a module that [Config.Private] matches. If the mirror serves private
+//     modules, the health page also omits the number of stored versions.
 //   - Untrusted text, such as module paths and reasons, is always escaped. The Content Security
 //     Policy allows only styles, scripts, images and events from this server.
 //

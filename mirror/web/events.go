@@ -17,13 +17,14 @@ import (
 // handler of each stream (serveEvents) writes them out.
 
 const (
-	eventsEvery = 2 * time.Second        // how often the cluster's state is polled
-	eventsGap   = 250 * time.Millisecond // minimum time between two updates
-	// heartbeatEvery is how often an idle stream gets a heartbeat, so that proxies do not close it.
-	heartbeatEvery = 15 * time.Second
-	streamQueue    = 8                // maximum number of frames queued for a slow client
-	writeTimeout   = 10 * time.Second // timeout for writing one frame
-	maxStreamAge   = time.Hour        // older streams are closed; the browser reconnects, maybe to another node
+	pollInterval = 2 * time.Second        // how often the cluster's state is polled
+	minUpdateGap = 250 * time.Millisecond // minimum time between two updates
+	// heartbeatInterval is how often an idle stream gets a heartbeat, so that proxies do not close
+	// it.
+	heartbeatInterval = 15 * time.Second
+	streamQueue       = 8                // maximum number of frames queued for a slow client
+	writeTimeout      = 10 * time.Second // timeout for writing one frame
+	maxStreamAge      = time.Hour        // older streams are closed; the browser reconnects, maybe to another node
 )
 
 // hub broadcasts updates of the health page to all open event streams.
@@ -34,14 +35,14 @@ type hub struct {
 	mu      sync.Mutex // guards the next three fields
 	streams map[*stream]bool
 	running bool // whether the feed goroutine is running
-	// latest is the complete current state of the health page, which every new stream receives
+	// snapshot is the complete current state of the health page, which every new stream receives
 	// first. It is nil until that state has been rendered.
-	latest []byte
+	snapshot []byte
 
-	// stop is cancelled when the hub shuts down. Page.Close cancels it while holding mu.
-	stop    context.Context
-	end     context.CancelFunc
-	feeding sync.WaitGroup
+	// ctx is cancelled when the hub shuts down. Page.Close cancels it while holding mu.
+	ctx     context.Context
+	cancel  context.CancelFunc
+	feeding sync.WaitGroup // tracks the feed goroutine
 }
 
 // stream queues the frames for one client. The hub closes the channel when it drops the stream.
@@ -52,7 +53,7 @@ type stream struct {
 
 func newHub(p *Page, s *layout.Slots) *hub {
 	h := &hub{page: p, slots: s, streams: make(map[*stream]bool)}
-	h.stop, h.end = context.WithCancel(context.Background())
+	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h
 }
 
@@ -61,7 +62,7 @@ func (h *hub) join(r *http.Request) (*stream, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if h.stop.Err() != nil {
+	if h.ctx.Err() != nil {
 		return nil, layout.Errorf(http.StatusServiceUnavailable, "this node is about to stop; reload the page")
 	}
 	free, err := h.slots.Take(r)
@@ -69,10 +70,10 @@ func (h *hub) join(r *http.Request) (*stream, error) {
 		return nil, err
 	}
 
-	s := &stream{make(chan []byte, streamQueue), free}
+	s := &stream{frames: make(chan []byte, streamQueue), free: free}
 	h.streams[s] = true
-	if h.latest != nil {
-		s.frames <- h.latest
+	if h.snapshot != nil {
+		s.frames <- h.snapshot
 	}
 
 	if !h.running {
@@ -99,27 +100,29 @@ func (h *hub) drop(s *stream) {
 
 // publish queues a frame for every stream, and reports whether any stream is left. It drops a
 // stream whose queue is full. The browser then reconnects and gets the current state.
-func (h *hub) publish(frame, latest []byte) bool {
+//
+// If frame is nil, nothing is queued. If snapshot is not nil, it replaces h.snapshot.
+func (h *hub) publish(frame, snapshot []byte) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if latest != nil {
-		h.latest = latest
+	if snapshot != nil {
+		h.snapshot = snapshot
 	}
-	for s := range h.streams {
-		if frame == nil {
-			break
-		}
-		select {
-		case s.frames <- frame:
-		default:
-			h.drop(s)
-			close(s.frames)
+	if frame != nil {
+		for s := range h.streams {
+			select {
+			case s.frames <- frame:
+			default:
+				h.drop(s)
+				close(s.frames)
+			}
 		}
 	}
 
 	if len(h.streams) == 0 {
-		h.running, h.latest = false, nil // without the feed goroutine, h.latest would go stale
+		h.running = false
+		h.snapshot = nil // without the feed goroutine, h.snapshot would go stale
 	}
 	return h.running
 }
@@ -128,7 +131,7 @@ func (h *hub) publish(frame, latest []byte) bool {
 func (p *Page) Close() {
 	h := p.hub
 	h.mu.Lock()
-	h.end()
+	h.cancel()
 	for s := range h.streams {
 		h.drop(s)
 		close(s.frames)
@@ -147,74 +150,67 @@ type sentState struct {
 
 // feed publishes the changes of the health page until no stream is left.
 func (h *hub) feed() {
-	tick := time.NewTicker(eventsEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 
 	var last sentState
-	beat := time.Now()
+	lastFrameAt := time.Now()
 	for {
-		events, more := h.page.config.Source.Events()
-		frame, latest := h.render(&last, h.page.publicEvents(events))
-		if frame == nil && time.Since(beat) >= heartbeatEvery {
+		events, eventAdded := h.page.config.Source.Events()
+		frame, snapshot := h.render(&last, h.page.publicEvents(events))
+		if frame == nil && time.Since(lastFrameAt) >= heartbeatInterval {
 			frame = []byte(": still here\n\n")
 		}
 		if frame != nil {
-			beat = time.Now()
+			lastFrameAt = time.Now()
 		}
 
-		if !h.publish(frame, latest) {
+		if !h.publish(frame, snapshot) {
 			return
 		}
 
 		select {
-		case <-h.stop.Done():
+		case <-h.ctx.Done():
 			return
 		case <-tick.C:
 			continue
-		case <-more:
+		case <-eventAdded:
 		}
 
 		// After a new event, wait a little, so that a burst of events causes one update.
 		select {
-		case <-h.stop.Done():
+		case <-h.ctx.Done():
 			return
-		case <-time.After(eventsGap):
+		case <-time.After(minUpdateGap):
 		}
 	}
 }
 
 // render returns two frames. The first contains the parts of the page that changed since the
 // previous call, and is nil if none did. The second contains all parts, for new streams.
-func (h *hub) render(last *sentState, events []Event) (frame, latest []byte) {
-	c, err := h.page.clusterCache.cluster(h.stop, h.page)
+func (h *hub) render(last *sentState, events []Event) (frame, snapshot []byte) {
+	c, err := h.page.cluster(h.ctx)
 	if err != nil {
 		return nil, nil // timed out; feed tries again soon
 	}
 
 	now := h.page.now().UTC()
-	parts := []struct {
-		name string
-		data any
-		same bool
-	}{
-		{"live", h.page.live(now, c), reflect.DeepEqual(c, last.cluster)},
-		{"recent", recent{"", now, events}, reflect.DeepEqual(events, last.events)},
+	clusterPart := h.page.renderEvent("live", h.page.clusterViewOf(now, c))
+	eventsPart := h.page.renderEvent("recent", eventsView{Now: now, Events: events})
+
+	if !last.valid || !reflect.DeepEqual(c, last.cluster) {
+		frame = append(frame, clusterPart...)
+	}
+	if !last.valid || !reflect.DeepEqual(events, last.events) {
+		frame = append(frame, eventsPart...)
 	}
 
-	for _, part := range parts {
-		one := h.page.event(part.name, part.data)
-		latest = append(latest, one...)
-		if !part.same || !last.valid {
-			frame = append(frame, one...)
-		}
-	}
-
-	*last = sentState{c, events, true}
-	return frame, latest
+	*last = sentState{cluster: c, events: events, valid: true}
+	return frame, append(clusterPart, eventsPart...)
 }
 
-// event renders the named template as a server-sent event of the same name.
-func (p *Page) event(name string, data any) []byte {
+// renderEvent renders the named template as a server-sent event of the same name.
+func (p *Page) renderEvent(name string, data any) []byte {
 	var html, out bytes.Buffer
 	if err := templates.Execute(&html, name, data); err != nil {
 		return nil // skip the update; loading the full page reports the same error
@@ -249,8 +245,8 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 
-	life := time.NewTimer(maxStreamAge)
-	defer life.Stop()
+	expiry := time.NewTimer(maxStreamAge)
+	defer expiry.Stop()
 
 	frame := []byte("retry: 3000\n\n")
 	for sendFrame(w, frame) {
@@ -260,7 +256,7 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 				return nil
 			}
 			frame = next
-		case <-life.C:
+		case <-expiry.C:
 			return nil
 		case <-r.Context().Done():
 			return nil

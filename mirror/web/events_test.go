@@ -55,7 +55,7 @@ func TestNews(t *testing.T) {
 				t.Errorf("told %.200q", frame)
 			}
 		}
-		if took := time.Since(begin); took > eventsGap {
+		if took := time.Since(begin); took > minUpdateGap {
 			t.Errorf("it took %v", took)
 		}
 		f.change(healthy(5))
@@ -63,7 +63,7 @@ func TestNews(t *testing.T) {
 		if frame := a.next(); !strings.Contains(frame, "event: live\n") || strings.Contains(frame, "event: recent") || !strings.Contains(frame, "n5") {
 			t.Errorf("told %.200q", frame)
 		}
-		if took := time.Since(begin); took > eventsEvery+cacheAge {
+		if took := time.Since(begin); took > pollInterval+cacheAge {
 			t.Errorf("it took %v", took)
 		}
 	})
@@ -85,10 +85,10 @@ func TestPaceOfNews(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		synctest.Wait()
-		if n := s.pending(); n < 2 || n > int(time.Second/eventsGap)+1 {
+		if n := s.pending(); n < 2 || n > int(time.Second/minUpdateGap)+1 {
 			t.Errorf("%d frames in a second", n)
 		}
-		time.Sleep(eventsGap) // wait for the last update
+		time.Sleep(minUpdateGap) // wait for the last update
 		synctest.Wait()
 		for s.pending() > 0 {
 			if s.next() == "" {
@@ -100,7 +100,7 @@ func TestPaceOfNews(t *testing.T) {
 			if string(frame) != ": still here\n\n" {
 				t.Errorf("when nothing happens, %.200q is sent", frame)
 			}
-		case <-time.After(heartbeatEvery + eventsEvery):
+		case <-time.After(heartbeatInterval + pollInterval):
 			t.Error("no sign of life")
 		}
 	})
@@ -123,7 +123,7 @@ func TestNobodyLooks(t *testing.T) {
 		s.next()
 		time.Sleep(time.Minute)
 		p.hub.leave(s)
-		time.Sleep(2 * eventsEvery)
+		time.Sleep(2 * pollInterval)
 		before := f.looks()
 		if before < 10 || before > 40 {
 			t.Errorf("looked %d times in a minute", before)

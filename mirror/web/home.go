@@ -13,14 +13,14 @@ import (
 
 // Maximum number of rows in each list on the front page.
 const (
-	ownRows     = 20
+	privateRows = 20
 	releaseRows = 12
 )
 
 const recentFor = 30 * 24 * time.Hour // how long a release counts as recent
 
-// home is the data for the "home" template.
-type home struct {
+// homePage is the data for the "home" template.
+type homePage struct {
 	layout.Frame
 	Setup   setup
 	Cluster Cluster
@@ -29,7 +29,7 @@ type home struct {
 	ServesPrivate bool // the mirror serves private modules
 	OwnTotal      int  // number of private modules that the reader may read
 	// Own lists the most recently updated private modules, each at its latest version.
-	Own []ownModule
+	Own []privateModule
 	// OwnPaths lists every private module that the user may read. It is filled in instead of Own if
 	// the URL has the "all" parameter.
 	OwnPaths []string
@@ -44,10 +44,14 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
 		return nil
 	}
 
-	h := home{Frame: p.frame(r, ""), Setup: p.setup(r), Login: p.config.needsLogin(),
-		ServesPrivate: len(p.config.Entries.Served()) > 0}
+	h := homePage{
+		Frame:         p.frame(r, ""),
+		Setup:         p.setup(r),
+		Login:         p.config.needsLogin(),
+		ServesPrivate: len(p.config.Entries.Served()) > 0,
+	}
 	h.Title = "modmirror at " + h.Host
-	if h.Cluster, err = p.clusterCache.cluster(r.Context(), p); err != nil {
+	if h.Cluster, err = p.cluster(r.Context()); err != nil {
 		return err
 	}
 
@@ -57,16 +61,22 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
 	return templates.Render(w, r, http.StatusOK, "home", h)
 }
 
-// addModules adds the lists to h. Entries and counts include only modules that the reader may read.
-func (p *Page) addModules(r *http.Request, h *home) error {
+// addModules fills in the front page's lists of private modules and recent releases. The lists and
+// their counts include only modules that the reader may read.
+func (p *Page) addModules(r *http.Request, h *homePage) error {
 	own, public, err := p.arrivals.current(r, p.config)
 	if err != nil {
 		return err
 	}
 
-	removed := p.config.Modules.Removed(r.Context())
+	modules := p.config.Modules
+	removed := modules.Removed(r.Context())
 	hidden := func(a arrival) bool {
-		return !p.config.Modules.Shows(r, a.Version) || removed[a.Version] && !p.config.Modules.Has(r, a.Path)
+		if !modules.Shows(r, a.Version) {
+			return true
+		}
+		// If this version was removed, the module stays listed as long as it has another version.
+		return removed[a.Version] && !modules.Has(r, a.Path)
 	}
 	own = slices.DeleteFunc(own, hidden)
 	h.OwnTotal = len(own)
@@ -74,30 +84,31 @@ func (p *Page) addModules(r *http.Request, h *home) error {
 	for i, a := range own {
 		if r.URL.Query().Has("all") {
 			h.OwnPaths = append(h.OwnPaths, a.Path)
-		} else if i < ownRows {
-			v, err := p.config.Modules.Find(r, module.Version{Path: a.Path})
+		} else if i < privateRows {
+			v, err := modules.Find(r, module.Version{Path: a.Path})
 			if err != nil {
 				return err
 			}
-			h.Own = append(h.Own, ownModule{Version: v})
+			h.Own = append(h.Own, privateModule{Version: v})
 		}
 	}
 	slices.Sort(h.OwnPaths)
 	p.addSynopses(r, h.Own)
 
-	arrived := slices.DeleteFunc(slices.Concat(own[:min(len(own), maxPublic)], public), func(a arrival) bool {
-		_, isOld := p.old.Get(a.Version)
+	candidates := slices.Concat(own[:min(len(own), maxPublic)], public)
+	candidates = slices.DeleteFunc(candidates, func(a arrival) bool {
+		_, isOld := p.oldReleases.Get(a.Version)
 		return isOld || hidden(a)
 	})
-	h.Releases, err = p.recentReleases(r, arrived)
+	h.Releases, err = p.recentReleases(r, candidates)
 	return err
 }
 
 // recentReleases returns the most recently released of the given versions. It goes by release date,
 // so an old version is omitted even if it was first fetched today.
-func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Version, error) {
+func (p *Page) recentReleases(r *http.Request, candidates []arrival) ([]*stored.Version, error) {
 	var list []*stored.Version
-	for _, a := range arrived {
+	for _, a := range candidates {
 		status, err := p.config.Modules.Status(r, a.Version)
 		if err != nil {
 			return nil, err
@@ -109,7 +120,8 @@ func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Ver
 	list = slices.DeleteFunc(list, func(v *stored.Version) bool {
 		age := p.now().Sub(v.Released)
 		if age > recentFor && !v.Released.IsZero() {
-			p.old.Put(v.Module, true, 256, 0)
+			const entryBytes, noExpiry = 256, 0
+			p.oldReleases.Put(v.Module, struct{}{}, entryBytes, noExpiry)
 		}
 
 		isInFuture := age < -time.Hour // authors control the timestamp, and can post-date a release
@@ -118,6 +130,7 @@ func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Ver
 	slices.SortStableFunc(list, func(a, b *stored.Version) int { return b.Released.Compare(a.Released) })
 	list = list[:min(len(list), releaseRows)]
 
+	// Load the advisories and retractions only for the few versions that the page shows.
 	for i, v := range list {
 		complete, err := p.config.Modules.Find(r, v.Module)
 		if err != nil {

@@ -29,7 +29,7 @@ func TestFrontPage(t *testing.T) {
 	f.store("example.com/denied@v1.0.0").Refusal = &artifact.RefusedError{}
 	f.store("example.com/open@v0.1.0") // an old version is no release
 	before := parsed(t, ask(p, "/", as("other"))).text
-	for i := range ownRows + 1 {
+	for i := range privateRows + 1 {
 		f.store(fmt.Sprintf("%steam/m%d@v1.2.3", storedtest.Private, i))
 	}
 	if after := parsed(t, ask(p, "/", as("other"))).text; after != before {
@@ -44,7 +44,7 @@ func TestFrontPage(t *testing.T) {
 	if !strings.Contains(text, "of 21") || strings.Count(text, "team/m20 v1.2.3") != 2 || strings.Contains(text, "team/m0 ") {
 		t.Errorf("a reader sees %s", text)
 	}
-	if strings.Contains(before, "ancient") || strings.Count(text, "It sends invoices.") != ownRows {
+	if strings.Contains(before, "ancient") || strings.Count(text, "It sends invoices.") != privateRows {
 		t.Errorf("an old release is recent, or synopses are missing:\n%s\n%s", before, text)
 	}
 	if text := parsed(t, ask(p, "/?all=1", as("reader"))).text; !strings.Contains(text, "team/m0 ") {

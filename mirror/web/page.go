@@ -32,8 +32,8 @@ type Config struct {
 	// the setup instructions leave GOSUMDB unchanged.
 	GOSUMDB func(context.Context) string
 
-	// Who authenticates a request and runs its ledger query, limited to what the client may see. If
-	// it is nil, /who is disabled.
+	// Who authenticates a request, and looks up in the ledger which clients have fetched a module.
+	// It returns only the rows that the sender may see. If Who is nil, /who is disabled.
 	Who func(*http.Request) (ledger.Answer, error)
 }
 
@@ -47,10 +47,10 @@ type Page struct {
 	hub    *hub
 	now    func() time.Time
 
-	clusterCache
-	arrivals arrivals
-	synopses *lru.Cache[artifact.Digest, string] // module synopses, keyed by zip digest
-	old      *lru.Cache[module.Version, bool]    // versions known to be too old to list as recent releases
+	clusterCache clusterCache
+	arrivals     arrivals
+	synopses     *lru.Cache[artifact.Digest, string]  // module synopses, keyed by zip digest
+	oldReleases  *lru.Cache[module.Version, struct{}] // versions known to be too old to list as recent releases
 }
 
 // New returns a Page. The caller must call Close to stop the goroutine that feeds event streams.
@@ -69,10 +69,16 @@ func New(c Config) (*Page, error) {
 		c.Streams = 64
 	}
 
-	p := &Page{config: c, now: time.Now, clusterCache: clusterCache{lock: make(task.Semaphore, 1)}}
-	p.synopses = lru.New[artifact.Digest, string](1 << 20)
-	p.old = lru.New[module.Version, bool](1 << 20)
-	p.hub = newHub(p, c.Site.NewSlots(c.Streams, c.Streams/4, "open health pages"))
+	const cacheBytes = 1 << 20
+	p := &Page{
+		config:       c,
+		now:          time.Now,
+		clusterCache: clusterCache{lock: make(task.Semaphore, 1)},
+		synopses:     lru.New[artifact.Digest, string](cacheBytes),
+		oldReleases:  lru.New[module.Version, struct{}](cacheBytes),
+	}
+	streamsPerClient := c.Streams / 4
+	p.hub = newHub(p, c.Site.NewSlots(c.Streams, streamsPerClient, "open health pages"))
 	return p, nil
 }
 
@@ -82,7 +88,8 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *Page) serve(w http.ResponseWriter, r *http.Request) error {
-	switch path := r.URL.EscapedPath(); {
+	path := r.URL.EscapedPath()
+	switch {
 	case path == "/":
 		return p.serveHome(w, r)
 	case path == "/health":
@@ -106,104 +113,6 @@ func (p *Page) frame(r *http.Request, title string) layout.Frame {
 	return f
 }
 
-// robots keeps crawlers away from all pages but the front page and the manual.
+// robots is the content of /robots.txt. It keeps crawlers away from all pages but the front page
+// and the manual.
 const robots = "User-agent: *\nAllow: /$\nAllow: /manual/\nAllow: /assets/\nDisallow: /\n"
-
-// healthPage is the data for the "health" template.
-type healthPage struct {
-	layout.Frame
-	Live   live
-	Recent recent
-}
-
-// live is the data for the "live" template: the state of the cluster.
-type live struct {
-	Now time.Time
-	Cluster
-	Counts bool // whether to show the version counts
-}
-
-// live returns the part of the health page that all readers share. If the mirror serves private
-// modules, it hides the counts, because they include versions that some readers may not see.
-func (p *Page) live(now time.Time, c Cluster) live {
-	return live{now, c, len(p.config.Entries.Served()) == 0}
-}
-
-// recent is the data for the "recent" template: the newest events.
-type recent struct {
-	Root   string // URL prefix; empty in event streams, which all clients share, so page.js adds it
-	Now    time.Time
-	Events []Event
-}
-
-func (p *Page) serveHealth(w http.ResponseWriter, r *http.Request) error {
-	c, err := p.clusterCache.cluster(r.Context(), p)
-	if err != nil {
-		return err
-	}
-
-	f := p.frame(r, "Health: modmirror")
-	data := healthPage{f, p.live(f.Now, c), recent{f.Root, f.Now, p.events()}}
-	return templates.Render(w, r, http.StatusOK, "health", data)
-}
-
-const maxEvents = 30 // maximum number of events on the health page
-
-func (p *Page) events() []Event {
-	all, _ := p.config.Source.Events()
-	return p.publicEvents(all)
-}
-
-// publicEvents returns up to maxEvents events that reveal neither the names nor the number of
-// private versions. Events about private modules usually arrive with Module already blank. Such
-// events are shown only if they report a problem, and without their size.
-func (p *Page) publicEvents(all []Event) []Event {
-	out := make([]Event, 0, maxEvents)
-	for _, e := range all {
-		if e.Module == "" {
-			e.Bytes = 0
-		}
-		isHidden := e.Module == "" && e.State == layout.OK || p.config.Private(e.Module)
-		if len(out) < maxEvents && !isHidden {
-			out = append(out, e)
-		}
-	}
-	return out
-}
-
-// clusterCache caches the state of the cluster, so that a thousand readers cost no more than one.
-type clusterCache struct {
-	lock task.Semaphore // guards the fields below
-	last Cluster
-	at   time.Time
-}
-
-const (
-	cacheAge     = time.Second
-	cacheTimeout = 5 * time.Second
-)
-
-// cluster returns a state that is at most cacheAge old.
-func (g *clusterCache) cluster(ctx context.Context, p *Page) (Cluster, error) {
-	ctx, cancel := context.WithTimeout(ctx, cacheTimeout)
-	defer cancel()
-
-	if !g.lock.Acquire(ctx) {
-		return Cluster{}, layout.Errorf(http.StatusServiceUnavailable, "the status of this node timed out; try again")
-	}
-	defer g.lock.Release()
-
-	closed := p.hub.stop.Err() != nil // during shutdown, bypass the cache, which would be out of date
-	now := p.now()
-	isStale := g.at.IsZero() || now.Sub(g.at) >= cacheAge || now.Before(g.at)
-	if closed || isStale {
-		// All readers share the result, so one that disconnects must not cancel the call.
-		look, cancel := context.WithTimeout(context.WithoutCancel(ctx), cacheTimeout)
-		defer cancel()
-		g.last, g.at = p.config.Source.Cluster(look), now
-		g.last.Versions = max(g.last.Versions-int64(len(p.config.Modules.Removed(look))), 0)
-	}
-	return g.last, nil
-}
-
-const maxReason = 420 // maximum length in bytes of an error message on a page

@@ -132,11 +132,11 @@ func TestHostileTexts(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"live", "recent"} {
-		var data any = p.live(day, f.show)
+		var data any = p.clusterViewOf(day, f.show)
 		if name == "recent" {
-			data = recent{"", day, p.events()}
+			data = eventsView{"", day, p.events()}
 		}
-		frame := string(p.event(name, data))
+		frame := string(p.renderEvent(name, data))
 		for line := range strings.Lines(strings.TrimSuffix(frame, "\n")) {
 			if !strings.HasPrefix(line, "data: ") && line != "event: "+name+"\n" {
 				t.Errorf("event %s has the line %q", name, line)
@@ -153,7 +153,7 @@ func TestEventOfManyLines(t *testing.T) {
 	f := newFake()
 	f.show.Problems = []string{"first\n\nevent: recent\ndata: <b>x</b>\r\rid: 7"}
 	p := newPage(t, f)
-	frame := string(p.event("live", p.live(day, f.show)))
+	frame := string(p.renderEvent("live", p.clusterViewOf(day, f.show)))
 	if strings.Count(frame, "event:") != 2 || strings.Contains(frame, "\nevent: recent") || strings.Contains(frame, "\r") || strings.Contains(strings.TrimSuffix(frame, "\n\n"), "\n\n") {
 		t.Errorf("frame is %q", frame)
 	}
@@ -313,11 +313,11 @@ func TestGlanceOfWhoGoesAway(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 100 { // select picks the lock or the canceled context at random
-		_, err := p.clusterCache.cluster(ctx, p)
-		if c, _ := p.clusterCache.cluster(t.Context(), p); len(c.Problems) > 0 || len(c.Zones) == 0 {
+		_, err := p.cluster(ctx)
+		if c, _ := p.cluster(t.Context()); len(c.Problems) > 0 || len(c.Zones) == 0 {
 			t.Fatalf("after a reader went away (%v) the page has the problems %v", err, c.Problems)
 		}
-		p.clusterCache.at = time.Time{}
+		p.clusterCache.updatedAt = time.Time{}
 	}
 }
 
@@ -330,7 +330,7 @@ func TestPrivateNames(t *testing.T) {
 	if body := ask(p, "/health").Body.String(); strings.Contains(body, secret) {
 		t.Errorf("the health page shows the name:\n%s", body)
 	}
-	if frame := string(p.event("recent", recent{"", day, p.events()})); strings.Contains(frame, "corp.example.com") {
+	if frame := string(p.renderEvent("recent", eventsView{"", day, p.events()})); strings.Contains(frame, "corp.example.com") {
 		t.Errorf("an event shows the name: %s", frame)
 	}
 }

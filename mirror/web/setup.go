@@ -9,39 +9,39 @@ import (
 
 // setup holds the commands that make the go command use the mirror.
 type setup struct {
-	Login string // the login command; empty if no module requires a login
-	Lines []string
-	Undo  string
-	Note  string // extra advice, set if the mirror has its own checksum database
+	Login string   // the login command; empty if no module requires a login
+	Lines []string // the "go env" commands
+	Undo  string   // the command that removes the settings again
+	Note  string   // extra advice, set if the mirror has its own checksum database
 }
 
 // setup returns the setup commands, using the address at which the client reached the mirror.
 // GOPROXY deliberately omits "direct", so that refused modules are not fetched from elsewhere. A
 // leftover GOPRIVATE setting would bypass the mirror, so the commands remove or override it.
 func (p *Page) setup(r *http.Request) setup {
-	a := layout.AddressOf(r)
-	s := setup{Lines: []string{"go env -w GOPROXY=" + a.String()}, Undo: "go env -u GOPROXY"}
+	address := layout.AddressOf(r)
+	s := setup{Lines: []string{"go env -w GOPROXY=" + address.String()}, Undo: "go env -u GOPROXY"}
 
 	if key := p.config.GOSUMDB(r.Context()); key != "" {
-		s.Lines = append(s.Lines, "go env -w GOSUMDB="+quote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
+		s.Lines = append(s.Lines, "go env -w GOSUMDB="+shellQuote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
 		s.Undo += " GOSUMDB"
 		s.Note = "Also remove old values of these variables from shell profiles and CI settings: " +
 			"there they override go env, and can silently bypass the mirror and its verification. " +
 			"Keep the patterns of private modules that this mirror does not serve, or their names leak."
 	} else if served := p.config.Entries.Served(); len(served) > 0 {
 		// Private modules are not in the public checksum database, so exempt them from that check.
-		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(served, ",")) + " GONOPROXY=none"
+		s.Lines[0] += " GONOSUMDB=" + shellQuote(strings.Join(served, ",")) + " GONOPROXY=none"
 		s.Undo += " GONOSUMDB GONOPROXY"
 	}
 
 	if p.config.needsLogin() {
-		s.Login = "modmirror login " + a.String()
+		s.Login = "modmirror login " + address.String()
 	}
 	return s
 }
 
-// quote quotes s as one word for a shell.
-func quote(s string) string {
+// shellQuote quotes s as one word for a shell.
+func shellQuote(s string) string {
 	const safe = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./,-_~+"
 	needsQuotes := func(r rune) bool { return !strings.ContainsRune(safe, r) }
 	if !strings.ContainsFunc(s, needsQuotes) {

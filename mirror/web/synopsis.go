@@ -8,17 +8,17 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// synopsisWait limits how long the front page spends reading synopses from zips. They are cached,
-// so later requests fill in the rest.
+// synopsisWait limits how long the front page spends reading synopses (one-line descriptions) from
+// zips. Synopses are cached, so each request continues where the previous one ran out of time.
 const synopsisWait = 2 * time.Second
 
-// ownModule is the latest version of a private module.
-type ownModule struct {
+// privateModule is the latest version of a private module.
+type privateModule struct {
 	*stored.Version
 	Synopsis string
 }
 
-func (p *Page) addSynopses(r *http.Request, own []ownModule) {
+func (p *Page) addSynopses(r *http.Request, own []privateModule) {
 	ctx, cancel := context.WithTimeout(r.Context(), synopsisWait)
 	defer cancel()
 
@@ -46,7 +46,8 @@ func (p *Page) readSynopsis(r *http.Request, v *stored.Version) string {
 
 	synopsis, err := zip.Synopsis()
 	if err == nil {
-		p.synopses.Put(v.Zip.Digest, synopsis, int64(128+len(synopsis)), 0)
+		const overheadBytes, noExpiry = 128, 0
+		p.synopses.Put(v.Zip.Digest, synopsis, int64(overheadBytes+len(synopsis)), noExpiry)
 	}
 	return synopsis
 }

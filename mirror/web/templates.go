@@ -15,10 +15,10 @@ var files embed.FS
 
 var templates = layout.NewTemplates(files, template.FuncMap{
 	"bytes":    func(n uint64) string { return disk.Size(int64(n)) },
-	"node":     func(l live, n Node) nodeCard { return nodeCard{l.Now, l.Counts, n} },
-	"sentence": func(c Cluster) layout.Badge { return badge(c.sentence()) },
+	"node":     func(l clusterView, n Node) nodeCard { return nodeCard{Now: l.Now, Counts: l.Counts, Node: n} },
+	"sentence": func(c Cluster) layout.Badge { return badge(c.summary()) },
 	"health":   func(z Zone) layout.Badge { return badge(z.health()) },
-	"used":     used,
+	"used":     diskUsedPercent,
 	"millis":   func(d time.Duration) string { return fmt.Sprintf("%d ms", max(d.Milliseconds(), 1)) },
 	"verdict":  func(s layout.State) string { return [...]string{"healthy", "degraded", "failing"}[s] },
 })
@@ -32,8 +32,8 @@ type nodeCard struct {
 	Node
 }
 
-// used returns the percentage of the node's disk that is in use.
-func used(n Node) uint64 {
+// diskUsedPercent returns the percentage of the node's disk that is in use.
+func diskUsedPercent(n Node) uint64 {
 	if n.Total == 0 || n.Free > n.Total {
 		return 0
 	}

@@ -41,7 +41,8 @@ type Cluster struct {
 	Edges      []Edge
 }
 
-// Edge describes a group of edges that share a token.
+// Edge describes a group of edges that use the same token. An edge is a cache in front of this
+// mirror that is not a member of its cluster.
 type Edge struct {
 	Name     string
 	State    layout.State

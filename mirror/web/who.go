@@ -11,16 +11,18 @@ import (
 
 const whoRows = 500 // ledger rows per page
 
-// who is the data for the "who" template.
-type who struct {
+const maxReason = 420 // maximum length in bytes of an error message on a page
+
+// whoPage is the data for the "who" template.
+type whoPage struct {
 	layout.Frame
 	ledger.Answer
-	Match string
-	Total int
+	Match string // the module pattern that the user searched for
+	Total int    // number of matching rows, including those that do not fit on the page
 }
 
 func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
-	a, err := p.config.Who(r)
+	answer, err := p.config.Who(r)
 	switch {
 	case errors.Is(err, artifact.ErrLogin):
 		return layout.Errorf(http.StatusUnauthorized, "the ledger names clients, so it needs a login: "+
@@ -33,7 +35,12 @@ func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	data := who{Frame: p.frame(r, "Who fetched it: modmirror"), Answer: a, Match: r.FormValue("q"), Total: len(a.Rows)}
-	data.Rows = a.Rows[:min(len(a.Rows), whoRows)]
+	data := whoPage{
+		Frame:  p.frame(r, "Who fetched it: modmirror"),
+		Answer: answer,
+		Match:  r.FormValue("q"),
+		Total:  len(answer.Rows),
+	}
+	data.Rows = answer.Rows[:min(len(answer.Rows), whoRows)]
 	return templates.Render(w, r, http.StatusOK, "who", data)
 }

@@ -175,10 +175,16 @@ func Private(tb testing.TB, path, version, gomod string) artifact.Publication {
 // Private returns the publication of m with all its parts and a record for the cluster's own log.
 func (m Module) Private() artifact.Publication {
 	modSum := artifact.ModSum(m.Mod)
-	return artifact.Publication{Info: m.Info, Mod: m.Mod, Manifest: artifact.Manifest{
-		Module: m.Version, Record: artifact.NewOwnRecord(m.Version, m.ZipSum, modSum), ModSum: modSum, ZipSum: m.ZipSum,
-		Info: artifact.RefOf(m.Info), Mod: artifact.RefOf(m.Mod), Zip: m.Zip,
-	}}
+	manifest := artifact.Manifest{
+		Module: m.Version,
+		Record: artifact.NewOwnRecord(m.Version, m.ZipSum, modSum),
+		ModSum: modSum,
+		ZipSum: m.ZipSum,
+		Info:   artifact.RefOf(m.Info),
+		Mod:    artifact.RefOf(m.Mod),
+		Zip:    m.Zip,
+	}
+	return artifact.Publication{Manifest: manifest, Info: m.Info, Mod: m.Mod}
 }
 
 // Publication returns the publication of m with all its parts. Its record is proven in the tree of
@@ -189,7 +195,10 @@ func (d *Database) Publication(m Module, size int64) artifact.Publication {
 	if err != nil {
 		d.tb.Fatal(err)
 	}
-	man.Info, man.Mod, man.Zip = artifact.RefOf(m.Info), artifact.RefOf(m.Mod), m.Zip
+
+	man.Info = artifact.RefOf(m.Info)
+	man.Mod = artifact.RefOf(m.Mod)
+	man.Zip = m.Zip
 	return artifact.Publication{Manifest: man, Info: m.Info, Mod: m.Mod}
 }
 

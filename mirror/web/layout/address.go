@@ -19,39 +19,41 @@ type Address struct {
 func (a Address) String() string { return a.Scheme + "://" + a.Host + a.Root }
 
 // AddressOf returns the address that the client of r used. A load balancer reports it in
-// X-Forwarded-Proto, -Host and -Prefix. Any client can send these headers, but the answer goes
-// only to that client and is not cached. People paste the address into a shell, so values with
-// unexpected characters are ignored.
+// the headers X-Forwarded-Proto, -Host and -Prefix. A client can forge these headers, but would
+// mislead only itself, because responses are not cached. Values with unexpected characters are
+// ignored, because people paste the address into a shell.
 //
-// Each balancer may add a value. The first is from the balancer nearest to the client. Prefixes
-// are joined, because each balancer removes its own.
+// In a chain of load balancers, each may append a value. AddressOf uses the first scheme and host,
+// which come from the balancer nearest to the client. It concatenates the prefixes, because each
+// balancer strips a further prefix from the path.
 func AddressOf(r *http.Request) Address {
 	a := Address{Scheme: "http", Host: hostOf(r)}
 	if r.TLS != nil {
 		a.Scheme = "https"
 	}
-	if s := strings.ToLower(forwarded(r, "Proto")[0]); s == "http" || s == "https" {
+	if s := strings.ToLower(forwardedValues(r, "Proto")[0]); s == "http" || s == "https" {
 		a.Scheme = s
 	}
 
-	if host := forwarded(r, "Host")[0]; isHostPort(host) {
+	if host := forwardedValues(r, "Host")[0]; isHostPort(host) {
 		a.Host = host
 	}
 
-	for _, v := range forwarded(r, "Prefix") {
+	for _, v := range forwardedValues(r, "Prefix") {
 		v = strings.Trim(v, "/")
 		if v != "" {
 			a.Root += "/" + v
 		}
 	}
-	if !isRoot(a.Root) {
+	if !isSafeRoot(a.Root) {
 		a.Root = ""
 	}
 	return a
 }
 
-// forwarded returns the values of an X-Forwarded header. A missing header has one empty value.
-func forwarded(r *http.Request, name string) []string {
+// forwardedValues returns the values of the header "X-Forwarded-" + name. If the header is missing,
+// it returns one empty string, so the result always has a first element.
+func forwardedValues(r *http.Request, name string) []string {
 	all := strings.Split(strings.Join(r.Header.Values("X-Forwarded-"+name), ","), ",")
 	for i := range all {
 		all[i] = strings.TrimSpace(all[i])
@@ -59,8 +61,9 @@ func forwarded(r *http.Request, name string) []string {
 	return all
 }
 
-// isRoot reports whether s is empty, or a path that needs no escaping in a URL, HTML or a shell.
-func isRoot(s string) bool {
+// isSafeRoot reports whether s is empty, or a path that needs no escaping in a URL, HTML or a
+// shell.
+func isSafeRoot(s string) bool {
 	if s == "" {
 		return true
 	}
@@ -95,7 +98,7 @@ func hostOf(r *http.Request) string {
 
 // isHostPort reports whether s is a host name or an address, with or without a port.
 func isHostPort(s string) bool {
-	host, port := s, "1"
+	host, port := s, "1" // if s has no port, this placeholder passes the check below
 	if h, p, err := net.SplitHostPort(s); err == nil {
 		host, port = h, p
 	}
@@ -104,6 +107,7 @@ func isHostPort(s string) bool {
 	}
 
 	if a, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
+		// An IPv6 address must be in brackets, and an IPv4 address must not.
 		return a.Zone() == "" && a.Is6() == strings.HasPrefix(s, "[")
 	}
 

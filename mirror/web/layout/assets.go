@@ -42,17 +42,21 @@ type Templates struct {
 	assets func() []asset
 }
 
-// registered lists all Templates. It is modified only during package initialization.
-var registered []*Templates
+// allTemplates lists all Templates. It is modified only during package initialization.
+var allTemplates []*Templates
 
-// shared holds the templates and assets that are common to all pages.
-var shared = NewTemplates(embed.FS{}, nil)
+// sharedTemplates holds the templates and assets that are common to all pages.
+var sharedTemplates = NewTemplates(embed.FS{}, nil)
 
 // NewTemplates returns the templates in assets/*.html of the given file system, with funcs
 // available to them. The rendered pages also load its assets/*.css and assets/*.js. NewTemplates
 // may be called only during package initialization.
 func NewTemplates(own embed.FS, funcs template.FuncMap) *Templates {
-	t := &Templates{assets: sync.OnceValue(func() []asset { return append(loadAssets(files), loadAssets(own)...) })}
+	t := new(Templates)
+	t.assets = sync.OnceValue(func() []asset {
+		return append(loadAssets(files), loadAssets(own)...)
+	})
+
 	// Using template.Must is safe: the templates are embedded, so a parse error can only be a bug.
 	t.parsed = sync.OnceValue(func() *template.Template {
 		set := template.New("").Funcs(sharedFuncs).Funcs(template.FuncMap{"assets": t.withSuffix}).Funcs(funcs)
@@ -63,7 +67,7 @@ func NewTemplates(own embed.FS, funcs template.FuncMap) *Templates {
 		return set
 	})
 
-	registered = append(registered, t)
+	allTemplates = append(allTemplates, t)
 	return t
 }
 
@@ -90,20 +94,23 @@ func loadAssets(from embed.FS) (list []asset) {
 		}
 
 		sum := sha256.Sum256(b)
-		name := "/" + strings.TrimSuffix(file, ext) + "." + hex.EncodeToString(sum[:8]) + ext
-		list = append(list, asset{name, "sha256-" + base64.StdEncoding.EncodeToString(sum[:]), b})
+		list = append(list, asset{
+			Path:      "/" + strings.TrimSuffix(file, ext) + "." + hex.EncodeToString(sum[:8]) + ext,
+			Integrity: "sha256-" + base64.StdEncoding.EncodeToString(sum[:]),
+			bytes:     b,
+		})
 	}
 	return list
 }
 
 // ServeAsset serves the files under [AssetsPrefix] for all registered Templates.
 func ServeAsset(w http.ResponseWriter, r *http.Request) error {
-	for _, t := range registered {
+	for _, t := range allTemplates {
 		for _, a := range t.assets() {
 			if a.Path == r.URL.EscapedPath() {
 				w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 				w.Header().Set("Content-Security-Policy", "default-src 'none'") // an SVG can contain scripts
-				reply(w, r, http.StatusOK, contentTypes[path.Ext(a.Path)], a.bytes)
+				writeResponse(w, r, http.StatusOK, contentTypes[path.Ext(a.Path)], a.bytes)
 				return nil
 			}
 		}

@@ -13,27 +13,32 @@ const (
 	maxPerClient  = 8                // maximum number of running or queued requests per client address
 	maxWait       = 10 * time.Second // how long a request may wait for a rendering slot
 	costlyTimeout = 20 * time.Second // timeout for the work done in a rendering slot
-	// restFactor leaves CPU time for module downloads. While clients are downloading, a rendering
-	// slot stays idle after each page for this multiple of the time that the page took.
-	restFactor   = 9
-	refusalDelay = time.Second // delays a refusal, so that a crawler does not retry in a tight loop
-	maxRest      = 3 * time.Second
+	refusalDelay  = time.Second      // delays a refusal, so that a crawler does not retry in a tight loop
+
+	// While clients are downloading modules, a rendering slot stays idle after each page, to leave
+	// CPU time for the downloads. This cooldown lasts cooldownFactor times as long as the page
+	// took, but no longer than maxCooldown.
+	cooldownFactor = 9
+	maxCooldown    = 3 * time.Second
 )
 
-// costly limits how many expensive pages are rendered at once, so that a crawler cannot slow down
-// module downloads.
-type costly struct {
-	waiting *Slots
-	// workers is a semaphore with one element for each free rendering slot. The element is the
+// renderLimiter limits how many expensive pages are rendered at once, so that a crawler cannot slow
+// down module downloads. A request must hold one of a few rendering slots while it does such work.
+type renderLimiter struct {
+	requests *Slots // limits the requests that hold a rendering slot or are waiting for one
+	// freeSlots is a semaphore with one element for each free rendering slot. The element is the
 	// earliest time at which that slot may be used again.
-	workers chan time.Time
+	freeSlots chan time.Time
 }
 
-func newCostly(s *Site) *costly {
-	workers := min(max(runtime.GOMAXPROCS(0)/4, 1), 4)
-	c := &costly{waiting: s.NewSlots(maxWaiting, maxPerClient, "pages"), workers: make(chan time.Time, workers)}
-	for range workers {
-		c.workers <- time.Time{}
+func newRenderLimiter(s *Site) *renderLimiter {
+	slots := min(max(runtime.GOMAXPROCS(0)/4, 1), 4)
+	c := &renderLimiter{
+		requests:  s.NewSlots(maxWaiting, maxPerClient, "pages"),
+		freeSlots: make(chan time.Time, slots),
+	}
+	for range slots {
+		c.freeSlots <- time.Time{}
 	}
 	return c
 }
@@ -46,31 +51,32 @@ func newCostly(s *Site) *costly {
 // There is one slot per four CPUs, with a minimum of one and a maximum of four. While clients are
 // downloading modules, each slot is kept idle 90% of the time.
 func (s *Site) Costly(r *http.Request) (ctx context.Context, done func(), err error) {
-	free, err := s.costly.waiting.Take(r)
+	free, err := s.limiter.requests.Take(r)
 	if err != nil {
 		sleep(r.Context(), refusalDelay)
 		return nil, nil, err
 	}
 
-	downloads := s.config.Downloads()
-	if err := s.costly.await(r.Context()); err != nil {
+	downloadsBefore := s.config.Downloads()
+	if err := s.limiter.acquire(r.Context()); err != nil {
 		free()
 		return nil, nil, err
 	}
 
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(r.Context(), costlyTimeout)
-	return ctx, func() {
+	done = func() {
 		cancel()
 		s.charge(r, time.Since(start))
 
-		var rested time.Time
-		if s.config.Downloads() != downloads {
-			rested = time.Now().Add(min(restFactor*time.Since(start), maxRest))
+		var readyAt time.Time
+		if s.config.Downloads() != downloadsBefore {
+			readyAt = time.Now().Add(min(cooldownFactor*time.Since(start), maxCooldown))
 		}
-		s.costly.workers <- rested
+		s.limiter.freeSlots <- readyAt
 		free()
-	}, nil
+	}
+	return ctx, done, nil
 }
 
 // Turns returns a function that acquires a rendering slot like [Site.Costly], but ignores the
@@ -82,19 +88,19 @@ func (s *Site) Turns(r *http.Request) func() (done func(), err error) {
 	}
 }
 
-// await blocks until an expensive page may be rendered. It takes a free slot from c.workers, and
-// then waits out any cooldown left from the slot's previous use.
-func (c *costly) await(ctx context.Context) error {
+// acquire takes a free rendering slot, and then waits out any cooldown left from the slot's
+// previous use. It gives up after maxWait, or when ctx is done.
+func (c *renderLimiter) acquire(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 
 	select {
-	case rested := <-c.workers:
+	case readyAt := <-c.freeSlots:
 		select {
-		case <-time.After(time.Until(rested)):
+		case <-time.After(time.Until(readyAt)):
 			return nil
 		case <-ctx.Done():
-			c.workers <- rested
+			c.freeSlots <- readyAt
 		}
 	case <-ctx.Done():
 	}

@@ -15,8 +15,8 @@ func TestCostlyGivesWay(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var downloads uint64
 			s := New(Config{Downloads: func() uint64 { downloads += downloading; return downloads }})
-			for len(s.costly.workers) > 1 {
-				<-s.costly.workers
+			for len(s.limiter.freeSlots) > 1 {
+				<-s.limiter.freeSlots
 			}
 			const pages, work = 11, 10 * time.Millisecond
 			start := time.Now()
@@ -28,7 +28,7 @@ func TestCostlyGivesWay(t *testing.T) {
 				time.Sleep(work)
 				done()
 			}
-			if got, want := time.Since(start), pages*work+time.Duration(downloading)*(pages-1)*restFactor*work; got != want {
+			if got, want := time.Since(start), pages*work+time.Duration(downloading)*(pages-1)*cooldownFactor*work; got != want {
 				t.Errorf("with %d downloads for each check, the pages took %v, want %v", downloading, got, want)
 			}
 		})
@@ -40,12 +40,12 @@ func TestCostlyIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, r := New(Config{}), httptest.NewRequest("GET", "/", nil)
-		for range cap(s.costly.workers) {
+		for range cap(s.limiter.freeSlots) {
 			_, done, _ := s.Costly(r)
 			defer done()
 		}
-		if _, _, err := s.Costly(r); err == nil || ErrorOf(err).Status != http.StatusServiceUnavailable || s.costly.waiting.taken() != cap(s.costly.workers) {
-			t.Errorf("Costly = %v, with %d pages in the queue", err, s.costly.waiting.taken())
+		if _, _, err := s.Costly(r); err == nil || ErrorOf(err).Status != http.StatusServiceUnavailable || s.limiter.requests.taken() != cap(s.limiter.freeSlots) {
+			t.Errorf("Costly = %v, with %d pages in the queue", err, s.limiter.requests.taken())
 		}
 	})
 }
@@ -64,5 +64,5 @@ func TestLocalPath(t *testing.T) {
 func (s *Slots) taken() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.all
+	return s.inUse
 }

@@ -40,8 +40,9 @@ func BadRequest(format string, args ...any) error {
 	return Errorf(http.StatusBadRequest, format, args...)
 }
 
-// ErrorOf returns the status and public text of err. Errors of the mirror have the same status as
-// for the go command, so an internal fault is never reported as 404.
+// ErrorOf returns the HTTP status of err, and a text that is safe to show to the client. Errors
+// from package mirror get the same status as in a response to the go command. In particular, an
+// internal failure is never reported as 404.
 func ErrorOf(err error) *Error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e
@@ -52,14 +53,19 @@ func ErrorOf(err error) *Error {
 	return &Error{Status: mirror.StatusOf(err), Text: mirror.Reason(err)}
 }
 
-// SendError sends an error page to a browser, and plain text to other clients. The router turns a 401
-// for a browser into a redirect to /signin.
+// SendError sends an error page to a browser, and plain text to other clients. The router turns a
+// 401 for a browser into a redirect to /signin.
 func (s *Site) SendError(w http.ResponseWriter, r *http.Request, err error) {
 	e := ErrorOf(err)
 	switch {
 	case e.Status == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Basic realm="modmirror", charset="UTF-8"`)
-		e = &Error{Status: e.Status, Text: e.Text + "\n" + LoginAdvice(r), Link: e.Link, Label: e.Label}
+		e = &Error{
+			Status: e.Status,
+			Text:   e.Text + "\n" + LoginAdvice(r),
+			Link:   e.Link,
+			Label:  e.Label,
+		}
 	case e.Status == http.StatusTooManyRequests, e.Status >= http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "5")
 	}
@@ -76,7 +82,7 @@ func (s *Site) sendErrorPage(w http.ResponseWriter, r *http.Request, e *Error) {
 		Frame
 		Problem *Error
 	}{s.Frame(r, http.StatusText(e.Status)), e}
-	if shared.Render(w, r, e.Status, "error", data) != nil {
+	if sharedTemplates.Render(w, r, e.Status, "error", data) != nil {
 		SendText(w, r, e.Status, e.Text+"\n")
 	}
 }

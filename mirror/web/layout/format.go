@@ -11,10 +11,10 @@ import (
 
 // sharedFuncs are the functions that all templates may call.
 var sharedFuncs = template.FuncMap{
-	"at":            at,
+	"at":            newMoment,
 	"date":          func(t time.Time) string { return t.UTC().Format("2006-01-02") },
 	"size":          disk.Size,
-	"grouped":       grouped,
+	"grouped":       groupDigits,
 	"count":         artifact.Count[int],
 	"count64":       count64,
 	"state":         func(s State, text string) Badge { return Badge{s, text} },
@@ -51,23 +51,33 @@ type Badge struct {
 func (b Badge) Sign() string { return [...]string{"✓", "!", "✕", "·"}[b.State] }
 
 // moment is a time, formatted for the template "when". page.js keeps the age in Text up to date.
-type moment struct{ Stamp, Full, Text string }
-
-func at(now, t time.Time) moment {
-	t = t.UTC()
-	return moment{t.Format(time.RFC3339), t.Format("2006-01-02 15:04:05 UTC"), age(now.Sub(t))}
+type moment struct {
+	Stamp string // machine-readable, in RFC 3339 format
+	Full  string // the date and time for people to read
+	Text  string // the age, such as "5 min ago"
 }
 
+func newMoment(now, t time.Time) moment {
+	t = t.UTC()
+	return moment{
+		Stamp: t.Format(time.RFC3339),
+		Full:  t.Format("2006-01-02 15:04:05 UTC"),
+		Text:  age(now.Sub(t)),
+	}
+}
+
+// count64 formats a number with a noun, as in "1 change" or "2 changes".
 func count64(n int64, what string) string {
 	if n != 1 {
 		what += "s"
 	}
-	return grouped(n) + " " + what
+	return groupDigits(n) + " " + what
 }
 
 // age formats the time since an event. page.js must use the same format.
 func age(d time.Duration) string {
-	switch s := int64(d / time.Second); {
+	s := int64(d / time.Second)
+	switch {
 	case s < 2:
 		return "now"
 	case s < 100:
@@ -81,8 +91,8 @@ func age(d time.Duration) string {
 	}
 }
 
-// grouped formats a number with a thin space as the thousands separator.
-func grouped(n int64) string {
+// groupDigits formats a number with a thin space as the thousands separator.
+func groupDigits(n int64) string {
 	s := fmt.Sprint(n)
 	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
 		s = s[:i] + "\u202f" + s[i:]

@@ -18,13 +18,9 @@
 package layout
 
 import (
-	"bytes"
-	"encoding/json"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
@@ -40,8 +36,9 @@ type Config struct {
 	Visitor func(*http.Request) Visitor
 	// Client returns the address of the sender. If it is nil, there are no limits per client.
 	Client func(*http.Request) netip.Addr
-	// Downloads returns the number of module requests so far. Pages slow down while it rises.
-	// If it is nil, they never do.
+	// Downloads returns the number of module requests so far. While that number is rising, pages
+	// are throttled to leave CPU time for the downloads. If Downloads is nil, they are not
+	// throttled.
 	Downloads func() uint64
 }
 
@@ -54,9 +51,9 @@ type Visitor struct {
 
 // Site renders the pages of one node. Make one with New.
 type Site struct {
-	config Config
-	costly *costly
-	pacer  pacer
+	config  Config
+	limiter *renderLimiter
+	pacer   pacer
 }
 
 // New returns a Site. It starts no goroutine.
@@ -68,8 +65,8 @@ func New(c Config) *Site {
 		c.Downloads = func() uint64 { return 0 }
 	}
 
-	s := &Site{config: c, pacer: pacer{paidAt: lru.New[reader, time.Time](1 << 20)}}
-	s.costly = newCostly(s)
+	s := &Site{config: c, pacer: pacer{debtEnds: lru.New[reader, time.Time](1 << 20)}}
+	s.limiter = newRenderLimiter(s)
 	return s
 }
 
@@ -121,117 +118,10 @@ func (s *Site) Handler(serve func(http.ResponseWriter, *http.Request) error) htt
 			return
 		}
 
-		m := &meter{ResponseWriter: w}
+		m := &countingWriter{ResponseWriter: w}
 		if err := serve(m, r); err != nil {
 			s.SendError(m, r, err)
 		}
 		s.charge(r, m.cost())
 	})
-}
-
-func setCommonHeaders(w http.ResponseWriter) {
-	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.Header().Set("Cache-Control", "no-store")
-}
-
-// ContentPolicy is the Content Security Policy of pages. It allows only files from this server, so
-// text that is injected into a page cannot act as a script or a style.
-const ContentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
-	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
-
-// Render sends the named template as the response. If it returns an error, nothing has been
-// written.
-func (t *Templates) Render(w http.ResponseWriter, r *http.Request, status int, name string, data any) error {
-	var b bytes.Buffer
-	if err := t.Execute(&b, name, data); err != nil {
-		return fmt.Errorf("page %s: %w", name, err)
-	}
-
-	SetPageHeaders(w)
-	send(w, r, status, htmlType, b.Bytes())
-	return nil
-}
-
-const htmlType = "text/html; charset=utf-8"
-
-// SetPageHeaders sets the response headers for an HTML page. Call it directly to stream a page that
-// is too large for [Templates.Render] to buffer.
-func SetPageHeaders(w http.ResponseWriter) {
-	setCommonHeaders(w)
-	h := w.Header()
-	h.Set("Content-Type", htmlType)
-	h.Set("Content-Security-Policy", ContentPolicy)
-	h.Set("X-Frame-Options", "DENY")
-	h.Set("Referrer-Policy", "same-origin") // with no-referrer, forms would send "Origin: null"
-}
-
-// SendText sends a plain-text response. Its headers prevent browsers from executing anything, so
-// the text may be untrusted, such as a file from a module.
-func SendText(w http.ResponseWriter, r *http.Request, status int, text string) {
-	w.Header().Set("Content-Security-Policy", "default-src 'none'; sandbox")
-	send(w, r, status, "text/plain; charset=utf-8", []byte(text))
-}
-
-// SendJSON sends v as indented JSON. If it returns an error, nothing has been written.
-func SendJSON(w http.ResponseWriter, r *http.Request, v any) error {
-	b, err := json.MarshalIndent(v, "", "\t")
-	if err == nil {
-		send(w, r, http.StatusOK, "application/json", append(b, '\n'))
-	}
-	return err
-}
-
-func send(w http.ResponseWriter, r *http.Request, status int, contentType string, body []byte) {
-	setCommonHeaders(w)
-	reply(w, r, status, contentType, body)
-}
-
-func reply(w http.ResponseWriter, r *http.Request, status int, contentType string, body []byte) {
-	w.Header().Set("Content-Type", contentType)
-	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	w.WriteHeader(status)
-	if r.Method != http.MethodHead {
-		_, _ = w.Write(body) // the client can detect a truncated body from Content-Length
-	}
-}
-
-// Redirect redirects the browser to a path on this site, such as "/account?added=1". It prepends
-// [Address.Root]. The path may be untrusted: anything that could point to another site becomes "/".
-func Redirect(w http.ResponseWriter, r *http.Request, path string) {
-	setCommonHeaders(w)
-	w.Header().Set("Location", AddressOf(r).Root+LocalPath(path))
-	w.WriteHeader(http.StatusSeeOther)
-}
-
-// LocalPath returns path if a browser would resolve it within this site, and "/" otherwise.
-func LocalPath(path string) string {
-	odd := func(c rune) bool { return c <= ' ' || c == '\\' || c == 0x7f }
-	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.ContainsFunc(path, odd) {
-		return "/"
-	}
-	return path
-}
-
-// WantsHTML reports whether r comes from a browser rather than from a command.
-func WantsHTML(r *http.Request) bool {
-	return strings.Contains(r.Header.Get("Accept"), "text/html") && !strings.HasPrefix(r.UserAgent(), "curl/")
-}
-
-// WantsJSON reports whether r asks for a page as JSON, by ?format=json or its Accept header.
-func WantsJSON(r *http.Request) bool {
-	return r.URL.Query().Get("format") == "json" || strings.HasPrefix(r.Header.Get("Accept"), "application/json")
-}
-
-const formWait = 30 * time.Second // timeout for reading the body of a form
-
-// ReadForm returns the fields in the body of a POST. The body may have at most limit bytes.
-func ReadForm(w http.ResponseWriter, r *http.Request, limit int64) (url.Values, error) {
-	// Not every ResponseWriter supports deadlines, so errors from setting them are ignored.
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(formWait))
-	r.Body = http.MaxBytesReader(w, r.Body, limit)
-	if err := r.ParseForm(); err != nil {
-		return nil, BadRequest("the form is malformed, or larger than %d bytes", limit)
-	}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
-	return r.PostForm, nil
 }

@@ -13,25 +13,26 @@ import (
 )
 
 // This file throttles readers who request many pages while the node is busy with downloads. A
-// download takes less than a millisecond, so its 99th percentile latency suffers as soon as pages
-// occupy a CPU for 1% of the time.
+// download takes less than a millisecond, so waiting for the CPU behind a page slows it down
+// noticeably. If pages use a CPU just 1% of the time, that shows in the 99th percentile latency.
 //
 // Each reader has a debt, which is a duration that shrinks as time passes. On a busy node, a page
-// adds pauseFactor times its processor time to the debt. The reader waits only while the debt is
-// above pauseCredit. For example, a page that takes 5 ms adds one second. A person can open 120 such
+// adds debtFactor times its CPU time to the debt. The reader waits only while the debt is above
+// debtAllowance. For example, a page that takes 5 ms adds one second. A person can open 120 such
 // pages without a pause, and a crawler then gets one page per second.
 
+// The CPU time of a page is estimated from its size. Work done under [Site.Costly] is measured, and
+// charged in addition.
 const (
-	pauseFactor = 200
-	// pageCost is the estimated base CPU time of a page. Work done under [Site.Costly] is charged
-	// separately.
-	pageCost = 400 * time.Microsecond
-	kibCost  = 10 * time.Microsecond // estimated processor time per KiB of response
-	// maxPause caps the throttling delay that a single piece of work can add to a reader's debt.
-	maxPause = 8 * time.Second
-	// pauseCredit is how much delay a reader may accumulate before requests actually have to wait.
-	pauseCredit = 2 * time.Minute
-	maxDebt     = pauseCredit + time.Minute
+	pageCost = 400 * time.Microsecond // for each page
+	kibCost  = 10 * time.Microsecond  // for each KiB of the response
+)
+
+const (
+	debtFactor       = 200             // converts CPU time to debt
+	maxDebtPerCharge = 8 * time.Second // the most that one piece of work can add to a debt
+	debtAllowance    = 2 * time.Minute // a reader with at most this much debt does not have to wait
+	maxDebt          = debtAllowance + time.Minute
 
 	// If the node cannot distinguish client addresses, all anonymous users are throttled as one. In
 	// that case their requests wait for at most sharedWait, and are never rejected.
@@ -63,8 +64,8 @@ type pacer struct {
 	downloads uint64     // value of the node's download counter, sampled at countedAt
 	countedAt time.Time
 	busyUntil time.Time
-	// paidAt holds, for each reader, the time at which the accumulated throttling delay runs out.
-	paidAt *lru.Cache[reader, time.Time]
+	// debtEnds holds, for each reader, the time at which the accumulated throttling delay runs out.
+	debtEnds *lru.Cache[reader, time.Time]
 }
 
 // isBusy reports whether the node is busy, given the number of downloads so far.
@@ -74,13 +75,15 @@ func (p *pacer) isBusy(downloads uint64) bool {
 
 	now := time.Now()
 	seconds := now.Sub(p.countedAt).Seconds()
-	reached := downloads > p.downloads && float64(downloads-p.downloads) >= busyRate*max(seconds, 1)
+	atBusyRate := downloads > p.downloads && float64(downloads-p.downloads) >= busyRate*max(seconds, 1)
 
-	if reached {
+	if atBusyRate {
 		p.busyUntil = now.Add(busyFor)
 	}
-	if reached || seconds >= 1 {
-		p.downloads, p.countedAt = downloads, now
+	if atBusyRate || seconds >= 1 {
+		// Start a new sampling interval.
+		p.downloads = downloads
+		p.countedAt = now
 	}
 	return now.Before(p.busyUntil)
 }
@@ -91,23 +94,24 @@ func (p *pacer) admit(who reader) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if wait := p.debt(who) - pauseCredit; wait > 0 {
+	if wait := p.debt(who) - debtAllowance; wait > 0 {
 		return wait
 	}
-	p.add(who, pageCost)
+	p.addDebt(who, pageCost)
 	return 0
 }
 
 // debt returns how much throttling delay a reader has accumulated. The caller holds mu.
 func (p *pacer) debt(who reader) time.Duration {
-	paidAt, _ := p.paidAt.Get(who)
-	return max(time.Until(paidAt), 0)
+	end, _ := p.debtEnds.Get(who)
+	return max(time.Until(end), 0)
 }
 
-// add increases a reader's debt for the given amount of CPU time. The caller must hold mu.
-func (p *pacer) add(who reader, cost time.Duration) {
-	debt := min(p.debt(who)+min(pauseFactor*cost, maxPause), maxDebt)
-	p.paidAt.Put(who, time.Now().Add(debt), int64(64+len(who.name)), 0)
+// addDebt increases a reader's debt for the given amount of CPU time. The caller must hold mu.
+func (p *pacer) addDebt(who reader, cost time.Duration) {
+	debt := min(p.debt(who)+min(debtFactor*cost, maxDebtPerCharge), maxDebt)
+	const overheadBytes, noExpiry = 64, 0
+	p.debtEnds.Put(who, time.Now().Add(debt), int64(overheadBytes+len(who.name)), noExpiry)
 }
 
 // charge bills the given CPU time to the client that sent r, but only while the node is busy.
@@ -116,7 +120,7 @@ func (s *Site) charge(r *http.Request, cost time.Duration) {
 		who := s.readerOf(r)
 		s.pacer.mu.Lock()
 		defer s.pacer.mu.Unlock()
-		s.pacer.add(who, cost)
+		s.pacer.addDebt(who, cost)
 	}
 }
 
@@ -150,23 +154,24 @@ func (s *Site) pace(r *http.Request) error {
 	return nil
 }
 
-// meter counts the bytes written to a response, since streamed pages have no Content-Length.
-type meter struct {
+// countingWriter counts the bytes written to a response, since streamed pages have no
+// Content-Length.
+type countingWriter struct {
 	http.ResponseWriter
 	written int
 }
 
-func (m *meter) Write(b []byte) (int, error) {
+func (m *countingWriter) Write(b []byte) (int, error) {
 	m.written += len(b)
 	return m.ResponseWriter.Write(b)
 }
 
 // Unwrap gives [http.ResponseController] access to the underlying writer.
-func (m *meter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
+func (m *countingWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
 
 // cost estimates the CPU time spent on the response from its size. It also looks at Content-Length,
 // because the page for a HEAD request is rendered but not written.
-func (m *meter) cost() time.Duration {
+func (m *countingWriter) cost() time.Duration {
 	announced, _ := strconv.Atoi(m.Header().Get("Content-Length"))
 	return time.Duration(max(m.written, announced)>>10) * kibCost
 }

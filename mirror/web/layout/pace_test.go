@@ -52,7 +52,7 @@ func (s *pacedSite) get(login, path string, work time.Duration, body []byte) (st
 func TestPaceBySize(t *testing.T) {
 	t.Parallel()
 	body := make([]byte, 1000<<10)
-	for rate, want := range map[float64]time.Duration{0: 0, busyRate / 2: 0, 1000: pauseFactor * (pageCost + 1000*kibCost)} {
+	for rate, want := range map[float64]time.Duration{0: 0, busyRate / 2: 0, 1000: debtFactor * (pageCost + 1000*kibCost)} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newPacedSite(rate)
 			for range 100 {

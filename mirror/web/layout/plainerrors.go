@@ -8,9 +8,9 @@ import (
 const maxPlainError = 4 << 10 // error messages are truncated to this many bytes
 
 // ErrorsAsPages wraps a handler so that browsers get its plain-text errors as HTML pages. The
-// signedIn function attaches the browser's session to a request, so that the menu can show the
+// withSession function attaches the browser's session to a request, so that the menu can show the
 // user.
-func (s *Site) ErrorsAsPages(next http.Handler, signedIn func(*http.Request) *http.Request) http.Handler {
+func (s *Site) ErrorsAsPages(next http.Handler, withSession func(*http.Request) *http.Request) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Check the User-Agent too. Some HTTP libraries accept HTML by default, but their users
 		// need the plain text.
@@ -19,28 +19,29 @@ func (s *Site) ErrorsAsPages(next http.Handler, signedIn func(*http.Request) *ht
 			return
 		}
 
-		held := &heldError{ResponseWriter: w}
-		next.ServeHTTP(held, r)
-		if held.status == 0 {
+		capture := &errorCapture{ResponseWriter: w}
+		next.ServeHTTP(capture, r)
+		if capture.status == 0 {
 			return
 		}
 
-		e := &Error{Status: held.status, Text: string(held.text)}
+		e := &Error{Status: capture.status, Text: string(capture.text)}
 		if path, _, _ := strings.Cut(r.URL.Path, "@"); e.Status == http.StatusNotFound && len(path) <= 200 {
 			e.Search = strings.Trim(unescape(path), "/")
 		}
-		s.sendErrorPage(w, signedIn(r), e)
+		s.sendErrorPage(w, withSession(r), e)
 	})
 }
 
-// heldError is a ResponseWriter that captures plain-text errors and passes other responses through.
-type heldError struct {
+// errorCapture is a ResponseWriter that captures plain-text errors and passes other responses
+// through.
+type errorCapture struct {
 	http.ResponseWriter
 	status int // status of the captured error, or 0 if there is none
 	text   []byte
 }
 
-func (w *heldError) WriteHeader(status int) {
+func (w *errorCapture) WriteHeader(status int) {
 	if status >= http.StatusBadRequest && strings.HasPrefix(w.Header().Get("Content-Type"), "text/plain") {
 		w.status = status
 		return
@@ -48,7 +49,7 @@ func (w *heldError) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-func (w *heldError) Write(b []byte) (int, error) {
+func (w *errorCapture) Write(b []byte) (int, error) {
 	if w.status == 0 {
 		return w.ResponseWriter.Write(b)
 	}
@@ -58,4 +59,4 @@ func (w *heldError) Write(b []byte) (int, error) {
 }
 
 // Unwrap gives [http.ResponseController] access to the underlying writer.
-func (w *heldError) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *errorCapture) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -10,23 +10,29 @@ import (
 // Slots limits concurrent requests of one kind, in total and per client.
 type Slots struct {
 	max, perClient int
-	what           string
+	noun           string // describes the requests in error messages, such as "searches"
 	client         func(*http.Request) netip.Addr
 
-	mu   sync.Mutex // guards the fields below
-	all  int
-	held map[netip.Addr]int
+	mu            sync.Mutex // guards the fields below
+	inUse         int
+	inUseByClient map[netip.Addr]int
 }
 
 // NewSlots returns a limiter with the given total and per-client limits. The last argument is a
 // plural noun, such as "searches", that describes the requests in error messages.
-func (s *Site) NewSlots(total, perClient int, what string) *Slots {
+func (s *Site) NewSlots(total, perClient int, noun string) *Slots {
 	client := s.config.Client
 	if client == nil {
 		perClient = math.MaxInt
 		client = func(*http.Request) netip.Addr { return netip.Addr{} }
 	}
-	return &Slots{max: total, perClient: max(perClient, 1), what: what, client: client, held: map[netip.Addr]int{}}
+	return &Slots{
+		max:           total,
+		perClient:     max(perClient, 1),
+		noun:          noun,
+		client:        client,
+		inUseByClient: map[netip.Addr]int{},
+	}
 }
 
 // Take takes a slot without waiting. If it succeeds, the caller must call free once.
@@ -36,16 +42,16 @@ func (s *Slots) Take(r *http.Request) (free func(), err error) {
 	defer s.mu.Unlock()
 
 	switch {
-	case s.held[client] >= s.perClient:
+	case s.inUseByClient[client] >= s.perClient:
 		return nil, Errorf(http.StatusTooManyRequests,
-			"too many %s from your address at a time; try again in a moment", s.what)
-	case s.all >= s.max:
+			"too many %s from your address at a time; try again in a moment", s.noun)
+	case s.inUse >= s.max:
 		return nil, Errorf(http.StatusServiceUnavailable,
-			"too many %s on this node at a time; try again in a moment", s.what)
+			"too many %s on this node at a time; try again in a moment", s.noun)
 	}
 
-	s.all++
-	s.held[client]++
+	s.inUse++
+	s.inUseByClient[client]++
 	return func() { s.free(client) }, nil
 }
 
@@ -53,9 +59,9 @@ func (s *Slots) free(client netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.all--
-	s.held[client]--
-	if s.held[client] == 0 {
-		delete(s.held, client)
+	s.inUse--
+	s.inUseByClient[client]--
+	if s.inUseByClient[client] == 0 {
+		delete(s.inUseByClient, client)
 	}
 }

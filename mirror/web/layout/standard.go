@@ -18,8 +18,9 @@ func IsStandard(importPath string) bool {
 	return slices.Contains(standardLibrary, top)
 }
 
-// outsidePath matches paths that are safe to put in a link to an external site. It allows dots only
-// in the version. Module paths always contain a dot, so no private module name can leak.
+// outsidePath matches paths that are safe to put in a link to an external site. It allows no dot
+// before the "@". Every module path contains a dot, so the name of a private module cannot match
+// and leak to that site.
 var outsidePath = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[\w/-]{1,100}(@[\w.]{1,20}[\w/]{0,100})?$`)
 })

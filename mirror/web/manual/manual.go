@@ -1,7 +1,7 @@
 // Package manual serves README.md and docs/ at /manual/, so that the manual matches the program.
 //
 //	/manual/               README.md
-//	/manual/policy         docs/policy.md; a terminal gets the Markdown
+//	/manual/policy         docs/policy.md; a client such as curl gets the Markdown
 //	/manual/search?q=TEXT  the sections that have all words of the text
 //
 // URLs from earlier releases redirect to the current pages; see moved.txt. Pages are rendered and
@@ -31,7 +31,7 @@ var templates = layout.NewTemplates(files, nil)
 // view is the data of the templates.
 type view struct {
 	layout.Frame
-	Menu []group
+	Menu []menuGroup
 	Name string // the name of the current page
 
 	markdown.Document
@@ -73,8 +73,12 @@ func Handler(site *layout.Site) http.Handler {
 			layout.Redirect(w, r, "/manual/"+p.Name+"?from="+name)
 			return nil
 		}
-		return &layout.Error{Status: http.StatusNotFound, Text: "the manual has no such page",
-			Link: "/manual/", Label: "Manual"}
+		return &layout.Error{
+			Status: http.StatusNotFound,
+			Text:   "the manual has no such page",
+			Link:   "/manual/",
+			Label:  "Manual",
+		}
 	})
 }
 
@@ -84,7 +88,12 @@ func servePage(w http.ResponseWriter, r *http.Request, site *layout.Site, p *pag
 		return nil
 	}
 
-	v := view{Frame: site.Frame(r, p.Title+": modmirror manual"), Menu: menu(), Name: p.Name, Document: p.rendered()}
+	v := view{
+		Frame:    site.Frame(r, p.Title+": modmirror manual"),
+		Menu:     menu(),
+		Name:     p.Name,
+		Document: p.rendered(),
+	}
 	if from := r.URL.Query().Get("from"); successorOf(from) == p {
 		v.From = from
 	}
@@ -108,7 +117,13 @@ func serveSearch(w http.ResponseWriter, r *http.Request, site *layout.Site) erro
 		return nil
 	}
 
-	v := view{Frame: site.Frame(r, "Search: modmirror manual"), Menu: menu(), Name: "search", Hits: hits, Total: total}
+	v := view{
+		Frame: site.Frame(r, "Search: modmirror manual"),
+		Menu:  menu(),
+		Name:  "search",
+		Hits:  hits,
+		Total: total,
+	}
 	v.Query = query
 	return templates.Render(w, r, http.StatusOK, "results", v)
 }

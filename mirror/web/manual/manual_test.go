@@ -91,7 +91,7 @@ func TestNameOtherFiles(t *testing.T) {
 		"![a](images/a.png) [b](https://example.com)": "![a](images/a.png) [b](https://example.com)",
 	} {
 		p := &page{Name: "a", file: "docs/a.md", text: text}
-		if got := nameOtherFiles([]*page{p}, p); got != want {
+		if got := unlinkOtherFiles([]*page{p}, p); got != want {
 			t.Errorf("nameOtherFiles(%q) = %q, want %q", text, got, want)
 		}
 	}

@@ -29,7 +29,7 @@ var moves = sync.OnceValue(func() map[string][]move {
 	return all
 })
 
-// successorOf returns the page that replaces a former one, or nil.
+// successorOf returns the page that has replaced the named page of an earlier release, or nil.
 func successorOf(name string) *page {
 	for _, m := range moves()[name] {
 		if m.Anchor == "" {

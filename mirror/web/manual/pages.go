@@ -23,10 +23,14 @@ type page struct {
 	rendered func() markdown.Document
 }
 
-var pages = sync.OnceValue(func() (all []*page) {
-	title := regexp.MustCompile(`(?m)^# (.*)`)
+// pages returns all pages of the manual, starting with README.md.
+var pages = sync.OnceValue(loadPages)
+
+func loadPages() []*page {
+	titlePattern := regexp.MustCompile(`(?m)^# (.*)`)
 	docs, _ := fs.Glob(modmirror.Manual, "docs/*.md") // Glob fails only for a malformed pattern
 
+	var all []*page
 	for _, file := range append([]string{"README.md"}, docs...) {
 		text, err := modmirror.Manual.ReadFile(file)
 		if err != nil {
@@ -34,20 +38,26 @@ var pages = sync.OnceValue(func() (all []*page) {
 		}
 
 		p := &page{Title: "Overview", file: file, text: string(text)}
-		if m := title.FindStringSubmatch(p.text); m != nil && p.file != "README.md" {
+		if m := titlePattern.FindStringSubmatch(p.text); m != nil && p.file != "README.md" {
 			p.Name = strings.TrimSuffix(path.Base(p.file), ".md")
 			p.Title = strings.ReplaceAll(m[1], "`", "")
 		}
-		p.rendered = sync.OnceValue(func() markdown.Document {
-			return markdown.Render(nameOtherFiles(all, p), markdown.Options{
-				Link:  func(u *url.URL) string { return linkTo(all, p, u) },
-				Image: func(u *url.URL) string { return "./images/" + path.Base(u.Path) },
-			})
-		})
 		all = append(all, p)
 	}
+
+	for _, p := range all {
+		p.rendered = sync.OnceValue(func() markdown.Document { return renderPage(all, p) })
+	}
 	return all
-})
+}
+
+// renderPage converts p to HTML. It needs the list of all pages to resolve the links between them.
+func renderPage(all []*page, p *page) markdown.Document {
+	return markdown.Render(unlinkOtherFiles(all, p), markdown.Options{
+		Link:  func(u *url.URL) string { return linkTo(all, p, u) },
+		Image: func(u *url.URL) string { return "./images/" + path.Base(u.Path) },
+	})
+}
 
 // pageNamed returns the page with the given name, or nil.
 func pageNamed(name string) *page {
@@ -59,23 +69,25 @@ func pageNamed(name string) *page {
 	return nil
 }
 
-// group is a part of the menu.
-type group struct {
+// menuGroup is a part of the menu.
+type menuGroup struct {
 	Title string
 	Pages []*page
 }
 
 // menu builds the navigation menu from the table of contents in README.md, with one group per row.
-// That keeps the two in the same order.
-var menu = sync.OnceValue(func() (groups []group) {
+// The menu therefore always lists the pages in the same order as the README.
+var menu = sync.OnceValue(func() (groups []menuGroup) {
 	_, table, _ := strings.Cut(pageNamed("").text, "\n## Manual\n")
 	for line := range strings.Lines(table) {
 		row, isRow := strings.CutPrefix(line, "|")
 		title, links, _ := strings.Cut(row, "|")
 
-		g := group{Title: strings.TrimSpace(title)}
+		g := menuGroup{Title: strings.TrimSpace(title)}
 		for _, m := range fileLink.FindAllStringSubmatch(links, -1) {
-			if p := pageNamed(strings.TrimSuffix(path.Base(m[3]), ".md")); p != nil && !slices.Contains(g.Pages, p) {
+			file := m[3]
+			p := pageNamed(strings.TrimSuffix(path.Base(file), ".md"))
+			if p != nil && !slices.Contains(g.Pages, p) {
 				g.Pages = append(g.Pages, p)
 			}
 		}
@@ -101,16 +113,18 @@ func linkTo(all []*page, from *page, u *url.URL) string {
 // the label and the file name.
 var fileLink = regexp.MustCompile(`(!?)\[([^][]*)\]\(([^):#\s]+)[^):\s]*\)`)
 
-// nameOtherFiles returns the Markdown of p, with each link to a file outside the manual replaced by
-// the file's path in the repository. Those files are not embedded, so the links would be dead.
-func nameOtherFiles(all []*page, p *page) string {
+// unlinkOtherFiles returns the Markdown of p, with each link to a file outside the manual replaced
+// by the file's path in the repository. Those files are not embedded, so the links would be dead.
+func unlinkOtherFiles(all []*page, p *page) string {
 	return fileLink.ReplaceAllStringFunc(p.text, func(link string) string {
 		m := fileLink.FindStringSubmatch(link)
-		if m[1] == "!" || linkTo(all, p, &url.URL{Path: m[3]}) != "" {
+		isImage := m[1] == "!"
+		label, target := m[2], m[3]
+		if isImage || linkTo(all, p, &url.URL{Path: target}) != "" {
 			return link
 		}
 
-		label, file := m[2], path.Join(path.Dir(p.file), m[3])
+		file := path.Join(path.Dir(p.file), target)
 		if strings.HasSuffix(file, strings.Trim(label, "`")) {
 			return "`" + file + "`"
 		}

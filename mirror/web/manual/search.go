@@ -61,31 +61,41 @@ func countIn(text string, words []string) (n int) {
 // score rates a matching section. A match in the heading weighs most, followed by a table row that
 // defines the phrase, a match in the page title, and the number of occurrences.
 func (s *section) score(words []string, phrase string) int {
-	score := (20*countIn(fold(s.Heading), words) + 6*countIn(fold(s.Page), words)) / len(words)
-	score += min(strings.Count(s.folded, phrase), 5)
+	const (
+		headingWeight    = 20
+		definitionWeight = 15
+		titleWeight      = 6
+		maxOccurrences   = 5
+	)
+
+	inHeading := countIn(fold(s.Heading), words)
+	inTitle := countIn(fold(s.Page), words)
+	score := (headingWeight*inHeading + titleWeight*inTitle) / len(words)
+	score += min(strings.Count(s.folded, phrase), maxOccurrences)
 
 	if defines(s.folded, phrase) {
-		score += 15
+		score += definitionWeight
 	}
 	return score
 }
 
 // defines reports whether text contains a table row whose first cell is "name" or "--name". The row
-// must follow a newline.
+// must follow a newline. In the text of a section, table cells are separated by " · ".
 func defines(text, name string) bool {
 	return strings.Contains(text, "\n"+name+" ·") || strings.Contains(text, "\n--"+name+" ·")
 }
 
-// bestPassage returns the row that defines the phrase, or else the first passage that matches best.
+// bestPassage picks the passage to show in the search results. It prefers a table row whose first
+// cell is the phrase. Otherwise it returns the first passage with the most matching words.
 func (s *section) bestPassage(words []string, phrase string) (best string) {
-	most := -1
+	bestCount := -1
 	for _, passage := range s.passages {
 		folded := fold(passage)
 		if defines("\n"+folded, phrase) {
 			return passage
 		}
-		if n := countIn(folded, words) + countIn(folded, []string{phrase}); n > most {
-			best, most = passage, n
+		if n := countIn(folded, words) + countIn(folded, []string{phrase}); n > bestCount {
+			best, bestCount = passage, n
 		}
 	}
 	return best

@@ -34,7 +34,7 @@ var sections = sync.OnceValue(func() (all []*section) {
 // sectionsOf splits a page into sections. It works on the rendered HTML instead of the Markdown, so
 // that the words and anchors match what the user sees.
 func sectionsOf(p *page, d markdown.Document) (all []*section) {
-	// In sanitized HTML, each "<" begins a tag.
+	// In sanitized HTML, each "<" begins a tag, so regular expressions can find the tags reliably.
 	heading := regexp.MustCompile(`(?s)<h[1-6]\b.*?</h[1-6]>`)
 	passageEnd := regexp.MustCompile(`</(p|li|tr|pre)>`)
 	nextCell := regexp.MustCompile(`(</t[dh]>\s*<t[dh]\b[^>]*>)+`)
@@ -43,8 +43,10 @@ func sectionsOf(p *page, d markdown.Document) (all []*section) {
 	bodies := heading.Split(string(d.HTML), -1)[1:]
 	for i := range min(len(bodies), len(d.Headings)) {
 		s := &section{Page: p.Title, Heading: d.Headings[i].Text, Link: p.Name + "#" + d.Headings[i].ID}
-		for _, markup := range passageEnd.Split(nextCell.ReplaceAllString(bodies[i], " · "), -1) {
-			text := strings.Join(strings.Fields(html.UnescapeString(tag.ReplaceAllString(markup, ""))), " ")
+		body := nextCell.ReplaceAllString(bodies[i], " · ")
+		for _, markup := range passageEnd.Split(body, -1) {
+			text := html.UnescapeString(tag.ReplaceAllString(markup, ""))
+			text = strings.Join(strings.Fields(text), " ")
 			if text != "" {
 				s.passages = append(s.passages, text)
 			}

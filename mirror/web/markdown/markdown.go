@@ -82,9 +82,10 @@ func Plain(text string) Document {
 	return Document{HTML: template.HTML(`<pre class="plain">` + escape(text) + "</pre>")}
 }
 
-// isCostly reports whether text exceeds a limit that convert cannot enforce while it runs.
+// isCostly reports whether parsing text could take too much time or memory. It checks in advance
+// the limits that cannot be enforced once the parser is running.
 func isCostly(text string) bool {
-	lines, columns, emphasis := 0, 0, 0
+	var lines, columns, emphasis int
 	for line := range strings.Lines(text) {
 		lines++
 		rest := strings.TrimLeft(line, " \t>|:-")
@@ -92,22 +93,35 @@ func isCostly(text string) bool {
 			columns = max(columns, strings.Count(line, "|"))
 		}
 
-		markers := line[:len(line)-len(strings.TrimLeft(line, " \t>*+-.)0123456789"))]
-		hasText := len(markers) < len(strings.TrimSpace(line))
-		if hasText && strings.Count(markers, ">")+len(strings.Fields(markers)) > maxNesting {
+		if isNestedTooDeeply(line) {
 			return true
 		}
-
-		for i := range len(line) {
-			c := line[i]
-			isEmphasis := c == '*' || c == '_' || c == '~'
-			if isEmphasis && (i == 0 || line[i-1] != c) {
-				emphasis++
-			}
-		}
+		emphasis += countEmphasis(line)
 	}
 
-	return emphasis > maxEmphasis || lines*columns > maxCells || strings.Count(text, "]:") > maxLabels
+	labels := strings.Count(text, "]:")
+	return emphasis > maxEmphasis || lines*columns > maxCells || labels > maxLabels
+}
+
+// isNestedTooDeeply reports whether too many quote and list markers, as in "> - 1. text", precede
+// the text of a line.
+func isNestedTooDeeply(line string) bool {
+	text := strings.TrimLeft(line, " \t>*+-.)0123456789")
+	markers := strings.TrimSuffix(line, text)
+	hasText := len(markers) < len(strings.TrimSpace(line))
+	return hasText && strings.Count(markers, ">")+len(strings.Fields(markers)) > maxNesting
+}
+
+// countEmphasis returns the number of runs of *, _ or ~ in a line.
+func countEmphasis(line string) (runs int) {
+	for i := range len(line) {
+		c := line[i]
+		isEmphasis := c == '*' || c == '_' || c == '~'
+		if isEmphasis && (i == 0 || line[i-1] != c) {
+			runs++
+		}
+	}
+	return runs
 }
 
 // convert returns goldmark's HTML, or false if that takes too long or is too large.
@@ -137,9 +151,20 @@ func (c limitedContext) check() {
 	}
 }
 
-func (c limitedContext) Get(key parser.ContextKey) any { c.check(); return c.Context.Get(key) }
-func (c limitedContext) OpenedBlocks() []parser.Block  { c.check(); return c.Context.OpenedBlocks() }
-func (c limitedContext) IsInLinkLabel() bool           { c.check(); return c.Context.IsInLinkLabel() }
+func (c limitedContext) Get(key parser.ContextKey) any {
+	c.check()
+	return c.Context.Get(key)
+}
+
+func (c limitedContext) OpenedBlocks() []parser.Block {
+	c.check()
+	return c.Context.OpenedBlocks()
+}
+
+func (c limitedContext) IsInLinkLabel() bool {
+	c.check()
+	return c.Context.IsInLinkLabel()
+}
 
 // limitedBuffer panics if its size would exceed maxHTML. Returning an error would not stop
 // goldmark, which ignores write errors.

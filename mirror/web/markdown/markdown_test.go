@@ -73,12 +73,12 @@ func FuzzRender(f *testing.F) {
 				t.Fatalf("%v in %s", err, out)
 			}
 			e, ok := token.(xml.StartElement)
-			if ok && !kept[e.Name.Local] && !set("br hr img span")[e.Name.Local] {
+			if ok && !allowedElements[e.Name.Local] && !wordSet("br hr img span")[e.Name.Local] {
 				t.Errorf("there is a <%s> in %s", e.Name.Local, out)
 			}
 			for _, a := range e.Attr {
 				safe := safeValues[a.Name.Local]
-				if safe == nil && !set("alt colspan height loading open rel rowspan start width")[a.Name.Local] ||
+				if safe == nil && !wordSet("alt colspan height loading open rel rowspan start width")[a.Name.Local] ||
 					safe != nil && !safe.MatchString(a.Value) {
 					t.Errorf("there is %s=%q in %s", a.Name.Local, a.Value, out)
 				}

@@ -1,64 +1,19 @@
 package markdown
 
 import (
-	"cmp"
 	"fmt"
 	"html"
 	"html/template"
-	"net/url"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"unicode"
 )
 
-func set(words string) map[string]bool {
-	m := map[string]bool{}
-	for w := range strings.FieldsSeq(words) {
-		m[w] = true
-	}
-	return m
-}
-
-// Elements in the kept set are allowed. Elements in the dropped set are removed along with their
-// contents. For other elements, only the tags are removed.
-var (
-	kept = set("a b blockquote caption code dd del details div dl dt em h1 h2 h3 h4 h5 h6 i ins kbd li ol p pre " +
-		"s samp strong sub summary sup table tbody td tfoot th thead tr ul var")
-	dropped = set("iframe math noscript object script select style svg template textarea title")
-)
-
-// parents maps elements such as <li> to the elements that they must be nested in. Anywhere else,
-// such a tag could make the browser close an element of the surrounding page.
-var parents = map[string]map[string]bool{
-	"li": set("ul ol"), "dd": set("dl"), "dt": set("dl"), "summary": set("details"),
-	"caption": set("table"), "thead": set("table"), "tbody": set("table"), "tfoot": set("table"),
-	"tr": set("table thead tbody tfoot"), "td": set("tr"), "th": set("tr"),
-}
-
-const maxDepth = 100 // maximum nesting depth of elements
-
-// Parsing HTML with regular expressions is safe here, even where a browser would parse differently,
-// because no input is copied to the output unescaped. A conforming tokenizer such as x/net/html
-// would treat everything after a stray "<title>" as text.
-var (
-	tagPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^<(/?)([a-zA-Z][a-zA-Z0-9-]*)((?:[^<>"']|"[^"<]*"|'[^'<]*')*)>`)
-	})
-	attrPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`([^\s"'=/]+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|(\S+)))?`)
-	})
-	alertPattern = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^\[!(NOTE|TIP|IMPORTANT|WARNING|CAUTION)\]`)
-	})
-	numberOnly = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^[0-9]{1,4}%?$`)
-	})
-)
-
-// sanitizer writes the allowed parts of some HTML.
+// sanitizer rebuilds untrusted HTML from its allowed parts. It reads one tag or run of text at a
+// time, and generates all output tags itself. It keeps a stack of the open elements, so that it can
+// close each of them. For example, `<b onclick="f()">hi<script>g()</script>` becomes `<b>hi</b>`.
 type sanitizer struct {
 	Options
 	out      []byte
@@ -83,6 +38,45 @@ func sanitize(raw string, o Options) Document {
 	return Document{HTML: template.HTML(s.out), Headings: s.headings}
 }
 
+// The sanitizer keeps the allowedElements, and removes the droppedElements along with their
+// contents. For other elements, only the tags are removed.
+var (
+	allowedElements = wordSet("a b blockquote caption code dd del details div dl dt em h1 h2 h3 h4 h5 h6 " +
+		"i ins kbd li ol p pre s samp strong sub summary sup table tbody td tfoot th thead tr ul var")
+	droppedElements = wordSet("iframe math noscript object script select style svg template textarea title")
+)
+
+// parents maps elements such as <li> to the elements that they must be nested in. Anywhere else,
+// such a tag could make the browser close an element of the surrounding page.
+var parents = map[string]map[string]bool{
+	"li": wordSet("ul ol"), "dd": wordSet("dl"), "dt": wordSet("dl"), "summary": wordSet("details"),
+	"caption": wordSet("table"), "thead": wordSet("table"), "tbody": wordSet("table"), "tfoot": wordSet("table"),
+	"tr": wordSet("table thead tbody tfoot"), "td": wordSet("tr"), "th": wordSet("tr"),
+}
+
+const (
+	maxDepth      = 100 // maximum nesting depth of elements
+	maxAttributes = 20  // maximum number of attributes read from one tag
+)
+
+// Parsing HTML with regular expressions is safe here, even where a browser would parse differently,
+// because no input is copied to the output unescaped. A conforming tokenizer such as x/net/html
+// would treat everything after a stray "<title>" as text.
+var (
+	tagPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^<(/?)([a-zA-Z][a-zA-Z0-9-]*)((?:[^<>"']|"[^"<]*"|'[^'<]*')*)>`)
+	})
+	attrPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`([^\s"'=/]+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|(\S+)))?`)
+	})
+	alertPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^\[!(NOTE|TIP|IMPORTANT|WARNING|CAUTION)\]`)
+	})
+	numberOnly = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[0-9]{1,4}%?$`)
+	})
+)
+
 // next handles the text, comment or tag at the start of raw, and returns the rest.
 func (s *sanitizer) next(raw string) string {
 	if strings.HasPrefix(raw, "<!--") {
@@ -96,39 +90,48 @@ func (s *sanitizer) next(raw string) string {
 	}
 	m := tagPattern().FindStringSubmatch(raw[:end])
 	if m == nil {
-		s.text(html.UnescapeString(raw[:end]))
+		s.writeText(html.UnescapeString(raw[:end]))
 		return raw[end:]
 	}
 
-	switch name, isEnd := strings.ToLower(m[2]), m[1] != ""; {
+	isEnd := m[1] == "/"
+	name := strings.ToLower(m[2])
+	attrText := m[3]
+	switch {
 	case s.skipping != "":
 		if isEnd && name == s.skipping {
 			s.skipping = ""
 		}
 	case isEnd:
-		s.end(name)
-	case dropped[name]:
-		if !strings.HasSuffix(m[3], "/") && s.isClosed(name, raw) {
+		s.endTag(name)
+	case droppedElements[name]:
+		selfClosing := strings.HasSuffix(attrText, "/")
+		if !selfClosing && s.hasEndTag(name, raw) {
 			s.skipping = name
 		}
 	default:
-		s.start(name, attributes(m[3]))
+		s.startTag(name, parseAttributes(attrText))
 	}
 	return raw[len(m[0]):]
 }
 
-// isClosed reports whether rest contains an end tag for the named element. A stray "<title>"
+// hasEndTag reports whether rest contains an end tag for the named element. A stray "<title>"
 // without one is probably just prose, and must not swallow the rest of the document. Negative
 // results are cached to avoid repeated scans.
-func (s *sanitizer) isClosed(name, rest string) bool {
-	s.unclosed[name] = s.unclosed[name] ||
-		!strings.Contains(rest, "</"+name+">") && !strings.Contains(rest, "</"+strings.ToUpper(name)+">")
-	return !s.unclosed[name]
+func (s *sanitizer) hasEndTag(name, rest string) bool {
+	if s.unclosed[name] {
+		return false
+	}
+
+	found := strings.Contains(rest, "</"+name+">") || strings.Contains(rest, "</"+strings.ToUpper(name)+">")
+	s.unclosed[name] = !found
+	return found
 }
 
-func attributes(text string) map[string]string {
+func parseAttributes(text string) map[string]string {
 	attrs := map[string]string{}
-	for _, m := range attrPattern().FindAllStringSubmatch(text, 20) {
+	for _, m := range attrPattern().FindAllStringSubmatch(text, maxAttributes) {
+		// The value is double-quoted, single-quoted or bare, so at most one of its groups matches.
 		attrs[strings.ToLower(m[1])] = html.UnescapeString(m[2] + m[3] + m[4])
 	}
 	return attrs
@@ -145,7 +148,9 @@ func escape(text string) string {
 	}, text))
 }
 
-func (s *sanitizer) text(text string) {
+// writeText writes text in escaped form. In a block quote, it turns a GitHub alert marker such as
+// "[!NOTE]" into a bold label.
+func (s *sanitizer) writeText(text string) {
 	if s.skipping != "" {
 		return
 	}
@@ -161,66 +166,56 @@ func (s *sanitizer) text(text string) {
 	}
 }
 
-func (s *sanitizer) start(name string, attrs map[string]string) {
+// startTag handles a start tag. If the element is allowed, it opens the element with only its safe
+// attributes.
+func (s *sanitizer) startTag(name string, attrs map[string]string) {
 	switch name {
 	case "br", "hr":
 		s.out = fmt.Appendf(s.out, "<%s/>", name)
 	case "img":
-		s.image(attrs)
+		s.writeImage(attrs)
 	case "input":
 		if _, checked := attrs["checked"]; checked {
-			s.text("☑")
+			s.writeText("☑")
 		} else if attrs["type"] == "checkbox" {
-			s.text("☐")
+			s.writeText("☐")
 		}
 	case "center":
-		name, attrs["align"] = "div", "center"
+		name = "div"
+		attrs["align"] = "center"
 	}
 
-	if !kept[name] || len(s.open) >= maxDepth || !s.makeRoomFor(name) {
-		s.anchor(attrs["id"])
+	if !allowedElements[name] || len(s.open) >= maxDepth || !s.prepareToOpen(name) {
+		s.writeAnchor(attrs["id"])
 		return
 	}
 
 	s.open = append(s.open, name)
-	s.out = append(s.out, "<"+s.tagOf(name)...)
-	if levelOf(name) > 0 {
+	s.out = append(s.out, "<"+s.outputTag(name)...)
+	if headingLevel(name) > 0 {
 		s.headingAt = len(s.out)
 	}
 
 	if align := strings.ToLower(attrs["align"]); align == "center" || align == "right" {
-		s.attribute("class", "align-"+align)
+		s.writeAttr("class", "align-"+align)
 	}
-	s.numbers(attrs, "colspan", "rowspan", "start")
+	s.writeNumericAttrs(attrs, "colspan", "rowspan", "start")
 	if _, open := attrs["open"]; open && name == "details" {
-		s.attribute("open", "open")
+		s.writeAttr("open", "open")
 	}
 	if name == "a" {
-		s.link(attrs)
+		s.writeLinkAttrs(attrs)
 	}
 
 	s.out = append(s.out, '>')
 	if name != "a" {
-		s.anchor(attrs["id"])
+		s.writeAnchor(attrs["id"])
 	}
 }
 
-// anchor writes an empty span for an ID that the author assigned, so that links to it keep working.
-func (s *sanitizer) anchor(id string) {
-	if id != "" {
-		s.out = append(s.out, `<span id="`+escape(s.newID(slug(id)))+`"></span>`...)
-	}
-}
-
-// Anchor converts a heading's URL fragment, as used on a git host, to the equivalent "#fragment" in
-// the rendered document.
-func Anchor(idPrefix, fragment string) string {
-	return "#" + url.PathEscape(idPrefix+slug(strings.TrimPrefix(fragment, "user-content-")))
-}
-
-// makeRoomFor closes any elements that the given start tag implicitly closes, such as a previous
+// prepareToOpen closes any elements that the given start tag implicitly closes, such as a previous
 // <li>. It reports whether the tag is allowed at this position.
-func (s *sanitizer) makeRoomFor(name string) bool {
+func (s *sanitizer) prepareToOpen(name string) bool {
 	if allowed := parents[name]; allowed != nil {
 		for i, parent := range slices.Backward(s.open) {
 			if allowed[parent] {
@@ -232,24 +227,26 @@ func (s *sanitizer) makeRoomFor(name string) bool {
 	}
 
 	if name == "a" || name == "p" {
-		s.end(name)
+		s.endTag(name)
 	}
-	return levelOf(name) == 0 || s.headingAt == 0
+	return headingLevel(name) == 0 || s.headingAt == 0 // headings cannot be nested
 }
 
-func (s *sanitizer) attribute(name, value string) {
+func (s *sanitizer) writeAttr(name, value string) {
 	s.out = fmt.Appendf(s.out, ` %s="%s"`, name, escape(value))
 }
 
-func (s *sanitizer) numbers(attrs map[string]string, names ...string) {
+// writeNumericAttrs writes each of the named attributes if its value is a number or a percentage.
+func (s *sanitizer) writeNumericAttrs(attrs map[string]string, names ...string) {
 	for _, name := range names {
 		if value := strings.TrimSuffix(attrs[name], "px"); numberOnly().MatchString(value) {
-			s.attribute(name, value)
+			s.writeAttr(name, value)
 		}
 	}
 }
 
-func (s *sanitizer) end(name string) {
+// endTag handles an end tag. It closes the innermost open element of that name, if there is one.
+func (s *sanitizer) endTag(name string) {
 	if name == "center" {
 		name = "div"
 	}
@@ -264,7 +261,7 @@ func (s *sanitizer) end(name string) {
 // closeFrom closes the elements in s.open[depth:], innermost first.
 func (s *sanitizer) closeFrom(depth int) {
 	for _, name := range slices.Backward(s.open[depth:]) {
-		if level := levelOf(name); level > 0 {
+		if level := headingLevel(name); level > 0 {
 			h := Heading{Level: level, Text: strings.TrimSpace(s.headingText.String())}
 			h.ID = s.newID(slug(h.Text))
 			s.out = slices.Insert(s.out, s.headingAt, []byte(` id="`+escape(h.ID)+`"`)...)
@@ -272,13 +269,13 @@ func (s *sanitizer) closeFrom(depth int) {
 			s.headingAt = 0
 			s.headingText.Reset()
 		}
-		s.out = append(s.out, "</"+s.tagOf(name)+">"...)
+		s.out = append(s.out, "</"+s.outputTag(name)+">"...)
 	}
 	s.open = s.open[:depth]
 }
 
-// levelOf returns the level of a heading, or 0 for another element.
-func levelOf(name string) int {
+// headingLevel returns the level of a heading, or 0 for another element.
+func headingLevel(name string) int {
 	switch name {
 	case "h1", "h2", "h3", "h4", "h5", "h6":
 		return int(name[1] - '0')
@@ -286,91 +283,17 @@ func levelOf(name string) int {
 	return 0
 }
 
-func (s *sanitizer) tagOf(name string) string {
-	if level := levelOf(name); level > 0 && s.Demote {
+func (s *sanitizer) outputTag(name string) string {
+	if level := headingLevel(name); level > 0 && s.Demote {
 		return "h" + strconv.Itoa(min(level+1, 6))
 	}
 	return name
 }
 
-// slug returns the anchor that GitHub gives a heading.
-func slug(text string) string {
-	return strings.Map(func(c rune) rune {
-		switch {
-		case c == ' ':
-			return '-'
-		case c == '-', c == '_', unicode.IsLetter(c), unicode.IsDigit(c):
-			return unicode.ToLower(c)
-		}
-		return -1
-	}, text)
-}
-
-func (s *sanitizer) newID(slug string) string {
-	slug = cmp.Or(slug, "section")
-	s.ids[slug]++
-	if s.ids[slug] > 1 {
-		slug += "-" + strconv.Itoa(s.ids[slug]-1)
+func wordSet(words string) map[string]bool {
+	m := map[string]bool{}
+	for w := range strings.FieldsSeq(words) {
+		m[w] = true
 	}
-	return s.IDPrefix + slug
-}
-
-func (s *sanitizer) link(attrs map[string]string) {
-	if name := cmp.Or(attrs["name"], attrs["id"]); name != "" {
-		s.attribute("id", s.newID(slug(name)))
-	}
-
-	switch u, err := url.Parse(strings.TrimSpace(attrs["href"])); {
-	case err != nil || *u == url.URL{}:
-	case isRemote(u):
-		s.attribute("href", u.String())
-		s.attribute("rel", "nofollow noreferrer")
-	case u.Scheme != "" || u.Host != "":
-	case u.Path == "":
-		s.attribute("href", Anchor(s.IDPrefix, u.Fragment))
-	case s.Link != nil:
-		if to := s.Link(u); to != "" {
-			s.attribute("href", to)
-		}
-	}
-}
-
-// isRemote reports whether u is a safe link to another site. As a side effect, it sets the scheme
-// of a "//host" URL to https.
-func isRemote(u *url.URL) bool {
-	if u.Scheme == "" && u.Host != "" {
-		u.Scheme = "https"
-	}
-	return u.Scheme == "mailto" || (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
-}
-
-// image writes an <img> tag if this site can serve the image. Any other image is replaced by its
-// description, which links to the image unless it is already inside a link.
-func (s *sanitizer) image(attrs map[string]string) {
-	u, err := url.Parse(strings.TrimSpace(attrs["src"]))
-	if err != nil {
-		u = new(url.URL)
-	}
-
-	if u.Scheme == "" && u.Host == "" && s.Image != nil {
-		if src := s.Image(u); src != "" {
-			s.out = append(s.out, `<img loading="lazy"`...)
-			s.attribute("src", src)
-			s.attribute("alt", attrs["alt"])
-			s.numbers(attrs, "width", "height")
-			s.out = append(s.out, "/>"...)
-			return
-		}
-	}
-
-	description := cmp.Or(strings.TrimSpace(attrs["alt"]), attrs["title"], "image")
-	label := `<span class="image">` + escape(description) + "</span>"
-	if slices.Contains(s.open, "a") {
-		s.out = append(s.out, label...)
-		return
-	}
-
-	s.out = append(s.out, "<a"...)
-	s.link(map[string]string{"href": attrs["src"]})
-	s.out = append(s.out, ">"+label+"</a>"...)
+	return m
 }

@@ -21,14 +21,14 @@ var codeAssets embed.FS
 
 var codeTemplates = layout.NewTemplates(codeAssets, nil)
 
-const largeBody = 2 << 20 // responses above this size in bytes are limited by codeHandler.large
+const largeBody = 2 << 20 // responses above this size in bytes are limited by codeHandler.largeResponses
 
 type codeHandler struct {
 	locator
 
-	// large limits how many large responses are sent concurrently. A slow client pins its page in
-	// memory, even after the cache has evicted it.
-	large *layout.Slots
+	// largeResponses limits how many large responses are sent concurrently. A slow client pins its
+	// page in memory, even after the cache has evicted it.
+	largeResponses *layout.Slots
 }
 
 // NewCode returns the handler of the documentation and the source of stored modules:
@@ -41,7 +41,11 @@ type codeHandler struct {
 // Every request opens the zip through package guard, which checks access, even if the page is
 // cached. The cache holds nothing user-specific: links to other modules are filled in per request.
 func NewCode(site *layout.Site, modules *stored.Modules) http.Handler {
-	return &codeHandler{locator{site, modules}, site.NewSlots(8, 4, "large pages")}
+	const maxLarge, maxLargePerClient = 8, 4
+	return &codeHandler{
+		locator:        locator{site: site, modules: modules},
+		largeResponses: site.NewSlots(maxLarge, maxLargePerClient, "large pages"),
+	}
 }
 
 func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -66,8 +70,8 @@ func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}).ServeHTTP(w, r)
 }
 
-// open opens a version's zip. Operations on it wait for a rendering slot unless their result is
-// cached.
+// open opens a version's zip. Operations on the zip wait for a rendering slot (see
+// [layout.Site.Costly]) unless their result is cached.
 func (p *codeHandler) open(r *http.Request, mv module.Version) (*stored.Zip, error) {
 	return p.modules.Zip(r, mv, p.site.Turns(r))
 }
@@ -94,16 +98,21 @@ func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, na
 			crumbs = append(crumbs, link{path.Base(name[:i]), url(name[:i])})
 		}
 	}
-	crumbs[len(crumbs)-1].URL = ""
+	crumbs[len(crumbs)-1].URL = "" // the current page needs no link
 
-	return codeView{frame, v.Header(frame, tab), v.Refusal != nil, crumbs, nil}
+	return codeView{
+		Frame:   frame,
+		Header:  v.Header(frame, tab),
+		Refused: v.Refusal != nil,
+		Crumbs:  crumbs,
+	}
 }
 
 // bodyMark is the placeholder in a template where render inserts the page body.
 const bodyMark = "<template></template>"
 
-// render sends a page. The body can be as large as 30 MB, so it is streamed straight from the
-// cache.
+// render sends the named template, with body in place of bodyMark. The body can be as large as 30
+// MB, so it is written straight to the client instead of being copied through the template.
 func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string, data any,
 	body browse.Markup, links browse.Links) error {
 	var page bytes.Buffer
@@ -112,7 +121,7 @@ func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string
 	}
 
 	if page.Len()+len(body) > largeBody {
-		free, err := p.large.Take(r)
+		free, err := p.largeResponses.Take(r)
 		if err != nil {
 			return err
 		}

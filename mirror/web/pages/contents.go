@@ -1,14 +1,9 @@
 package pages
 
 import (
-	"cmp"
 	"errors"
-	"io"
 	"net/http"
-	"path"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -28,7 +23,6 @@ const (
 	maxReadme   = 512 << 10
 	maxLicence  = 64 << 10
 	maxLicences = 8
-	maxImage    = 4 << 20
 )
 
 // contents holds the cacheable parts of the overview page, which depend only on a version's files.
@@ -49,18 +43,22 @@ type contentsKey struct {
 	withZip bool
 }
 
-// contentsOf returns as much of v's contents as its status permits. It never opens a refused zip,
-// so that an admin can check a version's status without creating an audit record.
+// contentsOf returns the contents for v's overview page. If v is refused or has no zip, it reads
+// only the go.mod. Opening a refused zip creates an audit record, and an admin should be able to
+// check a version's status without leaving one.
 func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root string) (*contents, error) {
-	key := contentsKey{v.Module, root, v.State() == stored.Verified}
+	key := contentsKey{module: v.Module, root: root, withZip: v.State() == stored.Verified}
+
+	// If a version is refused although no rule or removal applies, its files may come from an
+	// unrelated module that uses the same path. In that case, not even its go.mod is shown.
 	isShadowed := v.Refusal != nil && v.Rule() == nil && v.Removal() == nil
 	if !key.withZip && (v.Mod.IsZero() || isShadowed) {
-		// Either no go.mod is stored, or it may belong to a stranger's module that uses the same
-		// path. Show nothing.
 		return new(contents), nil
 	}
 
-	if c, ok := s.contents.Get(key); ok && c.GoMod.Stored == !v.Mod.IsZero() {
+	// A cache entry is out of date if the go.mod was stored after the entry was made.
+	hasGoMod := !v.Mod.IsZero()
+	if c, ok := s.contents.Get(key); ok && c.GoMod.Stored == hasGoMod {
 		return c, nil
 	}
 
@@ -87,8 +85,9 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 
 	c := new(contents)
 	data, err := s.Modules.GoMod(r, v.Module)
-	if err == nil || errors.Is(err, gomod.ErrTooLarge) {
-		c.GoMod = parseGoMod(data, err != nil)
+	tooLarge := errors.Is(err, gomod.ErrTooLarge)
+	if err == nil || tooLarge {
+		c.GoMod = parseGoMod(data, tooLarge)
 	} else if !artifact.IsAbsent(err) && !guard.IsRefusal(err) {
 		return nil, err
 	}
@@ -100,15 +99,16 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	}
 
 	var ttl time.Duration
-	// The README fell back to plain text. Rendering may have timed out only because the node was
-	// busy, so cache this result briefly.
 	if c.Readme != nil && c.Readme.Plain {
+		// The README fell back to plain text. Rendering may have timed out only because the node
+		// was busy, so cache this result briefly.
 		ttl = time.Minute
 	}
 	s.contents.Put(key, c, c.size(), ttl)
 	return c, nil
 }
 
+// size estimates the memory that c uses, in bytes.
 func (c *contents) size() int64 {
 	n := 1024 + c.GoMod.size
 	if c.Readme != nil {
@@ -123,6 +123,7 @@ func (c *contents) size() int64 {
 	return int64(n)
 }
 
+// readZip fills in the packages, the licences and the README.
 func (c *contents) readZip(z *stored.Zip, root string) error {
 	packages, err := z.Packages("")
 	if err != nil {
@@ -147,48 +148,4 @@ func (c *contents) readZip(z *stored.Zip, root string) error {
 		c.Readme, err = readDocument(z.Module, name, root)
 	}
 	return err
-}
-
-// imageTypes are the images that a page may show. SVG is excluded, because it can contain scripts.
-var imageTypes = map[string]string{
-	".gif": "image/gif", ".jpeg": "image/jpeg", ".jpg": "image/jpeg", ".png": "image/png", ".webp": "image/webp",
-}
-
-func findImage(m *browse.Module, name string) (f browse.File, contentType string, ok bool) {
-	f, ok = m.Stat(name)
-	contentType = imageTypes[strings.ToLower(path.Ext(name))]
-	return f, contentType, ok && contentType != "" && f.Size <= maxImage
-}
-
-// serveImage serves an image from a zip. The Content-Type is always a raster format, so a browser
-// will not execute the file, whatever it contains. A README may have many images, so a rendering
-// slot is held only to read the zip's directory, not to send the image.
-func (s *overviewHandler) serveImage(w http.ResponseWriter, r *http.Request, mv module.Version, name string) error {
-	if mv.Version == "" || imageTypes[strings.ToLower(path.Ext(name))] == "" {
-		layout.Redirect(w, r, layout.SourceURL(mv.Path, cmp.Or(mv.Version, "latest"), name))
-		return nil
-	}
-
-	z, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
-	if err != nil {
-		return err
-	}
-	defer z.Close()
-
-	f, contentType, ok := findImage(z.Module, name)
-	if !ok {
-		return layout.NotFound("%s has no such image of at most %d MiB", mv, maxImage>>20)
-	}
-
-	w.Header().Set("Content-Type", contentType)
-	w.Header().Set("Content-Length", strconv.FormatInt(f.Size, 10))
-	w.Header().Set("Content-Security-Policy", "default-src 'none'; sandbox")
-	w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
-
-	if r.Method != http.MethodHead {
-		body := z.Reader(f)
-		defer body.Close()
-		_, _ = io.Copy(w, body) // the client can detect a truncated body from Content-Length
-	}
-	return nil
 }

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	pageDependents = 100
-	maxClients     = 100 // maximum number of ledger rows shown
+	dependentsPerPage = 100
+	maxClients        = 100 // maximum number of ledger rows shown
 )
 
 // dependents is the data for the "dependents" template, and also the JSON response.
@@ -32,8 +32,8 @@ type dependents struct {
 	Latest string `json:"latest,omitempty"`  // the latest stored version of Module
 	Only   string `json:"version,omitempty"` // if set, only dependents on this version are listed
 	paging
-	Private int         `json:"private"`
-	Behind  int         `json:"behind"`
+	Private int         `json:"private"` // number of private dependents
+	Behind  int         `json:"behind"`  // number of dependents that still require a version before Latest
 	List    []dependent `json:"dependents"`
 	// Incomplete holds messages that tell the user why the list may be missing some dependents.
 	Incomplete []string `json:"incomplete,omitempty"`
@@ -89,11 +89,12 @@ func (p *searchHandler) serveDependents(w http.ResponseWriter, r *http.Request) 
 	return searchTemplates.Render(w, r, http.StatusOK, "dependents", data)
 }
 
+// findDependents fills in data with the requested page of dependents, and the totals of all pages.
 func (p *searchHandler) findDependents(r *http.Request, data *dependents) error {
-	wait, cancel := context.WithTimeout(r.Context(), p.config.Wait)
+	waitCtx, cancel := context.WithTimeout(r.Context(), p.config.Wait)
 	defer cancel()
-	if !p.config.Index.Update(wait) {
-		data.Incomplete = append(data.Incomplete, notCaughtUp)
+	if !p.config.Index.Update(waitCtx) {
+		data.Incomplete = append(data.Incomplete, stillIndexingText)
 	}
 
 	_, done, err := p.config.Site.Costly(r)
@@ -102,7 +103,7 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 	}
 	defer done()
 
-	page := pageOf(r)
+	page := requestedPage(r)
 	found := p.config.Index.Dependents(indexReader{p.config.Stored, r}, data.Module, data.Only)
 	if found.Unread > 0 {
 		data.Incomplete = append(data.Incomplete, "The requirements of "+artifact.Count(found.Unread, "stored version")+
@@ -118,13 +119,14 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 		if d.Private {
 			data.Private++
 		}
-		if total/pageDependents == page-1 {
-			data.List = append(data.List, dependent{d, behind, found.Earlier(d)})
+		isOnPage := total/dependentsPerPage == page-1
+		if isOnPage {
+			data.List = append(data.List, dependent{Dependent: d, Behind: behind, Earlier: found.Earlier(d)})
 		}
 		total++
 	}
 
-	data.paging = newPaging(page, pageDependents, total)
+	data.paging = newPaging(page, dependentsPerPage, total)
 	return nil
 }
 
@@ -147,5 +149,5 @@ func (p *searchHandler) clientsOf(r *http.Request, mv module.Version) *clients {
 	rows = slices.DeleteFunc(rows, func(row ledger.Row) bool { return row.Module != mv.Path })
 	slices.SortStableFunc(rows, func(a, b ledger.Row) int { return b.Last.Compare(a.Last) })
 	answer.Rows = rows[:min(len(rows), maxClients)]
-	return &clients{answer, len(rows)}
+	return &clients{Answer: answer, Total: len(rows)}
 }

@@ -3,7 +3,7 @@
 //	/modules/               a module's README, packages and versions     NewOverview
 //	/pkg/, /src/, /raw/     documentation and source                     NewCode
 //	/diff/                  the changes between two versions             NewChanges
-//	/search, /dependents/   the answers of the node's index              NewSearch
+//	/search, /dependents/   search results and dependents                NewSearch
 //
 // All content comes from package stored, so a reader sees only the modules that the reader may
 // download.

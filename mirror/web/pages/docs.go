@@ -15,11 +15,12 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
+// docsPage is the data for the "docs" template.
 type docsPage struct {
 	codeView
 	*browse.Docs
 	Outline template.HTML
-	// Imported links to the imported packages. The URLs need no further prefix. A URL is empty if
+	// Imported links to the imported packages. The URLs already include Root. A URL is empty if
 	// there is no page to link to.
 	Imported   []link
 	Files      []string // the package's file names, limited to as many as fit on the page
@@ -48,31 +49,18 @@ func (d docsPage) FileURL(name string) string {
 }
 
 func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
-	if outside := layout.OutsideURL(strings.TrimPrefix(r.URL.Path, "/pkg/")); outside != "" {
-		return &layout.Error{Status: http.StatusNotFound, Outside: outside, Search: path.Base(r.URL.Path),
-			Text: "this mirror has pages only for modules, not for the standard library or for vulnerability reports"}
-	}
-
-	target, rest, err := layout.ParseTarget(r, "/pkg/")
+	target, err := parseDocsTarget(r)
 	if err != nil {
 		return err
 	}
-	rest = strings.TrimSuffix(rest, "/")
-	if rest != "" { // a pkg.go.dev-style URL: MODULE@VERSION/DIRECTORY
-		target.Path += "/" + rest
-		if module.CheckImportPath(target.Path) != nil {
-			return layout.BadRequest("%q is not an import path", artifact.Truncate(target.Path, 200))
-		}
-	}
-
-	if to := p.pageOfTab(r, target); to != "" {
+	if to := p.redirectForTab(r, target); to != "" {
 		layout.Redirect(w, r, to)
 		return nil
 	}
 
 	v, zip, err := p.findPackage(r, target)
 	if err != nil {
-		return p.missing(w, r, target, err)
+		return p.handleNotFound(w, r, target, err)
 	}
 	defer zip.Close()
 
@@ -84,15 +72,9 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 
-	if page.Below, err = zip.Packages(dir); err != nil {
+	if err := page.listSubpackages(zip, dir); err != nil {
 		return err
 	}
-	if len(page.Below) > 0 && page.Below[0].Dir == dir {
-		page.Below = page.Below[1:]
-	}
-	listed := layout.Fit(page.Below, func(p browse.Package) int { return 2*len(p.Path) + len(p.Synopsis) })
-	page.Unlisted = int64(len(page.Below) - len(listed))
-	page.Below = listed
 	page.Files = layout.Fit(page.Docs.Files, func(name string) int { return len(target.Path) + 2*len(name) })
 
 	title := page.Command() + " - " + target.Path
@@ -120,9 +102,49 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 	return p.render(w, r, "docs", page, page.Body, links)
 }
 
-// pageOfTab returns the URL to redirect to for a pkg.go.dev-style "?tab=" parameter, or "". It does
-// not open the zip, so it also works for refused versions.
-func (p *codeHandler) pageOfTab(r *http.Request, target module.Version) string {
+// parseDocsTarget returns the import path and the version that a /pkg/ URL refers to.
+func parseDocsTarget(r *http.Request) (module.Version, error) {
+	if outside := layout.OutsideURL(strings.TrimPrefix(r.URL.Path, "/pkg/")); outside != "" {
+		return module.Version{}, &layout.Error{
+			Status:  http.StatusNotFound,
+			Outside: outside,
+			Search:  path.Base(r.URL.Path),
+			Text:    "this mirror has pages only for modules, not for the standard library or for vulnerability reports",
+		}
+	}
+
+	target, dir, err := layout.ParseTarget(r, "/pkg/")
+	if err != nil {
+		return module.Version{}, err
+	}
+	dir = strings.TrimSuffix(dir, "/")
+	if dir != "" { // a pkg.go.dev-style URL: MODULE@VERSION/DIRECTORY
+		target.Path += "/" + dir
+		if module.CheckImportPath(target.Path) != nil {
+			return module.Version{}, layout.BadRequest("%q is not an import path", artifact.Truncate(target.Path, 200))
+		}
+	}
+	return target, nil
+}
+
+// listSubpackages sets d.Below and d.Unlisted from the packages in the subdirectories of dir.
+func (d *docsPage) listSubpackages(zip *stored.Zip, dir string) error {
+	packages, err := zip.Packages(dir)
+	if err != nil {
+		return err
+	}
+	if len(packages) > 0 && packages[0].Dir == dir {
+		packages = packages[1:]
+	}
+
+	d.Below = layout.Fit(packages, func(p browse.Package) int { return 2*len(p.Path) + len(p.Synopsis) })
+	d.Unlisted = int64(len(packages) - len(d.Below))
+	return nil
+}
+
+// redirectForTab returns the URL to redirect to for a pkg.go.dev-style "?tab=" parameter, or "". It
+// does not open the zip, so it also works for refused versions.
+func (p *codeHandler) redirectForTab(r *http.Request, target module.Version) string {
 	tab := r.URL.Query().Get("tab")
 	if tab == "" {
 		return ""
@@ -148,12 +170,13 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 		return nil, nil, err
 	}
 
-	var withDir *stored.Version
-	var firstErr error
+	var withDir *stored.Version // the first candidate that has the directory, but no package in it
+	var firstErr error          // the error of the first candidate whose zip is not stored
 	for i, v := range candidates {
-		isGuess := withDir != nil || i > 0 && v.Zip.IsZero()
-		// Opening a refused zip creates an audit record. Don't do that for a module that the user
-		// probably did not mean.
+		// Opening a refused zip creates an audit record, so skip a refused module that the user
+		// probably did not mean. That is the case if a module with a longer path has the directory,
+		// or if v is not the longest match and its zip would first have to be fetched.
+		isGuess := withDir != nil || (i > 0 && v.Zip.IsZero())
 		if v.Refusal != nil && isGuess {
 			continue
 		}
@@ -183,13 +206,27 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 		return withDir, zip, err
 	}
 
-	missing := &layout.Error{Status: http.StatusNotFound, Text: "no stored module has the package " + target.String()}
+	if firstErr != nil {
+		return nil, nil, firstErr
+	}
+	return nil, nil, p.noSuchPackage(r, target, candidates)
+}
+
+// noSuchPackage returns the 404 error for a package that none of the candidate modules provides.
+// If possible, the error links to the module's other packages or versions.
+func (p *codeHandler) noSuchPackage(r *http.Request, target module.Version, candidates []*stored.Version) error {
+	notFoundErr := &layout.Error{
+		Status: http.StatusNotFound,
+		Text:   "no stored module has the package " + target.String(),
+	}
 	if len(candidates) > 0 {
 		mv := candidates[0].Module
-		missing.Text = mv.String() + " has no package " + target.Path
-		missing.Link, missing.Label = layout.PackageURL(mv.Path, mv.Version), "See its packages"
+		notFoundErr.Text = mv.String() + " has no package " + target.Path
+		notFoundErr.Link = layout.PackageURL(mv.Path, mv.Version)
+		notFoundErr.Label = "See its packages"
 	} else if others, _ := p.modules.Containing(r, target.Path, ""); len(others) > 0 {
-		missing.Link, missing.Label = tabURL("versions", target.Path, others[0].Module), "See the stored versions"
+		notFoundErr.Link = tabURL("versions", target.Path, others[0].Module)
+		notFoundErr.Label = "See the stored versions"
 	}
-	return nil, nil, cmp.Or[error](firstErr, missing)
+	return notFoundErr
 }

@@ -13,12 +13,15 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-const maxModuleDepth = 12 // parent paths with more elements than this are not tried as modules
+const (
+	maxModuleDepth = 12      // parent paths with more elements than this are not tried as modules
+	maxFormBytes   = 1 << 10 // size limit for the form that requests a fetch
+)
 
 // fetch fetches a module on the user's behalf, and redirects to its page. The target may also be a
 // package within the module.
 func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target module.Version) error {
-	form, err := layout.ReadForm(w, r, 1<<10)
+	form, err := layout.ReadForm(w, r, maxFormBytes)
 	if err != nil {
 		return err
 	}
@@ -37,12 +40,15 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 	mv, err := s.fetchContaining(r, target)
 	if err != nil {
 		e := *layout.ErrorOf(err)
-		e.Link, e.Label = layout.ModuleURL(mv.Path, mv.Version), "Back to the module"
+		e.Link = layout.ModuleURL(mv.Path, mv.Version)
+		e.Label = "Back to the module"
 		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok {
-			e.Link, e.Label = layout.RefusedURL(mv.Path, refused.Module.Version), "What you can do"
+			e.Link = layout.RefusedURL(mv.Path, refused.Module.Version)
+			e.Label = "What you can do"
 		} else if e.Status == http.StatusNotFound && mv.Version == "" {
 			e.Link = ""
-			e.Fetch, e.Search = target, path.Base(target.Path)
+			e.Fetch = target
+			e.Search = path.Base(target.Path)
 		}
 		return &e
 	}
@@ -58,11 +64,11 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 }
 
 // fetchContaining fetches the module that contains a package, trying each prefix of the import path
-// from longest to shortest. If none contains it, it returns an error along with the longest prefix
-// that is a module.
+// from longest to shortest. If no module contains the package, the error is returned together with
+// the longest prefix that is a module.
 func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version) (module.Version, error) {
 	var longest module.Version
-	var absent error
+	var notFoundErr error
 	for p := target.Path; p != "."; p = path.Dir(p) {
 		mayBeModule := strings.Count(p, "/") < maxModuleDepth && module.CheckPath(p) == nil
 		if p != target.Path && (!mayBeModule || s.Modules.MayRead(r, p) != nil) {
@@ -73,16 +79,18 @@ func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version
 		mv := module.Version{Path: p, Version: version}
 		switch {
 		case artifact.IsAbsent(err), errors.Is(err, artifact.ErrBadRequest):
-			absent = cmp.Or(absent, err)
-		case err != nil, p == target.Path, s.hasDirectory(r, mv, dirIn(p, target.Path)):
+			notFoundErr = cmp.Or(notFoundErr, err)
+		case err != nil:
 			return mv, err
+		case p == target.Path || s.hasDirectory(r, mv, dirIn(p, target.Path)):
+			return mv, nil
 		default:
 			longest = cmp.Or(longest, mv)
 		}
 	}
 
 	if longest.Path == "" {
-		return module.Version{Path: target.Path}, absent
+		return module.Version{Path: target.Path}, notFoundErr
 	}
 	return longest, layout.NotFound("%s has no package %s", longest, target.Path)
 }

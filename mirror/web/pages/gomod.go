@@ -44,16 +44,17 @@ func parseGoMod(data []byte, tooLarge bool) goMod {
 	}
 
 	text := markdown.Decode(data)
-	shown := 0 // offset of the first byte not yet added to g.Spans
+	offset := 0 // offset of the first byte not yet added to g.Spans
 	for _, at := range versionedPath().FindAllStringSubmatchIndex(text, -1) {
 		path, version := text[at[2]:at[3]], text[at[4]:at[5]]
 		if module.Check(path, version) == nil {
-			link := span{text[at[0]:at[1]], layout.ModuleURL(path, module.CanonicalVersion(version))}
-			g.Spans = append(g.Spans, span{Text: text[shown:at[0]]}, link)
-			shown = at[1]
+			start, end := at[0], at[1]
+			link := span{Text: text[start:end], URL: layout.ModuleURL(path, module.CanonicalVersion(version))}
+			g.Spans = append(g.Spans, span{Text: text[offset:start]}, link)
+			offset = end
 		}
 	}
-	g.Spans = append(g.Spans, span{Text: strings.TrimRight(text[shown:], "\n")})
+	g.Spans = append(g.Spans, span{Text: strings.TrimRight(text[offset:], "\n")})
 
 	g.size = 2*len(text) + 64*len(g.Spans)
 	return g

@@ -16,15 +16,20 @@ import (
 // Standard library packages link to pkg.go.dev, because they are not part of any stored module.
 func (p *codeHandler) packageURLs(r *http.Request, zip *stored.Zip, importPaths []string) map[string]string {
 	root := layout.AddressOf(r).Root
-	l := linker{modules: p.modules, request: r, from: zip.Version.Path, required: requirements(zip),
-		found: map[string]*module.Version{}}
+	l := linker{
+		modules:    p.modules,
+		request:    r,
+		modulePath: zip.Version.Path,
+		required:   requirements(zip),
+		lookups:    map[string]*module.Version{},
+	}
 
 	urls := map[string]string{}
 	for _, importPath := range importPaths {
-		isBelow := strings.HasPrefix(importPath+"/", l.from+"/")
+		isBelow := strings.HasPrefix(importPath+"/", l.modulePath+"/")
 		if layout.IsStandard(importPath) {
 			urls[importPath] = "https://pkg.go.dev/" + importPath
-		} else if isBelow && zip.HasPackage(dirIn(l.from, importPath)) {
+		} else if isBelow && zip.HasPackage(dirIn(l.modulePath, importPath)) {
 			urls[importPath] = root + layout.PackageURL(importPath, zip.Version.Version)
 		} else if version, ok := l.versionOf(importPath); ok {
 			urls[importPath] = root + layout.PackageURL(importPath, version)
@@ -35,11 +40,11 @@ func (p *codeHandler) packageURLs(r *http.Request, zip *stored.Zip, importPaths 
 
 // linker finds the modules of imported packages, for one request.
 type linker struct {
-	modules  *stored.Modules
-	request  *http.Request
-	from     string                     // path of the module being displayed
-	required map[string]string          // maps module paths to the versions that the displayed module requires
-	found    map[string]*module.Version // cached results of lookUp, by module path
+	modules    *stored.Modules
+	request    *http.Request
+	modulePath string                     // path of the module being displayed
+	required   map[string]string          // maps module paths to the versions that the displayed module requires
+	lookups    map[string]*module.Version // cached results of lookUp, by module path
 }
 
 const (
@@ -51,24 +56,26 @@ const (
 // if it is stored and allowed, and otherwise "" for the latest. It returns false if no module
 // visible to the user could contain the package.
 func (l *linker) versionOf(importPath string) (version string, ok bool) {
-	for p := importPath; p != "." && p != l.from; p = path.Dir(p) {
-		found, known := l.found[p]
-		if !known && len(l.found) < maxLookups {
+	for p := importPath; p != "." && p != l.modulePath; p = path.Dir(p) {
+		found, known := l.lookups[p]
+		if !known && len(l.lookups) < maxLookups {
 			found = l.lookUp(p)
-			l.found[p] = found
+			l.lookups[p] = found
 		}
 
 		if found != nil {
 			return found.Version, true
 		}
 		if l.required[p] != "" {
-			break
+			break // the package belongs to this required module, so do not link to a parent module
 		}
 	}
 	return "", false
 }
 
-// lookUp returns the version of a module to link, or nil.
+// lookUp returns the version of a module to link to: the required version if the user can download
+// it, and otherwise an empty version, which means the latest. It returns nil if the user can see no
+// stored zip of the module.
 func (l *linker) lookUp(modulePath string) *module.Version {
 	mv := module.Version{Path: modulePath, Version: l.required[modulePath]}
 	if mv.Version != "" && l.modules.Shows(l.request, mv) {
@@ -78,7 +85,7 @@ func (l *linker) lookUp(modulePath string) *module.Version {
 		}
 	}
 
-	if held, err := l.modules.Versions(l.request, modulePath, true); err == nil && len(held) > 0 {
+	if held, err := l.modules.Versions(l.request, modulePath, stored.OnlyWithZip); err == nil && len(held) > 0 {
 		return &module.Version{Path: modulePath}
 	}
 	return nil

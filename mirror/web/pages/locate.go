@@ -31,7 +31,7 @@ func (l locator) resolveQuery(w http.ResponseWriter, r *http.Request) (bool, err
 
 	version, err := l.modules.Resolve(r, mv.Path, mv.Version)
 	if err != nil {
-		return true, l.missing(w, r, mv, err)
+		return true, l.handleNotFound(w, r, mv, err)
 	}
 
 	to := *r.URL
@@ -40,23 +40,24 @@ func (l locator) resolveQuery(w http.ResponseWriter, r *http.Request) (bool, err
 	return true, nil
 }
 
-// missing handles a 404 error for a browser. If a corrected form of the path is stored, it
+// handleNotFound handles a 404 error for a browser. If a corrected form of the path is stored, it
 // redirects there; otherwise the error page offers to fetch the module. Other errors are returned
 // unchanged.
-func (l locator) missing(w http.ResponseWriter, r *http.Request, target module.Version, err error) error {
+func (l locator) handleNotFound(w http.ResponseWriter, r *http.Request, target module.Version, err error) error {
 	e := *layout.ErrorOf(err)
 	if e.Status != http.StatusNotFound || !layout.WantsHTML(r) {
 		return err
 	}
 
 	found, anchor := l.locate(r, target)
-	meant := module.Version{Path: found, Version: target.Version}
+	corrected := module.Version{Path: found, Version: target.Version}
+	// The user may also have left out the "+incompatible" suffix of the version.
 	if others, _ := l.modules.Containing(r, target.Path, target.Version+"+incompatible"); len(others) > 0 {
-		meant = module.Version{Path: target.Path, Version: others[0].Module.Version}
+		corrected = module.Version{Path: target.Path, Version: others[0].Module.Version}
 	}
 
-	if meant.Path != "" && meant != target {
-		to := layout.PackageURL(meant.Path, meant.Version)
+	if corrected.Path != "" && corrected != target {
+		to := layout.PackageURL(corrected.Path, corrected.Version)
 		if query := r.URL.Query().Encode(); query != "" {
 			to += "?" + query
 		}
@@ -64,12 +65,15 @@ func (l locator) missing(w http.ResponseWriter, r *http.Request, target module.V
 		return nil
 	}
 
-	target.Path, _ = cutName(target.Path)
-	e.Fetch, e.Search = target, path.Base(target.Path)
+	target.Path, _ = cutIdentifier(target.Path)
+	e.Fetch = target
+	e.Search = path.Base(target.Path)
 	return &e
 }
 
 var (
+	// qualifiedName matches an import path followed by an exported name, as in
+	// "net/http.Client.Do".
 	qualifiedName = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^(.+?)\.(\p{Lu}[\pL\pN_]*(?:\.\p{Lu}[\pL\pN_]*)?)$`)
 	})
@@ -80,8 +84,8 @@ var (
 	})
 )
 
-// cutName splits "net/http.Client.Do" into "net/http" and "#Client.Do".
-func cutName(text string) (importPath, anchor string) {
+// cutIdentifier splits "net/http.Client.Do" into "net/http" and "#Client.Do".
+func cutIdentifier(text string) (importPath, anchor string) {
 	if m := qualifiedName().FindStringSubmatch(text); m != nil {
 		return m[1], "#" + m[2]
 	}
@@ -92,20 +96,20 @@ func cutName(text string) (importPath, anchor string) {
 // tolerates wrong capitalization, a trailing identifier such as ".Client", and URLs copied from a
 // git host.
 func (l locator) locate(r *http.Request, target module.Version) (importPath, anchor string) {
-	if found := l.spell(r, target.Path, target.Version); found != "" {
+	if found := l.correctCase(r, target.Path, target.Version); found != "" {
 		return found, ""
 	}
 
-	other, anchor := cutName(repositoryPart().ReplaceAllString(target.Path, ""))
+	other, anchor := cutIdentifier(repositoryPart().ReplaceAllString(target.Path, ""))
 	if other == target.Path {
 		return "", ""
 	}
-	return l.spell(r, other, target.Version), anchor
+	return l.correctCase(r, other, target.Version), anchor
 }
 
-// spell corrects the capitalization of importPath to match a stored module or directory. It returns
-// "" if there is no match.
-func (l locator) spell(r *http.Request, importPath, version string) string {
+// correctCase corrects the capitalization of importPath to match a stored module or directory. It
+// returns "" if there is no match.
+func (l locator) correctCase(r *http.Request, importPath, version string) string {
 	if l.modules.MayRead(r, importPath) != nil {
 		return ""
 	}
@@ -116,7 +120,7 @@ func (l locator) spell(r *http.Request, importPath, version string) string {
 			return importPath
 		}
 		mv := module.Version{Path: modulePath, Version: version}
-		if dir, ok := l.spellDir(r, mv, dirIn(modulePath, importPath)); ok {
+		if dir, ok := l.correctDirCase(r, mv, dirIn(modulePath, importPath)); ok {
 			found = append(found, path.Join(modulePath, dir))
 		}
 	}
@@ -130,7 +134,9 @@ func (l locator) spell(r *http.Request, importPath, version string) string {
 	return found[0]
 }
 
-func (l locator) spellDir(r *http.Request, mv module.Version, dir string) (string, bool) {
+// correctDirCase looks for dir in the zip of mv, ignoring case, and returns the name that the zip
+// uses.
+func (l locator) correctDirCase(r *http.Request, mv module.Version, dir string) (string, bool) {
 	if module.CanonicalVersion(mv.Version) != mv.Version { // for a query such as "main", look in the latest version
 		mv.Version = ""
 	}

@@ -15,11 +15,12 @@ import (
 
 const maxNested = 50 // maximum number of nested modules listed on a page
 
-// moduleInfo describes a module on its overview and in its documentation. See assets/moduleinfo.html.
+// moduleInfo describes a module on its overview and in its documentation. See
+// assets/moduleinfo.html.
 type moduleInfo struct {
 	// Root is the site's URL prefix, and Path is the module or package that the page shows.
 	Root, Path string
-	Date       dated
+	Date       labelledTime
 	// Repository links to the source repository. The URL is empty unless it uses HTTP or HTTPS.
 	Repository link
 	NewerMajor string
@@ -27,31 +28,32 @@ type moduleInfo struct {
 	MoreNested bool
 }
 
-// dated is a labelled timestamp: the release time if known, or else when the version was stored.
-type dated struct {
+// labelledTime is the date shown for a version: its release time if known, and otherwise the time
+// when the mirror stored it.
+type labelledTime struct {
 	Label string
 	Time  time.Time
 }
 
-func dateOf(r *http.Request, modules *stored.Modules, v *stored.Version) dated {
+func dateOf(r *http.Request, modules *stored.Modules, v *stored.Version) labelledTime {
 	if v.Released.IsZero() {
-		return dated{"Stored", modules.StoredAt(r, v)}
+		return labelledTime{"Stored", modules.StoredAt(r, v)}
 	}
-	return dated{"Released", v.Released}
+	return labelledTime{"Released", v.Released}
 }
 
 func moduleInfoOf(r *http.Request, modules *stored.Modules, v *stored.Version, root, importPath string) moduleInfo {
-	f := moduleInfo{Root: root, Path: importPath, Date: dateOf(r, modules, v)}
-	f.NewerMajor = modules.NewerMajor(r, v.Module.Path)
-	f.Nested, f.MoreNested = modules.Nested(r, importPath, maxNested)
+	info := moduleInfo{Root: root, Path: importPath, Date: dateOf(r, modules, v)}
+	info.NewerMajor = modules.NewerMajor(r, v.Module.Path)
+	info.Nested, info.MoreNested = modules.Nested(r, importPath, maxNested)
 
 	if u := modules.Repository(r, v); u != nil {
-		f.Repository.Name = u.Host + u.Path
+		info.Repository.Name = u.Host + u.Path
 		if u.Scheme == "https" || u.Scheme == "http" {
-			f.Repository.URL = u.String()
+			info.Repository.URL = u.String()
 		}
 	}
-	return f
+	return info
 }
 
 var (

@@ -21,14 +21,16 @@ import (
 var overviewAssets embed.FS
 
 var overviewTemplates = layout.NewTemplates(overviewAssets, template.FuncMap{
-	"proofURL": func(mv module.Version) string { return "/prove/" + strings.Join(escaped(mv), "@") },
-	"fileURL":  func(mv module.Version, ext string) string { return "/" + strings.Join(escaped(mv), "/@v/") + "." + ext },
-	"minute":   func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
-	"entry":    func(f layout.Frame, v *stored.Version) versionRow { return versionRow{Frame: f, Version: v} },
+	"proofURL": func(mv module.Version) string { return "/prove/" + strings.Join(escapeModule(mv), "@") },
+	"fileURL": func(mv module.Version, ext string) string {
+		return "/" + strings.Join(escapeModule(mv), "/@v/") + "." + ext
+	},
+	"minute": func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
+	"entry":  func(f layout.Frame, v *stored.Version) versionRow { return versionRow{Frame: f, Version: v} },
 })
 
-// escaped returns mv's path and version, escaped for the GOPROXY protocol. Both must be valid.
-func escaped(mv module.Version) []string {
+// escapeModule returns mv's path and version, escaped for the GOPROXY protocol. Both must be valid.
+func escapeModule(mv module.Version) []string {
 	path, _ := module.EscapePath(mv.Path)
 	version, _ := module.EscapeVersion(mv.Version)
 	return []string{path, version}
@@ -69,15 +71,17 @@ const overviewPrefix = "/modules/"
 //	GET  /modules/PATH[@VERSION]?tab=versions  all versions, newest first, with their proofs
 //	GET  /modules/PATH?format=json             the same list; with @VERSION, that version alone
 //	GET  /modules/PATH@VERSION/FILE            a raster image of the README
-//	POST /modules/PATH                         fetches the field "version"; PATH may be a package
+//	POST /modules/PATH                         fetches the posted "version"; PATH may be a package
 func NewOverview(c OverviewConfig) http.Handler {
-	s := &overviewHandler{c, lru.New[contentsKey, *contents](16 << 20)}
+	const cacheBytes = 16 << 20
+	s := &overviewHandler{OverviewConfig: c, contents: lru.New[contentsKey, *contents](cacheBytes)}
 	return c.Site.Handler(s.serve)
 }
 
 func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost {
-		if isQuery, err := (locator{s.Site, s.Modules}).resolveQuery(w, r); isQuery {
+		l := locator{site: s.Site, modules: s.Modules}
+		if isQuery, err := l.resolveQuery(w, r); isQuery {
 			return err
 		}
 	}
@@ -93,14 +97,15 @@ func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	v, err := s.Modules.Find(r, mv)
-	switch q := r.URL.Query(); {
+	q := r.URL.Query()
+	switch {
 	case artifact.IsAbsent(err) && layout.WantsHTML(r) && !layout.WantsJSON(r):
 		return s.serveMissing(w, r, mv, err)
 	case err != nil:
 		return err
 	case layout.WantsJSON(r) && mv.Version != "":
 		s.Modules.AddDates(r, v)
-		return layout.SendJSON(w, r, statusOf(v))
+		return layout.SendJSON(w, r, newStatusJSON(v))
 	case layout.WantsJSON(r), q.Get("tab") == "versions", q.Has("from"):
 		return s.serveVersions(w, r, v)
 	}
@@ -136,20 +141,20 @@ type overviewPage struct {
 	Contents   *contents
 	Problem    string // the error message if Contents could not be loaded
 	Recent     versionList
-	Dates      map[string]dated // the date of each version in Recent
+	Dates      map[string]labelledTime // the date of each version in Recent
 	ModuleInfo moduleInfo
 }
 
 func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, v *stored.Version) (err error) {
 	page := overviewPage{Frame: s.Site.Frame(r, v.Module.Path+" "+v.Module.Version), V: v}
 	page.Header = v.Header(page.Frame, "Overview")
-	if page.Recent, err = s.list(r, v, "", recentVersions, false); err != nil {
+	if page.Recent, err = s.listVersions(r, v, versionQuery{limit: recentVersions}); err != nil {
 		return err
 	}
 
 	s.Modules.AddDates(r, append([]*stored.Version{v}, page.Recent.Versions...)...)
 	page.ModuleInfo = moduleInfoOf(r, s.Modules, v, page.Root, v.Module.Path)
-	page.Dates = map[string]dated{}
+	page.Dates = map[string]labelledTime{}
 	for _, other := range page.Recent.Versions {
 		page.Dates[other.Module.Version] = dateOf(r, s.Modules, other)
 	}
@@ -169,20 +174,31 @@ func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, 
 
 // serveMissing serves the page for a module that is not stored. The page offers to fetch it, and
 // lists any stored modules whose path is a prefix of the requested one.
-func (s *overviewHandler) serveMissing(w http.ResponseWriter, r *http.Request, mv module.Version, missing error) error {
+func (s *overviewHandler) serveMissing(w http.ResponseWriter, r *http.Request, mv module.Version, findErr error) error {
 	containing, err := s.Modules.Containing(r, mv.Path, mv.Version)
 	if err != nil {
 		return err
 	}
 	if module.CheckPath(mv.Path) != nil || mv.Version != "" {
-		return missing
+		return findErr
 	}
 
-	spellings := slices.DeleteFunc(s.Modules.Spellings(r, mv.Path), func(p string) bool { return len(p) != len(mv.Path) })
-	return overviewTemplates.Render(w, r, http.StatusNotFound, "missing", struct {
-		layout.Frame
-		Path       string
-		Containing []*stored.Version
-		Spellings  []string
-	}{s.Site.Frame(r, mv.Path), mv.Path, containing, spellings})
+	// Suggest the modules whose path differs only in case. Spellings also returns parent modules,
+	// which are recognizable by their shorter paths.
+	spellings := s.Modules.Spellings(r, mv.Path)
+	spellings = slices.DeleteFunc(spellings, func(p string) bool { return len(p) != len(mv.Path) })
+	return overviewTemplates.Render(w, r, http.StatusNotFound, "missing", missingPage{
+		Frame:      s.Site.Frame(r, mv.Path),
+		Path:       mv.Path,
+		Containing: containing,
+		Spellings:  spellings,
+	})
+}
+
+// missingPage is the data for the "missing" template.
+type missingPage struct {
+	layout.Frame
+	Path       string
+	Containing []*stored.Version
+	Spellings  []string
 }

@@ -222,7 +222,7 @@ func TestFetch(t *testing.T) {
 func TestManyVersions(t *testing.T) {
 	s := newOverviewSite(t)
 	var want, got []string
-	for i := range pageVersions + 7 {
+	for i := range versionsPerPage + 7 {
 		want = slices.Insert(want, 0, fmt.Sprintf("v1.%d.0", i))
 		s.Add("example.com/m@"+want[0], nil)
 	}

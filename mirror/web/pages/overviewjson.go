@@ -46,31 +46,55 @@ type recordJSON struct {
 	GoModSum string `json:"goModSum"`
 }
 
-func listOf(v *stored.Version, l versionList) listJSON {
-	out := listJSON{Path: v.Module.Path, Latest: v.Latest, Deprecated: v.Notices.Deprecated, Total: l.Total,
-		Versions: []statusJSON{}, Next: l.Next}
+func newListJSON(v *stored.Version, l versionList) listJSON {
+	out := listJSON{
+		Path:       v.Module.Path,
+		Latest:     v.Latest,
+		Deprecated: v.Notices.Deprecated,
+		Total:      l.Total,
+		Versions:   []statusJSON{},
+		Next:       l.Next,
+	}
 	for _, other := range l.Versions {
-		out.Versions = append(out.Versions, statusOf(other))
+		out.Versions = append(out.Versions, newStatusJSON(other))
 	}
 	return out
 }
 
-func statusOf(v *stored.Version) statusJSON {
-	out := statusJSON{Path: v.Module.Path, Version: v.Module.Version, State: v.State(), Released: v.Released,
-		Advisories: v.Advisories, Deprecated: v.Notices.Deprecated}
+func newStatusJSON(v *stored.Version) statusJSON {
+	out := statusJSON{
+		Path:       v.Module.Path,
+		Version:    v.Module.Version,
+		State:      v.State(),
+		Released:   v.Released,
+		Advisories: v.Advisories,
+		Deprecated: v.Notices.Deprecated,
+	}
 	out.Retraction, out.Retracted = v.Notices.Retraction(v.Module.Version)
 
-	switch rule, removal := v.Rule(), v.Removal(); {
+	rule, removal := v.Rule(), v.Removal()
+	switch {
 	case removal != nil:
 		out.Refusal = &refusalJSON{Reason: removal.Reason, Since: removal.Time}
 	case rule != nil:
-		out.Refusal = &refusalJSON{rule.Rule, rule.Reason, rule.Since, rule.Until, rule.Contact}
+		out.Refusal = &refusalJSON{
+			Rule:    rule.Rule,
+			Reason:  rule.Reason,
+			Since:   rule.Since,
+			Until:   rule.Until,
+			Contact: rule.Contact,
+		}
 	case v.Refusal != nil:
 		out.Refusal = &refusalJSON{Reason: mirror.Reason(v.Refusal)}
 	}
 
 	if v.IsStored() {
-		out.Record = &recordJSON{v.Record.Database, v.Record.ID, v.ZipSum, v.ModSum}
+		out.Record = &recordJSON{
+			Database: v.Record.Database,
+			ID:       v.Record.ID,
+			Sum:      v.ZipSum,
+			GoModSum: v.ModSum,
+		}
 	}
 	return out
 }

@@ -14,31 +14,21 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// pasted is a package or module reference that a user has pasted into the search box.
-type pasted struct {
+// pastedRef is a package or module reference that a user has pasted into the search box.
+type pastedRef struct {
 	module.Version
 	query, anchor string // including the leading "?" and "#"
 }
 
 // parsePasted extracts a package or module from a path, URL, import statement, go command or go.mod
-// line.
-func parsePasted(text string) (p pasted, ok bool) {
+// line. Even if ok is false, p.Path may be set, because it could name a standard library package.
+func parsePasted(text string) (p pastedRef, ok bool) {
+	text, ok = pathInStatement(text)
+	if !ok {
+		return p, false
+	}
+
 	const quotes = "\"'`“”<>(),;"
-	text, _, _ = strings.Cut(text, " //")
-	fields := strings.Fields(text)
-	if n := len(fields); n > 1 && semver.IsValid(fields[n-1]) {
-		fields = append(fields[:n-2], fields[n-2]+"@"+fields[n-1])
-	}
-	if len(fields) == 0 {
-		return p, false
-	}
-
-	text = fields[len(fields)-1]
-	isStatement := slices.Contains([]string{"go", "import", "require", "module"}, fields[0]) || text[0] == '"'
-	if len(fields) > 1 && !isStatement {
-		return p, false
-	}
-
 	text = strings.TrimSuffix(strings.Trim(text, quotes), "/...")
 	// A trailing slash means a search for all modules under that path, not for one package.
 	isPrefix := strings.HasSuffix(text, "/") && !strings.Contains(text, "//")
@@ -67,33 +57,52 @@ func parsePasted(text string) (p pasted, ok bool) {
 	return p, module.CheckImportPath(p.Path) == nil
 }
 
-// pageOfPasted returns the documentation URL if the search text identifies a stored package.
+// pathInStatement returns the word that holds the path in an import statement, a go command or a
+// go.mod line. For example, "require example.com/m v1.2.0 // indirect" gives
+// "example.com/m@v1.2.0". A single word is returned as it is. For any other text, ok is false.
+func pathInStatement(text string) (word string, ok bool) {
+	text, _, _ = strings.Cut(text, " //")
+	fields := strings.Fields(text)
+	if n := len(fields); n > 1 && semver.IsValid(fields[n-1]) {
+		fields = append(fields[:n-2], fields[n-2]+"@"+fields[n-1])
+	}
+	if len(fields) == 0 {
+		return "", false
+	}
+
+	word = fields[len(fields)-1]
+	isStatement := slices.Contains([]string{"go", "import", "require", "module"}, fields[0]) || word[0] == '"'
+	return word, len(fields) == 1 || isStatement
+}
+
+// redirectForPasted returns the documentation URL if the search text identifies a stored package.
 // Otherwise it returns "", and may set data.Outside to offer an external link or data.Fetch to
 // offer a fetch.
-func (p *searchHandler) pageOfPasted(r *http.Request, data *searchResults) string {
-	text, isPath := parsePasted(data.Query)
-	importPath, anchor := cutName(text.Path)
+func (p *searchHandler) redirectForPasted(r *http.Request, data *searchResults) string {
+	ref, isPath := parsePasted(data.Query)
+	importPath, anchor := cutIdentifier(ref.Path)
 	if outside := layout.OutsideURL(importPath); outside != "" {
-		data.Outside = link{importPath, outside + cmp.Or(text.anchor, anchor)}
+		data.Outside = link{importPath, outside + cmp.Or(ref.anchor, anchor)}
 	}
 	if !isPath {
 		return ""
 	}
 
-	if found, anchor := (locator{p.config.Site, p.config.Stored}).locate(r, text.Version); found != "" {
-		return layout.PackageURL(found, text.Version.Version) + text.query + cmp.Or(text.anchor, anchor)
+	l := locator{site: p.config.Site, modules: p.config.Stored}
+	if found, anchor := l.locate(r, ref.Version); found != "" {
+		return layout.PackageURL(found, ref.Version.Version) + ref.query + cmp.Or(ref.anchor, anchor)
 	}
 	if strings.Contains(importPath, "/") {
-		data.Fetch = module.Version{Path: importPath, Version: text.Version.Version}
+		data.Fetch = module.Version{Path: importPath, Version: ref.Version.Version}
 	}
 	return ""
 }
 
-const maxGuesses = 3 // maximum number of packages in which pageOfName looks for an identifier
+const maxGuesses = 3 // maximum number of packages in which findIdentifier looks for an identifier
 
-// pageOfName finds the first hit whose documentation contains an anchor such as "#Command", and
+// findIdentifier finds the first hit whose documentation contains an anchor such as "#Command", and
 // returns a link to it. It returns "" if there is none.
-func (p *searchHandler) pageOfName(r *http.Request, hits []searchHit, anchor string) string {
+func (p *searchHandler) findIdentifier(r *http.Request, hits []searchHit, anchor string) string {
 	for _, h := range hits[:min(len(hits), maxGuesses)] {
 		if h.Version == "" {
 			continue

@@ -25,7 +25,7 @@ var searchTemplates = layout.NewTemplates(searchAssets, nil)
 
 const (
 	maxQueryLen = 200 // maximum length of the search text, in bytes
-	pageHits    = 50
+	hitsPerPage = 50
 )
 
 // SearchConfig configures [NewSearch]. All fields are required.
@@ -62,15 +62,15 @@ func (p *searchHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // indexReader implements [index.Reader] for one request.
 type indexReader struct {
-	stored  *stored.Modules
+	modules *stored.Modules
 	request *http.Request
 }
 
-func (r indexReader) MayRead(path string) bool     { return r.stored.MayRead(r.request, path) == nil }
-func (r indexReader) Shows(mv module.Version) bool { return r.stored.Shows(r.request, mv) }
+func (r indexReader) MayRead(path string) bool     { return r.modules.MayRead(r.request, path) == nil }
+func (r indexReader) Shows(mv module.Version) bool { return r.modules.Shows(r.request, mv) }
 
 func (r indexReader) MayDownload(mv module.Version) bool {
-	status, err := r.stored.Status(r.request, mv)
+	status, err := r.modules.Status(r.request, mv)
 	return err == nil && status.Refusal == nil && !status.Zip.IsZero()
 }
 
@@ -81,8 +81,8 @@ type paging struct {
 	Next  int `json:"nextPage,omitempty"`
 }
 
-// pageOf returns the requested page number, starting at 1.
-func pageOf(r *http.Request) int {
+// requestedPage returns the requested page number, starting at 1.
+func requestedPage(r *http.Request) int {
 	n, _ := strconv.Atoi(r.URL.Query().Get("page"))
 	return min(max(n, 1), 1<<20)
 }
@@ -115,7 +115,7 @@ type searchHit struct {
 	Badges []layout.Badge `json:"-"`
 }
 
-const notCaughtUp = "This node is still indexing the stored modules. Reload the page in a moment."
+const stillIndexingText = "This node is still indexing the stored modules. Reload the page in a moment."
 
 func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) error {
 	text := strings.TrimSpace(r.URL.Query().Get("q"))
@@ -123,12 +123,15 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 		return layout.BadRequest("the search text is too long; the limit is %d bytes", maxQueryLen)
 	}
 
-	data := searchResults{Frame: p.config.Site.Frame(r, cmp.Or(text, "All modules")+": modmirror"), Hits: []searchHit{}}
+	data := searchResults{
+		Frame: p.config.Site.Frame(r, cmp.Or(text, "All modules")+": modmirror"),
+		Hits:  []searchHit{},
+	}
 	data.Query = text
 
 	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
 	if isBrowser {
-		if to := p.pageOfPasted(r, &data); to != "" {
+		if to := p.redirectForPasted(r, &data); to != "" {
 			layout.Redirect(w, r, to)
 			return nil
 		}
@@ -140,14 +143,14 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 
 	// Identifiers in public packages are not indexed. So if "cobra.Command" finds nothing, search
 	// for "cobra" instead.
-	if qualifier, anchor := cutName(text); data.Total == 0 && anchor != "" {
+	if qualifier, anchor := cutIdentifier(text); data.Total == 0 && anchor != "" {
 		data.Incomplete = nil
 		if err := p.search(r, qualifier, &data); err != nil {
 			return err
 		}
 
 		if isBrowser && data.Outside.URL == "" {
-			if to := p.pageOfName(r, data.Hits, anchor); to != "" {
+			if to := p.findIdentifier(r, data.Hits, anchor); to != "" {
 				layout.Redirect(w, r, to)
 				return nil
 			}
@@ -160,14 +163,15 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 	return searchTemplates.Render(w, r, http.StatusOK, "search", data)
 }
 
+// search adds the requested page of hits to data, with warnings if the index is incomplete.
 func (p *searchHandler) search(r *http.Request, text string, data *searchResults) error {
-	asker := indexReader{p.config.Stored, r}
-	wait, cancel := context.WithTimeout(r.Context(), p.config.Wait)
+	reader := indexReader{p.config.Stored, r}
+	waitCtx, cancel := context.WithTimeout(r.Context(), p.config.Wait)
 	defer cancel()
-	if !p.config.Index.Update(wait) {
-		data.Incomplete = append(data.Incomplete, notCaughtUp)
+	if !p.config.Index.Update(waitCtx) {
+		data.Incomplete = append(data.Incomplete, stillIndexingText)
 	}
-	p.config.Index.UpdateNames(wait, asker, text)
+	p.config.Index.UpdateNames(waitCtx, reader, text)
 
 	_, done, err := p.config.Site.Costly(r)
 	if err != nil {
@@ -175,9 +179,9 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 	}
 	defer done()
 
-	page := pageOf(r)
-	found := p.config.Index.Search(asker, text, (page-1)*pageHits, pageHits)
-	data.paging = newPaging(page, pageHits, found.Total)
+	page := requestedPage(r)
+	found := p.config.Index.Search(reader, text, (page-1)*hitsPerPage, hitsPerPage)
+	data.paging = newPaging(page, hitsPerPage, found.Total)
 
 	if found.Pending > 0 {
 		data.Incomplete = append(data.Incomplete, "The packages of "+

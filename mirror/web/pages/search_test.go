@@ -64,7 +64,7 @@ func TestSearchPages(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
 	var got, want []string
-	for i := range 2*pageHits + 1 {
+	for i := range 2*hitsPerPage + 1 {
 		want = append(want, fmt.Sprintf("%s/m%03d", []string{corp + "a", "a.org"}[i/70], i))
 		n.add(want[i] + "@v1.0.0")
 	}
@@ -85,7 +85,7 @@ func TestSearchDoesNotDependOnPrivatePaths(t *testing.T) {
 	t.Parallel()
 	open, mixed := newNode(t), newNode(t)
 	const goMod = "require example.com/m001 v1.0.0\n"
-	for i := range pageHits + 10 {
+	for i := range hitsPerPage + 10 {
 		for _, n := range []*node{open, mixed} {
 			n.add(fmt.Sprintf("example.com/m%03d@v1.0.0", i), "go.mod", goMod)
 		}

@@ -8,12 +8,15 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
 )
 
+// sourcePage is the template data for the page of a file or directory.
 type sourcePage struct {
 	codeView
 	Name       string // path of the file or directory in the module
@@ -39,7 +42,8 @@ func (s sourcePage) EntryURL(e browse.Entry) string {
 	return to
 }
 
-// openTarget opens the zip that the URL names, and returns the name of the file or directory in it.
+// openTarget parses a URL of the form prefix + MODULE@VERSION/NAME. It returns the version, its
+// open zip, and NAME. The caller must close the zip.
 func (p *codeHandler) openTarget(r *http.Request, prefix string) (*stored.Version, *stored.Zip, string, error) {
 	mv, name, err := layout.ParseTarget(r, prefix)
 	if err != nil {
@@ -66,8 +70,8 @@ func noSuchFile(zip *stored.Zip, name string) error {
 }
 
 func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error {
-	number, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("page"), "1"))
-	if err != nil || number < 1 || number > 100_000 {
+	pageNumber, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("page"), "1"))
+	if err != nil || pageNumber < 1 || pageNumber > 100_000 {
 		return layout.BadRequest("page must be a number from 1 to 100000")
 	}
 
@@ -78,62 +82,90 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 	defer zip.Close()
 
 	mv := v.Module
-	page := sourcePage{Name: name, Prev: number - 1}
+	page := sourcePage{Name: name, Prev: pageNumber - 1}
 	dir := name
-	var more, isEmpty bool
-	var body browse.Markup
-	if file, ok := zip.Stat(name); ok {
-		if page.Source, err = zip.Source(file, number); err != nil {
-			return err
-		}
-
-		page.File = file
+	if file, isFile := zip.Stat(name); isFile {
+		parent, _ := path.Split(name)
+		dir = strings.TrimSuffix(parent, "/")
 		page.RawURL = "/raw/" + strings.TrimPrefix(layout.SourceURL(mv.Path, mv.Version, name), "/src/")
-		dir = strings.TrimSuffix(strings.TrimSuffix(name, path.Base(name)), "/")
-		body = page.Source.Lines
-		more, isEmpty = page.Source.More, body == ""
+		err = page.loadFile(zip, file, pageNumber)
 	} else {
-		entries := zip.List(name)
-		if len(entries) == 0 && name != "" {
-			return noSuchFile(zip, name)
-		}
-
-		size := func(e browse.Entry) int { return len(mv.Path) + len(mv.Version) + len(name) + 2*len(e.Name) }
-		for range number {
-			page.Entries = layout.Fit(entries, size)
-			entries = entries[len(page.Entries):]
-		}
-		more, isEmpty = len(entries) > 0, len(page.Entries) == 0
+		err = page.loadDirectory(zip, mv, pageNumber)
 	}
-
-	if isEmpty && number > 1 {
-		return layout.NotFound("there is no page %d", number)
-	}
-	if more {
-		page.Next = number + 1
+	if err != nil {
+		return err
 	}
 
 	if zip.HasPackage(dir) {
 		page.DocsURL = layout.PackageURL(zip.ImportPath(dir), mv.Version)
 	}
-	page.codeView = p.newView(r, v, cmp.Or(name, "Source")+" - "+mv.String(), "Source", name, func(dir string) string {
+	title := cmp.Or(name, "Source") + " - " + mv.String()
+	page.codeView = p.newView(r, v, title, "Source", name, func(dir string) string {
 		return layout.SourceURL(mv.Path, mv.Version, dir)
 	})
 
-	view, document := "source", ""
-	if page.Source == nil {
+	templateName := "source"
+	var document string // the file to show as a formatted document, if any
+	var body browse.Markup
+	switch {
+	case page.Source == nil: // a directory
 		document = findReadme(zip.Module, name)
-	} else if page.IsMarkdown() && r.URL.Query().Get("view") == "formatted" {
-		view, document, body = "formatted", name, ""
+	case page.IsMarkdown() && r.URL.Query().Get("view") == "formatted":
+		templateName = "formatted"
+		document = name
+	default:
+		body = page.Source.Lines
 	}
 	if page.Document, err = cachedDocument(zip.Module, document, page.Root); err != nil {
 		return err
 	}
-	return p.render(w, r, view, page, body, browse.Links{})
+	return p.render(w, r, templateName, page, body, browse.Links{})
 }
 
-// serveRaw serves a file's raw contents. It holds a rendering slot only while it decompresses each
-// chunk, so that a slow client cannot block other pages.
+// loadFile fills in s with one page of the lines of a file. Page numbers start at 1.
+func (s *sourcePage) loadFile(zip *stored.Zip, file browse.File, pageNumber int) error {
+	source, err := zip.Source(file, pageNumber)
+	if err != nil {
+		return err
+	}
+	if source.Lines == "" && pageNumber > 1 {
+		return layout.NotFound("there is no page %d", pageNumber)
+	}
+
+	s.File = file
+	s.Source = source
+	if source.More {
+		s.Next = pageNumber + 1
+	}
+	return nil
+}
+
+// loadDirectory fills in s with one page of the entries of the directory s.Name.
+func (s *sourcePage) loadDirectory(zip *stored.Zip, mv module.Version, pageNumber int) error {
+	remaining := zip.List(s.Name)
+	if len(remaining) == 0 && s.Name != "" {
+		return noSuchFile(zip, s.Name)
+	}
+
+	// The number of entries on a page depends on the lengths of their names. To find where the
+	// requested page starts, lay out all the pages before it.
+	rowSize := func(e browse.Entry) int { return len(mv.Path) + len(mv.Version) + len(s.Name) + 2*len(e.Name) }
+	for range pageNumber {
+		s.Entries = layout.Fit(remaining, rowSize)
+		remaining = remaining[len(s.Entries):]
+	}
+	if len(s.Entries) == 0 && pageNumber > 1 {
+		return layout.NotFound("there is no page %d", pageNumber)
+	}
+
+	if len(remaining) > 0 {
+		s.Next = pageNumber + 1
+	}
+	return nil
+}
+
+// serveRaw serves a file's raw contents. It holds a rendering slot (see [layout.Site.Costly]) only
+// while it decompresses each chunk, so that a slow client cannot block other pages.
 func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	_, zip, name, err := p.openTarget(r, "/raw/")
 	if err != nil {
@@ -147,29 +179,29 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	if file.Size > largeBody {
-		free, err := p.large.Take(r)
+		free, err := p.largeResponses.Take(r)
 		if err != nil {
 			return err
 		}
 		defer free()
 	}
 
-	part := make([]byte, min(file.Size, largeBody))
+	chunk := make([]byte, min(file.Size, largeBody))
 	in := zip.Reader(file)
 	defer in.Close()
 
-	read := func(left int64) error {
+	readChunk := func(left int64) error {
 		_, done, err := p.site.Costly(r)
 		if err != nil {
 			return err
 		}
 		defer done()
 
-		part = part[:min(left, largeBody)]
-		_, err = io.ReadFull(in, part)
+		chunk = chunk[:min(left, largeBody)]
+		_, err = io.ReadFull(in, chunk)
 		return err
 	}
-	if err := read(file.Size); err != nil {
+	if err := readChunk(file.Size); err != nil {
 		return err
 	}
 
@@ -186,12 +218,12 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	// the body short.
 	left := file.Size
 	for {
-		n, err := w.Write(part)
+		n, err := w.Write(chunk)
 		left -= int64(n)
 		if err != nil || left == 0 {
 			return nil
 		}
-		if err := read(left); err != nil {
+		if err := readChunk(left); err != nil {
 			return nil
 		}
 	}

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	pageVersions  = 50
-	maxVersionLen = 200 // maximum length of the "from" parameter, in bytes
-	copiesTimeout = 3 * time.Second
+	versionsPerPage = 50
+	maxVersionLen   = 200 // maximum length of the "from" parameter, in bytes
+	copiesTimeout   = 3 * time.Second
 )
 
 // versionList is a page of the versions of a module, newest first.
@@ -31,27 +31,37 @@ type versionList struct {
 // Known returns the number of versions that are not removed.
 func (l versionList) Known() int { return l.Total - l.Removed }
 
-// list returns one page of the versions of v's module; see selectPage. If listed is true, it also
-// includes versions that the upstream lists but that are not stored.
-func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, size int,
-	listed bool) (l versionList, err error) {
-	all, err := s.Modules.Versions(r, v.Module.Path, false)
-	l.Stored = s.Modules.Count(r, v.Module.Path, all)
+// versionQuery selects one page of the versions of a module.
+type versionQuery struct {
+	from         string // the first version on the page; empty for the newest
+	limit        int    // maximum number of versions on the page
+	withUpstream bool   // include versions that the upstream lists but that are not stored
+}
+
+// listVersions returns one page of the versions of v's module.
+func (s *overviewHandler) listVersions(r *http.Request, v *stored.Version, query versionQuery) (versionList, error) {
+	all, err := s.Modules.Versions(r, v.Module.Path, stored.AllStored)
+	if err != nil {
+		return versionList{}, err
+	}
+	l := versionList{Stored: s.Modules.Count(r, v.Module.Path, all)}
 	l.Removed = len(all) - l.Stored
 
-	if err == nil && listed {
-		var more []string
-		more, err = s.Modules.Listed(r, v.Module.Path)
-		all = append(all, more...)
+	if query.withUpstream {
+		upstream, err := s.Modules.Listed(r, v.Module.Path)
+		if err != nil {
+			return l, err
+		}
+		all = append(all, upstream...)
 		slices.Sort(all)
 		all = slices.Compact(all)
 	}
 	l.Total = len(all)
-	if err != nil || len(all) == 0 {
-		return l, err
+	if len(all) == 0 {
+		return l, nil
 	}
 
-	page, err := l.selectPage(r.Context(), all, from, size)
+	page, err := l.selectPage(r.Context(), all, query.from, query.limit)
 	if err != nil {
 		return l, err
 	}
@@ -85,10 +95,10 @@ func (l *versionList) selectPage(ctx context.Context, all []string, from string,
 		}
 
 		switch {
-		case from != "" && stored.Compare(v, from) > 0:
+		case from != "" && stored.Compare(v, from) > 0: // v belongs on an earlier page
 			l.From++
 			continue
-		case len(page) > size && stored.Compare(v, page[size]) < 0:
+		case len(page) > size && stored.Compare(v, page[size]) < 0: // v belongs on a later page
 			continue
 		}
 
@@ -108,6 +118,14 @@ func (l *versionList) selectPage(ctx context.Context, all []string, from string,
 	return page, nil
 }
 
+// versionsPage is the data for the "versions" template.
+type versionsPage struct {
+	layout.Frame
+	Header  layout.ModuleHeader
+	List    versionList
+	Entries []versionRow
+}
+
 func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, v *stored.Version) error {
 	from := r.URL.Query().Get("from")
 	if len(from) > maxVersionLen {
@@ -118,7 +136,7 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 	if err != nil {
 		return err
 	}
-	l, err := s.list(r.WithContext(ctx), v, from, pageVersions, true)
+	l, err := s.listVersions(r.WithContext(ctx), v, versionQuery{from: from, limit: versionsPerPage, withUpstream: true})
 	done()
 	if err != nil {
 		return err
@@ -126,21 +144,21 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 
 	s.Modules.AddDates(r, l.Versions...)
 	if layout.WantsJSON(r) {
-		return layout.SendJSON(w, r, listOf(v, l))
+		return layout.SendJSON(w, r, newListJSON(v, l))
 	}
 
 	f := s.Site.Frame(r, "Versions of "+v.Module.Path)
-	return overviewTemplates.Render(w, r, http.StatusOK, "versions", struct {
-		layout.Frame
-		Header  layout.ModuleHeader
-		List    versionList
-		Entries []versionRow
-	}{f, v.Header(f, "Versions"), l, s.entries(r.Context(), f, l.Versions)})
+	return overviewTemplates.Render(w, r, http.StatusOK, "versions", versionsPage{
+		Frame:   f,
+		Header:  v.Header(f, "Versions"),
+		List:    l,
+		Entries: s.versionRows(r.Context(), f, l.Versions),
+	})
 }
 
-// entries returns a table row for each version, including which nodes store it. If that lookup
+// versionRows returns a table row for each version, including which nodes store it. If that lookup
 // fails, the nodes are omitted.
-func (s *overviewHandler) entries(ctx context.Context, f layout.Frame,
+func (s *overviewHandler) versionRows(ctx context.Context, f layout.Frame,
 	versions []*stored.Version) (entries []versionRow) {
 	var mvs []module.Version
 	for _, v := range versions {

@@ -47,7 +47,7 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 // noticesOf returns the notices from the newest of the given versions that has a stored go.mod. If
 // that file cannot be read, the result is empty.
 func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *Notices {
-	versions = withGoMod(versions)
+	versions = withoutIncompatible(versions)
 	for i := 0; i < maxSkipped && len(versions) > 0; i++ {
 		mv := resolve.Newest(path, versions)
 		status, err := s.Status(r, mv)
@@ -59,6 +59,7 @@ func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *No
 	return new(Notices)
 }
 
+// noticesIn returns the notices in the go.mod of mv, and caches them under that file's digest.
 func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.Digest) *Notices {
 	if n, ok := s.notices.Get(goMod); ok {
 		return n
@@ -71,7 +72,8 @@ func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.D
 
 	n := parseNotices(data)
 	size := int64(256+len(n.Deprecated)+len(n.reasons)*(maxMessage+128)) + n.retracted.Size()
-	s.notices.Put(goMod, n, size, 0)
+	const noExpiry = 0
+	s.notices.Put(goMod, n, size, noExpiry)
 	return n
 }
 
@@ -79,11 +81,11 @@ func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.D
 // 250 times the file's size in memory, and copies a block's comment for each line in the block. So
 // we extract messages only from files within these limits.
 const (
-	maxCommented = 128 << 10 // maximum size of the go.mod, in bytes
-	// maxCommentLines limits the total size of the comments multiplied by the number of lines,
+	maxParsedBytes = 128 << 10 // maximum size of the go.mod, in bytes
+	// maxCopiedBytes limits the total size of the comments multiplied by the number of lines,
 	// which is the most that modfile could copy.
-	maxCommentLines = 32 << 20
-	maxMessage      = 500 // messages are truncated to this many bytes
+	maxCopiedBytes = 32 << 20
+	maxMessage     = 500 // messages are truncated to this many bytes
 )
 
 func parseNotices(data []byte) *Notices {
@@ -93,14 +95,24 @@ func parseNotices(data []byte) *Notices {
 	}
 
 	lines := bytes.Count(data, []byte("\n"))
-	n := &Notices{retracted: f.Retract, hasGoMod: lines > 1}
-	if len(data) > maxCommented || len(f.Retract) == 0 && !bytes.Contains(data, []byte("Deprecated:")) {
+	n := &Notices{
+		retracted: f.Retract,
+		hasGoMod:  lines > 1, // a synthesized go.mod consists of the module line alone
+	}
+	mayHaveMessages := len(f.Retract) > 0 || bytes.Contains(data, []byte("Deprecated:"))
+	if len(data) > maxParsedBytes || !mayHaveMessages {
 		return n
 	}
 
-	if short, err := gomod.Shorten("go.mod", data); err != nil || (len(data)-len(short))*lines > maxCommentLines {
+	short, err := gomod.Shorten("go.mod", data)
+	if err != nil {
 		return n
 	}
+	commentBytes := len(data) - len(short)
+	if commentBytes*lines > maxCopiedBytes {
+		return n
+	}
+
 	full, err := modfile.ParseLax("go.mod", data, nil)
 	if err != nil {
 		return n

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
@@ -36,18 +37,7 @@ func (s *Modules) AddDates(r *http.Request, versions ...*Version) {
 		}
 
 		undated = append(undated, v)
-		fetches.Go(func() error {
-			if _, asked := s.dated.Get(v.Module); asked || ctx.Err() != nil {
-				return nil
-			}
-
-			s.dated.Put(v.Module, true, 256, dateRetrySoon)
-			err := s.config.Node.FetchInfo(ctx, v.Module)
-			if err != nil && ctx.Err() == nil {
-				s.dated.Put(v.Module, true, 256, dateRetry)
-			}
-			return err
-		})
+		fetches.Go(func() error { return s.fetchInfo(ctx, v.Module) })
 	}
 	_ = fetches.Wait() // on error, the page falls back to the time when the version was stored
 
@@ -58,6 +48,21 @@ func (s *Modules) AddDates(r *http.Request, versions ...*Version) {
 	}
 }
 
+// fetchInfo fetches the .info file of a version, unless that has been tried recently.
+func (s *Modules) fetchInfo(ctx context.Context, mv module.Version) error {
+	if _, tried := s.infoAttempts.Get(mv); tried || ctx.Err() != nil {
+		return nil
+	}
+
+	const entryBytes = 256
+	s.infoAttempts.Put(mv, struct{}{}, entryBytes, dateRetrySoon)
+	err := s.config.Node.FetchInfo(ctx, mv)
+	if err != nil && ctx.Err() == nil {
+		s.infoAttempts.Put(mv, struct{}{}, entryBytes, dateRetry)
+	}
+	return err
+}
+
 // StoredAt returns when the mirror last stored a file of v, or the zero time.
 func (s *Modules) StoredAt(r *http.Request, v *Version) time.Time {
 	if !v.IsStored() {
@@ -65,6 +70,8 @@ func (s *Modules) StoredAt(r *http.Request, v *Version) time.Time {
 	}
 	return s.config.Node.StoredAt(r.Context(), v.Module)
 }
+
+const maxOriginURL = 300 // a longer repository URL in an .info file is ignored
 
 // Repository returns the URL of v's repository, taken from its .info file or guessed from its
 // module path. It returns nil if neither works.
@@ -76,15 +83,27 @@ func (s *Modules) Repository(r *http.Request, v *Version) *url.URL {
 			c.Close()
 		}
 	}
-	if u, err := url.Parse(info.Origin.URL); err == nil && u.Host != "" && len(info.Origin.URL) <= maxSpelled {
+	if u, err := url.Parse(info.Origin.URL); err == nil && u.Host != "" && len(info.Origin.URL) <= maxOriginURL {
 		// Rebuild the URL from its parts, to drop any credentials.
 		return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimSuffix(u.Path, ".git")}
 	}
 
-	parts := strings.Split(v.Module.Path, "/")
-	switch host := parts[0]; {
-	case len(parts) < 3:
-	case host == "github.com", host == "bitbucket.org", host == "codeberg.org", host == "gitlab.com" && len(parts) == 3:
+	return guessRepository(v.Module.Path)
+}
+
+// guessRepository derives a repository URL from a module path on a well-known host, or returns nil.
+func guessRepository(modulePath string) *url.URL {
+	parts := strings.Split(modulePath, "/")
+	if len(parts) < 3 {
+		return nil
+	}
+
+	host := parts[0]
+	// GitLab groups can be nested, so in a longer path it is unclear where the repository name
+	// ends.
+	isGitLabProject := host == "gitlab.com" && len(parts) == 3
+	switch {
+	case host == "github.com", host == "bitbucket.org", host == "codeberg.org", isGitLabProject:
 		return &url.URL{Scheme: "https", Host: host, Path: "/" + parts[1] + "/" + parts[2]}
 	case host == "golang.org" && parts[1] == "x":
 		return &url.URL{Scheme: "https", Host: "go.googlesource.com", Path: "/" + parts[2]}

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	maxPaths     = 1000 // maximum number of paths read from the catalog per call
-	maxSpellings = 16   // maximum number of capitalizations that Spellings tracks per prefix
-	maxSpelled   = 300  // Spellings looks at only this many bytes of a path
+	maxPaths       = 1000 // maximum number of paths read from the catalog per call
+	maxSpellings   = 16   // maximum number of capitalizations that Spellings tracks per prefix
+	maxSpellingLen = 300  // Spellings looks at only this many bytes of a path
 )
 
 // Removed returns all removed versions. It does not check access rights.
@@ -21,7 +21,7 @@ func (s *Modules) Removed(ctx context.Context) map[module.Version]bool {
 	return s.config.Node.Removed(ctx)
 }
 
-// Count returns how many of these stored versions of a module are not removed.
+// Count returns the number of the given versions that an operator has not removed.
 func (s *Modules) Count(r *http.Request, path string, versions []string) (count int) {
 	removed := s.Removed(r.Context())
 	for _, version := range versions {
@@ -46,7 +46,8 @@ func (s *Modules) Has(r *http.Request, path string) bool {
 	})
 }
 
-// paths returns stored paths with a prefix. It ignores errors, because pages use them only as hints.
+// paths returns up to limit stored module paths that start with prefix. It ignores errors, because
+// pages use these paths only for suggestions.
 func (s *Modules) paths(r *http.Request, prefix string, limit int) []string {
 	paths, _ := s.config.Node.Paths(r.Context(), prefix, limit)
 	return paths
@@ -89,21 +90,13 @@ func (s *Modules) Nested(r *http.Request, path string, limit int) (nested []stri
 	return nested, false
 }
 
-// Spellings returns the stored modules whose path is importPath or a prefix of it, ignoring case.
-// The longest come first. It walks the sorted catalog letter by letter, so it needs no index.
+// Spellings returns the stored modules whose path is importPath or a parent of it, ignoring case.
+// The longest come first. The catalog can only be searched by case-sensitive prefix, so Spellings
+// builds up the matching prefixes one letter at a time.
 func (s *Modules) Spellings(r *http.Request, importPath string) (found []string) {
 	prefixes := []string{""}
-	for i := range min(len(importPath), maxSpelled) {
-		letter := importPath[i : i+1]
-		var longer []string
-		for _, prefix := range prefixes {
-			for _, next := range slices.Compact([]string{strings.ToUpper(letter), strings.ToLower(letter)}) {
-				if len(longer) < maxSpellings && len(s.paths(r, prefix+next, 1)) > 0 {
-					longer = append(longer, prefix+next)
-				}
-			}
-		}
-		prefixes = longer
+	for i := range min(len(importPath), maxSpellingLen) {
+		prefixes = s.extendPrefixes(r, prefixes, importPath[i:i+1])
 
 		endsElement := i+1 == len(importPath) || importPath[i+1] == '/'
 		for _, prefix := range prefixes {
@@ -115,4 +108,17 @@ func (s *Modules) Spellings(r *http.Request, importPath string) (found []string)
 
 	slices.Reverse(found)
 	return found
+}
+
+// extendPrefixes appends letter to each prefix, in upper and in lower case. It keeps only the
+// results that are a prefix of a stored module path.
+func (s *Modules) extendPrefixes(r *http.Request, prefixes []string, letter string) (longer []string) {
+	for _, prefix := range prefixes {
+		for _, next := range slices.Compact([]string{strings.ToUpper(letter), strings.ToLower(letter)}) {
+			if len(longer) < maxSpellings && len(s.paths(r, prefix+next, 1)) > 0 {
+				longer = append(longer, prefix+next)
+			}
+		}
+	}
+	return longer
 }

@@ -44,8 +44,10 @@ func (s *Modules) Resolve(r *http.Request, importPath, query string) (string, er
 	return "", artifact.NotExist("no stored module has %s@%s", importPath, query)
 }
 
+// resolveIn resolves a query within one module. It tries the versions that have a zip, then all
+// stored versions, and finally the upstream.
 func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, error) {
-	all, err := s.Versions(r, modulePath, false)
+	all, err := s.Versions(r, modulePath, AllStored)
 	if err != nil {
 		return "", err
 	}
@@ -53,28 +55,36 @@ func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, 
 		return "", artifact.NotExist("no version of %s is stored", modulePath)
 	}
 
-	held, err := s.Versions(r, modulePath, true)
+	withZip, err := s.Versions(r, modulePath, OnlyWithZip)
 	if err != nil {
 		return "", err
 	}
 
-	for _, versions := range [][]string{held, slices.Clone(all)} {
-		versions = slices.DeleteFunc(versions, func(version string) bool { return !fits(version, query) })
+	for _, versions := range [][]string{withZip, slices.Clone(all)} {
+		versions = slices.DeleteFunc(versions, func(version string) bool { return !matchesQuery(version, query) })
 		if len(versions) > 0 {
-			return s.preferred(r, modulePath, versions, s.noticesOf(r, modulePath, all))
+			return s.pickBest(r, modulePath, versions, s.noticesOf(r, modulePath, all))
 		}
 	}
 	return s.config.Node.Query(r, module.Version{Path: modulePath, Version: query})
 }
 
-// fits reports whether a version matches a query, which may be a prefix such as "v1.8", a commit
-// hash, or the version without its "v".
-func fits(version, query string) bool {
+// matchesQuery reports whether a version matches a query, which may be a prefix such as "v1.8", a
+// commit hash, or the version without its "v".
+func matchesQuery(version, query string) bool {
 	if semver.IsValid(query) {
 		return strings.HasPrefix(version, query+".")
 	}
 
+	if version == "v"+query {
+		return true
+	}
+
+	const minHashLen = 7
 	commit, err := module.PseudoVersionRev(version)
-	isCommit := err == nil && len(query) >= 7 && (strings.HasPrefix(commit, query) || strings.HasPrefix(query, commit))
-	return isCommit || version == "v"+query
+	if err != nil || len(query) < minHashLen {
+		return false
+	}
+	// A pseudo-version contains an abbreviated hash, so the query may be shorter or longer.
+	return strings.HasPrefix(commit, query) || strings.HasPrefix(query, commit)
 }

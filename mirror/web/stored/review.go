@@ -21,42 +21,47 @@ const auditEvery = 12 * time.Hour
 // openRefused opens a refused zip if the reader is an admin. It returns the zip only after the
 // access has been recorded in the audit log.
 func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error) (*mirror.Content, error) {
-	refused := &layout.Error{Status: http.StatusForbidden, Text: mirror.Reason(refusal),
-		Link: layout.ModuleURL(mv.Path, mv.Version), Label: "See the status of this version"}
+	refusedErr := &layout.Error{
+		Status: http.StatusForbidden,
+		Text:   mirror.Reason(refusal),
+		Link:   layout.ModuleURL(mv.Path, mv.Version),
+		Label:  "See the status of this version",
+	}
 	admin := s.config.Admin(r)
 	if admin == "" || errors.As(refusal, new(*artifact.RemovedError)) {
-		return nil, refused
+		return nil, refusedErr
 	}
 
-	c, err := s.OpenRefused(r, mv)
+	content, err := s.OpenRefused(r, mv)
 	if guard.IsRefusal(err) {
-		return nil, refused
+		return nil, refusedErr
 	}
 	if err != nil {
 		return nil, reviewError(mv, err)
 	}
 	if s.config.Admin(r) == "" { // the token was revoked during the fetch
-		c.Close()
-		return nil, refused
+		content.Close()
+		return nil, refusedErr
 	}
 
 	key := admin + " " + mv.String()
-	if _, ok := s.audited.Get(key); !ok {
+	if _, ok := s.auditedViews.Get(key); !ok {
 		if err := s.config.Audit(r.Context(), admin, "view refused source", mv.String()); err != nil {
-			c.Close()
+			content.Close()
 			return nil, layout.Errorf(http.StatusServiceUnavailable,
 				"viewing a refused version needs a row in the audit, which cannot be written now: %s", mirror.Reason(err))
 		}
-		s.audited.Put(key, true, int64(len(key)), auditEvery)
+		s.auditedViews.Put(key, struct{}{}, int64(len(key)), auditEvery)
 	}
-	return c, nil
+	return content, nil
 }
 
 // reviewError explains to an admin why a refused version's zip could not be opened.
 func reviewError(mv module.Version, err error) error {
 	e := *layout.ErrorOf(err)
 	e.Text = fmt.Sprintf("the files of %s cannot be fetched for a review: %s", mv, e.Text)
-	e.Link, e.Label = layout.RefusedURL(mv.Path, mv.Version), "See why it is refused"
+	e.Link = layout.RefusedURL(mv.Path, mv.Version)
+	e.Label = "See why it is refused"
 
 	switch {
 	case errors.Is(err, artifact.ErrOffline):

@@ -16,8 +16,6 @@ package stored
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
 	"net/http"
 	"path"
 	"slices"
@@ -28,25 +26,28 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/fetch/resolve"
-	"modmirror/mirror/guard"
 	"modmirror/mirror/web/browse"
-	"modmirror/mirror/web/layout"
 )
 
 // Viewer is the interface of [mirror.Viewer]. It exists so that tests can substitute a fake.
 type Viewer interface {
 	MayRead(r *http.Request, path string) error
 	Shows(r *http.Request, mv module.Version) bool
-	Versions(r *http.Request, path string, held bool) ([]string, error)
+	Versions(r *http.Request, path string, onlyHeld bool) ([]string, error)
 	Listed(r *http.Request, path string) ([]string, error)
 	Status(r *http.Request, mv module.Version) (mirror.Status, error)
 	Open(r *http.Request, mv module.Version, k artifact.Kind) (*mirror.Content, error)
 	OpenRefused(r *http.Request, mv module.Version) (*mirror.Content, error)
 	Fetch(r *http.Request, mv module.Version) (string, error)
 }
+
+// Values for the onlyHeld argument of [Viewer.Versions].
+const (
+	AllStored   = false // all stored versions, with or without a zip
+	OnlyWithZip = true  // only the versions whose go.mod and zip are both stored
+)
 
 // Config configures [Modules]. All fields are required.
 type Config struct {
@@ -64,20 +65,20 @@ type Config struct {
 // Modules provides access to a node's stored modules. It is safe for concurrent use.
 type Modules struct {
 	Viewer
-	config  Config
-	audited *lru.Cache[string, bool]              // recently audited views, keyed by admin and version
-	notices *lru.Cache[artifact.Digest, *Notices] // keyed by the digest of the go.mod
-	dated   *lru.Cache[module.Version, bool]      // versions whose .info file AddDates has recently requested
+	config       Config
+	auditedViews *lru.Cache[string, struct{}]          // recently audited views, keyed by admin and version
+	notices      *lru.Cache[artifact.Digest, *Notices] // keyed by the digest of the go.mod
+	infoAttempts *lru.Cache[module.Version, struct{}]  // versions whose .info file AddDates has recently requested
 }
 
 // New returns a Modules with the given configuration.
 func New(c Config) *Modules {
 	return &Modules{
-		Viewer:  c.Viewer,
-		config:  c,
-		audited: lru.New[string, bool](1 << 20),
-		notices: lru.New[artifact.Digest, *Notices](4 << 20),
-		dated:   lru.New[module.Version, bool](1 << 20),
+		Viewer:       c.Viewer,
+		config:       c,
+		auditedViews: lru.New[string, struct{}](1 << 20),
+		notices:      lru.New[artifact.Digest, *Notices](4 << 20),
+		infoAttempts: lru.New[module.Version, struct{}](1 << 20),
 	}
 }
 
@@ -90,14 +91,16 @@ func Sort(versions []string) {
 // suffix.
 func Compare(a, b string) int { return cmp.Or(semver.Compare(a, b), strings.Compare(a, b)) }
 
-// Find returns a version with its status. It need not be stored: see [Version.IsStored]. The version
-// "" means the latest stored one. If there is none, the error matches [io/fs.ErrNotExist].
+// Find returns a version with its status. The version need not be stored: see [Version.IsStored].
+// An empty mv.Version selects the latest stored version. If there is none, the error matches
+// [io/fs.ErrNotExist].
 func (s *Modules) Find(r *http.Request, mv module.Version) (*Version, error) {
-	all, err := s.Versions(r, mv.Path, false)
+	all, err := s.Versions(r, mv.Path, AllStored)
 	if err != nil {
 		return nil, err
 	}
-	if err := module.CheckPath(mv.Path); err != nil || mv.Version != "" && !artifact.IsCanonical(mv) {
+	isValidVersion := mv.Version == "" || artifact.IsCanonical(mv)
+	if module.CheckPath(mv.Path) != nil || !isValidVersion {
 		return nil, artifact.NotExist("%s is not a valid module or version", mv)
 	}
 
@@ -112,17 +115,17 @@ func (s *Modules) Find(r *http.Request, mv module.Version) (*Version, error) {
 	}
 
 	v := &Version{Latest: latest, Notices: notices}
-	return v, s.fill(r, v, mv)
+	return v, s.loadStatus(r, v, mv)
 }
 
 // Sibling is like Find for another version of v's module. It is cheaper, because it reuses v.Latest
 // and v.Notices.
 func (s *Modules) Sibling(r *http.Request, v *Version, version string) (*Version, error) {
 	other := &Version{Latest: v.Latest, Notices: v.Notices}
-	return other, s.fill(r, other, module.Version{Path: v.Module.Path, Version: version})
+	return other, s.loadStatus(r, other, module.Version{Path: v.Module.Path, Version: version})
 }
 
-func (s *Modules) fill(r *http.Request, v *Version, mv module.Version) (err error) {
+func (s *Modules) loadStatus(r *http.Request, v *Version, mv module.Version) (err error) {
 	v.Status, err = s.Status(r, mv)
 	if err != nil {
 		return err
@@ -137,26 +140,27 @@ const maxSkipped = 50 // how many unusable versions to skip when looking for the
 // that is neither refused nor retracted. Like the go command, it avoids +incompatible versions of a
 // module that has a go.mod.
 func (s *Modules) latest(r *http.Request, path string, all []string, notices *Notices) (string, error) {
-	held, err := s.Versions(r, path, true)
+	candidates, err := s.Versions(r, path, OnlyWithZip)
 	if err != nil || len(all) == 0 {
 		return "", err
 	}
-	if len(held) == 0 {
-		held = slices.Clone(all)
+	if len(candidates) == 0 {
+		candidates = slices.Clone(all)
 	}
-	return s.preferred(r, path, held, notices)
+	return s.pickBest(r, path, candidates, notices)
 }
 
-// preferred picks the best of the given versions, as described at [Modules.latest]. It may modify
-// the slice.
-func (s *Modules) preferred(r *http.Request, path string, held []string, notices *Notices) (string, error) {
-	if compatible := withGoMod(held); notices.hasGoMod && len(compatible) > 0 {
-		held = compatible
+// pickBest returns the newest candidate that is neither refused nor retracted. If it finds none,
+// it returns the newest candidate. It avoids +incompatible versions if the module has a go.mod. It
+// may modify the slice.
+func (s *Modules) pickBest(r *http.Request, path string, candidates []string, notices *Notices) (string, error) {
+	if compatible := withoutIncompatible(candidates); notices.hasGoMod && len(compatible) > 0 {
+		candidates = compatible
 	}
 
-	newest := resolve.Newest(path, held).Version
-	for i := 0; i < maxSkipped && len(held) > 0; i++ {
-		mv := resolve.Newest(path, held)
+	newest := resolve.Newest(path, candidates).Version
+	for i := 0; i < maxSkipped && len(candidates) > 0; i++ {
+		mv := resolve.Newest(path, candidates)
 		status, err := s.Status(r, mv)
 		if err != nil {
 			return mv.Version, err
@@ -166,13 +170,13 @@ func (s *Modules) preferred(r *http.Request, path string, held []string, notices
 		if status.Refusal == nil && !retracted {
 			return mv.Version, nil
 		}
-		held = slices.DeleteFunc(held, func(v string) bool { return v == mv.Version })
+		candidates = slices.DeleteFunc(candidates, func(v string) bool { return v == mv.Version })
 	}
 	return newest, nil
 }
 
-// withGoMod returns a copy of versions without the +incompatible ones.
-func withGoMod(versions []string) []string {
+// withoutIncompatible returns a copy of versions without the +incompatible ones.
+func withoutIncompatible(versions []string) []string {
 	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return strings.HasSuffix(v, "+incompatible") })
 }
 
@@ -193,54 +197,4 @@ func (s *Modules) Containing(r *http.Request, importPath, version string) (found
 		}
 	}
 	return found, nil
-}
-
-// GoMod returns the stored go.mod of a version. The error may match [gomod.ErrTooLarge].
-func (s *Modules) GoMod(r *http.Request, mv module.Version) ([]byte, error) {
-	c, err := s.Open(r, mv, artifact.Mod)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-
-	if c.Size > gomod.MaxRead {
-		return nil, gomod.ErrTooLarge
-	}
-	return io.ReadAll(c)
-}
-
-// Zip is an open zip. The caller must close it.
-type Zip struct {
-	*browse.Module
-	io.Closer
-}
-
-// Zip opens the stored zip of a version. If the zip is refused or missing, the error is a
-// [layout.Error] with a link to a page that explains the refusal or offers to fetch it.
-//
-// The caller must not hold a rendering slot (see [layout.Site.Costly]). Zip acquires one by calling
-// turn unless the zip's directory is cached, and so do later operations on the zip.
-func (s *Modules) Zip(r *http.Request, mv module.Version, turn browse.Turn) (*Zip, error) {
-	c, err := s.Open(r, mv, artifact.Zip)
-	if guard.IsRefusal(err) {
-		c, err = s.openRefused(r, mv, err)
-	}
-	if artifact.IsAbsent(err) {
-		err = &layout.Error{Status: http.StatusNotFound, Text: "the files of " + mv.String() + " are not stored",
-			Link: layout.ModuleURL(mv.Path, mv.Version), Label: "See the module's page", Fetch: mv}
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	m, err := s.config.Library.Open(mv, c.Manifest.Zip, c, turn)
-	if errors.Is(err, browse.ErrDirectory) {
-		err = layout.Errorf(http.StatusUnprocessableEntity,
-			"the pages cannot show the zip of %s: %v; download it instead", mv, browse.ErrDirectory)
-	}
-	if err != nil {
-		c.Close()
-		return nil, err
-	}
-	return &Zip{m, c}, nil
 }

@@ -54,7 +54,8 @@ func (v *Version) Removal() *artifact.RemovedError {
 
 // State returns v's state, such as [Verified] or [Refused].
 func (v *Version) State() string {
-	switch rule := v.Rule(); {
+	rule := v.Rule()
+	switch {
 	case v.Removal() != nil:
 		return Removed
 	case rule != nil && rule.Rule == policy.BlockRule:
@@ -80,7 +81,8 @@ func (v *Version) IsMalicious() bool {
 func (v *Version) Badges() (list []layout.Badge) {
 	add := func(s layout.State, text string) { list = append(list, layout.Badge{State: s, Text: text}) }
 
-	switch state := v.State(); {
+	state := v.State()
+	switch {
 	case state == Held:
 		add(layout.Warn, "held until "+v.Rule().Until.UTC().Format("2006-01-02"))
 	case v.Refusal != nil:
@@ -105,7 +107,13 @@ func (v *Version) Badges() (list []layout.Badge) {
 
 // Header returns the data of the template "moduleHeader" for a tab of v.
 func (v *Version) Header(f layout.Frame, tab string) layout.ModuleHeader {
-	h := layout.ModuleHeader{Root: f.Root, Module: v.Module, Tab: tab, Badges: v.Badges(), Latest: v.Latest}
+	h := layout.ModuleHeader{
+		Root:   f.Root,
+		Module: v.Module,
+		Tab:    tab,
+		Badges: v.Badges(),
+		Latest: v.Latest,
+	}
 	if v.Notices.Deprecated != "" {
 		h.Badges = append(h.Badges, layout.Badge{State: layout.Warn, Text: "deprecated"})
 	}

@@ -186,9 +186,9 @@ func TestSlow(t *testing.T) {
 		bytes int
 		least time.Duration
 	}{
-		"latency": {Link{Latency: 100 * time.Millisecond}, 4 * chunk, 100 * time.Millisecond},
-		"loss":    {Link{Loss: 0.3}, 40 * chunk, resend}, // at least one of the forty chunks is practically always lost
-		"rate":    {Link{Rate: 10 * chunk}, 3 * chunk, 300 * time.Millisecond},
+		"latency": {Link{Latency: 100 * time.Millisecond}, 4 * maxChunkBytes, 100 * time.Millisecond},
+		"loss":    {Link{Loss: 0.3}, 40 * maxChunkBytes, retransmitDelay}, // at least one of the forty chunks is practically always lost
+		"rate":    {Link{Rate: 10 * maxChunkBytes}, 3 * maxChunkBytes, 300 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

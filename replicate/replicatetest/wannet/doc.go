@@ -16,9 +16,10 @@
 //
 // # Why in user space
 //
-// Many kernels of small virtual machines and CI systems lack netem. This package needs only
-// namespaces and TUN. It also counts every byte, delivered or dropped. With the same seed, the n-th
-// packet from one zone to another has the same fate in every run.
+// Linux has its own network emulator, netem, but the kernels of small virtual machines and CI
+// systems often lack it. This package needs only namespaces and TUN. It also counts every byte,
+// delivered or dropped. With the same seed, the n-th packet from one zone to another gets the same
+// random loss and jitter in every run.
 //
 // # Packets
 //

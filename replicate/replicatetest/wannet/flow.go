@@ -8,46 +8,62 @@ type flow struct {
 	link     atomic.Pointer[link]
 	deliver  func([]byte) error // writes to the other host's device
 
-	// counts is indexed by [fate]. As a special case, counts[underway] is the total of all packets
-	// sent.
-	counts [5]struct{ packets, bytes, payload atomic.Int64 }
+	sent      counter              // all packets, including those still in flight
+	byOutcome [numOutcomes]counter // the packets that have been delivered or dropped
 }
 
-func (f *flow) count(what fate, b []byte) {
-	f.counts[what].packets.Add(1)
-	f.counts[what].bytes.Add(int64(len(b)))
-	f.counts[what].payload.Add(int64(payload(b)))
+// counter is a [Count] that is safe for concurrent use.
+type counter struct{ packets, bytes, payload atomic.Int64 }
+
+func (c *counter) add(packet []byte) {
+	c.packets.Add(1)
+	c.bytes.Add(int64(len(packet)))
+	c.payload.Add(int64(payloadSize(packet)))
 }
 
-// payload returns the TCP (RFC 9293, section 3.1) or UDP payload size of an IPv4 packet, or else
-// 0.
-func payload(b []byte) int {
-	const tcp, udp = 6, 17
-	if len(b) < 20 {
+func (c *counter) load() Count {
+	return Count{Packets: c.packets.Load(), Bytes: c.bytes.Load(), Payload: c.payload.Load()}
+}
+
+// payloadSize returns the TCP (RFC 9293, section 3.1) or UDP payload size of an IPv4 packet, or
+// else 0.
+func payloadSize(b []byte) int {
+	const (
+		tcp, udp = 6, 17 // IP protocol numbers
+
+		minIPHeader  = 20
+		minTCPHeader = 20
+		udpHeader    = 8
+	)
+	if len(b) < minIPHeader {
 		return 0
 	}
 
+	// The IP and TCP headers each state their length in a 4-bit field, in units of four bytes.
 	ipHeader := int(b[0]&15) * 4
 	segment := len(b) - ipHeader
-	switch protocol := b[9]; {
-	case protocol == tcp && segment >= 20:
+	protocol := b[9]
+	switch {
+	case protocol == tcp && segment >= minTCPHeader:
 		tcpHeader := int(b[ipHeader+12]>>4) * 4
 		return max(segment-tcpHeader, 0)
 	case protocol == udp:
-		return max(segment-8, 0)
+		return max(segment-udpHeader, 0)
 	}
 	return 0
 }
 
 // send sends a packet. The caller may reuse b afterwards.
 func (f *flow) send(b []byte) {
-	f.count(underway, b)
-	switch what := f.link.Load().send(f, b); what {
-	case underway:
+	f.sent.add(b)
+	result := f.link.Load().send(f, b)
+	switch result {
+	case queued:
+		return // the link calls f.arrive when the packet is due
 	case arrived:
 		f.arrive(b)
 	default:
-		f.count(what, b)
+		f.byOutcome[result].add(b)
 	}
 }
 
@@ -55,15 +71,18 @@ func (f *flow) send(b []byte) {
 // dropped because of a full queue.
 func (f *flow) arrive(b []byte) {
 	if f.deliver(b) != nil {
-		f.count(full, b)
+		f.byOutcome[queueFull].add(b)
 		return
 	}
-	f.count(arrived, b)
+	f.byOutcome[arrived].add(b)
 }
 
 func (f *flow) traffic() Traffic {
-	at := func(what fate) Count {
-		return Count{f.counts[what].packets.Load(), f.counts[what].bytes.Load(), f.counts[what].payload.Load()}
+	return Traffic{
+		Sent:      f.sent.load(),
+		Delivered: f.byOutcome[arrived].load(),
+		Lost:      f.byOutcome[lost].load(),
+		Full:      f.byOutcome[queueFull].load(),
+		Blocked:   f.byOutcome[blocked].load(),
 	}
-	return Traffic{Sent: at(underway), Delivered: at(arrived), Lost: at(lost), Full: at(full), Blocked: at(blocked)}
 }

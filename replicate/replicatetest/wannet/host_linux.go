@@ -22,7 +22,7 @@ type Host struct {
 	ns         *os.File // the host's network namespace; nil until it is created
 	tun        *os.File // the user-space end of the host's TUN device
 
-	to map[netip.Addr]*flow // outgoing traffic by destination; guarded by Net.mu
+	flows map[netip.Addr]*flow // outgoing traffic by destination; guarded by Net.mu
 }
 
 // The MTU of the path to hosts of the same zone, and to all others.
@@ -37,12 +37,14 @@ func (h *Host) Name() string { return h.name }
 // Addr returns the IP address at which other hosts reach this one.
 func (h *Host) Addr() netip.Addr { return h.addr }
 
-func (h *Host) namespace() string { return fmt.Sprintf("%s%d-%s", prefix, os.Getpid(), h.name) }
+func (h *Host) namespace() string {
+	return fmt.Sprintf("%s%d-%s", namespacePrefix, os.Getpid(), h.name)
+}
 
 // open creates the host's network namespace and TUN device.
 func (h *Host) open() (err error) {
 	name := h.namespace()
-	if err := ip("netns", "add", name); err != nil {
+	if err := runIP("netns", "add", name); err != nil {
 		return err
 	}
 	defer func() {
@@ -54,11 +56,15 @@ func (h *Host) open() (err error) {
 	if h.ns, err = os.Open(netnsDir + "/" + name); err != nil {
 		return err
 	}
-	if err = h.inside(func() (err error) { h.tun, err = openTUN(device); return err }); err != nil {
+	err = h.inNamespace(func() (err error) {
+		h.tun, err = openTUN(device)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 
-	near, err := h.addr.Prefix(24)
+	zoneSubnet, err := h.addr.Prefix(24)
 	if err != nil {
 		return err
 	}
@@ -66,10 +72,10 @@ func (h *Host) open() (err error) {
 		{"link", "set", "lo", "up"},
 		{"addr", "add", h.addr.String() + "/32", "dev", device},
 		{"link", "set", device, "mtu", fmt.Sprint(zoneMTU), "up"},
-		{"route", "add", near.String(), "dev", device},
+		{"route", "add", zoneSubnet.String(), "dev", device},
 		{"route", "add", "default", "dev", device, "mtu", "lock", fmt.Sprint(wanMTU)},
 	} {
-		if err := ip(append([]string{"-n", name}, args...)...); err != nil {
+		if err := runIP(append([]string{"-n", name}, args...)...); err != nil {
 			return err
 		}
 	}
@@ -93,8 +99,8 @@ func (h *Host) deliver(b []byte) error {
 	return err
 }
 
-// inside runs f on a thread in the host's namespace, so that its sockets belong to the host.
-func (h *Host) inside(f func() error) error {
+// inNamespace runs f on a thread in the host's namespace, so that its sockets belong to the host.
+func (h *Host) inNamespace(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread ends with this goroutine
@@ -114,7 +120,7 @@ func (h *Host) Dial(ctx context.Context, network, address string) (c net.Conn, e
 		// network namespace.
 		return nil, err
 	}
-	err = h.inside(func() (err error) {
+	err = h.inNamespace(func() (err error) {
 		c, err = (&net.Dialer{}).DialContext(ctx, network, address)
 		return err
 	})
@@ -123,7 +129,7 @@ func (h *Host) Dial(ctx context.Context, network, address string) (c net.Conn, e
 
 // Listen listens on the host.
 func (h *Host) Listen(network, address string) (ln net.Listener, err error) {
-	err = h.inside(func() (err error) {
+	err = h.inNamespace(func() (err error) {
 		ln, err = net.Listen(network, address)
 		return err
 	})
@@ -141,7 +147,7 @@ func (h *Host) Command(ctx context.Context, name string, args ...string) *exec.C
 	return exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", h.namespace(), name}, args...)...)
 }
 
-func ip(args ...string) error {
+func runIP(args ...string) error {
 	out, err := exec.Command("ip", args...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("ip %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))

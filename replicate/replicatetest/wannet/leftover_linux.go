@@ -14,8 +14,8 @@ import (
 // netnsDir is where the ip tool keeps named namespaces. The prefix identifies those that this
 // package has created.
 const (
-	netnsDir = "/run/netns"
-	prefix   = "mmwan-"
+	netnsDir        = "/run/netns"
+	namespacePrefix = "mmwan-"
 )
 
 // removeLeftovers removes the namespaces of processes that no longer exist.
@@ -31,7 +31,7 @@ func removeLeftovers() error {
 
 	// Take a lock, so that two test processes do not remove the same namespace. It needs a separate
 	// file, because the ip tool already locks netnsDir.
-	lock, err := os.OpenFile("/run/"+prefix+"lock", os.O_CREATE|os.O_RDWR, 0o600)
+	lock, err := os.OpenFile("/run/"+namespacePrefix+"lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
 	}
@@ -45,7 +45,7 @@ func removeLeftovers() error {
 		return err
 	}
 	for _, e := range all {
-		rest, ours := strings.CutPrefix(e.Name(), prefix)
+		rest, ours := strings.CutPrefix(e.Name(), namespacePrefix)
 		owner, _, _ := strings.Cut(rest, "-")
 		pid, err := strconv.Atoi(owner)
 		if !ours || err != nil || pid <= 0 {
@@ -70,7 +70,7 @@ func removeNamespace(name string) error {
 			return err
 		}
 		if len(pids) == 0 {
-			return ip("netns", "del", name)
+			return runIP("netns", "del", name)
 		}
 		if time.Now().After(deadline) {
 			return errors.New("processes in the network namespace " + name + " do not end")

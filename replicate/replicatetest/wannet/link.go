@@ -20,22 +20,24 @@ type link struct {
 	policy Policy // mu guards this and the fields below
 	// random decides packet loss and jitter. Every packet consumes exactly two values, so that runs
 	// are repeatable.
-	random   *rand.Rand
-	emptyAt  time.Time // when the queue will be empty
-	held     int64     // bytes in flight
-	seq      uint64
-	inFlight packets
+	random        *rand.Rand
+	emptyAt       time.Time // when the queue will be empty
+	bytesInFlight int64     // bytes in flight
+	seq           uint64    // sequence number of the last queued packet
+	inFlight      packetHeap
 }
 
-// fate is the outcome of a packet.
-type fate int
+// outcome says whether a link delivers, delays or drops a packet.
+type outcome int
 
 const (
-	underway fate = iota
-	arrived
-	lost
-	full
-	blocked
+	queued    outcome = iota // queued for later delivery
+	arrived                  // ready for delivery
+	lost                     // dropped because of Policy.Loss
+	queueFull                // dropped because the queue was full
+	blocked                  // dropped because of Policy.Block
+
+	numOutcomes
 )
 
 // packet is a copy of a delayed packet. Packets that are delivered immediately are not copied.
@@ -53,7 +55,7 @@ func newLink(seed uint64, from, to string) *link {
 	return &link{wake: task.NewSignal(), random: rand.New(rand.NewPCG(seed, h.Sum64()))}
 }
 
-func (l *link) set(p Policy) {
+func (l *link) setPolicy(p Policy) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.policy = p
@@ -62,19 +64,21 @@ func (l *link) set(p Policy) {
 	}
 }
 
-func (l *link) get() Policy {
+func (l *link) currentPolicy() Policy {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.policy
 }
 
 // send applies the link's policy to a packet. If it returns [arrived], the caller must deliver the
-// packet. If it returns [underway], the packet is queued and [link.run] delivers it later.
-func (l *link) send(f *flow, b []byte) fate {
+// packet. If it returns [queued], the packet is queued and [link.run] delivers it later.
+func (l *link) send(f *flow, b []byte) outcome {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	p, now, size := l.policy, time.Now(), int64(len(b))
+	p := l.policy
+	now := time.Now()
+	size := int64(len(b))
 	loss, jitter := l.random.Float64(), l.random.Float64()
 	if p.Block {
 		return blocked
@@ -85,10 +89,13 @@ func (l *link) send(f *flow, b []byte) fate {
 		if l.emptyAt.Before(now) {
 			l.emptyAt = now
 		}
-		if waiting := int64(l.emptyAt.Sub(now).Seconds() * float64(p.Rate) / 8); waiting+size > p.queue() {
-			return full
+		// p.Rate is in bits per second, and sizes are in bytes.
+		backlog := int64(l.emptyAt.Sub(now).Seconds() * float64(p.Rate) / 8)
+		if backlog+size > p.queueBytes() {
+			return queueFull
 		}
-		l.emptyAt = l.emptyAt.Add(time.Duration(float64(size*8) / float64(p.Rate) * float64(time.Second)))
+		transmitTime := time.Duration(float64(size*8) / float64(p.Rate) * float64(time.Second))
+		l.emptyAt = l.emptyAt.Add(transmitTime)
 		due = l.emptyAt
 	}
 	// Apply loss after the rate limit, because a lost packet still uses bandwidth.
@@ -101,16 +108,16 @@ func (l *link) send(f *flow, b []byte) fate {
 		return arrived
 	}
 
-	if l.held+size > maxHeld {
-		return full
+	if l.bytesInFlight+size > maxBytesInFlight {
+		return queueFull
 	}
-	l.held += size
+	l.bytesInFlight += size
 	l.seq++
-	heap.Push(&l.inFlight, packet{append([]byte(nil), b...), f, due, l.seq})
-	if l.inFlight[0].seq == l.seq {
+	heap.Push(&l.inFlight, packet{bytes: append([]byte(nil), b...), flow: f, due: due, seq: l.seq})
+	if l.inFlight[0].seq == l.seq { // the new packet is due before all others
 		l.wake.Notify()
 	}
-	return underway
+	return queued
 }
 
 // run delivers packets when they are due, until ctx ends.
@@ -121,7 +128,7 @@ func (l *link) run(ctx context.Context, deliver func(*flow, []byte)) {
 	var ready []packet
 	for {
 		var next time.Duration
-		ready, next = l.take(ready[:0])
+		ready, next = l.takeDue(ready[:0])
 		for i, p := range ready {
 			deliver(p.flow, p.bytes)
 			ready[i] = packet{}
@@ -140,8 +147,8 @@ func (l *link) run(ctx context.Context, deliver func(*flow, []byte)) {
 	}
 }
 
-// take appends the due packets to ready, and returns the time until the next is due.
-func (l *link) take(ready []packet) ([]packet, time.Duration) {
+// takeDue appends the due packets to ready, and returns the time until the next is due.
+func (l *link) takeDue(ready []packet) ([]packet, time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -151,25 +158,25 @@ func (l *link) take(ready []packet) ([]packet, time.Duration) {
 			return ready, wait
 		}
 		p := heap.Pop(&l.inFlight).(packet)
-		l.held -= int64(len(p.bytes))
+		l.bytesInFlight -= int64(len(p.bytes))
 		ready = append(ready, p)
 	}
 	return ready, time.Hour
 }
 
-// packets is a min-heap, ordered by delivery time and then by send order.
-type packets []packet
+// packetHeap is a min-heap, ordered by delivery time and then by send order.
+type packetHeap []packet
 
-func (p packets) Len() int { return len(p) }
-func (p packets) Less(i, j int) bool {
+func (p packetHeap) Len() int { return len(p) }
+func (p packetHeap) Less(i, j int) bool {
 	if !p[i].due.Equal(p[j].due) {
 		return p[i].due.Before(p[j].due)
 	}
 	return p[i].seq < p[j].seq
 }
-func (p packets) Swap(i, j int) { p[i], p[j] = p[j], p[i] }
-func (p *packets) Push(x any)   { *p = append(*p, x.(packet)) }
-func (p *packets) Pop() any {
+func (p packetHeap) Swap(i, j int) { p[i], p[j] = p[j], p[i] }
+func (p *packetHeap) Push(x any)   { *p = append(*p, x.(packet)) }
+func (p *packetHeap) Pop() any {
 	old := *p
 	last := old[len(old)-1]
 	old[len(old)-1] = packet{}

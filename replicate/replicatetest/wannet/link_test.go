@@ -21,7 +21,7 @@ func cross(t *testing.T, seed uint64, p Policy, packets, size int, pause time.Du
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
 		l := newLink(seed, "a", "b")
-		l.set(p)
+		l.setPolicy(p)
 		f := &flow{deliver: func(b []byte) error {
 			got = append(got, arrival{b[0], time.Since(begin)})
 			return nil
@@ -102,13 +102,13 @@ func TestLoss(t *testing.T) {
 // The fate of a packet does not depend on the policy that applied to earlier packets.
 func TestDiceOfEachPacket(t *testing.T) {
 	l, o := newLink(1, "a", "b"), newLink(1, "a", "b")
-	o.set(Policy{Loss: 0.5})
+	o.setPolicy(Policy{Loss: 0.5})
 	f := &flow{deliver: func([]byte) error { return nil }}
 	for range 50 {
 		l.send(f, []byte{1})
 		o.send(f, []byte{1})
 	}
-	l.set(Policy{Loss: 0.5})
+	l.setPolicy(Policy{Loss: 0.5})
 	for i := range 50 {
 		if a, b := l.send(f, []byte{1}), o.send(f, []byte{1}); a != b {
 			t.Fatalf("packet %d: %d and %d", 50+i, a, b)
@@ -119,15 +119,15 @@ func TestDiceOfEachPacket(t *testing.T) {
 // The bytes in flight are bounded, also without a rate.
 func TestHeld(t *testing.T) {
 	l := newLink(1, "a", "b")
-	l.set(Policy{Delay: time.Hour})
+	l.setPolicy(Policy{Delay: time.Hour})
 	f := &flow{}
 	b := make([]byte, 1<<16)
-	for i := range maxHeld / len(b) {
-		if got := l.send(f, b); got != underway {
+	for i := range maxBytesInFlight / len(b) {
+		if got := l.send(f, b); got != queued {
 			t.Fatalf("packet %d: %v", i, got)
 		}
 	}
-	if got := l.send(f, b); got != full {
+	if got := l.send(f, b); got != queueFull {
 		t.Errorf("one packet too many: %v", got)
 	}
 }
@@ -164,7 +164,7 @@ func TestPayload(t *testing.T) {
 		{"ICMP", packet(1, 20, 8, 84), 0},
 		{"no packet", []byte{1}, 0},
 	} {
-		if got := payload(tt.b); got != tt.want {
+		if got := payloadSize(tt.b); got != tt.want {
 			t.Errorf("%s: %d, want %d", tt.name, got, tt.want)
 		}
 	}

@@ -14,15 +14,15 @@ type Config struct {
 
 // Net is a network of hosts in zones. The caller must close it.
 type Net struct {
-	seed uint64
-	ctx  context.Context // cancelled by Close
-	end  context.CancelFunc
-	done sync.WaitGroup
+	seed       uint64
+	ctx        context.Context // cancelled by Close
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
 
-	mu    sync.RWMutex
-	hosts map[string]*Host // mu guards this and the fields below
-	zones map[string]int   // maps a zone to the x in its subnet, 10.77.x.0/24
-	sizes map[string]int   // number of hosts in each zone
+	mu         sync.RWMutex
+	hosts      map[string]*Host // mu guards this and the fields below
+	zones      map[string]int   // maps a zone to the x in its subnet, 10.77.x.0/24
+	hostCounts map[string]int   // number of hosts in each zone
 	// links is keyed by sender and receiver. Those are either two zones, or two hosts that have
 	// their own policy.
 	links map[[2]string]*link
@@ -39,13 +39,13 @@ func New(c Config) (*Net, error) {
 	}
 
 	n := &Net{
-		seed:  c.Seed,
-		hosts: map[string]*Host{},
-		zones: map[string]int{},
-		sizes: map[string]int{},
-		links: map[[2]string]*link{},
+		seed:       c.Seed,
+		hosts:      map[string]*Host{},
+		zones:      map[string]int{},
+		hostCounts: map[string]int{},
+		links:      map[[2]string]*link{},
 	}
-	n.ctx, n.end = context.WithCancel(context.Background())
+	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n, nil
 }
 
@@ -61,39 +61,43 @@ func (n *Net) Host(name, zone string) (*Host, error) {
 		return nil, fmt.Errorf("host %q in zone %q: a host or a zone has that name", name, zone)
 	}
 
-	m := n.zones[zone]
-	if m == 0 {
-		m = len(n.zones) + 1
+	subnet := n.zones[zone]
+	if subnet == 0 {
+		subnet = len(n.zones) + 1
 	}
-	if m > 254 || n.sizes[zone] > 253 {
+	if subnet > 254 || n.hostCounts[zone] > 253 {
 		return nil, fmt.Errorf("host %q in zone %q: there are too many", name, zone)
 	}
 
-	addr := netip.AddrFrom4([4]byte{10, 77, byte(m), byte(n.sizes[zone] + 1)})
-	h := &Host{name: name, zone: zone, addr: addr, to: map[netip.Addr]*flow{}}
+	addr := netip.AddrFrom4([4]byte{10, 77, byte(subnet), byte(n.hostCounts[zone] + 1)})
+	h := &Host{name: name, zone: zone, addr: addr, flows: map[netip.Addr]*flow{}}
 	if err := h.open(); err != nil {
 		return nil, fmt.Errorf("host %q: %w", name, err)
 	}
 
-	n.zones[zone] = m
-	n.sizes[zone]++
+	n.zones[zone] = subnet
+	n.hostCounts[zone]++
 	n.connect(h)
 	n.hosts[name] = h
-	n.done.Go(func() { n.route(h) })
+	n.goroutines.Go(func() { n.route(h) })
 	return h, nil
 }
 
 // connect sets up packet forwarding in both directions between a new host and every existing one.
 // The caller must hold n.mu.
 func (n *Net) connect(h *Host) {
-	for _, o := range n.hosts {
-		for _, pair := range [][2]*Host{{h, o}, {o, h}} {
-			from, to := pair[0], pair[1]
-			f := &flow{from: from.name, to: to.name, deliver: to.deliver}
-			f.link.Store(n.linkOf([2]string{from.zone, to.zone}))
-			from.to[to.addr] = f
-		}
+	for _, other := range n.hosts {
+		n.addFlow(h, other)
+		n.addFlow(other, h)
 	}
+}
+
+// addFlow routes the packets from one host to another over the link between their zones. The caller
+// must hold n.mu.
+func (n *Net) addFlow(from, to *Host) {
+	f := &flow{from: from.name, to: to.name, deliver: to.deliver}
+	f.link.Store(n.linkOf([2]string{from.zone, to.zone}))
+	from.flows[to.addr] = f
 }
 
 // linkOf returns the link for a pair of zones or hosts, creating one with the zero policy if
@@ -104,7 +108,7 @@ func (n *Net) linkOf(pair [2]string) *link {
 	}
 	l := newLink(n.seed, pair[0], pair[1])
 	n.links[pair] = l
-	n.done.Go(func() { l.run(n.ctx, (*flow).arrive) })
+	n.goroutines.Go(func() { l.run(n.ctx, (*flow).arrive) })
 	return l
 }
 
@@ -117,13 +121,14 @@ func (n *Net) route(h *Host) {
 			return
 		}
 		p := b[:size]
-		if size < 20 || p[0]>>4 != 4 {
+		isIPv4 := size >= 20 && p[0]>>4 == 4
+		if !isIPv4 {
 			continue // ignore IPv6 router solicitations
 		}
 
 		to := netip.AddrFrom4([4]byte(p[16:20])) // the destination address; see RFC 791, section 3.1
 		n.mu.RLock()
-		f := h.to[to]
+		f := h.flows[to]
 		n.mu.RUnlock()
 		if f != nil {
 			f.send(p)
@@ -140,7 +145,7 @@ func (n *Net) Set(from, to string, p Policy) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.linkByNames(from, to).set(p)
+	n.linkByNames(from, to).setPolicy(p)
 }
 
 // Both calls Set for both directions.
@@ -156,7 +161,7 @@ func (n *Net) Unset(from, to string) {
 	defer n.mu.Unlock()
 	n.linkByNames(from, to) // panics on unknown names
 	a, b := n.hosts[from], n.hosts[to]
-	a.to[b.addr].link.Store(n.linkOf([2]string{a.zone, b.zone}))
+	a.flows[b.addr].link.Store(n.linkOf([2]string{a.zone, b.zone}))
 }
 
 // Policy returns the policy in effect from one zone or host to another.
@@ -164,9 +169,9 @@ func (n *Net) Policy(from, to string) Policy {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if a, b := n.hosts[from], n.hosts[to]; a != nil && b != nil {
-		return a.to[b.addr].link.Load().get()
+		return a.flows[b.addr].link.Load().currentPolicy()
 	}
-	return n.linkByNames(from, to).get()
+	return n.linkByNames(from, to).currentPolicy()
 }
 
 // linkByNames returns the link between two zones or two hosts. For hosts, it also moves their
@@ -176,7 +181,7 @@ func (n *Net) linkByNames(from, to string) *link {
 	switch {
 	case a != nil && b != nil && a != b:
 		l := n.linkOf([2]string{from, to})
-		a.to[b.addr].link.Store(l)
+		a.flows[b.addr].link.Store(l)
 		return l
 	case n.zones[from] > 0 && n.zones[to] > 0:
 		return n.linkOf([2]string{from, to})
@@ -191,7 +196,7 @@ func (n *Net) Between(from, to string) (t Traffic) {
 
 	matches := func(h *Host, name string) bool { return name == h.name || name == h.zone }
 	for _, a := range n.hosts {
-		for _, f := range a.to {
+		for _, f := range a.flows {
 			if matches(a, from) && matches(n.hosts[f.to], to) {
 				t.Add(f.traffic())
 			}
@@ -205,7 +210,7 @@ func (n *Net) Across() (t Traffic) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	for _, a := range n.hosts {
-		for _, f := range a.to {
+		for _, f := range a.flows {
 			if n.hosts[f.to].zone != a.zone {
 				t.Add(f.traffic())
 			}
@@ -216,18 +221,18 @@ func (n *Net) Across() (t Traffic) {
 
 // Close kills the processes on all hosts, and removes the hosts.
 func (n *Net) Close() error {
-	n.end()
+	n.cancel()
 	n.mu.Lock()
 	hosts := n.hosts
 	n.mu.Unlock()
 
-	var first error
+	var firstErr error
 	for _, h := range hosts {
-		if err := h.close(); err != nil && first == nil {
-			first = fmt.Errorf("host %q: %w", h.name, err)
+		if err := h.close(); err != nil && firstErr == nil {
+			firstErr = fmt.Errorf("host %q: %w", h.name, err)
 		}
 	}
 
-	n.done.Wait()
-	return first
+	n.goroutines.Wait()
+	return firstErr
 }

@@ -205,10 +205,10 @@ func TestLeftovers(t *testing.T) {
 	if err := dead.Run(); err != nil {
 		t.Fatal(err)
 	}
-	old := fmt.Sprintf("%s%d-old", prefix, dead.Process.Pid)
-	others := fmt.Sprintf("%s%d-others", prefix, os.Getppid())
+	old := fmt.Sprintf("%s%d-old", namespacePrefix, dead.Process.Pid)
+	others := fmt.Sprintf("%s%d-others", namespacePrefix, os.Getppid())
 	for _, name := range []string{old, others} {
-		if err := ip("netns", "add", name); err != nil {
+		if err := runIP("netns", "add", name); err != nil {
 			t.Fatal(err)
 		}
 	}

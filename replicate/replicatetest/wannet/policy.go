@@ -16,17 +16,21 @@ type Policy struct {
 	Queue  int64         // queue size in bytes, beyond which packets are dropped; default 100 ms at Rate
 }
 
-// maxHeld limits the bytes in flight on a link.
-const maxHeld = 64 << 20
+// maxBytesInFlight limits the bytes in flight on a link.
+const maxBytesInFlight = 64 << 20
 
-func (p Policy) queue() int64 {
+func (p Policy) queueBytes() int64 {
 	switch {
 	case p.Rate == 0:
-		return maxHeld
+		return maxBytesInFlight
 	case p.Queue > 0:
 		return p.Queue
 	}
-	return max(p.Rate/8/10, 1500)
+
+	// By default, the queue holds a tenth of a second of traffic, and at least one packet.
+	const packetBytes = 1500
+	bytesPerSecond := p.Rate / 8
+	return max(bytesPerSecond/10, packetBytes)
 }
 
 func (p Policy) check() error {
@@ -57,13 +61,22 @@ func (c *Count) add(o Count) {
 }
 
 func (c Count) minus(o Count) Count {
-	return Count{c.Packets - o.Packets, c.Bytes - o.Bytes, c.Payload - o.Payload}
+	return Count{
+		Packets: c.Packets - o.Packets,
+		Bytes:   c.Bytes - o.Bytes,
+		Payload: c.Payload - o.Payload,
+	}
 }
 
 // Minus returns the traffic since an earlier reading.
 func (t Traffic) Minus(earlier Traffic) Traffic {
-	return Traffic{t.Sent.minus(earlier.Sent), t.Delivered.minus(earlier.Delivered), t.Lost.minus(earlier.Lost),
-		t.Full.minus(earlier.Full), t.Blocked.minus(earlier.Blocked)}
+	return Traffic{
+		Sent:      t.Sent.minus(earlier.Sent),
+		Delivered: t.Delivered.minus(earlier.Delivered),
+		Lost:      t.Lost.minus(earlier.Lost),
+		Full:      t.Full.minus(earlier.Full),
+		Blocked:   t.Blocked.minus(earlier.Blocked),
+	}
 }
 
 // Add adds o to t.

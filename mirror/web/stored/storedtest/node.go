@@ -16,7 +16,7 @@ import (
 // Paths implements [stored.Node].
 func (f *Fake) Paths(_ context.Context, prefix string, limit int) (paths []string, _ error) {
 	for _, mv := range f.All() {
-		if strings.HasPrefix(mv.Path, prefix) && !f.at(mv).Upstream {
+		if strings.HasPrefix(mv.Path, prefix) && !f.lookup(mv).Upstream {
 			paths = append(paths, mv.Path)
 		}
 	}
@@ -29,7 +29,7 @@ func (f *Fake) Paths(_ context.Context, prefix string, limit int) (paths []strin
 func (f *Fake) Removed(context.Context) map[module.Version]bool {
 	removed := map[module.Version]bool{}
 	for _, mv := range f.All() {
-		if errors.As(f.at(mv).Refusal, new(*artifact.RemovedError)) {
+		if errors.As(f.lookup(mv).Refusal, new(*artifact.RemovedError)) {
 			removed[mv] = true
 		}
 	}
@@ -45,7 +45,7 @@ func (f *Fake) FetchInfo(context.Context, module.Version) error { return artifac
 // Query implements [stored.Node].
 func (f *Fake) Query(r *http.Request, query module.Version) (string, error) {
 	for _, mv := range f.All() {
-		if mv.Path == query.Path && f.at(mv).Branch == query.Version {
+		if mv.Path == query.Path && f.lookup(mv).Branch == query.Version {
 			return mv.Version, f.MayRead(r, mv.Path)
 		}
 	}
@@ -55,7 +55,7 @@ func (f *Fake) Query(r *http.Request, query module.Version) (string, error) {
 // AllVersions implements [stored.Node].
 func (f *Fake) AllVersions(_ context.Context, path string) (versions []string, _ error) {
 	for _, mv := range f.All() {
-		if mv.Path == path && !f.at(mv).Upstream {
+		if mv.Path == path && !f.lookup(mv).Upstream {
 			versions = append(versions, mv.Version)
 		}
 	}

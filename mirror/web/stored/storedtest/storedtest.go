@@ -52,20 +52,28 @@ func New() *Fake { return &Fake{versions: map[module.Version]*Version{}} }
 
 // Modules returns a [stored.Modules] backed by the fake.
 func (f *Fake) Modules() *stored.Modules {
-	return stored.New(stored.Config{Viewer: f, Node: f, Library: browse.NewLibrary(16 << 20),
-		Advisories: func(mv module.Version) []stored.Advisory { return f.at(mv).Advisories },
-		Admin: func(r *http.Request) string {
-			if r.Header.Get("Authorization") == "Bearer admin" {
-				return "admin"
-			}
-			return ""
-		},
-		Audit: func(_ context.Context, actor, action, reason string) error {
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			f.audit = append(f.audit, actor+": "+action+": "+reason)
-			return nil
-		}})
+	return stored.New(stored.Config{
+		Viewer:     f,
+		Node:       f,
+		Library:    browse.NewLibrary(16 << 20),
+		Advisories: func(mv module.Version) []stored.Advisory { return f.lookup(mv).Advisories },
+		Admin:      adminName,
+		Audit:      f.recordAudit,
+	})
+}
+
+func adminName(r *http.Request) string {
+	if r.Header.Get("Authorization") == "Bearer admin" {
+		return "admin"
+	}
+	return ""
+}
+
+func (f *Fake) recordAudit(_ context.Context, actor, action, reason string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.audit = append(f.audit, actor+": "+action+": "+reason)
+	return nil
 }
 
 // Audit returns the audit records written so far.
@@ -103,7 +111,8 @@ func (f *Fake) All() []module.Version {
 	return all
 }
 
-func (f *Fake) at(mv module.Version) Version {
+// lookup returns a copy of a version. An unknown version is reported as not stored.
+func (f *Fake) lookup(mv module.Version) Version {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v := f.versions[mv]; v != nil {
@@ -114,7 +123,8 @@ func (f *Fake) at(mv module.Version) Version {
 
 // MayRead implements [stored.Viewer].
 func (f *Fake) MayRead(r *http.Request, path string) error {
-	switch login := r.Header.Get("Authorization"); {
+	login := r.Header.Get("Authorization")
+	switch {
 	case !strings.HasPrefix(path, Private), login == "Bearer reader", login == "Bearer admin":
 		return nil
 	case login == "":
@@ -125,13 +135,13 @@ func (f *Fake) MayRead(r *http.Request, path string) error {
 
 // Shows implements [stored.Viewer].
 func (f *Fake) Shows(r *http.Request, mv module.Version) bool {
-	return f.MayRead(r, mv.Path) == nil && !f.at(mv).Upstream
+	return f.MayRead(r, mv.Path) == nil && !f.lookup(mv).Upstream
 }
 
 // Versions implements [stored.Viewer].
-func (f *Fake) Versions(r *http.Request, path string, held bool) (versions []string, err error) {
+func (f *Fake) Versions(r *http.Request, path string, onlyHeld bool) (versions []string, err error) {
 	for _, mv := range f.All() {
-		isListed := !held || f.at(mv).Zip != nil
+		isListed := !onlyHeld || f.lookup(mv).Zip != nil
 		if mv.Path == path && isListed && f.Shows(r, mv) {
 			versions = append(versions, mv.Version)
 		}
@@ -155,7 +165,7 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 		return s, err
 	}
 
-	v := f.at(mv)
+	v := f.lookup(mv)
 	s.Module, s.Refusal = mv, v.Refusal
 	if !v.Upstream {
 		s.Released = Released.Add(-v.Age)
@@ -172,9 +182,12 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 // Open implements [stored.Viewer].
 func (f *Fake) Open(r *http.Request, mv module.Version, k artifact.Kind) (*mirror.Content, error) {
 	if k == artifact.Mod {
-		return f.open(r, mv, f.at(mv).Mod)
+		return f.open(r, mv, f.lookup(mv).Mod)
 	}
-	if err := cmp.Or(f.MayRead(r, mv.Path), f.at(mv).Refusal); err != nil {
+	if err := f.MayRead(r, mv.Path); err != nil {
+		return nil, err
+	}
+	if err := f.lookup(mv).Refusal; err != nil {
 		return nil, err
 	}
 	return f.OpenRefused(r, mv)
@@ -182,16 +195,16 @@ func (f *Fake) Open(r *http.Request, mv module.Version, k artifact.Kind) (*mirro
 
 // OpenRefused implements [stored.Viewer].
 func (f *Fake) OpenRefused(r *http.Request, mv module.Version) (*mirror.Content, error) {
-	return f.open(r, mv, f.at(mv).Zip)
+	return f.open(r, mv, f.lookup(mv).Zip)
 }
 
 func (f *Fake) open(r *http.Request, mv module.Version, data []byte) (*mirror.Content, error) {
 	s, err := f.Status(r, mv)
-	if err == nil && (data == nil || s.Record.IsZero()) {
-		err = artifact.NotExist("%s: not stored", mv)
-	}
 	if err != nil {
 		return nil, err
+	}
+	if data == nil || s.Record.IsZero() {
+		return nil, artifact.NotExist("%s: not stored", mv)
 	}
 	return &mirror.Content{File: file{bytes.NewReader(data)}, Size: int64(len(data)), Manifest: s.Manifest}, nil
 }
@@ -203,10 +216,14 @@ func (file) Close() error { return nil }
 // Fetch implements [stored.Viewer].
 func (f *Fake) Fetch(r *http.Request, mv module.Version) (string, error) {
 	listed, err := f.Listed(r, mv.Path)
+	if err != nil {
+		return "", err
+	}
+
 	if mv.Version == "" && len(listed) > 0 {
 		mv.Version = listed[len(listed)-1]
 	}
-	if err := cmp.Or(err, f.at(mv).Refusal); err != nil {
+	if err := f.lookup(mv).Refusal; err != nil {
 		return "", err
 	}
 	if !slices.Contains(listed, mv.Version) {

@@ -40,7 +40,7 @@ func TestSentence(t *testing.T) {
 		{edit(3, func(c *Cluster) { c.Zones[0].Nodes[1].State = layout.Warn }), layout.Warn, "1 of 3 nodes needs attention. Stored modules are served, new versions are fetched."},
 		{edit(3, func(c *Cluster) { c.Problems = []string{"x"} }), layout.Warn, "Stored modules are served, new versions are fetched, but there are problems."},
 	} {
-		if state, text := c.c.sentence(); state != c.state || text != c.text {
+		if state, text := c.c.summary(); state != c.state || text != c.text {
 			t.Errorf("%s %q,\nwant %s %q", state, text, c.state, c.text)
 		}
 	}

@@ -7,35 +7,36 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// sentence summarizes the state of the mirror. The most serious condition wins.
-func (c Cluster) sentence() (layout.State, string) {
-	needed := c.Voters/2 + 1
+// summary returns the overall state of the mirror, and a summary for the user. If there are
+// several problems, the summary describes the most serious one.
+func (c Cluster) summary() (layout.State, string) {
+	quorum := c.Voters/2 + 1
 	unreachable, unhealthy := c.countUnhealthy()
 
 	switch {
 	case c.NotReady != "":
 		return layout.Bad, "This node is not ready: " + c.NotReady + "."
-	case c.Voters > 0 && c.Alive < needed:
+	case c.Voters > 0 && c.Alive < quorum:
 		return layout.Bad, fmt.Sprintf("Stored modules are served, but new versions are not committed: %d of %s answer, "+
-			"and %d are needed.", c.Alive, artifact.Count(c.Voters, "voter"), needed)
+			"and %d are needed.", c.Alive, artifact.Count(c.Voters, "voter"), quorum)
 	case c.Leader == "":
 		return layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."
 	case c.WriteError != "":
 		return layout.Warn, "Stored modules are served, but this node cannot store new versions: " + c.WriteError + "."
 	case unreachable > 0:
 		return layout.Warn, fmt.Sprintf("%d of %s %s not answer. Stored modules are served%s, and %s.",
-			unreachable, artifact.Count(c.nodes(), "node"), plural(unreachable, "does", "do"),
+			unreachable, artifact.Count(c.nodeCount(), "node"), plural(unreachable, "does", "do"),
 			c.fetchClause(), c.toleranceClause())
 	case unhealthy > 0:
 		return layout.Warn, fmt.Sprintf("%d of %s %s attention. Stored modules are served%s.",
-			unhealthy, artifact.Count(c.nodes(), "node"), plural(unhealthy, "needs", "need"), c.fetchClause())
+			unhealthy, artifact.Count(c.nodeCount(), "node"), plural(unhealthy, "needs", "need"), c.fetchClause())
 	case len(c.Problems) > 0:
 		return layout.Warn, "Stored modules are served" + c.fetchClause() + ", but there are problems."
-	case c.nodes() <= 1:
+	case c.nodeCount() <= 1:
 		return layout.OK, "This mirror is healthy: stored modules are served" + c.fetchClause() + "."
 	}
 	return layout.OK, fmt.Sprintf("All %s%s are healthy: stored modules are served%s, and %s.",
-		artifact.Count(c.nodes(), "node"), c.zonesClause(), c.fetchClause(), c.toleranceClause())
+		artifact.Count(c.nodeCount(), "node"), c.zonesClause(), c.fetchClause(), c.toleranceClause())
 }
 
 // countUnhealthy counts the unreachable nodes, and the reachable ones that are not healthy.
@@ -52,7 +53,7 @@ func (c Cluster) countUnhealthy() (unreachable, unhealthy int) {
 	return unreachable, unhealthy
 }
 
-func (c Cluster) nodes() (n int) {
+func (c Cluster) nodeCount() (n int) {
 	for _, z := range c.Zones {
 		n += len(z.Nodes)
 	}
@@ -68,7 +69,8 @@ func (c Cluster) fetchClause() string {
 
 // toleranceClause describes how many more voters may fail.
 func (c Cluster) toleranceClause() string {
-	switch spare := c.Alive - (c.Voters/2 + 1); {
+	spare := c.Alive - (c.Voters/2 + 1)
+	switch {
 	case spare == 0 && c.Alive < c.Voters:
 		return "another voter failure would lose the quorum"
 	case spare == 0:
