@@ -16,9 +16,9 @@ const (
 	// freeHeader is how many header bytes every connection may send without being charged for them.
 	// It is enough for a TLS handshake and a normal request.
 	freeHeader = 4 << 10
-	// headerBudget is the budget, shared by all connections, for header bytes beyond freeHeader.
-	headerBudget = 2 << 20
-	maxFields    = 200 // maximum number of header fields in a request
+	// headerBytes is the budget, shared by all connections, for header bytes beyond freeHeader.
+	headerBytes = 2 << 20
+	maxFields   = 200 // maximum number of header fields in a request
 )
 
 // meteredConn counts the bytes of an incoming request header, so that Conns can close connections
@@ -69,7 +69,7 @@ func Accepted(conn net.Conn) net.Conn {
 }
 
 // chargeHeader records the size of a connection's incomplete request header. While the total
-// exceeds headerBudget, it evicts the connection with the largest header. The caller must close the
+// exceeds headerBytes, it evicts the connection with the largest header. The caller must close the
 // returned connections.
 func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 	c.mu.Lock()
@@ -83,7 +83,7 @@ func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 	c.headerTotal += bytes - c.headers[entry]
 	c.headers[entry] = bytes
 
-	for c.headerTotal > headerBudget {
+	for c.headerTotal > headerBytes {
 		longest := entry
 		for other, n := range c.headers {
 			if n > c.headers[longest] {

@@ -52,7 +52,7 @@ func TestLongHeadersShareTheMemory(t *testing.T) {
 	if <-closed; time.Since(began) > 50*time.Second {
 		t.Error("3 MB of incomplete headers closed no connection")
 	}
-	if got := status(usual, 2*headerBudget); got != http.StatusOK {
+	if got := status(usual, 2*headerBytes); got != http.StatusOK {
 		t.Errorf("a shorter header with a large body: %d, want 200", got)
 	}
 	if got := status(begin(maxFields+1), 0); got != http.StatusRequestHeaderFieldsTooLarge {
