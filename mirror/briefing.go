@@ -132,7 +132,7 @@ func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) er
 // refusal, "not found", or a version of unknown age.
 func ignoreExpected(err error) error {
 	status := StatusOf(err)
-	if status == http.StatusForbidden || status == http.StatusNotFound || errors.Is(err, guard.ErrUndated) {
+	if status == http.StatusForbidden || status == http.StatusNotFound || errors.Is(err, guard.ErrAgeUnknown) {
 		return nil
 	}
 	return err

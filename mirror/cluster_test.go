@@ -200,7 +200,7 @@ func (n *node) apply() {
 			n.changes = append(n.changes, artifact.Change{Seq: int64(len(n.changes)), Manifest: e.manifest.Manifest})
 		case e.listing != nil:
 			_ = n.index.PublishListing(context.Background(), *e.listing)
-			n.Resolver().Relisted(e.listing.Path)
+			n.Resolver().ListingChanged(e.listing.Path)
 		}
 	}
 	close(n.woken)

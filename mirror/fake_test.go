@@ -214,8 +214,8 @@ func (x *memIndex) PublishListing(_ context.Context, l artifact.Listing) error {
 	if !l.Listed.IsZero() {
 		known.Versions, known.Listed = l.Versions, l.Listed
 	}
-	if !l.Latested.IsZero() {
-		known.Latest, known.Latested = l.Latest, l.Latested
+	if !l.LatestAt.IsZero() {
+		known.Latest, known.LatestAt = l.Latest, l.LatestAt
 	}
 	x.listings[l.Path] = known
 	x.publishes++

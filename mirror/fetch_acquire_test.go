@@ -84,7 +84,7 @@ func TestAcquireIsPaced(t *testing.T) {
 	}
 	for limit, want := range map[int64]int{0: 16, fetch.MinAcquireLimit: 1, 4 * fetch.MinAcquireLimit: 4, 1 << 30: 16} {
 		g.start(func(c *setup) { c.AcquireLimit = limit })
-		if got := g.fetcher.AcquireZips(16); got != want {
+		if got := g.fetcher.ZipConcurrency(16); got != want {
 			t.Errorf("at %d bytes a second %d zips, want %d", limit, got, want)
 		}
 	}

@@ -244,7 +244,7 @@ func TestListsOfAnotherCatalog(t *testing.T) {
 	if err := n.index.PublishListing(t.Context(), l); err != nil {
 		t.Fatal(err)
 	}
-	n.Resolver().Relisted("")
+	n.Resolver().ListingChanged("")
 	n.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")
 }
 

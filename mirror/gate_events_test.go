@@ -91,7 +91,7 @@ func TestEventsAmongNodes(t *testing.T) {
 	}
 	all[0].seen()
 	c.nodes[0].rot(ref)
-	c.nodes[0].store.Doubt(ref.Digest)
+	c.nodes[0].store.ForgetVerified(ref.Digest)
 	man, err := c.nodes[0].index.Manifest(t.Context(), helloV)
 	if err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func TestEventsHidePrivateNames(t *testing.T) {
 	g.want("/corp.example/secret/@v/v1.2.3.zip", 403, "private")
 	events := newReporter(&g.config, g.metrics)
 	events.Alarm("id", gate.FailSum, fmt.Errorf("%s is wrong", secret), gate.Event{Module: secret, Kind: artifact.Zip, Source: "node a"})
-	events.Happened(gate.Event{What: gate.Stored, Module: secret, Kind: artifact.Zip, Bytes: 7}, nil)
+	events.Emit(gate.Event{What: gate.Stored, Module: secret, Kind: artifact.Zip, Bytes: 7}, nil)
 	all := w.seen()
 	if len(all) != 2 {
 		t.Errorf("%d events", len(all))

@@ -111,7 +111,7 @@ func TestForgedCommit(t *testing.T) {
 	n.want(forgedPath, 403, "the cluster has committed")
 	n.servesGenuine()
 	n.spoil("flip", ref)
-	n.store.Doubt(ref.Digest)
+	n.store.ForgetVerified(ref.Digest)
 	if _, err := n.OpenBlob(t.Context(), ref); !errors.Is(err, fs.ErrNotExist) { // it reports the damage
 		t.Errorf("a peer gets the damaged blob: %v", err)
 	}
@@ -239,7 +239,7 @@ func TestForgedEmptyZip(t *testing.T) {
 		err error
 	}{{sums.H1, nil}, {"h1:" + strings.Repeat("A", 43) + "=", artifact.ErrRefused}} {
 		man := artifact.Manifest{Module: module.Version{Path: "example.com/empty", Version: "v1.0.0"}, ZipSum: want.sum, Zip: ref}
-		if err := g.Genuine(t.Context(), man, artifact.Zip); !errors.Is(err, want.err) {
+		if err := g.CheckGenuine(t.Context(), man, artifact.Zip); !errors.Is(err, want.err) {
 			t.Errorf("with the sum %s: %v", want.sum, err)
 		}
 	}

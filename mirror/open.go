@@ -293,7 +293,7 @@ func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a f
 		if err == nil {
 			return a, nil
 		}
-		m.config.Store.Doubt(a.Ref.Digest)
+		m.config.Store.ForgetVerified(a.Ref.Digest)
 	}
 	return a, fmt.Errorf("%s %s: %w", req.Module, req.Kind, err)
 }

@@ -543,7 +543,7 @@ func TestPrivateWithoutEntryAsksNoUpstream(t *testing.T) {
 	n := c.nodes[0]
 	n.want(secretPath+"v1.0.0.zip", 200, "PK")
 	now := time.Now()
-	if err := n.index.PublishListing(t.Context(), artifact.Listing{Path: secretV.Path, Listed: now, Latested: now}); err != nil {
+	if err := n.index.PublishListing(t.Context(), artifact.Listing{Path: secretV.Path, Listed: now, LatestAt: now}); err != nil {
 		t.Fatal(err)
 	}
 	n.options = n.options[1:]

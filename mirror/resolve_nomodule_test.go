@@ -350,7 +350,7 @@ func TestCommitInOutage(t *testing.T) {
 
 // isNoModule reports whether l says that the upstream has no such module.
 func isNoModule(l artifact.Listing) bool {
-	return !l.Listed.IsZero() && !l.Latested.IsZero() && len(l.Versions) == 0 && l.Latest == nil
+	return !l.Listed.IsZero() && !l.LatestAt.IsZero() && len(l.Versions) == 0 && l.Latest == nil
 }
 
 // hearAbsent tells the resolver that the upstream has no info of mv.

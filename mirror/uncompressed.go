@@ -90,7 +90,7 @@ func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, or
 
 	suspect := errors.Is(repackErr, artifact.ErrDamaged)
 	if suspect {
-		m.config.Store.Doubt(original.Ref.Digest) // make m.open below verify and repair the original
+		m.config.Store.ForgetVerified(original.Ref.Digest) // make m.open below verify and repair the original
 	}
 	if suspect || original.epoch != m.guard.Epoch() { // the rules may have changed during the repacking
 		reopened, err := m.open(ctx, &w.reader, req)

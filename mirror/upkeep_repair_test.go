@@ -270,7 +270,7 @@ func TestReadHeals(t *testing.T) {
 					}
 					zip := string(c.up.Artifact(module.Version{Path: "example.com/m1", Version: "v1.0.0"}, artifact.Zip))
 					n.spoil(how, refs[1])
-					n.store.Doubt(refs[1].Digest) // as after a restart
+					n.store.ForgetVerified(refs[1].Digest) // as after a restart
 					n.hot.Delete("/example.com/m1/@v/v1.0.0.zip")
 					n.readAs(method, "/example.com/m1/@v/v1.0.0.zip", zip)
 					if err := n.blob(refs[1]); err != nil {

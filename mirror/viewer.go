@@ -137,7 +137,7 @@ func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error)
 
 	removed, isRemoved := errors.AsType[*artifact.RemovedError](err)
 	switch {
-	case errors.Is(err, guard.ErrUndated):
+	case errors.Is(err, guard.ErrAgeUnknown):
 		return s, nil // the rules cannot decide until the version's age is known
 	case isRemoved && v.mirror.resolver.IsUnlisted(removed.Module.Path):
 		return s, nil // the error would reveal a private module that this node must hide

@@ -31,7 +31,7 @@ func logOptions() *bbolt.Options {
 // openLog opens an existing, intact log. It never creates a log, because a node that lost its
 // stored term and vote could vote twice in one term.
 func openLog(path string) (store *sealedLog, err error) {
-	err = catalog.LookInto(path, *logOptions(), func(tx *bbolt.Tx) error {
+	err = catalog.InspectBolt(path, *logOptions(), func(tx *bbolt.Tx) error {
 		if err := catalog.CheckPages(path); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}

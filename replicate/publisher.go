@@ -66,7 +66,7 @@ func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog
 		}
 	}
 	if drop == 0 {
-		return catalog.Publishing(p), m.proposer.acks.withOwnAcks(p), nil
+		return catalog.NewPublishCommand(p), m.proposer.acks.withOwnAcks(p), nil
 	}
 
 	outdated := func(a artifact.Ack) bool { return a.Ref == p.Manifest.Zip && a.Drop != drop }

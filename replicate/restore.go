@@ -96,7 +96,7 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 	if err := disk.ReplaceJSON(identityPath(dir), id); err != nil {
 		return Identity{}, err
 	}
-	if err := disk.GiveTree(dir); err != nil {
+	if err := disk.ChownTree(dir); err != nil {
 		return Identity{}, err
 	}
 

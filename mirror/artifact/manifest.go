@@ -128,7 +128,7 @@ type Listing struct {
 	Versions []string  // the answer to /@v/list: canonical, sorted, without pseudo-versions
 	Listed   time.Time // when the upstream sent Versions; UTC, whole seconds
 	Latest   []byte    // the response to /@latest, as canonical .info JSON
-	Latested time.Time // when the upstream sent Latest; UTC, whole seconds
+	LatestAt time.Time // when the upstream sent Latest; UTC, whole seconds
 }
 
 // Change is one entry in the catalog's sequence of manifest changes. For a given Seq, all nodes

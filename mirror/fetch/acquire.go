@@ -68,9 +68,9 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	return nil
 }
 
-// AcquireZips returns how many zips can be acquired concurrently so that each gets a bandwidth of
+// ZipConcurrency returns how many zips can be acquired concurrently so that each gets a bandwidth of
 // at least MinAcquireLimit. The argument caps the result.
-func (f *Fetcher) AcquireZips(maxZips int) int {
+func (f *Fetcher) ZipConcurrency(maxZips int) int {
 	if limit := f.config.AcquireLimit; limit > 0 {
 		return min(max(int(limit/MinAcquireLimit), 1), maxZips)
 	}

@@ -149,7 +149,7 @@ func New(c Config) (_ *Fetcher, err error) {
 	}
 
 	c.Garbage.Store = c.Store
-	c.Garbage.Waits = f.pending.hasBlob
+	c.Garbage.IsPending = f.pending.hasBlob
 	c.Garbage.Log, c.Garbage.Metrics = c.Log, c.Metrics
 	if f.Garbage, err = upkeep.NewCollector(c.Garbage); err != nil {
 		return nil, err

@@ -89,7 +89,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 	mv, k := req.Module, req.Kind
 	if k == artifact.Zip {
 		// Keep an edge's cache from evicting the zip before we have opened it.
-		defer f.config.Room.Pin(mv)()
+		defer f.config.EdgeCache.Pin(mv)()
 	}
 
 	a, openErr := f.openPublished(ctx, man, k)
@@ -228,7 +228,7 @@ func (f *Fetcher) fetchOnce(ctx context.Context, current artifact.Manifest, k ar
 	case err != nil:
 		// The store cannot write, so skip the fetch and report its error below.
 	case f.config.Peers != nil && current.Ref(k).IsZero():
-		job := f.askJob(mv, k, f.config.Flights.Asks)
+		job := f.askJob(mv, k, f.config.Flights.PeerRequests)
 		got, outcome, err = flight.Do(ctx, job, func(ctx context.Context) (fetchResult, error) {
 			return f.askOwnerOrUpstream(ctx, mv, k, id)
 		})

@@ -151,7 +151,7 @@ func (f *Fetcher) reportRefusal(mv module.Version, k artifact.Kind, err error) {
 	peer, ok := errors.AsType[*artifact.PeerError](err)
 	if ok && artifact.IsRefusal(err) && !f.config.Private.IsPrivate(mv.Path) {
 		event := gate.Event{What: gate.Refused, Module: mv, Kind: k}
-		f.config.Events.Happened(event, fmt.Errorf("%s refused it: %w", peer.Node, err))
+		f.config.Events.Emit(event, fmt.Errorf("%s refused it: %w", peer.Node, err))
 	}
 }
 

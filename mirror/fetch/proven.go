@@ -60,7 +60,7 @@ func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	if err == nil {
 		_, err = m.Check(ctx, guard.Question{Version: mv.Version, Zip: true})
 	}
-	if errors.Is(err, guard.ErrUndated) {
+	if errors.Is(err, guard.ErrAgeUnknown) {
 		return nil
 	}
 	return err

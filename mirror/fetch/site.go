@@ -17,8 +17,8 @@ import (
 type SiteConfig struct {
 	// Sums gets the go.sum hashes of a private version from the centre.
 	Sums gate.Sums
-	// Room limits the disk space that zips may use. If it is nil, the node keeps all zips.
-	Room *upkeep.EdgeCache
+	// EdgeCache limits the disk space that zips may use. If it is nil, the node keeps all zips.
+	EdgeCache *upkeep.EdgeCache
 
 	// ForgetZip removes the zip from a version's manifest, so that a different copy can be
 	// published. If it is nil, a published zip is never replaced.
@@ -44,10 +44,10 @@ func (f *Fetcher) ingestOrReplace(ctx context.Context, current artifact.Manifest
 // gateUpstream returns the upstream for the gate. On an edge, it reserves disk space for each zip
 // before the download.
 func (c *Config) gateUpstream() gate.Upstream {
-	if c.Room == nil || c.Upstream == nil {
+	if c.EdgeCache == nil || c.Upstream == nil {
 		return c.Upstream
 	}
-	return edgeUpstream{Upstream: c.Upstream, cache: c.Room}
+	return edgeUpstream{Upstream: c.Upstream, cache: c.EdgeCache}
 }
 
 // edgeUpstream is an upstream whose zip downloads stay within the size limit of an edge's cache.
@@ -69,7 +69,7 @@ func (u edgeUpstream) Fetch(ctx context.Context, m module.Version, k artifact.Ki
 // Cached returns the subset of the given versions that can be served without the upstream. On an
 // edge, a manifest is not enough, because it remains after the zip is evicted.
 func (f *Fetcher) Cached(ctx context.Context, path string, held []string) (cached []string) {
-	if f.config.Room == nil {
+	if f.config.EdgeCache == nil {
 		return held
 	}
 

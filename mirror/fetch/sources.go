@@ -183,7 +183,7 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	switch {
 	case answered || errors.Is(ctx.Err(), context.Canceled):
 		return err // the source is not at fault
-	case s.CallerRetries && retry.IsSingle(err):
+	case s.CallerRetries && retry.IsIsolated(err):
 		return err // raise an alarm only if the retry fails too
 	case refused:
 		s.alarm(entry.Match, "refused", "refuses this mirror; renew the credentials of the entry", err)
@@ -208,7 +208,7 @@ func (s *Sources) alarm(match, reason, problem string, err error) {
 	if due {
 		s.events.Log.Error("the source of private modules "+problem,
 			"private", match, "err", s.private.Hide(err.Error()))
-		s.events.Happened(gate.Event{What: gate.Failed},
+		s.events.Emit(gate.Event{What: gate.Failed},
 			fmt.Errorf("the source of the private modules %s %s", match, problem))
 	}
 }

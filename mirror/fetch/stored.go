@@ -29,7 +29,7 @@ func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k ar
 	}
 
 	hasOtherCopies := f.config.Peers != nil || f.config.Bucket != nil
-	isEdge := f.config.Room != nil // an edge gets missing blobs only from its upstream
+	isEdge := f.config.EdgeCache != nil // an edge gets missing blobs only from its upstream
 	if !hasOtherCopies || isEdge {
 		return a, err
 	}
@@ -127,7 +127,7 @@ func (f *Fetcher) damageJob(d artifact.Digest) flight.Job {
 // Errors are ignored: if the blob cannot be moved, the repair overwrites it.
 func (f *Fetcher) quarantine(ctx context.Context, man artifact.Manifest, k artifact.Kind, readErr error) {
 	_, _, _ = flight.Do(ctx, f.damageJob(man.Ref(k).Digest), func(ctx context.Context) (any, error) {
-		return nil, f.Syncer.Unreadable(ctx, man, k, readErr)
+		return nil, f.Syncer.HandleReadError(ctx, man, k, readErr)
 	})
 }
 
@@ -138,7 +138,7 @@ func (f *Fetcher) reportDamage(d artifact.Digest, by upkeep.Finder, cause error)
 
 // ReportShortRead requests a check of a blob after a response ended early. It does not wait.
 func (f *Fetcher) ReportShortRead(d artifact.Digest) {
-	f.config.Store.Doubt(d)
+	f.config.Store.ForgetVerified(d)
 	f.reportDamage(d, upkeep.ByRead, fmt.Errorf("an answer was cut short: %w", artifact.ErrDamaged))
 }
 

@@ -10,16 +10,16 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// ErrUndated means that the policy requires a minimum age, but the version's age cannot be
+// ErrAgeUnknown means that the policy requires a minimum age, but the version's age cannot be
 // determined without querying the checksum database.
-var ErrUndated = fmt.Errorf("the policy needs the age of the version, and its record is not stored: %w",
+var ErrAgeUnknown = fmt.Errorf("the policy needs the age of the version, and its record is not stored: %w",
 	artifact.ErrUnavailable)
 
 // checkAge returns a refusal if the version is younger than the hold rule's minimum age.
 func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) error {
 	config := &m.guard.config
 	mv := m.At(q.Version)
-	if hold.For() == 0 || config.Private.IsHidden(m.path) {
+	if hold.MinAge() == 0 || config.Private.IsHidden(m.path) {
 		return nil
 	}
 
@@ -68,7 +68,7 @@ func (g *Guard) recordTime(ctx context.Context, man artifact.Manifest, lookUp bo
 	record := man.Record
 	if record.IsZero() {
 		if !lookUp || g.config.Source == nil {
-			return time.Time{}, ErrUndated
+			return time.Time{}, ErrAgeUnknown
 		}
 		record, err = g.config.Source.Record(ctx, man.Module)
 		g.sumDBTimedOut.Store(errors.Is(err, context.DeadlineExceeded))
@@ -80,12 +80,12 @@ func (g *Guard) recordTime(ctx context.Context, man artifact.Manifest, lookUp bo
 		}
 	}
 
-	at, err = g.config.Policy.Entered(ctx, record)
+	at, err = g.config.Policy.RecordTime(ctx, record)
 	if err == nil && !at.IsZero() {
 		g.recordTimes.put(man.Module, at)
 	}
 	return at, err
 }
 
-// DatabaseIsSilent reports whether the guard's last request to the checksum database timed out.
-func (g *Guard) DatabaseIsSilent() bool { return g.sumDBTimedOut.Load() }
+// SumDBTimedOut reports whether the guard's last request to the checksum database timed out.
+func (g *Guard) SumDBTimedOut() bool { return g.sumDBTimedOut.Load() }

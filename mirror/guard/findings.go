@@ -43,10 +43,10 @@ func (f Findings) IsZero() bool {
 	return len(f.Fixes)+len(f.Commits)+len(f.Refused)+len(f.Retracted) == 0
 }
 
-// Completing returns a copy of f with missing commits filled in from older findings. It is used
+// WithCommitsFrom returns a copy of f with missing commits filled in from older findings. It is used
 // when an outage may have left f incomplete. Older entries of Fixes are not copied, because a rule
 // added since then may refuse those versions for being too new.
-func (f Findings) Completing(older Findings) Findings {
+func (f Findings) WithCommitsFrom(older Findings) Findings {
 	if len(older.Commits) > 0 {
 		all := maps.Clone(older.Commits)
 		maps.Copy(all, f.Commits)

@@ -262,7 +262,7 @@ func (s *fixSearch) isOldEnough(ctx context.Context, version string, hold policy
 	if err == nil {
 		return true, nil
 	}
-	if !errors.Is(err, ErrUndated) {
+	if !errors.Is(err, ErrAgeUnknown) {
 		return false, ignoreRefusal(err)
 	}
 

@@ -77,10 +77,10 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 	m.rules, err = g.config.Policy.Current(ctx)
 	if m.rules != nil {
 		m.facts = &g.config.Policy.Facts
-		m.deniedVersions = m.rules.Pinned(m.rulePath)
+		m.deniedVersions = m.rules.DeniedVersions(m.rulePath)
 		m.twins = g.config.Private.Twins(m.rulePath)
 		for _, twin := range m.twins {
-			m.deniedVersions = append(m.deniedVersions, m.rules.Pinned(twin)...)
+			m.deniedVersions = append(m.deniedVersions, m.rules.DeniedVersions(twin)...)
 		}
 
 		m.moduleEpoch = g.config.Catalog.ModuleEpoch(path)
@@ -122,7 +122,7 @@ type Ruling struct {
 
 // MayHold reports whether a hold rule applies, so that the version may be refused for being too
 // new.
-func (r Ruling) MayHold() bool { return r.hold.For() > 0 }
+func (r Ruling) MayHold() bool { return r.hold.MinAge() > 0 }
 
 // mayChange reports whether the version may be refused later under the same rules. That happens
 // when a waiver expires, or when a fix for one of its vulnerabilities becomes available.
@@ -158,14 +158,14 @@ func (m Module) rule(version, requested string) Ruling {
 	// Only the path that the client requested needs an allow rule. For an alias or a twin, a
 	// refusal by "default: deny" (Decision.Unlisted) is ignored.
 	decision := m.rules.DecideFor(mv, requested, *m.facts)
-	if decision.Refusal != nil && (!decision.Unlisted || !m.usesAlias()) {
+	if decision.Refusal != nil && (!decision.DeniedByDefault || !m.usesAlias()) {
 		decision.Refusal.Module = m.At(requested)
 		return Ruling{Refusal: decision.Refusal, Named: decision.Named}
 	}
 
 	for _, twin := range m.twins {
 		twinDecision := m.rules.DecideAs(mv, twin, requested, *m.facts)
-		if twinDecision.Refusal != nil && !twinDecision.Unlisted {
+		if twinDecision.Refusal != nil && !twinDecision.DeniedByDefault {
 			twinDecision.Refusal.Module = m.At(requested)
 			return Ruling{Refusal: twinDecision.Refusal, Named: twinDecision.Named}
 		}
@@ -206,7 +206,7 @@ func (q Question) isStoredIn(man artifact.Manifest) bool {
 }
 
 // Check returns nil if clients may download a version. If q.LookUp is false, it may return
-// [ErrUndated]. If cacheable is false, the decision can change even while [Guard.Epoch] stays the
+// [ErrAgeUnknown]. If cacheable is false, the decision can change even while [Guard.Epoch] stays the
 // same, so it must not be cached.
 func (m Module) Check(ctx context.Context, q Question) (cacheable bool, err error) {
 	ruling := m.Rule(q.Version)

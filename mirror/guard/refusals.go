@@ -20,7 +20,7 @@ const maxRefusals = 50
 // returned as the error instead. Access rights are not checked.
 //
 // If lookUp is false, only local data is used. If the version's age is then unknown, the result
-// includes the hold rule that may apply, and the error is [ErrUndated].
+// includes the hold rule that may apply, and the error is [ErrAgeUnknown].
 func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
 	alias, err := g.AliasOf(ctx, mv)
 	if err != nil {
@@ -51,7 +51,7 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([
 			}
 
 			refusal, isRefusal := errors.AsType[*artifact.RefusedError](err)
-			if errors.Is(err, ErrUndated) {
+			if errors.Is(err, ErrAgeUnknown) {
 				// The age is unknown, so assume that the version is too new.
 				hold := m.Rule(mv.Version).hold
 				refusal = hold.Refusal(mv, time.Time{}, m.facts.Now())
@@ -80,7 +80,7 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) ([
 // Guard, so that its results do not end up in the node's caches.
 func (m Module) withWaiver(key string, mv module.Version) Module {
 	original := m.guard
-	m.rules = m.rules.Waiving(key)
+	m.rules = m.rules.WithWaiver(key)
 	if enforcer := original.config.Policy; enforcer != nil {
 		m.facts = &enforcer.Facts
 	} else {

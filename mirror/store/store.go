@@ -126,7 +126,7 @@ func OpenReadOnly(dir string) (*Store, error) {
 
 func newStore(dir string, root *os.Root, d disk.Disk) *Store {
 	s := &Store{directory: directory{dir: dir, root: root, latch: disk.NewLatch(disk.HungLimit())}}
-	s.disk = s.latch.On(d)
+	s.disk = s.latch.Wrap(d)
 	s.reservations.byDigest = map[artifact.Digest]*reservation{}
 	s.flushes = make(task.Semaphore, maxSyncs)
 	s.verified = verifiedCache{

@@ -154,8 +154,8 @@ func (s *Store) isIntact(r artifact.Ref, verify func(context.Context, *os.File, 
 	return verify(context.Background(), f, r) == nil
 }
 
-// Doubt makes the next Open verify the blob again. A caller uses it after a failed read.
-func (s *Store) Doubt(d artifact.Digest) { s.verified.forget(d) }
+// ForgetVerified makes the next Open verify the blob again. A caller uses it after a failed read.
+func (s *Store) ForgetVerified(d artifact.Digest) { s.verified.forget(d) }
 
 // CheckOf checks that a stored blob belongs to the manifest's version; see [artifact.CheckOf]. It
 // reads the whole blob only if the first bytes do not confirm the version. It verifies the digest

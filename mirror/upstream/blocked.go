@@ -126,9 +126,9 @@ func withoutAddresses(e *egress.Error) error {
 	return &egress.Error{Host: "the host", Status: e.Status}
 }
 
-// Doubt returns a hint that an HTTP proxy may be blocking the private source with the given
+// BlockHint returns a hint that an HTTP proxy may be blocking the private source with the given
 // pattern; see [egress.BlockHint]. It returns "" if there is no such source or it uses no proxy.
-func (r *Router) Doubt(match string) string {
+func (r *Router) BlockHint(match string) string {
 	if p := r.entry(match); p != nil {
 		return egress.BlockHint(p.String())
 	}

@@ -45,7 +45,7 @@ func (a *arrivals) current(r *http.Request, c Config) (private, public []arrival
 	ctx := r.Context()
 	if a.backlog(c.Source.Position()) > maxCheapBacklog {
 		var done func()
-		if ctx, done, err = c.Site.Costly(r); err != nil {
+		if ctx, done, err = c.Site.AcquireSlot(r); err != nil {
 			return nil, nil, err
 		}
 		defer done()

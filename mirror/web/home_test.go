@@ -56,7 +56,7 @@ func TestFrontPage(t *testing.T) {
 // never redirected.
 func TestLeadToDocs(t *testing.T) {
 	t.Parallel()
-	h := LeadToDocs(http.NotFoundHandler())
+	h := RedirectToDocs(http.NotFoundHandler())
 	for path, want := range map[string]string{
 		"/example.com/M/sub": "/pkg/example.com/M/sub", "/example.com/m@v1.0.0/sub": "/pkg/example.com/m/sub@v1.0.0",
 		"/example.com/m/@v/list": "", "/example.com/m/@latest": "", "/example.com/m?go-get=1": "", "/nothing": "",

@@ -8,10 +8,10 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// LeadToDocs redirects browsers from pkg.go.dev-style URLs, such as /IMPORT/PATH, to the equivalent
+// RedirectToDocs redirects browsers from pkg.go.dev-style URLs, such as /IMPORT/PATH, to the equivalent
 // page on this site. All other requests go to next, so the GOPROXY protocol is unaffected. It does
 // not consult the catalog, so a redirect does not reveal whether a module exists.
-func LeadToDocs(next http.Handler) http.Handler {
+func RedirectToDocs(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 		isBrowser := isRead && !strings.Contains(r.URL.Path, "/@") && layout.WantsHTML(r)

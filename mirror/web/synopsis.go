@@ -38,7 +38,7 @@ func (p *Page) addSynopses(r *http.Request, own []privateModule) {
 // readSynopsis reads and caches a module's synopsis. It returns "" on error, because the list of
 // modules is still useful without it.
 func (p *Page) readSynopsis(r *http.Request, v *stored.Version) string {
-	zip, err := p.config.Modules.Zip(r, v.Module, p.config.Site.Turns(r))
+	zip, err := p.config.Modules.Zip(r, v.Module, p.config.Site.SlotAcquirer(r))
 	if err != nil {
 		return ""
 	}

@@ -440,11 +440,11 @@ func TestListing(t *testing.T) {
 	if err := m.one(ListingCommand{l}); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.one(ListingCommand{artifact.Listing{Path: l.Path, Latest: info, Latested: when.Add(time.Hour)}}); err != nil {
+	if err := m.one(ListingCommand{artifact.Listing{Path: l.Path, Latest: info, LatestAt: when.Add(time.Hour)}}); err != nil {
 		t.Fatal(err)
 	}
 	got, err := m.catalog.Listing(t.Context(), l.Path)
-	if err != nil || len(got.Versions) != 2 || !got.Listed.Equal(when) || !bytes.Equal(got.Latest, info) || !got.Latested.Equal(when.Add(time.Hour)) {
+	if err != nil || len(got.Versions) != 2 || !got.Listed.Equal(when) || !bytes.Equal(got.Latest, info) || !got.LatestAt.Equal(when.Add(time.Hour)) {
 		t.Errorf("Listing() = %+v, %v, want both halves", got, err)
 	}
 	later := l
@@ -469,7 +469,7 @@ func TestListing(t *testing.T) {
 		"empty version":      {Path: "example.com/a", Versions: []string{""}, Listed: when},
 		"never seen list":    {Path: "example.com/a", Versions: l.Versions},
 		"never seen latest":  {Path: "example.com/a", Latest: info},
-		"latest is no info":  {Path: "example.com/a", Latest: []byte("{}"), Latested: when},
+		"latest is no info":  {Path: "example.com/a", Latest: []byte("{}"), LatestAt: when},
 		"not a whole second": {Path: "example.com/a", Listed: when.Add(1)},
 		"before 1970":        {Path: "example.com/a", Listed: time.Unix(-5, 0)},
 	} {

@@ -138,7 +138,7 @@ func checkListing(l artifact.Listing) error {
 	if err := module.CheckPath(l.Path); err != nil || len(l.Path) > maxKey {
 		return fmt.Errorf("listing of %.200q: %v: %w", l.Path, err, artifact.ErrMalformed)
 	}
-	for _, t := range []time.Time{l.Listed, l.Latested} {
+	for _, t := range []time.Time{l.Listed, l.LatestAt} {
 		if !t.IsZero() && (t.Unix() <= 0 || !t.Equal(time.Unix(t.Unix(), 0))) {
 			return fmt.Errorf("listing of %s at %v: not a whole second: %w", l.Path, t, artifact.ErrMalformed)
 		}
@@ -155,7 +155,7 @@ func checkListing(l artifact.Listing) error {
 	}
 
 	undatedList := l.Listed.IsZero() && len(l.Versions) > 0
-	undatedLatest := l.Latested.IsZero() && l.Latest != nil
+	undatedLatest := l.LatestAt.IsZero() && l.Latest != nil
 	if undatedList || undatedLatest {
 		return fmt.Errorf("listing of %s has content without a time: %w", l.Path, artifact.ErrMalformed)
 	}

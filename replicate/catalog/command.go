@@ -195,8 +195,8 @@ func decodePublication(d *artifact.Decoder) (p artifact.Publication) {
 	return p
 }
 
-// Publishing returns the command that publishes p.
-func Publishing(p artifact.Publication) Command {
+// NewPublishCommand returns the command that publishes p.
+func NewPublishCommand(p artifact.Publication) Command {
 	if p.Manifest.Record.IsOwn() && p.Manifest.Record.TreeSize == 0 {
 		return LoggedCommand{p}
 	}
@@ -219,7 +219,7 @@ func PublicationOf(c Command) (p artifact.Publication, ok bool) {
 // appendListing appends the canonical encoding of l, which is also what the catalog stores.
 func appendListing(b []byte, l artifact.Listing) ([]byte, error) {
 	b = artifact.AppendString(b, l.Path)
-	for _, t := range []time.Time{l.Listed, l.Latested} {
+	for _, t := range []time.Time{l.Listed, l.LatestAt} {
 		var s int64
 		if !t.IsZero() {
 			s = t.Unix()
@@ -234,7 +234,7 @@ func appendListing(b []byte, l artifact.Listing) ([]byte, error) {
 
 func decodeListing(d *artifact.Decoder) (l artifact.Listing) {
 	l.Path = d.Text()
-	for _, t := range []*time.Time{&l.Listed, &l.Latested} {
+	for _, t := range []*time.Time{&l.Listed, &l.LatestAt} {
 		if s := d.Int(); s != 0 {
 			*t = time.Unix(s, 0).UTC()
 		}

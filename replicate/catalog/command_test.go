@@ -26,7 +26,7 @@ func someCommands(tb testing.TB) []Command {
 	when := time.Unix(1_700_000_000, 0).UTC()
 	return []Command{
 		PublishCommand{db.Publication(a, 3)},
-		ListingCommand{artifact.Listing{Path: "example.com/a", Versions: []string{"v1.0.0", "v1.2.0"}, Listed: when, Latest: a.Info, Latested: when.Add(time.Hour)}},
+		ListingCommand{artifact.Listing{Path: "example.com/a", Versions: []string{"v1.0.0", "v1.2.0"}, Listed: when, Latest: a.Info, LatestAt: when.Add(time.Hour)}},
 		TrustCommand{db.Key},
 		HeadCommand{Database: db.Name, Note: db.Head(3), Base: 1, Proof: db.Prove(3, 1)},
 		ForkCommand{artifact.Fork{Database: db.Name, A: fork.Head(2), B: db.Head(3), Derived: db.Tree(2).Hash, Proof: db.Prove(3, 2)}},

@@ -112,9 +112,9 @@ func mergeListing(old, l artifact.Listing) (merged artifact.Listing, changed boo
 		changed = old.Listed.IsZero() || !slices.Equal(old.Versions, l.Versions)
 		merged.Versions, merged.Listed = l.Versions, l.Listed
 	}
-	if !l.Latested.IsZero() {
-		changed = changed || old.Latested.IsZero() || !bytes.Equal(old.Latest, l.Latest)
-		merged.Latest, merged.Latested = l.Latest, l.Latested
+	if !l.LatestAt.IsZero() {
+		changed = changed || old.LatestAt.IsZero() || !bytes.Equal(old.Latest, l.Latest)
+		merged.Latest, merged.LatestAt = l.Latest, l.LatestAt
 	}
 	return merged, changed
 }

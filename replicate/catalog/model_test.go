@@ -383,9 +383,9 @@ func (m *model) listing(l artifact.Listing, wellFormed bool) verdict {
 		news = news || old.Listed.IsZero() || !slices.Equal(old.Versions, l.Versions)
 		now.Versions, now.Listed = l.Versions, l.Listed
 	}
-	if !l.Latested.IsZero() {
-		news = news || old.Latested.IsZero() || !bytes.Equal(old.Latest, l.Latest)
-		now.Latest, now.Latested = l.Latest, l.Latested
+	if !l.LatestAt.IsZero() {
+		news = news || old.LatestAt.IsZero() || !bytes.Equal(old.Latest, l.Latest)
+		now.Latest, now.LatestAt = l.Latest, l.LatestAt
 	}
 	if !news {
 		return verdict{}

@@ -242,7 +242,7 @@ func (s stepper) log() step {
 		text = "add to"
 	}
 	change, forged, infos := s.change(&p, mod)
-	return step{fmt.Sprintf("%s %v%s", text, mod.Version, change), Publishing(p), func(m *model) verdict { return m.publishOwn(p, forged, infos) }}
+	return step{fmt.Sprintf("%s %v%s", text, mod.Version, change), NewPublishCommand(p), func(m *model) verdict { return m.publishOwn(p, forged, infos) }}
 }
 
 // change omits or replaces parts of p, and may forge its record. The result infos lists the valid
@@ -371,7 +371,7 @@ func (s stepper) listing() step {
 		}
 	}
 	if s.n("halves", 0, 2) != 0 {
-		l.Latested = when("latested")
+		l.LatestAt = when("latested")
 		l.Latest = pick(s, "latest", nil, []byte(`{"Version":"v1.0.0"}`), []byte(`{"Version":"v1.1.0"}`))
 	}
 	wellFormed := true
@@ -379,7 +379,7 @@ func (s stepper) listing() step {
 		slices.Reverse(l.Versions)
 		wellFormed = false
 	}
-	text := fmt.Sprintf("list %s at %d: %v, latest at %d: %s", l.Path, l.Listed.Unix(), l.Versions, l.Latested.Unix(), l.Latest)
+	text := fmt.Sprintf("list %s at %d: %v, latest at %d: %s", l.Path, l.Listed.Unix(), l.Versions, l.LatestAt.Unix(), l.Latest)
 	return step{text, ListingCommand{l}, func(m *model) verdict { return m.listing(l, wellFormed) }}
 }
 

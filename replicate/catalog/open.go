@@ -64,7 +64,7 @@ func Create(path string) error {
 // them is left for reads and the scrub to find.
 func openDB(path string, readOnly bool) (*bbolt.DB, error) {
 	check := func(tx *bbolt.Tx) error { return checkStructure(tx, path) }
-	if err := LookInto(path, *catalogOptions(openReadOnly), check); err != nil {
+	if err := InspectBolt(path, *catalogOptions(openReadOnly), check); err != nil {
 		return nil, err
 	}
 	return OpenBolt(path, *catalogOptions(readOnly))
@@ -123,12 +123,12 @@ func catalogOptions(readOnly bool) *bbolt.Options {
 	return &opt
 }
 
-// LookInto opens a bbolt file read-only, and passes a transaction to the check function. This is
+// InspectBolt opens a bbolt file read-only, and passes a transaction to the check function. This is
 // safe even if the file is damaged, because a read-only open relies on the meta pages alone.
 //
-// Call LookInto before every open for writing. In that mode, bbolt turns an empty file into a new
+// Call InspectBolt before every open for writing. In that mode, bbolt turns an empty file into a new
 // database, and crashes on a truncated file.
-func LookInto(path string, opt bbolt.Options, check func(tx *bbolt.Tx) error) error {
+func InspectBolt(path string, opt bbolt.Options, check func(tx *bbolt.Tx) error) error {
 	opt.ReadOnly = true
 	opt.InitialMmapSize = 0
 	db, err := OpenBolt(path, opt)

@@ -36,9 +36,9 @@ func (c *DB) AddPredecessor(cluster string) error {
 	return c.Update(func(tx Tx) error { return tx.addPredecessor(cluster) })
 }
 
-// SharesPast reports whether the clusters of two catalogs are the same, or descend from one
+// SharesAncestor reports whether the clusters of two catalogs are the same, or descend from one
 // cluster.
-func (c *Reader) SharesPast(ctx context.Context, other *Reader) (bool, error) {
+func (c *Reader) SharesAncestor(ctx context.Context, other *Reader) (bool, error) {
 	ours, oursErr := c.lineage(ctx)
 	theirs, theirsErr := other.lineage(ctx)
 	shared := slices.ContainsFunc(ours, func(cluster string) bool { return slices.Contains(theirs, cluster) })
@@ -57,9 +57,9 @@ func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
 	return all, err
 }
 
-// Succeeds reports whether this cluster descends from the given one through one or more restores or
+// DescendsFrom reports whether this cluster descends from the given one through one or more restores or
 // recoveries.
-func (c *Reader) Succeeds(ctx context.Context, cluster string) (ok bool, err error) {
+func (c *Reader) DescendsFrom(ctx context.Context, cluster string) (ok bool, err error) {
 	err = c.Read(ctx, func(tx Tx) error {
 		ok = tx.get(bucketConfig, []byte(predecessorPrefix+cluster)) != nil
 		return nil

@@ -87,7 +87,7 @@ func (u *universe) command() Command {
 	if u.int(0, 3) == 0 {
 		p := u.publication(n)
 		p.Manifest.Record = artifact.NewOwnRecord(p.Manifest.Module, p.Manifest.ZipSum, p.Manifest.ModSum)
-		return Publishing(p)
+		return NewPublishCommand(p)
 	}
 	return PublishCommand{u.publication(n)}
 }

@@ -74,7 +74,7 @@ func (s *Ledger) affected(
 	// Warn if the selected advisory may concern a downloaded module without matching it, for
 	// example because the advisory names a package inside that module.
 	if len(downloaded) > 0 {
-		for _, nearMatch := range s.Feeds.Doubts(downloaded) {
+		for _, nearMatch := range s.Feeds.NearMatches(downloaded) {
 			if nearMatch.Advisory.Has(result.Selected) {
 				result.Warnings = append(result.Warnings, nearMatch.Text+"; ask for it with modmirror who")
 			}

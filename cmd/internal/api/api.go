@@ -78,7 +78,7 @@ func (c *Confirmation) SetUnconfirmed(nodes []cluster.Unconfirmed) { c.Unconfirm
 
 // Rules provides the API handlers that manage tokens and remove module versions.
 type Rules struct {
-	Log     *cluster.RaftLog
+	Raft    *cluster.RaftLog
 	Catalog Catalog
 	People  *tokens.Tokens
 	Expiry  *tokens.Expiry

@@ -65,7 +65,7 @@ func (s *Blocks) List(r Request) (any, error) {
 
 func (s *Blocks) report(ctx context.Context) (BlocksReport, error) {
 	var report BlocksReport
-	report.Warnings = syncOrWarn(ctx, s.config.Log)
+	report.Warnings = syncOrWarn(ctx, s.config.Raft)
 	state, err := s.blocks.State(ctx)
 	report.Blocks = []Block{}
 

@@ -37,7 +37,7 @@ type Blocks struct {
 type BlocksConfig struct {
 	config.Malware
 	DataDir  string
-	Log      *cluster.RaftLog
+	Raft     *cluster.RaftLog
 	Owners   *cluster.Owners
 	Upstream *upstream.List // nil if this node has no upstream access
 	Private  *private.List
@@ -49,9 +49,9 @@ type BlocksConfig struct {
 // NewBlocks returns the Blocks of a node. Call it before the upstream is used, and then run
 // [Blocks.Run].
 func NewBlocks(c BlocksConfig) *Blocks {
-	s := &Blocks{config: c, Shadowed: shadow.NewFinder(c.Log.Replica.Catalog, c.Private)}
+	s := &Blocks{config: c, Shadowed: shadow.NewFinder(c.Raft.Replica.Catalog, c.Private)}
 	if !c.Off {
-		catalog := blockCatalog{Catalog: c.Log.Replica.Blocks, entries: c.Private}
+		catalog := blockCatalog{Catalog: c.Raft.Replica.Blocks, entries: c.Private}
 		s.blocks = malware.NewBlocks(catalog, filepath.Join(c.DataDir, "blocks.json"), c.Private.IsHidden, c.Logger)
 	}
 	if !c.Off && c.Upstream != nil {
@@ -62,7 +62,7 @@ func NewBlocks(c BlocksConfig) *Blocks {
 			Upstream:  c.Upstream,
 			Requests:  s.lastRequestTimes,
 			IsOwner:   func() bool { return len(c.Owners.Of("malware").Ahead) == 0 },
-			Nodes:     func() int { return 1 + len(c.Log.Members.Others()) },
+			Nodes:     func() int { return 1 + len(c.Raft.Members.Others()) },
 		})
 		c.Upstream.HeedMalware(s.checker.Report)
 	}

@@ -38,7 +38,7 @@ func (s Rules) Me(r Request) (any, error) {
 		return me, nil
 	}
 
-	t, err := s.Log.Replica.Catalog.TokenByID(r.Context(), c.Token)
+	t, err := s.Raft.Replica.Catalog.TokenByID(r.Context(), c.Token)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = fmt.Errorf("%w: the token was revoked", artifact.ErrLogin)
 	}

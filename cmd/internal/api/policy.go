@@ -192,7 +192,7 @@ func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy,
 // checkLevel returns an error if the policy uses syntax that is newer than the cluster's feature
 // level. An older node could not parse such a policy, and would then refuse all versions.
 func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
-	form, needed := rules.NewForm()
+	form, needed := rules.NewSyntax()
 	if form == "" {
 		return nil
 	}

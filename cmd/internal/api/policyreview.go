@@ -147,7 +147,7 @@ func (r *review) isOnlyVulnerable(mv module.Version) bool {
 func (r *review) advisoryNotes(versions map[string][]string) (notes []string) {
 	var unreadable []string
 	for _, source := range r.rules.Feeds() {
-		for _, d := range r.feeds[source].Doubts(versions) {
+		for _, d := range r.feeds[source].NearMatches(versions) {
 			notes = append(notes, "advisory "+d.Text)
 		}
 		if ids := r.feeds[source].Unreadable(); len(ids) > 0 {

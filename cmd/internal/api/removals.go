@@ -89,7 +89,7 @@ const toolchain = "golang.org/toolchain"
 // Remove removes a version, or undoes its removal.
 func (s Rules) Remove(r Request) (any, error) {
 	ctx := r.Context()
-	retention := s.Log.Replica.Retention
+	retention := s.Raft.Replica.Retention
 
 	var body Removal
 	if err := r.decode(maxBody, &body); err != nil {
@@ -109,7 +109,7 @@ func (s Rules) Remove(r Request) (any, error) {
 		return nil, badRequest(err)
 	}
 
-	if err := s.Log.Sync(ctx); err != nil { // another node may have stored or removed the version a moment ago
+	if err := s.Raft.Sync(ctx); err != nil { // another node may have stored or removed the version a moment ago
 		return nil, err
 	}
 	aliases, err := possibleAliases(ctx, retention, body.Undo)
@@ -201,7 +201,7 @@ func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r a
 
 // Removals lists all removed versions.
 func (s Rules) Removals(r Request) (any, error) {
-	all, err := s.Log.Replica.Retention.Removals(r.Context())
+	all, err := s.Raft.Replica.Retention.Removals(r.Context())
 	out := []Removal{}
 	for _, r := range all {
 		out = append(out, Removal{

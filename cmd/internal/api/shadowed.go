@@ -46,7 +46,7 @@ type ShadowedReport struct {
 // ListShadowed returns the stored public versions whose paths match a private module pattern.
 func (s *Blocks) ListShadowed(r Request) (any, error) {
 	ctx := r.Context()
-	warnings := syncOrWarn(ctx, s.config.Log)
+	warnings := syncOrWarn(ctx, s.config.Raft)
 	all, err := s.Shadowed.All(ctx)
 	return shadowedReport(all, warnings), err
 }
@@ -54,7 +54,7 @@ func (s *Blocks) ListShadowed(r Request) (any, error) {
 // Decide handles a [Decision] and returns the versions that it applied to.
 func (s *Blocks) Decide(r Request) (any, error) {
 	ctx := r.Context()
-	warnings := syncOrWarn(ctx, s.config.Log)
+	warnings := syncOrWarn(ctx, s.config.Raft)
 	all, err := s.Shadowed.All(ctx)
 	if err != nil {
 		return nil, err
@@ -117,13 +117,13 @@ func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) (
 		if nextHasSamePath && len(command.Versions) < catalog.MaxOwnership {
 			continue
 		}
-		if err := s.config.Log.Replica.Blocks.Decide(ctx, command); err != nil {
+		if err := s.config.Raft.Replica.Blocks.Decide(ctx, command); err != nil {
 			return nil, err
 		}
 		command.Versions = nil
 	}
 
-	if err := s.config.Log.Sync(ctx); err != nil {
+	if err := s.config.Raft.Sync(ctx); err != nil {
 		return nil, err
 	}
 	return chosen, s.Shadowed.Count(ctx)

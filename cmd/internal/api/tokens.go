@@ -150,7 +150,7 @@ func (s Rules) Tokens(r Request) (any, error) {
 	}
 
 	var found []catalog.Token
-	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
+	err := s.Raft.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
 		isOfKind := kind == t.Kind.String() || kind == "ci" && t.Kind == catalog.Rotated
 		if kind != "all" && !isOfKind {
 			return
@@ -205,7 +205,7 @@ func (s Rules) AddToken(r Request) (any, error) {
 			response.Warnings = append(response.Warnings, text+" matches no private modules that this mirror serves")
 		}
 	}
-	return response, s.Log.Replica.Tokens.AddToken(r.Context(), t)
+	return response, s.Raft.Replica.Tokens.AddToken(r.Context(), t)
 }
 
 // newTokenResponse builds the response for a created or rotated token. If the token is for an edge,
@@ -225,9 +225,9 @@ func (s Rules) checkCreator(r Request, t catalog.Token) error {
 		return nil
 	}
 
-	creator, err := s.Log.Replica.Catalog.TokenByID(r.Context(), r.Caller.Token)
+	creator, err := s.Raft.Replica.Catalog.TokenByID(r.Context(), r.Caller.Token)
 	if err == nil && creator.Kind == catalog.Session && creator.Parent != "" {
-		creator, err = s.Log.Replica.Catalog.TokenByID(r.Context(), creator.Parent)
+		creator, err = s.Raft.Replica.Catalog.TokenByID(r.Context(), creator.Parent)
 	}
 	if errors.Is(err, fs.ErrNotExist) || creator.Kind == catalog.Personal {
 		return fmt.Errorf("a personal token cannot make or rotate an admin token; "+
@@ -276,13 +276,13 @@ func (s Rules) RotateToken(r Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return response, s.Log.Replica.Tokens.Rotate(r.Context(), catalog.RotateCommand{Token: t, Overlap: q.Overlap})
+	return response, s.Raft.Replica.Tokens.Rotate(r.Context(), catalog.RotateCommand{Token: t, Overlap: q.Overlap})
 }
 
 // findToken looks up a token by name or ID.
 func (s Rules) findToken(r Request, nameOrID string) (catalog.Token, error) {
 	for _, id := range []string{catalog.TokenID(nameOrID), nameOrID} {
-		if t, err := s.Log.Replica.Catalog.TokenByID(r.Context(), id); !errors.Is(err, fs.ErrNotExist) {
+		if t, err := s.Raft.Replica.Catalog.TokenByID(r.Context(), id); !errors.Is(err, fs.ErrNotExist) {
 			return t, err
 		}
 	}
@@ -313,9 +313,9 @@ func (s Rules) RevokeToken(r Request) (any, error) {
 	case err != nil:
 		return nil, err
 	case t.Kind != catalog.CI:
-		return r.tokenOf(t), s.Log.Replica.Tokens.RevokeOwned(r.Context(), t.Owner, t.ID(), r.actor(q.By))
+		return r.tokenOf(t), s.Raft.Replica.Tokens.RevokeOwned(r.Context(), t.Owner, t.ID(), r.actor(q.By))
 	}
-	return r.tokenOf(t), s.Log.Replica.Tokens.RevokeToken(r.Context(), t.ID(), r.actor(q.By))
+	return r.tokenOf(t), s.Raft.Replica.Tokens.RevokeToken(r.Context(), t.ID(), r.actor(q.By))
 }
 
 // revokePerson revokes all of a person's tokens and sessions. The name is matched
@@ -324,7 +324,7 @@ func (s Rules) revokePerson(r Request, person, by string) (any, error) {
 	answer := &PersonRevoked{Person: person}
 	spellings := map[string]bool{} // the stored names that equal person, ignoring case
 	var ciTokens []catalog.Token
-	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
+	err := s.Raft.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
 		if strings.EqualFold(t.Person(), person) {
 			spellings[t.Person()] = true
 		} else if t.Kind == catalog.CI {

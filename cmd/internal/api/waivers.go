@@ -166,7 +166,7 @@ func (s Waivers) markIfOverruled(ctx context.Context, waiver *Waiver) error {
 	mv := module.Version{Path: waiver.Module, Version: waiver.Version}
 	refusals, err := s.Policies.guard.Refusals(ctx, mv, localOnly)
 	refusalCount := len(refusals)
-	if errors.Is(err, guard.ErrUndated) {
+	if errors.Is(err, guard.ErrAgeUnknown) {
 		// The guard does not know the version's age, so it has listed the rule against new versions
 		// as a precaution. The version may be old enough, so do not count that refusal.
 		refusalCount--

@@ -134,7 +134,7 @@ func openDecrypted(ctx context.Context, plain io.Reader, tempDir string) (_ *Bun
 		return nil, nil, err
 	}
 	if damageErr != nil {
-		b.Cut = damageErr
+		b.DamageErr = damageErr
 	}
 	return b, cleanup, nil
 }

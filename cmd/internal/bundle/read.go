@@ -19,9 +19,9 @@ import (
 // Bundle is safe for concurrent use.
 type Bundle struct {
 	Contents
-	// Cut is non-nil if the archive is truncated or damaged. Files before that point are still
+	// DamageErr is non-nil if the archive is truncated or damaged. Files before that point are still
 	// readable.
-	Cut error
+	DamageErr error
 
 	data      io.ReaderAt
 	digest    [sha256.Size]byte // the SHA-256 of CONTENTS
@@ -59,7 +59,7 @@ func Read(ctx context.Context, data io.ReaderAt, size int64, index Index) (*Bund
 			return b, b.Err()
 		}
 		if err != nil {
-			b.Cut = err
+			b.DamageErr = err
 			return b, b.Err()
 		}
 

@@ -126,7 +126,7 @@ func openBucketWithRetries(build config.Build, conn *config.S3, address string, 
 	reportWait := func(err error, _ int) {
 		throttle.Do(func() { fmt.Fprintf(log, "waiting for the bucket, for up to %v: %v\n", retry.DefaultWindow, err) })
 	}
-	return bucket.Patient{Store: client, Loop: retry.Loop{Window: retry.DefaultWindow, Waits: reportWait}}, nil
+	return bucket.Retrying{Store: client, Loop: retry.Loop{Window: retry.DefaultWindow, BeforePause: reportWait}}, nil
 }
 
 // backUp backs up a stopped node, or the cluster of a running one.

@@ -107,7 +107,7 @@ func fillDoctorConfig(cfg *doctor.Config, node *config.Node, fs *pflag.FlagSet) 
 		dir = node.DataDir
 	}
 	usesListenPort := func(running runfile.Node) bool {
-		return runfile.SamePort(running.Server, runfile.FromHere(node.Listen))
+		return runfile.SamePort(running.Server, runfile.DialAddress(node.Listen))
 	}
 	running, err := runfile.Find(dir, config.DefaultDataDir, usesListenPort)
 	if err != nil {

@@ -172,7 +172,7 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 	}
 
 	bar := progress.New(cmd.ErrOrStderr())
-	if c.Conn, err = c.node.DialForLong(cmd.Context(), retryConfig(bar)); err != nil {
+	if c.Conn, err = c.node.DialWithRetries(cmd.Context(), retryConfig(bar)); err != nil {
 		return err
 	}
 	defer c.Conn.Close()

@@ -34,7 +34,7 @@ For a running node, use modmirror scrub.`,
 				return client.RunningError(dir, useScrub)
 			}
 			if err != nil {
-				return client.OrSudo(err)
+				return client.WithSudoHint(err)
 			}
 
 			if err := out.report(rep); err != nil {

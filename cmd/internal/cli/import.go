@@ -141,7 +141,7 @@ func (c *importRun) run(cmd *cobra.Command, args []string) error {
 // importStore imports from any source other than a bundle: a directory, an archive, a backup, a
 // bucket or a module proxy.
 func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Identities) error {
-	conn, err := c.node.DialForLong(cmd.Context(), retryConfig(c.bar))
+	conn, err := c.node.DialWithRetries(cmd.Context(), retryConfig(c.bar))
 	if err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 			return err
 		}
 	} else {
-		cfg.Conn, err = c.node.DialForLong(cmd.Context(), retryConfig(c.bar))
+		cfg.Conn, err = c.node.DialWithRetries(cmd.Context(), retryConfig(c.bar))
 		if err != nil {
 			return err
 		}

@@ -203,7 +203,7 @@ const revokeFailedNote = "A token that this machine no longer needs stays valid 
 // revoking the old token would revoke both. In that case renew puts the old token back into l, and
 // returns the new one for revocation.
 func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login) (toRevoke *login.Login) {
-	isDerived, err := old.HasMade(ctx, l)
+	isDerived, err := old.IsAncestorOf(ctx, l)
 	if err != nil {
 		r.Notes = append(r.Notes, fmt.Sprintf(revokeFailedNote, err))
 		return nil

@@ -73,7 +73,7 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 	dir := valueIfSet(fs, "data-dir")
 	listen := valueIfSet(fs, "listen")
 
-	usesListenPort := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.FromHere(listen)) }
+	usesListenPort := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.DialAddress(listen)) }
 	matchesFlags := func(r runfile.Node) bool {
 		if configFile == "" {
 			return listen != "" && usesListenPort(r)
@@ -103,7 +103,7 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 	if started == nil {
 		why := "it runs an older release"
 		if err != nil {
-			why = client.OrSudo(err).Error()
+			why = client.WithSudoHint(err).Error()
 		}
 		fmt.Fprintf(warnings, "warning: the flags and variables of the node at %s are unknown: %s\n", r.Server, why)
 		return nil

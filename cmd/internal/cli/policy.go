@@ -242,7 +242,7 @@ func sendPolicy(cmd *cobra.Command, admin *adminClient, file string, req api.Pol
 	if err != nil {
 		return config.Errorf("%s: %v", name, err)
 	}
-	for _, warning := range rules.Doubts {
+	for _, warning := range rules.Warnings {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s: %s\n", name, warning)
 	}
 

@@ -82,7 +82,7 @@ func addConfigFlag(c *cobra.Command, build config.Build) {
 	if !c.HasSubCommands() && c.Flags().Lookup("config") == nil {
 		config.FileFlag(c.Flags())
 	}
-	config.Typed(c.Flags())
+	config.WrapValues(c.Flags())
 
 	if c.PreRunE == nil {
 		c.PreRunE = func(cmd *cobra.Command, args []string) error {

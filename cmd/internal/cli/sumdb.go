@@ -126,7 +126,7 @@ within a day, and its nodes must be able to write FILE.`,
 		case errors.Is(err, fs.ErrExist):
 			return fmt.Errorf("%s exists, and a key is never overwritten: choose another file", args[1])
 		case errors.As(err, new(*fs.PathError)):
-			return client.OrSudo(err)
+			return client.WithSudoHint(err)
 		case err != nil:
 			return config.Errorf("%v", err)
 		}

@@ -100,7 +100,7 @@ func (c *Client) Credentials(id string) (peer.Credentials, error) {
 				config.NotForHTTPS)
 		}
 		cred, err := peer.FromFiles(c.TLS.CA, c.TLS.Cert, c.TLS.Key, nil)
-		return cred, OrSudo(err)
+		return cred, WithSudoHint(err)
 	}
 
 	token, err := c.Token()
@@ -113,12 +113,12 @@ func (c *Client) Credentials(id string) (peer.Credentials, error) {
 // Token reads the cluster token. Call Locate first.
 func (c *Client) Token() (peer.Token, error) {
 	token, err := peer.ReadToken(c.TokenFile)
-	return token, OrSudo(err)
+	return token, WithSudoHint(err)
 }
 
-// OrSudo adds a suggestion to use sudo if err is a permission error. It returns other errors
+// WithSudoHint adds a suggestion to use sudo if err is a permission error. It returns other errors
 // unchanged.
-func OrSudo(err error) error {
+func WithSudoHint(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w; run this command as root (sudo), or as the user of the mirror", err)
 	}

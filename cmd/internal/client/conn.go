@@ -84,9 +84,9 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	return &Conn{Link: link, Node: m}, nil
 }
 
-// DialForLong is like Dial, but sets up retries for a long-running command, which must survive a
+// DialWithRetries is like Dial, but sets up retries for a long-running command, which must survive a
 // node restart or a leader election.
-func (c *Client) DialForLong(ctx context.Context, retries outlast.Config) (*Conn, error) {
+func (c *Client) DialWithRetries(ctx context.Context, retries outlast.Config) (*Conn, error) {
 	conn, err := c.Dial(ctx)
 	if err != nil {
 		return nil, err

@@ -30,7 +30,7 @@ func (c *Client) Locate() error {
 	}
 
 	// If several nodes run on this machine, prefer the one at the configured address.
-	preferredAddr := cmp.Or(c.Peer, runfile.FromHere(c.peerListen))
+	preferredAddr := cmp.Or(c.Peer, runfile.DialAddress(c.peerListen))
 	if hasCredentials {
 		preferredAddr = cmp.Or(preferredAddr, config.DefaultPeer)
 	}
@@ -62,7 +62,7 @@ func (c *Client) Locate() error {
 // command would reach a node with a different data directory at that address.
 func (c *Client) defaultNode() (*runfile.Node, error) {
 	dataDir := stoppedDataDir(c.DataDir)
-	address := cmp.Or(runfile.FromHere(c.peerListen), config.DefaultPeer)
+	address := cmp.Or(runfile.DialAddress(c.peerListen), config.DefaultPeer)
 
 	hasSamePort := func(other runfile.Node) bool { return c.Peer == "" && runfile.SamePort(other.Peer, address) }
 	if err := runfile.CheckAddressFree(c.DataDir, hasSamePort); err != nil {
@@ -94,7 +94,7 @@ func (c *Client) noMirrorError(dir string) error {
 	}
 
 	err := fmt.Errorf("%w %s, and there is no cluster token in %s; %s%s",
-		ErrNoMirror, where, dir, advice, runfile.OfOtherUsers())
+		ErrNoMirror, where, dir, advice, runfile.OtherUsersHint())
 	if _, statErr := os.Stat(dir); isOnCommandLine(c.cmd, "data-dir") && errors.Is(statErr, fs.ErrNotExist) {
 		return config.Errorf("%v", err)
 	}

@@ -99,7 +99,7 @@ func (s *Server) Locate() (notice string, err error) {
 	if s.listenCert != "" {
 		scheme = "https"
 	}
-	defaultURL := scheme + "://" + runfile.FromHere(cmp.Or(s.listen, "localhost:3000"))
+	defaultURL := scheme + "://" + runfile.DialAddress(cmp.Or(s.listen, "localhost:3000"))
 	hasDefaultURL := func(node runfile.Node) bool { return runfile.SamePort(node.Server, defaultURL) }
 	node, err := runfile.Find(s.DataDir, config.DefaultDataDir, hasDefaultURL)
 	if err != nil {
@@ -121,7 +121,7 @@ func (s *Server) Locate() (notice string, err error) {
 	s.isLocal = true
 	s.node = *node
 	if all := runfile.All(); s.DataDir == "" && len(all) > 1 {
-		notice = runfile.Several(all)
+		notice = runfile.ChoiceMessage(all)
 	}
 	return notice, nil
 }
@@ -185,7 +185,7 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 	}
 	if err != nil {
 		err = fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s",
-			server, err, runfile.OfOtherUsers())
+			server, err, runfile.OtherUsersHint())
 		return nil, retry.MarkTransport(err)
 	}
 	return resp, nil

@@ -88,5 +88,5 @@ func RunningError(dir, advice string) error {
 // OpenCatalog opens the catalog of a stopped mirror for reading.
 func OpenCatalog(dir string) (*replicate.Catalog, error) {
 	c, err := backup.OpenCatalog(dir)
-	return c, OrSudo(err)
+	return c, WithSudoHint(err)
 }

@@ -44,7 +44,7 @@ func setFromText(fs *pflag.FlagSet, declareAll func(*pflag.FlagSet), file, text 
 
 	scratch := pflag.NewFlagSet("", pflag.ContinueOnError)
 	declareAll(scratch)
-	Typed(scratch)
+	WrapValues(scratch)
 
 	seen := make(map[string]int)
 	for i := 0; i < len(top.Content); i += 2 {

@@ -41,7 +41,7 @@ func (s *sample) flags(fs *pflag.FlagSet) {
 	fs.Var(&s.LowDisk, "low-disk", "")
 	fs.Var(&s.Private, "private", "")
 	fs.Var(&s.OIDC, "oidc", "")
-	Typed(fs)
+	WrapValues(fs)
 }
 
 // load reads the settings of a command line, an environment and a file.

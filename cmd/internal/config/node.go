@@ -67,7 +67,7 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Malware", c.Malware.flags)
 	Group(fs, "Shutdown and logging", c.shutdownAndLogFlags)
 	Group(fs, "Limits", c.Limits.flags)
-	Typed(fs)
+	WrapValues(fs)
 }
 
 func (c *Node) commonFlags(fs *pflag.FlagSet) {

@@ -114,8 +114,8 @@ func Apply(fs *pflag.FlagSet, settings []runfile.Setting, note string) error {
 	return nil
 }
 
-// Reread is the result of reloading a running node's settings.
-type Reread struct {
+// ReloadResult is the result of reloading a running node's settings.
+type ReloadResult struct {
 	// Node is a copy of the running node's settings in which only the [Reloadable] ones are
 	// updated.
 	Node    Node
@@ -127,7 +127,7 @@ type Reread struct {
 
 // Read reads the configuration file again. It fails if the new settings would prevent the node from
 // starting.
-func (o *Origin) Read(running Node) (*Reread, error) {
+func (o *Origin) Read(running Node) (*ReloadResult, error) {
 	loaded := Node{Build: running.Build}
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	loaded.Flags(fs)
@@ -143,7 +143,7 @@ func (o *Origin) Read(running Node) (*Reread, error) {
 		return nil, err
 	}
 
-	result := &Reread{Node: running, flags: fs}
+	result := &ReloadResult{Node: running, flags: fs}
 	current := fingerprints(fs)
 	for _, name := range slices.Sorted(maps.Keys(current)) {
 		if current[name] != o.startupFingerprints[name] {
@@ -164,10 +164,10 @@ func (o *Origin) Read(running Node) (*Reread, error) {
 
 // Locate adds the source of the offending setting, such as a file and line, to a usage error. See
 // [Locate].
-func (r *Reread) Locate(err error) error { return Locate(r.flags, err) }
+func (r *ReloadResult) Locate(err error) error { return Locate(r.flags, err) }
 
 // Warnings reports likely mistakes in the reloaded settings. See [Warnings].
-func (r *Reread) Warnings() []string { return Warnings(r.flags) }
+func (r *ReloadResult) Warnings() []string { return Warnings(r.flags) }
 
 // Environment variables that affect how a node reaches other hosts. The values of secretVariables
 // are never written to the run file, because they are secrets or point to secrets.

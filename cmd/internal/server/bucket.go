@@ -76,7 +76,7 @@ func newBackupWriter(n *storeLayer) *continuous.Writer {
 		Damaged: func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error) {
 			// The error is ignored, because the next upload attempt will report the damaged blob
 			// again.
-			_ = n.later.mirror.Load().Fetcher().Syncer.Unreadable(ctx, m, k, why)
+			_ = n.later.mirror.Load().Fetcher().Syncer.HandleReadError(ctx, m, k, why)
 		},
 		Log: n.log,
 	})

@@ -120,7 +120,7 @@ func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*rep
 // resolver and the edges.
 func (n *clusterLayer) onListChanged(path string) {
 	if m := n.later.mirror.Load(); m != nil {
-		m.Resolver().Relisted(path)
+		m.Resolver().ListingChanged(path)
 	}
 	n.changedModules.Note(path)
 }

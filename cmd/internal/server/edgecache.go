@@ -45,7 +45,7 @@ func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 // in the catalog.
 func (o *edgeFeature) configureCache(c *mirror.Config) {
 	n := o.n
-	c.Room = o.cache
+	c.EdgeCache = o.cache
 	c.Requested = o.cache.Requested
 	c.Origin = o.centreURL
 	c.ForgetZip = n.centreRules.ForgetZip

@@ -37,7 +37,7 @@ func openFollower(n *mirrorLayer) (*followFeature, error) {
 		Cluster:  feedCluster{n.ruleLayer},
 		Dir:      n.config.DataDir,
 		Parallel: c.Parallel,
-		Zips:     n.mirror.Fetcher().AcquireZips(c.Parallel),
+		Zips:     n.mirror.Fetcher().ZipConcurrency(c.Parallel),
 		Once:     c.Once != nil,
 		Private:  n.edge != nil,
 		RetryFor: n.config.Limits.RetryFor,

@@ -65,7 +65,7 @@ func (c indexCatalog) PrivateEpoch() uint64 { return c.n.privateModules.Epoch() 
 // Served returns the manifest of a version, or the zero manifest if the mirror refuses to serve it.
 func (c indexCatalog) Served(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
 	refusal, err := c.n.mirror.Guard().Refusal(ctx, mv)
-	if refusal != "" || err != nil && !errors.Is(err, guard.ErrUndated) {
+	if refusal != "" || err != nil && !errors.Is(err, guard.ErrAgeUnknown) {
 		return artifact.Manifest{}, err
 	}
 	return c.n.replica.Catalog.Manifest(ctx, mv)

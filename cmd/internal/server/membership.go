@@ -156,8 +156,8 @@ func (m *membership) announce() {
 
 func (m *membership) runfileEntry() (r runfile.Node, err error) {
 	c := m.config.Cluster
-	r.Server = m.config.Scheme() + "://" + runfile.FromHere(m.port.addr.String())
-	r.Peer = runfile.FromHere(m.link.Addr().String())
+	r.Server = m.config.Scheme() + "://" + runfile.DialAddress(m.port.addr.String())
+	r.Peer = runfile.DialAddress(m.link.Addr().String())
 	r.DataDir = m.config.DataDir
 	r.TLS = c.TLS
 	r.Started = m.config.Origin.Started()

@@ -102,7 +102,7 @@ func TestTokensOfPeople(t *testing.T) {
 		}
 		_, pasted, err := n.personalTokens.Session(t.Context(), reader, "")
 		r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"name":"root","admin":true,`+hash+`}`))
-		_, refused := api.Rules{Log: n.cluster.Raft}.AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(pasted))})
+		_, refused := api.Rules{Raft: n.cluster.Raft}.AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(pasted))})
 		if err != nil || !errors.Is(refused, artifact.ErrPolicy) {
 			t.Errorf("the session of a personal token makes an admin token: %v, %v", err, refused)
 		}
@@ -127,7 +127,7 @@ func TestTokensOfPeople(t *testing.T) {
 		rootSecret := root.NewSecret()
 		_, adminSession, _ := n.personalTokens.SignIn(t.Context(), tokens.Identity{Name: "gone@example.com", Admin: true}, "")
 		r = httptest.NewRequest(http.MethodPost, "/", strings.NewReader(fmt.Sprintf(`{"name":"root","admin":true,"hash":"%x"}`, root.Hash)))
-		if _, err := (api.Rules{Log: n.cluster.Raft}).AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(adminSession))}); err != nil {
+		if _, err := (api.Rules{Raft: n.cluster.Raft}).AddToken(api.Request{Request: r, Caller: new(tokens.ReaderOf(adminSession))}); err != nil {
 			t.Error(err)
 		}
 		wantAnswer(z, near, rootSecret, "/v1/tokens", `{"name":"backdoor","read":["*"],`+hash+`}`, 200, "backdoor")

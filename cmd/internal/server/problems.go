@@ -97,7 +97,7 @@ func (r *reporter) checkSources(_ context.Context, l *problemList) {
 	}
 	for _, match := range r.n.mirror.Sources().Refusing() {
 		l.add("private-source", "the source of the private modules %s refuses the mirror's credentials; renew them%s",
-			match, r.n.sources.Doubt(match))
+			match, r.n.sources.BlockHint(match))
 	}
 
 	if r.n.unusedDatabases.Load() > 0 {

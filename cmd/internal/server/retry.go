@@ -38,7 +38,7 @@ func newRetryLoop(n *storeLayer) retry.Loop {
 	set.MustRegister(n.metrics)
 
 	limits := n.config.Limits
-	return retry.Loop{Window: limits.RetryFor, Limit: limits.ClientWait, Judge: r.classify, Waits: r.count}
+	return retry.Loop{Window: limits.RetryFor, Limit: limits.ClientWait, Judge: r.classify, BeforePause: r.count}
 }
 
 func (r *clientRetries) count(_ error, attempts int) {
@@ -56,7 +56,7 @@ func (r *clientRetries) classify(err error) *retry.Fault {
 
 	loss := r.n.cluster.QuorumLoss()
 	switch {
-	case loss.Own && !retry.IsSingle(err):
+	case loss.Own && !retry.IsIsolated(err):
 		// Only this node seems to be cut off. Fail fast, so that a load balancer tries another
 		// node.
 		return nil

@@ -33,7 +33,7 @@ const (
 // internal port needs a line in replicate/FORMATS.md. Tests check both.
 func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	m := n.mirror
-	modules := rawHandler(web.LeadToDocs(m))
+	modules := rawHandler(web.RedirectToDocs(m))
 	sumDB := rawHandler(m.SumDB(n.sumDBs))
 	uncompressed := rawHandler(m.Uncompressed(sumDB.raw))
 	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
@@ -53,7 +53,7 @@ func (n *Node) routes(versions *fetch.Importer, hook http.Handler) []Route {
 	operator := operator{n}
 	waivers := api.Waivers{Policies: n.policy, Mirror: m}
 	rules := api.Rules{
-		Log:     n.cluster.Raft,
+		Raft:    n.cluster.Raft,
 		Catalog: storedOrigins{n.replica.Catalog, n.privateModules},
 		People:  n.personalTokens,
 		Expiry:  n.expiry,

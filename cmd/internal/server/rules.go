@@ -83,7 +83,7 @@ func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {
 	return api.NewBlocks(api.BlocksConfig{
 		Malware:  n.config.Malware,
 		DataDir:  n.config.DataDir,
-		Log:      n.cluster.Raft,
+		Raft:     n.cluster.Raft,
 		Owners:   n.cluster.Owners,
 		Upstream: malwareSource,
 		Private:  n.privateModules,

@@ -38,8 +38,8 @@ type watchedDisk struct {
 	latch *Latch
 }
 
-// On returns d with every modifying operation run through [Latch.Watch].
-func (l *Latch) On(d Disk) Disk { return watchedDisk{Disk: d, latch: l} }
+// Wrap returns d with every modifying operation run through [Latch.Watch].
+func (l *Latch) Wrap(d Disk) Disk { return watchedDisk{Disk: d, latch: l} }
 
 func (d watchedDisk) Create(name string) (f File, err error) {
 	err = d.latch.Watch("create a file", func() (err error) {

@@ -54,9 +54,9 @@ func chown(path string, uid, gid int) error {
 	return err
 }
 
-// GiveTree transfers the root-owned files below dir to the owner of dir. It skips files with
+// ChownTree transfers the root-owned files below dir to the owner of dir. It skips files with
 // several hard links, because an attacker may have linked a root-owned file from elsewhere.
-func GiveTree(dir string) error {
+func ChownTree(dir string) error {
 	// systemd makes /var/lib/modmirror a symbolic link, which WalkDir would not follow.
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {

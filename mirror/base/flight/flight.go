@@ -42,11 +42,11 @@ type Group struct {
 	Queue *fairshare.Pool // limits the total number of running and queued flights
 	// Lagging limits how many fetches may wait for the checksum database to catch up. A waiting
 	// fetch holds one of these slots instead of its regular one.
-	Lagging *fairshare.Pool
-	Small   *fairshare.Pool // limits concurrent upstream fetches of everything except zips
-	Zips    *fairshare.Pool // limits concurrent zip downloads
-	Checks  *fairshare.Pool // limits concurrent zip verifications, which are CPU-bound
-	Asks    task.Semaphore  // limits concurrent requests to peers
+	Lagging      *fairshare.Pool
+	Small        *fairshare.Pool // limits concurrent upstream fetches of everything except zips
+	Zips         *fairshare.Pool // limits concurrent zip downloads
+	Checks       *fairshare.Pool // limits concurrent zip verifications, which are CPU-bound
+	PeerRequests task.Semaphore  // limits concurrent requests to peers
 
 	// Epoch optionally returns a generation number. A caller only joins a flight that started with
 	// the same number. Set it before the first use.
@@ -95,14 +95,14 @@ func NewGroup(l Limits) *Group {
 	l.MaxQueue = positiveOr(l.MaxQueue, 1024)
 
 	g := &Group{
-		Limits:  l,
-		Queue:   fairshare.New(l.MaxQueue),
-		Lagging: fairshare.New(maxLagging),
-		Small:   fairshare.New(l.MaxFetches),
-		Zips:    fairshare.New(l.MaxZipFetches),
-		Checks:  fairshare.New(l.MaxChecks),
-		Asks:    make(task.Semaphore, l.MaxQueue),
-		large:   fairshare.NewLarge(maxLarge),
+		Limits:       l,
+		Queue:        fairshare.New(l.MaxQueue),
+		Lagging:      fairshare.New(maxLagging),
+		Small:        fairshare.New(l.MaxFetches),
+		Zips:         fairshare.New(l.MaxZipFetches),
+		Checks:       fairshare.New(l.MaxChecks),
+		PeerRequests: make(task.Semaphore, l.MaxQueue),
+		large:        fairshare.NewLarge(maxLarge),
 	}
 	g.baseCtx, g.cancel = context.WithCancel(context.Background())
 	g.waitCtx, g.stopWaiting = context.WithCancel(context.Background())

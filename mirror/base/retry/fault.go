@@ -72,9 +72,9 @@ func Of(err error) *Fault {
 	return f
 }
 
-// IsSingle reports whether err is an isolated [Fault], meaning that the host is not known to be
+// IsIsolated reports whether err is an isolated [Fault], meaning that the host is not known to be
 // failing repeatedly.
-func IsSingle(err error) bool {
+func IsIsolated(err error) bool {
 	f := Of(err)
 	return f != nil && f.Since.IsZero()
 }

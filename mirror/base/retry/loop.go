@@ -42,9 +42,9 @@ type Loop struct {
 	// The default is [Of].
 	Judge func(error) *Fault
 
-	// Waits, if not nil, is called before each pause, with the error and the number of attempts so
+	// BeforePause, if not nil, is called before each pause, with the error and the number of attempts so
 	// far.
-	Waits func(err error, attempts int)
+	BeforePause func(err error, attempts int)
 }
 
 // Do calls f until it succeeds or returns an error that is not transient, or until the retry window
@@ -79,8 +79,8 @@ func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
 			return finalError(err, fault, firstFailure)
 		}
 
-		if l.Waits != nil && ctx.Err() == nil {
-			l.Waits(err, attempts)
+		if l.BeforePause != nil && ctx.Err() == nil {
+			l.BeforePause(err, attempts)
 		}
 		if !artifact.Sleep(ctx, wait) {
 			return finalError(err, fault, firstFailure)
@@ -137,7 +137,7 @@ func finalError(err error, f *Fault, firstFailure time.Time) error {
 // and its Retry-After is shorter than the retry window. In that case, sent reports whether the
 // request reached the host, as opposed to being rejected by [Host.Admit].
 func (l Loop) IsPaused(err error) (paused, sent bool) {
-	if !IsSingle(err) {
+	if !IsIsolated(err) {
 		return false, false
 	}
 
@@ -156,7 +156,7 @@ func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, err
 	start := time.Now()
 	for attempts := 1; ; attempts++ {
 		v, err := f(ctx)
-		if l.Window <= 0 || !IsSingle(err) {
+		if l.Window <= 0 || !IsIsolated(err) {
 			return v, err
 		}
 		if attempts > failingAfter || time.Since(start) > briefWait {

@@ -84,7 +84,7 @@ func (c *choice) findTooYoung(ctx context.Context, versions []string) map[string
 func (c *choice) lookUpAges(ctx context.Context, versions []string) {
 	var g sync.WaitGroup
 	for _, v := range versions {
-		if !c.cachedOnly && c.release(v) == v && errors.Is(c.checkLocally(ctx, v), guard.ErrUndated) {
+		if !c.cachedOnly && c.release(v) == v && errors.Is(c.checkLocally(ctx, v), guard.ErrAgeUnknown) {
 			g.Go(func() { _ = c.checkWithLookup(c.lookupCtx, v) })
 		}
 	}
@@ -95,10 +95,10 @@ func (c *choice) lookUpAges(ctx context.Context, versions []string) {
 // looks the age up, unless the request is cached-only or an earlier lookup has failed.
 func (c *choice) checkVersion(ctx context.Context, version string) error {
 	err := c.checkLocally(ctx, version)
-	if errors.Is(err, guard.ErrUndated) && !c.cachedOnly && c.lookupErr == nil {
+	if errors.Is(err, guard.ErrAgeUnknown) && !c.cachedOnly && c.lookupErr == nil {
 		err = c.checkWithLookup(c.lookupCtx, version)
 	}
-	if err != nil && !guard.IsRefusal(err) && !errors.Is(err, guard.ErrUndated) {
+	if err != nil && !guard.IsRefusal(err) && !errors.Is(err, guard.ErrAgeUnknown) {
 		c.lookupErr = cmp.Or(c.lookupErr, err)
 	}
 	return err

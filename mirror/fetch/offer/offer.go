@@ -117,7 +117,7 @@ func (r rules) inputs(answer []byte, options ...bool) inputs {
 }
 
 // checkLocally returns nil if a version may be offered. It does not use the network, so it returns
-// [guard.ErrUndated] if the decision depends on the version's age and this node does not know it.
+// [guard.ErrAgeUnknown] if the decision depends on the version's age and this node does not know it.
 func (r rules) checkLocally(ctx context.Context, version string) error {
 	_, err := r.Check(ctx, guard.Question{Version: version})
 	return err
@@ -168,7 +168,7 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 
 	q := guard.Question{Version: mv.Version, Zip: req.Kind == artifact.Zip}
 	cacheable, err = r.Check(ctx, q)
-	if errors.Is(err, guard.ErrUndated) {
+	if errors.Is(err, guard.ErrAgeUnknown) {
 		// The version's age comes from its checksum record. Fetch the go.mod, which stores that
 		// record. If this fails, it gives the same 404 or 503 as fetching the zip would.
 		err = f.config.Fetcher.Ensure(ctx, goModRequest(mv, req.CachedOnly), id)
@@ -267,7 +267,7 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 
 // LookupWait returns how long a client waits for other hosts if this node can answer without them.
 func (f *Filter) LookupWait() time.Duration {
-	if f.config.Guard.DatabaseIsSilent() {
+	if f.config.Guard.SumDBTimedOut() {
 		return f.staleWait
 	}
 	// Allow extra time, because filtering can take several consecutive lookups.

@@ -41,7 +41,7 @@ func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
 		return false
 	}
 
-	onlyOnce := f.config.Retry.Window > 0 && retry.IsSingle(err)
+	onlyOnce := f.config.Retry.Window > 0 && retry.IsIsolated(err)
 	f.recordFailure(failedFetch{req: req, at: time.Now(), onlyOnce: onlyOnce})
 	return true
 }

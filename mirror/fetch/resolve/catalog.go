@@ -39,7 +39,7 @@ type Index interface {
 	// HasLongListing reports whether the listing of path is large, without decoding it. It must
 	// report false for a listing without versions and @latest.
 	HasLongListing(ctx context.Context, path string) bool
-	// PublishListing replaces the list if l.Listed is set, and @latest if l.Latested is set.
+	// PublishListing replaces the list if l.Listed is set, and @latest if l.LatestAt is set.
 	PublishListing(ctx context.Context, l artifact.Listing) error
 }
 

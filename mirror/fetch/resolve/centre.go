@@ -57,7 +57,7 @@ func (r *Resolver) AdoptAbsence(ctx context.Context, mv module.Version) error {
 	}
 
 	at := r.expiredTime()
-	return r.Index.PublishListing(ctx, artifact.Listing{Path: mv.Path, Listed: at, Latested: at})
+	return r.Index.PublishListing(ctx, artifact.Listing{Path: mv.Path, Listed: at, LatestAt: at})
 }
 
 // AdoptListing stores the last list and @latest of the centre. Either may be nil.
@@ -72,7 +72,7 @@ func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest [
 		l.Listed = r.expiredTime()
 	}
 	if latest != nil {
-		l.Latested = r.expiredTime()
+		l.LatestAt = r.expiredTime()
 		if l.Latest, err = parseResolved(latest, path); err != nil {
 			return err
 		}
@@ -104,13 +104,13 @@ func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest 
 		listing.Versions = trimToFit(artifact.ParseList(list, path))
 		listing.Listed = at
 	}
-	if latest != nil && !at.Before(known.Latested) {
+	if latest != nil && !at.Before(known.LatestAt) {
 		if listing.Latest, err = parseResolved(latest, path); err != nil {
 			return err
 		}
-		listing.Latested = at
+		listing.LatestAt = at
 	}
-	if listing.Listed.IsZero() && listing.Latested.IsZero() {
+	if listing.Listed.IsZero() && listing.LatestAt.IsZero() {
 		return nil
 	}
 

@@ -31,7 +31,7 @@ func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
 // publish puts the upstream's @latest into the catalog, and returns a cache entry for it. heldCount
 // is the number of stored versions that were considered for the answer, or upstreamOnly.
 func (r latestSource) publish(ctx context.Context, path string, info []byte, heldCount int, at time.Time) *entry {
-	l := artifact.Listing{Path: path, Latest: info, Latested: at.UTC().Truncate(time.Second)}
+	l := artifact.Listing{Path: path, Latest: info, LatestAt: at.UTC().Truncate(time.Second)}
 	const omitted = 0 // only a version list can be too long for the catalog
 	r.publishListing(ctx, l, omitted, func(known artifact.Listing) bool { return bytes.Equal(known.Latest, info) })
 	return &entry{answer: NewAnswer(info), heldCount: heldCount, validAt: at}
@@ -87,14 +87,14 @@ func (r latestSource) lastKnown(ctx context.Context, path string) (*entry, error
 		return nil, err
 	}
 	if len(l.Latest) > 0 {
-		return &entry{answer: NewAnswer(l.Latest), heldCount: upstreamOnly, validAt: notAfterNow(l.Latested)}, nil
+		return &entry{answer: NewAnswer(l.Latest), heldCount: upstreamOnly, validAt: notAfterNow(l.LatestAt)}, nil
 	}
 
 	if e, err := r.fromHeld(ctx, path); !artifact.IsAbsent(err) {
 		return e, err
 	}
 	if isNoModule(l) {
-		return &entry{notFoundErr: noModuleError(path, "latest"), validAt: notAfterNow(l.Latested)}, nil
+		return &entry{notFoundErr: noModuleError(path, "latest"), validAt: notAfterNow(l.LatestAt)}, nil
 	}
 
 	published, err := r.Index.Versions(ctx, path)

@@ -150,7 +150,7 @@ func TestListOfFastClock(t *testing.T) {
 			index := newMemIndex()
 			ahead := time.Now().Add(time.Hour)
 			if err := index.PublishListing(t.Context(), artifact.Listing{Path: "example.com/m", Versions: []string{"v1.0.0"}, Listed: ahead,
-				Latest: []byte(`{"Version":"v1.0.0"}`), Latested: ahead}); err != nil {
+				Latest: []byte(`{"Version":"v1.0.0"}`), LatestAt: ahead}); err != nil {
 				t.Fatal(err)
 			}
 			b := newBench(t, &lister{err: artifact.ErrUnavailable, list: "v1.1.0\n", latest: `{"Version":"v1.1.0"}`}, index)

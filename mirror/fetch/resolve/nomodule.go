@@ -60,7 +60,7 @@ func newNoModules(c *Config, lists *pathCache) *noModules {
 
 // isNoModule reports whether l says that the upstream has no such module.
 func isNoModule(l artifact.Listing) bool {
-	return !l.Listed.IsZero() && !l.Latested.IsZero() && len(l.Versions) == 0 && l.Latest == nil
+	return !l.Listed.IsZero() && !l.LatestAt.IsZero() && len(l.Versions) == 0 && l.Latest == nil
 }
 
 // isListedAsNoModule reports whether the catalog records that path is not a module. It avoids
@@ -193,9 +193,9 @@ func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 // publish records in the catalog that the upstream responded to op with a 404. For OpLatest, this
 // means that path has no @latest. For OpList, it has no versions either. publish logs any error.
 func (n *noModules) publish(ctx context.Context, path string, op artifact.Op) error {
-	l := artifact.Listing{Path: path, Latested: time.Now().UTC().Truncate(time.Second)}
+	l := artifact.Listing{Path: path, LatestAt: time.Now().UTC().Truncate(time.Second)}
 	if op == artifact.OpList {
-		l.Listed = l.Latested
+		l.Listed = l.LatestAt
 	}
 
 	err := n.config.Index.PublishListing(ctx, l)

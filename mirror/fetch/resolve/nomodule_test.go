@@ -36,7 +36,7 @@ func TestUnlistedVersionAsksNoUpstream(t *testing.T) {
 				man.Record.Database = artifact.OwnLog + "test"
 			}
 			b.index.manifests[mv] = man
-			b.index.listings[mv.Path] = artifact.Listing{Path: mv.Path, Listed: time.Now(), Latested: time.Now()}
+			b.index.listings[mv.Path] = artifact.Listing{Path: mv.Path, Listed: time.Now(), LatestAt: time.Now()}
 			b.Published(t.Context(), mv)
 			b.asked(want)
 		})

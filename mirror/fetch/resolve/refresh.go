@@ -152,7 +152,7 @@ func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*e
 // answer would be served again during an outage.
 func (p *pathCache) unpublish(ctx context.Context, path string) {
 	known, err := p.Index.Listing(ctx, path)
-	latestIsRemoved := p.op == artifact.OpLatest && !known.Latested.IsZero() && known.Latest == nil
+	latestIsRemoved := p.op == artifact.OpLatest && !known.LatestAt.IsZero() && known.Latest == nil
 	if err != nil || isNoModule(known) || latestIsRemoved {
 		return
 	}

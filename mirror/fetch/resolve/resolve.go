@@ -208,10 +208,10 @@ func (r *Resolver) UpdateLists(ctx context.Context, path string) {
 	r.latest.notePublished(ctx, module.Version{Path: path})
 }
 
-// Relisted must be called after a Raft log entry has changed the listing of path in the catalog. It
+// ListingChanged must be called after a Raft log entry has changed the listing of path in the catalog. It
 // makes the next request for that path reread the catalog. An empty path means all modules.
-// Relisted does not block.
-func (r *Resolver) Relisted(path string) {
+// ListingChanged does not block.
+func (r *Resolver) ListingChanged(path string) {
 	for _, p := range []*pathCache{r.list, r.latest} {
 		if path != "" {
 			p.epoch(path).Add(1)
@@ -228,7 +228,7 @@ func (r *Resolver) Relisted(path string) {
 // themselves, they could take them all and then wait for each other.
 func (r *Resolver) refreshSlots() fairshare.Taker {
 	if r.config.Peers != nil {
-		return r.config.Flights.Asks
+		return r.config.Flights.PeerRequests
 	}
 	return r.config.Flights.Small
 }

@@ -56,7 +56,7 @@ func TestCustomAndOddRanges(t *testing.T) {
 				}
 			}
 		}
-		if got := x.Doubts(map[string][]string{"a.io/m": {"v1.0.0"}}); (got != nil) != c.reported {
+		if got := x.NearMatches(map[string][]string{"a.io/m": {"v1.0.0"}}); (got != nil) != c.reported {
 			t.Errorf("%s: the doubts are %v", c.name, got)
 		}
 	}
@@ -84,7 +84,7 @@ func TestDoubts(t *testing.T) {
 		osv("NESTED", "a.io/m/nested", rangeOf("0"))+osv("OTHER-MAJOR", "a.io/m/v3", rangeOf("0"))+
 		osv("NO-SUFFIX", "a.io/m", rangeOf("2.0.0 2.3.0"))+osv("ONLY-V1", "a.io/m", rangeOf("0")))
 	var got []string
-	for _, d := range x.Doubts(map[string][]string{"a.io/m": {"v1.0.0"}, "a.io/m/nested": {"v1.0.0"}, "a.io/m/v2": {"v2.1.0"}}) {
+	for _, d := range x.NearMatches(map[string][]string{"a.io/m": {"v1.0.0"}, "a.io/m/nested": {"v1.0.0"}, "a.io/m/v2": {"v2.1.0"}}) {
 		got = append(got, d.Advisory.ID)
 	}
 	if want := []string{"NO-SUFFIX", "PACKAGE"}; !slices.Equal(got, want) {

@@ -25,13 +25,13 @@ type NearMatch struct {
 	Text     string
 }
 
-// Doubts returns the advisories that may concern versions in use even though [Index.Match] does not
+// NearMatches returns the advisories that may concern versions in use even though [Index.Match] does not
 // report them. The used map lists the versions in use, keyed by canonical module path.
 //
 // For example, an advisory for example.com/m/sub may mean a package in example.com/m or a separate
 // module. Only the module's files could settle that. Guessing could refuse unaffected modules, so
 // the advisory is only reported for an operator to review.
-func (x *Index) Doubts(used map[string][]string) (matches []NearMatch) {
+func (x *Index) NearMatches(used map[string][]string) (matches []NearMatch) {
 	if x == nil {
 		return nil
 	}
@@ -119,10 +119,10 @@ func (x *Index) Unreadable() (ids []string) {
 	return slices.Compact(ids)
 }
 
-// Doubts calls [Index.Doubts] on every feed and combines the results.
-func (s *Feeds) Doubts(used map[string][]string) (matches []NearMatch) {
+// NearMatches calls [Index.NearMatches] on every feed and combines the results.
+func (s *Feeds) NearMatches(used map[string][]string) (matches []NearMatch) {
 	for _, source := range s.sources() {
-		matches = append(matches, s.Index(source).Doubts(used)...)
+		matches = append(matches, s.Index(source).NearMatches(used)...)
 	}
 	return matches
 }

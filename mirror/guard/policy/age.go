@@ -37,9 +37,9 @@ var knownSizes = []treeSize{
 // date.
 const maxRecordsPerDay = 500_000
 
-// Entered returns the latest time at which a record can have been added to its checksum database.
+// RecordTime returns the latest time at which a record can have been added to its checksum database.
 // It returns the zero time if no tree head with a timestamp contains the record.
-func (e *Enforcer) Entered(ctx context.Context, r artifact.Record) (time.Time, error) {
+func (e *Enforcer) RecordTime(ctx context.Context, r artifact.Record) (time.Time, error) {
 	size, at, err := e.Catalog.DatedHead(ctx, r.Database, r.ID)
 
 	// The known sizes apply only to the real public database. A tree that is far smaller must
@@ -68,8 +68,8 @@ type Hold struct {
 	entry  ruleEntry
 }
 
-// For returns the minimum age that the rule requires.
-func (h Hold) For() time.Duration {
+// MinAge returns the minimum age that the rule requires.
+func (h Hold) MinAge() time.Duration {
 	if h.policy == nil {
 		return 0
 	}
@@ -79,14 +79,14 @@ func (h Hold) For() time.Duration {
 // Refusal returns a refusal if mv is too young, given the time when it entered the checksum
 // database. If that time is zero, mv is always refused.
 func (h Hold) Refusal(mv module.Version, entered, now time.Time) *artifact.RefusedError {
-	until := entered.Add(h.For())
+	until := entered.Add(h.MinAge())
 	if !entered.IsZero() && !now.Before(until) {
 		return nil
 	}
 
-	wait := h.For().String()
-	if h.For()%day == 0 {
-		wait = fmt.Sprintf("%dd", h.For()/day)
+	wait := h.MinAge().String()
+	if h.MinAge()%day == 0 {
+		wait = fmt.Sprintf("%dd", h.MinAge()/day)
 	}
 
 	e := h.policy.refusal(mv, h.entry.rule, "hold "+h.entry.pattern+" for "+wait,

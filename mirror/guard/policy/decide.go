@@ -37,8 +37,8 @@ type Decision struct {
 	// Named is true if the refusing rule targets exactly this path, as opposed to a wildcard or a
 	// parent. Callers may then assume that the path is a module path, and not just a package path.
 	Named bool
-	// Unlisted is true if the version is refused only because of "default: deny".
-	Unlisted bool
+	// DeniedByDefault is true if the version is refused only because of "default: deny".
+	DeniedByDefault bool
 	// Hold is the applicable hold rule with the highest minimum age.
 	Hold Hold
 	// Flaws lists the vulnerabilities for which the version must be refused if clients can upgrade
@@ -94,7 +94,7 @@ func (p *Policy) decide(mv module.Version, matches []ruleEntry, facts Facts) Dec
 		case match.kind == kindAllow:
 			allowed = true
 
-		case match.kind == kindHold && match.minAge > decision.Hold.For():
+		case match.kind == kindHold && match.minAge > decision.Hold.MinAge():
 			isExempt := match.exemptsFixes && p.isFix(mv, facts)
 			if !isExempt && !waivers.coversRule(kindHold) {
 				decision.Hold = Hold{policy: p, entry: match}
@@ -127,7 +127,7 @@ func (p *Policy) decide(mv module.Version, matches []ruleEntry, facts Facts) Dec
 
 	if !allowed && !waivers.coversRule(kindDefault) {
 		refusal := p.refusal(mv, p.defaultDeny, "default deny", "no allow rule names this version")
-		return Decision{Refusal: refusal, Unlisted: true}
+		return Decision{Refusal: refusal, DeniedByDefault: true}
 	}
 	decision.Waived = waivers.used
 	return decision

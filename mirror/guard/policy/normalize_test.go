@@ -89,7 +89,7 @@ func TestDoubts(t *testing.T) {
 		"{deny: a.io/x/v2, versions: <v2.1.0}":              "",
 		"{deny: a.io/*, except: a.io/x}":                    "",
 	} {
-		if got := strings.Join(mustParse(t, "rules:\n- "+rule).Doubts, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(mustParse(t, "rules:\n- "+rule).Warnings, "\n"); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("%s: the warnings are %q, want %q", rule, got, want)
 		}
 	}

@@ -65,7 +65,7 @@ func parse(data []byte, decoder nodeDecoder) (*Policy, error) {
 		return nil, p.err
 	}
 
-	p.Doubts = p.warnings
+	p.Warnings = p.warnings
 	return p.Policy, nil
 }
 

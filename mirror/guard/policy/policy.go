@@ -46,8 +46,8 @@ import (
 
 // Policy is a parsed rule file. It does not change once it is in force.
 type Policy struct {
-	Text   string   // the UTF-8 text, normalized for storage in the catalog (see normalize.go)
-	Doubts []string // warnings from [Parse] about likely mistakes, with line numbers
+	Text     string   // the UTF-8 text, normalized for storage in the catalog (see normalize.go)
+	Warnings []string // warnings from [Parse] about likely mistakes, with line numbers
 
 	version int64
 	contact string
@@ -62,7 +62,7 @@ type Policy struct {
 	fixable     bool  // whether any rule uses "refuse: fixable"
 
 	// These fields describe syntax in this policy that nodes below feature level 8 or 9 cannot
-	// parse. They are empty if the policy uses no such syntax; see [Policy.NewForm].
+	// parse. They are empty if the policy uses no such syntax; see [Policy.NewSyntax].
 	level8Syntax string
 	level9Syntax string
 }
@@ -145,8 +145,8 @@ func (p *Policy) NextEnd(now time.Time) (next time.Time) {
 // Contact returns the value of the policy's top-level "contact" field.
 func (p *Policy) Contact() string { return p.contact }
 
-// Pinned returns the versions of a module that deny rules list individually rather than by range.
-func (p *Policy) Pinned(modulePath string) (pinned []string) {
+// DeniedVersions returns the versions of a module that deny rules list individually rather than by range.
+func (p *Policy) DeniedVersions(modulePath string) (pinned []string) {
 	var buf [8]ruleEntry
 	for _, e := range p.byVersion.find(buf[:0], names.Fold(modulePath)) {
 		if e.kind == kindDeny {
@@ -169,9 +169,9 @@ func (p *Policy) Selective(modulePath string, facts Facts) bool {
 	})
 }
 
-// NewForm describes syntax in the policy that older nodes cannot parse, and returns the feature
+// NewSyntax describes syntax in the policy that older nodes cannot parse, and returns the feature
 // level that it requires. The description is empty if the policy uses no such syntax.
-func (p *Policy) NewForm() (form string, level int) {
+func (p *Policy) NewSyntax() (form string, level int) {
 	if p.level9Syntax != "" {
 		return p.level9Syntax, 9
 	}

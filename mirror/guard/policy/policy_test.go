@@ -57,7 +57,7 @@ func TestDecide(t *testing.T) {
 			got := ""
 			if d := p.Decide(mv, facts); d.Refusal != nil {
 				got = d.Refusal.Rule
-			} else if d.Hold.For() > 0 {
+			} else if d.Hold.MinAge() > 0 {
 				got = d.Hold.Refusal(mv, today, today).Rule
 			}
 			if got != want {
@@ -110,7 +110,7 @@ func TestNewForms(t *testing.T) {
 		"{advisories: /f, refuse: Fixable}":                    "refuse: fixable",
 		"{advisories: /f}, {hold: a.io, for: 1d, fixes: hold}": "fixes",
 	} {
-		if got, _ := mustParse(t, "rules: ["+rules+"]").NewForm(); got != want {
+		if got, _ := mustParse(t, "rules: ["+rules+"]").NewSyntax(); got != want {
 			t.Errorf("%s: NewForm() = %q, want %q", rules, got, want)
 		}
 	}
@@ -161,7 +161,7 @@ func TestAgeOnANewMirror(t *testing.T) {
 		{publicDatabase, 74_208_390, today.Sub(knownSizes[1].at), today.Sub(knownSizes[1].at)},
 		{"sum.example.com", 5, 0, 0},
 	} {
-		at, err := e.Entered(t.Context(), artifact.Record{Database: c.db, ID: c.id, TreeSize: size})
+		at, err := e.RecordTime(t.Context(), artifact.Record{Database: c.db, ID: c.id, TreeSize: size})
 		if age := today.Sub(at); err != nil || age < c.least || age > c.most {
 			t.Errorf("%+v: the age is %v, %v", c, age, err)
 		}

@@ -43,8 +43,8 @@ waivers:
 		for _, version := range []string{"v1.0.0", "v1.1.0", "v1.2.0"} {
 			mv, facts := module.Version{Path: path, Version: version}, Facts{Now: time.Now}
 			got, want := site.Decide(mv, facts), centre.Decide(mv, facts)
-			if fmt.Sprint(got.Refusal) != fmt.Sprint(want.Refusal) || got.Hold.For() > 0 {
-				t.Errorf("%s: the site says %v and holds for %v, want %v and no hold", mv, got.Refusal, got.Hold.For(), want.Refusal)
+			if fmt.Sprint(got.Refusal) != fmt.Sprint(want.Refusal) || got.Hold.MinAge() > 0 {
+				t.Errorf("%s: the site says %v and holds for %v, want %v and no hold", mv, got.Refusal, got.Hold.MinAge(), want.Refusal)
 			}
 		}
 	}

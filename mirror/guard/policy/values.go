@@ -33,7 +33,7 @@ type nodeDecoder struct {
 	// rewritten is true if [nodeDecoder.rewrite] has modified a YAML node, so the document must be
 	// serialized again.
 	rewritten bool
-	warnings  []string // warnings about likely mistakes; see [Policy.Doubts]
+	warnings  []string // warnings about likely mistakes; see [Policy.Warnings]
 }
 
 func (v *nodeDecoder) fail(n *yaml.Node, format string, args ...any) {

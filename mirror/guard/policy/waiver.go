@@ -66,9 +66,9 @@ func (p *Policy) WaivesBlock(mv module.Version, requested string, now time.Time)
 	})
 }
 
-// Waiving returns a copy of the policy in which the given rule is waived for all modules. The
+// WithWaiver returns a copy of the policy in which the given rule is waived for all modules. The
 // receiver may be nil.
-func (p *Policy) Waiving(key string) *Policy {
+func (p *Policy) WithWaiver(key string) *Policy {
 	c := Policy{byPath: patternIndex{}}
 	if p != nil {
 		c = *p

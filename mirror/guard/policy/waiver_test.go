@@ -92,7 +92,7 @@ func TestApprovalOpensOnlyTheRulesThatRefused(t *testing.T) {
 	a := Approval{ID: "0123abcd", Module: mv, Owner: "o", Reason: "r", Until: today.Add(day)}
 	for p := mustParse(t, rules); p.Decide(mv, facts).Refusal != nil && len(a.Rules) < 10; {
 		a.Rules = append(a.Rules, WaiverKey(p.Decide(mv, facts).Refusal))
-		p = p.Waiving(a.Rules[len(a.Rules)-1])
+		p = p.WithWaiver(a.Rules[len(a.Rules)-1])
 	}
 	p, err := Approve(rules, a, today)
 	if err != nil || len(a.Rules) != 5 || p.Decide(mv, facts).Refusal != nil || !p.Waives(mv, a.Rules, today) {
@@ -121,7 +121,7 @@ func TestApprovalOpensOnlyTheRulesThatRefused(t *testing.T) {
 	if !mustParse(t, rules+byHand+"deny}]").Waives(mv, a.Rules[:2], today) {
 		t.Error("a waiver for all deny rules does not count as one for these")
 	}
-	if _, level := mustParse(t, rules+byHand+"'"+a.Rules[0]+"'}]").NewForm(); level != 9 {
+	if _, level := mustParse(t, rules+byHand+"'"+a.Rules[0]+"'}]").NewSyntax(); level != 9 {
 		t.Errorf("a waiver for one rule needs level %d, want 9", level)
 	}
 }

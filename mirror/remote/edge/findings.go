@@ -82,7 +82,7 @@ func (f *findingsCache) update(briefings map[string]Briefing) {
 
 		found := b.Findings
 		if b.Partial {
-			found = found.Completing(old)
+			found = found.WithCommitsFrom(old)
 		}
 		if DigestOf(found) == DigestOf(old) {
 			continue

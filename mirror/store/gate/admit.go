@@ -75,7 +75,7 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	err = g.config.Store.DurableIntact(ctx, ref)
 	switch {
 	case err == nil && a.inCatalog:
-		return g.Genuine(ctx, a.blobManifest(), k)
+		return g.CheckGenuine(ctx, a.blobManifest(), k)
 	case err == nil:
 		if err := a.checkStored(ctx); err != nil {
 			return a.refuse(nil, err)
@@ -317,5 +317,5 @@ func (a *admission) reportStored(took time.Duration) {
 		Took:   took,
 		Source: a.source,
 	}
-	a.gate.config.Reporter.Happened(e, nil)
+	a.gate.config.Reporter.Emit(e, nil)
 }

@@ -77,9 +77,9 @@ type Reporter struct {
 // maxReason is the maximum length in bytes of an event's Reason and Source.
 const maxReason = 420
 
-// Happened sends e to OnEvent. err is the reason, or nil. For a private module the reason is left
+// Emit sends e to OnEvent. err is the reason, or nil. For a private module the reason is left
 // out, because it may name the module.
-func (r *Reporter) Happened(e Event, err error) {
+func (r *Reporter) Emit(e Event, err error) {
 	if r.OnEvent == nil {
 		return
 	}
@@ -102,5 +102,5 @@ func (r *Reporter) Alarm(id string, reason string, err error, e Event, attrs ...
 	r.Log.Error("verification failed", attrs...)
 
 	e.What = Refused
-	r.Happened(e, err)
+	r.Emit(e, err)
 }

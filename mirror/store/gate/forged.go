@@ -87,10 +87,10 @@ func (fs *forgeryCache) add(man artifact.Manifest, k artifact.Kind, err error) b
 	return true
 }
 
-// Genuine returns nil if the stored blob of kind k really belongs to the manifest's version.
+// CheckGenuine returns nil if the stored blob of kind k really belongs to the manifest's version.
 // Otherwise it reports the forgery and returns an error that satisfies [IsForged]. If the blob is
 // damaged, it returns artifact.ErrDamaged.
-func (g *Gate) Genuine(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
+func (g *Gate) CheckGenuine(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
 	if err := g.forgeries.lookup(man, k); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind)
 
 	// The check has failed. Find out whether the blob is forged or merely damaged.
 	_ = f.Close() // closing a read-only file cannot lose data
-	if err := artifact.NotAbsent(g.Genuine(ctx, man, k)); err != nil {
+	if err := artifact.NotAbsent(g.CheckGenuine(ctx, man, k)); err != nil {
 		return nil, err
 	}
 	return nil, fmt.Errorf("%v changed between two reads: %w", man.Ref(k), artifact.ErrDamaged)

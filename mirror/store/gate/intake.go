@@ -270,5 +270,5 @@ func (in *intake) reportStored(start time.Time) {
 		Took:   time.Since(start),
 		Source: in.source,
 	}
-	in.gate.config.Reporter.Happened(e, nil)
+	in.gate.config.Reporter.Emit(e, nil)
 }

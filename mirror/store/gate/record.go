@@ -128,7 +128,7 @@ func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (m
 			continue // Sleep ends the loop
 		case err == nil:
 			return man, slot.Take(ctx)
-		case !artifact.IsAbsent(err) && !retry.IsSingle(err):
+		case !artifact.IsAbsent(err) && !retry.IsIsolated(err):
 			return man, err
 		}
 	}

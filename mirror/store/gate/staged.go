@@ -136,6 +136,6 @@ func (s *Staged) Release() {
 		in.unreserve()
 		// Let the store forget that the blob is verified. Remembering that costs memory, and no
 		// client is about to download an imported blob.
-		in.gate.config.Store.Doubt(in.ref.Digest)
+		in.gate.config.Store.ForgetVerified(in.ref.Digest)
 	}
 }

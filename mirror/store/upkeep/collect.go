@@ -60,9 +60,9 @@ func (a *Amount) add(bytes int64) {
 
 // CollectorConfig configures a [Collector]. Only Store is required.
 type CollectorConfig struct {
-	Store *store.Store
-	Names Names                      // the catalog; if nil, no garbage is collected
-	Waits func(artifact.Digest) bool // reports whether a blob is waiting to be published
+	Store     *store.Store
+	Names     Names                      // the catalog; if nil, no garbage is collected
+	IsPending func(artifact.Digest) bool // reports whether a blob is waiting to be published
 	// Every is the interval between collections. If it is 0, garbage is collected only when Collect
 	// is called.
 	Every time.Duration
@@ -98,8 +98,8 @@ type Collector struct {
 
 // NewCollector returns a Collector. It starts no goroutines.
 func NewCollector(config CollectorConfig) (*Collector, error) {
-	if config.Waits == nil {
-		config.Waits = func(artifact.Digest) bool { return false }
+	if config.IsPending == nil {
+		config.IsPending = func(artifact.Digest) bool { return false }
 	}
 	if config.DiskLow == nil {
 		config.DiskLow = func() bool { return false }

@@ -127,7 +127,7 @@ func (p *pass) collectShard(ctx context.Context, shard byte) error {
 // references.
 func (p *pass) filterUnreferenced(all []artifact.Digest) (out []artifact.Digest) {
 	for _, d := range all {
-		if !p.referenced.has(d) && !p.collector.config.Waits(d) {
+		if !p.referenced.has(d) && !p.collector.config.IsPending(d) {
 			out = append(out, d)
 		}
 	}
@@ -137,7 +137,7 @@ func (p *pass) filterUnreferenced(all []artifact.Digest) (out []artifact.Digest)
 // stillUnreferenced reports whether a blob is still unreferenced after reading the latest catalog
 // changes. The store calls it while it has exclusive access to the blob.
 func (p *pass) stillUnreferenced(ctx context.Context, d artifact.Digest) bool {
-	return p.referenced.catchUp(ctx) == nil && !p.referenced.has(d) && !p.collector.config.Waits(d)
+	return p.referenced.catchUp(ctx) == nil && !p.referenced.has(d) && !p.collector.config.IsPending(d)
 }
 
 // collectBlob moves a blob to the trash if it has been unreferenced for long enough.

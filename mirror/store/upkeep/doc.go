@@ -45,7 +45,7 @@
 //	              could still be committed, when the blob was listed (Settle in [Names])
 //	old           two passes, 24 hours of running time apart, found it unreferenced, with no call
 //	              of [Collector.Reserve] in between. The time of day is not used
-//	not pending   in a publication that waits for a quorum (Waits in [CollectorConfig])
+//	not pending   in a publication that waits for a quorum (IsPending in [CollectorConfig])
 //	not reserved  by a running operation ([store.Store.Reserve])
 //
 // The collector checks all four conditions again while it holds an exclusive lock on the blob. None

@@ -257,7 +257,7 @@ func (p *puller) checkStored(ctx context.Context, man artifact.Manifest, k artif
 	if err != nil {
 		return err
 	}
-	return p.syncer.config.Gate.Genuine(ctx, man, k)
+	return p.syncer.config.Gate.CheckGenuine(ctx, man, k)
 }
 
 // startPulls starts the pulls that are due, up to [Pulls] at a time.
@@ -313,7 +313,7 @@ func (p *puller) pull(ctx context.Context, b *missingBlob, lost bool) (err error
 
 	// A client's request may have fetched the blob since it was queued.
 	if p.syncer.config.Store.DurableIntact(ctx, b.ref) == nil {
-		if err := p.syncer.config.Gate.Genuine(ctx, man, b.kind); err != nil {
+		if err := p.syncer.config.Gate.CheckGenuine(ctx, man, b.kind); err != nil {
 			return err
 		}
 		if lost && p.syncer.losses.has(b.ref.Digest) {
@@ -327,7 +327,7 @@ func (p *puller) pull(ctx context.Context, b *missingBlob, lost bool) (err error
 	}
 	// Check the blob against this version's record. Concurrent pulls of one digest share a
 	// download, which may have been verified only for another version.
-	return p.syncer.config.Gate.Genuine(ctx, man, b.kind)
+	return p.syncer.config.Gate.CheckGenuine(ctx, man, b.kind)
 }
 
 // watermark returns the sequence number of the first catalog change that is unread or still has a

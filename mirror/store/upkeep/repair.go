@@ -28,9 +28,9 @@ import (
 // the blob may arrive at any moment.
 var ErrMissing = fmt.Errorf("published, but its bytes are missing here: %w", artifact.ErrDamaged)
 
-// Unreadable handles a failed read of a blob. If the blob is damaged, it quarantines the file and
+// HandleReadError handles a failed read of a blob. If the blob is damaged, it quarantines the file and
 // schedules a repair. An error means that the file was not moved.
-func (sy *Syncer) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, readErr error) error {
+func (sy *Syncer) HandleReadError(ctx context.Context, man artifact.Manifest, kind artifact.Kind, readErr error) error {
 	d := man.Ref(kind).Digest
 	// Note the puller's position before looking at the blob. If the puller had not reached the
 	// blob's change yet, a missing file is expected and is not a loss.
@@ -64,7 +64,7 @@ func (sy *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
 		err := sy.config.Store.CheckEntry(ref)
 		if err == nil {
-			err = sy.config.Gate.Genuine(ctx, c.Manifest, k)
+			err = sy.config.Gate.CheckGenuine(ctx, c.Manifest, k)
 		}
 
 		switch {
@@ -228,7 +228,7 @@ func (sy *Syncer) reportLoss(d artifact.Digest, l *loss) {
 	// The module and kind are zero if the blob has not been found in the catalog yet.
 	e := gate.Event{What: gate.Damaged, Module: l.module, Kind: l.kind}
 	sy.losses.mu.Unlock()
-	sy.config.Reporter.Happened(e, errors.New(l.reason))
+	sy.config.Reporter.Emit(e, errors.New(l.reason))
 
 	if !sy.losses.lossLog.Allow() {
 		return
@@ -263,7 +263,7 @@ func (sy *Syncer) Stored(d artifact.Digest, viaUpstream bool) {
 		Took:   time.Since(l.foundAt),
 		Source: from,
 	}
-	sy.config.Reporter.Happened(e, nil)
+	sy.config.Reporter.Emit(e, nil)
 	sy.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version,
 		"kind", l.kind, "digest", d, "from", from, "after", time.Since(l.foundAt))
 }

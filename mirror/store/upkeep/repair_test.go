@@ -162,7 +162,7 @@ func TestWasHere(t *testing.T) {
 func TestLateBlobIsNoWarning(t *testing.T) {
 	h := newHome(t, 1)
 	for _, why := range []error{ErrMissing, artifact.ErrDamaged} {
-		err := h.Unreadable(t.Context(), h.manifests[0], artifact.Zip, fmt.Errorf("read: %w", why))
+		err := h.HandleReadError(t.Context(), h.manifests[0], artifact.Zip, fmt.Errorf("read: %w", why))
 		if warned := strings.Contains(h.logged(), "level=WARN"); err != nil || warned != (why == artifact.ErrDamaged) {
 			t.Errorf("after %q, the error is %v, and the log is %q", why, err, h.logged())
 		}

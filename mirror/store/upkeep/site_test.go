@@ -84,7 +84,7 @@ func (s *site) open(dir string) {
 	s.Collector, err = NewCollector(CollectorConfig{
 		Store:     s.store,
 		Names:     s.catalog,
-		Waits:     func(d artifact.Digest) bool { return d == s.waits },
+		IsPending: func(d artifact.Digest) bool { return d == s.waits },
 		TrashKeep: trashKeep,
 		DiskLow:   func() bool { return s.low },
 		Clock:     func() time.Time { return time.Now().Add(s.lived) },

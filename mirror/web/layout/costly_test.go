@@ -21,7 +21,7 @@ func TestCostlyGivesWay(t *testing.T) {
 			const pages, work = 11, 10 * time.Millisecond
 			start := time.Now()
 			for range pages {
-				_, done, err := s.Costly(httptest.NewRequest("GET", "/", nil))
+				_, done, err := s.AcquireSlot(httptest.NewRequest("GET", "/", nil))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -41,10 +41,10 @@ func TestCostlyIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, r := New(Config{}), httptest.NewRequest("GET", "/", nil)
 		for range cap(s.limiter.freeSlots) {
-			_, done, _ := s.Costly(r)
+			_, done, _ := s.AcquireSlot(r)
 			defer done()
 		}
-		if _, _, err := s.Costly(r); err == nil || ErrorOf(err).Status != http.StatusServiceUnavailable || s.limiter.requests.taken() != cap(s.limiter.freeSlots) {
+		if _, _, err := s.AcquireSlot(r); err == nil || ErrorOf(err).Status != http.StatusServiceUnavailable || s.limiter.requests.taken() != cap(s.limiter.freeSlots) {
 			t.Errorf("Costly = %v, with %d pages in the queue", err, s.limiter.requests.taken())
 		}
 	})

@@ -21,7 +21,7 @@ import (
 // debtAllowance. For example, a page that takes 5 ms adds one second. A person can open 120 such
 // pages without a pause, and a crawler then gets one page per second.
 
-// The CPU time of a page is estimated from its size. Work done under [Site.Costly] is measured, and
+// The CPU time of a page is estimated from its size. Work done under [Site.AcquireSlot] is measured, and
 // charged in addition.
 const (
 	pageCost = 400 * time.Microsecond // for each page

@@ -34,7 +34,7 @@ func (s *pacedSite) get(login, path string, work time.Duration, body []byte) (st
 	w.Body = nil
 	s.Handler(func(w http.ResponseWriter, r *http.Request) error {
 		if work > 0 {
-			_, done, err := s.Costly(r)
+			_, done, err := s.AcquireSlot(r)
 			if err != nil {
 				return err
 			}

@@ -229,7 +229,7 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 		fromModule = fromZip.Module
 	}
 
-	ctx, done, err := p.site.Costly(r)
+	ctx, done, err := p.site.AcquireSlot(r)
 	if err != nil {
 		return err
 	}
@@ -245,9 +245,9 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 }
 
 // openZip opens the zip of one side of a comparison. The caller must hold a rendering slot (see
-// [layout.Site.Costly]) while it reads the zip, and must close the zip.
+// [layout.Site.AcquireSlot]) while it reads the zip, and must close the zip.
 func (p *changesHandler) openZip(r *http.Request, data *comparison, v *stored.Version) (*stored.Zip, error) {
-	zip, err := p.modules.Zip(r, v.Module, p.site.Turns(r))
+	zip, err := p.modules.Zip(r, v.Module, p.site.SlotAcquirer(r))
 	if err != nil {
 		if !isMissing(v) {
 			// The error is not caused by a missing zip, so don't offer to fetch anything.

@@ -71,9 +71,9 @@ func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // open opens a version's zip. Operations on the zip wait for a rendering slot (see
-// [layout.Site.Costly]) unless their result is cached.
+// [layout.Site.AcquireSlot]) unless their result is cached.
 func (p *codeHandler) open(r *http.Request, mv module.Version) (*stored.Zip, error) {
-	return p.modules.Zip(r, mv, p.site.Turns(r))
+	return p.modules.Zip(r, mv, p.site.SlotAcquirer(r))
 }
 
 // codeView is the template data shared by the documentation and source pages.

@@ -188,7 +188,7 @@ func TestDirectoryNeedsATurn(t *testing.T) {
 		s.Add("example.com/new@v1.0.0", map[string]string{"a": ""})
 		s.want("", "/src/example.com/seen@v1.0.0/", 200)
 		for {
-			_, done, err := s.pages.(*codeHandler).site.Costly(httptest.NewRequest(http.MethodGet, "/", nil))
+			_, done, err := s.pages.(*codeHandler).site.AcquireSlot(httptest.NewRequest(http.MethodGet, "/", nil))
 			if err != nil {
 				break
 			}

@@ -67,7 +67,7 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	// should not hold the slot during that wait.
 	if key.withZip {
 		var err error
-		if z, err = s.Modules.Zip(r, v.Module, s.Site.Turns(r)); err != nil {
+		if z, err = s.Modules.Zip(r, v.Module, s.Site.SlotAcquirer(r)); err != nil {
 			return nil, err
 		}
 		defer z.Close()
@@ -76,7 +76,7 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 		z.Turn = nil
 	}
 
-	ctx, done, err := s.Site.Costly(r)
+	ctx, done, err := s.Site.AcquireSlot(r)
 	if err != nil {
 		return nil, err
 	}

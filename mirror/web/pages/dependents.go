@@ -97,7 +97,7 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 		data.Incomplete = append(data.Incomplete, stillIndexingText)
 	}
 
-	_, done, err := p.config.Site.Costly(r)
+	_, done, err := p.config.Site.AcquireSlot(r)
 	if err != nil {
 		return err
 	}

@@ -96,7 +96,7 @@ func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version
 }
 
 func (s *overviewHandler) hasDirectory(r *http.Request, mv module.Version, dir string) bool {
-	zip, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
+	zip, err := s.Modules.Zip(r, mv, s.Site.SlotAcquirer(r))
 	if err != nil {
 		// Assume that the directory exists. The package's page will then report the error.
 		return true

@@ -30,7 +30,7 @@ func findImage(m *browse.Module, name string) (f browse.File, contentType string
 
 // serveImage serves an image from a zip. The Content-Type is always a raster format, so a browser
 // will not execute the file, whatever it contains. A README may have many images, and there are few
-// rendering slots (see [layout.Site.Costly]). So a slot is held only to read the zip's directory,
+// rendering slots (see [layout.Site.AcquireSlot]). So a slot is held only to read the zip's directory,
 // not to send the image.
 func (s *overviewHandler) serveImage(w http.ResponseWriter, r *http.Request, mv module.Version, name string) error {
 	if mv.Version == "" || imageTypes[strings.ToLower(path.Ext(name))] == "" {
@@ -38,7 +38,7 @@ func (s *overviewHandler) serveImage(w http.ResponseWriter, r *http.Request, mv 
 		return nil
 	}
 
-	z, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
+	z, err := s.Modules.Zip(r, mv, s.Site.SlotAcquirer(r))
 	if err != nil {
 		return err
 	}

@@ -151,7 +151,7 @@ func (l locator) correctDirCase(r *http.Request, mv module.Version, dir string) 
 		return "", true
 	}
 
-	zip, err := l.modules.Zip(r, v.Module, l.site.Turns(r))
+	zip, err := l.modules.Zip(r, v.Module, l.site.SlotAcquirer(r))
 	if err != nil {
 		return "", false
 	}

@@ -108,7 +108,7 @@ func (p *searchHandler) findIdentifier(r *http.Request, hits []searchHit, anchor
 			continue
 		}
 
-		zip, err := p.config.Stored.Zip(r, module.Version{Path: h.Module, Version: h.Version}, p.config.Site.Turns(r))
+		zip, err := p.config.Stored.Zip(r, module.Version{Path: h.Module, Version: h.Version}, p.config.Site.SlotAcquirer(r))
 		if err != nil {
 			continue
 		}

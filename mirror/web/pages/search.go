@@ -173,7 +173,7 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 	}
 	p.config.Index.UpdateNames(waitCtx, reader, text)
 
-	_, done, err := p.config.Site.Costly(r)
+	_, done, err := p.config.Site.AcquireSlot(r)
 	if err != nil {
 		return err
 	}

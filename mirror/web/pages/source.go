@@ -164,7 +164,7 @@ func (s *sourcePage) loadDirectory(zip *stored.Zip, mv module.Version, pageNumbe
 	return nil
 }
 
-// serveRaw serves a file's raw contents. It holds a rendering slot (see [layout.Site.Costly]) only
+// serveRaw serves a file's raw contents. It holds a rendering slot (see [layout.Site.AcquireSlot]) only
 // while it decompresses each chunk, so that a slow client cannot block other pages.
 func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	_, zip, name, err := p.openTarget(r, "/raw/")
@@ -191,7 +191,7 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	defer in.Close()
 
 	readChunk := func(left int64) error {
-		_, done, err := p.site.Costly(r)
+		_, done, err := p.site.AcquireSlot(r)
 		if err != nil {
 			return err
 		}

@@ -132,7 +132,7 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 		return layout.BadRequest("the version is too long")
 	}
 
-	ctx, done, err := s.Site.Costly(r)
+	ctx, done, err := s.Site.AcquireSlot(r)
 	if err != nil {
 		return err
 	}

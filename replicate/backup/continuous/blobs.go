@@ -261,7 +261,7 @@ func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind
 	err = Upload(ctx, c.Bucket, ref, f)
 	if errors.Is(err, artifact.ErrDamaged) {
 		// The corruption may have come from our own disk, so have the store verify its copy again.
-		c.Blobs.Doubt(ref.Digest)
+		c.Blobs.ForgetVerified(ref.Digest)
 	}
 	return err
 }

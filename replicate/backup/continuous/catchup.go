@@ -115,7 +115,7 @@ const (
 // predecessorRelation returns ownerRestoreSource if that applies to t.owner, and ownerPredecessor
 // otherwise. This cluster must have been restored or recovered from t.owner.
 func (w *Writer) predecessorRelation(ctx context.Context, t tip) (ownerRelation, error) {
-	restoredAtTip, err := w.config.Replica.Catalog.Succeeds(ctx, chainEnd(t.owner, t.number))
+	restoredAtTip, err := w.config.Replica.Catalog.DescendsFrom(ctx, chainEnd(t.owner, t.number))
 	if err != nil || !restoredAtTip {
 		return ownerPredecessor, err
 	}

@@ -164,7 +164,7 @@ func (d *Difference) addRules(ctx context.Context, ours, theirs *catalog.Reader)
 	if err != nil {
 		return err
 	}
-	related, err := ours.SharesPast(ctx, theirs)
+	related, err := ours.SharesAncestor(ctx, theirs)
 	if err != nil {
 		return err
 	}

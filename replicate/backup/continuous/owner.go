@@ -92,7 +92,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		return t, checkHistory(ctx, store, c, t.lastIntact)
 	}
 
-	if ok, err := c.Replica.Catalog.Succeeds(ctx, t.owner); err != nil || ok {
+	if ok, err := c.Replica.Catalog.DescendsFrom(ctx, t.owner); err != nil || ok {
 		return t, err
 	}
 	return t, fmt.Errorf("%s belongs to cluster %.64q, so %w; if this mirror has lost its data, stop all nodes and run "+

@@ -99,7 +99,7 @@ func (p *part) allNames(yield func(module.Version) bool) {
 func (p *part) err() error { return cmp.Or(p.bundle.Err(), p.names.Err()) }
 
 func (p *part) importAll(ctx context.Context) error {
-	if cut := p.bundle.Cut; cut != nil {
+	if cut := p.bundle.DamageErr; cut != nil {
 		p.reportProblem(importer.Incomplete, p.file, fmt.Sprintf("the archive is cut short or damaged (%v)", cut))
 	}
 

@@ -28,7 +28,7 @@ func (m *Machine) createCluster(ctx context.Context, d *directory, others []stri
 	}
 
 	id, policyApplied, err := m.initDataDir(ctx, d)
-	if err := errors.Join(err, disk.GiveTree(m.DataDir)); err != nil {
+	if err := errors.Join(err, disk.ChownTree(m.DataDir)); err != nil {
 		return false, fmt.Errorf("create the cluster in %s: %w", m.DataDir, err)
 	}
 
@@ -39,7 +39,7 @@ func (m *Machine) createCluster(ctx context.Context, d *directory, others []stri
 		err = disk.Replace(d.file(clusterIDName), []byte(id+"\n"))
 	}
 	// Under sudo the new files belong to root, so hand them over to the directory's owner.
-	if err := errors.Join(err, disk.GiveTree(d.path)); err != nil {
+	if err := errors.Join(err, disk.ChownTree(d.path)); err != nil {
 		return false, fmt.Errorf("add the cluster to %s: %w", d.path, err)
 	}
 
@@ -147,6 +147,6 @@ func (m *Machine) storedCluster(ctx context.Context, ancestor string) (id string
 	}
 
 	status, statusErr := cat.Status(ctx)
-	isRestored, err = cat.Succeeds(ctx, ancestor)
+	isRestored, err = cat.DescendsFrom(ctx, ancestor)
 	return status.Cluster, isRestored, errors.Join(statusErr, err, cat.Close())
 }

@@ -114,7 +114,7 @@ func (d *directory) saveJoin() error {
 	file := d.file(settingsName)
 	text, err := readText(file)
 	if err == nil {
-		err = errors.Join(disk.Replace(file, []byte(withJoin(text, d.config.Cluster.Join))), disk.GiveTree(d.path))
+		err = errors.Join(disk.Replace(file, []byte(withJoin(text, d.config.Cluster.Join))), disk.ChownTree(d.path))
 	}
 	if err != nil {
 		return fmt.Errorf("add %s to join in your copy of %s: %w", strings.Join(d.addedHosts(), ", "), settingsName, err)

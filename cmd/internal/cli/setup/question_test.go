@@ -69,7 +69,7 @@ func TestEveryQuestion(t *testing.T) {
 		set := func(values ...string) (question, error) {
 			a, flags := new(Answers), pflag.NewFlagSet("", pflag.ContinueOnError)
 			a.Flags(flags)
-			config.Typed(flags)
+			config.WrapValues(flags)
 
 			var err error
 			for _, value := range values {

@@ -110,9 +110,9 @@ func (l *Login) Configure(ctx context.Context) (check string, err error) {
 	return setup.Check, err
 }
 
-// HasMade reports whether the given login's token was created using l's token, directly or
+// IsAncestorOf reports whether the given login's token was created using l's token, directly or
 // indirectly. If so, revoking l's token revokes both.
-func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
+func (l *Login) IsAncestorOf(ctx context.Context, next *Login) (bool, error) {
 	var me struct{ ID string }
 	if err := l.Ask(ctx, "/v1/me", nil, &me); Status(err) == http.StatusUnauthorized {
 		return false, nil

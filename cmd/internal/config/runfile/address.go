@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// FromHere converts a listen address into one to dial locally, such as ":3000" to "localhost:3000".
-func FromHere(addr string) string {
+// DialAddress converts a listen address into one to dial locally, such as ":3000" to "localhost:3000".
+func DialAddress(addr string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return addr

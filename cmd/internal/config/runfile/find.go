@@ -41,7 +41,7 @@ func Find(dir, defaultDir string, isPreferred func(Node) bool) (*Node, error) {
 	case len(all) == 1:
 		return &all[0], nil
 	}
-	return nil, errors.New(Several(all))
+	return nil, errors.New(ChoiceMessage(all))
 }
 
 // All returns the running nodes on this machine that this user can find.
@@ -76,8 +76,8 @@ func CheckAddressFree(dir string, hasAddress func(Node) bool) error {
 	return nil
 }
 
-// Several returns a message that lists the running nodes and tells the operator how to choose one.
-func Several(all []Node) string {
+// ChoiceMessage returns a message that lists the running nodes and tells the operator how to choose one.
+func ChoiceMessage(all []Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d mirrors run on this machine; choose one with --data-dir:", len(all))
 	for _, r := range all {
@@ -86,10 +86,10 @@ func Several(all []Node) string {
 	return b.String()
 }
 
-// OfOtherUsers lists the mirrors that other users run, as a suffix for an error message. It returns
+// OtherUsersHint lists the mirrors that other users run, as a suffix for an error message. It returns
 // "" unless called by root. Another user's mirror is never selected automatically, because any user
 // can forge a run file.
-func OfOtherUsers() string {
+func OtherUsersHint() string {
 	if os.Geteuid() != 0 {
 		return ""
 	}

@@ -141,7 +141,7 @@ func testPolicy(v *pageState) (err error) {
 		return err
 	}
 
-	v.warn(rules.Doubts)
+	v.warn(rules.Warnings)
 	v.warn(data.Report.Warnings)
 	v.warn(data.Report.Notes)
 	data.Diff = diff(data.Text, rules.Text)

@@ -88,7 +88,7 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 func (d *refusedPage) fill(v *pageState, lookUp bool) (err error) {
 	d.Rules, err = v.refusals(d.Module, lookUp)
 	switch {
-	case errors.Is(err, guard.ErrUndated):
+	case errors.Is(err, guard.ErrAgeUnknown):
 		d.Undated = true
 	case guard.IsRefusal(err):
 		d.Final = layout.ErrorOf(err).Text
@@ -141,7 +141,7 @@ func (d *refusedPage) findAllowed(v *pageState) error {
 		switch {
 		case err == nil && len(rules) == 0:
 			d.Allowed = append(d.Allowed, version)
-		case errors.Is(err, guard.ErrUndated) && len(rules) == 1 && len(d.Unknown) < maxAllowed:
+		case errors.Is(err, guard.ErrAgeUnknown) && len(rules) == 1 && len(d.Unknown) < maxAllowed:
 			d.Unknown = append(d.Unknown, version)
 		}
 	}

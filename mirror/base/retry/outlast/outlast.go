@@ -96,7 +96,7 @@ func (h *Host) Do(ctx context.Context, key string, send func(context.Context) er
 	}
 
 	r := &request{host: h, key: key, send: send, began: time.Now()}
-	loop := retry.Loop{Window: h.config.Window, Judge: r.judge, Waits: r.beforePause}
+	loop := retry.Loop{Window: h.config.Window, Judge: r.judge, BeforePause: r.beforePause}
 	err := loop.Do(ctx, r.attempt)
 	if retry.Of(err) == nil {
 		return err

@@ -6,7 +6,7 @@
   const serverTime = (el) => Date.parse(el.dataset.now);
   let ahead = serverTime(document.body) - Date.now(); // ages follow the server's clock
 
-  // age formats the time since an event, like the function age in sentence.go.
+  // age formats the time since an event, like the function age in format.go.
   const age = (ms) => {
     const s = Math.floor(ms / 1000);
     if (s < 2) return "now";

@@ -17,7 +17,7 @@ import (
 // A long command outlasts faults that end a single request, and gets each byte once.
 func TestPatient(t *testing.T) {
 	s, ctx, waits := newServer(t), t.Context(), 0
-	store := bucket.Patient{Store: s.open(t, Config{}), Loop: retry.Loop{Window: retry.DefaultWindow, Waits: func(error, int) { waits++ }}}
+	store := bucket.Retrying{Store: s.open(t, Config{}), Loop: retry.Loop{Window: retry.DefaultWindow, BeforePause: func(error, int) { waits++ }}}
 	data := bytes.Repeat([]byte("0123456789"), 10_000)
 	reset := func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 	cut := func(w http.ResponseWriter, r *http.Request) {

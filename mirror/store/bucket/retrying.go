@@ -10,16 +10,16 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Patient is a [Store] for long-running commands. It retries each request that fails with a
+// Retrying is a [Store] for long-running commands. It retries each request that fails with a
 // [retry.Fault], and resumes interrupted downloads and listings. Create is not retried, because a
 // second attempt could not distinguish its own object from another writer's.
-type Patient struct {
+type Retrying struct {
 	Store
 	Loop retry.Loop
 }
 
 // Get implements [Store].
-func (p Patient) Get(ctx context.Context, name string) (io.ReadCloser, Object, error) {
+func (p Retrying) Get(ctx context.Context, name string) (io.ReadCloser, Object, error) {
 	b := &resumingBody{ctx: ctx, store: p, name: name}
 	err := p.Loop.Do(ctx, func(context.Context) (err error) {
 		// Use the outer context, because the body is read after this attempt has returned.
@@ -33,7 +33,7 @@ func (p Patient) Get(ctx context.Context, name string) (io.ReadCloser, Object, e
 }
 
 // Stat implements [Store].
-func (p Patient) Stat(ctx context.Context, name string) (o Object, err error) {
+func (p Retrying) Stat(ctx context.Context, name string) (o Object, err error) {
 	err = p.Loop.Do(ctx, func(ctx context.Context) (err error) {
 		o, err = p.Store.Stat(ctx, name)
 		return err
@@ -42,7 +42,7 @@ func (p Patient) Stat(ctx context.Context, name string) (o Object, err error) {
 }
 
 // Put implements [Store]. It repeats a request only if r is an [io.Seeker].
-func (p Patient) Put(ctx context.Context, name string, r io.Reader, size int64) error {
+func (p Retrying) Put(ctx context.Context, name string, r io.Reader, size int64) error {
 	seeker, ok := r.(io.Seeker)
 	if !ok {
 		return p.Store.Put(ctx, name, r, size)
@@ -62,12 +62,12 @@ func (p Patient) Put(ctx context.Context, name string, r io.Reader, size int64) 
 }
 
 // Delete implements [Store].
-func (p Patient) Delete(ctx context.Context, name string) error {
+func (p Retrying) Delete(ctx context.Context, name string) error {
 	return p.Loop.Do(ctx, func(ctx context.Context) error { return p.Store.Delete(ctx, name) })
 }
 
 // List implements [Store].
-func (p Patient) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
+func (p Retrying) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		last := after    // the name after which the next attempt resumes
 		restart := false // whether an attempt has failed after yielding some objects
@@ -105,7 +105,7 @@ func (p Patient) List(ctx context.Context, prefix, after string) iter.Seq2[Objec
 // resumingBody reopens an object after a failure, and skips the bytes that it has already returned.
 type resumingBody struct {
 	ctx    context.Context
-	store  Patient
+	store  Retrying
 	name   string
 	object Object
 	body   io.ReadCloser // nil after a failed read, until the object is reopened
