@@ -88,6 +88,11 @@
 // work. A tile is written to a temporary file, fsynced and renamed, and then its directory is
 // fsynced. [OpenTiles] removes leftover temporary files.
 //
+// # Disk space
+//
+// Tiles take about 12 KiB per stored version, and never more than the whole database. A database
+// of 72 million records has 281,000 tiles.
+//
 // # The packages below it
 //
 //	own        the cluster's own checksum database

@@ -69,6 +69,11 @@
 // there. The next restore completes an interrupted one, and reuses its blobs. An existing mirror
 // is untouched until the catalog of the backup is checked. Then its files move to a subdirectory.
 //
+// # Disk space
+//
+// Backup and restore create a temporary file beside their copy of the catalog. It takes about 170
+// bytes for each version.
+//
 // # Packages below this one
 //
 // Package continuous writes and reads the continuous backup in a bucket. Package tend scrubs that

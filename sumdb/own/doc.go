@@ -58,4 +58,8 @@
 // The signer writes the cluster id to the key file, saves the records in the bucket, writes its
 // mark, collects the cosignatures, and commits the head, in that order. Any node can repeat each
 // step, with the same tree or a larger one.
+//
+// # Disk space
+//
+// A record takes about 270 bytes if its path and version together are 60 bytes long.
 package own

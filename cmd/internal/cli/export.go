@@ -42,7 +42,8 @@ mirror takes it with modmirror import.
 Name builds as for modmirror warm: go.sum files, checkouts, lists of versions, or what you type
 after go install. The mirror fetches what it lacks, also toolchains.
 --since adds all versions that it has stored after an earlier export.
-Versions that the mirror refuses are left out, and private ones unless --with-private names them.
+Each module comes with its whole version list and its retractions. Of a refused version, only the
+go.mod is exported. Private versions are left out unless --with-private names them.
 
 The exit code is 1 if a version of a build is left out. The bundle then has the others.`,
 		Example: `  modmirror export /media/usb/week1.tar ~/src --platform linux/amd64,windows/amd64

@@ -45,7 +45,7 @@ missing. See docs/remote-sites.md, and modmirror export for air-gapped sites.`,
 
 	node.Flags(cmd.Flags())
 	_ = cmd.Flags().MarkHidden("follow") // the URL is given as a positional argument instead
-	cmd.Flags().BoolVar(&once, "once", false, "exit when all modules are copied")
+	cmd.Flags().BoolVar(&once, "once", false, "exit when all modules are copied, or the source is down for about 5 minutes")
 	return cmd
 }
 

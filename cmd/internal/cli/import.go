@@ -52,6 +52,9 @@ Public versions are verified with the checksum database. Private versions keep t
 source and are compared with the files of --go-sum. Start with --dry-run, which shows the modules
 that the mirror takes for public. After an interruption, run the same command again.
 
+The checksum database may get up to three times --jobs lookups at once. A bucket gets one request
+per 1,000 objects, and three per new or private version.
+
 Bundles from modmirror export carry their own proofs, so a mirror with --offline takes them. Their
 public modules need no key. All else needs --exporter-key. --dry-run checks bundles without a mirror.
 

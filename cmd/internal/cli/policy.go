@@ -45,7 +45,9 @@ func policyApplyCommand() *cobra.Command {
 		Use:   "apply FILE",
 		Short: "Replace the policy on all nodes",
 		Long: `Replace the policy on all nodes with FILE, or with standard input if FILE is "-". A file with a
-mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
+mistake changes nothing. To end all rules, apply a file that says "rules: []".
+
+A duration in words, such as "48 hours", is stored as 2d, and the stored policy is then reformatted.`,
 		Example: `  modmirror policy apply policy.yaml`,
 		Args:    cobra.ExactArgs(1),
 	}

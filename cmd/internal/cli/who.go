@@ -28,8 +28,8 @@ func whoCommand() *cobra.Command {
 		Short: "List the clients that fetched a module, or were refused it",
 		Long: `Who asks the ledgers of all nodes which clients fetched the zip of a version, or were refused it.
 A client is the name of its token, else its address. If it asked an edge, a last column names the edge.
-Patterns and versions are those of the policy,
-so a pattern also matches the modules below a path.
+If an edge only passed on a refusal by its centre, the rule is shown as "centre".
+Patterns and versions are those of the policy, so a pattern also matches the modules below a path.
 
 If the answer may be incomplete, such as when a node is down, who says why and exits with 1.`,
 		Example: `  modmirror who 'example.com/x@<v1.2.3'

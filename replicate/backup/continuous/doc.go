@@ -30,4 +30,19 @@
 //     Only the segments that are newer than the mark, those of the last minute, can vanish
 //     unnoticed together with their cluster.
 //   - Commits and downloads never wait for the bucket.
+//
+// # Requests
+//
+// The costs in docs/performance.md are computed from these requests to the bucket:
+//
+//	a new zip                           1 PUT, 2 GET
+//	a tile, about two per new version   1 PUT, 1 GET
+//	a segment, at most one in 4 s       1 PUT, 1 GET, 1 LIST, later 1 DELETE
+//	the mark, at most once in 30 s      1 PUT, 1 GET
+//	8 MiB of the daily base             1 PUT
+//	a cache miss, or a drop of a zip    1 GET
+//	the scrub                           1 LIST per 1,000 blobs, up to 1,000 GET
+//	the daily listing of tiles          up to 281 LIST
+//	the hourly search for old segments  about 20 GET, 10 LIST
+//	an idle cluster                     1 LIST in 8 s
 package continuous

@@ -78,7 +78,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 		return nil, nil, err
 	}
 	if s.Partial > 0 {
-		r.addProblem(module.Version{Path: "findings"}, "the sources of "+artifact.Count(s.Partial, "module")+" do not answer, "+
+		r.addProblem(module.Version{Path: "findings"}, "the sources of "+artifact.Count(s.Partial, "module")+" have not answered all lookups yet, "+
 			"so the inner mirror may serve versions that this one refuses; export the rules again later")
 	}
 
