@@ -20,9 +20,9 @@ var (
 	errPrecondition = errors.New("the ETag of the file does not match If-Match")
 )
 
-// StatusOf is the one place that turns an error into an HTTP status. "Not found" comes last: after
-// a 404 the go command asks its next proxy, so an error that has any other cause must not become
-// one.
+// StatusOf is the one place that turns an error into an HTTP status. It checks for "not found"
+// last. A 404 makes the go command try its next proxy, so an error that also has another cause must
+// not be reported as 404.
 func StatusOf(err error) int {
 	switch {
 	case err == nil:
@@ -53,7 +53,8 @@ func StatusOf(err error) int {
 	return http.StatusInternalServerError
 }
 
-// Reason returns the text of err for a client. The details of a 500 are only in the log.
+// Reason returns the error message to send to a client. For an internal error (500) it omits the
+// details, which appear only in the log.
 func Reason(err error) string {
 	if refusal, ok := errors.AsType[*artifact.RefusedError](err); ok {
 		return refusal.Explain()
@@ -81,7 +82,7 @@ func centreMessage(err error) string {
 	return e.Verbatim()
 }
 
-// advice tells a client what to do about a status.
+// advice maps an HTTP status to the hint that is appended to the error message.
 var advice = map[int]string{
 	http.StatusForbidden:           "not served by this mirror; contact its operator\n",
 	http.StatusInternalServerError: "contact the operator of this mirror\n",

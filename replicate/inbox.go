@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// inbox passes the requests of other nodes to raft's main goroutine, one at a time.
+// inbox passes requests from other nodes to raft's main goroutine, one at a time.
 //
 // By default, raft handles each heartbeat on the goroutine of its connection, which races with the
 // main goroutine (hashicorp/raft#695). The race can reset the term to an older value, so that a

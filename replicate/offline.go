@@ -100,8 +100,8 @@ func OpenCatalogFile(path string) (*Catalog, error) {
 	return c, nil
 }
 
-// HasOtherVoters reports whether the last configuration in the catalog has other voters. If so, the
-// cluster may commit entries while this node is stopped.
+// HasOtherVoters reports whether the latest Raft configuration in the catalog includes voters other
+// than this node. If so, the cluster may commit entries while this node is stopped.
 func (c *Catalog) HasOtherVoters(ctx context.Context) (others bool, err error) {
 	err = c.catalog.Read(ctx, func(s catalog.Tx) error {
 		conf, _ := s.Members()
@@ -118,12 +118,12 @@ func (c *Catalog) HasOtherVoters(ctx context.Context) (others bool, err error) {
 }
 
 // Check verifies the catalog, using only its content and the trusted keys, and yields every
-// problem. It covers pages, encodings, manifests, proofs, inline bytes, the Merkle tree, tree
-// heads and evidence, in one transaction. It also checks that node.json and the log belong to the
+// problem. It covers pages, encodings, manifests, proofs, inline bytes, the Merkle tree, tree heads
+// and fork evidence, in one transaction. It also checks that node.json and the log belong to the
 // catalog, and that every log entry is readable. Unprintable text in a problem is quoted.
 //
-// progress, if not nil, is called periodically with the number of checked rows and of all rows.
-// If ctx ends, its error is yielded last.
+// progress, if not nil, is called periodically with the number of rows checked so far and the
+// total. If ctx is cancelled, its error is yielded last.
 func (c *Catalog) Check(ctx context.Context, progress func(done, total int)) iter.Seq[error] {
 	if c.dir == "" {
 		return c.catalog.Fsck(ctx, progress, nil)

@@ -48,8 +48,9 @@ func (r Retention) Requested(ctx context.Context, modules []module.Version) erro
 }
 
 // Reclaim prepares for storing an evicted zip again, by canceling its pending deletion. It returns
-// a value that identifies the last eviction, which later acks must carry in [artifact.Ack.Drop]. If
-// the version has been removed, the error matches [artifact.ErrPolicy].
+// a value that identifies the last eviction, which must be set as [artifact.Ack.Drop] when a node
+// later acknowledges storing the zip. If the version has been removed, the error matches
+// [artifact.ErrPolicy].
 func (r Retention) Reclaim(ctx context.Context, m module.Version) (drop int64, err error) {
 	if err := r.CheckRemoved(ctx, m); err != nil {
 		return 0, err

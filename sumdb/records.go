@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// records finds the record of a module version, and verifies it.
+// records looks up and verifies the checksum records of module versions.
 type records struct {
 	*shared
 	sources   *sources
@@ -148,8 +148,8 @@ func (recs *records) findStored(ctx context.Context, m module.Version) (artifact
 	return r, fmt.Errorf("the record of %s is not stored: %w", m, fs.ErrNotExist)
 }
 
-// reprove returns the verified record r with a proof against the newest committed head, or against
-// a pending head if only that covers it.
+// reprove returns the verified record r with a proof against the newest committed head. If only a
+// pending (not yet committed) head includes the record, it uses that head instead.
 func (recs *records) reprove(ctx context.Context, r artifact.Record) (artifact.Record, error) {
 	h, err := recs.history.committed(ctx)
 	if err == nil && h.N <= r.ID {

@@ -59,11 +59,12 @@ func newServer(recs *records) *server {
 }
 
 // ServeHTTP answers /supported, /latest, /lookup/… and /tile/…. The caller removes the prefix
-// /sumdb/<name>. A successful answer has the same bytes as that of x/mod's sumdb.Server. Errors
-// have precise statuses, where that server knows only 404 and 500.
+// /sumdb/<name>. Successful responses are byte-for-byte identical to those of x/mod's sumdb.Server.
+// Errors get specific status codes, whereas sumdb.Server reports failed operations only as 404 or
+// 500.
 //
 // With the header "Disable-Module-Fetch: true", the answer comes from stored data or is 404. No
-// source is asked, not even in the background.
+// source is contacted, not even in the background.
 func (srv *server) ServeHTTP(w http.ResponseWriter, r *http.Request) { srv.serve(w, r, r.URL.Path) }
 
 func (srv *server) serve(w http.ResponseWriter, r *http.Request, path string) {
@@ -156,6 +157,8 @@ func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, storedOnl
 		return err
 	}
 
+	// Prefer a head for which the tiles on the tree's right edge are available without a fetch.
+	// Failing that, fetch those tiles for the current head.
 	h, err := srv.newestUsable(ctx, current, func(h head) error {
 		if !srv.trees.edgeAvailable(ctx, h, h, noFetch) {
 			return fmt.Errorf("the edge of the tree of %d records %w", h.N, errTileMissing)

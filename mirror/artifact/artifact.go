@@ -84,7 +84,7 @@ func DigestOf(b []byte) Digest { return sha256.Sum256(b) }
 // String returns d as 64 lower-case hexadecimal digits.
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
 
-// ParseDigest parses the form that String prints and nothing else.
+// ParseDigest parses a digest. It accepts only the exact format produced by [Digest.String].
 func ParseDigest(s string) (Digest, error) {
 	var d Digest
 	b, err := hex.DecodeString(s)

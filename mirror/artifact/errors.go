@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// The classes of errors. All packages wrap these, so that StatusOf can map any error to an HTTP
-// status. Only an error that matches [io/fs.ErrNotExist] may become a 404.
+// These sentinel errors classify failures. All packages wrap them, so that StatusOf can map any
+// error to an HTTP status. Only an error that matches [io/fs.ErrNotExist] may become a 404.
 var (
 	// ErrRefused means that bytes, a record or a tree failed a check. The wrapping error holds the
 	// evidence, such as both hashes.
@@ -72,8 +72,8 @@ func IsAbsent(err error) bool { return err != nil && classOf(err) == "absent" }
 // a connection, a disk or a bug.
 func IsUnknown(err error) bool { return err != nil && classOf(err) == "internal" }
 
-// NotAbsent turns a "not found" into an [ErrUnavailable]. Callers use it so that, for example, a
-// missing file is not reported to the client as a missing module (404).
+// NotAbsent turns a "not found" error into an [ErrUnavailable]. Callers use it so that, for
+// example, a missing file is not reported to the client as a missing module (404).
 func NotAbsent(err error) error {
 	if IsAbsent(err) {
 		return fmt.Errorf("%v: %w", err, ErrUnavailable)

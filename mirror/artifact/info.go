@@ -24,11 +24,11 @@ type RevInfo struct {
 // typical Origin is about 200 bytes.
 const maxOrigin = 16 << 10
 
-// ParseInfo parses an info, such as the answer to @latest. It must be one JSON object with a
-// canonical Version. Like the go command, ParseInfo ignores the case of field names, takes the
-// last value of a repeated field, and ignores unknown fields. An error matches [ErrMalformed].
+// ParseInfo parses a .info file or an @latest response. It must be one JSON object with a canonical
+// Version. Like the go command, ParseInfo ignores the case of field names, takes the last value of
+// a repeated field, and ignores unknown fields. Any error it returns matches [ErrMalformed].
 //
-// It drops an Origin that is duplicated, too long, or unreadable for the go command. The Origin is
+// It drops an Origin that is duplicated, too long, or unreadable by the go command. The Origin is
 // only informative, so a bad one must not make a version permanently unusable.
 func ParseInfo(b []byte) (RevInfo, error) {
 	info, err := parseInfo(b)
@@ -40,7 +40,7 @@ func ParseInfo(b []byte) (RevInfo, error) {
 
 // CanonicalInfo converts the .info file of m to the form that the mirror stores; see
 // [RevInfo.JSON]. The version in the file must match m. The function is pure and idempotent, so all
-// nodes compute the same bytes. An error matches [ErrMalformed] and does not mention m.
+// nodes compute the same bytes. Any error it returns matches [ErrMalformed] and does not mention m.
 func CanonicalInfo(b []byte, m module.Version) ([]byte, error) {
 	info, err := ParseInfo(b)
 	if err != nil {
@@ -52,8 +52,8 @@ func CanonicalInfo(b []byte, m module.Version) ([]byte, error) {
 	return info.JSON(), nil
 }
 
-// JSON returns the canonical form of an info. It has the fields in the order of RevInfo, no white
-// space, and the time in UTC. It omits a zero Time and an empty Origin. Version must be canonical.
+// JSON returns the canonical encoding of i, with the fields in declaration order, no white space,
+// and the time in UTC. It omits a zero Time and an empty Origin. Version must be canonical.
 func (i RevInfo) JSON() []byte {
 	b := []byte(`{"Version":"` + i.Version + `"`) // a canonical version needs no JSON escaping
 	if !i.Time.IsZero() {

@@ -71,7 +71,7 @@ type Upkeep struct {
 	// record comes from any other database.
 	Databases    string
 	Scrub        upkeep.ScrubberConfig  // the caller sets only Every, Limit and Checks
-	Garbage      upkeep.CollectorConfig // New sets Store, Waits, Log and Metrics
+	Garbage      upkeep.CollectorConfig // New sets Store, IsPending, Log and Metrics
 	Bucket       *transfer.Bucket       // an additional source of published blobs
 	PullLimit    int64                  // rate limit of background pulls in bytes/s; 0 means none
 	AcquireLimit int64                  // rate limit of Acquire; if set, at least MinAcquireLimit
@@ -81,7 +81,7 @@ type Upkeep struct {
 	Origin    string
 }
 
-// maxInspections is how many blobs that seem damaged are checked concurrently.
+// maxInspections limits how many possibly damaged blobs are checked concurrently.
 const maxInspections = 4
 
 // Load reports client activity, so that background work can yield to it.
@@ -184,8 +184,8 @@ func New(c Config) (_ *Fetcher, err error) {
 	return f, nil
 }
 
-// gateConfig configures the gate. It calls the syncer through closures, because the syncer needs
-// the gate and is made after it.
+// gateConfig returns the gate's configuration. The callbacks reach f.Syncer through closures,
+// because the syncer depends on the gate and is therefore created later.
 func (f *Fetcher) gateConfig() gate.Config {
 	c := &f.config
 	return gate.Config{

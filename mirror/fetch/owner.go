@@ -193,7 +193,7 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 	}
 }
 
-// loadCommitted returns the result of a fetch for an artifact that a peer has committed.
+// loadCommitted builds the fetchResult for an artifact that a peer has committed.
 func (f *Fetcher) loadCommitted(ctx context.Context, man artifact.Manifest, k artifact.Kind) (fetchResult, error) {
 	// Do not copy a zip to this node yet, because it may not be needed. A private version is always
 	// fetched as a zip, even if the waiting clients want only its info.

@@ -41,8 +41,8 @@ func (f *Fetcher) ingestOrReplace(ctx context.Context, current artifact.Manifest
 	return f.gate.Ingest(ctx, current, k, id, pace)
 }
 
-// gateUpstream returns the upstream for the gate. On an edge, it reserves disk space for each zip
-// before the download.
+// gateUpstream returns the upstream from which the [gate.Gate] downloads artifacts. On an edge, the
+// upstream is wrapped to reserve disk space before each zip download.
 func (c *Config) gateUpstream() gate.Upstream {
 	if c.EdgeCache == nil || c.Upstream == nil {
 		return c.Upstream

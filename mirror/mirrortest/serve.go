@@ -60,7 +60,7 @@ func (u *Upstream) Await(ctx context.Context, urlPath string, n int) error {
 	}
 }
 
-// Reset forgets the requests.
+// Reset clears the recorded requests.
 func (u *Upstream) Reset() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -80,7 +80,8 @@ func (u *Upstream) Mount(prefix string, h http.Handler) {
 	u.mounts[prefix] = h
 }
 
-// ServeHTTP answers one request as a GOPROXY does, with the faults that are set.
+// ServeHTTP records the request and serves it using the GOPROXY protocol, injecting any configured
+// faults.
 func (u *Upstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.mu.Lock()
 	u.requests = append(u.requests, Request{

@@ -1,5 +1,5 @@
-// Package store keeps blobs on this disk by their SHA-256. A committed blob is durable and
-// complete.
+// Package store stores blobs on the local disk, addressed by their SHA-256. A committed blob is
+// durable and complete.
 //
 //	blobs/sha256/ab/ab01…  the blob with the SHA-256 ab01… (64 digits); written once, never changed
 //	tmp/draft-…            drafts; removed when the store is opened
@@ -78,8 +78,8 @@ const (
 	draftPrefix   = tmpDir + "/draft-"
 )
 
-// Open opens the store in the data directory dir, and creates it if needed. It removes the drafts
-// of an earlier process, so the caller must hold the directory's lock.
+// Open opens the store in the data directory dir, and creates it if needed. It removes any drafts
+// left by an earlier process, so the caller must hold the directory's lock.
 func Open(dir string) (*Store, error) {
 	return OpenOn(dir, disk.New)
 }
@@ -234,9 +234,10 @@ func (s *Store) Create(limit int64) (*Draft, error) {
 	return &Draft{store: s, name: name, f: f, hash: sha256.New(), limit: limit}, nil
 }
 
-// Hold is like [Store.Create], for data that is probably small or will not become a blob. Up to
-// [artifact.MaxInline] bytes are kept in memory until Commit or Quarantine. For a go.mod, creating
-// a temporary file would take longer than all the other steps before its publication.
+// Hold is like [Store.Create], but is meant for data that is probably small or will not become a
+// blob. Up to [artifact.MaxInline] bytes are kept in memory until Commit or Quarantine. For a
+// go.mod, creating a temporary file would take longer than all the other steps before its
+// publication.
 func (s *Store) Hold(limit int64) (*Draft, error) {
 	if err := s.Err(); err != nil {
 		return nil, err

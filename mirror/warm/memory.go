@@ -52,6 +52,7 @@ func (a *memoryAccount) charge(n int) error {
 	return nil
 }
 
+// release subtracts the request's memory from the node's total, and resets the account.
 func (a *memoryAccount) release() { a.nodeUsed.Add(-a.used.Swap(0)) }
 
 // meteredBody charges a request body to an account as the bytes arrive. A client therefore cannot

@@ -99,7 +99,8 @@ func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Ver
 	return query, notFoundErr
 }
 
-// resolveArgument resolves an argument as "go install" takes it: a module, or a package in one.
+// resolveArgument resolves an argument in the style of "go install", whose path may name either a
+// module or a package.
 func (r *run) resolveArgument(ctx context.Context, query module.Version) (module.Version, error) {
 	mv, err := r.resolveQuery(ctx, query)
 	moduleErr := err

@@ -57,7 +57,7 @@ func newHub(p *Page, s *layout.Slots) *hub {
 	return h
 }
 
-// join adds a stream, and starts feed if it is not running.
+// join adds a stream, and starts the feed goroutine if it is not running.
 func (h *hub) join(r *http.Request) (*stream, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -148,7 +148,7 @@ type sentState struct {
 	valid   bool // false until the first update has been sent
 }
 
-// feed publishes the changes of the health page until no stream is left.
+// feed publishes updates to the health page until the last stream is closed.
 func (h *hub) feed() {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

@@ -33,8 +33,8 @@ type bucketLock struct {
 	name  string
 }
 
-// withLock calls a function while holding the backup lock on s. If the lock is lost, the function's
-// context is cancelled.
+// withLock calls work while holding the backup lock on s. If the lock is lost, the context passed
+// to work is cancelled.
 func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *bucketLock) error) (err error) {
 	l := &bucketLock{store: s, name: path.Join(locksDir, rand.Text())}
 	if err := l.write(ctx); err != nil {
@@ -69,7 +69,8 @@ func (l *bucketLock) write(ctx context.Context) error {
 	return l.store.Put(ctx, l.name, strings.NewReader(text), int64(len(text)))
 }
 
-// checkOthers returns an error if another backup runs. It deletes the locks of killed backups.
+// checkOthers returns an error if another backup is running. It deletes expired locks, which are
+// left behind when a backup is killed.
 func (l *bucketLock) checkOthers(ctx context.Context) error {
 	own, err := l.store.Stat(ctx, l.name)
 	if err != nil {

@@ -42,7 +42,7 @@ func (d bucketDir) markOf(ctx context.Context) (string, error) {
 	}
 }
 
-// openBucketSource opens a backup of any kind in o.Bucket. It never writes there.
+// openBucketSource opens a backup of any kind in o.Bucket. It never writes to the bucket.
 func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, error) {
 	d := bucketDir{store: o.Bucket}
 	mark, err := d.markOf(ctx)

@@ -12,7 +12,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// toDir adds a generation to a directory, unless the newest one is up to date.
+// toDir adds a generation (one point-in-time backup) to the directory at path, unless the newest
+// generation is already up to date.
 func (m *maker) toDir(ctx context.Context, path string, keep int) (err error) {
 	d, lock, err := openBackupDir(ctx, path, backupMarkText)
 	if err != nil {

@@ -15,10 +15,10 @@ import (
 // Every change has a time that is the same on all nodes, and later than that of the previous
 // change. So a reader can resume from a time without missing or repeating a change.
 //
-// Apply reads no clock. Instead, the leader begins an entry with a [ClockCommand], and each
-// following change takes the next microsecond. If the leader's clock is behind the catalog's,
-// times advance by one microsecond per change until it catches up. The order stays correct
-// meanwhile, and the status reports the difference. A time beyond maxClock is ignored.
+// Apply never reads the system clock. Instead, the leader begins an entry with a [ClockCommand],
+// and each following change takes the next microsecond. If the leader's clock is behind the
+// catalog's, times advance by one microsecond per change until it catches up. The order stays
+// correct meanwhile, and the status reports the difference. A time beyond maxClock is ignored.
 //
 // A change from feature level 1 has no stored time. Its time is its seq in microseconds since
 // 1970. Such times precede all stored times, so old rows keep their order without being rewritten.
@@ -115,8 +115,8 @@ func (tx Tx) nextStamp() ([]byte, error) {
 	return append([]byte{0}, bigEndian(now+1)...), tx.setClock(now + 1)
 }
 
-// TimeAt returns the time of leaf seq, even if it is superseded. An error matches [fs.ErrNotExist]
-// if there is no such leaf.
+// TimeAt returns the time of the change with the given sequence number, even if a later change has
+// superseded it. If there is no such change, the error matches [fs.ErrNotExist].
 func (c *Reader) TimeAt(ctx context.Context, seq int64) (t time.Time, err error) {
 	err = c.Read(ctx, func(tx Tx) error {
 		if seq < 0 || tx.get(bucketLeaves, bigEndian(seq)) == nil {

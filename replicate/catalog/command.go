@@ -13,13 +13,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// EntryFormat is the first byte of an entry of the Raft log. An entry carries one or more commands:
+// EntryFormat is the first byte of every Raft log entry. An entry carries one or more commands:
 //
 //	byte     format, 1
 //	then, for each command: byte kind, uvarint length, body
 //
-// A body is a fixed sequence of fields, see each type's encode. ParseEntry accepts only the
-// canonical encoding, so an entry either means the same on every node or stops the node.
+// A body is a fixed sequence of fields; see each command's encode method. ParseEntry accepts only
+// the canonical encoding, so an entry either means the same on every node or stops the node.
 const EntryFormat = 1
 
 // Kinds of commands. The meaning of a number never changes.
@@ -67,7 +67,7 @@ const (
 	kindAdoptRules
 	kindSignIn
 
-	newestKind = kindSignIn // the highest kind that ParseCommand knows
+	newestKind = kindSignIn // the highest kind that ParseCommand supports
 )
 
 // Command is a change to the catalog, as carried by a Raft log entry. Each command has exactly one
@@ -84,10 +84,11 @@ type (
 	// LoggedCommand publishes a private version, and appends its record to the cluster's own log.
 	LoggedCommand struct{ artifact.Publication }
 
-	// ListingCommand replaces the upstream's list and @latest of a module path.
+	// ListingCommand replaces the stored copy of a module's upstream version list and @latest
+	// response.
 	ListingCommand struct{ artifact.Listing }
 
-	// TrustCommand adds a checksum database by its verifier key.
+	// TrustCommand marks the checksum database with the given verifier key as trusted.
 	TrustCommand struct{ Key string }
 
 	// HeadCommand adds a signed tree head of a checksum database.
@@ -98,8 +99,8 @@ type (
 		Proof    tlog.TreeProof
 	}
 
-	// ForkCommand adds the evidence that a checksum database signed two histories, which freezes
-	// the database.
+	// ForkCommand adds the evidence that a checksum database signed two conflicting histories,
+	// which freezes the database.
 	ForkCommand struct{ artifact.Fork }
 
 	// AckForkCommand records that an operator has acknowledged a checksum database's forks, so that

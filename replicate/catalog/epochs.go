@@ -52,7 +52,9 @@ func (e *moduleEpochs) end() {
 // tokens has become visible to reads.
 func (c *Reader) TokenChanges() uint64 { return c.tokenEpoch.Load() + c.generation.Load() }
 
-// advanceEpochs raises the counters of [Reader.TokenChanges], [Own.Epoch] and [Retention.Epoch].
+// advanceEpochs increments the counters behind [Reader.TokenChanges], [Own.Epoch] and
+// [Retention.Epoch] for each command that changed the corresponding data. out holds the results of
+// the Raft entries that were just applied.
 func (c *DB) advanceEpochs(out []any) {
 	for _, results := range out {
 		results, _ := results.([]Result)

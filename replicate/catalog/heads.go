@@ -12,11 +12,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// This file applies the commands about checksum databases. A tree head is the signed size and root
-// hash of a database. A fork is a pair of signed heads of which neither extends the other. A fork
-// freezes its database: no new heads or records are accepted until an operator acknowledges it.
+// This file applies the Raft commands that concern checksum databases. A tree head is the signed
+// size and root hash of a database. A fork is a pair of signed heads of which neither extends the
+// other. A fork freezes its database: no new heads or records are accepted until an operator
+// acknowledges it.
 
-// applyTrust adds a checksum database by its verifier key. A database's key can never change.
+// applyTrust marks the checksum database with the given verifier key as trusted. A database's key
+// can never change.
 func (s checksums) applyTrust(key string) (Result, error) {
 	name, err := DatabaseOf(key)
 	if err != nil {
@@ -115,6 +117,7 @@ func checkConsistency(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool)
 // enough to stop new records from being accepted.
 const maxForks = 4
 
+// applyFork verifies the evidence of a fork and stores it.
 func (s checksums) applyFork(f artifact.Fork) (Result, error) {
 	verifier, refusalErr, err := s.trustedVerifier(f.Database)
 	if verifier == nil {
@@ -137,6 +140,7 @@ func (s checksums) applyFork(f artifact.Fork) (Result, error) {
 // uncommitted head, even one that involved a different committed head. A new head from the forked
 // history does freeze the database again.
 func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
+	// Sort trees of equal size, so that the key does not depend on their order.
 	if a.N == b.N && bytes.Compare(a.Hash[:], b.Hash[:]) > 0 {
 		a, b = b, a
 	}
@@ -211,6 +215,7 @@ func (s checksums) uncommittedTree(db string, a, b tlog.Tree) (other tlog.Tree, 
 	return other, committedA != committedB, errors.Join(errA, errB)
 }
 
+// applyAckFork marks all forks of the database db as acknowledged, which unfreezes it.
 func (s checksums) applyAckFork(db string) (Result, error) {
 	acks := map[string][]byte{}
 	err := s.eachFork(db, func(k []byte, row forkRow) error {

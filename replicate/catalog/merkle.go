@@ -78,7 +78,8 @@ func (c *Reader) Root() (seq int64, root tlog.Hash) {
 	return seq, root
 }
 
-// RootAt returns the root of the first seq leaves. It reads all of them.
+// RootAt recomputes the root hash that the tree had at size seq, which requires reading the first
+// seq leaves.
 func (c *Reader) RootAt(ctx context.Context, seq int64) (tlog.Hash, error) {
 	var tree compactTree
 	err := c.Read(ctx, func(tx Tx) error {
@@ -104,8 +105,8 @@ type Roots struct {
 	bySize map[int64]tlog.Hash // root hash for each tree size; guarded by mu
 }
 
-// At returns the root of the first seq leaves, if [Roots.Follow] has recorded it and it is still
-// kept.
+// At returns the root of the first seq leaves, if [Roots.Follow] has recorded it and not yet
+// discarded it.
 func (r *Roots) At(seq int64) (tlog.Hash, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

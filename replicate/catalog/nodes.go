@@ -27,7 +27,7 @@ type Peer struct {
 	// Held is true if the node was demoted and must remain a non-voter until an operator promotes
 	// it.
 	Held  bool `json:"held"`
-	Level int  `json:"level,omitempty"` // the highest feature level that it supports; 0 means 1
+	Level int  `json:"level,omitempty"` // the highest feature level that the node supports; 0 means 1
 
 	// EarlierBoots is a comma-separated list of the node's previous Boot values, or "" if they are
 	// unknown. It is not stored in the catalog.
@@ -63,7 +63,7 @@ func (e permanentRefusal) Unwrap() error { return artifact.ErrRefused }
 // Rows of the node table in bucketConfig:
 //
 //	node/<id>  byte 1, uvarint starts, byte held, strings name, address, zone, role, version (see levelSeparator), boot
-//	gone/<id>  byte 1: the node was removed, and its id never comes back
+//	gone/<id>  byte 1: the node was removed, and its id can never be reused
 const (
 	nodePrefix        = "node/"
 	removedNodePrefix = "gone/"
@@ -130,7 +130,7 @@ func (p Peer) Check() error {
 	return nil
 }
 
-// Peer returns the row of a node.
+// Peer looks up the node with the given ID in the node table.
 func (s nodeTable) Peer(id string) (p Peer, ok bool, err error) {
 	k := []byte(nodePrefix + id)
 	v := s.bucket(bucketConfig).Get(k)
@@ -151,8 +151,8 @@ func (s nodeTable) Gone(id string) bool {
 	return s.bucket(bucketConfig).Get([]byte(removedNodePrefix+id)) != nil
 }
 
-// CheckPeer checks whether the node table admits p to this cluster. If not, the first result says
-// why.
+// CheckPeer checks against the node table whether p may be a member of this cluster. If not,
+// refusalErr gives the reason. err reports a failure to read the table.
 func (s nodeTable) CheckPeer(p Peer) (refusalErr, err error) {
 	if refusalErr := p.Check(); refusalErr != nil {
 		return refusalErr, nil
@@ -226,8 +226,8 @@ func (s nodeTable) applyHold(c HoldCommand) (Result, error) {
 	return Result{Peers: true}, s.bucket(bucketConfig).Put([]byte(nodePrefix+c.ID), appendPeer(nil, p))
 }
 
-// Check returns an error if p may not connect to this node. It matches [ErrRemoved], [ErrClone],
-// [ErrNameTaken] or [ErrTooOld].
+// Check returns an error if p may not connect to this node. The error matches [ErrRemoved],
+// [ErrClone], [ErrNameTaken] or [ErrTooOld].
 func (c *Reader) Check(p Peer) error {
 	var refusalErr error
 	err := c.View(func(tx Tx) (err error) {
@@ -246,9 +246,9 @@ func (c *Reader) Check(p Peer) error {
 	return errors.Join(refusalErr, err)
 }
 
-// isLaterBootOf reports whether p could be a later boot of the same data directory as the
-// registered row. Either p.EarlierBoots must include the registered boot, or that boot must be too
-// old to be listed.
+// isLaterBootOf reports whether p could be a later boot of the same data directory as old, the
+// node's registered entry. Either p.EarlierBoots must include the registered boot, or that boot
+// must be too old to be listed.
 func (p Peer) isLaterBootOf(old Peer) bool {
 	if p.EarlierBoots == "" || p.Boot == old.Boot {
 		return true
@@ -271,7 +271,8 @@ func (c RebalanceCommand) encode(b []byte) ([]byte, error) {
 	return artifact.AppendString(b, c.To), nil
 }
 
-// Rebalancing returns the ID of the node to which a vote is being moved, or "".
+// Rebalancing returns the ID of the node that is to become a voter, or "" if no rebalancing is in
+// progress.
 func (s nodeTable) Rebalancing() string { return string(s.bucket(bucketConfig).Get(keyRebalance)) }
 
 func (s nodeTable) applyRebalance(to string) (Result, error) {

@@ -50,7 +50,8 @@ func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
 	return st, err
 }
 
-// Find returns the record of a version. An error matches [fs.ErrNotExist] if the log has none.
+// Find returns the record of a version. If the version is not in the log, the error matches
+// [fs.ErrNotExist].
 func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err error) {
 	err = o.reader.Read(ctx, func(tx Tx) error {
 		var ok bool
@@ -86,6 +87,7 @@ func (o Own) Records(ctx context.Context, first int64, n int) (all []artifact.Lo
 // error that matches [fs.ErrNotExist].
 func (o Own) Hashes(ctx context.Context) tlog.HashReader {
 	return tlog.HashReaderFunc(func(indexes []int64) (hashes []tlog.Hash, err error) {
+		// Compute how many records the log needs in order to contain the last requested hash.
 		var size int64
 		if len(indexes) > 0 {
 			level, n := tlog.SplitStoredHashIndex(slices.Max(indexes))

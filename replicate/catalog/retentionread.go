@@ -11,7 +11,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Retention reads removed versions, dropped zips, last requests and policies.
+// Retention provides read access to removed versions, dropped zips, the time each zip was last
+// requested, and policies.
 type Retention struct{ reader *Reader }
 
 // Retention returns the reader of retention data and policies.
@@ -22,7 +23,7 @@ func (c *Reader) Retention() Retention { return Retention{c} }
 // atomic loads.
 func (r Retention) Epoch() uint64 { return r.reader.retentionEpoch.Load() + r.reader.generation.Load() }
 
-// Removals returns all removed versions, by path and version.
+// Removals returns all removed versions, sorted by path and version.
 func (r Retention) Removals(ctx context.Context) ([]artifact.Removal, error) {
 	return collect(walk(ctx, r.reader, bucketRemovals, func(_ Tx, k, v []byte) (artifact.Removal, bool, error) {
 		removal, err := parseRemoval(k, v)

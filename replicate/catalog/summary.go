@@ -20,7 +20,8 @@ type Summary struct {
 	OwnLog    *OwnLog  // nil if the cluster's own log is empty
 }
 
-// Summary returns the summary, even if the catalog has diverged.
+// Summary returns an overview of the catalog. It works even if the catalog has diverged from the
+// rest of the cluster.
 func (c *DB) Summary(ctx context.Context) (summary Summary, err error) {
 	if err := ctx.Err(); err != nil {
 		return summary, err
@@ -36,7 +37,7 @@ func (c *DB) Summary(ctx context.Context) (summary Summary, err error) {
 		summary.Level = tx.Level()
 		summary.Conflicts = tx.counter(keyConflicts)
 		summary.Bytes = tx.bolt.Size()
-		// A corrupt clock does not fail the summary. It is reported by the reads that depend on it.
+		// Ignore a corrupt clock here. Reads that depend on the clock will report the error.
 		if at, err := tx.clock(); err == nil {
 			summary.Clock = time.UnixMicro(max(at, 0)).UTC()
 		}

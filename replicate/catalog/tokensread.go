@@ -58,7 +58,7 @@ func (c *Reader) Tokens(ctx context.Context) (all []Token, err error) {
 	return all, err
 }
 
-// EachToken calls f for the tokens of all kinds, CI tokens first. f must not block.
+// EachToken calls f for every token of any kind, starting with CI tokens. f must not block.
 func (c *Reader) EachToken(ctx context.Context, f func(Token)) error {
 	return c.Read(ctx, func(tx Tx) error { return tokens{tx}.each(f) })
 }
@@ -72,8 +72,8 @@ func (c *Reader) OwnedTokens(ctx context.Context, owner string) (all []Token, er
 	return all, err
 }
 
-// SweepIsDue reports whether a [SweepCommand] would remove anything: an expired session, or a token
-// that expired 7 days ago.
+// SweepIsDue reports whether a [SweepCommand] would remove anything, such as an expired session or
+// a token that expired at least 7 days ago.
 func (c *Reader) SweepIsDue(ctx context.Context, now time.Time) (due bool, err error) {
 	err = c.Read(ctx, func(tx Tx) error {
 		if tx.Level() < peopleLevel {

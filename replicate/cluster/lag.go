@@ -13,10 +13,10 @@ import "time"
 // Mark states that the catalog's first Seq changes include everything that was committed up to the
 // time At. The zero value means unknown.
 //
-// A Mark is derived from each status of the leader. A leader that is cut off can keep acting as the
-// leader for the length of its lease, while its successor already commits more changes. At is
-// therefore the time of the status minus the lease. A node that has Seq changes is complete through
-// At, regardless of its own clock, and even if it is unreachable now.
+// A Mark is derived from each status that the leader reports. A leader that is cut off can keep
+// acting as the leader for the length of its lease, while its successor already commits more
+// changes. At is therefore the time of the status minus the lease. A node that has Seq changes is
+// complete through At, regardless of its own clock, and even if it is unreachable now.
 type Mark struct {
 	Seq int64
 	At  time.Time
@@ -31,9 +31,9 @@ func (s Status) mark(asked time.Time) Mark {
 	return Mark{Seq: s.Seq, At: asked.Add(-s.Lease)}
 }
 
-// Measure sorts the members, computes their lag, aggregates them by zone, and adds the problems.
-// The timeAt function must return the commit time of a change, or zero if the local catalog does
-// not know it.
+// Measure sorts the members, computes their lag, aggregates them by zone, and appends any problems
+// it finds to v.Problems. The timeAt function must return the commit time of a change, or zero if
+// the local catalog does not contain that change.
 func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 	v.sort()
 

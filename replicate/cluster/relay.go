@@ -47,7 +47,7 @@ const (
 	maxShortPolls = 12
 )
 
-// relayRequest is the body of POST /v1/relay. It asks a node of the same zone to pull a blob into
+// relayRequest is the body of POST /v1/relay. It asks a node in the same zone to pull a blob into
 // the zone, or to wait for a blob that is arriving.
 type relayRequest struct {
 	Module  string `json:"module"`
@@ -64,7 +64,8 @@ type relayRequest struct {
 	Wait bool `json:"wait,omitempty"`
 }
 
-// relayAnswer says whether the relay stores the blob. If not, the peer may ask again.
+// relayAnswer is the response to a relayRequest. If Here is false, the relay does not have the blob
+// yet, and the requesting node may ask again.
 type relayAnswer struct {
 	Here bool `json:"here"`
 	// Received is for older releases, which expect the number of bytes received so far, and give up
@@ -73,7 +74,7 @@ type relayAnswer struct {
 	Received int64 `json:"received,omitempty"`
 }
 
-// relayMode says what a node should do about a relay request for a blob that it lacks.
+// relayMode specifies how a node handles a relay request for a blob that it does not have.
 type relayMode int
 
 const (

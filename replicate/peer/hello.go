@@ -12,7 +12,7 @@ import (
 )
 
 // Hello identifies a node in every handshake. The certificate proves only that the sender belongs
-// to the cluster. Every holder of the token is trusted to identify itself truthfully.
+// to the cluster. Every holder of the cluster token is trusted to identify itself truthfully.
 type Hello struct {
 	Cluster string `json:"cluster,omitempty"` // random id of the node's cluster; empty if it has none yet
 	Node    string `json:"node"`              // random node id, created with the data directory
@@ -42,7 +42,7 @@ func (h Hello) String() string {
 // short abbreviates a random id.
 func short(id string) string { return id[:min(8, len(id))] }
 
-// Member returns the node as an entry of a member list.
+// Member returns the member list entry for the node that h describes.
 func (h Hello) Member() Member {
 	return Member{ID: h.Node, Name: h.Name, Address: h.Address, Zone: h.Zone}
 }

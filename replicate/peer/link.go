@@ -114,7 +114,7 @@ type Link struct {
 	openRoutes map[string]bool  // route patterns that a node without a cluster may use
 }
 
-// Listen opens the port and serves it until Close.
+// Listen returns a Link that accepts connections on c.Listen until it is closed.
 func Listen(c Config) (*Link, error) {
 	if c.Credentials == nil || c.Self == nil {
 		return nil, errors.New("peer.Config needs Credentials and Self")
@@ -205,7 +205,7 @@ func (l *Link) Self() Hello {
 	return h
 }
 
-// reportRefusal reports whether err is a refusal, and if so passes it to Config.Refused.
+// reportRefusal passes err to Config.Refused if it is a [Refusal], and reports whether it is.
 func (l *Link) reportRefusal(err error) bool {
 	r, ok := errors.AsType[*Refusal](err)
 	if ok && l.config.Refused != nil {
@@ -229,8 +229,8 @@ func (l *Link) retiredRefusal() *Refusal {
 		l.Self())
 }
 
-// Shutdown stops accepting connections, and waits until all requests are answered or ctx ends. The
-// caller must still call Close.
+// Shutdown stops accepting connections, and waits until all requests are answered or ctx is done.
+// The caller must still call Close.
 func (l *Link) Shutdown(ctx context.Context) error {
 	l.ln.Close()
 	return l.server.Shutdown(ctx)

@@ -14,7 +14,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// Proposal describes a new cluster that one node asks the other founders to agree on.
+// Proposal describes a new cluster that one node asks the other founders to agree on. The founders
+// are the cluster's initial members.
 type Proposal struct {
 	Cluster string   `json:"cluster"` // random cluster id, which also identifies the proposal
 	Expect  int      `json:"expect"`  // number of founders
@@ -138,7 +139,7 @@ func removeRecord(path string) error {
 	return disk.SyncDir(filepath.Dir(path))
 }
 
-// names formats members for messages.
+// names formats a list of members for use in log and error messages.
 func names(members []Member) string {
 	all := make([]string, len(members))
 	for i, m := range members {

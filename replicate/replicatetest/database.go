@@ -22,7 +22,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Database is a checksum database's log and its key. It is not safe for concurrent use.
+// Database is an in-memory checksum database with its own signing key. It is not safe for
+// concurrent use.
 type Database struct {
 	Name string
 	Key  string // the verifier key
@@ -54,7 +55,7 @@ func (d *Database) Fork() *Database {
 	return &out
 }
 
-// Size returns how many records there are.
+// Size returns the number of records.
 func (d *Database) Size() int64 { return int64(len(d.texts)) }
 
 // Add appends a record and returns its id.
@@ -172,7 +173,8 @@ func Private(tb testing.TB, path, version, gomod string) artifact.Publication {
 	return d.module(path, version, gomod).Private()
 }
 
-// Private returns the publication of m with all its parts and a record for the cluster's own log.
+// Private returns the publication of m with all its artifacts and a record for the cluster's own
+// log.
 func (m Module) Private() artifact.Publication {
 	modSum := artifact.ModSum(m.Mod)
 	manifest := artifact.Manifest{
@@ -187,8 +189,8 @@ func (m Module) Private() artifact.Publication {
 	return artifact.Publication{Manifest: manifest, Info: m.Info, Mod: m.Mod}
 }
 
-// Publication returns the publication of m with all its parts. Its record is proven in the tree of
-// the given size.
+// Publication returns the publication of m with all its artifacts. The record's inclusion proof is
+// for the tree of the given size.
 func (d *Database) Publication(m Module, size int64) artifact.Publication {
 	d.tb.Helper()
 	man, err := artifact.NewManifest(m.Version, d.Record(m.ID, size))

@@ -31,7 +31,7 @@ type AllTokens interface {
 
 // Expiry warns about active tokens that are about to expire, and deletes expired tokens.
 type Expiry struct {
-	metric.Set // the numbers of valid and of expiring tokens
+	metric.Set // gauges that count valid and expiring tokens
 
 	catalog  AllTokens
 	usedHere func(id string) bool
@@ -66,7 +66,7 @@ func (e *Expiry) Run(ctx context.Context) {
 	}
 }
 
-// Warns reports whether t is in use, and expires soon.
+// Warns reports whether t warrants a warning, because it is in use and expires soon.
 func (e *Expiry) Warns(t catalog.Token, now time.Time) bool {
 	return expiresSoon(t, now) && (now.Sub(t.Used) < inUseFor || e.usedHere(t.ID()))
 }

@@ -15,8 +15,8 @@ import (
 )
 
 // With --own-sumdb-bucket, a head is signed only after its records are in the bucket. For example,
-// if segment 16 ends at 1205 records and the log has 1207, the signer writes segment 17 with the two
-// new records, and then signs the tree of 1207.
+// if segment 16 ends at 1205 records and the log has 1207, the signer writes segment 17 with the
+// two new records, and then signs the tree of size 1207.
 //
 // A database (a "name") that works this way is bound to the bucket, and its segments form a chain
 // (segment.go). A restored cluster takes over the database by appending to the chain (takeover.go).
@@ -30,7 +30,7 @@ const (
 	// refusalTTL is how long an error that prevents signing is cached before the bucket is read
 	// again.
 	refusalTTL         = 10 * time.Second
-	bucketPollInterval = 5 * time.Second // how often an idle signer checks whether any node still has UseBucket
+	bucketPollInterval = 5 * time.Second // how often an idle signer checks whether any node still sets UseBucket
 )
 
 // adviceRetire is shown if signing cannot be resumed from the segments in the bucket.
@@ -81,7 +81,8 @@ func (s *signer) isBucketDue(row *artifact.OwnName) bool {
 	return !row.Saved || s.isBucketOff() || s.isInOtherBucket(row) && s.Node.IsActiveLeader()
 }
 
-// isBucketOff reports whether no node has UseBucket. While the nodes disagree, all use the bucket.
+// isBucketOff reports whether UseBucket is turned off on every node. As long as any node has it
+// set, all nodes keep using the bucket.
 func (s *signer) isBucketOff() bool {
 	return s.Bucket != nil && !s.UseBucket && (s.OthersUseBucket == nil || !s.OthersUseBucket())
 }

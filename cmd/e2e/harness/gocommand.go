@@ -18,10 +18,11 @@ func Proxies(nodes ...*Node) string {
 	return strings.Join(urls, "|")
 }
 
-// App is the go.mod of a program that needs modules of testdata/modules.
+// App is the go.mod of a program that depends on modules in testdata/modules.
 const App = "module app\n\ngo 1.21\n\nrequire example.com/hello v1.0.0\n"
 
-// Download runs go mod download for gomod through proxy, with empty caches. It returns go.sum.
+// Download runs "go mod download" with the given GOPROXY value and go.mod contents, starting from
+// empty caches. It returns the resulting go.sum.
 func (s *Cluster) Download(proxy, gomod string) (string, error) {
 	s.T.Helper()
 	dir, err := os.MkdirTemp(s.Dir, "client-")

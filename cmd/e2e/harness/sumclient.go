@@ -20,7 +20,7 @@ type Robin struct {
 	Turn int // counts requests, and thereby selects the next node; guarded by mu
 }
 
-// SumConfig is the configuration of a client of the checksum database, kept in memory.
+// SumConfig holds a checksum database client's configuration in memory.
 type SumConfig struct {
 	key  string // verifier key of the database
 	mu   sync.Mutex

@@ -26,7 +26,7 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Server calls the client port of a running mirror.
+// Server sends requests to the client port of a running mirror.
 type Server struct {
 	URL        string
 	listen     string // the node's --listen setting
@@ -175,6 +175,7 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 	}
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
+		// Do not follow redirects, which could send the token to another URL.
 		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	}
 

@@ -84,8 +84,7 @@ func isPresent(path string) bool {
 	return err == nil
 }
 
-// lazyRegexp compiles a pattern at its first use, so that it does not slow the start of each
-// command.
+// lazyRegexp returns a function that compiles pattern on first use, to keep program startup fast.
 func lazyRegexp(pattern string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }

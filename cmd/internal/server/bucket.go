@@ -16,8 +16,8 @@ import (
 	"modmirror/replicate/backup/tend"
 )
 
-// bucketFeature keeps a continuous backup in the bucket, and reads blobs from there. A trial node,
-// one started with --bucket-read-only, only reads.
+// bucketFeature keeps a continuous backup in the bucket, and reads blobs from it. A node started
+// with --bucket-read-only never writes to the bucket.
 type bucketFeature struct {
 	n          *storeLayer
 	writer     *continuous.Writer // nil with --bucket-read-only
@@ -26,7 +26,7 @@ type bucketFeature struct {
 	cache      *upkeep.ZipCache   // nil without --cache-size
 }
 
-// openBucketFeature returns nil if the node has no bucket.
+// openBucketFeature sets up the node's use of its bucket. It returns nil if the node has no bucket.
 func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
 	if n.bucket == nil {
 		return nil, nil
@@ -103,8 +103,8 @@ func (n *clusterLayer) backupCluster() continuous.Cluster {
 // writes reports whether the node writes to a bucket. b may be nil.
 func (b *bucketFeature) writes() bool { return b != nil && b.writer != nil }
 
-// hasCache reports whether the node keeps only some zips, and leaves the others to the bucket. b
-// may be nil.
+// hasCache reports whether the node stores only some zips locally, and relies on the bucket for the
+// rest. b may be nil.
 func (b *bucketFeature) hasCache() bool { return b != nil && b.cache != nil }
 
 // configureMirror makes the bucket a source of published blobs. With --cache-size, it also tells
@@ -172,7 +172,7 @@ func (b *bucketFeature) problems(ctx context.Context, l *problemList) {
 	}
 }
 
-// isConfirmed reports whether the catalog says that the bucket has the blobs of a version.
+// isConfirmed reports whether the catalog records mv's blobs as uploaded to the bucket.
 func (b *bucketFeature) isConfirmed(ctx context.Context, mv module.Version) bool {
 	_, confirmed := b.confirmedAt(ctx, mv)
 	return confirmed

@@ -73,9 +73,9 @@ const (
 	burstPause = 5
 )
 
-// ended reports whether a burst has just ended. It is called once per gcInterval with the total
-// bytes allocated so far. Bursts smaller than the live heap are ignored, so the extra collection
-// costs no more than the runtime's default pacing would.
+// ended updates the detector's state and reports whether a burst has just ended. It is called once
+// per gcInterval with the total bytes allocated so far. Bursts smaller than the live heap are
+// ignored, so the extra collection costs no more than the runtime's default pacing would.
 func (b *burstDetector) ended(allocated, live uint64) bool {
 	added := allocated - b.lastAllocated
 	size := b.size

@@ -12,7 +12,8 @@ import (
 	"modmirror/replicate/sites"
 )
 
-// ruleLayer holds the rules that decide which client may have a version, and records the outcome.
+// ruleLayer holds the rules that decide which clients may download a version, and records the
+// outcome.
 type ruleLayer struct {
 	*storeLayer
 	*credentials

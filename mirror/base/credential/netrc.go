@@ -49,7 +49,7 @@ func netrcLogin(text, source string, log *slog.Logger) (Login, error) {
 	return best.login, nil
 }
 
-// parseMachine reads a host with an optional scheme, port and path, as the go command does.
+// parseMachine parses a host with an optional scheme, port and path, as the go command does.
 func parseMachine(s string) *url.URL {
 	if !strings.Contains(s, "://") {
 		if strings.Count(s, ":") > 1 && !strings.Contains(s, "[") { // IPv6
@@ -183,7 +183,8 @@ func cutWord(line string) (word, rest string) {
 
 var netrcEscapes = map[byte]byte{'n': '\n', 'r': '\r', 't': '\t'}
 
-// cutQuoted returns the text in the double quotes with which line begins, and the rest of the line.
+// cutQuoted unquotes the double-quoted string at the start of line, and returns it along with the
+// rest of the line. ok is false if there is no such string.
 func cutQuoted(line string) (word, rest string, ok bool) {
 	if !strings.HasPrefix(line, `"`) {
 		return "", "", false

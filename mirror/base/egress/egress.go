@@ -60,7 +60,7 @@ func NewRules(getenv func(name string) string) Rules {
 	}
 }
 
-// ErrMalformed means that HTTPS_PROXY or HTTP_PROXY is not a valid URL of a proxy.
+// ErrMalformed means that HTTPS_PROXY or HTTP_PROXY is not a valid proxy URL.
 var ErrMalformed = errors.New("the proxy in the environment (HTTPS_PROXY or HTTP_PROXY) cannot be used: " +
 	"want the URL of a host and port, with special characters of a password encoded, such as %23 for #")
 
@@ -97,7 +97,8 @@ func (r Rules) ProxyFor(u *url.URL) (*url.URL, error) {
 // rather than at startup, because a command may first adopt the proxy variables of a node.
 var processRules = sync.OnceValue(func() Rules { return NewRules(os.Getenv) })
 
-// Proxy returns the proxy for a request of this process, as [http.Transport.Proxy] does.
+// Proxy returns the proxy that the environment selects for req. It is suitable for use as
+// [http.Transport.Proxy].
 func Proxy(req *http.Request) (*url.URL, error) { return processRules().ProxyFor(req.URL) }
 
 // IsProxied reports whether requests to a URL must go through a proxy, even a misconfigured one.
@@ -111,7 +112,7 @@ func IsProxied(rawURL string) bool {
 	return via != nil || err != nil
 }
 
-// CheckVariables returns [ErrMalformed] if a proxy of this process cannot be used.
+// CheckVariables returns [ErrMalformed] if HTTPS_PROXY or HTTP_PROXY is set to an unusable value.
 func CheckVariables() error {
 	for _, scheme := range []string{"https", "http"} {
 		if _, err := processRules().ProxyFor(&url.URL{Scheme: scheme, Host: "any.invalid"}); err != nil {

@@ -5,8 +5,9 @@
 //	4096  500MB  20G  1.5 TiB  200Gi                 sizes
 //	20MB  20MB/s  200mbit  200Mbps                   rates
 //
-// A text with two likely meanings, such as 1M or 1,5GB, is an error that names both. Errors do not
-// quote the text: the caller adds the text and its location.
+// Ambiguous input, such as the duration 1M or the size 1,5GB, is rejected with an error that
+// explains both readings. Errors do not quote the input; the caller adds it along with its
+// location.
 package units
 
 import (
@@ -112,8 +113,8 @@ func ParseDuration(text string) (time.Duration, error) {
 // multiply multiplies a decimal number by a unit, and returns false on overflow. It avoids floating
 // point, so that 0.1d is exact.
 func multiply(number string, unit time.Duration) (time.Duration, bool) {
-	// time.ParseDuration knows no unit above hours. Parse the number in the largest unit that it
-	// does know, and scale the result.
+	// time.ParseDuration supports no unit larger than hours. Parse the number in the largest
+	// supported unit that does not exceed unit, and scale the result.
 	base, name := time.Nanosecond, "ns"
 	for _, u := range []string{"us", "ms", "s", "m", "h"} {
 		if unit >= durationUnits[u] {

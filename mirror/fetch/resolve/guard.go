@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// GuardView implements the Catalog and the Source of package guard.
+// GuardView implements the guard.Catalog and guard.Source interfaces.
 type GuardView struct {
 	// Catalog includes the private versions that are hidden from clients; see [IsUnlisted].
 	Catalog
@@ -49,7 +49,7 @@ func (v GuardView) Listed(ctx context.Context, path string) ([]string, error) {
 	return l.Versions, err
 }
 
-// Resolve returns the info of a version or a commit.
+// Resolve returns the .info file for a version or a commit.
 func (v GuardView) Resolve(ctx context.Context, mv module.Version) ([]byte, error) {
 	if v.IsUnlisted(mv.Path) { // a query would leak the private path to the public upstream
 		return nil, artifact.NotExist("%s: not found", mv)

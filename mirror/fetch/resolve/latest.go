@@ -37,10 +37,11 @@ func (r latestSource) publish(ctx context.Context, path string, info []byte, hel
 	return &entry{answer: NewAnswer(info), heldCount: heldCount, validAt: at}
 }
 
-// deriveFromList derives @latest from the list if the upstream does not serve it, as with a plain
-// directory. The go command has a similar fallback to the newest listed pseudo-version
-// (proxyRepo.Latest in cmd/go/internal/modfetch), but the mirror omits pseudo-versions from its
-// lists. Stored versions are also considered, because a stored commit may be newer than the list.
+// deriveFromList derives @latest from the version list, for upstreams that have no @latest
+// endpoint, such as a plain directory. The go command has a similar fallback to the newest listed
+// pseudo-version (proxyRepo.Latest in cmd/go/internal/modfetch), but the mirror omits
+// pseudo-versions from its lists. Stored versions are also considered, because a stored commit may
+// be newer than the list.
 func (r latestSource) deriveFromList(ctx context.Context, path string, notFoundErr error) (*entry, error) {
 	body, err := r.upstreamList(ctx, path)
 	if err != nil {
@@ -107,6 +108,7 @@ func (r latestSource) lastKnown(ctx context.Context, path string) (*entry, error
 	return &entry{answer: r.InfoOf(ctx, Newest(path, published))}, nil
 }
 
+// fromHeld answers @latest with the newest version whose go.mod and zip are both stored.
 func (r latestSource) fromHeld(ctx context.Context, path string) (*entry, error) {
 	held, err := r.Held(ctx, path, nil)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 	"modmirror/mirror/base/flight"
 )
 
-// resolvedQuery is the info that a query resolves to, with the time of the upstream's response.
+// resolvedQuery holds the .info file that a query resolves to, with the time of the upstream's
+// response.
 type resolvedQuery struct {
 	*Answer
 	at time.Time
@@ -19,8 +20,8 @@ type resolvedQuery struct {
 
 func queryKey(mv module.Version) string { return "query " + mv.Path + "@" + mv.Version }
 
-// Query returns the info of the version that a branch, a commit or a prefix resolves to. It never
-// returns a stale answer, which would be wrong after a push.
+// Query returns the .info file of the version that a branch, a commit or a version prefix resolves
+// to. It never returns a stale answer, which would be wrong after a push.
 func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool) (*Answer, artifact.Outcome, error) {
 	key := queryKey(mv)
 	if q, ok := r.queries.Get(key); ok {
@@ -47,6 +48,8 @@ func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool
 	return q.Answer, outcome, nil
 }
 
+// queryOwner resolves a query through its owner, the node that contacts the upstream on behalf of
+// the whole cluster. A node without peers queries the upstream directly.
 func (r *Resolver) queryOwner(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
 	if r.config.Peers == nil {
 		return r.queryUpstream(ctx, mv)
@@ -55,6 +58,7 @@ func (r *Resolver) queryOwner(ctx context.Context, mv module.Version) (*resolved
 	return askOwner(ctx, r, artifact.OpQuery, mv, askUpstream, r.parsePeerQuery)
 }
 
+// parsePeerQuery validates a peer's response to a query, and caches it if that is safe.
 func (r *Resolver) parsePeerQuery(mv module.Version, body []byte, at time.Time) (*resolvedQuery, error) {
 	body, err := parseResolved(body, mv.Path)
 	q := &resolvedQuery{NewAnswer(body), at}
@@ -110,7 +114,8 @@ func (r *Resolver) putQuery(mv module.Version, q *resolvedQuery) {
 	}
 }
 
-// parseResolved returns an info in canonical form. It fails if the version is not valid for path.
+// parseResolved parses a .info file and returns it in canonical form. It fails if the version is
+// not valid for path.
 func parseResolved(body []byte, path string) ([]byte, error) {
 	info, err := artifact.ParseInfo(body)
 	if err != nil {

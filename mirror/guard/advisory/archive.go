@@ -16,7 +16,7 @@ import (
 // would keep about 300 bytes in memory per file, and a feed may contain millions of files. The
 // field offsets come from PKWARE's APPNOTE.TXT, sections 4.3.7 to 4.5.3.
 
-// The signatures with which the records of a zip begin.
+// Each zip record starts with one of these signatures.
 const (
 	localHeaderMagic = "PK\x03\x04"
 	dirHeaderMagic   = "PK\x01\x02"

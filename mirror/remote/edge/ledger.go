@@ -19,7 +19,7 @@ const (
 	maxResends  = 32 // maximum number of batches waiting to be resent; the oldest is dropped first
 )
 
-// sentBatch is a batch of rows that was sent once, and waits to be sent again.
+// sentBatch is a batch of rows that has been sent once and is waiting to be resent.
 type sentBatch struct {
 	rows []ledger.Row
 	at   time.Time
@@ -41,6 +41,7 @@ func (c *Client) sendLedger(ctx context.Context) {
 			continue
 		}
 
+		// A restore gives the centre a new cluster id.
 		restored := cluster != "" && cluster != link.mark.Cluster
 		if restored && c.config.Ledger.MarkUnsent(ctx) != nil {
 			return

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Headers of a response; see the package comment.
+// These HTTP response headers are described in the package comment.
 const (
 	HeaderID      = "Modmirror-Feed-Id"
 	HeaderThrough = "Modmirror-Feed-Through"
@@ -52,7 +52,7 @@ func (e Entry) AppendTo(b []byte) ([]byte, error) {
 	return append(append(b, line...), '\n'), nil
 }
 
-// Module returns the version of e.
+// Module returns e's module path and version.
 func (e Entry) Module() module.Version { return module.Version{Path: e.Path, Version: e.Version} }
 
 // Kinds returns the published parts of the version, or all kinds if the feed does not list them.
@@ -74,8 +74,8 @@ const (
 	maxPage  = MaxLimit * 4 << 10 // maximum response size; a path is at most 2 KiB, typically 50 bytes
 )
 
-// parsePage parses the response to q. An invalid feed, such as one out of order, matches
-// [artifact.ErrMalformed]: continuing from it could skip entries.
+// parsePage parses the response to q. If the feed is invalid, for example out of order, the error
+// matches [artifact.ErrMalformed]. Continuing from such a page could skip entries.
 func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 	s := bufio.NewScanner(body)
 	s.Buffer(make([]byte, 0, 4<<10), maxLine)
@@ -115,7 +115,7 @@ func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 	return list, nil
 }
 
-// Format formats a time as in a feed.
+// Format formats t as a feed timestamp: RFC 3339 in UTC, with fractional seconds.
 func Format(t time.Time) string { return t.UTC().Format(time.RFC3339Nano) }
 
 // DisplayTime formats a time for display. The zero time is shown as "the beginning".

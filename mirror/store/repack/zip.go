@@ -91,7 +91,8 @@ var bufferPool = sync.Pool{New: func() any {
 	return &buffers{packed: packed, inflate: flate.NewReader(packed), out: bufio.NewWriterSize(nil, 256<<10)}
 }}
 
-// inflater is a [zip.Decompressor] for one entry at a time.
+// inflater is a [zip.Decompressor] that reuses b's buffers, so only one entry may be open at a
+// time.
 func (b *buffers) inflater(r io.Reader) io.ReadCloser {
 	b.packed.Reset(r)
 	_ = b.inflate.(flate.Resetter).Reset(b.packed, nil) // it never fails

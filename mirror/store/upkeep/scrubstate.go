@@ -166,8 +166,8 @@ func (s *Scrubber) currentRound() *scrubRound {
 	return &s.state.Periodic
 }
 
-// nextPart returns the current round and the part to run next. If no part is due, it returns how
-// long to wait instead.
+// nextPart returns the current round and the part to run next. It starts the round if necessary. If
+// no part is due, it returns how long to wait instead.
 func (s *Scrubber) nextPart(now time.Time) (r *scrubRound, part string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -70,8 +70,9 @@ func anchorsOf(decl ast.Decl) map[*ast.Ident]string {
 	return anchors
 }
 
-// decl writes a declaration with its anchors and links. The printer writes the identifiers in the
-// order of [ast.Inspect], so each name in its text can be matched with a node of the tree.
+// decl writes a declaration with its anchors and links. Package go/printer emits identifiers in the
+// order in which [ast.Inspect] visits them, so each name in the output can be matched to its syntax
+// node.
 func (r *renderer) decl(decl ast.Decl) {
 	f, isFunc := decl.(*ast.FuncDecl)
 	if isFunc {

@@ -8,7 +8,8 @@ import (
 	"slices"
 )
 
-// exportedDocs returns the exported declarations of p. It removes the others from the syntax trees.
+// exportedDocs returns the documentation for p's exported declarations. As a side effect, it
+// removes unexported declarations from the syntax trees.
 func (p *parsedPackage) exportedDocs(examples []*ast.File) (*doc.Package, error) {
 	// Unless AllDecls is set, go/doc misses methods that are promoted through two unexported types.
 	// Collect them in a separate pass, and merge them into the result below.
@@ -68,6 +69,7 @@ func embeddingIsBounded(files []*ast.File) bool {
 		}
 	}
 
+	// Follow the same paths as go/doc, counting each embedded type and method against a budget.
 	left := maxPromoted
 	visiting := map[string]bool{}
 	var walk func(name string)

@@ -68,7 +68,8 @@ type pacer struct {
 	debtEnds *lru.Cache[reader, time.Time]
 }
 
-// isBusy reports whether the node is busy, given the number of downloads so far.
+// isBusy updates the measured download rate from the node's total download count, and reports
+// whether the node is busy.
 func (p *pacer) isBusy(downloads uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -31,7 +31,7 @@ type codeHandler struct {
 	largeResponses *layout.Slots
 }
 
-// NewCode returns the handler of the documentation and the source of stored modules:
+// NewCode returns a handler that serves the documentation and source code of stored modules:
 //
 //	/pkg/IMPORTPATH[@VERSION]   documentation; ?GOOS=windows chooses the platform
 //	/src/MODULE@VERSION/NAME    a directory or a file; ?page=2 continues a long one,
@@ -87,7 +87,8 @@ type codeView struct {
 
 type link struct{ Name, URL string }
 
-// newView returns the view of a file or directory. The url function builds the breadcrumb links.
+// newView returns the template data for the named file or directory. The url function builds the
+// breadcrumb links.
 func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, name string,
 	url func(string) string) codeView {
 	frame := p.site.Frame(r, title)

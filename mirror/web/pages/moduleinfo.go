@@ -15,7 +15,7 @@ import (
 
 const maxNested = 50 // maximum number of nested modules listed on a page
 
-// moduleInfo describes a module on its overview and in its documentation. See
+// moduleInfo holds the details shown on a module's overview and documentation pages. See
 // assets/moduleinfo.html.
 type moduleInfo struct {
 	// Root is the site's URL prefix, and Path is the module or package that the page shows.
@@ -65,7 +65,7 @@ var (
 	})
 )
 
-// licenceFiles returns the licences and legal notices in the top directory.
+// licenceFiles returns the licences and legal notices in the module's root directory.
 func licenceFiles(m *browse.Module) (files []browse.File) {
 	for _, f := range m.Files("") {
 		isText := !strings.Contains(f.Name, "/") && path.Ext(f.Name) != ".go"

@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// Version is a module version with everything that a reader should know before using it.
+// Version is a module version together with its status, advisories and notices.
 type Version struct {
 	mirror.Status
 	Latest     string // the version that pages show by default; empty if none is stored
@@ -105,7 +105,7 @@ func (v *Version) Badges() (list []layout.Badge) {
 	return list
 }
 
-// Header returns the data of the template "moduleHeader" for a tab of v.
+// Header returns the data for the "moduleHeader" template, with the given tab selected.
 func (v *Version) Header(f layout.Frame, tab string) layout.ModuleHeader {
 	h := layout.ModuleHeader{
 		Root:   f.Root,

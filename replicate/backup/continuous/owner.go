@@ -21,8 +21,8 @@ var (
 	// it must neither write nor delete there.
 	ErrForeign = errors.New("this cluster writes nothing there")
 
-	// ErrUnclaimed means that the prefix is free for this cluster, whose leader has not written a
-	// segment yet. It matches [artifact.ErrUnavailable].
+	// ErrUnclaimed means that the prefix is available to this cluster, but the leader has not
+	// written a segment yet. It matches [artifact.ErrUnavailable].
 	ErrUnclaimed = fmt.Errorf("the leader has not begun the backup to the bucket yet: %w", artifact.ErrUnavailable)
 )
 
@@ -65,8 +65,8 @@ type tip struct {
 	lastIntact   *segment // the newest segment that can be read; may be nil
 }
 
-// findTip locates the newest segment. The error matches [ErrForeign] unless it was written by c, or
-// by a cluster from which c was restored or recovered.
+// findTip locates the newest segment. The error matches [ErrForeign] unless the segment was written
+// by c, or by a cluster from which c was restored or recovered.
 func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err error) {
 	last, m, err := lastNumber(ctx, store)
 	if err != nil {

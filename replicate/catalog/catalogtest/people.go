@@ -31,7 +31,8 @@ type Catalog interface {
 	Policies() catalog.Policies
 }
 
-// People describes test rows: a personal token, a session, a revoked person and a waiver request.
+// People describes test rows: a personal token, a session, a person whose tokens were revoked, and
+// a waiver request.
 type People struct {
 	// began is the start time used for all test sign-ins. It predates the revocation of the
 	// person's tokens.
@@ -61,7 +62,7 @@ func (p People) signIn(owner string, kind catalog.TokenKind) (catalog.IssueComma
 	}}, secret
 }
 
-// AddPeople commits the rows of [People].
+// AddPeople adds the test rows described at [People] to a catalog.
 func AddPeople(t *testing.T, tokens Tokens, waivers Waivers) People {
 	t.Helper()
 	ctx := t.Context()

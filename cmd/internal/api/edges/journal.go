@@ -46,6 +46,7 @@ func (j *Journal) Note(modulePath string) {
 		j.reset(time.Now(), nil)
 		return
 	case len(j.changes) == maxJournal:
+		// The journal is full, so discard the older half.
 		j.reset(j.changes[maxJournal/2].at, j.changes[maxJournal/2:])
 	}
 	j.add(change{path: modulePath, at: time.Now()})
@@ -93,12 +94,14 @@ func (j *Journal) changedSince(t time.Time) (paths []string, ok bool) {
 		case len(paths) == maxChanged:
 			return nil, false
 		case j.lastChange[c.path].Equal(c.at):
+			// List each path only once, at its most recent change.
 			paths = append(paths, c.path)
 		}
 	}
 	return paths, true
 }
 
+// covers reports whether the journal contains every change since t. The caller holds mu.
 func (j *Journal) covers(t time.Time) bool { return !j.since.IsZero() && t.After(j.since) }
 
 // isUnchanged reports whether the module, its parent paths and the modules nested in it are all

@@ -50,7 +50,8 @@ type Edge struct {
 	Outdated int `json:"outdated,omitzero"`
 }
 
-// HitRate returns the share of requests that e has answered itself, as text.
+// HitRate formats the percentage of requests that the edge served locally. It returns "none" if
+// there were no requests.
 func (e Edge) HitRate() string {
 	if e.Hits+e.Misses == 0 {
 		return "none"
@@ -58,7 +59,7 @@ func (e Edge) HitRate() string {
 	return fmt.Sprintf("%d%%", 100*e.Hits/(e.Hits+e.Misses))
 }
 
-// LagText returns the lag as text.
+// LagText formats e.Lag as a duration, or returns "none" if it is zero.
 func (e Edge) LagText() string {
 	if e.Lag == 0 {
 		return "none"
@@ -100,7 +101,8 @@ func (s *Server) edgeTokens(ctx context.Context) ([]catalog.Token, error) {
 	return all, err
 }
 
-// List returns the edges of the whole cluster. It waits up to a second for the other nodes.
+// List returns the state of every edge, whichever node it polls. It waits up to a second for the
+// other nodes.
 func (s *Server) List(ctx context.Context) (all []Edge) {
 	// An error means that the catalog is damaged, which is reported as a separate problem.
 	tokens, _ := s.edgeTokens(ctx)
@@ -191,7 +193,7 @@ func warningsOf(edges []Edge) (all []string) {
 	return all
 }
 
-// Metrics returns the metrics of the edges of the whole cluster, by the name of their token.
+// Metrics returns cluster-wide metrics for each edge, labelled with the name of its token.
 func (s *Server) Metrics() *metric.Set {
 	set := new(metric.Set)
 	edges := metric.OnScrape(set, func() ([]Edge, bool) { return s.List(context.Background()), true })

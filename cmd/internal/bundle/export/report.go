@@ -32,6 +32,7 @@ type Report struct {
 	Problems   []warm.Problem `json:"problems"`
 }
 
+// count adds an exported version to the report's totals.
 func (r *Report) count(v version) {
 	r.Versions++
 	if v.Database == "" {

@@ -32,6 +32,7 @@ func (m *Machine) identify(ctx context.Context, d *directory, host string, membe
 		d.addMachines(installed.Cluster.Join...)
 	}
 
+	// Remember where in the list the addresses from the --join flag begin.
 	d.joinFlagStart = len(d.config.Cluster.Join)
 	for _, member := range members {
 		address, err := d.addressOf(member)

@@ -51,6 +51,7 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error
 
 	s.Logins = append(s.Logins, *l)
 	changes, err := m.applyAndSave(ctx, s, goEnv)
+	// Remove whichever netrc entry is now unused: the new entry on failure, the old one on success.
 	isSameEntry := old != nil && old.Netrc && l.Netrc && old.Token == l.Token
 	switch {
 	case isSameEntry:

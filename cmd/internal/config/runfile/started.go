@@ -39,7 +39,8 @@ type Setting struct {
 	Hidden bool   `json:"hidden,omitempty"` // whether a credential was removed from Values
 }
 
-// ReadStarted returns how the node was started. It returns nil for a node of an older release.
+// ReadStarted reads the node's startup settings from its run file. It returns nil if the node runs
+// an older release that does not record them.
 func (n Node) ReadStarted() (*Started, error) {
 	path := filepath.Join(n.DataDir, FileName)
 	full, err := read(path, trustDirOwner)

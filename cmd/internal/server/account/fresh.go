@@ -11,9 +11,9 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// freshCookie marks a browser that has just returned from the provider. It grants no rights. It
-// only keeps [Pages.askProviderAgain] from redirecting in a loop, without relying on the clocks of
-// two nodes.
+// freshCookie marks a browser that has just returned from the identity provider. It grants no
+// rights. It only keeps [Pages.askProviderAgain] from redirecting in a loop. Checking the session's
+// age instead would require the nodes' clocks to agree.
 const freshCookie = "modmirror-fresh"
 
 // markFresh sets freshCookie if the next page is the login approval page, so that the user is not

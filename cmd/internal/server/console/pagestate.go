@@ -109,7 +109,7 @@ func (v *pageState) showOutcome(s layout.State, c api.Confirmation, format strin
 	}
 }
 
-// question is the data of the template "confirm".
+// question holds the data for the "confirm" template.
 type question struct{ Title, Effect, Button string }
 
 // confirmed reports whether the user has confirmed the action. If not, it switches to a

@@ -28,7 +28,7 @@ type keyring struct {
 	source  keySource
 	current atomic.Pointer[keys] // nil until the first successful fetch
 
-	lock    task.Semaphore // guards the fields below, and is held while the source is asked
+	lock    task.Semaphore // guards the fields below, and is held while keys are being fetched
 	renewAt time.Time      // when the keys are next due for renewal
 	// rejectedAt is when the keys were last renewed because the server rejected them.
 	rejectedAt time.Time
@@ -81,7 +81,7 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	return keys{}, fmt.Errorf("no credentials from %s: %v", r.source.name, errors.Join(r.err, ctx.Err()))
 }
 
-// renew asks the source for keys, and plans the next renewal. The caller must hold r.lock.
+// renew fetches keys from the source, and schedules the next renewal. The caller must hold r.lock.
 func (r *keyring) renew(ctx context.Context) {
 	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()

@@ -2,8 +2,8 @@
 // imports that let code run programs, use the network or bypass memory safety.
 //
 // Both zips are hostile input. Each step has limits on time and memory, and the result lists all
-// omissions. A Go file is either checked for new imports, or counted in [Report.Unchecked].
-// Files are equal only if their bytes are, because an author can choose the checksums in a zip.
+// omissions. A Go file is either checked for new imports, or counted in [Report.Unchecked]. Files
+// with matching CRCs are still compared byte for byte, because an author can forge a CRC.
 package diff
 
 import (
@@ -179,7 +179,8 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 	return "", nil
 }
 
-// isNonTestGo reports whether a file is Go source that can become part of a dependent's program.
+// isNonTestGo reports whether a file is Go source that can become part of a program that imports
+// the module.
 func isNonTestGo(name string) bool {
 	base := path.Base(name)
 	return strings.HasSuffix(base, ".go") && !strings.HasSuffix(base, "_test.go") && base[0] != '_' && base[0] != '.'

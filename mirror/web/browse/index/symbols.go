@@ -27,6 +27,7 @@ func symbolsOf(m *browse.Module, p browse.Package) symbols {
 	return symbols{pkg: p.Name, all: all, lower: fold(all)}
 }
 
+// size estimates the memory used by s, in bytes.
 func (s symbols) size() int { return 64 + 2*len(s.all) }
 
 // match reports how well a search word matches the package's exported identifiers: exactly, as a
@@ -55,7 +56,8 @@ func (s symbols) unqualified(word string) string {
 
 // find returns at most limit symbols that contain one of the words. Exact matches come first.
 func (s symbols) find(words query, limit int) (found []string) {
-	// Look for a whole name, then a whole member, then a prefix, then any part.
+	// Try each word as a whole identifier, then as the name of a method or field, then as a prefix,
+	// and finally as any substring. Each pair is the text required before and after the word.
 	for _, around := range [][2]string{{"\n", "\n"}, {".", "\n"}, {"\n", ""}, {"", ""}} {
 		for _, w := range words {
 			pattern := around[0] + s.unqualified(w.text) + around[1]
