@@ -17,9 +17,9 @@ import (
 
 // An edge is a cache at a remote site that applies the rules of a central mirror. To keep working
 // while the central mirror is unreachable, the edge requests a briefing about each module in
-// advance. A briefing holds the decisions about the module's versions, its list and @latest, and
-// the related paths that are not modules. Brief runs on the central mirror, and TakeBriefing on the
-// edge.
+// advance. A briefing states which of the module's versions the rules allow. It also contains the
+// module's list and @latest, and the related paths that are not modules. Brief runs on the central
+// mirror, and TakeBriefing on the edge.
 
 // Survey checks the stored versions of a module against the rules, and returns the results. It
 // covers only versions that the client may read. Any lookups on other hosts stop at the deadline.
@@ -39,8 +39,8 @@ func (m *Mirror) Survey(r *http.Request, path string, deadline time.Time) (s gua
 }
 
 // retracted returns the versions that are stored and allowed, yet missing from the module's list
-// because a refused version retracts them. A site never sees the refused version, so without this
-// information it would list them.
+// because a refused version retracts them. A downstream mirror or edge never sees the refused
+// version, so without this information it would list them.
 func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 	rules, err := m.guard.Module(r.Context(), path)
 	if err != nil || rules.AllowsAll() && !m.config.Private.IsPrivate(path) {
@@ -89,8 +89,8 @@ func (m *Mirror) cachedAnswer(r *http.Request, op artifact.Op, path string) ([]b
 }
 
 // Brief returns the briefing about a module for the edge that sent r. For a public module, all
-// edges get the same briefing. The caller supplies the subpaths that have a listing
-// in the catalog.
+// edges get the same briefing. The subpaths are the paths below the module for which the catalog
+// stores a listing.
 func (m *Mirror) Brief(r *http.Request, path string, subpaths []string,
 	deadline time.Time) (b edge.Briefing, err error) {
 	ctx := r.Context()
@@ -138,7 +138,8 @@ func ignoreExpected(err error) error {
 	return err
 }
 
-// TakeBriefing stores the parts of a briefing that an edge needs to answer in an outage.
+// TakeBriefing stores the parts of a briefing that an edge needs to serve requests while the
+// central mirror is unreachable.
 func (m *Mirror) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
 	errs := []error{m.resolver.AdoptListing(ctx, path, b.List, b.Latest)}
 	for _, mv := range b.Absent {

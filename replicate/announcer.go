@@ -11,8 +11,9 @@ import (
 // with the next entry or after CommitTimeout. That would slow down every write on a follower,
 // because a write returns only after the follower has applied it.
 //
-// It sends the same request that raft would send, so a late or lost announcement is harmless. If an
-// announcement overtakes the entry that it refers to, the follower simply rejects it.
+// The announcer sends the same request that raft would send, so a late or lost announcement is
+// harmless. If an announcement overtakes the entry that it refers to, the follower simply rejects
+// it.
 type announcer struct {
 	core *raftCore
 
@@ -33,8 +34,8 @@ func (a *announcer) announce(index uint64) {
 
 	var entry raft.Log
 	if err := a.core.store.GetLog(index, &entry); err != nil {
-		// Skipping the announcement only causes a delay, since raft also tells the followers about
-		// the commit.
+		// Skipping the announcement only causes a delay, since raft will send the commit index
+		// itself.
 		return
 	}
 	req := &raft.AppendEntriesRequest{

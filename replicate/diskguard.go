@@ -10,8 +10,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// diskGuard permanently stops the writes to the log and the catalog at the first disk fault. See
-// [disk.Latch].
+// diskGuard permanently stops all writes to the Raft log and the catalog at the first disk fault.
+// See [disk.Latch].
 //
 // A full disk is not a fault: the write is retried, and other writers get an error meanwhile. A
 // hanging disk is not a fault either, if the write succeeds in the end.

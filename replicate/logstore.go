@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// logBackend is raft's storage, without snapshots.
+// logBackend is raft's storage for log entries, the current term and the vote.
 type logBackend interface {
 	raft.LogStore
 	raft.StableStore

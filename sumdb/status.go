@@ -32,7 +32,7 @@ type Status struct {
 // SourceStatus is the health of one source.
 type SourceStatus struct {
 	Name  string
-	Proxy bool // the source is a proxy, so it is asked for /supported
+	Proxy bool // the source is a module proxy, not the database itself
 	// Usable is false for a proxy that has not recently confirmed, through /supported, that it
 	// serves the database. It is true for all other sources.
 	Usable    bool
@@ -54,7 +54,7 @@ func (s *source) status() SourceStatus {
 	}
 }
 
-// Status returns the state of db. Errors come from the catalog.
+// Status returns the state of db. It fails only if the catalog cannot be read.
 func (db *DB) Status(ctx context.Context) (Status, error) {
 	s := Status{Name: db.name, Key: db.Key, Offline: db.Offline}
 	if at := db.advancer.confirmedAt.Load(); at != 0 {
@@ -107,7 +107,7 @@ type FollowStatus struct {
 	Err    error // the error from the last attempt to fetch tiles, or nil
 }
 
-// followProgress publishes the follower's status to other goroutines.
+// followProgress publishes the status of the [tileFollower] to other goroutines.
 type followProgress struct {
 	mu   sync.Mutex
 	last FollowStatus // guarded by mu

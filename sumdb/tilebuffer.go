@@ -6,7 +6,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// maxBuffered limits the tiles held in memory until they can be written. That is at most 8 MiB.
+// maxBuffered is the maximum number of unwritten tiles that are held in memory. Together they take
+// at most 8 MiB.
 const maxBuffered = 1024
 
 // PutOrBuffer is like Put, but keeps the tiles in memory if they cannot be written. Clients thus
@@ -55,6 +56,7 @@ func (s *TileStore) Flush() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, t := range tiles {
+		// Keep a tile that has grown in the meantime, because its new hashes are not on disk yet.
 		if k := keyOf(t); len(s.buffered[k]) == len(data[i]) {
 			delete(s.buffered, k)
 		}

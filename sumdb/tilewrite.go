@@ -21,8 +21,8 @@ import (
 )
 
 // To store a batch of tiles, Put locks them, writes and fsyncs a temporary file for each, renames
-// the files into place, and fsyncs their directories. Only then are the tiles cached in memory, so
-// a later Put can safely skip any tile that it finds in the cache.
+// the files into place, and fsyncs their directories. It caches the tiles in memory only after they
+// are durable, so a later Put can safely skip any tile that it finds in the cache.
 
 // errTileWrite is matched by all errors that result from failing to write a tile.
 var errTileWrite = errors.New("store tiles")
@@ -30,9 +30,9 @@ var errTileWrite = errors.New("store tiles")
 // Put stores authenticated tiles durably. An existing file is kept if it already contains the tile.
 // A file with different hashes must be damaged, and is replaced.
 //
-// An error matches [artifact.ErrUnavailable]. After a failed write or fsync, the kernel's copy of
-// the file is unknown, so every Put fails until the store is reopened. A full disk, or a write
-// that hangs and then completes, does not have this effect.
+// An error matches [artifact.ErrUnavailable]. After a failed write or fsync, the state of the file
+// on disk is unknown, so every Put fails until the store is reopened. A full disk, or a write that
+// hangs and then completes, does not have this effect.
 func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 	if s.readOnly {
 		return fmt.Errorf("store tiles: opened to be read only: %w", artifact.ErrUnavailable)
@@ -168,7 +168,8 @@ func (s *TileStore) replaceFile(name string, data []byte, beforeRename func()) (
 	return s.runDiskOp("rename a file", func() error { return s.root.Rename(temp, name) })
 }
 
-// syncParents fsyncs the directories of keys, and the parents of new directories.
+// syncParents fsyncs the directories that contain the given tiles, and the parent of each directory
+// that has not been fsynced before.
 func (s *TileStore) syncParents(keys []tileKey) error {
 	dirs := make(map[string]bool)
 	s.mu.Lock()
@@ -212,14 +213,15 @@ func (s *TileStore) syncDir(dir string) error {
 	return s.fsync(f)
 }
 
-// fsync makes f durable. A failure stops all writes, unless the disk is full: then the temporary
-// file is removed, and the next attempt writes another.
+// fsync makes f durable. A failure stops all writes, unless f is a temporary file and the disk is
+// full. In that case the caller removes the file, and the next attempt writes a new one.
 func (s *TileStore) fsync(f *os.File) error {
 	return s.runDiskOp("fsync", func() error { return s.fsyncOnce(f) })
 }
 
-// fsyncOnce must stay a function of its own. Inside the closure in fsync, the compiler would not
-// remove the call of fault.Error, which is empty in a release build.
+// fsyncOnce performs the fsync for [TileStore.fsync]. It must remain a separate function: inside a
+// closure, the compiler would not remove the call of fault.Error, which is empty in a release
+// build.
 func (s *TileStore) fsyncOnce(f *os.File) error {
 	err := fault.Error(fault.TileFsync)
 	if err == nil {
@@ -236,7 +238,7 @@ func (s *TileStore) fsyncOnce(f *os.File) error {
 }
 
 // runDiskOp runs one operation that changes the disk. A failure stops all writes, unless the disk
-// was full or too many files were open: those lose no data.
+// was full or too many files were open, since neither error loses data.
 func (s *TileStore) runDiskOp(what string, f func() error) error {
 	err := s.latch.Watch(what, f)
 	if err == nil {
@@ -256,13 +258,15 @@ func (s *TileStore) runDiskOp(what string, f func() error) error {
 	return err
 }
 
+// isDir reports whether f is a directory. To be safe, it returns true if Stat fails.
 func isDir(f *os.File) bool {
 	fi, err := f.Stat()
 	return err != nil || fi.IsDir()
 }
 
 // lock waits for exclusive access to the tiles of batch, or until the store stops writing, and
-// returns the keys that it took. It takes them in order, so two batches cannot deadlock.
+// returns the keys that it locked. The caller must unlock them even after an error. Keys are locked
+// in sorted order, so two batches cannot deadlock.
 func (s *TileStore) lock(batch map[tileKey][]byte) (taken []tileKey, err error) {
 	order := func(a, b tileKey) int { return cmp.Or(cmp.Compare(a.level, b.level), cmp.Compare(a.number, b.number)) }
 	for _, k := range slices.SortedFunc(maps.Keys(batch), order) {

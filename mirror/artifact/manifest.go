@@ -48,7 +48,7 @@ func NewManifest(mv module.Version, r Record) (Manifest, error) {
 	return Manifest{Module: mv, Record: r, ZipSum: zip, ModSum: mod}, nil
 }
 
-// Validate checks that m is well-formed and its sums are those of its record. It does not check the
+// Validate checks that m is well-formed and that its sums match its record. It does not check the
 // record's proof, which needs a tree's root hash (see [Record.Check]).
 func (m Manifest) Validate() error {
 	if err := module.Check(m.Module.Path, m.Module.Version); err != nil {
@@ -83,7 +83,8 @@ func (m Manifest) Validate() error {
 
 // Merge returns m, extended by the artifacts that only n contains. An existing artifact is never
 // replaced, even by a different .info file or another zip with the same sum, so all nodes always
-// serve the same bytes. If the sums differ, Merge returns m and [ErrConflict]. Merge is pure.
+// serve the same bytes. If the sums differ, Merge returns m and [ErrConflict]. Merge is
+// deterministic and has no side effects.
 func (m Manifest) Merge(n Manifest) (Manifest, error) {
 	if m.Module != n.Module {
 		return m, fmt.Errorf("merge manifests of %s and %s", m.Module, n.Module)
@@ -120,9 +121,9 @@ type Publication struct {
 	Acks []Ack
 }
 
-// Listing is the upstream's last unverified answer about a module path. A zero time means that the
-// list or @latest was never fetched. If both times are set and there is no content, there is no
-// module at Path.
+// Listing is the version list and @latest that the upstream last sent for a module path. Unlike
+// artifacts, they cannot be verified. A zero time means that the list or @latest was never fetched.
+// If both times are set and there is no content, there is no module at Path.
 type Listing struct {
 	Path     string
 	Versions []string  // the answer to /@v/list: canonical, sorted, without pseudo-versions

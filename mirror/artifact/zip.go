@@ -20,9 +20,9 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// These limits add to those of golang.org/x/mod/zip. They bound the memory and time spent on a zip
-// before it is decompressed (CVE-2021-39293, CVE-2025-61728). The largest toolchains have 12,000
-// entries and a directory of 2 MB.
+// These limits apply in addition to the limits in golang.org/x/mod/zip. They bound the memory and
+// time spent on a zip before it is decompressed (CVE-2021-39293, CVE-2025-61728). The largest
+// toolchains have 12,000 entries and a directory of 2 MB.
 const (
 	// MaxZipDirectory bounds the central directory, in bytes. That is about 500,000 entries.
 	MaxZipDirectory = 64 << 20
@@ -70,12 +70,12 @@ type ZipSums struct {
 // concurrently; if both fail, the error from step 2 is returned.
 //
 // For a bad zip the error matches [ErrRefused] and names the first bad entry. For a failed read it
-// matches [ErrUnavailable]. If ctx ends, it wraps the cause. Errors do not mention the module
-// version.
+// matches [ErrUnavailable]. If ctx is done, the error wraps the context's cause. Errors do not
+// mention the module version.
 //
-// CheckZip uses all processors, with about 140 KB each and 800 bytes per entry. It waits while
-// other checks hold too much memory (see [CheckZipMemory]). The caller limits the number of
-// checks.
+// CheckZip uses all processors, and needs about 140 KB of memory per processor and 800 bytes per
+// entry. It waits while other checks hold too much memory (see [CheckZipMemory]). The caller must
+// limit the number of concurrent checks.
 func CheckZip(ctx context.Context, f ZipFile, size int64, m module.Version) (ZipSums, error) {
 	src := &zipSource{r: f}
 	sums, err := catchPanic(func() (ZipSums, error) { return checkZip(ctx, src, size, f.Name(), m) })
@@ -273,8 +273,8 @@ const smallZip = 1 << 20
 
 var smallZips = sync.Pool{New: func() any { return new([smallZip]byte) }}
 
-// preload buffers a small zip until done is called. If that read fails, later reads report the
-// error.
+// preload reads a small zip into memory, where it stays until done is called. If the read fails, s
+// keeps reading from the file, and ReadAt reports any error.
 func (s *zipSource) preload(size int64) (done func()) {
 	if size <= 0 || size > smallZip {
 		return func() {}

@@ -56,10 +56,10 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 	return refusal
 }
 
-// recordTime returns when a version was added to the checksum database, or the zero time if it has
-// not been. The age of a new version is counted from its first lookup. That lookup makes the
-// database add the record, and the cluster then commits a timestamped tree head that contains the
-// record.
+// recordTime returns the time at which a version was added to the checksum database, or the zero
+// time if the database does not contain it. The age of a new version is counted from its first
+// lookup. That lookup makes the database add the record, and the cluster then commits a timestamped
+// tree head that contains the record.
 func (g *Guard) recordTime(ctx context.Context, man artifact.Manifest, lookUp bool) (at time.Time, err error) {
 	if at, ok := g.recordTimes.Get(man.Module); ok {
 		return at, nil

@@ -108,15 +108,16 @@ func (w *Watch) Err() error {
 	return nil
 }
 
-// expiredError marks an error from [Access.May] which means that the credential has expired.
+// expiredError is implemented by the error that [Access.May] returns if the credential has expired.
 type expiredError interface{ Expired() }
 
-// outdatedError marks an error from [Access.May] which means that this node has missed a change
-// which may have revoked the credential.
+// outdatedError is implemented by the error that [Access.May] returns if this node has missed a
+// catalog change that may have revoked the credential.
 type outdatedError interface{ Outdated() }
 
 // Check revalidates the credential and returns [Watch.Err]. If validation is temporarily
-// impossible, the request continues, unless this node knows that it has missed a revocation.
+// impossible, the request continues, unless this node may have missed a revocation (see
+// [outdatedError]).
 func (w *Watch) Check() error {
 	if w.list == nil || w.Err() != nil || w.expired.Load() {
 		return w.Err()

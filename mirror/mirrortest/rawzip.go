@@ -82,7 +82,8 @@ func RawZip(comment string, entries ...Entry) []byte {
 	return out
 }
 
-// Repack returns an uncompressed zip with the same contents and go.sum hash as b, but other bytes.
+// Repack returns an uncompressed zip with the same contents and go.sum hash as b, but a different
+// SHA-256 digest.
 func Repack(b []byte) []byte {
 	r, err := zip.NewReader(bytes.NewReader(b), int64(len(b)))
 	must(err)

@@ -9,7 +9,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// WriteTree writes all modules below dir, in the layout of a file:// GOPROXY. It ignores faults.
+// WriteTree writes all modules below dir, in the layout of a file:// GOPROXY. Injected faults do
+// not affect the files.
 func (u *Upstream) WriteTree(dir string) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -61,11 +61,13 @@ func (area *holdingArea) writeMetadata(digest string, meta any) error {
 	if err := area.store.disk.Rename(d.name, area.file(digest)+".json"); err != nil {
 		return area.store.writeError("rename a description", err)
 	}
+	// The draft's file has been renamed, so the deferred Discard must not try to delete it.
 	d.name = ""
 	return nil
 }
 
-// maxMetadata is the size limit of a .json file. JSON escapes can make a reason six times as long.
+// maxMetadata is the size limit of a .json file. The file includes the reason for the rejection,
+// and JSON escaping can make that text up to six times as long.
 const maxMetadata = 8 * maxReason
 
 // readMetadata returns the metadata of a file, or the zero value and an error.

@@ -19,8 +19,8 @@ import (
 
 // This file supports migrating private modules from another module proxy, the "old proxy". Existing
 // go.sum files contain the hashes of the files that this proxy served. The git repository may have
-// changed since, and whatever the mirror stores first is permanent. A private entry can therefore
-// consult the old proxy as well as git. Requests are routed as follows:
+// changed since, and whatever the mirror stores first is permanent. The source of a private module
+// can therefore consult the old proxy as well as git. Requests are routed as follows:
 //
 //	a version                  the old proxy, and git only after a clear 404 or 410 for the zip
 //	a list                     the versions of both
@@ -69,7 +69,8 @@ func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 type choice struct {
 	list *List
 	// pin is a separate [artifact.WithPin] context in which package git can record the resolved
-	// commit. Such a context holds only one value, and the caller's already holds this choice.
+	// commit. Such a context holds only one value, and the caller's context already holds this
+	// choice.
 	pin context.Context
 }
 

@@ -13,20 +13,20 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// This file detects when an upstream rejects all requests. Rejections of individual modules are
+// This file detects when an upstream refuses all requests. Refusals of individual modules are
 // normal, for example for legal reasons or because of a company's web filter. But if a password
-// expires or a firewall rule changes, everything is rejected and the operator must act. To
+// expires or a firewall rule changes, everything is refused and the operator must act. To
 // distinguish the two cases, the node repeats a request that succeeded earlier.
 
 const (
 	// refusingAfter applies when no request has succeeded yet, so there is none to repeat. After
-	// this many unrelated modules are rejected, the source is assumed to reject everything.
+	// this many unrelated modules are refused, the upstream is assumed to refuse everything.
 	refusingAfter = 3
 
 	refusalCheckEvery = 5 * time.Second
 )
 
-// refusals tracks whether a source refuses all requests.
+// refusals tracks whether an upstream refuses all requests.
 type refusals struct {
 	refusalMu   sync.Mutex // guards the fields below
 	lastServed  *request   // the last request that succeeded; nil if there was none
@@ -43,7 +43,8 @@ type refusals struct {
 	checkedAt time.Time
 }
 
-// refusalStatus returns the status if err says that the source refuses this node, or else 0.
+// refusalStatus returns the HTTP status of err if the upstream or an HTTP proxy denied this node
+// access. Otherwise it returns 0.
 func refusalStatus(err error) int {
 	if proxyErr := egress.Of(err); proxyErr != nil && egress.IsRefusal(proxyErr) {
 		return proxyErr.Status
@@ -59,7 +60,7 @@ func refusalStatus(err error) int {
 	return 0
 }
 
-// noteRefusal records the result of a request for a module.
+// noteRefusal records the result of a request for a module, whether or not it was refused.
 func (r *refusals) noteRefusal(q request, err error) {
 	if q.module.Path == "" {
 		return
@@ -102,7 +103,8 @@ func (r *refusals) refusing() int {
 
 // nextCheck returns a test request that shows whether the upstream refuses all requests or only
 // some modules. If possible, it repeats one that succeeded earlier. If due is false, no test is
-// needed yet.
+// needed yet. Otherwise nextCheck records the time, and the next test is not due for
+// refusalCheckEvery.
 func (r *refusals) nextCheck() (q request, due bool) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
@@ -161,7 +163,7 @@ func (l *List) checkRefusals(ctx context.Context) {
 	}
 }
 
-// Refusing returns an error if a proxy in the list rejects all requests from this node. The message
+// Refusing returns an error if a proxy in the list refuses all requests from this node. The message
 // suggests a fix, and reveals no module paths or addresses. [List.Watch] must be running. A nil
 // List returns nil.
 func (l *List) Refusing() error {

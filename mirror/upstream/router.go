@@ -19,8 +19,8 @@ import (
 // the public upstream list. Private module paths are never sent to any other source, nor are
 // prefixes that only private modules use.
 type Router struct {
-	// CheckPublic can refuse a path before it is sent to the public list. Set it before the first
-	// use.
+	// CheckPublic can refuse a path before it is sent to a public upstream. It must be set before
+	// the Router is first used.
 	CheckPublic func(path string) error
 
 	public *List
@@ -140,8 +140,8 @@ func (r *Router) Silent(match string) error {
 	return r.public.Silent()
 }
 
-// Private reports whether each private source is unresponsive, keyed by pattern. Entries without a
-// source are omitted.
+// Private reports whether each private source is unresponsive, keyed by pattern. Patterns that have
+// no source configured are omitted.
 func (r *Router) Private() map[string]bool {
 	if len(r.sources()) == 0 {
 		return nil

@@ -29,8 +29,9 @@ const (
 )
 
 // Handler serves "POST /warm?platform=linux/amd64". The request body is any file that package
-// modlist can parse. The response is sent when the run has finished, with status 200 if everything
-// is stored and 422 otherwise. It contains the [Report], as JSON if the client accepts that.
+// modlist can parse. The response is sent after all the listed versions have been processed, with
+// status 200 if everything is stored and 422 otherwise. It contains the [Report], as JSON if the
+// client accepts that.
 type Handler struct {
 	// Get returns the requested content on behalf of the caller; see [mirror.Mirror.Get]. Unlike
 	// the mirror's Open method, it also handles @latest, version queries and cached-only requests.

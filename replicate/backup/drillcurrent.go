@@ -33,8 +33,9 @@ func (r Running) descendsFrom(cluster string) bool {
 	})
 }
 
-// checkCurrent returns an error if the backup, though intact, does not cover the running cluster.
-// The check is skipped if the operator has set --at or --generation.
+// checkCurrent returns an error if the backup, though intact, belongs to a cluster that has since
+// been replaced, or is no longer updated by the running cluster. The check is skipped if the
+// operator has set --at or --generation.
 func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 	o := d.restore.RestoreOptions
 	cluster := d.report.Restore.Manifest.Point.Cluster

@@ -85,7 +85,7 @@ func (s *continuousSource) matches(m Manifest) error {
 	return nil
 }
 
-// fill copies no blob, because the restored node reads them from the bucket.
+// fill copies no blobs, because the restored node reads them from the bucket.
 func (s *continuousSource) fill(_ context.Context, _ *copier, _ *store.Store, _ string,
 	c *checkedCatalog) (Manifest, error) {
 	m := c.manifest
@@ -161,7 +161,9 @@ func (r *restore) copyFromReplaced(ctx context.Context, f *checker, use blobUse)
 	return f.store.Durable(ref) == nil
 }
 
-// findBlobs compares the blobs that c refers to with a listing of the bucket.
+// findBlobs compares the blobs that c refers to with a listing of the bucket, and records the
+// results in rep. If a blob is missing, and was neither moved to the trash nor deliberately erased,
+// findBlobs calls rescue, which reports whether it could copy the blob from elsewhere.
 func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep *ContinuousReport,
 	rescue func(blobUse) bool) error {
 	progress, err := c.BucketProgress(ctx, s.String())
@@ -212,7 +214,8 @@ func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep
 	return nil
 }
 
-// wasErased reports whether the cluster removed or dropped an artifact after the chosen moment.
+// wasErased reports whether the cluster deliberately deleted an artifact after the point in time
+// that is being restored.
 func (s *continuousSource) wasErased(ctx context.Context, use blobUse) bool {
 	if s.latestCatalog == nil {
 		return false

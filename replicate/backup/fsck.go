@@ -52,9 +52,9 @@ func (r FsckReport) Print(w io.Writer) error {
 	return err
 }
 
-// Fsck checks the data directory of a stopped node, and changes nothing. If log is a terminal, it
-// shows progress. Damage goes into the report. An error means that the directory could not be
-// checked, and matches [replicate.ErrLocked] if a node runs there.
+// Fsck checks the data directory of a stopped node, and changes nothing. If log is a terminal, Fsck
+// displays its progress there. Any damage is listed in the report. An error means that the
+// directory could not be checked, and matches [replicate.ErrLocked] if a node runs there.
 func Fsck(ctx context.Context, dir string, log io.Writer) (FsckReport, error) {
 	c, err := OpenCatalog(dir)
 	if err != nil {
@@ -332,7 +332,8 @@ func (f *checker) checkSum(ctx context.Context, use blobUse) error {
 	return nil
 }
 
-// checkModSum checks a go.mod that is stored as a blob. The catalog checks the inline ones.
+// checkModSum checks a go.mod that is stored as a blob. Smaller go.mod files are stored in the
+// catalog, and are checked with it.
 func checkModSum(file io.Reader, want string) error {
 	b, err := io.ReadAll(file)
 	if err != nil {
@@ -377,6 +378,8 @@ func (f *checker) checkRecord(ctx context.Context, m artifact.Manifest) {
 	}
 }
 
+// database returns the tiles and newest tree head of a checksum database, opening it on first use.
+// If that fails, later calls return errReported.
 func (f *checker) database(ctx context.Context, name string) (*fsckDatabase, error) {
 	if db, ok := f.databases[name]; ok {
 		if db == nil {
@@ -399,8 +402,8 @@ func (f *checker) database(ctx context.Context, name string) (*fsckDatabase, err
 	return f.databases[name], nil
 }
 
-// checkOtherBlobs checks the digests of the blobs that no manifest names. A crash may leave such
-// blobs, and the mirror removes them later.
+// checkOtherBlobs checks the digests of the blobs that no manifest refers to. A crash may leave
+// such blobs, and the mirror removes them later.
 func (f *checker) checkOtherBlobs(ctx context.Context) error {
 	f.progress.Stage("other blobs", unknownTotal)
 	for ref, err := range f.store.All() {

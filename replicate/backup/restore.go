@@ -150,8 +150,8 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	return err
 }
 
-// open copies the catalog of the backup to path. It fails if the catalog is damaged or not
-// acceptable.
+// open copies the backup's catalog to path and opens the copy. It fails if the catalog is damaged
+// or [restore.accept] rejects it.
 func (r *restore) open(ctx context.Context, src restoreSource, path string, note restoreNote) (*checkedCatalog, error) {
 	r.copier.progress.Stage("catalog", unknownTotal)
 	if err := src.catalog(ctx, path); err != nil {
@@ -169,7 +169,8 @@ func (r *restore) open(ctx context.Context, src restoreSource, path string, note
 }
 
 // accept checks whether the backup's catalog may be restored. It verifies the checksum database
-// keys and the manifest, guards against a rollback, and checks the free disk space.
+// keys and the manifest, guards against a rollback, and checks the free disk space. It also
+// prepares the audit entry for the restore.
 func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
 	if err := r.checkKeys(c); err != nil {
 		return err

@@ -67,7 +67,7 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	return openTarSource(path, f, ids)
 }
 
-// dirSource is one generation of a directory.
+// dirSource is a restoreSource that reads one generation from an unencrypted backup directory.
 type dirSource struct {
 	backupDir
 	generation
@@ -117,7 +117,8 @@ func (s *dirSource) catalog(ctx context.Context, path string) error {
 	return s.copyCatalog(ctx, s.backupDir, path)
 }
 
-// copyCatalog copies the catalog of g to a new file at path, and compares its checksum.
+// copyCatalog copies the catalog of g to a new file at path, and verifies its size and checksum
+// against g's manifest.
 func (g generation) copyCatalog(ctx context.Context, d files, path string) error {
 	name := generationFile(g.name, catalog.Name)
 	f, err := d.open(ctx, name)

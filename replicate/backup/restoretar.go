@@ -18,8 +18,9 @@ import (
 	"modmirror/sumdb"
 )
 
-// tarSource reads a tar once, from start to end. It accepts only the files that the catalog names,
-// in the order in which [Make] writes them. It never uses a name from the tar as a path on disk.
+// tarSource reads a tar once, from start to end. It accepts only the files that the backup's
+// catalog refers to, in the order in which [Make] writes them. It never uses a name from the tar as
+// a path on disk.
 type tarSource struct {
 	name   string
 	stream io.Reader

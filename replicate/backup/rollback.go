@@ -13,9 +13,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// refuseRollback returns an error if the restore would go back to an older tree head or lose
-// evidence of a fork. The operator can override this by giving a reason, which is recorded in the
-// audit log.
+// refuseRollback returns an error if the restore would roll a checksum database back to an older
+// tree head or lose evidence of a fork. The operator can override this by giving a reason, which is
+// recorded in the audit log.
 func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note restoreNote) error {
 	var rollbacks []string
 	if note.ReadError != "" {

@@ -2,8 +2,8 @@ package catalog
 
 import "bytes"
 
-// Nodes built with different Go releases must apply entries identically. Packages encoding/json
-// and time have changed which malformed input they accept, so this file parses both formats by
+// Nodes built with different Go releases must apply entries identically. Packages encoding/json and
+// time have changed which malformed input they accept, so this file parses JSON and timestamps by
 // hand.
 
 // isCanonicalTime reports whether s is a time in UTC as time.RFC3339Nano prints it, and not Go's

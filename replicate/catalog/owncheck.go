@@ -12,7 +12,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// checkLogRow checks a row of bucketLog against its hashes, the manifests and the index.
+// checkLogRow checks a row of bucketLog (the cluster's own log of checksum records) against the
+// stored tree hashes, the manifests and the index of versions.
 func (k *checker) checkLogRow(key, value []byte) error {
 	if err := k.tx.ownDB().checkRow(key, value); err != nil {
 		return k.report("row %x of the cluster's own log: %w", key, err)

@@ -22,9 +22,9 @@ const (
 
 // FetchBulk pulls many blobs, dividing the requests among the nodes in this zone. If they all lack
 // a blob, and this node is responsible for pulling it into the zone (see [Route]), FetchBulk asks
-// the nearest node in another zone. The take callback receives each response, along with the
-// indexes into refs that were requested. If there is no peer to ask, the error matches
-// [errors.ErrUnsupported].
+// the nearest node in another zone. The take callback receives the indexes into refs that were
+// requested, the response body, and the sender's name. If there is no peer to ask, the error
+// matches [errors.ErrUnsupported].
 func (p *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
 	take func([]int, io.Reader, string) artifact.BulkResult) error {
 	b := &bulkFetch{Puller: p, refs: refs, take: take, sources: p.bulkSources(refs)}
@@ -95,7 +95,7 @@ type bulkFetch struct {
 }
 
 // round requests each of the given blobs from its next source, with one request per node. Blobs are
-// identified by their index in b.refs. It returns those that should be retried.
+// identified by their index in b.refs. It returns the indexes that should be retried.
 func (b *bulkFetch) round(ctx context.Context, indexes []int, round int) []int {
 	indexesByNode := map[string][]int{}
 	members := map[string]peer.Member{}

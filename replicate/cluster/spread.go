@@ -49,9 +49,9 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 }
 
 // spreadOrder sorts the voters that may receive a blob, nearest first. Each remote zone gets one
-// copy before any gets a second. Slow and unreachable nodes follow. Nodes that reported that they
-// accept no blobs come last. They are still worth trying, because they may have freed disk space,
-// and otherwise refuse immediately.
+// copy before any gets a second. Slow and unreachable nodes follow. Last come the nodes whose
+// latest status shows that they cannot store blobs. They are still worth trying: they may have
+// freed disk space since, and if not, they refuse immediately.
 func spreadOrder(zone string, nearest []neighbour) []peer.Member {
 	// Lower ranks come first. Healthy voters in this zone have rank 0, and those of each other zone
 	// have ranks 0, 1, 2 and so on, which are all below len(nearest).

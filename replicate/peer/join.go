@@ -15,9 +15,9 @@ import (
 
 // Joiner adds nodes to the cluster.
 type Joiner interface {
-	// Join adds the node as a nonvoter, and returns once that is committed or if the node is
-	// already a member. On a follower it returns a *NotLeader. The joining node gives up after a
-	// permanent *Refusal, and retries after any other error.
+	// Join adds the node as a nonvoter, and waits for the change to be committed. It also succeeds
+	// if the node is already a member. On a follower it returns a *NotLeader. The joining node
+	// gives up after a permanent *Refusal, and retries after any other error.
 	Join(ctx context.Context, h Hello) error
 }
 
@@ -32,7 +32,8 @@ func (e *NotLeader) Error() string {
 	return "node " + short(e.Leader.ID) + " at " + e.Leader.Address + " leads the cluster"
 }
 
-// HandleJoin lets nodes without a cluster ask for membership: POST /v1/join?cluster=C.
+// HandleJoin registers the handler for POST /v1/join?cluster=C, through which a new node requests
+// to join the cluster.
 func (l *Link) HandleJoin(j Joiner) {
 	l.handleOpen("POST /v1/join", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if l.Self().Cluster == "" {
@@ -109,7 +110,8 @@ func (l *Link) joinOnce(ctx context.Context, cluster string, m Member) error {
 	}
 }
 
-// askToJoin sends one request to m. If m is a follower, it also returns the leader.
+// askToJoin sends one join request to m. If m is a follower, askToJoin returns the leader that m
+// reported, along with a [NotLeader] error.
 func (l *Link) askToJoin(ctx context.Context, cluster string, m Member) (leader Member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// logRefusal counts a refusal by this node, and logs it once a minute per host and text. An
-// unauthenticated caller could flood the log by provoking many different texts, so at most
-// maxLoggedRefusals lines a minute are logged in total.
+// logRefusal records in a metric that this node has refused a caller, and logs the refusal at most
+// once a minute per host and text. An unauthenticated caller could flood the log by provoking many
+// different texts, so at most maxLoggedRefusals lines a minute are logged in total.
 func (l *Link) logRefusal(from string, r *Refusal) {
 	l.metrics.acceptRefused(r.Class)
 	host, _, err := net.SplitHostPort(from)
@@ -20,8 +20,8 @@ func (l *Link) logRefusal(from string, r *Refusal) {
 
 	now := time.Now()
 	switch {
-	// This is normal after a restart, since a member does not know its cluster id until it has
-	// opened its catalog.
+	// A Fresh refusal is normal after a restart, since a member does not know its cluster id until
+	// it has opened its catalog.
 	case r.Class == Fresh:
 		l.log.Debug("a node was refused for now", "from", from, "class", string(r.Class), "err", r.Text)
 	case l.refusalLogLimit.allow(host+" "+r.Text, now):
@@ -39,11 +39,12 @@ type logLimiter struct {
 	limit int // maximum number of distinct messages per minute; default 256
 
 	mu   sync.Mutex
-	last map[string]time.Time // guarded by mu
+	last map[string]time.Time // when each message was last logged; guarded by mu
 }
 
 // allow reports whether to log a message at time t. Each message is allowed once a minute, as long
-// as the limit on distinct messages is not reached.
+// as the limit on distinct messages is not reached. If allow returns true, it records the message
+// as logged.
 func (s *logLimiter) allow(key string, t time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,7 +69,8 @@ func (s *logLimiter) full(t time.Time) bool {
 	return s.fullLocked(t)
 }
 
-// fullLocked reports whether the limit was reached in the minute before t. The caller holds mu.
+// fullLocked reports whether the limit was reached in the minute before t. If s.last is full, it
+// first deletes the entries that are older than that. The caller must hold mu.
 func (s *logLimiter) fullLocked(t time.Time) bool {
 	limit := cmp.Or(s.limit, 256)
 	if len(s.last) >= limit {

@@ -14,8 +14,8 @@ import (
 // authenticated as coming from a node of this cluster.
 func (l *Link) Raft() net.Listener { return l.raftListener }
 
-// acceptRaft exchanges hellos on an incoming Raft stream after the TLS handshake. If the caller is
-// admitted, it passes the stream to the Raft listener.
+// acceptRaft exchanges [Hello] messages on an incoming Raft stream after the TLS handshake. If the
+// remote node is admitted, acceptRaft passes the stream to the Raft listener.
 func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool) {
 	deadline, _ := ctx.Deadline()
 	tc.SetDeadline(deadline)

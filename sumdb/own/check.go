@@ -86,7 +86,8 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	}
 	if row.Inherited {
 		// Skip the rollback check for a database inherited through a restore. Its log may be behind
-		// the last signed head now, but the takeover can still add the missing records.
+		// the last signed head now, but the signer can still add the missing records when it takes
+		// the database over.
 		return nil
 	}
 	return s.checkNoRollback(ctx, st.Size)
@@ -112,6 +113,8 @@ func (s *signer) checkNewName(ctx context.Context, st artifact.OwnState) error {
 		return err
 	}
 
+	// An unused key file must be writable, so that the signer can record which cluster uses the
+	// key.
 	f, err := os.OpenFile(s.key.File, os.O_RDWR, 0)
 	if err != nil {
 		return unwritableKeyError(st, err)

@@ -13,9 +13,9 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// Each node runs one signer per key. A key publishes the log as a database, which the code calls a
-// name. Variables called "row" hold that database's catalog row, including its last signed head,
-// or nil if it is new.
+// Each node runs one signer per key. The cluster's own log is published as one checksum database
+// per key, and the code calls such a database a "name". Variables called "row" hold that database's
+// catalog row, including its last signed head, or nil if it is new.
 //
 // When the log has grown, say from 1205 to 1207 records, the signer:
 //
@@ -24,7 +24,8 @@ import (
 //  3. Signs a checkpoint, and has it cosigned by the witnesses, if there are any.
 //  4. Signs the note for the go command, and commits the head to the catalog.
 //
-// If signing could fork the database, it returns a refusal: an error that needs an operator.
+// If signing could fork the database, the signer returns a refusal: an error that only an operator
+// can resolve.
 
 const (
 	standbyDelay = time.Second           // how long a follower waits for the leader to sign
@@ -77,7 +78,7 @@ type signer struct {
 	lostHead atomic.Pointer[tlog.Tree]
 }
 
-// run signs heads until ctx ends, and raises an alarm if that keeps failing.
+// run signs heads until ctx is done, and raises an alarm if signing keeps failing.
 func (s *signer) run(ctx context.Context) {
 	backoff, alarmed := minBackoff, false
 	for ctx.Err() == nil {
@@ -89,7 +90,8 @@ func (s *signer) run(ctx context.Context) {
 		}
 
 		// Transient failures, such as elections and races between signers, resolve before the
-		// backoff reaches its maximum. Raise an alarm only then, or if the error is permanent.
+		// backoff reaches its maximum. Raise an alarm only once it has, or if the error is
+		// permanent.
 		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || backoff == maxBackoff {
 			s.problem.Store(&err)
 			if !alarmed {
@@ -319,8 +321,8 @@ func (s *signer) commitHead(ctx context.Context, row *artifact.OwnName, st artif
 	return nil
 }
 
-// signHead adds the two signed notes of tree to h. It signs the note for the go command only after
-// the witnesses have cosigned the checkpoint.
+// signHead signs tree in two formats: h.Checkpoint for the witnesses, and h.Note for the go
+// command. It signs the note only after the witnesses have cosigned the checkpoint.
 func (s *signer) signHead(ctx context.Context, h *artifact.OwnHead, tree tlog.Tree,
 	row *artifact.OwnName) (err error) {
 	var oldWitnesses []string // the witnesses of the last head

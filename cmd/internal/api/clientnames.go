@@ -90,8 +90,8 @@ func (c *clientNames) address(r *http.Request) string {
 	return c.proxies.Addr(r).String()
 }
 
-// afterCheck calls record once the credential of r is checked. If the queue is full, it calls
-// record at once with the client's address.
+// afterCheck queues the credential of r for a background check, after which record is called with
+// the client's name. If the queue is full, it calls record at once with the client's address.
 func (c *clientNames) afterCheck(r *http.Request, record func(client string)) {
 	u := pendingRecord{header: r.Header.Get("Authorization"), address: c.address(r), record: record}
 	select {
@@ -101,7 +101,7 @@ func (c *clientNames) afterCheck(r *http.Request, record func(client string)) {
 	}
 }
 
-// run checks credentials until ctx has ended and the queue is empty.
+// run checks credentials until ctx is done and the queue is empty.
 func (c *clientNames) run(ctx context.Context) {
 	for ctx.Err() == nil || len(c.queue) > 0 {
 		select {
@@ -112,8 +112,9 @@ func (c *clientNames) run(ctx context.Context) {
 	}
 }
 
-// check returns the name of a credential's owner, or "". An invalid credential does not count as a
-// failed login, because the client never learns the result.
+// check returns the name of a credential's owner, or "" if the credential cannot be validated, and
+// caches the result. An invalid credential does not count as a failed login, because the client
+// never learns the result.
 func (c *clientNames) check(ctx context.Context, header string) string {
 	if name, ok := c.cachedName(header, time.Now()); ok {
 		return name

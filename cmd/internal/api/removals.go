@@ -24,7 +24,8 @@ type Removal struct {
 	Module  string `json:"module"`
 	Version string `json:"version"`
 	Reason  string `json:"reason"`
-	// By is the name for the audit log. On the client port, the token's name is used instead.
+	// By names the person responsible, for the audit log. On the client port, the token's name is
+	// used instead.
 	By   string    `json:"by"`
 	Time time.Time `json:"time,omitzero"` // set by the node
 	// Undo requests that an earlier removal be reverted.
@@ -56,7 +57,7 @@ func (q Removal) removal() artifact.Removal {
 	}
 }
 
-// Check returns an error if no node would accept q.
+// Check returns an error if q is malformed. A client can call it before sending the request.
 func (q Removal) Check() error {
 	_, err := q.parse()
 	return err

@@ -9,7 +9,8 @@ const SigningKeyPath = "/v1/signing-key"
 // SigningKeyRequest is the body of a request to [SigningKeyPath].
 type SigningKeyRequest struct {
 	Replace bool `json:"replace,omitzero"`
-	// By is the name for the audit log. On the client port, the token's name is used instead.
+	// By names the person responsible, for the audit log. On the client port, the token's name is
+	// used instead.
 	By string `json:"by"`
 }
 
@@ -20,7 +21,8 @@ type SigningKey struct {
 	Confirmation
 }
 
-// SigningKeyHandler returns the handler that shows or replaces the signing key.
+// SigningKeyHandler returns the handler that shows or replaces the key that a central mirror uses
+// to sign data for its sites.
 func SigningKeyHandler(centre *sites.Centre) Handler {
 	return func(r Request) (_ any, err error) {
 		var q SigningKeyRequest

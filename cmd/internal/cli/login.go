@@ -185,7 +185,8 @@ func revokeUnsaved(ctx context.Context, l login.Login) error {
 		}
 	}
 
-	// The login may have failed because the user interrupted it.
+	// Ignore the cancellation of ctx, so that the token is revoked even if the user interrupted the
+	// login.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	if err := l.Revoke(ctx); err != nil {

@@ -28,7 +28,7 @@ func TargetFlags(cmd *cobra.Command) *Target {
 }
 
 // usesPeer reports whether --peer selects the internal port. The --server flag takes precedence
-// over --peer.
+// over --peer. usesPeer first reconciles the settings of t.Server and t.Node, and may modify both.
 func (t *Target) usesPeer() bool {
 	t.Server.preferCommandLine()
 	t.Node.DataDir = cmp.Or(t.Node.DataDir, t.Server.DataDir) // --data-dir applies to both clients
@@ -103,7 +103,7 @@ func (t *Target) Get(ctx context.Context, path string) (body []byte, err error) 
 // targetGroup is the heading under which the help text lists the flags that select a mirror.
 const targetGroup = "Choosing the mirror"
 
-// isOnCommandLine reports whether the command line has set a flag. cmd may be nil.
+// isOnCommandLine reports whether the named flag was given on the command line. cmd may be nil.
 func isOnCommandLine(cmd *cobra.Command, name string) bool {
 	return cmd != nil && cmd.Flag(name) != nil && config.Source(cmd.Flag(name)) == config.FromFlag
 }

@@ -42,8 +42,8 @@ func (o *Issuers) SetNode(list *yaml.Node) error {
 			return err
 		}
 
-		// Check the list after each entry, so that an error has the line of the entry that caused
-		// it.
+		// Check the list after each entry, so that an error reports the line number of the entry
+		// that caused it.
 		*o = append(*o, issuer)
 		if err := oidc.Check(*o); err != nil {
 			return errorAt(n, "oidc: %v", err)

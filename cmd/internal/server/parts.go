@@ -13,7 +13,7 @@ import (
 
 // part holds the functions that run and close one part of a node. Either may be nil.
 type part struct {
-	run   func(context.Context) error // returns when its context ends; an error stops the node
+	run   func(context.Context) error // returns when its context is done; an error stops the node
 	close func() error
 }
 
@@ -22,15 +22,15 @@ type part struct {
 type feature interface {
 	// run does the background work until ctx is done. An error stops the node.
 	run(ctx context.Context) error
-	// describe adds the feature's state to s. Clients can read it, so it must name no private
-	// module.
+	// describe adds the feature's state to s. Clients can read the status, so it must not mention
+	// private modules.
 	describe(ctx context.Context, s *api.Status)
 	// problems adds the feature's ongoing problems to l. It must not contact other nodes.
 	problems(ctx context.Context, l *problemList)
 }
 
-// parts lists the parts of a node in the order of opening. Only the goroutine that opens the node
-// adds to it.
+// parts lists the parts of a node in the order in which they were opened. Only the goroutine that
+// opens the node adds to it.
 type parts []part
 
 func (p *parts) add(more ...part) { *p = append(*p, more...) }
@@ -48,7 +48,8 @@ func (p *parts) onClose(f func()) {
 	p.add(part{close: func() error { f(); return nil }})
 }
 
-// start runs f in a new goroutine. Closing the node cancels its context and waits for it to return.
+// start runs f in a new goroutine. Closing the node cancels f's context and waits for f to return.
+// Cancelling ctx has no effect.
 func (p *parts) start(ctx context.Context, f func(context.Context)) {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var g sync.WaitGroup
@@ -71,7 +72,7 @@ func (p *parts) run(ctx context.Context) error {
 	return nil
 }
 
-// close closes all parts, the last one first. A second call does nothing.
+// close closes all parts in reverse order. A second call does nothing.
 func (p *parts) close() error {
 	var errs []error
 	for _, part := range slices.Backward(*p) {

@@ -71,8 +71,8 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	return s
 }
 
-// describeFetching fills in the fields of s that say whether this node can fetch modules for the
-// cluster, and if not, why.
+// describeFetching fills in the fields of s that indicate whether this node can fetch modules for
+// the cluster, and if not, why.
 func (r *reporter) describeFetching(s *cluster.Status) {
 	n := r.n
 	if err := n.checkWritable(); err != nil {

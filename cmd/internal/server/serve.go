@@ -19,8 +19,8 @@ import (
 	"modmirror/mirror/base/fairshare"
 )
 
-// startupWait is how long clients wait for a node that is opening. After that they get 503, because
-// the search for other nodes can take a long time.
+// startupWait is how long clients wait for a node that is still starting. After that they get a 503
+// instead of waiting longer, because discovering the other nodes can take a long time.
 const startupWait = 2 * time.Second
 
 // Serve opens a node, serves until ctx is done, drains, and closes the node.
@@ -56,7 +56,7 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	if socket.Inherited {
 		// Only a single-node cluster inherits its socket from the previous process, so clients have
 		// no other node to try. Their TLS handshakes would time out in the listen queue. So accept
-		// them now, and hold their requests.
+		// connections now, and delay the requests until the node is ready.
 		n.port.Hold(c.Limits.ClientWait)
 		startAccepting()
 	}
@@ -108,7 +108,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	return nil
 }
 
-// announceServing tells the log and systemd that the node has begun to serve clients.
+// announceServing logs that the node is serving clients, and notifies systemd that startup is
+// complete.
 func announceServing(n *Node, log *slog.Logger) {
 	c := &n.config
 	if c.ScrubEvery == 0 {
@@ -123,8 +124,8 @@ func announceServing(n *Node, log *slog.Logger) {
 	runfile.NotifyStarted("serving on " + c.Listen)
 }
 
-// isAlone reports whether this is the only node of its cluster. Only then should the port stay open
-// during a restart. In a larger cluster, closing it makes clients fail over to another node.
+// isAlone reports whether this is the only node of its cluster. Such a node keeps its port open
+// during a restart. In a larger cluster, closing the port makes clients fail over to another node.
 func (n *baseLayer) isAlone() bool { return len(n.members.Others()) == 0 }
 
 // newServer returns the server of the client port. cert is nil for plain HTTP.

@@ -27,7 +27,8 @@ func (r Retractions) Size() (bytes int64) {
 	return bytes
 }
 
-// parseInterval reads "v1.0.0" or "[ v1.0.0 , v1.1.0 ]". Further words are ignored.
+// parseInterval parses the arguments of a retract directive: "v1.0.0" or "[ v1.0.0 , v1.1.0 ]".
+// Further words are ignored.
 func parseInterval(args []string) (r interval, ok bool) {
 	inBrackets := len(args) >= 5 && args[0] == "[" && args[2] == "," && args[4] == "]"
 	switch {

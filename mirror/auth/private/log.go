@@ -17,8 +17,8 @@ type handler struct {
 	list *List
 }
 
-// hides reports whether names must be hidden now. The result is not cached, because the entries and
-// the log level can change.
+// hides reports whether names of private modules must currently be redacted. The result is not
+// cached, because the list and the log level can change.
 func (h *handler) hides() bool {
 	return !h.list.IsEmpty() && !h.Enabled(context.Background(), slog.LevelDebug)
 }
@@ -77,7 +77,8 @@ func (h *handler) hide(a slog.Attr) slog.Attr {
 // path@version.
 var pathLike = regexp.MustCompile(`[\w!%.~+/@-]*\.[\w!%.~+/@-]*`)
 
-// Hide replaces the path and version of each private module in text with the pattern of its entry.
+// Hide redacts text by replacing the path and version of each private module with the pattern in l
+// that matches the module.
 func (l *List) Hide(text string) string {
 	if l.IsEmpty() {
 		return text
@@ -87,7 +88,8 @@ func (l *List) Hide(text string) string {
 }
 
 // hideInWord looks for a private module path at the beginning of word and after each slash. It
-// replaces the first such path, and the rest of the word, with the pattern of the module's entry.
+// replaces the first such path, and the rest of the word, with the pattern in l that matches the
+// path.
 func (l *List) hideInWord(word string) string {
 	start := 0
 	for {

@@ -4,8 +4,9 @@
 // After a failed write, fsync or rename, a [Latch] stops all writes until the process restarts. It
 // pauses them while an operation hangs. All writes of blobs go through a [Disk].
 //
-// After a crash, a file written by [Replace] has either all old or all new bytes. A temporary file
-// with [TempMark] in its name may remain. Directories created by [MakeDir] survive a crash.
+// After a crash, a file written by [Replace] contains either its old or its new contents, never a
+// mixture. A temporary file with [TempMark] in its name may remain. Directories created by
+// [MakeDir] survive a crash.
 //
 // The subpackage fault lets tests inject crashes and disk errors into a build with -tags faults.
 package disk
@@ -20,7 +21,7 @@ type Usage struct {
 	FreeFiles, Files uint64
 }
 
-// Size formats a number of bytes for people, such as 1.5 GB.
+// Size formats a byte count in human-readable form, such as 1.5 GB.
 func Size(n int64) string {
 	const units = "KMGTPE"
 	if n < 1000 {

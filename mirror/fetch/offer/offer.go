@@ -54,7 +54,8 @@ type Config struct {
 	Retry      retry.Loop // used only with [retry.Briefly]
 }
 
-// Filter filters the answers of one node. It is safe for concurrent use.
+// Filter removes refused versions from a node's responses to clients. It is safe for concurrent
+// use.
 type Filter struct {
 	config        Config
 	staleWait     time.Duration
@@ -117,13 +118,15 @@ func (r rules) inputs(answer []byte, options ...bool) inputs {
 }
 
 // checkLocally returns nil if a version may be offered. It does not use the network, so it returns
-// [guard.ErrAgeUnknown] if the decision depends on the version's age and this node does not know it.
+// [guard.ErrAgeUnknown] if the decision depends on the version's age and that age is not available
+// locally.
 func (r rules) checkLocally(ctx context.Context, version string) error {
 	_, err := r.Check(ctx, guard.Question{Version: version})
 	return err
 }
 
-// checkWithLookup is like checkLocally, but asks other hosts for missing facts, such as the age.
+// checkWithLookup is like checkLocally, but may query other hosts for missing information, such as
+// the version's age.
 func (r rules) checkWithLookup(ctx context.Context, version string) error {
 	_, err := r.Check(ctx, guard.Question{Version: version, LookUp: true})
 	return err
@@ -205,7 +208,8 @@ func (f *Filter) CheckInfo(ctx context.Context, req artifact.Request, alias guar
 	return cacheable, r.explain(ctx, err, req.CachedOnly)
 }
 
-// Allowed returns the answer to a list, @latest or query without refused versions.
+// Allowed applies the rules to the answer for a list, @latest or version query. It excludes refused
+// versions from a list or @latest, and returns an error if a query resolves to a refused version.
 func (f *Filter) Allowed(ctx context.Context, req artifact.Request, alias guard.Alias,
 	a *resolve.Answer) (*resolve.Answer, error) {
 	if req.Op == artifact.OpQuery {

@@ -40,7 +40,8 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 
 // ServeVulnDB answers a GET or HEAD request for a file of the Go vulnerability database
 // (go.dev/security/vuln/database#api), such as index/modules.json.gz or ID/GO-2026-0001.json. The
-// client gets only the advisories that its rights allow. The file vulndb.zip contains all of those.
+// client gets only the advisories that its rights allow. The file vulndb.zip contains all of those
+// advisories.
 func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string, rights Rights) {
 	db, _, pending := s.vulnDB()
 	w.Header().Set("Cache-Control", "private, no-cache")
@@ -91,8 +92,8 @@ func (v vulnView) serve(w http.ResponseWriter, r *http.Request, name string) {
 }
 
 // vulnDB returns the vulnerability database that the operator or the centre has chosen. By default,
-// it uses the first feed in that format. If there is none, pending reports whether a feed is still
-// waiting to be downloaded.
+// it uses the first advisory feed that is a Go vulnerability database. If there is none, pending
+// reports whether a feed is still waiting to be downloaded.
 func (s *Feeds) vulnDB() (db *vulnDB, source string, pending bool) {
 	sources := s.sources()
 	chosen := cmp.Or(s.config.VulnDB, s.pins.Load().VulnDB)

@@ -175,7 +175,7 @@ func (f *Follower) recordResult(e Entry, err error) bool {
 	return f.addRetry(e, err, refused, time.Now())
 }
 
-// skip records that the target's rules exclude e. The caller holds mu.
+// skip records that the target's rules exclude e. The caller must hold f.mu.
 func (f *Follower) skip(e Entry) {
 	f.status.Skipped++
 	f.removeRetry(e)

@@ -21,9 +21,9 @@ const (
 // ErrIncomplete means that a run with [Config.Once] could not copy every version.
 var ErrIncomplete = errors.New("some versions of the source are missing here")
 
-// finishOnce ends a run with [Config.Once] after the last page. It waits for the background work,
-// which rereads old entries and retries failed ones. It returns [ErrIncomplete] if versions are
-// still missing, and done is false if the wait was cut short.
+// finishOnce completes a run with [Config.Once] after the last page of the feed has been read. It
+// waits for the background work, which rereads old entries and retries failed ones. It returns
+// [ErrIncomplete] if versions are still missing, and done is false if the wait was cut short.
 func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 	if err := f.awaitRecheck(ctx); err != nil {
 		return false, err
@@ -42,8 +42,9 @@ func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 	return true, nil
 }
 
-// awaitRecheck waits until no urgent recheck is left, or ctx ends. It fails if the source keeps
-// failing.
+// awaitRecheck waits until no urgent recheck of the feed (see recheck.go) is scheduled or running,
+// or until ctx is done. It returns an error after onceFailures consecutive requests to the source
+// have failed.
 func (f *Follower) awaitRecheck(ctx context.Context) error {
 	for {
 		f.mu.Lock()

@@ -27,8 +27,8 @@ const (
 	recheckPerEntry = 50 * time.Millisecond // pause between periodic rechecks, per entry of the feed
 	minRecheckPause = 10 * time.Second
 	maxRecheckPause = 6 * time.Hour
-	// urgentPerEntry spaces out urgent rechecks. They would otherwise run back to back while the
-	// source's nodes report different policy versions.
+	// urgentPerEntry is the pause between urgent rechecks, per entry of the feed. They would
+	// otherwise run back to back while the source's nodes report different policy versions.
 	urgentPerEntry = time.Millisecond
 )
 
@@ -60,7 +60,7 @@ func (f *Follower) recordSourcePolicy(p sourcePage) {
 	}
 }
 
-// runRechecks rechecks the feed whenever that is due, until ctx ends.
+// runRechecks rechecks the feed each time a recheck is due, until ctx is done.
 func (f *Follower) runRechecks(ctx context.Context) {
 	for artifact.Sleep(ctx, time.Second) {
 		if f.beginRecheck(f.config.Cluster.PolicyVersion(ctx)) {
@@ -156,7 +156,8 @@ func (f *Follower) reread(ctx context.Context) {
 	}
 }
 
-// rereadPage asks for a page until the source answers. It fails only when ctx ends.
+// rereadPage requests a page of the feed, retrying until it succeeds. It returns an error only if
+// ctx is done.
 func (f *Follower) rereadPage(ctx context.Context, since time.Time) (sourcePage, error) {
 	for failures := 1; ; failures++ {
 		requestCtx, cancel := context.WithTimeout(ctx, time.Minute)

@@ -10,7 +10,7 @@ import (
 
 // Source is a mirror, or the public index, whose feed is followed.
 type Source interface {
-	// Ask sends a GET request, and returns the body, of at most limit bytes, and the header. Any
+	// Ask sends a GET request, and returns the response body (at most limit bytes) and headers. Any
 	// status but 200 is an error.
 	Ask(ctx context.Context, path, query string, limit int64) ([]byte, http.Header, error)
 	// String returns the URL, without credentials.

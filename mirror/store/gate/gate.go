@@ -1,5 +1,6 @@
-// Package gate is the only way into the store. An artifact passes if its go.sum hash equals that
-// of a proven record. The gate trusts neither upstreams nor peers.
+// Package gate is the only way into the store. It accepts an artifact only if its go.sum hash
+// matches a record that is proven to be in a checksum database. The gate trusts neither upstreams
+// nor peers.
 //
 // [Gate.Ingest] takes an artifact from an upstream through six steps. [Gate.Admit] takes a blob
 // from a peer through the first four.
@@ -16,15 +17,16 @@
 // request repeats the missing steps. The hashes are known before a zip is downloaded. An info or
 // go.mod is fetched during step 1 (early.go), and never causes the download of a zip.
 //
-// No checksum database knows a private version. Its first ingest fetches go.mod, info and zip
-// together, and computes the record after step 3 (private.go). One command publishes all of them.
-// After a crash before that commit, the next ingest starts over.
+// A private version is not in any public checksum database. Its first ingest fetches go.mod, info
+// and zip together, and computes the record after step 3 (private.go). A single Raft command
+// publishes all of them. After a crash before that commit, the next ingest starts over.
 //
-// Two nodes may accept different bytes, such as an info with another time, or a repacked zip with
-// the same h1. The catalog keeps the first. Without a quorum, Ingest returns an [UncommittedError]
-// with the verified artifact. The caller can serve it, and call [Gate.Publish] later. Private
-// artifacts are never returned that way, because no checksum database fixes their hashes. The two
-// sides of a network partition could otherwise serve different contents.
+// Two nodes may accept different bytes for one artifact, such as an info with a different
+// timestamp, or a repacked zip with the same h1. The catalog keeps whichever is published first.
+// Without a quorum, Ingest returns an [UncommittedError] with the verified artifact. The caller can
+// serve it, and call [Gate.Publish] later. Private artifacts are never returned that way, because
+// no checksum database fixes their hashes. The two sides of a network partition could otherwise
+// serve different contents.
 package gate
 
 import (
@@ -58,8 +60,8 @@ type Catalog interface {
 type Upstream interface {
 	// Fetch calls accept with the body of an artifact, its size or -1, and the sender's name. If
 	// accept returns artifact.ErrRefused or ErrMalformed, Fetch tries the next source. Its error
-	// wraps that of accept, and matches [io/fs.ErrNotExist] only if the upstream has no such
-	// artifact. Fetch must return soon after ctx ends.
+	// wraps the error from accept, and matches [io/fs.ErrNotExist] only if the upstream has no such
+	// artifact. Fetch must return soon after ctx is done.
 	Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 		accept func(body io.Reader, size int64, source string) error) error
 }
@@ -67,7 +69,7 @@ type Upstream interface {
 // Checksums is the checksum database.
 type Checksums interface {
 	// Record returns the record of m, proven against a tree head in the catalog. The error matches
-	// [io/fs.ErrNotExist] if the database does not know m.
+	// [io/fs.ErrNotExist] if the database does not contain m.
 	Record(ctx context.Context, m module.Version) (artifact.Record, error)
 }
 

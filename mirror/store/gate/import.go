@@ -44,7 +44,7 @@ const importSource = "import"
 // ImportRecord returns a manifest that contains only the version's record, which it looks up if
 // necessary. A new private version has no record yet.
 //
-// If the checksum database does not know a public version, ImportRecord returns
+// If the checksum database does not contain a public version, ImportRecord returns
 // artifact.ErrUnrecorded at once. Imported versions are not fresh releases, so waiting for the
 // database to catch up would not help.
 func (g *Gate) ImportRecord(ctx context.Context, current artifact.Manifest) (artifact.Manifest, error) {

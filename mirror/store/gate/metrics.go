@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// stage is a step whose time is measured.
+// stage is a step of [Gate.Ingest] whose duration is recorded in a metric.
 type stage uint8
 
 const (

@@ -72,6 +72,7 @@ func (p *pass) pause(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// settle waits up to settleTimeout for this node's catalog to be up to date.
 func (p *pass) settle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -95,7 +96,7 @@ func (p *pass) collectShard(ctx context.Context, shard byte) error {
 	p.result.Blobs += int64(len(all))
 
 	unreferenced := p.filterUnreferenced(all)
-	// Bring the catalog up to date after listing the shard, not before. Only then is it certain to
+	// Bring the catalog up to date after listing the shard, not before, so that it is certain to
 	// contain the commits for the listed blobs.
 	if len(unreferenced)+len(trash) > 0 {
 		if err := p.settle(ctx); err != nil {
@@ -134,13 +135,14 @@ func (p *pass) filterUnreferenced(all []artifact.Digest) (out []artifact.Digest)
 	return out
 }
 
-// stillUnreferenced reports whether a blob is still unreferenced after reading the latest catalog
-// changes. The store calls it while it has exclusive access to the blob.
+// stillUnreferenced adds the latest catalog changes to p.referenced, and reports whether a blob is
+// still unreferenced. The store calls it while it has exclusive access to the blob.
 func (p *pass) stillUnreferenced(ctx context.Context, d artifact.Digest) bool {
 	return p.referenced.catchUp(ctx) == nil && !p.referenced.has(d) && !p.collector.config.IsPending(d)
 }
 
-// collectBlob moves a blob to the trash if it has been unreferenced for long enough.
+// collectBlob moves a blob to the trash if it has been unreferenced for long enough. The blob of a
+// removed version is erased immediately instead.
 func (p *pass) collectBlob(ctx context.Context, d artifact.Digest) error {
 	size := p.collector.config.Store.BlobSize(d)
 	if !p.result.DryRun && p.isRemoved(ctx, d) {
@@ -178,8 +180,9 @@ func (p *pass) collectBlob(ctx context.Context, d artifact.Digest) error {
 	return p.pause(ctx)
 }
 
-// deleteFromTrash deletes a blob from the trash once TrashKeep has passed. If a manifest now refers
-// to the blob and the store has no other copy, it restores the blob instead.
+// deleteFromTrash deletes a blob from the trash once TrashKeep has passed, or earlier if disk space
+// is low. If a manifest now refers to the blob and the store has no other copy, it restores the
+// blob instead.
 func (p *pass) deleteFromTrash(ctx context.Context, d artifact.Digest) error {
 	s := p.collector.config.Store
 	size := s.Trash.Size(d)

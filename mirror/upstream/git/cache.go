@@ -41,7 +41,8 @@ func (m *commitCache) addFile(commit, name string, f *modFile) int {
 }
 
 // trimCaches drops the cached refs and commits of the least recently used repositories, until all
-// fit into maxAllCaches. The caller holds s.mu.
+// fit into maxAllCaches. It does nothing until the caches have grown by a sixteenth of that limit
+// since they were last trimmed. The caller must hold s.mu.
 func (s *Clones) trimCaches() {
 	if s.cacheGrowth.Load() < maxAllCaches/16 {
 		return

@@ -56,8 +56,8 @@ func addRef(commits map[string]string, line string) {
 	if name != "HEAD" && !strings.HasPrefix(name, "refs/heads/") && !strings.HasPrefix(name, "refs/tags/") {
 		return
 	}
-	// Skip names with these characters. They are invalid, and would change the meaning of a
-	// refspec.
+	// Skip names that contain ":", "*" or "^". These characters are invalid in a ref, and would
+	// change the meaning of a refspec.
 	if strings.ContainsAny(name, ":*^") {
 		return
 	}
@@ -108,6 +108,7 @@ func (w *refsWriter) Write(p []byte) (int, error) {
 
 // hashLen returns the length of a commit hash: 40, or 64 with SHA-256.
 func (r *refs) hashLen() int {
+	// All hashes in a repository have the same length, so any commit will do.
 	for _, commit := range r.commits {
 		return len(commit)
 	}

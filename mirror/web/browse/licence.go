@@ -11,9 +11,9 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// Building a scanner for every licence that licensecheck knows takes seconds and 100 MB. Instead,
-// we keep a small scanner for the usual licences. If it does not recognize a text, we build a
-// temporary one that includes the rarer licences.
+// Building a scanner for every licence that licensecheck supports takes seconds and 100 MB.
+// Instead, we keep a small scanner for the usual licences. If it does not recognize a text, we
+// build a temporary one that includes the rarer licences.
 const (
 	usualLicences = "Apache-2.0 BSD-2-Clause BSD-3-Clause ISC MIT"
 	rarerLicences = `0BSD AGPL-3.0 AGPL-3.0-only AGPL-3.0-or-later Anti996 Artistic-2.0 BlueOak-1.0.0 BSD-1-Clause

@@ -58,8 +58,9 @@ func countIn(text string, words []string) (n int) {
 	return n
 }
 
-// score rates a matching section. A match in the heading weighs most, followed by a table row that
-// defines the phrase, a match in the page title, and the number of occurrences.
+// score rates a matching section. A match in the heading weighs most, followed by a table row whose
+// first cell is the phrase (the whole query), a match in the page title, and the number of
+// occurrences.
 func (s *section) score(words []string, phrase string) int {
 	const (
 		headingWeight    = 20

@@ -48,7 +48,8 @@ type changesHandler struct {
 //	POST /diff/MODULE?from=VERSION&to=VERSION   fetches both versions first
 //
 // The parameter "to" defaults to the latest version, and "from" to the stored version before that.
-// "page" selects further files, "file" selects one file, and "format=json" omits the lines.
+// "page" selects a page of the changed files, "file" selects a single file, and "format=json"
+// returns the summary without the line-by-line diffs.
 //
 // Admins can also compare refused versions, whether or not they are stored. If a refused version
 // has no predecessor, all of its files are shown as added.

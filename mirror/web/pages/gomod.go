@@ -34,6 +34,8 @@ var versionedPath = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`"?([A-Za-z0-9][\w.~/-]*)"?[ \t]+"?(v[0-9][\w.+-]*)"?`)
 })
 
+// parseGoMod prepares a stored go.mod for display. The caller sets tooLarge if the file was too
+// large to read.
 func parseGoMod(data []byte, tooLarge bool) goMod {
 	g := goMod{Stored: true, TooLarge: tooLarge || len(data) > maxGoModShown}
 	if f, err := gomod.Parse(data); err == nil {

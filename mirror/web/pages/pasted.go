@@ -76,8 +76,8 @@ func pathInStatement(text string) (word string, ok bool) {
 }
 
 // redirectForPasted returns the documentation URL if the search text identifies a stored package.
-// Otherwise it returns "", and may set data.Outside to offer an external link or data.Fetch to
-// offer a fetch.
+// Otherwise it returns "", and may set data.Outside or data.Fetch, so that the page links to an
+// external site or offers to fetch the module.
 func (p *searchHandler) redirectForPasted(r *http.Request, data *searchResults) string {
 	ref, isPath := parsePasted(data.Query)
 	importPath, anchor := cutIdentifier(ref.Path)

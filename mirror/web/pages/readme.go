@@ -18,14 +18,14 @@ const (
 	maxHeadings   = 200               // maximum number of headings in an outline
 )
 
-// textFile is a rendered file of a zip.
+// textFile is a text file from a module zip, rendered as HTML.
 type textFile struct {
 	markdown.Document
 	Name      string
 	Truncated bool
 }
 
-// Outline returns the main headings.
+// Outline returns the headings of levels 1 to 3, for a table of contents.
 func (f *textFile) Outline() (list []markdown.Heading) {
 	for _, h := range f.Headings {
 		if h.Level <= 3 && h.Text != "" && len(list) < maxHeadings {

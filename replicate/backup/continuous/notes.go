@@ -67,8 +67,9 @@ func refuseClaim(ctx context.Context, store bucket.Store, cluster string) error 
 	return store.Delete(ctx, claimNote+cluster)
 }
 
-// watchClaims rejects other clusters' takeover claims until ctx is cancelled. The shipper normally
-// does this, but after a failure it may back off for longer than [ClaimWait].
+// watchClaims rejects other clusters' takeover claims until ctx is cancelled. The job that uploads
+// the Raft log (the shipper) normally does this, but after a failure it may back off for longer
+// than [ClaimWait].
 func (w *Writer) watchClaims(ctx context.Context) {
 	for artifact.Sleep(ctx, tipCheckEvery) {
 		if !w.presumedOwner.Load() || w.confirmedOwner.Load() {
@@ -77,8 +78,7 @@ func (w *Writer) watchClaims(ctx context.Context) {
 
 		listCtx, cancel := context.WithTimeout(ctx, shipEvery)
 		for o, err := range w.config.Bucket.List(listCtx, claimNote, "") {
-			// There is no need to report the error. The job that uploads the Raft log reports
-			// bucket failures.
+			// There is no need to report the error. The shipper already reports bucket failures.
 			if err != nil {
 				break
 			}

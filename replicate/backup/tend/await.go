@@ -30,9 +30,9 @@ type Erasure struct {
 // erasureWait is the timeout for [Maintainer.AwaitErasure].
 const erasureWait = 15 * time.Second
 
-// AwaitErasure waits until the leader has erased the zips of removed versions. It only reads, and
-// works on every node. The result is nil if the versions never had a zip. An error means that the
-// erasure or its check is incomplete.
+// AwaitErasure waits until the leader has erased the zips of removed versions. It changes nothing
+// itself, and can be called on any node. The result is nil if the versions never had a zip. An
+// error means that the erasure is incomplete or could not be confirmed.
 func (mt *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version) (*Erasure, error) {
 	ctx, cancel := context.WithTimeout(ctx, erasureWait)
 	defer cancel()

@@ -49,7 +49,7 @@ func New(clientName func(net.Conn) string) *Net {
 	return n
 }
 
-// Close ends all connections and waits for their goroutines.
+// Close closes all listeners and connections, and waits for their goroutines to exit.
 func (n *Net) Close() {
 	n.cancel()
 	n.goroutines.Wait()

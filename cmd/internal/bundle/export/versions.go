@@ -58,7 +58,8 @@ func (r *run) addBuilds(ctx context.Context) error {
 	return r.addVersions(ctx, requests)
 }
 
-// addChanges adds the versions that the mirror has stored after the earlier export.
+// addChanges adds the versions that the mirror has stored since the export identified by r.Since,
+// or all stored versions if r.All is set.
 func (r *run) addChanges(ctx context.Context) error {
 	if r.Since == "" && !r.All {
 		return nil
@@ -91,7 +92,8 @@ func (r *run) addChanges(ctx context.Context) error {
 	}
 }
 
-// describe calls f with the answer to each request.
+// describe asks the node to describe the requested versions or lists, and calls f with each request
+// and its answer.
 func (r *run) describe(ctx context.Context, requests []request, f func(request, answer) error) error {
 	q := describeRequest{Private: r.Private, Jobs: r.Jobs, Wants: make([]want, len(requests))}
 	for i, req := range requests {

@@ -2,5 +2,6 @@
 
 package doctor
 
-// unsuitableFileSystem cannot detect the type of a file system on this platform.
+// unsuitableFileSystem always returns "", because file system types are not detected on this
+// platform.
 func unsuitableFileSystem(string) string { return "" }

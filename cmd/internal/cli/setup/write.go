@@ -31,8 +31,8 @@ func CheckNew(dir string) error {
 	return nil
 }
 
-// Write creates the setup directory dir, which must not exist. Only its owner can read it. Write
-// returns the names of its files.
+// Write creates the setup directory dir, which must not exist. The directory is readable only by
+// its owner. Write returns the names of the files it created.
 func Write(dir string, a *Answers) (names []string, err error) {
 	dir = filepath.Clean(dir)
 	if err := CheckNew(dir); err != nil {

@@ -32,7 +32,8 @@ type Change struct {
 }
 
 // Plan returns the changes that make the go command use the current login, given the settings now
-// in the go env file. If there is no login, the changes restore the original settings.
+// in the go env file. If there is no login, the changes restore the original settings. Plan also
+// updates s.Original, s.Written and s.Inherited.
 func (s *State) Plan(goEnv map[string]string, m Machine) (changes []Change) {
 	original := map[string]string{}
 	for _, name := range managedSettings {
@@ -151,7 +152,7 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 	}
 
 	// If the mirror has no checksum database of its own, exempt its private modules from
-	// verification, because the public database does not know them.
+	// verification, because the public database does not contain them.
 	if l.GOSUMDB == "" {
 		noSumDB = union(noSumDB, l.Private)
 	}

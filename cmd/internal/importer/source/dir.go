@@ -27,7 +27,8 @@ type dirSource struct {
 	versions int
 }
 
-// OpenDir opens a store in a directory, and counts its versions.
+// OpenDir opens an Athens store, a module cache or a directory in GOPROXY layout, and counts its
+// versions.
 func OpenDir(ctx context.Context, root string) (Source, error) {
 	d := &dirSource{root: root}
 	for _, cacheDir := range []string{"cache/download", "pkg/mod/cache/download"} {
@@ -119,8 +120,8 @@ func (d *dirSource) walk(ctx context.Context, rel string, yield func(Version) bo
 	return true
 }
 
-// walkEntry continues the walk with one entry of the directory parent. It returns false if the walk
-// should stop.
+// walkEntry continues the walk with one entry of the given parent directory. It returns false if
+// the walk should stop.
 func (d *dirSource) walkEntry(ctx context.Context, parent string, entry fs.DirEntry, yield func(Version) bool) bool {
 	name := entry.Name()
 	isHidden := name[0] == '.'

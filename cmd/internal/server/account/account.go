@@ -53,8 +53,8 @@ type Config struct {
 	Proxies fairshare.Proxies         // trusted load balancers; may be empty
 	Setup   func(*http.Request) Setup // returns the settings for the sender of the request
 
-	// Ask sends a message to [Pages.AnswerPeer] of all other nodes, and returns the first answer
-	// that is not null.
+	// Ask sends a message to all other nodes, where [Pages.AnswerPeer] handles it. It returns the
+	// first response that is not JSON null.
 	Ask func(ctx context.Context, m PeerMessage) (json.RawMessage, error)
 }
 
@@ -139,7 +139,7 @@ type PeerMessage struct {
 	Failed string `json:"failed,omitempty"`
 }
 
-// AnswerPeer handles a message from another node. It returns nil if this node does not know the
+// AnswerPeer handles a message from another node. It returns nil if this node has no record of the
 // sign-in or login in question.
 func (p *Pages) AnswerPeer(ctx context.Context, m PeerMessage) any {
 	if m.Device != nil {

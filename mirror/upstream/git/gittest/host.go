@@ -35,7 +35,8 @@ type Host struct {
 	Proxy  string // the URL of a proxy that connects to Addr, whichever host it is asked for
 	CAFile string // the file with the server's certificate
 
-	// Mux can take further handlers, such as one for "vanity.example.test/".
+	// Mux routes the HTTPS requests. Tests may register more handlers, for example for
+	// "vanity.example.test/".
 	Mux *http.ServeMux
 
 	Connections atomic.Int32 // counts the connections that the TLS server has accepted

@@ -45,8 +45,8 @@ func (r Requirement) group() int {
 	return 2
 }
 
-// compareGoMod sets r.Requirements. A missing go.mod counts as empty. If a go.mod requires a module
-// twice, the higher version counts.
+// compareGoMod stores the differences between the two go.mod files in r.Requirements. A missing
+// go.mod counts as empty. If a go.mod requires a module twice, the higher version counts.
 func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error {
 	var versions [2]map[string]string // required versions by path, in the old and the new go.mod
 	indirect := map[string]bool{}

@@ -83,8 +83,8 @@ func rankOf(quality int, private bool, dir string) int32 {
 type topMatches struct {
 	size    int
 	matches []match
-	// isFull is true once the first b.size matches have been sorted. From then on, a new match that
-	// ranks below the last of them is discarded immediately.
+	// isFull is true once matches[:size] has been filled and sorted. From then on, a new match that
+	// ranks below matches[size-1] is discarded immediately.
 	isFull bool
 }
 
@@ -243,9 +243,9 @@ func (x *Index) filterVisible(r Reader, found []match) []match {
 }
 
 // confirm reports whether a match should still be shown. A public version may have been refused
-// since it was indexed. In that case confirm strips the package details, and keeps the match only
-// if the module path itself matches. The check is too slow for all matches, so Search applies it
-// only to the requested page.
+// since it was indexed. In that case confirm queues the module for reindexing, strips the package
+// details from m, and keeps the match only if the module path itself matches. The check is too slow
+// for all matches, so Search applies it only to the requested page.
 func (x *Index) confirm(r Reader, s *state, m *match) bool {
 	if m.packages == nil || m.entry.private.Load() || r.MayDownload(m.packages.version.module()) {
 		return true
