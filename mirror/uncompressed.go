@@ -58,8 +58,8 @@ func (m *Mirror) serveUncompressed(w *response, r *http.Request) error {
 	err := m.serveModule(w, r)
 	if err == nil && w.class == classInfo {
 		// Start repacking now, because "go mod download" requests the infos of the selected
-		// versions and then their zips. A go.mod request is no such hint: it is made for many other
-		// versions too.
+		// versions and then their zips. A go.mod request does not predict a download, because the
+		// go command also reads the go.mod of many versions that it does not select.
 		if req, err := artifact.ParseRequest(r.URL.EscapedPath()); err == nil {
 			m.repacked.Expect(req.Module)
 		}
@@ -76,7 +76,8 @@ func (w *response) hotPath(path string) string {
 	return path
 }
 
-// sendRepacked sends the repacked form of a committed zip, or else the original.
+// sendRepacked sends the repacked (uncompressed) form of a committed zip. If there is no such form,
+// or it cannot be read, it sends the original.
 func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, original *openResult) error {
 	ctx := w.request.Context()
 	zip, repackErr := m.repacked.Open(ctx, req.Module, original.Ref.Digest)

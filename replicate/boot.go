@@ -14,10 +14,11 @@ import (
 // boot identifies one run of a node, from Open to Close, by a start number and a random id.
 //
 // Both are used to detect a node that runs on an outdated copy of a data directory. The start
-// number is not sufficient, because a copy overtakes the original if it restarts often enough. So
-// node.json also keeps the ids of the recent boots, and the node sends them in each handshake. A
-// peer refuses the node unless the list contains the boot that is registered in the peer's catalog.
-// That catalog may be behind, so the list also includes boots from before the last registration.
+// number is not sufficient, because a copy that restarts often enough reaches a higher number than
+// the original. So node.json also keeps the ids of the recent boots, and the node sends them in
+// each handshake. A peer refuses the node unless the list contains the boot that is registered in
+// the peer's catalog. That catalog may be behind, so the list also includes boots from before the
+// last registration.
 type boot struct {
 	id   string
 	self catalog.Peer // the constant part of the node's description; see Self
@@ -29,7 +30,7 @@ type boot struct {
 }
 
 // maxBoots is the number of boot ids kept in node.json. If a node restarts more times than this
-// without registering, peers can check only its start count to detect a copied data directory.
+// without registering, peers can check only its start number to detect a copied data directory.
 const maxBoots = 16
 
 func newBoot(c *Config, id identity) *boot {

@@ -46,7 +46,7 @@ func (o *connTracker) close() {
 	o.closeAll()
 }
 
-// pause closes all connections and refuses new ones, until a matching call of resume.
+// pause closes all connections and refuses new ones, until a matching call to resume.
 func (o *connTracker) pause() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

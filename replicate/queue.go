@@ -34,7 +34,7 @@ type proposal struct {
 	result chan catalog.Result // buffered, so that sending the result never blocks
 
 	// members is the Raft configuration at the time the command's acks were checked. If it changes
-	// while the command is queued, they are checked again.
+	// while the command is queued, the acks are checked again.
 	members []raft.Server
 	// checkAcks checks that a quorum of the current voters has stored the command's blobs. It is
 	// nil for commands that publish nothing.

@@ -24,8 +24,9 @@ var ErrNothingToReset = errors.New("there is no node in this directory")
 // node.json is moved first, so that the old node id can never be used without the log that records
 // its votes. After a crash, Open refuses the remaining files, and another Reset completes the work.
 //
-// The error matches [ErrLocked] if a node runs in dir, and [ErrNothingToReset] if dir has none.
-// Unless force is set, it matches [ErrAlone] if the catalog is readable and has one member.
+// The error matches [ErrLocked] if a node is running in dir, and [ErrNothingToReset] if dir
+// contains neither a log nor a catalog. Unless force is set, it matches [ErrAlone] if the catalog
+// is readable and lists only one member.
 func Reset(dir string, force bool, others ...string) (asideDir string, err error) {
 	if err := checkNotRestoring(dir); err != nil {
 		return "", err

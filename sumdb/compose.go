@@ -22,8 +22,8 @@ import (
 // deep anchor, the anchor, the newest committed head, and then the heads just before it. Tiles are
 // fetched only if the stored ones suffice for none of these heads.
 
-// lookupReply is the answer to a lookup: a record and a head. A cached one is valid only while the
-// newest committed head stays the same, so each use checks the catalog. Nothing else can
+// lookupReply is the answer to a lookup: a record and a head. A cached reply is valid only while
+// the newest committed head stays the same, so each use checks the catalog. Nothing else can
 // invalidate it, because records and heads are only added.
 type lookupReply struct {
 	module module.Version
@@ -59,7 +59,7 @@ func (srv *server) compose(ctx context.Context, m module.Version, storedOnly boo
 		return lookupReply{}, err
 	}
 
-	// Read the head only now, because finding the record may have advanced it.
+	// Read the head after calling find, which may have committed a newer head.
 	current, err := srv.currentHead(ctx, storedOnly)
 	if err != nil {
 		return lookupReply{}, err

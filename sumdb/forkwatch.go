@@ -11,8 +11,8 @@ import (
 )
 
 // An anchor is an older head whose rightmost tiles have since filled up: on the lowest two tile
-// levels, or on three for a deep anchor. A head of size a qualifies in a tree of size n if a>>bits
-// < n>>bits, where bits is one of these constants.
+// levels, or on three for a deep anchor. A head qualifies if its size, shifted right by one of
+// these constants, is less than the current tree's size shifted by the same amount.
 const (
 	anchorBits = 2 * tileHeight
 	deepBits   = 3 * tileHeight
@@ -145,7 +145,7 @@ func outcomeOf(err error) string {
 }
 
 // isBetterAnchor reports whether h qualifies as an anchor or a deep anchor of the newest head, and
-// is newer than the existing one.
+// is newer than the existing anchor of that kind.
 func (w *forkWatch) isBetterAnchor(ctx context.Context, h, current head) (bool, error) {
 	for _, bits := range []uint{anchorBits, deepBits} {
 		if h.N>>bits >= current.N>>bits {

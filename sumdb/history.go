@@ -93,8 +93,8 @@ func (hist *history) committedBelow(ctx context.Context, below int64) (head, err
 	return hist.openHead(msg)
 }
 
-// newest returns the newest proven head, committed or pending. An error matches [fs.ErrNotExist]
-// if none is committed.
+// newest returns the newest proven head, committed or pending. If no head is committed, the error
+// matches [fs.ErrNotExist].
 func (hist *history) newest(ctx context.Context) (head, error) {
 	current, err := hist.committed(ctx)
 	if err != nil {
@@ -107,8 +107,8 @@ func (hist *history) newest(ctx context.Context) (head, error) {
 }
 
 // anchor returns the newest committed head whose rightmost tiles are full in the current tree. The
-// bits argument, anchorBits or deepBits, selects how many tile levels must be full. An error
-// matches [fs.ErrNotExist] if there is none.
+// bits argument, anchorBits or deepBits, selects how many tile levels must be full. If there is no
+// such head, the error matches [fs.ErrNotExist].
 func (hist *history) anchor(ctx context.Context, current head, bits uint) (head, error) {
 	return hist.committedBelow(ctx, current.N>>bits<<bits)
 }
@@ -176,7 +176,8 @@ var errFrozen = fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
 // has already acknowledged.
 var errAcknowledgedFork = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrRefused)
 
-// checkFrozen retries the commit of unsaved evidence, and then returns the result of Frozen.
+// checkFrozen is like [history.Frozen], but first tries again to commit any fork evidence whose
+// commit failed earlier.
 func (hist *history) checkFrozen(ctx context.Context) error {
 	if f := hist.uncommittedFork.Load(); f != nil {
 		if err := hist.Catalog.CommitFork(ctx, *f); err != nil {

@@ -41,7 +41,9 @@ type metrics struct {
 	servedOK map[string]prometheus.Counter
 }
 
-// newMetrics declares the metrics of a database. checked is nil if no source is ever asked.
+// newMetrics declares the metrics of a database. cached returns the size of its in-memory caches,
+// in bytes. checked returns when a source last confirmed the committed head; it is nil if the node
+// never contacts a source.
 func newMetrics(database string, cached func() int64, checked func() time.Time) *metrics {
 	m := new(metrics)
 	m.Labels = prometheus.Labels{"database": database}

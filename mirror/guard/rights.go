@@ -12,15 +12,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Access says which clients may read private modules.
+// Access decides which clients may read private modules.
 type Access interface {
 	// May returns nil if the client that sent r may read a private module. An empty modulePath
 	// requires only a valid login, and "*" requires access to every module. The result must depend
 	// only on the credentials and the path, so that it does not reveal whether the module exists.
 	//
-	// An error matches [artifact.ErrLogin] if the client must log in, [artifact.ErrPolicy] if it
-	// has no right, and [artifact.ErrUnavailable] if that cannot be decided now. Its text is for
-	// the client.
+	// The error matches [artifact.ErrLogin] if the client must log in, [artifact.ErrPolicy] if it
+	// lacks permission, and [artifact.ErrUnavailable] if its permissions cannot be checked now. The
+	// error text is shown to the client.
 	May(r *http.Request, modulePath string) error
 }
 
@@ -34,7 +34,7 @@ type AccessError struct{ Err error }
 func (e *AccessError) Error() string { return e.Err.Error() }
 func (e *AccessError) Unwrap() error { return e.Err }
 
-// Audience says which clients may read a module.
+// Audience is the set of clients that may read a module.
 type Audience uint8
 
 const (
@@ -44,8 +44,9 @@ const (
 )
 
 // AudienceOf returns the audience of a module path. If no client may read the path, it returns the
-// error to send. That is a 403 for a private module that is not served. For a parent path of
-// private modules it is a 404, so that the go command goes on to try the module itself.
+// error to respond with. The error causes a 403 for a private module that is not served. For a
+// parent path of private modules it causes a 404, so that the go command goes on to try the module
+// itself.
 func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
 	entry := g.config.Private.Of(modulePath)
 	switch {
@@ -73,9 +74,9 @@ func (g *Guard) MayRead(r *http.Request, modulePath string) (Audience, error) {
 }
 
 // AsAbsent converts an error from MayRead to "not found" if the client may read paths below
-// modulePath. The go command requests every prefix of a package path. If a user mistyped a name, it
-// would otherwise report a confusing 403 for one of the prefixes. The result does not depend on
-// which modules exist.
+// modulePath. The go command requests every prefix of a package path. Without this conversion, a
+// mistyped name would make it report a confusing 403 for one of the prefixes. The result does not
+// depend on which modules exist.
 func (g *Guard) AsAbsent(r *http.Request, modulePath string, refusal error) error {
 	accessErr := refusal
 	if errors.Is(refusal, ErrPrivate) && g.config.Private.ServesBelow(modulePath) {

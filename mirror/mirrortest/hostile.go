@@ -48,10 +48,10 @@ const (
 	flagDescriptor = 8
 )
 
-// HonestMod returns the go.mod from which [HostileZips] are made.
+// HonestMod returns the go.mod file contained in [HonestZip].
 func HonestMod(m module.Version) []byte { return []byte("module " + m.Path + "\n") }
 
-// HonestZip returns the zip from which [HostileZips] are made.
+// HonestZip returns a valid zip for m. [HostileZips] returns flawed variants of this zip.
 func HonestZip(m module.Version) []byte { return RawZip("", honestEntries(m)...) }
 
 func honestEntries(m module.Version) []Entry {
@@ -136,8 +136,8 @@ func streamedZip(m module.Version) (b []byte, descriptor int) {
 	return RawZip("", list...), localHeaderLen + len(list[0].Name) + len(deflate(list[0].Data))
 }
 
-// flipBits returns a copy of b with the bytes from offset on XORed with masks. The first entry's
-// local header is at offset 0.
+// flipBits returns a copy of b in which the bytes starting at offset are XORed with masks. The
+// first entry's local header is at offset 0.
 func flipBits(b []byte, offset int, masks ...byte) []byte {
 	b = bytes.Clone(b)
 	for i, mask := range masks {

@@ -9,8 +9,8 @@ import (
 
 // AddToolchain adds the toolchain module (go.dev/doc/toolchain#download) of a Go version such as
 // "go1.99.0" for linux-amd64. Its bin/go is a shell script that prints "go version go1.99.0
-// linux/amd64", whatever it is asked. A go command that runs with GOTOOLCHAIN=go1.99.0 downloads
-// it, checks it against the checksum database and runs it.
+// linux/amd64", regardless of its arguments. A go command that runs with GOTOOLCHAIN=go1.99.0
+// downloads the module, checks it against the checksum database and runs it.
 func (u *Upstream) AddToolchain(version string) module.Version {
 	m := module.Version{Path: "golang.org/toolchain", Version: "v0.0.1-" + version + ".linux-amd64"}
 	zip := Zip(m, map[string]string{

@@ -39,7 +39,8 @@ type erasure struct {
 	err       error // all errors so far
 }
 
-// addFailure counts a file or directory that remains. err is nil if it was skipped deliberately.
+// addFailure counts a file that was not deleted, or a directory that could not be listed. err is
+// nil if the file was skipped deliberately.
 func (e *erasure) addFailure(err error) {
 	e.left++
 	e.err = errors.Join(e.err, err)

@@ -129,7 +129,7 @@ func (u UnprovenFile) Read(ctx context.Context, r artifact.Ref, use func(io.Read
 	return use(io.NewSectionReader(f, u.Blobs[r], r.Size))
 }
 
-// Remove removes the file. After the last file, it removes the directory too.
+// Remove removes the file. If that leaves unproven/ empty, it removes the directory too.
 func (u UnprovenFile) Remove() error {
 	if err := u.store.Err(); err != nil {
 		return err

@@ -62,8 +62,8 @@ func (m Remote) read(ctx context.Context, path string, limit int) (b []byte, err
 	return b, err
 }
 
-// bodyReadError is an error in reading a body. If it persists, only that version fails, not the
-// run.
+// bodyReadError is an error from reading a response body. If retries do not help, the requested
+// version is reported as failed, and warming continues with the other versions.
 type bodyReadError struct{ error }
 
 func (e bodyReadError) Unwrap() error { return e.error }
@@ -103,7 +103,8 @@ func isFinal(resp *http.Response, text []byte) bool {
 		bytes.Contains(text, []byte("\nrequest id: "))
 }
 
-// checkResponse returns a [versionError] if a response has an error status or is degraded.
+// checkResponse returns a [versionError] if a response has an error status, or if its headers mark
+// it as uncommitted or as served during an outage.
 func checkResponse(resp *http.Response, reason string) error {
 	if err := checkStatus(resp.StatusCode, reason); err != nil {
 		return err

@@ -5,8 +5,8 @@
 // and the mirror verifies and replicates as for any request. A run keeps no state: after a crash,
 // run it again.
 //
-// A version counts as stored only if the mirror has committed it, and its sums are those of the
-// caller's go.sum files.
+// A version counts as stored only if the mirror has committed it, and its sums match the caller's
+// go.sum files.
 //
 // Subpackage modlist reads lists of versions, such as go.sum files. Subpackage webhook fetches a
 // private version when its git host reports a push.
@@ -30,7 +30,7 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// DefaultJobs is how many versions are fetched at a time, unless the caller says otherwise.
+// DefaultJobs is the default number of versions to fetch concurrently.
 const DefaultJobs = 16
 
 // maxVersions is the maximum number of versions in one run.
@@ -94,7 +94,8 @@ type run struct {
 	largeFileMu  sync.Mutex // held while a large go.mod or a zip is in memory
 }
 
-// Run fetches all versions. An error means that it stopped early.
+// Run makes the mirror fetch all the versions that c.List needs. Failures of individual versions
+// are listed in the report. Run returns an error only if it had to stop early.
 func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
 	r := &run{Config: c, items: map[module.Version]*item{}, selected: map[module.Version]bool{}}
@@ -124,6 +125,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	return r.report(all, time.Since(start)), nil
 }
 
+// item returns the state of mv, adding the version to the run if necessary.
 func (r *run) item(mv module.Version) *item {
 	if r.items[mv] == nil {
 		r.items[mv] = &item{}

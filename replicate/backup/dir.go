@@ -16,7 +16,8 @@ import (
 	"modmirror/replicate"
 )
 
-// backupDir is a directory with generations of backups. A writer must hold its lock.
+// backupDir is a directory that holds successive backups, called generations. A writer must hold
+// the directory's lock.
 type backupDir struct {
 	path string
 	mark string // expected content of the marker file; see backupMark
@@ -80,7 +81,8 @@ func removeMatches(pattern string) error {
 
 func (d backupDir) generations() string { return filepath.Join(d.path, generationsDir) }
 
-// readFile reads at most limit+1 bytes of a file below dir. It does not follow symlinks.
+// readFile reads at most limit+1 bytes of a file below dir, so that the caller can tell if the file
+// exceeds limit. It does not follow symlinks.
 func readFile(dir, name string, limit int64) ([]byte, error) {
 	f, err := openRegular(dir, name)
 	if err != nil {

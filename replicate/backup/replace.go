@@ -19,8 +19,8 @@ import (
 // deleted, but "moved aside" into a subdirectory such as replaced-20260102T030405.000Z. A progress
 // file, called the note, lets an interrupted restore resume.
 
-// restoreNote is the progress file of a restore. No node starts on a directory that has one. After
-// an interruption, the next restore continues from it.
+// restoreNote is the progress file of a restore. A node refuses to start while its data directory
+// contains this file. After an interruption, the next restore continues from it.
 type restoreNote struct {
 	Aside     string          `json:"aside,omitempty"` // subdirectory to which the existing mirror is moved
 	Moved     bool            `json:"moved,omitempty"` // the move has finished

@@ -71,7 +71,8 @@ func (h headRow) commitTime() time.Time {
 	return time.UnixMicro(fromBigEndian(h.stamp[1:])).UTC()
 }
 
-// checkHeadTime returns an error if the time of h contradicts the previous head or the clock.
+// checkHeadTime returns an error if h's commit time is earlier than the previous head's, or later
+// than the catalog's clock.
 func (s checksums) checkHeadTime(db string, h headRow) error {
 	before, ok, err := s.headBefore(db, h.N)
 	if err != nil {

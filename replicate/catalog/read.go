@@ -34,8 +34,9 @@ func (c *Reader) Read(ctx context.Context, f func(tx Tx) error) error {
 	return err
 }
 
-// Manifest returns the committed manifest of m. An error matches [fs.ErrNotExist] if there is
-// none, and [ErrForeignDatabase] if this node does not accept its record.
+// Manifest returns the committed manifest of m. The error matches [fs.ErrNotExist] if there is
+// none, and [ErrForeignDatabase] if its record comes from a checksum database that this node does
+// not accept.
 func (c *Reader) Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error) {
 	var row manifestRow
 	err := c.Read(ctx, func(tx Tx) (err error) {

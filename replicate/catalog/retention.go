@@ -19,14 +19,15 @@ import (
 // sum.
 //
 // Nodes erase a dropped zip right away. This could race with publishing it again: a node might ack
-// the zip (confirm that it is on disk) and then erase it. A zip therefore returns in two steps:
+// the zip (confirm that it is on disk) and then erase it. Publishing a dropped zip again therefore
+// takes two steps:
 //
 //	stored ── drop ──> dropped ── reclaim ──> reclaimed ── republish ──> stored
 //
 // A node erases a zip only while its catalog says "dropped". The publisher commits the reclaim
-// before it asks for acks, and a node applies the reclaim before it gives one. The republication
-// names the drop that was reclaimed. Apply refuses all other publications of the zip, because their
-// acks may be older than an erasure. A removed version cannot be reclaimed.
+// before it asks for acks, and a node applies the reclaim before it sends its ack. The
+// republication names the drop that was reclaimed. Apply refuses all other publications of the zip,
+// because their acks may be older than an erasure. A removed version cannot be reclaimed.
 type retention struct{ tx Tx }
 
 // apply dispatches the commands about removals, dropped zips and the policy.
@@ -75,7 +76,7 @@ func CheckRemoval(r artifact.Removal) error {
 	return nil
 }
 
-// applyRemoval removes a version, replaces the reason of its removal, or undoes the removal.
+// applyRemoval removes a version, replaces the reason for its removal, or undoes the removal.
 func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 	if err := CheckRemoval(c.Removal); err != nil {
 		return Result{Err: err}, nil
@@ -224,7 +225,8 @@ func (s retention) applyRequested(modules []module.Version) (Result, error) {
 	return Result{}, nil
 }
 
-// lastUsed returns the later of a version's last change and the last request for its zip.
+// lastUsed returns the time of a version's last change or of the last request for its zip,
+// whichever is later.
 func (s retention) lastUsed(row manifestRow) (time.Time, error) {
 	l, err := s.tx.leaf(row.seq)
 	if err != nil {

@@ -14,13 +14,14 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Token is a credential with which a client reads private modules. The catalog does not know the
-// secret, only its hash. The secret is
+// Token is a credential that lets a client read private modules. The catalog stores only a hash of
+// the token's secret. For a token of kind [CI], the secret looks like this:
 //
 //	mmt_70d9c57f05c1e8ee_CJ5TBHQKYPXOLE2ZOGCCTQKAV4
 //
-// The middle part is the ID, which is the key of the row. It is a hash of the name, so names are
-// unique. That is a token of kind [CI]. The other kinds have an owner and no name; see [TokenKind].
+// The middle part is the token's ID, which is also its key in the catalog. The ID is a hash of the
+// name, so no two tokens can share a name. Tokens of other kinds have an owner instead of a name;
+// see [TokenKind].
 type Token struct {
 	Name  string            // such as "ci"
 	Hash  [sha256.Size]byte // the SHA-256 of the secret
@@ -40,7 +41,7 @@ type Token struct {
 	Owner string
 	Label string // the owner's note, such as the name of a laptop
 	// Parent is the ID of the token from which this one was derived. A token cannot outlive its
-	// parent. Tokens that come from a sign-in have none.
+	// parent. Tokens that come from a sign-in have no parent.
 	Parent string
 	Claims string // the identity provider's claims at the owner's last sign-in; "" if unknown
 }
@@ -65,7 +66,8 @@ func TokenID(name string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// ID returns the id of t.
+// ID returns t's key in the catalog. It is derived from the name for a CI token, and from the
+// secret's hash for other kinds.
 func (t Token) ID() string {
 	if t.Kind != CI {
 		return HashID(t.Hash)
@@ -73,7 +75,7 @@ func (t Token) ID() string {
 	return TokenID(t.Name)
 }
 
-// NewSecret returns a new secret for the CI token t, and sets the hash of t.
+// NewSecret returns a new secret for the CI token t, and stores the secret's hash in t.Hash.
 func (t *Token) NewSecret() string {
 	secret := tokenPrefix + t.ID() + "_" + rand.Text()
 	t.Hash = sha256.Sum256([]byte(secret))
@@ -241,7 +243,7 @@ func (s tokens) put(t Token) error {
 	return s.tx.bucket(bucketTokens).Put([]byte(t.ID()), row)
 }
 
-// Rights describes the rights and the expiry of t.
+// Rights returns a human-readable summary of what t permits and when it expires.
 func (t Token) Rights() string {
 	if t.Admin && len(t.Read) == 0 {
 		return "administers the mirror (tokens, policy, removals, ledger), " + t.expiry()

@@ -8,8 +8,8 @@ import (
 )
 
 // walk parses and yields the rows of a bbolt bucket, skipping those for which the parse function
-// returns false. Rows are read in batches, so the loop body may block without holding a transaction
-// open. Iteration stops at the first error.
+// returns false. Rows are read one page at a time, so the loop body may block without holding a
+// transaction open. Iteration stops at the first error.
 func walk[T any](ctx context.Context, c *Reader, bucket []byte,
 	parse func(tx Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
 	return walkPrefix(ctx, c, bucket, nil, parse)
@@ -41,8 +41,8 @@ func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
 	}
 }
 
-// readPage reads one batch for [walkPrefix], starting after the given key. It also returns the last
-// key that it visited, and whether another batch may follow.
+// readPage reads one page of rows for [walkPrefix], starting after the given key. It also returns
+// the last key that it visited, and whether another page may follow.
 func readPage[T any](tx Tx, bucket, prefix, after []byte,
 	parse func(tx Tx, k, v []byte) (T, bool, error)) (page []T, last []byte, more bool, err error) {
 	if tx.bucket(bucket) == nil {
@@ -87,7 +87,7 @@ func (s rows) scan(bucket, after []byte, n int, row func(key, value []byte) erro
 	return after, k != nil, nil
 }
 
-// errEndScan ends a scan early.
+// errEndScan is returned by a [rows.scan] callback to stop the scan early.
 var errEndScan = errors.New("end of the scan")
 
 // eachRow calls f for each row in a bbolt bucket. It does nothing if the bucket does not exist at

@@ -57,7 +57,7 @@ type queryAnswer struct {
 	Age  time.Duration `json:"age"`
 }
 
-// ownerCall is a request for the node that owns the given key. Its parse function decodes the
+// ownerCall is a request to send to the node that owns key. Its parse function decodes the
 // response, and must reject one that is malformed or does not match the request.
 type ownerCall[T any] struct {
 	key   string

@@ -35,9 +35,9 @@ type Request struct {
 // Do sends a request. If either node refuses the other, the error wraps a *Refusal. Otherwise the
 // caller must check the status code and close the body.
 //
-// Unless ctx has a deadline, a control request times out after 30 seconds, including reading the
-// body. A bulk transfer fails after 30 seconds without progress. If the node stops answering status
-// polls before it sends the response header, Do fails with [ErrUnreachable]; see [Table].
+// Unless ctx has a deadline, a request without q.Bulk times out after 30 seconds, including reading
+// the body. A bulk transfer fails after 30 seconds without progress. If the node stops answering
+// status polls before it sends the response header, Do fails with [ErrUnreachable]; see [Table].
 func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	cancel := context.CancelFunc(func() {})
 	if _, ok := ctx.Deadline(); !ok && !q.Bulk {
@@ -182,7 +182,7 @@ func (l *Link) checkResponse(resp *http.Response, q Request) (Hello, error) {
 	return h, nil
 }
 
-// isOpenPath reports whether a node without a cluster may use the route.
+// isOpenPath reports whether a node that has not joined a cluster yet may request the URL path p.
 func isOpenPath(p string) bool {
 	p, _, _ = strings.Cut(p, "?")
 	return p == "/v1/hello" || p == "/v1/join" || strings.HasPrefix(p, "/v1/form")

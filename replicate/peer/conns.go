@@ -105,8 +105,8 @@ func (t *connTable) remove(c *conn) {
 	}
 }
 
-// markEstablished records that c has passed the handshake, and which node uses it, if that is
-// known.
+// markEstablished records that c has completed its handshake. node is the id of the node at the
+// other end, or "" if unknown.
 func (t *connTable) markEstablished(c *conn, node string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

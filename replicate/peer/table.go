@@ -171,8 +171,9 @@ func (r *row) setHealth(err error, now time.Time) {
 }
 
 // Heard records the status that a member sent with its poll, as if this node had polled it. If the
-// member missed this node's last poll, the status is ignored until it answers one. An unhealthy
-// member that polls for the first time has probably just started, so it is polled at once.
+// member missed this node's last poll, the status is ignored until the member answers a later poll.
+// An unhealthy member that polls for the first time has probably just started, so it is polled at
+// once.
 func (t *Table) Heard(id string, status json.RawMessage) {
 	if !json.Valid(status) {
 		return

@@ -18,7 +18,7 @@ import (
 // keeps a mark: a .head file next to the key file, which holds the last head that it has seen.
 //
 // For example, if the mark says 1207 records but the log has only 1200, the node refuses to sign.
-// It also reports that head to the other nodes as lost, so that they stop signing too.
+// It also sends that "lost head" to the other nodes, so that they stop signing too.
 
 // markFile returns the path of this node's mark, the file with the last head that the node has seen.
 // It is outside the data directory, so that a rollback of the directory can be detected.
@@ -89,8 +89,9 @@ func (s *signer) checkAllMarks(ctx context.Context) error {
 	return nil
 }
 
-// writeMark saves a tree that has been or is about to be signed to this node's .head file, so that a
-// later rollback can be detected. It fails if the log does not contain the previously saved tree.
+// writeMark saves tree to this node's .head file, so that a later rollback can be detected. It is
+// called for trees that have been signed or are about to be. It fails if the log does not contain
+// the previously saved tree, but not if the file cannot be written.
 func (s *signer) writeMark(ctx context.Context, tree tlog.Tree) error {
 	if same, err := s.checkMark(ctx, tree); same || err != nil {
 		return err

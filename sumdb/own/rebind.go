@@ -96,7 +96,7 @@ func (s *signer) leaveOldBucket(ctx context.Context, row *artifact.OwnName, st a
 	c.OthersUseBucket = nil
 	c.OwnsBucket = func(context.Context) (bool, error) { return false, nil }
 	oldSigner := &signer{Config: &c, names: s.names, key: s.key}
-	oldSigner.ownerWaitExpired = true
+	oldSigner.ownerWaitExpired = true // make awaitOwner fail without waiting
 
 	var err error
 	c.Bucket, err = s.OpenBucket(ctx, row.Bucket, !row.Inherited)

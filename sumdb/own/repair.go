@@ -11,7 +11,7 @@ const repairEvery = 24 * time.Hour
 
 // runRepairs periodically scans the bucket for lost segments and rewrites them. Old segments are
 // otherwise read only when an old backup is restored, when it is too late to repair them. A scan
-// runs only after a new head was saved, so an idle cluster sends no requests for it.
+// runs only after a new head was saved, so an idle cluster makes no repair requests to the bucket.
 func (s *signer) runRepairs(ctx context.Context) {
 	for {
 		await(ctx, s.saved)
@@ -29,7 +29,7 @@ func (s *signer) runRepairs(ctx context.Context) {
 
 // repairChain lists all segments in the bucket, and rewrites any missing copies.
 func (s *signer) repairChain(ctx context.Context) error {
-	var before int64
+	var before int64 // number of the previously listed segment, for detecting gaps
 	for page, err := range s.chain().list(ctx, 1) {
 		if err != nil {
 			return err

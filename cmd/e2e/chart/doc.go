@@ -2,5 +2,5 @@
 // Kubernetes are not dependencies of modmirror.
 //
 // The tests render the chart with Helm's engine, decode the result strictly into the API types, and run the containers'
-// command lines as local processes. No API server, scheduler or network plugin takes part.
+// command lines as local processes. No API server, scheduler or network plugin is involved.
 package chart

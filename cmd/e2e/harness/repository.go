@@ -69,7 +69,8 @@ var (
 	ShownFlag    = regexp.MustCompile(`(?:^|\s)--([a-z][a-z-]*)`)
 )
 
-// ProductSource returns all Go code except tests.
+// ProductSource returns the concatenated contents of the repository's Go files, excluding _test.go
+// files.
 func ProductSource(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder

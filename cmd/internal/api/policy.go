@@ -39,7 +39,7 @@ type Policies struct {
 	parseMu sync.Mutex
 }
 
-// NewPolicies returns the Policies of a node.
+// NewPolicies returns the policy API handlers for a node.
 func NewPolicies(raft *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *Ledger) *Policies {
 	return &Policies{
 		Enforcer:  e,
@@ -69,7 +69,7 @@ type Policy struct {
 	Time      time.Time `json:"time,omitzero"`
 	By        string    `json:"by,omitempty"`
 	Text      string    `json:"text"`
-	Unchanged bool      `json:"unchanged,omitzero"` // the applied text was already in force
+	Unchanged bool      `json:"unchanged,omitzero"` // the submitted text was already in force
 	// Feeds is the status of the advisory feeds on the node that handled the request.
 	Feeds    []advisory.Status `json:"feeds,omitempty"`
 	Warnings []string          `json:"warnings,omitempty"`
@@ -110,13 +110,15 @@ func (s *Policies) Apply(r Request) (any, error) {
 
 	result, err := s.commit(ctx, rules, r.actor(body.By), body.Replaces)
 	if err == nil {
-		// The review can take seconds. It runs last, so that it cannot delay an urgent rule.
+		// Reviewing the policy for side effects can take seconds. Do it after the commit, so that
+		// it cannot delay an urgent rule.
 		result.Warnings = append(result.Warnings, s.newReview(rules, feeds).notes(ctx)...)
 	}
 	return &result, err
 }
 
-// Show returns the policy in force on this node, or with ?version=N an earlier one.
+// Show returns the policy in force on this node, or version N if the request has the parameter
+// ?version=N.
 func (s *Policies) Show(r Request) (any, error) {
 	ctx := r.Context()
 	number := cmp.Or(r.URL.Query().Get("version"), "0")
@@ -250,7 +252,7 @@ func (s *Policies) commit(ctx context.Context, rules *policy.Policy, by string, 
 	return v, err
 }
 
-// History lists the versions that the cluster keeps, newest first, without their texts.
+// History lists the policy versions that the cluster keeps, newest first, without their texts.
 func (s *Policies) History(r Request) (any, error) {
 	all := []Policy{}
 	for version := int64(currentPolicy); ; {

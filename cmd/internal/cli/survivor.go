@@ -16,7 +16,8 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-// survivorReport is the state of a surviving node, with the blobs that it lacks.
+// survivorReport describes a surviving node from which a cluster may be recovered, including the
+// blobs that the node lacks.
 type survivorReport struct {
 	replicate.Remains
 	Blobs   int           `json:"blobs"`   // number of published blobs

@@ -13,7 +13,8 @@ import (
 )
 
 // Stopped opens the catalog of the selected node if that node is stopped. If it is running, the
-// catalog is nil, and isLocal reports whether this process can read its data directory.
+// catalog is nil, and isLocal reports whether this process can read its data directory. If
+// c.DataDir is empty, Stopped sets it to the directory that it finds.
 func (c *Client) Stopped() (cat *replicate.Catalog, isLocal bool, err error) {
 	if err := c.checkPort(); err != nil {
 		return nil, false, err

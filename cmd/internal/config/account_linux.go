@@ -21,7 +21,7 @@ func isDenied(u runfile.User, file string, want access) bool {
 	denied := make(chan bool)
 	go func() {
 		// The calls below change the credentials of this thread only. The thread is never unlocked,
-		// so no other goroutine ever runs with them.
+		// so no other goroutine ever runs with those credentials.
 		runtime.LockOSThread()
 		if errors.Join(unix.Setgroups(u.Groups), unix.Setfsgid(u.GID), unix.Setfsuid(u.UID)) != nil {
 			denied <- false

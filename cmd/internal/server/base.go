@@ -52,7 +52,8 @@ type baseLayer struct {
 
 // lateParts breaks dependency cycles: it lets a part call another part that is opened after it.
 // Each field is nil until its part is open. Callbacks from the internal port and from Raft can run
-// while the node is still opening, so they must check for nil. Other callers need not.
+// while the node is still opening, so they must check for nil. Other callers can assume that the
+// node is open.
 type lateParts struct {
 	identity   atomic.Pointer[replicate.Identity] // set before the internal port opens
 	replica    atomic.Pointer[replicate.Node]

@@ -39,7 +39,7 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	})
 	method, path, _ := strings.Cut(target, " ")
 	changesState := method != http.MethodGet
-	// Only a submitted form may change state, because only forms are checked for cross-site
+	// Only a submitted form may change state, because only forms are checked for cross-site request
 	// forgery.
 	if i < 0 || changesState && r.Method != http.MethodPost {
 		return fmt.Errorf("a page calls %s in answer to %s", pattern, r.Method)

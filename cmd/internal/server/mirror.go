@@ -180,7 +180,8 @@ const repackedDir = "uncompressed"
 // free, in addition to the --low-disk threshold.
 const repackMargin = 200 << 20
 
-// repackSettings limits the repacked zips so that they never push free space below --low-disk.
+// repackSettings limits the uncompressed copies of zips, so that they never push free space below
+// --low-disk.
 func repackSettings(n *storeLayer) repack.Settings {
 	spare := func() int64 {
 		s := n.disk.Status()

@@ -19,14 +19,14 @@ const (
 	longestPause = 3 * time.Second
 )
 
-// The minimum number of attempts. Unless the host is down, they are made even if the retry window
-// has expired.
+// The minimum number of attempts. Unless the host is down, this many attempts are made even if the
+// retry window has expired.
 const (
 	// minAttempts ensures that a slow download is retried even if one attempt outlasts the window.
 	minAttempts = 3
 
-	// minIsolatedAttempts replaces minAttempts while the host also has successes between its
-	// failures. An operation that needs several requests then gets further with each attempt.
+	// minIsolatedAttempts replaces minAttempts while the host fails only intermittently. An
+	// operation that needs several requests then gets further with each attempt.
 	minIsolatedAttempts = 6
 )
 
@@ -34,8 +34,8 @@ const (
 type Loop struct {
 	Window time.Duration // how long to keep retrying
 
-	// Limit bounds the time of all attempts together, but never interrupts the first. 0 means no
-	// limit.
+	// Limit bounds the total time of all attempts, but never interrupts the first attempt. 0 means
+	// no limit.
 	Limit time.Duration
 
 	// Judge decides whether an error is retried. It returns a Fault to retry, or nil to give up.
@@ -133,9 +133,9 @@ func finalError(err error, f *Fault, firstFailure time.Time) error {
 	return f
 }
 
-// IsPaused reports whether err only means that the host wants a pause: it is an isolated failure,
-// and its Retry-After is shorter than the retry window. In that case, sent reports whether the
-// request reached the host, as opposed to being rejected by [Host.Admit].
+// IsPaused reports whether err only means that the host has asked its clients to wait: err is an
+// isolated failure, and its Retry-After is shorter than the retry window. In that case, sent
+// reports whether the request reached the host, as opposed to being rejected by [Host.Admit].
 func (l Loop) IsPaused(err error) (paused, sent bool) {
 	if !IsIsolated(err) {
 		return false, false

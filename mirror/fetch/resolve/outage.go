@@ -35,7 +35,8 @@ func (b retryingUpstream) Query(ctx context.Context, path, query string) ([]byte
 	return retry.Briefly(ctx, b.retry, ask)
 }
 
-// Pushed passes the event on to an upstream that caches the refs of repositories.
+// Pushed notifies the wrapped upstream of a push to the repository at root, if that upstream caches
+// git refs.
 func (b retryingUpstream) Pushed(root string) {
 	if cached, ok := b.upstream.(interface{ Pushed(root string) }); ok {
 		cached.Pushed(root)
@@ -45,7 +46,7 @@ func (b retryingUpstream) Pushed(root string) {
 // WithFallback calls ask, which must request the info for req, and returns its result. If the
 // upstream fails or does not respond within [Settings.StaleWait], it returns the catalog's answer
 // if there is one: either a fallback info or a "not found" error. Further requests for the version
-// then get the catalog's answer without a call of ask, until RetryWait has passed.
+// then get the catalog's answer without ask being called, until RetryWait has passed.
 func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 	ask func(context.Context) (T, error)) (result T, fallback *Answer, err error) {
 	mv := req.Module
@@ -112,8 +113,8 @@ func (r *Resolver) hasRespondedSince(start time.Time) bool {
 }
 
 // fallback answers from the catalog after a request for the info of mv has failed with err. It
-// returns an info if the version's go.mod and zip are both stored. If the upstream is down, either
-// one is enough.
+// returns an info if the version's go.mod and zip are both stored. If the upstream is down, it is
+// enough that one of the two is stored.
 func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (*Answer, error) {
 	down := artifact.IsFailure(err) || r.IsOffline()
 	man, manifestErr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
@@ -133,8 +134,8 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 	return nil, err
 }
 
-// isKnownAbsent reports whether the upstream last said that mv does not exist, and the go command
-// may request mv while it searches for a package of a stored module.
+// isKnownAbsent reports whether the upstream last responded that mv does not exist, and the go
+// command may request mv while it searches for a package of a stored module.
 //
 // The upstream's 404 is required even if the path is a plain directory in a stored zip. The zip of
 // hashicorp/consul@v1.1.0 contains api/ without a go.mod, yet consul/api@v1.1.0 exists.
@@ -165,7 +166,7 @@ func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.
 	switch {
 	case failed && e.hasJustFailed():
 		return true
-	case e != nil && !failed && time.Since(e.validAt) < r.config.ListTTL: // the refresh has ended meanwhile
+	case e != nil && !failed && time.Since(e.validAt) < r.config.ListTTL: // the refresh has since succeeded
 		return false
 	}
 

@@ -35,7 +35,8 @@ func (p *Puller) RefillContext(ctx context.Context, size int64) (context.Context
 	return context.WithTimeout(fairshare.For(ctx, refillClient), timeout)
 }
 
-// Refill pulls a published blob that no client waits for. ctx must come from RefillContext.
+// Refill pulls a published blob in the background, at a lower priority than pulls for clients. ctx
+// must come from RefillContext.
 func (p *Puller) Refill(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
 	w := artifact.Want{Module: man.Module, Kind: k, Ref: man.Ref(k), Background: artifact.NewBackground()}
 	return p.pull(ctx, man, w, p.paceRefill)
@@ -55,19 +56,20 @@ func (p *Puller) paceBackground(ctx context.Context, n int) error {
 	return p.limit.WaitN(ctx, n)
 }
 
-// BulkPeers are [Peers] that can send many blobs in one answer. That fills a new node much faster.
+// BulkPeers are [Peers] that can send many blobs in one response, which fills a new node much
+// faster than a request per blob.
 type BulkPeers interface {
-	// FetchBulk divides refs among the peers. If a peer lacks a blob, it asks another one. It calls
-	// take with each response (see [artifact.ReadBulk]), which may be [Slowed], and with the
-	// indexes of the refs requested from that peer. The calls may be concurrent, and FetchBulk
+	// FetchBulk divides refs among the peers. If a peer lacks a blob, FetchBulk asks another peer.
+	// It calls take with each response (see [artifact.ReadBulk]), which may be [Slowed], and with
+	// the indexes of the refs requested from that peer. The calls may be concurrent, and FetchBulk
 	// waits for all of them. If no peer supports bulk requests, the error matches
 	// [errors.ErrUnsupported].
 	FetchBulk(ctx context.Context, refs []artifact.Ref,
 		take func(asked []int, answer io.Reader, source string) artifact.BulkResult) error
 }
 
-// RefillZips pulls many zips from [BulkPeers], and returns an error for each. Each zip passes the
-// same checks as a single one.
+// RefillZips pulls many zips from [BulkPeers], and returns one error per manifest, nil if the zip
+// was stored. Each zip is verified in the same way as by [Puller.Refill].
 func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []error {
 	b := &bulkPull{Puller: p, manifests: mans, results: map[int]error{}}
 	refs := make([]artifact.Ref, len(mans))
@@ -112,7 +114,8 @@ func (b *bulkPull) finish(i int, err error) {
 	b.results[i] = err
 }
 
-// readResponse verifies the zips in the answer of one peer, and makes them durable.
+// readResponse verifies the zips in one peer's response, and makes them durable. asked holds the
+// indexes in b.manifests of the zips that were requested from that peer.
 func (b *bulkPull) readResponse(ctx context.Context, asked []int, answer io.Reader,
 	source string) (result artifact.BulkResult) {
 	log := b.config.Log

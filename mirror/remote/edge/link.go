@@ -35,7 +35,7 @@ type linkState struct {
 	// rulesPendingSince is the time since which the edge has had rules that it has not applied yet.
 	// It is zero if the edge is up to date.
 	rulesPendingSince time.Time
-	adoptErr          error // the result of the last call of Config.Adopt
+	adoptErr          error // the result of the last call to Config.Adopt
 
 	backlogSince time.Time // when sending the ledger began to fail; zero while it works
 }

@@ -48,7 +48,7 @@ const (
 )
 
 // Binding returns a hash that identifies one request. The centre signs it as [rules.Statement.For],
-// so that the answer is valid for no other request.
+// so that its response cannot be replayed for another request.
 func Binding(secretHash [sha256.Size]byte, path, nonce string, body []byte) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %x", secretHash, path, nonce, sha256.Sum256(body)))
 	return hex.EncodeToString(sum[:])
@@ -160,8 +160,8 @@ type Briefings struct {
 	Failed []string `json:"failed,omitempty"`
 }
 
-// Briefing is the information about a module that an edge needs to answer like the centre, even
-// during an outage.
+// Briefing is the information about a module that an edge needs in order to respond as the centre
+// would, even during an outage.
 type Briefing struct {
 	Digest string `json:"digest"` // a hash of the other fields
 	guard.Survey
@@ -176,7 +176,7 @@ type Briefing struct {
 	Absent []module.Version `json:"absent,omitempty"`
 }
 
-// DigestOf returns a short hash of the JSON of a message.
+// DigestOf returns a short hash of message's JSON encoding.
 func DigestOf(message any) string {
 	b, _ := json.Marshal(message) // any error surfaces when the message itself is sent
 	return fmt.Sprintf("%.12x", sha256.Sum256(b))

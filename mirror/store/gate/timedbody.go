@@ -23,7 +23,7 @@ func TransferTime(size int64) time.Duration {
 
 // TimedBody is a reader that fails if the sender is too slow, so that the caller can ask another
 // peer. A background goroutine reads the underlying body, and may still be blocked in Read after a
-// timeout. The body must therefore return soon after its context is canceled.
+// timeout. The body's Read must therefore return soon after its context is canceled.
 type TimedBody struct {
 	ctx      context.Context
 	chunks   chan chunk    // data that the goroutine has read
@@ -47,7 +47,8 @@ const (
 	maxBufferSize = 64 << 10
 )
 
-// NewTimedBody begins to read body, which has size bytes. The caller must call Close.
+// NewTimedBody starts reading body in the background. size is the expected length in bytes, and
+// determines the time limit. The caller must call Close.
 func NewTimedBody(ctx context.Context, body io.Reader, size int64) *TimedBody {
 	t := &TimedBody{
 		ctx:      ctx,

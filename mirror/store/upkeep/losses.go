@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Finder says how a damaged blob was found.
+// Finder identifies the activity that discovered a damaged blob.
 type Finder uint8
 
 // How damaged blobs are found.
@@ -116,7 +116,8 @@ func (ls *losses) queueLocate(d artifact.Digest) {
 	}
 }
 
-// add records the loss of d. It returns false if the loss is known, or the map is full.
+// add records the loss of d. It returns false if the loss is already recorded, or if maxLosses has
+// been reached.
 func (ls *losses) add(d artifact.Digest, l *loss) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -134,7 +135,8 @@ func (ls *losses) count(l *loss) {
 	ls.detected[l.by][l.damage]++
 }
 
-// setVersion notes the version of a lost blob, and reports whether the blob is still lost.
+// setVersion records which module version and artifact a lost blob belongs to, and reports whether
+// the blob is still lost.
 func (ls *losses) setVersion(d artifact.Digest, mv module.Version, k artifact.Kind) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

@@ -24,16 +24,16 @@ func joinRoots(env []string, file string) ([]string, error) {
 
 	var dirs []string
 	bundles := systemRoots
-	rest := slices.DeleteFunc(slices.Clone(env), func(v string) bool {
-		list, isDir := strings.CutPrefix(v, dirVariable)
-		name, isFile := strings.CutPrefix(v, fileVariable)
-		if isDir {
+	var rest []string // env without the two variables
+	for _, v := range env {
+		if list, ok := strings.CutPrefix(v, dirVariable); ok {
 			dirs = filepath.SplitList(list)
-		} else if isFile {
+		} else if name, ok := strings.CutPrefix(v, fileVariable); ok {
 			bundles = []string{name}
+		} else {
+			rest = append(rest, v)
 		}
-		return isDir || isFile
-	})
+	}
 	if len(dirs) < 2 {
 		return env, nil
 	}

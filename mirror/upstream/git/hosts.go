@@ -24,7 +24,8 @@ type hosts struct {
 // arbitrarily many.
 const maxHosts = 1000
 
-// host returns the health tracker for an origin, or nil for a local repository.
+// host returns the health tracker for an origin (scheme, host and port), creating it if necessary.
+// It returns nil if origin is empty, as it is for a local repository.
 func (s *Source) host(origin string) *retry.Host {
 	if origin == "" {
 		return nil

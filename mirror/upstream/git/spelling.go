@@ -89,8 +89,9 @@ func (m *mod) checkSpelling(ctx context.Context, declared, version string) error
 	return m.claimSpelling(version)
 }
 
-// hasWrongSuffix reports whether the root ends with a ".git" that is allowed only if the go.mod
-// declares it.
+// hasWrongSuffix reports whether m.root has a form that is accepted only if the go.mod declares it.
+// That is a doubled ".git" suffix, a suffix that the go command rejects on this host, or, for a
+// source with a single repository, a name or suffix that differs from the configured pattern.
 func (m *mod) hasWrongSuffix() bool {
 	plain, has := strings.CutSuffix(m.root, gitSuffix)
 	host, _, _ := strings.Cut(m.root, "/")

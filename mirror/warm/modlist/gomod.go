@@ -67,8 +67,8 @@ func (l *List) addWork(name string, data []byte) error {
 	return nil
 }
 
-// addToolchain adds the toolchain that an older go command downloads for these lines
-// (go.dev/doc/toolchain).
+// addToolchain adds the toolchain that an older go command would download, given the go and
+// toolchain directives of a go.mod or go.work file (go.dev/doc/toolchain).
 func (l *List) addToolchain(goLine *modfile.Go, toolchain *modfile.Toolchain) {
 	name := ""
 	if goLine != nil {

@@ -87,8 +87,8 @@ func (v constValue) operand() string {
 	return v.text
 }
 
-// hasUnknownType reports whether the underlying type of v is unknown, as for a type of another
-// module. The results of / and ^ depend on that type.
+// hasUnknownType reports whether the underlying type of v is unknown, as for a type declared in
+// another module. The results of / and ^ depend on that type.
 func (v constValue) hasUnknownType() bool { return v.typ != "" && v.basic == "" }
 
 // basicOf returns the predeclared type that underlies the named type, or "" if it is unknown.
@@ -223,7 +223,7 @@ func (e *Exports) evalName(c *constDecl, name string) constValue {
 	return constValue{text: name}
 }
 
-// evalCall evaluates a type conversion or a call of len. Any other call is returned as a formula.
+// evalCall evaluates a type conversion or a call to len. Any other call is returned as a formula.
 func (e *Exports) evalCall(c *constDecl, call *ast.CallExpr) constValue {
 	var lastArg constValue
 	var args []string

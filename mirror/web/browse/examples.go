@@ -107,7 +107,8 @@ func (r *renderer) examples(name string, list []*doc.Example) {
 
 var outputComment = regexp.MustCompile(`(?i)^\s*(unordered )?output:`)
 
-// exampleCode returns a whole program if possible, and otherwise the body of the function.
+// exampleCode returns the source code to show for e: a complete program if go/doc could build one,
+// and otherwise the body of the example function.
 func (r *renderer) exampleCode(e *doc.Example) string {
 	if e.Play != nil {
 		return format(r.fset, e.Play)

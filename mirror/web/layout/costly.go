@@ -44,9 +44,9 @@ func newRenderLimiter(s *Site) *renderLimiter {
 }
 
 // AcquireSlot waits for a rendering slot, which a handler needs in order to read a zip, parse code or
-// search. The work must stop when ctx is done. The caller must call done exactly once, before
-// sending the page, so that a slow client cannot hold the slot. A caller that holds a slot must not
-// request a second one.
+// search. The work must stop when the returned context is done. The caller must call done exactly
+// once, before sending the page, so that a slow client cannot hold the slot. A caller that holds a
+// slot must not request a second one.
 //
 // There is one slot per four CPUs, with a minimum of one and a maximum of four. While clients are
 // downloading modules, each slot is kept idle 90% of the time.

@@ -19,7 +19,7 @@ func WantsJSON(r *http.Request) bool {
 
 const formWait = 30 * time.Second // timeout for reading the body of a form
 
-// ReadForm returns the fields in the body of a POST. The body may have at most limit bytes.
+// ReadForm parses the form in the body of a POST request. It fails if the body exceeds limit bytes.
 func ReadForm(w http.ResponseWriter, r *http.Request, limit int64) (url.Values, error) {
 	// Not every ResponseWriter supports deadlines, so errors from setting them are ignored.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(formWait))

@@ -16,7 +16,8 @@ import (
 
 const maxImage = 4 << 20 // images above this size in bytes are not shown
 
-// imageTypes are the images that a page may show. SVG is excluded, because it can contain scripts.
+// imageTypes maps the extensions of the images that a page may show to their content types. SVG is
+// excluded, because it can contain scripts.
 var imageTypes = map[string]string{
 	".gif": "image/gif", ".jpeg": "image/jpeg", ".jpg": "image/jpeg", ".png": "image/png", ".webp": "image/webp",
 }

@@ -30,7 +30,7 @@ const (
 	magic  = "modmirror continuous backup "
 	format = "1"
 
-	segmentBytes = 4 << 20  // a segment ends once its entries have this size
+	segmentBytes = 4 << 20  // a segment is full once its entries reach this total size
 	maxSegment   = 32 << 20 // the size of the largest segment that a reader accepts
 )
 
@@ -56,7 +56,7 @@ type base struct {
 	Name string    `json:"name"`
 	Time time.Time `json:"time"`
 	Size int64     `json:"size"` // the size before compression
-	// Index is the index of the last Raft entry included in the snapshot.
+	// Index is the index of the last Raft entry included in the base.
 	Index uint64 `json:"index"`
 	After int64  `json:"after"` // replay on top of this base starts with segment After+1
 }
@@ -123,7 +123,8 @@ func damaged(store bucket.Store, name string, why any) error {
 	return fmt.Errorf("%s/%s: %v: %w", store, name, why, artifact.ErrDamaged)
 }
 
-// isLost reports whether err says that an object is missing or damaged, and is not an outage.
+// isLost reports whether err means that an object is missing or damaged, rather than temporarily
+// unavailable.
 func isLost(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged)
 }

@@ -45,11 +45,11 @@ type eraser struct {
 	// secondPassEnd is the seq at which the scheduled second pass stops. That pass starts at
 	// state.Erased.
 	secondPassEnd int64
-	// secondPassAt is when the second erasure is due, or zero if none is scheduled.
+	// secondPassAt is when the second pass is due, or zero if none is scheduled.
 	secondPassAt time.Time
 }
 
-// lead moves dropped zips to the trash and cleans up the trash for as long as this node is the
+// lead moves dropped zips to the trash and sweeps the trash, for as long as this node is the
 // leader.
 func (e *eraser) lead(ctx context.Context) {
 	defer e.recordResult(jobErase, nil)
@@ -244,7 +244,7 @@ func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *referen
 	// The zip may have been published again just before the delete. Check even after an error,
 	// because the delete may still have taken effect.
 	if free, _ := refs.isErasable(ctx, z); !free {
-		// Process the trash right away, so that the zip is restored from it.
+		// Sweep the trash right away, so that the zip is restored from it.
 		e.sweep.at = time.Time{}
 		e.sweepAll = true
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	maxSkew = time.Minute
+	maxSkew = time.Minute // an edge's timestamps are corrected if its clock is off by this much
 	// maxUseAge is the maximum age at which a reported download still marks its zip as recently
 	// used. The limit is needed because an edge resends its whole ledger after a restart.
 	maxUseAge = 7 * 24 * time.Hour

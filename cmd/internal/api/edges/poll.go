@@ -21,7 +21,7 @@ import (
 // waits briefly to catch up, and fails the request rather than return older data.
 
 const (
-	maxWait = 25 * time.Second // balancers often cut a request after 30 seconds
+	maxWait = 25 * time.Second // load balancers often time out after 30 seconds
 	// watchEvery is how often Run checks whether tokens or rules have changed, or shutdown has
 	// begun.
 	watchEvery = 200 * time.Millisecond
@@ -54,7 +54,7 @@ func (m *markCache) init() {
 	m.wake = make(chan struct{})
 }
 
-// Run watches the tokens and rules on behalf of all waiting long polls, until ctx ends. It wakes
+// Run watches the tokens and rules on behalf of all waiting long polls, until ctx is done. It wakes
 // the polls when either changes, or when the node begins to shut down.
 func (s *Server) Run(ctx context.Context) {
 	m := &s.marks

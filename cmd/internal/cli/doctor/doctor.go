@@ -2,9 +2,10 @@
 // problem.
 //
 // It reaches upstreams, checksum databases and peers with the node's own code, so proxies,
-// certificates and credentials have the same effect. It contacts only hosts that the settings or
-// the cluster name, and no upstream if the node has no upstream access. The node may be running or
-// stopped. The checks run in parallel, have timeouts, and write only temporary files and objects.
+// certificates and credentials have the same effect. It contacts only hosts that are named in the
+// settings or by the cluster, and skips the upstreams if the node has no upstream access. The node
+// may be running or stopped. The checks run in parallel, have timeouts, and write only temporary
+// files and objects.
 package doctor
 
 import (
@@ -104,7 +105,8 @@ func (r Report) Count(s Status) (n int) {
 	return n
 }
 
-// Print writes a line for each finding and for its advice, and a summary.
+// Print writes each finding to w, followed by its advice, if any. The last line counts the failures
+// and warnings.
 func (r Report) Print(w io.Writer) error {
 	for _, f := range r {
 		status := string(f.Status)
@@ -207,7 +209,7 @@ func (c *checker) merge(other *checker) {
 // "modmirror cluster status" uses the same limit.
 const maxClockSkew = time.Minute
 
-// checkClock warns if the local clock differs too much from that of a remote host. The caller sent
+// checkClock warns if the local clock differs too much from a remote host's clock. The caller sent
 // a request at the local time sentAt, and has just received the response. When the host responded,
 // its clock showed a time between earliest and latest.
 func (c *checker) checkClock(host string, sentAt, earliest, latest time.Time) {

@@ -29,7 +29,7 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
-	checkArgs(root)
+	wrapArgChecks(root)
 
 	if err := root.ExecuteContext(ctx); err != nil {
 		return err
@@ -37,11 +37,11 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 	return helpErr
 }
 
-// checkArgs wraps the argument validation of c and all its subcommands, so that invalid arguments
-// are reported as usage errors.
-func checkArgs(c *cobra.Command) {
+// wrapArgChecks wraps the argument validation of c and all its subcommands, so that invalid
+// arguments are reported as usage errors.
+func wrapArgChecks(c *cobra.Command) {
 	for _, sub := range c.Commands() {
-		checkArgs(sub)
+		wrapArgChecks(sub)
 	}
 
 	c.InitDefaultHelpFlag() // otherwise cobra reads "serve" in "--help serve" as the flag's value
@@ -68,7 +68,8 @@ func checkArgs(c *cobra.Command) {
 		if len(args) == 0 {
 			reason = "missing argument"
 		}
-		// If a prefix of the arguments would be valid, report the argument after the longest one.
+		// If there are too many arguments, name the first extra argument. It follows the longest
+		// prefix of args that passes the check.
 		for n := range args {
 			if check(cmd, args[:n]) == nil {
 				reason = fmt.Sprintf("unexpected argument %q", args[n])

@@ -1,7 +1,7 @@
 // Package help formats the help text of commands and reports usage errors.
 //
-// Flags are listed in groups, in the order of their declaration. Each has the name of its value,
-// and its default as an operator would write it:
+// Flags are listed in groups, in the order of their declaration. Each is shown with a placeholder
+// for its value, and with its default as an operator would write it:
 //
 //	Cluster:
 //	  --role voter|replica          a replica stores everything and never votes (default voter)
@@ -61,7 +61,7 @@ type Group struct {
 	Commands []*cobra.Command
 }
 
-// Groups returns the visible subcommands of cmd. Those without a group come last.
+// Groups returns the visible subcommands of cmd, by group. Those without a group come last.
 func Groups(cmd *cobra.Command) (all []Group) {
 	rest := &cobra.Group{Title: "Commands"}
 	if len(cmd.Groups()) > 0 {
@@ -79,7 +79,7 @@ func Groups(cmd *cobra.Command) (all []Group) {
 	return all
 }
 
-// Text returns the help of cmd.
+// Text returns the full help text for cmd.
 func Text(cmd *cobra.Command) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n\nUsage:\n", strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short+".")))

@@ -36,7 +36,7 @@ type Private struct {
 	OldProxy, OldProxyTokenFile string
 }
 
-// SignIn describes the OIDC provider with which developers sign in.
+// SignIn describes the OIDC provider that developers use to sign in.
 type SignIn struct {
 	Issuer, ClientID, SecretFile string
 

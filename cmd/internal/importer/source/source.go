@@ -102,7 +102,7 @@ func HoldZip(r io.Reader, size int64) (*Zip, error) {
 	return &Zip{File: memoryFile{bytes.NewReader(buf.Bytes())}, Size: size}, nil
 }
 
-// Close closes the file, and removes it if it was downloaded.
+// Close closes the file, and removes it if it is a temporary copy.
 func (z *Zip) Close() error {
 	err := z.File.Close()
 	if z.temporary {

@@ -8,7 +8,8 @@ import (
 	"modmirror/mirror/auth"
 )
 
-// deviceMessage asks a node about a login that was started on it. Either Poll or Key is set.
+// deviceMessage is a request about a device login, for the node on which that login was started.
+// Either Poll or Key is set.
 type deviceMessage struct {
 	Poll     *DevicePoll  `json:"poll,omitempty"`
 	Key      deviceKey    `json:"key,omitzero"`
@@ -28,7 +29,7 @@ type deviceAnswer struct {
 	Temporary bool   `json:"temporary,omitempty"`
 }
 
-// answerError is the error of a [deviceAnswer].
+// answerError presents the Problem field of a [deviceAnswer] as an error.
 type answerError struct{ *deviceAnswer }
 
 func (p answerError) Error() string { return p.Problem }
@@ -47,7 +48,8 @@ func (a *deviceAnswer) err() error {
 	return answerError{a}
 }
 
-// Answer handles a poll or a decision. It returns nil if this node does not know the login.
+// Answer handles a message that polls, looks up, approves or denies a login. A poll for an approved
+// login issues the token. Answer returns nil if this node has no such login.
 func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswer {
 	if m.Poll == nil {
 		return l.table.decide(m)
@@ -63,7 +65,7 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 
 	token, err := l.config.Issue(ctx, login.approver, login.DeviceStart)
 	if err == nil {
-		l.table.endDelivery(login, Expired)
+		l.table.endDelivery(login, Expired) // each login yields only one token
 		return &deviceAnswer{Polled: DevicePolled{Approved, token}}
 	}
 
@@ -72,7 +74,7 @@ func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswe
 		Temporary: !errors.Is(err, artifact.ErrPolicy),
 	}
 	if a.Temporary {
-		l.table.endDelivery(login, Approved)
+		l.table.endDelivery(login, Approved) // the next poll tries again
 	} else {
 		l.table.endDelivery(login, Denied)
 	}

@@ -39,7 +39,7 @@ const (
 // [ErrOtherBytes].
 type Fault func(ctx context.Context, op Op, name string) error
 
-// Results of a [Fault].
+// Errors that a [Fault] can return.
 var (
 	// ErrDown simulates an outage of the bucket.
 	ErrDown = fmt.Errorf("the bucket is down: %w", artifact.ErrUnavailable)
@@ -83,7 +83,8 @@ func (m *Memory) SetFault(f Fault) {
 	m.fault = f
 }
 
-// Fail makes all later requests of the given kinds fail with err. With no kinds, it affects all.
+// Fail makes all later requests of the given kinds fail with err. If ops is empty, every request
+// fails.
 func (m *Memory) Fail(err error, ops ...Op) {
 	m.SetFault(func(_ context.Context, op Op, _ string) error {
 		if len(ops) == 0 || slices.Contains(ops, op) {
@@ -93,7 +94,7 @@ func (m *Memory) Fail(err error, ops ...Op) {
 	})
 }
 
-// Requests returns the number of requests of the given kinds, or of all kinds.
+// Requests returns the number of requests of the given kinds, or the total if ops is empty.
 func (m *Memory) Requests(ops ...Op) (n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -169,9 +169,9 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 	})
 }
 
-// sendBody performs a request whose body is the next size bytes of r. It passes their MD5 to the
-// callback. Without that checksum, some servers store a truncated body if the connection breaks,
-// and a bucket with Object Lock rejects the request.
+// sendBody performs a request whose body is the next size bytes of r. It passes the body and its
+// base64-encoded MD5 to the callback. Without that checksum, some servers store a truncated body if
+// the connection breaks, and a bucket with Object Lock rejects the request.
 func (s *Store) sendBody(ctx context.Context, operation, name string, r io.ReadSeeker, size int64,
 	request func(ctx context.Context, body io.Reader, sum string) error) error {
 	hash := md5.New()
@@ -244,7 +244,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// detach detaches the underlying reader, and returns any error that it produced.
+// detach prevents further reads from the caller's reader, and returns that reader's error, if any.
 func (b *requestBody) detach() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
