@@ -13,8 +13,8 @@ import (
 // the cost.
 const httpBuffer = 4 << 10
 
-// GatherWrites returns a listener on whose connections a [Mirror] sends an answer from memory with
-// one system call. It is for HTTP/1 without TLS. The server's ConnContext must call [WithConn].
+// GatherWrites wraps ln so that a [Mirror] can send an in-memory response with a single system
+// call. It is for HTTP/1 without TLS. The server's ConnContext must call [WithConn].
 func GatherWrites(ln net.Listener) net.Listener { return gatherListener{ln} }
 
 type gatherListener struct{ net.Listener }
@@ -29,7 +29,8 @@ func (l gatherListener) Accept() (net.Conn, error) {
 
 type connKey struct{}
 
-// WithConn returns the context for the requests of conn.
+// WithConn attaches conn to ctx if it was accepted by a [GatherWrites] listener, so that handlers
+// can find it. Otherwise it returns ctx unchanged.
 func WithConn(ctx context.Context, conn net.Conn) context.Context {
 	if c, ok := conn.(*gatherConn); ok {
 		return context.WithValue(ctx, connKey{}, c)
@@ -46,7 +47,7 @@ type gatherConn struct {
 	unsent []byte // data that Write has accepted but not yet sent
 }
 
-// gatherBuffers are shared, so that idle connections have no buffer.
+// gatherBuffers pools the write buffers, so that idle connections do not each hold a buffer.
 var gatherBuffers = sync.Pool{New: func() any { return new([httpBuffer]byte) }}
 
 // writeGathered writes p as the response to r, combining the resulting writes to the connection. It
@@ -64,8 +65,8 @@ func writeGathered(r *http.Request, w io.Writer, p []byte) (int, error) {
 	if c.unsent != nil {
 		if _, flushErr := c.Write(nil); flushErr != nil {
 			n, err = 0, flushErr
-			// net/http believes that the buffered data was sent. Close the connection, so that it
-			// cannot continue after the gap.
+			// net/http believes that the buffered data was sent. Close the connection, so that the
+			// client does not receive a response with bytes missing from the middle.
 			_ = c.Close()
 		}
 	}

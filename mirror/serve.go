@@ -22,7 +22,7 @@ import (
 // TaggedHeader is the request header that sets [artifact.Request.Tagged] for an @latest request.
 const TaggedHeader = "Modmirror-Tagged"
 
-// ServeHTTP answers a request of the GOPROXY protocol.
+// ServeHTTP serves the GOPROXY protocol.
 func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.serve(w, r, Options{Repeat: true}, m.serveModule)
 }
@@ -37,8 +37,8 @@ const (
 	formWait = 30 * time.Second
 )
 
-// serve does the work that all routes share. If handle returns an error, it must have sent
-// nothing.
+// serve wraps handle with the steps common to all routes: timeouts, authentication, retries, error
+// responses and logging. If handle returns an error, it must not have started the response.
 func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	handle func(*response, *http.Request) error) {
 	start := time.Now()
@@ -196,8 +196,8 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		return m.sendArtifact(w, req, path, &c)
 	}
 
-	// Flag an answer that an outage has shortened, so that "modmirror warm" does not assume that it
-	// contains the newest version.
+	// Flag a response that omits versions because of an outage, so that "modmirror warm" does not
+	// assume that it contains the newest version.
 	if c.reduced {
 		w.Header().Set("Modmirror-Outage", "true")
 	}

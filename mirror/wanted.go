@@ -19,8 +19,9 @@ const (
 	NeedZip Need = "zip"
 	// NeedMod also covers checksum lookups, because the record is stored together with the go.mod.
 	NeedMod Need = "go.mod"
-	// NeedAnswer is for lists, @latest, queries and infos. The go command asks for these with every
-	// prefix of a package path, so the path need not be a module. Lists have the version "latest".
+	// NeedAnswer covers version lists, @latest, version queries and .info files. The go command
+	// requests these for every prefix of a package path, so the path need not be a module. A
+	// request for a list is recorded with the version "latest".
 	NeedAnswer Need = "answer"
 )
 

@@ -5,12 +5,12 @@
 //
 //	Catalog        reads the catalog
 //	Publisher      commits module versions; likewise SumDBs, Tokens, Policies, Retention, Blocks, Own
-//	Proposer       takes a command to the leader's log
+//	Proposer       submits a command to the leader's log
 //	Progress       how far the log is committed and applied
 //	Table          the nodes and their addresses
-//	Registration   enters this boot into the node table
+//	Registration   records this run of the node in the node table
 //	Membership     joins, promotions, demotions and removals
-//	Handover       moves the leadership
+//	Handover       transfers leadership
 //	Levels         the feature level
 //	Roots          compares the catalog with those of the peers
 //
@@ -39,9 +39,9 @@
 // Remove the voter instead, and start it with an empty data directory.
 //
 // A node joins as a nonvoter. If there are too few voters, the leader promotes it once it holds
-// every blob (votes.go). A member change succeeds only if no other change came in between. A
-// voter may leave only if a quorum of the others answers and holds every blob, because it may
-// have the last copy of one. A removal is committed to the catalog first, and the id is never
+// every blob (votes.go). A membership change succeeds only if no other change came in between. A
+// voter may leave only if a quorum of the others answers and holds every blob, because it may hold
+// the last copy of a blob. A removal is committed to the catalog first, and the id is never
 // accepted again. The removed node votes until it is out of the configuration, and then stops.
 //
 // Any change to how entries are applied is tied to a feature level. The leader raises the level
@@ -83,8 +83,8 @@
 // # Files
 //
 // FORMATS.md lists the files of the data directory. Each log entry has a checksum (sealedlog.go).
-// An entry with a wrong one is neither applied nor sent. An unparsable entry stops the node's
-// writes, because skipping it would make the catalog diverge.
+// An entry whose checksum does not match is neither applied nor sent. An unparsable entry stops the
+// node's writes, because skipping it would make the catalog diverge.
 //
 // # Crashes
 //
@@ -114,15 +114,15 @@
 // # Disk faults
 //
 // After the first failed write or fsync, the content of the disk is unknown. The node writes
-// nothing more in this process, reports the fault through Config.Health, and ends raft. It still
-// serves reads. The next boot continues at the catalog's index. While a write hangs for more than
-// 30 s, the node closes its Raft connections, so that another node leads.
+// nothing more in this process, reports the fault through Config.Health, and shuts raft down. It
+// still serves reads. The next boot continues at the catalog's index. While a write hangs for more
+// than 30 s, the node closes its Raft connections, so that another node leads.
 //
-// A full disk is not a fault if the write fails, and not the fsync, because then nothing was
-// written. The leader steps down, or is reelected if it is the only voter. Committed entries wait
-// for disk space, and proposals fail with the reason. Everything resumes when there is space. The
-// exception is a follower that has deleted entries and cannot write their replacements: it stops
-// as after a fault.
+// A write that fails because the disk is full is not a fault, since nothing was written. (A failed
+// fsync always is.) The leader steps down, or is reelected if it is the only voter. Committed
+// entries wait for disk space, and proposals fail with the reason. Everything resumes when there is
+// space. The exception is a follower that has deleted entries and cannot write their replacements:
+// it stops as after a fault.
 //
 // # The packages below it
 //

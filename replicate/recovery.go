@@ -30,9 +30,9 @@ import (
 // # A new cluster id
 //
 // The new catalog marks the old members as removed, but they never receive it. If a quorum of them
-// returns, it can commit different entries at the same indexes. Every release checks the cluster
-// id in each handshake, so a new id keeps the two clusters apart. The new cluster remembers the
-// old id, and tells returning nodes about the recovery.
+// returns, it can commit different entries at the same indexes. Every release checks the cluster id
+// in each handshake, so a new id keeps the two clusters apart. The new cluster remembers the old
+// id, so that it can notify returning nodes of the recovery.
 //
 // # Crashes
 //

@@ -22,7 +22,7 @@ import (
 // [Refound] removes it last, when the log, the catalog and node.json are durable. So a node never
 // starts from a restore that a crash has interrupted.
 
-// RestoringName is the name of the marker file of a restore.
+// RestoringName is the name of the file that marks an incomplete restore.
 const RestoringName = "restoring.json"
 
 // ErrRestoring means that a restore into the data directory is incomplete.

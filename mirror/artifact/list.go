@@ -10,9 +10,10 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// ParseList returns the versions in an upstream's /@v/list of path, sorted and without duplicates.
-// Each line has a version and an optional RFC 3339 time. Like the go command, ParseList skips
-// pseudo-versions and versions that are not valid for path. The result is never nil.
+// ParseList returns the versions in b, an upstream's /@v/list response for the module path, sorted
+// and without duplicates. Each line has a version and an optional RFC 3339 time. Like the go
+// command, ParseList skips pseudo-versions and versions that are not valid for path. The result is
+// never nil.
 func ParseList(b []byte, path string) []string {
 	list := []string{}
 	if module.CheckPath(path) != nil {
@@ -34,9 +35,9 @@ func ParseList(b []byte, path string) []string {
 	return slices.Compact(list)
 }
 
-// NewestPseudoVersion returns the newest pseudo-version in an upstream's /@v/list of path, or "".
-// The go command uses that version if the upstream has no @latest. A time on the line takes
-// precedence over the time in the version.
+// NewestPseudoVersion returns the newest pseudo-version in b, an upstream's /@v/list response for
+// the module path, or "" if there is none. The go command uses that version if the upstream has no
+// @latest. If a line includes a timestamp, it overrides the time encoded in the pseudo-version.
 func NewestPseudoVersion(b []byte, path string) string {
 	var best string
 	var bestTime time.Time
@@ -61,7 +62,8 @@ func NewestPseudoVersion(b []byte, path string) string {
 	return strings.Clone(best)
 }
 
-// FormatList returns the answer to /@v/list, one version per line. The result is never nil.
+// FormatList returns the body of a /@v/list response, one version per line. The result is never
+// nil.
 func FormatList(versions []string) []byte {
 	size := 0
 	for _, v := range versions {

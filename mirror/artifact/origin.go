@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// origin has the fields of [RevInfo.Origin] that identify the content of a version.
+// origin holds the fields of [RevInfo.Origin] that identify the content of a version.
 type origin struct {
 	URL, Subdir            string
 	Hash, ReadAs, Spelling string

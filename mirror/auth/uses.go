@@ -41,8 +41,8 @@ func (u *uses) note(entry *cacheEntry, now time.Time) {
 	u.ids[entry.reader.Token] = true
 }
 
-// RecordUses passes the IDs of tokens with an unrecorded use to the record function, at most limit
-// at a time. If that fails, the IDs stay pending for the next call. It reports whether more remain.
+// RecordUses calls record with the IDs of up to limit tokens whose last-used date needs updating,
+// and reports whether more remain. If record fails, the IDs stay queued for the next call.
 func (a *Access) RecordUses(limit int, record func(ids []string) error) (more bool, err error) {
 	ids := a.uses.pending(limit)
 	if len(ids) == 0 {
@@ -68,8 +68,8 @@ func (u *uses) pending(limit int) []string {
 	return ids[:min(limit, len(ids))]
 }
 
-// HasUnrecordedUse reports whether the token with this ID has a use on this node that
-// [Access.RecordUses] has yet to record.
+// HasUnrecordedUse reports whether the token with this ID has been used on this node without
+// [Access.RecordUses] having recorded it yet.
 func (a *Access) HasUnrecordedUse(id string) bool {
 	a.uses.mu.Lock()
 	defer a.uses.mu.Unlock()

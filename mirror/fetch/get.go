@@ -32,7 +32,7 @@ import (
 //
 // Concurrent requests for an artifact share a single fetch, called a flight.
 
-// Artifact is a verified artifact, in memory or in a file. The receiver must call Close.
+// Artifact is a verified artifact, in memory or in a file. It must be closed after use.
 type Artifact struct {
 	Ref         artifact.Ref
 	Bytes       []byte   // the contents, if File is nil
@@ -141,7 +141,7 @@ func (f *Fetcher) Ensure(ctx context.Context, req artifact.Request, id string) e
 	return err
 }
 
-// Record returns the verified checksum record of a version. For a public version, it asks the
+// Record returns the verified checksum record of a version. For a public version, it queries the
 // checksum database. A private version has no record until it is stored, so Record fetches and
 // commits it first.
 func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool, id string) (artifact.Record, error) {
@@ -174,7 +174,7 @@ func (f *Fetcher) kindToFetch(current artifact.Manifest, k artifact.Kind) artifa
 	return k
 }
 
-// knownAbsent returns the cached "not found" of an artifact, or nil.
+// knownAbsent returns the cached "not found" error for an artifact, or nil if there is none.
 func (f *Fetcher) knownAbsent(current artifact.Manifest, k artifact.Kind) error {
 	err := f.config.Resolver.Absent(flight.Key(f.kindToFetch(current, k), current.Module))
 	if err == nil || k != artifact.Zip && artifact.IsNoZip(err) {
@@ -304,7 +304,8 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 	return fetchResult{man: man, bytes: b}, nil
 }
 
-// notePublished is called after an artifact of mv has reached this node's catalog.
+// notePublished updates the resolver's caches and retries pending commits. It is called after an
+// artifact of mv has reached this node's catalog.
 func (f *Fetcher) notePublished(ctx context.Context, mv module.Version) {
 	f.config.Resolver.Published(ctx, mv)
 	f.pending.wake.Notify() // the commit proves that there is a quorum, so retry pending commits

@@ -103,8 +103,9 @@ func (m Module) isKnownUnfixed(q Question) bool {
 	return (last.coversZip || !q.Zip) && m.guard.config.Policy.Now().Before(last.expires)
 }
 
-// versions returns the published and listed versions of the module, in ascending order. The slice
-// is shared between requests and must not be modified.
+// versions returns the module's published and listed versions, and any fixed versions that the
+// centre has reported, in ascending order. The slice is shared between requests and must not be
+// modified.
 func (m Module) versions(ctx context.Context) ([]string, error) {
 	catalog := m.guard.config.Catalog
 	return m.guard.versionLists.get(m, m.path, func() ([]string, int, error) {
@@ -166,9 +167,9 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 	return s.find(ctx, sortUnique(slices.Concat(known, tags)))
 }
 
-// askCentre asks the central mirror whether it now refuses the vulnerable version, which this node
-// has stored. It asks only if the central mirror lists a fixed version that is not in its
-// [Findings] yet, so most requests need no round trip.
+// askCentre asks the centre whether it now refuses the vulnerable version, which this node has
+// stored. It asks only if the centre lists a fixed version that is not in its [Findings] yet, so
+// most requests need no round trip.
 func (s *fixSearch) askCentre(listed []string) error {
 	mv := s.At(s.version)
 	isNewFix := func(v string) bool {
@@ -234,15 +235,14 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 		return false, nil
 	}
 
-	// The central mirror may have reported when the fix becomes old enough.
+	// The centre may have reported when the fix becomes old enough.
 	if from, ok := s.findings().Fixes[version]; ok && !config.Policy.Now().Before(from) {
 		s.survey.noteFix(version, nil)
 		return true, nil
 	}
 
-	// A node that is offline, or that only caches a central mirror, cannot look up the age of a
-	// version. Such a node accepts the fix only if the zip is stored, since a zip is stored only
-	// once the version is old enough.
+	// An offline node or an edge cannot look up the age of a version. Such a node accepts the fix
+	// only if the zip is stored, since a zip is stored only once the version is old enough.
 	if config.Source == nil || s.guard.isEdge() {
 		man, err := config.Catalog.Manifest(ctx, s.At(version))
 		if !man.Zip.IsZero() {

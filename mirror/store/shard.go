@@ -13,7 +13,8 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// Shards is the number of directories for blobs. The first byte of a digest selects one.
+// Shards is the number of directories for blobs. A blob's directory is chosen by the first byte of
+// its digest.
 const Shards = 256
 
 // shard is one directory of blobs.

@@ -85,9 +85,10 @@ func (c *checkedHosts) Route(ctx context.Context, u *url.URL) (*url.URL, []netip
 	return c.Network.Route(ctx, u)
 }
 
-// check returns nil if the last attempt to connect to host succeeded.
+// check returns nil if the latest attempt to connect to host succeeded. It may start a new attempt,
+// and may wait up to c.wait for the result.
 func (c *checkedHosts) check(ctx context.Context, host string) error {
-	h := c.state(host)
+	h := c.probe(host)
 
 	// If a firewall seems to block this host or all hosts, do not wait for the attempt.
 	blocked := errors.Is(h.err, errNeverReached) || c.timedOut.Load() && !c.reached.Load()
@@ -100,7 +101,7 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 
 		select {
 		case <-h.done:
-			h.err = c.state(host).err
+			h.err = c.probe(host).err
 		default:
 			h.err = errConnecting
 			if ctx.Err() == nil {
@@ -115,9 +116,9 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 	return nil
 }
 
-// state returns the state of a host, and starts a new connection attempt if the last one is too
-// old.
-func (c *checkedHosts) state(host string) hostState {
+// probe starts a connection attempt in the background, unless one began within connectEvery. It
+// returns a copy of the host's current state without waiting.
+func (c *checkedHosts) probe(host string) hostState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

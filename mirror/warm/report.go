@@ -10,7 +10,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Report is the result of a run.
+// Report summarizes a run that warms the mirror by fetching module versions in advance.
 type Report struct {
 	Versions int `json:"versions"`
 	Fetched  int `json:"fetched"`

@@ -89,7 +89,8 @@ func (s *encryptedSource) catalog(ctx context.Context, path string) (err error) 
 
 func (s *encryptedSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
 
-// fill reads all packs, and skips the blobs that only other generations need.
+// fill extracts this generation's blobs and tiles from the packs (encrypted tar files). It reads
+// every pack, and skips blobs that only other generations need.
 func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
 	c *checkedCatalog) (m Manifest, err error) {
 	in := packUnpacker{tarUnpacker{copier: to, store: store, checkedCatalog: c}}

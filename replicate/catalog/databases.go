@@ -2,8 +2,9 @@ package catalog
 
 import "fmt"
 
-// Databases is the set of verifier keys that a node was started with; nil accepts all. The catalog
-// may have records of further databases, but the node does not serve them.
+// Databases is the set of checksum databases that a node was started with, identified by their
+// verifier keys. A nil set accepts every database. The catalog may contain records from other
+// databases, but the node does not serve them.
 type Databases map[string]bool
 
 // ErrForeignDatabase means that a record comes from a checksum database that this node was never
@@ -14,7 +15,7 @@ var ErrForeignDatabase error = permanentRefusal("this node was never started wit
 // called before the first read.
 func (c *DB) Accept(accepted Databases) { c.accepted = accepted }
 
-// Trusted returns the verifier keys of the checksum databases that the cluster knows.
+// Trusted returns the verifier keys of the checksum databases that the cluster trusts.
 func (tx Tx) Trusted() (keys []string) {
 	c := tx.bucket(bucketKeys).Cursor()
 	for db, key := c.First(); db != nil; db, key = c.Next() {
@@ -23,8 +24,8 @@ func (tx Tx) Trusted() (keys []string) {
 	return keys
 }
 
-// Accepts returns nil if this node accepts records that the database db signs. Otherwise the error
-// matches ErrForeignDatabase.
+// Accepts returns nil if this node accepts records signed by the checksum database named db.
+// Otherwise the error matches ErrForeignDatabase.
 func (tx Tx) Accepts(accepted Databases, db string) error {
 	if accepted == nil {
 		return nil

@@ -55,7 +55,8 @@ func (k *checker) fsck(tx Tx, path string, checkFiles func(Tx, func(string, ...a
 // ErrStopped means that the caller of [DB.Fsck] has ended the iteration.
 var ErrStopped = errors.New("the check was stopped")
 
-// checker checks the rows of a catalog, for fsck, the scrub and received catalogs.
+// checker verifies the rows of a catalog. It is used by fsck, by the scrub, and to validate a
+// catalog received from elsewhere.
 //
 // Its methods pass each problem to [checker.report] instead of returning it. They return an error
 // only if the whole check must stop, so a nil result does not mean that a row is intact.
@@ -75,7 +76,7 @@ type checker struct {
 	rowCounts   map[string]int // the number of rows in each bucket that has been checked
 }
 
-// report passes a problem to k.yield. It returns [ErrStopped] if k.yield wants no more problems.
+// report passes a problem to k.yield. It returns [ErrStopped] if k.yield returns false.
 func (k *checker) report(format string, args ...any) error {
 	if !k.yield(Printable(fmt.Errorf(format, args...))) {
 		return ErrStopped
@@ -268,8 +269,8 @@ func (k *checker) checkLeaves(n int64) (tree compactTree, last leaf, err error) 
 		}
 
 		// Only the seq at the start of the manifest's row is needed. The rest was checked before.
-		newest, n := binary.Uvarint(k.tx.bucket(bucketManifests).Get(l.key))
-		if n <= 0 || int64(newest) < seq {
+		newest, width := binary.Uvarint(k.tx.bucket(bucketManifests).Get(l.key))
+		if width <= 0 || int64(newest) < seq {
 			return k.report("leaf %d of the Merkle tree names %q, whose manifest is missing or older", seq, l.key)
 		}
 		return nil

@@ -160,7 +160,8 @@ func (s ownDB) putName(key []byte, n artifact.OwnName) (Result, error) {
 	return Result{Names: true}, errors.Join(b.SetSequence(count), b.Put(key, appendChecksum(key, v)))
 }
 
-// openOwnHead verifies the signatures of h.
+// openOwnHead verifies the signatures of h, and returns the name of the checksum database and the
+// signed tree.
 func openOwnHead(h artifact.OwnHead) (name string, tree tlog.Tree, err error) {
 	verifier, err := note.NewVerifier(h.Key)
 	if err != nil || !validName(verifier.Name()) {

@@ -63,7 +63,8 @@ func (s *Spreader) addWaiter(w awaitedArtifact, node string) (done func()) {
 // published in quick succession, so old entries are not needed.
 const maxProven = 4096
 
-// Spread copies a blob to a quorum.
+// Spread starts copying a blob to a quorum of the voters. Call Wait on the result to collect their
+// acks.
 func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
 	body io.ReaderAt) artifact.Spreading {
 	head, err := uploadHeader(man, k)

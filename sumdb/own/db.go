@@ -43,7 +43,7 @@ type Catalog interface {
 	Adopt(ctx context.Context, records []artifact.Logged) error
 }
 
-// Node is this node's role in the cluster.
+// Node reports this node's identity and role in the cluster.
 type Node interface {
 	ID() string
 	// IsActiveLeader reports whether this node is the leader and has applied all entries from
@@ -52,8 +52,8 @@ type Node interface {
 	Wake() <-chan struct{} // closed after the next entry is applied
 }
 
-// Config configures a DB. Only Keys, CutOff, Relay, LostHeads and the fields about the bucket may
-// be empty.
+// Config configures a DB. Only Keys, CutOff, Relay, LostHeads and the bucket-related fields may be
+// empty.
 type Config struct {
 	Catalog   Catalog
 	Node      Node
@@ -61,7 +61,7 @@ type Config struct {
 	Witnesses *witness.Group
 	Public    []string // the names of the public checksum databases
 
-	// Sync returns when this node has applied all committed entries.
+	// Sync blocks until this node has applied all committed entries.
 	Sync func(context.Context) error
 	// Commit ensures that a record from a public checksum database is proven against a committed
 	// tree head, committing that head if necessary.
@@ -136,7 +136,7 @@ func New(c Config) *DB {
 	return db
 }
 
-// Run signs heads and appends published versions until ctx ends.
+// Run signs heads and appends published versions until ctx is done.
 func (db *DB) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { db.runSigners(ctx) })
@@ -148,8 +148,8 @@ func (db *DB) Run(ctx context.Context) {
 // and one signed head.
 const batchDelay = time.Second
 
-// appendPublished makes the leader append all published versions, so that their lookups need no
-// quorum later.
+// appendPublished keeps appending newly published versions to the own log, so that later lookups of
+// them need no quorum. It runs until ctx is done, and appends only while this node is the leader.
 func (db *DB) appendPublished(ctx context.Context) {
 	failing := false
 	for ctx.Err() == nil {
@@ -187,7 +187,8 @@ func (db *DB) catchUp(ctx context.Context) error {
 // largeBatch is the backlog above which the next batch is committed without waiting for batchDelay.
 const largeBatch = 256
 
-// backlog returns the number of catalog changes that have not been appended to the log yet.
+// backlog returns the number of catalog changes that have not been appended to the log yet. It
+// returns 0 if no database is active, or while any database is resuming after a restore.
 func (db *DB) backlog(ctx context.Context) int64 {
 	all, err := db.names(ctx)
 	if err != nil || all.current() == nil || slices.ContainsFunc(all.list, artifact.OwnName.IsResuming) {

@@ -18,7 +18,8 @@ var ErrCannotContinue = errors.New("after a restore, every client would have to 
 
 // CheckChain checks whether a cluster restored with a log of the given size could resume signing
 // the database n from the segments in bucket b. It only reads, and needs no signing key. Any error
-// other than [ErrCannotContinue] is a fault in reading.
+// other than [ErrCannotContinue] means that the check itself failed, for example because the bucket
+// could not be read.
 func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, hashes tlog.HashReader) error {
 	verifier, err := note.NewVerifier(n.Key)
 	if err != nil {
@@ -80,15 +81,15 @@ func (c chain) readSince(ctx context.Context, size int64) (segments []segment, e
 	slices.Reverse(all)
 
 	for batch := range slices.Chunk(all, adoptBatch) {
-		some, err := c.readAll(ctx, batch)
+		batchSegments, err := c.readAll(ctx, batch)
 		if err != nil {
 			return nil, err
 		}
-		if len(segments) == 0 && (len(some) == 0 || some[0].number != all[0].number) {
+		if len(segments) == 0 && (len(batchSegments) == 0 || batchSegments[0].number != all[0].number) {
 			return nil, fmt.Errorf("segment %d of own/ %w", all[0].number, errDamaged)
 		}
 
-		for _, seg := range some {
+		for _, seg := range batchSegments {
 			seg.records = nil
 			segments = append(segments, seg)
 			if seg.from.N <= size {

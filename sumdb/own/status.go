@@ -44,8 +44,8 @@ type NameStatus struct {
 	Advice  string `json:"advice,omitempty"`  // instructions for the operator and the clients
 }
 
-// Status returns this node's report. It is nil if the log was never signed and this node has no
-// key.
+// Status returns the state of the database as seen by this node. It returns nil if the log was
+// never signed and this node has no key.
 func (db *DB) Status(ctx context.Context) (*Status, error) {
 	all, err := db.names(ctx)
 	if err != nil || len(all.list)+len(db.signers()) == 0 {

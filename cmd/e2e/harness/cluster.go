@@ -16,7 +16,8 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Cluster is a cluster of processes on loopback in front of one upstream and its checksum database.
+// Cluster is a test cluster of modmirror processes that listen on loopback addresses. They share
+// one upstream and one checksum database.
 type Cluster struct {
 	*Site
 	Token  string   // path of the cluster token file
@@ -34,7 +35,7 @@ type Node struct {
 	Peer     string   // address for other nodes and operator commands
 	Via      string   // address at which peers reach the node, if that is not Peer
 	Token    string   // file with a token that differs from the cluster's
-	Bin      string   // binary to run instead of the site's
+	Bin      string   // binary to run instead of Site.Bin
 	At       machine  // the machine that runs the node; nil means the local one
 	Extra    []string // additional flags
 	Env      []string // in addition to the cluster's environment
@@ -103,7 +104,7 @@ func (s *Cluster) Args(n *Node) []string {
 	return slices.Concat(args, s.Source, n.Extra)
 }
 
-// Launch starts a node and does not wait.
+// Launch starts a node without waiting for it to become ready.
 func (s *Cluster) Launch(n *Node) {
 	s.T.Helper()
 	s.LaunchWith(n, s.Args(n)...)

@@ -18,7 +18,7 @@ func commandAt(ctx context.Context, at machine, name string, args ...string) *ex
 // Named is the local machine with a custom /etc/hosts.
 type Named string // path of the replacement hosts file
 
-// Command returns a command that sees the file as /etc/hosts.
+// Command returns a command that runs with the replacement file mounted over /etc/hosts.
 func (hosts Named) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	script := `mount --bind "$0" /etc/hosts && exec "$@"`
 	unshareArgs := []string{"--mount", "sh", "-c", script, string(hosts), name}

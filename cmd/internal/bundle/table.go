@@ -127,7 +127,7 @@ func (t *Table) Get(key string) (value []byte, ok bool) {
 	return nil, false
 }
 
-// Forget hides all present rows from Get. Range still yields them.
+// Forget hides all existing rows from Get. Range still yields them.
 func (t *Table) Forget() { clear(t.chains) }
 
 // End returns the position after the last row.

@@ -54,7 +54,7 @@ func readAudits(cmd *cobra.Command, target *client.Target) (all []catalog.Audit,
 		if cat != nil {
 			defer cat.Close()
 			all, err = cat.Audits(ctx)
-			return append([]catalog.Audit{}, all...), err
+			return append([]catalog.Audit{}, all...), err // non-nil, so that JSON shows [] and not null
 		}
 	}
 

@@ -102,7 +102,7 @@ type privateEntry struct {
 // SettingList is the result of modmirror config check.
 type SettingList []setting
 
-// Print writes a table. Values come last, because they can be long.
+// Print writes the settings to w as a table. Values come last, because they can be long.
 func (all SettingList) Print(w io.Writer) error {
 	t := newTable(w)
 	fmt.Fprintln(t, "SETTING\tSOURCE\tVALUE")

@@ -18,7 +18,7 @@ func AuditNow(action, reason string) catalog.Audit {
 	return catalog.Audit{Time: time.Now(), Actor: Actor(), Action: action, Reason: reason}
 }
 
-// Actor returns the user of this process for the audit log, as user@host.
+// Actor returns the current user for the audit log, as user@host.
 func Actor() string {
 	name := "uid " + strconv.Itoa(os.Getuid())
 	if u, err := user.Current(); err == nil {

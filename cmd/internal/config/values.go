@@ -61,7 +61,7 @@ func decimal(text string) string {
 // MiB is a flag value in whole mebibytes. It accepts a bare number, or a size such as 1GB.
 type MiB int
 
-// Set implements [pflag.Value]. It rounds up.
+// Set implements [pflag.Value]. It rounds a size up to a whole number of mebibytes.
 func (m *MiB) Set(text string) error {
 	if n, err := strconv.ParseInt(decimal(text), 0, 32); err == nil {
 		*m = MiB(n)

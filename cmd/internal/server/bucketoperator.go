@@ -36,8 +36,8 @@ func (o operator) takeOver(r api.Request) (any, error) {
 	return api.TakeOver{Difference: difference}, err
 }
 
-// unbind detaches the own checksum database from its bucket, so that signing can continue without
-// the records stored there.
+// unbind detaches the cluster's own checksum database from its bucket, so that signing can continue
+// without the records stored there.
 func (o operator) unbind(r api.Request) (any, error) {
 	var req api.UnbindRequest
 	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &req); err != nil {

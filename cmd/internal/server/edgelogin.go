@@ -13,8 +13,8 @@ import (
 )
 
 // loginRoutes are the routes of modmirror login, logout and whoami. An edge forwards them to its
-// centre, so that a login at the edge's URL sets up the go command for that URL. The browser talks
-// to the centre itself.
+// centre, so that a login at the edge's URL sets up the go command for that URL. The browser's part
+// of a login goes directly to the centre.
 var loginRoutes = []string{
 	"POST /v1/device", "POST /v1/device/poll", "GET /v1/me", "GET /v1/me/tokens", "POST /v1/me/tokens/revoke",
 }

@@ -21,7 +21,7 @@ type issuers struct {
 	epoch   atomic.Uint64 // incremented after current is replaced
 }
 
-// openIssuers returns the verifier of a list of issuers. It contacts none of them.
+// openIssuers returns a verifier for tokens from the listed issuers, without contacting them.
 func openIssuers(n *baseLayer, list config.Issuers) (*oidc.Verifier, error) {
 	dir := filepath.Join(n.config.DataDir, "oidc")
 	v, err := oidc.New(oidc.Config{
@@ -85,9 +85,9 @@ const auditTimeout = 5 * time.Second
 // issuers, their rights may change, so it writes an audit record. That record also makes edges
 // revalidate their cached tokens.
 func replaceIssuers(n *ruleLayer, v *oidc.Verifier) {
-	hasPeople := len(n.issuers.providers())+len(v.Providers()) > 0
+	hasSignIn := len(n.issuers.providers())+len(v.Providers()) > 0
 	n.issuers.use(v)
-	if !hasPeople {
+	if !hasSignIn {
 		return
 	}
 

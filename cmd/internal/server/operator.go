@@ -21,7 +21,7 @@ import (
 // operator implements the operator API routes that involve several components of a node.
 type operator struct{ n *Node }
 
-// These constants limit the size in bytes of the body of an operator's request.
+// These constants limit the size of request bodies in the operator API, in bytes.
 const (
 	maxOperatorBody = 4 << 10
 	maxGCBody       = 1 << 10
@@ -61,10 +61,11 @@ func (o operator) cluster(r api.Request) (any, error) {
 	return o.n.cluster.Observer.View(r.Context()), nil
 }
 
-// sightings tells another node which edges have polled this one.
+// sightings returns the edges that have polled this node. Other nodes call this route.
 func (o operator) sightings(r api.Request) (any, error) { return o.n.edges.Sightings(r.Context()) }
 
-// awaitCurrent succeeds once the catalog has all changes that were committed before the request.
+// awaitCurrent waits until this node's catalog contains all changes that were committed before the
+// request.
 func (o operator) awaitCurrent(r api.Request) (any, error) {
 	return []byte{}, o.n.cluster.Raft.Sync(r.Context())
 }
@@ -165,8 +166,8 @@ func (o operator) audit(r api.Request) (any, error) {
 	return all, err
 }
 
-// ackFork records that the operator knows that a checksum database has signed two conflicting
-// histories. It returns the evidence.
+// ackFork records the operator's acknowledgement that a checksum database has signed two
+// conflicting histories. It returns the evidence.
 func (o operator) ackFork(r api.Request) (any, error) {
 	var q api.AckForkRequest
 	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &q); err != nil {
@@ -179,7 +180,7 @@ func (o operator) ackFork(r api.Request) (any, error) {
 	return evidence, err
 }
 
-// retire stops the own checksum database from signing under one of its names.
+// retire stops the cluster's own checksum database from signing under one of its names.
 func (o operator) retire(r api.Request) (any, error) {
 	var req api.RetireRequest
 	if err := cluster.ReadJSON(r.Request, maxOperatorBody, &req); err != nil {

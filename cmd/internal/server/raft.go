@@ -13,7 +13,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// configureCatalog connects the catalog to the other nodes.
+// configureCatalog fills in the fields of c that the replicated catalog needs to run in a cluster.
 func (m *membership) configureCatalog(c *replicate.Config) {
 	cl := m.config.Cluster
 	c.Voters = cl.Voters
@@ -52,7 +52,7 @@ func (m *membership) completeSeq(id string) (int64, bool) {
 	return s.Holds(), ok && entry.Healthy
 }
 
-// priority returns the --leader-priority of a node. ok is false if it does not answer.
+// priority returns the --leader-priority of a node. ok is false if the node is not responding.
 func (m *membership) priority(id string) (priority int, ok bool) {
 	if id == m.later.identity.Load().Node {
 		return m.config.Cluster.Priority, true

@@ -20,7 +20,8 @@ type Attempts struct {
 	fullAt map[string]time.Time
 }
 
-// NewAttempts allows each key a burst of attempts, and then one in every interval.
+// NewAttempts returns a limiter that allows each key up to burst attempts at once, and one more per
+// interval after that.
 func NewAttempts(burst int, interval time.Duration) *Attempts {
 	return &Attempts{burst: burst, interval: interval, fullAt: map[string]time.Time{}}
 }

@@ -1,4 +1,4 @@
-// Package task coordinates goroutines: it limits them, wakes them, and contains their panics.
+// Package task provides semaphores, wake-up signals and panic recovery for goroutines.
 package task
 
 import (
@@ -61,8 +61,8 @@ func (s Signal) Notify() {
 	}
 }
 
-// Recover turns a panic into an error with the stack, so that a bug in one task does not end the
-// process. It works only if it is deferred directly:
+// Recover turns a panic into an error that includes the stack trace, so that a bug in one task does
+// not crash the process. It works only if it is deferred directly:
 //
 //	defer task.Recover(&err)
 func Recover(err *error) {

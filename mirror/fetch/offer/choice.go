@@ -30,8 +30,9 @@ type choice struct {
 	lookupCtx context.Context
 	// lookupErr is the first error that occurred while looking up a version's age or retractions.
 	lookupErr error
-	// ownPath is set when filtering by the rules of an alias (the path of the hosting repository).
-	// It holds the rules of the module's own path, which choose applies first.
+	// ownPath is set when the embedded rules are for an alias of the module (the path of its
+	// hosting repository). It filters by the rules for the module path itself, and choose applies
+	// it first.
 	ownPath *choice
 }
 
@@ -72,8 +73,8 @@ func (r rules) heldVersions(ctx context.Context) ([]string, error) {
 	return allowed, nil
 }
 
-// isComplete reports whether the filtering finished without errors. Only then may its result be
-// cached for other requests.
+// isComplete reports whether the filtering finished without errors. An incomplete result must not
+// be cached for other requests.
 func (c *choice) isComplete(ctx context.Context) bool {
 	return c.lookupErr == nil && ctx.Err() == nil && (c.ownPath == nil || c.ownPath.lookupErr == nil)
 }
@@ -120,7 +121,7 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 		return nil, err
 	}
 
-	// Pass the info along. If the version is not stored, the guard learns its commit from there.
+	// Include the .info, which the guard needs to find the commit of a version that is not stored.
 	withInfo := guard.Question{Version: info.Version, Info: info}
 	if _, err := r.Check(ctx, withInfo); err == nil {
 		return a, nil

@@ -1,9 +1,9 @@
 // Package prefetch fetches artifacts before a client asks for them. Metrics call it look-ahead.
 //
-// A go command that loads a module graph asks for few go.mod files at a time, and waits for each.
-// The mirror knows the requirements of a go.mod as soon as it has verified it, and fetches them
-// together. Infos, zips and further go.mod files are fetched when a [Run] finds a pattern
-// in a client's requests.
+// A go command that loads a module graph requests only a few go.mod files at a time, and waits for
+// each. The mirror can read the requirements of a go.mod as soon as it has verified the file, so it
+// fetches them concurrently. Infos, zips and further go.mod files are fetched when a [Run] finds a
+// pattern in a client's requests.
 //
 // Prefetching respects graph pruning (go.dev/ref/mod#graph-pruning). If a go.mod declares go 1.17
 // or later, the go command does not load its requirements, so they are not prefetched. The
@@ -55,7 +55,8 @@ type Config struct {
 	Off     bool                  // fetch nothing
 }
 
-// Prefetcher follows the requests of clients. It is safe for concurrent use.
+// Prefetcher watches client requests and fetches the files that are likely to be requested next. It
+// is safe for concurrent use.
 type Prefetcher struct {
 	config  Config
 	demand  *demand
@@ -119,8 +120,8 @@ func (p *Prefetcher) CacheSizes() map[string]func() int64 {
 }
 
 // Asked records a client's request, and queues the files that are likely to follow. It returns the
-// client's [Run], to be passed to [Prefetcher.Served]. Tracking starts with the first file that has
-// to be fetched, so the result is nil as long as the mirror has everything.
+// client's [Run], to be passed to [Prefetcher.Served]. A client is tracked once it requests a file
+// that is not yet published or was prefetched. Until then, the result is nil.
 func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 	if p.config.Off {
 		return nil
@@ -247,7 +248,8 @@ func (p *Prefetcher) enqueue(files []queuedFile) {
 	p.queue = append(p.queue, files[:n]...)
 }
 
-// dispatch starts as many fetches as may run now.
+// dispatch starts queued fetches, up to maxFetches at a time, unless the mirror is busy fetching
+// for clients. It drops the queue if client requests have stopped.
 func (p *Prefetcher) dispatch() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -312,5 +314,5 @@ func (p *Prefetcher) Stop() {
 	p.stop()
 }
 
-// Wait blocks until all goroutines have ended.
+// Wait blocks until the Prefetcher's goroutines have exited.
 func (p *Prefetcher) Wait() { p.running.Wait() }

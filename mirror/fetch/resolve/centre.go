@@ -60,7 +60,8 @@ func (r *Resolver) AdoptAbsence(ctx context.Context, mv module.Version) error {
 	return r.Index.PublishListing(ctx, artifact.Listing{Path: mv.Path, Listed: at, LatestAt: at})
 }
 
-// AdoptListing stores the last list and @latest of the centre. Either may be nil.
+// AdoptListing stores the centre's most recent version list and @latest response for a module.
+// Either may be nil.
 func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest []byte) (err error) {
 	if list == nil && latest == nil {
 		return nil

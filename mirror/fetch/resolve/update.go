@@ -28,10 +28,10 @@ func (p *pathCache) notePublished(ctx context.Context, mv module.Version) {
 		return
 	}
 	if module.IsPseudoVersion(mv.Version) {
-		return // lists have no pseudo-versions
+		return // lists never contain pseudo-versions
 	}
 	if !p.IsOffline() && slices.Contains(e.versions, mv.Version) {
-		return // the list has the version already
+		return // already listed
 	}
 
 	// Rebuild the list on the next request rather than now, because an import may publish thousands
@@ -77,7 +77,8 @@ func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 		return e
 	}
 
-	// An entry without a time was derived from the stored versions, and is not a peer's refresh.
+	// Adopt the catalog's entry only if it came from a peer's refresh. An entry with a zero validAt
+	// was merely derived from the stored versions.
 	newer := *e
 	if err == nil && !stored.validAt.IsZero() && !p.isSame(e, stored) {
 		newer = *stored
@@ -90,8 +91,8 @@ func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 
 	merged.epoch = epoch
 	p.put(path, merged)
-	// The upstream told a peer that the module does not exist. The call above has cached that
-	// error, so there is no entry to return.
+	// A peer's refresh found that the module does not exist upstream. p.put has cached that error,
+	// so there is no entry to return.
 	if merged.notFoundErr != nil {
 		return nil
 	}

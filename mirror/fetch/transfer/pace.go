@@ -20,7 +20,8 @@ func NewLimiter(speed int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(speed), limitBurst)
 }
 
-// UntilPromoted wraps a pacer so that it stops throttling once a client waits for the transfer.
+// UntilPromoted wraps a pacer so that it stops throttling once the background transfer b is
+// promoted, which happens when a client starts waiting for it.
 func UntilPromoted(b *artifact.Background, pace gate.Pacer) gate.Pacer {
 	return func(ctx context.Context, n int) error {
 		return b.Throttle(ctx, func(ctx context.Context) error { return pace(ctx, n) })

@@ -1,5 +1,5 @@
-// Package advisory keeps feeds of security advisories up to date, and says which advisories affect
-// a module version.
+// Package advisory keeps feeds of security advisories up to date, and reports which advisories
+// affect a module version.
 //
 // A feed is a URL or a file with entries in the OSV format (ossf.github.io/osv-schema): a zip of
 // JSON files, a JSON array, or a sequence of JSON objects. Entries of other ecosystems are ignored.
@@ -110,7 +110,7 @@ func (x *Index) Len() int {
 
 var toolchainVersion = regexp.MustCompile(`^v0\.0\.1-go(\d+\.\d+)(\.\d+)?(?:(rc|beta)(\d+))?\.`)
 
-// Match returns the advisories that affect a canonical version. Those about "stdlib" and
+// Match returns the advisories that affect a canonical version. Advisories for "stdlib" and
 // "toolchain" affect golang.org/toolchain. Paths are compared in their [names.Canonical] form.
 func (x *Index) Match(path, version string) []*Advisory {
 	if x == nil {

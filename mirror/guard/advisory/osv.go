@@ -81,7 +81,7 @@ func (x *Index) grow(n int) error {
 // parser's garbage grow to their combined size.
 const collectEvery = 4000
 
-// add adds the parts of an entry that are about Go modules.
+// add indexes an OSV entry, ignoring any affected packages that are not Go modules.
 func (x *Index) add(e *entry) error {
 	if e == nil {
 		return nil

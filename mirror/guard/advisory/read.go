@@ -70,7 +70,7 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 		return nil, errors.New("the feed has no advisories about Go modules")
 	}
 
-	x.points = nil
+	x.points = nil // interning is needed only while parsing
 	return x, nil
 }
 
@@ -219,7 +219,8 @@ func atArray(dec *json.Decoder) bool {
 	return next[0] == '['
 }
 
-// boundedEntry is an entry that is decoded only if it fits into memory.
+// boundedEntry is an entry that is decoded only if it contains at most maxValues JSON values, which
+// bounds its memory use.
 type boundedEntry struct{ entry }
 
 // UnmarshalJSON implements [json.Unmarshaler].

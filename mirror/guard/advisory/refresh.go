@@ -21,8 +21,7 @@ import (
 const (
 	urlInterval   = 15 * time.Minute // how often a URL is fetched
 	localInterval = 10 * time.Second // how often a file or another node is checked
-	// minRefreshInterval is the minimum time since the last refresh for RefreshEarly to trigger
-	// another.
+	// minRefreshInterval is how long RefreshEarly skips a feed after it was refreshed.
 	minRefreshInterval = time.Minute
 	fetchTimeout       = 10 * time.Minute
 	// peerGrace delays the alarm on a node that cannot read a feed's source itself. It gives a peer
@@ -30,7 +29,8 @@ const (
 	peerGrace = 30 * time.Second
 )
 
-// refreshLoop refreshes one feed until ctx ends.
+// refreshLoop periodically refreshes one feed until ctx is done. It retries failures with backoff,
+// and raises at most one alarm for each run of failures.
 func (s *Feeds) refreshLoop(ctx context.Context, source string, f *feed) {
 	interval, maxBackoff := urlInterval, urlInterval
 	if fileOf(source) != "" || s.config.NoUpstream || isSigned(source) {

@@ -40,7 +40,7 @@ type writer struct {
 
 func (w *writer) path() string { return filepath.Join(w.config.Dir, "rows") }
 
-// run loads the file, and then saves changes and expires old rows until ctx ends.
+// run loads the file, and then saves changes and expires old rows until ctx is done.
 func (w *writer) run(ctx context.Context) {
 	w.loadErr = errors.Join(w.load(ctx), w.openEdges())
 	if w.loadErr != nil && ctx.Err() == nil {

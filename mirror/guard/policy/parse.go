@@ -96,8 +96,9 @@ func parseDocument(text string) (root *yaml.Node, err error) {
 type parser struct {
 	*Policy
 	nodeDecoder
-	// needsFeed points to a "fixes: exempt" setting, if there is one. The parser reports an error
-	// there if the policy has no advisories rule.
+	// needsFeed is the YAML node of a "fixes: exempt" setting, or nil. That setting requires an
+	// advisory feed, so the parser reports an error at its line if the policy has no advisories
+	// rule.
 	needsFeed *yaml.Node
 }
 

@@ -11,7 +11,8 @@ import (
 // minRecountInterval is the minimum interval between recounts in [Finder.Watch].
 const minRecountInterval = time.Second
 
-// Undecided returns the number of versions awaiting an operator's decision, as of the last count.
+// Undecided returns the number of public versions that are stored under a private module path and
+// await an operator's decision, as of the last call to [Finder.Count].
 func (f *Finder) Undecided() int {
 	if f == nil {
 		return 0

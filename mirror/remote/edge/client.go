@@ -54,7 +54,7 @@ type Config struct {
 	CopiesAhead bool
 
 	Ledger   *ledger.Ledger              // the local ledger, whose rows are sent to the centre; may be nil
-	Counters func() (hits, misses int64) // returns the counts of requests since the start; may be nil
+	Counters func() (hits, misses int64) // returns request counts since startup; may be nil
 	Version  string                      // the version of modmirror, which is reported to the centre
 	Log      *slog.Logger                // if nil, nothing is logged
 }
@@ -69,7 +69,7 @@ type Client struct {
 	jwts          jwtVerifier
 	refusals      chan ledger.Refusal // refusals waiting to be sent to the centre
 	health        *retry.Host         // retries requests while the centre is briefly unavailable
-	verifySlots   *fairshare.Pool     // limits the requests about unknown credentials, fairly among clients
+	verifySlots   *fairshare.Pool     // limits concurrent checks of unknown credentials, fairly among clients
 	pendingRules  chan signedRules    // holds the centre's newest rules until they are passed to Config.Adopt
 	firstPollDone chan struct{}       // closed when the first poll has ended
 	// resendQueue holds the ledger batches that are waiting to be sent a second time, oldest first.
@@ -174,7 +174,8 @@ func (c *Client) Run(ctx context.Context) {
 const sumsTimeout = 10 * time.Minute
 
 // Sums returns the centre's signed record of a private version. The centre fetches the version if
-// necessary. Its HTTP status determines the error: a 404 matches [fs.ErrNotExist], for example.
+// necessary. The HTTP status of the response determines the error: a 404 matches [fs.ErrNotExist],
+// for example.
 func (c *Client) Sums(ctx context.Context, mv module.Version) (zip, mod string, info []byte, err error) {
 	s, err := retry.Ask(ctx, c.health, mv.String(), func(ctx context.Context) (s Sums, err error) {
 		_, err = c.call(ctx, SumsPath, sumsTimeout, mv, &s)

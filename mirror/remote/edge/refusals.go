@@ -21,7 +21,7 @@ func (c *Client) Refused(r ledger.Refusal) {
 	}
 }
 
-// sendRefusals sends the queued refusals until ctx ends.
+// sendRefusals periodically sends the queued refusals to the centre until ctx is done.
 func (c *Client) sendRefusals(ctx context.Context) {
 	var unsent []ledger.Refusal
 	for artifact.Sleep(ctx, sendEvery) {

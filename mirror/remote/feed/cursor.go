@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// advanceCursor moves the cursor to the entry of p at index firstPending. If that index is past the
-// last entry, it moves the cursor past the page.
+// advanceCursor moves the cursor to the entry of p at index firstPending, the first entry that has
+// not been copied yet. If that index is past the last entry, it moves the cursor past the page.
 func (f *Follower) advanceCursor(p sourcePage, firstPending int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -48,7 +48,7 @@ func (f *Follower) rewindIfSourceChanged(p sourcePage) (bool, error) {
 		f.dirty = true
 	}
 
-	// The cursor normally stands one microsecond after the last entry that was read.
+	// The cursor is normally one microsecond after the last entry that was read.
 	lastRead := s.Since.Add(-time.Microsecond)
 	hasShrunk := !p.through.IsZero() && !s.Since.IsZero() && p.through.Before(lastRead)
 

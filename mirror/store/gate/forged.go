@@ -38,7 +38,7 @@ func (e *forgedError) Error() string {
 }
 func (e *forgedError) Unwrap() error { return artifact.ErrRefused }
 
-// IsForged reports whether err says that a blob is forged. No source can repair such a blob.
+// IsForged reports whether err indicates that a blob is forged. No source can repair such a blob.
 func IsForged(err error) bool {
 	var f *forgedError
 	return errors.As(err, &f)

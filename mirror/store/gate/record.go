@@ -23,16 +23,17 @@ import (
 //	has it          has no record        wait for the record, then 503
 //	has it          down                 503
 //
-// A version may exist even though it has no record. The database knows no private modules, can lag
-// minutes behind the proxies (go.dev/issue/70042), and answers 404 when its own search times out.
+// A version may exist even though it has no record. The database contains no private modules, can
+// lag minutes behind the proxies (go.dev/issue/70042), and answers 404 when its own search times
+// out.
 
-// The backoff between lookups of a version that the database does not know yet.
+// The backoff between lookups of a version that is not in the database yet.
 const (
 	minLookupBackoff = 3 * time.Second
 	maxLookupBackoff = 20 * time.Second
 )
 
-// getRecord returns a manifest that contains the record of mv, but no artifacts. It asks the
+// getRecord returns a manifest that contains the record of mv, but no artifacts. It queries the
 // checksum database unless the record is already known.
 func (g *Gate) getRecord(ctx context.Context, mv module.Version, current artifact.Manifest, early *earlyFetch,
 	requestID string) (artifact.Manifest, error) {

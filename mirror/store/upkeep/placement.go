@@ -10,8 +10,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Placement says which published blobs a node must store. The zero value requires all of them. A
-// node with a [ZipCache] may omit the zips that are safely stored in an [Origin], such as the
+// Placement specifies which published blobs a node must store. The zero value requires all of them.
+// A node with a [ZipCache] may omit the zips that are safely stored in an [Origin], such as the
 // bucket.
 type Placement struct {
 	// Elsewhere is a catalog sequence number. Zips published before it are safe in the [Origin], so

@@ -105,14 +105,14 @@ func (r *repo) diagnoseFile(gitErr error) error {
 		return r.noSuchRepository()
 	}
 
-	marks := []string{
+	gitPaths := []string{
 		repository + gitSuffix,
 		filepath.Join(repository, gitSuffix),
 		filepath.Join(repository, "objects"),
 	}
-	for _, mark := range marks {
+	for _, gitPath := range gitPaths {
 		// If any of these paths may exist, the repository is not missing; git just cannot read it.
-		if _, err := os.Stat(mark); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(gitPath); !errors.Is(err, fs.ErrNotExist) {
 			return gitErr
 		}
 	}

@@ -85,23 +85,23 @@ func (s *Clones) usage(skip map[*cloneDir]bool) (total int64, oldest *repo) {
 		total += size
 	}
 
-	users := map[*cloneDir]*repo{} // the repo that has used each clone last
-	used := map[*cloneDir]time.Time{}
+	lastUser := map[*cloneDir]*repo{} // the most recent user of each clone
+	lastUsedAt := map[*cloneDir]time.Time{}
 	for _, r := range s.repos {
 		r.mu.Lock()
-		if users[r.cloneDir] == nil {
+		if lastUser[r.cloneDir] == nil {
 			total += r.size
 		}
-		if r.size > 0 && !r.usedAt.Before(used[r.cloneDir]) {
-			users[r.cloneDir], used[r.cloneDir] = r, r.usedAt
+		if r.size > 0 && !r.usedAt.Before(lastUsedAt[r.cloneDir]) {
+			lastUser[r.cloneDir], lastUsedAt[r.cloneDir] = r, r.usedAt
 		}
 		r.mu.Unlock()
 	}
 
-	var since time.Time
-	for d, r := range users {
-		if !skip[d] && (oldest == nil || used[d].Before(since)) {
-			oldest, since = r, used[d]
+	var oldestUsedAt time.Time
+	for d, r := range lastUser {
+		if !skip[d] && (oldest == nil || lastUsedAt[d].Before(oldestUsedAt)) {
+			oldest, oldestUsedAt = r, lastUsedAt[d]
 		}
 	}
 	return total, oldest
@@ -110,8 +110,8 @@ func (s *Clones) usage(skip map[*cloneDir]bool) (total int64, oldest *repo) {
 // maxRepos limits the idle repositories kept in memory, since clients can request arbitrarily many.
 const maxRepos = 1000
 
-// forgetOldest drops the oldest idle repository if s.repos is full. Its clone stays on the disk.
-// The caller holds s.mu.
+// forgetOldest removes the least recently used idle repository from memory if s.repos is full. Its
+// clone stays on the disk. The caller holds s.mu.
 func (s *Clones) forgetOldest() {
 	if len(s.repos) < maxRepos {
 		return
@@ -219,14 +219,14 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 	ctx, cancel := context.WithCancelCause(ctx)
 	objects := filepath.Join(r.dir, "objects")
 	size, changed := sizeOf(objects), time.Now()
-	allowed := limits.firstByte
+	timeout := limits.firstByte
 
 	var g sync.WaitGroup
 	g.Go(func() {
 		for artifact.Sleep(ctx, time.Second) {
-			if now := sizeOf(objects); now != size {
-				size, changed = now, time.Now()
-				allowed = limits.stall
+			if newSize := sizeOf(objects); newSize != size {
+				size, changed = newSize, time.Now()
+				timeout = limits.stall
 			}
 
 			err := r.clones.makeSpace(r)
@@ -235,8 +235,8 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 				cancel(err)
 			case size > limits.size:
 				cancel(fmt.Errorf("%w: the limit is %d MiB", errTooLarge, limits.size>>20))
-			case time.Since(changed) > allowed:
-				cancel(fmt.Errorf("%w for %v", errStalled, allowed))
+			case time.Since(changed) > timeout:
+				cancel(fmt.Errorf("%w for %v", errStalled, timeout))
 			}
 		}
 	})

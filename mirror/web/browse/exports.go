@@ -61,7 +61,8 @@ func (m *Module) Exports(ctx context.Context) *Exports {
 	}
 }
 
-// API is like [Module.API], but each symbol has its Shape, and constants show their values.
+// API is like [Module.API], but also sets the Shape field of each symbol, and includes the values
+// of constants in their declarations.
 func (e *Exports) API(dir string) (api *API, err error) {
 	defer recoverAs(&err)
 	api, err = e.readAPI(dir, e)
@@ -107,7 +108,8 @@ func (e *Exports) DirOf(importPath string) (dir string, ok bool) {
 	return strings.CutPrefix(importPath, e.Version.Path+"/")
 }
 
-// scopeOf returns the scope of the package in dir, or nil.
+// scopeOf returns the scope of the package in dir, parsing the package on first use. It returns nil
+// if parsing fails, or is skipped because e.ctx is done.
 func (e *Exports) scopeOf(dir string) *scope {
 	if s, ok := e.scopes[dir]; ok {
 		return s

@@ -49,7 +49,7 @@ type Visitor struct {
 	Session bool // whether the visitor has a browser session, and so can sign out
 }
 
-// Site renders the pages of one node. Make one with New.
+// Site renders the pages of one node. Use [New] to create a Site.
 type Site struct {
 	config  Config
 	limiter *renderLimiter

@@ -43,9 +43,9 @@ func mayOverlap(pattern string, read []string) bool {
 		pattern = pattern[:at[0]] + "*"
 	}
 
-	right := names.StoredPattern(pattern)
+	rulePattern := names.StoredPattern(pattern)
 	return slices.ContainsFunc(strings.Split(strings.Join(read, ","), ","), func(text string) bool {
 		p, err := names.Compile(text)
-		return err == nil && p.MayOverlap(right)
+		return err == nil && p.MayOverlap(rulePattern)
 	})
 }

@@ -29,7 +29,8 @@ const (
 	feedTimeout   = 15 * time.Minute
 )
 
-// ask sends a request, and retries after a temporary fault.
+// ask sends a request to the node and decodes the reply into response, retrying on temporary
+// errors.
 func (n *node) ask(ctx context.Context, method, path string, request, response any) error {
 	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
 		return client.Ask(ctx, n.conn.Call, method, path, request, response)

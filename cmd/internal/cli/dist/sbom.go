@@ -13,7 +13,8 @@ import (
 	"strings"
 )
 
-// component is a component of CycloneDX 1.5, see cyclonedx.org/docs/1.5/json.
+// component describes an application or library in a software bill of materials (SBOM). The format
+// is CycloneDX 1.5; see cyclonedx.org/docs/1.5/json.
 type component struct {
 	Type       string     `json:"type"`
 	Ref        string     `json:"bom-ref"`
@@ -54,7 +55,8 @@ func readBuildInfo(binary string) (*debug.BuildInfo, error) {
 	return info, json.Unmarshal(out, info)
 }
 
-// writeSBOM lists the standard library and the modules that are linked into the binary.
+// writeSBOM writes a CycloneDX document that lists the standard library and the modules that are
+// linked into the binary.
 func writeSBOM(w io.Writer, version string, binary []byte, info *debug.BuildInfo) error {
 	app := newComponent("application", "modmirror", version)
 	app.Hashes = []hash{{Alg: "SHA-256", Content: fmt.Sprintf("%x", sha256.Sum256(binary))}}

@@ -124,7 +124,7 @@ func editGoEnv(ctx context.Context, flag string, args []string) error {
 	return err
 }
 
-// Download has the go command download and verify a module version, with empty caches.
+// Download runs "go mod download" with empty caches, to download and verify a module version.
 func (g Go) Download(ctx context.Context, moduleVersion string) error {
 	dir, err := os.MkdirTemp("", "modmirror-")
 	if err != nil {

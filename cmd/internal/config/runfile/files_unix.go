@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// IsOwn reports whether the file belongs to the user of this process.
+// IsOwn reports whether the file belongs to the current user.
 func IsOwn(info fs.FileInfo) bool {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	return ok && int(st.Uid) == os.Geteuid()
@@ -34,7 +34,7 @@ func openNoFollow(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 }
 
-// lockFile locks f until it is closed, or the process ends.
+// lockFile locks f until it is closed or the process exits.
 func lockFile(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) }
 
 // isLocked reports whether a process has locked the file.

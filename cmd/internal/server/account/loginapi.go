@@ -17,7 +17,7 @@ type DeviceStart struct {
 	Admin bool `json:"admin,omitempty"`
 }
 
-// DeviceStarted is the answer to a [DeviceStart].
+// DeviceStarted is the response to a [DeviceStart].
 type DeviceStarted struct {
 	DeviceCode  string `json:"deviceCode"`
 	UserCode    string `json:"userCode"`
@@ -33,7 +33,7 @@ type DevicePoll struct {
 	Proof      string `json:"proof,omitempty"`
 }
 
-// DevicePolled is the answer to a [DevicePoll].
+// DevicePolled is the response to a [DevicePoll].
 type DevicePolled struct {
 	State DeviceState `json:"state"`
 	*DeviceToken
@@ -42,7 +42,7 @@ type DevicePolled struct {
 // DeviceState is the state of a login.
 type DeviceState string
 
-// The states of a login. After its token is delivered, a login is expired.
+// The states of a login. A login becomes Expired once its token has been delivered.
 const (
 	Pending  DeviceState = "pending"
 	Approved DeviceState = "approved"

@@ -14,7 +14,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// tokensPage is the data of the template "tokens".
+// tokensPage holds the data for the "tokens" template.
 type tokensPage struct {
 	Tokens []api.Token
 	People []string // all people with a token or a session, regardless of the filter
@@ -47,15 +47,15 @@ func showTokens(v *pageState) error {
 	return nil
 }
 
-// secondsField parses a form field as a duration in seconds. The zero argument is the word that
-// stands for 0, such as "never".
-func (v *pageState) secondsField(name, zero string) (int64, error) {
-	if v.field(name) == zero {
+// secondsField parses a form field as a duration, and returns it in seconds. zeroWord is the input
+// that stands for 0, such as "never".
+func (v *pageState) secondsField(name, zeroWord string) (int64, error) {
+	if v.field(name) == zeroWord {
 		return 0, nil
 	}
 	d, err := units.ParseDuration(v.field(name))
 	if err != nil || d < time.Second {
-		return 0, layout.BadRequest("%s: %.40q is not %s, or a duration such as 12h or 90d", name, v.field(name), zero)
+		return 0, layout.BadRequest("%s: %.40q is not %s, or a duration such as 12h or 90d", name, v.field(name), zeroWord)
 	}
 	return int64(d / time.Second), nil
 }

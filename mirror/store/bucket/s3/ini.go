@@ -10,10 +10,11 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// parseSection returns the settings of a profile, or nil. Like the AWS CLI, it follows Python's
-// configparser: setting names are case-insensitive, and quotes, "#" and ";" are part of a value.
-// The INI parsers of minio-go and aws-sdk-go-v2 would corrupt secrets that contain them. Errors
-// never quote a line, because it may contain a key.
+// parseSection returns the settings of the named profile in an AWS config or credentials file, or
+// nil if there is no such profile. Like the AWS CLI, it follows Python's configparser: setting
+// names are case-insensitive, and quotes, "#" and ";" are part of a value. The INI parsers of
+// minio-go and aws-sdk-go-v2 would corrupt secrets that contain them. Errors never quote a line,
+// because it may contain a secret key.
 func parseSection(data []byte, name string) (settings map[string]string, err error) {
 	text, err := textfile.Decode(data)
 	if err != nil {
