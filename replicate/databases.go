@@ -14,11 +14,11 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Each node decides for itself which checksum databases it accepts. Apply uses the keys in the
-// catalog, so that all nodes compute the same state. But any holder of the cluster token, or one
-// misconfigured node, can add a key there. A node therefore trusts only the databases that it has
-// itself been configured with, now or in the past. It neither serves data from other databases nor,
-// as the leader, commits such data. It keeps their keys in a file:
+// Each node decides for itself which checksum databases it accepts. Raft log entries are applied
+// using the keys in the catalog, so that all nodes compute the same state. But any holder of the
+// cluster token, or one misconfigured node, can add a key there. A node therefore trusts only the
+// databases that it has itself been configured with, now or in the past. It neither serves data
+// from other databases nor, as the leader, commits such data. It keeps the trusted keys in a file:
 //
 //	databases.json  {"format":1,"keys":["sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8"]}
 //
@@ -49,7 +49,8 @@ type databaseFilter struct {
 	warned map[string]bool
 }
 
-// load adds the configured keys to those of earlier boots, and saves the result.
+// load adds the configured keys to the keys saved by earlier runs of this node, and saves the
+// result.
 func (f *databaseFilter) load(dir string, configured []string) error {
 	if configured == nil {
 		return nil
@@ -131,7 +132,8 @@ func (f *databaseFilter) check(c catalog.Command, leader string) error {
 	switch c := c.(type) {
 	case catalog.TrustCommand:
 		if v, err := note.NewVerifier(c.Key); err == nil && !f.accepted[c.Key] {
-			// The caller may retry: the command passes once the leader is restarted with this key.
+			// The caller may retry: the command will succeed once the leader is restarted with this
+			// key.
 			return fmt.Errorf("leader %s: checksum database %s (key %s): %w: %w",
 				leader, v.Name(), c.Key, catalog.ErrForeignDatabase, artifact.ErrUnavailable)
 		}

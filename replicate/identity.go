@@ -74,7 +74,7 @@ func withAdvice(err error) error {
 type Identity struct {
 	Node    string
 	Cluster string // "" while unknown
-	Fresh   bool   // true if the node has no log yet, so it may create or join a cluster
+	Fresh   bool   // true if the node has no Raft log yet, so it may create or join a cluster
 }
 
 // Identify returns the identity of the node in dir without opening the node. If the directory is
@@ -160,7 +160,7 @@ func makeDir(dir string) error {
 	return syncDir(filepath.Dir(dir))
 }
 
-// syncDir is replaced by tests.
+// syncDir is a variable so that tests can replace it.
 var syncDir = disk.SyncDir
 
 func identityPath(dir string) string { return filepath.Join(dir, "node.json") }

@@ -28,7 +28,7 @@ type snapshotStore struct {
 	guard   *diskGuard
 	sends   task.Semaphore // limits the number of snapshots being sent at once
 
-	fsync func(*os.File) error // set by tests
+	fsync func(*os.File) error // (*os.File).Sync, unless a test replaces it
 
 	mu      sync.Mutex
 	pending *receivedSnapshot // the verified snapshot that is waiting for Restore; guarded by mu
@@ -61,9 +61,9 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return out, err
 }
 
-// Open returns a snapshot and its metadata. If id is receivedID, that is the file received from the
-// leader, which raft passes to [fsm.Restore]. Otherwise it is a stream of the current catalog, read
-// in the same transaction as the metadata so that the two match.
+// Open returns a snapshot and its metadata. If id is receivedID, the snapshot is the file received
+// from the leader, which raft passes to [fsm.Restore]. Otherwise it is a stream of the current
+// catalog, read in the same transaction as the metadata so that the two match.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == receivedID {
 		s.mu.Lock()
@@ -105,7 +105,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	return &snapshotSink{store: s, meta: meta}, nil
 }
 
-// recordLocal advances the catalog's index to that of a local snapshot. The snapshot's index can be
+// recordLocal advances the catalog's index to match a local snapshot. The snapshot's index can be
 // higher, because raft also counts barriers and no-ops, which are never applied to the catalog.
 // Without this, a restart would try to replay those entries after compaction has deleted them.
 func (s *snapshotStore) recordLocal(meta raft.SnapshotMeta) error {

@@ -7,15 +7,15 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Tokens reads and commits client tokens. Writes fail with [artifact.ErrUnavailable] if the log
-// cannot accept entries at the moment.
+// Tokens reads and commits client tokens. Writes fail with [artifact.ErrUnavailable] if the Raft
+// log cannot accept entries at the moment.
 type Tokens struct {
 	Reader
 	proposer *Proposer
 }
 
 // AddToken commits a token. The error matches [artifact.ErrPolicy] if the token is malformed, or
-// an unexpired one has the same name.
+// an unexpired token has the same name.
 func (ts Tokens) AddToken(ctx context.Context, t catalog.Token) error {
 	t.Created = t.Created.UTC().Round(0)
 	if err := t.Check(); err != nil {

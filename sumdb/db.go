@@ -17,8 +17,8 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Catalog is the replicated state. Every node checks each command with pure functions before it
-// applies the command.
+// Catalog is the replicated state in which a DB keeps its records, tree heads and forks. Every node
+// validates each change deterministically before applying it.
 type Catalog interface {
 	// Record returns the committed record of m. An error matches [fs.ErrNotExist] if none is
 	// committed.
@@ -29,11 +29,12 @@ type Catalog interface {
 	// [fs.ErrNotExist] if there is none.
 	TreeHead(ctx context.Context, db string, below int64) ([]byte, error)
 
-	// CommitTreeHead commits a head of n records. A known head is no error. For the first head,
-	// base is 0 and there is no proof. Otherwise base is the size N of the newest head:
+	// CommitTreeHead commits a head of n records. Committing a known head again is not an error.
+	// For the first head, base is 0 and there is no proof. Otherwise base is the size N of the
+	// newest head:
 	//   - If n > N, proof must pass tlog.CheckTree(proof, n, root, N, newestRoot).
 	//   - If n < N, it must pass tlog.CheckTree(proof, N, newestRoot, n, root). The head becomes
-	//     an anchor.
+	//     an anchor: an older head that lookups can be served against.
 	//
 	// An error matches [artifact.ErrStale] if base is outdated, [artifact.ErrRefused] if the head
 	// or the proof is bad, and [artifact.ErrUnavailable] after a fork or without a quorum. Only in
@@ -50,7 +51,7 @@ type Catalog interface {
 	Fork(ctx context.Context, db string) (artifact.Fork, error)
 }
 
-// Config says how to Open a DB.
+// Config holds the options for [Open].
 type Config struct {
 	Key     string     // verifier key, name+hash+key; see [ParseSpec]
 	Catalog Catalog    // stores the committed heads and records
@@ -81,8 +82,8 @@ type Config struct {
 	// this node stores only the tiles for its own lookups.
 	Changes Changes
 
-	// Sync blocks until Catalog has every commit that any node made before the call, or fails. The
-	// DB calls it before giving up on a record or tile. If it is nil, Catalog is assumed to be
+	// Sync blocks until Catalog contains every commit that any node made before the call, or fails.
+	// The DB calls it before giving up on a record or tile. If it is nil, Catalog is assumed to be
 	// current.
 	Sync func(ctx context.Context) error
 
@@ -120,7 +121,7 @@ const (
 	maxShared  = 4096 // maximum concurrent operations in doShared; each is a goroutine
 	maxLookups = 512  // maximum concurrent lookups, which count towards maxShared
 
-	notFoundTTL = 2 * time.Second // how long a 404 of a lookup is cached
+	notFoundTTL = 2 * time.Second // how long a lookup's 404 response is cached
 )
 
 // These are arguments for [lru.Cache.Put].
@@ -155,7 +156,7 @@ type DB struct {
 	progress  *followProgress // tracks the background download of tiles
 }
 
-// Open returns the DB that c describes. It sends no request; [DB.Run] does the background work.
+// Open returns a DB configured by c. It sends no requests; [DB.Run] does the background work.
 func Open(c Config) (*DB, error) {
 	v, err := note.NewVerifier(c.Key)
 	if err != nil {
@@ -251,8 +252,8 @@ func (db *DB) Close() error {
 // quorum, the proof may be against a pending head; see [DB.Commit].
 //
 // An error matches
-//   - [fs.ErrNotExist] if the database does not know m,
-//   - [artifact.ErrPolicy] if m is private or no valid module version,
+//   - [fs.ErrNotExist] if the database has no record of m,
+//   - [artifact.ErrPolicy] if m is private or not a valid module version,
 //   - [artifact.ErrRefused] if a check failed,
 //   - [artifact.ErrMalformed] if a source's answer does not parse,
 //   - [artifact.ErrUnavailable] if no source answers or a fork froze the database,

@@ -157,9 +157,9 @@ func (adv *advancer) fetchLatest(ctx context.Context, s *source) (head, error) {
 }
 
 // advance moves the committed head to h, if h is larger. Before committing, it writes the tiles
-// that connect the two heads to disk, so that the old head can still be served as an anchor. If h
-// contradicts the committed head, it reports a fork. Without a quorum or disk space, h becomes a
-// pending head.
+// that connect the two heads to disk, so that clients can still verify records that are served with
+// the old head. If h contradicts the committed head, it reports a fork. Without a quorum or disk
+// space, h becomes a pending head.
 func (adv *advancer) advance(ctx context.Context, h head) error {
 	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err

@@ -66,7 +66,7 @@ func (db *DB) withSource(s *source) *advancer {
 
 // OfferTiles commits the signed head if it is newer than the committed one. Then it stores those
 // tiles that the committed head authenticates. The head may be nil. A tile's parent must be offered
-// with it or before it.
+// in the same call or an earlier one.
 //
 // If the head is newer and the tiles do not connect it to the committed one, the error matches
 // [ErrGap], and the tiles are still stored as far as possible. If the head contradicts the committed
@@ -153,7 +153,8 @@ func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offe
 }
 
 // storeOffered reads one hash from each tile, which authenticates and stores the tile as a side
-// effect. It skips tiles that are too narrow for the committed tree, or whose parent is missing.
+// effect. It skips tiles that contain fewer hashes than the committed tree requires, or whose
+// parent is missing.
 func (adv *advancer) storeOffered(ctx context.Context, current head, s *source, tiles map[tlog.Tile][]byte) error {
 	var indexes []int64
 	for t := range tiles {

@@ -1,11 +1,11 @@
 // Package e2e tests the whole product, with real processes and the real go command.
 //
-// The packages below it:
+// Two subpackages need only Go:
 //
 //	harness   starts nodes, clusters and their fake sources for all these tests
 //	repotest  checks the repository: docs, deploy files, imports, build tags and mutants
 //
-// Each of the others needs more than Go, and has the make target of its name:
+// The others have further requirements, and are run by the make target of the same name:
 //
 //	faults   kills, stops and cuts off processes that are built with failpoints
 //	wan      nine nodes in three zones, in network namespaces

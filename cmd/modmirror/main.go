@@ -1,7 +1,7 @@
 // Command modmirror runs a Go module mirror. It is a GOPROXY that verifies every file against the
 // checksum database before storing it, and a proxy of that database.
 //
-// The commands and the server are in cmd/internal. CONTRIBUTING.md explains the tree.
+// The commands and the server are in cmd/internal. CONTRIBUTING.md describes the source layout.
 package main
 
 import (
@@ -13,21 +13,22 @@ import (
 	"modmirror/cmd/internal/cli"
 )
 
-// number is the number of the release. The packages, the image and the chart take it from the same
-// file.
+// number holds the release version from the VERSION file, such as "0.3.0\n". The OS packages, the
+// container image and the Helm chart take their version from the same file.
 //
 //go:embed VERSION
 var number string
 
-// make sets these variables with -ldflags -X.
+// The Makefile sets these variables with -ldflags -X.
 var (
-	version         string // the number and the commit, such as 0.3.0+a5535b6e
+	version         string // the release number and commit, such as 0.3.0+a5535b6e
 	defaultUpstream string // the GOPROXY of the Go toolchain
 )
 
 func main() { cli.Main(cmp.Or(version, versionWithoutMake()), defaultUpstream) }
 
-// versionWithoutMake returns the number, with the commit if the go command has recorded it.
+// versionWithoutMake returns the version of a binary built without the Makefile: the release number
+// followed by the commit, or by "devel" if the build info includes no commit.
 func versionWithoutMake() string {
 	commit, dirty := "devel", ""
 	if info, ok := debug.ReadBuildInfo(); ok {

@@ -19,7 +19,7 @@ const (
 	otherName   = "(other)"
 )
 
-// maxPath bounds the path in a line, in bytes.
+// maxPath is the length in bytes of the longest URL path that is logged.
 const maxPath = 1 << 10
 
 // line is the log entry of one request. For compatibility, fields may be added, but existing ones

@@ -26,7 +26,7 @@ type Decoder struct {
 	Err  error  // the first error
 }
 
-// Fail sets the error, unless one is set already.
+// Fail sets d.Err, unless an earlier error has been recorded.
 func (d *Decoder) Fail(format string, args ...any) {
 	if d.Err == nil {
 		d.Err = fmt.Errorf(format, args...)
@@ -53,7 +53,7 @@ func (d *Decoder) Byte() byte {
 	return 0
 }
 
-// Flag returns the next byte, which is 1 for true and 0 for false.
+// Flag decodes a boolean byte, which must be 1 for true or 0 for false.
 func (d *Decoder) Flag() bool {
 	b := d.Byte()
 	if b > 1 {
@@ -62,7 +62,7 @@ func (d *Decoder) Flag() bool {
 	return b == 1
 }
 
-// Int returns a uvarint field.
+// Int decodes a uvarint, which must be minimally encoded and fit in an int64.
 func (d *Decoder) Int() int64 {
 	if d.Err != nil {
 		return 0
@@ -79,7 +79,7 @@ func (d *Decoder) Int() int64 {
 	return int64(v)
 }
 
-// Bytes returns a string field. The result aliases the decoder's input.
+// Bytes decodes a field written by [AppendString]. The result aliases the decoder's input.
 func (d *Decoder) Bytes() []byte {
 	n := d.Int()
 	if n > int64(len(d.Rest)) {
@@ -89,7 +89,7 @@ func (d *Decoder) Bytes() []byte {
 	return d.Take(int(n))
 }
 
-// Text returns a string field.
+// Text is like [Decoder.Bytes], but returns a copy as a string.
 func (d *Decoder) Text() string { return string(d.Bytes()) }
 
 // Optional decodes a field written by [AppendOptional]. It returns nil if the field is absent.

@@ -1,9 +1,10 @@
 // Package mirrortest is a fake upstream for tests: a GOPROXY (go.dev/ref/mod#goproxy-protocol) in
 // this process. A test defines its modules, and can make it lie, stall, fail and redirect.
 //
-// A module version is a txtar archive. The first line of its comment names it, and the files are
-// its source. By default the upstream serves the archive's go.mod, or else "module <path>", and an
-// info with a fixed time. A file ".mod" or ".info" in the archive replaces that answer.
+// A module version is a txtar archive. The first line of the archive's comment is MODULE@VERSION,
+// and the files are the module's source. By default the upstream serves the archive's go.mod, or
+// else "module <path>", and an info with a fixed time. A file ".mod" or ".info" in the archive
+// overrides the corresponding response.
 //
 //	example.com/hello@v1.0.0
 //	-- go.mod --
@@ -20,9 +21,9 @@
 //	up.Tamper(m, artifact.Zip, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 //	goproxy := up.URL()
 //
-// Equal archives always give equal bytes. An Upstream is safe for concurrent use, and may be
-// changed while it serves. Close stops all its goroutines. [Upstream.WriteTree] writes a file://
-// GOPROXY.
+// The same archive always produces byte-identical artifacts. An Upstream is safe for concurrent
+// use, and may be changed while it serves. Close stops all its goroutines. [Upstream.WriteTree]
+// writes a file:// GOPROXY.
 //
 // The subpackage property runs property tests with a fixed seed.
 package mirrortest
@@ -75,7 +76,7 @@ type release struct {
 
 func (r *release) data(k artifact.Kind) []byte { return r.artifacts[k-artifact.Info] }
 
-// New returns an upstream that knows no modules.
+// New returns an upstream with no modules.
 func New() *Upstream {
 	return &Upstream{
 		projects: make(map[string]*project),
@@ -110,8 +111,8 @@ func (u *Upstream) Close() {
 	}
 }
 
-// Add adds the module version that the txtar archive describes and returns its name.
-// It panics if the archive describes none: that is a mistake in the test.
+// Add adds the module version that the txtar archive describes and returns its path and version. It
+// panics if the archive is invalid, which indicates a bug in the test.
 func (u *Upstream) Add(archive string) module.Version {
 	m, err := u.AddArchive(txtar.Parse([]byte(archive)))
 	if err != nil {
@@ -197,7 +198,7 @@ func (u *Upstream) DeleteVersion(m module.Version) {
 	delete(u.project(m.Path).releases, m.Version)
 }
 
-// Unlist takes a version out of the list; its artifacts stay.
+// Unlist removes a version from /@v/list. Its artifacts can still be downloaded.
 func (u *Upstream) Unlist(m module.Version) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -206,8 +207,8 @@ func (u *Upstream) Unlist(m module.Version) {
 	}
 }
 
-// LoadDir adds every *.txt and *.txtar archive in dir and returns their names in the order of the
-// files.
+// LoadDir adds every *.txt and *.txtar archive in dir and returns their module versions, in file
+// name order.
 func (u *Upstream) LoadDir(dir string) ([]module.Version, error) {
 	names, err := os.ReadDir(dir)
 	if err != nil {
@@ -234,7 +235,8 @@ func (u *Upstream) LoadDir(dir string) ([]module.Version, error) {
 	return list, nil
 }
 
-// Artifact returns the bytes of one artifact, without any fault, or nil if there is none.
+// Artifact returns the bytes of one artifact, ignoring injected faults, or nil if the version is
+// unknown.
 func (u *Upstream) Artifact(m module.Version, k artifact.Kind) []byte {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -245,7 +247,8 @@ func (u *Upstream) Artifact(m module.Version, k artifact.Kind) []byte {
 }
 
 // Sums returns the go.sum hashes of m as a checksum database would, ignoring faults. A zip that
-// cannot be hashed gets the hash of no files. For an unknown version both hashes are empty.
+// cannot be hashed gets the hash of an empty file list. For an unknown version both hashes are
+// empty.
 func (u *Upstream) Sums(m module.Version) (zip, mod string) {
 	z := u.Artifact(m, artifact.Zip)
 	if z == nil {
@@ -301,7 +304,7 @@ func Info(m module.Version) []byte {
 	return b
 }
 
-// list returns the body of /@v/list. As the protocol requires, it has no pseudo-versions.
+// list returns the body of /@v/list. As the protocol requires, it omits pseudo-versions.
 func (p *project) list() []byte {
 	var vs []string
 	for v, r := range p.releases {

@@ -19,9 +19,9 @@ import (
 )
 
 // Draft is a blob that is being written: a temporary file (an [artifact.ZipFile]), or a buffer in
-// memory ([Store.Hold]). It hashes its bytes and enforces a size limit. It belongs to one
-// goroutine, but after the last write several may call ReadAt. Every draft ends with Commit,
-// Quarantine or Discard:
+// memory ([Store.Hold]). It hashes its bytes and enforces a size limit. It is not safe for
+// concurrent use, except for ReadAt calls after the last write. Every draft must be closed with
+// Commit, Quarantine or Discard:
 //
 //	d, err := store.Create(artifact.MaxZip)
 //	if err != nil {
@@ -234,7 +234,7 @@ func (d *Draft) Ref() artifact.Ref {
 // memory, the result is meaningless.
 func (d *Draft) Name() string { return d.store.pathOf(d.name) }
 
-// Commit stores the bytes durably under their digest, and ends the draft even if it fails. It
+// Commit stores the bytes durably under their digest, and closes the draft, even on failure. It
 // fsyncs the file, reads it back, renames it, and fsyncs the directory. If the blob already exists,
 // Commit verifies it, and replaces it only if it is damaged. If an earlier Write failed, Commit
 // returns that error. Other errors match [artifact.ErrUnavailable].
@@ -350,7 +350,8 @@ func (d *Draft) readBack() error {
 	return nil
 }
 
-// Discard drops the draft. It does nothing after Commit, Quarantine or an earlier Discard.
+// Discard closes the draft and deletes its temporary file. It does nothing after Commit, Quarantine
+// or an earlier Discard.
 func (d *Draft) Discard() {
 	if d.f == nil {
 		return

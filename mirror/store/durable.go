@@ -9,8 +9,8 @@ import (
 )
 
 // Durable returns nil once r is stored durably. It fsyncs the directory if needed, because another
-// commit or a crashed process may have renamed the blob without doing so. It checks the size but
-// not the digest. A blob that is in the trash is restored first. The error matches
+// commit or a crashed process may have renamed the blob into place without an fsync. It checks the
+// size but not the digest. A blob that is in the trash is restored first. The error matches
 // [fs.ErrNotExist], [artifact.ErrDamaged], or [artifact.ErrUnavailable] if the store has stopped
 // writing.
 func (s *Store) Durable(r artifact.Ref) error {

@@ -14,9 +14,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// All yields every blob in the order of digests, with the size of its file. It yields an error for
-// an unreadable directory, and continues. A file under blobs/ that is not a blob yields an error
-// that matches [artifact.ErrDamaged], because only the store writes there.
+// All yields every blob in digest order, with the size of its file. It yields an error for an
+// unreadable directory, and continues. A file under blobs/ that is not a blob yields an error that
+// matches [artifact.ErrDamaged], because only the store writes there.
 func (s *Store) All() iter.Seq2[artifact.Ref, error] {
 	return func(yield func(artifact.Ref, error) bool) {
 		names, err := s.readDirNames(blobDir)

@@ -69,13 +69,13 @@ type directSource struct {
 	modules map[string]bool // the escaped module paths fetched successfully; guarded by mu
 }
 
-// errSkipped means that "direct" cannot reach a host. The result of the proxies is then returned,
-// as on a node without git.
+// errSkipped means that "direct" cannot reach a host. The client then gets the result from the
+// preceding proxies, as it would on a node without git.
 var errSkipped = &Error{Source: "direct", URL: "direct", Status: http.StatusNotFound}
 
-// isModule reports whether the requested path is known to be a module, because a request for it has
-// succeeded. The served argument gives the outcome of the current request.
-func (d *directSource) isModule(q request, served bool) bool {
+// recordResult remembers the requested path as a module if served is true. It reports whether the
+// path is known to be a module, from this request or an earlier one.
+func (d *directSource) recordResult(q request, served bool) (isModule bool) {
 	path, _, _ := strings.Cut(q.path, "/@")
 
 	d.mu.Lock()
@@ -117,7 +117,7 @@ func (d *directSource) open(ctx context.Context, q request) (*response, error) {
 	}
 
 	body, size, err := d.readWithRetry(ctx, q)
-	known := d.isModule(q, err == nil)
+	isModule := d.recordResult(q, err == nil)
 
 	var refused *git.Refused
 	var dns *net.DNSError
@@ -128,7 +128,7 @@ func (d *directSource) open(ctx context.Context, q request) (*response, error) {
 	case errors.As(err, &refused) && refused.Status == http.StatusUnauthorized:
 		// GitHub responds with 401 if a repository does not exist.
 		return nil, absent(refused.Repository + " has no public repository")
-	case known:
+	case isModule:
 		// The module exists, so a failure must not become a 404.
 		return nil, d.convertError(ctx, err)
 	case !d.alone && isOutOfReach(err):
@@ -146,7 +146,7 @@ func (d *directSource) open(ctx context.Context, q request) (*response, error) {
 	return nil, d.convertError(ctx, err)
 }
 
-// isOutOfReach reports whether err says that this node cannot or may not connect to a host.
+// isOutOfReach reports whether err indicates that this node cannot or may not connect to a host.
 func isOutOfReach(err error) bool {
 	return errors.Is(err, errNeverReached) || errors.Is(err, errInnerAddress) || egress.IsRefusal(err)
 }

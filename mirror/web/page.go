@@ -82,7 +82,7 @@ func New(c Config) (*Page, error) {
 	return p, nil
 }
 
-// ServeHTTP implements [http.Handler]. The method is GET or HEAD.
+// ServeHTTP implements [http.Handler]. The request method must be GET or HEAD.
 func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.config.Site.Handler(p.serve).ServeHTTP(w, r)
 }

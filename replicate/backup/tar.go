@@ -103,10 +103,10 @@ func (m *maker) tarBlobs(ctx context.Context, t tarWriter, work string, blobs *b
 	return nil
 }
 
-// tarWriter writes the files of a backup.
+// tarWriter writes the files of a backup to a tar archive.
 type tarWriter struct {
 	*tar.Writer
-	made time.Time
+	made time.Time // when the backup was made; used as every file's modification time
 }
 
 func (t tarWriter) add(name string, size int64, r io.Reader) error {
@@ -128,7 +128,7 @@ func (t tarWriter) addManifest(m Manifest) error {
 	return t.add(manifestName, int64(len(text)), bytes.NewReader(text))
 }
 
-// addFile adds the file at path.
+// addFile copies the local file at path into the archive under the given name.
 func (t tarWriter) addFile(ctx context.Context, name, path string) error {
 	f, err := os.Open(path)
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 	"modmirror/sumdb"
 )
 
-// toBucket adds a generation to a prefix of a bucket, encrypted if there are recipients. The local
-// disk holds the catalog, the tiles, and the files that are being uploaded.
+// toBucket writes a new backup generation under the bucket prefix s, encrypted if recipients is not
+// nil. The local disk holds the catalog, the tiles, and the files that are being uploaded.
 func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, recipients *Recipients) error {
 	mark := backupMarkText
 	if recipients != nil {
@@ -144,7 +144,7 @@ func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 type bucketTarget struct {
 	copier *copier
 	dir    bucketDir
-	sizes  []int64      // see [bucketDir.blobSizes]
+	sizes  []int64      // each blob's size in the bucket, or noObject, by listedBlob.index
 	drafts *store.Store // holds each blob between its check and its upload
 }
 
@@ -241,7 +241,8 @@ func (d bucketDir) publish(ctx context.Context, stagingDir string, m Manifest) (
 	return name, d.replace(ctx, generationFile(name, manifestName), text)
 }
 
-// removeGeneration removes the manifest first, so that no restore finds half a generation.
+// removeGeneration deletes a generation's manifest and catalog. The manifest goes first, so that a
+// restore never finds a manifest without its catalog.
 func (d bucketDir) removeGeneration(ctx context.Context, name string) error {
 	if err := d.remove(ctx, generationFile(name, manifestName)); err != nil {
 		return err

@@ -15,7 +15,8 @@ import (
 )
 
 // BlockCommand records that an upstream refuses a version as malware, or lifts that block. A block
-// changes no manifest: the zip stays as evidence, and is served again under a waiver.
+// leaves the manifest unchanged: the zip is kept as evidence, and can be served again if an
+// operator adds a waiver.
 type BlockCommand struct {
 	artifact.Block
 	Lift bool

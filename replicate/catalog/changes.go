@@ -14,10 +14,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Changes iterates over the manifests whose newest leaf has a seq of at least from, in order. It
-// ends at the last applied change. It reads page by page, so the loop's body may block. A damaged
-// or missing row yields an error with its Seq, and the iteration continues. Any other error ends
-// it.
+// Changes yields the latest change to each manifest in seq order, starting at from and ending with
+// the last applied change. No transaction is open while it yields, so the loop body may block. A
+// damaged or missing row yields an error with its Seq, and the iteration continues. Any other error
+// stops the iteration.
 func (c *Reader) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
 	return func(yield func(artifact.Change, error) bool) {
 		for {
@@ -57,6 +57,7 @@ type changePage struct {
 }
 
 // changesFrom reads one page of changes, covering at most rowsPerPage leaves from the given seq on.
+// Each change is one leaf of the catalog's Merkle tree.
 func (tx Tx) changesFrom(seq int64, accepted Databases) (page changePage, _ error) {
 	tree, err := tx.merkle()
 	if err != nil {

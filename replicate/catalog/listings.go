@@ -39,7 +39,8 @@ func (c *Reader) HasLongListing(ctx context.Context, path string) (long bool) {
 	return long
 }
 
-// KnowsListing reports whether l is committed, apart from its times. It fails if l is malformed.
+// KnowsListing reports whether the catalog already contains l, ignoring timestamps. It fails if l
+// is malformed.
 func (c *DB) KnowsListing(ctx context.Context, l artifact.Listing) (known bool, err error) {
 	if err := checkListing(l); err != nil {
 		return false, err

@@ -150,7 +150,7 @@ const maxBlobsPerChange = 2
 // changes that it has not checked yet.
 func (v *View) maxUnscannedBlobs(m MemberView) int64 {
 	// Older releases do not report how far they have scanned the catalog (m.Looked), but it is at
-	// least as far as m.Blobs.
+	// least as far as m.Blobs, the seq up to which the member has every blob.
 	looked := m.Blobs
 	if m.Looked != nil {
 		looked = *m.Looked

@@ -42,9 +42,10 @@ const maxSkew = 24 * time.Hour
 
 // isOlder reports whether the receiver is older than other, and so must not replace it.
 //
-// An attacker with a stolen key can sign any index and time. That must not block the rules signed
-// with the replacement key. Statements signed with different keys are therefore compared by time
-// only, and one dated more than maxSkew in the future counts as older than a plausible one.
+// An attacker with a stolen key can sign a statement with an arbitrarily high log index and
+// timestamp. That must not block the rules signed with the replacement key. Statements signed with
+// different keys are therefore compared by time only, and one dated more than maxSkew in the future
+// counts as older than a plausible one.
 func (s signedStatement) isOlder(other signedStatement) bool {
 	if rules.KeyID(s.signed) == rules.KeyID(other.signed) {
 		return s.Before(other.Statement)

@@ -76,7 +76,8 @@ func (c *Catalog) SetDown(down bool) {
 	c.down = down
 }
 
-// Stale makes the next n commits of a head fail as if another node had been faster.
+// Stale makes the next n tree head commits fail with [artifact.ErrStale], as if another node had
+// committed first.
 func (c *Catalog) Stale(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -40,7 +40,7 @@ type ScrubStarted struct {
 	Asked time.Time `json:"asked"` // identifies the scrub in its reports
 }
 
-// ScrubReport is the answer to GET /v1/scrub.
+// ScrubReport is the response to GET /v1/scrub.
 type ScrubReport struct {
 	upkeep.ScrubReport
 	Bucket *tend.Status `json:"bucket,omitempty"` // nil unless --bucket is set
@@ -63,7 +63,7 @@ func AckFork(ctx context.Context, n *replicate.Node, database string) (evidence 
 	return []byte(f.String()), n.SumDBs.AckFork(ctx, database)
 }
 
-// RetireRequest asks to retire one of the names of the cluster's own checksum database.
+// RetireRequest is a request to retire one of the names of the cluster's own checksum database.
 type RetireRequest struct {
 	Name string `json:"name"`
 	By   string `json:"by"`
@@ -80,7 +80,7 @@ type Retirement struct {
 	Next string `json:"next"`
 }
 
-// TakeOverRequest asks to make this cluster the owner of its configured bucket prefix.
+// TakeOverRequest is a request to make this cluster the owner of its configured bucket prefix.
 type TakeOverRequest struct {
 	By     string `json:"by"`
 	DryRun bool   `json:"dryRun"`
@@ -94,8 +94,8 @@ type TakeOver struct {
 	Owned bool `json:"owned"`
 }
 
-// UnbindRequest asks to detach the cluster's own checksum database from a bucket that has been
-// lost.
+// UnbindRequest is a request to detach the cluster's own checksum database from a bucket that has
+// been lost.
 type UnbindRequest TakeOverRequest
 
 // Unbound describes a checksum database name that an [UnbindRequest] detaches from its bucket.
@@ -117,7 +117,7 @@ type GCRequest struct {
 // Garbage is the state of a node's garbage collection.
 type Garbage struct {
 	upkeep.Garbage
-	Restored int64     `json:"restored"` // blobs restored from the trash since the start
+	Restored int64     `json:"restored"` // blobs restored from the trash since the node started
 	Error    string    `json:"error,omitempty"`
 	ErrorAt  time.Time `json:"errorTime,omitzero"`
 }
@@ -174,7 +174,7 @@ type Database struct {
 	Sources  []Source `json:"sources"`
 }
 
-// Source is a source of a checksum database's records.
+// Source is the status of a server from which a node fetches a checksum database's records.
 type Source struct {
 	Name   string    `json:"name"`
 	Usable bool      `json:"usable"`
@@ -212,7 +212,7 @@ func NewDatabase(st sumdb.Status) Database {
 	return s
 }
 
-// Reloaded is the answer to POST /v1/node/reload.
+// Reloaded is the response to POST /v1/node/reload.
 type Reloaded struct {
 	// Error explains why the reload failed, in which case no setting was changed. It is empty on
 	// success.

@@ -158,7 +158,7 @@ func (e privateEntry) open(c upstream.Config, clones func() (*git.Clones, error)
 }
 
 // summary formats the entry for [Private.Rights]. The format must not change, because the result is
-// compared with that of nodes running earlier releases.
+// compared with the summaries from nodes running earlier releases.
 func (e privateEntry) summary() string {
 	line := fmt.Sprintln(strings.ToLower(e.Match), e.Public, e.Served, e.Anyone,
 		Redact("", e.upstream), Redact("", e.git))

@@ -66,7 +66,7 @@ func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
 	return s, s.Metrics().Register(n.metrics)
 }
 
-// edgeRows returns the edges for the health page.
+// edgeRows converts a list of edges to table rows for the health page.
 func edgeRows(list []edges.Edge) (all []web.Edge) {
 	states := map[string]layout.State{
 		edges.Behind:  layout.Warn,
@@ -94,8 +94,8 @@ func edgeRows(list []edges.Edge) (all []web.Edge) {
 	return all
 }
 
-// admitsEdges reports whether a route of the client port accepts the token of an edge. Routes
-// refuse it by default, because an edge runs in a place that the centre does not control.
+// admitsEdges reports whether a route on the client port accepts edge tokens. Routes refuse them by
+// default, because an edge runs in a place that the centre does not control.
 func (r Route) admitsEdges() bool {
 	path := r.Path()
 	for _, prefix := range []string{"MODULE/", "/sumdb/", "/cached-only/sumdb/", "/vulndb", "/v1/edge/"} {

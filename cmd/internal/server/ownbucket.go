@@ -36,8 +36,8 @@ func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) er
 	return nil
 }
 
-// connectOwnBucket gives the own checksum database access to the bucket. It does so even without
-// --own-sumdb-bucket, because the bucket is needed as long as any node still has that flag.
+// connectOwnBucket gives the cluster's own checksum database access to the bucket. It does so even
+// without --own-sumdb-bucket, because the bucket is needed as long as any node still has that flag.
 func connectOwnBucket(n *clusterLayer, c *own.Config) {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return
@@ -93,8 +93,8 @@ func (n *clusterLayer) peersUseOwnBucket() bool {
 	return false
 }
 
-// resumingPublisher delays the publication of new private versions until the own checksum database
-// has finished recovering its records from the bucket.
+// resumingPublisher delays the publication of new private versions until the cluster's own checksum
+// database has finished recovering its records from the bucket.
 type resumingPublisher struct {
 	cluster.Publisher
 	db *own.DB

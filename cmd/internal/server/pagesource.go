@@ -20,7 +20,7 @@ import (
 )
 
 // pageSource supplies the state of the cluster to the web pages, as a [web.Source]. Every client
-// can read the pages, so its answers must not contain the addresses of nodes.
+// can read the pages, so the results must not contain node addresses.
 type pageSource struct{ n *Node }
 
 func (s pageSource) Cluster(ctx context.Context) web.Cluster {
@@ -160,7 +160,7 @@ func nodeCard(v cluster.View, member cluster.MemberView) web.Node {
 }
 
 // maxCurrentAge is the maximum age at which a node's data is shown as current. It is longer than a
-// status normally takes to arrive.
+// peer's status report normally takes to arrive.
 const maxCurrentAge = 15 * time.Second
 
 // completeness decides how to show a node or zone that has all changes up to time t. If t is

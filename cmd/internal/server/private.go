@@ -25,7 +25,8 @@ func (n *baseLayer) entryOf(modulePath string) string {
 	return ""
 }
 
-// repository calls [config.Private.Repository] with the most recently loaded settings.
+// repository returns a key that identifies a private module's git repository, according to the most
+// recently loaded settings. See [config.Private.Repository].
 func (n *baseLayer) repository(match, modulePath string) string {
 	return n.currentConfig.Load().Private.Repository(match, modulePath)
 }

@@ -7,8 +7,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Selector is a set of versions of modules. The zero Selector contains every version of every
-// module.
+// Selector is a set of module versions. The zero Selector contains every version of every module.
 type Selector struct {
 	Patterns []Pattern // nil selects all modules
 	Versions Range
@@ -35,7 +34,7 @@ func ParseSelector(text string) (s Selector, err error) {
 }
 
 // Contains reports whether s selects mv. A range can select a toolchain by its [Release] or by its
-// module version.
+// module version, such as v0.0.1-go1.22.0.linux-amd64.
 func (s Selector) Contains(mv module.Version) bool {
 	folded := Fold(mv.Path)
 	version := Release(mv)

@@ -53,8 +53,8 @@ func (s *streak) noteRequest(now time.Time) {
 	}
 }
 
-// idleTime returns the idle time between the last failure and the next request. Time spent waiting
-// for that request to fail does not count.
+// idleTime returns the time from the last failure until the next request, or until now if none has
+// been sent. Time spent waiting for that request to fail does not count.
 func (s *streak) idleTime(now time.Time) time.Duration {
 	if !s.retriedAt.IsZero() && now.Sub(s.retriedAt) < downFor {
 		now = s.retriedAt
@@ -76,7 +76,7 @@ func (s *streak) isExpired(now time.Time, window time.Duration) bool {
 	return s.idleTime(now) > lifetime && now.After(s.notBefore.Add(maxRetryGap))
 }
 
-// isOngoing reports whether the host or file is known to fail now.
+// isOngoing reports whether the host or file is known to be still failing.
 func (s *streak) isOngoing(now time.Time) bool {
 	if !s.isFailing() || s.unconfirmed {
 		return false

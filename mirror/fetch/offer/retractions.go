@@ -12,9 +12,9 @@ import (
 	"modmirror/mirror/fetch/resolve"
 )
 
-// hiddenRetractions returns the retractions of the newest version, if that version is hidden. The
-// go command would miss them, because it reads only those of the newest listed version
-// (go.dev/ref/mod#go-mod-file-retract).
+// hiddenRetractions returns the retractions declared by the newest version, if the mirror hides
+// that version from clients. The go command would miss them, because it reads retractions only from
+// the newest listed version (go.dev/ref/mod#go-mod-file-retract).
 func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod.Retractions {
 	// Neither +incompatible versions nor toolchains can declare retractions.
 	withGoMod := filterVersions(versions, func(v string) bool { return semver.Build(v) == "" && c.release(v) == v })

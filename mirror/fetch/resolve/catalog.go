@@ -26,15 +26,16 @@ type Index interface {
 	// FirstVersion returns any one published version of path, or "". Its cost must not grow with
 	// the number of versions.
 	FirstVersion(ctx context.Context, path string) (string, error)
-	// Held returns the versions of path with a published go.mod and zip. skip may be nil.
+	// Held returns the versions of path with a published go.mod and zip. If skip is not nil,
+	// versions for which it returns true are omitted.
 	Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error)
-	// ModuleEpoch returns a number that rises after each change of the manifests or the listing of
-	// path. It must not block.
+	// ModuleEpoch returns a counter that increases whenever the module's manifests or listing
+	// change. It must not block.
 	ModuleEpoch(path string) uint64
 	// Modules returns up to limit published module paths that begin with prefix. For pagination, it
 	// returns only paths greater than the after argument.
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
-	// Listing returns the upstream's last list and @latest of path.
+	// Listing returns the version list and @latest that the upstream last reported for path.
 	Listing(ctx context.Context, path string) (artifact.Listing, error)
 	// HasLongListing reports whether the listing of path is large, without decoding it. It must
 	// report false for a listing without versions and @latest.
@@ -67,9 +68,9 @@ func (c Catalog) Held(ctx context.Context, path string, skip func(version string
 	return slices.Clone(versions), nil
 }
 
-// InfoOf returns the info of a published version. It may not be stored, because the go command does
-// not request the info of a version in its go.sum. In that case InfoOf synthesizes one, which may
-// lack the optional Time field.
+// InfoOf returns the info of a published version. The info might not be stored, because the go
+// command does not request the info of a version in its go.sum. In that case InfoOf synthesizes
+// one, which may lack the optional Time field.
 func (c Catalog) InfoOf(ctx context.Context, mv module.Version) *Answer {
 	if info, _ := c.Info(ctx, mv); info != nil {
 		return NewAnswer(info)
@@ -150,8 +151,9 @@ func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held 
 // commitHash matches a full or abbreviated commit hash.
 var commitHash = regexp.MustCompile("^[0-9a-f]{7,40}$")
 
-// resolveLocally resolves mv without the upstream. v2.0.0 of a path without /v2 resolves to
-// v2.0.0+incompatible. A commit resolves to its held pseudo-version, unless there are several.
+// resolveLocally resolves mv without the upstream. For a path without /v2, v2.0.0 resolves to
+// v2.0.0+incompatible. A commit hash resolves to its pseudo-version if exactly one is stored with
+// both go.mod and zip. Otherwise mv is returned unchanged.
 func (c Catalog) resolveLocally(ctx context.Context, mv module.Version) module.Version {
 	incompatible := module.Version{Path: mv.Path, Version: mv.Version + "+incompatible"}
 	if mv.Version != "" && !artifact.IsCanonical(mv) && artifact.IsCanonical(incompatible) {

@@ -23,15 +23,16 @@ const (
 	bulkYield      = 20 * time.Millisecond // how long each write may yield to client requests
 )
 
-// Server answers the requests of peers for blobs. It is safe for concurrent use.
+// Server handles blob requests from peers. It is safe for concurrent use.
 type Server struct {
 	puller       *Puller
 	reportDamage func(artifact.Digest, error)
 	busy         func() bool
 
-	// These limit the concurrent calls of [Server.Relay]. If relays shared the slots of the pulls
-	// for clients, two nodes could fill them with pulls that wait for each other's relays.
-	// Background relays are limited separately, so that they do not delay clients.
+	// These limit the concurrent calls of [Server.Relay]. If relays shared a limit with the pulls
+	// that clients trigger, two nodes could deadlock: each could fill its slots with pulls that
+	// wait for a relay on the other. Background relays are limited separately, so that they do not
+	// delay clients.
 	relays, backgroundRelays task.Semaphore
 	bulkAnswers              task.Semaphore
 }
@@ -56,8 +57,9 @@ func (s *Server) Admit(ctx context.Context, man artifact.Manifest, k artifact.Ki
 	return s.puller.config.Gate.Admit(ctx, man, k, ref, body, source, nil)
 }
 
-// OpenBlob opens a blob for a peer. The first time in a process, it reads the whole blob and
-// checks its digest. The error matches [io/fs.ErrNotExist] if the blob is missing or damaged.
+// OpenBlob opens a blob for a peer. The first time that this process opens a blob, it reads the
+// whole blob and checks its digest. The error matches [io/fs.ErrNotExist] if the blob is missing or
+// damaged.
 func (s *Server) OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, error) {
 	f, err := s.puller.config.Store.OpenContext(ctx, ref)
 	if errors.Is(err, artifact.ErrDamaged) {
@@ -90,7 +92,7 @@ func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Tem
 }
 
 // GiveBulk writes the answer to a bulk request; see [artifact.ParseBulk]. After an error the
-// answer is incomplete, and the caller must cut the connection.
+// answer is incomplete, and the caller must abort the connection.
 func (s *Server) GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer) error {
 	select {
 	case s.bulkAnswers <- struct{}{}:
@@ -133,7 +135,7 @@ func (s *Server) writeBlob(ctx context.Context, ref artifact.Ref, out *bufio.Wri
 	return nil
 }
 
-// yieldingWriter gives way to clients before each write.
+// yieldingWriter delays each write by up to bulkYield while the node is busy serving clients.
 type yieldingWriter struct {
 	ctx  context.Context
 	busy func() bool
@@ -147,8 +149,8 @@ func (y *yieldingWriter) Write(p []byte) (int, error) {
 	return y.w.Write(p)
 }
 
-// relayBudget is the time limit of a background pull for a peer. Relay adds time for the blob's
-// size.
+// relayBudget is the base timeout for a background pull on behalf of a peer. Relay extends it in
+// proportion to the blob's size.
 const relayBudget = 10 * time.Minute
 
 // Relay pulls a published blob on behalf of a peer in this zone, and returns when it is stored. The

@@ -35,7 +35,7 @@ func (v *nodeDecoder) rewrite(n *yaml.Node, text string) {
 	v.rewritten = true
 }
 
-// format returns the text of a document.
+// format encodes doc as YAML, indented by two spaces.
 func format(doc *yaml.Node) (string, error) {
 	var b strings.Builder
 	enc := yaml.NewEncoder(&b)
@@ -139,7 +139,7 @@ func isBound(text, sign string) bool {
 // storedPattern matches the patterns that need no rewriting.
 var storedPattern = regexp.MustCompile(`^[\w.~*?/, \[\]^-]*$`)
 
-// patterns reads a list of patterns, or one value with commas as in GOPRIVATE.
+// patterns reads a list of patterns, or a single comma-separated value as in GOPRIVATE.
 func (v *nodeDecoder) patterns(n *yaml.Node) (all []names.Pattern) {
 	items := []*yaml.Node{n}
 	if n == nil || n.Kind == yaml.SequenceNode {

@@ -13,14 +13,15 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// An edge learns of changes by long polling. Each poll says which rules and which [Mark] (position
-// in the centre's audit log) the edge has seen. The centre answers when either changes, or after a
-// few seconds. For example, revoking a token advances the mark, which ends the current poll.
+// An edge learns of changes by long polling. Each poll specifies which rules and which [Mark]
+// (position in the centre's audit log) the edge has seen. The centre answers when either changes,
+// or after a few seconds. For example, revoking a token advances the mark, which ends the current
+// poll.
 //
 // For each response, the edge:
 //
 //  1. Verifies the signature, and rejects a response from a node that lags behind the last mark.
-//  2. Tells the briefer which modules have changed.
+//  2. Passes the changed modules to the [briefer], which asks the centre for their details.
 //  3. Hands any new rules to a separate goroutine, which calls [Config.Adopt].
 //  4. Rechecks the cached tokens if necessary, and extends their validity.
 
@@ -35,7 +36,7 @@ const (
 	maxPause    = 4 * time.Second  // upper bound of the backoff after failed polls
 )
 
-// runPolls polls the centre until ctx ends.
+// runPolls polls the centre until ctx is done.
 func (c *Client) runPolls(ctx context.Context) {
 	pause := minPause
 	for first := true; ; first = false {
@@ -159,7 +160,8 @@ func (c *Client) poll(ctx context.Context) error {
 }
 
 // noteProtocol records which protocol the centre speaks, and handles the fields that protocol 2
-// added. A centre that stays on protocol 1 cannot update the OIDC issuers, so they are cleared.
+// added. A centre that stays on protocol 1 cannot update the OIDC issuers, so noteProtocol puts an
+// empty set in news.Issuers, which makes the edge forget them.
 func (c *Client) noteProtocol(news *News, began time.Time) {
 	if news.Protocol >= 2 {
 		c.updateLink(func(s *linkState) {

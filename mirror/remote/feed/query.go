@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// Bounds of a query.
+// Maximum values of [Query.Limit] and [Query.Wait].
 const (
 	MaxLimit = 2000
 	MaxWait  = time.Minute
@@ -30,7 +30,7 @@ type Query struct {
 	Private bool
 }
 
-// ParseQuery parses the query of a URL. Its errors match [artifact.ErrMalformed].
+// ParseQuery parses a URL query string. Its errors match [artifact.ErrMalformed].
 func ParseQuery(raw string) (q Query, err error) {
 	values, err := url.ParseQuery(raw)
 	if err != nil {
@@ -84,7 +84,7 @@ func (q *Query) setWait(s string) error {
 	return nil
 }
 
-// boolSetter returns the setter of a boolean parameter.
+// boolSetter returns a function that parses the named boolean parameter into *to.
 func boolSetter(name string, to *bool) func(string) error {
 	return func(s string) error {
 		b, err := strconv.ParseBool(s)
@@ -100,7 +100,7 @@ func malformed(format string, args ...any) error {
 	return fmt.Errorf(format+": %w", append(args, artifact.ErrMalformed)...)
 }
 
-// Encode returns q as the query of a URL.
+// Encode returns q as a URL query string.
 func (q Query) Encode() string {
 	v := url.Values{}
 	if !q.Since.IsZero() {

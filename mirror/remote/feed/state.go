@@ -15,7 +15,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// StateName is the file in the data directory that holds the cursor.
+// StateName is the name of the file in the data directory that records how far the source's feed
+// has been copied.
 const StateName = "feed.json"
 
 const (
@@ -27,9 +28,9 @@ const (
 //
 //	{"format":1,"source":"https://mirror.example","feed":"C…","cluster":"D…","since":"2026-01-02T03:04:05.000006Z","owed":[…]}
 //
-// Every entry before Since has been copied, is in the retry list, or was given up. This remains
-// true as long as the source and target keep their cluster ids, so any node of the target can
-// resume from the file, even from an old copy. Rereading an entry costs only a check that it is
+// Every entry before Since has been copied, is in the retry list, or has been abandoned. This
+// remains true as long as the source and target keep their cluster ids, so any node of the target
+// can resume from the file, even from an old copy. Rereading an entry costs only a check that it is
 // stored.
 type state struct {
 	Format  int           `json:"format"`
@@ -82,7 +83,8 @@ func (s *state) retryIndex(mv module.Version) int {
 	return slices.IndexFunc(s.Retries, func(o FailedEntry) bool { return o.module() == mv })
 }
 
-// loadState reads the saved state. If that is missing or unusable, it returns an empty one.
+// loadState reads the saved state. If the file is missing, it returns an empty state. If the file
+// is unusable, it returns an empty state and the reason.
 func loadState(root *os.Root, source, cluster string) (s state, err error) {
 	empty := state{Format: stateFormat, Source: source, Cluster: cluster}
 	f, err := root.Open(StateName)

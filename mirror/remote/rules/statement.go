@@ -52,8 +52,8 @@ const ForBundle = "bundle"
 // MaxSigned is the maximum size of a signed [Statement], in bytes.
 const MaxSigned = 2 << 10
 
-// ErrUnverified means that a statement is not signed with the expected key, or that a body is not
-// the signed one.
+// ErrUnverified means that a statement is not signed with the expected key, or that a body does not
+// match the signed hash.
 var ErrUnverified = errors.New("the centre's signature does not match")
 
 // Statement is the text that a cluster signs to authenticate a message body. It contains the body's
@@ -112,7 +112,7 @@ func Sign(s note.Signer, st Statement) ([]byte, error) {
 }
 
 // Open returns the statement in a note, if v has signed it and it is of the given kind. The caller
-// must compare For with its nonce, and call [Statement.Check].
+// must compare [Statement.For] with the nonce that it sent, and call [Statement.Check].
 func Open(signed []byte, v note.Verifier, kind string) (Statement, error) {
 	if len(signed) > MaxSigned {
 		return Statement{}, fmt.Errorf("a statement of %d bytes: %w", len(signed), ErrUnverified)
@@ -144,7 +144,8 @@ func OpenTrusted(signed []byte) (Statement, error) {
 	return parse(text + "\n")
 }
 
-// KeyID returns the hash of the key that has signed a note, which must have passed [Open].
+// KeyID returns the hash of the key that signed a note. The note must already have been verified by
+// [Open].
 func KeyID(signed []byte) (id [4]byte) {
 	signature, _ := base64.StdEncoding.DecodeString(string(signed[bytes.LastIndexByte(signed, ' ')+1:]))
 	copy(id[:], signature)

@@ -44,7 +44,7 @@ type intake struct {
 	data     []byte        // the bytes of an info or go.mod
 	transfer *peerTransfer // the running transfer to peers, if any
 
-	// release lets the garbage collector delete the blob again. It is nil unless the blob is
+	// release removes the blob's protection from garbage collection. It is nil unless the blob is
 	// reserved.
 	release func()
 }

@@ -9,8 +9,9 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Review downloads and checks a zip as Ingest does, but neither stores nor publishes it. man must
-// be from the catalog, and have a record. The caller must close the result.
+// Review downloads and checks a zip as Ingest does, but neither stores nor publishes it. The
+// manifest must come from the catalog and include a checksum database record. The caller must close
+// the result.
 func (g *Gate) Review(ctx context.Context, man artifact.Manifest, requestID string) (Temporary, error) {
 	in := &intake{gate: g, kind: artifact.Zip, man: man, requestID: requestID}
 

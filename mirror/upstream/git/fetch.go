@@ -24,8 +24,8 @@ import (
 // errMoved means that a branch or tag has moved since the refs were listed.
 var errMoved = fmt.Errorf("a branch or tag was moved meanwhile: %w", artifact.ErrUnavailable)
 
-// ensureCommit fetches the commit that ref points to, unless the clone has it. If ref has moved,
-// it refreshes the refs and returns errMoved.
+// ensureCommit fetches the commit that ref points to, unless it is already in the clone. If ref has
+// moved, it refreshes the refs and returns errMoved.
 func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string) error {
 	want := &commitFetch{ref: ref, commit: commit, fetchCount: r.fetchCount.Load()}
 	if ok, err := r.hasCommit(ctx, commit); ok || err != nil {
@@ -79,7 +79,8 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	return fmt.Errorf("%s: %s: %w", r.name, ref, errMoved)
 }
 
-// lacksShallow reports whether git says that the server does not support shallow fetches.
+// lacksShallow reports whether err is git's complaint that the server does not support shallow
+// fetches.
 func lacksShallow(err error) bool {
 	e, ok := errors.AsType[*runError](err)
 	return ok && strings.Contains(e.raw, "does not support shallow")
@@ -98,7 +99,7 @@ type commitFetch struct {
 	arrived bool // set by fetchCommit if the commit is known to be in the clone
 }
 
-// fetchCommit fetches a commit. The caller holds r.fetching.
+// fetchCommit fetches w.commit, and records the outcome in w. The caller holds r.fetching.
 func (r *repo) fetchCommit(ctx context.Context, w *commitFetch) (err error) {
 	// If another fetch ran while we waited for the lock, it may already have downloaded the commit.
 	if r.fetchCount.Load() != w.fetchCount {
@@ -133,7 +134,7 @@ func (r *repo) hasHistory(refs *refs) bool {
 	return r.historyOf == refs
 }
 
-// ensureHistory fetches the full history of refs, unless the clone has it.
+// ensureHistory fetches the full history of refs, unless it is already in the clone.
 func (r *repo) ensureHistory(ctx context.Context, refs *refs) error {
 	if r.hasHistory(refs) {
 		return nil

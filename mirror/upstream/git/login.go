@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Login returns the credential for HTTPS repositories. If it is nil, requests are anonymous.
+// Login returns the credential for HTTPS repositories. With a nil Login, requests are anonymous.
 type Login func(ctx context.Context) (credential.Login, error)
 
 // auth sends a credential using the authentication scheme that the host expects. Most hosts accept
@@ -136,8 +136,8 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
 
 // checkAfterNotFound returns an error if a 404 for a go-import page may be due to a bad credential.
 // With an expired token, GitLab returns 404 for pages but 401 for git requests, so we send a git
-// request. Some hosts also return 401 for missing repositories, so we prefer one that has accepted
-// this credential before.
+// request. Some hosts also return 401 for missing repositories, so we prefer to probe a repository
+// that has accepted this credential before.
 func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, modulePath string,
 	login credential.Login) error {
 	// Skip bare host names: appending ".git" below would send the credential to a different host.

@@ -81,7 +81,7 @@ func (m *mod) versionFromTags(ctx context.Context, c *commit, query string) (str
 }
 
 // versionOfTag returns the module version that a tag stands for, or "" if there is none. It also
-// reports whether the tag has that version in canonical form.
+// reports whether the tag spells that version in canonical form.
 func (m *mod) versionOfTag(tag string) (v string, canonical bool) {
 	name, ok := strings.CutPrefix(tag, m.tagPrefix())
 	if !ok || module.IsPseudoVersion(tag) {

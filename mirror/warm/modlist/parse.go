@@ -31,7 +31,8 @@ const (
 	maxPins = 32       // maximum hashes per version; normally there are two, for go.mod and zip
 )
 
-// Parse adds the content of a file. Errors are prefixed with the file name and line number.
+// Parse adds the modules named in a go.sum, go.mod, go.work or plain list file to l. Errors are
+// prefixed with the file name and line number.
 func (l *List) Parse(name string, data []byte) error {
 	text, err := textfile.Decode(data)
 	if err != nil {

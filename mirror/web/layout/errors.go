@@ -27,7 +27,7 @@ type Error struct {
 // Error returns e.Text.
 func (e *Error) Error() string { return e.Text }
 
-// Errorf returns an [Error].
+// Errorf returns an [Error] with the given HTTP status and a formatted message.
 func Errorf(status int, format string, args ...any) error {
 	return &Error{Status: status, Text: fmt.Sprintf(format, args...)}
 }
@@ -87,7 +87,8 @@ func (s *Site) sendErrorPage(w http.ResponseWriter, r *http.Request, e *Error) {
 	}
 }
 
-// LoginAdvice tells the client of r how to get a token.
+// LoginAdvice returns instructions for getting a token, using the mirror address that r was sent
+// to.
 func LoginAdvice(r *http.Request) string {
 	return "to get a token, open the mirror in a browser, or run: modmirror login " + AddressOf(r).String()
 }

@@ -77,9 +77,9 @@ func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.D
 	return n
 }
 
-// Deprecation and retraction messages are comments, which we parse with package modfile. It needs
-// 250 times the file's size in memory, and copies a block's comment for each line in the block. So
-// we extract messages only from files within these limits.
+// Deprecation and retraction messages are comments, which we parse with package modfile. That
+// package needs 250 times the file's size in memory, and copies a block's comment for each line in
+// the block. So we extract messages only from files within these limits.
 const (
 	maxParsedBytes = 128 << 10 // maximum size of the go.mod, in bytes
 	// maxCopiedBytes limits the total size of the comments multiplied by the number of lines,

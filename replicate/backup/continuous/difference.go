@@ -77,7 +77,7 @@ func (d Difference) summary() string {
 	return strings.Join(parts, ", ")
 }
 
-// compare downloads the newest catalog in the bucket, and compares it with that of the cluster.
+// compare downloads the newest catalog in the bucket, and compares it with the cluster's catalog.
 func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 	c := w.config
 	d := Difference{Bucket: c.Bucket.String(), Owner: t.owner}
@@ -254,7 +254,7 @@ func (d *Difference) addRemovalsBlocksAndPolicy(ctx context.Context, ours, their
 
 	for _, b := range theirBlocks {
 		if !slices.ContainsFunc(ourBlocks, func(k artifact.Block) bool { return k.Module == b.Module }) {
-			b.Stored = false
+			b.Stored = false // computed by each catalog on reading, so not part of the block
 			d.blocked = append(d.blocked, b)
 			d.Blocked = append(d.Blocked, b.Module.String())
 		}

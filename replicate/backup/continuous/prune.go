@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	firstPrune = 10 * time.Minute // the delay after a node becomes the leader
+	firstPrune = 10 * time.Minute // the delay after becoming leader, or after a failed run
 	pruneEvery = time.Hour
 )
 
 // prune deletes the segments and catalog snapshots that are not needed to restore to any time
 // within --bucket-keep. If the latest restore point is missing an object, it requests a new
-// snapshot instead.
+// snapshot instead. It returns the delay until the next run.
 func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	c := w.config
 	t, err := findTip(ctx, c.Bucket, c.Cluster)

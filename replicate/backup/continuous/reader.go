@@ -20,7 +20,7 @@ import (
 // between. For example, if segment 120 refers to a base taken after segment 100, segments 101 to
 // 120 are replayed. A "moment" is a point in time that can be restored this way.
 
-// Exists reports whether store has a continuous backup.
+// Exists reports whether store contains a continuous backup.
 func Exists(ctx context.Context, store bucket.Store) (bool, error) {
 	if _, err := store.Stat(ctx, markName); !errors.Is(err, fs.ErrNotExist) {
 		return err == nil, err
@@ -37,8 +37,8 @@ type Span struct {
 	Last time.Time `json:"last"`
 }
 
-// Moments returns the first and the last moment that [WriteCatalog] accepts. It reads a few
-// segments only, and does not prove that the others are intact.
+// Moments returns the first and the last moment that [WriteCatalog] accepts. It reads only a few
+// segments, and does not check that the others are intact.
 func Moments(ctx context.Context, store bucket.Store) (Span, error) {
 	c, err := openChain(ctx, store)
 	if err != nil {

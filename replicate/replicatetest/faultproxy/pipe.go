@@ -15,7 +15,7 @@ const (
 	maxChunksInFlight = 64                     // limit of chunks in flight on a connection
 )
 
-// pipe is one connection through the network.
+// pipe is a proxied TCP connection between two nodes of the simulated network.
 type pipe struct {
 	network                *Net
 	ctx                    context.Context // cancelled when the connection ends
@@ -24,7 +24,8 @@ type pipe struct {
 	clientConn, serverConn *net.TCPConn
 }
 
-// proxy proxies c to the named node.
+// proxy connects c to the named node, which listens at target, and forwards data in both directions
+// until the connection is closed.
 func (n *Net) proxy(c *net.TCPConn, name, target string) {
 	p := &pipe{network: n, client: n.clientName(c), server: name, clientConn: c}
 	p.ctx, p.cancel = context.WithCancel(n.ctx)
@@ -128,7 +129,7 @@ func (p *pipe) forward(dst, src *net.TCPConn, from, to string) {
 }
 
 // readChunks reads from src, and queues each chunk with the time at which it should arrive. It
-// closes the queue when src or the connection ends.
+// closes the queue when src returns EOF or an error, or p.ctx is cancelled.
 func (p *pipe) readChunks(src *net.TCPConn, queue chan<- delayedChunk, from, to string) {
 	defer close(queue)
 	for {

@@ -50,7 +50,7 @@ type Server struct {
 // state is the information that the command needs to start an export.
 type state struct {
 	Key     string       `json:"key"`     // the public key that verifies the bundle's signature
-	Through time.Time    `json:"through"` // the catalog has every change up to this time
+	Through time.Time    `json:"through"` // the catalog contains every change up to this time
 	Earlier bundle.Trees `json:"earlier"`
 }
 
@@ -74,7 +74,7 @@ func (s *Server) State(r api.Request) (any, error) {
 	return state{Key: key, Through: through, Earlier: bundle.ExportedTrees(audit)}, err
 }
 
-// changes is a page of the versions that were published after a time.
+// changes is a page of the versions that were published after a given time.
 type changes struct {
 	Wants []want    `json:"wants"`
 	Last  time.Time `json:"last"` // publication time of the last version in Wants

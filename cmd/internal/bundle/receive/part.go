@@ -24,7 +24,8 @@ type part struct {
 	*run
 	file   string
 	bundle *bundle.Bundle
-	// signed is true if CONTENTS was verified with the exporter key that the operator supplied.
+	// signed is true if the bundle's CONTENTS file was verified with the exporter key that the
+	// operator supplied.
 	signed bool
 
 	// tiles lists the tiles of each checksum database, with parents before their children.

@@ -1,4 +1,5 @@
-// Package setup makes the files of a new mirror, and installs them on its machines.
+// Package setup generates the configuration files for a new mirror, and installs them on its
+// machines.
 //
 // [Write] turns the operator's [Answers] into a setup directory. It needs no privileges and no
 // network. [Machine.Install] copies that directory into /etc/modmirror, and starts the service.

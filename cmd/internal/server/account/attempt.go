@@ -119,8 +119,9 @@ func (f *finishedStates) has(state string) bool {
 	return known
 }
 
-// isReplay reports whether a node has finished this attempt before. The provider should refuse a
-// used code itself, so a node that does not answer does not stop the sign-in.
+// isReplay marks the attempt as finished, and reports whether this or another node had already
+// finished it. Unreachable nodes are ignored, because the provider should itself reject a reused
+// authorization code.
 func (p *Pages) isReplay(ctx context.Context, a attempt) bool {
 	return !p.finished.add(a.State) || p.peerConfirms(ctx, PeerMessage{State: a.State})
 }
@@ -129,8 +130,8 @@ func (p *Pages) peerConfirms(ctx context.Context, m PeerMessage) bool {
 	return p.askPeers(ctx, m) != nil
 }
 
-// askPeers returns the answer of another node, or nil. The timeout is short because a user is
-// waiting for the page.
+// askPeers sends m to the other nodes and returns one node's response, or nil if there is none. The
+// timeout is short because a user is waiting for the page.
 func (p *Pages) askPeers(ctx context.Context, m PeerMessage) json.RawMessage {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

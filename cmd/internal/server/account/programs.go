@@ -63,7 +63,7 @@ func (p platform) fileName() string {
 	return name
 }
 
-// locate returns the file for a platform. If the operator offers none, the error is
+// locate returns the path of the binary for a platform. If the operator offers none, the error is
 // [fs.ErrNotExist].
 func (p Programs) locate(target platform) (string, error) {
 	switch {
@@ -171,7 +171,7 @@ const (
 		`curl.exe -fsSL --max-redirs 0 -o "$f.new" "%s"; if ($LASTEXITCODE -eq 0) { Move-Item -Force "$f.new" $f }`
 )
 
-// installation is the data of the template "install".
+// installation is the data for the "install" template.
 type installation struct {
 	// Systems is a human-readable list of the platforms for which a binary is available.
 	Systems string

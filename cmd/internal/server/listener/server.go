@@ -54,7 +54,8 @@ type generation struct {
 	fresh map[net.Conn]http.ConnState
 }
 
-// Start begins to accept connections. The methods of s must not be called concurrently.
+// Start begins accepting connections in the background. The methods of s must not be called
+// concurrently.
 func (s *Server) Start() {
 	g := &generation{Server: s.New(), paused: make(chan struct{}), fresh: map[net.Conn]http.ConnState{}}
 	next := g.ConnState
@@ -100,8 +101,8 @@ func (g *generation) hasFresh() bool {
 // finish gracefully shuts down a server that has stopped accepting. Each connection is closed once
 // its requests are complete.
 func (g *generation) finish(ctx context.Context) error {
-	// Give new connections time to complete their first request. Shutdown would drop it, and
-	// clients retry automatically only on a connection that they have used before.
+	// Give new connections time to complete their first request. Shutdown would drop that request,
+	// and clients retry automatically only on a connection that they have used before.
 	for until := time.Now().Add(firstRequestWait); g.hasFresh() && time.Now().Before(until); {
 		if !artifact.Sleep(ctx, 5*time.Millisecond) {
 			break
@@ -152,8 +153,8 @@ func (s *Server) HandOver(ctx context.Context) error {
 	}
 }
 
-// Shutdown closes the port, unless systemd keeps it. It then waits for the running requests, until
-// ctx ends.
+// Shutdown closes the port, unless systemd holds it open. It then waits until the running requests
+// finish or ctx is done.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.Socket.Release()
 

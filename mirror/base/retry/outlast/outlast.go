@@ -76,8 +76,8 @@ func (h *Host) Close() {
 	}
 }
 
-// Reached records that the host has answered. A caller uses it for requests that it sent without
-// Do.
+// Reached records that the host has responded. Callers need it only for requests that do not go
+// through Do.
 func (h *Host) Reached() {
 	if h == nil {
 		return
@@ -137,7 +137,7 @@ func (h *Host) notifyUser(reason string) {
 	}
 }
 
-// request is one call of Do.
+// request holds the state of one call to [Host.Do].
 type request struct {
 	host  *Host
 	key   string
@@ -220,7 +220,7 @@ type statusError struct {
 
 func (e *statusError) Unwrap() error { return e.error }
 
-// statusOf returns the HTTP status of the answer that has caused err, or 0 if there was none.
+// statusOf returns the HTTP status of the response that caused err, or 0 if there was none.
 func statusOf(err error) int {
 	if e, ok := errors.AsType[*statusError](err); ok {
 		return e.status

@@ -40,7 +40,7 @@ func objectOf(name string, info minio.ObjectInfo) bucket.Object {
 	return bucket.Object{Name: name, Size: info.Size, Written: info.LastModified}
 }
 
-// objectBody converts read errors to those that [bucket.Store] promises.
+// objectBody wraps a response body so that its read errors follow the [bucket.Store] contract.
 type objectBody struct {
 	io.ReadCloser
 	wrapError func(error) error
@@ -99,7 +99,8 @@ func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket
 			from := last
 			err := s.listAfter(ctx, prefix, from, emit)
 
-			// If this attempt made progress, call s.do again, which resets the count of attempts.
+			// If this attempt made progress, report success so that the loop below calls s.do again
+			// with a fresh count of attempts.
 			_, isFinal := err.(finalError)
 			canRepeat := err != nil && !isFinal && isTemporary(err)
 			if canRepeat && last != from {
