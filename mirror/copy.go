@@ -6,11 +6,13 @@ import (
 	"sync/atomic"
 )
 
-// HTTP/2 passes each write of a body through three goroutines, so large writes are cheaper. But a
-// client that does not read keeps its buffer, so the number of large buffers is limited. The server
-// also keeps a buffer of the largest write for each connection, so writes must not be much larger.
 const (
-	copySize  = 128 << 10
+	// copySize is the size of a large copy buffer. The HTTP/2 server passes each write through
+	// three goroutines, so a few large writes are cheaper than many small ones. It should not be
+	// much larger, because each connection also retains a buffer as big as its largest write.
+	copySize = 128 << 10
+	// maxCopies limits the number of large buffers in use, because each client that stops reading
+	// ties one up.
 	maxCopies = 256
 )
 

@@ -16,7 +16,7 @@ import (
 
 // Ledger records the downloads and refusals of clients. Its methods must not block.
 type Ledger interface {
-	// Fetched is called after a client got a zip, or a part of it.
+	// Fetched is called after a client has downloaded all or part of a zip.
 	Fetched(r *http.Request, m module.Version, at time.Time)
 	// Refused is called after a 403.
 	Refused(r *http.Request, err error, at time.Time)
@@ -60,7 +60,8 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 	if w.err != nil {
 		reason = artifact.Truncate(w.err.Error(), 2<<10)
 	}
-	if w.hidePath || w.class == classBad && !m.config.Private.IsEmpty() { // a malformed path could be private too
+	// A malformed path may also contain the name of a private module, if any are configured.
+	if w.hidePath || w.class == classBad && !m.config.Private.IsEmpty() {
 		path = "(private)"
 		reason = ""
 	}
@@ -91,7 +92,7 @@ func (s *requestIDs) forRequest(r *http.Request) string {
 	return string(strconv.AppendUint(b, s.next.Add(1), 10))
 }
 
-// isValidID reports whether s has 1 to 64 letters, digits, dots, dashes and underscores.
+// isValidID reports whether s consists of 1 to 64 letters, digits, dots, dashes and underscores.
 func isValidID(s string) bool {
 	const valid = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_"
 	return s != "" && len(s) <= 64 && strings.TrimLeft(s, valid) == ""

@@ -228,7 +228,7 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 			}
 		}
 
-		// A node counts as responsive only if both the status polls and raft's heartbeats say so.
+		// A node counts as responsive only if both the status polls and raft's heartbeats succeed.
 		// Heartbeats alone are not enough: just after an election, the first heartbeat to a dead
 		// node may not have timed out yet.
 		s.responsive = p.ID == m.core.id || (known && m.core.liveness.isResponsive(p.ID))

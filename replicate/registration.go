@@ -72,7 +72,7 @@ func (r *Registration) register(ctx context.Context) error {
 		}
 	}
 
-	// In a new cluster, the id may be known only to the node that created the cluster. That node
+	// The id of a new cluster may be known only to the node that created the cluster. That node
 	// must therefore commit the id even if it is not the leader.
 	if err := r.dir.commitClusterID(ctx, r.proposer.commit); err != nil {
 		return err
@@ -154,8 +154,8 @@ func (r *Registration) check() (removedErr error) {
 		return nil
 	}
 
-	// The order of these calls matters. [boot.save] updates the start number before the flag, so
-	// if Counted returns true, Self is sure to return the new number.
+	// The order of these calls matters. [boot.save] updates the start count before it marks this
+	// boot as counted. So if Counted returns true, Self is sure to return the new count.
 	counted := r.Counted()
 	self := r.Self()
 	var refusalErr error

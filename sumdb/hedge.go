@@ -50,12 +50,13 @@ type result[T any] struct {
 }
 
 // ask calls f for one source after another, best first, and yields the results as they arrive. c
-// is the class of the first request that f sends. The next source is asked when the last one has
-// failed, or has been silent for its hedge delay. So a hanging source costs only that delay, and a
-// slow one can still answer. Ending the iteration cancels the open requests.
+// is the class of the first request that f sends. The next source is tried when the previous one
+// has failed, or has not responded within its hedge delay. Earlier requests keep running, so a
+// hanging source costs only that delay, and a slow source can still respond. Stopping the iteration
+// cancels the requests in flight.
 //
-// A proxy is asked for /supported only when it is next, and yields nothing without support. If ask
-// yields nothing at all, there is no source or ctx is done.
+// A proxy's /supported endpoint is checked only when its turn comes, and the proxy is skipped if it
+// does not serve the database. If ask yields nothing, there is no usable source or ctx is done.
 func ask[T any](ctx context.Context, srcs *sources, c class,
 	f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
 	return askInOrder(ctx, srcs, c, srcs.order(c), f)

@@ -25,8 +25,8 @@ type lookupResponse struct {
 }
 
 // parseLookup checks only the syntax of a lookup response. The id must be canonical, whereas
-// tlog.ParseRecord accepts "-5" and "007". A tree head must follow the record, or a client has
-// nothing to check against. An error matches [artifact.ErrMalformed].
+// tlog.ParseRecord accepts "-5" and "007". A tree head must follow the record, because the record
+// cannot be verified otherwise. All errors match [artifact.ErrMalformed].
 func parseLookup(msg []byte) (lookupResponse, error) {
 	if len(msg) > maxLookup {
 		return lookupResponse{}, fmt.Errorf("lookup response of %d bytes: %w", len(msg), artifact.ErrMalformed)
@@ -51,7 +51,7 @@ func parseLookup(msg []byte) (lookupResponse, error) {
 }
 
 // checkModule checks that m is a module version that could appear in a checksum database. It is
-// stricter than the databases themselves, so that nothing else is ever sent to them.
+// stricter than the databases themselves, so that malformed names are never sent to them.
 func checkModule(m module.Version) error {
 	if err := module.Check(m.Path, m.Version); err != nil {
 		return err
@@ -80,9 +80,10 @@ func escape(m module.Version) (string, error) {
 	return p + "@" + v, nil
 }
 
-// lookup asks the sources for m until a response verifies. Like the go command, it accepts a 404
-// and skips a source that fails. However, if a 404 follows an invalid response, it returns the
-// verification error, because a 404 would send the client to fetch m elsewhere.
+// lookup queries the sources for m until a response passes verification. Like the go command, it
+// treats a 404 as final and skips a source that fails. However, if a 404 follows an invalid
+// response, it returns the verification error, because a 404 would make the client fetch m
+// elsewhere.
 func (recs *records) lookup(ctx context.Context, m module.Version) (r artifact.Record, err error) {
 	end, path, err := recs.beginLookup(m)
 	if err != nil {
@@ -127,7 +128,7 @@ func (recs *records) beginLookup(m module.Version) (end func(), path string, err
 	return recs.lookups.Release, "/lookup/" + esc, nil
 }
 
-// cacheOrLogResult caches or logs a source's answer for m.
+// cacheOrLogResult caches a verified record or a 404 for m, and logs an invalid response.
 func (recs *records) cacheOrLogResult(m module.Version, a result[artifact.Record]) {
 	switch {
 	case a.err == nil:

@@ -12,12 +12,13 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Source is a GOPROXY's /sumdb/<name>, a peer, or the database itself. It is not trusted.
+// Source is an untrusted server from which a checksum database can be read: a module proxy's
+// /sumdb/<name> endpoint, a peer, or the database itself.
 type Source interface {
-	// Get returns the body for path: "/supported", "/latest", "/lookup/…" or "/tile/…", escaped
-	// with a raw "!". It returns soon after ctx is done. An error names the source and the path.
-	// It matches [fs.ErrNotExist] only for a 404 or 410, and [artifact.ErrMalformed] for a body
-	// longer than limit.
+	// Get returns the body for path: "/supported", "/latest", "/lookup/…" or "/tile/…". The "!" in
+	// an escaped module path is not percent-encoded. Get must return promptly once ctx is done.
+	// Errors mention the source and the path. They match [fs.ErrNotExist] only for a 404 or 410,
+	// and [artifact.ErrMalformed] for a body longer than limit.
 	Get(ctx context.Context, path string, limit int64) ([]byte, error)
 
 	// String names the source in messages and logs. It contains no password.
@@ -57,8 +58,8 @@ type source struct {
 	usable       bool                // whether /supported last succeeded; guarded by mu
 	usableExpiry time.Time           // guarded by mu; when the cached /supported answer expires
 	demoted      map[class]time.Time // guarded by mu; when each demotion expires
-	// forked is set once the source has served a head from an acknowledged fork. It is then asked
-	// last, and its 404s are ignored. Guarded by mu.
+	// forked is set once the source has served a head from a fork that an operator has
+	// acknowledged. The source is then tried last, and its 404s are ignored. Guarded by mu.
 	forked       bool
 	lastErr      error     // guarded by mu
 	lastErrAt    time.Time // guarded by mu
@@ -99,6 +100,7 @@ func (s *source) isDemoted(c class, now time.Time) bool {
 	if !known || now.Before(until) {
 		return known
 	}
+	// The demotion has expired. Extend it for other callers while this one probes s.
 	s.demoted[c] = now.Add(c.hedgeDelay())
 	return false
 }
@@ -122,7 +124,7 @@ func (s *source) noteSupport(err error) {
 	}
 }
 
-// setError records err for the health page.
+// setError records err for the health page, and sets s.forked if err reports an acknowledged fork.
 func (s *source) setError(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

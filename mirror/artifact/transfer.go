@@ -111,7 +111,7 @@ type Ack struct {
 // Spreading is an in-progress transfer of a blob to peers. Call exactly one of its methods, once.
 type Spreading interface {
 	// Wait blocks until enough nodes have acknowledged the blob for a commit. If too few do, it
-	// returns their acks together with an ErrUnavailable.
+	// returns their acks and an error that matches ErrUnavailable.
 	Wait(ctx context.Context) ([]Ack, error)
 	// Cancel aborts the transfer of a blob that failed verification or is no longer needed.
 	Cancel()

@@ -92,7 +92,8 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 	return ignoreRefusal(err)
 }
 
-// noteWaiver makes the survey expire with the next waiver, if r depends on a waiver.
+// noteWaiver limits the survey's lifetime if r depends on a waiver: the survey then expires no
+// later than the first of the policy's active waivers.
 func (m Module) noteWaiver(r Ruling) {
 	if r.waived {
 		m.survey.ExpireBy(m.NextWaiverEnd())
@@ -113,9 +114,9 @@ func (m Module) withoutWaivers() Module {
 	return m
 }
 
-// checkOtherPaths checks a private version against the rules for the other paths of its repository
-// (twins and aliases). The centre must do this, because a site may not be allowed to see those
-// rules.
+// checkOtherPaths checks a private version against the rules for other module paths that lead to
+// the same repository; see Module.twins and [Guard.AliasOf]. The centre must do this, because a
+// site may not be allowed to see those rules.
 func (m Module) checkOtherPaths(ctx context.Context, q Question) error {
 	if !m.guard.config.Private.IsPrivate(m.path) {
 		return nil
@@ -164,8 +165,8 @@ func (s *Survey) Refuse(version string, err error) error {
 
 // The following methods do nothing if s is nil, which is the case for ordinary client requests.
 
-// noteFix records a version that fixes a vulnerability. The caller passes the result of checkAge
-// for that version as ageErr.
+// noteFix records a version that fixes a vulnerability, and when any hold on that version expires.
+// The ageErr argument is the result of checkAge for the version.
 func (s *Survey) noteFix(version string, ageErr error) {
 	if s == nil {
 		return
@@ -193,7 +194,7 @@ func (s *Survey) notePartial(partial bool) {
 
 // noteHold makes s expire when a version that is too new becomes allowed, because the module's
 // version list changes then. That time is unknown until the leader has timestamped a tree head
-// containing the version's record. In that case s expires after a minute.
+// containing the version's record. While it is unknown, s expires after a minute.
 func (s *Survey) noteHold(e *artifact.RefusedError) {
 	if s != nil {
 		s.ExpireBy(cmp.Or(e.Until, time.Now().Add(time.Minute)))

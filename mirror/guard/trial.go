@@ -44,7 +44,7 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 		return err
 	}
 
-	// Report only refusals caused by the policy. The search for a fix still uses the full snapshot,
+	// Report only refusals caused by the policy. The search for a fix still uses the unmodified m,
 	// because a removed, blocked or shadowed version cannot serve as a fix.
 	onlyRules := m
 	onlyRules.removed = nil
@@ -63,8 +63,8 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 }
 
 // HasVersionLeft reports whether the policy would allow at least one published or listed version of
-// a module. If lookUp is true, it also asks remote hosts. A version of unknown age counts as
-// allowed.
+// a module. If lookUp is true, it also queries remote hosts for versions and their ages. A version
+// of unknown age counts as allowed.
 func (t Trial) HasVersionLeft(ctx context.Context, path string, lookUp bool) (bool, error) {
 	m, err := t.guard.Module(ctx, path)
 	if err != nil {

@@ -12,11 +12,13 @@ import (
 )
 
 // follow sends a request to target, and follows redirects. No header is carried over from one hop
-// to the next. After a redirect to another origin it sends no credential, even if a later one
-// leads back.
+// to the next. Once a redirect has left the upstream's origin, login is no longer sent, even if a
+// later redirect leads back.
 func (s *httpSource) follow(ctx context.Context, target *url.URL, login credential.Login) (*http.Response, error) {
 	filePath := strings.TrimPrefix(target.Path, strings.TrimSuffix(s.base.Path, "/"))
-	ceiling := publicAddr // the most internal class of address that a redirect may lead to
+	// A redirect must not lead to an address that is more internal than the upstream's own, for
+	// example from a public address to a loopback address.
+	ceiling := publicAddr // the class of the upstream's address; set by the first request
 	away := false         // whether any redirect has left the upstream's origin
 	status := 0           // the status of the last redirect
 
@@ -64,7 +66,7 @@ func (s *httpSource) follow(ctx context.Context, target *url.URL, login credenti
 	}
 }
 
-// redirectError says why a redirect is not followed.
+// redirectError explains why a redirect was not followed.
 type redirectError struct {
 	status int
 	err    error
@@ -72,7 +74,8 @@ type redirectError struct {
 
 func (e *redirectError) Error() string { return e.err.Error() }
 
-// leaksName reports whether a redirect to next would ask another proxy for a private path.
+// leaksName reports whether a redirect to next would reveal the name of a private module to
+// another module proxy. It assumes that next is a proxy if its URL ends in the requested path.
 func (s *httpSource) leaksName(next *url.URL, path string) bool {
 	return s.private && origin(next) != origin(s.base) && strings.HasSuffix(next.Path, path)
 }
@@ -86,9 +89,10 @@ func isRedirect(status int) bool {
 	return false
 }
 
-// redirectTarget resolves a Location. It must use https, or stay on the http origin that the
-// operator has configured. Credentials in it are dropped, because only the operator may supply
-// any. Errors name only the host: a Location often has a signature that works like a password.
+// redirectTarget resolves a Location header relative to from. The target must use https, or stay on
+// the http origin that the operator has configured. Any user name and password are stripped,
+// because only the operator may supply credentials. Errors mention only the host, because the URL
+// often contains a signature that works like a password.
 func redirectTarget(from *url.URL, location string) (*url.URL, error) {
 	to, err := from.Parse(location)
 	switch {

@@ -15,7 +15,7 @@ type sourceSet struct {
 	replaced chan struct{} // closed when the Router switches to a new set
 }
 
-// sources returns the sources of the private entries. r may be nil.
+// sources returns the current sources for private modules. r may be nil.
 func (r *Router) sources() []*Private {
 	if r == nil {
 		return nil
@@ -73,7 +73,7 @@ func (r *Router) Replace(entries *private.List, sources ...*Private) {
 	}
 }
 
-// Watch runs [List.Watch] for all sources until ctx ends.
+// Watch runs [List.Watch] for all sources until ctx is done.
 func (r *Router) Watch(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { r.public.Watch(ctx) })
@@ -83,7 +83,7 @@ func (r *Router) Watch(ctx context.Context) {
 	g.Wait()
 }
 
-// watch watches the sources until s is replaced or ctx ends.
+// watch runs [List.Watch] for the sources in s until s is replaced or ctx is done.
 func (s *sourceSet) watch(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()

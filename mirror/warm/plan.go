@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Need is a version that a build needs.
+// Need describes which files of a module version a build requires.
 type Need struct {
 	Module module.Version
 	Zip    bool // the zip is needed, not just the go.mod

@@ -32,8 +32,8 @@ func (p *Page) clusterViewOf(now time.Time, c Cluster) clusterView {
 
 // eventsView is the data for the "recent" template: the newest events.
 type eventsView struct {
-	// Root is the site's URL prefix, which can differ between clients. All event streams carry the
-	// same bytes, so there Root is empty, and page.js adds the prefix in the browser.
+	// Root is the site's URL prefix, which can differ between clients. It is empty in live updates,
+	// which are rendered once for all clients; page.js then adds the prefix in the browser.
 	Root   string
 	Now    time.Time
 	Events []Event
@@ -90,7 +90,7 @@ const (
 	cacheTimeout = 5 * time.Second
 )
 
-// cluster returns the state of the cluster. It asks the Source at most once per cacheAge.
+// cluster returns the state of the cluster. It queries the Source at most once per cacheAge.
 func (p *Page) cluster(ctx context.Context) (Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, cacheTimeout)
 	defer cancel()

@@ -120,6 +120,7 @@ func (p *Page) recentReleases(r *http.Request, candidates []arrival) ([]*stored.
 	list = slices.DeleteFunc(list, func(v *stored.Version) bool {
 		age := p.now().Sub(v.Released)
 		if age > recentFor && !v.Released.IsZero() {
+			// Remember that this release is old, so that addModules skips it in later requests.
 			const entryBytes, noExpiry = 256, 0
 			p.oldReleases.Put(v.Module, struct{}{}, entryBytes, noExpiry)
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 type (
-	// TokenCommand adds a token, or replaces one that is expired.
+	// TokenCommand adds a token, replacing any expired token with the same name.
 	TokenCommand struct{ Token }
 
 	// RevokeCommand removes a token.
@@ -48,7 +48,8 @@ func (c RevokeCommand) encode(b []byte) ([]byte, error) {
 	return artifact.AppendString(b, c.By), nil
 }
 
-// NewUsed returns the command that records a use of at most [MaxUsed] tokens.
+// NewUsed returns a command to record that the given tokens were used at the given time. There must
+// be at most [MaxUsed] ids.
 func NewUsed(at time.Time, ids []string) UsedCommand {
 	return UsedCommand{Day: at.Unix() / secondsPerDay, IDs: ids}
 }
@@ -92,6 +93,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 		return denied("there is a token %s already; choose another name, or revoke it first", old.Name), nil
 	}
 
+	// Delete any sessions and rotated secrets left over from an earlier token with this name.
 	if err := ownedTokens(s).deleteAll(t.Holder()); err != nil {
 		return Result{}, err
 	}
@@ -144,7 +146,7 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 // actionRevoke is the [Audit.Action] for revoking a token.
 const actionRevoke = "token revoke"
 
-// applyUsed records the last use of tokens. It skips those that were revoked meanwhile.
+// applyUsed updates the day on which each token was last used. It skips revoked tokens.
 func (s tokens) applyUsed(c UsedCommand) (Result, error) {
 	for _, id := range c.IDs {
 		t, ok, err := s.anyToken(id)

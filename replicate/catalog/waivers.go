@@ -56,10 +56,10 @@ type Decision struct {
 	Until   time.Time // when the waiver expires; zero if the request was declined
 }
 
-// IsOpen reports whether no admin has decided on w.
+// IsOpen reports whether w is still awaiting an admin's decision.
 func (w Waiver) IsOpen() bool { return w.Decided.IsZero() }
 
-// keptUntil returns when the catalog forgets w.
+// keptUntil returns the time after which w is no longer listed and may be deleted.
 func (w Waiver) keptUntil() time.Time {
 	return cmp.Or(w.Until, w.Decided, w.Asked).Add(waiverRetention)
 }
@@ -147,7 +147,7 @@ func decodeDecision(d *artifact.Decoder) Decision {
 	return Decision{By: d.Text(), Answer: d.Text(), Decided: decodeSeconds(d), Until: decodeSeconds(d)}
 }
 
-// appendSeconds appends the seconds since 1970, or 0 for the zero time.
+// appendSeconds appends t as a Unix time in seconds, or 0 for the zero time.
 func appendSeconds(b []byte, t time.Time) []byte {
 	return binary.AppendUvarint(b, uint64(max(t.Unix(), 0)))
 }
@@ -224,6 +224,7 @@ func (s waivers) applyAsk(c AskCommand) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	// Sort by expiry, so that any requests deleted to make room are those that would expire first.
 	slices.SortStableFunc(all, func(a, b Waiver) int { return a.keptUntil().Compare(b.keptUntil()) })
 
 	var toDelete []string
@@ -303,8 +304,8 @@ func (s waivers) applyDecide(c DecideCommand) (res Result, err error) {
 	return res, s.put(w)
 }
 
-// Waivers returns the requests for waivers, newest first. A request is forgotten 30 days after it
-// was made or declined, or after its waiver ended.
+// Waivers returns the waiver requests, newest first. A request is listed until 30 days after it was
+// made (if it is open), after it was declined, or after the approved waiver expired.
 func (r Policies) Waivers(ctx context.Context, now time.Time) (all []Waiver, err error) {
 	err = r.reader.Read(ctx, func(tx Tx) error {
 		all, err = waivers{tx}.all()

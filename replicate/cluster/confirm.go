@@ -22,9 +22,9 @@ type Unconfirmed struct {
 }
 
 // Confirm waits briefly until the other members have applied the log as far as this node, and
-// returns those that have not. Each poll includes this node's status. Even a member that cannot
-// apply a rule change therefore learns that it is missing one before Confirm returns; see
-// [Freshness].
+// returns those that have not. It polls the members, and sends this node's status with each poll.
+// From that status, even a member that cannot apply the log learns before Confirm returns that its
+// rules are out of date; see [Freshness].
 func (c *Cluster) Confirm(ctx context.Context) []Unconfirmed {
 	raftLog := c.Raft
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
@@ -49,7 +49,8 @@ func (c *Cluster) Confirm(ctx context.Context) []Unconfirmed {
 	return slices.DeleteFunc(results, func(u Unconfirmed) bool { return u.Name == "" })
 }
 
-// awaitMember polls the status of a member until it has applied the log up to index.
+// awaitMember polls the status of a member until it has applied the log up to index, a poll
+// fails, or ctx is done. The answers result reports whether the member responded at least once.
 func (l *RaftLog) awaitMember(ctx context.Context, m peer.Member, index uint64,
 	status json.RawMessage) (applied, answers bool) {
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {

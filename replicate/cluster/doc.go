@@ -5,12 +5,12 @@
 // # Statuses
 //
 // Nodes exchange a [Status] in JSON every second or two. An absent field means "unknown", because
-// older releases omit newer fields. [Members] has the last status of each member. It answers from
-// memory, and never waits for a peer.
+// older releases omit newer fields. [Members] keeps the latest status of each member in memory, so
+// reading a status never waits for a peer.
 //
 // # Decisions based on statuses
 //
-//   - [Owners]: one node fetches from the upstream, and the others ask that node.
+//   - [Owners]: one node fetches from the upstream, and the others send their requests to it.
 //   - [Route]: one node of a zone pulls a blob from another zone, and its neighbours pull from it.
 //   - [Members.SpreadTargets]: the voters that get a blob before it is published.
 //   - [Holders]: the members that hold a module version.
@@ -30,9 +30,10 @@
 //   - If two nodes disagree on which nodes are reachable, both may fetch the same artifact. They
 //     never wait for each other.
 //   - A slow or frozen node delays others only for seconds ([Members.WhileAlive], [Speed]).
-//   - A member is reported as complete through a time only if it has every artifact committed
-//     until then. Its own clock does not matter ([Mark]).
-//   - A number that no node has reported is absent from a [View], and never 0.
+//   - A member is reported as complete up to time T only if it stores every artifact committed by
+//     T. This does not depend on the member's own clock ([Mark]).
+//   - A number that no node has reported is omitted from a [View] rather than shown as 0.
 //
-// The package stores nothing on disk. After a boot, a node knows no statuses until peers answer.
+// The package stores nothing on disk. After a restart, a peer's status is unknown until the peer
+// responds.
 package cluster

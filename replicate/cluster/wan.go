@@ -134,7 +134,7 @@ func (b *wanBody) Pace(ctx context.Context, n int) error {
 	return b.background.Throttle(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
 }
 
-// wanCounter charges a blob that a peer in another zone is uploading against the WAN limit. It
+// wanCounter reads an upload from another zone, and charges its bytes against the WAN limit. It
 // never throttles the upload, because a commit is waiting for it.
 type wanCounter struct {
 	io.Reader

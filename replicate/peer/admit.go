@@ -16,8 +16,9 @@ const (
 	asProbe                 // like asNewNode, but without the check for a duplicate node id
 )
 
-// admit checks a caller's hello, and returns a refusal or nil. The "to" argument is the id of the
-// node that the caller meant to reach, or empty if any node will do.
+// admit checks the identity that a caller has presented, and returns a refusal or nil. Except for
+// probes, it records an admitted caller for checkDuplicate. The "to" argument is the id of the node
+// that the caller meant to reach, or empty if any node will do.
 func (l *Link) admit(ctx context.Context, h Hello, to string, level access) *Refusal {
 	self := l.Self()
 	// After [Link.Retire], refuse other nodes but keep serving CLI commands. Those can be
@@ -112,6 +113,7 @@ func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 	return nil
 }
 
+// remember records h as the last process that was admitted under its node id.
 func (l *Link) remember(h Hello) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

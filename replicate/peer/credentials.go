@@ -135,8 +135,8 @@ func fromToken(t Token, node string, now func() time.Time) *tokenCredentials {
 func (c *tokenCredentials) Roots() *x509.CertPool { return c.roots }
 func (c *tokenCredentials) Name() string          { return tokenLabel + c.fingerprint }
 
-// Certificate returns the current leaf certificate. It issues a new one if that is due for renewal,
-// or if the clock has jumped backwards.
+// Certificate returns the current leaf certificate. It first replaces the certificate if renewal is
+// due, or if the clock has jumped backwards.
 func (c *tokenCredentials) Certificate() (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -30,7 +30,7 @@ type seed struct {
 const maxSeeds = 256 // limit on both the entries and the resolved addresses
 
 // ParseSeeds parses entries of the forms host[:port], dns:name[:port] for all addresses of a name,
-// and srv:_service._tcp.name for SRV records. A missing port is DefaultPort.
+// and srv:_service._tcp.name for SRV records. The port defaults to DefaultPort.
 func ParseSeeds(entries []string) (*Seeds, error) {
 	s := &Seeds{}
 	for _, e := range entries {
@@ -101,8 +101,8 @@ func (s seed) String() string {
 	return net.JoinHostPort(s.name, s.port)
 }
 
-// Resolve looks all entries up and returns their addresses, sorted. If some fail, it returns the
-// other addresses together with an error.
+// Resolve looks up all entries and returns their addresses, sorted. If some lookups fail, it
+// returns the remaining addresses together with an error.
 func (s *Seeds) Resolve(ctx context.Context, r Resolver) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

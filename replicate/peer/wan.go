@@ -47,7 +47,7 @@ func kindOf(proto string) kind {
 	return kindBlobs
 }
 
-// wanCounters counts received bytes by zone and kind. The zero value is ready.
+// wanCounters counts received bytes by zone and kind. The zero value is ready to use.
 type wanCounters struct {
 	mu    sync.Mutex
 	zones map[string]*[numKinds]atomic.Int64 // the map is guarded by mu; the counters are atomic
@@ -90,7 +90,7 @@ func (w *wanCounters) all() []Traffic {
 	return out
 }
 
-// WAN returns the traffic from each other zone.
+// WAN returns the traffic that this node has received from other zones, sorted by zone.
 func (l *Link) WAN() []Traffic { return l.wan.all() }
 
 // countReceived adds n bytes to the counter of the sender's zone. Until that zone is known, it
@@ -106,7 +106,7 @@ func (c *conn) countReceived(n int) {
 }
 
 // setSender attributes the bytes received on c, past and future, to the zone of the node at the
-// other end. Only the first call for a node has an effect.
+// other end. It does nothing if the zone is already set, or if the other end is a CLI command.
 func (c *conn) setSender(h Hello, k kind) {
 	isCommand := h.Role == ""
 	if isCommand || c.counter.Load() != nil {

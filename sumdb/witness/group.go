@@ -14,8 +14,8 @@
 //
 //	— sum.example.com (the signature of the log)
 //
-// The answer is a signature line (c2sp.org/tlog-cosignature), or status 409 with the size that the
-// witness has.
+// The witness responds with a signature line (c2sp.org/tlog-cosignature). If "old" is not the size
+// of its newest checkpoint, it responds with status 409 and the correct size.
 //
 // This package verifies every cosignature, but does not check its timestamp, and a witness does not
 // sign its refusals. So only TLS protects against replayed cosignatures and forged refusals.

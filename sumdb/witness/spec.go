@@ -16,12 +16,12 @@ import (
 // Spec identifies a witness by its key and URL.
 type Spec struct {
 	Key string // the verifier key; see [artifact.NewWitnessVerifier]
-	URL string // the submission prefix, without /add-checkpoint; it may contain a password
+	URL string // the witness's base URL, without /add-checkpoint; it may contain a password
 }
 
 // ParseSpecs parses values of the form "KEY URL". Some witnesses publish their key as a plain
-// Ed25519 key (type 0x01), which ParseSpecs converts. Errors name a value by its position, because
-// it may contain secrets.
+// Ed25519 key (type 0x01), which ParseSpecs converts to a cosignature key. Values may contain
+// secrets, so errors refer to them by position instead of quoting them.
 func ParseSpecs(values []string) ([]Spec, error) {
 	if len(values) > artifact.MaxWitnesses {
 		return nil, fmt.Errorf("%d witnesses are too many; list at most %d", len(values), artifact.MaxWitnesses)

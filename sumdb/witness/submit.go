@@ -55,7 +55,7 @@ func failure(o outcome, format string, args ...any) answer {
 	return answer{outcome: o, problem: fmt.Sprintf(format, args...)}
 }
 
-// submit asks one witness for its cosignature.
+// submit asks one witness for its cosignature, and updates q.size to the witness's tree size.
 func (g *Group) submit(q *queue, req Request) (a answer) {
 	m := g.members[q.member]
 	if q.size > req.Size {
@@ -108,7 +108,8 @@ func (g *Group) attempt(m member, req Request, oldSize int64) answer {
 		artifact.Truncate(artifact.PlainText(err.Error()), 200))
 }
 
-// post returns the status of the answer, and at most maxResponseSize+1 bytes of its body.
+// post sends a POST request, and returns the response's status code and body. It reads at most
+// maxResponseSize+1 bytes, so that the caller can detect an oversized body.
 func (g *Group) post(ctx context.Context, target string, body []byte) (int, []byte, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
 	if err != nil {
@@ -151,7 +152,7 @@ func interpret(v note.Verifier, req Request, oldSize int64, status int, body []b
 	return failure(refused, "refuses the request (status %d: check its URL and credentials)", status)
 }
 
-// verify returns the witness's own cosignature in body, without the other lines.
+// verify checks and returns the witness's cosignature in body. It ignores signatures by other keys.
 func verify(v note.Verifier, req Request, body []byte) answer {
 	if len(body) > maxResponseSize {
 		return failure(invalid, "sent more than %d KiB (check its URL)", maxResponseSize>>10)

@@ -81,7 +81,7 @@ const (
 
 var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
 
-// Serve serves [Ledger.Query] on the client port. If it returns an error, it has not written a
+// Serve exposes [Ledger.Query] on the client port. If it returns an error, it has not written a
 // response.
 func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 	reader, err := s.config.Access.Reader(r)

@@ -26,7 +26,8 @@ type TokenRequest struct {
 	Admin    bool     `json:"admin"`
 	Edge     bool     `json:"edge,omitempty"`
 	Lifetime int64    `json:"lifetime"` // in seconds; 0 means the token never expires
-	// By is the name for the audit log. On the client port, the token's name is used instead.
+	// By identifies the requester in the audit log. It is ignored on the client port, where the
+	// caller's token provides the name.
 	By string `json:"by"`
 }
 
@@ -60,7 +61,7 @@ type Token struct {
 	Owner   string    `json:"owner,omitempty"`
 	Person  string    `json:"person,omitempty"`
 	Label   string    `json:"label,omitempty"`
-	Parent  string    `json:"parent,omitempty"` // ID of the token whose validity this one depends on
+	Parent  string    `json:"parent,omitempty"` // ID of a token that must stay valid for this token to work
 	Read    []string  `json:"read"`
 	Admin   bool      `json:"admin"`
 	Edge    bool      `json:"edge,omitempty"`
@@ -86,7 +87,7 @@ func (t Token) WithKey(secret string) string {
 	return edge.FormatToken(secret, t.Key)
 }
 
-// PersonRevoked is the answer to the revocation of a person.
+// PersonRevoked is the response to a request to revoke all of a person's tokens.
 type PersonRevoked struct {
 	Person  string   `json:"person"`
 	Revoked []*Token `json:"revoked"`
@@ -122,8 +123,8 @@ func (r Request) tokenOf(t catalog.Token) *Token {
 func (s Rules) tokensOf(r Request, stored []catalog.Token) []*Token {
 	all := []*Token{}
 	for _, t := range stored {
-		// The error is ignored, so that a token that no longer matches any access rule is still
-		// listed, with no rights.
+		// Show the rights that the token has under the current access rules. The error is ignored,
+		// so that a token that no longer matches any rule is still listed, with no rights.
 		t, _ = s.People.Current(t)
 		all = append(all, r.tokenOf(t))
 	}

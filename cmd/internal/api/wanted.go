@@ -13,9 +13,9 @@ import (
 	"modmirror/mirror/guard/ledger"
 )
 
-// An offline node records the requests that it could not serve. It uses a second ledger, so that
-// they never evict records of downloads. Each is stored as a refusal, with a [mirror.Need] in place
-// of the rule.
+// An offline node records the requests that it could not serve in a separate "wanted" ledger, where
+// they cannot evict the records of downloads. Each request is stored as a refusal, with a
+// [mirror.Need] in the field that normally names the refusing rule.
 const (
 	wantedKeep = 30 * 24 * time.Hour
 	// wantedSize is the ledger's size limit in bytes. A ledger allots an eighth of its size to

@@ -141,7 +141,7 @@ func listeningNodes(ctx context.Context, nodes []catalog.Peer) (listening []stri
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 
-	var mu sync.Mutex // guards the result
+	var mu sync.Mutex // guards listening
 	var wg sync.WaitGroup
 	for _, p := range nodes {
 		wg.Go(func() {

@@ -7,7 +7,7 @@ import (
 	"modmirror/mirror/accesslog"
 )
 
-// withAccessLog returns the handler of the client port. Without --access-log, that is the router.
+// withAccessLog returns the node's router, wrapped to log each request if --access-log is set.
 func withAccessLog(n *Node) (http.Handler, error) {
 	settings := n.config.AccessLog
 	if settings.File == "" {

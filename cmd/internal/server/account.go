@@ -20,7 +20,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// accounts connects package account to a node.
+// accounts serves a node's sign-in and account pages, and provides the callbacks that they need.
 type accounts struct {
 	*account.Pages
 	n *Node
@@ -91,8 +91,8 @@ func (a *accounts) answerPeer(r api.Request) (any, error) {
 	return a.AnswerPeer(r.Context(), m), nil
 }
 
-// setup returns the client settings that modmirror login applies. It leaves Check, the module for a
-// test download, empty.
+// setup returns the client settings that modmirror login applies. It does not choose a module for
+// the test download; serveSetup adds that as the Check field.
 func (a *accounts) setup(r *http.Request) account.Setup {
 	return account.Setup{
 		GOSUMDB: a.n.gosumdb(r.Context()),

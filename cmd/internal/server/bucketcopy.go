@@ -22,7 +22,7 @@ const locationFile = "running.txt"
 
 // refuseCopy returns an error if the data directory was copied from a single node that still writes
 // to the same bucket. It contacts the bucket only if it finds a locationFile from another host,
-// boot or path.
+// boot or path. If the check passes, it records the current location in that file.
 func refuseCopy(ctx context.Context, n *clusterLayer) error {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
@@ -37,7 +37,7 @@ func refuseCopy(ctx context.Context, n *clusterLayer) error {
 			"for a trial, set --bucket-read-only; to replace that node, stop it first", n.config.DataDir, n.bucket)
 	}
 
-	if err := disk.Replace(file, []byte(here)); err != nil { // a full disk must not prevent the start
+	if err := disk.Replace(file, []byte(here)); err != nil { // a full disk must not prevent startup
 		n.log.Warn("a copy of this data directory would not be recognized", "err", err)
 	}
 	n.parts.onClose(func() { _ = os.Remove(file) }) // a leftover file only delays the next start

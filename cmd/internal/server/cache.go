@@ -43,7 +43,8 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 		return false
 	}
 
-	// If the sequence number is unchanged, the manifest just read is the one that was confirmed.
+	// If the sequence number is unchanged, the manifest just read is the one whose zip was
+	// confirmed to be in the bucket.
 	currentSeq, err := o.n.replica.Catalog.SeqOf(ctx, mv)
 	return err == nil && currentSeq == seq
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // delay describes background work that is behind. It is reported as a problem once it has lasted
-// for the allowed time, which matches the corresponding alert rule.
+// for gracePeriod, which matches the duration in the corresponding alert rule.
 type delay struct {
 	cluster.Problem
 	gracePeriod time.Duration
@@ -54,7 +54,7 @@ func (d *delays) refresh(find func() []delay) {
 	d.since = since
 }
 
-// overdue returns the delays that have lasted too long.
+// overdue returns the delays that have outlasted their grace period.
 func (d *delays) overdue() (all []cluster.Problem) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -70,8 +70,8 @@ func (d *delays) overdue() (all []cluster.Problem) {
 // map key, so the text must stay the same while the delay lasts.
 func (r *reporter) findDelays(ctx context.Context) (all []delay) {
 	n := r.n
-	reportAfter := func(allowed time.Duration, kind, text string) {
-		all = append(all, delay{Problem: cluster.Problem{Kind: kind, Text: text}, gracePeriod: allowed})
+	reportAfter := func(gracePeriod time.Duration, kind, text string) {
+		all = append(all, delay{Problem: cluster.Problem{Kind: kind, Text: text}, gracePeriod: gracePeriod})
 	}
 
 	if leader, ok := n.members.LeaderStatus(); ok {

@@ -51,9 +51,9 @@ func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 	}
 }
 
-// missingDatabases returns the names of the centre's public checksum databases that this node
-// lacks. The node does not take their keys from the rules, so that it need not trust the centre
-// about public modules.
+// missingDatabases returns the names of the centre's public checksum databases that are not
+// configured on this node. The centre's rules include their keys, but the node does not adopt them,
+// so that it can verify public modules without trusting the centre.
 func (o *edgeFeature) missingDatabases() (missing []string) {
 	rules := o.n.centreRules.Current()
 	// Peers can request this node's status before it has received any rules from the centre.

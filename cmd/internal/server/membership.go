@@ -18,13 +18,13 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// membership founds or joins the cluster of this node, and notices if the cluster refuses the node.
+// membership creates or joins this node's cluster, and detects when the cluster refuses the node.
 //
 // A node enters its cluster in four steps:
 //
 //  1. openMembership opens the internal port.
-//  2. On a fresh data directory, formCluster contacts the nodes of --join, and decides whether to
-//     found a cluster or join one.
+//  2. On a fresh data directory, formCluster contacts the nodes listed in --join, and decides
+//     whether to create a cluster or join one.
 //  3. The caller opens the catalog.
 //  4. enter asks the leader for membership if necessary, and waits for the catalog to catch up.
 //
@@ -137,7 +137,7 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 	return peer.FromToken(token, node), nil
 }
 
-// announce writes the run files through which commands find this node; see package runfile.
+// announce writes the run files through which CLI commands find this node; see package runfile.
 func (m *membership) announce() {
 	if m.port.addr == nil {
 		return

@@ -30,7 +30,8 @@ const (
 	maxProblemText = 800
 )
 
-// add adds a problem. Every client may read it, so it must name no private module.
+// add appends a problem, unless it is a duplicate or the list is full. The text is visible to all
+// clients, so it must not mention a private module.
 func (l *problemList) add(kind, format string, args ...any) {
 	p := cluster.Problem{Kind: kind, Text: artifact.PublicText(fmt.Errorf(format, args...), maxProblemText)}
 	if len(*l) < maxProblems && !slices.Contains(*l, p) {
@@ -87,11 +88,11 @@ func (r *reporter) checkSources(_ context.Context, l *problemList) {
 		l.add("upstream", "%v", err)
 	}
 
-	silent := r.n.sources.Private()
-	for _, match := range slices.Sorted(maps.Keys(silent)) {
+	unresponsive := r.n.sources.Private()
+	for _, match := range slices.Sorted(maps.Keys(unresponsive)) {
 		if err := r.n.sources.Blocked(match); err != nil {
 			l.add("private-source", "the source of the private modules %s is blocked: %v", match, err)
-		} else if silent[match] {
+		} else if unresponsive[match] {
 			l.add("private-source", "the source of the private modules %s does not answer", match)
 		}
 	}

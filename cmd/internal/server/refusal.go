@@ -24,8 +24,9 @@ func (m *membership) onRefused(err error) {
 	m.stopIfDiverged()
 }
 
-// stopIfDiverged stops serving modules if this node's catalog differs from the cluster's. It must
-// tell the mirror, because answers from the memory cache do not read the catalog.
+// stopIfDiverged stops serving modules if this node's catalog differs from the cluster's. The
+// mirror must be stopped explicitly, because it serves its memory cache without reading the
+// catalog, and so would not notice.
 func (m *membership) stopIfDiverged() {
 	m.mu.Lock()
 	err := m.refusalErr
@@ -36,8 +37,8 @@ func (m *membership) stopIfDiverged() {
 	}
 }
 
-// noteRefusal makes this node leave the cluster if err is a peer's refusal which says that this
-// node is a copy of another member.
+// noteRefusal makes this node leave the cluster if err shows that a peer has refused it for being
+// a copy of another member.
 func (m *membership) noteRefusal(err error) {
 	var r *peer.Refusal
 	if !errors.As(err, &r) || r.By == "" {

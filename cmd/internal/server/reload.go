@@ -74,8 +74,8 @@ func (r *reloader) serve(req api.Request) (any, error) {
 	return result, nil
 }
 
-// differences returns the settings in which the nodes differ. Before it reports one, it waits for
-// new statuses, because the operator may just have reloaded the other nodes.
+// differences returns the settings in which the nodes differ. The operator may have just reloaded
+// the other nodes too, so it waits for fresh statuses from them before it reports a difference.
 func (r *reloader) differences(ctx context.Context) []string {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()

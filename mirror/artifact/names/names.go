@@ -44,7 +44,7 @@ func Canonical(modulePath string) string {
 	return strings.Join(elems, "/")
 }
 
-// fold returns s in lower case, without the "!" that escapes a capital.
+// fold returns s in lower case, without the "!" that escapes an upper-case letter.
 func fold(s string) string {
 	for i := range len(s) { // a fast path, because most paths are already folded
 		c := s[i]
@@ -105,7 +105,8 @@ func ParseVersion(text string) (module.Version, error) {
 	return module.Version{Path: p, Version: v}, nil
 }
 
-// unescape turns "!a" into "A", also in the form "%21a" of a URL.
+// unescape turns "!a" into "A", and likewise its URL-encoded form "%21a". It returns s unchanged if
+// s contains an invalid escape.
 func unescape(s string) string {
 	parts := strings.Split(strings.ReplaceAll(s, "%21", "!"), "!")
 	for i := 1; i < len(parts); i++ {

@@ -30,10 +30,10 @@ type Login struct {
 	swapped bool
 }
 
-// Basic returns the Login of a user with a password.
+// Basic returns a Login that authenticates with a user name and password.
 func Basic(user, password string) Login { return Login{user: user, secret: password} }
 
-// Bearer returns the Login of a token.
+// Bearer returns a Login that authenticates with a bearer token.
 func Bearer(token string) Login { return Login{secret: token, bearer: true} }
 
 // Secret returns the token or the password.

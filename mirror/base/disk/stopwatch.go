@@ -17,7 +17,8 @@ const (
 	slowFor   = 30 * time.Second // how long a disk counts as slow after its last long write
 )
 
-// Stopwatch measures the writes to one disk. The zero Stopwatch is ready.
+// Stopwatch times the writes to one disk, to detect when the disk is slow. The zero value is ready
+// to use.
 type Stopwatch struct {
 	mu          sync.Mutex
 	starts      []time.Time   // guarded by mu; start times of the writes in progress, oldest first
@@ -47,8 +48,8 @@ func (s *Stopwatch) Time(write func() error) error {
 	return write()
 }
 
-// Slow returns the total time of the recent long writes, a running one included. It returns 0 if
-// the disk is not slow.
+// Slow returns the total duration of the recent long writes, including the oldest write in progress
+// if it is already long. It returns 0 if the total is below [SlowWrite].
 func (s *Stopwatch) Slow() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// EntryCost is the approximate memory of one entry and its slot in the map, in bytes.
+// EntryCost is the approximate memory overhead of one entry and its slot in the map, in bytes.
 const EntryCost = 160
 
 // Cache is a map that evicts its least recently used entries when their total cost exceeds a limit.
-// An entry costs EntryCost, the bytes that its value points to, and the length of a string key.
+// The cost of an entry is EntryCost, plus the number of bytes that its value points to, plus the
+// length of its key if that is a string.
 // A Cache is safe for concurrent use.
 type Cache[K comparable, V any] struct {
 	maxBytes int64
@@ -116,7 +117,7 @@ func (c *Cache[K, V]) Delete(key K) {
 	}
 }
 
-// Keys returns the keys that match.
+// Keys returns the keys for which match returns true.
 func (c *Cache[K, V]) Keys(match func(key K) bool) (keys []K) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -49,8 +49,8 @@ func checkList(body []byte) error {
 	return nil
 }
 
-// maxListing bounds a list in the catalog, in bytes. A Raft command has at most 512 KiB, including
-// the path and the length of each version.
+// maxListing limits the size of a version list in the catalog, in bytes. The list must fit into a
+// 512 KiB Raft command, along with the module path and a length prefix for each version.
 const maxListing = 448 << 10
 
 // trimToFit drops the oldest of the sorted versions until the rest fit into maxListing.
@@ -133,7 +133,8 @@ func (r listSource) lastKnown(ctx context.Context, path string) (*entry, error) 
 	return e, nil
 }
 
-// fromHeld returns an empty list, to which merge adds the held versions.
+// fromHeld returns an empty list if the module has versions with a stored go.mod and zip, and a
+// "not found" error otherwise. The list can be empty because merge adds those versions later.
 func (r listSource) fromHeld(ctx context.Context, path string) (*entry, error) {
 	held, err := r.Held(ctx, path, nil)
 	if err != nil {

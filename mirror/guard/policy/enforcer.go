@@ -37,7 +37,7 @@ type Enforcer struct {
 	// change. It must not block.
 	FeedChanges func() uint64
 
-	mu     sync.Mutex // held while a policy is loaded
+	mu     sync.Mutex // held while a policy is being loaded
 	cached atomic.Pointer[loadResult]
 	trial  *Policy // if set, used instead of the policy in the catalog
 }
@@ -140,8 +140,9 @@ func (e *Enforcer) IsText(text string) bool {
 	return l != nil && l.text == text
 }
 
-// Run loads each new policy until ctx ends, so that its feeds are fetched before a client asks.
-// The wake function must return a channel that is closed at the next change to the catalog.
+// Run loads each new policy until ctx is done, so that its advisory feeds are fetched before a
+// client request needs them. The wake function must return a channel that is closed at the next
+// change to the catalog.
 func (e *Enforcer) Run(ctx context.Context, wake func() <-chan struct{}) {
 	for {
 		changed := wake()

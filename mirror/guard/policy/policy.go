@@ -102,7 +102,7 @@ type rule struct {
 	until      time.Time
 }
 
-// Keys returns a short hash that identifies each rule. Moving a rule or editing its reason or
+// Keys returns a short identifying hash for each rule. Moving a rule or editing its reason or
 // contact does not change its hash.
 func (p *Policy) Keys() (keys []string) {
 	for _, r := range p.rules {

@@ -28,7 +28,7 @@ import (
 type Store interface {
 	// Get opens an object, using a single request. The caller must close the reader.
 	Get(ctx context.Context, name string) (io.ReadCloser, Object, error)
-	// Stat describes an object.
+	// Stat returns an object's metadata.
 	Stat(ctx context.Context, name string) (Object, error)
 	// Put atomically writes an object of the given size, replacing any existing one.
 	Put(ctx context.Context, name string, r io.Reader, size int64) error
@@ -41,7 +41,7 @@ type Store interface {
 	// List yields the objects whose names begin with prefix, in byte order. It yields only names
 	// greater than the after argument.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
-	// Versions returns the number of versions of an object that the server keeps, without delete
+	// Versions returns the number of versions of an object that the server keeps, excluding delete
 	// markers. It is 0 for a deleted object in a bucket without versioning. The error matches
 	// [errors.ErrUnsupported] if the server's answer cannot be understood.
 	Versions(ctx context.Context, name string) (int, error)
@@ -49,7 +49,7 @@ type Store interface {
 	String() string
 }
 
-// Object describes an object.
+// Object holds the metadata of a stored object.
 type Object struct {
 	Name    string
 	Size    int64

@@ -27,8 +27,8 @@ var ErrOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact
 // artifact's contents if they are in memory. Its errors do not name the artifact.
 //
 // If the current manifest already lists the artifact, the upstream must deliver the same bytes. For
-// a new private version, all three artifacts are fetched regardless of k. Its manifest lacks the
-// info if the source has none.
+// a new private version, all three artifacts are fetched regardless of k. If the source has no
+// .info file for it, the manifest is published without one.
 func (g *Gate) Ingest(ctx context.Context, current artifact.Manifest, k artifact.Kind, requestID string,
 	pace Pacer) (artifact.Manifest, []byte, error) {
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {

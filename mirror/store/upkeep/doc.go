@@ -4,16 +4,16 @@
 //	Scrubber   rereads all blobs periodically, to find damaged and missing ones
 //	Collector  removes blobs that no manifest references
 //	Evictor    drops zips from the catalog to stay below a size limit
-//	ZipCache   drops zips from this disk only, to stay below a size limit
+//	ZipCache   deletes zips from this disk only, to stay below a size limit
 //	EdgeCache  does the same for an edge, before each download
 //	Eraser     deletes dropped and removed zips from the disk
 //
 // # Missing blobs
 //
 // The [Syncer] reads the catalog's changes in order, and pulls missing blobs concurrently. A
-// failed pull is retried forever, and blocks no other. The watermark is the seq of the first
-// change with a missing blob. It is saved in follow.json only after all earlier blobs are durable.
-// So after a crash, the next process rereads some changes, and skips no blob.
+// failed pull is retried forever, without blocking other pulls. The watermark is the seq of the
+// first change with a missing blob. It is saved in follow.json only after all earlier blobs are
+// durable. After a crash, the next process may therefore reread changes, but never skips a blob.
 //
 // If follow.json is unreadable or belongs to another node, the Syncer starts at seq 0. In the
 // second case it also hashes each stored blob, because the previous node in this directory may have
@@ -21,7 +21,7 @@
 //
 // # Damaged blobs
 //
-// A read, the scrub or a peer finds a damaged blob. The Syncer reads it again, and moves it into
+// When a read, the scrub or a peer finds a damaged blob, the Syncer rechecks it and moves it into
 // quarantine. The blob then counts as missing: the watermark moves back, and this node gives no ack
 // for it (an ack tells a peer that a blob is durable here). The Syncer looks up the blob's version
 // in the catalog, and pulls a new copy. If a client requests the blob first, it is repaired at
@@ -36,15 +36,15 @@
 //
 // # Garbage
 //
-// Garbage is a blob that no manifest references. It comes from a lost race for a version, from a
-// crash before the publication, or from a publication that never committed. It is never served.
-// But a running publication on any node may rely on it. So the [Collector] moves a blob to the
-// trash only if it is
+// Garbage is a blob that no manifest references. It is left behind when a node loses the race to
+// publish a version or crashes before publishing it, or when a publication never commits. Garbage
+// is never served, but a publication in progress on any node may rely on it. The [Collector]
+// therefore moves a blob to the trash only if it is
 //
 //	unreferenced  by this node's catalog. The catalog must have every entry that was committed, or
 //	              could still be committed, when the blob was listed (Settle in [Names])
 //	old           two passes, 24 hours of running time apart, found it unreferenced, with no call
-//	              of [Collector.Reserve] in between. The time of day is not used
+//	              of [Collector.Reserve] in between. The wall clock is not used
 //	not pending   in a publication that waits for a quorum (IsPending in [CollectorConfig])
 //	not reserved  by a running operation ([store.Store.Reserve])
 //
@@ -54,12 +54,12 @@
 //   - An ack. The node reserves the blob, finds or stores it, releases it, and gives the ack. If
 //     the collector came first, the node stores the blob again or restores it from the trash.
 //     Otherwise the blob's age is reset durably. The leader accepts no ack older than an hour.
-//   - A publication by this node. The same holds, and the reservation lasts until the commit or
-//     its failure. If the outcome is unknown, the manifest reaches a log within the hour of its
-//     acks, or never. If a log has it, Settle waits for it, however long the nodes with that log
-//     are down.
-//   - The puller. It reads a change, and then looks for the blob under a reservation. If the
-//     collector came first, that restores the blob. Otherwise the collector sees the change.
+//   - A publication by this node. This works like an ack, but the reservation lasts until the
+//     commit succeeds or fails. If the outcome is unknown, the manifest either reaches a Raft log
+//     before its acks expire, or never does. Once it is in a log, Settle waits for it, however long
+//     the nodes with that log are down.
+//   - A pull. The Syncer reads a change, reserves the blob, and looks for it in the store. If the
+//     collector came first, the lookup restores the blob. Otherwise the collector sees the change.
 //   - A late commit with the acks of other nodes. The next read restores the blob from the trash.
 //     Before a blob is deleted from there, all conditions but its age are checked once more.
 //   - Two nodes that collect at once. Neither relies on the other's blobs, only on the catalog.
@@ -70,7 +70,7 @@
 // ask for new acks, which reset the blob's age.
 //
 // The collector ignores tiles (any may be requested again), the quarantine (it has its own limit),
-// drafts (removed at the start) and foreign files under blobs/ (modmirror fsck lists them).
+// unfinished writes (removed at startup) and stray files under blobs/ (modmirror fsck lists them).
 //
 // # Size limit
 //
@@ -86,10 +86,11 @@
 //
 // # Cache
 //
-// A [Placement] lets a node lack the zips that are safe in an [Origin], such as the bucket. The
-// Syncer does not pull them, the watermark passes them, and their absence is not damage. If the
-// placement wants such a zip again, the Syncer pulls it. follow.json names the origin. After a
-// start with another origin or with none, the Syncer begins at seq 0.
+// With a [Placement], a node need not keep the zips that are safely stored in an [Origin], such as
+// the bucket. The Syncer does not pull them, the watermark moves past them, and their absence is
+// not damage. If the placement later requires a local copy of such a zip, the Syncer pulls it.
+// follow.json records the origin. If the node restarts with a different origin or without one, the
+// Syncer starts over at seq 0.
 //
 // While the node's zips exceed its limit, the [ZipCache] deletes the least recently used ones. It
 // deletes a zip only if the origin has just delivered the same bytes. It checks again while it

@@ -91,8 +91,8 @@ func (l *zipList) all() []zipSnapshot {
 	return all
 }
 
-// add starts tracking a blob if it is a zip. A last-used time of 0 selects the file's modification
-// time.
+// add starts tracking a blob if it is a zip. The used argument is its last-used time in Unix
+// nanoseconds, or 0 to use the file's modification time.
 func (l *zipList) add(d artifact.Digest, used int64) {
 	mv, size, written := l.store.DescribeZip(d)
 	if mv.Version == "" {

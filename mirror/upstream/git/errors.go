@@ -21,7 +21,7 @@ func (e *Refused) Error() string {
 
 func (e *Refused) Unwrap() error { return artifact.ErrPolicy }
 
-// answeredError means that a repository cannot be read, although its host answers.
+// answeredError means that a repository cannot be read, although its host is reachable.
 type answeredError struct{ error }
 
 func (e answeredError) Unwrap() error { return e.error }
@@ -38,7 +38,7 @@ func (e unlocatedError) Unwrap() error { return e.error }
 // Unlocated reports whether err occurred before it was known whether the repository exists.
 func Unlocated(err error) bool { return errors.As(err, &unlocatedError{}) && !artifact.IsAbsent(err) }
 
-// notFound returns an error that matches [fs.ErrNotExist], but has only the given text.
+// notFound returns an error that matches [fs.ErrNotExist] without including that error's text.
 func notFound(format string, args ...any) error { return notFoundError(fmt.Sprintf(format, args...)) }
 
 type notFoundError string

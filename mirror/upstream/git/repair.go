@@ -90,7 +90,7 @@ func (r *repo) isDamaged(ctx context.Context) bool {
 }
 
 // removeLeftovers removes the locks and partial packs that a killed or failed git has left in a
-// clone. It reports whether there were locks. No fetch may be running.
+// clone. It reports whether there were locks. It must not be called while a fetch is running.
 func removeLeftovers(dir string) (hadLocks bool) {
 	objects := filepath.Join(dir, "objects") + string(filepath.Separator)
 	_ = filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {

@@ -80,8 +80,8 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	if c.stdin != "" {
 		cmd.Stdin = strings.NewReader(c.stdin)
 	}
-	// ls-remote does not need the clone. Point it elsewhere, so that a damaged clone cannot make it
-	// fail.
+	// ls-remote does not need the clone. Point GIT_DIR elsewhere, so that a damaged clone cannot
+	// make the command fail.
 	if command == "ls-remote" {
 		cmd.Env = append(cmd.Env, "GIT_DIR="+r.clones.home())
 	}

@@ -1,8 +1,8 @@
 // Package modlist reads the files that name the module versions of a build: go.sum, go.mod,
 // go.work, and lists.
 //
-// The content decides how a file is read, not its name. Any file may have go.sum lines, so "cat
-// go.mod go.sum" is a valid input.
+// A file's format is detected from its content, not its name. Any file may contain go.sum lines, so
+// the output of "cat go.mod go.sum" is a valid input.
 //
 //	example.com/a v1.0.0 h1:…         go.sum: the zip
 //	example.com/a v1.0.0/go.mod h1:…  go.sum: the go.mod
@@ -40,7 +40,7 @@ type List struct {
 // Package is the suffix that marks a path in [List.Roots] as a package path, not a module path.
 const Package = "/..."
 
-// Entry holds what the files say about one version.
+// Entry combines the information about one version from all input files.
 type Entry struct {
 	Zip  bool  // a build needs the zip, not only the go.mod
 	Pins []Pin // the distinct hashes from the version's go.sum lines
@@ -84,7 +84,7 @@ func (e *Entry) Compare(holder, modSum, zipSum string) (differences []string, us
 	return differences, usable
 }
 
-// Has reports whether a go.sum line has this hash. e may be nil.
+// Has reports whether sum is among e's go.sum hashes for the artifact of kind k. e may be nil.
 func (e *Entry) Has(k artifact.Kind, sum string) bool {
 	return e != nil && slices.ContainsFunc(e.Pins, func(p Pin) bool { return p.Kind == k && p.Sum == sum })
 }

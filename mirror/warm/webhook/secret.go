@@ -26,7 +26,7 @@ const (
 var errWrongSecret = errors.New("the secret of the webhook is missing, or differs from --webhook-secret-file")
 
 // readSecrets reads the secrets from a file, one per line. Several are allowed because GitLab
-// generates a separate signing token for each webhook. It also lets operators rotate a secret
+// generates a separate signing token for each webhook, and so that operators can rotate a secret
 // without losing events.
 func readSecrets(file string) (secrets []string, err error) {
 	b, err := os.ReadFile(file)
@@ -51,8 +51,8 @@ func readSecrets(file string) (secrets []string, err error) {
 			file, minSecret)
 	}
 
-	// A comment must not become a secret. If the file has only one line, that line is the secret,
-	// whatever it contains.
+	// Reject lines that look like comments, which would otherwise be accepted as secrets. If the
+	// file has only one line, that line is the secret, whatever it contains.
 	isComment := func(s string) bool { return s[0] == '#' || strings.ContainsAny(s, " \t") }
 	if len(secrets) > 1 && slices.ContainsFunc(secrets, isComment) {
 		return nil, fmt.Errorf("%s has a line with a comment or a space; write only secrets, one on each line", file)
@@ -91,6 +91,8 @@ func hasToken(h http.Header, secret string) bool {
 	return sha256.Sum256([]byte(h.Get("X-Gitlab-Token"))) == sha256.Sum256([]byte(secret))
 }
 
+// hasHubSignature verifies a signature in GitHub's format: "sha256=" followed by the hex-encoded
+// HMAC of the body.
 func hasHubSignature(h http.Header, body []byte, secret string) bool {
 	got := cmp.Or(h.Get("X-Hub-Signature-256"), h.Get("X-Hub-Signature"))
 	return got != "" && hmac.Equal([]byte(got), fmt.Appendf(nil, "sha256=%x", sign([]byte(secret), "", body)))

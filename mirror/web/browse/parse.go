@@ -72,7 +72,8 @@ func (m *Module) lockIfLarge(dir string) (release func()) {
 	return m.library.parsing.Release
 }
 
-// parse parses the package in dir for goos, or for the default platform if goos has no files.
+// parse parses the package in dir for goos. If the package has no files for goos, it uses the first
+// platform for which it has any.
 func (m *Module) parse(dir, goos string) (*parsedPackage, error) {
 	p := &parsedPackage{
 		Package:        Package{Dir: dir, Path: m.ImportPath(dir)},

@@ -2,7 +2,7 @@
 //
 //	/manual/               README.md
 //	/manual/policy         docs/policy.md; a client such as curl gets the Markdown
-//	/manual/search?q=TEXT  the sections that have all words of the text
+//	/manual/search?q=TEXT  the sections that contain every word of TEXT
 //
 // URLs from earlier releases redirect to the current pages; see moved.txt. Pages are rendered and
 // indexed on first use.
@@ -28,7 +28,7 @@ var files embed.FS
 
 var templates = layout.NewTemplates(files, nil)
 
-// view is the data of the templates.
+// view is the data for the "manual" and "results" templates.
 type view struct {
 	layout.Frame
 	Menu []menuGroup
@@ -44,7 +44,7 @@ type view struct {
 	Total int // total number of matching sections
 }
 
-// Handler returns the handler of /manual and the paths below.
+// Handler returns the handler for /manual and all paths under it.
 func Handler(site *layout.Site) http.Handler {
 	return site.Handler(func(w http.ResponseWriter, r *http.Request) error {
 		name, ok := strings.CutPrefix(r.URL.Path, "/manual/")

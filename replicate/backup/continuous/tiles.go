@@ -21,7 +21,7 @@ const (
 	// tileScanWindow is how long to keep scanning for new tiles after a commit, since the node may
 	// still be downloading them.
 	tileScanWindow    = time.Minute
-	idleTileScanEvery = 10 * time.Minute // how often the directory is searched while there are no commits
+	idleTileScanEvery = 10 * time.Minute // how often the directory is scanned while there are no commits
 	tileListEvery     = 24 * time.Hour   // how often the bucket is listed, to find lost tiles
 
 	maxTileFailures = 8 // uploadAll gives up after this many failed uploads
@@ -32,7 +32,7 @@ const (
 type tileUploader struct {
 	w     *Writer
 	sizes map[string]int64 // the size of each tile in the bucket, by name
-	// applied is the catalog's Raft index as of the previous run. It is used to detect new commits.
+	// applied is the catalog's Raft index as of the previous round, for detecting new commits.
 	applied      uint64
 	lastCommitAt time.Time // when a new commit was last detected
 	listedAt     time.Time // when the bucket was last listed
@@ -48,6 +48,7 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	}
 
 	if u.w.needsTileList.Swap(false) {
+		// Force both a new listing of the bucket and a scan of the directory.
 		u.applied = 0
 		u.listedAt = time.Time{}
 	}

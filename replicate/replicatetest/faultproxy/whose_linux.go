@@ -22,7 +22,7 @@ func Whose(c net.Conn, pids []int) (int, error) {
 		dir := fmt.Sprintf("/proc/%d/fd", pid)
 		files, err := os.ReadDir(dir)
 		if err != nil {
-			continue // the process has ended
+			continue // the process has exited
 		}
 		for _, f := range files {
 			if to, err := os.Readlink(filepath.Join(dir, f.Name())); err == nil && to == socket {

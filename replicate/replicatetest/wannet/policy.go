@@ -41,7 +41,7 @@ func (p Policy) check() error {
 	return nil
 }
 
-// Count is a number of IP packets, with their total bytes and their TCP or UDP payload.
+// Count holds a number of IP packets, their total size, and the size of their TCP or UDP payloads.
 type Count struct{ Packets, Bytes, Payload int64 }
 
 // Traffic counts the packets from one host or zone to another. Packets still in flight are counted

@@ -4,9 +4,9 @@
 //
 // Promises:
 //
-//   - Any node answers any request, so edges may reach the centre through a balancer.
-//   - An edge changes nothing but its own ledger rows and its own line in the status. It also marks
-//     versions and tokens as used, as their clients would.
+//   - Any node can handle any request, so edges may reach the centre through a load balancer.
+//   - An edge can change only its own ledger rows, its own line in the status, and the last-used
+//     times of versions and tokens, which it updates on behalf of its clients.
 //   - An edge learns nothing about private modules beyond the patterns of its token.
 //   - A waiting long poll uses no CPU time, and ends when the node begins to drain.
 package edges
@@ -70,7 +70,7 @@ type Config struct {
 type Recorder interface {
 	// Own returns the ledger of this node, or nil if it is switched off.
 	Own() *ledger.Ledger
-	// Announce sends a refusal to --refusals-to.
+	// Announce sends a refusal to the destination configured with --refusals-to.
 	Announce(ledger.Refusal)
 }
 
@@ -81,7 +81,7 @@ type Issuers interface {
 	Delegations() []oidc.Delegation
 }
 
-// Server answers the requests of edges, and knows their state.
+// Server handles requests from edges, and tracks the state of each edge.
 type Server struct {
 	config     Config
 	marks      markCache

@@ -16,7 +16,7 @@ import (
 	"modmirror/replicate/tokens"
 )
 
-// maxErrorText limits the length of the explanation why a credential is invalid.
+// maxErrorText limits the length of the error message for an invalid credential.
 const maxErrorText = 200
 
 // handleReaders verifies the client credentials that an edge forwards. Invalid ones do not count as

@@ -111,7 +111,7 @@ func (u *unpacker) addHardLink(entry, target string) error {
 }
 
 // preparePath creates the directory of a file, and removes an earlier file with the same name.
-// Overwriting that file would also change its hard links.
+// Overwriting that file in place would also change every file that is hard-linked to it.
 func (u *unpacker) preparePath(name string) error {
 	if err := u.root.Remove(name); !errors.Is(err, fs.ErrNotExist) {
 		return cannotUnpack(err)

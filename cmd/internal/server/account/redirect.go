@@ -53,5 +53,5 @@ func (w *redirector) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-// Unwrap is for [http.ResponseController].
+// Unwrap gives [http.ResponseController] access to the underlying ResponseWriter.
 func (w *redirector) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Port is the handler of the client port. Until [Port.Open] is called, it answers 503 and says what
-// the node is waiting for. The zero value is ready to use.
+// Port is the handler of the client port. Until [Port.Open] is called, it responds with a 503 that
+// explains what the node is waiting for. The zero value is ready to use.
 type Port struct {
 	handler   atomic.Pointer[http.Handler]
 	waitsFor  atomic.Pointer[string]
@@ -40,7 +40,8 @@ func (p *Port) Open(h http.Handler) {
 // IsOpen reports whether Open was called.
 func (p *Port) IsOpen() bool { return p.handler.Load() != nil }
 
-// Waiting tells clients and systemd what the node is waiting for during startup.
+// Waiting records what the node is waiting for during startup, and clears the last error. The text
+// appears in 503 responses and in the systemd status.
 func (p *Port) Waiting(format string, args ...any) {
 	s := fmt.Sprintf(format, args...)
 	runfile.NotifyStarted("not ready: " + s)
@@ -121,8 +122,8 @@ func PublicText(s string) string {
 	return artifact.PublicText(errors.New(s), 420)
 }
 
-// MaxConnections lowers wanted to three quarters of the limit of open files, if necessary. The rest
-// is for stored files and for connections to upstreams.
+// MaxConnections returns wanted, capped at three quarters of the open file limit. The remaining
+// file descriptors are reserved for stored files and for connections to upstreams.
 func MaxConnections(wanted int, log *slog.Logger) int {
 	files, ok := maxOpenFiles()
 	if !ok || uint64(wanted) <= files/4*3 {

@@ -21,8 +21,8 @@ import (
 // SSH holds the settings that a client needs to connect to a Host over ssh.
 type SSH struct {
 	URL        string // ssh://git@127.0.0.1:port
-	Key        string // file with the only key that the server accepts
-	KnownHosts string // file with the key of the host
+	Key        string // path of the client's private key; the server accepts no other
+	KnownHosts string // path of a known_hosts file that lists the server
 }
 
 // ServeSSH starts an ssh server for the repositories. Like a default sshd, it accepts no

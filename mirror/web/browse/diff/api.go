@@ -194,7 +194,8 @@ func isSkipped(dir string) bool {
 }
 
 // declarations returns the exported declarations in dir, keyed by name. It also reports whether dir
-// contains an importable package.
+// contains an importable package. If a public package cannot be read completely, it adds a note to
+// r.Limits.
 func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.Symbol, bool) {
 	api, err := m.API(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && api.Name == "main" {

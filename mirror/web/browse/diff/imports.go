@@ -108,7 +108,7 @@ func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
 		}
 	}
 
-	inCommand := map[string]bool{}
+	inCommand := map[string]bool{} // import paths found in the old version's main packages
 	for _, f := range from.Files("") {
 		if len(missing) == 0 || !isNonTestGo(f.Name) || isSkipped(dirOf(f.Name)) {
 			continue
@@ -133,7 +133,8 @@ func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
 	}
 }
 
-// markGenerated sets [File.Generated] and [Import.Generated].
+// markGenerated sets [File.Generated] and [Import.Generated]. A file that exists in both versions
+// counts as generated only if it is marked as such in both.
 func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
 	generated := map[string]bool{}
 	for i, f := range r.Files {

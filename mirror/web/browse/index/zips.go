@@ -38,7 +38,7 @@ const (
 	maxNamed    = 3
 )
 
-// ErrInBucket is the error of [Catalog.Open] for a blob that is in the bucket but not on this node.
+// ErrInBucket is returned by [Catalog.Open] for a blob that is in the bucket but not on this node.
 var ErrInBucket = errors.New("only the bucket has the file")
 
 // partition holds the memory limits and indexing progress for either all private or all public
@@ -107,9 +107,10 @@ func (x *Index) updatePartition(ctx context.Context, r Reader, s *state, part *p
 
 		if !slices.ContainsFunc(pending, func(e *entry) bool { return x.isModuleVisible(r, e) }) {
 			if due {
-				ended, cancel := context.WithCancel(ctx)
+				cancelled, cancel := context.WithCancel(ctx)
 				cancel()
-				_, _ = x.jobs.run(ended, slot, work) // with a cancelled context, run starts the job without waiting
+				// With a cancelled context, run starts the job without waiting.
+				_, _ = x.jobs.run(cancelled, slot, work)
 			}
 			return
 		}
@@ -157,7 +158,7 @@ func (x *Index) requestDownloads(s *state, q query) bool {
 	for _, e := range named[:min(len(named), maxNamed)] {
 		if _, ok := s.inBucket[e]; ok {
 			marked = true
-			s.inBucket[e] = true
+			s.inBucket[e] = true // lets openInBucket exceed the download budget
 			s.pending[e]++
 		}
 	}
@@ -166,7 +167,8 @@ func (x *Index) requestDownloads(s *state, q query) bool {
 
 func mostUsedFirst(a, b *entry) int { return cmp.Or(b.publicUses()-a.publicUses(), a.id-b.id) }
 
-// modulesToIndex returns the modules that readZips should index next, most popular first.
+// modulesToIndex returns the modules that readZips should index next, most popular first. If a
+// periodic recheck is due, it includes the modules marked for it, and resets part.lastRecheck.
 func (x *Index) modulesToIndex(s *state, part *partition) []*entry {
 	x.mu.Lock()
 	list := s.pendingIn(part)
@@ -228,9 +230,9 @@ func (x *Index) keepIfServed(ctx context.Context, n *packageList) *packageList {
 	return n
 }
 
-// recordOutcome records the outcome of indexing a module. The changes argument is the value of
-// s.pending[e] before indexing began; if that has changed since, the module stays pending. The
-// caller must hold Index.mu.
+// recordOutcome updates s.pending and s.inBucket after an attempt to index a module. The changes
+// argument is the value of s.pending[e] before the attempt; if the counter has advanced since, the
+// module stays pending. The caller must hold Index.mu.
 func (s *state) recordOutcome(e *entry, changes int, err error) {
 	switch {
 	case err == nil:
@@ -240,7 +242,7 @@ func (s *state) recordOutcome(e *entry, changes int, err error) {
 		// may have made that request after this attempt began.
 		s.inBucket[e] = s.inBucket[e] && s.pending[e] != changes
 	default:
-		s.pending[e]++
+		s.pending[e]++ // keep the module pending, so that it is retried
 	}
 
 	if s.pending[e] == changes {
