@@ -110,8 +110,8 @@ func (n *Node) lead(ctx context.Context) {
 	n.manageCluster(ctx)
 }
 
-// beginTerm applies all entries of earlier terms. It then commits the id of a new cluster and
-// the current address of this node.
+// beginTerm waits until all entries of earlier terms have been applied. It then commits the cluster
+// ID if the cluster is new, and this node's address if it has changed.
 func (n *Node) beginTerm(ctx context.Context) error {
 	core := n.core
 	if err := core.barrier(ctx); err != nil {

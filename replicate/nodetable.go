@@ -34,7 +34,7 @@ type Member struct {
 // ID returns the id of this node.
 func (t *NodeTable) ID() string { return t.core.id }
 
-// Members returns the latest configuration that this node has received.
+// Members returns the nodes in the latest Raft configuration that this node has received.
 func (t *NodeTable) Members() (all []Member) {
 	for _, s := range t.core.servers() {
 		all = append(all, Member{ID: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter})

@@ -51,7 +51,8 @@ type debouncer struct {
 	since  time.Time
 }
 
-// isStable records the next change, and reports whether it has been the same for the duration d.
+// isStable records the change that was just chosen, and reports whether the choice has stayed the
+// same for at least d.
 func (s *debouncer) isStable(change voteChange, now time.Time, d time.Duration) bool {
 	if s.change != change || s.since.IsZero() {
 		s.change = change

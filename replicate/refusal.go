@@ -17,9 +17,10 @@ import (
 // serves reads.
 //
 // A data directory that was rejected as a copy must stay rejected, because it lacks the votes and
-// acks of the original. Each restart increments its start count, so nodes that were down in the
-// meantime would take it for the newer of the two and accept it. Together they could elect a leader
-// that lacks committed entries. The rejection is therefore saved in a file until [Reset] is called:
+// acks of the original. Each restart increments the copy's start count, so nodes that were down in
+// the meantime would mistake it for the newer of the two and accept it. Those nodes and the copy
+// could then elect a leader that lacks committed entries. The rejection is therefore saved in a
+// file until [Reset] is called:
 //
 //	refused.json   {"node":"…","cluster":"…","reason":"…"}
 //

@@ -93,7 +93,7 @@ func (r *Roots) compareAll() {
 }
 
 // Agrees reports whether a peer had the same root as this node, at the newest seq for which both
-// roots are known. known is false if there is no such seq, because one node is far behind.
+// roots are known. known is false if there is no such seq, as happens when one node is far behind.
 func (r *Roots) Agrees(id string) (same, known bool) {
 	r.update()
 	r.mu.Lock()
@@ -116,7 +116,7 @@ func (r *Roots) markDiverged(err error) {
 	r.core.refusal.refuse(err)
 }
 
-// update computes this node's Merkle root for each leaf that was added since the last call.
+// update computes this node's Merkle root for each catalog change applied since the last call.
 func (r *Roots) update() {
 	if err := r.own.Follow(r.catalog); err != nil && !errors.Is(err, artifact.ErrUnavailable) {
 		r.log.Error("compute the roots of the catalog", "err", err)

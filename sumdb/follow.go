@@ -35,7 +35,8 @@ type Changes interface {
 	// Next returns the Seq of the next change. If it decreases, the catalog was replaced.
 	Next(ctx context.Context) (int64, error)
 
-	// Wake returns a channel that becomes ready after the next commit, including a tree head's.
+	// Wake returns a channel that becomes ready after the next commit, even if only a tree head is
+	// committed.
 	Wake() <-chan struct{}
 }
 
@@ -261,7 +262,7 @@ func (f *tileFollower) storeHeadTiles(ctx context.Context, current head) {
 	}
 }
 
-// restart makes f check all records again.
+// restart discards the follower's progress, so that it checks the tiles of all records again.
 func (f *tileFollower) restart(cause error) {
 	f.Log.Warn("checking the tiles of all records again", "err", cause)
 	f.next, f.tree = 0, tlog.Tree{}

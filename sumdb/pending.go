@@ -217,8 +217,9 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 // local record depends on it.
 var errUncommitted = errors.New("is not committed yet")
 
-// resolveOne verifies that h is consistent with the committed head, and removes it from the list of
-// uncommitted heads. If a record's proof refers to h, it commits h first.
+// resolveOne verifies that h is consistent with the committed head, and removes it from the pending
+// heads. If a record's proof refers to h, it commits h first. An unused head that is still ahead of
+// the committed head stays pending, and the error matches errUncommitted.
 func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	current, err := adv.history.committed(ctx)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Print writes the proof as text, after Check has verified it with key.
+// Print writes the proof as text. The caller must already have verified it with [Proof.Check] and
+// the same key.
 func (p Proof) Print(w io.Writer, key note.Verifier) error {
 	p.printSums(w)
 	p.printRecord(w)
@@ -18,7 +19,8 @@ func (p Proof) Print(w io.Writer, key note.Verifier) error {
 	return printProven(w, key)
 }
 
-// PrintOwn writes the proof as text, after CheckOwn has verified it.
+// PrintOwn writes a proof from the cluster's own log as text. The caller must already have verified
+// it with [Proof.CheckOwn].
 func (p Proof) PrintOwn(w io.Writer) error {
 	p.printSums(w)
 	p.printRecord(w)

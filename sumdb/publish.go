@@ -30,8 +30,9 @@ func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 }
 
 // Hold writes to disk all tiles needed to verify r against the newest committed head. A node that
-// is about to publish r asks its peers to do this, so that the tiles survive if it is lost. The
-// sent argument is that node's [DB.TilesToSend], and is not trusted. Missing tiles are fetched.
+// is about to publish r asks its peers to call Hold, so that the tiles survive the loss of that
+// node. sent is the result of [DB.TilesToSend] on the publishing node, and is not trusted. Hold
+// fetches any tiles that are still missing.
 //
 // An error matches [artifact.ErrUnavailable] if this node's catalog is behind or a tile is
 // unavailable, and [artifact.ErrRefused] if r is not in the tree.
@@ -63,9 +64,9 @@ func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	return db.Tiles.Flush()
 }
 
-// Commit returns r, a result of Record, with a proof against a committed head, so that it can be
-// published. It commits a pending head if necessary. Without a quorum, the error matches
-// [artifact.ErrNoQuorum].
+// Commit takes a record returned by [DB.Record], and returns it with a proof against a committed
+// tree head, so that it can be published. It commits a pending head if necessary. Without a quorum,
+// the error matches [artifact.ErrNoQuorum].
 func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, error) {
 	if err := db.Tiles.Flush(); err != nil {
 		return r, err

@@ -17,9 +17,9 @@ const (
 type ageKey struct{}
 
 // WithAge returns a context for one request to a source that may answer from a cache. After the
-// request, trueAt returns the time at which the answer was known to be current. That is the time
+// request, asOf returns the time at which the answer was known to be current. That is the time
 // passed to [NoteAge], or the current time if the source did not call it.
-func WithAge(ctx context.Context) (_ context.Context, trueAt func() time.Time) {
+func WithAge(ctx context.Context) (_ context.Context, asOf func() time.Time) {
 	noted := new(atomic.Pointer[time.Time])
 	return context.WithValue(ctx, ageKey{}, noted), func() time.Time {
 		if at := noted.Load(); at != nil {

@@ -12,15 +12,15 @@ import (
 	"modmirror/mirror/fetch/resolve"
 )
 
-// Pushed makes the cluster forget its cached answers about a repository after a git push. root is
-// the module path of the repository.
+// Pushed invalidates the cluster's cached answers about a repository after a git push. root is the
+// module path of the repository.
 func (im *Importer) Pushed(ctx context.Context, root string) {
 	im.fetcher.config.Resolver.Pushed(ctx, root)
 }
 
-// FetchTag fetches a private version from its source, ignoring any cached "not found". A push event
-// spells the path like the repository name. If the go.mod capitalizes it differently, FetchTag
-// retries with that spelling.
+// FetchTag fetches a private version from its source, ignoring any cached "not found". The path in
+// mv comes from a push event, so it is capitalized like the repository name. If the go.mod
+// capitalizes the path differently, FetchTag retries with that spelling.
 func (im *Importer) FetchTag(ctx context.Context, mv module.Version) error {
 	ctx = fairshare.For(ctx, "webhook")
 	err := im.fetchTag(ctx, mv)

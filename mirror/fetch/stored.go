@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/store/upkeep"
 )
 
-// openPublished opens a published artifact. If its blob is missing or damaged, it asks the peers
-// and the bucket.
+// openPublished opens a published artifact. If the local blob is missing or damaged, it fetches a
+// copy from a peer or the bucket.
 func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k artifact.Kind) (Artifact, error) {
 	a, err := f.openStored(ctx, man, k)
 	if !errors.Is(err, artifact.ErrDamaged) || !k.IsBlob(man.Ref(k).Size) {
@@ -68,8 +68,8 @@ type notCachedError struct{}
 func (notCachedError) Error() string { return "published, but not in this node's cache" }
 func (notCachedError) Unwrap() error { return upkeep.ErrMissing }
 
-// fetchFromPeer copies a blob from a peer or the bucket, and opens it. If none has the blob, it
-// wraps the given error, which says why the local copy could not be opened.
+// fetchFromPeer copies a blob from a peer or the bucket, and opens it. openErr is the reason why
+// the local copy could not be opened. If no source has the blob, the returned error wraps openErr.
 func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 	openErr error) (Artifact, error) {
 	if f.config.Placement != nil {
@@ -91,7 +91,8 @@ func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k ar
 	return Artifact{}, retry.Either(fmt.Errorf("%w; other nodes: %v", openErr, err), err)
 }
 
-// OpenZip opens the zip of a held version. The file is nil if this node has no disk space for it.
+// OpenZip opens the zip of a stored version. The file is nil if the zip had to be fetched and this
+// node has no disk space for it.
 func (f *Fetcher) OpenZip(ctx context.Context, man artifact.Manifest) (*os.File, error) {
 	a, err := f.openPublished(ctx, man, artifact.Zip)
 	return a.File, err

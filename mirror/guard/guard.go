@@ -72,7 +72,7 @@ type Catalog interface {
 // Source looks up module metadata on remote hosts. It must not store zips. An error matches
 // [io/fs.ErrNotExist] only if the host reports that the module or version does not exist.
 type Source interface {
-	// Record returns the record of a public version in its checksum database.
+	// Record looks up a public version in the checksum database and returns its record.
 	Record(ctx context.Context, mv module.Version) (artifact.Record, error)
 	// Resolve returns the .info file for a version or commit.
 	Resolve(ctx context.Context, mv module.Version) ([]byte, error)
@@ -167,7 +167,8 @@ func (g *Guard) RulesEpoch() uint64 {
 	return epoch
 }
 
-// IsRefusal reports whether err is the refusal of a version, and not a failure to decide.
+// IsRefusal reports whether err means that a version was refused, as opposed to a failure that
+// prevented a decision.
 func IsRefusal(err error) bool {
 	return errors.As(err, new(*artifact.RefusedError)) || errors.As(err, new(*artifact.RemovedError)) ||
 		errors.As(err, new(*shadow.Error))

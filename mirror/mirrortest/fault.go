@@ -61,9 +61,9 @@ func (u *Upstream) Down(down bool) {
 	u.faults.down = down
 }
 
-// Status makes every request whose path begins with prefix get this status and plain text, with
-// optional header fields as name, value pairs. Code 0 removes the fault. A later call for the same
-// prefix replaces the earlier one. The longest matching prefix wins.
+// Status makes the upstream respond with the given status code and plain-text body to every request
+// whose path begins with prefix. header holds optional name, value pairs. Code 0 removes the fault.
+// A later call for the same prefix replaces the earlier one. The longest matching prefix wins.
 func (u *Upstream) Status(prefix string, code int, body string, header ...string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -91,19 +91,19 @@ func (u *Upstream) Redirect(prefix, base string) {
 	}
 }
 
-// Tamper passes the bytes of an artifact through f, which may change its argument, before they are
-// served.
+// Tamper passes the bytes of an artifact through f before they are served. f may modify its
+// argument.
 func (u *Upstream) Tamper(m module.Version, k artifact.Kind, f func([]byte) []byte) {
 	u.setFault(m, k, func(x *fault) { x.tamper = f })
 }
 
-// Stall stops the answer after the given number of body bytes, until [Upstream.Release] or until
-// the client disconnects. With a negative number not even the header is sent.
+// Stall pauses the response after the given number of body bytes, until [Upstream.Release] is
+// called or the client disconnects. If after is negative, not even the header is sent.
 func (u *Upstream) Stall(m module.Version, k artifact.Kind, after int) {
 	u.setFault(m, k, func(x *fault) { x.stall, x.stallAt = true, after })
 }
 
-// Release ends the faults set by [Upstream.Stall], [Upstream.Drip] and [Upstream.Endless].
+// Release clears the faults set by [Upstream.Stall], [Upstream.Drip] and [Upstream.Endless].
 func (u *Upstream) Release() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -125,7 +125,8 @@ func (u *Upstream) Drip(m module.Version, k artifact.Kind, bytes int, pause time
 	u.setFault(m, k, func(x *fault) { x.chunkSize, x.chunkPause = bytes, pause })
 }
 
-// Truncate declares the whole length, and closes the connection after the given number of bytes.
+// Truncate declares the full Content-Length, but closes the connection after the given number of
+// bytes.
 func (u *Upstream) Truncate(m module.Version, k artifact.Kind, after int) {
 	u.setFault(m, k, func(x *fault) { x.truncate, x.truncateAt = true, after })
 }
@@ -157,7 +158,7 @@ func (u *Upstream) HTML(m module.Version, k artifact.Kind) {
 	u.setFault(m, k, func(x *fault) { x.html = true })
 }
 
-// Heal ends all faults, including running stalls.
+// Heal clears all faults and unblocks any stalled responses.
 func (u *Upstream) Heal() {
 	u.Release()
 	u.mu.Lock()

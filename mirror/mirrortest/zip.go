@@ -15,8 +15,9 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// Zip returns the module zip that the go command would make of these files. Equal files give equal
-// bytes. It panics on files that no module may have; see [RawZip] for those.
+// Zip returns the module zip that the go command would create from files. The output is
+// deterministic. Zip panics if the files are not allowed in a module; use [RawZip] to build an
+// invalid zip.
 func Zip(m module.Version, files map[string]string) []byte {
 	b, err := makeZip(m, files)
 	if err != nil {
@@ -35,7 +36,7 @@ func makeZip(m module.Version, files map[string]string) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// ZipSum returns the go.sum hash of a zip. For an unreadable zip it returns the hash of no files.
+// ZipSum returns the go.sum hash of a zip. An unreadable zip is hashed as if it were empty.
 func ZipSum(b []byte) string {
 	if h, err := hashZip(b); err == nil {
 		return h

@@ -17,10 +17,10 @@ import (
 // OpenCentre configures an edge to fetch all modules, public and private, from the central mirror
 // at rawURL. Each request carries the token that bearer returns.
 //
-// The answers of a centre differ from those of other upstreams in three ways:
-//   - Its 403 is a decision about the content, so the client gets the whole text.
-//   - Its 401 concerns the edge's token and not the client's, so it is an outage.
-//   - A 403 or 404 that a load balancer or a firewall has sent in its place is an outage too.
+// Responses from the central mirror are treated specially in three ways:
+//   - A 403 is a decision about the module, so its full message is passed on to the client.
+//   - A 401 rejects the edge's token rather than the client's, so it is reported as an outage.
+//   - A 403 or 404 from a load balancer or firewall in front of the mirror is an outage too.
 func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Config) (*List, *Router, error) {
 	u, err := url.Parse(withScheme(strings.TrimSpace(rawURL)))
 	switch {
@@ -52,7 +52,7 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 // looking up the newest commit. The edge requests that commit separately if a client needs it.
 const taggedHeader = "Modmirror-Tagged"
 
-// requestIDLine begins the last line of each error that a mirror sends.
+// requestIDLine is the prefix of the last line in every error response from a mirror.
 const requestIDLine = "request id: "
 
 var errNotCentre = errors.New("this answer is not from a modmirror; the centre may be down")

@@ -50,7 +50,7 @@ type Error struct {
 	sentAt time.Time
 }
 
-// Error returns one line without secrets.
+// Error returns a single-line message that contains no credentials.
 func (e *Error) Error() string {
 	s := e.URL
 	if e.Status != 0 && e.Status != http.StatusOK {
@@ -109,7 +109,8 @@ func classOf(status int) error {
 	return artifact.ErrMalformed
 }
 
-// portalError returns the error for a response that cannot come from a module proxy.
+// portalError returns the error for a response that cannot have come from a module proxy, such as
+// the login page of a captive portal.
 func portalError(source, url, format string, args ...any) *Error {
 	e := malformedError(source, url, format, args...)
 	e.portal = true
@@ -163,10 +164,11 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 	return e
 }
 
-// plainReason returns the first line of a text/plain body, cut to 600 bytes, if it is printable.
-// Later lines address the upstream's direct clients: another mirror puts advice and a request id
-// there. A line that ends with a colon is joined with the next one, which has the cause. An
-// example is "git ls-remote -q origin: exit status 128:".
+// plainReason returns the first line of a text/plain body, truncated to 600 bytes, or "" if the
+// line is not printable. Later lines are dropped because they are meant for the upstream's direct
+// clients: another mirror, for example, puts advice and a request ID there. However, a line that
+// ends with a colon, such as "git ls-remote -q origin: exit status 128:", is joined with the next
+// line, which states the cause.
 func plainReason(contentType string, body []byte) string {
 	t, params, err := mime.ParseMediaType(contentType)
 	charset := strings.ToLower(params["charset"])

@@ -100,8 +100,8 @@ func (s *httpSource) credential() credential.Login {
 	return s.login()
 }
 
-// url returns the URL of q, escaped as by the go command: "!" becomes %21 for a module proxy, but
-// not for a checksum database.
+// url returns the URL for q, escaped the way the go command does it: "!" becomes %21 for a module
+// proxy, but not for a checksum database.
 func (s *httpSource) url(q request) *url.URL {
 	escaped := (&url.URL{Path: q.path}).EscapedPath()
 	if q.kind == "sumdb" {
@@ -167,8 +167,8 @@ func (s *httpSource) send(ctx context.Context, q request) (*response, error) {
 	resp, err := s.sendOnce(ctx, q, login)
 
 	if e, ok := errors.AsType[*Error](err); ok && ctx.Err() == nil && e.refusesLogin() {
-		if now := s.credential(); now != login {
-			return s.sendOnce(ctx, q, now)
+		if current := s.credential(); current != login {
+			return s.sendOnce(ctx, q, current)
 		}
 	}
 	return resp, err

@@ -18,7 +18,7 @@ type summary struct {
 	pruned  bool // the go.mod lists all modules that its packages need (go.dev/ref/mod#graph-pruning)
 }
 
-// summarize returns the summary of the go.mod of a main module.
+// summarize extracts a summary from the main module's go.mod.
 func summarize(f *modfile.File) *summary {
 	s := &summary{pruned: f.Go != nil && (&gomod.File{Go: f.Go.Version}).Pruned()}
 	for _, r := range f.Require {
@@ -27,7 +27,8 @@ func summarize(f *modfile.File) *summary {
 	return s
 }
 
-// mainModule is the module that is built. Only its replace and exclude directives count.
+// mainModule is the module being built. The replace and exclude directives of all other modules are
+// ignored.
 type mainModule struct {
 	*summary
 	path    string

@@ -33,8 +33,8 @@ func OpenCatalog(dir string) (*replicate.Catalog, error) {
 // ErrNoCatalog means that a directory is not the data directory of a mirror.
 var ErrNoCatalog = errors.New("there is no catalog.db; name the directory that modmirror serve uses")
 
-// HasCatalog returns an error if dir is not the data directory of a mirror. Commands that only
-// read call it first, so that they do not create one.
+// HasCatalog returns an error if dir is not the data directory of a mirror. Read-only commands call
+// it first, so that they do not create a data directory by accident.
 func HasCatalog(dir string) error {
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("--data-dir: %w; name the directory that modmirror serve uses", err)
@@ -87,7 +87,7 @@ func openChecked(ctx context.Context, path string, progress *progress.Bar) (*che
 	return c, nil
 }
 
-// check checks the rows of the catalog, and fills in manifest and blobs.
+// check validates the rows of the catalog, and fills in c.manifest and c.blobs.
 func (c *checkedCatalog) check(ctx context.Context, progress *progress.Bar) (err error) {
 	for err := range c.Check(ctx, func(done, _ int) { progress.Set(done) }) {
 		return fmt.Errorf("the catalog is damaged: %w", err) // the first error is enough

@@ -58,11 +58,11 @@ type DrillReport struct {
 	Restore RestoreReport `json:"restore"`
 	// Ready is how long the restored mirror took to start, in seconds.
 	Ready     float64 `json:"readySeconds"`
-	Asked     int     `json:"askedVersions"`
+	Asked     int     `json:"askedVersions"` // number of versions in the verified sample
 	Artifacts int     `json:"artifacts"`
 	Lookups   int     `json:"lookups"`
 	Bytes     int64   `json:"bytes"`
-	Ask       float64 `json:"askSeconds"`
+	Ask       float64 `json:"askSeconds"` // time taken to verify the sample
 	// Seconds is the total time needed to restore the backup and start the mirror.
 	Seconds float64 `json:"seconds"`
 

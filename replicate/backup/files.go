@@ -21,7 +21,8 @@ type files interface {
 	// entries returns the base names of a directory's entries.
 	entries(ctx context.Context, dir string) ([]string, error)
 
-	// generationNames returns the generations of an unencrypted backup that were completed.
+	// generationNames lists the completed generations in an unencrypted backup directory. A
+	// generation is the result of one backup run.
 	generationNames(ctx context.Context) ([]string, error)
 
 	// create writes a new file, while replace may overwrite an existing one. Both are atomic and
@@ -31,7 +32,8 @@ type files interface {
 	remove(ctx context.Context, name string) error
 }
 
-// readAll reads at most limit+1 bytes of a file.
+// readAll reads at most limit+1 bytes of a file. The extra byte lets the caller detect a file that
+// exceeds the limit.
 func readAll(ctx context.Context, d files, name string, limit int64) ([]byte, error) {
 	f, err := d.open(ctx, name)
 	if err != nil {

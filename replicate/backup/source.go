@@ -39,7 +39,7 @@ func (s *Source) Close() (err error) {
 	return err
 }
 
-// blobSource provides unchecked blobs. The copier checks them.
+// blobSource provides blobs without verifying them. The copier verifies each blob as it copies it.
 type blobSource interface {
 	String() string
 	Blob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error)
@@ -53,7 +53,7 @@ type Node interface {
 	// Catalog streams the node's catalog, in the format of [replicate.Catalog.Send].
 	Catalog(ctx context.Context) (io.ReadCloser, error)
 
-	// Blob returns the bytes that the node has for ref. It need not check them.
+	// Blob streams the node's copy of the blob ref. It need not verify the contents.
 	Blob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error)
 
 	// BucketBlob is like Blob, but the node falls back to its bucket if it has no local copy.
@@ -125,7 +125,7 @@ func (b nodeBucket) Blob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, 
 // maxCatalog is the size of the largest file that bbolt can read, in bytes.
 const maxCatalog = 1 << 46
 
-// receiveFrom receives the catalog of a node as a file at path.
+// receiveFrom downloads the catalog of n and writes it to path.
 func receiveFrom(ctx context.Context, n Node, path string) error {
 	body, err := n.Catalog(ctx)
 	if err == nil {

@@ -35,10 +35,10 @@ import (
 //	    of another cluster (sites.go).
 //	12  All kinds. The tokens of a person have the claims of the last sign-in (claims.go).
 //
-// A node registers the level that it supports. The leader raises the level to the highest one that
-// all members and registered nodes support, reachable or not, and Apply checks that again. A node
-// that supports less than the cluster's level is refused, by Apply and by its peers. An entry,
-// catalog or snapshot of an unsupported level stops a node with an explanation.
+// Each node registers the highest level that it supports. The leader proposes the highest level
+// that all members and registered nodes support, reachable or not, and Apply repeats that check.
+// Both Apply and the peers refuse a node that does not support the cluster's level. A node that
+// encounters an entry, catalog or snapshot of an unsupported level stops with an explanatory error.
 //
 // If the leader dies before the command is committed, the next leader proposes it again.
 const (
@@ -132,7 +132,7 @@ func (s nodeTable) Level() int {
 	return firstLevel
 }
 
-// setLevel writes the level, and makes the buckets that it adds.
+// setLevel stores the feature level, and creates any missing bbolt buckets that the level needs.
 func (s nodeTable) setLevel(level int) error {
 	for _, name := range bucketsAt(level) {
 		if _, err := s.bolt.CreateBucketIfNotExists(name); err != nil {
@@ -169,7 +169,7 @@ func checkLevelRow(v []byte) error {
 	return nil
 }
 
-// applyLevel raises the level, if all nodes that the catalog knows support it.
+// applyLevel raises the feature level, provided that all members and registered nodes support it.
 func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 	have := s.Level()
 	if c.Level <= int64(have) {

@@ -14,18 +14,18 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// TokenKind identifies how a token was created. Every kind except CI is called an owned token,
-// because it has an owner instead of a name. An owned token always expires, and its ID is a prefix
-// of its hash.
+// TokenKind identifies how a token was created. Tokens of every kind except CI are called owned
+// tokens, because they have an owner instead of a name. An owned token always expires, and its ID
+// is a prefix of its hash.
 type TokenKind byte
 
-// The kinds of tokens. The meaning of a number never changes.
+// Token kinds. The numeric values are stored in the catalog and must not change.
 const (
 	CI       TokenKind = iota // a named token created by an operator
 	Personal                  // created by its owner; the secret starts with mmt_p_
 	Session                   // a browser cookie; the secret starts with mmt_s_
-	// Rotated is the old secret of a CI token that has been given a new one. It remains valid for a
-	// grace period.
+	// Rotated is the previous secret of a CI token whose secret has been replaced. It remains valid
+	// for a grace period.
 	Rotated
 )
 
@@ -59,8 +59,8 @@ func NewSessionSecret() (secret string, hash [sha256.Size]byte) {
 	return newSecret(sessionSecretPrefix)
 }
 
-func newSecret(mark string) (string, [sha256.Size]byte) {
-	secret := mark + rand.Text()
+func newSecret(prefix string) (string, [sha256.Size]byte) {
+	secret := prefix + rand.Text()
 	return secret, sha256.Sum256([]byte(secret))
 }
 
@@ -72,8 +72,8 @@ func IsOwnedSecret(credential string) bool {
 // HashID returns the ID of an owned token, given the hash of its secret.
 func HashID(hash [sha256.Size]byte) string { return hex.EncodeToString(hash[:8]) }
 
-// Holder returns the name under which t acts, such as "token ci" or "person alice@example.com". It
-// is also the owner of the tokens that are made with t.
+// Holder returns the name under which t acts, such as "token ci" or "person alice@example.com".
+// Tokens that are created using t get this name as their owner.
 func (t Token) Holder() string {
 	if t.Kind == CI {
 		return ciPrefix + t.Name
@@ -290,7 +290,8 @@ func (s ownedTokens) delete(all ...Token) (err error) {
 	return err
 }
 
-// deleteAll deletes the tokens of an owner. Below peopleLevel there are none.
+// deleteAll deletes all tokens of an owner. It does nothing if the feature level is below
+// peopleLevel, which introduced owned tokens.
 func (s ownedTokens) deleteAll(owner string) error {
 	all, err := s.byOwner(owner)
 	if err != nil {

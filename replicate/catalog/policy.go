@@ -78,7 +78,8 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 		return res, err
 	}
 
-	// The row ends with the time of the policy, and the start time of each rule.
+	// The row ends with the time at which the policy was installed, followed by the time at which
+	// each rule first took effect.
 	started := map[string]int64{}
 	for _, r := range last.Rules {
 		started[r.Key] = r.Since.UnixMicro()
@@ -109,8 +110,8 @@ func (s retention) policy(version int64) (artifact.Policy, error) {
 	return parsePolicy(k, v)
 }
 
-// parsePolicy parses a row of bucketPolicies. The row has a hash, because a damaged pattern would
-// still parse, and silently disable its rule.
+// parsePolicy parses a row of bucketPolicies. The row starts with a SHA-256 checksum. Without it, a
+// corrupted pattern would still parse, and would silently disable its rule.
 func parsePolicy(key, value []byte) (artifact.Policy, error) {
 	d := artifact.Decoder{Rest: value}
 	want := d.Take(sha256.Size)
@@ -141,7 +142,7 @@ func (k *checker) checkPolicyRow(key, value []byte) error {
 // Policies reads the versions of the policy.
 type Policies struct{ reader *Reader }
 
-// Policies returns the reader of the policy.
+// Policies returns a reader for the stored policy versions.
 func (c *Reader) Policies() Policies { return Policies{c} }
 
 // Epoch returns a counter that increases whenever the policy changes.

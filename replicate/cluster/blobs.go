@@ -112,14 +112,14 @@ func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, 
 	if a, registered := puller.arrivals.begin(ref.Digest, nil); registered {
 		defer a.end()
 	}
-	far := from.Zone != puller.raft.Members.Zone
-	if far {
+	crossZone := from.Zone != puller.raft.Members.Zone
+	if crossZone {
 		body = &wanCounter{Reader: body, limit: puller.WAN}
 	}
 
 	wasMissing := puller.store.Durable(ref) != nil
 	err := s.mirror.Admit(r.Context(), man, k, ref, body, "node "+from.Name)
-	if err == nil && wasMissing && far {
+	if err == nil && wasMissing && crossZone {
 		puller.spread.Add(1)
 	}
 	return err

@@ -17,7 +17,8 @@ type Problem struct {
 	Text string `json:"text"` // what is wrong and how to fix it
 }
 
-// reportedProblems returns the problems of reachable members. Equal problems are listed once.
+// reportedProblems returns the problems that reachable members report. Each distinct problem is
+// listed once, prefixed with the names of the affected members.
 func reportedProblems(v View) (out []string) {
 	names := map[string][]string{}
 	for _, m := range v.Nodes {
@@ -68,8 +69,8 @@ func zoneRisks(v View) (out []string) {
 // maxClockSkew is how far the clocks of nodes may differ before it is a problem.
 const maxClockSkew = time.Minute
 
-// clockProblem returns a message if the catalog's newest time is ahead of this node's clock, or
-// "".
+// clockProblem returns a message if the newest timestamp in the catalog is more than maxClockSkew
+// ahead of this node's clock. Otherwise it returns "".
 func clockProblem(catalog, now time.Time) string {
 	ahead := catalog.Sub(now).Round(time.Second)
 	if ahead <= maxClockSkew {
@@ -128,7 +129,7 @@ func problems(v View) (out []string) {
 // generous because large zips take minutes on a slow link.
 const lagWarningAge = 30 * time.Minute
 
-// Roughly returns d in its largest unit, such as 45m or 3d.
+// Roughly formats d as a whole number of a single unit, such as 45m or 3d.
 func Roughly(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour:

@@ -56,7 +56,8 @@ func (p *Puller) hasIntact(ctx context.Context, ref artifact.Ref) bool {
 	return p.store.DurableIntact(ctx, ref) == nil
 }
 
-// FromOtherZones returns how many blobs this node has received from other zones since its boot.
+// FromOtherZones returns how many blobs this node has received from other zones since it started.
+// pulled counts the blobs that it downloaded, and spread counts those that peers uploaded to it.
 func (p *Puller) FromOtherZones() (pulled, spread int64) { return p.pulled.Load(), p.spread.Load() }
 
 // Arriving returns the number of blobs that are being pulled from other zones or uploaded by peers.

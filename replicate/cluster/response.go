@@ -137,7 +137,7 @@ func ReadBody(r *http.Request, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// ReadJSON decodes the body of a request into v, like [ReadBody].
+// ReadJSON reads the body of a request with [ReadBody], and decodes it into v.
 func ReadJSON(r *http.Request, limit int64, v any) error {
 	b, err := ReadBody(r, limit)
 	if err != nil {

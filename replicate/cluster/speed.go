@@ -14,9 +14,10 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// Speed detects whether this node is slow. A slow node would delay every new module that it fetches
-// for the cluster, so it is chosen as an owner only if no other node can fetch. A frozen node
-// cannot report that it is slow, so peers also treat a node as slow if its status is overdue.
+// Speed detects whether this node is slow. Each new module is fetched for the whole cluster by one
+// node, its owner. A slow owner would delay that fetch, so a slow node is chosen only if no other
+// node can fetch. A frozen node cannot report that it is slow, so peers also treat a node as slow
+// if its status is overdue.
 type Speed struct {
 	members      *Members
 	replica      *replicate.Node

@@ -184,7 +184,7 @@ func (n *bootstrapper) draftProposal(states map[string]formState) (p Proposal, o
 		return p, false
 	}
 
-	free := []Member{self.Member()}
+	candidates := []Member{self.Member()}
 	for id, st := range states {
 		switch {
 		case st.Hello.Cluster != "" || st.Formed:
@@ -195,15 +195,15 @@ func (n *bootstrapper) draftProposal(states map[string]formState) (p Proposal, o
 			n.warn("another node expects another number of nodes: start all with the same --bootstrap-expect",
 				"node", st.Hello.String(), "expect", n.expect, "other", st.Expect)
 		case slices.Contains(st.Sees, self.Node) && id == st.Hello.Node && st.Hello.Address != "":
-			free = append(free, st.Hello.Member())
+			candidates = append(candidates, st.Hello.Member())
 		}
 	}
 
-	slices.SortFunc(free, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
-	if len(free) < n.expect || free[0].ID != self.Node {
+	slices.SortFunc(candidates, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
+	if len(candidates) < n.expect || candidates[0].ID != self.Node {
 		return p, false
 	}
-	return Proposal{Cluster: rand.Text(), Expect: n.expect, Servers: free[:n.expect:n.expect]}, true
+	return Proposal{Cluster: rand.Text(), Expect: n.expect, Servers: candidates[:n.expect:n.expect]}, true
 }
 
 // resumeProposal takes the next step for a proposal that this node has already accepted. If the

@@ -13,8 +13,8 @@ import (
 // This file contains the first half of each round of [Form]: a node without a cluster polls the
 // nodes in --join, to learn which of them are running and whether they already have a cluster.
 
-// addresses returns the addresses to poll: those from --join, and those of the nodes in the
-// accepted proposal.
+// addresses returns the addresses to poll: those from --join, plus the servers of the founding
+// proposal that this node has accepted, if any. It also updates n.maxAddresses for possibleNodes.
 func (n *bootstrapper) addresses(ctx context.Context, accepted *record) []string {
 	addrs, err := n.seeds.Resolve(ctx, n.config.Resolver)
 	if err != nil {
@@ -31,13 +31,13 @@ func (n *bootstrapper) addresses(ctx context.Context, accepted *record) []string
 	return slices.Compact(addrs)
 }
 
-// pollAll polls the given addresses, and returns the states of the other nodes that responded, by
-// id.
+// pollAll polls the given addresses, and returns the states of the other nodes that responded,
+// keyed by node ID. It also updates n.reachableIDs and n.addressCount.
 func (n *bootstrapper) pollAll(ctx context.Context, addrs []string) map[string]formState {
 	self := n.link.Self()
 	states := map[string]formState{}
 	addressCount := map[string]int{}
-	var mu sync.Mutex // guards seen and addressCount
+	var mu sync.Mutex // guards states and addressCount
 	var g errgroup.Group
 	g.SetLimit(16)
 

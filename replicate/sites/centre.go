@@ -12,7 +12,7 @@
 //   - A node refuses to sign if it knows that another node has newer rules.
 //   - Older rules never replace newer ones.
 //   - A site enforces rules as soon as it receives them, even if it cannot commit them.
-//   - Removals that an operator has made at the site stay.
+//   - Adopting rules never undoes a removal that an operator has made at the site.
 package sites
 
 import (
@@ -81,7 +81,8 @@ func (c *Centre) Key(ctx context.Context) (verifier string, err error) {
 	return key.Verifier, err
 }
 
-// ReplaceKey makes a new signing key, and returns its verifier key.
+// ReplaceKey generates a new signing key, and returns its verifier key. by identifies who requested
+// the change.
 func (c *Centre) ReplaceKey(ctx context.Context, by string) (verifier string, err error) {
 	if err := c.config.Host.Sync(ctx); err != nil {
 		return "", err
@@ -126,7 +127,8 @@ func (c *Centre) makeKey(ctx context.Context, replaces, by string) (verifier str
 
 func now() time.Time { return time.Now().UTC().Round(0) }
 
-// Sign returns a signed statement about body. For rules, use [Centre.SignRules].
+// Sign returns a signed [rules.Statement] that contains the SHA-256 of body. To sign rules, use
+// [Centre.SignRules].
 func (c *Centre) Sign(ctx context.Context, kind, forWhom string, body []byte) ([]byte, error) {
 	return c.sign(ctx, rules.Statement{Kind: kind, For: forWhom, Digest: sha256.Sum256(body)})
 }

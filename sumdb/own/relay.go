@@ -80,12 +80,12 @@ func (db *DB) localOrRelayed(ctx context.Context, name, path string, private boo
 
 	timer := time.AfterFunc(relayAfter, askPeer)
 	data, err = local(raceCtx)
-	asked := !timer.Stop()
+	peerAsked := !timer.Stop()
 	if !errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, context.Canceled) {
 		return data, false, err
 	}
 
-	if !asked {
+	if !peerAsked {
 		askPeer()
 	}
 	if b, ok := <-peerResponse; ok {

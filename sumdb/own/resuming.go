@@ -64,8 +64,9 @@ func (db *DB) isResuming(ctx context.Context, name string) bool {
 	return wasRestored && mayPredateRestore
 }
 
-// awaitTakeover blocks while the named database is being recovered from the bucket. A client may
-// have a head whose records this node will have only afterwards.
+// awaitTakeover blocks while the named database is being recovered from the bucket, for at most
+// ownerWait. Requests must wait, because a client may already have seen a tree head that covers
+// records which this node has yet to recover.
 func (db *DB) awaitTakeover(ctx context.Context, name string) error {
 	begin := time.Now()
 	for db.isResuming(ctx, name) {

@@ -22,14 +22,14 @@ type MoveSite struct {
 	Store string
 }
 
-// MoveSiteOf adds an old proxy to s.
+// MoveSiteOf wraps s in a MoveSite, and starts an empty proxy to migrate from.
 func MoveSiteOf(s *Site) *MoveSite {
 	m := &MoveSite{Site: s, Old: mirrortest.New(), Store: filepath.Join(s.Dir, "store")}
 	s.T.Cleanup(m.Old.Close)
 	return m
 }
 
-// Write writes a file, creates its directory if needed, and returns name.
+// Write writes text to the named file, creating its directory if needed. It returns name.
 func (s *MoveSite) Write(name, text string) string {
 	s.T.Helper()
 	if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o600)); err != nil {

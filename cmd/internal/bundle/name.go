@@ -105,7 +105,7 @@ func (p Place) maxSize() int64 {
 
 var errName = errors.New("a bundle has no file with such a name")
 
-// ParseName is the inverse of [Place.Name], for a bundle with these checksum databases.
+// ParseName is the inverse of [Place.Name]. databases lists the bundle's checksum databases.
 func ParseName(name string, databases []Database) (Place, error) {
 	isDots := func(element string) bool { return strings.Trim(element, ".") == "" }
 	if len(name) > maxName || strings.Contains(name, `\`) || slices.ContainsFunc(strings.Split(name, "/"), isDots) {

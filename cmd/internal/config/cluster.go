@@ -25,8 +25,8 @@ const (
 	RoleReplica = "replica"
 )
 
-// These are the values of --on-quorum-loss. It decides what a node does when it has verified an
-// artifact but cannot commit it because there is no quorum.
+// Values for --on-quorum-loss, which selects what a node does when it has verified an artifact but
+// cannot commit it because there is no quorum.
 const (
 	// LossPassThrough serves the artifact, marked as uncommitted, and commits it later.
 	LossPassThrough = "passthrough"

@@ -8,8 +8,8 @@ import (
 
 const groupKey = "modmirror-group"
 
-// Group calls declare, and lists the flags that it adds under the given title in the help text. If
-// calls are nested, the innermost title is used.
+// Group adds the flags that declare defines to fs, and lists them under the given title in the help
+// text. If calls are nested, the innermost title is used.
 func Group(fs *pflag.FlagSet, title string, declare func(*pflag.FlagSet)) {
 	added := pflag.NewFlagSet("", pflag.ContinueOnError)
 	added.SortFlags = false

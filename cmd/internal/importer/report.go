@@ -158,8 +158,8 @@ func (r Report) Print(w io.Writer) error {
 	return err
 }
 
-// IsRefused reports whether an error of a [Target] means that the mirror does not serve the
-// version.
+// IsRefused reports whether an error returned by a [Target] means that the mirror refuses to serve
+// the version.
 func IsRefused(err error) bool {
 	return errors.Is(err, artifact.ErrPolicy) || errors.Is(err, artifact.ErrBadRequest)
 }

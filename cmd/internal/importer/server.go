@@ -48,7 +48,8 @@ func NewServer(m *fetch.Importer, prove Prover) *Server {
 	}
 }
 
-// State returns the [State] of a version.
+// State returns the [State] of the requested version: which of its files the mirror already stores,
+// and their hashes.
 func (s *Server) State(r api.Request) (any, error) {
 	return s.state(r.Context(), moduleOf(r.URL.Query()))
 }

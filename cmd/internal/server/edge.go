@@ -187,7 +187,8 @@ const edgeMarker = "edge.txt"
 
 // checkKindOfDir refuses to run a caching edge on a full mirror's data directory, because the edge
 // would evict its zips. It also refuses the reverse, because an edge's catalog lists zips that are
-// no longer on disk.
+// no longer on disk. When a caching edge first uses a directory, checkKindOfDir creates the
+// edgeMarker file in it.
 func checkKindOfDir(c config.Node) error {
 	marker := filepath.Join(c.DataDir, edgeMarker)
 	_, err := os.Stat(marker)

@@ -42,8 +42,8 @@ func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
 	})
 }
 
-// storedOrigins resolves module aliases in the same way as the guard, for the commands "remove",
-// "who" and "affected".
+// storedOrigins lets the commands "remove", "who" and "affected" resolve module aliases in the same
+// way as package guard does.
 type storedOrigins struct {
 	replicate.Reader
 	entries *private.List

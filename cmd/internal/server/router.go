@@ -14,7 +14,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// router dispatches the requests of the client port.
+// router dispatches the requests that arrive on the client port.
 type router struct {
 	table   []Route
 	byPath  map[string]http.Handler // routes whose pattern specifies an HTTP method
@@ -31,7 +31,8 @@ type pageRoute struct {
 // Routes returns the route table of n.
 func (n *Node) Routes() []Route { return n.router.table }
 
-// openRoutes starts to serve the route table on both ports. All other parts must be open.
+// openRoutes starts serving the routes on the client port and the internal port. All other
+// components of the node must already be open.
 func (n *Node) openRoutes() error {
 	importer := fetch.NewImporter(n.mirror.Fetcher())
 	hook, err := webhook.Open(importer, n.config.Access.WebhookSecret, n.log)
@@ -65,8 +66,8 @@ func (n *Node) openRoutes() error {
 	return nil
 }
 
-// add registers a route on the client port, behind a check for the required credential. It panics
-// if that kind of handler does not support the check.
+// add registers a route on the client port, behind a check for the credential that the route
+// requires. It panics if the check is not supported for the route's kind of handler.
 func (rt *router) add(route Route, m *mirror.Mirror, adminPort *api.ClientPort, pages pageGuard) {
 	h := route.handler.raw
 	method, path, hasMethod := strings.Cut(route.Pattern, " ")

@@ -19,8 +19,8 @@ import (
 	"modmirror/mirror/web/pages"
 )
 
-// These are the timeouts of the routes that manage the cluster's rules. Both are shorter than the
-// CLI's one-minute timeout.
+// Timeouts for the routes that manage the cluster's rules. Both are shorter than the CLI's
+// one-minute timeout.
 const (
 	shortTimeout = 30 * time.Second
 	longTimeout  = 50 * time.Second

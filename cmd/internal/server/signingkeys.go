@@ -40,7 +40,8 @@ func readSigningKeys(c *config.Node) (k signingKeys, err error) {
 	return k, nil
 }
 
-// signers holds the parts of the own checksum database that a reload replaces.
+// signers holds the witness clients and key file paths for the cluster's own checksum database.
+// They are updated whenever the configuration is reloaded.
 type signers struct {
 	witnesses *witness.Group
 	// files lists every key file used so far. Replaced files are kept, because error messages may
@@ -76,5 +77,6 @@ func (s *signers) open(n *baseLayer, k signingKeys) {
 	s.redactor.Store(strings.NewReplacer(pairs...))
 }
 
-// hideFiles hides the names of the key files in text, because /status and the page are public.
+// hideFiles redacts the paths of key files from text, so that it can be shown publicly in /status
+// and on the web pages.
 func (s *signers) hideFiles(text string) string { return s.redactor.Load().Replace(text) }

@@ -207,7 +207,7 @@ func (s *keySet) close() {
 	}
 }
 
-// fetch asks the issuer for its keys.
+// fetch downloads the issuer's keys from the URL in its discovery document.
 func (s *keySet) fetch(ctx context.Context, now time.Time) (saved savedKeys, keys []jose.JSONWebKey, err error) {
 	if err := s.health.Admit(ctx, s.issuer); err != nil {
 		return saved, nil, err

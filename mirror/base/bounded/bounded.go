@@ -21,7 +21,7 @@ func ReadAll(r io.Reader, limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// IsTooLarge reports whether err says that the input of [ReadAll] exceeds its limit.
+// IsTooLarge reports whether err indicates that the input of [ReadAll] exceeded the limit.
 func IsTooLarge(err error) bool {
 	_, ok := errors.AsType[tooLargeError](err)
 	return ok

@@ -42,10 +42,11 @@ const (
 // saves the four system calls that package os makes to find out that the file cannot be polled.
 const NoPoll = syscall.O_NONBLOCK
 
-// rootDisk is the real disk. No operation can leave root, not even through a symbolic link.
+// rootDisk implements Disk on the real file system. No operation can escape root, not even through
+// a symbolic link.
 type rootDisk struct{ root *os.Root }
 
-// New returns the real disk below root.
+// New returns a Disk that operates on the files under root.
 func New(root *os.Root) Disk { return rootDisk{root} }
 
 func (d rootDisk) Create(name string) (File, error) {

@@ -52,7 +52,7 @@ func (e *Error) isTransient() bool {
 	return e.Status == 0 || isBusy || e.Status >= http.StatusInternalServerError
 }
 
-// Of returns the Error in err, or nil.
+// Of returns the first [*Error] in err's chain, or nil if there is none.
 func Of(err error) *Error {
 	e, _ := errors.AsType[*Error](err)
 	return e

@@ -31,7 +31,8 @@ type largeTask struct {
 	held  bool // whether the task holds a slot; written only inside readyOnce.Do
 }
 
-// Task returns the context of a task that may call [Reserve]. The caller must call end once.
+// Task starts a task, and returns the context that the task must pass to [Reserve]. The caller must
+// call end exactly once when the task is finished, to release its slot.
 func (l *Large) Task(ctx context.Context) (_ context.Context, end func()) {
 	t := &largeTask{slots: l.slots, ready: make(chan struct{})}
 	return context.WithValue(ctx, largeKey{}, t), t.end

@@ -1,8 +1,8 @@
 // Package flight deduplicates and limits the work that requests cause.
 //
-// Concurrent requests for the same key share one run of the work, called a flight. A flight has
-// its own context and time budget, so it goes on if the first client leaves. Each client has its
-// own timeout. A queue bounds the flights that run or wait for a slot.
+// Concurrent requests for the same key share one run of the work, called a flight. A flight has its
+// own context and time budget, so it continues even if the first client disconnects. Each client
+// has its own timeout. The total number of flights that are running or waiting to run is limited.
 package flight
 
 import (
@@ -120,7 +120,7 @@ func (g *Group) Budget(k artifact.Kind) time.Duration {
 	return g.FetchBudget
 }
 
-// Slots returns the slots for fetches of kind k from the upstream.
+// Slots returns the pool that limits concurrent upstream fetches of artifacts of kind k.
 func (g *Group) Slots(k artifact.Kind) fairshare.Taker {
 	if k == artifact.Zip {
 		return g.Zips
@@ -131,7 +131,7 @@ func (g *Group) Slots(k artifact.Kind) fairshare.Taker {
 // Context returns the parent context of all flights, which Close cancels.
 func (g *Group) Context() context.Context { return g.baseCtx }
 
-// Job describes a flight. Make one with [Group.Job].
+// Job holds the key, timeouts and concurrency limit for a flight. Use [Group.Job] to create it.
 type Job struct {
 	Wait time.Duration // how long the caller of Do waits
 
@@ -198,7 +198,7 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 
 // Start is like Do, but does not wait.
 func Start[T any](j Job, work func(context.Context) (T, error)) {
-	const noClient = "" // the mirror itself wants this work done
+	const noClient = "" // background work counts toward no client's fair share
 	j.group.flights.DoChan(j.key, func() (any, error) { return run(j, noClient, work) })
 }
 
@@ -266,9 +266,9 @@ func (g *Group) enter(ctx context.Context) (leave func(), err error) {
 	}, nil
 }
 
-// Close refuses new flights and waits for the running ones. If ctx is done first, Close cancels
-// them and gives them the linger duration to stop. Callers of Do may get their results after Close
-// has returned.
+// Close rejects new flights and waits for the running ones. If ctx is done first, Close cancels
+// them and waits up to linger for them to stop. Callers of Do may get their results after Close has
+// returned.
 func (g *Group) Close(ctx context.Context, linger time.Duration) (err error) {
 	g.mu.Lock()
 	g.closed = true

@@ -58,7 +58,7 @@ func newNoModules(c *Config, lists *pathCache) *noModules {
 	}
 }
 
-// isNoModule reports whether l says that the upstream has no such module.
+// isNoModule reports whether l is the empty listing that marks a path as not being a module.
 func isNoModule(l artifact.Listing) bool {
 	return !l.Listed.IsZero() && !l.LatestAt.IsZero() && len(l.Versions) == 0 && l.Latest == nil
 }

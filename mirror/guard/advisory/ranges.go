@@ -38,8 +38,9 @@ func (a *affectedPackage) spans() (spans []span, ok bool) {
 	return spans, ok && len(spans) > 0
 }
 
-// customSpans returns the intervals of custom_ranges, or nil if any is unusable. The Go
-// vulnerability database uses this field for versions that its authors found in no module proxy.
+// customSpans returns the intervals in the entry's custom_ranges field, or nil if any of them is
+// unusable. The Go vulnerability database uses this field for versions that its maintainers could
+// not find in any module proxy.
 func (a *affectedPackage) customSpans() []span {
 	var specific struct {
 		Ranges []versionRange `json:"custom_ranges"`
@@ -49,8 +50,8 @@ func (a *affectedPackage) customSpans() []span {
 	}
 
 	spans, ok := spansOfRanges(specific.Ranges)
-	isDescribed := func(s span) bool { return s.to != nil && gitDescribeSuffix.MatchString(s.to.version) }
-	if !ok || slices.ContainsFunc(spans, isDescribed) {
+	endsAtGitDescribe := func(s span) bool { return s.to != nil && gitDescribeSuffix.MatchString(s.to.version) }
+	if !ok || slices.ContainsFunc(spans, endsAtGitDescribe) {
 		return nil
 	}
 
@@ -65,7 +66,8 @@ func (a *affectedPackage) customSpans() []span {
 // sorts such a version before v1.2.3, although it is a later commit.
 var gitDescribeSuffix = regexp.MustCompile(`-\d+-g[0-9a-f]{7,}$`)
 
-// withCustom combines the intervals of an entry with its custom ones, which are sorted.
+// withCustom combines an entry's regular intervals with those from its custom_ranges field. custom
+// must be sorted.
 //
 // If the database cannot express a fix as a Go version, the regular interval has no upper bound. We
 // close it with the first custom upper bound above its start, and add the later custom intervals.

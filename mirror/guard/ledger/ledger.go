@@ -12,8 +12,9 @@
 //
 //   - Open and Record never wait for the disk, and Close waits two seconds at most. An idle ledger
 //     writes only to expire rows.
-//   - A crash loses the last five seconds. While the disk is full or fails, rows stay in memory.
-//     If the file is damaged, only the damaged lines are lost.
+//   - A crash loses the requests of the last five seconds.
+//   - While the disk is full or failing, rows stay in memory.
+//   - If the file is damaged, only the damaged lines are lost.
 //   - Memory is bounded. A full ledger evicts old rows, starting with those of any client that uses
 //     more than a quarter of the space. A client can easily cause any number of refusals, so
 //     refusals get a separate eighth of the memory and never evict fetches.
@@ -158,7 +159,7 @@ func (l *Ledger) tables() []*table { return []*table{l.fetched, l.refused} }
 // Stats describes the state of a ledger, for use in metrics.
 type Stats struct {
 	Rows, Bytes int64
-	Dropped     int64 // rows dropped since the start because the ledger was full
+	Dropped     int64 // rows evicted since startup because the ledger was full
 	Failing     bool  // true if loading the ledger file or the last write to it failed
 }
 
@@ -181,6 +182,7 @@ func (l *Ledger) Stats() Stats {
 	return s
 }
 
+// seconds converts t to Unix seconds, clamped to the range of a uint32.
 func seconds(t time.Time) uint32 { return uint32(min(max(t.Unix(), 0), 1<<32-1)) }
 
 func timeOf(seconds uint32) time.Time { return time.Unix(int64(seconds), 0).UTC() }

@@ -110,9 +110,9 @@ func (l *Ledger) Rows(ctx context.Context, q Query, keep func(module.Version) bo
 	return a.truncate(), err
 }
 
-// truncate cuts an answer to maxAnswer. The mirror itself and each edge get equal shares, and an
-// unused part of a share goes to the others. This keeps the rows of one edge from crowding out all
-// the rest.
+// truncate drops rows until the answer fits in maxAnswer bytes. Each source of rows (the mirror
+// itself and each edge) gets an equal share, and the unused part of a share goes to the others.
+// This keeps the rows of one edge from crowding out all the rest.
 func (a Answer) truncate() Answer {
 	sizes := map[string]int{}
 	for _, r := range a.Rows {
@@ -169,7 +169,7 @@ func (l *Ledger) visitRows(ctx context.Context, q Query, keep func(module.Versio
 		return ok
 	}
 
-	// The edges' ledgers are opened during loading, so l.all is incomplete until that has finished.
+	// The edges' ledgers are opened during loading, so wait for that before calling allLedgers.
 	if err := l.awaitLoaded(ctx); err != nil {
 		return nil, err
 	}

@@ -54,8 +54,8 @@ type Rules struct {
 	// same format, but must not be served to clients.
 	VulnDB string `json:"vulndb,omitempty"`
 
-	// Findings is keyed by module path. It is set only in bundles; an edge requests the findings
-	// that it needs separately.
+	// Findings holds the facts on which the centre bases its decisions, keyed by module path. It is
+	// set only in bundles; an edge requests the findings that it needs separately.
 	Findings map[string]*guard.Findings `json:"findings,omitempty"`
 }
 
@@ -68,8 +68,8 @@ func (r *Rules) CheckProtocol() error {
 	return nil
 }
 
-// Policy is the centre's policy file, stripped of hold rules and comments. It is zero if the centre
-// has no policy.
+// Policy is the centre's policy file, stripped of comments and of hold rules, which refuse a
+// version while it is new. It is zero if the centre has no policy.
 type Policy struct {
 	Version int64  `json:"version"` // the version of the policy at the centre
 	Text    string `json:"text"`

@@ -29,7 +29,7 @@ const FromBucket = "the bucket"
 //	          configuration lists the module as private
 //	download  size and SHA-256 match ref
 //	check     the zip is a valid module zip with the record's h1, or the go.mod has its sum
-//	store     the blob is durable, so this node may give an ack (see package upkeep)
+//	store     the blob is durable, so this node may acknowledge it (see package upkeep)
 //
 // Admit publishes nothing. It does not read body if the blob is already stored and intact.
 //
@@ -150,7 +150,7 @@ type admission struct {
 	ref       artifact.Ref
 	source    string
 	pace      Pacer
-	expected  artifact.Manifest // the verified record with the expected go.sum hashes
+	expected  artifact.Manifest // the sender's manifest, with the expected go.sum hashes
 	inCatalog bool              // whether the catalog already lists this blob for this version
 }
 

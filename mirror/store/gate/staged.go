@@ -16,8 +16,8 @@ type Staged struct {
 	Err error // set by [Gate.PublishStaged]; nil if the version is committed
 
 	start time.Time
-	// parts holds the version's imported files. The manifest of the last one contains the version's
-	// record.
+	// parts holds the version's imported files. The last part's manifest contains the version's
+	// checksum record.
 	parts []*intake
 	// publication is set once the peers have acknowledged all blobs. It stays nil if
 	// there is nothing to commit.
@@ -36,9 +36,9 @@ const (
 )
 
 // PublishStaged makes the blobs durable, copies them to peers, and commits the versions. All
-// versions begin each step together, so they share the fsyncs of directories and the entries of the
-// Raft log. Within an entry, each version has a separate command, so a rejected version does not
-// affect the others. The result for each version is stored in [Staged.Err].
+// versions begin each step together, so that they can share directory fsyncs and Raft log entries.
+// Within an entry, each version has a separate command, so a rejected version does not affect the
+// others. The result for each version is stored in [Staged.Err].
 func (g *Gate) PublishStaged(ctx context.Context, all []*Staged) {
 	eachStaged(ctx, all, maxSyncs, (*Staged).sync)
 

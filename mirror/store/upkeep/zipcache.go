@@ -29,8 +29,8 @@ type Origin interface {
 	// Ready returns nil if the origin can currently be relied on. It is called once per batch of
 	// zips.
 	Ready(ctx context.Context) error
-	// Verify returns nil if the origin delivers the zip now. An error that matches
-	// [artifact.ErrUnavailable] is an outage.
+	// Verify checks that the origin can deliver the zip right now. An error that matches
+	// [artifact.ErrUnavailable] indicates an outage.
 	Verify(ctx context.Context, mv module.Version, ref artifact.Ref) error
 }
 
@@ -75,8 +75,8 @@ const (
 	cacheRelist  = 10 * time.Minute // how often to rescan the store and save the last-used times
 	cacheGrace   = 10 * time.Second // minimum time to keep a zip after it was stored or used
 	// Eviction continues until 1/cacheSlack of the limit is free.
-	cacheSlack         = 20
-	maxConcurrentDrops = 8 // maximum number of zips being evicted concurrently
+	cacheSlack             = 20
+	maxConcurrentEvictions = 8 // maximum number of zips being evicted concurrently
 )
 
 // NewZipCache returns a ZipCache. It starts no goroutines.
@@ -161,7 +161,7 @@ func (c *ZipCache) pass(ctx context.Context) (wait time.Duration) {
 	victims, unconfirmed := c.chooseVictims(ctx)
 	wait = max(cachePass, scanPauseFactor*time.Since(start))
 
-	kept, err := c.dropAll(ctx, victims)
+	kept, err := c.evictAll(ctx, victims)
 	switch {
 	case ctx.Err() != nil:
 		return wait
@@ -226,15 +226,17 @@ func (c *ZipCache) chooseVictims(ctx context.Context) (victims []zipSnapshot, un
 		}
 	}
 
+	// If the regular-sized zips will fit, those that had to be skipped are no obstacle. An oversized
+	// zip always is, because it exceeds the limit on its own.
 	if total <= limit {
 		unconfirmed = 0
 	}
 	return victims, unconfirmed + oversizedUnconfirmed
 }
 
-// dropAll evicts zips, and returns how many it kept because the origin has no intact copy. It stops
+// evictAll evicts zips, and returns how many it kept because the origin has no intact copy. It stops
 // as soon as the origin is unavailable.
-func (c *ZipCache) dropAll(ctx context.Context, victims []zipSnapshot) (kept int, err error) {
+func (c *ZipCache) evictAll(ctx context.Context, victims []zipSnapshot) (kept int, err error) {
 	if len(victims) == 0 {
 		return 0, nil
 	}
@@ -244,13 +246,13 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []zipSnapshot) (kept int
 
 	var mu sync.Mutex // guards kept
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(maxConcurrentDrops)
+	g.SetLimit(maxConcurrentEvictions)
 	for _, z := range victims {
 		if ctx.Err() != nil {
 			break
 		}
 		g.Go(func() error {
-			err := c.drop(ctx, z)
+			err := c.evict(ctx, z)
 			if err != nil && ctx.Err() == nil {
 				// Skip this zip for a while, so that its failures do not block the eviction of
 				// others.
@@ -270,9 +272,9 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []zipSnapshot) (kept int
 	return kept, err
 }
 
-// drop deletes a zip after verifying the origin's copy, unless the zip is reserved or has been used
+// evict deletes a zip after verifying the origin's copy, unless the zip is reserved or has been used
 // in the meantime.
-func (c *ZipCache) drop(ctx context.Context, z zipSnapshot) error {
+func (c *ZipCache) evict(ctx context.Context, z zipSnapshot) error {
 	if !c.config.Store.Has(z.ref) {
 		c.zips.remove(z.cachedZip)
 		return nil
@@ -284,18 +286,18 @@ func (c *ZipCache) drop(ctx context.Context, z zipSnapshot) error {
 	// Erase does nothing if the zip is reserved. Postpone the next attempt in advance, so that the
 	// next pass then picks a different zip.
 	z.retryAt = time.Now().Add(cacheRecheck)
-	dropped := false
+	evicted := false
 	err := c.config.Store.Erase(z.ref.Digest, func() bool {
 		if z.lastUsed.Load() != z.usedAt || !c.config.Origin.Has(ctx, z.module, z.ref) {
 			return false
 		}
-		c.zips.remove(z.cachedZip) // if the deletion fails, the next listing finds the zip again
+		c.zips.remove(z.cachedZip) // if the deletion fails, the next rescan finds the zip again
 		c.dropped.Inc()
-		dropped = true
+		evicted = true
 		return true
 	})
 
-	if dropped && err == nil {
+	if evicted && err == nil {
 		// If this zip replaced a damaged file, that file may still be in quarantine, and would now
 		// appear to need repair again. Usually there is no such file, so the error is ignored.
 		_ = c.config.Store.MarkUnneeded(z.ref.Digest)

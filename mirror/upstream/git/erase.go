@@ -18,10 +18,10 @@ import (
 
 // Eraser deletes clones that may contain a version that an operator has removed.
 //
-// After a removal, and after each start, it deletes the clones of the module's repository, and all
-// others that have the version's commit. If the repository still has the commit, a later fetch can
-// bring it back. So the Eraser watches such a clone, and deletes it again once no branch or tag
-// reaches the commit.
+// After a removal, and at startup, it deletes the clones of the module's repository, and any other
+// clone that contains the version's commit. If the commit still exists in the remote repository, a
+// later fetch can bring it back. The Eraser therefore watches such a clone, and deletes it again
+// once the commit is no longer reachable from any branch or tag.
 type Eraser struct {
 	dir      string
 	clones   *Clones                   // nil if this process has not opened the directory
@@ -40,8 +40,8 @@ type erasure struct {
 	watching bool
 	// hasRemoved is true if the last check found the commit of a removed version in the clone.
 	hasRemoved bool
-	// purged is true if the remote repository may no longer have such a commit, so the clone must
-	// be deleted.
+	// purged is true if the commit of a removed version may be gone from the remote repository. The
+	// clone must then be deleted.
 	purged bool
 }
 
@@ -122,7 +122,8 @@ func (e *Eraser) isAffected(ctx context.Context, name string, removed []artifact
 	return ctx.Err() == nil && (err != nil || len(present) > 0)
 }
 
-// delete deletes a clone, unless a fetch or a long read uses it.
+// delete deletes the named clone. It fails if the clone is being fetched, or if its readers do not
+// finish within eraseWait.
 func (e *Eraser) delete(ctx context.Context, name string) error {
 	if e.clones == nil {
 		return os.RemoveAll(filepath.Join(e.dir, name))
@@ -301,9 +302,9 @@ func (r *repo) saveRoots(refs *refs) error {
 	}
 
 	size := len(b)
-	labels := strings.Split(string(b), "\n")
+	savedRoots := strings.Split(string(b), "\n")
 	for _, root := range r.roots(refs) {
-		if len(labels) <= maxRoots && !slices.Contains(labels, root) {
+		if len(savedRoots) <= maxRoots && !slices.Contains(savedRoots, root) {
 			b = fmt.Appendln(b, root)
 		}
 	}

@@ -14,15 +14,15 @@
 //
 // Promises:
 //   - git gets no terminal, no system or user configuration, no hooks, and only the protocol of the
-//     repository's URL. A git process is stopped when its request ends. Only a fetch continues,
-//     for at most an hour or until [Clones.Close].
+//     repository's URL. A git process is stopped when its request is done. Only a fetch
+//     continues, for at most an hour or until [Clones.Close].
 //   - git checks out no files and ignores submodules. Attributes act as in the go command's archives.
 //   - A credential goes only to the scheme, host and port of the repository's URL. It appears in no
 //     process list and no file of this package.
-//   - git takes the HTTP proxy that package egress chooses for the repository's URL, or none.
+//   - git uses the HTTP proxy that package egress chooses for the repository's URL, or none.
 //   - An error matches [fs.ErrNotExist] only if the repository could be read.
 //   - Within one [artifact.WithPin], the info, go.mod and zip of a version come from one commit.
-//   - A commit is served only while a branch or tag of the repository reaches it.
+//   - A commit is served only while it is reachable from a branch or tag of the repository.
 //   - If a private module's path leads to a repository with another name, the .info file records
 //     that name (detour.go).
 //   - URLs that differ only in case or a ".git" suffix share a clone. A private module's path must
@@ -30,7 +30,7 @@
 //   - An error about a private module names no other repository, and no path on the server.
 //   - Clones are a cache. They are removed if damaged or over the size limit, and made on demand.
 //
-// Package gittest, below it, is a git host for tests.
+// The subpackage gittest provides a git host for tests.
 package git
 
 import (
@@ -114,7 +114,7 @@ type Config struct {
 	// Refuses, if set, reports whether the mirror is configured not to serve a module path.
 	Refuses func(modulePath string) bool
 
-	firstStallTimeout time.Duration // overrides the firstSilence constant in tests
+	firstStallTimeout time.Duration // overrides the constant of the same name in tests
 }
 
 // Clones manages a directory of bare git clones.
@@ -168,7 +168,7 @@ func checkGitVersion(program string, minMinor int) error {
 	return nil
 }
 
-// settings is the git configuration that is the same for all repositories. It has no secrets.
+// settings is the git configuration that is the same for all repositories. It contains no secrets.
 const settings = `[core]
 	hooksPath = /dev/null
 	fsmonitor = false
@@ -330,8 +330,8 @@ const (
 )
 
 // acquireSlot waits until another git process of the given kind may contact the host. The caller
-// must call leave when the process is done.
-func (s *Clones) acquireSlot(ctx context.Context, host string, l lane) (leave func(), err error) {
+// must call release when the process is done.
+func (s *Clones) acquireSlot(ctx context.Context, host string, l lane) (release func(), err error) {
 	key := host + " " + string(l)
 	s.mu.Lock()
 	slots := s.hostSlots[key]

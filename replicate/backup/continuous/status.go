@@ -103,7 +103,7 @@ func (h *health) report(j job, err error) {
 	}
 }
 
-// Status is the state of a continuous backup, as one node knows it.
+// Status is the state of a continuous backup, as seen by one node.
 type Status struct {
 	Address string `json:"address"`
 	// Unconfirmed is the number of catalog changes whose blobs have yet to be uploaded and
@@ -139,6 +139,7 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 		return
 	}
 	if loss, open := w.config.unresolvedLoss(ctx); open {
+		// Deferred, so that this problem is listed last.
 		defer add("bucket", "at %s, the bucket had lost %s; the leader writes again what the cluster still has; "+
 			"find the cause, such as a lifecycle rule, and then run modmirror scrub", formatTime(loss.Time), loss.Reason)
 	}

@@ -38,7 +38,7 @@ func digestOf(name string, nameOf func(artifact.Digest) string) (d artifact.Dige
 	return d, err == nil && nameOf(d) == name
 }
 
-// exists reports whether the bucket has an object.
+// exists reports whether the named object exists in the bucket.
 func (mt *Maintainer) exists(ctx context.Context, name string) (bool, error) {
 	_, err := mt.config.Bucket.Stat(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -101,7 +101,8 @@ func (mt *Maintainer) copy(ctx context.Context, from, to string, d artifact.Dige
 // errNotDeleted means that an object still exists even though the bucket reported deleting it.
 var errNotDeleted = errors.New("the bucket reported the delete as done, and still has the object")
 
-// delete deletes an object if this cluster owns the prefix, and checks that it is gone.
+// delete deletes an object and verifies that it is gone. It fails unless this cluster owns the
+// bucket prefix.
 func (mt *Maintainer) delete(ctx context.Context, name string) error {
 	if err := mt.checkOwner(ctx); err != nil {
 		return err

@@ -53,7 +53,8 @@ func payloadSize(b []byte) int {
 	return 0
 }
 
-// send sends a packet. The caller may reuse b afterwards.
+// send passes the packet b to the link, which delivers, delays or drops it. The caller may reuse b
+// afterwards.
 func (f *flow) send(b []byte) {
 	f.sent.add(b)
 	result := f.link.Load().send(f, b)

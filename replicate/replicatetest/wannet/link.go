@@ -22,12 +22,12 @@ type link struct {
 	// are repeatable.
 	random        *rand.Rand
 	emptyAt       time.Time // when the queue will be empty
-	bytesInFlight int64     // bytes in flight
+	bytesInFlight int64     // total size of the packets in inFlight
 	seq           uint64    // sequence number of the last queued packet
 	inFlight      packetHeap
 }
 
-// outcome says whether a link delivers, delays or drops a packet.
+// outcome indicates whether a link delivers, delays or drops a packet.
 type outcome int
 
 const (
@@ -120,7 +120,7 @@ func (l *link) send(f *flow, b []byte) outcome {
 	return queued
 }
 
-// run delivers packets when they are due, until ctx ends.
+// run delivers packets when they are due, until ctx is done.
 func (l *link) run(ctx context.Context, deliver func(*flow, []byte)) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()

@@ -36,7 +36,7 @@ type cachedBriefing struct {
 	// epoch is the guard's change counter from before the briefing was computed. The entry is stale
 	// once the counter advances.
 	epoch uint64
-	began time.Time
+	began time.Time // when the computation started
 }
 
 // handleModules handles an [edge.Modules] request. It returns a summary ([edge.Briefing]) of each
@@ -132,7 +132,8 @@ type journalCursor struct {
 	privateEpoch uint64
 }
 
-// updateJournal adds the modules with new files to the journal.
+// updateJournal reads the catalog changes since the last call, and marks their modules as changed
+// in the journal, from which edges learn which modules to refresh.
 func (s *Server) updateJournal(ctx context.Context) {
 	cursor := &s.cursor
 	journal := s.config.Journal
@@ -153,7 +154,7 @@ func (s *Server) updateJournal(ctx context.Context) {
 
 	for c, err := range s.config.Replica.Catalog.Changes(context.WithoutCancel(ctx), cursor.next) {
 		if err != nil {
-			cursor.started = false
+			cursor.started = false // makes the next call reset the journal
 			return
 		}
 		journal.Note(c.Manifest.Module.Path)

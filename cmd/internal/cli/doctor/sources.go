@@ -55,60 +55,60 @@ func (c *checker) checkSources(ctx context.Context) {
 }
 
 // checkModuleProxy asks a module proxy for a version list.
-func (c *checker) checkModuleProxy(ctx context.Context, site *upstream.Endpoint) {
+func (c *checker) checkModuleProxy(ctx context.Context, endpoint *upstream.Endpoint) {
 	escaped, err := module.EscapePath(c.Module)
 	if err != nil || c.Private.Modules().IsHidden(c.Module) {
 		c.add(Warn, "upstream", "name a public module with --module",
-			"%s was not asked: %s is not a public module", site, c.Module)
+			"%s was not asked: %s is not a public module", endpoint, c.Module)
 		return
 	}
 
 	path := "/" + escaped + "/@v/list"
-	body, err := c.get(ctx, site, path)
+	body, err := c.get(ctx, endpoint, path)
 	versions := strings.Fields(string(body))
 	switch {
 	case artifact.IsAbsent(err):
 		c.add(Warn, "upstream", "check the path of the URL, or name a module that this upstream has with --module",
-			"%s answers, but does not have %s", site, c.Module)
+			"%s answers, but does not have %s", endpoint, c.Module)
 	case err != nil:
 		c.addFailedRequest("upstream", "--upstream", err)
 	case len(versions) > 0 && module.CanonicalVersion(versions[0]) == "":
 		c.addFailedRequest("upstream", "--upstream",
-			fmt.Errorf("%s returned no version list: %w", site, artifact.ErrMalformed))
+			fmt.Errorf("%s returned no version list: %w", endpoint, artifact.ErrMalformed))
 	default:
-		c.ok("upstream", "%s lists the versions of %s", site, c.Module)
-		c.checkDateHeader(ctx, site, path)
+		c.ok("upstream", "%s lists the versions of %s", endpoint, c.Module)
+		c.checkDateHeader(ctx, endpoint, path)
 	}
 }
 
 // checkDateHeader compares the local clock with the Date header of a server's response, if there is
 // one.
-func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Endpoint, path string) {
+func (c *checker) checkDateHeader(ctx context.Context, endpoint *upstream.Endpoint, path string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
 	sentAt := time.Now()
-	_, header, _ := site.Ask(ctx, path, "", maxResponse) // the caller has reported whether the site works
+	_, header, _ := endpoint.Ask(ctx, path, "", maxResponse) // the caller has already checked this URL
 	if date, err := http.ParseTime(header.Get("Date")); err == nil {
 		// Some caches keep the origin's Date header and others refresh it, so the server's time is
 		// somewhere between Date and Date plus Age.
 		age, _ := strconv.ParseUint(header.Get("Age"), 10, 31)
-		c.checkClock(site.String(), sentAt, date, date.Add(time.Duration(age)*time.Second))
+		c.checkClock(endpoint.String(), sentAt, date, date.Add(time.Duration(age)*time.Second))
 	}
 }
 
 // checkFollowedMirror checks that the mirror given with --follow serves its list of versions.
 func (c *checker) checkFollowedMirror(ctx context.Context) {
-	site, err := upstream.NewEndpoint(c.Follow, c.Network)
+	endpoint, err := upstream.NewEndpoint(c.Follow, c.Network)
 	if err == nil {
-		defer site.Close()
-		_, err = c.get(ctx, site, "/index")
+		defer endpoint.Close()
+		_, err = c.get(ctx, endpoint, "/index")
 	}
 	if err != nil {
 		c.addFailedRequest("upstream", "--follow", err)
 		return
 	}
-	c.ok("upstream", "%s serves its feed", site)
+	c.ok("upstream", "%s serves its feed", endpoint)
 }
 
 // checkDatabase checks that a checksum database serves a signed tree head. Like the node, it uses
@@ -117,26 +117,26 @@ func (c *checker) checkFollowedMirror(ctx context.Context) {
 func (c *checker) checkDatabase(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
 	if spec.URL == "" {
 		for _, entry := range list.Entries() {
-			site := entry.Below("/sumdb/" + spec.Name)
-			if _, err := c.get(ctx, site, "/supported"); err == nil && c.checkTreeHead(ctx, site, spec) {
+			endpoint := entry.Below("/sumdb/" + spec.Name)
+			if _, err := c.get(ctx, endpoint, "/supported"); err == nil && c.checkTreeHead(ctx, endpoint, spec) {
 				return
 			}
 		}
 	}
 
-	site, err := upstream.NewEndpoint(cmp.Or(spec.URL, spec.Direct()), c.Network)
+	endpoint, err := upstream.NewEndpoint(cmp.Or(spec.URL, spec.Direct()), c.Network)
 	if err != nil {
 		c.add(Fail, "sumdb", "correct --sumdb", "%s: %v", spec.Name, err)
 		return
 	}
-	defer site.Close()
-	c.checkTreeHead(ctx, site, spec)
+	defer endpoint.Close()
+	c.checkTreeHead(ctx, endpoint, spec)
 }
 
-// checkTreeHead reports whether the server provides a tree head that is signed with the checksum
-// database's key.
-func (c *checker) checkTreeHead(ctx context.Context, site *upstream.Endpoint, spec sumdb.Spec) bool {
-	signed, err := c.get(ctx, site, "/latest")
+// checkTreeHead checks that the server provides a tree head signed with the checksum database's
+// key. It adds the result to the report, and returns true on success.
+func (c *checker) checkTreeHead(ctx context.Context, endpoint *upstream.Endpoint, spec sumdb.Spec) bool {
+	signed, err := c.get(ctx, endpoint, "/latest")
 	if err != nil {
 		c.addFailedRequest("sumdb", "--sumdb", err)
 		return false
@@ -145,10 +145,10 @@ func (c *checker) checkTreeHead(ctx context.Context, site *upstream.Endpoint, sp
 	tree, err := verifyHead(signed, spec.Key)
 	if err != nil {
 		c.add(Fail, "sumdb", "check the key in --sumdb; if it is correct, do not trust this source",
-			"invalid tree head from %s: %v", site, err)
+			"invalid tree head from %s: %v", endpoint, err)
 		return false
 	}
-	c.ok("sumdb", "%s: valid tree head with %d records from %s", spec.Name, tree.N, site)
+	c.ok("sumdb", "%s: valid tree head with %d records from %s", spec.Name, tree.N, endpoint)
 	return true
 }
 

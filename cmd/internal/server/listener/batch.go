@@ -135,8 +135,9 @@ func (c *batchConn) send() {
 	c.batch = c.batch[:0]
 }
 
-// SetWriteDeadline sends the batch and ends batching, unless t is zero. With HTTP/2, only TLS sets
-// a deadline, just before it closes the connection. So an orderly close loses no bytes.
+// SetWriteDeadline sets the deadline. Unless t is zero, it also flushes the batch and disables
+// batching. On an HTTP/2 connection, only crypto/tls sets a deadline, just before it closes the
+// connection. Flushing here therefore ensures that an orderly close loses no bytes.
 func (c *batchConn) SetWriteDeadline(t time.Time) error {
 	if t.IsZero() {
 		return c.Conn.SetWriteDeadline(t)

@@ -63,7 +63,9 @@ func (x *Index) loadCache(part *partition) {
 		var row cacheRow
 		err := decoder.Decode(&row)
 		if err == io.EOF {
+			// Use the rows only now that gzip has verified the checksum at the end of the file.
 			part.cacheRows = rows
+			return
 		}
 		if err != nil || !row.isValid() {
 			return
@@ -73,6 +75,7 @@ func (x *Index) loadCache(part *partition) {
 }
 
 // saveCache rewrites the cache file if at least saveAfter zips were indexed since the last write.
+// In any case it releases the rows that loadCache read.
 func (x *Index) saveCache(ctx context.Context, s *state, part *partition) {
 	var unvisited map[uint64]cacheRow
 	// If a shutdown interrupted indexing, some loaded rows have not been used yet. Write them back,
